@@ -85,7 +85,7 @@ fn demand_pushes_time_ahead_by_a_bounded_amount() {
 #[test]
 fn a_clock_far_behind_the_record_is_reported_and_does_not_stop_anything() {
     let mut allocator = Allocator::starting_at(1_000_000, at(5, 0));
-    assert_eq!(allocator.allocate(at(5, 0), 1), Ok(Decision::BoundNeeded { bound_ms: 1_003_000 }));
+    assert_eq!(allocator.allocate(at(5, 0), 1), Ok(Decision::BoundNeeded { bound_ms: 1_000_001 }));
     assert_eq!(allocator.take_news(), Some(ClockEvent::Behind { by_ms: 999_995 }));
     assert_eq!(allocator.take_news(), None);
     allocator.bound_is_durable(1_003_000);
@@ -249,4 +249,96 @@ fn clocks_set_back_by_an_hour_repeat_nothing_and_stop_nothing() {
         }
     }
     assert!(leaders > 50, "{leaders} leaders for {count} timestamps");
+}
+
+/// One process or leader: it serves as placement does, with bounds that take `sync_ms` to become durable.
+struct Life {
+    allocator: Allocator,
+    /// The true time, and what the machine's wall clock is behind it.
+    time_ms: u64,
+    behind_ms: u64,
+    sync_ms: u64,
+    durable_ms: u64,
+    syncs: u64,
+}
+
+impl Life {
+    fn begin(durable_ms: u64, time_ms: u64, behind_ms: u64, sync_ms: u64) -> Self {
+        let allocator = Allocator::starting_at(durable_ms, at(time_ms - behind_ms, time_ms));
+        Self { allocator, time_ms, behind_ms, sync_ms, durable_ms, syncs: 0 }
+    }
+
+    fn write(&mut self, bound_ms: u64) {
+        assert!(bound_ms > self.durable_ms, "a write for nothing");
+        (self.durable_ms, self.syncs) = (bound_ms, self.syncs + 1);
+        self.time_ms += self.sync_ms;
+        self.allocator.bound_is_durable(bound_ms);
+    }
+
+    /// Takes a timestamp, which needs at most one sync.
+    fn take(&mut self) -> u64 {
+        let now = |life: &Self| at(life.time_ms - life.behind_ms, life.time_ms);
+        let mut decision = self.allocator.allocate(now(self), 1);
+        if let Ok(Decision::BoundNeeded { bound_ms }) = decision {
+            self.write(bound_ms);
+            decision = self.allocator.allocate(now(self), 1);
+        }
+        if let Some(bound_ms) = self.allocator.bound_soon_needed() {
+            self.write(bound_ms);
+        }
+        granted(decision)
+    }
+}
+
+#[test]
+fn crashes_and_changes_of_leader_never_put_timestamps_more_than_a_window_ahead() {
+    for seed in 0..200 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let (mut time_ms, mut durable_ms, mut last) = (1_790_000_000_000u64, 0, 0);
+        let life_ms = [0, 10, 200, 5_000][seed as usize % 4];
+        for _ in 0..100 {
+            let behind_ms = [0, 0, 200, 3_600_000][random.usize(..=seed as usize / 50)];
+            let mut life = Life::begin(durable_ms, time_ms, behind_ms, [0, 1, 20, 500][random.usize(..4)]);
+            for _ in 0..random.usize(1..10) {
+                let timestamp = life.take();
+                assert!(timestamp > last, "seed {seed}");
+                last = timestamp;
+                let lead_ms = life.durable_ms.saturating_sub(life.time_ms);
+                assert!(lead_ms <= WINDOW_MS + 1, "seed {seed}: a restart would begin {lead_ms} ms ahead");
+                life.time_ms += random.u64(..=life_ms / 5);
+            }
+            (time_ms, durable_ms) = (life.time_ms + random.u64(1..=life_ms + 1), life.durable_ms);
+        }
+    }
+}
+
+#[test]
+fn a_leader_whose_clock_is_behind_soon_syncs_as_seldom_as_any_other() {
+    let mut life = Life::begin(1_790_000_003_000, 1_790_000_000_000, 3_600_000, 1);
+    let mut syncs_in = |ms: u64| {
+        let (before, until_ms) = (life.syncs, life.time_ms + ms);
+        while life.time_ms < until_ms {
+            let physical_ms = life.take() >> LOGICAL_BITS;
+            let present_ms = life.allocator.present_ms(at(life.time_ms - life.behind_ms, life.time_ms));
+            assert!(present_ms - physical_ms <= 10, "timestamps keep up with the clock");
+            life.time_ms += 1;
+        }
+        life.syncs - before
+    };
+    let (early, later) = (syncs_in(30_000), syncs_in(30_000));
+    assert!(early < 200 && later <= 20, "{early} syncs, then {later}");
+}
+
+#[test]
+fn timestamps_lag_only_for_callers_that_waited_for_the_bound() {
+    let mut allocator = Allocator::starting_at(9_000, at(1_000, 0));
+    assert_eq!(allocator.allocate(at(1_000, 0), 1), Ok(Decision::BoundNeeded { bound_ms: 9_001 }));
+    assert_eq!(allocator.allocate(at(1_040, 40), 1), Ok(Decision::BoundNeeded { bound_ms: 9_040 }));
+    allocator.bound_is_durable(9_001);
+    for logical in 0..2 {
+        assert_eq!(granted(allocator.allocate(at(1_080, 80), 1)), (9_000 << 18) + logical);
+    }
+    for _ in 0..2 {
+        assert_eq!(allocator.allocate(at(1_800, 800), 1), Ok(Decision::BoundNeeded { bound_ms: 9_800 }));
+    }
 }

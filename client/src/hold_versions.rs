@@ -13,7 +13,7 @@ use crate::refusal::Refusal;
 
 impl Client {
     /// Keeps all that can be read at `at` and later readable for `ttl`, under a name of the caller's. Call it again to
-    /// renew the hold, and with no time to end it.
+    /// renew the hold, and with a `ttl` of zero to end it. `ttl` is rounded up to whole seconds.
     ///
     /// # Errors
     /// [`Refusal::SnapshotTooOld`] if it comes too late; as [`Client::create_snapshot`].
@@ -23,7 +23,7 @@ impl Client {
             let request = UpdateServiceGcSafePointRequest {
                 header: Some(leader.header()),
                 service_id: Bytes::copy_from_slice(name.as_bytes()),
-                ttl: i64::try_from(ttl.as_secs()).unwrap_or(i64::MAX),
+                ttl: whole_seconds(ttl),
                 safe_point: at.0,
             };
             async move { leader.client().update_service_gc_safe_point(request).await }
@@ -34,5 +34,22 @@ impl Client {
             return Err(Refusal::SnapshotTooOld { version: at, safe_point }.into());
         }
         Ok(())
+    }
+}
+
+/// Seconds for placement, to which 0 means "end the hold".
+fn whole_seconds(ttl: Duration) -> i64 {
+    i64::try_from(ttl.as_nanos().div_ceil(1_000_000_000)).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hold_never_ends_before_its_time() {
+        let seconds = [0, 1, 999, 1_000, 1_001].map(|ms| whole_seconds(Duration::from_millis(ms)));
+        assert_eq!(seconds, [0, 1, 1, 1, 2]);
+        assert_eq!(whole_seconds(Duration::MAX), i64::MAX);
     }
 }

@@ -14,7 +14,9 @@
 //! 09 … 0f                              free
 //! 10 store:u64                         which directory another store has
 //! 11 store:u64                         where another store listens
-//! 12 … ff                              free
+//! 12                                   the bound of timestamps for which the records of 13 are complete
+//! 13 space:u32                         the earliest expiry in a space of an embedded directory
+//! 14 … ff                              free
 //! ```
 //!
 //! Region states lie together, so that a start reads all of them without walking over any log. The entries of one
@@ -32,6 +34,8 @@ const SNAPSHOT_EPOCH: u8 = 0x07;
 const EMBEDDED: u8 = 0x08;
 const ACQUAINTANCE: u8 = 0x10;
 const ADDRESS: u8 = 0x11;
+const EXPIRY_STAMP: u8 = 0x12;
+const EXPIRY: u8 = 0x13;
 
 const GROUP_KEY_BYTES: usize = 9;
 const ENTRY_KEY_BYTES: usize = 17;
@@ -44,6 +48,27 @@ pub const fn store_ident_key() -> [u8; 1] {
 /// The key of [`EmbeddedRecord`](crate::EmbeddedRecord).
 pub const fn embedded_key() -> [u8; 1] {
     [EMBEDDED]
+}
+
+/// The key of the bound of timestamps for which the records in [`expiry_range`] are complete.
+pub const fn expiry_stamp_key() -> [u8; 1] {
+    [EXPIRY_STAMP]
+}
+
+/// The key of the earliest time at which an entry of a space may expire, in an embedded directory.
+pub const fn expiry_key(space: u32) -> [u8; 5] {
+    let [a, b, c, d] = space.to_be_bytes();
+    [EXPIRY, a, b, c, d]
+}
+
+/// The keys of the earliest expiries of all spaces.
+pub const fn expiry_range() -> KeyRange<'static> {
+    KeyRange::new(&[EXPIRY], &[EXPIRY + 1])
+}
+
+/// The space id in a key of [`expiry_range`], or `None` if `key` is none of them.
+pub fn space_of_expiry_key(key: &[u8]) -> Option<u32> {
+    Some(u32::from_be_bytes(key.strip_prefix(&[EXPIRY])?.try_into().ok()?))
 }
 
 /// The key of the state of region `group`.

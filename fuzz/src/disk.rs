@@ -27,6 +27,7 @@ pub fn keys(input: &[u8]) {
         assert_eq!(Key::encode(&key).as_encoded(), input, "one key has one encoding");
     }
     let _ = raft_keys::region_of_state_key(input);
+    let _ = raft_keys::space_of_expiry_key(input);
 }
 
 /// Examples of [`keys`].

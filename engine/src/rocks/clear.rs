@@ -1,7 +1,8 @@
 //! Clearing a range, and ingesting an import in its place.
 //!
 //! A range deletion hides the keys from every later view; tables that lie wholly in the range are then deleted as
-//! files, but only while no view is alive: a view older than the deletion must go on seeing what they hold.
+//! files, but only while no view is alive: a view older than the deletion must go on seeing what they hold. In a
+//! column family with blob files they are left to compaction.
 
 use rocksdb::{FlushOptions, properties};
 
@@ -45,6 +46,10 @@ impl RocksEngine {
         if views == Some(0) {
             // Locks were deleted one by one: an older table may hold what a deletion in one of these hides.
             for (cf, end) in cleared.iter().filter(|(cf, _)| *cf != Cf::Lock) {
+                // RocksDB counts a value in a blob file as dead only when a compaction drops its key.
+                if self.cf_statistics(*cf)?.blob_bytes > 0 {
+                    continue;
+                }
                 let deleted = self.shared.db.delete_file_in_range_cf(self.shared.family(*cf), range.start, end);
                 deleted.map_err(|error| self.shared.failure.remember(from_rocks(error)))?;
             }

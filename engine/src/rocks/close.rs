@@ -1,11 +1,11 @@
-//! Shutdown: flushing, compacting by hand, and closing.
+//! Shutdown: flushing and closing.
 //! None of it is needed for durability, which the write-ahead log gives.
 
 use rocksdb::FlushOptions;
 
 use super::engine::RocksEngine;
 use super::error::from_rocks;
-use crate::{Cf, KeyRange, Result};
+use crate::{Cf, Result};
 
 impl RocksEngine {
     /// Writes all write buffers out as tables, and waits for it. Not needed for durability, which the log gives;
@@ -31,14 +31,6 @@ impl RocksEngine {
         flushed.map_err(|error| self.shared.failure.remember(from_rocks(error)))
     }
 
-    /// Compacts the keys of `cf` in `range`, and waits for it: minutes of I/O for a big range.
-    pub fn compact(&self, cf: Cf, range: KeyRange<'_>) {
-        let Some(family) = self.shared.family_if_any(cf) else { return };
-        let start = (!range.start.is_empty()).then_some(range.start);
-        let end = (!range.end.is_empty()).then_some(range.end);
-        self.shared.db.compact_range_cf(family, start, end);
-    }
-
     /// Ends writing on every clone (it answers [`crate::Error::Closed`] from now on), puts on disk what was written,
     /// and waits until background work has stopped. Reads go on. The directory is free for another process when the
     /// last clone and the last view are dropped.
@@ -48,6 +40,7 @@ impl RocksEngine {
     pub fn close(&self) -> Result<()> {
         let synced = self.shared.bring_last().and_then(|()| self.shared.sync_wal_on_close());
         self.shared.db.cancel_all_background_work(true);
+        self.shared.reclaimer.stop();
         synced
     }
 }

@@ -13,6 +13,7 @@ use super::error::from_rocks;
 use super::families;
 use super::flusher::Flusher;
 use super::options::RocksOptions;
+use super::reclaimer::Reclaimer;
 use super::view::RocksView;
 use super::write_back::{Published, Waiting, WriteBackBuffer};
 use crate::failure::Failure;
@@ -28,6 +29,7 @@ pub struct RocksEngine {
 pub(super) struct Shared {
     pub(super) db: Arc<DB>,
     pub(super) flusher: Flusher,
+    pub(super) reclaimer: Reclaimer,
     pub(super) failure: Failure,
     /// Lock of the writer, so that there is one write at a time.
     pub(super) writer: Mutex<Writer>,
@@ -55,7 +57,7 @@ impl Drop for Shared {
     fn drop(&mut self) {
         // The raft log has it as well; this only spares the next start some work. A closed engine has done it already.
         let _ = self.try_bring_all();
-        // The flusher, which is joined next, may wait for work that nobody wants any more.
+        // The flusher and the reclaimer, which are joined next, may wait for work that nobody wants any more.
         self.db.cancel_all_background_work(false);
     }
 }

@@ -20,12 +20,15 @@
 //! | `statistics.rs` | figures for status pages and metrics |
 //! | `import.rs`, `table_writer.rs`, `clear.rs` | bulk data: prepared as tables, taken in; ranges that go |
 //! | `flusher.rs` | flushing on a thread of its own |
+//! | `compact.rs`, `tables.rs` | manual compaction; where it is worth it |
+//! | `reclaimer.rs` | returning the space of deleted data while the store is idle |
 //! | `checkpoint.rs` | a copy as of one moment |
-//! | `close.rs` | flushing, compacting by hand, closing |
+//! | `close.rs` | flushing, closing |
 
 mod checkpoint;
 mod clear;
 mod close;
+mod compact;
 mod cursor;
 mod engine;
 mod error;
@@ -35,9 +38,11 @@ mod import;
 mod open;
 mod options;
 mod prefix;
+mod reclaimer;
 mod short_disk;
 mod statistics;
 mod table_writer;
+mod tables;
 mod view;
 mod write;
 mod write_back;

@@ -133,6 +133,7 @@ impl RocksEngine {
         let shared = Shared {
             db,
             flusher,
+            reclaimer: Default::default(),
             failure: Failure::default(),
             writer: Mutex::default(),
             published: RwLock::default(),

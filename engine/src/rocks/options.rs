@@ -21,7 +21,7 @@ pub struct RocksOptions {
     /// time of a restart after a crash. Default 128 MiB.
     pub wal_bytes_max: u64,
     /// Values of [`Cf::Default`](crate::Cf::Default) and [`Cf::Raw`](crate::Cf::Raw) from this size on live in blob
-    /// files, out of the way of compaction; in bytes. 0 = never. Default 16 KiB.
+    /// files, out of the way of compaction; in bytes. 0 = never. Default 4 KiB.
     pub blob_value_bytes_min: u64,
     /// Size at which a blob file is closed, in bytes. Default 64 MiB.
     pub blob_file_bytes: u64,

@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
-use rocksdb::ErrorKind;
+use rocksdb::{ColumnFamily, ErrorKind};
 
 use super::engine::{Shared, Writer};
 use super::error::from_rocks;
 use super::families::flush_bytes;
+use super::reclaimer::Deletions;
 use super::write_back::{Published, Waiting};
 use crate::{Cf, Error, Result, WriteBatch, WriteOp};
 
@@ -101,29 +102,23 @@ impl Shared {
         // Its records are shorter than ours (varint lengths), but carry a column family of up to five bytes where we
         // use the tag; for one of few bytes the estimate holds, and the batch grows by itself if not.
         let mut rocks = rocksdb::WriteBatch::with_capacity_bytes(ROCKS_HEADER_BYTES + batch.encoded_bytes());
-        let families = Cf::ALL.map(|cf| self.family_if_any(cf));
-        let family = |cf: Cf| {
-            let [default, lock, write, raw, raft, raw_v2] = families;
-            let family = match cf {
-                Cf::Default => default,
-                Cf::Lock => lock,
-                Cf::Write => write,
-                Cf::Raw => raw,
-                Cf::Raft => raft,
-                Cf::RawV2 => raw_v2,
-            };
-            family.ok_or(NO_SUCH_FAMILY)
-        };
+        let (family, mut deletions) = (self.families(), Deletions::default());
         for op in batch.ops() {
             let op = op?;
             with_all |= op.ends_waiting();
             match op {
                 op if next.take(&op, waiting) => {}
                 WriteOp::Put { cf, key, value } => rocks.put_cf(family(cf)?, key, value),
-                WriteOp::Delete { cf, key } => rocks.delete_cf(family(cf)?, key),
+                WriteOp::Delete { cf, key } => {
+                    rocks.delete_cf(family(cf)?, key);
+                    deletions.add_key(cf);
+                }
                 // RocksDB takes an inverted range for an error.
                 WriteOp::DeleteRange { start, end, .. } if start >= end => {}
-                WriteOp::DeleteRange { cf, start, end } => rocks.delete_range_cf(family(cf)?, start, end),
+                WriteOp::DeleteRange { cf, start, end } => {
+                    rocks.delete_range_cf(family(cf)?, start, end);
+                    deletions.add_range(cf, start, end);
+                }
             }
         }
         with_all |= next.is_too_much(waiting, batch.encoded_bytes());
@@ -134,7 +129,7 @@ impl Shared {
             self.published.write().coming = Some(next.clone());
             let options = if on_stall == OnStall::Wait { &self.unsynced } else { &self.unwaiting };
             match self.db.write_opt(rocks, options) {
-                Ok(()) => {}
+                Ok(()) => self.reclaimer.note(batch.encoded_bytes(), deletions),
                 // What RocksDB says when it holds writers back and this one may not wait. Whoever waits hears it, too,
                 // where an error of background work is why they would be held back for ever.
                 Err(error) if error.kind() == ErrorKind::Incomplete && on_stall == OnStall::Refuse => {
@@ -154,6 +149,23 @@ impl Shared {
         *buffer = next;
         self.publish(writer);
         Ok(true)
+    }
+
+    /// RocksDB's handle of each column family, looked up once for a batch.
+    fn families<'a>(&'a self) -> impl Fn(Cf) -> Result<&'a ColumnFamily> {
+        let families = Cf::ALL.map(|cf| self.family_if_any(cf));
+        move |cf: Cf| {
+            let [default, lock, write, raw, raft, raw_v2] = families;
+            let family = match cf {
+                Cf::Default => default,
+                Cf::Lock => lock,
+                Cf::Write => write,
+                Cf::Raw => raw,
+                Cf::Raft => raft,
+                Cf::RawV2 => raw_v2,
+            };
+            family.ok_or(NO_SUCH_FAMILY)
+        }
     }
 
     /// Flushes from time to time the families that are never full, so that write-ahead logs are deleted a few at a

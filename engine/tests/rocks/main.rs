@@ -9,5 +9,6 @@ mod closing;
 mod figures;
 mod logs;
 mod opening;
+mod reclaiming;
 mod survival;
 mod threads;

@@ -1,7 +1,7 @@
-//! What was deleted still takes space, and time to step over, until RocksDB rewrites its tables. A table with many
-//! deletions is rewritten by itself; but they have to be in a table, and a write buffer may take days to fill. So once
-//! many deletions wait in one, and no more come, it is written out. Each store looks at its own: followers delete, too.
-//! On a disk that is nearly full every deletion counts: a few may be of large values.
+//! Deleted data takes space, and time to step over, until RocksDB rewrites its tables. While the store is idle, the
+//! engine's own thread does that. On a busy store RocksDB rewrites a table with many deletions by itself, but a write
+//! buffer may take days to fill. So it is flushed once many deletions wait in it and no more come; on a disk that is
+//! nearly full, after any deletion. Each store looks at its own: followers delete, too.
 
 use std::time::Duration;
 
@@ -12,12 +12,17 @@ use tokio::time::sleep;
 
 /// How often write buffers are looked at.
 const POLL: Duration = Duration::from_secs(5);
+/// Interval over which the engine judges whether the store is idle.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Fewer deletions are left to the next flush.
 const DELETIONS_MIN: u64 = 10_000;
 
 /// Looks at write buffers until the task is given up.
 pub(super) async fn reclaim(raftstore: Raftstore<RocksEngine>, log: Logger) {
     let engine = raftstore.engine();
+    if let Err(error) = engine.reclaim_when_idle(IDLE_INTERVAL) {
+        warn!(log, "disk space of deleted data is reclaimed only as more is written"; "error" => %error);
+    }
     let mut last = [0; Cf::DATA.len()];
     loop {
         sleep(POLL).await;

@@ -193,7 +193,7 @@ impl Builder {
     /// [`Error::Corrupt`].
     pub fn open(self) -> Result<Db> {
         let engine = RocksEngine::open_embedded(&self.path, &self.rocks)?;
-        self.explain(Db::on_engine(engine, self.options.clone()))
+        self.explain(Db::on_engine(engine, self.options.clone()))?.reclaiming()
     }
 
     /// Opens the directory to read only: nothing in it changes. Any number of processes may do so at the same time, but

@@ -21,7 +21,7 @@ impl<E: Engine> Store<E> {
         let judged_ms = self.spaces.judged_ms();
         if self.published() > self.opened_at || judged_ms >= committer.times.record.bound_ms {
             committer.times.record.bound_ms = self.published().physical_ms().max(judged_ms) + 1;
-            committer.times.record.put(&mut batch);
+            self.put_record(&committer.times.record, &mut batch);
         }
         Ok(self.engine.write(&batch, true)?)
     }

@@ -1,5 +1,6 @@
-//! Collection of old versions, in steps of some milliseconds. A pass goes through all records, so it begins only when
-//! enough has been written since the last one for that to be worth it.
+//! Collection of old versions, in steps of some milliseconds. A pass goes through all records, so it begins when
+//! enough has been written since the last one, or else after a wait that grows with the number of records: one
+//! deletion may free megabytes, and a commit does not know.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -20,6 +21,10 @@ const WRITTEN_SHARE: u64 = 4;
 /// The same by size, for large values; and for each record that the last pass has read.
 const WRITTEN_BYTES_MIN: u64 = 64 << 20;
 const WRITTEN_BYTES_PER_RECORD: u64 = 1 << 10;
+/// Wait before a pass that few commits call for, at least; and for each record that the last pass has left, in
+/// microseconds, so that such passes take about a fiftieth of the time.
+const WAIT_MIN: Duration = Duration::from_secs(5);
+const WAIT_US_PER_RECORD: u64 = 20;
 /// Interval at which is looked whether a pass should begin.
 const IDLE: Duration = Duration::from_millis(500);
 /// Steps take this part of the time at most.
@@ -34,13 +39,20 @@ pub(crate) struct Collection {
     written_bytes: u64,
     seen: u64,
     has_begun: bool,
+    /// Records that the last pass has left, and the safe point up to which none of them is garbage.
+    left: u64,
+    quiet_up_to: Timestamp,
+    /// Since when there may be garbage that no pass has begun for.
+    waiting_since: Option<Instant>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Pass {
     safe_point: Timestamp,
     position: GcPosition,
     seen: u64,
+    removed: u64,
+    quiet_up_to: Timestamp,
 }
 
 /// Outcome of a step.
@@ -60,9 +72,11 @@ impl Collection {
     /// Those of the engine, and damaged records.
     pub(crate) fn step<E: Engine>(&mut self, store: &Store<E>) -> Result<Duration> {
         let began = Instant::now();
-        if self.pass.is_none() && self.is_worth_it(store) {
+        if self.pass.is_none() && (self.is_worth_it(store) || self.has_waited(store, began)) {
             let (written, written_bytes) = written(store);
-            self.pass = Pass::begin(store)?;
+            let quiet_up_to = if written == self.written { self.quiet_up_to } else { Timestamp::ZERO };
+            self.waiting_since = None;
+            self.pass = store.raise_safe_point(quiet_up_to)?.map(Pass::new);
             if self.pass.is_some() {
                 (self.written, self.written_bytes, self.has_begun) = (written, written_bytes, true);
             }
@@ -72,7 +86,8 @@ impl Collection {
             Step::Taken => {}
             Step::PutOff => return Ok(IDLE),
             Step::Ended => {
-                self.seen = pass.seen;
+                (self.seen, self.left) = (pass.seen, pass.seen.saturating_sub(pass.removed));
+                self.quiet_up_to = pass.quiet_up_to;
                 self.pass = None;
             }
         }
@@ -86,6 +101,15 @@ impl Collection {
             || written_bytes - self.written_bytes >= bytes_min
             || (store.may_have_garbage && !self.has_begun)
     }
+
+    /// True if there may have been garbage for long enough: of commits since the last pass, or kept by it for a reader.
+    fn has_waited<E: Engine>(&mut self, store: &Store<E>, now: Instant) -> bool {
+        if written(store).0 == self.written && self.quiet_up_to >= store.published() {
+            return false;
+        }
+        let wait = WAIT_MIN.max(Duration::from_micros(self.left.saturating_mul(WAIT_US_PER_RECORD)));
+        now.duration_since(*self.waiting_since.get_or_insert(now)) >= wait
+    }
 }
 
 /// Keys committed so far, and the size of their records.
@@ -95,31 +119,12 @@ fn written<E: Engine>(store: &Store<E>) -> (u64, u64) {
 }
 
 impl Pass {
-    /// Raises the safe point, and records it before anything below it is removed. `None` if it cannot rise.
-    fn begin<E: Engine>(store: &Store<E>) -> Result<Option<Self>> {
-        let mut committer = store.committer.lock();
-        if committer.refusal.is_some() {
-            return Ok(None);
-        }
-        let history_ms = u64::try_from(store.options.history.as_millis()).unwrap_or(u64::MAX);
-        let oldest = if history_ms == 0 {
-            Timestamp::MAX
-        } else {
-            let now_ms = committer.times.allocator.present_ms(store.clock.now());
-            Timestamp::compose(now_ms.saturating_sub(history_ms), 0)
-        };
-        let before = store.readers.safe_point();
-        let safe_point = store.readers.raise_safe_point(store.published().min(oldest));
-        if safe_point == before {
-            return Ok(None);
-        }
-        committer.times.record.safe_point = safe_point.0;
-        let mut batch = WriteBatch::new();
-        committer.times.record.put(&mut batch);
-        store.engine.write(&batch, false)?;
-        Ok(Some(Self { safe_point, ..Self::default() }))
+    fn new(safe_point: Timestamp) -> Self {
+        Self { safe_point, position: GcPosition::default(), seen: 0, removed: 0, quiet_up_to: Timestamp::MAX }
     }
+
     fn step<E: Engine>(&mut self, store: &Store<E>) -> Result<Step> {
+        let _upkeep = store.upkeep.lock();
         let gc = GcCommand {
             range: KeyRange::ALL,
             safe_point: self.safe_point,
@@ -133,6 +138,8 @@ impl Pass {
         }
         store.counters.collected.fetch_add(reply.removed, Ordering::Relaxed);
         self.seen += reply.seen;
+        self.removed += reply.removed;
+        self.quiet_up_to = self.quiet_up_to.min(reply.quiet_up_to);
         let Some(position) = reply.next else { return Ok(Step::Ended) };
         self.position = position;
         Ok(Step::Taken)
@@ -140,13 +147,99 @@ impl Pass {
 }
 
 impl<E: Engine> Store<E> {
-    /// Collects all that there is now, without a pause.
+    /// Raises the safe point, and records it before anything below it is removed. `None` if it cannot rise, or if
+    /// neither the last commit nor the history would let it pass `useless_up_to`.
+    fn raise_safe_point(&self, useless_up_to: Timestamp) -> Result<Option<Timestamp>> {
+        let mut committer = self.committer.lock();
+        let history_ms = u64::try_from(self.options.history.as_millis()).unwrap_or(u64::MAX);
+        let oldest = if history_ms == 0 {
+            Timestamp::MAX
+        } else {
+            let now_ms = committer.times.allocator.present_ms(self.clock.now());
+            Timestamp::compose(now_ms.saturating_sub(history_ms), 0)
+        };
+        let (before, wanted) = (self.readers.safe_point(), self.published().min(oldest));
+        if committer.refusal.is_some() || wanted <= useless_up_to {
+            return Ok(None);
+        }
+        let safe_point = self.readers.raise_safe_point(wanted);
+        if safe_point == before {
+            return Ok(None);
+        }
+        committer.times.record.safe_point = safe_point.0;
+        let mut batch = WriteBatch::new();
+        committer.times.record.put(&mut batch);
+        self.engine.write(&batch, false)?;
+        Ok(Some(safe_point))
+    }
+
+    /// Collects all that there is now, without a pause. That includes what a pass in the background has yet to reach.
     ///
     /// # Errors
     /// As [`Collection::step`].
     pub(crate) fn collect_all(&self) -> Result<()> {
-        let Some(mut pass) = Pass::begin(self)? else { return Ok(()) };
-        while pass.step(self)? != Step::Ended {}
-        Ok(())
+        let safe_point = {
+            // A step of a sweep holds the safe point back.
+            let _upkeep = self.upkeep.lock();
+            self.raise_safe_point(Timestamp::ZERO)?;
+            // The safe point rises and is recorded under this lock.
+            let committer = self.committer.lock();
+            if committer.refusal.is_some() {
+                return Ok(());
+            }
+            self.readers.safe_point()
+        };
+        let mut pass = Pass::new(safe_point);
+        loop {
+            match pass.step(self)? {
+                Step::Taken => {}
+                Step::PutOff => std::thread::sleep(Duration::from_millis(1)),
+                Step::Ended => return Ok(()),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nokv_engine::MemoryEngine;
+
+    use super::*;
+    use crate::Db;
+
+    /// Takes steps as the thread in the background would if the wait were over. Returns whether a pass began.
+    fn after_the_wait(collection: &mut Collection, db: &Db<MemoryEngine>) -> bool {
+        let before = db.store().readers.safe_point();
+        collection.waiting_since = Instant::now().checked_sub(WAIT_MIN);
+        collection.step(db.store()).unwrap();
+        while collection.pass.is_some() {
+            collection.step(db.store()).unwrap();
+        }
+        db.store().readers.safe_point() > before
+    }
+
+    #[test]
+    fn one_deletion_is_collected_as_soon_as_no_reader_needs_the_value() {
+        let (db, mut collection) = (Db::unkept(MemoryEngine::new()).unwrap(), Collection::default());
+        db.put("key", vec![7; 100_000]).unwrap();
+        let reader = db.snapshot();
+        db.delete("key").unwrap();
+        assert!(after_the_wait(&mut collection, &db));
+        assert_eq!(db.stats().unwrap().collected, 0);
+        drop(reader);
+        assert!(after_the_wait(&mut collection, &db), "though nothing was committed since");
+        assert_eq!(db.stats().unwrap().collected, 1);
+        assert!(!collection.has_waited(db.store(), Instant::now() + WAIT_MIN), "an idle store costs nothing");
+        assert_eq!(collection.waiting_since, None);
+    }
+
+    #[test]
+    fn a_call_collects_what_a_pass_in_the_background_has_not_reached() {
+        let db = Db::unkept(MemoryEngine::new()).unwrap();
+        db.put("key", "old").unwrap();
+        db.put("key", "new").unwrap();
+        db.store().raise_safe_point(Timestamp::ZERO).unwrap().unwrap();
+        db.collect_garbage().unwrap();
+        assert_eq!(db.stats().unwrap().collected, 1);
     }
 }

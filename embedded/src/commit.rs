@@ -24,6 +24,7 @@ use nokv_percolator::{
 use nokv_spaces::{Dropped, Space};
 
 use crate::builder::Durability;
+use crate::expiries::{Earliest, space_of};
 use crate::hot_keys::HotKeys;
 use crate::recent_commits::RecentCommits;
 use crate::store::Store;
@@ -129,7 +130,7 @@ impl<E: Engine> Store<E> {
         if let Some(hot_keys) = &mut committer.hot_keys {
             for Mutation { key, .. } in &mutations {
                 if let Some(retry_after) = hot_keys.refuse(key, now.steady_ms) {
-                    return Err(Error::HotKey { key: key.decode()?.into(), retry_after });
+                    return Err(Error::HotKey { key: shown(key)?, retry_after });
                 }
             }
         }
@@ -140,12 +141,15 @@ impl<E: Engine> Store<E> {
             self.prewrite(&view, mutations, start_ts)?
         };
         if next.record != committer.times.record {
-            next.record.put(&mut batch);
+            self.put_record(&next.record, &mut batch);
         }
+        let expiring = Earliest::among(&prewrite.mutations);
+        self.spaces.expiries.put(&expiring, &mut batch);
         self.newest.note(&batch);
         self.write_soon(&batch, began)?;
         self.counters.written_bytes.fetch_add(batch.encoded_bytes() as u64, Ordering::Relaxed);
         committer.times = next;
+        self.spaces.expiries.note(&expiring);
         if let Some(hot_keys) = &mut committer.hot_keys {
             hot_keys.count(prewrite.keys(), now.steady_ms);
         }
@@ -216,7 +220,7 @@ impl<E: Engine> Store<E> {
             if known.may_reach(key, read_at.next()) && newest_commit(view, key)?.is_some_and(|newest| newest > read_at)
             {
                 self.count_conflict();
-                return Err(Error::Conflict { key: key.decode()?.into() });
+                return Err(Error::Conflict { key: shown(key)? });
             }
         }
         Ok(())
@@ -231,12 +235,21 @@ impl<E: Engine> Store<E> {
             let Some(space) = Space::of_prefix(prefix).filter(|space| checked != Some(*space)) else { continue };
             let record = Key::encode(&Dropped { space, dropped_at_ms: 0 }.key());
             if known.may_reach(&record, self.opened_at.next()) && newest_commit(view, &record)?.is_some() {
-                return Err(Error::SpaceDropped { name: format!("number {}", space.id.0) });
+                return Err(Error::SpaceDropped { name: self.spaces.name_of_dropped(space) });
             }
             checked = Some(space);
         }
         Ok(())
     }
+}
+
+/// A key as its user wrote it: that of an entry without the prefix of its space.
+///
+/// # Errors
+/// If the key is damaged.
+pub(crate) fn shown(key: &Key) -> Result<Bytes> {
+    let key = Bytes::from(key.decode()?);
+    Ok(space_of(&key).and_then(|space| space.strip(&key)).unwrap_or(key))
 }
 
 /// A transaction, or a part of it, that is prewritten and committed at once.

@@ -1,17 +1,30 @@
-//! Giving space back at once, which otherwise happens by itself, as more is written.
-//! For after a large deletion, and before a copy is made.
+//! Giving disk space back: at once on request, for after a large deletion and before a copy is made,
+//! and otherwise by the engine's own thread while the store is idle.
 
 use std::ops::RangeBounds;
+use std::time::Duration;
 
 use nokv_engine::{Cf, Engine as _, KeyRange, WriteBatch};
 
 use crate::range::encoded_bounds;
 use crate::{Db, Error, Result};
 
+/// Interval over which the engine judges whether the store is idle.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+
 impl Db {
+    /// The last step of opening to write. Small files are merged here and not in the background, since the programs
+    /// that leave them end before a thread gets to it.
+    pub(crate) fn reclaiming(self) -> Result<Self> {
+        self.store().engine.merge_small_files();
+        self.store().engine.reclaim_when_idle(IDLE_INTERVAL)?;
+        Ok(self)
+    }
+
     /// Removes old versions, and writes the files that hold `bounds` anew, without what was deleted and replaced there.
     /// Needs room for them meanwhile, and takes about as long as to write what is left. What a snapshot or an open
-    /// transaction can still see stays.
+    /// transaction can still see stays. Values of 4 KiB and more are in files that are not ordered by key: if a tenth
+    /// of those would still be garbage, they are all rewritten.
     ///
     /// # Errors
     /// [`Error::ReadOnly`], [`Error::Disk`]; damaged data.
@@ -20,6 +33,8 @@ impl Db {
             return Err(Error::ReadOnly);
         }
         self.collect_garbage()?;
+        // The write-ahead log holds deleted values, too.
+        self.store().engine.flush()?;
         let (start, end) = encoded_bounds(bounds);
         for cf in [Cf::Default, Cf::Write] {
             self.store().engine.compact(cf, KeyRange::new(&start, &end));

@@ -17,7 +17,7 @@ pub enum Error {
     /// [`Db::update`](crate::Db::update) does so by itself.
     #[error("key \"{}\" was committed by another transaction in the meantime; begin again", key.escape_ascii())]
     Conflict {
-        /// The key.
+        /// The key; of an entry, its key in the space.
         key: Bytes,
     },
     /// More was committed since the transaction began than is remembered, so that nobody knows whether what it has
@@ -46,7 +46,7 @@ pub enum Error {
     /// was written.
     #[error("key \"{}\" is committed too often; try again in {} ms", key.escape_ascii(), retry_after.as_millis())]
     HotKey {
-        /// The key.
+        /// The key; of an entry, its key in the space.
         key: Bytes,
         /// Time after which it may be committed again.
         retry_after: Duration,

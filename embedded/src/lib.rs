@@ -60,9 +60,9 @@
 //! | `readers.rs`, `collect.rs` | who reads what is old, and removing what nobody does |
 //! | `keeper.rs`, `close.rs` | the thread in the background; the end |
 //! | `export.rs`, `load.rs` | pairs as a stream, and back; as finished tables, where nothing is yet |
-//! | `compact.rs` | giving space back at once |
+//! | `compact.rs` | giving disk space back, at once or while the store is idle |
 //! | `space.rs`, `space_views.rs` | spaces: parts of the store with keys of their own, and times to live |
-//! | `spaces.rs`, `sweep.rs` | the time by which entries end; removing them |
+//! | `spaces.rs`, `expiries.rs`, `sweep.rs` | the time by which entries expire; where one may have; removing them |
 //! | `newest_versions.rs` | the newest versions of keys that are read often, in memory |
 //! | `hot_keys.rs`, `written_sample.rs` | a limit on the commits of one key; the keys that are written most |
 //! | `limits.rs`, `error.rs`, `stats.rs` | bounds, errors, figures |
@@ -86,6 +86,7 @@ mod commit;
 mod compact;
 mod db;
 mod error;
+mod expiries;
 mod export;
 mod hot_keys;
 mod keeper;

@@ -44,7 +44,7 @@ impl<E: Engine> Store<E> {
         let mut next = committer.times.clone();
         let start_ts = self.draw(&mut next)?;
         let mut bound = WriteBatch::new();
-        next.record.put(&mut bound);
+        self.put_record(&next.record, &mut bound);
         self.engine.write(&bound, true)?;
         committer.times = next;
         let mut importer = self.engine.importer(NAME)?;

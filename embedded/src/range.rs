@@ -96,9 +96,13 @@ impl<E: Engine> Range<E> {
 
     /// Only the keys: large values are not read.
     pub fn keys(mut self) -> Keys<E> {
-        // What was read already has its values, which do no harm.
-        self.keys_only = true;
+        self.skip_values();
         Keys(self)
+    }
+
+    /// Leaves values empty from here on. Pairs that were read already, and a transaction's own writes, have theirs.
+    pub(crate) fn skip_values(&mut self) {
+        self.keys_only = true;
     }
 
     /// Reads the next page from the front of the rest, or from its back.

@@ -114,7 +114,7 @@ impl RecentCommits {
             commits.find(|(_, newest)| **newest > read_at).map(|(key, _)| key)
         };
         match read.keys.iter().find(is_newer).or_else(|| read.ranges.iter().find_map(within)) {
-            Some(key) => Err(Error::Conflict { key: key.decode()?.into() }),
+            Some(key) => Err(Error::Conflict { key: crate::commit::shown(key)? }),
             None => Ok(()),
         }
     }

@@ -97,6 +97,7 @@ impl<E: Engine> Db<E> {
         let dropped = self.update(|txn| {
             let Some(record) = txn.get_encoded(Key::encode(&key))? else { return Ok(None) };
             let space = named(name, Directory::SPACES.space(&record))?;
+            self.store().spaces.note_name(space, name);
             let dropped = Dropped { space, dropped_at_ms: self.store().present().physical_ms() };
             txn.write_reserved(&key, Write::Delete)?;
             txn.write_reserved(&dropped.key(), Write::Put(dropped.record()))?;
@@ -154,8 +155,8 @@ impl<E: Engine> Space<E> {
 
     /// The same for an entry that ends after `ttl`: from then on nobody sees it. The disk has it until it is swept.
     ///
-    /// After a crash it may end up to three seconds early. While the system's clock is behind what timestamps have
-    /// reached, because it was set back, time goes on an eighth slower.
+    /// After any number of crashes it may end up to three seconds early. While the system's clock is behind what
+    /// timestamps have reached, because it was set back, time goes on an eighth slower.
     ///
     /// # Errors
     /// [`InvalidInput::Ttl`] if that is zero, or outlasts all timestamps; else as [`Space::put`].
@@ -206,7 +207,6 @@ impl<E: Engine> Space<E> {
         }
         let store = self.db.store();
         let ends_at_ms = ttl.map(|ttl| end_of(ttl, store.present())).transpose().map_err(InvalidInput::Ttl)?;
-        ends_at_ms.into_iter().for_each(|ms| store.spaces.ends_at(ms));
         Ok(Write::Put(Value::bytes(value, ends_at_ms).encode()))
     }
 
@@ -227,6 +227,11 @@ impl<E: Engine> Space<E> {
             return Err(Error::SpaceDropped { name: self.name.to_string() });
         }
         Ok(())
+    }
+
+    /// True if it is known that none of the entries at `read_at` has expired by `now`.
+    pub(crate) fn are_all_live(&self, read_at: Timestamp, now: Timestamp) -> bool {
+        self.db.store().spaces.expiries.are_all_live(self.id, read_at, now)
     }
 
     /// The time by which its entries are judged in a snapshot.

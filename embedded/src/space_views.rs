@@ -204,6 +204,9 @@ pub struct SpaceRange<E: Engine = RocksEngine> {
     space: Space<E>,
     /// The time by which they are judged.
     at: Timestamp,
+    /// The moment that is read.
+    read_at: Timestamp,
+    skips_values: bool,
     /// Why there are none, until that was said.
     refusal: Option<Error>,
     pairs: Option<Range<E>>,
@@ -216,11 +219,16 @@ impl<E: Engine> SpaceRange<E> {
             Err(error) => (Timestamp::ZERO, Some(error)),
         };
         let pairs = refusal.is_none().then_some(pairs);
-        Self { space: space.clone(), at, refusal, pairs }
+        Self { space: space.clone(), at, read_at: snapshot.timestamp(), skips_values: false, refusal, pairs }
     }
 
-    /// Only the keys.
-    pub fn keys(self) -> impl DoubleEndedIterator<Item = Result<Bytes>> {
+    /// Only the keys. Large values are not read, unless the space may have entries that have expired and are not swept
+    /// yet: the time to live is stored with the value.
+    pub fn keys(mut self) -> impl DoubleEndedIterator<Item = Result<Bytes>> {
+        if self.space.are_all_live(self.read_at, self.at) {
+            self.skips_values = true;
+            self.pairs.iter_mut().for_each(Range::skip_values);
+        }
         self.map(|pair| pair.map(|(key, _)| key))
     }
 
@@ -243,6 +251,9 @@ impl<E: Engine> SpaceRange<E> {
 
     fn entry(&self, key: &Bytes, bytes: &Bytes) -> Result<Option<(Bytes, Bytes)>> {
         let key = self.space.id.strip(key).unwrap_or_default();
+        if self.skips_values && bytes.is_empty() {
+            return Ok(Some((key, Bytes::new())));
+        }
         Ok(read(&key, bytes, self.at)?.map(|(value, _)| (key, value)))
     }
 }

@@ -5,7 +5,7 @@
 //! commit's timestamp will not do for it, since nothing would end until the next commit.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use nokv_clock::{Allocator, ClockReading};
 use nokv_engine::{Engine, WriteBatch};
@@ -14,10 +14,8 @@ use nokv_spaces::Space;
 use parking_lot::Mutex;
 
 use crate::Result;
+use crate::expiries::Expiries;
 use crate::store::Store;
-
-/// Distance of a recorded bound from the time that it covers, in milliseconds.
-const WINDOW_MS: u64 = 3_000;
 
 /// State of the spaces of an open store.
 ///
@@ -31,20 +29,23 @@ pub(crate) struct Spaces {
     judged_ms: AtomicU64,
     /// The recorded bound, or an earlier one.
     covered_ms: AtomicU64,
-    /// No entry that is known of ends before.
-    soonest_end_ms: AtomicU64,
+    pub(crate) expiries: Expiries,
+    has_unswept_drop: AtomicBool,
     /// Spaces that were dropped since the store was opened, and when.
     dropped: Mutex<BTreeMap<Space, Timestamp>>,
+    names: Mutex<BTreeMap<Space, String>>,
 }
 
 impl Spaces {
-    pub(crate) fn new(bound_ms: u64, now: ClockReading) -> Self {
+    pub(crate) fn new(bound_ms: u64, now: ClockReading, expiries: Expiries) -> Self {
         Self {
             clock: Mutex::new(Allocator::starting_at(bound_ms, now)),
             judged_ms: AtomicU64::new(0),
             covered_ms: AtomicU64::new(bound_ms),
-            // Nobody knows what the last process left.
-            soonest_end_ms: AtomicU64::new(0),
+            expiries,
+            // The last process may have left one.
+            has_unswept_drop: AtomicBool::new(true),
+            names: Mutex::default(),
             dropped: Mutex::default(),
         }
     }
@@ -60,24 +61,28 @@ impl Spaces {
         self.judged_ms.load(Ordering::Relaxed)
     }
 
-    /// Notes that an entry ends then.
-    pub(crate) fn ends_at(&self, ms: u64) {
-        self.soonest_end_ms.fetch_min(ms, Ordering::Relaxed);
+    /// True if a dropped space may have entries that no sweep has met.
+    pub(crate) fn has_unswept_drop(&self) -> bool {
+        self.has_unswept_drop.load(Ordering::SeqCst)
     }
 
-    /// True if an entry may have ended by then.
-    pub(crate) fn may_have_ended(&self, now: Timestamp) -> bool {
-        self.soonest_end_ms.load(Ordering::Relaxed) <= now.physical_ms()
+    pub(crate) fn set_unswept_drop(&self, is_there: bool) {
+        self.has_unswept_drop.store(is_there, Ordering::SeqCst);
     }
 
-    /// Forgets what ends when: it is about to be looked up.
-    pub(crate) fn forget_ends(&self) {
-        self.soonest_end_ms.store(u64::MAX, Ordering::Relaxed);
+    /// Keeps the name of a space that is about to be dropped, for the commits that then fail.
+    pub(crate) fn note_name(&self, space: Space, name: &str) {
+        self.names.lock().insert(space, name.to_owned());
+    }
+
+    /// The name of a space that was dropped since the store was opened.
+    pub(crate) fn name_of_dropped(&self, space: Space) -> String {
+        self.names.lock().get(&space).cloned().unwrap_or_default()
     }
 
     pub(crate) fn note_dropped(&self, space: Space, at: Timestamp) {
         self.dropped.lock().insert(space, at);
-        self.ends_at(0);
+        self.set_unswept_drop(true);
     }
 
     /// True if whoever reads at `at` does so after the space was dropped.
@@ -115,8 +120,8 @@ impl<E: Engine> Store<E> {
         }
         let mut batch = WriteBatch::new();
         let mut record = committer.times.record;
-        record.bound_ms = judged_ms.saturating_add(WINDOW_MS);
-        record.put(&mut batch);
+        record.bound_ms = committer.times.allocator.bound_covering(judged_ms, self.clock.now());
+        self.put_record(&record, &mut batch);
         if self.engine.try_write(&batch)? {
             committer.times.allocator.bound_is_durable(record.bound_ms);
             committer.times.record = record;
@@ -158,6 +163,24 @@ mod tests {
         assert!(session(&db).get("alice").unwrap().is_some());
         std::thread::sleep(Duration::from_millis(400));
         assert_eq!(session(&db).get("alice").unwrap(), None);
+    }
+
+    #[test]
+    fn crashes_do_not_make_entries_expire_early() {
+        let mut engine = MemoryEngine::new();
+        for round in 0..40 {
+            let db = Db::unkept(engine.clone()).unwrap();
+            if round % 2 == 0 {
+                session(&db).put("alice", "1").unwrap();
+            } else {
+                assert!(session(&db).get("alice").unwrap().is_some());
+                db.store().record_present().unwrap();
+            }
+            engine = engine.crash(engine.unsynced_batches());
+            let lead_ms = db.store().present().physical_ms().saturating_sub(db.store().clock.now().wall_ms);
+            // A store in memory can start in less than the millisecond that each start takes from the clock.
+            assert!(lead_ms <= 3_000 + round, "{lead_ms} ms ahead after {round} crashes");
+        }
     }
 
     /// What has once been seen as expired stays so, whatever the clock shows after a crash.

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use crate::builder::Options;
 use crate::commit::{Committer, Times};
+use crate::expiries::Expiries;
 use crate::hot_keys::HotKeys;
 use crate::newest_versions::NewestVersions;
 use crate::readers::Readers;
@@ -37,6 +38,9 @@ pub(crate) struct Store<E: Engine> {
     pub(crate) spaces: Spaces,
     pub(crate) syncs: Syncs,
     pub(crate) counters: Counters,
+    /// Held for a step of a collection or a sweep, whose view would keep what another step removes. Taken before
+    /// the lock of the committer.
+    pub(crate) upkeep: Mutex<()>,
     /// One commit at a time.
     pub(crate) committer: Mutex<Committer>,
     pub(crate) newest: Arc<NewestVersions>,
@@ -69,6 +73,7 @@ impl<E: Engine> Store<E> {
         let safe_point = Timestamp(record.safe_point);
         // The last timestamp that may have been given out before.
         let opened_at = Timestamp(Timestamp::compose(record.bound_ms, 0).0.saturating_sub(1)).max(safe_point);
+        let expiries = Expiries::load(&engine, record.bound_ms, opened_at)?;
         Ok(Self {
             committer: Mutex::new(Committer {
                 times: Times { allocator: Allocator::starting_at(record.bound_ms, clock.now()), record },
@@ -86,7 +91,8 @@ impl<E: Engine> Store<E> {
             clock,
             readers: Arc::new(Readers::new(safe_point)),
             transactions: Arc::new(Readers::new(Timestamp::ZERO)),
-            spaces: Spaces::new(record.bound_ms, clock.now()),
+            spaces: Spaces::new(record.bound_ms, clock.now(), expiries),
+            upkeep: Mutex::new(()),
             syncs: Syncs::default(),
             counters: Counters::default(),
             opened_at,

@@ -12,17 +12,19 @@ use nokv_percolator::Key;
 use nokv_spaces::{AccountId, Dropped, Space, Value};
 
 use crate::commit::Write;
+use crate::expiries::{Survey, space_of};
+use crate::range::behind;
 use crate::store::Store;
 use crate::{Db, Durability, Error, Range, Result, Snapshot};
 
-/// Entries of a step.
+/// A step ends after so many entries, or so many bytes of them: the same thread syncs buffered commits.
 const PAGE_ROWS: usize = 512;
+const PAGE_BYTES: usize = 1 << 20;
 /// Steps take this part of the time at most.
 const TIME_SHARE: u32 = 20;
 /// Interval at which is looked whether there is something to do.
 const IDLE: Duration = Duration::from_secs(1);
-/// A pass begins after this time, even if no entry is known that may have expired: a transaction that took long may
-/// have written one behind the last.
+/// A pass begins after this time even if no entry has expired, to remove the records of dropped spaces.
 const PASS_AT_LEAST: Duration = Duration::from_secs(3_600);
 /// Times that a page is read again because of others, before it is left for the next pass.
 const ATTEMPTS: u32 = 5;
@@ -34,11 +36,12 @@ pub(crate) struct Sweeper {
     last_began: Option<Instant>,
 }
 
-/// One way through all spaces.
+/// One way through the spaces that were dropped, and those in which an entry may have expired.
 #[derive(Debug)]
 struct Pass {
     /// What is to be looked through, the next at the end.
     parts: Vec<Part>,
+    survey: Survey,
     attempts: u32,
     removed: u64,
 }
@@ -56,6 +59,8 @@ struct Part {
 struct Page<E: Engine> {
     snapshot: Snapshot<E>,
     expired: Vec<Bytes>,
+    /// The entries that expire later.
+    later: Vec<(Space, u64)>,
     /// Where the rest begins, if there is one.
     next: Option<Bytes>,
 }
@@ -76,7 +81,8 @@ impl Sweeper {
             let since = self.last_began.map(|last| last.elapsed());
             let is_due = since.is_none_or(|since| since >= store.options.sweep_interval);
             let is_overdue = since.is_some_and(|since| since >= PASS_AT_LEAST);
-            if !is_due || !(is_overdue || store.spaces.may_have_ended(store.present())) {
+            let has_work = || store.spaces.has_unswept_drop() || store.spaces.expiries.is_any_due(store.present());
+            if !is_due || !(is_overdue || has_work()) {
                 return Ok(IDLE.min(store.options.sweep_interval));
             }
             self.pass = Some(Pass::begin(store)?);
@@ -96,9 +102,14 @@ impl Sweeper {
 
 impl Pass {
     fn begin<E: Engine>(store: &Store<E>) -> Result<Self> {
-        store.spaces.forget_ends();
-        let (start, end) = Space::all_entries(AccountId::NONE);
-        let mut parts = vec![Part { start, end, dropped: None }];
+        let _upkeep = store.upkeep.lock();
+        store.spaces.set_unswept_drop(false);
+        let survey = store.begin_survey();
+        let ranges = match &survey.spaces {
+            Some(spaces) => spaces.iter().map(|space| space.prefix_range(&[])).collect(),
+            None => vec![Space::all_entries(AccountId::NONE)],
+        };
+        let mut parts: Vec<_> = ranges.into_iter().map(|(start, end)| Part { start, end, dropped: None }).collect();
         for pair in Range::of_space(store.snapshot(), Dropped::all(AccountId::NONE)) {
             let (key, record) = pair?;
             // What a newer version has written is its business.
@@ -106,11 +117,12 @@ impl Pass {
             let (start, end) = dropped.space.prefix_range(&[]);
             parts.push(Part { start, end, dropped: Some(dropped) });
         }
-        Ok(Self { parts, attempts: 0, removed: 0 })
+        Ok(Self { parts, survey, attempts: 0, removed: 0 })
     }
 
     /// Takes a step, and returns whether there is another.
     fn step<E: Engine>(&mut self, store: &Store<E>) -> Result<bool> {
+        let _upkeep = store.upkeep.lock();
         let Some(part) = self.parts.last_mut() else { return Ok(false) };
         let page = Page::read(store, part)?;
         match page.remove(store) {
@@ -120,16 +132,23 @@ impl Pass {
                 return Ok(true);
             }
             // They are still there for the next pass.
-            Err(Error::Conflict { .. }) => store.spaces.ends_at(0),
+            Err(Error::Conflict { .. }) if part.dropped.is_some() => store.spaces.set_unswept_drop(true),
+            Err(Error::Conflict { .. }) => {
+                page.expired.iter().filter_map(|key| space_of(key)).for_each(|space| self.survey.left.lower(space, 0));
+            }
             Err(error) => return Err(error),
         }
         self.attempts = 0;
+        page.later.iter().for_each(|(space, ms)| self.survey.left.lower(*space, *ms));
         match page.next {
             Some(next) => part.start = next,
             None => {
                 part.dropped.into_iter().try_for_each(|dropped| forget(store, &dropped))?;
                 self.parts.pop();
             }
+        }
+        if self.parts.is_empty() {
+            store.end_survey(&self.survey)?;
         }
         Ok(!self.parts.is_empty())
     }
@@ -139,20 +158,25 @@ impl<E: Engine> Page<E> {
     fn read(store: &Store<E>, part: &Part) -> Result<Self> {
         let snapshot = store.snapshot();
         let now_ms = snapshot.present().physical_ms();
-        let mut page = Self { snapshot: snapshot.clone(), expired: Vec::new(), next: None };
-        let entries = Range::of_space(snapshot, (part.start.clone(), part.end.clone()));
-        for (count, pair) in entries.enumerate() {
+        let mut page = Self { snapshot: snapshot.clone(), expired: Vec::new(), later: Vec::new(), next: None };
+        let mut entries = Range::of_space(snapshot, (part.start.clone(), part.end.clone()));
+        if part.dropped.is_some() {
+            entries.skip_values();
+        }
+        let mut read_bytes = 0;
+        for (rows, pair) in (1..).zip(entries) {
             let (key, bytes) = pair?;
-            if count == PAGE_ROWS {
-                page.next = Some(key);
-                break;
-            }
+            read_bytes += key.len() + bytes.len();
+            page.next = (rows == PAGE_ROWS || read_bytes >= PAGE_BYTES).then(|| behind(&key).into());
             // What is no value may be somebody's: whoever reads it gets an error.
             let ends_at_ms = Value::decode(&bytes).ok().and_then(|value| value.ends_at_ms);
             if part.dropped.is_some() || ends_at_ms.is_some_and(|ms| ms <= now_ms) {
                 page.expired.push(key);
             } else {
-                ends_at_ms.into_iter().for_each(|ms| store.spaces.ends_at(ms));
+                page.later.extend(space_of(&key).zip(ends_at_ms));
+            }
+            if page.next.is_some() {
+                break;
             }
         }
         Ok(page)
@@ -197,6 +221,18 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn a_step_reads_about_a_megabyte_however_large_the_values_are() {
+        let db = Db::unkept(MemoryEngine::new()).unwrap();
+        let files = db.space("files").unwrap();
+        for key in 0..8u8 {
+            files.put_with_ttl([key], vec![key; 600 << 10], Duration::from_secs(3_600)).unwrap();
+        }
+        let (start, end) = files.id.prefix_range(&[]);
+        let page = Page::read(db.store(), &Part { start, end, dropped: None }).unwrap();
+        assert_eq!((page.later.len(), page.next), (2, Some(files.id.key(&[1, 0]))));
+    }
+
     /// Between reading and removing somebody may log in again.
     #[test]
     fn an_entry_that_was_written_anew_meanwhile_stays() {
@@ -208,7 +244,8 @@ mod tests {
         }
         let (mut pass, page) = loop {
             let pass = Pass::begin(db.store()).unwrap();
-            let page = Page::read(db.store(), &pass.parts[0]).unwrap();
+            let Some(part) = pass.parts.first() else { continue };
+            let page = Page::read(db.store(), part).unwrap();
             if page.expired.len() == 2 {
                 break (pass, page);
             }

@@ -12,6 +12,7 @@
 //! | `serializable.rs` | what serializable transactions may have read |
 //! | `kills.rs`, `power.rs` | what is left of a process that was killed, and after a power cut |
 //! | `spaces.rs` | spaces, and entries that end |
+//! | `reclaiming.rs` | disk space that comes back, files that stay few, and values that are not read |
 //! | `stalls.rs` | a disk that cannot keep up, and keys that are written too often |
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "a test may fail by panicking")]
 #![allow(missing_docs, reason = "nothing here is used from outside")]
@@ -26,6 +27,7 @@ mod loads;
 mod model;
 mod newest;
 mod power;
+mod reclaiming;
 mod serializable;
 mod spaces;
 mod stalls;

@@ -3,7 +3,9 @@
 
 use std::time::{Duration, SystemTime};
 
-use nokv_embedded::{Bytes, Db, Engine, Error, InvalidInput, InvalidTtl, Result, RocksEngine, Space};
+use nokv_embedded::{
+    Bytes, Db, Engine, Error, InvalidInput, InvalidTtl, Isolation, MemoryEngine, Result, RocksEngine, Space,
+};
 
 const SHORT: Duration = Duration::from_millis(500);
 const LONG: Duration = Duration::from_secs(60);
@@ -53,7 +55,7 @@ fn an_entry_is_there_until_its_time_is_over_and_one_snapshot_never_changes_its_m
 /// Whoever reads the past sees what was there, though it has expired since.
 #[test]
 fn an_entry_has_expired_as_of_the_moment_that_is_read() {
-    let db = Db::in_memory().unwrap();
+    let db = Db::builder("").history(LONG).over(MemoryEngine::new()).unwrap();
     let sessions = db.space("sessions").unwrap();
     sessions.put_with_ttl("alice", "1", SHORT).unwrap();
     let (then, ended) = (SystemTime::now(), SystemTime::now() + SHORT * 2);
@@ -121,13 +123,31 @@ fn a_transaction_on_a_space_conflicts_as_any_other() {
     bob.space(&locks).insert_with_ttl("door", "bob", LONG).unwrap();
     carol.space(&locks).insert("door", "carol").unwrap();
     bob.commit().unwrap();
-    assert!(matches!(carol.commit(), Err(Error::Conflict { .. })));
+    assert_eq!(carol.commit(), Err(Error::Conflict { key: "door".into() }));
     let (mut one, mut other) = (db.begin(), db.begin());
     assert_eq!(one.space(&locks).get_for_update("door").unwrap().unwrap(), "bob");
     other.space(&locks).delete("door").unwrap();
     other.commit().unwrap();
     one.put("decided", "bob has it").unwrap();
     assert!(matches!(one.commit(), Err(Error::Conflict { .. })));
+}
+
+#[test]
+fn errors_and_figures_name_an_entry_by_its_key_in_the_space() {
+    let builder = Db::builder("").isolation(Isolation::Serializable).key_writes_max(1_000);
+    let db = builder.over(MemoryEngine::new()).unwrap();
+    let locks = db.space("locks").unwrap();
+    let mut reader = db.begin();
+    reader.space(&locks).get("door").unwrap();
+    reader.put("decided", "nobody has it").unwrap();
+    (0..900).for_each(|_| _ = locks.put("door", "alice").unwrap());
+    assert_eq!(reader.commit(), Err(Error::Conflict { key: "door".into() }));
+    assert_eq!(db.stats().unwrap().most_written[0].0, "door");
+
+    let db = Db::builder("").key_writes_max(1).over(MemoryEngine::new()).unwrap();
+    let locks = db.space("locks").unwrap();
+    let refused = (0..1_000).find_map(|_| locks.put("door", "alice").err());
+    assert!(matches!(&refused, Some(Error::HotKey { key, .. }) if key == "door"), "{refused:?}");
 }
 
 #[test]
@@ -164,7 +184,7 @@ fn a_transaction_that_meets_a_dropped_space_at_its_end_writes_nothing() {
     txn.put("order", "see the cart").unwrap();
     txn.space(&carts).put("1", "two apples").unwrap();
     db.drop_space("carts").unwrap();
-    assert!(matches!(txn.commit(), Err(Error::SpaceDropped { .. })));
+    assert_eq!(txn.commit(), Err(Error::SpaceDropped { name: "carts".to_owned() }));
     assert_eq!(db.get("order").unwrap(), None);
 }
 

@@ -21,6 +21,7 @@ mod pages;
 #[allow(dead_code, reason = "each test program uses another part of it")]
 #[path = "../process/mod.rs"]
 mod process;
+mod reclaim;
 mod safe_point;
 mod spaces;
 mod timestamps;

@@ -1,0 +1,65 @@
+//! Fills a cluster with values that do not compress, and deletes them, for `scripts/scenarios/reclaim.sh`.
+//!
+//! ```text
+//! reclaim_load ADDRESS keys|range COUNT BYTES
+//! ```
+//! It prints `filled`, and deletes after a line on standard input: key by key, or the whole range. It prints
+//! `deleted`, and after another line checks that exactly the one key outside the range is left.
+
+use nokv_client::blocking::Client;
+use nokv_client::{Options, ScanRange};
+
+type Fallible<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+/// Size of the values of one transaction.
+const COMMIT_BYTES: usize = 1 << 20;
+
+fn main() -> Fallible<()> {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let [address, how, count, bytes] = &arguments[..] else {
+        return Err("usage: reclaim_load ADDRESS keys|range COUNT BYTES".into());
+    };
+    let (count, bytes): (usize, usize) = (count.parse()?, bytes.parse()?);
+    let client = Client::connect_to_cluster([address.clone()], Options::default())?;
+    let numbers: Vec<usize> = (0..count).collect();
+    let commits = || numbers.chunks(COMMIT_BYTES.div_ceil(bytes.max(1)));
+    let key = |number: &usize| format!("load/{number:010}");
+    client.put("stays", value_of(count, bytes))?;
+    for part in commits() {
+        client.update(|txn| part.iter().try_for_each(|number| txn.put(key(number), value_of(*number, bytes))))?;
+    }
+    report("filled")?;
+    match how.as_str() {
+        "range" => _ = client.block_on(client.client().delete_range("load/".."load0"))?,
+        "keys" => {
+            for part in commits() {
+                client.update(|txn| part.iter().try_for_each(|number| txn.delete(key(number))))?;
+            }
+        }
+        other => return Err(format!("unknown way to delete {other}: keys or range").into()),
+    }
+    report("deleted")?;
+    if client.scan(ScanRange::new("a", "z"), 2)? != [("stays".into(), value_of(count, bytes).into())] {
+        return Err("the keys that are left are wrong".into());
+    }
+    Ok(())
+}
+
+/// Prints a line, and waits for one.
+fn report(step: &str) -> Fallible<()> {
+    println!("{step}");
+    std::io::stdin().read_line(&mut String::new())?;
+    Ok(())
+}
+
+fn value_of(number: usize, bytes: usize) -> Vec<u8> {
+    // Marsaglia's xorshift.
+    let mut state = (number as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let word = || {
+        state ^= state << 13;
+        state ^= state >> 7;
+        state ^= state << 17;
+        state.to_le_bytes()
+    };
+    std::iter::repeat_with(word).flatten().take(bytes).collect()
+}

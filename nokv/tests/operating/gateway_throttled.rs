@@ -1,49 +1,72 @@
-//! Connections whose share is used up: what is refused must not leave them in a state that their client does not know.
-//! A pool hands them to somebody else, who would write into another database, or into a transaction that never ends.
+//! Connections that are over their rate limit: a refusal must not leave them in a state that their client does not
+//! know. A pool hands them to another caller, who would write into another database, or into an open transaction.
+//!
+//! No assertion depends on the speed of the machine. A test that needs a refusal exceeds the limit by hours. The one
+//! test that needs a refusal and then service repeats the request until it is refused, and waits as long as it says.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tempfile::TempDir;
 
 use crate::gateway::{Connection, Gateway};
 use crate::node::Node;
 
-/// Uses up some seconds of 10,000 bytes each, in the name of all who come from this address.
+/// A node, a gateway that allows so many bytes a second, and a gateway without a limit.
+fn start(dir: &TempDir, bytes: &str) -> (Node, Gateway, Gateway) {
+    let node = Node::start(dir.path(), &["--status-addr", "off"]);
+    let (limited, free) = (Gateway::with(&node, &["--address-bytes", bytes]), Gateway::start(&node));
+    (node, limited, free)
+}
+
+/// Uses up 100,000 bytes of the limit of this address.
 fn use_up(gateway: &Gateway) {
-    let text = "x".repeat(20_000);
+    let text = "x".repeat(50_000);
     assert_eq!(gateway.connect().ask(&format!("ECHO {text}")), text);
 }
 
-/// The reply once there is a share again.
-fn ask_later(connection: &mut Connection, line: &str) -> String {
-    let began = Instant::now();
-    loop {
-        let reply = connection.ask(line);
-        if !reply.starts_with("-THROTTLED retry in ") {
-            return reply;
-        }
-        assert!(began.elapsed() < Duration::from_secs(60), "it waits for ever");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+/// Puts a limit of 500 bytes a second out of reach for more than an hour.
+fn use_up_for_good(gateway: &Gateway) {
+    (0..20).for_each(|_| use_up(gateway));
+}
+
+/// The time to wait, if the reply is a refusal.
+fn wait_of(reply: &str) -> Option<Duration> {
+    let ms = reply.strip_prefix("-THROTTLED retry in ")?.strip_suffix(" ms")?;
+    Some(Duration::from_millis(ms.parse().unwrap()))
+}
+
+#[track_caller]
+fn refused(connection: &mut Connection, line: &str) -> Duration {
+    let reply = connection.ask(line);
+    wait_of(&reply).unwrap_or_else(|| panic!("not throttled: {reply}"))
 }
 
 #[test]
 fn a_throttled_exec_ends_the_transaction() {
     let dir = TempDir::new().unwrap();
-    let node = Node::start(dir.path(), &["--status-addr", "off"]);
-    let gateway = Gateway::with(&node, &["--address-bytes", "10000"]);
+    let (_node, gateway, free) = start(&dir, "500");
     let mut connection = gateway.connect();
     connection.expect(&[("SET a 1", "+OK"), ("WATCH a", "+OK"), ("MULTI", "+OK"), ("SET a 2", "+QUEUED")]);
-    use_up(&gateway);
+    use_up_for_good(&gateway);
     let refused = connection.ask("EXEC");
     assert!(refused.starts_with("-EXECABORT Transaction discarded because of: THROTTLED retry in "), "{refused}");
-    assert_eq!(ask_later(&mut connection, "GET a"), "1", "it is over, and nothing was written");
+    connection.expect(&[("DISCARD", "-ERR DISCARD without MULTI")]);
+    assert_eq!(free.connect().ask("GET a"), "1");
+}
 
-    // A command that was refused on the way spoils the rest, as in Redis.
-    connection.expect(&[("MULTI", "+OK"), ("SET a 2", "+QUEUED")]);
-    use_up(&gateway);
-    assert!(connection.ask("SET a 3").starts_with("-THROTTLED"));
-    assert_eq!(ask_later(&mut connection, "SET a 4"), "+QUEUED");
+#[test]
+fn a_throttled_command_aborts_its_transaction_and_service_resumes() {
+    let dir = TempDir::new().unwrap();
+    let (_node, gateway, _) = start(&dir, "50000");
+    let mut connection = gateway.connect();
+    connection.expect(&[("SET a 1", "+OK"), ("MULTI", "+OK"), ("SET a 2", "+QUEUED")]);
+    let wait = (0..100).find_map(|_| {
+        use_up(&gateway);
+        wait_of(&connection.ask("SET a 3"))
+    });
+    // The margin pays for the commands that follow. A slow machine only makes it larger.
+    std::thread::sleep(wait.unwrap() + Duration::from_millis(100));
+    connection.expect(&[("SET a 4", "+QUEUED")]);
     connection.expect(&[("EXEC", "-EXECABORT Transaction discarded because of previous errors."), ("GET a", "1")]);
     connection.expect(&[("MULTI", "+OK"), ("SET a 2", "+QUEUED")]);
     let refused = "-EXECABORT Transaction discarded because of: ERR wrong number of arguments for 'exec' command";
@@ -51,35 +74,32 @@ fn a_throttled_exec_ends_the_transaction() {
 }
 
 #[test]
-fn a_value_larger_than_a_share_gets_in_once_there_is_any() {
+fn a_value_larger_than_the_limit_is_served_and_a_refused_one_is_not_counted() {
     let dir = TempDir::new().unwrap();
-    let node = Node::start(dir.path(), &["--status-addr", "off"]);
-    let gateway = Gateway::with(&node, &["--address-bytes", "10000"]);
+    let (_node, gateway, _) = start(&dir, "10");
     let mut connection = gateway.connect();
-    let set = format!("SET a {}", "x".repeat(30_000));
+    let set = format!("SET a {}", "x".repeat(60_000));
     connection.expect(&[(&set, "+OK")]);
-    assert!(connection.ask(&set).starts_with("-THROTTLED"));
-    assert_eq!(ask_later(&mut connection, &set), "+OK", "what was refused does not count");
+    let (first, second) = (refused(&mut connection, &set), refused(&mut connection, &set));
+    // The first refusal itself has some thirty bytes; the value would add 6,000 seconds.
+    assert!(second < first + Duration::from_secs(10), "{first:?}, then {second:?}");
 }
 
 #[test]
-fn what_a_connection_has_chosen_holds_although_its_share_is_used_up() {
+fn commands_that_change_the_connection_are_served_over_the_limit() {
     let dir = TempDir::new().unwrap();
-    let node = Node::start(dir.path(), &["--status-addr", "off"]);
-    let gateway = Gateway::with(&node, &["--address-bytes", "10000"]);
+    let (_node, gateway, _) = start(&dir, "500");
     let mut connection = gateway.connect();
     connection.expect(&[("SET a home", "+OK"), ("MULTI", "+OK"), ("SET a 1", "+QUEUED")]);
-    use_up(&gateway);
+    use_up_for_good(&gateway);
     connection.expect(&[("DISCARD", "+OK"), ("SELECT 3", "+OK"), ("WATCH a", "+OK"), ("UNWATCH", "+OK")]);
     connection.expect(&[("CLIENT SETNAME me", "+OK"), ("CLIENT GETNAME", "me"), ("PING", "+PONG")]);
-    assert!(connection.ask("GET a").starts_with("-THROTTLED"), "only what asks for keys waits");
-    assert_eq!(ask_later(&mut connection, "GET a"), "$-1", "this is another database");
-    use_up(&gateway);
+    refused(&mut connection, "GET a");
+    assert!(connection.ask("CLIENT INFO").contains(" db=3"));
     connection.expect(&[("AUTH shop any", "+OK"), ("RESET", "+RESET"), ("MULTI", "+OK")]);
-    assert!(connection.ask("GET a").starts_with("-THROTTLED"));
+    refused(&mut connection, "GET a");
     connection.expect(&[("DISCARD", "+OK")]);
     assert!(connection.ask("HELLO 3").contains("proto :3"));
-    assert_eq!(ask_later(&mut connection, "GET a"), "home");
-    use_up(&gateway);
+    assert!(connection.ask("CLIENT INFO").contains(" db=0"));
     connection.expect(&[("QUIT", "+OK")]);
 }

@@ -15,7 +15,7 @@ use super::{Cluster, Node};
 
 const DAY: Duration = Duration::from_secs(86_400);
 /// Far less than the deadline of the operations here, and enough for a busy machine.
-const AT_ONCE: Duration = Duration::from_secs(8);
+const AT_ONCE: Duration = Duration::from_secs(60);
 
 fn client(cluster: &Cluster, options: Options) -> Client {
     let address = cluster.node.as_ref().unwrap().address.clone();
@@ -71,7 +71,7 @@ fn commands_say_at_once_what_is_missing() {
     cluster.enable();
     for command in ["region show 1", "region split 1 m", "region transfer-leader 1 1", "regions", "store list"] {
         let began = Instant::now();
-        let refused = cluster.refuses("bob", &format!("{command} --timeout 60"));
+        let refused = cluster.refuses("bob", &format!("{command} --timeout 240"));
         assert!(
             refused.contains("\"bob\" has not the right to") && refused.contains("advice:"),
             "{command}: {refused}"

@@ -3,6 +3,8 @@
 
 use mlua::{Lua, Table, Variadic};
 
+use super::variadic;
+
 fn low(number: f64) -> i32 {
     // As the original: fractions are rounded, and what is above 32 bits is cut off.
     (number.round_ties_even().rem_euclid(4_294_967_296.0) as u64) as u32 as i32
@@ -29,7 +31,7 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
         let combined = move |_: &Lua, (first, others): (f64, Variadic<f64>)| {
             Ok(others.iter().fold(low(first), |result, number| run(result, low(*number))))
         };
-        library.set(name, lua.create_function(combined)?)
+        library.set(name, variadic::function(lua, combined)?)
     };
     all("band", |one, other| one & other)?;
     all("bor", |one, other| one | other)?;

@@ -11,6 +11,7 @@
 //! | `run.rs` | running a script: its state, its bounds, how it ends |
 //! | `prelude.lua` | what scripts find: `redis`, `cjson`, `cmsgpack`, `struct`, `bit`, and what they do not find |
 //! | `values.rs` | replies as values of Lua, and values as replies |
+//! | `variadic.rs` | the limit on the number of arguments of a function |
 //! | `json.rs`, `msgpack.rs`, `structs.rs`, `bits.rs` | the libraries `cjson`, `cmsgpack`, `struct` and `bit` |
 
 mod bits;
@@ -19,6 +20,7 @@ mod msgpack;
 mod run;
 mod structs;
 mod values;
+mod variadic;
 
 #[cfg(test)]
 mod tests;

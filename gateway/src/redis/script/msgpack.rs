@@ -5,6 +5,7 @@ use bytes::{Buf as _, BufMut as _};
 use mlua::{Lua, MultiValue, String as Text, Table, Value};
 
 use super::values::Keys;
+use super::variadic;
 
 /// Tables within tables; what is deeper is nil.
 const DEPTH_MAX: usize = 16;
@@ -16,7 +17,7 @@ const RESULTS_MAX: usize = 7_000;
 
 pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     let library = lua.create_table()?;
-    library.set("pack", lua.create_function(pack)?)?;
+    library.set("pack", variadic::function(lua, pack)?)?;
     library.set("unpack", lua.create_function(|lua, text: Text| Ok(unpack(lua, &text, 0, None)?.1))?)?;
     let some = |lua: &Lua, text: &Text, limit: i64, offset: Option<i64>| {
         if (limit, offset.unwrap_or(0)) == (0, 0) {

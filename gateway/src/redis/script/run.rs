@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::super::reply::Reply;
 use super::super::server_commands::REDIS_VERSION;
-use super::{bits, json, msgpack, structs, values};
+use super::{bits, json, msgpack, structs, values, variadic};
 
 /// Memory of a script.
 const BYTES_MAX: usize = 64 << 20;
@@ -138,20 +138,20 @@ fn api(lua: &Lua, script: &Script, calls: &mpsc::Sender<Asked>, is_third: &Rc<Ce
     let (calls_too, third_too) = (calls.clone(), third.clone());
     api.set(
         "call",
-        lua.create_function(move |lua, args| match call(&args, &calls)? {
+        variadic::function(lua, move |lua, args| match call(&args, &calls)? {
             Reply::Error(text) => Err(mlua::Error::RuntimeError(text)),
             reply => values::to_lua(lua, reply, third.get()),
         })?,
     )?;
     api.set(
         "pcall",
-        lua.create_function(move |lua, args| values::to_lua(lua, call(&args, &calls_too)?, third_too.get()))?,
+        variadic::function(lua, move |lua, args| values::to_lua(lua, call(&args, &calls_too)?, third_too.get()))?,
     )?;
     api.set("text", lua.create_function(|_, failure: Value| Ok(text_of(&failure)))?)?;
     let third = is_third.clone();
     api.set(
         "setresp",
-        lua.create_function(move |lua, args: Variadic<Value>| match args[..] {
+        variadic::function(lua, move |lua, args: Variadic<Value>| match args[..] {
             [Value::Integer(version @ (2 | 3))] => {
                 third.set(version == 3);
                 Ok((true, Value::Nil))
@@ -161,8 +161,8 @@ fn api(lua: &Lua, script: &Script, calls: &mpsc::Sender<Asked>, is_third: &Rc<Ce
         })?,
     )?;
     let log = script.log.clone();
-    api.set("log", lua.create_function(move |lua, args| write_log(lua, &args, &log))?)?;
-    api.set("sha1hex", lua.create_function(sha1hex)?)?;
+    api.set("log", variadic::function(lua, move |lua, args| write_log(lua, &args, &log))?)?;
+    api.set("sha1hex", variadic::function(lua, sha1hex)?)?;
     api.set(
         "error_text",
         lua.create_function(|lua, text: mlua::String| lua.create_string(error_text(&text.as_bytes())))?,
@@ -192,8 +192,13 @@ fn api(lua: &Lua, script: &Script, calls: &mpsc::Sender<Asked>, is_third: &Rc<Ce
     Ok(api)
 }
 
+/// Filled one string at a time, because mlua can hold only some thousand references at once.
 fn strings(lua: &Lua, texts: &[Bytes]) -> mlua::Result<Table> {
-    lua.create_sequence_from(texts.iter().map(|text| lua.create_string(text)).collect::<mlua::Result<Vec<_>>>()?)
+    let table = lua.create_table_with_capacity(texts.len(), 0)?;
+    for (place, text) in texts.iter().enumerate() {
+        table.raw_set(place + 1, lua.create_string(text)?)?;
+    }
+    Ok(table)
 }
 
 /// The text of an error that came from here.

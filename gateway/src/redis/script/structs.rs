@@ -3,6 +3,8 @@
 
 use mlua::{Lua, MultiValue, String as Text, Table, Value};
 
+use super::variadic::{self, VALUES_MAX};
+
 /// Most bytes of an integer.
 const INTEGER_BYTES_MAX: usize = 32;
 /// What `!` stands for without a number.
@@ -113,7 +115,7 @@ impl<'f> Format<'f> {
 
 pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     let library = lua.create_table()?;
-    library.set("pack", lua.create_function(pack)?)?;
+    library.set("pack", variadic::function(lua, pack)?)?;
     library.set("unpack", lua.create_function(unpack)?)?;
     library.set("size", lua.create_function(|_, format: Text| size(&format.as_bytes()))?)?;
     Ok(library)
@@ -162,6 +164,9 @@ fn unpack(lua: &Lua, (format, data, from): (Text, Text, Option<i64>)) -> mlua::R
     let from = from.map_or(Some(1), |from| usize::try_from(from).ok()).filter(|from| *from > 0);
     let mut at = from.ok_or_else(|| failed("offset must be 1 or greater"))? - 1;
     while let Some((part, before, bytes)) = format.next(at)? {
+        if found.len() >= VALUES_MAX {
+            return Err(failed("too many results to unpack"));
+        }
         at = at.saturating_add(before);
         let bytes = match (part, bytes) {
             (Part::Chars, 0) => {

@@ -15,15 +15,13 @@ const TIME_MAX: Duration = Duration::from_secs(1);
 /// Runs a script with the keys `k1` and `k2` and the arguments `a` and `7`.
 fn ended(text: &str) -> Ended {
     let words = |words: [&'static str; 2]| words.map(|word| Bytes::from_static(word.as_bytes())).to_vec();
-    let (keys, args, log) = (words(["k1", "k2"]), words(["a", "7"]), Logger::root(Discard, o!()));
-    let script = Script {
-        text: Bytes::copy_from_slice(text.as_bytes()),
-        sha1: "digest".to_owned(),
-        keys,
-        args,
-        time_max: TIME_MAX,
-        log,
-    };
+    ended_with(text, words(["k1", "k2"]), words(["a", "7"]), TIME_MAX)
+}
+
+fn ended_with(text: &str, keys: Vec<Bytes>, args: Vec<Bytes>, time_max: Duration) -> Ended {
+    let log = Logger::root(Discard, o!());
+    let script =
+        Script { text: Bytes::copy_from_slice(text.as_bytes()), sha1: "digest".to_owned(), keys, args, time_max, log };
     let (calls, mut asked) = mpsc::channel::<Asked>(1);
     std::thread::scope(|scope| {
         scope.spawn(move || {
@@ -305,4 +303,38 @@ fn values_are_packed_and_unpacked_as_in_redis() {
         let Ended::Done(Reply::Error(said)) = ended(&format!("return {text}")) else { panic!("{text} worked") };
         assert!(said.starts_with("ERR ") && said.contains(reason), "{text}: {said}");
     }
+}
+
+#[test]
+fn a_script_takes_any_number_of_keys_and_arguments() {
+    let words = |count: usize| (0..count).map(|number| Bytes::from(number.to_string())).collect::<Vec<_>>();
+    let text = "return {#KEYS, #ARGV, KEYS[#KEYS], #redis.call('args', unpack(ARGV, 1, 7899))}";
+    let expected = vec![Reply::Integer(20_000), Reply::Integer(9_000), Reply::text("19999"), Reply::Integer(7_899)];
+    assert_eq!(ended_with(text, words(20_000), words(9_000), Duration::MAX), Ended::Done(Reply::Array(expected)));
+}
+
+/// Every function that the gateway implements, with as many strings as Lua passes, and with more.
+#[test]
+fn no_function_panics_at_many_arguments_or_results() {
+    let run = |text: &str| ended_with(text, Vec::new(), vec![Bytes::from("1"); 7_997], Duration::MAX);
+    let variadic = "redis.call redis.pcall redis.log redis.setresp redis.sha1hex cmsgpack.pack struct.pack bit.band \
+        bit.bor bit.bxor";
+    let fixed = "redis.error_reply redis.status_reply cjson.encode cjson.decode cmsgpack.unpack cmsgpack.unpack_one \
+        cmsgpack.unpack_limit struct.unpack struct.size bit.tobit bit.lshift bit.tohex os.clock math.random \
+        math.randomseed";
+    for (names, is_refused) in [(variadic, true), (fixed, false)] {
+        for name in names.split(' ') {
+            let more = format!("local function f(...) return {name}('1', '1', '1', '1', '1', ...) end");
+            for text in [format!("return {name}(unpack(ARGV))"), format!("{more} return f(unpack(ARGV))")] {
+                let Ended::Done(reply) = run(&text) else { panic!("{text} was stopped") };
+                let limit = format!("a function takes up to {}", variadic::VALUES_MAX);
+                let said = matches!(&reply, Reply::Error(said) if said.contains(&limit) || said.contains("overflow"));
+                assert!(said || !is_refused, "{text}: {reply:?}");
+            }
+        }
+    }
+    let Ended::Done(Reply::Error(said)) = run("return struct.unpack(('c1'):rep(9000), ('x'):rep(9000))") else {
+        panic!("9,000 strings were unpacked")
+    };
+    assert!(said.contains("too many results"), "{said}");
 }

@@ -329,3 +329,25 @@ fn what_is_too_long_for_a_key_is_refused() {
     assert!(store.entries.is_empty());
     store.play(&format!("SADD s a -> :1\nSISMEMBER s {long} -> :0\nSREM s {long} -> :0"));
 }
+
+/// Members that are prefixes of each other hide the others from the descent by bytes.
+#[test]
+fn random_elements_are_found_behind_nested_prefixes() {
+    let nested = (1..=12).map(|depth| "/d".repeat(depth));
+    let members: Vec<String> = nested.chain((0..1_100).map(|file| format!("{}/{file}", "/d".repeat(12)))).collect();
+    let mut store = Store::new();
+    for member in &members {
+        for line in [format!("SADD s {member}"), format!("HSET h {member} 1"), format!("ZADD z 1 {member}")] {
+            assert_eq!(store.run(&line), Reply::Integer(1), "{line}");
+        }
+    }
+    for command in ["SRANDMEMBER s", "HRANDFIELD h", "ZRANDMEMBER z", "SPOP s"] {
+        for count in [20, 250] {
+            let found = texts(store.run(&format!("{command} {count}")));
+            let distinct: std::collections::BTreeSet<_> =
+                found.iter().filter(|one| members.iter().any(|member| member == *one)).collect();
+            assert_eq!((found.len(), distinct.len()), (count, count), "{command}");
+        }
+    }
+    assert_eq!(texts(store.run("HRANDFIELD h -250")).len(), 250);
+}

@@ -17,6 +17,8 @@ const ALL_MAX: usize = 1_000;
 const STEPS_MAX: usize = 8;
 /// Places of a large collection at which elements are taken.
 const PLACES: usize = 16;
+/// Places that are drawn in all. The draws may reach only a few elements, so their number needs a limit.
+const DRAWS_MAX: usize = 2 * PLACES;
 
 /// What a command asks for.
 #[derive(Clone, Copy, Debug)]
@@ -88,11 +90,24 @@ pub(super) fn sample(scope: &Scope<'_>, of: &Collection, range: ScanRange, choic
     let run = wanted.div_ceil(PLACES);
     let mut chosen: Vec<Pair> = Vec::new();
     let mut seen = BTreeSet::new();
-    while chosen.len() < wanted {
+    let mut from = range.clone();
+    for _ in 0..DRAWS_MAX {
         let Some((first, _)) = some_element(scope, of, range.clone(), &mut random)? else { break };
-        let from = ScanRange { start: of.range(&first, None).start, end: range.end.clone() };
-        let found = scope.span(of, from, run.min(wanted - chosen.len()), false)?;
+        from.start = of.range(&first, None).start;
+        let found = scope.span(of, from.clone(), run.min(wanted - chosen.len()), false)?;
         chosen.extend(found.into_iter().filter(|(part, _)| repeats || seen.insert(part.clone())));
+        if chosen.len() == wanted {
+            return Ok(chosen);
+        }
+    }
+    // The rest are the elements that follow the last place, and then the first ones of the collection.
+    for range in [from, range] {
+        let found = scope.span(of, range, wanted, false)?;
+        let new = found.into_iter().filter(|(part, _)| repeats || seen.insert(part.clone()));
+        chosen.extend(new.take(wanted - chosen.len()));
+        if chosen.len() == wanted {
+            break;
+        }
     }
     Ok(chosen)
 }

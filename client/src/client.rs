@@ -21,7 +21,7 @@ use crate::known_outcomes::KnownOutcomes;
 use crate::lock_keys::{NEWEST_LOCKS_PAUSE, WAITERS_MAX};
 use crate::near_store::{NearOracle, NearStore};
 use crate::network_oracle::NetworkOracle;
-use crate::options::{Options, Transport};
+use crate::options::{DEFAULT_DEADLINE, DURATION_MAX, Options, Transport};
 use crate::oracle::TimestampOracle;
 use crate::own_timestamp::{NewestCommit, OWN_TIMESTAMP_PAUSE};
 use crate::pause::Pause;
@@ -40,7 +40,8 @@ use crate::topology::Topology;
 #[derive(Clone)]
 pub struct Client {
     pub(crate) inner: Arc<Inner>,
-    deadline: Duration,
+    /// Set if the program chose a deadline. The default one grows with the size of a commit.
+    deadline: Option<Duration>,
 }
 
 pub(crate) struct Inner {
@@ -75,6 +76,7 @@ impl Client {
         options: Options,
         fault: Option<InvalidInput>,
     ) -> Self {
+        let options = options.within_limits();
         let inner = Inner {
             rpc,
             oracle,
@@ -88,12 +90,18 @@ impl Client {
             shared: Shared::new(options.seed, fault),
             options,
         };
-        Client { deadline: inner.options.deadline, inner: Arc::new(inner) }
+        let deadline = Some(inner.options.deadline).filter(|deadline| *deadline != DEFAULT_DEADLINE);
+        Client { deadline, inner: Arc::new(inner) }
+    }
+
+    /// The deadline of its operations.
+    pub fn deadline(&self) -> Duration {
+        self.deadline.unwrap_or(DEFAULT_DEADLINE)
     }
 
     /// The same client with another deadline for its operations, and for the transactions that it begins.
     pub fn with_deadline(&self, deadline: Duration) -> Self {
-        Client { deadline, ..self.clone() }
+        Client { deadline: Some(deadline.min(DURATION_MAX)), ..self.clone() }
     }
 
     /// A client of the cluster with these stores, which are asked for their regions, and whose timestamps come from
@@ -152,7 +160,7 @@ impl Client {
         };
         let link = PlacementLink::new(link.addresses()).with_tls(Some(tls.with_token(Some(token))));
         let options = Options { tls: None, token: None, seed: rand::random(), ..self.inner.options.clone() };
-        Ok(Client::connect_to_placement(link, options).with_deadline(self.deadline))
+        Ok(Client { deadline: self.deadline, ..Client::connect_to_placement(link, options) })
     }
 
     /// A client of the same cluster for a process that has one of its stores, which others reach at `address`: this one
@@ -171,7 +179,7 @@ impl Client {
         let directory = PlacementDirectory::new(link.clone(), rpc.clone());
         let oracle = NearOracle { store, others: PlacementOracle::new(link) };
         let client = Client::new(rpc, Arc::new(oracle), Arc::new(directory), options);
-        Ok(client.with_deadline(self.deadline))
+        Ok(Client { deadline: self.deadline, ..client })
     }
 
     fn over_placement(link: PlacementLink, mut options: Options, fault: Option<InvalidInput>) -> Self {
@@ -213,7 +221,14 @@ impl Client {
     }
 
     pub(crate) fn budget(&self, operation: &'static str) -> Budget {
-        Budget::new(operation, self.deadline, &self.inner.shared)
+        Budget::new(operation, self.deadline(), &self.inner.shared)
+    }
+
+    /// The budget for committing so many bytes of keys and values.
+    pub(crate) fn commit_budget(&self, bytes: usize) -> Budget {
+        let mib = u32::try_from(bytes >> 20).unwrap_or(u32::MAX);
+        let by_size = self.inner.options.request_timeout_per_mib.saturating_mul(mib).min(DURATION_MAX);
+        Budget::new("commit", self.deadline.unwrap_or(DEFAULT_DEADLINE + by_size), &self.inner.shared)
     }
 
     /// # Errors

@@ -13,11 +13,22 @@ const PAGE_KEYS: usize = 1_024;
 impl Client {
     /// Removes all keys of `range`, and returns their number. A key that others write meanwhile may stay.
     ///
+    /// Spaces and the data of gateways are not removed, unless the range begins among their keys: see
+    /// [`ScanRange::without_reserved`].
+    ///
     /// # Errors
     /// As [`Client::run`], for one page. What was removed by then is: call it again.
     pub async fn delete_range(&self, range: impl Into<ScanRange>) -> Result<u64> {
-        let mut range = range.into();
+        let range = range.into();
         range.check()?;
+        let mut removed = 0;
+        for part in range.without_reserved() {
+            removed += self.delete_pages(part).await?;
+        }
+        Ok(removed)
+    }
+
+    async fn delete_pages(&self, mut range: ScanRange) -> Result<u64> {
         let mut removed = 0;
         loop {
             let keys = self.delete_page(&range).await?;

@@ -193,7 +193,7 @@ pub enum InvalidInput {
         /// The current timestamp.
         now: Timestamp,
     },
-    /// A range whose end does not lie after its start.
+    /// A range whose end lies before its start.
     #[error("the range ends before it starts")]
     EmptyRange,
     /// The topology does not make sense.

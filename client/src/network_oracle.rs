@@ -134,7 +134,7 @@ impl StreamWay {
             let channel = channel.map_err(|error| target.unavailable(innermost(&error)))?;
             TsoStream::open(channel).await.map_err(|status| target.unavailable(words(&status)))
         };
-        let opening_timeout = target.connect_timeout + target.request_timeout;
+        let opening_timeout = target.connect_timeout.saturating_add(target.request_timeout);
         timeout(opening_timeout, opening).await.map_err(|_| target.unavailable("connecting took too long"))?
     }
 

@@ -8,6 +8,10 @@ use nokv_transport::tls::{Tls, Token};
 
 use crate::error::InvalidInput;
 
+pub(crate) const DEFAULT_DEADLINE: Duration = Duration::from_secs(10);
+/// Longer durations, such as [`Duration::MAX`], count as ten years, so that no sum of times overflows.
+pub(crate) const DURATION_MAX: Duration = Duration::from_secs(10 * 365 * 86_400);
+
 /// Transport of requests to the stores, for a client that is connected over the network.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Transport {
@@ -46,7 +50,8 @@ impl ReadFrom {
 /// Options of a client. Take [`Options::default`] and change what you must.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Deadline of one operation: a read, a raw write, each phase of a commit together. Default 10 s.
+    /// Deadline of one operation: a read, a raw write, each phase of a commit together. Default 10 s; with the
+    /// default, the commit of a [`crate::Transaction`] gets [`Options::request_timeout_per_mib`] more for each MiB.
     pub deadline: Duration,
     /// Timeout of the first try of a request. After a timeout the next try waits twice as long, up to four times, so
     /// that a slow cluster gets the time to respond and not only more requests. Default 1.5 s.
@@ -118,7 +123,7 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Options {
-            deadline: Duration::from_secs(10),
+            deadline: DEFAULT_DEADLINE,
             request_timeout: Duration::from_millis(1_500),
             request_timeout_per_mib: Duration::from_secs(2),
             write_lock_wait: Duration::from_millis(500),
@@ -156,6 +161,24 @@ impl Options {
             address: "of the cluster".to_owned(),
             reason: "a token is sent over TLS only; give certificates (`Options::tls`)".to_owned(),
         })
+    }
+
+    /// The same options, with "no limit" as values that clocks and semaphores can hold.
+    pub(crate) fn within_limits(mut self) -> Self {
+        for duration in [
+            &mut self.deadline,
+            &mut self.request_timeout,
+            &mut self.request_timeout_per_mib,
+            &mut self.write_lock_wait,
+            &mut self.secondary_grace,
+            &mut self.lock_ttl_base,
+            &mut self.lock_ttl_per_mib,
+            &mut self.lock_ttl_max,
+        ] {
+            *duration = DURATION_MAX.min(*duration);
+        }
+        self.background_max = self.background_max.min(tokio::sync::Semaphore::MAX_PERMITS);
+        self
     }
 
     /// What connections show.

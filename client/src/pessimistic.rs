@@ -42,8 +42,9 @@ impl Client {
         let work = async move {
             let begun = Begun { elapsed: held.began.elapsed(), locked: held.before_commit(), ..Begun::at(start_ts) };
             let primary = held.primary.clone().unwrap_or(first);
-            let mutations = writes.into_iter().map(|(key, write)| Mutation { key, write }).collect();
-            let commit_ts = client.commit_mutations(&primary, mutations, begun, client.budget("commit")).await?;
+            let mutations: Vec<_> = writes.into_iter().map(|(key, write)| Mutation { key, write }).collect();
+            let budget = client.commit_budget(mutations.iter().map(Mutation::bytes).sum());
+            let commit_ts = client.commit_mutations(&primary, mutations, begun, budget).await?;
             held.forget();
             Ok(commit_ts)
         };

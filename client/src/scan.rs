@@ -71,7 +71,17 @@ impl ScanRange {
     /// # Errors
     /// [`InvalidInput::EmptyRange`] if the range ends before it starts.
     pub(crate) fn check(&self) -> Result<()> {
-        if self.ends_at(&self.start) && !self.end.is_empty() { Err(InvalidInput::EmptyRange.into()) } else { Ok(()) }
+        if !self.end.is_empty() && self.end < self.start { Err(InvalidInput::EmptyRange.into()) } else { Ok(()) }
+    }
+
+    /// The keys of `start..end` as Rust reads it: there an empty `end` is the smallest key, not the absence of an end.
+    fn before(start: &[u8], end: &[u8]) -> Self {
+        match (start, end) {
+            // No key is empty, so no key sorts before a zero byte.
+            ([], []) => Self::new([0], [0]),
+            (_, []) => ScanRange { start: successor(start), end: Bytes::from_static(&[0]) },
+            _ => Self::new(start, end),
+        }
     }
 
     /// True if `key` lies behind the range.
@@ -82,7 +92,7 @@ impl ScanRange {
 
 impl<K: AsRef<[u8]>> From<Range<K>> for ScanRange {
     fn from(range: Range<K>) -> Self {
-        ScanRange::new(range.start, range.end)
+        ScanRange::before(range.start.as_ref(), range.end.as_ref())
     }
 }
 
@@ -101,7 +111,7 @@ impl<K: AsRef<[u8]>> From<RangeFrom<K>> for ScanRange {
 
 impl<K: AsRef<[u8]>> From<RangeTo<K>> for ScanRange {
     fn from(range: RangeTo<K>) -> Self {
-        ScanRange::new([], range.end)
+        ScanRange::before(&[], range.end.as_ref())
     }
 }
 

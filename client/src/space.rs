@@ -249,12 +249,17 @@ impl Space {
         Ok(self.id.key(key))
     }
 
+    /// True if the space was seen so recently that it need not be looked up.
+    pub(crate) fn is_trusted(&self) -> bool {
+        self.seen.lock().elapsed() < TRUSTED
+    }
+
     /// Refuses if the space was dropped, which is looked up every few seconds.
     pub(crate) async fn check(&self) -> Result<()> {
-        let now = Instant::now();
-        if now.duration_since(*self.seen.lock()) < TRUSTED {
+        if self.is_trusted() {
             return Ok(());
         }
+        let now = Instant::now();
         let record = self.client.get(Directory::SPACES.key(&self.name)).await?;
         let there = record.map(|record| understood(&*self.name, Directory::SPACES.space(&record))).transpose()?;
         if there != Some(self.id) {

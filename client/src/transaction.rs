@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use nokv_percolator::Timestamp;
 use tokio::time::Instant;
 
@@ -186,16 +187,29 @@ impl Transaction {
     /// # Errors
     /// [`crate::Error::Aborted`] and [`crate::Error::Unavailable`]: certainly not committed, begin again;
     /// [`crate::Error::Undetermined`]: read to find out.
-    pub async fn commit(mut self) -> Result<Timestamp> {
+    pub async fn commit(self) -> Result<Timestamp> {
         let Some(primary) = self.primary() else { return Ok(self.start_ts) };
-        for space in self.spaces.values() {
-            space.check().await?;
+        if self.spaces.values().all(Space::is_trusted) {
+            return self.commit_with(primary).await;
         }
+        // Looking a space up waits for the cluster, so it belongs to the task that outlives a dropped future.
+        let (client, start_ts) = (self.client.clone(), self.start_ts);
+        let work = async move {
+            for space in self.spaces.values() {
+                space.check().await?;
+            }
+            self.commit_with(primary).await
+        };
+        client.to_its_end(start_ts, work.boxed()).await
+    }
+
+    /// Does not wait before the commit has a task of its own.
+    async fn commit_with(mut self, primary: Bytes) -> Result<Timestamp> {
         if let Some(held) = self.held.take() {
             return self.client.commit_locked(held, primary, self.writes).await;
         }
         let mutations = self.writes.into_iter().map(|(key, write)| Mutation { key, write }).collect();
-        let budget = self.client.budget("commit");
+        let budget = self.client.commit_budget(self.bytes);
         let elapsed = self.began.elapsed();
         // Stores choose no timestamp far above it.
         let floor = self.floor.filter(|_| elapsed < FLOOR_AGE_MAX);

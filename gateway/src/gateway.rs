@@ -21,6 +21,8 @@ pub struct Gateway {
 impl Gateway {
     /// A gateway to the cluster of `client`.
     pub fn new(client: Client, log: Logger) -> Self {
+        // Sweeps and index builds wait for one deadline to outlast the commits in flight, so it must not grow by size.
+        let client = client.with_deadline(client.deadline());
         Self { client, log, limits: Arc::new(Limits::new(LimitOptions::default())), entrance: None }
     }
 

@@ -25,6 +25,7 @@ mod snapshot;
 mod space;
 mod transaction;
 
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -46,7 +47,25 @@ use crate::scan::{Pair, ScanRange};
 #[derive(Clone, Debug)]
 pub struct Client {
     client: crate::Client,
-    runtime: Arc<Runtime>,
+    runtime: Arc<OwnRuntime>,
+}
+
+/// A runtime that may be dropped anywhere. A plain one waits for its threads, which panics in async code.
+#[derive(Debug)]
+struct OwnRuntime(Option<Runtime>);
+
+impl Deref for OwnRuntime {
+    type Target = Runtime;
+
+    fn deref(&self) -> &Runtime {
+        self.0.as_ref().expect("it is taken out only on drop")
+    }
+}
+
+impl Drop for OwnRuntime {
+    fn drop(&mut self) {
+        self.0.take().into_iter().for_each(Runtime::shutdown_background);
+    }
 }
 
 impl Client {
@@ -70,7 +89,7 @@ impl Client {
             waited: Duration::ZERO,
             last: error.to_string(),
         };
-        Ok(Client { client, runtime: Arc::new(runtime.map_err(failed)?) })
+        Ok(Client { client, runtime: Arc::new(OwnRuntime(Some(runtime.map_err(failed)?))) })
     }
 
     /// The client that does the work, for what has no method here: see [`Client::block_on`].

@@ -42,3 +42,12 @@ fn locks_end_with_their_transaction_without_a_runtime_too() {
     client.drain();
     assert_eq!(cluster.locked(), [""; 0]);
 }
+
+#[tokio::test]
+async fn a_blocking_client_may_be_dropped_in_async_code() {
+    let cluster = Cluster::new();
+    let client = Client::over(cluster.client()).unwrap();
+    let client = tokio::task::spawn_blocking(move || client.put("apple", "1").map(|_| client)).await.unwrap().unwrap();
+    drop(client);
+    assert_eq!(cluster.committed("apple").as_deref(), Some("1"));
+}

@@ -78,7 +78,7 @@ async fn own_writes_lie_over_the_snapshot_backwards_too() {
     }
     let rows = transaction.scan_reverse("c".."zz", 10).await.unwrap();
     assert_eq!(shown(&rows), ["z=v", "m=v", "e=own", "c=v"]);
-    assert_eq!(transaction.scan(ScanRange::new("b", "b"), 10).await, Err(InvalidInput::EmptyRange.into()));
+    assert_eq!(transaction.scan(ScanRange::new("b", "b"), 10).await, Ok(Vec::new()));
 }
 
 #[tokio::test(start_paused = true)]

@@ -212,3 +212,57 @@ fn spaces_work_without_a_runtime() {
     assert_eq!(client.sweep_spaces(), Ok(0));
     client.drain();
 }
+
+#[tokio::test(start_paused = true)]
+async fn deleting_plain_ranges_spares_spaces() {
+    let cluster = Cluster::new();
+    let client = cluster.client();
+    let users = client.space("users").await.unwrap();
+    users.put("alice", "1").await.unwrap();
+    for key in [&b"a"[..], b"z", b"\xffZ"] {
+        client.put(key, "1").await.unwrap();
+    }
+    assert_eq!(client.delete_range(.."").await, Ok(0));
+    assert_eq!(client.delete_range("a".."").await, Err(InvalidInput::EmptyRange.into()));
+    assert_eq!(client.delete_range("z"..).await, Ok(2));
+    assert_eq!(client.delete_range(..).await, Ok(1));
+    assert_eq!(client.spaces().await.unwrap(), ["users"]);
+    assert_eq!(all(users.iter()).await, ["alice=1"]);
+    assert_eq!(all(client.space("orders").await.unwrap().iter()).await, [""; 0], "it has an id of its own");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_empty_range_has_no_pairs() {
+    let cluster = Cluster::new();
+    let client = cluster.client();
+    let space = client.space("space").await.unwrap();
+    client.put("a", "1").await.unwrap();
+    client.raw_put("a", "1").await.unwrap();
+    space.put("a", "1").await.unwrap();
+    let mut transaction = client.begin().await.unwrap();
+    transaction.put("a", "2").unwrap();
+    for range in [nokv_client::ScanRange::from("a".."a"), (.."").into(), ("".."").into()] {
+        assert_eq!(client.scan(range.clone(), 9).await, Ok(Vec::new()));
+        assert_eq!(client.scan_reverse(range.clone(), 9).await, Ok(Vec::new()));
+        assert_eq!(client.raw_scan(range.clone(), 9).await, Ok(Vec::new()));
+        assert_eq!(client.scan_stream(range.clone()).next().await, None);
+        assert_eq!(transaction.scan(range.clone(), 9).await, Ok(Vec::new()));
+        assert_eq!(transaction.scan_reverse(range.clone(), 9).await, Ok(Vec::new()));
+        assert_eq!(client.delete_range(range).await, Ok(0));
+    }
+    assert_eq!(all(space.range("a".."a")).await, [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dropped_commit_runs_to_its_end_while_its_space_is_looked_up() {
+    let cluster = Cluster::new();
+    let client = cluster.client();
+    let space = client.space("space").await.unwrap();
+    let mut transaction = client.begin().await.unwrap();
+    transaction.space(&space).put("a", "1").unwrap();
+    sleep(MINUTE).await;
+    cluster.fail(Fault::once("KvGet", Effect::Swallow));
+    assert!(futures_util::FutureExt::now_or_never(transaction.commit()).is_none());
+    client.drain().await;
+    assert_eq!(all(space.iter()).await, ["a=1"]);
+}

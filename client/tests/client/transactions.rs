@@ -314,3 +314,42 @@ async fn a_write_that_the_store_finds_too_large_is_the_callers_to_fix() {
     client.drain().await;
     assert_eq!(cluster.locked(), [""; 0]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_largest_durations_mean_no_limit() {
+    let cluster = Cluster::new();
+    let most = Duration::MAX;
+    let client = cluster.client_with(Options {
+        deadline: most,
+        request_timeout: most,
+        request_timeout_per_mib: most,
+        write_lock_wait: most,
+        secondary_grace: most,
+        lock_ttl_base: most,
+        lock_ttl_per_mib: most,
+        lock_ttl_max: most,
+        background_max: usize::MAX,
+        ..Options::default()
+    });
+    for client in [client, cluster.client().with_deadline(most)] {
+        client.put("apple", "1").await.unwrap();
+        let mut transaction = client.begin_pessimistic().await.unwrap();
+        assert_eq!(transaction.get_for_update("apple").await.unwrap().unwrap(), "1");
+        transaction.put("zebra", vec![b'z'; 2 << 20]).unwrap();
+        transaction.commit().await.unwrap();
+        client.drain().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_default_deadline_grows_with_a_commit_and_a_chosen_one_does_not() {
+    let cluster = Cluster::new();
+    let (default, chosen) = (cluster.client(), cluster.client().with_deadline(Duration::from_secs(10)));
+    cluster.lead(1, None);
+    for (client, seconds) in [(default, 16), (chosen, 10)] {
+        let mut transaction = client.begin().await.unwrap();
+        transaction.put("apple", vec![b'a'; 3 << 20]).unwrap();
+        let failed = transaction.commit().await.unwrap_err();
+        assert!(matches!(&failed, Error::Unavailable { waited, .. } if waited.as_secs() == seconds), "{failed}");
+    }
+}

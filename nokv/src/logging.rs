@@ -114,8 +114,23 @@ fn whole_lines() -> io::LineWriter<WithoutKeys<io::Stderr>> {
     io::LineWriter::with_capacity(LINE_BYTES, WithoutKeys::new(io::stderr()))
 }
 
+/// Makes a panic on any thread end the process, as it does in a release build. Otherwise a test build would lose one
+/// task and go on, and its tests would miss what ends a user's node.
+pub fn abort_on_panic() {
+    std::panic::set_hook(Box::new(|panic| {
+        let thread = std::thread::current();
+        let backtrace = std::backtrace::Backtrace::capture();
+        let mut text = format!("thread '{}' {panic}\n", thread.name().unwrap_or_default());
+        if backtrace.status() == std::backtrace::BacktraceStatus::Captured {
+            text += &backtrace.to_string();
+        }
+        let _ = io::Write::write_all(&mut io::stderr(), for_log(&text).as_bytes());
+        std::process::abort();
+    }));
+}
+
 impl RedactKeys {
-    /// Counts from now on, also for what is said when this process panics.
+    /// Applies from now on, also to the message of a panic.
     fn begin(self) {
         let mode = match self {
             Self::Off => return,
@@ -123,12 +138,6 @@ impl RedactKeys {
             Self::Marker => KeysInTexts::Marked,
         };
         mode.set();
-        std::panic::set_hook(Box::new(|panic| {
-            let thread = std::thread::current();
-            // As the standard library's hook; there is nobody left to hear that it failed.
-            let text = format!("thread '{}' {panic}\n", thread.name().unwrap_or_default());
-            let _ = io::Write::write_all(&mut io::stderr(), for_log(&text).as_bytes());
-        }));
     }
 }
 

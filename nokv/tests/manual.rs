@@ -75,9 +75,7 @@ struct Node(Child);
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        crate::process::end(&mut self.0);
     }
 }
 

@@ -49,9 +49,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        crate::process::end(&mut self.child);
     }
 }
 

@@ -45,9 +45,7 @@ impl Gateway {
 
 impl Drop for Gateway {
     fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        crate::process::end(&mut self.child);
     }
 }
 
@@ -229,6 +227,19 @@ fn databases_are_gone_through_whole_and_emptied() {
     connection.expect(&[("SELECT 3", "+OK"), ("SET a 1", "+OK"), ("SELECT 0", "+OK"), ("FLUSHDB", "+OK")]);
     connection.expect(&[("DBSIZE", ":0"), ("RANDOMKEY", "$-1"), ("SELECT 3", "+OK"), ("DBSIZE", ":1")]);
     connection.expect(&[("FLUSHALL", "+OK"), ("DBSIZE", ":0"), ("FLUSHALL LATER", "-ERR syntax error")]);
+}
+
+#[test]
+fn an_asynchronous_flush_is_over_at_its_reply_and_spares_later_writes() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &["--status-addr", "off"]);
+    let gateway = Gateway::start(&node);
+    let mut connection = gateway.connect();
+    let pairs: Vec<_> = (0..4_000).map(|number| format!("a{number} 1")).collect();
+    for flush in ["FLUSHDB ASYNC", "FLUSHALL ASYNC"] {
+        connection.expect(&[(&format!("MSET {}", pairs.join(" ")), "+OK"), (flush, "+OK"), ("GET a999", "$-1")]);
+        connection.expect(&[("SET z 1", "+OK"), ("DBSIZE", ":1"), ("GET z", "1")]);
+    }
 }
 
 /// What has expired takes no space for ever: whichever gateway runs removes it.

@@ -99,9 +99,7 @@ fn send(address: &str, method: &str, path: &str, body: &str) -> (u16, String) {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        crate::process::end(&mut self.child);
     }
 }
 

@@ -73,8 +73,7 @@ fn every_route_of_the_gateway_asks_what_its_caller_may() {
     }
     let kept = ask(&address, anns, "GET /kv/a", ("text/plain", "")).1;
     // Before anything can fail.
-    gateway.kill().unwrap();
-    gateway.wait().unwrap();
+    crate::process::end(&mut gateway);
     assert!(made.0 == 201 && kept.ends_with("secret"), "{made:?} {kept}");
     assert!(wrong.is_empty(), "{wrong:#?}");
 }

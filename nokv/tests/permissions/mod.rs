@@ -259,8 +259,7 @@ fn a_gateway_without_rights_asks_in_the_name_of_its_callers() {
     let listens = ready.trim_end().strip_prefix("ready: http listening on ").unwrap_or_else(|| panic!("{ready:?}"));
     let answers = [token.trim_end(), "", "nokv_0", bobs.trim_end()].map(|token| put_over_http(listens, token));
     // Before anything can fail.
-    gateway.kill().unwrap();
-    gateway.wait().unwrap();
+    crate::process::end(&mut gateway);
     let statuses = answers.each_ref().map(|(status, _)| *status);
     assert!(statuses[0] == 204 && statuses[1] >= 400 && statuses[2] >= 400 && statuses[3] == 403, "{answers:?}");
 }

@@ -121,8 +121,7 @@ impl Day {
             stream.read_to_string(&mut answer).unwrap();
             answer
         });
-        gateway.kill().unwrap();
-        gateway.wait().unwrap();
+        crate::process::end(&mut gateway);
         assert!(answers.iter().all(|answer| answer.starts_with("HTTP/1.1 4")), "{answers:?}");
     }
 

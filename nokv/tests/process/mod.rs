@@ -1,11 +1,15 @@
 //! The built binary as a process: run to its end, or started, spoken to, signalled and killed.
 //! Nothing here outlives its test: a started process is killed when it is dropped.
 
+mod end;
+
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::Duration;
+
+pub use self::end::end;
 
 /// Far beyond anything that should happen; only keeps a defect from hanging the tests.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -118,8 +122,7 @@ impl Tso {
 
     /// Ends it as a power cut would, but for the disk's cache.
     pub fn kill(&mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
+        end(&mut self.child);
     }
 
     /// Waits for its end; returns how it ended and its log.
@@ -132,8 +135,6 @@ impl Tso {
 
 impl Drop for Tso {
     fn drop(&mut self) {
-        // It may have ended long ago.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        end(&mut self.child);
     }
 }

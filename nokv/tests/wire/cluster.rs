@@ -59,6 +59,7 @@ impl Cluster {
     }
 
     pub async fn start_node(&mut self, store: u64) {
+        abort_on_panics_of_nodes();
         let mut options = options(store, self.folder.path(), self.ids.clone(), &self.addresses);
         options.tso = self.tso.clone();
         let log = slog::Logger::root(slog::Discard, slog::o!());
@@ -183,4 +184,21 @@ fn options(store: u64, folder: &Path, ids: RegionIds, others: &BTreeMap<u64, Str
 pub fn context(region: u64, store: u64) -> Context {
     let peer = Peer { id: store * 100 + region, store_id: store, ..Default::default() };
     Context { region_id: region, peer: Some(peer), ..Default::default() }
+}
+
+/// These nodes run in the test's process, where a panic would end one of their tasks unseen. A panic outside the test's
+/// own code ends the test program.
+fn abort_on_panics_of_nodes() {
+    static SET: std::sync::Once = std::sync::Once::new();
+    SET.call_once(|| {
+        let print = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |panic| {
+            print(panic);
+            if !panic.location().is_some_and(|place| place.file().starts_with("nokv/tests/")) {
+                // Past the test runner's capture, which the abort would discard.
+                let _ = std::io::Write::write_all(&mut std::io::stderr(), format!("a node {panic}\n").as_bytes());
+                std::process::abort();
+            }
+        }));
+    });
 }

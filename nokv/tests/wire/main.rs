@@ -13,6 +13,8 @@ mod cluster;
 mod commit;
 mod destroy_range;
 mod earlier_region_commands;
+#[path = "../process/end.rs"]
+mod end;
 mod gc;
 mod get;
 mod go_client;

@@ -33,9 +33,7 @@ impl Tso {
 
 impl Drop for Tso {
     fn drop(&mut self) {
-        // It may have ended by itself.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        crate::end::end(&mut self.process);
     }
 }
 

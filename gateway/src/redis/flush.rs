@@ -1,9 +1,10 @@
 //! `FLUSHDB` and `FLUSHALL`. On their own they remove page by page, and reply when all that was there is gone; within
 //! `EXEC` the keys go with the transaction, which is as large as any may be.
+//!
+//! `ASYNC` waits too: a removal that went on after the reply would delete what the client writes next.
 
-use nokv_client::{Error, Result, ScanRange};
+use nokv_client::{Result, ScanRange};
 use nokv_spaces::Database;
-use slog::warn;
 
 use super::attempt::{Attempt, add};
 use super::call::Call;
@@ -13,12 +14,10 @@ use super::serve::Shared;
 /// Rows that are read at once.
 const ROWS: usize = 256;
 
-/// Whether the reply waits, by the word behind the command.
-fn waits(call: &Call) -> Result<bool, Reply> {
+fn check_options(call: &Call) -> Result<(), Reply> {
     match call.args.get(1..).unwrap_or_default() {
-        [] => Ok(true),
-        [word] if word.eq_ignore_ascii_case(b"sync") => Ok(true),
-        [word] if word.eq_ignore_ascii_case(b"async") => Ok(false),
+        [] => Ok(()),
+        [word] if word.eq_ignore_ascii_case(b"sync") || word.eq_ignore_ascii_case(b"async") => Ok(()),
         _ => Err(Reply::error("ERR syntax error")),
     }
 }
@@ -31,26 +30,11 @@ fn range_of(database: Database) -> ScanRange {
 impl Shared {
     /// Removes all that the databases have.
     pub(super) async fn flush(&self, call: &Call, databases: Vec<Database>) -> Result<Reply> {
-        let waits = match waits(call) {
-            Ok(waits) => waits,
-            Err(refused) => return Ok(refused),
-        };
-        let client = self.gateway.client().clone();
-        let log = self.gateway.log().clone();
-        let removing = async move {
-            for database in databases {
-                client.delete_range(range_of(database)).await?;
-            }
-            Ok::<_, Error>(())
-        };
-        if waits {
-            removing.await?;
-        } else {
-            tokio::spawn(async move {
-                if let Err(error) = removing.await {
-                    warn!(log, "keys of a database are left after FLUSHDB ASYNC; flush it again"; "error" => %error);
-                }
-            });
+        if let Err(refused) = check_options(call) {
+            return Ok(refused);
+        }
+        for database in databases {
+            self.gateway.client().delete_range(range_of(database)).await?;
         }
         Ok(Reply::OK)
     }
@@ -59,7 +43,7 @@ impl Shared {
 impl Attempt<'_> {
     /// The same within a transaction.
     pub(super) async fn flush(&mut self, call: &Call, databases: Vec<Database>) -> Result<Reply> {
-        if let Err(refused) = waits(call) {
+        if let Err(refused) = check_options(call) {
             return Ok(refused);
         }
         let changes = self.view.forget();

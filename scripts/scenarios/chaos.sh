@@ -245,8 +245,17 @@ main() {
   [[ -z ${CHANGES_PID:-} ]] || { kill "$CHANGES_PID" 2>/dev/null || true; wait "$CHANGES_PID" 2>/dev/null || true; }
   nodes_wait_leaders 60
   python3 "$ROOT/scripts/lib/topology.py" replicas "$CONFIG" 60
+  save_metrics
   python3 "$ROOT/scripts/lib/chaos.py" judge "$LEDGER" "$EVENTS"
   [[ ! -s $WORKDIR/wrong ]]
+}
+
+# Keeps each store's metrics beside its log.
+save_metrics() {
+  local store
+  for store in "${STORES[@]}"; do
+    curl -fsS --noproxy '*' --max-time 30 "http://$SUBNET.1$store:21170/metrics" >"$WORKDIR/store-$store.metrics"
+  done
 }
 
 # Disks that can be filled: a store's directory and its ballast share one of a few hundred MiB.

@@ -1,0 +1,4 @@
+#!/usr/bin/env bash
+# Runs scripts/scenarios/bad_input.sh.
+# A release had the script at this path, and released paths keep working.
+exec "$(dirname "${BASH_SOURCE[0]}")/scenarios/bad_input.sh" "$@"

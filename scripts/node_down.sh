@@ -1,0 +1,4 @@
+#!/usr/bin/env bash
+# Runs scripts/scenarios/node_down.sh.
+# A release had the script at this path, and released paths keep working.
+exec "$(dirname "${BASH_SOURCE[0]}")/scenarios/node_down.sh" "$@"

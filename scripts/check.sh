@@ -79,6 +79,7 @@ simulated_seeds() { "${CARGO_TARGET_DIR:-target}/debug/nokv-sim" --seeds 0..360 
 step "tidy rules" scripts/tidy.py
 step "tests of the tools" tests_of_the_tools
 step "shell scripts" shell_scripts
+step "Python: ruff and mypy" scripts/check_python.sh
 step "format" cargo fmt --all --check
 step "who uses whom" scripts/crate_table.py
 step "clippy" cargo clippy --quiet --all-targets "${SCOPE[@]}" -- -D warnings

@@ -23,9 +23,10 @@ pub(crate) fn check_commit_ts(start_ts: Timestamp, commit_ts: Timestamp) -> Repl
     if commit_ts <= start_ts { Err(KeyError::CommitTsNotAfterStart { start_ts, commit_ts }) } else { Ok(()) }
 }
 
-/// Refuses a commit timestamp below the lock's bound: a reader may have been promised that it commits later.
+/// Refuses a commit timestamp below the lock's bound: a reader may have been promised that it commits later. A
+/// pessimistic lock is no part of the commit, so its bound does not count.
 pub(crate) fn check_min_commit_ts(key: &Key, lock: &Lock, commit_ts: Timestamp) -> Result<Reply<()>> {
-    if commit_ts >= lock.min_commit_ts {
+    if commit_ts >= lock.min_commit_ts || lock.kind == LockKind::Pessimistic {
         return Ok(Ok(()));
     }
     Ok(Err(KeyError::CommitTsExpired {
@@ -48,8 +49,13 @@ pub(crate) fn commit_lock<V: ReadView>(
     let kind = match lock.kind {
         LockKind::Put => WriteKind::Put,
         LockKind::Delete => WriteKind::Delete,
-        // A pessimistic lock that its client forgot, or whose release was lost: the key stays as it is.
-        LockKind::Lock | LockKind::Pessimistic => WriteKind::Lock,
+        LockKind::Lock => WriteKind::Lock,
+        // It was never prewritten, and may have been granted after another transaction committed this key at the same
+        // timestamp. It leaves no record.
+        LockKind::Pessimistic => {
+            batch.delete(Cf::Lock, key.as_encoded());
+            return Ok(());
+        }
     };
     assert!(
         commit_ts > lock.start_ts,

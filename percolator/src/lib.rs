@@ -53,6 +53,7 @@
 //! 10. A key with a pessimistic lock is changed by its transaction alone; its prewrite turns the lock into an ordinary
 //!     one, or finds that it was lost and nobody has changed the key.
 //! 11. A lock that commits asynchronously keeps its bound: no push, no heartbeat, no age changes it.
+//! 12. Only a prewritten lock names its transaction's final primary. No status check rolls back a prewritten secondary.
 //!
 //! `tests/scripts` shows each rule as a trace; `tests/model` holds all commands against a naive map of versions.
 //!

@@ -26,7 +26,8 @@ pub enum KeyGuard {
     Prewrite,
     /// A pessimistic lock of the transaction. If it was lost, the key must not have changed since the start.
     PessimisticLock,
-    /// Another key's lock, by which programs always go first. Commits of others do not count.
+    /// Another key's lock, by which programs always go first. Commits of others do not count, unless the transaction
+    /// would commit at or below one of them.
     OtherKey,
 }
 

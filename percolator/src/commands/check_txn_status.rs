@@ -1,7 +1,7 @@
 //! Status of a transaction, from its primary; rolls it back if its lock has expired, or pushes its commit timestamp
 //! past the caller's.
 
-use nokv_engine::failpoint::{self, ANSWER_UNWRITTEN_PUSH, OVERLOOK_PRIMARYS_COMMIT};
+use nokv_engine::failpoint::{self, ANSWER_UNWRITTEN_PUSH, OVERLOOK_PRIMARYS_COMMIT, TRUST_STALE_PRIMARY};
 use nokv_engine::{Cf, ReadView, WriteBatch};
 
 use crate::effects::{load_lock, put_lock, put_rollback_mark, roll_back_lock, user_key};
@@ -24,7 +24,8 @@ pub struct CheckTxnStatus {
     pub current_ts: Timestamp,
     /// Roll the transaction back if nothing is known of it.
     pub rollback_if_not_exist: bool,
-    /// Refuse if the lock found names another key as the primary.
+    /// Set if the caller handles [`KeyError::PrimaryMismatch`] for a lock that names another key as the primary. A
+    /// prewritten secondary is never rolled back, with or without this flag.
     pub verify_is_primary: bool,
     /// Treat an async-commit transaction as one of two phases, whose primary decides alone. To be set once a lock of it
     /// was found without async commit.
@@ -77,13 +78,16 @@ impl CheckTxnStatus {
     /// Checks the transaction, and acts.
     ///
     /// Replies [`KeyError::TxnNotFound`] if nothing is known and `rollback_if_not_exist` is not set, and
-    /// [`KeyError::PrimaryMismatch`] as `verify_is_primary` says.
+    /// [`KeyError::PrimaryMismatch`] if the key is a secondary of the transaction.
     ///
     /// # Errors
     /// See [`crate::Error`].
     pub fn execute<V: ReadView>(&self, view: &V) -> Result<Outcome<Reply<CheckTxnStatusReply>>> {
         match load_lock(view, &self.primary)? {
-            Some(lock) if lock.start_ts == self.lock_ts => self.check_lock(view, lock),
+            Some(lock) if lock.start_ts == self.lock_ts && lock.is_on_primary(&self.primary) => {
+                self.check_lock(view, lock)
+            }
+            Some(lock) if lock.start_ts == self.lock_ts => self.check_secondary(view, lock),
             _ => self.check_records(view),
         }
     }
@@ -102,13 +106,35 @@ impl CheckTxnStatus {
         Ok(outcome)
     }
 
+    /// The lock names another primary. A pessimistic transaction changes its primary when its first lock request
+    /// fails, so either this lock or the one that the caller has met is stale. Prewritten locks name the final one.
+    fn check_secondary<V: ReadView>(&self, view: &V, lock: Lock) -> Result<Outcome<Reply<CheckTxnStatusReply>>> {
+        if !self.verify_is_primary && failpoint::is_on(TRUST_STALE_PRIMARY) {
+            return self.check_lock(view, lock);
+        }
+        if self.resolving_pessimistic_lock && !self.verify_is_primary {
+            // The caller does not expect a mismatch. This reply makes it release its stale lock and nothing else.
+            return Ok(answer(WriteBatch::new(), TxnStatus::RolledBack, StatusAction::LockNotExistDoNothing));
+        }
+        if self.resolving_pessimistic_lock || lock.kind != LockKind::Pessimistic {
+            return Ok(Outcome::unchanged(Err(KeyError::PrimaryMismatch(lock.info(&self.primary)?))));
+        }
+        if !self.verify_is_primary {
+            // The caller may have met a pessimistic lock without saying so: wait for this one to expire.
+            return self.check_lock(view, lock);
+        }
+        // A prewritten lock names this key, so it is the primary, and its lock is the stale one.
+        let mut outcome = self.check_records(view)?;
+        if outcome.reply.is_ok() {
+            outcome.batch.delete(Cf::Lock, self.primary.as_encoded());
+        }
+        Ok(outcome)
+    }
+
     fn check_lock<V: ReadView>(&self, view: &V, mut lock: Lock) -> Result<Outcome<Reply<CheckTxnStatusReply>>> {
         let mut batch = WriteBatch::new();
         let mut info = lock.info(&self.primary)?;
         let is_primary = lock.is_on_primary(&self.primary);
-        if self.verify_is_primary && !is_primary {
-            return Ok(Outcome::unchanged(Err(KeyError::PrimaryMismatch(info))));
-        }
         if lock.async_commit.is_some() && !self.force_sync_commit {
             // It may be committed by its other locks, whatever its age. Nor is its bound pushed: it may have been
             // returned to its client as the commit timestamp.

@@ -5,7 +5,7 @@ use nokv_engine::{ReadView, WriteBatch};
 
 use super::batch_rollback::roll_back_key;
 use crate::effects::load_lock;
-use crate::{Key, KeyError, Outcome, Reply, Result, Timestamp};
+use crate::{Key, KeyError, LockKind, Outcome, Reply, Result, Timestamp};
 
 /// Rolls one key back.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,15 +21,16 @@ pub struct Cleanup {
 impl Cleanup {
     /// Rolls back, and leaves the mark also where nothing is found.
     ///
-    /// Replies [`KeyError::Locked`] while the lock is alive, or if it commits asynchronously (one key alone does not
-    /// show whether it has), and [`KeyError::Committed`] with the timestamp if the transaction
-    /// has committed.
+    /// Replies [`KeyError::Locked`] while the lock is alive, or if this key alone does not show whether the
+    /// transaction has committed: it uses async commit, or the key is a prewritten secondary. Replies
+    /// [`KeyError::Committed`] with the timestamp if the transaction has committed.
     ///
     /// # Errors
     /// See [`crate::Error`].
     pub fn execute<V: ReadView>(&self, view: &V) -> Result<Outcome<Reply<()>>> {
         if let Some(lock) = load_lock(view, &self.key)?.filter(|lock| lock.start_ts == self.start_ts)
             && (lock.async_commit.is_some()
+                || (lock.kind != LockKind::Pessimistic && !lock.is_on_primary(&self.key))
                 || (!self.current_ts.is_zero() && !lock.start_ts.ttl_over(lock.ttl_ms, self.current_ts)))
         {
             return Ok(Outcome::unchanged(Err(KeyError::Locked(lock.info(&self.key)?))));

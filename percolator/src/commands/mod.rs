@@ -44,7 +44,7 @@ pub use get::Get;
 pub use mvcc_by_key::{MvccByKey, MvccInfo, MvccWrite};
 pub use pessimistic_lock::PessimisticLock;
 pub use pessimistic_rollback::PessimisticRollback;
-pub use prewrite::{CommitBy, Prewrite, PrewriteReply};
+pub use prewrite::{CommitBy, LockConstraints, Prewrite, PrewriteReply};
 pub use resolve_lock::{FindTxnLocks, FindTxnLocksReply, ResolveLock};
 pub use scan::{OpenScan, Pair, Scan, ScanReply};
 pub use scan_lock::{ScanLock, ScanLockReply};

@@ -2,8 +2,10 @@
 //! Percolator's paper, section 2.2; refusals as TiKV's, with TinyKV's stricter rule that a commit *at* the start
 //! timestamp conflicts too.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
-use nokv_engine::failpoint::{self, OVERLOOK_NEWER_COMMITS};
+use nokv_engine::failpoint::{self, BOUND_FROM_CHECKED_KEYS, IGNORE_LOCK_CONSTRAINTS, OVERLOOK_NEWER_COMMITS};
 use nokv_engine::{Cf, ReadView, WriteBatch};
 
 use crate::effects::{load_lock, put_lock, user_key};
@@ -42,6 +44,10 @@ pub struct Prewrite {
     pub assertion_level: AssertionLevel,
 }
 
+/// The `for_update_ts` with which the client believes each of these keys to be locked. A pessimistic lock with another
+/// one was lost and then granted again to a delayed request, so the client has not seen the key's newest value.
+pub type LockConstraints = BTreeMap<Key, Timestamp>;
+
 /// Commit protocol.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum CommitBy {
@@ -78,6 +84,12 @@ impl Prewrite {
         self.mutations.iter().map(|mutation| &mutation.key)
     }
 
+    /// True if it has mutations, and none of them leaves a lock.
+    pub fn only_checks(&self) -> bool {
+        let checks = |mutation: &Mutation| mutation.op == MutationOp::CheckNotExists;
+        self.mutations.iter().any(checks) && self.last_of_each_key().into_iter().all(checks)
+    }
+
     /// Writes all locks or, if any key conflicts, none. This very transaction's own lock or commit is fine and left
     /// alone: the request came twice.
     ///
@@ -92,11 +104,25 @@ impl Prewrite {
     /// # Errors
     /// See [`crate::Error`].
     pub fn execute_knowing<V: ReadView>(&self, view: &V, known: KnownRecords<'_>) -> Result<Outcome<PrewriteReply>> {
+        self.execute_constrained(view, known, &LockConstraints::new())
+    }
+
+    /// As [`Prewrite::execute_knowing`]. Replies [`KeyError::PessimisticLockNotFound`] for each pessimistic lock that
+    /// violates `constraints`.
+    ///
+    /// # Errors
+    /// See [`crate::Error`].
+    pub fn execute_constrained<V: ReadView>(
+        &self,
+        view: &V,
+        known: KnownRecords<'_>,
+        constraints: &LockConstraints,
+    ) -> Result<Outcome<PrewriteReply>> {
         let mut findings = Vec::with_capacity(self.mutations.len());
         let mut reply = PrewriteReply::default();
         let mut error_bytes = 0;
         for mutation in self.last_of_each_key() {
-            match self.check(view, mutation, known)? {
+            match self.check(view, mutation, known, constraints.get(&mutation.key))? {
                 Err(error) => {
                     error_bytes += error.bytes();
                     reply.errors.push(error);
@@ -119,6 +145,8 @@ impl Prewrite {
         let at_once = self.commit_by == CommitBy::OnePhase && findings.iter().all(|(_, finding)| is_free(finding));
         // What counts is what the locks say: an earlier try may have been granted what this one does not ask for.
         let mut is_async = true;
+        // Other clients compute the commit timestamp from the locks alone. The owner must arrive at the same one.
+        let checks_count = self.only_checks() || failpoint::is_on(BOUND_FROM_CHECKED_KEYS);
         for (mutation, finding) in &findings {
             match finding {
                 Finding::Committed(at) => reply.commit_ts = *at,
@@ -132,6 +160,7 @@ impl Prewrite {
                     }
                     self.commit_now(&mut batch, mutation, *mark_at_bound);
                 }
+                Finding::Free { .. } if mutation.op == MutationOp::CheckNotExists && !checks_count => {}
                 Finding::Free { held, .. } => {
                     is_async &= matches!(self.commit_by, CommitBy::Async { .. });
                     self.claim(&mut batch, mutation, held.as_ref());
@@ -187,13 +216,24 @@ impl Prewrite {
         mutations
     }
 
-    fn check<V: ReadView>(&self, view: &V, mutation: &Mutation, known: KnownRecords<'_>) -> Result<Reply<Finding>> {
+    fn check<V: ReadView>(
+        &self,
+        view: &V,
+        mutation: &Mutation,
+        known: KnownRecords<'_>,
+        constraint: Option<&Timestamp>,
+    ) -> Result<Reply<Finding>> {
         let key = &mutation.key;
         let held = match load_lock(view, key)? {
             Some(lock) if lock.start_ts != self.start_ts => return self.check_other_lock(view, mutation, &lock),
             Some(lock) if lock.kind != LockKind::Pessimistic => return Ok(Ok(Finding::Locked(lock))),
             held => held,
         };
+        if held.as_ref().zip(constraint).is_some_and(|(held, expected)| held.for_update_ts != *expected)
+            && !failpoint::is_on(IGNORE_LOCK_CONSTRAINTS)
+        {
+            return Ok(Err(self.lock_lost(key)?));
+        }
         if !self.asks_for_value(mutation) && !known.may_reach(key, self.start_ts) {
             return Ok(Ok(Finding::Free { mark_at_bound: false, held }));
         }
@@ -217,8 +257,14 @@ impl Prewrite {
             mark_at_bound |= at == self.bound();
             versions.older()?;
         }
-        let counts = held.is_none() && mutation.guard != KeyGuard::OtherKey;
-        if let Some((at, by)) = conflict.filter(|_| counts && !failpoint::is_on(OVERLOOK_NEWER_COMMITS)) {
+        let counts = |at: Timestamp| match mutation.guard {
+            // Also under a leftover pessimistic lock: the client did not read the key when it took that.
+            KeyGuard::Prewrite => true,
+            KeyGuard::PessimisticLock => held.is_none(),
+            // A commit timestamp that is chosen here must lie above the key's newest commit.
+            KeyGuard::OtherKey => self.commit_by != CommitBy::TwoPhases && at >= self.bound(),
+        };
+        if let Some((at, by)) = conflict.filter(|(at, _)| counts(*at) && !failpoint::is_on(OVERLOOK_NEWER_COMMITS)) {
             if mutation.guard == KeyGuard::PessimisticLock {
                 return Ok(Err(self.lock_lost(key)?));
             }

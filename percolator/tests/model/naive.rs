@@ -167,7 +167,10 @@ impl Model {
             return PrewriteReply { errors, ..PrewriteReply::default() };
         }
         let bound = claim.min_commit_ts.max(claim.start_ts.next());
-        let any_new = checked.iter().any(|(_, check)| *check == Ok(true));
+        // Keys that are only checked count only if the request has no others.
+        let only_checks = checked.iter().all(|(wish, _)| wish.op == MutationOp::CheckNotExists);
+        let counts = |wish: &Wish| only_checks || wish.op != MutationOp::CheckNotExists;
+        let any_new = checked.iter().any(|(wish, check)| *check == Ok(true) && counts(wish));
         let all_new = checked.iter().all(|(_, check)| *check == Ok(true));
         let one_phase = claim.commit_by == CommitBy::OnePhase && all_new;
         let keys: Vec<UserKey> = checked.iter().map(|(wish, _)| wish.key).collect();
@@ -205,7 +208,6 @@ impl Model {
         let own: Vec<&Held> = keys.iter().filter_map(|key| self.own_lock(key, claim.start_ts)).collect();
         let new_are_async = !any_new || matches!(claim.commit_by, CommitBy::Async { .. });
         if new_are_async && own.iter().all(|lock| lock.async_commit.is_some()) {
-            // What is only checked counts like a lock: the bound is the whole request's.
             let bounds = own.iter().map(|lock| lock.min_commit_ts).chain(any_new.then_some(bound));
             reply.min_commit_ts = bounds.max().unwrap_or_default();
         }
@@ -311,6 +313,7 @@ impl Model {
 
     pub fn cleanup(&mut self, key: UserKey, start_ts: Timestamp, now: Timestamp) -> Reply<()> {
         match self.own_lock(key, start_ts) {
+            Some(lock) if lock.primary != key => Err(KeyError::Locked(lock.info(key))),
             Some(lock) if lock.async_commit.is_some() || (now != Timestamp::ZERO && !lock.is_over(now)) => {
                 Err(KeyError::Locked(lock.info(key)))
             }
@@ -323,7 +326,7 @@ impl Model {
         let answer = |status, action| Ok(CheckTxnStatusReply { status, action });
         if let Some(lock) = self.locks.get_mut(key).filter(|lock| lock.start_ts == start_ts) {
             let is_primary = lock.primary == key;
-            if ask.verify_is_primary && !is_primary {
+            if !is_primary {
                 return Err(KeyError::PrimaryMismatch(lock.info(key)));
             }
             if lock.async_commit.is_some() && !ask.force_sync_commit {

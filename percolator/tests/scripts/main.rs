@@ -116,6 +116,8 @@ impl Runner {
     fn prewrite(&self, arguments: &mut Arguments) -> Output {
         let start_ts = arguments.timestamp()?;
         let primary: String = arguments.text("primary").unwrap_or_else(|| "a".into());
+        // `expect=N`: every key was locked with this `for_update_ts`.
+        let expected = arguments.named_timestamp("expect", Timestamp::ZERO)?;
         let command = Prewrite {
             start_ts,
             primary: primary.into_bytes().into(),
@@ -132,7 +134,8 @@ impl Runner {
             },
             mutations: arguments.mutations()?,
         };
-        self.apply(command.execute(&self.engine.view())?, |reply| {
+        let constraints = command.keys().filter(|_| !expected.is_zero()).map(|key| (key.clone(), expected)).collect();
+        self.apply(command.execute_constrained(&self.engine.view(), KnownRecords::NONE, &constraints)?, |reply| {
             let errors: Vec<String> = reply.errors.iter().map(show::key_error).collect();
             if errors.is_empty() { show::prewritten(reply) } else { errors.join("\n") }
         })
@@ -319,6 +322,9 @@ fn failpoints_are_seen() {
         (failpoint::GC_DELETION_FIRST, "gc/what_goes"),
         (failpoint::FORGET_ROLLBACK_MARK, "rollback/marks_are_kept"),
         (failpoint::OVERLOOK_NEWER_COMMITS, "prewrite/conflict"),
+        (failpoint::TRUST_STALE_PRIMARY, "pessimistic/a_stale_primary_decides_nothing"),
+        (failpoint::BOUND_FROM_CHECKED_KEYS, "async_commit/checked_keys"),
+        (failpoint::IGNORE_LOCK_CONSTRAINTS, "pessimistic/a_lock_granted_again_violates_its_constraint"),
     ];
     for (name, script) in seen_by {
         let recorded = std::fs::read_to_string(format!("testscripts/{script}")).unwrap();

@@ -134,13 +134,13 @@ def commit_late(t):
     same((t.commit(start, commit, key), t.get(key)), (None, b"w"), "error, and what is seen")
 
 
-@case("KvCommit", "no lock, own rollback mark: error (abort), nothing written")
+@case("KvCommit", "no lock, own rollback mark: error (retryable), nothing written")
 def commit_rolled_back(t):
     key, start = t.key("k"), t.ts()
     t.lock(start, (key, b"v"))
     t.rollback(start, key)
     error = t.commit(start, t.ts(), key)
-    holds(error is not None and error.abort, f"abort instead of {error}")
+    holds(error is not None and error.retryable, f"retryable instead of {error}")
     same(t.get(key), None, "what is seen")
 
 

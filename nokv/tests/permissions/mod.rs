@@ -2,6 +2,7 @@
 //! What they come to for requests is tested with the services.
 
 mod accounts;
+mod foreign_locks;
 mod gateway_ports;
 mod gateway_routes;
 mod keys;

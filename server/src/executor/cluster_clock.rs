@@ -139,6 +139,14 @@ impl<E: Engine> Executor<E> {
         Box::pin(self.await_clock(version)).await
     }
 
+    /// Records that a command which takes latches reads at `version`: no commit timestamp is chosen at or below it
+    /// afterwards. One that was chosen before belongs to a prewrite that holds the latch until it is applied.
+    pub(super) async fn count_read(&self, version: Timestamp) -> Reply<()> {
+        self.check_given_out(version).await?;
+        self.in_memory_locks.raise(version);
+        Ok(())
+    }
+
     /// Asks the clock, and waits for it if `version` is a moment ahead.
     pub(super) async fn await_clock(&self, version: Timestamp) -> Reply<()> {
         loop {

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use nokv_engine::failpoint::{self, FORGET_FORMER_LEADERS_LOCKS, OVERLOOK_DEADLOCKS};
+use nokv_engine::failpoint::{self, FORGET_FORMER_LEADERS_LOCKS, LOCKING_READS_KEEP_MAX_TS, OVERLOOK_DEADLOCKS};
 use nokv_engine::{Engine, fail_point};
 use nokv_percolator::{Key, KeyError, LockInfo, PessimisticLock, Reply, Timestamp, WaitFor};
 use nokv_raftstore::RequestContext;
@@ -31,6 +31,20 @@ pub(super) struct LockWaits {
     /// Length of `queue`, so that who releases a lock while nobody waits takes no mutex.
     count: AtomicUsize,
     queue: Mutex<BTreeMap<(Bytes, u64), Entry>>,
+    /// Resource group tags of the lock requests in progress, by transaction.
+    tags: Mutex<BTreeMap<(Timestamp, u64), Bytes>>,
+}
+
+/// Keeps the resource group tag of a lock request until it is dropped.
+pub(crate) struct WaitTag<'a> {
+    waits: &'a LockWaits,
+    place: (Timestamp, u64),
+}
+
+impl Drop for WaitTag<'_> {
+    fn drop(&mut self) {
+        self.waits.tags.lock().remove(&self.place);
+    }
 }
 
 #[derive(Debug)]
@@ -170,6 +184,19 @@ impl<E: Engine> Executor<E> {
         self.lock_waits.all()
     }
 
+    /// Records the resource group tag of a lock request of `txn`, for reports of deadlocks.
+    pub(crate) fn tag_wait(&self, txn: Timestamp, tag: Bytes) -> WaitTag<'_> {
+        let place = (txn, self.lock_waits.next.fetch_add(1, Ordering::Relaxed));
+        self.lock_waits.tags.lock().insert(place, tag);
+        WaitTag { waits: &self.lock_waits, place }
+    }
+
+    /// The tag of the newest lock request of `txn` that is in progress on this store; empty if there is none.
+    pub(crate) fn wait_tag(&self, txn: Timestamp) -> Bytes {
+        let tags = self.lock_waits.tags.lock();
+        tags.range((txn, 0)..=(txn, u64::MAX)).next_back().map(|(_, tag)| tag.clone()).unwrap_or_default()
+    }
+
     /// Locks keys for a transaction, and waits for up to `wait_max` while others hold them.
     ///
     /// # Errors
@@ -210,11 +237,20 @@ impl<E: Engine> Executor<E> {
     ) -> Result<Reply<Vec<Option<Bytes>>>, ExecuteError> {
         let deadline = Instant::now() + wait_max;
         let mut wait: Option<Wait<'_>> = None;
+        let reads = command.returns_values || command.keys.iter().any(|(_, must_not_exist)| *must_not_exist);
+        if reads
+            && !failpoint::is_on(LOCKING_READS_KEEP_MAX_TS)
+            && let Err(error) = self.count_read(command.for_update_ts).await
+        {
+            return Ok(Err(error));
+        }
         loop {
             fail_point!(FORGET_FORMER_LEADERS_LOCKS, self.remember_locks(command));
             let reply = self.write(context, &*command).await?;
             if let (true, Err(KeyError::WriteConflict { conflict_commit_ts, .. })) = (takes_newest, &reply) {
                 command.for_update_ts = *conflict_commit_ts;
+                // The client did not choose this timestamp, so it is not refused for it.
+                let _ = self.count_read(command.for_update_ts).await;
                 continue;
             }
             if failpoint::is_on(FORGET_FORMER_LEADERS_LOCKS) && self.forgets_lock(context, &reply).await? {
@@ -227,7 +263,8 @@ impl<E: Engine> Executor<E> {
                 }
                 return Ok(reply);
             };
-            if Instant::now() >= deadline {
+            // Its own transaction's lock is in the way only if the user may not change it.
+            if Instant::now() >= deadline || lock.start_ts == command.start_ts {
                 return Ok(reply);
             }
             let key = Key::encode(&lock.key);

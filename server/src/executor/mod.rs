@@ -17,6 +17,8 @@
 //! | `write.rs` | every command that writes, in one path; [`WriteCommand`] |
 //! | `prewrite.rs` | prewrites that choose their own commit timestamp |
 //! | `lock_waits.rs`, `deadlocks.rs` | pessimistic locks: who waits for whom, and wakes whom; circles over stores |
+//! | `txn_status.rs` | status checks, which count as reads |
+//! | `foreign_locks.rs` | locks that the user may not change |
 //! | `forgotten_locks.rs` | a failpoint: locks that a new leader does not know |
 //! | `freshness.rs` | whether it is known how far earlier leaders read |
 //! | `cluster_clock.rs` | whether a version can have been given out yet |
@@ -32,7 +34,7 @@
 //! | `budget.rs` | how much may be under way |
 //! | `error.rs` | why there is no answer |
 //! | `tests/` | a store in memory: `order`, `bounds`, `latches`, `in_memory_locks`, `gc`, `counted`, |
-//! | | `destroy_range`, `full_disk`, `known_records`, `lock_waits`, `raw_endings`, `safe_point` |
+//! | | `destroy_range`, `full_disk`, `known_records`, `lock_waits`, `raw_endings`, `safe_point`, `unlocked_reads` |
 //!
 //! What was read or is about to be written is counted at its region (`nokv_raftstore::RegionLoad`), right where it is.
 //!
@@ -48,6 +50,7 @@ mod deadlocks;
 mod delete_range;
 mod destroy_range;
 mod error;
+mod foreign_locks;
 mod forgotten_locks;
 mod freshness;
 mod gc;
@@ -68,6 +71,7 @@ mod safe_point;
 mod scan_lock;
 #[cfg(test)]
 mod tests;
+mod txn_status;
 mod write;
 
 use std::fmt;

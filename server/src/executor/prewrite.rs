@@ -7,20 +7,58 @@
 //! No bound lies ahead of the cluster's clock. So whoever commits in two phases after all, because another region could
 //! not let the transaction choose, draws a timestamp above every bound that its keys were given.
 
-use nokv_engine::Engine;
-use nokv_engine::failpoint::{self, RELEASE_LATCHES_EARLY, SERVE_FUTURE_READS};
-use nokv_percolator::{CommitBy, InMemoryLockGuard, Key, LatchGuard, Outcome, Prewrite, PrewriteReply, Timestamp};
+use nokv_engine::failpoint::{self, BOUND_FROM_CHECKED_KEYS, RELEASE_LATCHES_EARLY, SERVE_FUTURE_READS};
+use nokv_engine::{Engine, ReadView};
+use nokv_percolator::{
+    CommitBy, InMemoryLockGuard, Key, KnownRecords, LatchGuard, LockConstraints, LockInfo, Outcome, Prewrite,
+    PrewriteReply, Timestamp,
+};
 use nokv_raftstore::{Proposal, RegionView, RequestContext};
 
 use super::budget::Charge;
 use super::freshness::{Drawn, Leadership};
 use super::safe_point::check_at_least;
-use super::write::WriteCommand as _;
+use super::write::WriteCommand;
 use super::{ExecuteError, Executor};
 
 /// What a prewrite holds until its outcome is known. In this order it is given back: who latches a key next locks
 /// it in memory next.
 type Held = (Option<InMemoryLockGuard>, Option<LatchGuard>, Charge);
+
+/// A prewrite with the constraints on its pessimistic locks.
+pub(super) struct Constrained<'a>(pub(super) &'a Prewrite, pub(super) &'a LockConstraints);
+
+impl WriteCommand for Constrained<'_> {
+    type Reply = PrewriteReply;
+
+    fn keys(&self) -> impl Iterator<Item = &Key> + Send {
+        self.0.keys()
+    }
+
+    fn bytes(&self) -> usize {
+        self.0.bytes()
+    }
+
+    fn adds_data(&self) -> bool {
+        self.0.adds_data()
+    }
+
+    fn refuse_own(&self, lock: LockInfo) -> Option<PrewriteReply> {
+        self.0.refuse_own(lock)
+    }
+
+    fn decide<V: ReadView>(
+        &self,
+        view: &V,
+        known: KnownRecords<'_>,
+        safe_point: Timestamp,
+    ) -> nokv_percolator::Result<Outcome<PrewriteReply>> {
+        match check_at_least(self.0.start_ts, safe_point) {
+            Ok(()) => self.0.execute_constrained(view, known, self.1),
+            Err(_) => self.0.refuse_below(view, safe_point).map(Outcome::unchanged),
+        }
+    }
+}
 
 impl<E: Engine> Executor<E> {
     /// Runs a prewrite. If it is to choose its own commit timestamp, that is at most `max_commit_ts` or it goes in two
@@ -31,12 +69,45 @@ impl<E: Engine> Executor<E> {
     pub async fn prewrite(
         &self,
         context: &RequestContext,
-        mut command: Prewrite,
+        command: Prewrite,
         max_commit_ts: Timestamp,
     ) -> Result<PrewriteReply, ExecuteError> {
-        if command.commit_by == CommitBy::TwoPhases {
-            return self.write(context, &command).await;
+        self.prewrite_constrained(context, command, &LockConstraints::new(), max_commit_ts).await
+    }
+
+    /// As [`Executor::prewrite`], if the transaction's pessimistic locks satisfy `constraints`.
+    pub(crate) async fn prewrite_constrained(
+        &self,
+        context: &RequestContext,
+        command: Prewrite,
+        constraints: &LockConstraints,
+        max_commit_ts: Timestamp,
+    ) -> Result<PrewriteReply, ExecuteError> {
+        if command.mutations.iter().any(|mutation| mutation.op.wants_absence())
+            && let Err(error) = self.count_read(command.start_ts).await
+        {
+            return Ok(PrewriteReply { errors: vec![error], ..PrewriteReply::default() });
         }
+        let chooses = match command.commit_by {
+            CommitBy::TwoPhases => false,
+            // A bound or a fallback that no lock records would be known to the owner of the transaction alone.
+            CommitBy::Async { .. } => !command.only_checks() || failpoint::is_on(BOUND_FROM_CHECKED_KEYS),
+            CommitBy::OnePhase => true,
+        };
+        if chooses {
+            self.choose_and_prewrite(context, command, constraints, max_commit_ts).await
+        } else {
+            self.write(context, &Constrained(&command, constraints)).await
+        }
+    }
+
+    async fn choose_and_prewrite(
+        &self,
+        context: &RequestContext,
+        mut command: Prewrite,
+        constraints: &LockConstraints,
+        max_commit_ts: Timestamp,
+    ) -> Result<PrewriteReply, ExecuteError> {
         let admitted = self.admit(context, encoded(&command))?;
         if command.adds_data() {
             self.raftstore.check_room(&admitted.region, context)?;
@@ -45,6 +116,9 @@ impl<E: Engine> Executor<E> {
         let latches = self.latch(encoded(&command)).await?;
         let (reply, proposal, bound) = {
             let (view, drawn) = self.view_after_all_reads(context, &command).await?;
+            if let Some(refusal) = self.refuse_foreign(&view.view, &command)? {
+                return Ok(refusal);
+            }
             let safe_point = self.safe_point();
             if check_at_least(command.start_ts, safe_point).is_err() {
                 return self.checked(command.refuse_below(&view.view, safe_point));
@@ -61,7 +135,7 @@ impl<E: Engine> Executor<E> {
             };
             view.load().write(|| encoded(&command));
             let Outcome { batch, reply } =
-                self.checked(command.execute_knowing(&view.view, self.known_records(drawn)))?;
+                self.checked(command.execute_constrained(&view.view, self.known_records(drawn), constraints))?;
             if batch.is_empty() {
                 // The in-memory locks are released before the latches.
                 drop(lock_guard);

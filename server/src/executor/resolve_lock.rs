@@ -1,11 +1,11 @@
 //! Ends all locks of one transaction in a region, in turns of bounded size: look for keys, latch them, decide anew,
 //! write. Between two turns the latches are free, so that a large transaction's locks stop nobody for long.
 
-use nokv_engine::{Engine, KeyRange};
-use nokv_percolator::{FindTxnLocks, Key, Reply, ResolveLock, Timestamp};
+use nokv_engine::{Engine, KeyRange, fail_point};
+use nokv_percolator::{FindTxnLocks, Key, PessimisticRollback, Reply, ResolveLock, Timestamp};
 use nokv_raftstore::RequestContext;
 
-use super::{ExecuteError, Executor};
+use super::{ExecuteError, Executor, WriteCommand};
 
 /// What became of a transaction, to be made true of all its locks in a region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,16 +28,42 @@ impl<E: Engine> Executor<E> {
         resolve: ResolveRegion,
         meant: impl Fn(&Key) -> bool,
     ) -> Result<Reply<()>, ExecuteError> {
+        let ResolveRegion { start_ts, commit_ts } = resolve;
+        self.write_in_turns(context, start_ts, meant, |keys| ResolveLock { keys, start_ts, commit_ts }).await
+    }
+
+    /// Releases the transaction's pessimistic locks up to `for_update_ts` in the region, if their keys are `meant`.
+    /// Prewritten locks stay.
+    pub(crate) async fn release_region(
+        &self,
+        context: &RequestContext,
+        start_ts: Timestamp,
+        for_update_ts: Timestamp,
+        meant: impl Fn(&Key) -> bool,
+    ) -> Result<Reply<()>, ExecuteError> {
+        fail_point!(IGNORE_KEYLESS_ROLLBACK, return Ok(Ok(())));
+        let release = |keys| PessimisticRollback { keys, start_ts, for_update_ts };
+        self.write_in_turns(context, start_ts, meant, release).await
+    }
+
+    /// Runs `command` on all keys that the transaction has locked in the region, a bounded number at a time.
+    async fn write_in_turns<C: WriteCommand<Reply = Reply<()>>>(
+        &self,
+        context: &RequestContext,
+        start_ts: Timestamp,
+        meant: impl Fn(&Key) -> bool,
+        command: impl Fn(Vec<Key>) -> C,
+    ) -> Result<Reply<()>, ExecuteError> {
         let admitted = self.admit(context, [])?;
         // All turns are about one range: a split in between must not end in "done" for the half that went away.
         let epoch = context.epoch.or(admitted.region.region_epoch);
         let context = RequestContext { epoch, ..context.clone() };
         let mut resume_at = admitted.region.start_key.clone();
         loop {
-            let (mut keys, rest) = self.find_locks(&context, resolve.start_ts, &resume_at).await?;
+            let (mut keys, rest) = self.find_locks(&context, start_ts, &resume_at).await?;
             keys.retain(&meant);
             if !keys.is_empty() {
-                let reply = self.resolve_keys(&context, resolve, keys).await?;
+                let reply = self.write(&context, &command(keys)).await?;
                 if reply.is_err() {
                     return Ok(reply);
                 }

@@ -6,14 +6,15 @@ use futures_util::FutureExt as _;
 use nokv_engine::failpoint::{self, RELEASE_LATCHES_EARLY};
 use nokv_engine::{Engine, ReadView};
 use nokv_percolator::{
-    BatchRollback, CheckSecondaryLocks, CheckTxnStatus, CheckTxnStatusReply, Cleanup, Commit, Key, KnownRecords,
-    LatchGuard, Outcome, PessimisticLock, PessimisticRollback, Prewrite, PrewriteReply, Reply, ResolveLock,
-    SecondaryLocks, Timestamp, TxnHeartBeat,
+    BatchRollback, CheckSecondaryLocks, CheckTxnStatus, CheckTxnStatusReply, Cleanup, Commit, Key, KeyError,
+    KnownRecords, LatchGuard, LockConstraints, LockInfo, Outcome, PessimisticLock, PessimisticRollback, Prewrite,
+    PrewriteReply, Reply, ResolveLock, SecondaryLocks, Timestamp, TxnHeartBeat,
 };
 use nokv_raftstore::{Proposal, RegionError, RequestContext};
 
 use super::budget::Charge;
 use super::freshness::Leadership;
+use super::prewrite::Constrained;
 use super::safe_point::check_at_least;
 use super::{ExecuteError, Executor};
 
@@ -33,6 +34,11 @@ pub trait WriteCommand: Send + Sync {
     /// Whether it brings new values, for which there must be room on the disks.
     fn adds_data(&self) -> bool {
         false
+    }
+
+    /// The reply that reports `lock` as being in the way, if it belongs to the command's own transaction.
+    fn refuse_own(&self, _lock: LockInfo) -> Option<Self::Reply> {
+        None
     }
 
     /// Decides. Below `safe_point`, what the decision rests on may be gone; it was looked up after the view was taken.
@@ -70,6 +76,9 @@ impl<E: Engine> Executor<E> {
         let (reply, proposal, undrawn) = {
             let view = self.view(context, keys()).await?;
             view.load().write(keys);
+            if let Some(refusal) = self.refuse_foreign(&view.view, command)? {
+                return Ok(refusal);
+            }
             let leadership = Leadership::of(&view);
             let drawn = self.freshness.drawn(leadership);
             let decided = command.decide(&view.view, self.known_records(drawn), self.safe_point());
@@ -130,16 +139,18 @@ impl WriteCommand for Prewrite {
         self.mutations.iter().any(|mutation| mutation.op.value().is_some())
     }
 
+    fn refuse_own(&self, lock: LockInfo) -> Option<PrewriteReply> {
+        let is_own = lock.start_ts == self.start_ts;
+        is_own.then(|| PrewriteReply { errors: vec![KeyError::Locked(lock)], ..PrewriteReply::default() })
+    }
+
     fn decide<V: ReadView>(
         &self,
         view: &V,
         known: KnownRecords<'_>,
         safe_point: Timestamp,
     ) -> nokv_percolator::Result<Outcome<PrewriteReply>> {
-        match check_at_least(self.start_ts, safe_point) {
-            Ok(()) => self.execute_knowing(view, known),
-            Err(_) => self.refuse_below(view, safe_point).map(Outcome::unchanged),
-        }
+        Constrained(self, &LockConstraints::new()).decide(view, known, safe_point)
     }
 }
 
@@ -148,6 +159,10 @@ impl WriteCommand for CheckTxnStatus {
 
     fn keys(&self) -> impl Iterator<Item = &Key> + Send {
         std::iter::once(&self.primary)
+    }
+
+    fn refuse_own(&self, lock: LockInfo) -> Option<Self::Reply> {
+        (lock.start_ts == self.lock_ts).then(|| locked(lock))
     }
 
     /// Whoever has met a lock may conclude from nothing at the primary that the transaction will not be committed: as
@@ -166,13 +181,24 @@ impl WriteCommand for CheckTxnStatus {
     }
 }
 
+fn locked<T>(lock: LockInfo) -> Reply<T> {
+    Err(KeyError::Locked(lock))
+}
+
 macro_rules! write_command {
     ($command:ty, $reply:ty, $self:ident => $keys:expr, |$view:ident, $known:pat_param| $decision:expr) => {
+        write_command!($command, $reply, $self => $keys, |$view, $known| $decision, locked);
+    };
+    ($command:ty, $reply:ty, $self:ident => $keys:expr, |$view:ident, $known:pat_param| $decision:expr, $held:expr) => {
         impl WriteCommand for $command {
             type Reply = $reply;
 
             fn keys(&$self) -> impl Iterator<Item = &Key> + Send {
                 $keys
+            }
+
+            fn refuse_own(&$self, lock: LockInfo) -> Option<$reply> {
+                (lock.start_ts == $self.start_ts).then(|| $held(lock))
             }
 
             fn decide<V: ReadView>(
@@ -193,6 +219,7 @@ write_command!(PessimisticLock, Reply<Vec<Option<Bytes>>>, self => self.keys.ite
     |view, _| self.execute(view));
 write_command!(PessimisticRollback, Reply<()>, self => self.keys.iter(), |view, _| self.execute(view));
 write_command!(BatchRollback, Reply<()>, self => self.keys.iter(), |view, _| self.execute(view));
-write_command!(CheckSecondaryLocks, SecondaryLocks, self => self.keys.iter(), |view, _| self.execute(view));
+write_command!(CheckSecondaryLocks, SecondaryLocks, self => self.keys.iter(), |view, _| self.execute(view),
+    |lock| SecondaryLocks::AllLocked(vec![lock]));
 write_command!(TxnHeartBeat, Reply<u64>, self => std::iter::once(&self.primary), |view, _| self.execute(view));
 write_command!(Cleanup, Reply<()>, self => std::iter::once(&self.key), |view, _| self.execute(view));

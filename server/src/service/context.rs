@@ -31,20 +31,30 @@ pub(super) fn request_context(context: Option<&kvrpcpb::Context>) -> Result<Requ
 
 /// The point at which a read takes place. Of what is taken from a lock the commit timestamp is not known, so who wants
 /// to know that has to wait for the commit record.
-pub(super) fn read_point(context: Option<&kvrpcpb::Context>, version: u64, need_commit_ts: bool) -> ReadPoint {
-    let isolation = match context.map(kvrpcpb::Context::isolation_level) {
-        Some(kvrpcpb::IsolationLevel::Rc) => Isolation::ReadCommitted,
-        _ => Isolation::Snapshot,
+pub(super) fn read_point(
+    context: Option<&kvrpcpb::Context>,
+    version: u64,
+    need_commit_ts: bool,
+) -> Result<ReadPoint, Status> {
+    let level = context.map_or(0, |context| context.isolation_level);
+    let isolation = match kvrpcpb::IsolationLevel::try_from(level) {
+        Ok(kvrpcpb::IsolationLevel::Si) => Isolation::Snapshot,
+        Ok(kvrpcpb::IsolationLevel::Rc) => Isolation::ReadCommitted,
+        // RCCheckTS promises an error if a newer version exists, which a snapshot read would not report.
+        Ok(kvrpcpb::IsolationLevel::RcCheckTs) | Err(_) => {
+            let text = format!("isolation_level {level} is not supported; use SI (0) or RC (1), not RCCheckTS (2)");
+            return Err(Status::invalid_argument(text));
+        }
     };
     let known = |locks: fn(&kvrpcpb::Context) -> &[u64]| {
         context.map(locks).unwrap_or_default().iter().copied().map(Timestamp).collect()
     };
-    ReadPoint {
+    Ok(ReadPoint {
         version: Timestamp(version),
         isolation,
         bypass_locks: known(|context| &context.resolved_locks),
         committed_locks: if need_commit_ts { Vec::new() } else { known(|context| &context.committed_locks) },
-    }
+    })
 }
 
 /// Refuses keys that can never be written; `what` says which field holds it.

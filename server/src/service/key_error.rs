@@ -26,14 +26,7 @@ pub(super) fn to_wire(error: KeyError) -> kvrpcpb::KeyError {
                 reason: reason.into(),
             });
         }
-        KeyError::Deadlock { lock, chain } => {
-            out.deadlock = Some(kvrpcpb::Deadlock {
-                lock_ts: lock.start_ts.0,
-                lock_key: lock.key,
-                wait_chain: chain.into_iter().map(wait_to_wire).collect(),
-                ..Default::default()
-            });
-        }
+        KeyError::Deadlock { lock, chain } => out.deadlock = Some(deadlock_to_wire(lock, chain)),
         KeyError::AlreadyExists { key } => out.already_exist = Some(kvrpcpb::AlreadyExist { key }),
         KeyError::AssertionFailed { start_ts, key, assertion, existing_start_ts, existing_commit_ts } => {
             out.assertion_failed = Some(kvrpcpb::AssertionFailed {
@@ -70,6 +63,16 @@ pub(super) fn to_wire(error: KeyError) -> kvrpcpb::KeyError {
         }
     }
     out
+}
+
+/// As in TiKV, the chain ends with the refused transaction's own wait, and `deadlock_key` is that transaction's key
+/// for which another one waits.
+fn deadlock_to_wire(lock: LockInfo, mut chain: Vec<WaitFor>) -> kvrpcpb::Deadlock {
+    let deadlock_key = chain.last().map(|wait| wait.key.clone()).unwrap_or_default();
+    let own = chain.len().min(1);
+    chain.rotate_left(own);
+    let wait_chain = chain.into_iter().map(wait_to_wire).collect();
+    kvrpcpb::Deadlock { lock_ts: lock.start_ts.0, lock_key: lock.key, deadlock_key, wait_chain, ..Default::default() }
 }
 
 /// The error of a commit as TiKV has it, which does not distinguish a transaction that was rolled back from one of

@@ -24,6 +24,7 @@
 //! | `serve_each.rs` | serving connections that may each have to end |
 //! | `admin.rs` | our own service: what is asked of regions, and done to them |
 //! | `context.rs` | what every request must carry; limits of keys |
+//! | `cluster_check.rs` | requests that are meant for another cluster |
 //! | `txn_read.rs`, `txn_write.rs`, `txn_lock.rs`, `raw.rs`, `raw_range.rs`, `gc.rs`, `delete_range.rs` | the calls |
 //! | `raw_api.rs` | where raw keys are kept, by the API's version |
 //! | `key_error.rs`, `region_error.rs` | errors in the wire's words |
@@ -42,6 +43,7 @@
 mod admin;
 mod answer;
 mod calls;
+mod cluster_check;
 mod context;
 mod delete_range;
 mod gc;

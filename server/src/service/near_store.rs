@@ -30,7 +30,7 @@ impl<E: Engine> ThisStore<E> {
 
     /// The same in a process that also hosts `placement`, from which it gives timestamps while that leads here.
     pub fn with_placement(executor: Executor<E>, calls: Arc<Calls>, placement: Option<Placement<E>>) -> Arc<Self> {
-        Arc::new(Self { dispatch: Arc::new(Dispatch { executor, calls }), placement })
+        Arc::new(Self { dispatch: Arc::new(Dispatch { executor, calls, cluster: Default::default() }), placement })
     }
 }
 

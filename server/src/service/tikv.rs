@@ -23,10 +23,12 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use super::answer::Answer;
 use super::calls::Calls;
+use super::cluster_check::ClusterCheck;
 use super::permissions::guarded;
 use super::tikv_calls::tikv_calls;
-use super::tikv_dispatch::{Answered, Dispatch};
+use super::tikv_dispatch::{Answered, Dispatch, not_served};
 use super::tikv_refusal::Refusable;
 use super::tikv_stream::{StreamBounds, StreamWork};
 use super::{delete_range, gc, key_error, raw, raw_range, read_index, split_region, txn_lock, txn_read, txn_write};
@@ -65,13 +67,16 @@ impl<E: Engine> TikvService<E> {
         calls: Arc<Calls>,
         stopping: watch::Receiver<bool>,
     ) -> Self {
-        Self { dispatch: Arc::new(Dispatch { executor, calls }), admin, doorkeeper: None, stopping }
+        let dispatch = Arc::new(Dispatch { executor, calls, cluster: ClusterCheck::default() });
+        Self { dispatch, admin, doorkeeper: None, stopping }
     }
 
     /// Has `doorkeeper` refuse nodes of other clusters that ask for something, and take this one for another.
     #[must_use]
     pub fn guarded_by(self, doorkeeper: Arc<dyn Doorkeeper>) -> Self {
-        Self { doorkeeper: Some(doorkeeper), ..self }
+        let (executor, calls) = (self.dispatch.executor.clone(), self.dispatch.calls.clone());
+        let dispatch = Arc::new(Dispatch { executor, calls, cluster: ClusterCheck::new(doorkeeper.clone()) });
+        Self { dispatch, doorkeeper: Some(doorkeeper), ..self }
     }
 
     fn check_sender<T>(&self, request: &Request<T>) -> Result<(), Status> {
@@ -172,7 +177,7 @@ impl Drop for Answers {
 type Replied<T> = Result<Response<T>, Status>;
 
 fn unserved<T>(call: &str) -> Replied<T> {
-    Err(Status::unimplemented(format!("{call} is not served")))
+    Err(Status::unimplemented(not_served(call)))
 }
 
 /// What is wrong with a request, in its answer: client-go takes a status for a store that is down.
@@ -183,6 +188,15 @@ fn in_words<A: Refusable>(result: Result<A, Status>) -> Replied<A> {
         }
         result => result.map(Response::new),
     }
+}
+
+/// Returns a region error from the calling method if `$request` is meant for another cluster.
+macro_rules! check_cluster {
+    ($service:ident, $request:ident) => {
+        if let Err(error) = $service.dispatch.cluster.check($request.get_ref().context.as_ref()) {
+            return Ok(Response::new(Answer::refused(error)));
+        }
+    };
 }
 
 macro_rules! service {
@@ -198,7 +212,8 @@ macro_rules! service {
 
             $(async fn $method(&self, request: Request<$request>) -> Replied<$response> {
                 self.check_sender(&request)?;
-                let Dispatch { executor, calls } = self.dispatch.as_ref();
+                check_cluster!(self, request);
+                let Dispatch { executor, calls, .. } = self.dispatch.as_ref();
                 let served = guarded(request.into_inner(), |request| $serve(executor, request));
                 calls.$method.measure(served).await.map(Response::new)
             })*
@@ -215,6 +230,9 @@ macro_rules! service {
             })*
 
             async fn split_region(&self, request: Request<SplitRegionRequest>) -> Replied<SplitRegionResponse> {
+                if let Err(error) = self.dispatch.cluster.check(request.get_ref().context.as_ref()) {
+                    return Ok(Response::new(SplitRegionResponse { region_error: Some(error), ..Default::default() }));
+                }
                 split_region::split_region(&self.admin, request.into_inner()).await.map(Response::new)
             }
 
@@ -222,25 +240,32 @@ macro_rules! service {
                 &self,
                 request: Request<UnsafeDestroyRangeRequest>,
             ) -> Replied<UnsafeDestroyRangeResponse> {
-                let Dispatch { executor, calls } = self.dispatch.as_ref();
+                let Dispatch { executor, calls, cluster } = self.dispatch.as_ref();
+                if let Err(error) = cluster.check(request.get_ref().context.as_ref()) {
+                    // Clients read no region error in this response.
+                    return Ok(Response::new(UnsafeDestroyRangeResponse { error: error.message, region_error: None }));
+                }
                 let destroyed = delete_range::unsafe_destroy_range(executor, request.into_inner());
                 calls.unsafe_destroy_range.measure(destroyed).await.map(Response::new)
             }
 
             async fn raw_compare_and_swap(&self, request: Request<RawCasRequest>) -> Replied<RawCasResponse> {
-                let Dispatch { executor, calls } = self.dispatch.as_ref();
+                check_cluster!(self, request);
+                let Dispatch { executor, calls, .. } = self.dispatch.as_ref();
                 let swapped = guarded(request.into_inner(), |request| raw::compare_and_swap(executor, request));
                 in_words(calls.raw_compare_and_swap.measure(swapped).await)
             }
 
             async fn raw_get_key_ttl(&self, request: Request<RawGetKeyTtlRequest>) -> Replied<RawGetKeyTtlResponse> {
-                let Dispatch { executor, calls } = self.dispatch.as_ref();
+                check_cluster!(self, request);
+                let Dispatch { executor, calls, .. } = self.dispatch.as_ref();
                 let found = guarded(request.into_inner(), |request| raw::get_key_ttl(executor, request));
                 in_words(calls.raw_get_key_ttl.measure(found).await)
             }
 
             async fn raw_checksum(&self, request: Request<RawChecksumRequest>) -> Replied<RawChecksumResponse> {
-                let Dispatch { executor, calls } = self.dispatch.as_ref();
+                check_cluster!(self, request);
+                let Dispatch { executor, calls, .. } = self.dispatch.as_ref();
                 let summed = guarded(request.into_inner(), |request| raw_range::checksum(executor, request));
                 in_words(calls.raw_checksum.measure(summed).await)
             }

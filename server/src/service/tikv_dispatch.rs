@@ -16,6 +16,7 @@ use tonic::{Code, Status};
 
 use super::answer::Answer;
 use super::calls::Calls;
+use super::cluster_check::ClusterCheck;
 use super::permissions::guarded;
 use super::tikv_calls::tikv_calls;
 use super::tikv_refusal::Refusable;
@@ -32,6 +33,7 @@ const BACKOFF_MS: u64 = 100;
 pub(super) struct Dispatch<E: Engine> {
     pub(super) executor: Executor<E>,
     pub(super) calls: Arc<Calls>,
+    pub(super) cluster: ClusterCheck,
 }
 
 /// What a request of a batch is answered.
@@ -54,6 +56,9 @@ macro_rules! dispatch {
             pub(super) fn run(self: Arc<Self>, request: Option<Cmd>) -> BoxFuture<'static, Answered> {
                 match request {
                     $(Some(Cmd::$name(request)) => Box::pin(async move {
+                        if let Err(error) = self.cluster.check(request.context.as_ref()) {
+                            return answered(Ok(Answer::refused(error)), Reply::$name);
+                        }
                         let served = guarded(request, |request| $serve(&self.executor, request));
                         answered(self.calls.$method.measure(served).await, Reply::$name)
                     }),)*
@@ -89,8 +94,19 @@ fn busy(reason: String) -> Box<errorpb::Error> {
     Box::new(errorpb::Error { message, server_is_busy, ..Default::default() })
 }
 
+/// The refusal of a call, by its name in a batch or by its method.
+pub(super) fn not_served(name: &str) -> String {
+    let advice = match name {
+        "Flush" | "BufferBatchGet" | "kv_flush" | "kv_buffer_batch_get" => {
+            ": pipelined transactions are not supported; use an ordinary transaction"
+        }
+        _ => "",
+    };
+    format!("{name} is not served{advice}")
+}
+
 fn unserved<A: Refusable>(name: &str, wrap: impl FnOnce(A) -> Reply) -> Answered {
-    let text = format!("{name} is not served");
+    let text = not_served(name);
     let refusal = Some(Status::unimplemented(text.clone()));
     Answered { response: Response { cmd: Some(wrap(A::because(text))) }, refusal }
 }

@@ -2,6 +2,7 @@
 //! What a client sent is refused in the numbers that it used.
 
 use nokv_engine::{Engine, ShownKey, as_key};
+use nokv_percolator::KeyError;
 use nokv_proto::kvrpcpb::{self, PrewriteResponse};
 use nokv_proto::tinykvpb;
 use tonic::Status;
@@ -65,11 +66,16 @@ fn mutation((at, mutation): (usize, tinykvpb::Mutation)) -> Result<kvrpcpb::Muta
 }
 
 /// TinyKV's clients know no `commit_ts_expired`: to them it is an error to try again after, with a later timestamp.
+/// So is a commit after a rollback: TinySQL starts the transaction again only if the error is `retryable`.
 pub(super) async fn commit<E: Engine>(
     executor: &Executor<E>,
     request: kvrpcpb::CommitRequest,
 ) -> Result<kvrpcpb::CommitResponse, Status> {
-    let mut answer = txn_write::commit_with(executor, request, key_error::to_wire).await?;
+    let to_wire = |error: KeyError| match error {
+        KeyError::RolledBack { .. } => kvrpcpb::KeyError { retryable: error.to_string(), ..Default::default() },
+        error => key_error::to_wire(error),
+    };
+    let mut answer = txn_write::commit_with(executor, request, to_wire).await?;
     answer.error = answer.error.map(retryable_if_expired);
     Ok(answer)
 }
@@ -112,7 +118,12 @@ pub(super) async fn check_txn_status<E: Engine>(
     };
     let answer = txn_write::check_txn_status(executor, request).await?;
     if let Some(error) = answer.error {
-        // Only the flags that are off above lead here, and TinyKV's response has no field for it.
+        // The response has no field for errors. A lock that this call must not end is reported as alive.
+        if let Some(lock) =
+            error.locked.as_ref().or(error.primary_mismatch.as_ref().and_then(|it| it.lock_info.as_ref()))
+        {
+            return Ok(tinykvpb::CheckTxnStatusResponse { lock_ttl: lock.lock_ttl.max(1), ..Default::default() });
+        }
         return Err(Status::internal(as_key(format!("{error:?}"))));
     }
     let kvrpcpb::CheckTxnStatusResponse { region_error, lock_ttl, commit_version, action, .. } = answer;

@@ -16,11 +16,14 @@ use tonic::Status;
 use super::answer::answer;
 use super::context::{check_write_key, request_context, write_keys};
 use super::key_error;
+use super::permissions::may_write;
 use super::region_error::KeySpace;
 use crate::executor::Executor;
 
 /// The longest wait, and that of a client that names none: client-rust gives a request up after two seconds.
 const WAIT_MAX: Duration = Duration::from_secs(1);
+/// The refusal of a request for a shared lock.
+pub(super) const NO_SHARED_LOCKS: &str = "shared locks are not supported; lock the keys in exclusive mode";
 
 pub(super) async fn pessimistic_lock<E: Engine>(
     executor: &Executor<E>,
@@ -50,6 +53,8 @@ pub(super) async fn pessimistic_lock<E: Engine>(
         returns_values: wants_existence || takes_newest,
         only_if_exists: request.lock_only_if_exists,
     };
+    let tag = request.context.map(|context| context.resource_group_tag).filter(|tag| !tag.is_empty());
+    let _tagged = tag.map(|tag| executor.tag_wait(command.start_ts, tag));
     if takes_newest {
         let for_update_ts = command.for_update_ts;
         let result = executor.lock_newest(&context, command, wait_max).await;
@@ -59,19 +64,23 @@ pub(super) async fn pessimistic_lock<E: Engine>(
                 // Clients look for a result of each key, too.
                 let failed =
                     PessimisticLockKeyResult { r#type: ResultType::LockResultFailed.into(), ..Default::default() };
-                PessimisticLockResponse { results: vec![failed], ..refused(error) }
+                PessimisticLockResponse { results: vec![failed], ..refused(executor, error) }
             }
         });
     }
     let result = executor.lock_keys(&context, &command, wait_max).await;
     answer(result, KeySpace::Transactional, |reply| match reply {
         Ok(values) => locked(values, request.return_values, wants_existence),
-        Err(error) => refused(error),
+        Err(error) => refused(executor, error),
     })
 }
 
-fn refused(error: KeyError) -> PessimisticLockResponse {
-    PessimisticLockResponse { errors: vec![key_error::to_wire(error)], ..Default::default() }
+fn refused<E: Engine>(executor: &Executor<E>, error: KeyError) -> PessimisticLockResponse {
+    let mut error = key_error::to_wire(error);
+    for wait in error.deadlock.iter_mut().flat_map(|deadlock| &mut deadlock.wait_chain) {
+        wait.resource_group_tag = executor.wait_tag(Timestamp(wait.txn));
+    }
+    PessimisticLockResponse { errors: vec![error], ..Default::default() }
 }
 
 /// One key, locked with a newer timestamp than its client knew if there was a `conflict`.
@@ -89,6 +98,9 @@ fn locked_newest(value: Option<Bytes>, conflict: Option<Timestamp>) -> Pessimist
 
 fn key_to_lock((at, mutation): (usize, &Mutation)) -> Result<(Key, bool), Status> {
     check_write_key(&mutation.key, &format!("mutations[{at}].key"))?;
+    if mutation.op() == Op::SharedPessimisticLock {
+        return Err(Status::invalid_argument(NO_SHARED_LOCKS));
+    }
     if mutation.op() != Op::PessimisticLock {
         let text = format!("mutations[{at}].op is {}; keys are locked by PessimisticLock, 5", mutation.op);
         return Err(Status::invalid_argument(text));
@@ -113,7 +125,12 @@ pub(super) async fn pessimistic_rollback<E: Engine>(
         start_ts: Timestamp(request.start_version),
         for_update_ts: Timestamp(request.for_update_ts),
     };
-    let result = executor.write(&context, &command).await;
+    let result = if command.keys.is_empty() {
+        // Without keys it means all pessimistic locks of the transaction in the region.
+        executor.release_region(&context, command.start_ts, command.for_update_ts, may_write).await
+    } else {
+        executor.write(&context, &command).await
+    };
     answer(result, KeySpace::Transactional, |reply: Result<(), KeyError>| PessimisticRollbackResponse {
         errors: reply.err().map(key_error::to_wire).into_iter().collect(),
         ..Default::default()

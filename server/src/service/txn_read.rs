@@ -34,7 +34,7 @@ pub(super) async fn get<E: Engine>(executor: &Executor<E>, request: GetRequest) 
 /// Takes the request whole, as all do that are called often: what an async function has borrowed from, it keeps.
 fn get_command(request: GetRequest) -> Result<(RequestContext, Get), Status> {
     let context = request_context(request.context.as_ref())?;
-    let read = read_point(request.context.as_ref(), request.version, request.need_commit_ts);
+    let read = read_point(request.context.as_ref(), request.version, request.need_commit_ts)?;
     Ok((context, Get { key: Key::encode(&request.key), read }))
 }
 
@@ -43,7 +43,7 @@ pub(super) async fn batch_get<E: Engine>(
     request: BatchGetRequest,
 ) -> Result<BatchGetResponse, Status> {
     let context = request_context(request.context.as_ref())?;
-    let read = read_point(request.context.as_ref(), request.version, request.need_commit_ts);
+    let read = read_point(request.context.as_ref(), request.version, request.need_commit_ts)?;
     let command = BatchGet { keys: request.keys.iter().map(|key| Key::encode(key)).collect(), read };
     let result = executor.batch_get(&context, &command).await;
     let with_commit_ts = request.need_commit_ts;
@@ -77,7 +77,7 @@ pub(super) async fn scan<E: Engine>(executor: &Executor<E>, request: ScanRequest
     let scan = RegionScan {
         lower,
         upper,
-        read: read_point(request.context.as_ref(), request.version, false),
+        read: read_point(request.context.as_ref(), request.version, false)?,
         limit: usize::try_from(request.limit).unwrap_or(usize::MAX),
         key_only: request.key_only,
         reverse: request.reverse,

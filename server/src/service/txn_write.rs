@@ -5,8 +5,8 @@
 use nokv_engine::Engine;
 use nokv_percolator::{
     Assertion, AssertionLevel, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Cleanup, Commit, CommitBy, Key,
-    KeyError, KeyGuard, Mutation, MutationOp, Prewrite, SecondaryLocks, StatusAction, Timestamp, TxnHeartBeat,
-    TxnStatus,
+    KeyError, KeyGuard, LockConstraints, Mutation, MutationOp, Prewrite, SecondaryLocks, StatusAction, Timestamp,
+    TxnHeartBeat, TxnStatus,
 };
 use nokv_proto::kvrpcpb::prewrite_request::PessimisticAction;
 use nokv_proto::kvrpcpb::{
@@ -23,6 +23,7 @@ use super::context::{check_write_key, request_context, write_keys};
 use super::key_error;
 use super::permissions::may_write;
 use super::region_error::KeySpace;
+use super::txn_lock::NO_SHARED_LOCKS;
 use crate::executor::{Executor, ResolveRegion};
 
 pub(super) async fn prewrite<E: Engine>(
@@ -31,9 +32,12 @@ pub(super) async fn prewrite<E: Engine>(
 ) -> Result<PrewriteResponse, Status> {
     let max_commit_ts = Timestamp(request.max_commit_ts);
     let one_phase = request.try_one_pc;
+    let constraints = lock_constraints(&request)?;
     let (context, command) = prewrite_command(request)?;
-    let result = executor.prewrite(&context, command, max_commit_ts).await;
-    answer(result, KeySpace::Transactional, |reply| {
+    let result = executor.prewrite_constrained(&context, command, &constraints, max_commit_ts).await;
+    answer(result, KeySpace::Transactional, |mut reply| {
+        // Clients report the first error. After a write conflict, a failed assertion says nothing about the data.
+        reply.errors.sort_by_key(|error| matches!(error, KeyError::AssertionFailed { .. }));
         // Where neither is set, who asked for an asynchronous commit, or for one phase, has to commit in two. That the
         // transaction is committed already is said in the field that was asked for: client-go ends its process if the
         // other one is set.
@@ -83,11 +87,21 @@ fn prewrite_command(request: PrewriteRequest) -> Result<(RequestContext, Prewrit
     Ok((context, command))
 }
 
+fn lock_constraints(request: &PrewriteRequest) -> Result<LockConstraints, Status> {
+    let by_key = request.for_update_ts_constraints.iter().map(|constraint| {
+        let Some(mutation) = request.mutations.get(constraint.index as usize) else {
+            let (index, count) = (constraint.index, request.mutations.len());
+            let text = format!("a lock constraint has index {index}, but the request has {count} mutations");
+            return Err(Status::invalid_argument(text));
+        };
+        Ok((Key::encode(&mutation.key), Timestamp(constraint.expected_for_update_ts)))
+    });
+    by_key.collect()
+}
+
 /// Refuses what would be a misunderstanding to leave out.
 fn check_served(request: &PrewriteRequest) -> Result<(), Status> {
-    let unserved = if !request.for_update_ts_constraints.is_empty() {
-        "for_update_ts_constraints are not served; leave them out"
-    } else if request.skip_constraint_check {
+    let unserved = if request.skip_constraint_check {
         "skip_constraint_check is not served; leave it out"
     } else if !request.txn_file_chunks.is_empty() {
         "txn_file_chunks are not served; send mutations"
@@ -126,6 +140,7 @@ fn mutation(at: usize, mutation: kvrpcpb::Mutation, guard: KeyGuard) -> Result<M
         Ok(Op::Lock) => MutationOp::Lock,
         Ok(Op::Insert) => MutationOp::Insert(mutation.value),
         Ok(Op::CheckNotExists) => MutationOp::CheckNotExists,
+        Ok(Op::SharedLock) => return Err(Status::invalid_argument(NO_SHARED_LOCKS)),
         _ => {
             let known = "Put 0, Del 1, Lock 2, Insert 4, CheckNotExists 6";
             let text = format!("mutations[{at}].op is {}; served are {known}", mutation.op);
@@ -196,7 +211,7 @@ pub(super) async fn check_txn_status<E: Engine>(
         force_sync_commit: request.force_sync_commit,
         resolving_pessimistic_lock: request.resolving_pessimistic_lock,
     };
-    let result = executor.write(&context, &command).await;
+    let result = executor.check_txn_status(&context, &command).await;
     answer(result, KeySpace::Transactional, |reply| {
         let reply = match reply {
             Ok(reply) => reply,

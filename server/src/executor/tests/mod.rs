@@ -13,6 +13,7 @@ mod lock_waits;
 mod order;
 mod raw_endings;
 mod safe_point;
+mod unlocked_reads;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

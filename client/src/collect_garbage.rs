@@ -17,6 +17,7 @@ use crate::client::Client;
 use crate::error::{Error, InvalidInput, Result};
 use crate::key_error;
 use crate::known_outcomes::TxnOutcome;
+use crate::resolve::LockGroup;
 use crate::scan::{behind, successor};
 
 /// Locks per request.
@@ -95,7 +96,14 @@ impl Client {
 
     /// Rolls back the owners of `locks` if they are not committed, and then resolves the locks.
     async fn end_owners(&self, locks: Vec<LockInfo>, budget: &mut Budget, report: &mut GarbageReport) -> Result<()> {
-        for ((owner, primary), locks) in by_owner(locks) {
+        for group in LockGroup::all_of(locks) {
+            if group.are_pessimistic {
+                // They hold no value, and the primary that they name may be a former one: it must not be asked.
+                report.locks_rolled_back += group.locks.len() as u64;
+                self.release_group(group).await?;
+                continue;
+            }
+            let LockGroup { owner, primary, locks, .. } = group;
             let outcome = self.decide(owner, &primary, budget).await?;
             match outcome {
                 TxnOutcome::Committed(_) => report.locks_committed += locks.len() as u64,
@@ -121,14 +129,4 @@ impl Client {
 /// The user key as region bounds encode it; the beginning for the empty one.
 fn encoded(user_key: &Bytes) -> Bytes {
     if user_key.is_empty() { Bytes::new() } else { Key::encode(user_key).into_encoded() }
-}
-
-/// Locks by their owner and its primary.
-pub(crate) fn by_owner(locks: Vec<LockInfo>) -> std::collections::BTreeMap<(Timestamp, Bytes), Vec<LockInfo>> {
-    let mut by_owner = std::collections::BTreeMap::<_, Vec<LockInfo>>::new();
-    for lock in locks {
-        let owner = (Timestamp(lock.lock_version), lock.primary_lock.clone());
-        by_owner.entry(owner).or_default().push(lock);
-    }
-    by_owner
 }

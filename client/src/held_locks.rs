@@ -30,6 +30,9 @@ pub(crate) struct HeldLocks {
     pub(crate) primary: Option<Bytes>,
     /// User keys that are locked.
     pub(crate) keys: BTreeSet<Bytes>,
+    /// The `for_update_ts` of each lock. The prewrite states it: if the lock is lost, a delayed request that locks in
+    /// spite of conflicts can take it again over a value that this transaction has not seen.
+    pub(crate) granted_at: BTreeMap<Bytes, Timestamp>,
     /// User keys that may be locked although the transaction does not count on it.
     pub(crate) doubtful: BTreeSet<Bytes>,
     /// The newest timestamp with which keys were locked.
@@ -45,6 +48,7 @@ impl HeldLocks {
             began,
             primary: None,
             keys: BTreeSet::new(),
+            granted_at: BTreeMap::new(),
             doubtful: BTreeSet::new(),
             for_update_ts: start_ts,
             heart_beat: None,
@@ -61,7 +65,7 @@ impl HeldLocks {
         if self.keys.is_empty() {
             return LockedBefore::default();
         }
-        LockedBefore { for_update_ts: self.for_update_ts, keys: self.keys.clone() }
+        LockedBefore { for_update_ts: self.for_update_ts, keys: self.keys.clone(), granted_at: self.granted_at.clone() }
     }
 
     /// Begins to prolong the lock of the primary, unless that is being done.

@@ -39,6 +39,7 @@ struct Locking {
 
 struct Found {
     values: BTreeMap<Bytes, Bytes>,
+    granted_at: BTreeMap<Bytes, Timestamp>,
     for_update_ts: Timestamp,
 }
 
@@ -72,11 +73,15 @@ impl Client {
             primary,
             began: held.began,
             returns_values,
-            found: Mutex::new(Found { values: BTreeMap::new(), for_update_ts: held.for_update_ts }),
+            found: Mutex::new(Found {
+                values: BTreeMap::new(),
+                granted_at: BTreeMap::new(),
+                for_update_ts: held.for_update_ts,
+            }),
         };
         let located = keys.iter().cloned().map(LocatedKey::from).collect();
         let outcome = self.lock_located(&locking, located, is_new, budget).await;
-        let Found { values, for_update_ts } = locking.found.into_inner();
+        let Found { values, mut granted_at, for_update_ts } = locking.found.into_inner();
         held.for_update_ts = held.for_update_ts.max(for_update_ts);
         if let Err(error) = outcome {
             held.release(keys);
@@ -84,6 +89,7 @@ impl Client {
         }
         held.doubtful.retain(|key| !keys.contains(key));
         held.keys.append(&mut keys);
+        held.granted_at.append(&mut granted_at);
         held.keep_alive();
         Ok(values)
     }
@@ -134,6 +140,11 @@ impl Client {
             };
             let Some(answer) = answer else { return Ok(Step::Again(items, budget)) };
             if answer.errors.is_empty() {
+                if !self.inner.newest_locks_pause.is_on() {
+                    let conflict = answer.results.first().map_or(0, |result| result.locked_with_conflict_ts);
+                    let granted_at = for_update_ts.max(Timestamp(conflict));
+                    locking.found.lock().granted_at.extend(items.iter().map(|key| (key.user.clone(), granted_at)));
+                }
                 locking.note(items, answer)?;
                 return Ok(Step::Done);
             }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use nokv_percolator::Timestamp;
 use nokv_proto::kvrpcpb;
-use nokv_proto::kvrpcpb::prewrite_request::PessimisticAction;
+use nokv_proto::kvrpcpb::prewrite_request::{ForUpdateTsConstraint, PessimisticAction};
 use parking_lot::Mutex;
 
 use crate::budget::Budget;
@@ -17,6 +17,9 @@ use crate::mutation::LocatedMutation;
 use crate::own_timestamp::OwnTimestamp;
 use crate::spread::{Batch, OnError, Step};
 use crate::two_phase::TwoPhase;
+
+/// The field that states how keys were locked. Stores of earlier releases refuse it by its name.
+const CONSTRAINTS: &str = "for_update_ts_constraints";
 
 /// Result of phase one, with the keys that it may have left locked.
 pub(crate) struct Prewritten {
@@ -91,13 +94,22 @@ impl Client {
     ) -> Result<Step<LocatedMutation>> {
         let Batch { route, items, mut budget } = batch;
         let request = prewrite_request(transaction, own, &items);
+        let is_constrained = !request.for_update_ts_constraints.is_empty();
         let (one_phase, asynchronous) = (request.try_one_pc, request.use_async_commit);
         {
             let mut answers = answers.lock();
             answers.touched.extend(items.iter().map(|item| item.key.user.clone()));
             answers.could_decide |= one_phase || asynchronous;
         }
-        let answer = match self.attempt(&route, request, &mut budget).await {
+        let mut answer = self.attempt(&route, request, &mut budget).await;
+        if is_constrained && matches!(&answer, Err(Error::Refused { reason, .. }) if reason.contains(CONSTRAINTS)) {
+            // Without constraints, locks are safe only if they are not granted in spite of conflicts.
+            self.inner.newest_locks_pause.begin();
+            let mut request = prewrite_request(transaction, own, &items);
+            request.for_update_ts_constraints.clear();
+            answer = self.attempt(&route, request, &mut budget).await;
+        }
+        let answer = match answer {
             Ok(Some(answer)) => answer,
             Ok(None) => return Ok(Step::Again(items, budget)),
             Err(error) => {
@@ -192,6 +204,10 @@ fn prewrite_request(
             false => PessimisticAction::DoConstraintCheck.into(),
         };
         request.pessimistic_actions = items.iter().map(action).collect();
+        let constraint = |(index, item): (u32, &LocatedMutation)| {
+            Some(ForUpdateTsConstraint { index, expected_for_update_ts: locked.granted_at.get(&item.key.user)?.0 })
+        };
+        request.for_update_ts_constraints = (0..).zip(items).filter_map(constraint).collect();
     }
     let Some(own) = own else { return request };
     request.try_one_pc = own.one_phase && items.len() == transaction.mutations.len();

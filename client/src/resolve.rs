@@ -1,18 +1,22 @@
 //! Resolving other transactions' locks: their primary decides. While its owner may still commit the lock is waited for;
 //! once it is committed or rolled back (here, if its lock has expired) the lock is rolled forward or back.
+//!
+//! A pessimistic lock may name a former primary of its transaction. What is found there says nothing about the
+//! transaction's other locks, so a pessimistic lock is only ever released, and never passed to [`Client::finish`].
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use nokv_percolator::failpoint::{self, TRUST_STALE_PRIMARY};
 use nokv_percolator::{Key, ShownKey, Timestamp};
 use nokv_proto::kvrpcpb::{self, Action, LockInfo};
 use parking_lot::Mutex;
 
 use crate::budget::{Budget, Wait};
 use crate::client::Client;
-use crate::collect_garbage::by_owner;
 use crate::error::{Error, Result};
 use crate::key_error;
 use crate::known_outcomes::TxnOutcome;
@@ -30,12 +34,44 @@ enum TxnStatus {
     /// It began before the safe point, and nothing is known of it any more. Only the transaction itself gets this
     /// status.
     Forgotten,
-    /// It goes on, but its pessimistic locks that were met may be released: the time of its primary's lock is over.
+    /// It may go on, but its pessimistic locks that were met may be released: the lock on the primary that they name
+    /// has expired or is missing, or that key is not the primary any more.
     Lapsed,
     /// It may still commit; the remaining lifetime of its lock.
     Alive(Duration),
     /// Not asked yet: see [`crate::Options::secondary_grace`].
     Fresh,
+}
+
+/// Locks of one transaction that name the same primary, and are all pessimistic or all prewritten.
+pub(crate) struct LockGroup {
+    pub(crate) owner: Timestamp,
+    pub(crate) primary: Bytes,
+    pub(crate) are_pessimistic: bool,
+    pub(crate) locks: Vec<LockInfo>,
+}
+
+impl LockGroup {
+    /// Groups `locks`, the oldest transaction first.
+    pub(crate) fn all_of(locks: Vec<LockInfo>) -> impl Iterator<Item = LockGroup> {
+        let mut groups = BTreeMap::<_, Vec<LockInfo>>::new();
+        for lock in locks {
+            let is_pessimistic = lock.lock_type() == kvrpcpb::Op::PessimisticLock;
+            let group = (Timestamp(lock.lock_version), lock.primary_lock.clone(), is_pessimistic);
+            groups.entry(group).or_default().push(lock);
+        }
+        let group = |((owner, primary, are_pessimistic), locks)| LockGroup { owner, primary, are_pessimistic, locks };
+        groups.into_iter().map(group)
+    }
+}
+
+/// Response of the key that was taken for a transaction's primary.
+enum AtPrimary {
+    Status(Box<kvrpcpb::CheckTxnStatusResponse>),
+    /// The store does not know any more.
+    Forgotten,
+    /// The key is a secondary: its lock, unless this user may not see it.
+    Mismatch(Option<Box<LockInfo>>),
 }
 
 /// How a transaction's status is asked for.
@@ -100,17 +136,16 @@ impl Client {
     async fn resolve_all(&self, locks: Vec<LockInfo>, budget: &mut Budget) -> Result<Option<Alive>> {
         let mut longest: Option<Alive> = None;
         let mut pause_max = Duration::MAX;
-        for ((owner, primary), locks) in by_owner(locks) {
+        for group in LockGroup::all_of(locks) {
+            let owner = group.owner;
             let since = budget.since_first_seen(owner);
-            match self.status(owner, &primary, &locks, since, budget).await? {
-                TxnStatus::Ended(outcome) => {
-                    self.finish(owner, outcome, &locks, budget).await?;
+            match self.status(&group, since, budget).await? {
+                TxnStatus::Ended(outcome) if !group.are_pessimistic => {
+                    self.finish(owner, outcome, &group.locks, budget).await?;
                     continue;
                 }
-                TxnStatus::Lapsed => {
-                    let newest = locks.iter().map(|lock| lock.lock_for_update_ts).max().unwrap_or(0);
-                    let keys = locks.into_iter().map(|lock| lock.key).collect();
-                    self.release_locks(owner, Timestamp(newest), keys).await?;
+                TxnStatus::Ended(_) | TxnStatus::Lapsed => {
+                    self.release_group(group).await?;
                     continue;
                 }
                 TxnStatus::Alive(remaining) => pause_max = pause_max.min(remaining),
@@ -119,7 +154,7 @@ impl Client {
                 }
             }
             if longest.as_ref().is_none_or(|longest| longest.since < since) {
-                let key = locks.into_iter().next().map(|lock| lock.key).unwrap_or_default();
+                let key = group.locks.into_iter().next().map(|lock| lock.key).unwrap_or_default();
                 longest = Some(Alive { key, owner, since });
             }
         }
@@ -136,15 +171,16 @@ impl Client {
         Ok(longest)
     }
 
-    /// Status of the transaction `owner`, from its primary.
-    async fn status(
-        &self,
-        owner: Timestamp,
-        primary: &Bytes,
-        locks: &[LockInfo],
-        since: Duration,
-        budget: &mut Budget,
-    ) -> Result<TxnStatus> {
+    /// Releases pessimistic locks. Those that were prewritten or taken again meanwhile stay.
+    pub(crate) async fn release_group(&self, group: LockGroup) -> Result<()> {
+        let newest = group.locks.iter().map(|lock| lock.lock_for_update_ts).max().unwrap_or(0);
+        let keys = group.locks.into_iter().map(|lock| lock.key).collect();
+        self.release_locks(group.owner, Timestamp(newest), keys).await
+    }
+
+    /// Status of the transaction of `group`, from its primary.
+    async fn status(&self, group: &LockGroup, since: Duration, budget: &mut Budget) -> Result<TxnStatus> {
+        let LockGroup { owner, ref primary, are_pessimistic, ref locks } = *group;
         if let Some(outcome) = self.inner.outcomes.get(owner, primary) {
             return Ok(TxnStatus::Ended(outcome));
         }
@@ -153,13 +189,11 @@ impl Client {
             return Ok(TxnStatus::Fresh);
         }
         let now = self.draw(budget).await?;
-        // Once it has prewritten a key, it ends with its primary.
-        let are_pessimistic = locks.iter().all(|lock| lock.lock_type() == kvrpcpb::Op::PessimisticLock);
         self.status_of(owner, primary, Asked { now, caller: Timestamp::ZERO, are_pessimistic }, budget).await
     }
 
-    /// Determines the outcome of a transaction whose lock was met, or decides it: as of the end of time every lock has
-    /// expired.
+    /// Determines the outcome of a transaction whose prewritten lock was met, or decides it: as of the end of time
+    /// every lock has expired.
     ///
     /// # Errors
     /// [`Error::Unavailable`] at the deadline.
@@ -205,30 +239,45 @@ impl Client {
         budget: &mut Budget,
     ) -> Result<TxnStatus> {
         let Asked { now, caller, are_pessimistic } = asked;
-        let question = |two_phases| kvrpcpb::CheckTxnStatusRequest {
+        let mut question = kvrpcpb::CheckTxnStatusRequest {
             primary_key: primary.clone(),
             lock_ts: owner.0,
             caller_start_ts: caller.0,
             current_ts: now.0,
             rollback_if_not_exist: true,
-            force_sync_commit: two_phases,
             resolving_pessimistic_lock: are_pessimistic,
+            // A prewritten lock names the final primary. Stores of earlier releases would refuse to roll back a stale
+            // pessimistic lock there if the flag were set.
+            verify_is_primary: are_pessimistic && !failpoint::is_on(TRUST_STALE_PRIMARY),
             ..Default::default()
         };
-        let Some(mut answer) = self.txn_status(question(false), budget).await? else { return Ok(TxnStatus::Forgotten) };
-        let asynchronous = answer.lock_info.take().filter(|lock| lock.use_async_commit);
-        if let Some(lock) = asynchronous.filter(|_| owner.ttl_over(answer.lock_ttl, now)) {
-            match self.check_secondaries(owner, &lock, budget).await? {
-                Some(outcome) => {
-                    self.inner.outcomes.insert(owner, primary.clone(), outcome);
-                    return Ok(TxnStatus::Ended(outcome));
+        let mut secondaries = Vec::new();
+        let answer = loop {
+            let mut answer = match self.txn_status(question.clone(), budget).await? {
+                AtPrimary::Status(answer) => answer,
+                AtPrimary::Forgotten => return Ok(TxnStatus::Forgotten),
+                AtPrimary::Mismatch(_) if are_pessimistic => return Ok(TxnStatus::Lapsed),
+                AtPrimary::Mismatch(None) => return Ok(TxnStatus::Alive(Duration::MAX)),
+                // The program has used one start timestamp with several primaries: follow them.
+                AtPrimary::Mismatch(Some(lock)) if !secondaries.contains(&lock.primary_lock) => {
+                    secondaries.push(std::mem::replace(&mut question.primary_key, lock.primary_lock));
+                    continue;
                 }
-                None => match self.txn_status(question(true), budget).await? {
-                    Some(status) => answer = status,
-                    None => return Ok(TxnStatus::Forgotten),
-                },
+                // The locks name each other, so none of them is a primary that could commit.
+                AtPrimary::Mismatch(Some(lock)) if owner.ttl_over(lock.lock_ttl, now) => {
+                    return Ok(TxnStatus::Ended(TxnOutcome::RolledBack));
+                }
+                AtPrimary::Mismatch(Some(_)) => return Ok(TxnStatus::Alive(Duration::MAX)),
+            };
+            let asynchronous = answer.lock_info.take().filter(|lock| lock.use_async_commit);
+            let has_expired = !question.force_sync_commit && owner.ttl_over(answer.lock_ttl, now);
+            let Some(lock) = asynchronous.filter(|_| has_expired) else { break answer };
+            if let Some(outcome) = self.check_secondaries(owner, &lock, budget).await? {
+                self.inner.outcomes.insert(owner, primary.clone(), outcome);
+                return Ok(TxnStatus::Ended(outcome));
             }
-        }
+            question.force_sync_commit = true;
+        };
         let outcome = if answer.commit_version > 0 {
             TxnOutcome::Committed(Timestamp(answer.commit_version))
         } else if matches!(answer.action(), Action::TtlExpirePessimisticRollback | Action::LockNotExistDoNothing) {
@@ -245,20 +294,22 @@ impl Client {
 
     /// Asks a transaction's primary for its status. A transaction whose lock has expired by then, or that has no lock
     /// there, is rolled back by asking; one with async commit is not, unless `force_sync_commit` is set because it is
-    /// known to need a second phase. `None`: the store does not know any more.
-    async fn txn_status(
-        &self,
-        question: kvrpcpb::CheckTxnStatusRequest,
-        budget: &mut Budget,
-    ) -> Result<Option<kvrpcpb::CheckTxnStatusResponse>> {
+    /// known to need a second phase.
+    async fn txn_status(&self, question: kvrpcpb::CheckTxnStatusRequest, budget: &mut Budget) -> Result<AtPrimary> {
         let (start_ts, primary) = (Timestamp(question.lock_ts), &question.primary_key);
         if primary.is_empty() {
             return Err(Error::Protocol(format!("a lock of transaction {start_ts} names no primary")));
         }
         let (route, answer) = self.call(Key::encode(primary).as_encoded(), &question, budget).await?;
         match &answer.error {
-            None => Ok(Some(answer)),
-            Some(error) if error.txn_not_found.is_some() && question.caller_start_ts == question.lock_ts => Ok(None),
+            None => Ok(AtPrimary::Status(Box::new(answer))),
+            Some(error) if error.txn_not_found.is_some() && question.caller_start_ts == question.lock_ts => {
+                Ok(AtPrimary::Forgotten)
+            }
+            Some(error) if error.primary_mismatch.is_some() => {
+                let lock = error.primary_mismatch.as_ref().and_then(|mismatch| mismatch.lock_info.clone());
+                Ok(AtPrimary::Mismatch(lock.map(Box::new)))
+            }
             Some(error) => Err(Error::Protocol(format!(
                 "store {} cannot say what became of transaction {start_ts}: {}",
                 route.peer.store_id,

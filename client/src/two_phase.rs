@@ -47,6 +47,8 @@ pub(crate) struct LockedBefore {
     /// The newest timestamp with which they were taken; zero for an optimistic transaction.
     pub(crate) for_update_ts: Timestamp,
     pub(crate) keys: BTreeSet<Bytes>,
+    /// See [`crate::held_locks::HeldLocks::granted_at`].
+    pub(crate) granted_at: BTreeMap<Bytes, Timestamp>,
 }
 
 /// When a transaction began, and what it knows since then.

@@ -9,6 +9,7 @@ use nokv_percolator::{Key, PessimisticLock, Timestamp};
 use nokv_proto::kvrpcpb::{PessimisticLockKeyResult, PessimisticLockRequest, PessimisticLockResponse};
 
 use crate::cluster::{Cluster, State};
+use crate::faults::{Effect, Fault};
 use crate::serve::{Received, to_wire};
 
 impl Cluster {
@@ -83,4 +84,21 @@ async fn stores_of_an_earlier_release_lock_keys_all_the_same() {
     cluster.state.lock().locks_newest = false;
     transaction.lock_keys(["quince"]).await.unwrap();
     assert_eq!(cluster.refusals(), 1, "it was asked for again");
+}
+
+#[tokio::test(start_paused = true)]
+async fn stores_that_refuse_lock_constraints_commit_all_the_same() {
+    let cluster = Cluster::new();
+    let client = cluster.client();
+    let refusal = RpcError::Refused("for_update_ts_constraints are not served; leave them out".to_owned());
+    cluster.fail(Fault::once("KvPrewrite", Effect::Fail(refusal)));
+    let mut transaction = client.begin_pessimistic().await.unwrap();
+    assert_eq!(transaction.get_for_update("apple").await.unwrap(), None);
+    transaction.put("apple", "1").unwrap();
+    transaction.commit().await.unwrap();
+    assert_eq!(client.get("apple").await.unwrap().unwrap(), "1");
+
+    cluster.state.lock().locks_newest = false;
+    client.begin_pessimistic().await.unwrap().lock_keys(["kiwi"]).await.unwrap();
+    assert_eq!(cluster.refusals(), 0, "no lock is requested in spite of conflicts where it cannot be checked");
 }

@@ -34,7 +34,7 @@ async fn a_rolled_back_transaction_is_refused_for_good() {
     rig.lock(1, 10, &[("a", "1")]).await;
     assert_eq!(rig.roll_back(1, 10, &["a"]).await, None);
     let error = rig.commit(1, 10, 20, &["a"]).await.unwrap();
-    assert!(!error.abort.is_empty(), "{error:?}");
+    assert!(error.retryable.contains("rolled back") && error.abort.is_empty(), "TinySQL begins again: {error:?}");
     assert_eq!(rig.read(1, "a", 30).await, "-");
     rig.stop().await;
 }

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use nokv_proto::kvrpcpb::{
-    CommitRequest, GetLockWaitInfoRequest, KeyError, Mutation, Op, PessimisticLockRequest, PessimisticLockResponse,
-    PessimisticLockWakeUpMode, PessimisticRollbackRequest, PrewriteRequest, PrewriteResponse,
+    CommitRequest, Context, GetLockWaitInfoRequest, KeyError, Mutation, Op, PessimisticLockRequest,
+    PessimisticLockResponse, PessimisticLockWakeUpMode, PessimisticRollbackRequest, PrewriteRequest, PrewriteResponse,
 };
 use nokv_proto::tikvpb::tikv_client::TikvClient;
 use tokio::task::JoinHandle;
@@ -19,7 +19,7 @@ async fn client(rig: &Rig) -> Client {
     TikvClient::connect(format!("http://{}", rig.address)).await.unwrap()
 }
 
-fn lock(start: u64, for_update: u64, names: &[&str]) -> PessimisticLockRequest {
+pub fn lock(start: u64, for_update: u64, names: &[&str]) -> PessimisticLockRequest {
     let mutation = |name: &&str| Mutation { op: Op::PessimisticLock.into(), key: key(name), ..Default::default() };
     PessimisticLockRequest {
         context: Some(context(1)),
@@ -33,7 +33,7 @@ fn lock(start: u64, for_update: u64, names: &[&str]) -> PessimisticLockRequest {
     }
 }
 
-async fn locked(client: &mut Client, request: PessimisticLockRequest) -> PessimisticLockResponse {
+pub async fn locked(client: &mut Client, request: PessimisticLockRequest) -> PessimisticLockResponse {
     let response = client.kv_pessimistic_lock(request).await.unwrap().into_inner();
     assert_eq!(response.region_error, None);
     response
@@ -52,7 +52,7 @@ async fn wait_for(client: &mut Client, request: PessimisticLockRequest) -> JoinH
     }
 }
 
-async fn release(client: &mut Client, start: u64, names: &[&str]) {
+pub async fn release(client: &mut Client, start: u64, names: &[&str]) {
     let request = PessimisticRollbackRequest {
         context: Some(context(1)),
         start_version: start,
@@ -146,12 +146,18 @@ async fn of_a_circle_one_is_refused_and_the_others_go_on() {
     for (start, name) in [(10, "a"), (20, "b"), (30, "c")] {
         locked(&mut client, lock(start, start, &[name])).await;
     }
-    let first = wait_for(&mut client, lock(10, 10, &["b"])).await;
-    let second = wait_for(&mut client, lock(20, 20, &["c"])).await;
-    let refused = locked(&mut client, lock(30, 30, &["a"])).await;
+    let tagged = |start, name: &str| {
+        let context = Some(Context { resource_group_tag: key(&format!("for {name}")), ..context(1) });
+        PessimisticLockRequest { context, ..lock(start, start, &[name]) }
+    };
+    let first = wait_for(&mut client, tagged(10, "b")).await;
+    let second = wait_for(&mut client, tagged(20, "c")).await;
+    let refused = locked(&mut client, tagged(30, "a")).await;
     let deadlock = error(&refused).deadlock.clone().unwrap();
     let chain: Vec<_> = deadlock.wait_chain.iter().map(|wait| (wait.txn, wait.wait_for_txn)).collect();
-    assert_eq!((deadlock.lock_ts, &chain[..]), (10, &[(30, 10), (10, 20), (20, 30)][..]));
+    assert_eq!((deadlock.lock_ts, &chain[..]), (10, &[(10, 20), (20, 30), (30, 10)][..]));
+    let tags: Vec<_> = deadlock.wait_chain.iter().map(|wait| wait.resource_group_tag.clone()).collect();
+    assert_eq!((tags, deadlock.deadlock_key), (bytes_of(&["for b", "for c", "for a"]), key("c")));
     release(&mut client, 30, &["c"]).await;
     assert!(second.await.unwrap().errors.is_empty());
     release(&mut client, 20, &["b", "c"]).await;

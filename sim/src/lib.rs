@@ -33,7 +33,7 @@
 //! | | between them: `link`, `store_link`, `oracle`, `directory`, `network_task`; `admin_requests`; `atlas`: regions |
 //! | | to placement: `placement_way`, `reporting`, `lock_waits`; at the addresses of others: `stranger` |
 //! | [`faults`] | one file a kind of fault |
-//! | [`workloads`] | registers, bank, lists, inserts, raw keys, long reads; clients that use and leave them |
+//! | [`workloads`] | registers, bank, ledgers, lists, inserts, raw keys, long reads; our client and client-go |
 //! | [`checkers`] | checkers of their histories; pure, each tested with an anomaly of its kind |
 //! | [`invariants`] | invariants at every moment, checked from outside; one file a rule |
 //! | [`mutations`] | mistakes switched on in the code under test, and the seeds until they are found |

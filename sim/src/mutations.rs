@@ -24,7 +24,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 48] = [
+pub const MUTATIONS: [Mutation; 53] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::FORGET_VOTE, "raftstore: ready", 60),
@@ -73,6 +73,11 @@ pub const MUTATIONS: [Mutation; 48] = [
     mutation(failpoint::ADMIT_ANY_CALLER, "server: belonging", 200),
     mutation(failpoint::COMMIT_TS_BEFORE_PREWRITE, "client: two_phase", 40),
     mutation(failpoint::CALL_UNKNOWN_COMMITS_FAILED, "client: commit", 200),
+    mutation(failpoint::TRUST_STALE_PRIMARY, "client-go: status", 500),
+    mutation(failpoint::IGNORE_KEYLESS_ROLLBACK, "client-go: rollback", 20),
+    mutation(failpoint::BOUND_FROM_CHECKED_KEYS, "client-go: prewrite", 200),
+    mutation(failpoint::IGNORE_LOCK_CONSTRAINTS, "client-go: prewrite", 500),
+    mutation(failpoint::LOCKING_READS_KEEP_MAX_TS, "client-go: lock", 20),
 ];
 
 /// Without the feature there is nothing to switch on.
@@ -104,7 +109,7 @@ pub fn print_table(only: Option<&str>, seconds: u64) -> ExitCode {
 #[cfg(feature = "failpoints")]
 pub fn find(mutation: &Mutation, seconds: u64) -> Option<(u64, String)> {
     use crate::run::{RunOptions, run};
-    use crate::scenario::{LOCKING, STRANGE, Scenario, WITH_PLACEMENT};
+    use crate::scenario::{GO_CLIENTS, LOCKING, STRANGE, Scenario, WITH_PLACEMENT};
     use crate::trace::Sink;
 
     failpoint::set(Some(mutation.name));
@@ -113,6 +118,7 @@ pub fn find(mutation: &Mutation, seconds: u64) -> Option<(u64, String)> {
             "server: placement" => Scenario::of(&WITH_PLACEMENT, seed),
             "server: lock waits" => Scenario::of(&LOCKING, seed),
             "server: belonging" => Scenario::of(&STRANGE, seed),
+            place if place.starts_with("client-go") => Scenario::of(&GO_CLIENTS, seed),
             _ => Scenario::of_seed(seed),
         };
         let report = run(&RunOptions { seed, scenario, seconds, sink: Sink::Hash });

@@ -284,14 +284,33 @@ pub const LOCKING: [Scenario; 10] = [
     Scenario { clients: 8, ..Scenario::new("locks_everything").locks().everything_still().splits().merges().members() },
 ];
 
+/// Scenarios in which most transactions are those of client-go, or meet its locks.
+pub const GO_CLIENTS: [Scenario; 10] = [
+    Scenario { regions: 4, ..Scenario::new("go_clients") },
+    Scenario { regions: 1, ..Scenario::new("go_clients_one_region") },
+    Scenario { regions: 4, ..Scenario::new("go_clients_unreliable").unreliable() },
+    Scenario::new("go_clients_unreliable_pauses_drift").unreliable().pauses().drift(),
+    Scenario { regions: 4, ..Scenario::new("go_clients_transfers").transfers() },
+    Scenario::new("go_clients_crashes").crashes(),
+    Scenario::new("go_clients_partitions_crashes").partitions().crashes(),
+    Scenario { regions: 4, ..Scenario::new("go_clients_splits_merges").splits().merges().transfers() },
+    Scenario::new("go_clients_placement_crashes").placement().crashes(),
+    Scenario { clients: 8, ..Scenario::new("go_clients_everything").everything_still().splits().merges().members() },
+];
+
 /// Of so many turns through all scenarios, the last is one of those with placement, and the one in the middle of those
-/// with locks.
+/// with locks. One between them has client-go's transactions.
 const TURNS: u64 = 8;
 
 impl Scenario {
     /// All of them.
     pub fn all() -> impl Iterator<Item = Scenario> {
-        SCENARIOS.into_iter().chain(WITH_PLACEMENT).chain(STRANGE).chain(LOCKING)
+        SCENARIOS.into_iter().chain(WITH_PLACEMENT).chain(STRANGE).chain(LOCKING).chain(GO_CLIENTS)
+    }
+
+    /// True for those of [`GO_CLIENTS`].
+    pub fn has_go_clients(&self) -> bool {
+        GO_CLIENTS.iter().any(|scenario| scenario.name == self.name)
     }
 
     /// The scenario of this name.
@@ -304,6 +323,7 @@ impl Scenario {
         let turn = seed / SCENARIOS.len() as u64;
         match turn % TURNS {
             3 => Self::of(&LOCKING, seed),
+            5 => Self::of(&GO_CLIENTS, seed),
             7 => Self::of(&WITH_PLACEMENT, seed),
             _ => Self::of(&SCENARIOS, seed),
         }

@@ -2,7 +2,7 @@
 //! Many more are for the command line: `cargo run -p nokv-sim -- --seeds 0..1000`.
 
 use nokv_sim::run::{RunOptions, run};
-use nokv_sim::scenario::{SCENARIOS, STRANGE, Scenario, WITH_PLACEMENT};
+use nokv_sim::scenario::{GO_CLIENTS, SCENARIOS, STRANGE, Scenario, WITH_PLACEMENT};
 use nokv_sim::trace::Sink;
 
 fn passes(seed: u64, scenario: Scenario, seconds: u64) {
@@ -20,6 +20,13 @@ fn every_scenario_holds_for_a_few_seeds() {
         for seed in 0..2 {
             passes(seed, scenario, 10);
         }
+    }
+}
+
+#[test]
+fn transactions_of_client_go_hold_for_a_few_seeds() {
+    for (seed, scenario) in (0..).zip(GO_CLIENTS) {
+        passes(seed, scenario, 10);
     }
 }
 

@@ -8,6 +8,7 @@
 //! | --- | --- |
 //! | `register.rs` | are single keys linearizable |
 //! | `bank.rs` | do transfers keep the sum |
+//! | `ledger.rs` | is each transaction visible from its commit timestamp on, whole, and only then |
 //! | `append.rs` | are lists as one order of snapshot transactions makes them |
 //! | `sequential.rs` | do inserts appear in their order |
 //! | `raw.rs` | do raw keys stay as they were acknowledged |
@@ -15,6 +16,7 @@
 
 pub mod append;
 pub mod bank;
+pub mod ledger;
 pub mod raw;
 pub mod register;
 pub mod sequential;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_engine::MemoryEngine;
-use nokv_percolator::{CheckTxnStatus, Key, LockInfo, Timestamp, TxnStatus};
+use nokv_percolator::{CheckTxnStatus, Key, LockInfo, LockKind, PessimisticRollback, Timestamp, TxnStatus};
 use nokv_proto::metapb::Region;
 use nokv_raftstore::{RegionExt as _, RequestContext, Role};
 use nokv_server::executor::{Executor, RegionLocks, ResolveRegion};
@@ -65,6 +65,16 @@ async fn end_older(world: &Arc<World>, key: &[u8], safe_point: Timestamp) -> Opt
     let asked = context.clone();
     let found = on(world, &node, move |executor| async move { executor.scan_locks(&asked, &locks).await });
     for lock in found.await?.ok()? {
+        if lock.kind == LockKind::Pessimistic {
+            // The primary that it names may be a former one.
+            let (keys, context) = (vec![Key::encode(&lock.key)], context.clone());
+            let release = PessimisticRollback { keys, start_ts: lock.start_ts, for_update_ts: lock.for_update_ts };
+            on(world, &node, move |executor| async move { executor.write(&context, &release).await })
+                .await?
+                .ok()?
+                .ok()?;
+            continue;
+        }
         let commit_ts = commit_ts_of(world, &lock).await?;
         let (start_ts, context) = (lock.start_ts, context.clone());
         let resolve = ResolveRegion { start_ts, commit_ts };

@@ -8,6 +8,7 @@ use std::time::Duration;
 use nokv_client::{Client, Options, ReadFrom};
 use tokio::task::JoinHandle;
 
+use super::go::GoClient;
 use super::{TikvClient, Workloads, think};
 use crate::random::Random;
 use crate::world::{ClientLink, NodesDirectory, OracleLink, World};
@@ -51,10 +52,13 @@ impl Actor {
     pub fn begin(workloads: &Arc<Workloads>, number: u64, mut random: Random) -> Self {
         let (client, link) = connect(&workloads.world, number, &mut random);
         let workloads = workloads.clone();
-        let other = TikvClient::new(&workloads.world, link.clone(), number);
+        let other = Arc::new(TikvClient::new(&workloads.world, link.clone(), number));
+        let go = workloads.scenario.has_go_clients().then(|| GoClient::new(workloads.clone(), other.clone()));
         let task = tokio::spawn(async move {
             while !workloads.stopping.load(Ordering::Relaxed) {
-                if random.chance(100) {
+                if let Some(go) = go.as_ref().filter(|_| random.chance(900)) {
+                    workloads.operate_beside_go(&client, go, &mut random).await;
+                } else if random.chance(100) {
                     workloads.operate_as_others(&client, &other, &mut random).await;
                 } else {
                     workloads.operate(&client, number, &mut random).await;

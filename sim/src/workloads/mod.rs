@@ -11,11 +11,14 @@
 //! | `locking.rs` | the bank's transfers under pessimistic locks |
 //! | `long_reads.rs` | snapshots that are kept for long |
 //! | `pushes.rs`, `tikv_client.rs` | operations of TiKV's clients alone, and one of them; readers whose clock is fast |
+//! | `ledgers.rs`, `go/` | transfers of a client that behaves as client-go does, and of the production client |
 //! | `client.rs` | the clients, which may die of it |
 
 mod append;
 mod bank;
 mod client;
+mod go;
+mod ledgers;
 mod locking;
 mod long_reads;
 mod pushes;
@@ -37,6 +40,7 @@ use crate::world::World;
 pub use append::Lists;
 pub use bank::Bank;
 pub use client::{Actor, connect};
+pub use ledgers::Ledgers;
 pub use locking::watch_waiters;
 pub use raw::RawKeys;
 pub use register::Registers;
@@ -57,6 +61,7 @@ pub struct Workloads {
     pub stopping: AtomicBool,
     registers: Registers,
     bank: Bank,
+    ledgers: Ledgers,
     lists: Lists,
     inserts: Inserts,
     raw_keys: RawKeys,
@@ -81,6 +86,7 @@ impl Workloads {
             stopping: AtomicBool::new(false),
             registers: Registers::default(),
             bank: Bank::default(),
+            ledgers: Ledgers::default(),
             lists: Lists::default(),
             inserts: Inserts::default(),
             raw_keys: RawKeys::default(),
@@ -127,6 +133,12 @@ impl Workloads {
         self.world.counts.operations.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// One operation on the ledgers, of the production client or of client-go.
+    async fn operate_beside_go(&self, client: &Client, go: &go::GoClient, random: &mut Random) {
+        self.ledgers.operate(self, client, go, random).await;
+        self.world.counts.operations.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// True during a spell of reads: one of three, of a length that the seed decides.
     fn only_reads(&self) -> bool {
         let spell_ms = 1_000 + self.world.options.seed % 4_000;
@@ -151,6 +163,9 @@ impl Workloads {
         self.lists.read_all(self, client).await?;
         self.inserts.read_all(self, client).await?;
         pushes::read_all(client).await?;
+        if self.scenario.has_go_clients() {
+            self.ledgers.read_all(self, client).await?;
+        }
         self.raw_keys.read_all(self, client).await
     }
 
@@ -159,6 +174,7 @@ impl Workloads {
         self.world.expect("registers are linearizable", self.registers.judge());
         self.world.expect("the bank's sum never changes", self.bank.judge());
         self.world.expect("transactions are strong snapshot isolation", self.lists.judge());
+        self.world.expect("transactions are atomic and durable", self.ledgers.judge());
         self.world.expect("inserts appear in order", self.inserts.judge());
         self.world.expect("raw writes stay", self.raw_keys.judge());
     }

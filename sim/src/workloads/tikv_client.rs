@@ -1,10 +1,10 @@
 //! A client that behaves as TiKV's published ones, where the production client does otherwise: it lets readers push its
-//! locks, pushes those that it meets and reads past them. Calls only; `pushes.rs` uses them.
+//! locks, pushes those that it meets and reads past them. Calls only; `pushes.rs` and `go/` use them.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use nokv_client::{RegionDirectory as _, Reply, Rpc, TimestampOracle as _};
+use nokv_client::{RegionDirectory as _, Reply, Rpc, RpcError, TimestampOracle as _};
 use nokv_percolator::{Key, Timestamp};
 use nokv_proto::kvrpcpb::{self, Action, Context, KeyError, LockInfo, Mutation};
 
@@ -19,13 +19,14 @@ const LOCK_TTL_MS: u64 = 3_000;
 
 /// One client of this kind, on the links of an actor.
 pub struct TikvClient {
+    world: Arc<World>,
     link: Arc<ClientLink>,
     oracle: Arc<OracleLink>,
     directory: Arc<NodesDirectory>,
 }
 
 /// Answers that may carry a region's error.
-trait Answer {
+pub(super) trait Answer {
     fn has_region_error(&self) -> bool;
 }
 
@@ -42,6 +43,7 @@ macro_rules! answers {
 answers! {
     GetResponse PrewriteResponse CommitResponse
     CheckTxnStatusResponse BatchRollbackResponse ResolveLockResponse
+    CheckSecondaryLocksResponse PessimisticLockResponse PessimisticRollbackResponse TxnHeartBeatResponse
 }
 
 /// Status of a transaction, from its primary.
@@ -56,7 +58,8 @@ enum Status {
 
 impl TikvClient {
     pub(super) fn new(world: &Arc<World>, link: Arc<ClientLink>, number: u64) -> Self {
-        TikvClient { link, oracle: OracleLink::new(world, number), directory: NodesDirectory::new(world) }
+        let (oracle, directory) = (OracleLink::new(world, number), NodesDirectory::new(world));
+        TikvClient { world: world.clone(), link, oracle, directory }
     }
 
     /// A timestamp; `None` if the oracle does not respond.
@@ -66,27 +69,28 @@ impl TikvClient {
 
     /// Sends a call to the leader of the region of `key` until there is a response. `None`: the outcome of the call is
     /// unknown.
-    async fn ask<Q, A: Answer>(
+    pub(super) async fn ask<Q, A: Answer>(
         &self,
-        key: &str,
+        key: impl AsRef<[u8]>,
         request: impl Fn(Context) -> Q,
         send: impl for<'a> Fn(&'a ClientLink, &'a str, Q) -> Reply<'a, A>,
     ) -> Option<A> {
         for _ in 0..TRIES {
-            if let Some((context, address)) = self.route(key).await
-                && let Ok(Ok(answer)) =
-                    tokio::time::timeout(TIMEOUT, send(&self.link, &address, request(context))).await
-                && !answer.has_region_error()
-            {
-                return Some(answer);
+            if let Some((context, address)) = self.route(key.as_ref()).await {
+                match tokio::time::timeout(TIMEOUT, send(&self.link, &address, request(context))).await {
+                    Ok(Ok(answer)) if !answer.has_region_error() => return Some(answer),
+                    Ok(Err(RpcError::Refused(reason))) => self.world.violate("good requests are served", reason),
+                    _ => {}
+                }
             }
             tokio::time::sleep(Duration::from_millis(30)).await;
         }
         None
     }
 
-    async fn route(&self, key: &str) -> Option<(Context, String)> {
-        let located = self.directory.region(Key::encode(key.as_bytes()).as_encoded()).await.ok()??;
+    /// The context and address of the supposed leader of the region of `key`.
+    pub(super) async fn route(&self, key: &[u8]) -> Option<(Context, String)> {
+        let located = self.directory.region(Key::encode(key).as_encoded()).await.ok()??;
         let region = located.region;
         let peer = located.leader.or_else(|| region.peers.first().copied())?;
         let context =
@@ -123,13 +127,14 @@ impl TikvClient {
         &self,
         start_ts: Timestamp,
         commit_ts: Timestamp,
-        key: &str,
+        key: impl AsRef<[u8]>,
     ) -> Option<Option<Box<KeyError>>> {
+        let key = key.as_ref();
         let request = |context| kvrpcpb::CommitRequest {
             context: Some(context),
             start_version: start_ts.0,
             commit_version: commit_ts.0,
-            keys: vec![key.to_owned().into()],
+            keys: vec![key.to_vec().into()],
             ..Default::default()
         };
         Some(self.ask(key, request, <ClientLink as Rpc>::txn_commit).await?.error)

@@ -237,6 +237,8 @@ nokv_proto::for_tiny_kv_calls! {
         kv_pessimistic_lock, kv_pessimistic_lock: kvrpcpb::PessimisticLockRequest => kvrpcpb::PessimisticLockResponse;
         kv_pessimistic_rollback, kv_pessimistic_rollback:
             kvrpcpb::PessimisticRollbackRequest => kvrpcpb::PessimisticRollbackResponse;
+        kv_scan_lock, kv_scan_lock: kvrpcpb::ScanLockRequest => kvrpcpb::ScanLockResponse;
+        kv_gc, kv_gc: kvrpcpb::GcRequest => kvrpcpb::GcResponse;
         kv_txn_heart_beat, kv_txn_heart_beat: kvrpcpb::TxnHeartBeatRequest => kvrpcpb::TxnHeartBeatResponse;
     }
 }

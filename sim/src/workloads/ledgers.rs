@@ -1,0 +1,202 @@
+//! Small ledgers that client-go's transactions (`go/`) and the production client share. Each client resolves the locks
+//! that the other leaves, and the production client also collects garbage. There are several ledgers, so that locks
+//! often expire before a reader comes by.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use nokv_client::{Client, Error, ScanRange};
+use nokv_percolator::Timestamp;
+use parking_lot::Mutex;
+
+use super::go::GoClient;
+use super::{Ended, LETTERS, Workloads, letter, locking};
+use crate::checkers::ledger::{Entries, Entry, History, check};
+use crate::random::Random;
+
+const LEDGERS: u64 = 6;
+/// Accounts of each ledger.
+pub(super) const ACCOUNTS: u64 = 4;
+/// An account that has never been written.
+const OPENING: Entry = Entry { balance: 100, writes: 0, writer: 0 };
+
+/// The histories of all ledgers.
+#[derive(Debug, Default)]
+pub struct Ledgers {
+    histories: Mutex<BTreeMap<u64, History>>,
+}
+
+/// A transfer between two accounts of a ledger.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Transfer {
+    pub(super) ledger: u64,
+    accounts: [u64; 2],
+    amount: u64,
+}
+
+/// The key of an account. Those of one ledger lie in all regions.
+pub(super) fn key(ledger: u64, account: u64) -> String {
+    format!("{}k{ledger}-{account}", letter(account))
+}
+
+fn keys(ledger: u64) -> impl Iterator<Item = String> {
+    (0..ACCOUNTS).map(move |account| key(ledger, account))
+}
+
+/// A key beside the accounts, in any region.
+pub(super) fn other_key(name: &str, number: u64) -> String {
+    format!("{}k{name}{number}", letter(number))
+}
+
+fn parse(value: Option<&Bytes>) -> Entry {
+    let text = value.map(|value| String::from_utf8_lossy(value).into_owned()).unwrap_or_default();
+    let mut numbers = text.split(':').map(|number| number.parse().ok());
+    let mut next = || numbers.next().flatten();
+    match (next(), next(), next()) {
+        (Some(balance), Some(writes), Some(writer)) => Entry { balance, writes, writer },
+        _ => OPENING,
+    }
+}
+
+impl Transfer {
+    pub(super) fn keys(self) -> [String; 2] {
+        self.accounts.map(|account| key(self.ledger, account))
+    }
+
+    /// The entries that transaction `start_ts` writes after reading `values`.
+    pub(super) fn apply(self, start_ts: Timestamp, values: &BTreeMap<Bytes, Bytes>) -> Entries {
+        let [source, target] = self.keys().map(|key| parse(values.get(key.as_bytes())));
+        let amount = self.amount.min(source.balance);
+        let next = |entry: Entry, balance| Entry { balance, writes: entry.writes + 1, writer: start_ts.0 };
+        let written = [next(source, source.balance - amount), next(target, target.balance + amount)];
+        self.accounts.into_iter().zip(written).collect()
+    }
+
+    /// The keys and values of `entries`.
+    pub(super) fn pairs(self, entries: &Entries) -> Vec<(String, String)> {
+        let pair = |(account, Entry { balance, writes, writer }): (&u64, &Entry)| {
+            (key(self.ledger, *account), format!("{balance}:{writes}:{writer}"))
+        };
+        entries.iter().map(pair).collect()
+    }
+}
+
+impl Ledgers {
+    /// One operation, of either client.
+    pub(super) async fn operate(&self, workloads: &Workloads, client: &Client, go: &GoClient, random: &mut Random) {
+        let (ledger, from) = (random.below(LEDGERS), random.below(ACCOUNTS));
+        let accounts = [from, (from + random.between(1, ACCOUNTS - 1)) % ACCOUNTS];
+        let transfer = Transfer { ledger, accounts, amount: random.between(1, 20) };
+        let outcome = match random.below(100) {
+            0..45 => return go.transfer(transfer, random).await.unwrap_or_default(),
+            45..48 => return go.read_absent_key(random).await.unwrap_or_default(),
+            48..58 => return self.read_as_go(go, ledger, random).await.unwrap_or_default(),
+            58..68 => self.read(client, ledger, self.recent_commit(ledger, random)).await,
+            68..97 => self.transfer(workloads, client, transfer, random).await,
+            _ => collect_garbage(workloads, client, random).await,
+        };
+        if let Err(error) = outcome {
+            workloads.ended("ledger", &error);
+        }
+    }
+
+    async fn transfer(
+        &self,
+        workloads: &Workloads,
+        client: &Client,
+        transfer: Transfer,
+        random: &mut Random,
+    ) -> Result<(), Error> {
+        let mut transaction =
+            if random.chance(600) { client.begin_pessimistic().await? } else { client.begin().await? };
+        let (start_ts, mut values) = (transaction.start_ts(), BTreeMap::new());
+        for keys in transfer.keys().chunks(random.index(2) + 1) {
+            values.append(&mut transaction.batch_get_for_update(keys).await?);
+        }
+        let entries = transfer.apply(start_ts, &values);
+        for (key, value) in transfer.pairs(&entries) {
+            transaction.put(key, value)?;
+        }
+        match transaction.commit().await {
+            Ok(commit_ts) => self.committed(transfer.ledger, commit_ts, entries),
+            Err(error) if workloads.ended("ledger", &error) == Ended::Without => self.failed(transfer.ledger, start_ts),
+            Err(_) => {}
+        }
+        Ok(())
+    }
+
+    /// Half of the time, the timestamp of a recent commit or the one before it: a transaction that has two commit
+    /// timestamps is torn there.
+    fn recent_commit(&self, ledger: u64, random: &mut Random) -> Option<Timestamp> {
+        let histories = self.histories.lock();
+        let (commit_ts, _) = histories.get(&ledger)?.committed.iter().nth_back(random.index(3))?;
+        random.chance(500).then(|| Timestamp(commit_ts - random.below(2)))
+    }
+
+    async fn read(&self, client: &Client, ledger: u64, version: Option<Timestamp>) -> Result<(), Error> {
+        let version = match version {
+            Some(version) => version,
+            None => client.timestamp().await?,
+        };
+        self.seen(ledger, version, &client.batch_get_at(keys(ledger), version).await?);
+        Ok(())
+    }
+
+    async fn read_as_go(&self, go: &GoClient, ledger: u64, random: &mut Random) -> Option<()> {
+        let version = match self.recent_commit(ledger, random) {
+            Some(version) => version,
+            None => go.draw().await?,
+        };
+        self.seen(ledger, version, &go.read(keys(ledger).collect(), version).await?);
+        Some(())
+    }
+
+    /// Resolves all locks, and reads each ledger now and just before each commit that the safe point has not passed.
+    pub(super) async fn read_all(&self, workloads: &Workloads, client: &Client) -> Result<(), Error> {
+        for ledger in 0..LEDGERS {
+            locking::clear(client, keys(ledger)).await?;
+            self.read(client, ledger, None).await?;
+            let history = self.histories.lock().get(&ledger).cloned().unwrap_or_default();
+            let versions = history.committed.iter().map(|(commit_ts, _)| Timestamp(commit_ts - 1));
+            for version in versions.filter(|version| *version >= workloads.world.safe_point()) {
+                self.read(client, ledger, Some(version)).await?;
+            }
+        }
+        for letter in LETTERS {
+            client.scan(ScanRange::new(format!("{letter}k"), format!("{letter}l")), 10_000).await?;
+        }
+        Ok(())
+    }
+
+    fn seen(&self, ledger: u64, version: Timestamp, values: &BTreeMap<Bytes, Bytes>) {
+        let entries = (0..).zip(keys(ledger).map(|key| parse(values.get(key.as_bytes())))).collect();
+        self.histories.lock().entry(ledger).or_default().snapshots.push((version.0, entries));
+    }
+
+    pub(super) fn committed(&self, ledger: u64, commit_ts: Timestamp, entries: Entries) {
+        self.histories.lock().entry(ledger).or_default().committed.push((commit_ts.0, entries));
+    }
+
+    pub(super) fn failed(&self, ledger: u64, start_ts: Timestamp) {
+        self.histories.lock().entry(ledger).or_default().failed.insert(start_ts.0);
+    }
+
+    pub(super) fn judge(&self) -> Result<(), String> {
+        self.histories.lock().iter().try_for_each(|(ledger, history)| {
+            check(ACCOUNTS * OPENING.balance, history).map_err(|what| format!("ledger {ledger}: {what}"))
+        })
+    }
+}
+
+/// In half of all runs, raises the safe point to a few seconds ago, as `nokv gc` does.
+async fn collect_garbage(workloads: &Workloads, client: &Client, random: &mut Random) -> Result<(), Error> {
+    if Random::new(workloads.world.options.seed, "collections by clients").chance(500) {
+        return Ok(());
+    }
+    let now = client.timestamp().await?;
+    let safe_point = Timestamp::compose(now.physical_ms().saturating_sub(random.between(100, 5_000)), 0);
+    workloads.world.raise_safe_point(safe_point);
+    let report = client.collect_garbage(safe_point).await?;
+    workloads.world.note(format_args!("garbage collection: {report:?}"));
+    Ok(())
+}

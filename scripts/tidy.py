@@ -1,6 +1,5 @@
 #!/usr/bin/env python3
-"""The house rules that neither rustfmt nor clippy knows, checked over every Rust, Python and shell file, and
-the words of every page.
+"""The house rules that neither rustfmt nor clippy knows, checked over every Rust, Python and shell file.
 
 Prints one line for each breach (path:line: what) and ends with status 1 if there was any. Reads only.
 Usage: scripts/tidy.py [ROOT]
@@ -11,19 +10,13 @@ import subprocess
 import sys
 from pathlib import Path
 
-from lib.old_words import old_words
-
 FILE_LINES = 600
 FUNCTION_LINES = 70
 LINE_CHARS = 120
 SUFFIXES = {".rs", ".py", ".sh"}
-# Prose: only its words are looked at.
-PROSE = ".md"
 FORBIDDEN_NAMES = re.compile(r"^(util|utils|common|helper|helpers|manager|misc)\.rs$|_impl\.rs$")
 # Spelled in pieces so that this file does not report itself.
 LEFTOVERS = re.compile(r"\b(TO" r"DO|FIX" r"ME|X" r"XX)\b|\b(db" r"g|to" r"do|unimple" r"mented)!\s*\(")
-# The list of old words itself, its test, and an older script that reads older names.
-OLD_WORDS_KNOWN = {Path("scripts") / name for name in ("lib/old_words.py", "tests/tidy_test.py", "lib/many_regions.py")}
 # Law 12: the pure crate takes time, randomness, files and threads from nowhere.
 PURE_CRATES = ("access", "percolator", "placement")
 IMPURE = re.compile(r"\bstd::(thread|fs|net|process)\b|\b(SystemTime|Instant)\b|\brand::")
@@ -59,18 +52,13 @@ def source_files(root):
         names = [Path(name) for name in listed.stdout.split("\0") if name]
     else:
         names = [p.relative_to(root) for p in root.rglob("*") if "target" not in p.relative_to(root).parts]
-    return sorted(p for p in set(names) if p.suffix in SUFFIXES | {PROSE} and (root / p).is_file())
+    return sorted(p for p in set(names) if p.suffix in SUFFIXES and (root / p).is_file())
 
 
 def check_file(path, text):
     """All rules that look at one file alone."""
     lines = text.splitlines()
     breaches = []
-    # Programs and scripts of before, which have to go on working, have the words of before.
-    if path not in OLD_WORDS_KNOWN and not path.name.startswith("earlier_"):
-        breaches += [(path, number, f"{old!r} is a word of our own: say {new}") for number, old, new in old_words(text)]
-    if path.suffix == PROSE:
-        return breaches
     if len(lines) >= FILE_LINES:
         breaches.append((path, len(lines), f"file has {len(lines)} lines; it must stay under {FILE_LINES}"))
     for number, line in enumerate(lines, 1):

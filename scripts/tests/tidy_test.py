@@ -31,15 +31,6 @@ class OneFile(unittest.TestCase):
         self.assertEqual(complaints("a/src/b.rs", function(69)), [])
         self.assertEqual(complaints("a/src/b.rs", function(70)), [(3, "function long has 70 lines")])
 
-    def test_words_of_our_own_stay_away(self):
-        def old_words(line):
-            return [what for _, what in complaints("a/src/b.rs", HEAD + line + "\n")]
-
-        self.assertEqual(old_words("/// The heir is told."), ["'told' is a word of our own"])
-        self.assertEqual(old_words("struct TellHere;"), ["'Tell' is a word of our own"])
-        self.assertEqual(old_words("/// In order, a round number."), [])
-        self.assertEqual(old_words('let _ = "nokv_transport_images_sent_total";'), [])
-
     def test_braces_in_strings_and_characters_do_not_end_a_function(self):
         body = ['    let _ = "}";', "    let _ = '}';", '    let _ = r#"}"}"#;', "    /* } /* } */ } */"]
         text = HEAD + "fn long<'a>(x: &'a str) {\n" + "\n".join(body * 17) + "\n}\n"

@@ -61,7 +61,8 @@ pub struct Config {
     pub log_entries_max: u64,
     /// The same in bytes, about. Default 64 MiB.
     pub log_bytes_max: u64,
-    /// The most regions of a raft loop that hold a view for snapshots at the same time. Default 4.
+    /// The most regions of a raft loop that hold a view for snapshots at the same time; further ones wait in
+    /// turn. Default 4.
     pub snapshots_ready_max: usize,
     /// Age up to which a snapshot may be sent to further peers; its view keeps space from being freed. Default 60 s.
     pub snapshot_age_max: Duration,

@@ -147,6 +147,10 @@ impl Peer {
             self.raw.raft.become_follower(term, 0);
         }
         self.leave_joint();
+        if self.leads() && region.peers.iter().any(|peer| before.peer(PeerId(peer.id)).is_none()) {
+            // A new member's store creates the peer at the first heartbeat: it need not wait for the next tick.
+            self.raw.ping();
+        }
         let gone = before.peers.iter().filter(|peer| self.leads() && region.peer(PeerId(peer.id)).is_none());
         let tombstones = gone.map(|peer| self.tombstone_message(*peer)).collect::<Vec<_>>();
         self.written.hold(tombstones);

@@ -1,5 +1,5 @@
-//! Snapshots at both ends of a peer. The leader has one made when raft wants it, keeps it on its shelf for a while and
-//! sends it; a follower restores one when nothing is left to apply, so that no older record is written over the new
+//! Snapshots at both ends of a peer. The leader has one made when raft wants it, and keeps it on its shelf until it is
+//! sent; a follower restores one when nothing is left to apply, so that no older record is written over the new
 //! ones.
 
 use std::sync::Arc;
@@ -22,9 +22,6 @@ use crate::{MonotonicTime, RegionExt, StoreError};
 /// is for nothing.
 const LOG_GROWTH_MAX: u64 = 4;
 
-/// The ticks for which a snapshot that is not being sent stays for the next peer that needs one: there is room for few.
-const SHELF_TICKS: u32 = 20;
-
 /// A leader's snapshot.
 #[derive(Debug, Default)]
 pub(super) struct Shelf {
@@ -36,6 +33,21 @@ impl Peer {
     /// Whether raft wants a snapshot that is not there. raft asks again, so the caller may ignore it.
     pub fn wants_snapshot(&self) -> bool {
         self.raw.store().take_snapshot_wanted() && self.leads() && !self.shelf.making && self.has_data()
+    }
+
+    /// Whether this peer leads, and a member that can only catch up by a snapshot is not being sent one.
+    pub(crate) fn owes_snapshot(&self) -> bool {
+        self.leads() && self.behind_the_log().next().is_some()
+    }
+
+    fn behind_the_log(&self) -> impl Iterator<Item = u64> {
+        let truncated = self.raw.store().truncated_index();
+        let members = self.raw.raft.prs().iter();
+        members.filter(move |(_, it)| it.state != ProgressState::Snapshot && it.next_idx <= truncated).map(|it| *it.0)
+    }
+
+    fn is_sending_snapshot(&self) -> bool {
+        self.raw.raft.prs().iter().any(|(_, progress)| progress.state == ProgressState::Snapshot)
     }
 
     /// Whether this peer holds a view, or is about to.
@@ -50,29 +62,44 @@ impl Peer {
         ApplyTask::MakeSnapshot(self.region_id())
     }
 
-    /// A snapshot is ready, or could not be made.
+    /// A snapshot is ready, or could not be made. It is sent at once, not with the next heartbeat.
     pub fn snapshot_made(&mut self, snapshot: Option<RegionSnapshot>, now: MonotonicTime) {
         self.shelf.making = false;
         if let Some(snapshot) = snapshot.filter(|_| self.leads()) {
             self.raw.mut_store().set_snapshot(Some(snapshot.description.clone()));
             self.shelf.ready = Some((snapshot, now));
+            let mut waiting: Vec<u64> = self.behind_the_log().collect();
+            // raft keeps members in a hash map, and a simulated run must be repeatable.
+            waiting.sort_unstable();
+            waiting.into_iter().for_each(|peer| self.raw.raft.send_append(peer));
+            // A member that cannot use this one asks again with its next heartbeat response, not in a busy loop.
+            self.raw.store().take_snapshot_wanted();
         }
     }
 
-    /// Reports to raft whether a snapshot arrived at the peer `to`.
+    /// Reports to raft whether a snapshot arrived at the peer `to`. After the last transfer the view is released, so
+    /// that the next region gets its turn.
     pub fn snapshot_sent(&mut self, to: u64, arrived: bool) {
         self.raw.report_snapshot(to, if arrived { SnapshotStatus::Finish } else { SnapshotStatus::Failure });
+        if !self.is_sending_snapshot() {
+            self.clear_shelf();
+        }
+    }
+
+    fn clear_shelf(&mut self) {
+        self.shelf.ready = None;
+        self.raw.mut_store().set_snapshot(None);
     }
 
     /// Gives the view back when it is of no use any more.
     pub(super) fn tick_shelf(&mut self, now: MonotonicTime) {
         let Some((snapshot, made)) = &self.shelf.ready else { return };
-        let sending = self.raw.raft.prs().iter().any(|(_, progress)| progress.state == ProgressState::Snapshot);
-        let age_max = if sending { self.config.snapshot_age_max } else { self.config.tick.saturating_mul(SHELF_TICKS) };
+        // One that is not being sent waits for a member that has stopped responding: two heartbeats are enough.
+        let unsent_max = self.config.tick.saturating_mul(u32::try_from(self.config.missed_ticks_max()).unwrap_or(1));
+        let age_max = if self.is_sending_snapshot() { self.config.snapshot_age_max } else { unsent_max };
         let is_old = now.since(*made) > age_max;
         if is_old || !self.leads() || snapshot.description.get_metadata().index < self.raw.store().truncated_index() {
-            self.shelf.ready = None;
-            self.raw.mut_store().set_snapshot(None);
+            self.clear_shelf();
         }
     }
 

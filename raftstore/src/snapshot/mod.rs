@@ -6,8 +6,9 @@
 //!        ─► raft loop: restores, ONE synced write (`Liveness::Applying`) ─► apply loop: takes the import in ─► normal
 //! ```
 //!
-//! 1. Make: raft asks `log_storage.rs::snapshot`, which has none. `store/snapshots.rs::make_snapshot` has the apply
-//!    loop take a view, and `peer/snapshot.rs::snapshot_made` keeps it for all peers that need one.
+//! 1. Make: raft asks `log_storage.rs::snapshot`, which has none. When it is the region's turn,
+//!    `store/snapshots.rs::make_snapshots` has the apply loop take a view, and `peer/snapshot.rs::snapshot_made` keeps
+//!    it for all peers that need one.
 //! 2. Send: `peer/snapshot.rs::send_snapshot`, on a connection of its own. Raft learns of the end in any case
 //!    (`peer/snapshot.rs::snapshot_sent`). If the leader crashes, the receiver drops what it has, and the next one
 //!    sends its own.

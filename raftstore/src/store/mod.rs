@@ -41,6 +41,7 @@ pub struct Store {
     /// To be sent with the next ready batch: messages to peers that are none any more.
     outbox: Vec<(StoreId, RaftMessage)>,
     liveness: liveness::Liveness,
+    turns: snapshots::SnapshotTurns,
     /// Peers that were active at the last tick.
     active: usize,
 }
@@ -67,6 +68,7 @@ impl Store {
             tasks: Vec::new(),
             outbox: Vec::new(),
             liveness: liveness::Liveness::new(now.0),
+            turns: snapshots::SnapshotTurns::default(),
             active: 0,
         }
     }
@@ -234,6 +236,7 @@ impl Store {
             self.note_due(region);
         }
         batch.apply.append(&mut self.tasks);
+        self.make_snapshots(batch);
         batch.first_messages.append(&mut self.outbox);
         Ok(())
     }
@@ -256,7 +259,7 @@ impl Store {
         }
         let Some(peer) = self.peers.get_mut(&region) else { return Ok(()) };
         if peer.wants_snapshot() {
-            self.make_snapshot(region, batch);
+            self.queue_snapshot(region, batch);
         }
         Ok(())
     }

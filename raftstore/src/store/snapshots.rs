@@ -1,6 +1,8 @@
 //! Received snapshots, and those that leaders want made.
 //! What concerns more than one region is decided here.
 
+use std::collections::{BTreeSet, VecDeque};
+
 use nokv_transport::{PeerId, RegionId};
 
 use super::Store;
@@ -10,6 +12,17 @@ use crate::peer::Peer;
 use crate::ready_batch::ReadyBatch;
 use crate::snapshot::ArrivedSnapshot;
 use crate::{MonotonicTime, RegionExt, StoreError};
+
+/// The regions that hold one of the few views for snapshots, and those that wait for one, first come first served.
+///
+/// Invariant: `queue` and `queued` hold the same regions, each once.
+#[derive(Debug, Default)]
+pub(super) struct SnapshotTurns {
+    /// May include regions that have released their view since.
+    holders: BTreeSet<RegionId>,
+    queue: VecDeque<RegionId>,
+    queued: BTreeSet<RegionId>,
+}
 
 impl Store {
     /// A received snapshot is on this disk: its peer keeps it until it can be restored.
@@ -69,14 +82,29 @@ impl Store {
         }
     }
 
-    /// Has a snapshot made for a leader, unless too many regions hold views already; then raft asks again.
-    pub(super) fn make_snapshot(&mut self, region: RegionId, batch: &mut ReadyBatch) {
-        let held = self.peers.values().filter(|peer| peer.holds_snapshot() && peer.region_id() != region).count();
-        if held >= self.context.config.snapshots_ready_max {
+    /// A leader wants a snapshot: it is queued, unless it only replaces the view that it holds.
+    pub(super) fn queue_snapshot(&mut self, region: RegionId, batch: &mut ReadyBatch) {
+        if let Some(peer) = self.peers.get_mut(&region).filter(|peer| peer.holds_snapshot()) {
+            batch.apply.push(peer.make_snapshot());
+        } else if self.turns.queued.insert(region) {
+            self.turns.queue.push_back(region);
+        }
+    }
+
+    /// Has snapshots made for the regions that have waited longest, as far as views are free.
+    pub(super) fn make_snapshots(&mut self, batch: &mut ReadyBatch) {
+        let Self { turns, peers, context, .. } = self;
+        if turns.queue.is_empty() {
             return;
         }
-        if let Some(peer) = self.peers.get_mut(&region) {
-            batch.apply.push(Peer::make_snapshot(peer));
+        turns.holders.retain(|region| peers.get(region).is_some_and(Peer::holds_snapshot));
+        while turns.holders.len() < context.config.snapshots_ready_max {
+            let Some(region) = turns.queue.pop_front() else { break };
+            turns.queued.remove(&region);
+            if let Some(peer) = peers.get_mut(&region).filter(|peer| peer.owes_snapshot()) {
+                batch.apply.push(peer.make_snapshot());
+                turns.holders.insert(region);
+            }
         }
     }
 

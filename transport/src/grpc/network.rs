@@ -40,7 +40,9 @@ pub struct GrpcNetwork {
     doorkeeper: OnceLock<Arc<dyn Doorkeeper>>,
     tls: OnceLock<Tls>,
     /// One permit for each snapshot that may be sent at the same time.
-    pub(super) snapshot_permits: Arc<Semaphore>,
+    pub(super) snapshot_permits: Semaphore,
+    /// The same for those that are received.
+    pub(super) receive_permits: Semaphore,
     inbox: Arc<InboxSlot>,
     /// Of this network itself, for the tasks that send snapshots.
     this: Weak<GrpcNetwork>,
@@ -78,7 +80,8 @@ impl GrpcNetwork {
     ) -> Arc<GrpcNetwork> {
         Arc::new_cyclic(|this| GrpcNetwork {
             this: this.clone(),
-            snapshot_permits: Arc::new(Semaphore::new(options.snapshots_sending_max)),
+            snapshot_permits: Semaphore::new(options.snapshots_sending_max),
+            receive_permits: Semaphore::new(options.snapshots_sending_max),
             store,
             options,
             counters: NodeCounters::default(),

@@ -27,8 +27,8 @@ pub struct GrpcOptions {
     pub backoff_min: Duration,
     /// … up to this. Each pause is shortened at random by up to a half, so that stores do not dial in step.
     pub backoff_max: Duration,
-    /// Maximum number of snapshots that are sent at the same time; a further one fails at once, and raft asks for it
-    /// again.
+    /// Maximum number of snapshots that are sent at the same time, and of those that are received; further ones wait in
+    /// turn.
     pub snapshots_sending_max: usize,
     /// Rate at which each snapshot is sent, in bytes a second. 0 = as fast as the receiver takes it.
     pub snapshot_bytes_per_s_max: u64,

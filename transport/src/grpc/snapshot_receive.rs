@@ -1,6 +1,8 @@
 //! Receiving a snapshot: each chunk goes to the sink, which may wait for the disk, before the next is read; the sender
 //! meanwhile has no more in flight than the stream's window.
 
+use std::time::Duration;
+
 use futures_util::StreamExt;
 use nokv_proto::nokvpb::SnapshotChunk;
 use nokv_proto::raft_serverpb::Done;
@@ -10,6 +12,10 @@ use tokio::time::timeout;
 use tonic::{Status, Streaming};
 
 use super::receive::RaftTransportService;
+
+/// Time for which a snapshot waits for its turn; then the store decides, and usually refuses it. Short, since its
+/// sender could serve another store meanwhile.
+const TURN_WAIT_MAX: Duration = Duration::from_secs(2);
 
 impl RaftTransportService {
     pub(super) async fn receive_snapshot(&self, stream: Streaming<SnapshotChunk>) -> Result<Done, Status> {
@@ -34,6 +40,7 @@ impl RaftTransportService {
         let message =
             first.ok_or_else(|| Status::invalid_argument("a snapshot begins with the message that describes it"))?;
         let (from, region) = (self.check(&message)?, message.region_id);
+        let _permit = timeout(TURN_WAIT_MAX, self.network.receive_permits.acquire()).await;
         let inbox = self.inbox.clone();
         let mut sink = blocking(move || inbox.snapshot(message)).await?;
         while let Some(chunk) = self.next(&mut stream).await? {

@@ -24,21 +24,21 @@ const CHUNKS_AHEAD: usize = 2;
 
 impl GrpcNetwork {
     pub(super) fn begin_snapshot(self: Arc<Self>, to: StoreId, message: RaftMessage, snapshot: OutgoingSnapshot) {
-        let Ok(permit) = Arc::clone(&self.snapshot_permits).try_acquire_owned() else {
-            self.counters.snapshots_failed.increment();
-            return snapshot.report.notify(Err("too many snapshots are being sent already".to_owned()));
-        };
         let runtime = self.runtime.clone();
         runtime.spawn(async move {
             let OutgoingSnapshot { source, report } = snapshot;
             let region = message.region_id;
             let mut stopping = self.stopping.subscribe();
+            let sending = async {
+                // First come, first served. The raft loops bound how many wait: each holds few views.
+                let _permit = self.snapshot_permits.acquire().await;
+                timeout(self.options.snapshot_timeout, self.send_whole_snapshot(to, message, source)).await
+            };
             let sent = tokio::select! {
-                sent = timeout(self.options.snapshot_timeout, self.send_whole_snapshot(to, message, source)) =>
+                sent = sending =>
                     sent.unwrap_or_else(|_| Err(format!("timed out after {:?}", self.options.snapshot_timeout))),
                 _ = stopping.wait_for(|stopping| *stopping) => Err("this node is stopping".to_owned()),
             };
-            drop(permit);
             match &sent {
                 Ok(()) => {
                     self.counters.snapshots_sent.increment();

@@ -112,6 +112,22 @@ pub fn snapshots_arrive_whole_and_in_order<R: Rig>() {
     assert_eq!(received, [(1, chunks()), (2, chunks())]);
 }
 
+pub fn more_snapshots_than_are_sent_at_once_all_arrive<R: Rig>() {
+    let mut rig = R::new();
+    rig.start(ONE);
+    rig.start(TWO);
+    let one = rig.network(ONE);
+    let send = |number| {
+        let (snapshot, outcomes) = snapshot(&chunks()[38..], false);
+        one.send_snapshot(TWO, message(ONE, TWO, number), snapshot);
+        outcomes
+    };
+    for outcomes in (1..=12).map(send).collect::<Vec<_>>() {
+        assert_eq!(outcome_of(&mut rig, &outcomes), Ok(()));
+    }
+    assert_eq!(rig.inbox(TWO).snapshots().len(), 12);
+}
+
 pub fn the_sender_learns_why_a_snapshot_was_not_taken<R: Rig>() {
     let mut rig = R::new();
     rig.start(ONE);
@@ -157,6 +173,7 @@ macro_rules! contract {
         $crate::snapshots::contract!(
             $rig,
             snapshots_arrive_whole_and_in_order,
+            more_snapshots_than_are_sent_at_once_all_arrive,
             the_sender_learns_why_a_snapshot_was_not_taken,
             a_snapshot_that_cannot_be_read_does_not_arrive,
             a_snapshot_to_a_store_that_is_not_there_fails

@@ -1,5 +1,5 @@
 //! Admission: a plan becomes an operator if its stores have room for one more and there are ids for its new peers. A
-//! plan that is not admitted is not remembered: if it is still right later, it is decided again.
+//! plan that is not admitted is not remembered: if it is still right later, it is decided again (`waiting.rs`).
 
 use std::collections::BTreeMap;
 
@@ -71,6 +71,7 @@ impl Scheduler {
     pub(super) fn end(&mut self, state: &State, id: RegionId, outcome: Outcome, why: &'static str, now_ms: u64) {
         let Some(operator) = self.operators.remove(&id) else { return };
         *self.counts.entry((operator.kind, outcome)).or_default() += 1;
+        self.waiting.note_end(&operator, outcome);
         self.note_split(&operator, outcome, now_ms);
         // A region that was split for its load is to be moved on at once.
         if operator.kind != Kind::Repair && !operator.steps.contains(&Step::Split) {

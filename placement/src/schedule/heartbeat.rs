@@ -4,7 +4,6 @@
 use nokv_raftstore::{RegionId, StoreId};
 
 use super::admit::arrivals;
-use super::replicas::check_replicas;
 use super::{Condition, Kind, NextStep, Operator, Outcome, PeerIds, Scheduler, Step};
 use crate::regions::RegionInfo;
 use crate::state::State;
@@ -16,10 +15,7 @@ impl Scheduler {
         self.note_flow(info, state.settings().hot_bytes_min);
         self.follow(state, info, now_ms);
         if self.is_in_need(state, info, now_ms) && !self.is_repaired_just_now(info, now_ms) {
-            let look = self.look(state, now_ms);
-            if let Some(plan) = check_replicas(&look, info) {
-                self.admit(&look, plan, ids);
-            }
+            self.mend(&mut self.look(state, now_ms), &[id], &mut Vec::new(), ids);
         }
         self.operators.get(&id)?.next_step(info, state.regions())
     }

@@ -17,6 +17,7 @@
 //! * `asked.rs`: operators on request: split regions at keys, or scatter them. `keyspaces.rs`: splits where a keyspace
 //!   begins and ends.
 //! * `admit.rs`: limits. `tick.rs`: the periodic patrol. `heartbeat.rs`: an operator advances, ends or is given up.
+//! * `waiting.rs`: repairs that wait for a store's limit, and begin as soon as another move ends.
 //!
 //! Protection against moves back and forth: operators in flight count as done; balance moves only from above the mean
 //! to below it, and only if the two are further apart than the move makes up for; a region has a cooldown after each
@@ -38,6 +39,7 @@ mod replicas;
 mod step;
 mod stores;
 mod tick;
+mod waiting;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -55,6 +57,7 @@ use asked::Groups;
 use influence::Influence;
 use keyspaces::KeyspacePatrol;
 use stores::Heartbeats;
+use waiting::Waiting;
 
 /// Source of ids for new peers; `None` = there are none at the moment, and nothing is begun.
 pub type PeerIds<'a> = dyn FnMut() -> Option<PeerId> + 'a;
@@ -68,6 +71,7 @@ const ENDED_MAX: usize = 4_096;
 pub struct Scheduler {
     heartbeats: Arc<Heartbeats>,
     operators: BTreeMap<RegionId, Operator>,
+    waiting: Waiting,
     /// End of each region's cooldown, in milliseconds; until then only repairs move it.
     resting: BTreeMap<RegionId, u64>,
     /// Stores that a region was moved away from, and the time until which only repairs move it back.
@@ -95,6 +99,7 @@ impl Scheduler {
         Self {
             heartbeats: Arc::new(Heartbeats::new(now_ms)),
             operators: BTreeMap::new(),
+            waiting: Waiting::default(),
             resting: BTreeMap::new(),
             left: BTreeMap::new(),
             hot: BTreeMap::new(),

@@ -7,7 +7,6 @@ use nokv_raftstore::{RegionId, StoreId};
 
 use super::place::Look;
 use super::plan::Plan;
-use super::replicas::check_replicas;
 use super::{Condition, NextStep, PeerIds, Scheduler};
 use crate::state::{Command, State, StoreRecord};
 
@@ -56,21 +55,13 @@ impl Scheduler {
             self.merge(&mut look, &on_patrol, &mut begun, ids);
             self.balance(&mut look, &mut begun, ids);
         }
-        let map = state.regions();
-        let next_step = |id: &RegionId| self.operators.get(id)?.next_step(map.get(*id)?, map);
-        Tick { next_steps: begun.iter().filter_map(next_step).collect(), commands: look.emptied() }
+        Tick { next_steps: self.first_steps(state, &begun), commands: look.emptied() }
     }
 
-    fn mend(&mut self, look: &mut Look<'_>, regions: &[RegionId], begun: &mut Vec<RegionId>, ids: &mut PeerIds<'_>) {
-        for id in regions {
-            let Some(info) = look.state.regions().get(*id) else { continue };
-            if self.operators.contains_key(id) {
-                continue;
-            }
-            if let Some(plan) = check_replicas(look, info) {
-                self.begin(look, plan, begun, ids);
-            }
-        }
+    /// The steps with which the operators of these regions begin.
+    pub(super) fn first_steps(&self, state: &State, begun: &[RegionId]) -> Vec<NextStep> {
+        let map = state.regions();
+        begun.iter().filter_map(|id| self.operators.get(id)?.next_step(map.get(*id)?, map)).collect()
     }
 
     fn merge(&mut self, look: &mut Look<'_>, regions: &[RegionId], begun: &mut Vec<RegionId>, ids: &mut PeerIds<'_>) {
@@ -89,16 +80,21 @@ impl Scheduler {
                 break;
             }
         }
+        self.spread_data(look, begun, ids);
         let mut tired = Vec::new();
         for _ in 0..BEGUN_MAX {
-            let Some(plan) = self.balance_data(look, &mut tired) else { break };
+            let Some(plan) = self.balance_leaders(look, &mut tired) else { break };
             if !self.begin(look, plan, begun, ids) {
                 break;
             }
         }
+    }
+
+    /// Begins as many moves that balance data as the limits allow.
+    pub(super) fn spread_data(&mut self, look: &mut Look<'_>, begun: &mut Vec<RegionId>, ids: &mut PeerIds<'_>) {
         let mut tired = Vec::new();
         for _ in 0..BEGUN_MAX {
-            let Some(plan) = self.balance_leaders(look, &mut tired) else { break };
+            let Some(plan) = self.balance_data(look, &mut tired) else { break };
             if !self.begin(look, plan, begun, ids) {
                 break;
             }

@@ -28,6 +28,8 @@ impl World {
             "heard" => self.heard(arguments),
             "beat" => self.beat(arguments),
             "tick" => self.tick(arguments),
+            "resume" => Ok(self.resume().iter().map(show_step).collect()),
+            "rush" => self.rush(),
             "work" => self.work(arguments),
             "scatter" => self.scatter(arguments),
             "split" => self.split(arguments),
@@ -243,6 +245,35 @@ impl World {
             }
         }
         Ok(done.iter().map(|(what, count)| format!("{count} times: {what}\n")).collect())
+    }
+
+    fn resume(&mut self) -> Vec<NextStep> {
+        let next = &mut self.next_peer;
+        self.scheduler.resume(&self.state, self.now_ms, &mut || {
+            *next = (*next).max(NEW_PEERS_FROM) + 1;
+            Some(PeerId(*next))
+        })
+    }
+
+    /// Executes operators until none is left. No time passes, there is no tick, and only their regions are heard of.
+    fn rush(&mut self) -> Output {
+        let mut done: BTreeMap<String, usize> = BTreeMap::new();
+        let mut at_once = 0;
+        loop {
+            let busy: Vec<RegionId> = self.scheduler.operators().map(|it| it.region).collect();
+            if busy.is_empty() {
+                let done: String = done.iter().map(|(what, count)| format!("{count} times: {what}\n")).collect();
+                return Ok(format!("{done}at most {at_once} operators at once\n"));
+            }
+            at_once = at_once.max(busy.len());
+            for id in busy {
+                if let Some(next) = self.hear(id) {
+                    *done.entry(kind_of(&next.step).to_owned()).or_default() += 1;
+                    self.execute(&next)?;
+                }
+                self.resume();
+            }
+        }
     }
 
     /// Executes a step as a region's leader would, and reports. Returns true if the region is still there.

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! * `reporter.rs`: the heartbeats. `loads.rs`: the load in them, and which regions are sampled.
-//! * `operator_steps.rs`: steps of operators, executed on the regions here.
+//! * `operator_steps.rs`: steps of operators, executed on the regions here. `step_runner.rs`: when, and their reports.
 //! * `addresses.rs`: the other stores' addresses, kept on disk.
 //! * `copies.rs`: whether another node runs with a copy of this directory.
 //! * `lock_waits.rs`: transactions that wait, so that deadlocks across stores are found.
@@ -24,6 +24,7 @@ mod loads;
 mod lock_waits;
 mod operator_steps;
 mod reporter;
+mod step_runner;
 
 pub use addresses::KeptAddresses;
 pub use agreed::AgreedSafePoint;

@@ -33,7 +33,7 @@ use tonic::{Code, Request, Status};
 use super::addresses::KeptAddresses;
 use super::copies::{is_a_copy, runs_elsewhere};
 use super::loads::{Counted, StoreLoad, sample, stop_sampling};
-use super::operator_steps::{describe, execute};
+use super::step_runner::StepRunner;
 use crate::admin::{PartEnded, RegionAdmin, StoreHandshake};
 use crate::disk_space::disk_space;
 use crate::placement::{DIRECTORY_HEADER, PLACEMENT_REGION, Placement};
@@ -191,24 +191,11 @@ impl<E: Engine> Reporter<E> {
         let steps = client.region_heartbeat(ReceiverStream::new(waiting));
         let admin = self.admin.clone();
         let log = self.log.clone();
-        let mut steps = timeout(TIMEOUT, steps)
+        let steps = timeout(TIMEOUT, steps)
             .await
             .map_err(|_| Status::deadline_exceeded("placement takes no heartbeats"))??
             .into_inner();
-        tokio::spawn(async move {
-            // The stream ends with the session that feeds it.
-            while let Ok(Some(step)) = steps.message().await {
-                let (region, change) = (step.region_id, describe(&step));
-                match execute(&admin, step).await {
-                    Ok(true) => info!(log, "operator step executed"; "region" => region, "change" => change),
-                    Ok(false) => info!(log, "operator step of an unknown kind; ignored"; "region" => region),
-                    Err(why) => {
-                        info!(log, "operator step refused; placement decides anew";
-                              "region" => region, "change" => change, "why" => %why)
-                    }
-                }
-            }
-        });
+        tokio::spawn(StepRunner::new(admin, header.clone(), beats.downgrade(), log).run(steps));
         Ok(Session {
             leader,
             client,
@@ -302,8 +289,9 @@ impl<E: Engine> Reporter<E> {
         let now = Instant::now();
         let leading: Vec<RegionStatus> =
             self.admin.raftstore().regions().into_iter().filter(|status| status.state.role == Role::Leader).collect();
+        let ids: std::collections::BTreeSet<RegionId> = leading.iter().map(|it| it.state.region.region_id()).collect();
         session.reported.retain(|id, reported| {
-            let leads = leading.iter().any(|status| status.state.region.region_id() == *id);
+            let leads = ids.contains(id);
             if !leads && reported.page.is_some() {
                 stop_sampling(self.admin.raftstore(), *id);
             }

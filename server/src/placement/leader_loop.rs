@@ -200,12 +200,14 @@ impl<E: Engine> LeaderLoop<E> {
         {
             durable.peer_ids = Some((first, count));
         }
+        let LeaderState { scheduler, state, peer_ids, .. } = &mut *leader;
+        durable.next_steps = scheduler.resume(state, now_ms, &mut || peer_ids.take(state.next_id()));
         if leader.next_tick_ms <= now_ms && leader.state.is_bootstrapped() {
             leader.next_tick_ms = now_ms + TICK_MS;
             let LeaderState { scheduler, state, peer_ids, .. } = leader;
             let next_id = state.next_id();
             let tick = scheduler.tick(state, now_ms, &mut || peer_ids.take(next_id));
-            durable.next_steps = tick.next_steps;
+            durable.next_steps.extend(tick.next_steps);
             for command in tick.commands {
                 if let Err(refusal) = leader.state.decide(command, now_ms, batch) {
                     warn!(self.placement.inner.log, "what scheduling wants is refused"; "why" => %refusal);

@@ -1,0 +1,108 @@
+//! Executes the operator steps that placement sends. Membership changes of different regions run side by side, and
+//! each is reported as soon as the next step can follow, so that a repair does not wait for the periodic heartbeat.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nokv_engine::Engine;
+use nokv_proto::eraftpb::ConfChangeType;
+use nokv_proto::pdpb::{RegionHeartbeatRequest, RegionHeartbeatResponse, RequestHeader};
+use nokv_raftstore::{ProgressState, RegionId, Role};
+use parking_lot::Mutex;
+use slog::{Logger, info};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep};
+use tonic::Streaming;
+
+use super::operator_steps::{describe, execute};
+use super::reporter::beat;
+use crate::admin::RegionAdmin;
+
+/// Time for which a new learner is watched. Beside a longer transfer, the wait for the periodic heartbeat is small.
+const WATCH_MAX: Duration = Duration::from_secs(2);
+/// The shortest pause between two looks at a learner; later ones are an eighth of the time that has passed.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+
+/// The steps of one connection to placement's leader.
+pub(super) struct StepRunner<E: Engine> {
+    admin: RegionAdmin<E>,
+    header: RequestHeader,
+    /// Weak, since the stream of heartbeats must end with the reporter's session.
+    beats: mpsc::WeakSender<RegionHeartbeatRequest>,
+    /// Regions with a membership change in flight. Placement repeats a step with every heartbeat until it is done.
+    changing: Mutex<BTreeSet<RegionId>>,
+    log: Logger,
+}
+
+impl<E: Engine> StepRunner<E> {
+    pub(super) fn new(
+        admin: RegionAdmin<E>,
+        header: RequestHeader,
+        beats: mpsc::WeakSender<RegionHeartbeatRequest>,
+        log: Logger,
+    ) -> Arc<Self> {
+        Arc::new(Self { admin, header, beats, changing: Mutex::default(), log })
+    }
+
+    /// Runs until the stream ends, which it does with the session that feeds it.
+    pub(super) async fn run(self: Arc<Self>, mut steps: Streaming<RegionHeartbeatResponse>) {
+        while let Ok(Some(step)) = steps.message().await {
+            if step.change_peer.is_none() {
+                self.execute(step).await;
+            } else if self.changing.lock().insert(RegionId(step.region_id)) {
+                tokio::spawn(self.clone().change_members(step));
+            }
+        }
+    }
+
+    /// Returns true if the step was executed.
+    async fn execute(&self, step: RegionHeartbeatResponse) -> bool {
+        let (region, change) = (step.region_id, describe(&step));
+        let executed = execute(&self.admin, step).await;
+        match &executed {
+            Ok(true) => info!(self.log, "operator step executed"; "region" => region, "change" => change),
+            Ok(false) => info!(self.log, "operator step of an unknown kind; ignored"; "region" => region),
+            Err(why) => info!(self.log, "operator step refused; placement decides anew";
+                              "region" => region, "change" => change, "why" => %why),
+        }
+        matches!(executed, Ok(true))
+    }
+
+    async fn change_members(self: Arc<Self>, step: RegionHeartbeatResponse) {
+        let region = RegionId(step.region_id);
+        let added = step.change_peer.as_ref().filter(|it| it.change_type() == ConfChangeType::AddLearnerNode);
+        let learner = added.and_then(|it| it.peer).map(|peer| peer.id);
+        let conf_ver = step.region_epoch.unwrap_or_default().conf_ver;
+        let executed = self.execute(step).await;
+        self.changing.lock().remove(&region);
+        let began = Instant::now();
+        while executed && began.elapsed() < WATCH_MAX {
+            match self.is_ready(region, conf_ver, learner).await {
+                Some(true) => return self.report(region).await,
+                Some(false) => sleep((began.elapsed() / 8).max(PAUSE_MIN)).await,
+                None => return,
+            }
+        }
+    }
+
+    /// Whether the change from `conf_ver` is visible and the `learner`, if any, has caught up. `None` if another store
+    /// leads the region.
+    async fn is_ready(&self, region: RegionId, conf_ver: u64, learner: Option<u64>) -> Option<bool> {
+        let raftstore = self.admin.raftstore();
+        let progress = raftstore.progress(region).await.ok()?;
+        let is_visible = raftstore.region(region)?.state.region.region_epoch?.conf_ver > conf_ver;
+        let mut followers = progress.iter().filter(|it| it.state == ProgressState::Replicate && it.matched_index > 0);
+        Some(is_visible && learner.is_none_or(|learner| followers.any(|it| it.peer.id == learner)))
+    }
+
+    async fn report(&self, region: RegionId) {
+        let raftstore = self.admin.raftstore();
+        let Some(status) = raftstore.region(region).filter(|status| status.state.role == Role::Leader) else { return };
+        let beat = beat(raftstore, &self.header, &status).await;
+        if let Some(beats) = self.beats.upgrade() {
+            // If the stream is full or has ended, the periodic heartbeat reports the same.
+            let _ = beats.try_send(beat);
+        }
+    }
+}

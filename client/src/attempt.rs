@@ -1,19 +1,30 @@
 //! One request to the region that holds a key: route, send, and learn from errors. Every error that a better route or a
 //! pause can solve is handled here, under the operation's budget.
 
+use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::future::{Either, select};
 use nokv_percolator::Timestamp;
 use nokv_percolator::failpoint::{self, SERVE_FUTURE_READS};
+use nokv_proto::metapb::Peer;
 
 use crate::budget::{Budget, Wait};
 use crate::call::Call;
 use crate::client::Client;
 use crate::error::{Error, Result};
+use crate::leader_watch::LATE;
 use crate::options::ReadFrom;
 use crate::oracle::OracleError;
 use crate::router::{Route, Verdict};
 use crate::rpc::RpcError;
+
+/// Why a request has no response.
+enum NoResponse {
+    Failed(RpcError),
+    /// It was given up, since this peer was elected meanwhile.
+    Replaced(Peer),
+}
 
 impl Client {
     /// Sends `call` once. `None`: there is no response, the pause is over, find the route anew.
@@ -32,9 +43,11 @@ impl Client {
         let full_timeout = inner.options.timeout_for(call.bytes());
         let timeout = budget.request_timeout(full_timeout);
         let call = call.with_context(route.context());
-        let answer = tokio::time::timeout(timeout, call.send(inner.rpc.as_ref(), &route.address)).await;
-        let answer = answer.unwrap_or_else(|_| Err(RpcError::Timeout(timeout.as_millis())));
-        let verdict = match answer {
+        let verdict = match self.response(route, call.send(inner.rpc.as_ref(), &route.address), timeout).await {
+            Err(NoResponse::Replaced(leader)) => {
+                budget.note(format!("store {}: no response, and store {} leads", route.peer.store_id, leader.store_id));
+                inner.router.leader_replaced(route, leader)
+            }
             Ok(mut response) => match C::take_region_error(&mut response) {
                 None => {
                     inner.router.succeeded(route);
@@ -45,7 +58,7 @@ impl Client {
                     inner.router.region_failed(route, *error)
                 }
             },
-            Err(error) => {
+            Err(NoResponse::Failed(error)) => {
                 if matches!(error, RpcError::Timeout(_)) {
                     if timeout < full_timeout {
                         // It is the operation's deadline that cut it short: that says nothing about the store.
@@ -72,6 +85,30 @@ impl Client {
                 }
                 Err(error)
             }
+        }
+    }
+
+    /// Waits for the response to a request that was `sent` by `route`: for `timeout`, or until another peer leads.
+    async fn response<T>(
+        &self,
+        route: &Route,
+        sent: impl Future<Output = std::result::Result<T, RpcError>>,
+        timeout: Duration,
+    ) -> std::result::Result<T, NoResponse> {
+        let mut sent = pin!(sent);
+        let deadline = tokio::time::Instant::now() + timeout;
+        let first_wait = if route.read_from == ReadFrom::Leader { LATE.min(timeout) } else { timeout };
+        let timed_out = NoResponse::Failed(RpcError::Timeout(timeout.as_millis()));
+        match tokio::time::timeout(first_wait, &mut sent).await {
+            Ok(response) => return response.map_err(NoResponse::Failed),
+            Err(_) if first_wait == timeout => return Err(timed_out),
+            Err(_) => {}
+        }
+        // In a box, so that requests that are not late pay nothing for it.
+        match tokio::time::timeout_at(deadline, select(sent, Box::pin(self.new_leader(route)))).await {
+            Ok(Either::Left((response, _))) => response.map_err(NoResponse::Failed),
+            Ok(Either::Right((leader, _))) => Err(NoResponse::Replaced(leader)),
+            Err(_) => Err(timed_out),
         }
     }
 

@@ -54,7 +54,7 @@
 //!   `placement_oracle` ask that for regions, stores and timestamps.
 //! - Routing: `router` over `region_cache` and `store_health`; `attempt` (one try), `call` (common part of all
 //!   requests), `spread` (many keys), `budget` (deadline, pauses, unknown outcomes), `pause`
-//!   (what a store has just refused).
+//!   (what a store has just refused), `leader_watch` (a leader that hangs).
 //! - Protocol: `prewrite`, `commit`, `own_timestamp` (one phase, asynchronous commit), `rollback`, `resolve` with
 //!   `known_outcomes`, `key_error`, `background`.
 //! - Pessimistic transactions: `pessimistic`, `lock_keys` (one or many, waiting), `held_locks` (kept alive, released).
@@ -101,6 +101,7 @@ mod hold_versions;
 mod http_oracle;
 mod key_error;
 mod known_outcomes;
+mod leader_watch;
 mod lock_keys;
 mod mutation;
 mod named_snapshot;

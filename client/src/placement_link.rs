@@ -1,6 +1,8 @@
 //! Discovery of placement's leader: the known nodes are asked, the result is kept until it fails, and the search starts
 //! anew then. One address of a cluster is enough: its response names the others, and the leader is asked for them again
-//! from time to time: all that were known at first may be gone one day.
+//! from time to time: all that were known at first may be gone one day. `failover.rs` leaves a leader that hangs.
+
+mod failover;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -56,6 +58,8 @@ struct Known {
     leader: Option<PlacementLeader>,
     /// The search for it that is under way.
     search: Option<Shared<BoxFuture<'static, Result<PlacementLeader, Status>>>>,
+    /// Held by the request that asks whether a late leader was replaced.
+    asking: Arc<tokio::sync::Mutex<()>>,
     /// The last response with the members.
     last_members: Option<GetMembersResponse>,
     /// True while a task refreshes them from time to time.
@@ -252,7 +256,7 @@ impl PlacementLink {
         let mut tries = 1;
         loop {
             let failed = match self.leader().await {
-                Ok(leader) => match timeout(REQUEST_MAX, call(leader.clone())).await {
+                Ok(leader) => match timeout(REQUEST_MAX, self.unless_replaced(&leader, call(leader.clone()))).await {
                     Ok(Ok(answer)) => return Ok(answer.into_inner()),
                     Ok(Err(status)) if !may_have_moved(&status) => return Err(status),
                     Ok(Err(status)) => {
@@ -284,7 +288,7 @@ async fn search(link: Weak<Mutex<Known>>) -> Result<PlacementLeader, Status> {
         (known.addresses(), known.cluster_id, known.tls.clone())
     };
     let found: Result<_, Status> = async {
-        let members = ask_all(&addresses, cluster_id, tls.as_ref()).await?;
+        let members = failover::ask_until_elected(&addresses, cluster_id, tls.as_ref()).await?;
         let (url, cluster_id) = leader_url(&members).ok_or_else(|| Status::unavailable("placement has no leader"))?;
         let channel = channel(&url, tls.as_ref())?;
         Ok((members, PlacementLeader { address: url.as_str().into(), cluster_id, channel }))

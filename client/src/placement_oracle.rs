@@ -77,7 +77,8 @@ impl LeaderWay {
             Some(open) => open,
             None => {
                 let leader = self.link.leader().await?;
-                let opened = timeout(ANSWER_MAX, TsoStream::open(leader.channel())).await;
+                let opened =
+                    timeout(ANSWER_MAX, self.link.unless_replaced(&leader, TsoStream::open(leader.channel()))).await;
                 match opened.map_err(late).and_then(|opened| opened) {
                     Ok(stream) => (leader, stream),
                     Err(status) => {
@@ -87,7 +88,7 @@ impl LeaderWay {
                 }
             }
         };
-        let asked = timeout(ANSWER_MAX, stream.ask(leader.cluster_id, count)).await;
+        let asked = timeout(ANSWER_MAX, self.link.unless_replaced(&leader, stream.ask(leader.cluster_id, count))).await;
         match asked.map_err(late).and_then(|answer| answer) {
             Ok(answer) => {
                 self.open = Some((leader, stream));

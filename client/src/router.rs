@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use crate::budget::{Budget, Wait};
 use crate::directory::RegionDirectory;
 use crate::error::{Error, InvalidInput, Result};
+use crate::leader_watch::LeaderWatches;
 use crate::options::ReadFrom;
 use crate::placement_link::PlacementLink;
 use crate::region_cache::{CachedRegion, PeerFailure, RegionCache};
@@ -65,6 +66,7 @@ pub(crate) struct Router {
     addresses: Mutex<BTreeMap<u64, Arc<str>>>,
     /// Counter for reads from replicas in turn.
     turn: AtomicUsize,
+    pub(crate) watches: LeaderWatches,
 }
 
 impl Router {
@@ -75,6 +77,7 @@ impl Router {
             health: Mutex::default(),
             addresses: Mutex::default(),
             turn: AtomicUsize::new(0),
+            watches: LeaderWatches::default(),
         }
     }
 
@@ -187,6 +190,13 @@ impl Router {
         Verdict::Again { wait: Wait::Network, at_least: Duration::ZERO, may_have_run }
     }
 
+    /// Learns from a request that was given up because `leader` was elected while it had no response.
+    pub(crate) fn leader_replaced(&self, route: &Route, leader: metapb::Peer) -> Verdict {
+        self.health.lock().failed(route.peer.store_id);
+        self.regions.lock().failed(&route.region, &route.peer, PeerFailure::NotLeader(Some(leader)));
+        Verdict::Again { wait: Wait::Moved, at_least: Duration::ZERO, may_have_run: true }
+    }
+
     /// Learns from a region error.
     ///
     /// Only errors that a store can return before it proposes anything, or that it returns because the entry was
@@ -257,7 +267,7 @@ impl Router {
         fine.into_iter().chain(suspect).collect()
     }
 
-    async fn address(&self, store_id: u64) -> std::result::Result<Option<Arc<str>>, String> {
+    pub(crate) async fn address(&self, store_id: u64) -> std::result::Result<Option<Arc<str>>, String> {
         if let Some(address) = self.addresses.lock().get(&store_id) {
             return Ok(Some(address.clone()));
         }

@@ -33,6 +33,10 @@ pub struct State {
     pub regions: BTreeMap<u64, RegionState>,
     /// Stores that refuse connections.
     pub down: BTreeSet<u64>,
+    /// Stores that accept requests and never respond.
+    pub frozen: BTreeSet<u64>,
+    /// Number of `RegionAt` calls so far.
+    pub regions_asked: usize,
     pub oracle_down: bool,
     /// The stores know the call that asks for their regions.
     pub reports_regions: bool,
@@ -70,6 +74,8 @@ impl Cluster {
             engine: MemoryEngine::new(),
             regions: regions.into(),
             down: BTreeSet::new(),
+            frozen: BTreeSet::new(),
+            regions_asked: 0,
             oracle_down: false,
             reports_regions: false,
             refuse_commit: false,

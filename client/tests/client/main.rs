@@ -10,6 +10,7 @@ mod discovery;
 mod earlier_programs;
 mod events;
 mod faults;
+mod frozen_leader;
 mod locks;
 mod lost_answers;
 mod moving_regions;

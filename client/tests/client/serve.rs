@@ -26,6 +26,7 @@ impl Cluster {
             return Err(RpcError::Unreachable("connection refused".to_owned()));
         }
         tokio::time::sleep(LATENCY).await;
+        self.hang_if_frozen(store).await;
         let Received { call, context, .. } = request;
         let verdict = self.state.lock().strike(call, context.region_id);
         if let Some(delay) = verdict.late.or(verdict.again) {
@@ -464,6 +465,12 @@ macro_rules! serve {
 }
 
 impl Cluster {
+    async fn hang_if_frozen(&self, store: u64) {
+        if self.state.lock().frozen.contains(&store) {
+            pending::<()>().await;
+        }
+    }
+
     /// Region of a key by one store: all of them have a replica of every region.
     async fn region_at_key(
         &self,
@@ -475,6 +482,8 @@ impl Cluster {
             return Err(RpcError::Unreachable("connection refused".to_owned()));
         }
         tokio::time::sleep(LATENCY).await;
+        self.state.lock().regions_asked += 1;
+        self.hang_if_frozen(store).await;
         let state = self.state.lock();
         if !state.reports_regions {
             return Err(RpcError::Unimplemented("RegionAt".to_owned()));

@@ -1,0 +1,130 @@
+//! Failover between nodes that answer `GetMembers` and nothing else. The requests here never end, and have no timeout:
+//! only the discovery of the next leader lets a test go on.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use nokv_proto::pdpb::{Member, ResponseHeader};
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio_stream::wrappers::TcpListenerStream;
+use tonic::body::Body;
+use tonic::codegen::{Service, http};
+use tonic::server::{Grpc, NamedService, UnaryService};
+use tonic::transport::Server;
+use tonic::{Code, Request, Response};
+use tonic_prost::ProstCodec;
+
+use super::*;
+
+/// Far beyond anything that should happen.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Default)]
+struct State {
+    addresses: Vec<String>,
+    leader: usize,
+    frozen: Option<usize>,
+    /// Questions so far, by node.
+    asked: [usize; 3],
+}
+
+#[derive(Clone)]
+struct Node(usize, Arc<watch::Sender<State>>);
+
+impl NamedService for Node {
+    const NAME: &'static str = "pdpb.PD";
+}
+
+impl UnaryService<GetMembersRequest> for Node {
+    type Response = GetMembersResponse;
+    type Future = BoxFuture<'static, Result<Response<GetMembersResponse>, Status>>;
+
+    fn call(&mut self, _: Request<GetMembersRequest>) -> Self::Future {
+        self.1.send_modify(|state| state.asked[self.0] += 1);
+        let state = self.1.borrow();
+        if state.frozen == Some(self.0) {
+            return Box::pin(pending());
+        }
+        let member = |address| Member { client_urls: vec![format!("http://{address}")], ..Member::default() };
+        let response = GetMembersResponse {
+            header: Some(ResponseHeader { cluster_id: 7, ..ResponseHeader::default() }),
+            members: state.addresses.iter().map(member).collect(),
+            leader: state.addresses.get(state.leader).map(member),
+            ..GetMembersResponse::default()
+        };
+        Box::pin(std::future::ready(Ok(Response::new(response))))
+    }
+}
+
+impl Service<http::Request<Body>> for Node {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let node = self.clone();
+        Box::pin(async move { Ok(Grpc::new(ProstCodec::default()).unary(node, request).await) })
+    }
+}
+
+/// Three nodes of which the first leads, and a link that has found it.
+async fn cluster() -> (Arc<watch::Sender<State>>, PlacementLink, PlacementLeader) {
+    let state = Arc::new(watch::Sender::new(State::default()));
+    for node in 0..3 {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        state.send_modify(|state| state.addresses.push(listener.local_addr().unwrap().to_string()));
+        let server = Server::builder().add_service(Node(node, state.clone()));
+        tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
+    }
+    let link = PlacementLink::new([state.borrow().addresses[0].clone()]);
+    for _ in 0..60 {
+        if let Ok(leader) = link.leader().await {
+            return (state, link, leader);
+        }
+    }
+    panic!("no leader is found");
+}
+
+#[tokio::test]
+async fn requests_to_a_frozen_leader_end_with_the_election_and_not_before() {
+    let (state, link, frozen) = cluster().await;
+    state.send_modify(|state| state.frozen = Some(0));
+    let requests = (0..100).map(|_| link.unless_replaced(&frozen, pending::<Result<(), Status>>()));
+    let mut requests: FuturesUnordered<_> = requests.collect();
+    let mut seen = state.subscribe();
+    tokio::select! {
+        ended = requests.next() => panic!("{ended:?} while the others name the same leader"),
+        asked = timeout(TIMEOUT, seen.wait_for(|state| state.asked[2] >= 3)) => drop(asked.unwrap()),
+    }
+    assert!(state.borrow().asked[0] < 100, "one request asks for all");
+    state.send_modify(|state| state.leader = 2);
+    let ended: Vec<_> = timeout(TIMEOUT, requests.collect()).await.unwrap();
+    assert!(ended.iter().all(|it| it.as_ref().is_err_and(|status| status.code() == Code::Unavailable)));
+    link.lost(&frozen);
+    let next = link.known.lock().leader.clone().expect("no search is needed");
+    assert_eq!(*next.address, state.borrow().addresses[2]);
+}
+
+#[tokio::test]
+async fn a_leader_that_is_elected_later_is_found_while_a_node_hangs() {
+    let (state, link, _) = cluster().await;
+    state.send_modify(|state| state.frozen = Some(0));
+    let addresses = link.addresses();
+    let mut seen = state.subscribe();
+    let elect = async {
+        drop(seen.wait_for(|state| state.asked[1] >= 2).await);
+        state.send_modify(|state| state.leader = 1);
+    };
+    let both = async { tokio::join!(elected(&addresses, 7, None), elect) };
+    let ((found, _), ()) = timeout(TIMEOUT, both).await.unwrap();
+    assert_eq!(found, state.borrow().addresses[1]);
+    assert!(timeout(3 * ASK_EVERY, elected(&addresses, 8, None)).await.is_err(), "it leads another cluster");
+}

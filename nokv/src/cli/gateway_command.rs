@@ -31,7 +31,7 @@ pub(super) struct GatewayArgs {
     /// machines [default: require if there are these files, else off]
     #[arg(long, value_enum, value_name = "MODE")]
     tls: Option<TlsChoice>,
-    /// Threads that serve connections [default: one for each core]
+    /// Threads that serve connections [default: NOKV_CORES, else one for each core]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: Option<u16>,
     #[command(flatten)]
@@ -41,8 +41,8 @@ pub(super) struct GatewayArgs {
 }
 
 pub(super) fn run(args: &GatewayArgs) -> Result<Answer, Failure> {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let runtime = runtime(args.threads.map_or(cores, usize::from))?;
+    let threads = args.threads.map_or_else(crate::node::parallelism::cores, Ok).map_err(Failure::usage)?;
+    let runtime = runtime(threads.into())?;
     let (logger, log_guard) = args.log.start();
     let served = runtime.block_on(async {
         let stop = until_stopped(&logger)?;

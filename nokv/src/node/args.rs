@@ -12,6 +12,7 @@ use nokv_transport::StoreId;
 
 use super::advertise::{self, is_everywhere};
 use super::options::ids_of;
+use super::parallelism::{CORES_MAX, Parallelism, RAFT_LOOPS_MAX};
 use super::placement_args::PlacementArgs;
 use super::{NodeError, NodeOptions, PeerFlag};
 use crate::logging::LogArgs;
@@ -78,10 +79,14 @@ pub struct ServeArgs {
     /// Values from this size on live in blob files, out of compaction's way; 0 = none do
     #[arg(long, value_name = "KIB", default_value_t = 4)]
     blob_value_min_kib: u32,
-    /// Raft threads; each owns a share of the regions
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=64))]
-    raft_loops: u16,
-    /// Threads that serve requests, reads included [default: half as many as there are cores, at least one]
+    /// Number of processor cores that the node is tuned for. It sets the default of --rpc-threads and how writes are
+    /// batched; it does not limit CPU usage [default: NOKV_CORES, else the cores available to the process]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(CORES_MAX)))]
+    cores: Option<u16>,
+    /// Raft threads; each owns a share of the regions [default: NOKV_RAFT_LOOPS, else 1]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(RAFT_LOOPS_MAX)))]
+    raft_loops: Option<u16>,
+    /// Threads that serve requests, reads included [default: half of --cores, at least one]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1_024))]
     rpc_threads: Option<u16>,
     /// A region of about this size is split by itself, into parts of two thirds of it; 0 = none is
@@ -121,8 +126,13 @@ impl ServeArgs {
 
     /// Threads that serve requests.
     pub fn rpc_threads(&self) -> usize {
-        let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        self.rpc_threads.map_or((cores / 2).max(1), usize::from)
+        // `options` reports a variable that is not valid.
+        let parallelism = self.parallelism().unwrap_or_else(|_| Parallelism::of_machine());
+        usize::from(self.rpc_threads.unwrap_or(parallelism.half_the_cores()))
+    }
+
+    fn parallelism(&self) -> Result<Parallelism, NodeError> {
+        Parallelism::resolve(self.cores, self.raft_loops).map_err(NodeError::Flags)
     }
 
     /// What the node needs to know.
@@ -156,7 +166,7 @@ impl ServeArgs {
         options.rocks.blob_value_bytes_min = u64::from(self.blob_value_min_kib) << 10;
         options.raft.hibernate_after_ticks = ticks(self.hibernate_after, options.raft.tick);
         options.disk_reserve_bytes = self.disk_reserve_mib.map(|count| u64::from(count) << 20);
-        options.raft.raft_loops = usize::from(self.raft_loops);
+        self.parallelism()?.apply(&mut options.raft);
         let region_max_bytes = u64::from(self.region_max_mib) << 20;
         options.auto_split.limits = (region_max_bytes > 0).then(|| SizeLimits::of_bytes(region_max_bytes));
         options.protocols = Some(self.protocols.clone());

@@ -13,6 +13,7 @@
 //! | `disk.rs`, `identity.rs` | the directory; whose it is, as it, the flags and the cluster say |
 //! | `placement_role.rs`, `placement_host.rs` | what a node has to do with placement; its directory, if it hosts it |
 //! | `options.rs` | what a node needs to know, from flags and topology file |
+//! | `parallelism.rs` | every choice that depends on the number of cores |
 //! | `advertise.rs` | the address that others get for this node |
 //! | `layout.rs` | which regions a directory holds or is given; whom `--peer` means |
 //! | `start.rs` | bringing a node up; [`Node`] |
@@ -50,6 +51,7 @@ mod layout;
 mod leaders;
 mod notify;
 mod options;
+pub(crate) mod parallelism;
 mod permissions;
 mod placement_args;
 mod placement_host;

@@ -21,15 +21,12 @@ use nokv_transport::grpc::GrpcOptions;
 use nokv_transport::tls::Tls;
 use nokv_transport::{RegionId, StoreId};
 
+use super::parallelism::Parallelism;
 use super::{NodeError, PeerFlag};
 use crate::protocols::ProtocolArgs;
 
 /// Ten seconds: longer than the pauses of a region that is in use, and soon enough for the others.
 const HIBERNATE_AFTER_TICKS: usize = 100;
-/// With few cores, from one shared sync of a raft loop to the next: see docs/design/decisions.md.
-const SYNC_INTERVAL: Duration = Duration::from_micros(400);
-/// With few cores, what followers may be behind by; see there as well.
-const FOLLOWER_LAG_MAX: Duration = Duration::from_millis(10);
 
 /// As fresh as people who read in the past expect, and two small messages a second for each pair of stores.
 const RESOLVED_TS_INTERVAL: Duration = Duration::from_secs(1);
@@ -108,8 +105,10 @@ pub struct NodeOptions {
 impl NodeOptions {
     /// A store that knows of no other yet, with all else at its default.
     pub fn new(store: StoreId, workdir: impl Into<PathBuf>, listen: impl Into<String>) -> Self {
-        let entries_under_way_max = entries_under_way();
-        let with_few_cores = |time| if entries_under_way_max == 1 { time } else { Duration::ZERO };
+        let mut raft =
+            Config { seed: rand::random(), hibernate_after_ticks: HIBERNATE_AFTER_TICKS, ..Config::default() };
+        // `nokv serve` refuses a variable that is not valid; here it is ignored.
+        Parallelism::resolve(None, None).unwrap_or_else(|_| Parallelism::of_machine()).apply(&mut raft);
         Self {
             store,
             workdir: workdir.into(),
@@ -131,14 +130,7 @@ impl NodeOptions {
             join: Vec::new(),
             names_cluster: false,
             rocks: RocksOptions { write_buffer_percent: write_buffer_percent(store), ..RocksOptions::default() },
-            raft: Config {
-                seed: rand::random(),
-                entries_under_way_max,
-                sync_interval: with_few_cores(SYNC_INTERVAL),
-                follower_lag_max: with_few_cores(FOLLOWER_LAG_MAX),
-                hibernate_after_ticks: HIBERNATE_AFTER_TICKS,
-                ..Config::default()
-            },
+            raft,
             disk_reserve_bytes: None,
             executor: ExecutorOptions::default(),
             response_memory: ResponseMemory::default(),
@@ -186,13 +178,6 @@ pub(super) fn ids_of(topology: &Topology, tls: Option<&Tls>) -> Result<Option<Re
     let oracle =
         oracle.map_err(|error| NodeError::Flags(format!("the timestamp server of the topology file: {error}")))?;
     Ok(oracle.map(|oracle| RegionIds::new(Arc::new(oracle.with_tls(tls.cloned())))))
-}
-
-/// Entries of a region under way at a time: with few cores it is saved CPU that makes writes fast, with many it is not
-/// waiting.
-fn entries_under_way() -> u64 {
-    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    u64::try_from(cores / 2).unwrap_or(u64::MAX).max(1)
 }
 
 /// Stores whose ids follow each other, as those of replicas do, flush at different times.

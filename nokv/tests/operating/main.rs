@@ -8,6 +8,7 @@ mod advertise;
 mod directories;
 mod earlier_scripts;
 mod embedded;
+mod failover;
 mod gateway;
 mod gateway_collections;
 mod gateway_scripts;
@@ -18,6 +19,7 @@ mod keyspaces;
 mod node;
 mod operators;
 mod pages;
+mod parallelism;
 #[allow(dead_code, reason = "each test program uses another part of it")]
 #[path = "../process/mod.rs"]
 mod process;

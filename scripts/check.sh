@@ -70,6 +70,15 @@ tests() {
   fi
 }
 
+# Tests that kill, freeze and replace nodes, once more on the code paths that this machine does not take by itself.
+fault_tests_the_other_way() {
+  local cores=8
+  (($(nproc) < 4)) || cores=2
+  local run=(env "NOKV_CORES=$cores" NOKV_RAFT_LOOPS=3 cargo test --no-fail-fast --quiet "${SCOPE[@]}")
+  "${run[@]}" --test whole_cluster_process --test placement_process --test identity_process
+  "${run[@]}" --test operating failover::
+}
+
 # Programs on the clients that TiKV publishes, against the binary that the tests' step has built.
 clients_of_tikv() { NOKV_BIN="${CARGO_TARGET_DIR:-target}/debug/nokv" scripts/compat.sh; }
 
@@ -85,5 +94,6 @@ step "who uses whom" scripts/crate_table.py
 step "clippy" cargo clippy --quiet --all-targets "${SCOPE[@]}" -- -D warnings
 step "documentation" documentation
 step "tests" tests
+step "fault tests, other cores" fault_tests_the_other_way
 step "TiKV's clients" clients_of_tikv
 step "simulated seeds" simulated_seeds

@@ -85,7 +85,7 @@ follow_log() {
 stop_everything() {
   trap '' INT TERM HUP
   ((${#NODE_PID[@]} == 0)) || nodes_say "stopping ${#NODE_PID[@]} nodes"
-  nodes_stop_all
+  nodes_stop_all || true
   ((${#FOLLOWERS[@]} == 0)) || kill "${FOLLOWERS[@]}" 2>/dev/null || true
 }
 

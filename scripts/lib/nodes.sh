@@ -7,6 +7,7 @@
 # PLACEMENT=1 the addresses are the topology's, and the cluster runs itself nevertheless.
 # A node's name is tso (with a topology only), store-1, store-2, … ; what it says (standard output) is appended to
 # $WORKDIR/logs/NAME.out, what it logs (standard error) to NAME.log.
+# Nodes inherit the environment: NOKV_CORES=8 NOKV_RAFT_LOOPS=3 runs any script on the code paths of a large machine.
 # shellcheck shell=bash
 
 NODES=()                     # every name, the timestamp server first where there is one
@@ -16,6 +17,8 @@ declare -A NODE_PID=()       # name -> process id, while this script has it runn
 declare -A NODE_OUT_START=() # name -> size of NAME.out in bytes before its last start
 readonly NODES_LIB="${BASH_SOURCE[0]%/*}"
 readonly STOP_SECONDS=20
+# shellcheck source=scripts/lib/panics.sh
+source "$NODES_LIB/panics.sh"
 
 nodes_say() { printf '%s\n' "$*" >&2; }
 
@@ -40,6 +43,7 @@ nodes_open() {
     return 1
   fi
   nodes_end_orphans
+  panics_watch "$WORKDIR/logs"
   nodes_check_ports
 }
 
@@ -241,7 +245,8 @@ nodes_await_end() {
   done
 }
 
-# Stops what this script started: the stores together, the timestamp server after them.
+# Stops what this script started: the stores together, the timestamp server after them. Fails if a
+# server has panicked, also one that was started again since.
 nodes_stop_all() {
   local name
   for name in "${!NODE_PID[@]}"; do
@@ -252,4 +257,5 @@ nodes_stop_all() {
     [[ $name == tso ]] || { nodes_await_end "${NODE_PID[$name]}" && nodes_forget "$name"; }
   done
   [[ -z ${NODE_PID[tso]:-} ]] || { nodes_end_process "${NODE_PID[tso]}" && nodes_forget tso; }
+  panics_check
 }

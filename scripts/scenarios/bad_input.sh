@@ -278,7 +278,7 @@ count() { grep -c -- "^$1 " "$RESULTS" || true; }
 finish() {
   local status=$? folder failed
   trap '' INT TERM HUP
-  nodes_stop_all
+  nodes_stop_all || status=1
   for folder in "${MOUNTED[@]}"; do
     umount --lazy "$folder"
   done

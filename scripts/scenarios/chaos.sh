@@ -83,15 +83,16 @@ nodes_command() {
 }
 
 clean_up() {
-  local store
+  local status=$? store
   [[ -z ${CHANGES_PID:-} ]] || kill "$CHANGES_PID" 2>/dev/null || true
   [[ -z ${WORK_PID:-} ]] || kill "$WORK_PID" 2>/dev/null || true
-  nodes_stop_all || true
+  nodes_stop_all || status=1
   for store in "${STORES[@]}"; do
     ip netns del "$NET-$store" 2>/dev/null || true
     umount "$WORKDIR/store-$store.full" 2>/dev/null || true
   done
   ip link del "$NET" 2>/dev/null || true
+  exit "$status"
 }
 
 # Splits, merges and hands regions over until it is killed. What is refused, or fails for what strikes, is not tried

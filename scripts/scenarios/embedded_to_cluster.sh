@@ -54,8 +54,9 @@ read_all() {
 finish() {
   local status=$?
   trap '' INT TERM HUP
-  nodes_stop_all
+  nodes_stop_all || status=1
   if ((status == 0)); then rm -rf "$WORKDIR"/store-* "$WORKDIR/written" "$WORKDIR/found"; else echo "logs: $WORKDIR"; fi
+  exit "$status"
 }
 
 trap 'exit 130' INT TERM HUP

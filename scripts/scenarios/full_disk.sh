@@ -34,9 +34,10 @@ free_mib() { df --output=avail -BM "$WORKDIR/$1" | tail -n 1 | tr -dc 0-9; }
 fail() { echo "FAIL $*" && exit 1; }
 
 clean_up() {
-  local store
-  nodes_stop_all || true
+  local status=$? store
+  nodes_stop_all || status=1
   for store in "${STORES[@]}"; do umount "$WORKDIR/$store" 2>/dev/null || true; done
+  exit "$status"
 }
 
 make_disks() {

@@ -83,13 +83,14 @@ finish() {
   local status=$?
   trap '' INT TERM HUP
   rm -f "$READING"
-  nodes_stop_all
+  nodes_stop_all || status=1
   if ((status == 0)); then
     rm -rf "$WORKDIR"/store-* "$WORKDIR/tso"
     say "all held, in $SECONDS s; logs: $WORKDIR"
   else
     say "FAILED; data and logs: $WORKDIR"
   fi
+  exit "$status"
 }
 
 trap 'exit 130' INT TERM HUP

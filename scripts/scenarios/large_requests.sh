@@ -24,6 +24,8 @@ readonly ROOT BOUND_MIB WORKDIR PROFILE
 readonly CASES=(repeated-key slow-calls slow-streams locks many-requests many-ranges)
 # shellcheck source=scripts/lib/build.sh
 source "$ROOT/scripts/lib/build.sh"
+# shellcheck source=scripts/lib/panics.sh
+source "$ROOT/scripts/lib/panics.sh"
 
 NOKV=$(build_nokv "$PROFILE")
 SENDER=$(build_example "$PROFILE" large_requests)
@@ -44,6 +46,7 @@ start_node() {
 }
 
 FAILED=0
+panics_watch "$WORKDIR"
 for case in "${CASES[@]}"; do
   start_node "$case"
   timeout 300 "$SENDER" "$ADDRESS" "$case" || { FAILED=1 && echo "FAIL $case"; }
@@ -53,7 +56,8 @@ for case in "${CASES[@]}"; do
   else
     echo "  at most $peak_mib MiB"
   fi
-  kill "$NODE" && wait "$NODE" || true
+  if kill "$NODE"; then wait "$NODE" || true; fi
   NODE=""
 done
+panics_check || FAILED=1
 exit "$FAILED"

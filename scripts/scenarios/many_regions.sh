@@ -79,7 +79,7 @@ stop_stores() {
 finish() {
   local status=$?
   trap '' INT TERM HUP
-  nodes_stop_all
+  nodes_stop_all || status=1
   rm -rf "$WORKDIR"/store-* "$WORKDIR/tso"
   printf '\n%s in %s s; logs: %s\n' "$( ((status == 0)) && echo "done" || echo FAILED)" "$SECONDS" "$WORKDIR"
   exit "$status"

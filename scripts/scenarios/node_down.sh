@@ -116,7 +116,7 @@ refused_without_a_quorum() {
 finish() {
   local status=$?
   trap '' INT TERM HUP
-  nodes_stop_all
+  nodes_stop_all || status=1
   ((status == 0)) || FAILED=1
   rm -rf "$WORKDIR"/store-* "$WORKDIR/tso"
   say "$( ((FAILED == 0)) && echo "every check held" || echo FAILED) in $SECONDS s; figures and logs: $WORKDIR"

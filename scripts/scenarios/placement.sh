@@ -276,7 +276,7 @@ refusals() {
 finish() {
   local status=$?
   trap '' INT TERM HUP
-  nodes_stop_all
+  nodes_stop_all || status=1
   rmdir "$CPU_GROUP"-store-* 2>/dev/null || true
   if ((status == 0)); then
     rm -rf "$WORKDIR"/store-* "$WORKDIR/another" "$STANZAS"
@@ -284,6 +284,7 @@ finish() {
   else
     say "FAILED; data, ledger and logs: $WORKDIR"
   fi
+  exit "$status"
 }
 
 # Every part has a cluster of its own.

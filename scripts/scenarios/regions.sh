@@ -196,13 +196,14 @@ finish() {
   local status=$?
   trap '' INT TERM HUP
   rm -f "$WORKDIR/changing" "$WORKDIR/watching"
-  nodes_stop_all
+  nodes_stop_all || status=1
   if ((status == 0)); then
     rm -rf "$WORKDIR"/store-* "$WORKDIR/tso" "$STANZAS"
     say "every check held in $SECONDS s; ledger and logs: $WORKDIR"
   else
     say "FAILED (seed $SEED); data, ledger and logs: $WORKDIR"
   fi
+  exit "$status"
 }
 
 trap 'exit 130' INT TERM HUP

@@ -113,13 +113,14 @@ END
 finish() {
   local status=$?
   trap '' INT TERM HUP
-  nodes_stop_all
+  nodes_stop_all || status=1
   if ((status == 0)); then
     rm -rf "$WORKDIR"/store-* "$STANZAS"
     say "every check held in $SECONDS s; ledger and logs: $WORKDIR"
   else
     say "FAILED; data, ledger and logs: $WORKDIR"
   fi
+  exit "$status"
 }
 
 trap 'exit 130' INT TERM HUP

@@ -101,7 +101,7 @@ count() { grep -c -- "^$1 " "$RESULTS" || true; }
 finish() {
   local status=$?
   trap '' INT TERM HUP
-  nodes_stop_all
+  nodes_stop_all || status=1
   ((status == 0)) || FAILED=1
   say "in all: $(count ok) ok, $(count FAIL) FAIL, $(count --) not tried in $SECONDS s; logs: $WORKDIR"
   ((FAILED == 0)) && rm -rf "$WORKDIR"/store-* "$WORKDIR/tso"

@@ -188,8 +188,10 @@ impl ServerTlsArgs {
         }
         if !tls.is_node(&name) {
             return Err(format!(
-                "the certificate is of {:?}, and not one of a node; `nokv cert create-node` makes those",
-                name.common_name
+                "the certificate is of {:?}, and not one of a node: its common name is not in --node-cn ({}); add it \
+                 there on all nodes, or make a certificate with `nokv cert create-node`",
+                name.common_name,
+                self.node_cn.join(",")
             ));
         }
         Ok(Some(tls))

@@ -3,9 +3,10 @@
 
 use std::path::Path;
 
-use rustls::pki_types::UnixTime;
 use rustls::pki_types::pem::Error as PemError;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, Error};
+use x509_parser::prelude::{FromDer as _, X509Certificate, X509Version};
 use x509_parser::time::ASN1Time;
 
 use super::files::TlsError;
@@ -13,6 +14,22 @@ use super::files::TlsError;
 /// How a file in DER form begins: a sequence of more than 127 bytes.
 const DER: [&[u8]; 2] = [b"\x30\x81", b"\x30\x82"];
 const UTF_16: [&[u8]; 2] = [b"\xff\xfe", b"\xfe\xff"];
+
+/// Why a private key cannot sign.
+pub(super) const UNSUPPORTED_KEY: &str = "the key is damaged, or its type is not supported; use ECDSA P-256 or P-384, \
+                                          RSA with 2048 to 4096 bits, or Ed25519";
+
+/// What is wrong with the X.509 version of a certificate, if anything.
+pub(super) fn of_version(certificate: &CertificateDer<'_>) -> Option<String> {
+    let version = X509Certificate::from_der(certificate).ok()?.1.version();
+    (version != X509Version::V3).then(|| {
+        format!(
+            "it is an X.509 version {} certificate, and version 3 is required; sign it again with extensions (`openssl \
+             x509 -req -extfile FILE`), such as extendedKeyUsage",
+            version.0.saturating_add(1)
+        )
+    })
+}
 
 /// Why there is nothing to use in a file with this text.
 pub(super) fn of_pem(path: &Path, text: &[u8], error: &PemError) -> TlsError {
@@ -69,6 +86,16 @@ pub(super) fn of_own(error: &Error, ca: &Path) -> String {
         }
         Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
             format!("no authority in {ca} has signed it; copy that file anew from where certificates are made")
+        }
+        Error::InvalidCertificate(
+            CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
+        ) => format!(
+            "its signature algorithm is not supported; the authority in {ca} has to sign with ECDSA P-256 or P-384, \
+             RSA or Ed25519, and with SHA-256 or SHA-384"
+        ),
+        Error::InvalidCertificate(CertificateError::InvalidPurposeContext { .. }) => {
+            "its extended key usage lacks clientAuth, which users and nodes both need".to_owned()
         }
         error => format!("{error}; it has to be one for clients, of an authority in {ca}"),
     }

@@ -12,13 +12,14 @@ use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKey
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, VerifierBuilderError, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
-use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
+use rustls::{CertificateError, ClientConfig, Error, RootCertStore, ServerConfig};
 
-use super::advice::{of_own, of_pem};
+use super::advice::{UNSUPPORTED_KEY, of_own, of_pem, of_version};
 use super::allowed_clients::allowed;
 use super::files::{CertFiles, TlsError};
 use super::identity::TlsOptions;
 use super::peer::{PeerName, Shown};
+use super::revocations::Revocations;
 
 /// Names of the protocols, as both ends agree on them.
 pub(super) const RAFT: &[u8] = b"nokv-raft";
@@ -46,6 +47,7 @@ pub(super) struct Loaded {
     /// The own certificate, and the name in it.
     pub(super) own: Option<Arc<Shown>>,
     pub(super) own_name: PeerName,
+    pub(super) revocations: Revocations,
 }
 
 /// The other provider that there is takes a C toolchain of its own to build; this one lacks key exchanges that
@@ -61,12 +63,15 @@ fn provider() -> Arc<CryptoProvider> {
 /// What is wrong with which file.
 pub(super) fn load(files: &CertFiles, options: &TlsOptions) -> Result<Loaded, TlsError> {
     let mut roots = RootCertStore::empty();
-    for certificate in blocks::<CertificateDer<'_>>(&files.ca)? {
-        roots.add(certificate).map_err(|error| TlsError::unusable(&files.ca, error))?;
+    let authorities = blocks::<CertificateDer<'_>>(&files.ca)?;
+    for certificate in &authorities {
+        roots.add(certificate.clone()).map_err(|error| TlsError::unusable(&files.ca, error))?;
     }
     let roots = Arc::new(roots);
     let revoked = revoked(files)?;
     let own = files.has_certificate().then(|| own(files, &roots, &revoked)).transpose()?;
+    let between = own.iter().flat_map(|own| own.chain.iter().skip(1));
+    let revocations = Revocations::of(&revoked, authorities.iter().chain(between));
 
     let bad_ca = |error: &dyn ToString| TlsError::unusable(&files.ca, error.to_string());
     let bad_trust = |error: VerifierBuilderError| bad_trust(files, &error);
@@ -122,6 +127,7 @@ pub(super) fn load(files: &CertFiles, options: &TlsOptions) -> Result<Loaded, Tl
         clients,
         own: own.as_ref().and_then(|own| Shown::new(&own.chain, None)).map(Arc::new),
         own_name: own.map_or_else(PeerName::default, |own| own.name),
+        revocations,
     })
 }
 
@@ -168,6 +174,10 @@ fn revoked(files: &CertFiles) -> Result<Lists, TlsError> {
     if !path.try_exists().map_err(|error| TlsError::unreadable(path, &error))? {
         return Ok(Vec::new());
     }
+    if fs::metadata(path).is_ok_and(|file| file.is_file() && file.len() == 0) {
+        let text = "it is empty; copy it again, or remove it if no certificate of a trusted authority is revoked";
+        return Err(TlsError::unusable(path, text));
+    }
     // Whoever is on a list that is not understood would be let in: a file without one is an error, too.
     blocks(path)
 }
@@ -207,9 +217,16 @@ fn check_own(
     (roots, revoked): (&Arc<RootCertStore>, &Lists),
 ) -> Result<PeerName, TlsError> {
     let bad = |reason: String| TlsError::unusable(&files.cert, reason);
-    CertifiedKey::from_der(chain.to_vec(), key.clone_key(), &provider())
-        .map_err(|_| bad(format!("it does not belong to the key {}", files.key.display())))?;
     let (first, rest) = chain.split_first().ok_or_else(|| bad("it is empty".to_owned()))?;
+    if let Some(reason) = of_version(first) {
+        return Err(bad(reason));
+    }
+    let signing = provider().key_provider.load_private_key(key.clone_key());
+    let signing = signing.map_err(|_| TlsError::unusable(&files.key, UNSUPPORTED_KEY))?;
+    CertifiedKey::new(chain.to_vec(), signing).keys_match().map_err(|error| match error {
+        Error::InconsistentKeys(_) => bad(format!("it does not belong to the key {}", files.key.display())),
+        error => bad(of_own(&error, &files.ca)),
+    })?;
     let verify = |lists: Lists| {
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider()).with_crls(lists);
         let verifier = verifier.allow_unknown_revocation_status().build().map_err(|error| bad_trust(files, &error))?;

@@ -17,6 +17,7 @@
 //! | `identity.rs` | [`Tls`]: the current configurations, accepting, reloading |
 //! | `open_connections.rs` | how many connections there are, and the end of those that are not valid any more |
 //! | `peer.rs` | who is at the other end: [`Peer`] |
+//! | `revocations.rs` | [`Revocations`]: a summary of the revoked certificates, to compare nodes by |
 //! | `revoked_servers.rs` | the end of a client's connections to nodes whose certificates were revoked |
 //! | `refuse_plain.rs` | what who speaks without TLS is answered |
 //! | `stand_in.rs` | plain connections to those who do not speak TLS yet |
@@ -40,6 +41,7 @@ mod load;
 mod open_connections;
 mod peer;
 mod refuse_plain;
+mod revocations;
 mod revoked_servers;
 mod stand_in;
 mod stream;
@@ -55,5 +57,6 @@ pub(crate) use identity::HANDSHAKE_MAX;
 pub use identity::{Tls, TlsMode, TlsOptions, is_lost};
 pub use load::check_private;
 pub use peer::{Peer, PeerName};
+pub use revocations::Revocations;
 pub use stream::Stream;
 pub use token::{BadToken, Token};

@@ -1,0 +1,56 @@
+//! A summary of the revocations that a process enforces, by which nodes can be compared.
+//! It depends on the revoked certificates alone, not on the order, number or signature of the lists.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
+use x509_parser::prelude::{CertificateRevocationList, FromDer as _, X509Certificate};
+
+use super::identity::Tls;
+
+/// The parameters of the 64-bit FNV-1a hash.
+const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
+const FNV_PRIME: u64 = 0x0100_0000_01b3;
+
+/// The revoked certificates of the trusted authorities.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Revocations {
+    /// How many there are.
+    pub count: u64,
+    /// A checksum of their issuers and serial numbers, the same in every version. It is not cryptographic.
+    pub checksum: u64,
+}
+
+impl Revocations {
+    pub(super) fn of<'a>(
+        lists: &[CertificateRevocationListDer<'_>],
+        authorities: impl Iterator<Item = &'a CertificateDer<'static>>,
+    ) -> Self {
+        let subject = |ca: &CertificateDer<'_>| Some(X509Certificate::from_der(ca).ok()?.1.subject().as_raw().to_vec());
+        let trusted: BTreeSet<Vec<u8>> = authorities.filter_map(subject).collect();
+        let mut serials: BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>> = BTreeMap::new();
+        for (_, list) in lists.iter().filter_map(|list| CertificateRevocationList::from_der(list).ok()) {
+            // Only the first list of an authority is enforced.
+            let revoked = || list.iter_revoked_certificates().map(|one| one.raw_serial().to_vec()).collect();
+            serials.entry(list.issuer().as_raw().to_vec()).or_insert_with(revoked);
+        }
+        let mut summary = Self { count: 0, checksum: FNV_OFFSET };
+        for (issuer, serials) in serials.iter().filter(|(issuer, _)| trusted.contains(*issuer)) {
+            for serial in serials {
+                let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(FNV_PRIME);
+                summary.checksum = issuer.iter().chain(serial).fold(summary.checksum, step);
+                summary.count += 1;
+            }
+        }
+        summary
+    }
+}
+
+impl Tls {
+    /// The revocations that new connections are checked against.
+    #[must_use]
+    pub fn revocations(&self) -> Revocations {
+        self.now().revocations
+    }
+}

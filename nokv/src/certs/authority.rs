@@ -22,9 +22,9 @@ pub(super) struct Authority {
     pub(super) issuer: Issuer<'static, KeyPair>,
     /// Whether `ca.crt` has no newer one.
     pub(super) is_newest: bool,
-    /// Names of the other CAs that it has.
-    pub(super) others: Vec<String>,
-    key_file: PathBuf,
+    /// The other CAs that it has.
+    pub(super) others: Vec<Certificate>,
+    pub(super) key_file: PathBuf,
 }
 
 impl Authority {
@@ -44,14 +44,13 @@ impl Authority {
             return Err(CertError::file(key_file, reason));
         };
         let certificate = known.remove(at);
-        let others = known.into_iter().map(|ca| ca.common_name).collect();
         if let Some(problem) = certificate.problem_at(OffsetDateTime::now_utc()) {
             let text =
                 format!("{} cannot sign: {problem}; `nokv cert create-ca` makes a new one", certificate.common_name);
             return Err(CertError::Refused(text));
         }
         let issuer = Issuer::from_ca_cert_der(&certificate.der.as_slice().into(), key)?;
-        Ok(Self { certificate, issuer, is_newest: at == 0, others, key_file: key_file.to_owned() })
+        Ok(Self { certificate, issuer, is_newest: at == 0, others: known, key_file: key_file.to_owned() })
     }
 
     /// What is worth knowing about the key that signs.
@@ -90,8 +89,13 @@ impl Authority {
 
 /// Where it is kept what a key has signed.
 pub(super) fn issued_file(key_file: &Path) -> PathBuf {
+    beside(key_file, "issued")
+}
+
+/// The file `KEY.extension`.
+pub(super) fn beside(key_file: &Path, extension: &str) -> PathBuf {
     let mut name = OsString::from(key_file);
-    name.push(".issued");
+    name.push(format!(".{extension}"));
     name.into()
 }
 

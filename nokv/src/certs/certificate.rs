@@ -111,3 +111,10 @@ fn host(name: &GeneralName<'_>) -> Option<String> {
         _ => None,
     }
 }
+
+/// The bytes of hexadecimal digits.
+pub(super) fn bytes(digits: &str) -> Vec<u8> {
+    let even = if digits.len().is_multiple_of(2) { digits.to_owned() } else { format!("0{digits}") };
+    let pairs = even.as_bytes().chunks(2).filter_map(|pair| std::str::from_utf8(pair).ok());
+    pairs.filter_map(|pair| u8::from_str_radix(pair, 16).ok()).collect()
+}

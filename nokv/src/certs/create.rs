@@ -6,13 +6,14 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
 use time::{Duration, OffsetDateTime};
 
 use super::authority::{Authority, issued_file};
 use super::pem_file::{self, PRIVATE, PUBLIC, Prepared, encode, folder_of};
+use super::revocations::Update;
 use super::{CertError, Certificate, CertsDir, GATEWAY, Host, NODE, UserName};
 
 /// How long certificates count.
@@ -60,14 +61,20 @@ impl CertsDir {
         let all = [new.as_slice()].into_iter().chain(older.iter().map(|ca| ca.der.as_slice()));
         let ca_file = self.authorities_file();
         let ca = Prepared::write(&ca_file, &encode("CERTIFICATE", all), PUBLIC)?;
-        Prepared::write(key_file, &key.serialize_pem(), PRIVATE)?.place(overwrite)?;
+        let prepared_key = Prepared::write(key_file, &key.serialize_pem(), PRIVATE)?;
+        let certificate = Certificate::parse(new).map_err(|reason| CertError::file(&ca_file, reason))?;
+        let (issuer, others) = (Issuer::new(params, key), Vec::new());
+        let authority = Authority { certificate, issuer, is_newest: true, others, key_file: key_file.to_owned() };
+        let record = self.first_record(&authority, &older)?;
+        prepared_key.place(overwrite)?;
+        record.place(true)?;
         // It is about another key's certificates.
         let issued = issued_file(key_file);
         if issued.exists() {
             fs::remove_file(&issued).map_err(|error| CertError::file(&issued, error))?;
         }
         ca.place(true)?;
-        let certificate = Certificate::parse(new).map_err(|reason| CertError::file(&ca_file, reason))?;
+        let Authority { certificate, .. } = authority;
         let older = older.into_iter().map(|ca| ca.common_name).collect();
         Ok(Created { certificate, files: [ca_file, key_file.to_owned()], notes: Vec::new(), older })
     }
@@ -149,6 +156,12 @@ impl CertsDir {
             let name = &authority.certificate.common_name;
             notes.push(format!("{name} is not the newest CA; what it signs is of no use after `drop-ca`"));
         }
+        // Before the certificate: a directory that a node can start with has the revocations.
+        let updated = self.update_revocations(&authority, Update::Merge)?;
+        if updated.is_changed && updated.revoked > 0 {
+            notes.push(format!("{} was updated; copy it along with the certificate", self.revoked_file().display()));
+        }
+        notes.extend(updated.notes);
         if let Err(error) = authority.remember(&certificate) {
             // A CA's key may lie on a medium that is only read.
             notes.push(format!("{error}; to revoke the certificate without its file, keep its serial number"));

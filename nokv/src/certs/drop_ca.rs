@@ -35,13 +35,13 @@ impl CertsDir {
             let text = format!("{gone} has signed {still} in {dir}; make new ones first, or delete them");
             return Err(CertError::Refused(text));
         }
-        let mut lists = self.revocation_lists()?;
+        let mut lists = self.lists_to_rewrite()?;
         let before = lists.len();
-        lists.retain(|list| list.issuer_der != dropped.subject_der);
+        lists.retain(|list| !list.names(&dropped));
         let text = encode("CERTIFICATE", all.iter().map(|ca| ca.der.as_slice()));
         Prepared::write(&file, &text, PUBLIC)?.place(true)?;
         // Until here the list does no harm: it is about nobody who is trusted.
-        if lists.len() < before {
+        if lists.len() < before || self.has_empty_revoked_file() {
             self.write_revocation_lists(&lists)?;
         }
         Ok((dropped.common_name, names(&all)))

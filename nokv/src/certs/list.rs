@@ -5,11 +5,11 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use nokv_transport::tls::check_private;
+use nokv_transport::tls::{CertFiles, Tls, TlsError, check_private};
 use rcgen::{KeyPair, PublicKeyData as _};
 use time::OffsetDateTime;
 
-use super::revoke::RevocationList;
+use super::revocation_list::RevocationList;
 use super::{CertError, Certificate, CertsDir, GATEWAY, NODE, certificates, pem_file};
 
 /// A certificate, or a file that has none.
@@ -109,9 +109,13 @@ impl Judge<'_> {
         if self.authorities.iter().any(|other| other.subject_der == ca.subject_der && other.der != ca.der) {
             return Some("another CA has the same name".to_owned());
         }
-        let forged = |list: &RevocationList| list.issuer_der == ca.subject_der && !list.is_signed_by(ca);
+        let forged = |list: &RevocationList| list.names(ca) && !list.is_of(ca);
         if self.lists.iter().any(forged) {
             return Some("its list in ca.crl is damaged, or signed by another key; revoke again".to_owned());
+        }
+        if self.lists.iter().filter(|list| list.names(ca)).count() > 1 {
+            let text = "ca.crl has several lists of it, and nodes read only one; `nokv cert update-crl` merges them";
+            return Some(text.to_owned());
         }
         ca.problem_at(self.now).map(|problem| format!("{problem}; `nokv cert drop-ca` removes it"))
     }
@@ -129,7 +133,10 @@ impl Judge<'_> {
         let highest = between.last().map_or(certificate, |(_, next)| next);
         let Some(ca) = self.authorities.iter().find(|ca| certificate.is_signed_by(ca) || highest.is_signed_by(ca))
         else {
-            return Some("no CA in ca.crt has signed it; make a new one with --overwrite".to_owned());
+            // A CA of that name may have signed it with an algorithm that is not supported.
+            let is_named = self.authorities.iter().any(|ca| ca.subject_der == highest.issuer_der);
+            let unsigned = || "no CA in ca.crt has signed it; make a new one with --overwrite".to_owned();
+            return Some(is_named.then(|| self.problem_at_load(file)).flatten().unwrap_or_else(unsigned));
         };
         if ca.problem_at(self.now).is_some() {
             return Some("its CA has expired".to_owned());
@@ -138,10 +145,25 @@ impl Judge<'_> {
             let both = if is_server { "servers and clients" } else { "clients" };
             return Some(format!("it is not made for {both}"));
         }
-        if is_server && certificate.hosts.is_empty() {
-            return Some("it names no host (as subject alternative name), so nobody can dial it".to_owned());
+        let of_key = self.problem_of_key(&file.replace(".crt", ".key"), certificate);
+        of_key.or_else(|| self.problem_at_load(file)).or_else(|| {
+            let text = "it names no host (as subject alternative name), so nobody can dial it";
+            (is_server && certificate.hosts.is_empty()).then(|| text.to_owned())
+        })
+    }
+
+    /// Why a node, a gateway or a client would refuse to start with this certificate.
+    fn problem_at_load(&self, file: &str) -> Option<String> {
+        let cert = self.dir.path.join(file);
+        let (ca, key, crl) = (self.dir.authorities_file(), cert.with_extension("key"), Some(self.dir.revoked_file()));
+        match Tls::load(CertFiles { ca, cert: cert.clone(), key, crl }) {
+            Ok(tls) if is_of_server(file) && !tls.own_name().is_server => Some(
+                "it is not made for servers: it needs the extended key usages serverAuth and clientAuth".to_owned(),
+            ),
+            Ok(_) => None,
+            Err(TlsError::Unusable { path, reason }) if path == cert => Some(reason),
+            Err(error) => Some(error.to_string()),
         }
-        self.problem_of_key(&file.replace(".crt", ".key"), certificate)
     }
 
     fn problem_of_key(&self, file: &str, certificate: &Certificate) -> Option<String> {

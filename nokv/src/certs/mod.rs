@@ -2,13 +2,15 @@
 //!
 //! ```text
 //!   ca.key (elsewhere) ──signs──▶ ca.crt  node.crt + .key  gateway.crt + .key  client.NAME.crt + .key  ca.crl
-//!      └─ ca.key.issued: what it has signed, so that certificates can be revoked whose files are lost
+//!      ├─ ca.key.issued: what it has signed, so that certificates can be revoked whose files are lost
+//!      └─ ca.key.revoked: what it has revoked, so that every directory gets the complete ca.crl
 //! ```
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | `create.rs` | makes an authority, and certificates of nodes, gateways and users |
 //! | `revoke.rs`, `drop_ca.rs` | takes certificates back; ends a CA |
+//! | `revocations.rs`, `revocation_list.rs` | keeps `ca.crl` complete in every directory; one CA's list |
 //! | `list.rs` | what is there, and whether it is usable |
 //! | `certificate.rs` | what a certificate says |
 //! | `authority.rs` | a CA with its key: who signs |
@@ -16,7 +18,7 @@
 //! | `pem_file.rs` | reading files in PEM form, and replacing them in one step |
 //!
 //! Invariants: a private key is never readable by others, not even while it is written; a file is there as a whole or
-//! not at all; nothing is replaced that was not meant to be.
+//! not at all; nothing is replaced that was not meant to be; a revocation is only dropped with its CA.
 
 mod authority;
 mod certificate;
@@ -25,6 +27,8 @@ mod drop_ca;
 mod list;
 mod names;
 mod pem_file;
+mod revocation_list;
+mod revocations;
 mod revoke;
 
 use std::fs::File;

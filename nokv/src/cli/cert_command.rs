@@ -11,7 +11,7 @@ use time::OffsetDateTime;
 use super::exit::{Answer, Exit, Failure};
 use super::placement_calls::said;
 use super::table::Table;
-use crate::certs::{CertError, Certificate, CertsDir, Created, Host, UserName};
+use crate::certs::{CertError, Certificate, CertsDir, Created, Host, NODE, UserName};
 
 /// For the end of `nokv cert --help`.
 const STEPS: &str = "\
@@ -20,8 +20,9 @@ A cluster needs a CA, a certificate for each node, and one for each user:
   nokv cert create-node 10.0.0.1 db1.example.com --certs-dir certs --ca-key ca.key
   nokv cert create-client alice --certs-dir certs --ca-key ca.key
 
-A node gets ca.crt, node.crt and node.key; a user gets ca.crt and the two files with the name. Keep the CA's key, and
-KEY.issued beside it, where no node is: whoever has the key can be any node.
+A node gets ca.crt, node.crt and node.key; a user gets ca.crt and the two files with the name. Both get ca.crl if there
+is one. Keep the CA's key, with KEY.issued and KEY.revoked beside it, away from the nodes: the key can sign a
+certificate for any node.
 
 To replace the CA: create-ca with a new key file; copy ca.crt to all; make and copy new certificates of nodes and users
 (--overwrite); drop-ca; copy ca.crt again.";
@@ -95,6 +96,15 @@ enum CertCommand {
         #[arg(long, value_name = "FILE")]
         ca_key: PathBuf,
     },
+    /// Bring ca.crl up to date with all revocations of the CA
+    ///
+    /// Merges the directory's ca.crl with KEY.revoked, the record beside the CA's key, and writes both. The commands
+    /// that create and revoke certificates do this too.
+    UpdateCrl {
+        /// The private key of the CA
+        #[arg(long, value_name = "FILE")]
+        ca_key: PathBuf,
+    },
     /// Trust a CA no longer: the last step of replacing it
     DropCa {
         /// Its name, as `list` shows it; the oldest by default
@@ -148,6 +158,16 @@ pub(super) fn run(args: &CertArgs) -> Result<Answer, Failure> {
             let answer = said(args.json, text, &json!({ "revoked": json.collect::<Value>() }));
             Ok(with_notes(answer, revoked.notes))
         }
+        CertCommand::UpdateCrl { ca_key } => {
+            let updated = dir.update_crl(ca_key)?;
+            let text = match (updated.revoked, updated.is_changed) {
+                (0, _) => "no certificate is revoked".to_owned(),
+                (count, true) => format!("ca.crl is updated; revoked: {count}; copy it to every node and client"),
+                (count, false) => format!("ca.crl is up to date; revoked: {count}"),
+            };
+            let json = json!({ "revoked": updated.revoked, "changed": updated.is_changed });
+            Ok(with_notes(said(args.json, text, &json), updated.notes))
+        }
         CertCommand::DropCa { name } => {
             let (dropped, trusted) = dir.drop_ca(name.as_deref())?;
             let text =
@@ -189,6 +209,9 @@ fn list(dir: &CertsDir, json: bool) -> Result<Answer, Failure> {
         });
         return Ok(Answer::json(&entries.collect()).with_exit(exit));
     }
+    let node = entries.iter().find(|entry| entry.file == "node.crt").and_then(|entry| entry.certificate.as_ref());
+    let other_name = node.map(|node| &node.common_name).filter(|name| *name != NODE);
+    let notes = other_name.map(|name| format!("node.crt has the common name {name:?}; all nodes need it in --node-cn"));
     let mut table = Table::new(&["FILE", "NAMES", "ISSUER", "DAYS LEFT", "PROBLEM"]);
     for entry in entries {
         let (names, issuer, days) = entry.certificate.as_ref().map_or_else(Default::default, |certificate| {
@@ -196,7 +219,7 @@ fn list(dir: &CertsDir, json: bool) -> Result<Answer, Failure> {
         });
         table.row([entry.file, names, issuer, days, entry.problem.unwrap_or_default()]);
     }
-    Ok(Answer::ok(table.render()).with_exit(exit))
+    Ok(with_notes(Answer::ok(table.render()).with_exit(exit), notes.into_iter().collect()))
 }
 
 fn certificate_json(certificate: &Certificate) -> Value {

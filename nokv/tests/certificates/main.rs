@@ -1,5 +1,5 @@
 //! `nokv cert`, as people call it, and what it makes, as those see it who verify certificates.
-//! No node runs: two ends shake hands in memory (`handshake.rs`).
+//! Two ends shake hands in memory (`handshake.rs`); `model.rs` uses the TLS code of nodes, over loopback.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic is how a test fails")]
 
@@ -10,6 +10,8 @@ mod process;
 mod bad_input;
 mod folder;
 mod handshake;
+mod model;
+mod other_authority;
 mod revocation;
 mod rotation;
 mod verification;

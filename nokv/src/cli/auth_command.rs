@@ -1,11 +1,13 @@
 //! `nokv auth enable|disable|status|check|export`: whether permissions count, on which nodes, and what they come to for
 //! one user and some keys.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 use nokv_access::{Action, KeySpace, Rights};
 use nokv_proto::accesspb::access_change::Change;
+use nokv_proto::nokvpb::AccessFollower;
 use nokv_topology::KeyText;
 use serde_json::{Value, json};
 
@@ -40,7 +42,7 @@ enum AuthCommand {
     Enable(ClusterArgs),
     /// Have them count no more; roles and users stay
     Disable(ClusterArgs),
-    /// Whether they count, and which nodes know the last change
+    /// Whether they count, and which nodes know the last change, and whether all have the same revocation lists
     Status(ClusterArgs),
     /// Whether a user may do something, and which permission says so; exit code 1 if not
     Check(CheckArgs),
@@ -130,16 +132,21 @@ async fn switch(cluster: &ClusterArgs, on: bool) -> Result<Answer, Failure> {
 async fn status(cluster: &ClusterArgs) -> Result<Answer, Failure> {
     let response = cluster.placement()?.access().await?;
     let table = response.table.unwrap_or_default();
+    let difference = revocations_differ(&response.followers);
     if cluster.output.json {
         let nodes = response.followers.iter().map(|it| {
             let (age_ms, tls) = (it.heard_ms, it.requires_tls);
-            json!({ "store_id": it.store_id, "revision": it.revision, "requires_tls": tls, "heard_ms": age_ms })
+            json!({
+                "store_id": it.store_id, "revision": it.revision, "requires_tls": tls, "heard_ms": age_ms,
+                "revoked": it.revocations.map(|it| it.count),
+                "revoked_checksum": it.revocations.map(|it| format!("{:016x}", it.checksum)),
+            })
         });
         let (enabled, revision) = (table.enabled, table.revision);
         let [roles, users, tokens] = [table.roles.len(), table.users.len(), table.tokens.len()];
         return Ok(Answer::json(&json!({
             "enabled": enabled, "revision": revision, "roles": roles, "users": users, "tokens": tokens,
-            "nodes": nodes.collect::<Value>(),
+            "nodes": nodes.collect::<Value>(), "revocations_differ": difference.is_some(),
         })));
     }
     let mut text = format!(
@@ -150,14 +157,32 @@ async fn status(cluster: &ClusterArgs) -> Result<Answer, Failure> {
         table.users.len(),
         table.tokens.len()
     );
-    let mut nodes = Table::new(&["STORE", "REVISION", "TLS", "HEARD"]);
+    let mut nodes = Table::new(&["STORE", "REVISION", "TLS", "HEARD", "REVOKED"]);
     for it in &response.followers {
         let tls = if it.requires_tls { "required" } else { "not required" };
         let heard = format!("{} s ago", it.heard_ms / 1_000);
-        nodes.row([it.store_id.to_string(), it.revision.to_string(), tls.to_owned(), heard]);
+        let revoked = it.revocations.map_or_else(|| "-".to_owned(), |it| it.count.to_string());
+        nodes.row([it.store_id.to_string(), it.revision.to_string(), tls.to_owned(), heard, revoked]);
     }
     text.push_str(&nodes.render());
+    text.extend(difference);
     Ok(Answer::ok(text))
+}
+
+/// A warning that groups the stores by their revocation lists, if these are not all the same.
+fn revocations_differ(followers: &[AccessFollower]) -> Option<String> {
+    let mut stores: BTreeMap<(u64, u64), Vec<String>> = BTreeMap::new();
+    for (it, store) in followers.iter().filter_map(|node| Some((node.revocations?, node.store_id))) {
+        stores.entry((it.count, it.checksum)).or_default().push(store.to_string());
+    }
+    let groups: Vec<String> =
+        stores.iter().rev().map(|((count, _), stores)| format!("{count} on store {}", stores.join(", "))).collect();
+    (groups.len() > 1).then(|| {
+        format!(
+            "warning: the revocation lists differ ({}); run `nokv cert update-crl`, and copy ca.crl to every node\n",
+            groups.join("; ")
+        )
+    })
 }
 
 async fn check(args: &CheckArgs) -> Result<Answer, Failure> {

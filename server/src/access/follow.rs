@@ -6,7 +6,7 @@ use std::time::Duration;
 use nokv_access::Rules;
 use nokv_client::PlacementLink;
 use nokv_proto::nokvpb::placement_client::PlacementClient;
-use nokv_proto::nokvpb::{AccessFollower, GetAccessRequest, GetAccessResponse};
+use nokv_proto::nokvpb::{AccessFollower, GetAccessRequest, GetAccessResponse, Revocations};
 use nokv_transport::StoreId;
 use slog::{Logger, info, warn};
 use tonic::{Code, Status};
@@ -67,7 +67,10 @@ async fn ask(
     requires_tls: bool,
 ) -> Result<GetAccessResponse, Status> {
     let known_revision = has_last.then(|| known.revision());
-    let follower = AccessFollower { store_id: store.0, revision: known.revision(), requires_tls, heard_ms: 0 };
+    let revocations = link.tls().map(|tls| tls.revocations());
+    let revocations = revocations.map(|it| Revocations { count: it.count, checksum: it.checksum });
+    let follower =
+        AccessFollower { store_id: store.0, revision: known.revision(), requires_tls, heard_ms: 0, revocations };
     link.ask(|leader| async move {
         let request = GetAccessRequest { cluster_id: leader.cluster_id, known_revision, follower: Some(follower) };
         PlacementClient::new(leader.channel()).max_decoding_message_size(ANSWER_BYTES_MAX).get_access(request).await

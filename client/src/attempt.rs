@@ -191,7 +191,10 @@ impl Client {
                 Ok(Ok(timestamp)) => return Ok(timestamp),
                 Ok(Err(error @ OracleError::Protocol(_))) => return Err(Error::Protocol(error.to_string())),
                 Ok(Err(error)) => budget.note(error.to_string()),
-                Err(_) => budget.note(format!("timestamp oracle: no response within {} ms", timeout.as_millis())),
+                Err(_) => budget.note(match self.inner.oracle.last_failure() {
+                    Some(cause) => cause.to_string(),
+                    None => format!("timestamp oracle: no response within {} ms", timeout.as_millis()),
+                }),
             }
             budget.back_off(Wait::Oracle, Duration::ZERO).await?;
         }

@@ -8,12 +8,15 @@ use nokv_percolator::Timestamp;
 use nokv_proto::pdpb::UpdateServiceGcSafePointRequest;
 
 use crate::client::Client;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::refusal::Refusal;
 
 impl Client {
     /// Keeps all that can be read at `at` and later readable for `ttl`, under a name of the caller's. Call it again to
     /// renew the hold, and with a `ttl` of zero to end it. `ttl` is rounded up to whole seconds.
+    ///
+    /// With permissions on, a user without the right `operate` has names of their own, and up to 100 holds of up to an
+    /// hour each.
     ///
     /// # Errors
     /// [`Refusal::SnapshotTooOld`] if it comes too late; as [`Client::create_snapshot`].
@@ -28,7 +31,11 @@ impl Client {
             };
             async move { leader.client().update_service_gc_safe_point(request).await }
         });
-        let safe_point = Timestamp(answer.await?.min_safe_point);
+        let answer = answer.await?;
+        if let Some(error) = answer.header.and_then(|header| header.error) {
+            return Err(Error::Refused { address: "placement".to_owned(), reason: error.message });
+        }
+        let safe_point = Timestamp(answer.min_safe_point);
         // Whoever asks for less than what is gone already has no hold.
         if !ttl.is_zero() && safe_point > at {
             return Err(Refusal::SnapshotTooOld { version: at, safe_point }.into());

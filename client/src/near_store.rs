@@ -45,6 +45,10 @@ impl TimestampOracle for NearOracle {
         };
         answered.boxed()
     }
+
+    fn last_failure(&self) -> Option<OracleError> {
+        self.others.last_failure()
+    }
 }
 
 /// The answer of `store` to `request`.

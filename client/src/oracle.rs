@@ -11,6 +11,12 @@ pub trait TimestampOracle: Send + Sync + 'static {
     /// They are larger than every timestamp that any client got before this call. One try: the client retries under the
     /// deadline of the operation.
     fn timestamps(&self, count: u32) -> BoxFuture<'_, Result<Timestamp, OracleError>>;
+
+    /// Why the latest try failed, for an oracle that retries by itself; `None` after a success. The client reports it
+    /// when a call of [`Self::timestamps`] times out.
+    fn last_failure(&self) -> Option<OracleError> {
+        None
+    }
 }
 
 /// Reason why there is no timestamp.

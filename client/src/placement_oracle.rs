@@ -1,10 +1,12 @@
 //! Timestamps from a cluster's placement: a stream to its leader, and to the next one when that changes. A leader that
 //! fails is given up at once; the others know the new one.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use nokv_percolator::Timestamp;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
@@ -25,18 +27,27 @@ const PAUSE: Duration = Duration::from_millis(25);
 #[derive(Debug)]
 pub struct PlacementOracle {
     queue: OracleQueue<LeaderWay>,
+    last_failure: Arc<Mutex<Option<OracleError>>>,
 }
 
 impl PlacementOracle {
     /// An oracle over the leader that `link` finds.
     pub fn new(link: PlacementLink) -> Self {
-        Self { queue: OracleQueue::new(LeaderWay { link, open: None }) }
+        let last_failure = Arc::default();
+        Self {
+            queue: OracleQueue::new(LeaderWay { link, open: None, last_failure: Arc::clone(&last_failure) }),
+            last_failure,
+        }
     }
 }
 
 impl TimestampOracle for PlacementOracle {
     fn timestamps(&self, count: u32) -> BoxFuture<'_, Result<Timestamp, OracleError>> {
         Box::pin(self.queue.timestamps(count))
+    }
+
+    fn last_failure(&self) -> Option<OracleError> {
+        self.last_failure.lock().clone()
     }
 }
 
@@ -45,11 +56,12 @@ impl TimestampOracle for PlacementOracle {
 struct LeaderWay {
     link: PlacementLink,
     open: Option<(PlacementLeader, TsoStream)>,
+    last_failure: Arc<Mutex<Option<OracleError>>>,
 }
 
 impl Clone for LeaderWay {
     fn clone(&self) -> Self {
-        LeaderWay { link: self.link.clone(), open: None }
+        LeaderWay { link: self.link.clone(), open: None, last_failure: self.last_failure.clone() }
     }
 }
 
@@ -58,11 +70,18 @@ impl Way for LeaderWay {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let failed = match self.once(count).await {
-                Ok(first) => return first,
+                Ok(first) => {
+                    *self.last_failure.lock() = None;
+                    return first;
+                }
                 Err(status) => status,
             };
-            if Instant::now() + PAUSE >= deadline || PlacementLink::is_refused(&failed) {
-                return Err(OracleError::Unavailable(format!("placement: {}", words(&failed))));
+            let is_refused = PlacementLink::is_refused(&failed);
+            let error = OracleError::Unavailable(format!("placement: {}", words(&failed)));
+            // A refusal is returned at once, and must not fail later operations that merely time out.
+            *self.last_failure.lock() = (!is_refused).then(|| error.clone());
+            if Instant::now() + PAUSE >= deadline || is_refused {
+                return Err(error);
             }
             sleep(PAUSE).await;
         }

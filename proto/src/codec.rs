@@ -18,8 +18,8 @@ const FIELDS_MAX: usize = 1 << 20;
 /// Maximum number of requests in one frame of `BatchCommands`, each of which takes about a kilobyte. Servers accept
 /// fewer.
 const FRAME_REQUESTS_MAX: usize = 1 << 16;
-/// Maximum size of an encoded message, whatever a call allows: a larger one is not even begun.
-const ENCODED_BYTES_MAX: usize = 128 << 20;
+/// Maximum size of an encoded message, whatever a call allows (protobuf's own limit): a larger one is not even begun.
+const ENCODED_BYTES_MAX: usize = (2 << 30) - 1;
 /// Minimum size of a field.
 const FIELD_BYTES_MIN: usize = 2;
 /// The key of `BatchCommandsRequest.requests` on the wire: field 1, with a length.

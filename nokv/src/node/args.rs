@@ -72,10 +72,13 @@ pub struct ServeArgs {
     /// RocksDB's write buffer for each column family; there may be four of each
     #[arg(long, value_name = "MIB", default_value_t = 16)]
     write_buffer_mib: u32,
-    /// Memory for responses while they are put together and until their clients have taken them; reads wait for it. One
-    /// response takes half of it at most
+    /// Memory for responses while they are put together and until their clients have taken them; reads wait for it
     #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..))]
     response_memory_mib: u32,
+    /// Memory of one response to a TiKV or TinyKV client. One response at a time may exceed --response-memory-mib
+    /// [default: twice --response-memory-mib]
+    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u32).range(1..=2_046))]
+    response_max_mib: Option<u32>,
     /// Values from this size on live in blob files, out of compaction's way; 0 = none do
     #[arg(long, value_name = "KIB", default_value_t = 4)]
     blob_value_min_kib: u32,
@@ -162,7 +165,9 @@ impl ServeArgs {
         }
         options.rocks.block_cache_bytes = mib(self.block_cache_mib);
         options.rocks.write_buffer_bytes = mib(self.write_buffer_mib);
-        options.response_memory = ResponseMemory::new(mib(self.response_memory_mib));
+        let response_max = mib(self.response_max_mib.unwrap_or(self.response_memory_mib.saturating_mul(2)));
+        options.response_memory = ResponseMemory::with_response_max(mib(self.response_memory_mib), response_max);
+        options.executor.answer_bytes_max = response_max;
         options.rocks.blob_value_bytes_min = u64::from(self.blob_value_min_kib) << 10;
         options.raft.hibernate_after_ticks = ticks(self.hibernate_after, options.raft.tick);
         options.disk_reserve_bytes = self.disk_reserve_mib.map(|count| u64::from(count) << 20);

@@ -16,6 +16,7 @@ mod gateway_throttled;
 mod gateway_waiting;
 mod gc_states;
 mod keyspaces;
+mod large_responses;
 mod node;
 mod operators;
 mod pages;

@@ -3,7 +3,7 @@
 //! room.
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use tonic::Status;
 
 use super::closable_stream::Taken;
 use super::current::current;
-use super::{COUNTED_BYTES_MIN, Node, State, Used};
+use super::{CONTENT_BYTES_MAX, COUNTED_BYTES_MIN, Node, State, Used};
 use crate::service::Place;
 
 /// How long a request waits for memory that other clients do not give back.
@@ -40,13 +40,20 @@ pub(crate) struct Connection {
     address: OnceLock<SocketAddr>,
     /// Among the connections of its user, if these are limited.
     place: Mutex<Option<Place>>,
+    /// Its client cannot take more than [`super::RESPONSE_BYTES_MAX`] at once.
+    takes_small_only: AtomicBool,
 }
 
 impl Connection {
     pub(super) fn new(node: Arc<Node>, id: u64, peer: Option<Arc<Peer>>) -> Self {
         let (used, changed, taken) = (Used::default(), Notify::new(), Taken::default());
         let (waiting, address, place) = (AtomicUsize::new(0), OnceLock::new(), Mutex::default());
-        Self { node, id, used, waiting, changed, taken, peer, address, place }
+        Self { node, id, used, waiting, changed, taken, peer, address, place, takes_small_only: AtomicBool::new(false) }
+    }
+
+    /// Keeps its responses below [`super::RESPONSE_BYTES_MAX`] from now on.
+    pub(crate) fn keep_responses_small(&self) {
+        self.takes_small_only.store(true, Ordering::Relaxed);
     }
 
     /// Remembers where it comes from.
@@ -191,9 +198,13 @@ impl Count {
         Self { connection, state, bytes: 0 }
     }
 
-    /// What it can come to at most.
-    pub(super) fn bytes_max(&self) -> usize {
-        self.connection.node.part_bytes_max
+    /// The limits of one response: the bytes of its keys and values, and all its memory.
+    pub(super) fn bytes_max(&self) -> (usize, usize) {
+        let node = &self.connection.node;
+        if self.connection.takes_small_only.load(Ordering::Relaxed) {
+            return (CONTENT_BYTES_MAX, node.part_bytes_max.min(node.response_bytes_max));
+        }
+        (node.response_bytes_max, node.response_bytes_max)
     }
 
     /// Counts so many bytes from now on.

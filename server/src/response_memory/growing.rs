@@ -8,7 +8,7 @@ use tonic::Status;
 
 use super::connection::Count;
 use super::current::{count_body, current, has_room};
-use super::{COUNTED_BYTES_MIN, State};
+use super::{CONTENT_BYTES_MAX, COUNTED_BYTES_MIN, State};
 
 /// What one part (a pair, a lock, a region) takes in memory besides the bytes of its keys and values, about: itself, in
 /// our words and in the wire's, and an allocation for each of them.
@@ -73,9 +73,15 @@ impl Growing {
         if self.count.is_none() {
             self.count = current().map(|connection| Count::new(connection, State::Unfinished));
         }
-        let Some(count) = &mut self.count else { return Ok(()) };
-        count.set(self.memory);
-        if self.memory > count.bytes_max() { Err(TooLarge(count.bytes_max())) } else { Ok(()) }
+        // Without a connection the client is NoKV's own, in this process.
+        let (bytes_max, memory_max) = self.count.as_ref().map_or((CONTENT_BYTES_MAX, usize::MAX), Count::bytes_max);
+        if let Some(count) = &mut self.count {
+            count.set(self.memory);
+        }
+        if self.bytes > bytes_max {
+            return Err(TooLarge(bytes_max));
+        }
+        if self.memory > memory_max { Err(TooLarge(memory_max)) } else { Ok(()) }
     }
 
     /// Bytes of keys and values so far.

@@ -44,12 +44,14 @@ pub(crate) use self::current::{Within, count_body, counted_body, current, curren
 pub(crate) use self::growing::{Growing, TooLarge};
 use self::stalled::Looks;
 
-/// The largest response of any call, in bytes: a scan of 256 values of 200 KiB, which TiKV's clients cannot ask for in
-/// parts.
+/// The largest response that NoKV's own clients get, and that placement sends, in bytes.
 pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// Keys, values, locks and bounds of one response, in bytes: what is around them leaves it below the largest.
 pub(crate) const CONTENT_BYTES_MAX: usize = 56 << 20;
+
+/// The largest response of a store, in bytes, whatever its memory allows: protobuf has no messages of 2 GiB.
+pub const LARGE_RESPONSE_BYTES_MAX: usize = 2_047 << 20;
 
 /// A response is counted from this size on.
 const COUNTED_BYTES_MIN: usize = 4 << 10;
@@ -63,6 +65,8 @@ struct Node {
     used: Used,
     /// Bytes of unfinished responses, and as many again of unsent ones.
     part_bytes_max: usize,
+    /// Bytes of one response to a client that takes large ones.
+    response_bytes_max: usize,
     /// Held by the one response that goes on although unfinished ones take all that they may.
     beyond: Arc<Semaphore>,
     connections: Mutex<BTreeMap<u64, Weak<Connection>>>,
@@ -107,9 +111,17 @@ impl ResponseMemory {
     /// Room for about `bytes_max`: half of it for responses that are put together, half for those that wait for their
     /// clients. One response goes beyond it now and then, by what it may take itself.
     pub fn new(bytes_max: usize) -> Self {
+        Self::with_response_max(bytes_max, bytes_max / 2)
+    }
+
+    /// The same, where one response may take `response_bytes_max`. That may exceed `bytes_max`: only one response at a
+    /// time grows beyond the shared memory, and other large reads wait until it is sent. TiKV's clients scan a region
+    /// in batches of a fixed number of rows, and cannot ask for less.
+    pub fn with_response_max(bytes_max: usize, response_bytes_max: usize) -> Self {
         Self(Arc::new(Node {
             used: Used::default(),
             part_bytes_max: bytes_max / 2,
+            response_bytes_max: response_bytes_max.min(LARGE_RESPONSE_BYTES_MAX - (1 << 20)),
             beyond: Arc::new(Semaphore::new(1)),
             connections: Mutex::default(),
             next_connection: AtomicU64::new(0),

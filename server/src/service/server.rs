@@ -45,7 +45,7 @@ use crate::executor::Executor;
 use crate::placement::{
     EtcdService, KeyspaceService, PdService, Placement, SchedulerService, ViewService, pages, unknown_path,
 };
-use crate::response_memory::{ClosableStream, RESPONSE_BYTES_MAX, ResponseMemory};
+use crate::response_memory::{ClosableStream, LARGE_RESPONSE_BYTES_MAX, RESPONSE_BYTES_MAX, ResponseMemory};
 
 /// The largest request, in bytes. A larger one is refused with `OutOfRange` as soon as its length is known; a write is
 /// bounded further by what one log entry takes.
@@ -94,13 +94,13 @@ impl<E: Engine> GrpcServer<E> {
         let tikv = TikvService::new(executor.clone(), admin.clone(), calls.clone(), stopped);
         let tikv = TikvServer::new(tikv.guarded_by(Arc::new(handshake.clone())))
             .max_decoding_message_size(FRAME_BYTES_MAX)
-            .max_encoding_message_size(RESPONSE_BYTES_MAX);
+            .max_encoding_message_size(LARGE_RESPONSE_BYTES_MAX);
         let go_client = GoClientServer::new(GoClientService::new(executor.clone(), calls.clone()))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(RESPONSE_BYTES_MAX);
+            .max_encoding_message_size(LARGE_RESPONSE_BYTES_MAX);
         let tinykv = TinyKvServer::new(TinyKvService::new(executor, raft.clone(), calls))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(RESPONSE_BYTES_MAX);
+            .max_encoding_message_size(LARGE_RESPONSE_BYTES_MAX);
         let admin = AdminServer::new(AdminService::new(admin, handshake))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(RESPONSE_BYTES_MAX);

@@ -35,7 +35,7 @@ use super::{delete_range, gc, key_error, raw, raw_range, read_index, split_regio
 use crate::admin::RegionAdmin;
 use crate::executor::Executor;
 use crate::resolved_ts_worker::check_leader;
-use crate::response_memory::{RESPONSE_BYTES_MAX, Within, count_body, current, current_asker};
+use crate::response_memory::{LARGE_RESPONSE_BYTES_MAX, Within, count_body, current, current_asker};
 
 /// The bounds of every stream.
 const BOUNDS: StreamBounds = StreamBounds {
@@ -44,7 +44,7 @@ const BOUNDS: StreamBounds = StreamBounds {
     unsent_bytes_max: 4 << 20,
     frame_bytes_max: 1 << 20,
     // A frame has a few bytes more than its only answer.
-    answer_bytes_max: RESPONSE_BYTES_MAX - 1_024,
+    answer_bytes_max: LARGE_RESPONSE_BYTES_MAX - 1_024,
     turn_requests_max: 128,
 };
 

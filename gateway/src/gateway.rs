@@ -6,6 +6,7 @@ use std::sync::Arc;
 use nokv_client::{Client, Tls};
 use slog::Logger;
 
+use crate::denials::{Denial, Denials};
 use crate::entrance::Entrance;
 use crate::limits::{LimitOptions, Limits};
 
@@ -16,6 +17,7 @@ pub struct Gateway {
     log: Logger,
     limits: Arc<Limits>,
     entrance: Option<Entrance>,
+    denials: Option<Arc<Denials>>,
 }
 
 impl Gateway {
@@ -23,7 +25,7 @@ impl Gateway {
     pub fn new(client: Client, log: Logger) -> Self {
         // Sweeps and index builds wait for one deadline to outlast the commits in flight, so it must not grow by size.
         let client = client.with_deadline(client.deadline());
-        Self { client, log, limits: Arc::new(Limits::new(LimitOptions::default())), entrance: None }
+        Self { client, log, limits: Arc::new(Limits::new(LimitOptions::default())), entrance: None, denials: None }
     }
 
     /// The same, with limits for those who ask.
@@ -37,6 +39,12 @@ impl Gateway {
     #[must_use]
     pub fn with_tls(self, tls: Tls, is_strict: impl Fn() -> bool + Send + Sync + 'static) -> Self {
         Self { entrance: Some(Entrance::new(tls, is_strict)), ..self }
+    }
+
+    /// The same, calling `listener` for each request that the gateway denies by itself.
+    #[must_use]
+    pub fn on_denial(self, listener: impl Fn(Denial<'_>) + Send + Sync + 'static) -> Self {
+        Self { denials: Some(Arc::new(Denials::new(listener))), ..self }
     }
 
     /// The same in somebody else's name.
@@ -56,6 +64,10 @@ impl Gateway {
 
     pub(crate) fn entrance(&self) -> Option<&Entrance> {
         self.entrance.as_ref()
+    }
+
+    pub(crate) fn denials(&self) -> Option<&Denials> {
+        self.denials.as_deref()
     }
 
     pub(crate) fn limits(&self) -> &Limits {

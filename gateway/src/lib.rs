@@ -12,6 +12,7 @@
 //! | --- | --- |
 //! | `gateway.rs` | what all protocols share: the client, the log, the limits |
 //! | `callers.rs` | what is kept for each of those who show a token |
+//! | `denials.rs` | requests that the gateway denies by itself, for an audit log |
 //! | `entrance.rs` | who connects: TLS, and what is known of them |
 //! | `limits/` | how much one account and one address may ask for |
 //! | `listen.rs` | addresses to listen on: loopback only, unless it is asked for |
@@ -28,6 +29,7 @@
 //! Redis Cluster and replication, publish and subscribe, eviction: what is written stays.
 
 mod callers;
+mod denials;
 mod entrance;
 mod gateway;
 pub mod grpc;
@@ -37,6 +39,7 @@ mod limits;
 mod listen;
 pub mod redis;
 
+pub use denials::Denial;
 pub use gateway::Gateway;
 pub use limits::{LimitOptions, PerSecond};
 pub use listen::{ListenError, listen};

@@ -22,6 +22,7 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tonic::codegen::Service;
 
 use crate::access::Access;
+use crate::audit::{Audit, AuditedPage};
 
 /// Connections that are ready and not taken yet.
 const READY_MAX: usize = 64;
@@ -107,12 +108,38 @@ impl Listener for SecureListener {
 #[derive(Clone, Debug)]
 pub struct Pages(pub Router, pub Access);
 
+/// The same, with an audit log for their denials.
+#[derive(Clone, Debug)]
+pub struct AuditedPages(pub Pages, pub Audit);
+
 /// Pages for one connection.
 #[derive(Clone, Debug)]
 pub struct PagesFor {
     pages: Router,
     access: Access,
     peer: Option<Arc<Peer>>,
+    audit: Option<AuditedPage>,
+}
+
+impl Pages {
+    fn of(&self, stream: &IncomingStream<'_, SecureListener>) -> PagesFor {
+        PagesFor { pages: self.0.clone(), access: self.1.clone(), peer: stream.io().peer().cloned(), audit: None }
+    }
+}
+
+impl Service<IncomingStream<'_, SecureListener>> for AuditedPages {
+    type Response = PagesFor;
+    type Error = Infallible;
+    type Future = Ready<Result<PagesFor, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, stream: IncomingStream<'_, SecureListener>) -> Self::Future {
+        let audit = Some(AuditedPage(self.1.clone(), *stream.remote_addr()));
+        ready(Ok(PagesFor { audit, ..self.0.of(&stream) }))
+    }
 }
 
 impl Service<IncomingStream<'_, SecureListener>> for Pages {
@@ -125,7 +152,7 @@ impl Service<IncomingStream<'_, SecureListener>> for Pages {
     }
 
     fn call(&mut self, stream: IncomingStream<'_, SecureListener>) -> Self::Future {
-        ready(Ok(PagesFor { pages: self.0.clone(), access: self.1.clone(), peer: stream.io().peer().cloned() }))
+        ready(Ok(self.of(&stream)))
     }
 }
 
@@ -139,11 +166,15 @@ impl Service<Request> for PagesFor {
     }
 
     fn call(&mut self, mut request: Request) -> Self::Future {
+        if let Some(audit) = &self.audit {
+            request.extensions_mut().insert(audit.clone());
+        }
         if let Some(peer) = &self.peer {
             request.extensions_mut().insert(peer.clone());
             if !self.access.is_identified(request.headers(), peer) {
                 let refusal = self.access.unidentified(request.headers(), Some(peer));
                 let text = refusal.message().to_owned();
+                AuditedPage::note_denial(&request, None, &text);
                 return Either::Right(ready(Ok((StatusCode::UNAUTHORIZED, text).into_response())));
             }
         }

@@ -2,12 +2,12 @@
 //! HTTP/1.1, and HTTP/2 from those who begin with it.
 
 use std::convert::Infallible;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::{Request, StatusCode};
+use axum::http::{Request, StatusCode, header};
 use axum::response::Response;
 use hyper::body::Incoming;
 use hyper::service::{Service as _, service_fn};
@@ -22,13 +22,14 @@ use tokio::time::Instant;
 use super::callers::{Callers, token_in};
 use super::guard::check_host;
 use super::metrics::Metrics;
+use super::problem::Problem;
 use super::routes::Api;
 use super::throttle::{counted, share, too_many};
-use crate::Gateway;
 use crate::entrance::Identity;
 use crate::kv::sweep::sweep;
 use crate::limits::Share;
 use crate::listen::keep_alive;
+use crate::{Denial, Gateway};
 
 /// Connections at once.
 const CONNECTIONS_MAX: usize = 10_000;
@@ -118,7 +119,7 @@ async fn accept(
 async fn connection(socket: TcpStream, api: Arc<Api>, callers: Arc<Callers>, mut stopped: watch::Receiver<bool>) {
     let log = api.gateway.log().clone();
     // One that has gone away already has no address.
-    let address = socket.peer_addr().ok().map(|address| address.ip());
+    let address = socket.peer_addr().ok();
     let received = tokio::select! {
         received = api.gateway.receive(socket, "http") => received,
         _ = stopped.wait_for(|stopped| *stopped) => return,
@@ -158,7 +159,7 @@ async fn connection(socket: TcpStream, api: Arc<Api>, callers: Arc<Callers>, mut
 
 /// The other end of a connection.
 struct From {
-    address: Option<IpAddr>,
+    address: Option<SocketAddr>,
     peer: Option<Arc<Peer>>,
 }
 
@@ -179,16 +180,26 @@ async fn answer(
         Some(token) if api.gateway.limits().are_for_accounts() => callers.user_of(token).await,
         _ => None,
     };
-    let share = share(&api, &request, (user.as_deref(), known.as_ref()), from.address);
+    let share = share(&api, &request, (user.as_deref(), known.as_ref()), from.address.map(|address| address.ip()));
     // A page whose name was pointed at this machine has no certificate for that name.
     let is_local = !api.options.open && !from.peer.as_ref().is_some_and(|peer| peer.is_encrypted());
     let allowed = if is_local { check_host(request.uri(), request.headers()) } else { Ok(()) };
+    let has_token = request.headers().contains_key(header::AUTHORIZATION);
+    let refuse = |problem: Problem| {
+        if matches!(problem.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
+            let user = from.peer.as_ref().and_then(|peer| peer.common_name()).unwrap_or_default();
+            let call = format!("HTTP {operation}");
+            let denial = Denial { user, address: from.address, call: &call, reason: &problem.detail };
+            api.gateway.note_denial(denial, has_token);
+        }
+        problem
+    };
     let service = match (share.as_ref().map(Share::take), allowed.and(shown)) {
         (Some(Err(wait)), _) => Err(too_many(request.headers(), wait)),
-        (_, Err(problem)) => Err(problem.answer(request.headers())),
+        (_, Err(problem)) => Err(refuse(problem).answer(request.headers())),
         (_, Ok(token)) => {
             let service = callers.service(request.uri().path(), token, &identity).await;
-            service.map_err(|problem| problem.answer(request.headers()))
+            service.map_err(|problem| refuse(problem).answer(request.headers()))
         }
     };
     let response = match service {

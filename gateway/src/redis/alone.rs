@@ -108,7 +108,7 @@ impl Connection {
             };
         }
         if self.is_unknown() {
-            return Err(Reply::error(HELLO_UNKNOWN));
+            return Err(self.denied("hello", Reply::error(HELLO_UNKNOWN)));
         }
         self.session.protocol = protocol;
         Ok(())

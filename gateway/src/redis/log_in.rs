@@ -17,6 +17,7 @@ use super::reply::Reply;
 use super::serve::Shared;
 use super::session::Session;
 use super::table::{Action, Command};
+use crate::Denial;
 use crate::entrance::Identity;
 use crate::kv::accounts;
 use crate::kv::error::KvError;
@@ -65,18 +66,32 @@ impl Connection {
         }
         let name = user.map(|user| std::str::from_utf8(user).map_err(|_| wrong()));
         let account = name.transpose()?.filter(|name| *name != NOBODY);
-        let shared = match self.home.password(password).await? {
+        let shared = match self.home.password(password).await.map_err(|reply| self.denied("auth", reply))? {
             Password::Any if user.is_none() => return Err(Reply::error(NO_PASSWORD)),
             Password::Any => match account {
                 Some(account) => self.home.of_name(account).await?,
                 None => self.home.clone(),
             },
             Password::TokenOf(client, token, user) => {
-                self.home.of_token(client, (token, &user), account).await.map_err(refused)?.ok_or_else(wrong)?
+                let found = self.home.of_token(client, (token, &user), account).await.map_err(refused)?;
+                found.ok_or_else(|| self.denied("auth", wrong()))?
             }
         };
         self.become_user(shared);
         Ok(())
+    }
+
+    /// Reports `reply` for the audit log if it denies `command`, and returns it.
+    pub(super) fn denied(&self, command: &str, reply: Reply) -> Reply {
+        if let Reply::Error(reason) = &reply
+            && (reason == WRONG_PASSWORD || reason.starts_with("NOAUTH"))
+        {
+            let user = self.peer.as_ref().and_then(|peer| peer.common_name()).unwrap_or_default();
+            let call = format!("Redis {command}");
+            let denial = Denial { user, address: Some(self.session.shown.peer), call: &call, reason };
+            self.home.gateway.note_denial(denial, reason == WRONG_PASSWORD);
+        }
+        reply
     }
 
     fn become_user(&mut self, shared: Arc<Shared>) {
@@ -97,7 +112,7 @@ impl Connection {
         match self.home.gateway.identity_of(self.peer.as_ref()) {
             Identity::Plain => {
                 self.ends = true;
-                Err(Reply::error(NO_TLS))
+                Err(self.denied(command.name, Reply::error(NO_TLS)))
             }
             Identity::User(name, token) if !is_known && !is_for_everybody => {
                 let client = self.home.client_of(&token)?;
@@ -106,7 +121,9 @@ impl Connection {
                 self.become_user(logged_in.map_err(shown)?.ok_or_else(wrong)?);
                 Ok(())
             }
-            Identity::Unknown if !is_known && !is_for_everybody => Err(Reply::error(UNKNOWN)),
+            Identity::Unknown if !is_known && !is_for_everybody => {
+                Err(self.denied(command.name, Reply::error(UNKNOWN)))
+            }
             Identity::Gateway | Identity::User(..) | Identity::Unknown => Ok(()),
         }
     }

@@ -76,11 +76,15 @@ impl Beside {
             source,
         })?;
         let (stopping, stopped) = watch::channel(false);
-        let mut gateway = Gateway::new(client, log.clone());
+        let audit = node.permissions.audit.clone();
+        let mut gateway = Gateway::new(client, log.clone())
+            .on_denial(move |denial| audit.note_denial(denial.user, denial.address, denial.call, denial.reason));
         let mut following = None;
         if let Some(tls) = &node.tls {
             // Programs without TLS are served as long as everybody may do everything.
             let tls = tls.for_ports(TlsMode::Accept).map_err(|error| NodeError::Flags(error.to_string()))?;
+            let audit = node.permissions.audit.clone();
+            tls.on_turned_away(move |from, why| audit.note_handshake(from, why));
             following = Some(tokio::spawn(follow_files(tls.clone(), log.clone())).abort_handle());
             let access = node.permissions.access.clone();
             gateway = gateway.with_tls(tls, move || access.rules().is_enabled());

@@ -6,12 +6,13 @@
 //!   permissions ──Record──▶ queue ──▶ a thread (write.rs) ──▶ FILE, begun anew if somebody has moved it away
 //! ```
 //!
-//! * `change.rs`: a change of users, roles or tokens.
+//! * `change.rs`: a change of users, roles or tokens. `page.rs`: a denial on an HTTP port.
 //!
 //! Invariants: nobody waits for the disk. While it takes nothing, records wait in the queue; what finds no room there
 //! is counted. A change of users or settings is refused meanwhile, for it has to be in the log.
 
 mod change;
+mod page;
 mod write;
 
 use std::io;
@@ -28,6 +29,7 @@ use slog::Logger;
 use tonic::Status;
 
 pub(crate) use change::AuditedChange;
+pub(crate) use page::AuditedPage;
 
 /// Records that may wait to be written.
 const QUEUE_MAX: usize = 16_384;
@@ -122,6 +124,15 @@ impl Audit {
         if shared.handshakes.is_due(&format!("{why} {}", from.ip())) {
             let (address, call) = (from.to_string(), "TLS handshake".to_owned());
             self.note(Record { address, call, outcome: why.to_owned(), ..Record::default() });
+        }
+    }
+
+    /// Writes that a call was denied, and why. `user` is empty if the caller is unknown.
+    pub fn note_denial(&self, user: &str, from: Option<SocketAddr>, call: &str, why: &str) {
+        if self.is_on() {
+            let address = from.map(|from| from.to_string()).unwrap_or_default();
+            let (user, call, outcome) = (user.to_owned(), call.to_owned(), why.to_owned());
+            self.note(Record { user, address, call, outcome, ..Record::default() });
         }
     }
 

@@ -15,6 +15,7 @@ use super::raw::refuse_cf;
 use super::raw_api::RawKeys;
 use super::region_error::KeySpace;
 use crate::executor::{DoomedRange, Executor, RangeKind};
+use crate::response_memory::current_asker;
 
 pub(super) async fn delete_range<E: Engine>(
     executor: &Executor<E>,
@@ -52,6 +53,7 @@ pub(super) async fn unsafe_destroy_range<E: Engine>(
     request: UnsafeDestroyRangeRequest,
 ) -> Result<UnsafeDestroyRangeResponse, Status> {
     check_order(&request.start_key, &request.end_key)?;
+    current_asker().map_or(Ok(()), |asker| asker.check_destroy(&request))?;
     let range = transactional(&request.start_key, &request.end_key);
     let error = match executor.destroy_range(&range).await {
         Ok(()) => String::new(),

@@ -17,6 +17,7 @@ use nokv_proto::tinykvpb::tiny_kv_server::{SERVICE_NAME as TINY_KV, TinyKvServer
 use tonic::Code;
 use tonic::body::Body;
 use tonic::codegen::Service;
+use tonic::codegen::http::header::USER_AGENT;
 use tonic::codegen::http::{Request, Response};
 use tonic::service::Routes;
 
@@ -64,10 +65,14 @@ impl<E: Engine> Service<Request<Body>> for Router<E> {
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let connection = request.extensions().get::<Arc<Connection>>().cloned();
+        if let Some(connection) = connection.as_ref().filter(|_| takes_small_only(&request)) {
+            connection.keep_responses_small();
+        }
         let mut asker = None;
         if let Some((connection, peer)) = connection.as_ref().and_then(|it| Some((it, it.peer()?))) {
             request.extensions_mut().insert(peer.clone());
-            let checked = check(peer, &request, &self.admission.access);
+            let checked = check(peer, &request, &self.admission.access)
+                .inspect_err(|denial| self.admission.note_denial(&request, connection, denial));
             match checked.and_then(|()| self.admission.admit(&request, connection)) {
                 Ok(found) => {
                     asker = found;
@@ -94,6 +99,15 @@ impl<E: Engine> Service<Request<Body>> for Router<E> {
         };
         Responding(Within::new(connection, response).asked_by(asker))
     }
+}
+
+/// Whether a request may be from NoKV's own client, of any version. That client asks for less when a response is
+/// refused as too large, but a stream breaks when one arrives. It sends no user agent with single calls, and tonic's
+/// with streams.
+fn takes_small_only(request: &Request<Body>) -> bool {
+    request.headers().get(USER_AGENT).is_none_or(|agent| {
+        agent.as_bytes().starts_with(b"tonic/") && request.uri().path() == "/tikvpb.Tikv/BatchCommands"
+    })
 }
 
 /// A request under way.

@@ -19,7 +19,8 @@ use axum::response::Response;
 use axum::routing::{MethodRouter, get};
 use nokv_engine::RocksEngine;
 use nokv_server::access::{Access, monitors_only};
-use nokv_server::secure_listener::{Pages as PagesBehindTls, SecureListener};
+use nokv_server::audit::Audit;
+use nokv_server::secure_listener::{AuditedPages, Pages as PagesBehindTls, SecureListener};
 use nokv_transport::tls::Tls;
 use slog::Logger;
 use tokio::net::TcpListener;
@@ -51,6 +52,7 @@ pub(super) struct StatusServer {
     router: Router,
     /// Users and their tokens.
     access: Access,
+    audit: Audit,
 }
 
 impl StatusServer {
@@ -65,13 +67,15 @@ impl StatusServer {
             .merge(served(OPEN))
             .fallback(unknown_path)
             .with_state(pages);
-        Self { router, access }
+        Self { router, access, audit: permissions.audit.clone() }
     }
 
     /// Serves until the task is aborted.
     pub(super) async fn serve(self, listener: TcpListener, tls: Option<Tls>, log: Logger) {
         let Ok(listener) = SecureListener::new(listener, tls, "status", log) else { return };
         // It ends only if the listener fails for good; the store itself goes on without it.
-        let _ = axum::serve(listener, PagesBehindTls(self.router, self.access)).into_future().await;
+        let _ = axum::serve(listener, AuditedPages(PagesBehindTls(self.router, self.access), self.audit))
+            .into_future()
+            .await;
     }
 }

@@ -25,6 +25,11 @@ const STREAM: &str = "/tikvpb.Tikv/BatchCommands";
 /// Calls of etcd, whose keys stand for what has calls of its own.
 const ETCD: &str = "/etcdserverpb.KV/";
 
+/// Calls whose service decides by the request what they need, and writes the outcome to the audit log.
+const DECIDED_LATER: [&str; 2] = [DESTROY_RANGE, HOLD_SAFE_POINT];
+pub(super) const DESTROY_RANGE: &str = "/tikvpb.Tikv/UnsafeDestroyRange";
+pub(super) const HOLD_SAFE_POINT: &str = "/pdpb.PD/UpdateServiceGCSafePoint";
+
 /// The call that changes users and roles, and the one that shows them.
 const CHANGE: &str = "/nokvpb.Placement/ChangeAccess";
 const LOOK: &str = "/nokvpb.Placement/GetAccess";
@@ -65,10 +70,8 @@ impl Admission {
             rules.revision()
         };
         let note = |user: &str, outcome: &str| {
-            let call = path.trim_start_matches('/').to_owned();
-            // What is no call may be a key.
-            let call = if needs_at(path, request.method()).is_some() { call } else { as_key(call) };
-            self.note(user, connection.address(), Record { call, outcome: outcome.to_owned(), ..Record::default() })
+            let record = Record { call: call_of(request), outcome: outcome.to_owned(), ..Record::default() };
+            self.note(user, connection.address(), record)
         };
         let rights = self.access.rights_of(request.headers(), request.extensions()).inspect_err(|status| {
             // Whoever guesses must not fill the log.
@@ -79,14 +82,23 @@ impl Admission {
         let needs = self.check(request, connection, &rights).inspect_err(|status| {
             note(rights.user(), status.message());
         })?;
-        let changes = matches!(needs, Needs::Right(Right::Operate | Right::Admin));
+        let is_decided_later = DECIDED_LATER.contains(&path);
+        let changes = matches!(needs, Needs::Right(Right::Operate | Right::Admin)) && !is_decided_later;
         // Nodes have no name there, unless they ask for a user.
         let is_noted = !changes || rights.user().is_empty() || path == CHANGE || note(rights.user(), "allowed");
         if !is_noted && needs == Needs::Right(Right::Admin) && path != LOOK {
             return Err(Status::unavailable(NO_ROOM));
         }
-        let is_about_keys = needs == Needs::Keys || path.starts_with(ETCD);
+        let is_about_keys = needs == Needs::Keys || path.starts_with(ETCD) || is_decided_later;
         Ok(is_about_keys.then(|| Arc::new(asker().with(revision, rights))))
+    }
+
+    /// Writes to the audit log that a request was denied before its permissions were looked at.
+    pub(in crate::service) fn note_denial(&self, request: &Request<Body>, connection: &Connection, why: &Status) {
+        if why.message() != GUESSES {
+            let user = connection.peer().and_then(|peer| peer.common_name()).unwrap_or_default();
+            self.audit.note_denial(user, connection.address(), &call_of(request), why.message());
+        }
     }
 
     /// What the call needs, which the user has.
@@ -122,6 +134,14 @@ impl Admission {
     pub(in crate::service) fn audited(&self, path: &str, connection: &Connection) -> Option<AuditedChange> {
         (path == CHANGE && self.audit.is_on()).then(|| AuditedChange::new(&self.audit, connection.address()))
     }
+}
+
+/// The name of a request's call in the audit log.
+fn call_of(request: &Request<Body>) -> String {
+    let path = request.uri().path();
+    let call = path.trim_start_matches('/').to_owned();
+    // What is no call may be a key.
+    if needs_at(path, request.method()).is_some() { call } else { as_key(call) }
 }
 
 fn needs_at(path: &str, method: &Method) -> Option<Needs> {

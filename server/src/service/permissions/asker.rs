@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use nokv_access::{Right, Rights};
-use nokv_proto::kvrpcpb::LockInfo;
+use nokv_access::{Action, KeySpace, Right, Rights};
+use nokv_proto::kvrpcpb::{LockInfo, UnsafeDestroyRangeRequest};
 use nokv_transport::tls::Peer;
 use parking_lot::Mutex;
 use tonic::Status;
@@ -15,8 +15,11 @@ use tonic::codegen::http::header::AUTHORIZATION;
 use tonic::codegen::http::{Extensions, HeaderMap};
 
 use super::Admission;
-use super::admit::check_right;
+use super::admit::{DESTROY_RANGE, HOLD_SAFE_POINT, check_right};
+use super::looked_at::LookedAt;
+use super::requests::Guarded as _;
 use super::usage::Usage;
+use crate::access::GUESSES;
 use crate::audit::Record;
 
 /// How long an answer about rights is used, if the table stays the same: tokens expire meanwhile.
@@ -101,10 +104,57 @@ impl Asker {
         Ok(Some(known.insert(Known::new(&self.admission, revision, rights)).clone()))
     }
 
+    /// As [`Self::known`]; a denial is written to the audit log under the name `call`.
+    pub(super) fn known_for<'a>(&self, call: impl FnOnce() -> &'a str) -> Result<Option<Known>, Status> {
+        self.known().inspect_err(|denial| {
+            if denial.message() != GUESSES {
+                let user = Peer::of(&self.extensions).and_then(|peer| peer.common_name()).unwrap_or_default();
+                self.note_call(user, call(), denial.message());
+            }
+        })
+    }
+
     /// # Errors
-    /// As [`Self::known`], and `PERMISSION_DENIED` without this right.
-    pub(crate) fn check(&self, right: Right) -> Result<(), Status> {
-        self.known()?.map_or(Ok(()), |known| check_right(&known.rights, right))
+    /// As [`Self::known`], and `PERMISSION_DENIED` without this right. The audit log gets it under the name `call`.
+    pub(crate) fn check(&self, call: &str, right: Right) -> Result<(), Status> {
+        let Some(Known { rights, .. }) = self.known_for(|| call)? else { return Ok(()) };
+        check_right(&rights, right).inspect_err(|denial| self.note_call(rights.user(), call, denial.message()))
+    }
+
+    /// # Errors
+    /// As [`Self::known`], and `PERMISSION_DENIED` unless the sender may write the whole range.
+    pub(in crate::service) fn check_destroy(&self, request: &UnsafeDestroyRangeRequest) -> Result<(), Status> {
+        let Some(Known { rights, .. }) = self.known_for(|| DESTROY_RANGE)? else { return Ok(()) };
+        self.note_outcome(&rights, DESTROY_RANGE, request.check(&LookedAt::new(&rights)))
+    }
+
+    /// The user whose limits apply to a hold of the safe point; `None` if the sender may hold it without limits.
+    ///
+    /// # Errors
+    /// As [`Self::known`], and `PERMISSION_DENIED` for a user who may neither operate nor read any key.
+    pub(crate) fn limited_holder(&self) -> Result<Option<String>, Status> {
+        let Some(Known { rights, .. }) = self.known_for(|| HOLD_SAFE_POINT)? else { return Ok(None) };
+        if !rights.has(Right::Operate) && !rights.ranges(Action::Read, KeySpace::Txn).is_empty() {
+            return Ok(Some(rights.user().to_owned()));
+        }
+        self.note_outcome(&rights, HOLD_SAFE_POINT, check_right(&rights, Right::Operate)).map(|()| None)
+    }
+
+    fn note_outcome(&self, rights: &Rights, call: &str, outcome: Result<(), Status>) -> Result<(), Status> {
+        // Nodes have no name, and are not audited.
+        if !rights.user().is_empty() {
+            self.note_call(
+                rights.user(),
+                call,
+                outcome.as_ref().map_or_else(|denial| denial.message(), |()| "allowed"),
+            );
+        }
+        outcome
+    }
+
+    fn note_call(&self, user: &str, call: &str, outcome: &str) {
+        let (call, outcome) = (call.trim_start_matches('/').to_owned(), outcome.to_owned());
+        self.admission.note(user, self.address, Record { call, outcome, ..Record::default() });
     }
 
     /// Refuses whose token does not count any more, if nothing else says who it is.

@@ -94,12 +94,11 @@ fn tikv(method: &str) -> Option<Needs> {
         "GetStoreSafeTS" | "GetHealthFeedback" => Needs::User,
         "GetLockWaitInfo" | "GetLockWaitHistory" => MONITOR,
         "Raft" | "BatchRaft" | "Snapshot" | "CheckLeader" | "ReadIndex" => Needs::Node,
-        "SplitRegion"
-        | "UnsafeDestroyRange"
-        | "RegisterLockObserver"
-        | "CheckLockObserver"
-        | "RemoveLockObserver"
-        | "PhysicalScanLock" => OPERATE,
+        // It needs a grant to write its range as well.
+        "UnsafeDestroyRange" => OPERATE,
+        "SplitRegion" | "RegisterLockObserver" | "CheckLockObserver" | "RemoveLockObserver" | "PhysicalScanLock" => {
+            OPERATE
+        }
         // None of these is served; who serves one has to look at its keys first.
         "KvFlush"
         | "KvBufferBatchGet"
@@ -164,12 +163,13 @@ fn placement(method: &str) -> Option<Needs> {
         | "GetGCState"
         | "GetAllKeyspacesGCStates"
         | "GetExternalTimestamp" => Needs::User,
+        // Without `operate` a hold is limited: see `placement/holds.rs`.
+        "UpdateServiceGCSafePoint" => Needs::User,
         "GetOperator" | "LoadGlobalConfig" | "WatchGlobalConfig" => MONITOR,
         "SplitRegions"
         | "SplitAndScatterRegions"
         | "ScatterRegion"
         | "UpdateGCSafePoint"
-        | "UpdateServiceGCSafePoint"
         | "UpdateGCSafePointV2"
         | "UpdateServiceSafePointV2"
         | "AdvanceGCSafePoint"

@@ -47,11 +47,11 @@ fn admitted<Q: Guarded + Message, A: Revealing>(
     asker: &Asker,
     request: &Q,
 ) -> Result<Option<Arc<Rights>>, Result<A, Status>> {
-    let Some(known) = asker.known().map_err(Err)? else { return Ok(None) };
+    let call = type_name::<Q>();
+    let Some(known) = asker.known_for(|| call_name(call)).map_err(Err)? else { return Ok(None) };
     let rights = known.rights.clone();
     let note = |outcome: &str, keys: Vec<String>| {
-        let call = type_name::<Q>().rsplit("::").next().unwrap_or_default().trim_end_matches("Request");
-        asker.note(&known, (call, request.region()), keys, outcome);
+        asker.note(&known, (call_name(call), request.region()), keys, outcome);
     };
     let looked_at = LookedAt::new(&rights);
     request.check(&looked_at).map_err(|status| {
@@ -63,6 +63,11 @@ fn admitted<Q: Guarded + Message, A: Revealing>(
         note("allowed", looked_at.into_keys());
     }
     Ok((!rights.covers_all(Action::Write, KeySpace::Txn)).then_some(rights))
+}
+
+/// The name of a call in the audit log, from the name of its request's type.
+fn call_name(request: &str) -> &str {
+    request.rsplit("::").next().unwrap_or_default().trim_end_matches("Request")
 }
 
 /// For who may not write everything: others' locks are finished by this node, and never shown.

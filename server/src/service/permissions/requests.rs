@@ -157,6 +157,8 @@ guarded! {
     kvrpcpb::ScanLockRequest: |_it, rights| check_right(rights, Right::Operate);
     kvrpcpb::GcRequest: |_it, rights| check_right(rights, Right::Operate);
     kvrpcpb::DeleteRangeRequest: |it, rights| May(rights, WRITE.0, WRITE.1).range(&it.start_key, &it.end_key);
+    // The right `operate` is checked on admission.
+    kvrpcpb::UnsafeDestroyRangeRequest: |it, rights| May(rights, WRITE.0, WRITE.1).range(&it.start_key, &it.end_key);
     kvrpcpb::RawDeleteRangeRequest: |it, rights| {
         May(rights, WRITE_RAW.0, WRITE_RAW.1).range(&it.start_key, &it.end_key)
     };

@@ -374,7 +374,7 @@ async fn placement_survives_its_leader_and_time_never_goes_back() {
 /// Writes a value by etcd's protocol and reads it.
 async fn keep(node: &Node, value: &Bytes) -> Result<Bytes, tonic::Status> {
     let mut etcd = KvClient::connect(format!("http://{}", node.address)).await.unwrap();
-    let key = Bytes::from("/tidb/store/gcworker/saved_safe_point");
+    let key = Bytes::from("/tidb/store/gcworker/leader");
     etcd.put(PutRequest { key: key.clone(), value: value.clone(), ..PutRequest::default() }).await?;
     let found = etcd.range(RangeRequest { key, ..RangeRequest::default() }).await?.into_inner();
     Ok(found.kvs.into_iter().next().map(|pair| pair.value).unwrap_or_default())

@@ -1,6 +1,10 @@
 //! Garbage collection as PD's newer clients drive it: barriers and named snapshots hold it back, and clients see both.
 //! External timestamps lie in the past, and only rise.
 
+use std::time::{Duration, Instant};
+
+use nokv_proto::etcdserverpb::kv_client::KvClient;
+use nokv_proto::etcdserverpb::{PutRequest, RangeRequest};
 use nokv_proto::pdpb::*;
 use tempfile::TempDir;
 
@@ -97,4 +101,87 @@ async fn an_external_timestamp_lies_in_the_past_and_rises() {
     assert!(set(now + (1 << 40)).await.contains("future"));
     let read = node.pd().await.get_external_timestamp(GetExternalTimestampRequest::default()).await.unwrap();
     assert_eq!(read.into_inner().timestamp, now);
+}
+
+#[tokio::test]
+async fn etcd_does_not_set_the_external_timestamp() {
+    let folder = TempDir::new().unwrap();
+    let node = Node::start(folder.path(), &["--status-addr", "off"]);
+    node.json(&["put", "a", "1"]);
+    let mut etcd = KvClient::connect(format!("http://{}", node.address)).await.unwrap();
+    let put = PutRequest { key: "external_timestamp".into(), value: u64::MAX.to_string().into(), ..Default::default() };
+    let refused = etcd.put(put).await.unwrap_err();
+    assert!(refused.message().contains("use SetExternalTimestamp"), "{refused:?}");
+    let read = node.pd().await.get_external_timestamp(GetExternalTimestampRequest::default()).await.unwrap();
+    assert_eq!(read.into_inner().timestamp, 0);
+}
+
+#[tokio::test]
+async fn holds_of_one_name_in_two_keyspaces_are_two_holds() {
+    let folder = TempDir::new().unwrap();
+    let node = Node::start(folder.path(), &["--status-addr", "off", "--gc-life", "0"]);
+    let stamps = [(); 5].map(|()| node.json(&["put", "a", "1"])["commit_ts"].as_u64().unwrap());
+    let shop = u32::try_from(node.json(&["keyspace", "create", "shop"])["id"].as_u64().unwrap()).unwrap();
+    let mut pd = node.pd().await;
+    let service = |keyspace, safe_point, ttl| UpdateServiceSafePointV2Request {
+        keyspace_id: Some(keyspace),
+        service_id: "backup".into(),
+        safe_point,
+        ttl,
+        ..Default::default()
+    };
+    let scope = |keyspace| Some(KeyspaceScope { keyspace_id: Some(keyspace) });
+    let least = pd.update_service_safe_point_v2(service(0, stamps[0], 600)).await.unwrap().into_inner();
+    assert_eq!(least.service_id, "backup");
+    pd.update_service_safe_point_v2(service(shop, stamps[1], 600)).await.unwrap();
+    for (keyspace, at) in [(0, stamps[2]), (shop, stamps[3])] {
+        let set = SetGcBarrierRequest { keyspace_scope: scope(keyspace), ..barrier("export", at, 600) };
+        assert_eq!(error(pd.set_gc_barrier(set).await.unwrap().into_inner().header), "");
+    }
+    let state = pd.get_gc_state(GetGcStateRequest { keyspace_scope: scope(shop), ..Default::default() }).await;
+    let barriers = state.unwrap().into_inner().gc_state.unwrap().gc_barriers;
+    assert!(barriers.iter().any(|it| it.barrier_id == "export" && it.barrier_ts == stamps[3]), "{barriers:?}");
+
+    let collect = || node.json(&["gc", "--safe-point", &stamps[4].to_string()])["safe_point"].as_u64().unwrap();
+    for (keyspace, at) in [(0, stamps[0]), (shop, stamps[1])] {
+        assert_eq!(collect(), at);
+        pd.update_service_safe_point_v2(service(keyspace, 0, 0)).await.unwrap();
+    }
+    for (keyspace, at) in [(0, stamps[2]), (shop, stamps[3])] {
+        assert_eq!(collect(), at);
+        let barrier_id = "export".to_owned();
+        let delete = DeleteGcBarrierRequest { keyspace_scope: scope(keyspace), barrier_id, header: None };
+        let deleted = pd.delete_gc_barrier(delete).await.unwrap().into_inner().deleted_barrier_info.unwrap();
+        assert_eq!((deleted.barrier_id.as_str(), deleted.barrier_ts), ("export", at));
+    }
+    assert_eq!(collect(), stamps[4]);
+}
+
+/// Go clients poll the key, and restart a scan only if they know the safe point before a store refuses their read.
+#[tokio::test]
+async fn the_safe_point_is_under_its_etcd_key_before_stores_enforce_it() {
+    let folder = TempDir::new().unwrap();
+    let node = Node::start(folder.path(), &["--status-addr", "off", "--gc-life", "1"]);
+    node.json(&["put", "a", "0"]);
+    let mut etcd = KvClient::connect(format!("http://{}", node.address)).await.unwrap();
+    let mut poll = async |prefix: &str| {
+        let key = format!("{prefix}/tidb/store/gcworker/saved_safe_point").into();
+        let found = etcd.range(RangeRequest { key, ..Default::default() }).await.unwrap().into_inner().kvs;
+        found.first().map_or(0, |pair| std::str::from_utf8(&pair.value).unwrap().parse::<u64>().unwrap())
+    };
+    poll("").await;
+    let at = node.json(&["put", "a", "1"])["commit_ts"].as_u64().unwrap();
+    let (began, mut was_served_after_notice) = (Instant::now(), false);
+    let refusal = loop {
+        let is_published = poll("").await > at;
+        let (code, _, said) = node.run(&["get", "a", "--at", &at.to_string()]);
+        if code != 0 {
+            break said;
+        }
+        was_served_after_notice |= is_published;
+        assert!(began.elapsed() < Duration::from_secs(180), "the safe point does not rise");
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    };
+    assert!(refusal.contains("below the safe point") && was_served_after_notice, "{refusal}");
+    assert!(poll("/keyspaces/tidb/0").await > at);
 }

@@ -235,7 +235,7 @@ impl<E: Engine> Placement<E> {
         request: UpdateServiceGcSafePointRequest,
     ) -> Result<UpdateServiceGcSafePointResponse, Status> {
         let cluster_id = self.check_cluster(request.header.as_ref())?;
-        let holder = String::from_utf8_lossy(&request.service_id).into_owned();
+        let (holder, _guard) = self.holder_of(&request).await?;
         let command = Command::HoldSafePoint { holder, safe_point: request.safe_point, ttl_s: request.ttl };
         Ok(match self.answer(cluster_id, command).await? {
             Ok(Reply::Holder(least)) => UpdateServiceGcSafePointResponse {

@@ -1,5 +1,5 @@
-//! The few calls of etcd without which some clients of PD do not start: who the members are, and a small value that
-//! they keep.
+//! The few calls of etcd without which some clients of PD do not start: who the members are, small values that they
+//! keep, and the safe point, which Go clients poll.
 //!
 //! A client of etcd takes any member's word for any key, so a node that does not lead placement asks the leader.
 
@@ -21,6 +21,12 @@ use super::global_config::ROOT;
 use super::through_leader::{ANSWER_WAIT_MAX, PASSED_ON};
 use super::{Placement, PlacementError};
 use crate::response_memory::current_asker;
+
+/// The key of the safe point, in decimal digits. For a keyspace, the prefix and its id come first.
+const SAFE_POINT_KEY: &[u8] = b"/tidb/store/gcworker/saved_safe_point";
+const KEYSPACE_PREFIX: &[u8] = b"/keyspaces/tidb/";
+/// The key under which placement keeps the external timestamp.
+const EXTERNAL_TIMESTAMP: &[u8] = b"external_timestamp";
 
 /// Placement as clients of etcd see it.
 #[derive(Clone, Debug)]
@@ -73,11 +79,24 @@ impl<E: Engine> EtcdService<E> {
 }
 
 /// Global configuration needs the right that its own calls need.
-fn check_global(key: &Bytes, right: Right) -> Result<(), Status> {
-    if !key.starts_with(ROOT.as_bytes()) {
+fn check_global(call: &str, key: &[u8], right: Right) -> Result<(), Status> {
+    if !key.starts_with(ROOT.as_bytes()) && key != ROOT.trim_end_matches('/').as_bytes() {
         return Ok(());
     }
-    current_asker().map_or(Ok(()), |asker| asker.check(right))
+    current_asker().map_or(Ok(()), |asker| asker.check(call, right))
+}
+
+/// Whether Go clients look for the safe point under this key: the cluster's, or that of a keyspace.
+fn is_safe_point_key(key: &[u8]) -> bool {
+    let Some(prefix) = key.strip_suffix(SAFE_POINT_KEY) else { return false };
+    let is_number = |id: &[u8]| !id.is_empty() && id.iter().all(u8::is_ascii_digit);
+    prefix.is_empty() || prefix.strip_prefix(KEYSPACE_PREFIX).is_some_and(is_number)
+}
+
+/// The value of a safe point key: the cluster's safe point, unless a client has saved a later one.
+fn safe_point_value(saved: Option<Bytes>, safe_point: u64) -> Option<Bytes> {
+    let number = saved.as_ref().and_then(|saved| std::str::from_utf8(saved).ok()?.parse().ok());
+    if number.unwrap_or(0_u64) >= safe_point { saved } else { Some(safe_point.to_string().into()) }
 }
 
 #[tonic::async_trait]
@@ -99,7 +118,7 @@ impl<E: Engine> Cluster for EtcdService<E> {
 #[tonic::async_trait]
 impl<E: Engine> Kv for EtcdService<E> {
     async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
-        check_global(&request.get_ref().key, Right::Monitor)?;
+        check_global("etcdserverpb.KV/Range", &request.get_ref().key, Right::Monitor)?;
         let ask = |mut leader: KvClient<_>, request| async move { leader.range(request).await };
         if let Some(answer) = self.through_leader(&request, ask).await {
             return answer;
@@ -108,7 +127,12 @@ impl<E: Engine> Kv for EtcdService<E> {
         if !range_end.is_empty() {
             return Err(Status::unimplemented("one key at a time is kept here, not ranges of them"));
         }
-        let found = self.0.look(|leader| leader.state.value(&key).cloned())?;
+        let (mut found, safe_point) =
+            self.0.look(|leader| (leader.state.value(&key).cloned(), leader.state.safe_point()))?;
+        if is_safe_point_key(&key) {
+            self.0.note_safe_point_poll();
+            found = safe_point_value(found, safe_point);
+        }
         let kvs: Vec<_> =
             found.into_iter().map(|value| KeyValue { key: key.clone(), value, ..Default::default() }).collect();
         let count = i64::try_from(kvs.len()).unwrap_or(i64::MAX);
@@ -116,7 +140,10 @@ impl<E: Engine> Kv for EtcdService<E> {
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
-        check_global(&request.get_ref().key, Right::Admin)?;
+        check_global("etcdserverpb.KV/Put", &request.get_ref().key, Right::Admin)?;
+        if request.get_ref().key == EXTERNAL_TIMESTAMP {
+            return Err(Status::invalid_argument("the key external_timestamp is reserved; use SetExternalTimestamp"));
+        }
         let ask = |mut leader: KvClient<_>, request| async move { leader.put(request).await };
         if let Some(answer) = self.through_leader(&request, ask).await {
             return answer;

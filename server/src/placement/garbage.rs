@@ -23,8 +23,22 @@ use super::{Placement, PlacementError};
 const LOOK: Duration = Duration::from_secs(5);
 /// The longest pause between two turns. A turn touches every region, and wakes hibernated ones.
 const PAUSE_MAX: Duration = Duration::from_secs(300);
+/// The time in which every Go client learns a new safe point: they poll it every 10 seconds.
+const NOTICE: Duration = Duration::from_secs(15);
 
 impl<E: Engine> Placement<E> {
+    /// Records that a client has polled the safe point.
+    pub(super) fn note_safe_point_poll(&self) {
+        *self.inner.safe_point_polled.lock() = Some(Instant::now());
+    }
+
+    /// How long a new safe point is published before the regions enforce it. A Go client that knows it reports a read
+    /// below it as `ErrGCTooEarly`, on which programs restart a scan; a store's refusal is just an error to them.
+    fn notice(&self) -> Duration {
+        let is_polled = self.inner.safe_point_polled.lock().is_some_and(|at| at.elapsed() < 2 * NOTICE);
+        if is_polled { NOTICE } else { Duration::ZERO }
+    }
+
     /// Has the safe point rise to `target`, as far as no service and no named snapshot needs what is older; where it
     /// stands then.
     ///
@@ -80,6 +94,7 @@ async fn turn<E: Engine>(
     if safe_point.is_zero() || safe_point <= sent {
         return Ok(sent);
     }
+    tokio::time::sleep(placement.notice()).await;
     let report = client.collect_garbage(safe_point).await.map_err(|error| error.to_string())?;
     info!(log, "the safe point was advanced"; "to" => safe_point.0, "regions" => report.regions,
         "locks committed" => report.locks_committed, "locks rolled back" => report.locks_rolled_back);

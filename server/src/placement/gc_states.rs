@@ -12,6 +12,7 @@ use nokv_placement::state::{
 use nokv_proto::pdpb::*;
 use tonic::Status;
 
+use super::holds::{in_keyspace, seen_from_keyspace};
 use super::wire::{header, refusal, refusal_in_header};
 use super::{Placement, PlacementError};
 
@@ -115,7 +116,12 @@ impl<E: Engine> Placement<E> {
     }
 
     /// Sets a barrier, or removes it if its lifetime is 0; the one that stood there before.
-    async fn set_barrier(&self, cluster_id: u64, wanted: &GcBarrierInfo) -> Answer<Option<GcBarrierInfo>> {
+    async fn set_barrier(
+        &self,
+        cluster_id: u64,
+        keyspace: u32,
+        wanted: &GcBarrierInfo,
+    ) -> Answer<Option<GcBarrierInfo>> {
         let refuse = |why| Ok(Err(refusal(cluster_id, &why)));
         let GcBarrierInfo { barrier_id, barrier_ts, ttl_seconds } = wanted.clone();
         if barrier_id == GC_WORKER {
@@ -124,13 +130,13 @@ impl<E: Engine> Placement<E> {
         if barrier_id == GLOBAL {
             return refuse(Refusal::Wrong("a barrier has a name"));
         }
-        let reading = self.reading();
+        let (holder, reading) = (in_keyspace(keyspace, &barrier_id), self.reading());
         let before = self.look(|leader| {
             let present_ms = leader.allocator.present_ms(reading);
-            let known = leader.state.holders().get(&barrier_id).filter(|record| record.until_ms > present_ms);
+            let known = leader.state.holders().get(&holder).filter(|record| record.until_ms > present_ms);
             known.map(|record| barrier(barrier_id.clone(), record, present_ms))
         })?;
-        let command = Command::HoldSafePoint { holder: barrier_id, safe_point: barrier_ts, ttl_s: ttl_seconds };
+        let command = Command::HoldSafePoint { holder, safe_point: barrier_ts, ttl_s: ttl_seconds };
         match self.answer(cluster_id, command).await? {
             Ok(Reply::Holder(least)) if ttl_seconds > 0 && least.safe_point > barrier_ts => {
                 refuse(Refusal::BelowSafePoint { asked: barrier_ts, safe_point: least.safe_point })
@@ -141,18 +147,21 @@ impl<E: Engine> Placement<E> {
     }
 
     /// Sets a barrier that stands for a time.
-    async fn put_barrier(&self, cluster_id: u64, wanted: GcBarrierInfo) -> Answer<GcBarrierInfo> {
+    async fn put_barrier(&self, cluster_id: u64, keyspace: u32, wanted: GcBarrierInfo) -> Answer<GcBarrierInfo> {
         if wanted.ttl_seconds <= 0 {
             return Ok(Err(refusal(cluster_id, &Refusal::Wrong("a barrier stands for a second at least"))));
         }
-        Ok(self.set_barrier(cluster_id, &wanted).await?.map(|_| wanted))
+        Ok(self.set_barrier(cluster_id, keyspace, &wanted).await?.map(|_| wanted))
     }
 
     pub(super) async fn set_gc_barrier(&self, request: SetGcBarrierRequest) -> Result<SetGcBarrierResponse, Status> {
         let SetGcBarrierRequest { header: claims, keyspace_scope, barrier_id, barrier_ts, ttl_seconds } = request;
         let cluster_id = self.check_cluster(claims.as_ref())?;
-        let set = match self.check_scope(cluster_id, keyspace_of(keyspace_scope))? {
-            Ok(()) => self.put_barrier(cluster_id, GcBarrierInfo { barrier_id, barrier_ts, ttl_seconds }).await?,
+        let keyspace = keyspace_of(keyspace_scope);
+        let set = match self.check_scope(cluster_id, keyspace)? {
+            Ok(()) => {
+                self.put_barrier(cluster_id, keyspace, GcBarrierInfo { barrier_id, barrier_ts, ttl_seconds }).await?
+            }
             Err(refused) => Err(refused),
         };
         Ok(answer!(set, cluster_id, SetGcBarrierResponse { new_barrier_info: Some(set) }, set))
@@ -163,10 +172,11 @@ impl<E: Engine> Placement<E> {
         request: DeleteGcBarrierRequest,
     ) -> Result<DeleteGcBarrierResponse, Status> {
         let cluster_id = self.check_cluster(request.header.as_ref())?;
-        let gone = match self.check_scope(cluster_id, keyspace_of(request.keyspace_scope))? {
+        let keyspace = keyspace_of(request.keyspace_scope);
+        let gone = match self.check_scope(cluster_id, keyspace)? {
             Ok(()) => {
                 let none = GcBarrierInfo { barrier_id: request.barrier_id, ..GcBarrierInfo::default() };
-                self.set_barrier(cluster_id, &none).await?
+                self.set_barrier(cluster_id, keyspace, &none).await?
             }
             Err(refused) => Err(refused),
         };
@@ -180,7 +190,7 @@ impl<E: Engine> Placement<E> {
         let SetGlobalGcBarrierRequest { header: claims, barrier_id, barrier_ts, ttl_seconds } = request;
         let cluster_id = self.check_cluster(claims.as_ref())?;
         let wanted = GcBarrierInfo { barrier_id: format!("{GLOBAL}{barrier_id}"), barrier_ts, ttl_seconds };
-        let set = self.put_barrier(cluster_id, wanted).await?;
+        let set = self.put_barrier(cluster_id, NO_KEYSPACE, wanted).await?;
         Ok(answer!(set, cluster_id, SetGlobalGcBarrierResponse { new_barrier_info: global(set) }, set))
     }
 
@@ -190,7 +200,9 @@ impl<E: Engine> Placement<E> {
     ) -> Result<DeleteGlobalGcBarrierResponse, Status> {
         let cluster_id = self.check_cluster(request.header.as_ref())?;
         let barrier_id = format!("{GLOBAL}{}", request.barrier_id);
-        let gone = self.set_barrier(cluster_id, &GcBarrierInfo { barrier_id, ..GcBarrierInfo::default() }).await?;
+        let gone = self
+            .set_barrier(cluster_id, NO_KEYSPACE, &GcBarrierInfo { barrier_id, ..GcBarrierInfo::default() })
+            .await?;
         Ok(answer!(
             gone,
             cluster_id,
@@ -226,10 +238,15 @@ impl<E: Engine> Placement<E> {
 
     pub(super) async fn get_gc_state(&self, request: GetGcStateRequest) -> Result<GetGcStateResponse, Status> {
         let cluster_id = self.check_cluster(request.header.as_ref())?;
-        if let Err(refused) = self.check_scope(cluster_id, keyspace_of(request.keyspace_scope))? {
+        let keyspace = keyspace_of(request.keyspace_scope);
+        if let Err(refused) = self.check_scope(cluster_id, keyspace)? {
             return Ok(GetGcStateResponse { header: Some(refused), ..GetGcStateResponse::default() });
         }
         let (mut state, barriers) = self.gc_state()?;
+        self.note_safe_point_poll();
+        for barrier in &mut state.gc_barriers {
+            barrier.barrier_id = seen_from_keyspace(keyspace, &barrier.barrier_id);
+        }
         if request.exclude_gc_barriers {
             state.gc_barriers.clear();
         }

@@ -81,6 +81,10 @@ pub(super) struct Inner<E: Engine> {
     /// The ways to regions' leaders.
     pub(super) pushes: Pushes,
     pub(super) deadlocks: Deadlocks,
+    /// Locked while a user's hold of the safe point is counted and decided.
+    pub(super) user_holds: tokio::sync::Mutex<()>,
+    /// When a client last polled the safe point here.
+    pub(super) safe_point_polled: Mutex<Option<tokio::time::Instant>>,
     pub(super) log: Logger,
     pub(super) machine: Machine,
     cluster_id: AtomicU64,
@@ -139,6 +143,8 @@ impl<E: Engine> Placement<E> {
             jobs: sender,
             pushes: Pushes::default(),
             deadlocks: Deadlocks::default(),
+            user_holds: tokio::sync::Mutex::default(),
+            safe_point_polled: Mutex::default(),
             log,
             machine,
             cluster_id: AtomicU64::new(0),

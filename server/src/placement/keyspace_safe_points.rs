@@ -6,6 +6,7 @@ use nokv_proto::pdpb::*;
 use tonic::Status;
 
 use super::Placement;
+use super::holds::{in_keyspace, seen_from_keyspace};
 use super::wire::header;
 
 impl<E: Engine> Placement<E> {
@@ -42,10 +43,13 @@ impl<E: Engine> Placement<E> {
         if let Err(refused) = self.check_scope(cluster_id, request.keyspace_id.unwrap_or_default())? {
             return Ok(UpdateServiceSafePointV2Response { header: Some(refused), ..Default::default() });
         }
-        let UpdateServiceSafePointV2Request { header, service_id, safe_point, ttl, .. } = request;
+        let UpdateServiceSafePointV2Request { header, service_id, safe_point, ttl, keyspace_id, .. } = request;
+        let keyspace = keyspace_id.unwrap_or_default();
+        let service_id = in_keyspace(keyspace, &String::from_utf8_lossy(&service_id)).into();
         let request = UpdateServiceGcSafePointRequest { header, service_id, ttl, safe_point };
         let UpdateServiceGcSafePointResponse { header, service_id, ttl, min_safe_point } =
             self.update_service_gc_safe_point(request).await?;
+        let service_id = seen_from_keyspace(keyspace, &String::from_utf8_lossy(&service_id)).into();
         Ok(UpdateServiceSafePointV2Response { header, service_id, ttl, min_safe_point })
     }
 

@@ -16,7 +16,7 @@
 //! * `asked.rs`: regions that somebody wants split or spread. `members.rs`: who hosts placement.
 //! * `lookups.rs`: where regions are; `found_regions.rs`: those of one answer, counted.
 //! * `peer_ids.rs`: ids that the leader has at hand. `timestamps.rs`: timestamps. `garbage.rs`: the safe point advances
-//!   by itself; `gc_states.rs`, `keyspace_safe_points.rs`: what newer clients ask of it.
+//!   by itself; `gc_states.rs`, `keyspace_safe_points.rs`: what newer clients ask of it; `holds.rs`: who holds it.
 //! * `pages.rs`, `stores_page.rs`: plain HTTP; `through_leader.rs`: the same on nodes that do not lead.
 //!   `etcd.rs`: what clients want of etcd. `global_config.rs`: what they keep for each other.
 //! * `keyspaces.rs`, `keyspace_pages.rs`: keyspaces, over gRPC and HTTP. `watch.rs`: streams of what changes.
@@ -38,6 +38,7 @@ mod garbage;
 mod gc_states;
 mod global_config;
 mod heartbeats;
+mod holds;
 mod host;
 mod inboxes;
 mod keyspace_pages;

@@ -2,13 +2,18 @@
 //! What they come to for requests is tested with the services.
 
 mod accounts;
+mod audited_denials;
+mod every_call;
+mod filled_request;
 mod foreign_locks;
 mod gateway_ports;
 mod gateway_routes;
+mod holds;
 mod keys;
 mod pages;
 mod redaction;
 mod refused;
+mod revoked;
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -16,8 +21,11 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use nokv_client::{Client, Options, Tls};
+use nokv_transport::{Channel, buffered};
 use serde_json::Value;
 use tempfile::TempDir;
+use tonic::transport::Endpoint;
 
 use super::process::{nokv, run};
 use super::{Certificates, Node};
@@ -66,6 +74,20 @@ impl Cluster {
         let (code, out, err) = self.ask(user, command);
         assert_eq!(code, 1, "{command}: {out}{err}");
         format!("{out}{err}")
+    }
+
+    /// A connection of a user to the node's gRPC port.
+    async fn channel(&self, user: &str) -> Channel {
+        let tls = Tls::load(self.certificates.of_user(user)).unwrap();
+        let endpoint = Endpoint::from_shared(format!("http://{}", self.node.as_ref().unwrap().address)).unwrap();
+        buffered::connect_by(&endpoint, Duration::from_secs(60), Some(&tls)).await.unwrap()
+    }
+
+    /// A client of a user.
+    fn client(&self, user: &str) -> Client {
+        let tls = Tls::load(self.certificates.of_user(user)).unwrap();
+        let options = Options { tls: Some(tls), deadline: Duration::from_secs(60), ..Options::default() };
+        Client::connect_to_cluster([self.node.as_ref().unwrap().address.clone()], options)
     }
 
     /// Makes `ann` an administrator, and lets `bob` read and write what begins with `a`.

@@ -1,0 +1,61 @@
+//! What running nodes say about certificates that are wrong: `auth status` compares their revocation lists, and a
+//! client names the certificate that it does not accept.
+
+use std::fs;
+use std::time::{Duration, Instant};
+
+use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+use rcgen::{CertificateParams, DnType, Issuer, KeyPair};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use super::{Cluster, Node};
+
+/// Waits until two nodes report these numbers of revoked certificates.
+fn status_with(cluster: &Cluster, counts: [u64; 2]) -> Value {
+    let began = Instant::now();
+    loop {
+        let status: Value = serde_json::from_str(&cluster.does("ann", "auth status --json")).unwrap();
+        if [0, 1].iter().all(|at| status["nodes"][*at]["revoked"] == counts[*at]) {
+            return status;
+        }
+        assert!(began.elapsed() < Duration::from_secs(60), "{status}");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+#[test]
+fn auth_status_shows_nodes_whose_revocation_lists_differ() {
+    let (cluster, second) = (Cluster::start(), TempDir::new().unwrap());
+    let copy = |file: &str| fs::copy(cluster.certificates.path().join(file), second.path().join(file)).unwrap();
+    for file in ["ca.crt", "node.crt", "node.key"] {
+        copy(file);
+    }
+    let first = cluster.node.as_ref().unwrap();
+    let flags = ["--certs-dir", second.path().to_str().unwrap(), "--join", &first.address];
+    let other = Node::start(&second.path().join("data"), &flags);
+    cluster.certificates.cert(&["revoke", "bob"]);
+    first.hang_up();
+    assert_eq!(status_with(&cluster, [1, 0])["revocations_differ"], true);
+    let said = cluster.does("ann", "auth status");
+    assert!(said.contains("the revocation lists differ (1 on store 1; 0 on store "), "{said}");
+    copy("ca.crl");
+    other.hang_up();
+    assert_eq!(status_with(&cluster, [1, 1])["revocations_differ"], false);
+}
+
+#[test]
+fn a_write_names_the_certificate_that_lacks_the_nodes_address() {
+    let mut cluster = Cluster::start();
+    let certs = cluster.certificates.path();
+    let read = |file: &str| fs::read_to_string(certs.join(file)).unwrap();
+    let issuer = Issuer::from_ca_cert_pem(&read("ca.crt"), KeyPair::from_pem(&read("../ca.key")).unwrap()).unwrap();
+    let mut params = CertificateParams::new(["elsewhere.test".to_owned()]).unwrap();
+    params.distinguished_name.push(DnType::CommonName, "node");
+    params.extended_key_usages = vec![ServerAuth, ClientAuth];
+    let signed = params.signed_by(&KeyPair::from_pem(&read("node.key")).unwrap(), &issuer).unwrap();
+    fs::write(certs.join("node.crt"), signed.pem()).unwrap();
+    cluster.restart(&[]);
+    let said = cluster.refuses("ann", "put a 1 --timeout 4");
+    assert!(said.contains("certificate not valid for name"), "{said}");
+}

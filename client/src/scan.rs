@@ -74,25 +74,16 @@ impl ScanRange {
         if !self.end.is_empty() && self.end < self.start { Err(InvalidInput::EmptyRange.into()) } else { Ok(()) }
     }
 
-    /// The keys of `start..end` as Rust reads it: there an empty `end` is the smallest key, not the absence of an end.
-    fn before(start: &[u8], end: &[u8]) -> Self {
-        match (start, end) {
-            // No key is empty, so no key sorts before a zero byte.
-            ([], []) => Self::new([0], [0]),
-            (_, []) => ScanRange { start: successor(start), end: Bytes::from_static(&[0]) },
-            _ => Self::new(start, end),
-        }
-    }
-
     /// True if `key` lies behind the range.
     pub(crate) fn ends_at(&self, key: &[u8]) -> bool {
         !self.end.is_empty() && key >= self.end.as_ref()
     }
 }
 
+/// An empty `end` means no end, as in the bounds of a region.
 impl<K: AsRef<[u8]>> From<Range<K>> for ScanRange {
     fn from(range: Range<K>) -> Self {
-        ScanRange::before(range.start.as_ref(), range.end.as_ref())
+        ScanRange::new(range.start, range.end)
     }
 }
 
@@ -109,9 +100,10 @@ impl<K: AsRef<[u8]>> From<RangeFrom<K>> for ScanRange {
     }
 }
 
+/// `..""` has no keys.
 impl<K: AsRef<[u8]>> From<RangeTo<K>> for ScanRange {
     fn from(range: RangeTo<K>) -> Self {
-        ScanRange::before(&[], range.end.as_ref())
+        if range.end.as_ref().is_empty() { ScanRange::new([0], [0]) } else { ScanRange::new([], range.end) }
     }
 }
 
@@ -314,6 +306,7 @@ mod tests {
         assert_eq!(ScanRange::from("a".."c"), range("a", "c"));
         assert_eq!(ScanRange::from("a"..="c"), range("a", "c\0"));
         assert_eq!(ScanRange::from("a"..), range("a", ""));
+        assert_eq!(ScanRange::from("a"..""), range("a", ""));
         assert_eq!(ScanRange::from(.."c"), range("", "c"));
         assert_eq!(ScanRange::from(..), ScanRange::all());
     }

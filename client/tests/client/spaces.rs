@@ -223,7 +223,6 @@ async fn deleting_plain_ranges_spares_spaces() {
         client.put(key, "1").await.unwrap();
     }
     assert_eq!(client.delete_range(.."").await, Ok(0));
-    assert_eq!(client.delete_range("a".."").await, Err(InvalidInput::EmptyRange.into()));
     assert_eq!(client.delete_range("z"..).await, Ok(2));
     assert_eq!(client.delete_range(..).await, Ok(1));
     assert_eq!(client.spaces().await.unwrap(), ["users"]);
@@ -241,7 +240,7 @@ async fn an_empty_range_has_no_pairs() {
     space.put("a", "1").await.unwrap();
     let mut transaction = client.begin().await.unwrap();
     transaction.put("a", "2").unwrap();
-    for range in [nokv_client::ScanRange::from("a".."a"), (.."").into(), ("".."").into()] {
+    for range in [nokv_client::ScanRange::from("a".."a"), (.."").into()] {
         assert_eq!(client.scan(range.clone(), 9).await, Ok(Vec::new()));
         assert_eq!(client.scan_reverse(range.clone(), 9).await, Ok(Vec::new()));
         assert_eq!(client.raw_scan(range.clone(), 9).await, Ok(Vec::new()));

@@ -14,6 +14,7 @@
 //!
 //! * `regions/`: the map. `state/`: all that must not be forgotten.
 //! * `schedule/`: what should move, why, and step by step.
+//! * `members.rs`: which stores host placement itself. `location.rs`: the distance between stores, by their labels.
 //!
 //! Placement's region is one like any other, in an engine of its own on each of its nodes: it holds every key of that
 //! engine, so that its records meet nobody's keys, and snapshots, membership and log compaction work as they are.
@@ -24,6 +25,8 @@
 //!
 //! Deliberately absent: the network, threads, and what the machine's clock shows (`nokv-server`).
 
+mod location;
+pub mod members;
 pub mod regions;
 pub mod schedule;
 pub mod state;

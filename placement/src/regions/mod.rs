@@ -9,6 +9,7 @@
 //! * `info.rs`: state of one region. `flow.rs`: the cost of its requests.
 //!   `report.rs`: a leader's report is taken in, or is refused as old.
 //! * `lookup.rs`: lookups for clients. `on_store.rs`: the sums by store that scheduling weighs.
+//! * `spread.rs`: regions that are not yet spread over the zones.
 //!
 //! Invariants: no two regions of the map overlap; the sums by store are those of the regions in the map.
 //! The map may have gaps: what nobody has reported yet is not known, and is never made up.
@@ -18,6 +19,7 @@ mod info;
 mod lookup;
 mod on_store;
 mod report;
+mod spread;
 
 use std::collections::BTreeMap;
 
@@ -29,6 +31,7 @@ pub use info::{DownPeer, RegionInfo};
 pub use lookup::ScanBounds;
 pub use on_store::{REGION_BYTES_MIN, StoreRegions, load_bytes};
 pub use report::{Report, StaleReport, TakenIn};
+pub use spread::regions_not_spread;
 
 /// All regions that are known.
 #[derive(Clone, Debug, Default)]

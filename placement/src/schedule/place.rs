@@ -8,12 +8,10 @@ use nokv_raftstore::{PeerId, RegionExt as _, StoreId};
 use super::influence::Influence;
 use super::stores::Heartbeats;
 use super::{Condition, Operator, Scheduler};
+use crate::location::distance;
 use crate::regions::RegionInfo;
 use crate::state::State;
 
-/// Weight of a level of location labels over the one below; each weighs as much more than all below it as there could
-/// be replicas.
-const LEVEL_FACTOR: u64 = 32;
 /// Pending peers on a store at which it gets no more.
 const PENDING_MAX: usize = 64;
 
@@ -89,14 +87,12 @@ impl Look<'_> {
         let labels = &self.state.settings().location_labels;
         let label = |store: StoreId, key: &str| self.state.store(store).and_then(|record| record.label(key));
         let differs = labels.iter().position(|key| label(one, key) != label(other, key));
-        let level = |at: usize| u32::try_from(labels.len() - at - 1).unwrap_or(0);
-        differs.map_or(0, |at| LEVEL_FACTOR.saturating_pow(level(at)))
+        distance(labels.len(), differs)
     }
 
     /// The best isolation that a place beside `others` can have.
     pub(super) fn isolation_max(&self, others: &[StoreId]) -> u64 {
-        let levels = u32::try_from(self.state.settings().location_labels.len()).unwrap_or(0);
-        levels.checked_sub(1).map_or(0, |top| LEVEL_FACTOR.saturating_pow(top)).saturating_mul(others.len() as u64)
+        distance(self.state.settings().location_labels.len(), Some(0)).saturating_mul(others.len() as u64)
     }
 
     /// The best store for one more peer of a region beside those on `others`: most apart, then least loaded. If those

@@ -352,6 +352,10 @@ impl<E: Engine> Raftstore<E> {
         &self.shared.delegates
     }
 
+    pub(crate) fn mailboxes(&self) -> &[Mailbox] {
+        self.shared.mailboxes.all()
+    }
+
     pub(crate) fn mailbox(&self, region: RegionId) -> &Mailbox {
         self.shared.mailboxes.of(region)
     }

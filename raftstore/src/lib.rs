@@ -21,6 +21,7 @@
 //! | [`handle`] | what the node holds: views, proposals, status |
 //! | [`read_delegate`] | what request threads know of a region; who may read now |
 //! | [`notifier`] | how those who wait learn a proposal's outcome, all of a batch at once |
+//! | `ping` | a round trip through every raft loop, to detect a stall |
 //! | `replica_read` | reads from replicas that do not lead |
 //! | [`resolved_ts`] | stale reads: the same as of the past, without asking the leader |
 //! | [`request`] | what a region's leader is asked for, and who waits |
@@ -79,6 +80,7 @@ pub mod notifier;
 mod open;
 pub mod peer;
 pub mod peer_context;
+mod ping;
 pub mod raft_loop;
 pub mod read_delegate;
 pub mod ready_batch;

@@ -17,6 +17,7 @@
 //! * `secure_listener.rs`: HTTP ports behind TLS.
 //! * `response_memory/`: how much of it the responses may take, until their clients have them.
 //! * `placement/`: the map and the clock, hosted: their region and services; `pd_client/`: a store's own side of it.
+//! * `stall_watch.rs`: whether the raft loops run, or wait for the disk.
 //! * `tso/`: timestamps that never go back; the allocator in it is pure.
 //! * `boot_clock.rs`: the time that leases rest on; `disk_space.rs`: how much room a store has.
 //!
@@ -40,4 +41,5 @@ pub mod resolved_ts_worker;
 pub mod response_memory;
 pub mod secure_listener;
 pub mod service;
+pub mod stall_watch;
 pub mod tso;

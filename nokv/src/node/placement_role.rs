@@ -12,9 +12,10 @@ use nokv_proto::metapb::{Region, Store, StoreLabel};
 use nokv_raftstore::{RunningStore, StoreError, StoreIdent};
 use nokv_server::admin::RegionAdmin;
 use nokv_server::executor::Executor;
-use nokv_server::pd_client::{AgreedSafePoint, PlacementDetector, PlacementIds, Reporter};
-use nokv_server::placement::{HOSTS_LABEL, Placement, PlacementOptions, keep_members, keep_safe_point};
+use nokv_server::pd_client::{AgreedSafePoint, PlacementDetector, PlacementIds, Reporter, ShutdownNotice};
+use nokv_server::placement::{HOSTS_LABEL, Placement, PlacementOptions, keep_members, keep_probing, keep_safe_point};
 use nokv_server::region_ids::RegionIds;
+use nokv_server::stall_watch::StallWatch;
 use nokv_transport::{AddressBook, Network, StoreId};
 use slog::{Logger, warn};
 use tokio::task::JoinHandle;
@@ -39,6 +40,9 @@ pub(super) struct PlacementRole {
     hosted: Option<(Placement<RocksEngine>, RunningStore, JoinHandle<()>)>,
     /// The heartbeats, the safe point and placement's members; aborted when the node stops.
     background_tasks: Vec<JoinHandle<()>>,
+    /// Watches the raft loops of the data and of placement.
+    pub(super) stall: StallWatch,
+    notice: Option<ShutdownNotice<RocksEngine>>,
 }
 
 /// Whether the flags describe a whole cluster of this store alone.
@@ -138,23 +142,37 @@ impl PlacementRole {
         log: &Logger,
     ) -> Result<Self, NodeError> {
         let hosted = hosted.map(|host| host.start(network, on_failure)).transpose().map_err(NodeError::Threads)?;
-        let Some(link) = link else { return Ok(Self::default()) };
-        let mut background_tasks = Vec::new();
+        let here = hosted.as_ref().map(|(placement, _, _)| placement.clone());
+        let stall = StallWatch::default();
+        let raftstores = here.iter().map(Placement::raftstore).chain([admin.raftstore()]).cloned().collect();
+        let mut background_tasks = vec![tokio::spawn(stall.clone().run(raftstores))];
+        let Some(link) = link else { return Ok(Self { hosted, background_tasks, stall, notice: None }) };
         if let Some((placement, _, _)) = &hosted {
             let client = Client::connect_to_placement(link.clone(), Options::default());
             background_tasks.push(tokio::spawn(keep_safe_point(placement.clone(), client, log.clone())));
             background_tasks.push(tokio::spawn(keep_members(placement.clone())));
+            background_tasks.push(tokio::spawn(keep_probing(placement.clone())));
         }
-        let here = hosted.as_ref().map(|(placement, _, _)| placement.clone());
-        let reporter = Reporter::new(me, admin, book.clone(), link, log.clone()).beside(here);
+        let reporter = Reporter::new(me, admin, book.clone(), link, log.clone());
+        let reporter = reporter.beside(here).with_stall_watch(stall.clone());
+        let notice = Some(reporter.shutdown_notice());
         background_tasks.push(tokio::spawn(reporter.run()));
-        Ok(Self { hosted, background_tasks })
+        Ok(Self { hosted, background_tasks, stall, notice })
     }
 
-    /// Gives placement's leadership to another node, if there is one that can take it.
+    /// Marks this node's heartbeats as those of one that is shutting down.
+    pub(super) fn begin_shutdown(&self) {
+        self.notice.iter().for_each(ShutdownNotice::begin);
+    }
+
+    /// Gives placement's leadership to another node, if there is one that can take it, and reports the shutdown to the
+    /// leader.
     pub(super) async fn transfer_leaders(&self, log: &Logger) {
         if let Some((placement, _, _)) = &self.hosted {
             transfer_leaders(placement.raftstore(), log).await;
+        }
+        if let Some(notice) = &self.notice {
+            notice.send().await;
         }
     }
 

@@ -146,8 +146,8 @@ impl Node {
         let near = ThisStore::with_placement(executor.clone(), calls.clone(), placement);
         let tasks = background_tasks(&executor, gc, followers, disk_watch, (options.tls.clone(), &log));
         let status = status_listener.map(|listener| {
-            let pages =
-                Pages::new(executor, network.clone(), &calls, &gc_metrics, address, stopping.subscribe(), auto_split);
+            let health = (stopping.subscribe(), placement_role.stall.clone());
+            let pages = Pages::new(executor, network.clone(), &calls, &gc_metrics, address, health, auto_split);
             tokio::spawn(StatusServer::new(pages, &permissions).serve(listener, options.tls.clone(), log.clone()))
         });
         Ok(Node {

@@ -44,6 +44,7 @@ impl Node {
             self.health.set_service_status(name, ServingStatus::NotServing).await;
         }
         self.tasks.iter().for_each(AbortHandle::abort);
+        self.placement_role.begin_shutdown();
         transfer_leaders(&self.raftstore, &self.log).await;
         self.placement_role.transfer_leaders(&self.log).await;
         self.stopping.send_replace(true);

@@ -8,6 +8,7 @@
 //! ```
 //!
 //! * `reporter.rs`: the heartbeats. `loads.rs`: the load in them, and which regions are sampled.
+//! * `own_health.rs`: the health in them; `followers.rs`: that of other stores; `shutdown_notice.rs`: the last one.
 //! * `operator_steps.rs`: steps of operators, executed on the regions here. `step_runner.rs`: when, and their reports.
 //! * `addresses.rs`: the other stores' addresses, kept on disk.
 //! * `copies.rs`: whether another node runs with a copy of this directory.
@@ -19,11 +20,14 @@
 mod addresses;
 mod agreed;
 mod copies;
+mod followers;
 mod ids;
 mod loads;
 mod lock_waits;
 mod operator_steps;
+mod own_health;
 mod reporter;
+mod shutdown_notice;
 mod step_runner;
 
 pub use addresses::KeptAddresses;
@@ -33,3 +37,4 @@ pub use ids::PlacementIds;
 pub use lock_waits::PlacementDetector;
 pub use operator_steps::execute;
 pub use reporter::{Reporter, StoreSelf, beat};
+pub use shutdown_notice::ShutdownNotice;

@@ -33,17 +33,22 @@ use tonic::{Code, Request, Status};
 use super::addresses::KeptAddresses;
 use super::copies::{is_a_copy, runs_elsewhere};
 use super::loads::{Counted, StoreLoad, sample, stop_sampling};
+use super::own_health::{HealthReport, OwnHealth};
+use super::shutdown_notice::ShutdownNotice;
 use super::step_runner::StepRunner;
 use crate::admin::{PartEnded, RegionAdmin, StoreHandshake};
 use crate::disk_space::disk_space;
 use crate::placement::{DIRECTORY_HEADER, PLACEMENT_REGION, Placement};
+use crate::stall_watch::StallWatch;
 
 /// How often it is looked for changes.
 const LOOK: Duration = Duration::from_millis(200);
 /// Interval of reports of a region that did not change, and of one that is hibernated.
 const REGION_EVERY: Duration = Duration::from_secs(5);
 const HIBERNATED_EVERY: Duration = Duration::from_secs(20);
-/// Interval at which the store reports itself, and asks for the others.
+/// Interval of the store's heartbeats. A change of its health is reported at once.
+const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
+/// Interval at which the store asks for the others.
 const STORE_EVERY: Duration = Duration::from_secs(3);
 /// Timeout of one request.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -66,6 +71,17 @@ pub struct StoreSelf<E: Engine> {
     pub addresses: Arc<KeptAddresses<E>>,
 }
 
+impl<E: Engine> StoreSelf<E> {
+    /// The store's heartbeat, without its load.
+    pub(super) fn stats(&self, peers: usize, health: &HealthReport) -> StoreStats {
+        let (capacity, available) = disk_space(&self.workdir);
+        let region_count = u32::try_from(peers).unwrap_or(u32::MAX);
+        let mut stats = StoreStats { store_id: self.store.id, capacity, available, region_count, ..Default::default() };
+        health.add_to_stats(&mut stats);
+        stats
+    }
+}
+
 /// Reports to placement, until it is dropped.
 pub struct Reporter<E: Engine> {
     me: StoreSelf<E>,
@@ -77,6 +93,7 @@ pub struct Reporter<E: Engine> {
     refusals: Seldom,
     /// Placement, if it is hosted here.
     hosted: Option<Placement<E>>,
+    health: OwnHealth,
 }
 
 /// The last report of a region.
@@ -93,24 +110,34 @@ struct LastReport {
 /// A connection to the leader of placement.
 struct Session {
     leader: PlacementLeader,
-    client: PdClient<Channel>,
     header: RequestHeader,
     beats: mpsc::Sender<RegionHeartbeatRequest>,
     reported: BTreeMap<RegionId, LastReport>,
-    store_load: StoreLoad,
-    next_store_beat: Instant,
 }
 
 impl<E: Engine> Reporter<E> {
     /// A reporter of this store, to whoever `link` finds.
     pub fn new(me: StoreSelf<E>, admin: RegionAdmin<E>, book: AddressBook, link: PlacementLink, log: Logger) -> Self {
-        Self { me, admin, book, link, log, refusals: Seldom::default(), hosted: None }
+        Self { me, admin, book, link, log, refusals: Seldom::default(), hosted: None, health: OwnHealth::default() }
     }
 
     /// Placement is hosted on this node.
     #[must_use]
     pub fn beside(self, hosted: Option<Placement<E>>) -> Self {
         Self { hosted, ..self }
+    }
+
+    /// Reports the stalls that `watch` detects.
+    #[must_use]
+    pub fn with_stall_watch(mut self, watch: StallWatch) -> Self {
+        self.health.stall = watch;
+        self
+    }
+
+    /// A handle by which the node reports its graceful shutdown.
+    pub fn shutdown_notice(&self) -> ShutdownNotice<E> {
+        let (me, raftstore) = (self.me.clone(), self.admin.raftstore().clone());
+        ShutdownNotice { me, raftstore, health: self.health.clone(), link: self.link.clone() }
     }
 
     /// Whether this node still has a part in placement's own region, which it must not leave by itself.
@@ -120,6 +147,12 @@ impl<E: Engine> Reporter<E> {
 
     /// Runs for ever: finds the leader, reports to it, and begins anew when that ends.
     pub async fn run(self) {
+        let hosted = self.hosted.iter().map(|hosted| hosted.raftstore().clone());
+        let raftstores = hosted.chain([self.admin.raftstore().clone()]).collect();
+        tokio::join!(self.keep_reporting(), self.health.watch_followers(raftstores));
+    }
+
+    async fn keep_reporting(&self) {
         let mut complained = false;
         loop {
             let ended = match self.connect().await {
@@ -196,15 +229,7 @@ impl<E: Engine> Reporter<E> {
             .map_err(|_| Status::deadline_exceeded("placement takes no heartbeats"))??
             .into_inner();
         tokio::spawn(StepRunner::new(admin, header.clone(), beats.downgrade(), log).run(steps));
-        Ok(Session {
-            leader,
-            client,
-            header,
-            beats,
-            reported: BTreeMap::new(),
-            store_load: StoreLoad::default(),
-            next_store_beat: Instant::now(),
-        })
+        Ok(Session { leader, header, beats, reported: BTreeMap::new() })
     }
 
     /// Placement does not take this store. Where it never will, the store's part in raft is over: what it promised is
@@ -225,43 +250,74 @@ impl<E: Engine> Reporter<E> {
         Status::failed_precondition(error.message)
     }
 
+    /// The store's heartbeats do not wait for those of its regions, which wait for the raft loops.
     async fn report(&self, session: &mut Session) -> Result<(), Status> {
+        let (mut client, header) = (session.leader.client(), session.header.clone());
+        let mut load = StoreLoad::default();
+        // Placement hears of the store before it decides anything about its regions.
+        self.report_store(&mut client, &header, &mut load, &self.health.report()).await?;
+        self.learn_stores(&mut client, &header).await?;
+        tokio::select! {
+            ended = self.keep_reporting_store(client, &header, load) => ended,
+            ended = self.keep_reporting_regions(session) => ended,
+        }
+    }
+
+    async fn keep_reporting_regions(&self, session: &mut Session) -> Result<(), Status> {
         let mut look = interval(LOOK);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             look.tick().await;
-            if Instant::now() >= session.next_store_beat {
-                session.next_store_beat = Instant::now() + STORE_EVERY;
-                self.report_store(session).await?;
-            }
             self.report_regions(session).await?;
         }
     }
 
-    async fn report_store(&self, session: &mut Session) -> Result<(), Status> {
-        let (capacity, available) = disk_space(&self.me.workdir);
+    async fn keep_reporting_store(
+        &self,
+        mut client: PdClient<Channel>,
+        header: &RequestHeader,
+        mut load: StoreLoad,
+    ) -> Result<(), Status> {
+        let (mut reported, mut reported_at, mut learnt_at) = (HealthReport::default(), Instant::now(), Instant::now());
+        loop {
+            tokio::time::sleep(LOOK).await;
+            let health = self.health.report();
+            if health != reported || reported_at.elapsed() >= HEARTBEAT_EVERY {
+                reported_at = Instant::now();
+                self.report_store(&mut client, header, &mut load, &health).await?;
+                reported = health;
+            }
+            if learnt_at.elapsed() >= STORE_EVERY {
+                learnt_at = Instant::now();
+                self.learn_stores(&mut client, header).await?;
+            }
+        }
+    }
+
+    async fn report_store(
+        &self,
+        client: &mut PdClient<Channel>,
+        header: &RequestHeader,
+        load: &mut StoreLoad,
+        health: &HealthReport,
+    ) -> Result<(), Status> {
         let regions = self.admin.raftstore().regions();
-        let mut stats = StoreStats {
-            store_id: self.me.store.id,
-            capacity,
-            available,
-            region_count: u32::try_from(regions.len()).unwrap_or(u32::MAX),
-            ..StoreStats::default()
-        };
-        if let Some(counted) = session.store_load.since_last(&regions, Instant::now(), unix_seconds()) {
+        let mut stats = self.me.stats(regions.len(), health);
+        if let Some(counted) = load.since_last(&regions, Instant::now(), unix_seconds()) {
             counted.add_to_stats(&mut stats);
         }
-        let request =
-            StoreHeartbeatRequest { header: Some(session.header.clone()), stats: Some(stats), ..Default::default() };
-        let late = |_| Status::deadline_exceeded("placement does not answer");
-        let answered = timeout(TIMEOUT, session.client.store_heartbeat(request)).await.map_err(late)??.into_inner();
-        if let Some(error) = answered.header.and_then(|header| header.error) {
-            return Err(Status::failed_precondition(error.message));
+        let request = StoreHeartbeatRequest { header: Some(header.clone()), stats: Some(stats), ..Default::default() };
+        let answered = timeout(TIMEOUT, client.store_heartbeat(request)).await.map_err(late)??.into_inner();
+        match answered.header.and_then(|header| header.error) {
+            Some(error) => Err(Status::failed_precondition(error.message)),
+            None => Ok(()),
         }
-        let request = GetAllStoresRequest { header: Some(session.header.clone()), exclude_tombstone_stores: true };
-        let response = timeout(TIMEOUT, session.client.get_all_stores(request)).await;
-        let stores = response.map_err(late)??.into_inner().stores;
-        self.learn(stores)
+    }
+
+    async fn learn_stores(&self, client: &mut PdClient<Channel>, header: &RequestHeader) -> Result<(), Status> {
+        let request = GetAllStoresRequest { header: Some(header.clone()), exclude_tombstone_stores: true };
+        let response = timeout(TIMEOUT, client.get_all_stores(request)).await;
+        self.learn(response.map_err(late)??.into_inner().stores)
     }
 
     /// Takes in where the stores of the cluster listen.
@@ -354,6 +410,10 @@ pub async fn beat<E: Engine>(
         approximate_keys: size.records,
         ..RegionHeartbeatRequest::default()
     }
+}
+
+fn late(_: tokio::time::error::Elapsed) -> Status {
+    Status::deadline_exceeded("placement does not answer")
 }
 
 fn unix_seconds() -> u64 {

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use nokv_engine::Engine;
+use nokv_placement::members::MEMBERS_MIN;
 use nokv_placement::state::{Command, Refusal, Reply, StoreRecord};
 use nokv_proto::metapb::{Cluster, Store, StoreState};
 use nokv_proto::pdpb::*;
@@ -50,7 +51,30 @@ impl<E: Engine> Placement<E> {
         refusal_in_header(cluster_id, self.decide(command).await)
     }
 
+    /// Refuses while placement's raft loop is stalled here: this node cannot know whether it still leads, and its
+    /// callers must look for the leader elsewhere.
+    pub(super) fn check_not_stalled(&self) -> Result<(), Status> {
+        let Some(stalled_for) = self.inner.stall.stalled_for() else { return Ok(()) };
+        let (store, seconds) = (self.raftstore().store_id(), stalled_for.as_secs());
+        Err(Status::unavailable(format!("store {store} has been stalled for {seconds} s; not leader of placement")))
+    }
+
+    /// The nodes at which clients find placement's leader: the voters first, then those that are about to vote.
     pub(super) async fn get_members(&self, _: GetMembersRequest) -> Result<GetMembersResponse, Status> {
+        let mut response = self.get_voters()?;
+        let listed: Vec<StoreId> = response.members.iter().map(|member| StoreId(member.member_id)).collect();
+        let mut future = self.future_members(&listed);
+        let me = StoreId(self.inner.store.id);
+        if listed.len() + future.len() < MEMBERS_MIN && !listed.contains(&me) && future.iter().all(|it| it.0 != me) {
+            future.push((me, self.inner.store.address.clone()));
+        }
+        response.members.extend(future.iter().map(|(store, address)| self.member(*store, address)));
+        Ok(response)
+    }
+
+    /// The members that vote. A node that is no member repeats the last list that it was given.
+    pub(super) fn get_voters(&self) -> Result<GetMembersResponse, Status> {
+        self.check_not_stalled()?;
         let cluster_id = self.cluster_id();
         let (members, leader) = self.members();
         if members.is_empty()
@@ -62,19 +86,7 @@ impl<E: Engine> Placement<E> {
         if cluster_id == 0 || leader.is_none() {
             return Err(Status::unavailable("placement has no leader at the moment"));
         }
-        // PD's Go client takes the URL whose scheme is its own; others take the first, and older ones of NoKV know no
-        // `https` there.
-        let schemes: &[&str] = match self.inner.link.tls().map(|tls| tls.mode()) {
-            None => &["http"],
-            Some(TlsMode::Accept) => &["http", "https"],
-            Some(TlsMode::Require) => &["https"],
-        };
-        let member = |store: &StoreId| {
-            let address = self.address(*store)?;
-            let urls: Vec<String> = schemes.iter().map(|scheme| format!("{scheme}://{address}")).collect();
-            let (name, peer_urls) = (format!("store-{store}"), urls.clone());
-            Some(Member { name, member_id: store.0, peer_urls, client_urls: urls, ..Member::default() })
-        };
+        let member = |store: &StoreId| Some(self.member(*store, &self.address(*store)?));
         let leader = leader.as_ref().and_then(member);
         Ok(GetMembersResponse {
             header: Some(header(cluster_id)),
@@ -83,6 +95,19 @@ impl<E: Engine> Placement<E> {
             leader,
             ..GetMembersResponse::default()
         })
+    }
+
+    fn member(&self, store: StoreId, address: &str) -> Member {
+        // PD's Go client takes the URL whose scheme is its own; others take the first, and older ones of NoKV know no
+        // `https` there.
+        let schemes: &[&str] = match self.inner.link.tls().map(|tls| tls.mode()) {
+            None => &["http"],
+            Some(TlsMode::Accept) => &["http", "https"],
+            Some(TlsMode::Require) => &["https"],
+        };
+        let urls: Vec<String> = schemes.iter().map(|scheme| format!("{scheme}://{address}")).collect();
+        let (name, peer_urls) = (format!("store-{store}"), urls.clone());
+        Member { name, member_id: store.0, peer_urls, client_urls: urls, ..Member::default() }
     }
 
     pub(super) async fn get_cluster_info(&self, _: GetClusterInfoRequest) -> Result<GetClusterInfoResponse, Status> {

@@ -29,6 +29,7 @@ impl<E: Engine> Placement<E> {
     /// Placement does not lead here, or is not begun.
     pub async fn store_heartbeat(&self, request: StoreHeartbeatRequest) -> Result<StoreHeartbeatResponse, Status> {
         let cluster_id = self.check_cluster(request.header.as_ref())?;
+        self.check_not_stalled()?;
         let stats = request.stats.unwrap_or_default();
         let id = StoreId(stats.store_id);
         let report = StoreReport {
@@ -45,6 +46,7 @@ impl<E: Engine> Placement<E> {
             let known = record.map(|record| record.store.node_state());
             if known.is_some() {
                 leader.scheduler.on_store(id, report, now_ms);
+                self.inner.health.lock().on_heartbeat(id, stats.network_slow_scores.into_iter().collect());
             }
             known
         })?;

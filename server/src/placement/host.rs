@@ -18,10 +18,12 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::PlacementError;
 use super::deadlocks::Deadlocks;
+use super::health::StoreHealth;
 use super::leader_loop::{Job, LeaderLoop};
 use super::leader_state::LeaderState;
 use super::machine::Machine;
 use super::pushes::Pushes;
+use crate::stall_watch::StallWatch;
 
 /// A store whose last word is older has something the matter with it, in milliseconds.
 const HEARD_MS: u64 = 10_000;
@@ -85,6 +87,10 @@ pub(super) struct Inner<E: Engine> {
     pub(super) user_holds: tokio::sync::Mutex<()>,
     /// When a client last polled the safe point here.
     pub(super) safe_point_polled: Mutex<Option<tokio::time::Instant>>,
+    /// Locked after `leader_state` where both are needed.
+    pub(super) health: Mutex<StoreHealth>,
+    /// Of placement's own raft loop.
+    pub(super) stall: StallWatch,
     pub(super) log: Logger,
     pub(super) machine: Machine,
     cluster_id: AtomicU64,
@@ -145,6 +151,8 @@ impl<E: Engine> Placement<E> {
             deadlocks: Deadlocks::default(),
             user_holds: tokio::sync::Mutex::default(),
             safe_point_polled: Mutex::default(),
+            health: Mutex::default(),
+            stall: StallWatch::default(),
             log,
             machine,
             cluster_id: AtomicU64::new(0),

@@ -14,6 +14,7 @@
 //! * `deadlocks.rs`: transactions of several stores that wait for each other.
 //! * `pushes.rs`: what is decided between heartbeats, sent at once.
 //! * `asked.rs`: regions that somebody wants split or spread. `members.rs`: who hosts placement.
+//! * `health.rs`: what is wrong with each store; `probes.rs`: whether it can be reached.
 //! * `lookups.rs`: where regions are; `found_regions.rs`: those of one answer, counted.
 //! * `peer_ids.rs`: ids that the leader has at hand. `timestamps.rs`: timestamps. `garbage.rs`: the safe point advances
 //!   by itself; `gc_states.rs`, `keyspace_safe_points.rs`: what newer clients ask of it; `holds.rs`: who holds it.
@@ -37,6 +38,7 @@ mod found_regions;
 mod garbage;
 mod gc_states;
 mod global_config;
+mod health;
 mod heartbeats;
 mod holds;
 mod host;
@@ -51,6 +53,7 @@ mod machine;
 mod members;
 mod pages;
 mod peer_ids;
+mod probes;
 mod pushes;
 mod services;
 mod stores_page;
@@ -63,6 +66,7 @@ mod wire;
 pub use error::PlacementError;
 pub use etcd::EtcdService;
 pub use garbage::keep_safe_point;
+pub(crate) use health::{SCORE_HEALTHY, SCORE_LAGGING, SCORE_STALLED, SCORE_UNRESPONSIVE};
 pub use host::{Deciding, Placement, PlacementOptions, StatedSetting, region_of};
 pub use inboxes::BothInboxes;
 pub use keyspaces::KeyspaceService;
@@ -72,6 +76,7 @@ pub use nokv_raftstore::PLACEMENT_REGION;
 #[cfg(test)]
 pub(crate) use pages::paths;
 pub(crate) use pages::{pages, unknown_path};
+pub use probes::keep_probing;
 pub use services::{DIRECTORY_HEADER, PdService, SchedulerService};
 pub use view::ViewService;
 

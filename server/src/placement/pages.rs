@@ -14,7 +14,7 @@ use axum::{Json, Router};
 use nokv_engine::Engine;
 use nokv_placement::regions::RegionInfo;
 use nokv_proto::metapb::Peer;
-use nokv_proto::pdpb::{GetMembersRequest, Member};
+use nokv_proto::pdpb::Member;
 use serde_json::{Value, json};
 
 use super::keyspace_pages::keyspace_pages;
@@ -109,7 +109,7 @@ async fn tso<E: Engine>(
 }
 
 async fn members<E: Engine>(State(placement): State<Placement<E>>) -> Response {
-    let Ok(response) = placement.get_members(GetMembersRequest::default()).await else {
+    let Ok(response) = placement.get_voters() else {
         return refuse(StatusCode::SERVICE_UNAVAILABLE, "placement has no leader at the moment");
     };
     let leader = response.leader.as_ref().map(member_json);
@@ -128,7 +128,7 @@ fn member_json(member: &Member) -> Value {
 }
 
 async fn health<E: Engine>(State(placement): State<Placement<E>>) -> Response {
-    let Ok(response) = placement.get_members(GetMembersRequest::default()).await else {
+    let Ok(response) = placement.get_voters() else {
         return refuse(StatusCode::SERVICE_UNAVAILABLE, "placement has no leader at the moment");
     };
     let (_, leader) = placement.members();

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use nokv_engine::Engine;
 use nokv_percolator::WaitFor;
 use nokv_placement::clock::ClockReading;
-use nokv_placement::regions::RegionInfo;
+use nokv_placement::regions::{RegionInfo, regions_not_spread};
 use nokv_placement::schedule::{Condition, Ended, Operator};
 use nokv_placement::state::{Command, HolderRecord, StoreRecord, seconds_left};
 use nokv_proto::nokvpb::placement_server::Placement as PlacementCalls;
@@ -22,16 +22,12 @@ use nokv_transport::tls::Peer;
 use tonic::{Request, Response, Status};
 
 use super::access::Followers;
+use super::health::{StoreHealth, Trouble};
 use super::leader_state::LeaderState;
 use super::{Placement, PlacementError};
 use crate::audit::AuditedChange;
 use crate::disk_space::default_reserve;
 use crate::service::{wait_from_wire, wait_to_wire};
-
-/// What the condition of a store is called of which a new leader has not heard yet.
-const NOT_HEARD_OF: &str = "not heard of yet";
-/// Two heartbeats, in milliseconds: by then a new leader has heard of every store that runs.
-const HEARD_BY_MS: u64 = 6_000;
 
 /// Placement under our own name.
 #[derive(Clone, Debug)]
@@ -54,12 +50,14 @@ impl<E: Engine> PlacementCalls for ViewService<E> {
         let request = request.into_inner();
         let cluster_id = self.0.check_cluster(Some(&header(request.cluster_id)))?;
         let ended_max = usize::try_from(request.ended_max).unwrap_or(usize::MAX);
+        self.0.check_not_stalled()?;
         let (members, leader) = self.0.members();
         let (now_ms, reading) = (self.0.now_ms(), self.0.reading());
         let mut view = self.0.look(|leader| {
             let holders = holders(leader, reading);
-            ViewResponse { holders, ..view(leader, now_ms, ended_max) }
+            ViewResponse { holders, ..view(leader, &self.0.inner.health.lock(), now_ms, ended_max) }
         })?;
+        view.problems.extend(self.0.members_problem().await);
         view.cluster_id = cluster_id;
         view.leader_store_id = leader.map_or(0, |leader| leader.0);
         view.member_store_ids = members.into_iter().map(|member| member.0).collect();
@@ -157,9 +155,10 @@ impl<E: Engine> ViewService<E> {
     }
 }
 
-fn view(leader: &mut LeaderState, now_ms: u64, ended_max: usize) -> ViewResponse {
+fn view(leader: &LeaderState, health: &StoreHealth, now_ms: u64, ended_max: usize) -> ViewResponse {
     let state = &leader.state;
-    let stores: Vec<StoreView> = state.stores().map(|record| store(leader, record, now_ms)).collect();
+    let (stores, troubles): (Vec<StoreView>, Vec<Option<String>>) =
+        state.stores().map(|record| store(leader, health, record, now_ms)).unzip();
     let wanted = usize::try_from(state.settings().replicas).unwrap_or(usize::MAX).min(state.stores_up().count());
     let regions = state.regions();
     let without_leader = regions.iter().filter(|info| info.leader.is_none()).count() as u64;
@@ -180,7 +179,10 @@ fn view(leader: &mut LeaderState, now_ms: u64, ended_max: usize) -> ViewResponse
         stores,
         ..ViewResponse::default()
     };
-    view.problems = problems(&view, gap(regions.iter()));
+    view.problems = troubles.into_iter().flatten().chain(problems(&view, gap(regions.iter()))).collect();
+    if let (uneven @ 1.., Some(label)) = (regions_not_spread(state), state.settings().location_labels.first()) {
+        view.problems.push(format!("{uneven} regions are not evenly spread by the label {label} yet"));
+    }
     view
 }
 
@@ -203,23 +205,30 @@ fn counts(leader: &LeaderState) -> Vec<OperatorCount> {
     leader.scheduler.counts().iter().map(count).collect()
 }
 
-fn store(leader: &LeaderState, record: &StoreRecord, now_ms: u64) -> StoreView {
+/// A store, and its problem if it has one.
+fn store(leader: &LeaderState, health: &StoreHealth, record: &StoreRecord, now_ms: u64) -> (StoreView, Option<String>) {
     let id = record.id();
     let last = leader.scheduler.last_word(id, now_ms);
     let sums = leader.state.regions().on_store(id);
     let (drain_left, drain_from) = leader.state.drain_progress(id).unwrap_or_default();
-    let condition = match leader.scheduler.condition(&leader.state, id, now_ms) {
-        Condition::Up if last.is_none() => NOT_HEARD_OF,
-        Condition::Up => "well",
-        Condition::Disconnected => "silent",
-        Condition::Down => "down",
-        Condition::Removing => "leaving",
-        Condition::Tombstone => "gone",
+    let heartbeat_age_ms = leader.scheduler.heartbeat_age_ms(id, now_ms);
+    let trouble = health.trouble(&leader.scheduler, id, now_ms);
+    let disconnected = Some(Trouble::Disconnected(heartbeat_age_ms));
+    let (condition, trouble) = match (leader.scheduler.condition(&leader.state, id, now_ms), trouble) {
+        (Condition::Tombstone, _) => ("gone", None),
+        (Condition::Down, _) => ("down", disconnected),
+        (Condition::Disconnected, _) => ("silent", disconnected),
+        // Stores are often removed because they are dead; the progress of the removal stays visible.
+        (Condition::Removing, trouble @ (None | Some(Trouble::NotHeardOf(_) | Trouble::Disconnected(_)))) => {
+            ("leaving", trouble)
+        }
+        (_, Some(trouble)) => (trouble.state(), Some(trouble)),
+        (_, None) => ("well", None),
     };
-    StoreView {
+    let view = StoreView {
         store: Some(record.store.clone()),
         condition: condition.to_owned(),
-        heartbeat_age_ms: leader.scheduler.heartbeat_age_ms(id, now_ms),
+        heartbeat_age_ms,
         capacity_bytes: last.map_or(0, |(report, _)| report.capacity_bytes),
         available_bytes: last.map_or(0, |(report, _)| report.available_bytes),
         peers: sums.peers() as u64,
@@ -232,7 +241,8 @@ fn store(leader: &LeaderState, record: &StoreRecord, now_ms: u64) -> StoreView {
         cost: sums.cost,
         read_bytes: sums.read_bytes,
         lookups: sums.lookups,
-    }
+    };
+    (view, trouble.map(|trouble| trouble.describe(id, condition)))
 }
 
 fn operator(operator: &Operator, now_ms: u64) -> OperatorView {
@@ -270,17 +280,6 @@ fn problems(view: &ViewResponse, gap: bool) -> Vec<String> {
     let mut problems = Vec::new();
     for store in &view.stores {
         let id = store.store.as_ref().map_or(0, |store| store.id);
-        if matches!(store.condition.as_str(), "silent" | "down") {
-            problems.push(format!(
-                "store {id} is {}: not heard of for {} s",
-                store.condition,
-                store.heartbeat_age_ms / 1_000
-            ));
-        }
-        if store.condition == NOT_HEARD_OF && store.heartbeat_age_ms >= HEARD_BY_MS {
-            let seconds = store.heartbeat_age_ms / 1_000;
-            problems.push(format!("store {id} has not reported since placement's leader began, {seconds} s ago"));
-        }
         if store.available_bytes < default_reserve(store.capacity_bytes) {
             problems.push(format!("store {id}: its disk is almost full"));
         }
@@ -295,25 +294,4 @@ fn problems(view: &ViewResponse, gap: bool) -> Vec<String> {
         problems.push("there are keys of which no region has been heard".to_owned());
     }
     problems
-}
-
-#[cfg(test)]
-mod tests {
-    use nokv_proto::metapb::Store;
-
-    use super::*;
-
-    #[test]
-    fn a_store_that_a_new_leader_does_not_hear_of_is_named() {
-        let store = |id, condition: &str, heartbeat_age_ms| {
-            let store = Some(Store { id, ..Store::default() });
-            StoreView { store, condition: condition.to_owned(), heartbeat_age_ms, ..StoreView::default() }
-        };
-        let stores = |heartbeat_age_ms| vec![store(1, "well", 100), store(2, NOT_HEARD_OF, heartbeat_age_ms)];
-        let of = |heartbeat_age_ms| {
-            problems(&ViewResponse { stores: stores(heartbeat_age_ms), ..ViewResponse::default() }, false)
-        };
-        assert_eq!(of(9_500), ["store 2 has not reported since placement's leader began, 9 s ago"]);
-        assert!(of(100).is_empty(), "it has hardly had the time");
-    }
 }

@@ -1,6 +1,6 @@
 //! The status port: what operators and their tools read, over HTTP. It only looks, and never changes anything.
 //!
-//! `GET /health` (200, or 503 while stopping), `/status` (JSON), `/metrics` (prometheus text), `/config` (for TiKV's
+//! `GET /health` (503 while stopping or stalled), `/status` (JSON), `/metrics` (prometheus text), `/config` (for TiKV's
 //! tools), `/digest?region=ID` (reads the whole region: one number for its bytes at an applied index). The larger ones
 //! have files of their own; what they share is in `pages.rs`, and what each metric means in `help.rs`.
 

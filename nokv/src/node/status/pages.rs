@@ -14,6 +14,7 @@ use nokv_server::auto_split::AutoSplitState;
 use nokv_server::executor::Executor;
 use nokv_server::gc_worker::GcMetrics;
 use nokv_server::service::Calls;
+use nokv_server::stall_watch::StallWatch;
 use nokv_transport::grpc::GrpcNetwork;
 use prometheus::{IntCounter, Registry};
 use tokio::sync::watch;
@@ -26,6 +27,7 @@ pub(in crate::node) struct Pages<E: Engine> {
     pub(super) address: SocketAddr,
     stopping: watch::Receiver<bool>,
     pub(super) auto_split: AutoSplitState,
+    stall: StallWatch,
 }
 
 impl<E: Engine> Pages<E> {
@@ -36,7 +38,7 @@ impl<E: Engine> Pages<E> {
         calls: &Calls,
         gc: &GcMetrics,
         address: SocketAddr,
-        stopping: watch::Receiver<bool>,
+        (stopping, stall): (watch::Receiver<bool>, StallWatch),
         auto_split: AutoSplitState,
     ) -> Self {
         let registry = Registry::new();
@@ -45,7 +47,7 @@ impl<E: Engine> Pages<E> {
         for collector in collectors {
             registry.register(collector).expect("names and labels are constant and differ from each other");
         }
-        Self { executor, network, registry, address, stopping, auto_split }
+        Self { executor, network, registry, address, stopping, auto_split, stall }
     }
 
     /// Shows one more counter among the metrics.
@@ -63,6 +65,7 @@ impl<E: Engine> Clone for Pages<E> {
             address: self.address,
             stopping: self.stopping.clone(),
             auto_split: self.auto_split,
+            stall: self.stall.clone(),
         }
     }
 }
@@ -76,6 +79,10 @@ impl<E: Engine> fmt::Debug for Pages<E> {
 pub(super) async fn health(State(pages): State<Pages<RocksEngine>>) -> Response {
     if *pages.stopping.borrow() {
         return (StatusCode::SERVICE_UNAVAILABLE, Json(serde_json::json!({ "status": "stopping" }))).into_response();
+    }
+    if let Some(stalled_for) = pages.stall.stalled_for() {
+        let body = serde_json::json!({ "status": "stalled", "stalled_ms": stalled_for.as_millis() });
+        return (StatusCode::SERVICE_UNAVAILABLE, Json(body)).into_response();
     }
     Json(serde_json::json!({ "status": "ok" })).into_response()
 }

@@ -1,0 +1,61 @@
+//! The part of a store's heartbeat that is about health: whether the node is shutting down or stalled, and which other
+//! stores fail its Raft leaders. `placement/health.rs` reads it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use nokv_engine::Engine;
+use nokv_proto::pdpb::StoreStats;
+use nokv_raftstore::Raftstore;
+use parking_lot::Mutex;
+use tokio::time::sleep;
+
+use super::followers::{FollowerWatch, Scores};
+use crate::placement::{SCORE_HEALTHY, SCORE_STALLED};
+use crate::stall_watch::StallWatch;
+
+/// Interval between two checks of the followers.
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+
+/// Health of this node at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct HealthReport {
+    is_stopping: bool,
+    is_stalled: bool,
+    followers: Scores,
+}
+
+impl HealthReport {
+    pub(super) fn add_to_stats(&self, stats: &mut StoreStats) {
+        stats.is_stopping = self.is_stopping;
+        stats.slow_score = if self.is_stalled { SCORE_STALLED } else { SCORE_HEALTHY };
+        stats.network_slow_scores = self.followers.clone().into_iter().collect();
+    }
+}
+
+/// Health of this node. Clones share one state.
+#[derive(Clone, Debug, Default)]
+pub(super) struct OwnHealth {
+    pub(super) stall: StallWatch,
+    report: Arc<Mutex<HealthReport>>,
+}
+
+impl OwnHealth {
+    pub(super) fn report(&self) -> HealthReport {
+        HealthReport { is_stalled: self.stall.stalled_for().is_some(), ..self.report.lock().clone() }
+    }
+
+    pub(super) fn begin_shutdown(&self) {
+        self.report.lock().is_stopping = true;
+    }
+
+    /// Checks the followers of `raftstores` until it is dropped.
+    pub(super) async fn watch_followers<E: Engine>(&self, raftstores: Vec<Raftstore<E>>) {
+        let mut watch = FollowerWatch::default();
+        loop {
+            sleep(CHECK_EVERY).await;
+            let followers = watch.check(&raftstores).await;
+            self.report.lock().followers = followers;
+        }
+    }
+}

@@ -37,7 +37,11 @@ const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// What a search says that did not come to its end.
 const ENDED: &str = "the search for placement's leader was broken off";
 /// Interval at which the leader is asked for the members.
-const REFRESH: Duration = Duration::from_secs(5);
+const REFRESH: Duration = Duration::from_secs(3);
+/// The same while fewer than [`MEMBERS_ENOUGH`] are known. A growing cluster needs two seconds from the moment it lists
+/// a second node until it can lose the first.
+const REFRESH_FEW: Duration = Duration::from_secs(1);
+const MEMBERS_ENOUGH: usize = 3;
 
 /// Link to placement's leader. Cheap to clone; clones share the result of the search.
 #[derive(Clone, Debug)]
@@ -307,29 +311,41 @@ async fn search(link: Weak<Mutex<Known>>) -> Result<PlacementLeader, Status> {
     Ok(leader)
 }
 
-/// Refreshes the members from the leader, as long as the link is in use.
-async fn keep_new(known: Weak<Mutex<Known>>) {
+/// Refreshes the members, as long as the link is in use.
+async fn keep_new(link: Weak<Mutex<Known>>) {
+    let mut has_failed = false;
     loop {
-        sleep(REFRESH).await;
-        let Some(leader) = known.upgrade().map(|known| known.lock().leader.clone()) else { return };
-        let Some(leader) = leader else { continue };
-        let Ok(Ok(answer)) = timeout(QUESTION_MAX, leader.client().get_members(GetMembersRequest::default())).await
-        else {
-            // If it is no leader any more, whoever needs one finds out.
-            continue;
-        };
-        let answer = answer.into_inner();
-        let Some((address, cluster_id)) = leader_url(&answer) else { continue };
-        let Some(known) = known.upgrade() else { return };
+        let Some(are_few) = link.upgrade().map(|known| known.lock().members.len() < MEMBERS_ENOUGH) else { return };
+        sleep(if are_few && !has_failed { REFRESH_FEW } else { REFRESH }).await;
+        let answer = current_members(&link).await;
+        let Some(known) = link.upgrade() else { return };
         let mut known = known.lock();
-        if cluster_id != known.cluster_id {
-            continue;
-        }
+        let leader = answer.as_ref().and_then(leader_url).filter(|(_, cluster_id)| *cluster_id == known.cluster_id);
+        has_failed = leader.is_none();
+        let (Some(answer), Some((address, _))) = (answer, leader) else { continue };
         known.take_in(answer);
         if known.leader.as_ref().is_some_and(|kept| *kept.address != *address) {
             known.leader = None;
         }
     }
+}
+
+/// The members according to the leader or, if that is unknown or does not answer, to any known node: an idle client has
+/// to follow them, too.
+async fn current_members(link: &Weak<Mutex<Known>>) -> Option<GetMembersResponse> {
+    let (leader, addresses, cluster_id, tls) = {
+        let link = link.upgrade()?;
+        let known = link.lock();
+        (known.leader.clone(), known.addresses(), known.cluster_id, known.tls.clone())
+    };
+    if let Some(leader) = leader {
+        match timeout(QUESTION_MAX, leader.client().get_members(GetMembersRequest::default())).await {
+            Ok(Ok(answer)) => return Some(answer.into_inner()),
+            Ok(Err(status)) if !may_have_moved(&status) => return None,
+            _ => {}
+        }
+    }
+    ask_all(&addresses, cluster_id, tls.as_ref()).await.ok()
 }
 
 /// True if another node may serve the request that this one does not.

@@ -21,6 +21,7 @@ use tonic::{Code, Status};
 use super::connect::StoreArgs;
 use super::exit::{Exit, Failure};
 use super::find_args::not_served;
+use super::stop_verdict::Replicas;
 
 /// The pause between two looks at a cluster that is busy with something.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -97,14 +98,19 @@ fn epoch(sighting: &Sighting) -> (u64, u64) {
 impl ClusterAdmin {
     /// The stores of a topology file. Nothing is dialled yet.
     pub(super) fn new(topology: &Topology, args: StoreArgs, tls: Option<&Tls>) -> Result<Self, Failure> {
+        let stores = topology.stores.iter();
+        Self::at(stores.map(|it| (it.store_id.0, it.advertised(args.scope.into()).to_string())).collect(), args, tls)
+    }
+
+    /// The stores at these addresses, by id. Nothing is dialled yet.
+    pub(super) fn at(addresses: BTreeMap<u64, String>, args: StoreArgs, tls: Option<&Tls>) -> Result<Self, Failure> {
         let answer_max = ANSWER_MAX.min(Duration::from_secs(args.timeout));
-        let stores = topology.stores.iter().map(|store| {
-            let address = store.advertised(args.scope.into());
+        let stores = addresses.into_iter().map(|(id, address)| {
             let endpoint = Endpoint::from_shared(format!("http://{address}"))
-                .map_err(|error| Failure::error(format!("store {}: {address}: {error}", store.store_id)))?;
+                .map_err(|error| Failure::error(format!("store {id}: {address}: {error}")))?;
             let channel = buffered::connect_lazy(&endpoint, answer_max, tls);
             let client = AdminClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
-            Ok((store.store_id.0, Store { client }))
+            Ok((id, Store { client }))
         });
         Ok(Self { stores: stores.collect::<Result<_, Failure>>()?, answer_max })
     }
@@ -140,21 +146,33 @@ impl ClusterAdmin {
     /// # Errors
     /// As [`ClusterAdmin::look`].
     pub(super) async fn all_regions(&self) -> Result<Vec<metapb::Region>, Failure> {
-        let answers = join_all(self.stores.iter().map(|(id, store)| self.all_of(*id, store))).await;
-        Ok(answers.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect())
+        let replicas = self.replicas().await?.into_values().flat_map(BTreeMap::into_values);
+        Ok(replicas.filter_map(|replica| replica.region).collect())
     }
 
-    async fn all_of(&self, id: u64, store: &Store) -> Result<Vec<metapb::Region>, Failure> {
-        let mut found: Vec<metapb::Region> = Vec::new();
-        loop {
-            let after_region_id = found.last().map_or(0, |region| region.id);
-            let request = RegionsRequest { region_id: 0, after_region_id };
-            let (regions, more) = match self.ask(id, store, request).await.1 {
-                Ok(answer) => answer,
+    /// All replicas of each store that answers.
+    ///
+    /// # Errors
+    /// As [`ClusterAdmin::look`].
+    pub(super) async fn replicas(&self) -> Result<Replicas, Failure> {
+        let answers = join_all(self.stores.iter().map(|(id, store)| self.all_of(*id, store))).await;
+        let mut replicas = Replicas::new();
+        for (id, answer) in self.stores.keys().zip(answers) {
+            match answer {
+                Ok(found) => drop(replicas.insert(*id, found)),
                 Err(status) if PlacementLink::is_refused(&status) => return Err(not_served(&status)),
-                Err(_) => return Ok(found),
-            };
-            found.extend(regions.into_iter().filter_map(|said| said.region));
+                Err(_) => {}
+            }
+        }
+        Ok(replicas)
+    }
+
+    async fn all_of(&self, id: u64, store: &Store) -> Result<BTreeMap<u64, RegionOnStore>, Status> {
+        let mut found = BTreeMap::new();
+        loop {
+            let after_region_id = found.keys().next_back().copied().unwrap_or(0);
+            let (regions, more) = self.ask(id, store, RegionsRequest { region_id: 0, after_region_id }).await.1?;
+            found.extend(regions.into_iter().filter_map(|said| Some((said.region.as_ref()?.id, said))));
             if !more {
                 return Ok(found);
             }

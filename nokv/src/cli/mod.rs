@@ -16,6 +16,7 @@
 //! * `find_args.rs`, `placement_calls.rs`: a cluster by one address; what its placement is asked.
 //!   `cluster_command.rs`, `store_command.rs`, `operator_command.rs`, `snapshot_command.rs`,
 //!   `keyspace_command.rs` (with `keyspace_calls.rs`): the commands that do.
+//! * `can_stop.rs`, `stop_verdict.rs`: whether a store can be stopped safely; the evidence, and the decision.
 //! * `moment.rs`: `--at`, ages and dates. `gc_command.rs`: the safe point of garbage collection.
 //! * `role_command.rs`, `user_command.rs`, `token_command.rs`, `auth_command.rs`: who may do what;
 //!   `access_calls.rs`: how placement is asked for it, and how it is changed.
@@ -27,6 +28,7 @@ mod access_calls;
 mod args;
 mod auth_command;
 mod bench_command;
+mod can_stop;
 mod cert_command;
 mod client_failure;
 mod cluster_admin;
@@ -57,6 +59,7 @@ mod runtime;
 mod serve_command;
 mod signals;
 mod snapshot_command;
+mod stop_verdict;
 mod store_command;
 mod table;
 mod token_command;

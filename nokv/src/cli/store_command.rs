@@ -1,4 +1,4 @@
-//! `nokv store list|show|remove|cancel-remove`: the stores of a cluster, through its placement.
+//! `nokv store list|show|can-stop|remove|cancel-remove`: the stores of a cluster, through its placement.
 //! Removing one is a request to placement, which moves the data; `--wait` watches it.
 
 use std::fmt;
@@ -9,6 +9,7 @@ use nokv_proto::nokvpb::{StoreView, ViewResponse};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
+use super::can_stop::{self, CanStopArgs};
 use super::connect::block_on;
 use super::exit::{Answer, Failure};
 use super::placement_calls::{mib, said};
@@ -33,6 +34,8 @@ pub(super) enum StoreCommand {
     List(ListArgs),
     /// One store
     Show(OneArgs),
+    /// Check that every region and placement keep a quorum if this store is stopped; exit code 1 if they do not
+    CanStop(CanStopArgs),
     /// Have a store leave: its replicas are moved to the others, then its id is never used again
     Remove(RemoveArgs),
     /// Have a store that was to leave stay
@@ -71,6 +74,7 @@ impl StoreCommandArgs {
         match &self.command {
             StoreCommand::List(args) => args.cluster.output.json,
             StoreCommand::Show(args) | StoreCommand::CancelRemove(args) => args.cluster.output.json,
+            StoreCommand::CanStop(args) => args.cluster.output.json,
             StoreCommand::Remove(args) => args.one.cluster.output.json,
         }
     }
@@ -80,6 +84,7 @@ pub(super) fn run(args: &StoreCommandArgs) -> Result<Answer, Failure> {
     match &args.command {
         StoreCommand::List(args) => block_on(list(args))?,
         StoreCommand::Show(args) => block_on(show(args))?,
+        StoreCommand::CanStop(args) => block_on(can_stop::run(args))?,
         StoreCommand::Remove(args) => block_on(remove(args))?,
         StoreCommand::CancelRemove(args) => block_on(cancel_remove(args))?,
     }

@@ -38,6 +38,7 @@
 //! | [`invariants`] | invariants at every moment, checked from outside; one file a rule |
 //! | [`mutations`] | mistakes switched on in the code under test, and the seeds until they are found |
 //! | [`placement_world`] | placement, in a world of its own: its settings, and the two reckoned up as one |
+//! | [`zones`] | scenarios that lose whole zones and every minority, while placement's members move |
 //! | [`random`], [`trace`], [`cli`] | the seed's streams; the record of a run; the command line |
 //!
 //! Invariants: no thread, clock or random source but the seed's within a run (tokio's current-thread runtime with
@@ -64,3 +65,4 @@ pub mod scenario;
 pub mod trace;
 pub mod workloads;
 pub mod world;
+pub mod zones;

@@ -24,7 +24,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 53] = [
+pub const MUTATIONS: [Mutation; 55] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::FORGET_VOTE, "raftstore: ready", 60),
@@ -70,6 +70,8 @@ pub const MUTATIONS: [Mutation; 53] = [
     mutation(failpoint::BEGIN_AT_NEW_LEADERS_CLOCK, "server: placement", 200),
     mutation(failpoint::RAISE_BOUND_BEFORE_DURABLE, "server: placement", 400),
     mutation(failpoint::GRANT_TIMESTAMPS_UNASKED, "server: placement", 400),
+    mutation(failpoint::OVERLOOK_MEMBERS_LABELS, "placement: members", 50),
+    mutation(failpoint::KEEP_THREE_MEMBERS, "placement: members", 50),
     mutation(failpoint::ADMIT_ANY_CALLER, "server: belonging", 200),
     mutation(failpoint::COMMIT_TS_BEFORE_PREWRITE, "client: two_phase", 40),
     mutation(failpoint::CALL_UNKNOWN_COMMITS_FAILED, "client: commit", 200),
@@ -116,6 +118,7 @@ pub fn find(mutation: &Mutation, seconds: u64) -> Option<(u64, String)> {
     let found = (0..mutation.within_seeds).find_map(|seed| {
         let scenario = match mutation.place {
             "server: placement" => Scenario::of(&WITH_PLACEMENT, seed),
+            "placement: members" => Scenario::of(&crate::zones::scenarios(), seed),
             "server: lock waits" => Scenario::of(&LOCKING, seed),
             "server: belonging" => Scenario::of(&STRANGE, seed),
             place if place.starts_with("client-go") => Scenario::of(&GO_CLIENTS, seed),

@@ -13,8 +13,9 @@ use nokv_transport::StoreId;
 use crate::random::Random;
 use crate::run::{RunOptions, regions, with_early_compaction};
 use crate::world::{World, WorldOptions};
+use crate::zones::Layout;
 
-/// Number of nodes that host it.
+/// Number of nodes that host it, in scenarios without zones.
 const HOSTS: u64 = 3;
 /// Sets its seed apart from that of the data's world.
 const SALT: u64 = 0x706c_6163_656d_656e;
@@ -25,10 +26,12 @@ pub fn world(options: &RunOptions) -> Arc<World> {
     let mut random = Random::new(seed, options.scenario.name);
     let config = Config { log_entries_slack: random.between(4, 200), ..Config::default() };
     let config = if random.chance(500) { with_early_compaction(config, &mut random) } else { config };
-    let members = (1..=HOSTS).map(StoreId).collect();
+    let layout = Layout::of(&options.scenario);
+    let members = layout.map_or_else(|| (1..=HOSTS).map(StoreId).collect(), |it| it.first_members(&mut random));
+    let settings = layout.iter().fold(settings(options, &mut random), |settings, layout| layout.settings(settings));
     let world = World::new(WorldOptions {
         seed,
-        stores: HOSTS,
+        stores: if layout.is_some() { options.scenario.stores } else { HOSTS },
         spares: 0,
         separate_log: false,
         regions: vec![region_of(&members)],
@@ -42,11 +45,12 @@ pub fn world(options: &RunOptions) -> Arc<World> {
             highest_id: regions(&options.scenario).iter().flat_map(|it| &it.peers).map(|it| it.id).max().unwrap_or(0),
             cluster_id: 0,
             directory: 0,
-            settings: settings(options, &mut random),
+            settings,
             stated: Vec::new(),
             timestamps_from_ms: 0,
         }),
     });
+    world.set_layout(layout);
     tokio::spawn(world.clone().deliver());
     world
 }

@@ -18,6 +18,7 @@ use crate::scenario::Scenario;
 use crate::trace::Sink;
 use crate::workloads::{Actor, Workloads, connect, watch_waiters};
 use crate::world::{Node, World, WorldOptions};
+use crate::zones::{self, Layout};
 
 /// Virtual time within which every region has a leader, at first and after all faults have ended.
 const LEADERS_WITHIN: Duration = Duration::from_secs(10);
@@ -115,6 +116,7 @@ pub fn run(options: &RunOptions) -> Report {
         let mut random = Random::new(options.seed, options.scenario.name);
         let placement = options.scenario.placement.then(|| placement_world::world(options));
         let world = World::new(WorldOptions { placement: placement.clone(), ..world_options(options, &mut random) });
+        world.set_layout(Layout::of(&options.scenario));
         tokio::spawn(world.clone().deliver());
         let violation = tokio::select! {
             biased;
@@ -260,6 +262,7 @@ async fn phases(world: &Arc<World>, options: &RunOptions, random: &mut Random) -
         tokio::spawn(mend(world.clone()));
     }
     within(LEADERS_WITHIN, "every region has a leader again", || leaders(world)).await?;
+    zones::lose_each(world).await?;
     workloads.stopping.store(true, Ordering::Relaxed);
     let answers = async {
         for actor in actors {

@@ -305,7 +305,13 @@ const TURNS: u64 = 8;
 impl Scenario {
     /// All of them.
     pub fn all() -> impl Iterator<Item = Scenario> {
-        SCENARIOS.into_iter().chain(WITH_PLACEMENT).chain(STRANGE).chain(LOCKING).chain(GO_CLIENTS)
+        SCENARIOS
+            .into_iter()
+            .chain(WITH_PLACEMENT)
+            .chain(STRANGE)
+            .chain(LOCKING)
+            .chain(GO_CLIENTS)
+            .chain(crate::zones::scenarios())
     }
 
     /// True for those of [`GO_CLIENTS`].

@@ -40,6 +40,7 @@ use crate::checkers::Moment;
 use crate::invariants::Invariants;
 use crate::random::Random;
 use crate::trace::{Sink, Trace};
+use crate::zones::Layout;
 
 pub use atlas::{Atlas, Merge, have_same_members, is_quorum, merge_of};
 pub use clock::SimClock;
@@ -122,6 +123,7 @@ pub struct World {
     /// Requests to merge that are not known to be refused, by what they ask for.
     merges_open: Mutex<BTreeMap<Merge, u64>>,
     ids: AtomicU64,
+    layout: Mutex<Option<Layout>>,
     /// The highest safe point that somebody wanted.
     safe_point: AtomicU64,
     begin: Instant,
@@ -184,6 +186,7 @@ impl World {
             members_change: tokio::sync::Mutex::default(),
             merges_open: Mutex::default(),
             ids: AtomicU64::new(FIRST_NEW_ID),
+            layout: Mutex::default(),
             safe_point: AtomicU64::new(0),
             counts: Counts::default(),
             begin,
@@ -196,6 +199,16 @@ impl World {
             random: Mutex::new(random),
             options,
         })
+    }
+
+    /// Puts the stores into zones; to be called before they start.
+    pub fn set_layout(&self, layout: Option<Layout>) {
+        *self.layout.lock() = layout;
+    }
+
+    /// The zones of the stores, if they have any.
+    pub fn layout(&self) -> Option<Layout> {
+        *self.layout.lock()
     }
 
     /// Virtual time since the run began.

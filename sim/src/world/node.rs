@@ -23,7 +23,7 @@ use nokv_raftstore::{
 use nokv_server::admin::RegionAdmin;
 use nokv_server::executor::{Executor, ExecutorOptions};
 use nokv_server::gc_worker::{GcOptions, GcWorker};
-use nokv_server::placement::{Deciding, Machine, Placement, PlacementOptions};
+use nokv_server::placement::{Deciding, Machine, Placement, PlacementOptions, keep_members};
 use nokv_server::resolved_ts_worker::ResolvedTsWorker;
 use nokv_server::service::{Calls, TikvService, TinyKvService};
 use nokv_transport::grpc::{GrpcNetwork, GrpcOptions};
@@ -198,6 +198,9 @@ impl Node {
         if let Some(deciding) = deciding {
             let failing = world.clone();
             self.spawn(world, deciding.run(Arc::new(move |error| failing.store_failed(store, &error))));
+            if let (Some(placement), Some(_)) = (&self.placement, world.layout()) {
+                self.spawn(world, keep_members(placement.clone()));
+            }
             return;
         }
         if let Some(way) = PlacementWay::new(world, u64::MAX / 2 - store.0) {
@@ -280,7 +283,7 @@ fn host(
         version: env!("CARGO_PKG_VERSION").to_owned(),
         ..StoreSelf::default()
     };
-    // It is asked nothing here: each host is a member, and knows the others.
+    // It is asked nothing here: clients reach the hosts through `PlacementWay`.
     let link = PlacementLink::new([]);
     Placement::over(handle.clone(), store, options.clone(), (AddressBook::new(), link), machine, logger)
 }

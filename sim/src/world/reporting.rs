@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use nokv_engine::MemoryEngine;
 use nokv_placement::state::Command;
-use nokv_proto::metapb::Store;
+use nokv_proto::metapb::{Store, StoreLabel};
 use nokv_proto::pdpb::{RegionHeartbeatResponse, RequestHeader, StoreHeartbeatRequest, StoreStats};
 use nokv_raftstore::{MergeRequest, RegionExt as _, RegionId, Role};
 use nokv_server::admin::RegionAdmin;
-use nokv_server::placement::{PlacementError, beat, execute};
+use nokv_server::placement::{HOSTS_LABEL, PlacementError, beat, execute};
 
 use super::{Node, PlacementWay, World};
+use crate::zones::ZONE_LABEL;
 
 /// Interval of the reports of regions.
 const LOOK: Duration = Duration::from_millis(250);
@@ -51,8 +52,11 @@ impl Reporting {
 
     async fn register(&self) -> bool {
         let id = self.node.store.0;
+        let label = |key: &str, value: String| StoreLabel { key: key.to_owned(), value };
+        let labels = |zone: char| vec![label(ZONE_LABEL, zone.to_string()), label(HOSTS_LABEL, "yes".to_owned())];
         let store = Store {
             id,
+            labels: self.world.layout().and_then(|layout| layout.zone(self.node.store)).map(labels).unwrap_or_default(),
             address: format!("store-{id}:1"),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             ..Store::default()

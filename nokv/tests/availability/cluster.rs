@@ -77,9 +77,7 @@ impl Cluster {
     pub fn kill(&mut self, store: usize) {
         let node = &mut self.nodes[store - 1];
         if let Some(mut child) = node.child.take() {
-            // It may have ended already.
-            let _ = child.kill();
-            let _ = child.wait();
+            process::end(&mut child);
         }
         node.proxy.forget_target();
     }

@@ -4,21 +4,34 @@
 /// The crate's result.
 pub type Result<T> = std::result::Result<T, Error>;
 
+/// What to do about a node's damaged directory. It must be safe if there is no other copy of the data.
+const DAMAGE_ADVICE: &str = "keep the directory: it may hold the only copy. If other stores have replicas of all its \
+                             regions, move it aside and start the node on an empty one with --join; otherwise save the \
+                             data with `nokv db export` (see \"Damaged files\" in docs/operations.md)";
+
+/// An I/O error with the advice that fits its cause.
+fn explain_disk(cause: &str) -> String {
+    if cause.contains("Too many open files") {
+        return format!("{cause}; raise the limit of open files (ulimit -n, LimitNOFILE), and start the node again");
+    }
+    format!("disk failed: {cause}; stop this node, repair the disk or free space, and start it again")
+}
+
 /// An error of the engine.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The disk or file system failed (full, I/O error, failed sync). The engine accepts no further writes:
     /// stop the node loudly; on a sound disk it resumes from its last synced state.
-    #[error("engine: disk failed: {0}; stop this node, mend the disk or free space, and start it again")]
+    #[error("engine: {}", explain_disk(.0))]
     Disk(String),
     /// Bytes do not decode: a corrupt or foreign record. Stop; never skip the record.
-    #[error("engine: corrupt {what}; delete this store's directory, start it again and refill it from its replicas")]
+    #[error("engine: corrupt {what}; {DAMAGE_ADVICE}")]
     Corrupt {
         /// The record.
         what: &'static str,
     },
     /// A file of the engine fails its checksum or is missing. Stop, as for [`Error::Corrupt`]; the text names the file.
-    #[error("engine: corrupt file: {0}; delete this store's directory, start it again and refill it from its replicas")]
+    #[error("engine: corrupt file: {0}; {DAMAGE_ADVICE}")]
     CorruptFile(String),
     /// The directory is open already, in another process or in this one: close it there first.
     #[error("engine: cannot open {path}: in use by another process ({reason})")]

@@ -26,6 +26,7 @@
 //! | `shared_raft_log.rs`, `separate_raft_log.rs` | the log in the data engine, and in one of its own |
 //! | `file_log/` | [`FileRaftLog`]: the log in files that are written directly and used again |
 //! | `marker.rs`, `failure.rs` | whose directory it is; the first failure, which ends all writing |
+//! | `watermark.rs` | how much was synced: the difference between a damaged log and a power cut |
 //! | `failpoint.rs` | [`failpoint`]: mistakes for the simulator to find; not compiled in otherwise |
 //! | `raft_keys.rs` | every key of [`Cf::Raft`] |
 //! | `embedded_record.rs` | what a directory remembers that was written to without a server |
@@ -45,6 +46,7 @@
 //! 5. An import that was finished is there after any crash, whole, until it is discarded; taking it in, and clearing a
 //!    range, may be interrupted and are then repeated by the caller.
 //! 6. Column family tags, batch bytes and the keys of `raft_keys.rs` are the on-disk format.
+//! 7. An opening that finds synced data missing is refused before it has changed any file.
 //!
 //! # Deliberately absent
 //! Transactions, timestamps and regions (the cores' business); caches above the engine (RocksDB has its own);
@@ -66,6 +68,7 @@ mod raft_log;
 mod separate_raft_log;
 mod shared_raft_log;
 mod shown_key;
+mod watermark;
 
 pub mod failpoint;
 pub mod raft_keys;
@@ -78,13 +81,14 @@ pub use cf::Cf;
 pub use embedded_record::EmbeddedRecord;
 pub use engine::{Cursor, Engine, KeyRange, RangeEstimate, ReadView};
 pub use error::{Error, Result};
-pub use file_log::{FileLogOptions, FileRaftLog};
+pub use file_log::{FileLogOptions, FileRaftLog, RecoveredLog};
 pub use import::Importer;
 pub use memory::{FaultPlan, MemoryCursor, MemoryEngine, MemoryView};
 pub use raft_log::{LogBatch, LogEntry, LogOp, RaftLog};
 pub use separate_raft_log::SeparateRaftLog;
 pub use shared_raft_log::SharedRaftLog;
 pub use shown_key::{KeysInTexts, ShownKey, as_key, for_log, without_marks};
+pub use watermark::{decode as decode_watermark, encode as encode_watermark};
 
 #[cfg(feature = "rocksdb")]
 pub use rocks::{CfStatistics, RocksCursor, RocksEngine, RocksOptions, RocksStatistics, RocksView};

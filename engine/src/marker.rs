@@ -1,12 +1,27 @@
 //! The file `NOKV` in a directory: shows that the directory belongs to NoKV and in which format it is, before anything
 //! else in it is touched. A directory with other files and no marker belongs to another program, and is left alone.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 
 const NAME: &str = "NOKV";
 const NAME_UNFINISHED: &str = "NOKV.tmp";
+/// What a new ext4 file system has in its root.
+const LOST_AND_FOUND: &str = "lost+found";
+
+/// The lock on a directory.
+#[derive(Debug)]
+#[cfg(feature = "rocksdb")]
+pub struct Lock(File);
+
+#[cfg(feature = "rocksdb")]
+impl Drop for Lock {
+    /// Closing the file is not enough: a child process that another thread has just forked shares it until its `exec`.
+    fn drop(&mut self) {
+        let _ = self.0.unlock();
+    }
+}
 
 /// Creates the marker in `directory`, in `format` (a line), if it is new or empty, and checks it otherwise.
 ///
@@ -23,55 +38,69 @@ pub fn claim(directory: &Path, format: &'static str) -> Result<(), String> {
 pub fn claim_one(directory: &Path, formats: &[&'static str]) -> Result<&'static str, String> {
     let newest = *formats.first().ok_or("no format can be read")?;
     fs::create_dir_all(directory).map_err(|error| error.to_string())?;
-    match fs::read_to_string(directory.join(NAME)) {
-        Ok(content) => formats.iter().find(|format| **format == content).copied().ok_or_else(|| {
-            let (theirs, ours) = (content.trim_end(), newest.trim_end());
-            format!("written by another version of NoKV (found {theirs:?}, this one reads {ours:?})")
-        }),
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            if is_foreign(directory).map_err(|error| error.to_string())? {
-                return Err("not a NoKV database, and not empty; choose an empty directory".to_owned());
-            }
-            create(directory, newest).map_err(|error| error.to_string())?;
-            Ok(newest)
-        }
-        Err(error) => Err(error.to_string()),
+    if let Some(format) = find(directory, formats)? {
+        return Ok(format);
     }
+    create(directory, newest).map_err(|error| error.to_string())?;
+    Ok(newest)
 }
 
-/// The format of a directory that is there, if it is one of `formats`.
+/// The format of a directory, if it is one of `formats`; `None` if the directory is missing or empty. Changes nothing.
 ///
 /// # Errors
 /// The reason, for a person.
-pub fn read(directory: &Path, formats: &[&'static str]) -> Result<&'static str, String> {
-    let missing = || "no NoKV database".to_owned();
-    if directory.join(NAME).is_file() { claim_one(directory, formats) } else { Err(missing()) }
+pub fn find(directory: &Path, formats: &[&'static str]) -> Result<Option<&'static str>, String> {
+    let content = match fs::read(directory.join(NAME)) {
+        Ok(content) => content,
+        Err(error) if error.kind() == ErrorKind::NotFound => return check_empty(directory).map(|()| None),
+        Err(error) => return Err(error.to_string()),
+    };
+    formats.iter().find(|format| format.as_bytes() == content).map(|format| Some(*format)).ok_or_else(|| {
+        let (theirs, ours) = (String::from_utf8_lossy(&content), formats.first().unwrap_or(&"").trim_end());
+        format!(
+            "written by another version of NoKV, or its file {NAME} is damaged (found {:?}, this one reads {ours:?}); \
+             keep the directory",
+            theirs.trim_end()
+        )
+    })
 }
 
 /// Copies the marker of one directory into another, whose other files are there already.
+#[cfg(feature = "rocksdb")]
 pub fn copy(from: &Path, to: &Path) -> io::Result<()> {
     create(to, &fs::read_to_string(from.join(NAME))?)
 }
 
-/// Locks the marker for as long as the file is open: for one who writes, or for any number who only read. `None`: it is
-/// locked by others.
-pub fn lock(directory: &Path, for_reading: bool) -> io::Result<Option<File>> {
+/// Locks the marker: for one writer, or for any number of readers. `None`: it is locked by others.
+#[cfg(feature = "rocksdb")]
+pub fn lock(directory: &Path, for_reading: bool) -> io::Result<Option<Lock>> {
     let file = File::open(directory.join(NAME))?;
     match if for_reading { file.try_lock_shared() } else { file.try_lock() } {
-        Ok(()) => Ok(Some(file)),
-        Err(TryLockError::WouldBlock) => Ok(None),
-        Err(TryLockError::Error(error)) => Err(error),
+        Ok(()) => Ok(Some(Lock(file))),
+        Err(fs::TryLockError::WouldBlock) => Ok(None),
+        Err(fs::TryLockError::Error(error)) => Err(error),
     }
 }
 
-/// True if there is any file but what a crash in [`create`] may leave.
-fn is_foreign(directory: &Path) -> io::Result<bool> {
-    for entry in fs::read_dir(directory)? {
-        if entry?.file_name() != NAME_UNFINISHED {
-            return Ok(true);
-        }
+/// Refuses a directory without a marker that has any file but what a crash in [`create`] or a new file system leaves.
+fn check_empty(directory: &Path) -> Result<(), String> {
+    let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
+    let mut names: Vec<String> = match fs::read_dir(directory).and_then(|entries| entries.map(name).collect()) {
+        Ok(names) => names,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        Err(error) => return Err(error.to_string()),
+    };
+    names.retain(|name| name != NAME_UNFINISHED && name != LOST_AND_FOUND);
+    if names.iter().any(|name| name == "CURRENT" || name.starts_with("SYNCED") || name.ends_with(".raft")) {
+        return Err(format!(
+            "it has database files, but the file {NAME} is missing: it is damaged, or belongs to another program; keep \
+             the directory, and see \"Damaged files\" in docs/operations.md"
+        ));
     }
-    Ok(false)
+    if names.is_empty() {
+        return Ok(());
+    }
+    Err("not a NoKV database, and not empty; choose an empty directory".to_owned())
 }
 
 /// Writes the marker atomically, whenever the machine stops.

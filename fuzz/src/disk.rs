@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 use nokv_access::{Action, KeySpace, Rules};
-use nokv_engine::{Cf, WriteBatch, WriteOps, raft_keys};
+use nokv_engine::{Cf, WriteBatch, WriteOps, decode_watermark, encode_watermark, raft_keys};
 use nokv_percolator::{Key, Lock, LockKind, Timestamp, WriteKind, WriteRecord};
 use nokv_proto::accesspb::{AccessTable, Grant, Operation, Role, User};
 use nokv_proto::metapb::{Peer, Region, RegionEpoch};
@@ -121,6 +121,9 @@ pub fn write_batch_examples() -> Vec<Vec<u8>> {
 
 /// Records of replication beside the data.
 pub fn store_records(input: &[u8]) {
+    if let Some(marks) = decode_watermark(input) {
+        assert_eq!(encode_watermark(&marks), input);
+    }
     if let Some(record) = RegionRecord::decode(Bytes::copy_from_slice(input)) {
         assert_eq!(RegionRecord::decode(record.encode().into()).as_ref(), Some(&record));
     }
@@ -149,7 +152,7 @@ pub fn store_record_examples() -> Vec<Vec<u8>> {
     ];
     let encoded = records.map(|liveness| RegionRecord { liveness, region: region() }.encode());
     let others = [apply.encode().to_vec(), encode_hard_state(&initial_hard_state()).to_vec()];
-    encoded.into_iter().chain(others).collect()
+    encoded.into_iter().chain(others).chain([encode_watermark(&[900, 5, 629, 7])]).collect()
 }
 
 /// A region with two members.

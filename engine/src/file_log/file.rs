@@ -82,14 +82,6 @@ impl LogFile {
         self.reads.read_exact_at(bytes, at)
     }
 
-    /// All of it.
-    ///
-    /// # Errors
-    /// The disk's.
-    pub fn read_all(&self) -> io::Result<Vec<u8>> {
-        std::fs::read(&self.path)
-    }
-
     /// True if it is `bytes` long, as when it was created: one larger write makes it longer.
     pub fn is_of_size(&self, bytes: u64) -> bool {
         self.reads.metadata().is_ok_and(|metadata| metadata.len() == bytes)

@@ -86,6 +86,7 @@ impl Log {
         state.index.end_oldest();
         let Some(oldest) = state.files.pop_front() else { return Ok(()) };
         drop(state);
+        self.note_oldest(oldest.number + 1)?;
         oldest.file.write(Pages::of_zeros().whole(), 0).map_err(|error| self.failed(&error))?;
         let mut state = self.state.lock();
         state.retired.push(oldest.file);

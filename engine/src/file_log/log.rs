@@ -17,6 +17,7 @@ use super::index::{Index, Slot};
 use super::record::{self, FRAME_BYTES, Head, PAGE};
 use super::tail::{Tail, Taken};
 use crate::failure::Failure;
+use crate::watermark::Watermark;
 use crate::{Error, LogEntry, LogOp, Result};
 
 /// Unsynced bytes above which they are written to disk.
@@ -33,6 +34,7 @@ pub struct Log {
     /// Held while anything is written. Taken before `state`.
     writing: Mutex<()>,
     failure: Failure,
+    watermark: Watermark,
 }
 
 /// Mutable state of the log.
@@ -77,6 +79,7 @@ impl Log {
         (index, files): (Index, VecDeque<UsedFile>),
         next_record: u64,
         next_name: u64,
+        watermark: Watermark,
     ) -> Result<Log> {
         let state = State {
             index,
@@ -94,7 +97,7 @@ impl Log {
         };
         let failure = Failure::default();
         let (state, work, writing) = (Mutex::new(state), Condvar::new(), Mutex::new(()));
-        let log = Log { directory, options, state, work, writing, failure };
+        let log = Log { directory, options, state, work, writing, failure, watermark };
         log.begin_file(&mut log.state.lock())?;
         Ok(log)
     }
@@ -192,11 +195,14 @@ impl Log {
         if let (Some(taken), Some(last)) = (state.tail.take(), state.files.back()) {
             waiting.push((last.file.clone(), taken));
         }
-        let end = state.end();
+        let (end, next_record, oldest) = (state.end(), state.next_record, state.oldest());
         drop(state);
         for (file, taken) in &waiting {
             file.write(taken.pages.whole(), taken.at).map_err(|error| self.failed(&error))?;
         }
+        self.watermark.raise(|[records, first, last, _]| {
+            (*records, *first, *last) = (next_record, u64::from(oldest).max(*first), end.0.into());
+        });
         let mut state = self.state.lock();
         state.synced = end;
         if let Some((_, taken)) = waiting.pop() {
@@ -212,6 +218,12 @@ impl Log {
     pub fn sync_all(&self) -> Result<()> {
         let end = self.state.lock().end();
         self.sync(end)
+    }
+
+    /// Records on disk that the files before number `oldest` are not needed.
+    pub(super) fn note_oldest(&self, oldest: u32) -> Result<()> {
+        self.watermark.raise(|[_, first, ..]| *first = u64::from(oldest).max(*first));
+        self.watermark.sync().map_err(|error| self.failed(&error))
     }
 
     /// Records that writing failed, once and for all.
@@ -280,6 +292,10 @@ impl Log {
 impl State {
     fn number(&self) -> u32 {
         self.files.back().map_or(0, |last| last.number)
+    }
+
+    fn oldest(&self) -> u32 {
+        self.files.front().map_or(0, |first| first.number)
     }
 
     /// Name of the next new file.

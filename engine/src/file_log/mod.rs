@@ -26,6 +26,8 @@
 //! 3. Only the oldest file is given up, when nothing in it counts and all that was moved is on disk. So the files from
 //!    any one on say the same of everything that still counts: whatever undid something lies behind it.
 //! 4. Pages are written whole, with the synced bytes that they begin with as they were.
+//! 5. The watermark has the number behind the last synced record, and the numbers of the oldest and the newest file. It
+//!    is on disk before the oldest file is given up.
 
 mod file;
 mod index;
@@ -42,8 +44,10 @@ use std::thread::JoinHandle;
 use bytes::Bytes;
 
 use crate::separate_raft_log::sync_data_first;
+use crate::watermark::Location;
 use crate::{Engine, Error, LogBatch, LogEntry, RaftLog, Result};
 use log::Log;
+pub use open::RecoveredLog;
 
 /// Options of the log in files.
 #[derive(Clone, Debug)]
@@ -75,7 +79,15 @@ impl<E: Engine> FileRaftLog<E> {
     /// [`Error::Open`] if the directory is no log of ours, [`Error::Disk`]; [`Error::Corrupt`] and
     /// [`Error::CorruptFile`] if something is missing that was on disk.
     pub fn open(directory: impl AsRef<Path>, options: &FileLogOptions, data: E) -> Result<Self> {
-        let log = Arc::new(open::open(directory.as_ref(), options.clone())?);
+        Self::resume(RecoveredLog::at(Location::of(directory.as_ref())?)?, options, data)
+    }
+
+    /// Opens a log that has been read and checked already.
+    ///
+    /// # Errors
+    /// [`Error::Open`] if its directory cannot be created, [`Error::Disk`].
+    pub fn resume(recovered: RecoveredLog, options: &FileLogOptions, data: E) -> Result<Self> {
+        let log = Arc::new(recovered.open(options.clone())?);
         let kept = Arc::clone(&log);
         let thread = std::thread::Builder::new().name("raft-log".to_owned()).spawn(move || keep::keep(&kept));
         let keeper = thread.map_err(|error| Error::Disk(format!("raft log: no thread: {error}")))?;

@@ -48,6 +48,9 @@ impl RocksEngine {
 impl super::engine::Shared {
     /// As a sync, but its error is not lost behind the failure that closing has recorded already.
     fn sync_wal_on_close(&self) -> Result<()> {
-        self.db.flush_wal(true).map_err(from_rocks)
+        let sequence = self.db.latest_sequence_number();
+        self.db.flush_wal(true).map_err(from_rocks)?;
+        self.note_sequence(sequence);
+        self.note_manifest()
     }
 }

@@ -2,7 +2,6 @@
 //! are gone.
 
 use std::fmt;
-use std::fs::File;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -17,6 +16,8 @@ use super::reclaimer::Reclaimer;
 use super::view::RocksView;
 use super::write_back::{Published, Waiting, WriteBackBuffer};
 use crate::failure::Failure;
+use crate::marker::Lock;
+use crate::watermark::Watermark;
 use crate::{Cf, Engine, Importer, KeyRange, RangeEstimate, Result, WriteBatch};
 
 /// An [`Engine`] on RocksDB. Clones share the database.
@@ -42,8 +43,10 @@ pub(super) struct Shared {
     /// Options of the database, so that tables of imports are like its own.
     pub(super) options: RocksOptions,
     pub(super) cache: Cache,
+    /// How much is known to be on disk; see `synced.rs`.
+    pub(super) watermark: Watermark,
     /// The locked marker, if files can be locked there. Fields are dropped in this order, so it is the last to go.
-    pub(super) _lock: Option<File>,
+    pub(super) _lock: Option<Lock>,
 }
 
 /// State of the writer besides RocksDB.
@@ -57,6 +60,8 @@ impl Drop for Shared {
     fn drop(&mut self) {
         // The raft log has it as well; this only spares the next start some work. A closed engine has done it already.
         let _ = self.try_bring_all();
+        // Without it the watermark keeps a lower bound.
+        let _ = self.failure.check().and_then(|()| self.note_manifest());
         // The flusher and the reclaimer, which are joined next, may wait for work that nobody wants any more.
         self.db.cancel_all_background_work(false);
     }

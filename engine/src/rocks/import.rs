@@ -93,6 +93,9 @@ impl RocksEngine {
                 self.shared.publish(&writer);
             }
         }
+        if !tables.is_empty() {
+            self.shared.note_ingestion()?;
+        }
         remove(&links)
     }
 }

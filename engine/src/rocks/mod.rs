@@ -13,6 +13,8 @@
 //! | `engine.rs` | the handle on an open database |
 //! | `options.rs`, `families.rs` | what can be set, and the same in RocksDB's terms |
 //! | `open.rs` | opening, or saying why not |
+//! | `synced.rs`, `inspect.rs` | the watermark; the checks for lost data that come before an opening |
+//! | `verify.rs` | reading everything, to find damaged tables and blob files |
 //! | `short_disk.rs` | the same on a disk that is full |
 //! | `write.rs`, `error.rs` | batches; RocksDB's errors as ours |
 //! | `write_back.rs` | the write-back buffer: what is in memory, and when RocksDB gets it |
@@ -35,14 +37,17 @@ mod error;
 mod families;
 mod flusher;
 mod import;
+mod inspect;
 mod open;
 mod options;
 mod prefix;
 mod reclaimer;
 mod short_disk;
 mod statistics;
+mod synced;
 mod table_writer;
 mod tables;
+mod verify;
 mod view;
 mod write;
 mod write_back;

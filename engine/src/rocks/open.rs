@@ -1,7 +1,10 @@
 //! Opening a database, with a clear reason if it cannot be opened: a person reads it, at the one moment when nothing
 //! else works yet.
+//!
+//! Opening to write is destructive: RocksDB drops what follows a bad record of its log, and deletes the tables that its
+//! manifest does not name. So a database that has data is opened read-only first, and checked (`inspect.rs`).
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -11,11 +14,14 @@ use rocksdb::{Cache, DB, ErrorKind, WriteOptions};
 
 use super::engine::{RocksEngine, Shared};
 use super::flusher::Flusher;
+use super::inspect::Inspection;
 use super::options::RocksOptions;
 use super::short_disk::options_without_room;
 use super::{families, import};
 use crate::failure::Failure;
-use crate::{Cf, Engine as _, Error, Result, marker, raft_keys};
+use crate::marker::{self, Lock};
+use crate::watermark::{Location, Marks, Watermark};
+use crate::{Cf, EmbeddedRecord, Engine as _, Error, Result, raft_keys};
 
 /// The format of a node's new directory.
 const OF_NODES: &str = "nokv engine, format 2\n";
@@ -26,10 +32,15 @@ const WITHOUT_RAW_V2: &str = "nokv engine, format 1\n";
 /// and begin a cluster on top, does not read this format.
 const EMBEDDED: &str = "nokv engine, format 3\n";
 
+/// The formats that a node reads; a new directory gets the first.
+const FOR_NODES: [&str; 3] = [OF_NODES, WITHOUT_RAW_V2, EMBEDDED];
+
 /// What a directory is opened for.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Access {
     Read,
+    /// It has no data: what is missing of the database is created.
+    Create,
     Write,
     /// What the log holds stays there, and in memory.
     WriteWithoutRoom,
@@ -40,9 +51,33 @@ impl RocksEngine {
     ///
     /// # Errors
     /// [`Error::InUse`]. [`Error::Open`] with a reason for the user: the directory holds something else, cannot be
-    /// written. [`Error::Disk`] if the disk is full. [`Error::CorruptFile`] if RocksDB finds its own files damaged.
+    /// written. [`Error::Disk`] if the disk is full. [`Error::CorruptFile`] if a file is damaged or missing; no file
+    /// has been changed then.
     pub fn open(directory: impl AsRef<Path>, options: &RocksOptions) -> Result<Self> {
-        Self::open_one(directory.as_ref(), options, &[OF_NODES, WITHOUT_RAW_V2, EMBEDDED]).map(|(engine, _)| engine)
+        Self::open_checked(directory, options, |_| Ok(())).map(|(engine, ())| engine)
+    }
+
+    /// As [`RocksEngine::open`], but only if `check` succeeds. It is called when the directory is locked and none of
+    /// its data has been changed, with the database opened read-only (`None` if it has no data), and must not keep it.
+    ///
+    /// # Errors
+    /// As [`RocksEngine::open`], and those of `check`.
+    pub fn open_checked<T, E: From<Error>>(
+        directory: impl AsRef<Path>,
+        options: &RocksOptions,
+        check: impl FnOnce(Option<&Self>) -> std::result::Result<T, E>,
+    ) -> std::result::Result<(Self, T), E> {
+        Self::open_one(&Location::of(directory.as_ref())?, options, &FOR_NODES, |_, engine| check(engine))
+    }
+
+    /// As [`RocksEngine::open`], for a database in a subdirectory of another one. The parent directory records how much
+    /// it has synced, so that it is also refused if the whole subdirectory is missing or is an older copy.
+    ///
+    /// # Errors
+    /// As [`RocksEngine::open`].
+    pub fn open_nested(directory: impl AsRef<Path>, options: &RocksOptions) -> Result<Self> {
+        let location = Location::nested(directory.as_ref())?;
+        Self::open_one(&location, options, &FOR_NODES, |_, _| Ok(())).map(|(engine, ())| engine)
     }
 
     /// The same for a program that uses the directory without a server: a new one gets a format of its own. One that
@@ -51,13 +86,18 @@ impl RocksEngine {
     /// # Errors
     /// As [`RocksEngine::open`]; [`Error::Open`], too, if a node has made the directory and has not begun to use it.
     pub fn open_embedded(directory: impl AsRef<Path>, options: &RocksOptions) -> Result<Self> {
-        let directory = directory.as_ref();
-        let (engine, format) = Self::open_one(directory, options, &[EMBEDDED, OF_NODES, WITHOUT_RAW_V2])?;
-        if format != EMBEDDED && engine.get(Cf::Raft, &raft_keys::store_ident_key())?.is_none() {
-            let reason = "made by a server that never got to use it; remove it, or choose another directory".to_owned();
-            return Err(Error::Open { path: directory.display().to_string(), reason });
-        }
-        Ok(engine)
+        let location = Location::of(directory.as_ref())?;
+        let check = |format, engine: Option<&Self>| {
+            let has_owner = |engine: &Self| -> Result<bool> {
+                let is_store = engine.get(Cf::Raft, &raft_keys::store_ident_key())?.is_some();
+                Ok(is_store || EmbeddedRecord::load(engine)?.is_some())
+            };
+            if format == EMBEDDED || engine.map_or(Ok(false), has_owner)? {
+                return Ok(());
+            }
+            Err(location.refuse("made by a server that never got to use it; choose another directory"))
+        };
+        Self::open_one(&location, options, &[EMBEDDED, OF_NODES, WITHOUT_RAW_V2], check).map(|(engine, ())| engine)
     }
 
     /// Opens a directory that is there, without changing anything in it: writes fail. There can be any number of such
@@ -67,69 +107,109 @@ impl RocksEngine {
     /// # Errors
     /// As [`RocksEngine::open`].
     pub fn open_read_only(directory: impl AsRef<Path>, options: &RocksOptions) -> Result<Self> {
-        let directory = directory.as_ref();
-        let refuse = |reason: String| Error::Open { path: directory.display().to_string(), reason };
-        let format = marker::read(directory, &[EMBEDDED, OF_NODES, WITHOUT_RAW_V2]).map_err(refuse)?;
-        let lock = marker::lock(directory, true).map_err(|error| refuse(format!("cannot lock it: {error}")))?;
-        let lock = lock.ok_or_else(|| in_use(directory, "it is being written".to_owned()))?;
-        Self::open_database(directory, options, format, Some(lock), Access::Read)
+        let location = Location::of(directory.as_ref())?;
+        let format = find_format(&location, &[EMBEDDED, OF_NODES, WITHOUT_RAW_V2])?;
+        let format = format.ok_or_else(|| location.refuse("no NoKV database"))?;
+        let lock = lock_to_read(&location)?;
+        Self::inspect(&Inspection::begin(&location)?, options, format, Some(lock))
+    }
+
+    /// Opens read-only what [`RocksEngine::open_nested`] would open; `None` if it has never had any data.
+    ///
+    /// # Errors
+    /// As [`RocksEngine::open`].
+    pub fn open_nested_read_only(directory: impl AsRef<Path>, options: &RocksOptions) -> Result<Option<Self>> {
+        let location = Location::nested(directory.as_ref())?;
+        let Some(format) = find_format(&location, &FOR_NODES)? else { return Ok(None) };
+        let lock = lock_to_read(&location)?;
+        let inspection = Inspection::begin(&location)?;
+        inspection.has_data().then(|| Self::inspect(&inspection, options, format, Some(lock))).transpose()
     }
 
     /// Opens a directory of one of `formats`, or makes one of the first.
-    fn open_one(directory: &Path, options: &RocksOptions, formats: &[&'static str]) -> Result<(Self, &'static str)> {
-        let refuse = |reason: String| Error::Open { path: directory.display().to_string(), reason };
-        let format = marker::claim_one(directory, formats).map_err(refuse)?;
+    fn open_one<T, E: From<Error>>(
+        location: &Location,
+        options: &RocksOptions,
+        formats: &[&'static str],
+        check: impl FnOnce(&'static str, Option<&Self>) -> std::result::Result<T, E>,
+    ) -> std::result::Result<(Self, T), E> {
+        let directory = &location.directory;
+        find_format(location, formats)?;
+        let format = marker::claim_one(directory, formats).map_err(|reason| location.refuse(reason))?;
         // Where files cannot be locked, RocksDB's own lock is enough among those who write.
         let lock = match marker::lock(directory, false) {
-            Ok(None) => return Err(in_use(directory, "it is open".to_owned())),
+            Ok(None) => return Err(in_use(location, "it is open".to_owned()).into()),
             locked => locked.ok().flatten(),
         };
-        forget_unfinished(directory).map_err(|error| refuse(error.to_string()))?;
+        let inspection = Inspection::begin(location)?;
+        if !inspection.has_data() {
+            let checked = check(format, None)?;
+            forget_unfinished(directory).map_err(|error| location.refuse(error))?;
+            let engine = Self::open_database(location, options, format, lock, (Access::Create, Marks::default()))?;
+            import::clean(directory)?;
+            return Ok((engine, checked));
+        }
+        let checked = check(format, Some(&Self::inspect(&inspection, options, format, None)?))?;
+        let marks = inspection.marks();
         let engine = match options_without_room(directory, options) {
-            Some(options) => Self::open_database(directory, &options, format, lock, Access::WriteWithoutRoom)?,
-            None => Self::open_database(directory, options, format, lock, Access::Write)?,
+            Some(options) => Self::open_database(location, &options, format, lock, (Access::WriteWithoutRoom, marks))?,
+            None => Self::open_database(location, options, format, lock, (Access::Write, marks))?,
         };
+        // What the log held is in tables, and only the new manifest says so.
+        engine.shared.note_manifest()?;
         import::clean(directory)?;
-        Ok((engine, format))
+        Ok((engine, checked))
+    }
+
+    /// Opens a database read-only, and checks that it has all that was synced.
+    fn inspect(inspection: &Inspection<'_>, options: &RocksOptions, format: &str, lock: Option<Lock>) -> Result<Self> {
+        inspection.check_manifest()?;
+        let opened = Self::open_database(inspection.location, options, format, lock, (Access::Read, Marks::default()));
+        let engine = opened.map_err(|error| inspection.name_files(error))?;
+        if format == WITHOUT_RAW_V2 {
+            inspection.check_lacks_family(Cf::RawV2)?;
+        }
+        inspection.check_contents(&engine.shared)?;
+        Ok(engine)
     }
 
     /// Opens a node's database as if there were no room on the disk.
     #[cfg(test)]
     pub(super) fn open_without_room(directory: &Path, options: &RocksOptions) -> Result<Self> {
-        Self::open_database(directory, options, OF_NODES, None, Access::WriteWithoutRoom)
+        let location = Location::of(directory)?;
+        Self::open_database(&location, options, OF_NODES, None, (Access::WriteWithoutRoom, location.marks()?))
     }
 
     fn open_database(
-        directory: &Path,
+        location: &Location,
         options: &RocksOptions,
         format: &str,
-        lock: Option<File>,
-        access: Access,
+        lock: Option<Lock>,
+        (access, marks): (Access, Marks),
     ) -> Result<Self> {
-        let refuse = |reason: String| Error::Open { path: directory.display().to_string(), reason };
-        let explain = |error: rocksdb::Error| match error.kind() {
-            ErrorKind::Corruption => Error::CorruptFile(error.into_string()),
-            _ if is_lock_held(error.as_ref()) => in_use(directory, error.into_string()),
-            _ if error.as_ref().contains("No space left") => Error::Disk(error.into_string()),
-            _ => refuse(error.into_string()),
-        };
-        let keeps_log = matches!(access, Access::WriteWithoutRoom);
-        let database_options = families::database_options(options, keeps_log).map_err(explain)?;
+        let explain = |error| explain(location, error);
+        let mut database_options =
+            families::database_options(options, access == Access::WriteWithoutRoom).map_err(explain)?;
+        database_options.create_if_missing(access == Access::Create);
+        database_options.create_missing_column_families(access == Access::Create);
         let cache = Cache::new_lru_cache(options.block_cache_bytes);
         let there = Cf::ALL.into_iter().filter(|cf| *cf != Cf::RawV2 || format != WITHOUT_RAW_V2).collect::<Vec<_>>();
         let descriptors = families::descriptors(&there, options, &cache).map_err(explain)?;
         let db = match access {
-            Access::Write | Access::WriteWithoutRoom => {
-                DB::open_cf_descriptors(&database_options, directory, descriptors)
+            Access::Read => {
+                DB::open_cf_descriptors_read_only(&database_options, &location.directory, descriptors, false)
             }
-            Access::Read => DB::open_cf_descriptors_read_only(&database_options, directory, descriptors, false),
+            _ => DB::open_cf_descriptors(&database_options, &location.directory, descriptors),
         };
         let db = Arc::new(db.map_err(explain)?);
-        let flusher = Flusher::start(db.clone()).map_err(|error| refuse(format!("no thread for it: {error}")))?;
+        let flusher =
+            Flusher::start(db.clone()).map_err(|error| location.refuse(format!("no thread for it: {error}")))?;
 
         let unsynced = WriteOptions::default();
         let mut unwaiting = WriteOptions::default();
         unwaiting.set_no_slowdown(true);
+        let watermark =
+            if access == Access::Read { Watermark::default() } else { Watermark::open(&location.watermark, marks) };
         let shared = Shared {
             db,
             flusher,
@@ -141,11 +221,42 @@ impl RocksEngine {
             unwaiting,
             options: options.clone(),
             cache,
+            watermark,
             _lock: lock,
         };
         // Which takes its locks into memory.
         shared.bring_all()?;
         Ok(Self { shared: Arc::new(shared) })
+    }
+}
+
+/// The format of a directory; `None` if it is missing or empty, and has never had data.
+fn find_format(location: &Location, formats: &[&'static str]) -> Result<Option<&'static str>> {
+    match marker::find(&location.directory, formats).map_err(|reason| location.refuse(reason))? {
+        None if location.marks()? != Marks::default() => Err(location.lost()),
+        format => Ok(format),
+    }
+}
+
+fn lock_to_read(location: &Location) -> Result<Lock> {
+    let lock = marker::lock(&location.directory, true);
+    let lock = lock.map_err(|error| location.refuse(format!("cannot lock it: {error}")))?;
+    lock.ok_or_else(|| in_use(location, "it is being written".to_owned()))
+}
+
+/// RocksDB's reason for not opening a database, as our error.
+fn explain(location: &Location, error: rocksdb::Error) -> Error {
+    let (kind, text) = (error.kind(), error.into_string());
+    match kind {
+        _ if is_lock_held(&text) => in_use(location, text),
+        _ if text.contains("No space left") || text.contains("Too many open files") => Error::Disk(text),
+        // RocksDB calls a table corrupt whatever keeps it from reading it.
+        _ if text.contains("Permission denied") => location.refuse(text),
+        ErrorKind::Corruption | ErrorKind::NotFound => Error::CorruptFile(text),
+        _ if ["No such file", "Column family not found", ".sst"].iter().any(|words| text.contains(words)) => {
+            Error::CorruptFile(text)
+        }
+        _ => location.refuse(text),
     }
 }
 
@@ -164,8 +275,8 @@ fn forget_unfinished(directory: &Path) -> io::Result<()> {
     fs::remove_file(current)
 }
 
-fn in_use(directory: &Path, reason: String) -> Error {
-    Error::InUse { path: directory.display().to_string(), reason }
+fn in_use(location: &Location, reason: String) -> Error {
+    Error::InUse { path: location.name.clone(), reason }
 }
 
 /// True if RocksDB could not take the lock file: its words when another process, and when this one, holds it.

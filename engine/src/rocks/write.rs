@@ -84,7 +84,13 @@ impl Shared {
 
     /// Syncs everything written so far.
     pub(super) fn sync_wal(&self) -> Result<()> {
-        self.db.flush_wal(true).map_err(|error| self.failure.remember(from_rocks(error)))
+        let sequence = self.db.latest_sequence_number();
+        self.db.flush_wal(true).map_err(|error| self.failure.remember(from_rocks(error)))?;
+        // After a failed sync, a later one may succeed without having written anything.
+        if self.failure.check().is_ok() {
+            self.note_sequence(sequence);
+        }
+        Ok(())
     }
 
     /// Writes `batch`, and all deferred writes if `with_all` is set or the batch requires it. False, with nothing

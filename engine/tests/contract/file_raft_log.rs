@@ -174,6 +174,50 @@ fn a_file_that_is_missing_or_damaged_is_reported() {
 }
 
 #[test]
+fn synced_records_that_are_lost_at_either_end_are_reported_and_no_file_is_deleted() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = open(&directory);
+    for index in 1..150 {
+        log.write(&ops(vec![append(index, 1..2, 1_000)]), true).unwrap();
+    }
+    drop(log);
+    let opened = || FileRaftLog::open(directory.path().join("log"), &OPTIONS, MemoryEngine::new()).map(drop);
+    let all = files(&directory);
+    assert_eq!(all.len(), 3);
+    for (file, at) in all.iter().flat_map(|file| [(file, 10), (file, 5_000)]) {
+        let (whole, name) = (std::fs::read(file).unwrap(), file.file_name().unwrap().to_str().unwrap());
+        let mut damaged = whole.clone();
+        damaged[at] ^= 1;
+        std::fs::write(file, &damaged).unwrap();
+        let result = opened();
+        assert!(matches!(&result, Err(Error::CorruptFile(text)) if text.contains(name)), "{name} {at}: {result:?}");
+        assert!(std::fs::read(file).unwrap() == damaged);
+        std::fs::remove_file(file).unwrap();
+        assert!(matches!(opened(), Err(Error::CorruptFile(_))), "without {name}");
+        std::fs::write(file, whole).unwrap();
+    }
+    opened().unwrap();
+}
+
+/// A version that keeps no watermark leaves the file as it was, while it writes on and gives old files up.
+#[test]
+fn an_outdated_watermark_refuses_nothing() {
+    let directory = tempfile::tempdir().unwrap();
+    open(&directory).write(&ops(vec![append(1, 1..2, 10)]), true).unwrap();
+    let (watermark, oldest) = (directory.path().join("log/SYNCED"), files(&directory).remove(0));
+    let (outdated, head) = (std::fs::read(&watermark).unwrap(), std::fs::read(&oldest).unwrap()[..28].to_vec());
+    let (log, mut next) = (open(&directory), 2);
+    while std::fs::read(&oldest).is_ok_and(|bytes| bytes.starts_with(&head)) {
+        log.write(&ops(vec![append(1, next..next + 1, 5_000), LogOp::Compact { group: 1, from: 1, to: next }]), true)
+            .unwrap();
+        next += 1;
+    }
+    drop(log);
+    std::fs::write(&watermark, outdated).unwrap();
+    assert_eq!(open(&directory).bounds(1).unwrap(), Some((next - 1, next - 1)));
+}
+
+#[test]
 fn a_byte_that_changes_while_it_runs_is_reported() {
     use std::os::unix::fs::FileExt as _;
     let directory = tempfile::tempdir().unwrap();
@@ -210,7 +254,8 @@ fn what_a_crash_tears_off_is_not_there_and_what_comes_after_is() {
         log.write(&ops(vec![append(1, index..index + 1, 300)]), true).unwrap();
     }
     drop(log);
-    // As if the last record's end had not come to disk.
+    // As if the last record's end had not come to disk, and so its sync had never been noted.
+    std::fs::remove_file(directory.path().join("log/SYNCED")).unwrap();
     let newest = files(&directory).pop().unwrap();
     let mut bytes = std::fs::read(&newest).unwrap();
     let end = bytes.iter().rposition(|byte| *byte != 0).unwrap();

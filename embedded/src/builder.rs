@@ -43,6 +43,8 @@ pub struct Builder {
 /// Options that do not depend on the engine.
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
+    /// Where temporary files go: the store's own directory, if it has one that is written to.
+    pub(crate) directory: Option<PathBuf>,
     pub(crate) durability: Durability,
     pub(crate) isolation: Isolation,
     pub(crate) recent_commits_bytes: usize,
@@ -61,6 +63,7 @@ pub(crate) struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
+            directory: None,
             durability: Durability::Sync,
             isolation: Isolation::Snapshot,
             recent_commits_bytes: 64 << 20,
@@ -186,14 +189,15 @@ impl Builder {
         Db::on_engine(engine, self.options)
     }
 
-    /// Opens the directory, which is made if it is missing.
+    /// Opens the directory, which is made if it is missing. A relative path is resolved once, here.
     ///
     /// # Errors
     /// [`Error::InUse`], [`Error::BelongsToCluster`], or [`Error::Open`] with the reason; [`Error::Disk`] and
-    /// [`Error::Corrupt`].
+    /// [`Error::Corrupt`], which names the damaged file: the directory has not been changed then.
     pub fn open(self) -> Result<Db> {
         let engine = RocksEngine::open_embedded(&self.path, &self.rocks)?;
-        self.explain(Db::on_engine(engine, self.options.clone()))?.reclaiming()
+        let options = Options { directory: std::path::absolute(&self.path).ok(), ..self.options.clone() };
+        self.explain(Db::on_engine(engine, options))?.reclaiming()
     }
 
     /// Opens the directory to read only: nothing in it changes. Any number of processes may do so at the same time, but

@@ -59,6 +59,15 @@ impl Db {
         Ok(self.store().engine.checkpoint(directory)?)
     }
 
+    /// Reads all records, old versions included, and verifies their checksums. Opening reads no tables, so damage in
+    /// one otherwise shows only when it is read. Takes as long as reading the directory.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] with the name of the first damaged file; [`Error::Disk`].
+    pub fn verify(&self) -> Result<()> {
+        Ok(self.store().engine.verify()?)
+    }
+
     /// Options to open the store in a directory with.
     pub fn builder(path: impl Into<PathBuf>) -> Builder {
         Builder::new(path.into())

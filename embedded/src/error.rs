@@ -99,15 +99,18 @@ pub enum Error {
     /// The store was opened only to read: [`Db::open`](crate::Db::open) it to write.
     #[error("the store was opened only to read")]
     ReadOnly,
-    /// An export could not be written or read. The store itself goes on; what an import had loaded stays.
+    /// An export could not be written or read. The store itself goes on; a damaged export has changed nothing.
     #[error("export: {0}")]
     Stream(String),
     /// The disk failed. Nothing more is written from now on; reads go on. Whether the commit that got this is on disk
     /// is unknown: mend the disk or free space, open the directory again, and read.
-    #[error("disk failed: {0}; mend it or free space, open the directory again, and read what is there")]
+    #[error("{}, open the directory again, and read what is there", explain_disk(.0))]
     Disk(String),
-    /// Data on disk is damaged: restore the directory from a copy.
-    #[error("damaged data: {0}; restore the directory from a copy")]
+    /// Data on disk is damaged. Keep the directory, and restore a backup into another one.
+    #[error(
+        "damaged data: {0}; keep the directory: it may hold the only copy. Restore a backup into another one, or save \
+         the data with `nokv db export` (see \"Damaged files\" in docs/operations.md)"
+    )]
     Corrupt(String),
     /// The space was dropped. Open one of this name again ([`Db::space`](crate::Db::space)): it begins empty.
     #[error("the space \"{name}\" was dropped; open it again to begin an empty one")]
@@ -126,6 +129,14 @@ pub enum Error {
     /// The store was closed. Open it again to write.
     #[error("the store was closed; open it again to write")]
     Closed,
+}
+
+/// An I/O error with the advice that fits its cause.
+fn explain_disk(cause: &str) -> String {
+    if cause.contains("Too many open files") {
+        return format!("{cause}; raise the limit of open files (ulimit -n) or lower `RocksOptions::open_files_max`");
+    }
+    format!("disk failed: {cause}; repair it or free space")
 }
 
 impl Error {

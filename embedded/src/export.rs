@@ -1,5 +1,5 @@
-//! Exports: pairs in a stream, to be loaded into any store. A stream that was cut off or damaged is found out at the
-//! latest at its end.
+//! Exports: pairs in a stream, to be loaded into any store. Its only checksum is at its end, so an import reads all
+//! of it before it commits anything (`spool.rs`).
 //!
 //! ```text
 //! "nokv export, format 1\n" · pairs · 0 u32le · number of pairs u64le · CRC-32 of all before u32le
@@ -16,6 +16,7 @@ use nokv_percolator::Key;
 
 use crate::commit::Write as Change;
 use crate::limits::checked_key;
+use crate::spool::Spool;
 use crate::{Db, Durability, Error, KEY_BYTES_MAX, Range, Result, VALUE_BYTES_MAX};
 
 const BEGINNING: &[u8] = b"nokv export, format 1\n";
@@ -26,6 +27,8 @@ const LOAD_BYTES_MIN: usize = 1 << 20;
 /// Pairs and bytes that it commits at once, otherwise.
 const BATCH_PAIRS: usize = 1_000;
 const BATCH_BYTES: usize = 1 << 20;
+/// Size of the buffer for reading.
+const READ_BYTES: usize = 256 << 10;
 
 impl<E: Engine> Range<E> {
     /// Writes all its pairs to `writer`, for [`Db::import`], and returns their number.
@@ -33,36 +36,79 @@ impl<E: Engine> Range<E> {
     /// # Errors
     /// [`Error::Stream`] if the writer fails; damaged data.
     pub fn export(self, writer: impl Write) -> Result<u64> {
-        let mut out = Summed { stream: BufWriter::new(writer), sum: crc32fast::Hasher::new() };
-        let mut count: u64 = 0;
-        out.write(BEGINNING)?;
+        let mut export = ExportWriter::new(writer)?;
         for pair in self {
             let (key, value) = pair?;
-            for bytes in [&key, &value] {
-                // Both are bounded far below.
-                out.write(&(bytes.len() as u32).to_le_bytes())?;
-            }
-            out.write(&key)?;
-            out.write(&value)?;
-            count += 1;
+            export.add(&key, &value)?;
         }
-        out.write(&0u32.to_le_bytes())?;
-        out.write(&count.to_le_bytes())?;
-        let sum = out.sum.clone().finalize();
-        out.write(&sum.to_le_bytes())?;
-        out.stream.flush()?;
-        Ok(count)
+        export.finish()
+    }
+}
+
+/// Writes an export of pairs from any source, for [`Db::import`].
+#[derive(Debug)]
+pub struct ExportWriter<W: Write> {
+    out: Summed<BufWriter<W>>,
+    count: u64,
+}
+
+impl<W: Write> ExportWriter<W> {
+    /// Begins an export.
+    ///
+    /// # Errors
+    /// [`Error::Stream`] if the writer fails.
+    pub fn new(writer: W) -> Result<Self> {
+        let mut out = Summed { stream: BufWriter::new(writer), sum: crc32fast::Hasher::new() };
+        out.write(BEGINNING)?;
+        Ok(Self { out, count: 0 })
+    }
+
+    /// Adds a pair.
+    ///
+    /// # Errors
+    /// [`Error::Stream`] if the writer fails, or if the key is empty or the pair too large to be imported.
+    pub fn add(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
+        if key.is_empty() || key.len() > KEY_BYTES_MAX || value.len() > VALUE_BYTES_MAX {
+            return Err(Error::Stream(format!("pair {} has an empty key, or is too large", self.count)));
+        }
+        for bytes in [key, value] {
+            self.out.write(&(bytes.len() as u32).to_le_bytes())?;
+        }
+        self.out.write(key)?;
+        self.out.write(value)?;
+        self.count += 1;
+        Ok(())
+    }
+
+    /// Writes the end, without which the export is refused, and returns the number of pairs.
+    ///
+    /// # Errors
+    /// [`Error::Stream`] if the writer fails.
+    pub fn finish(mut self) -> Result<u64> {
+        self.out.write(&0u32.to_le_bytes())?;
+        self.out.write(&self.count.to_le_bytes())?;
+        let sum = self.out.sum.clone().finalize();
+        self.out.write(&sum.to_le_bytes())?;
+        self.out.stream.flush()?;
+        Ok(self.count)
     }
 }
 
 impl<E: Engine> Db<E> {
     /// Loads an export, over what is there, and returns the number of pairs. Where nothing was ever written, they go
-    /// past the log and write buffers, and leave no work for later. It is not one transaction: after an error a part of
-    /// it is there, and loading it again is right.
+    /// past the log and write buffers, and leave no work for later.
+    ///
+    /// All of the export is read and verified first, so a damaged or truncated one changes nothing. Until it is loaded,
+    /// a large one takes its size in temporary space in the store's directory. The load is not one transaction: after a
+    /// crash or a disk error a part of the pairs is there, and importing again completes it.
     ///
     /// # Errors
     /// [`Error::Stream`] if the reader fails, or what it gives is no whole export; those of [`Db::put`].
     pub fn import(&self, reader: impl Read) -> Result<u64> {
+        let directory = self.store().options.directory.clone().unwrap_or_else(std::env::temp_dir);
+        let mut spool = Spool::new(reader, directory);
+        read_export(&mut spool, |_| true)?;
+        let reader = spool.replay()?;
         // What was read is loaded while the next pairs come in.
         let (batches, incoming) = sync_channel::<Batch>(0);
         let (read, loaded) = std::thread::scope(|scope| {
@@ -112,7 +158,7 @@ struct Batch {
 /// Reads an export, hands its pairs over for as long as they are taken, and returns their number. The last ones are
 /// handed over once the checksum is known to be right.
 fn read_export(reader: impl Read, mut take: impl FnMut(Batch) -> bool) -> Result<u64> {
-    let mut stream = Summed { stream: BufReader::new(reader), sum: crc32fast::Hasher::new() };
+    let mut stream = Summed { stream: BufReader::with_capacity(READ_BYTES, reader), sum: crc32fast::Hasher::new() };
     if stream.read::<{ BEGINNING.len() }>()? != *BEGINNING {
         return Err(Error::Stream("it is no export of this format".to_owned()));
     }
@@ -143,6 +189,7 @@ fn read_export(reader: impl Read, mut take: impl FnMut(Batch) -> bool) -> Result
 }
 
 /// A stream, and the checksum of what went through it.
+#[derive(Debug)]
 struct Summed<S> {
     stream: S,
     sum: crc32fast::Hasher,

@@ -60,6 +60,7 @@
 //! | `readers.rs`, `collect.rs` | who reads what is old, and removing what nobody does |
 //! | `keeper.rs`, `close.rs` | the thread in the background; the end |
 //! | `export.rs`, `load.rs` | pairs as a stream, and back; as finished tables, where nothing is yet |
+//! | `spool.rs` | the temporary copy of an export that is being verified |
 //! | `compact.rs` | giving disk space back, at once or while the store is idle |
 //! | `space.rs`, `space_views.rs` | spaces: parts of the store with keys of their own, and times to live |
 //! | `spaces.rs`, `expiries.rs`, `sweep.rs` | the time by which entries expire; where one may have; removing them |
@@ -103,6 +104,7 @@ mod snapshot;
 mod space;
 mod space_views;
 mod spaces;
+mod spool;
 mod stats;
 mod store;
 mod sweep;
@@ -114,6 +116,7 @@ pub use builder::{Builder, Durability, Isolation};
 pub use bytes::Bytes;
 pub use db::Db;
 pub use error::{Error, InvalidInput, Result};
+pub use export::ExportWriter;
 pub use limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 pub use nokv_engine::{Engine, MemoryEngine, RocksEngine, RocksOptions};
 pub use nokv_percolator::Timestamp;

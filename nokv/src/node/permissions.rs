@@ -19,6 +19,10 @@ const WITHOUT_TLS: &str = "permissions are on in this cluster, and without certi
                            this node with --certs-dir (and --tls accept, if others have no certificates any more), or \
                            run `nokv auth disable` before you take the certificates away";
 
+/// Why a node without certificates does not start if it cannot read its table.
+const DAMAGED_TABLE: &str = "the file access is damaged, and so is access.copy if there is one; start the node with \
+                             --certs-dir, or, if permissions are off in this cluster, remove these two files";
+
 /// The rules as they are now, as long as this lives.
 #[derive(Debug)]
 pub(super) struct Permissions {
@@ -63,13 +67,16 @@ impl Permissions {
                 (access, Some(tokio::spawn(current)))
             }
             (Some(link), None) => {
-                // Others may have permissions of which a new directory knows nothing yet.
-                let may_have_some = is_new && requires_tls && !bootstraps_alone(options);
-                let if_none = if may_have_some { Rules::unknown() } else { Rules::default() };
+                let if_none =
+                    if may_have_some(options, is_new, requires_tls) { Rules::unknown() } else { Rules::default() };
                 let access = Access::open(&options.workdir, if_none).map_err(|error| NodeError::Workdir {
                     path: options.workdir.display().to_string(),
                     reason: error.to_string(),
                 })?;
+                if options.tls.is_none() && !access.rules().is_known() {
+                    let path = options.workdir.display().to_string();
+                    return Err(NodeError::Workdir { path, reason: DAMAGED_TABLE.to_owned() });
+                }
                 if options.tls.is_none() && access.rules().is_enabled() {
                     return Err(NodeError::Flags(WITHOUT_TLS.to_owned()));
                 }
@@ -95,6 +102,14 @@ impl Permissions {
     pub(super) fn guard<E: Engine>(&self, server: GrpcServer<E>) -> GrpcServer<E> {
         server.with_access(self.access.clone(), self.client.clone(), self.audit.clone())
     }
+}
+
+/// Whether the cluster may have permissions although the directory has no table: the node then serves no client until
+/// placement has answered. A node without certificates cannot wait for that, since it would refuse the other nodes.
+fn may_have_some(options: &NodeOptions, is_new: bool, requires_tls: bool) -> bool {
+    // With `--tls accept`, the others with which it begins a cluster may have no certificates.
+    let begins_cluster = is_new && (bootstraps_alone(options) || (!requires_tls && options.join.is_empty()));
+    options.tls.is_some() && !begins_cluster
 }
 
 impl Drop for Permissions {

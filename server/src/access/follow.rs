@@ -11,7 +11,7 @@ use nokv_transport::StoreId;
 use slog::{Logger, info, warn};
 use tonic::{Code, Status};
 
-use super::{Access, AccessError};
+use super::{Access, AccessError, kept_table};
 
 /// Interval between two questions, and while nothing is known yet.
 const EVERY: Duration = Duration::from_secs(3);
@@ -19,28 +19,40 @@ const EVERY_AT_FIRST: Duration = Duration::from_millis(200);
 /// Maximum size of a response: placement keeps a table of less.
 const ANSWER_BYTES_MAX: usize = 8 << 20;
 
+const OLDER_TABLE: &str = "placement has an older table of users and roles than this node, which keeps its own";
+
 impl Access {
     /// Follows the cluster's table, for ever.
     pub async fn follow(self, link: PlacementLink, store: StoreId, requires_tls: bool, log: Logger) {
         // What went wrong last is said once.
         let mut complaint = String::new();
+        let revision = self.rules().revision();
+        let mut is_kept = self.0.kept.as_ref().is_none_or(|path| kept_table::has(path, revision));
         loop {
             let mut is_new = false;
             let known = self.rules_for_long();
             // A table that could not be kept is asked for again, until it is.
-            let has_last = known.is_known() && complaint.is_empty();
+            let has_last = known.is_known() && is_kept;
             let response = match ask(&link, &known, has_last, store, requires_tls).await {
                 // Placement is led by a node of an earlier version, which knows no permissions.
                 Err(status) if status.code() == Code::Unimplemented => Some(GetAccessResponse::default()),
                 response => response.ok(),
             };
             match response {
+                // Placement has lost changes, or knows no permissions: an older table may allow what was revoked.
+                Some(response) if response.revision < known.revision() => {
+                    let before = std::mem::replace(&mut complaint, OLDER_TABLE.to_owned());
+                    if before != complaint {
+                        warn!(log, "trouble with permissions"; "why" => OLDER_TABLE,
+                              "here" => known.revision(), "placement" => response.revision);
+                    }
+                }
                 Some(response) if !has_last || response.revision != known.revision() => {
                     let said = self.take_over(response, &log).err().map(|error| error.to_string()).unwrap_or_default();
                     if !said.is_empty() && said != complaint {
                         warn!(log, "trouble with permissions"; "why" => &said);
                     }
-                    is_new = said.is_empty();
+                    (is_new, is_kept) = (said.is_empty(), said.is_empty());
                     complaint = said;
                 }
                 _ => {}

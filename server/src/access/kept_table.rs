@@ -1,5 +1,5 @@
 //! The file in a node's directory that has the last table of users and roles: a node that starts without contact to
-//! placement goes on with it.
+//! placement goes on with it. It is kept twice, so that no single lost or outdated file turns permissions off.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
@@ -12,14 +12,28 @@ use prost::Message as _;
 /// Its name. In it: `01` · CRC-32 of the rest, u32be · accesspb.AccessTable.
 pub const TABLE_FILE: &str = "access";
 
+/// Extension of the second copy.
+const COPY: &str = "copy";
+
 const VERSION: u8 = 1;
 
 /// The file is there, and cannot be understood.
 #[derive(Debug)]
 pub(super) struct Damaged;
 
-/// The table; `None` if there is none.
+/// The newer of the intact copies; `None` if there is no file.
 pub(super) fn read(path: &Path) -> io::Result<Option<Result<AccessTable, Damaged>>> {
+    let copies = [read_one(&path.with_extension(COPY))?, read_one(path)?];
+    Ok(copies.into_iter().flatten().max_by_key(|copy| copy.as_ref().ok().map(|table| table.revision)))
+}
+
+/// True if both copies are intact and have this revision.
+pub(super) fn has(path: &Path, revision: u64) -> bool {
+    let is_it = |path: &Path| matches!(read_one(path), Ok(Some(Ok(table))) if table.revision == revision);
+    is_it(path) && is_it(&path.with_extension(COPY))
+}
+
+fn read_one(path: &Path) -> io::Result<Option<Result<AccessTable, Damaged>>> {
     match fs::read(path) {
         Ok(bytes) => Ok(Some(decode(&bytes).ok_or(Damaged))),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -29,6 +43,11 @@ pub(super) fn read(path: &Path) -> io::Result<Option<Result<AccessTable, Damaged
 
 /// Puts the table in the place of the one before, durably.
 pub(super) fn write(path: &Path, table: &AccessTable) -> io::Result<()> {
+    write_one(path, table)?;
+    write_one(&path.with_extension(COPY), table)
+}
+
+fn write_one(path: &Path, table: &AccessTable) -> io::Result<()> {
     let next = path.with_extension("next");
     // Not for everybody's eyes: it says who may do what.
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&next)?;

@@ -90,7 +90,7 @@ impl Access {
     /// Permissions of a node in this directory, which keeps its last table. Without one, `if_none` counts.
     ///
     /// # Errors
-    /// The disk fails. A damaged file counts as one that knows nobody: the cluster has the table.
+    /// The disk fails. If no copy of the file is intact, nobody is known: the cluster has the table.
     pub fn open(workdir: &Path, if_none: Rules) -> io::Result<Self> {
         let path = workdir.join(TABLE_FILE);
         let rules = match kept_table::read(&path)? {
@@ -178,7 +178,10 @@ mod tests {
         let file = dir.path().join(TABLE_FILE);
         let whole = fs::read(&file).unwrap();
         for damaged in [&whole[..whole.len() - 1], &[], &[2], &[&whole[..], b"x"].concat()] {
+            fs::write(file.with_extension("copy"), &whole).unwrap();
             fs::write(&file, damaged).unwrap();
+            assert!(is_known(), "the copy is intact: {damaged:?}");
+            fs::write(file.with_extension("copy"), damaged).unwrap();
             assert!(!is_known(), "{damaged:?}");
         }
     }

@@ -23,7 +23,14 @@ pub struct BoundFile {
     dir_handle: File,
     bound_ms: u64,
     /// Locked; the lock ends with the process, however that ends.
-    _lock: File,
+    lock: File,
+}
+
+impl Drop for BoundFile {
+    /// Closing the file is not enough: a child process that another thread has just forked shares it until its `exec`.
+    fn drop(&mut self) {
+        let _ = self.lock.unlock();
+    }
 }
 
 /// Why a directory cannot be used. Nothing in it has been changed.
@@ -89,11 +96,13 @@ impl BoundFile {
         if let Some(bound_ms) = recover_bound_ms.filter(|ms| *ms > WALL_MS_MAX) {
             return Err(BoundFileError::AbsurdRecovery { bound_ms });
         }
+        // The path is kept for later, and must not follow the working directory.
+        let dir = &std::path::absolute(dir).map_err(|source| io_error("find", dir, source))?;
         fs::create_dir_all(dir).map_err(|source| io_error("create", dir, source))?;
         let dir_handle = File::open(dir).map_err(|source| io_error("open", dir, source))?;
         let lock = take_lock(dir)?;
         let recorded = read_record(&dir.join(RECORD_FILE));
-        let mut file = BoundFile { dir: dir.to_path_buf(), dir_handle, bound_ms: 0, _lock: lock };
+        let mut file = BoundFile { dir: dir.to_path_buf(), dir_handle, bound_ms: 0, lock };
         match (recorded, recover_bound_ms) {
             (Ok(bound_ms), None) => file.bound_ms = bound_ms,
             (Ok(bound_ms), Some(wanted_ms)) => {

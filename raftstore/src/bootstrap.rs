@@ -64,8 +64,8 @@ pub fn succeed(engine: &impl Engine, log: &dyn RaftLog, peer_floor: PeerId) -> R
         if log.bounds(id.0)?.is_some() || log.state(id.0)?.is_some_and(|state| state != first_state()) {
             return Err(StoreError::Mismatch(format!(
                 "store {} was here before with another directory, whose promises are lost, and has taken part in \
-                 region {id} with this one since; delete this directory, and start the store while others of the \
-                 cluster run",
+                 region {id} with this one since; move this directory aside, and start the store while others of \
+                 the cluster run",
                 ident.store
             )));
         }

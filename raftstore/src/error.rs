@@ -186,8 +186,9 @@ pub enum StoreError {
     /// A leader believes that this store holds entries that it does not hold.
     #[error(
         "region {region}: the leader counts on log entry {expected} of this store, whose log ends at {actual}; this \
-         store lost acknowledged data (was its directory replaced by an older one?): delete the directory and start \
-         the store while the others run, and it comes back empty, to be given new peers"
+         store lost acknowledged data (was its directory replaced by an older one?): keep the directory; only if \
+         other stores have replicas of all its regions, move it aside and start the store on an empty one while they \
+         run; otherwise save the data with `nokv db export`"
     )]
     LogLost {
         /// The region.

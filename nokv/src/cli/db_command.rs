@@ -1,7 +1,7 @@
 //! `nokv db`: a directory without a server. One that a program uses by itself (`nokv-embedded`) is read and written;
 //! one of a node that was stopped is read only, and nothing in it changes.
 
-use std::fs::File;
+use std::fs::{self, DirEntry, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use super::exit::{Answer, Failure};
 use super::read_command::{SCAN_LIMIT_MAX, row_json, row_text, value_answer};
 use super::write_command::definite;
+use crate::node::consistency::Parts;
 use crate::stopped_node::{Seen, StoppedNode};
 
 /// Rows of a node's directory that are read at a time.
@@ -28,6 +29,9 @@ pub(super) struct DbArgs {
     /// The directory: of a program, or of a node that is stopped
     #[arg(long, value_name = "DIR", global = true)]
     dir: Option<PathBuf>,
+    /// Read the directory of a node that crashed and does not start; its latest writes may be missing
+    #[arg(long, global = true)]
+    allow_incomplete: bool,
     /// Print JSON
     #[arg(long, global = true)]
     pub(super) json: bool,
@@ -67,14 +71,14 @@ enum DbCommand {
     },
     /// Show whose directory it is, and what is in it
     Stats,
-    /// Read everything, and count it; exit code 1 if anything is damaged
+    /// Verify every file, and count the keys; exit code 1 if anything is damaged
     Check,
     /// Copy the directory, of a program, into a new one
     Checkpoint {
         /// The copy; must not exist
         to: PathBuf,
     },
-    /// Write all pairs to a file
+    /// Write all pairs to a file; of a node, the transactional keys of its regions
     Export {
         /// The file; - for standard output
         file: PathBuf,
@@ -94,9 +98,10 @@ enum Opened {
 
 pub(super) fn run(args: &DbArgs) -> Result<Answer, Failure> {
     let dir = args.dir.as_deref().ok_or_else(|| Failure::usage("name the directory: --dir DIR"))?;
+    let to_read = || Opened::to_read(dir)?.complete(dir, args.allow_incomplete);
     match &args.command {
-        DbCommand::Get { key } => get(&Opened::to_read(dir)?, key, args.json),
-        DbCommand::Scan { start, end, limit } => scan(&Opened::to_read(dir)?, (start, end), *limit as usize, args.json),
+        DbCommand::Get { key } => get(&to_read()?, key, args.json),
+        DbCommand::Scan { start, end, limit } => scan(&to_read()?, (start, end), *limit as usize, args.json),
         DbCommand::Put { key, value } => {
             let key = definite(key)?;
             write(dir, args.json, |db| db.put(&key, value.clone().into_bytes()))
@@ -105,8 +110,8 @@ pub(super) fn run(args: &DbArgs) -> Result<Answer, Failure> {
             let key = definite(key)?;
             write(dir, args.json, |db| db.delete(&key))
         }
-        DbCommand::Stats => stats(&Opened::to_read(dir)?, args.json),
-        DbCommand::Check => check(&Opened::to_read(dir)?, args.json),
+        DbCommand::Stats => stats(&to_read()?, args.json),
+        DbCommand::Check => check(&Opened::to_read(dir)?, dir, args),
         DbCommand::Checkpoint { to } => {
             // What is in the log only can be copied by those alone who may write.
             let db = to_write(dir, "checkpoint")?;
@@ -118,7 +123,7 @@ pub(super) fn run(args: &DbArgs) -> Result<Answer, Failure> {
                 format!("copied to {}", to.display()),
             ))
         }
-        DbCommand::Export { file } => export(Opened::to_read(dir)?.program("export")?, file, args.json),
+        DbCommand::Export { file } => export(&to_read()?, file, args.json),
         DbCommand::Import { file } => {
             let db = to_write(dir, "import")?;
             let source: Box<dyn Read> = if is_dash(file) { Box::new(io::stdin()) } else { Box::new(open(file)?) };
@@ -139,6 +144,19 @@ impl Opened {
                 Err(error) => Err(Failure::error(error.to_string())),
             },
             Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Refuses the directory of a node that crashed, unless `allows_incomplete`.
+    fn complete(self, dir: &Path, allows_incomplete: bool) -> Result<Self, Failure> {
+        match &self {
+            Self::Node(node) if !node.is_complete && !allows_incomplete => Err(Failure::error(format!(
+                "cannot use the workdir {}: the node did not stop in order, and a part of its data is in its log only; \
+                 start it once, and stop it with SIGTERM (Ctrl+C). If it does not start, --allow-incomplete reads the \
+                 rest",
+                dir.display()
+            ))),
+            _ => Ok(self),
         }
     }
 
@@ -216,7 +234,8 @@ fn scan(opened: &Opened, (start, end): (&KeyText, &KeyText), limit: usize, json:
 
 /// Opens a program's directory to write. One that is there is only read until it is known to be one.
 fn to_write(dir: &Path, what: &str) -> Result<Db, Failure> {
-    if dir.exists() && dir.read_dir().is_ok_and(|mut files| files.next().is_some()) {
+    let is_used = |file: io::Result<DirEntry>| !file.is_ok_and(|file| file.file_name() == "lost+found");
+    if dir.read_dir().is_ok_and(|mut files| files.any(is_used)) {
         Opened::to_read(dir)?.program(what)?;
     }
     Ok(Db::open(dir)?)
@@ -260,7 +279,23 @@ fn region_json(region: &nokv_proto::metapb::Region) -> Value {
     })
 }
 
-fn check(opened: &Opened, json: bool) -> Result<Answer, Failure> {
+fn check(opened: &Opened, dir: &Path, args: &DbArgs) -> Result<Answer, Failure> {
+    match opened {
+        Opened::Program(db) => {
+            // It may be a node's that has lost its identity.
+            Parts::read(dir, None)?;
+            db.verify()?;
+        }
+        Opened::Node(node) => node.verify(dir)?,
+    }
+    if matches!(opened, Opened::Node(node) if !node.is_complete && !args.allow_incomplete) {
+        let text = "no file is damaged; keys are not counted, because the node did not shut down gracefully";
+        return Ok(done(args.json, &json!({ "keys": null, "bytes": null, "pending": null }), text.to_owned()));
+    }
+    count(opened, args.json)
+}
+
+fn count(opened: &Opened, json: bool) -> Result<Answer, Failure> {
     let (mut keys, mut bytes, mut pending, mut start) = (0, 0, 0, Vec::new());
     loop {
         let rows = opened.rows((&start, b""), ROWS_PER_STEP)?;
@@ -286,15 +321,33 @@ fn check(opened: &Opened, json: bool) -> Result<Answer, Failure> {
     Ok(done(json, &json!({ "keys": keys, "bytes": bytes, "pending": pending }), text))
 }
 
-fn export(db: &Db, file: &Path, json: bool) -> Result<Answer, Failure> {
-    if is_dash(file) {
-        db.snapshot().iter().export(io::stdout().lock())?;
-        return Ok(Answer::ok(""));
-    }
-    let mut out = File::create_new(file).map_err(|error| failed(file, &error))?;
-    let pairs = db.snapshot().iter().export(&mut out)?;
-    out.flush().and_then(|()| out.sync_all()).map_err(|error| failed(file, &error))?;
-    Ok(done(json, &json!({ "pairs": pairs }), format!("{pairs} pairs written to {}", file.display())))
+fn export(opened: &Opened, file: &Path, json: bool) -> Result<Answer, Failure> {
+    let (answer, note) = if is_dash(file) {
+        (Answer::ok(""), export_to(opened, io::stdout().lock())?.1)
+    } else {
+        let mut out = File::create_new(file).map_err(|error| failed(file, &error))?;
+        // An export without its end cannot be imported, and would be in the way of the next attempt.
+        let (pairs, note) = export_to(opened, &mut out).inspect_err(|_| drop(fs::remove_file(file)))?;
+        out.flush().and_then(|()| out.sync_all()).map_err(|error| failed(file, &error))?;
+        (done(json, &json!({ "pairs": pairs }), format!("{pairs} pairs written to {}", file.display())), note)
+    };
+    Ok(note.into_iter().fold(answer, Answer::with_note))
+}
+
+/// Returns the number of pairs, and what the export of a node lacks.
+fn export_to(opened: &Opened, out: impl Write) -> Result<(u64, Option<String>), Failure> {
+    let node = match opened {
+        Opened::Program(db) => return Ok((db.snapshot().iter().export(out)?, None)),
+        Opened::Node(node) => node,
+    };
+    let (pairs, pending) = node.export(out).map_err(Failure::error)?;
+    let notes = [
+        Some("raw keys, spaces, users and old versions are not exported".to_owned()),
+        (!node.has_all_keys()).then(|| "some regions have no replica on this store".to_owned()),
+        (!node.is_complete).then(|| "the latest writes before the crash may be missing".to_owned()),
+        (pending > 0).then(|| format!("{pending} locked keys are exported as they were before their transactions")),
+    ];
+    Ok((pairs, Some(notes.into_iter().flatten().collect::<Vec<_>>().join("; "))))
 }
 
 fn is_dash(file: &Path) -> bool {

@@ -2,6 +2,7 @@
 //! Everything about the node itself is in `node/`.
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use slog::warn;
 
 use super::exit::{Answer, Failure};
 use super::runtime::runtime;
@@ -10,14 +11,21 @@ use crate::node::{self, NodeError, ServeArgs};
 
 /// Of the engine's tables, those that stay open: 32 GiB of data.
 const TABLES_OPEN_MAX: u16 = 2_048;
+/// Open files that a small node needs: tables, the raft log, placement's database, and some hundred connections.
+const FILES_MIN: u64 = 1_024;
 
 pub(super) fn run(args: &ServeArgs) -> Result<Answer, Failure> {
     let mut options = args.options()?;
-    if let Ok(files) = open_all_files_allowed() {
+    let files_max = open_all_files_allowed().ok();
+    if let Some(files) = files_max {
         // The other half is for sockets.
         options.rocks.open_files_max = u16::try_from(files / 2).unwrap_or(u16::MAX).min(TABLES_OPEN_MAX);
     }
     let (logger, log_guard) = args.log().start();
+    if let Some(files) = files_max.filter(|files| *files < FILES_MIN) {
+        warn!(logger, "the limit of open files is too low, and the node may stop under load; raise the hard limit \
+                       (ulimit -n, LimitNOFILE)"; "limit" => files, "needed" => FILES_MIN);
+    }
     let runtime = runtime(args.rpc_threads())?;
     let served = runtime.block_on(async {
         slog::info!(logger, "threads"; "rpc_threads" => args.rpc_threads(), "raft_loops" => options.raft.raft_loops,

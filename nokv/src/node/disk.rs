@@ -13,14 +13,11 @@ use nokv_server::pd_client::KeptAddresses;
 use nokv_transport::{AddressBook, StoreId};
 use slog::{Logger, warn};
 
+use super::consistency::Parts;
 use super::handshaker::Handshaker;
 use super::identity::Identifying;
 use super::placement_role::{self, myself};
 use super::{NodeError, NodeOptions, embedded, layout};
-use crate::stopped_node::remove_rest_mark;
-
-/// Where the raft log is, within the store's directory.
-const RAFT_LOG_DIRECTORY: &str = "raft-log";
 
 /// A directory that is this process's alone, and has been given nothing yet.
 pub(super) struct OpenDirectory {
@@ -47,21 +44,25 @@ pub(super) struct Disk {
 }
 
 impl OpenDirectory {
-    /// Opens it, made if missing.
+    /// Opens it, made if missing; `options.workdir` is absolute afterwards.
     ///
     /// # Errors
-    /// It is none, is in use, cannot be read, or has data that does not fit `options`.
-    pub(super) fn open(options: &NodeOptions) -> Result<Self, NodeError> {
-        let workdir = &options.workdir;
-        if workdir.exists() && !workdir.is_dir() {
-            let reason = "it is not a directory".to_owned();
-            return Err(NodeError::Workdir { path: workdir.display().to_string(), reason });
+    /// It is none, is in use, is damaged, or has data that does not fit `options`. None of its files has changed then.
+    pub(super) fn open(options: &mut NodeOptions) -> Result<Self, NodeError> {
+        let refuse = |reason: String| NodeError::Workdir { path: options.workdir.display().to_string(), reason };
+        if options.workdir.exists() && !options.workdir.is_dir() {
+            return Err(refuse("it is not a directory".to_owned()));
         }
-        let engine = RocksEngine::open(workdir, &options.rocks)?;
-        let embedded = embedded::record(&engine, options)?;
-        remove_rest_mark(workdir)
-            .map_err(|error| NodeError::Workdir { path: workdir.display().to_string(), reason: error.to_string() })?;
-        let log = FileRaftLog::open(workdir.join(RAFT_LOG_DIRECTORY), &FileLogOptions::default(), engine.clone())?;
+        let workdir = std::path::absolute(&options.workdir).map_err(|error| refuse(error.to_string()))?;
+        let check = |engine: Option<&RocksEngine>| -> Result<_, NodeError> {
+            let parts = Parts::read(&workdir, engine)?;
+            let Some(engine) = engine else { return Ok((parts.log, None)) };
+            parts.check_placement(engine, options)?;
+            Ok((parts.log, embedded::record(engine, options)?))
+        };
+        let (engine, (log, embedded)) = RocksEngine::open_checked(&options.workdir, &options.rocks, check)?;
+        let log = FileRaftLog::resume(log, &FileLogOptions::default(), engine.clone())?;
+        options.workdir = workdir;
         Ok(Self { engine, log: Arc::new(log), embedded })
     }
 
@@ -128,6 +129,7 @@ impl Disk {
         address: SocketAddr,
         log: &Logger,
     ) -> Result<Handshaker<RocksEngine>, NodeError> {
+        self.log_stores(options.store, log);
         let handshake = StoreHandshake::new(self.engine.clone(), self.book.clone())?;
         handshake.listens_on(myself(options, options.store, address).address);
         if placement_role::bootstraps_alone(options) && !options.names_cluster {
@@ -144,7 +146,7 @@ impl Disk {
     }
 
     /// Says which members of this store's regions nobody gave an address for.
-    pub(super) fn log_stores(&self, store: StoreId, log: &Logger) {
+    fn log_stores(&self, store: StoreId, log: &Logger) {
         let here = self.regions.iter().filter(|region| region.peer_on(store).is_some());
         let mut unknown: Vec<u64> = here
             .flat_map(|region| &region.peers)

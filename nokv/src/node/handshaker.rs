@@ -157,7 +157,7 @@ impl<E: Engine> Handshaker<E> {
 fn emptied_meanwhile(says: u64) -> String {
     format!(
         "this store was here before with another directory (says store {says}), whose promises are lost, and has taken \
-         part with this one since; delete this directory, and start the store while others run"
+         part with this one since; move this directory aside, and start the store while others run"
     )
 }
 

@@ -11,6 +11,7 @@
 //! | --- | --- |
 //! | `args.rs`, `placement_args.rs` | the flags of `nokv serve` |
 //! | `disk.rs`, `identity.rs` | the directory; whose it is, as it, the flags and the cluster say |
+//! | `consistency.rs` | whether its database, raft log and placement data belong together |
 //! | `placement_role.rs`, `placement_host.rs` | what a node has to do with placement; its directory, if it hosts it |
 //! | `options.rs` | what a node needs to know, from flags and topology file |
 //! | `parallelism.rs` | every choice that depends on the number of cores |
@@ -39,6 +40,7 @@ mod advertise;
 mod args;
 pub(crate) mod auth_file;
 pub(crate) mod certificates;
+pub(crate) mod consistency;
 mod disk;
 mod disk_watch;
 mod embedded;

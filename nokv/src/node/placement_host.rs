@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 use super::NodeError;
 
 /// Where it is, within the store's directory.
-const DIRECTORY: &str = "placement";
+pub(super) const DIRECTORY: &str = "placement";
 /// Placement's memory is small: its records are, and the map is held decoded.
 const CACHE_BYTES: usize = 8 << 20;
 
@@ -51,7 +51,7 @@ impl PlacementHost {
             open_files_max: 64,
             ..RocksOptions::default()
         };
-        let engine = RocksEngine::open(workdir.join(DIRECTORY), &small)?;
+        let engine = RocksEngine::open_nested(workdir.join(DIRECTORY), &small)?;
         let entries: Arc<dyn RaftLog> = Arc::new(SharedRaftLog::new(engine.clone()));
         let kept: Vec<Region> = load_regions(&engine)?.into_values().map(|record| record.region).collect();
         // One that was a member and is none any more must not begin once more.

@@ -40,6 +40,7 @@ use super::quiet_raft::raft_log;
 use super::reclaim::reclaim;
 use super::status::{Pages, StatusServer};
 use super::{NodeError, NodeOptions, OnFatal, advertise, gateway};
+use crate::stopped_node::remove_rest_mark;
 
 /// A node that serves. Dropping it does not stop it in order; [`Node::stop`] does.
 pub struct Node {
@@ -103,12 +104,11 @@ impl Node {
     /// # Errors
     /// [`NodeError`]; each text says what to do.
     pub async fn start(mut options: NodeOptions, log: Logger, on_fatal: OnFatal) -> Result<Node, NodeError> {
-        let directory = OpenDirectory::open(&options)?;
+        let directory = OpenDirectory::open(&mut options)?;
         let Ports { listener, status_listener, address, status_address } = Ports::bind(&mut options).await?;
         let link = role::link(&options, address);
         let (oracle, ids) = (role::oracle(&options, link.as_ref())?, role::ids(&options, link.as_ref()));
         let disk = directory.begin(&mut options, (link.as_ref(), oracle.as_ref()), address, &log).await?;
-        disk.log_stores(options.store, &log);
         let handshaker = disk.introduce(&options, address, &log).await?;
         check_address(&options, address, &log);
         let permissions = Permissions::open(&options, disk.is_new, link.as_ref(), &log)?;
@@ -135,6 +135,7 @@ impl Node {
         let (health, (stopping, stopped)) = (grpc.health(), watch::channel(false));
         tokio::spawn(handshaker.go_on(stopping.subscribe(), network.clone(), on_fatal.clone()));
         let (as_network, on_failure): (Arc<dyn Network>, _) = (network.clone(), store_failure(on_fatal));
+        remove_rest_mark(&options.workdir)?;
         let running = opened.start(&as_network, &on_failure).map_err(NodeError::Threads)?;
         let (store, workdir) = (role::myself(&options, options.store, address), options.workdir.clone());
         let me = role::StoreSelf { store, handshake, workdir, addresses };

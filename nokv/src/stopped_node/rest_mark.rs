@@ -1,9 +1,11 @@
 //! The file that says that a node was stopped in order: everything that it had is in the database. It is there as long
-//! as nobody has opened the directory to write since.
+//! as replication has not run since.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::path::Path;
+
+use crate::node::NodeError;
 
 const NAME: &str = "STOPPED";
 const TEXT: &str = "The node was stopped in order. It removes this file when it starts.\n";
@@ -18,16 +20,17 @@ pub(crate) fn note_rest(workdir: &Path) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Before anything is written again.
+/// Before replication runs again, and no earlier: after a start that failed, `nokv db` still has to read the directory.
 ///
 /// # Errors
 /// If it cannot be removed, or that not be brought to disk.
-pub(crate) fn remove_rest_mark(workdir: &Path) -> io::Result<()> {
-    match fs::remove_file(workdir.join(NAME)) {
-        Ok(()) => File::open(workdir)?.sync_all(),
+pub(crate) fn remove_rest_mark(workdir: &Path) -> Result<(), NodeError> {
+    let removed = match fs::remove_file(workdir.join(NAME)) {
+        Ok(()) => File::open(workdir).and_then(|directory| directory.sync_all()),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
-    }
+    };
+    removed.map_err(|error| NodeError::Workdir { path: workdir.display().to_string(), reason: error.to_string() })
 }
 
 pub(super) fn is_at_rest(workdir: &Path) -> bool {

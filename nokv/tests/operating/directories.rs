@@ -85,7 +85,7 @@ fn a_stopped_nodes_directory_is_read_and_stays_as_it_is() {
     assert_eq!(says(dir.path(), &["scan", "--limit", "1"]), "apple\tred\n");
     assert!(says(dir.path(), &["check"]).starts_with("2 keys"));
     assert!(says(dir.path(), &["stats"]).contains("store 1 of cluster"));
-    for refused in [&["put", "apple", "x"][..], &["export", "-"]] {
+    for refused in [&["put", "apple", "x"][..], &["import", "-"]] {
         assert_eq!(db(dir.path(), refused).0, 1, "{refused:?}");
     }
     let after = files(dir.path());
@@ -147,6 +147,14 @@ async fn a_lock_is_judged_by_its_primary() {
     assert!(rows.ends_with("c\tbefore\n") && note.contains("go on from e"), "{rows}{note}");
     let (code, _, open) = db(dir.path(), &["get", "d"]);
     assert!(code == 1 && open.contains("d is locked by transaction") && open.ends_with("it was before\n"), "{open}");
+
+    // An export must not lose the committed value under a lock.
+    let saved = TempDir::new().unwrap();
+    let [export, restored] = ["export", "restored"].map(|name| saved.path().join(name));
+    let (code, _, note) = db(dir.path(), &["export", export.to_str().unwrap()]);
+    assert!(code == 0 && note.contains("1 locked keys") && !note.contains("no replica"), "{note}");
+    says(&restored, &["import", export.to_str().unwrap()]);
+    assert_eq!(says(&restored, &["scan"]), "a\tnew\nb\tnew\nc\tbefore\nd\tbefore\ne\tbefore\n");
 }
 
 #[test]

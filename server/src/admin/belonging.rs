@@ -137,8 +137,8 @@ pub fn emptied(cluster: u64, caller: &str) -> String {
     let join = if caller.is_empty() { "a node of that cluster" } else { caller };
     format!(
         "cluster {cluster} has a store at this address, and this directory is a new one: if the node was emptied, \
-         delete the directory and start with --join {join}; if a new cluster is to begin here, name it: --store-id 1 \
-         --initial-cluster 1=HOST:PORT, with this node's address"
+         move the directory aside and start with --join {join}; if a new cluster is to begin here, name it: \
+         --store-id 1 --initial-cluster 1=HOST:PORT, with this node's address"
     )
 }
 

@@ -1,6 +1,9 @@
 //! Directories written by released versions open, whole, and go on. `data/format-1.tar.gz` was written by b73cffa: one
 //! node that is a whole cluster, two regions, a named snapshot, then a value replaced and another removed. How raw keys
 //! of API V2 are kept is a fact of the cluster from its beginning on, so that is shown here as well.
+//!
+//! `data/formats-2-3.tar.gz` was written by 6e9c5a3. `stopped` and `killed` are one node after SIGTERM and after
+//! `kill -9`, with a user and a named snapshot; `embedded` is a directory of `nokv db put`. Each has the same keys.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic is how a test fails")]
 
@@ -28,9 +31,9 @@ fn ask(node: &Node, words: &[&str]) -> String {
     out.trim_end().to_owned()
 }
 
-fn unpack(dir: &Path) {
-    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/format-1.tar.gz");
-    let unpacked = Command::new("tar").args(["xzf", archive, "-C"]).arg(dir).status().unwrap();
+fn unpack(name: &str, dir: &Path) {
+    let archive = format!("{}/tests/data/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    let unpacked = Command::new("tar").args(["xzf", &archive, "-C"]).arg(dir).status().unwrap();
     assert!(unpacked.success());
 }
 
@@ -67,7 +70,7 @@ async fn get_both(node: &Node, key: &str) -> [RawGetResponse; 2] {
 #[tokio::test]
 async fn raw_keys_of_api_v2_stay_as_they_are_kept() {
     let dir = tempfile::tempdir().unwrap();
-    unpack(dir.path());
+    unpack("format-1", dir.path());
     let found = RawGetResponse { value: Bytes::from_static(b"value"), ..Default::default() };
     let missing = RawGetResponse { not_found: true, ..Default::default() };
     for (workdir, is_older) in [("one", true), ("new", false)] {
@@ -90,7 +93,7 @@ async fn raw_keys_of_api_v2_stay_as_they_are_kept() {
 #[test]
 fn a_directory_of_format_1_opens_whole_and_goes_on() {
     let dir = tempfile::tempdir().unwrap();
-    unpack(dir.path());
+    unpack("format-1", dir.path());
     let workdir = dir.path().join("one");
     // Twice: what this version makes of it opens as well.
     for value in ["new", "newer"] {
@@ -107,5 +110,27 @@ fn a_directory_of_format_1_opens_whole_and_goes_on() {
         );
         assert_eq!(ask(&node, &["regions"]).lines().count(), 3, "a heading and two regions");
         ask(&node, &["put", "plum", "newer"]);
+    }
+}
+
+#[test]
+fn directories_of_formats_2_and_3_open_whole_and_go_on() {
+    let dir = tempfile::tempdir().unwrap();
+    unpack("formats-2-3", dir.path());
+    let rows = format!("apple\tred\nlarge\t{}\npear\tgreen", "v".repeat(5_000));
+    let embedded = nokv_embedded::Db::open(dir.path().join("embedded")).unwrap();
+    assert_eq!(embedded.get("pear").unwrap().unwrap(), "green");
+    embedded.close().unwrap();
+    for name in ["stopped", "killed", "embedded"] {
+        let workdir = dir.path().join(name);
+        for _ in 0..2 {
+            let (code, _, error) = process::run(&["db", "check", "--dir", workdir.to_str().unwrap()]);
+            assert_eq!(code, 0, "{name}: {error}");
+            let node = Node::start(&workdir, &["--status-addr", "off"]);
+            assert_eq!(ask(&node, &["scan"]), rows, "{name}");
+            assert_eq!(ask(&node, &["snapshot", "list"]).contains("kept"), name != "embedded");
+            assert_eq!(ask(&node, &["user", "list"]).contains("ann"), name != "embedded");
+            ask(&node, &["put", "pear", "green"]);
+        }
     }
 }

@@ -1,0 +1,145 @@
+//! The damage suite on an embedded directory. It has tables and blob files of three runs, tables of an import, and
+//! synced commits that are in the log only.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use nokv_embedded::{Db, Error};
+
+use crate::files::Files;
+use crate::judge::{self, Outcome, Subject};
+use crate::matrix::{Case, Damage, Ending, History, draw};
+
+type Pairs = BTreeMap<Vec<u8>, Vec<u8>>;
+
+/// What was acknowledged: before the watermark was last written back, and in all.
+struct Store {
+    earlier: Pairs,
+    all: Pairs,
+}
+
+/// Commits small values one by one, and some that go to blob files.
+fn commit(db: &Db, step: usize, pairs: &mut Pairs) {
+    let mut random = fastrand::Rng::with_seed(step as u64);
+    for number in 0..20 {
+        let bytes = if number % 7 == 3 { random.usize(4_100..6_000) } else { random.usize(1..400) };
+        let (key, value) = (format!("key {number:02} {step}"), (0..bytes).map(|_| random.u8(..)).collect::<Vec<_>>());
+        db.put(&key, value.clone()).unwrap();
+        pairs.insert(key.into(), value);
+    }
+}
+
+/// Imports enough to be loaded as tables.
+fn import(db: &Db, pairs: &mut Pairs) {
+    let (source, mut export) = (Db::in_memory().unwrap(), Vec::new());
+    for number in 0..11u8 {
+        let (key, value) = (format!("loaded {number:02}"), vec![number; 100_000]);
+        source.put(&key, value.clone()).unwrap();
+        pairs.insert(key.into(), value);
+    }
+    source.snapshot().iter().export(&mut export).unwrap();
+    db.import(&export[..]).unwrap();
+}
+
+fn history() -> (History, Store) {
+    let folder = tempfile::tempdir().unwrap();
+    let (directory, mut all) = (folder.path(), Pairs::new());
+    for step in 0..2 {
+        commit(&Db::open(directory).unwrap(), step, &mut all);
+    }
+    let oldest = Files::read(directory);
+    let db = Db::open(directory).unwrap();
+    commit(&db, 2, &mut all);
+    let older = Files::at_rest(directory);
+    // It syncs the watermark.
+    import(&db, &mut all);
+    let (written_back, earlier) = (Files::at_rest(directory), all.clone());
+    commit(&db, 3, &mut all);
+    let killed = Files::at_rest(directory);
+    db.close().unwrap();
+    (History { oldest, older, written_back, killed, stopped: Files::read(directory) }, Store { earlier, all })
+}
+
+fn contents(db: &Db) -> Result<Pairs, Error> {
+    db.snapshot().iter().map(|pair| pair.map(|(key, value)| (key.to_vec(), value.to_vec()))).collect()
+}
+
+impl Subject for Store {
+    fn open(&self, directory: &Path) -> Outcome {
+        let read = || -> Result<Pairs, Error> {
+            let db = Db::open(directory)?;
+            let pairs = contents(&db)?;
+            db.delete("it takes commits")?;
+            db.close().map(|()| pairs)
+        };
+        let is_within = |part: &Pairs, all: &Pairs| part.iter().all(|(key, value)| all.get(key) == Some(value));
+        match read() {
+            Ok(found) if found == self.all => Outcome::Intact,
+            Ok(found) if is_within(&self.earlier, &found) && is_within(&found, &self.all) => Outcome::LostLatest,
+            Ok(found) => Outcome::Wrong(format!("{} of {} keys are there", found.len(), self.all.len())),
+            Err(error) => Outcome::Refused(error.to_string()),
+        }
+    }
+
+    fn check(&self, directory: &Path) -> Result<(), String> {
+        Db::open_read_only(directory).and_then(|db| db.verify()).map_err(|error| error.to_string())
+    }
+}
+
+#[test]
+fn a_damaged_directory_has_all_commits_or_is_refused() {
+    let (history, store) = history();
+    for kind in ["*.sst", "*.blob", "*.log"] {
+        assert!(history.killed.of_kind(kind).next().is_some(), "the sample has no {kind}");
+    }
+    // The logs after every ending; the other files, which do not depend on it, after one.
+    let is_kept = |case: &Case| {
+        let is_log = case.file.ends_with(".log") || case.file.starts_with("MANIFEST");
+        is_log || case.ending == [Ending::Shutdown, Ending::Kill][draw(case.damage) % 2]
+    };
+    judge::run(&store, history.cases(|cases| cases.into_iter().filter(is_kept).collect()), 2);
+}
+
+/// Versions that keep no watermark leave such a directory.
+#[test]
+fn without_a_watermark_missing_files_are_refused_all_the_same() {
+    let (mut history, store) = history();
+    history.stopped.0.remove("SYNCED");
+    let intact = history.stopped;
+    let case = |file: &String| {
+        let (file, mut damaged) = (file.clone(), intact.clone());
+        damaged.0.remove(&file);
+        Case { ending: Ending::Shutdown, damage: Damage::Missing, file, intact: intact.clone(), damaged }
+    };
+    judge::run(&store, intact.0.keys().map(case).collect(), 2);
+}
+
+#[test]
+fn a_checkpoint_whose_manifest_is_shortened_is_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    let (db, copy) = (Db::open(folder.path().join("data")).unwrap(), folder.path().join("copy"));
+    commit(&db, 0, &mut Pairs::new());
+    db.checkpoint(&copy).unwrap();
+    let files = Files::read(&copy);
+    let name = files.of_kind("MANIFEST-*").next().unwrap();
+    let manifest = std::fs::File::options().write(true).open(copy.join(name)).unwrap();
+    for size in (0..files.0[name].size).rev().step_by(29) {
+        manifest.set_len(size as u64).unwrap();
+        let opened = Db::open(&copy).map(drop);
+        assert!(matches!(&opened, Err(Error::Corrupt(text)) if text.contains(name)), "{size}: {opened:?}");
+    }
+}
+
+#[test]
+fn no_bit_of_the_format_marker_costs_data() {
+    let (history, store) = history();
+    let Some(marker) = history.stopped.0.get("NOKV").filter(|marker| marker.used.ends_with(b"3\n")) else { panic!() };
+    // One bit turns this format into each of the others.
+    let case = |digit: u8| {
+        let mut damaged = history.stopped.clone();
+        damaged.0.get_mut("NOKV").unwrap().used[marker.size - 2] = digit;
+        let (ending, damage, intact) = (Ending::Shutdown, Damage::BitFlipped, history.stopped.clone());
+        Case { ending, damage, file: "NOKV".to_owned(), intact, damaged }
+    };
+    judge::run(&store, (0..8).map(|bit| case(b'3' ^ (1 << bit))).collect(), 2);
+}

@@ -1,0 +1,22 @@
+//! Damaged files in the directory of a node, with the built binary, or with the one that `NOKV_DAMAGE_BINARY` names.
+//!
+//! | file | what |
+//! | --- | --- |
+//! | `embedded/tests/damage/` | the cases of the damage suite, the variables that choose them, and what is allowed |
+//! | `node.rs` | a node with certificates, and commands for it |
+//! | `suite.rs` | the suite on a node that hosts placement and has permissions on |
+//! | `recovery.rs` | saving the data of a node that does not start; directories of released versions; open files |
+//! | `permissions.rs` | permissions stay on when the table or placement's data is lost |
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "a test may fail by panicking")]
+#![allow(missing_docs, reason = "nothing here is used from outside")]
+
+#[path = "../../../embedded/tests/damage/files.rs"]
+mod files;
+#[path = "../../../embedded/tests/damage/judge.rs"]
+mod judge;
+#[path = "../../../embedded/tests/damage/matrix.rs"]
+mod matrix;
+mod node;
+mod permissions;
+mod recovery;
+mod suite;

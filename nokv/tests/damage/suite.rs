@@ -1,0 +1,120 @@
+//! The damage suite on the directory of a single node: the only copy of its keys, users and named snapshots.
+//! Permissions are turned on among the latest writes, so that every older copy of a file says that they are off.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use crate::files::{Files, kind_of};
+use crate::judge::{self, Outcome, Subject};
+use crate::matrix::{Case, Ending, History, draw};
+use crate::node::{Certificates, Node, db};
+
+/// Cases that a short run always has, beside one for each kind of file.
+const ALWAYS: [&str; 14] = [
+    "Shutdown CURRENT Missing",
+    "Shutdown placement/CURRENT Missing",
+    "Shutdown placement/ Missing",
+    "Kill placement/ Older",
+    "Kill placement/*.log Shortened",
+    "Kill MANIFEST-* Shortened",
+    "Shutdown *.blob Missing",
+    "Shutdown *.blob BitFlipped",
+    "Kill raft-log/ Missing",
+    "Kill raft-log/ Older",
+    "Kill raft-log/*.raft Missing",
+    "Shutdown raft-log/*.raft Shortened",
+    "Shutdown access Missing",
+    "Kill access Older",
+];
+
+/// The rows that were acknowledged: before the copy `older` was taken, and in all.
+struct Cluster {
+    certificates: Certificates,
+    earlier: BTreeSet<String>,
+    all: BTreeSet<String>,
+}
+
+/// Writes a short value, a longer one, and one that goes to a blob file.
+fn put(node: &mut Node, step: usize, rows: &mut BTreeSet<String>) {
+    for bytes in [10, 300, 5_000 + 100 * step] {
+        let key = format!("key-{bytes}-{step}");
+        let value: String = (0..bytes).map(|at| char::from(b'a' + (draw((step, at)) % 26) as u8)).collect();
+        node.ask(&["put", &key, &value]).unwrap();
+        rows.insert(format!("{key}\t{value}"));
+    }
+}
+
+fn history() -> (History, Cluster) {
+    let (folder, certificates, mut all) = (tempfile::tempdir().unwrap(), Certificates::new(), BTreeSet::new());
+    let start = || Node::start(folder.path(), Some(&certificates), &[]).unwrap();
+    for step in 0..2 {
+        let mut node = start();
+        put(&mut node, step, &mut all);
+        node.stop();
+    }
+    let oldest = Files::read(folder.path());
+    let mut node = start();
+    put(&mut node, 2, &mut all);
+    node.ask(&["user", "create", "ann", "--role", "root"]).unwrap();
+    node.follow();
+    let (older, earlier) = (node.files(folder.path()), all.clone());
+    node.ask(&["auth", "enable"]).unwrap();
+    put(&mut node, 3, &mut all);
+    node.ask(&["snapshot", "create", "latest"]).unwrap();
+    node.follow();
+    let killed = node.files(folder.path());
+    node.stop();
+    let written_back = older.clone();
+    (
+        History { oldest, older, written_back, killed, stopped: Files::read(folder.path()) },
+        Cluster { certificates, earlier, all },
+    )
+}
+
+impl Cluster {
+    fn read(&self, directory: &Path) -> Result<Outcome, String> {
+        let mut node = Node::start(directory, Some(&self.certificates), &[])?;
+        if node.serves_anybody() {
+            return Ok(Outcome::Wrong("permissions are off".to_owned()));
+        }
+        let rows: BTreeSet<String> = node.ask(&["scan"])?.lines().map(str::to_owned).collect();
+        let has_snapshot = node.ask(&["snapshot", "list"])?.contains("latest");
+        Ok(if node.serves_anybody() {
+            Outcome::Wrong("permissions have gone off".to_owned())
+        } else if rows == self.all && has_snapshot {
+            Outcome::Intact
+        } else if rows.is_superset(&self.earlier) && rows.is_subset(&self.all) {
+            Outcome::LostLatest
+        } else {
+            Outcome::Wrong(format!("{} of {} keys are there", rows.len(), self.all.len()))
+        })
+    }
+}
+
+impl Subject for Cluster {
+    fn open(&self, directory: &Path) -> Outcome {
+        self.read(directory).unwrap_or_else(Outcome::Refused)
+    }
+
+    fn check(&self, directory: &Path) -> Result<(), String> {
+        db(directory, &["check"]).map(drop)
+    }
+}
+
+/// A start takes long, so a short run has one case for each kind of file, which the seed chooses.
+fn shorten(mut cases: Vec<Case>) -> Vec<Case> {
+    cases.retain(|case| case.ending != Ending::PowerCut);
+    cases.sort_by_key(|case| (!ALWAYS.contains(&case.name().as_str()), draw(case.name())));
+    let mut kinds = BTreeSet::new();
+    cases.retain(|case| kinds.insert(kind_of(&case.file)) || ALWAYS.contains(&case.name().as_str()));
+    cases
+}
+
+#[test]
+fn a_damaged_directory_has_all_writes_or_is_refused() {
+    let (history, cluster) = history();
+    for kind in ["*.sst", "*.blob", "*.log", "access", "raft-log/*.raft", "placement/*.sst", "placement/*.log"] {
+        assert!(history.killed.of_kind(kind).next().is_some(), "the sample has no {kind}");
+    }
+    judge::run(&cluster, history.cases(shorten), 4);
+}

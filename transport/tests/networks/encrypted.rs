@@ -223,9 +223,9 @@ fn a_list_of_revoked_certificates_that_is_not_understood_is_no_empty_one() {
     let crl = authority.directory.path().join("ca.crl");
     let files = CertFiles { crl: Some(crl.clone()), ..authority.node("127.0.0.1") };
     Tls::load(files.clone()).unwrap();
-    for text in [&b""[..], b"\x30\x82\x01\x02"] {
+    for (text, reason) in [(&b""[..], "ca.crl: it is empty"), (b"\x30\x82\x01\x02", "ca.crl: nothing in PEM form")] {
         fs::write(&crl, text).unwrap();
-        assert!(Tls::load(files.clone()).unwrap_err().to_string().contains("ca.crl: nothing in PEM form"));
+        assert!(Tls::load(files.clone()).unwrap_err().to_string().contains(reason));
     }
 }
 

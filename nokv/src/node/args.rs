@@ -75,7 +75,7 @@ pub struct ServeArgs {
     /// Memory for responses while they are put together and until their clients have taken them; reads wait for it
     #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..))]
     response_memory_mib: u32,
-    /// Memory of one response to a TiKV or TinyKV client. One response at a time may exceed --response-memory-mib
+    /// Memory of one scan response to a TiKV or TinyKV client. One at a time may exceed --response-memory-mib
     /// [default: twice --response-memory-mib]
     #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u32).range(1..=2_046))]
     response_max_mib: Option<u32>,

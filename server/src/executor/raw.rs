@@ -119,7 +119,7 @@ impl<E: Engine> Executor<E> {
         space: RawSpace,
         range: &RawRange,
     ) -> Result<Vec<RawPair>, ExecuteError> {
-        let mut answer = self.answer();
+        let mut answer = self.answer().of_scan();
         let mut pairs = self.raw_scan_for(&mut answer, context, space, range).await?;
         answer.finish(pairs.last_mut().map(|(key, _)| key));
         Ok(pairs)

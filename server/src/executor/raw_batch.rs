@@ -77,7 +77,7 @@ impl<E: Engine> Executor<E> {
         space: RawSpace,
         ranges: &[RawRange],
     ) -> Result<Vec<RawPair>, ExecuteError> {
-        let mut answer = self.answer();
+        let mut answer = self.answer().of_scan();
         let mut pairs = Vec::new();
         for range in ranges {
             pairs.extend(self.raw_scan_for(&mut answer, context, space, range).await?);

@@ -146,7 +146,7 @@ impl<E: Engine> Executor<E> {
         if let Err(error) = self.check_given_out(scan.read.version).await {
             return Ok(Err(error));
         }
-        let mut answer = self.answer();
+        let mut answer = self.answer().of_scan();
         answer.room().await?;
         let view = match self.follower_view(context, scan.read.version, |region| scan.check(region)).await? {
             Some(view) => view,

@@ -199,9 +199,9 @@ impl Count {
     }
 
     /// The limits of one response: the bytes of its keys and values, and all its memory.
-    pub(super) fn bytes_max(&self) -> (usize, usize) {
+    pub(super) fn bytes_max(&self, may_be_large: bool) -> (usize, usize) {
         let node = &self.connection.node;
-        if self.connection.takes_small_only.load(Ordering::Relaxed) {
+        if !may_be_large || self.connection.takes_small_only.load(Ordering::Relaxed) {
             return (CONTENT_BYTES_MAX, node.part_bytes_max.min(node.response_bytes_max));
         }
         (node.response_bytes_max, node.response_bytes_max)

@@ -20,6 +20,8 @@ pub(crate) struct Growing {
     /// Keys and values, which is about what the response has on the wire.
     bytes: usize,
     bytes_max: usize,
+    /// Whether it may exceed [`CONTENT_BYTES_MAX`].
+    may_be_large: bool,
     /// All that it takes.
     memory: usize,
     count: Option<Count>,
@@ -41,7 +43,13 @@ impl From<TooLarge> for Status {
 impl Growing {
     /// A response that may have `bytes_max` of keys and values.
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { bytes: 0, bytes_max, memory: 0, count: None, beyond: None }
+        Self { bytes: 0, bytes_max, may_be_large: false, memory: 0, count: None, beyond: None }
+    }
+
+    /// The response of a scan, which may hold a whole region. No other may: a small request can name one large value
+    /// thousands of times.
+    pub(crate) fn of_scan(self) -> Self {
+        Self { may_be_large: true, ..self }
     }
 
     /// Waits until there is room for the next step; to be called before each.
@@ -74,7 +82,8 @@ impl Growing {
             self.count = current().map(|connection| Count::new(connection, State::Unfinished));
         }
         // Without a connection the client is NoKV's own, in this process.
-        let (bytes_max, memory_max) = self.count.as_ref().map_or((CONTENT_BYTES_MAX, usize::MAX), Count::bytes_max);
+        let (bytes_max, memory_max) =
+            self.count.as_ref().map_or((CONTENT_BYTES_MAX, usize::MAX), |count| count.bytes_max(self.may_be_large));
         if let Some(count) = &mut self.count {
             count.set(self.memory);
         }

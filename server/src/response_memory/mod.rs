@@ -114,7 +114,7 @@ impl ResponseMemory {
         Self::with_response_max(bytes_max, bytes_max / 2)
     }
 
-    /// The same, where one response may take `response_bytes_max`. That may exceed `bytes_max`: only one response at a
+    /// The same, where one scan may take `response_bytes_max`. That may exceed `bytes_max`: only one response at a
     /// time grows beyond the shared memory, and other large reads wait until it is sent. TiKV's clients scan a region
     /// in batches of a fixed number of rows, and cannot ask for less.
     pub fn with_response_max(bytes_max: usize, response_bytes_max: usize) -> Self {

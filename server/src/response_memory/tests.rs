@@ -150,3 +150,21 @@ async fn a_count_lasts_as_long_as_the_responses_memory() {
     assert_eq!(memory.in_use(), (0, 0));
     assert!(current().is_none());
 }
+
+#[tokio::test]
+async fn only_a_scan_for_a_client_that_takes_it_exceeds_the_ordinary_limit() {
+    let memory = ResponseMemory::with_response_max(256 << 20, 512 << 20);
+    let add = |is_scan: bool, takes_small_only: bool, bytes: usize| {
+        let connection = memory.connection(None);
+        if takes_small_only {
+            connection.keep_responses_small();
+        }
+        let response = Growing::new(usize::MAX);
+        let mut response = if is_scan { response.of_scan() } else { response };
+        Within::new(Some(connection), Box::pin(async move { response.add(1, bytes) }))
+    };
+    assert_eq!(add(true, false, 500 << 20).await, Ok(()));
+    assert_eq!(add(true, false, 513 << 20).await, Err(TooLarge(512 << 20)));
+    assert_eq!(add(false, false, 57 << 20).await, Err(TooLarge(CONTENT_BYTES_MAX)));
+    assert_eq!(add(true, true, 57 << 20).await, Err(TooLarge(CONTENT_BYTES_MAX)));
+}

@@ -47,10 +47,17 @@ region() { timeout $((CHANGE_SECONDS + 20)) "$NOKV" region "$@" --config "$CONFI
 change_some_region() {
   local kind=$1 command status
   while read -r command; do
-    status=0
-    # shellcheck disable=SC2086  # words, not one word
-    region $command >>"$WORKDIR/logs/region.out" 2>&1 || status=$?
-    printf '%s %s %s: status %s\n' "$(now_ms)" "$kind" "$command" "$status" >>"$CHANGES"
+    # A move whose new store is down is tried again and removes nothing meanwhile: a region that is left with two
+    # voters would not survive the next kill.
+    for _ in {1..10}; do
+      status=0
+      # shellcheck disable=SC2086  # words, not one word
+      region $command >>"$WORKDIR/logs/region.out" 2>&1 || status=$?
+      printf '%s %s %s: status %s\n' "$(now_ms)" "$kind" "$command" "$status" >>"$CHANGES"
+      [[ $status != 0 && $command == add-peer* ]] || break
+      sleep 1
+    done
+    ((status == 0)) || break
   done < <("$NOKV" regions --config "$CONFIG" --timeout 2 --json 2>/dev/null 9>&- |
     python3 "$NODES_LIB/region_ops.py" "$kind" "$RANDOM" "$KEYS" 2>/dev/null)
 }

@@ -56,14 +56,23 @@ impl Tombstone {
 
 impl ReadDelegates {
     /// Lets `region` come to own `start..end` on this store, unless another one here has a part of that, or will, or
-    /// its data is still there.
+    /// its data is still there, or it has a peer here already.
     pub(crate) fn admit(&self, region: RegionId, start: &Bytes, end: &Bytes) -> bool {
-        self.admit_over(region, start, end, &[])
+        self.reserve(region, (start, end), &[], true)
     }
 
-    /// The same, where the replicas of `frozen` will be removed by then.
+    /// The same for the snapshot of a peer that exists, where the replicas of `frozen` will be removed by then.
     pub(crate) fn admit_over(&self, region: RegionId, start: &Bytes, end: &Bytes, frozen: &[RegionId]) -> bool {
+        self.reserve(region, (start, end), frozen, false)
+    }
+
+    fn reserve(&self, region: RegionId, (start, end): (&Bytes, &Bytes), frozen: &[RegionId], is_new: bool) -> bool {
         let mut table = self.table().write();
+        // A split in another raft loop may have created the peer since its message was routed. A second one with the
+        // same id could vote a second time.
+        if is_new && table.delegates.contains_key(&region) {
+            return false;
+        }
         let wanted = KeyRange::new(start, end);
         let lives = |(id, delegate): (&RegionId, &Arc<ReadDelegate>)| {
             *id != region && !frozen.contains(id) && overlap(delegate.state().region.range(), wanted)
@@ -244,6 +253,18 @@ mod tests {
         let member = nokv_proto::metapb::Peer { id: 60, store_id: 1, ..Default::default() };
         delegates.add_tombstone(&Region { id: 2, peers: vec![member], ..Region::default() }, StoreId(1));
         assert_eq!((peer(1), peer(2)), (Some(PeerId(50)), Some(PeerId(60))));
+    }
+
+    #[test]
+    fn a_region_that_another_loop_has_created_gets_no_second_peer() {
+        use crate::read_delegate::{DelegateState, Role};
+
+        let delegates = ReadDelegates::new(StoreId(1));
+        let region = Arc::new(Region { id: 2, start_key: Bytes::from_static(b"m"), ..Region::default() });
+        let state = DelegateState { region, peer: Default::default(), role: Role::Follower, term: 5, leader: None };
+        delegates.insert(RegionId(2), Arc::new(ReadDelegate::new(1, state)));
+        assert!(!admits(&delegates, 2, "m", ""));
+        assert!(delegates.admit_over(RegionId(2), &Bytes::from_static(b"m"), &Bytes::new(), &[]), "its own snapshot");
     }
 
     #[test]

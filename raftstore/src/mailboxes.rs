@@ -1,23 +1,33 @@
 //! Routing of messages to raft loops: each goes to the one that owns the region. A region stays with the loop that it
 //! was created in while the node runs; after a restart its id decides.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use nokv_proto::raft_serverpb::RaftMessage;
 use nokv_transport::RegionId;
+use parking_lot::Mutex;
 
 use crate::message::{Mailbox, Refused, StoreMessage};
 use crate::read_delegate::ReadDelegates;
+
+/// Messages kept for regions to come; further ones push out the lowest region's.
+const EARLY_MESSAGES_MAX: usize = 1_024;
 
 /// The mailboxes of all raft loops of a store.
 #[derive(Debug)]
 pub struct Mailboxes {
     delegates: Arc<ReadDelegates>,
     by_loop: Vec<Mailbox>,
+    /// The last message to each region that this store does not have yet, since the split that creates it is not
+    /// applied here while its first leader campaigns already. All loops share it: the message arrives at the loop of
+    /// the region's id, and the region is created in that of its parent.
+    early: Mutex<BTreeMap<RegionId, RaftMessage>>,
 }
 
 impl Mailboxes {
     pub(crate) fn new(delegates: Arc<ReadDelegates>, by_loop: Vec<Mailbox>) -> Self {
-        Self { delegates, by_loop }
+        Self { delegates, by_loop, early: Mutex::default() }
     }
 
     /// The mailbox of the loop that owns `region`, or would own it if it were here.
@@ -40,6 +50,30 @@ impl Mailboxes {
             Ok(delegate) => self.of_loop(delegate.slot()).offer_unless(message, || delegate.is_pipeline_full()),
             Err(_) => self.of(region).offer(message),
         }
+    }
+
+    /// Keeps a message that the loop `slot` has no peer for.
+    pub(crate) fn keep_early(&self, region: RegionId, message: RaftMessage, slot: usize) {
+        {
+            let mut early = self.early.lock();
+            early.insert(region, message);
+            if early.len() > EARLY_MESSAGES_MAX {
+                early.pop_first();
+            }
+        }
+        // Another loop may have created the region since the message was routed, and looked for it too soon.
+        let owner = self.delegates.get(region).ok().map(|delegate| delegate.slot()).filter(|owner| *owner != slot);
+        if let Some(owner) = owner
+            && let Some(message) = self.take_early(region)
+        {
+            // A full mailbox loses the message; raft repeats what matters.
+            let _ = self.of_loop(owner).offer(StoreMessage::Raft(message));
+        }
+    }
+
+    /// Removes the message that was kept for `region`.
+    pub(crate) fn take_early(&self, region: RegionId) -> Option<RaftMessage> {
+        self.early.lock().remove(&region)
     }
 
     /// All of them.

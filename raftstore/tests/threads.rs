@@ -5,13 +5,13 @@ use std::future::Future;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::Thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use nokv_engine::{Cf, Engine as _, MemoryEngine, RaftLog, SharedRaftLog, WriteBatch};
 use nokv_proto::metapb::{Peer, Region, RegionEpoch};
 use nokv_raftstore::{
-    Clock, Config, MergeRequest, MonotonicTime, Proposal, Raftstore, RegionExt, RequestContext, RunningStore,
-    StoreError, bootstrap, open,
+    Clock, Config, MergeRequest, MonotonicTime, NewRegion, PeerId, Proposal, Raftstore, RegionExt, RequestContext,
+    Role, RunningStore, SplitRequest, StoreError, bootstrap, open,
 };
 use nokv_transport::memory::MemoryNetwork;
 use nokv_transport::{Network, RegionId, StoreId};
@@ -56,11 +56,16 @@ fn region(id: u64, start: &'static str, end: &'static str) -> Region {
     }
 }
 
-fn start(store: u64, network: &MemoryNetwork, clock: &Arc<RealClock>) -> (Raftstore<MemoryEngine>, RunningStore) {
+fn start(
+    store: u64,
+    network: &MemoryNetwork,
+    clock: &Arc<RealClock>,
+    tick: Duration,
+) -> (Raftstore<MemoryEngine>, RunningStore) {
     let engine = MemoryEngine::new();
     let log: Arc<dyn RaftLog> = Arc::new(SharedRaftLog::new(engine.clone()));
     bootstrap(&engine, log.as_ref(), StoreId(store), &[region(1, "", "m"), region(2, "m", "")]).expect("a new disk");
-    let config = Config { seed: store, raft_loops: 2, ..Config::default() };
+    let config = Config { seed: store, raft_loops: 2, tick, ..Config::default() };
     let logger = slog::Logger::root(slog::Discard, slog::o!());
     let mut opened = open(engine, log, StoreId(store), config, clock.clone(), &logger).expect("a sound disk");
     network.attach(StoreId(store), Arc::new(opened.inbox.clone()));
@@ -91,7 +96,7 @@ fn leader_of(stores: &[(Raftstore<MemoryEngine>, RunningStore)], id: u64) -> (&R
 #[test]
 fn regions_of_different_raft_loops_become_one() {
     let (network, clock) = (MemoryNetwork::instant(), Arc::new(RealClock(Instant::now())));
-    let stores: Vec<_> = (1..=3).map(|store| start(store, &network, &clock)).collect();
+    let stores: Vec<_> = (1..=3).map(|store| start(store, &network, &clock, Config::default().tick)).collect();
     for (id, key) in [(1, b"a"), (2, b"z")] {
         let (store, region, term) = leader_of(&stores, id);
         let mut batch = WriteBatch::new();
@@ -124,6 +129,32 @@ fn regions_of_different_raft_loops_become_one() {
     }
     let (_, region, _) = leader_of(&stores, 1);
     assert_eq!((region.epoch().version, &region.start_key[..], &region.end_key[..]), (3, &b""[..], &b""[..]));
+    stores.iter().for_each(|(store, _)| store.stop());
+    stores.into_iter().for_each(|(_, running)| running.join());
+}
+
+/// No tick comes while this test runs: a request for a vote that is lost between two loops is never repeated.
+#[test]
+fn a_split_region_is_led_at_once_whichever_loop_its_id_falls_to() {
+    let (network, clock) = (MemoryNetwork::instant(), Arc::new(RealClock(Instant::now())));
+    // Store 1 campaigns as it starts, so it is the last.
+    let stores = [3, 2, 1].map(|store| start(store, &network, &clock, Duration::from_secs(3_600)));
+    let [.., (first, _)] = &stores;
+    let wait_for_leader = |id: u64| loop {
+        let status = first.region(RegionId(id));
+        if let Some(status) = status.filter(|it| it.state.role == Role::Leader && it.applied_index == it.last_index) {
+            return status.state.region.epoch();
+        }
+        assert!(clock.0.elapsed() < Duration::from_secs(60), "region {id} has no leader");
+        std::thread::sleep(Duration::from_millis(1));
+    };
+    for id in 10..50 {
+        let peer_ids = (1..=3).map(|store| PeerId(id * 10 + store)).collect();
+        let new = NewRegion { id: RegionId(id), start_key: format!("a{}", 100 - id).into(), peer_ids };
+        let request = SplitRequest { region_id: RegionId(1), epoch: wait_for_leader(1), new: vec![new] };
+        block_on(first.split(request)).expect("nobody disturbs the leader");
+        wait_for_leader(id);
+    }
     stores.iter().for_each(|(store, _)| store.stop());
     stores.into_iter().for_each(|(_, running)| running.join());
 }

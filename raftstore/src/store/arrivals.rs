@@ -7,7 +7,7 @@ use nokv_transport::{PeerId, RegionId, StoreId};
 use protobuf::Message as _;
 use raft::eraftpb::Message;
 
-use super::{EARLY_MESSAGES_MAX, Store, is_word};
+use super::{Store, is_word};
 use crate::peer::{Addressed, Peer, is_first_contact, tombstone_message};
 use crate::{MonotonicTime, StoreError};
 
@@ -106,7 +106,7 @@ impl Store {
     /// A peer without data comes into being. Its range is admitted.
     pub(super) fn create(&mut self, region: RegionId, me: Member, now: MonotonicTime) -> Result<&mut Peer, StoreError> {
         let peer = Peer::create(&self.context, region, me, now)?;
-        self.early.remove(&region);
+        self.context.mailboxes.take_early(region);
         self.dirty.insert(region);
         Ok(self.peers.entry(region).or_insert(peer))
     }
@@ -128,10 +128,7 @@ impl Store {
         self.context.delegates.tombstone(region).is_some_and(|tombstone| peer <= tombstone.peer)
     }
 
-    fn keep_early(&mut self, region: RegionId, message: RaftMessage) {
-        self.early.insert(region, message);
-        if self.early.len() > EARLY_MESSAGES_MAX {
-            self.early.pop_first();
-        }
+    fn keep_early(&self, region: RegionId, message: RaftMessage) {
+        self.context.mailboxes.keep_early(region, message, self.context.slot);
     }
 }

@@ -71,7 +71,7 @@ impl Store {
             if parent_leads {
                 peer.campaign()?;
             }
-            if let Some(message) = self.early.remove(&region.region_id())
+            if let Some(message) = self.context.mailboxes.take_early(region.region_id())
                 && peer.addressed(&message) == Addressed::Me
             {
                 peer.step(&message, now)?;
@@ -113,6 +113,6 @@ impl Store {
             }
             _ => self.context.delegates.add_tombstone(&record.region, self.context.delegates.store()),
         }
-        self.early.remove(&region);
+        self.context.mailboxes.take_early(region);
     }
 }

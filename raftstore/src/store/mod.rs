@@ -33,9 +33,6 @@ pub struct Store {
     /// Peers in which something waits for company, and when the first of them must go on.
     keeping: BTreeSet<RegionId>,
     next_release: Option<MonotonicTime>,
-    /// The last message to each region that this store does not have yet, since the entry that creates it is not
-    /// applied here while its first leader campaigns already.
-    early: BTreeMap<RegionId, RaftMessage>,
     /// For apply, with the next ready batch: replicas that came into being, imports that nobody needs.
     tasks: Vec<ApplyTask>,
     /// To be sent with the next ready batch: messages to peers that are none any more.
@@ -47,9 +44,6 @@ pub struct Store {
 }
 
 pub(crate) use liveness::is_word;
-
-/// Messages kept for regions to come; further ones push out the lowest region's.
-const EARLY_MESSAGES_MAX: usize = 1_024;
 
 impl Store {
     /// A store with these peers, whose first tick is one tick from `now`.
@@ -64,7 +58,6 @@ impl Store {
             next_tick,
             keeping: BTreeSet::new(),
             next_release: None,
-            early: BTreeMap::new(),
             tasks: Vec::new(),
             outbox: Vec::new(),
             liveness: liveness::Liveness::new(now.0),

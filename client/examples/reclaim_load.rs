@@ -8,6 +8,8 @@
 
 use nokv_client::blocking::Client;
 use nokv_client::{Options, ScanRange};
+use nokv_proto::kvrpcpb::UnsafeDestroyRangeRequest;
+use nokv_proto::tikvpb::tikv_client::TikvClient;
 
 type Fallible<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -30,7 +32,7 @@ fn main() -> Fallible<()> {
     }
     report("filled")?;
     match how.as_str() {
-        "range" => _ = client.block_on(client.client().delete_range("load/".."load0"))?,
+        "range" => client.block_on(destroy_range(address))?,
         "keys" => {
             for part in commits() {
                 client.update(|txn| part.iter().try_for_each(|number| txn.delete(key(number))))?;
@@ -41,6 +43,18 @@ fn main() -> Fallible<()> {
     report("deleted")?;
     if client.scan(ScanRange::new("a", "z"), 2)? != [("stays".into(), value_of(count, bytes).into())] {
         return Err("the keys that are left are wrong".into());
+    }
+    Ok(())
+}
+
+/// A range deletion in each region, as `KvDeleteRange` makes in one. `Client::delete_range` deletes key by key.
+async fn destroy_range(address: &str) -> Fallible<()> {
+    let (start_key, end_key) = ("load/".into(), "load0".into());
+    let request = UnsafeDestroyRangeRequest { start_key, end_key, ..Default::default() };
+    let mut store = TikvClient::connect(format!("http://{address}")).await?;
+    let response = store.unsafe_destroy_range(request).await?.into_inner();
+    if response != Default::default() {
+        return Err(format!("the range was not deleted: {response:?}").into());
     }
     Ok(())
 }

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 use nokv_client::blocking::Client;
 use nokv_client::{Options, Timestamp};
+use nokv_proto::kvrpcpb::UnsafeDestroyRangeRequest;
+use nokv_proto::tikvpb::tikv_client::TikvClient;
 
 use crate::node::Node;
 
@@ -53,7 +55,11 @@ fn an_idle_node_returns_the_space_of_deleted_values() {
     let (full, each) = (data_bytes(folder.path()), KEYS * VALUE_BYTES);
     assert!(full > 2 * each, "{full}");
 
-    client.block_on(library.delete_range("by range/".."by range0")).unwrap();
+    // `Client::delete_range` deletes key by key.
+    let (start_key, end_key) = ("by range/".into(), "by range0".into());
+    let request = UnsafeDestroyRangeRequest { start_key, end_key, ..Default::default() };
+    let mut store = client.block_on(TikvClient::connect(format!("http://{}", node.address))).unwrap();
+    assert_eq!(client.block_on(store.unsafe_destroy_range(request)).unwrap().into_inner(), Default::default());
     wait_for(full - each * 9 / 10);
     for key in 0..KEYS {
         client.delete(format!("by key/{key}")).unwrap();

@@ -119,8 +119,9 @@ impl Inner {
 
     /// Blocks on the disk. The file's lock comes first, so that of many callers one writes and the others find it done.
     fn allocate_with_disk(&self, count: u32) -> Result<Timestamp, OracleError> {
-        /// Twice, in case the clock jumps during the write; more means that it does not stop jumping.
-        const WRITES_MAX: u32 = 3;
+        /// Several, since the clock may jump during a write, and other callers may use up a bound that is near, as it
+        /// is soon after a start. More means that the clock does not stop jumping.
+        const WRITES_MAX: u32 = 20;
         let mut file = self.file.lock();
         for _ in 0..WRITES_MAX {
             match self.decide(count)? {

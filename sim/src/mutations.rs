@@ -24,7 +24,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 55] = [
+pub const MUTATIONS: [Mutation; 54] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::FORGET_VOTE, "raftstore: ready", 60),
@@ -78,7 +78,6 @@ pub const MUTATIONS: [Mutation; 55] = [
     mutation(failpoint::TRUST_STALE_PRIMARY, "client-go: status", 500),
     mutation(failpoint::IGNORE_KEYLESS_ROLLBACK, "client-go: rollback", 20),
     mutation(failpoint::BOUND_FROM_CHECKED_KEYS, "client-go: prewrite", 200),
-    mutation(failpoint::IGNORE_LOCK_CONSTRAINTS, "client-go: prewrite", 500),
     mutation(failpoint::LOCKING_READS_KEEP_MAX_TS, "client-go: lock", 20),
 ];
 

@@ -139,6 +139,10 @@ impl GoClient {
             if random.chance(100) {
                 self.heart_beat(txn).await;
                 tokio::time::sleep(random.millis(1, 600)).await;
+                if is_fair {
+                    // A try that had timed out arrives only now, when the lock may have expired. Its response is lost.
+                    self.send_lock(PessimisticLockRequest { wake_up_mode: 1, ..txn.lock_request(keys) }).await;
+                }
             }
         }
         Some(values)

@@ -41,7 +41,8 @@ impl Client {
         let (client, start_ts) = (self.clone(), held.start_ts);
         let work = async move {
             let begun = Begun { elapsed: held.began.elapsed(), locked: held.before_commit(), ..Begun::at(start_ts) };
-            let primary = held.primary.clone().unwrap_or(first);
+            // The primary of a first lock request that failed is no key of the transaction.
+            let primary = held.primary.clone().filter(|_| !held.keys.is_empty()).unwrap_or(first);
             let mutations: Vec<_> = writes.into_iter().map(|(key, write)| Mutation { key, write }).collect();
             let budget = client.commit_budget(mutations.iter().map(Mutation::bytes).sum());
             let commit_ts = client.commit_mutations(&primary, mutations, begun, budget).await?;

@@ -102,3 +102,15 @@ async fn stores_that_refuse_lock_constraints_commit_all_the_same() {
     client.begin_pessimistic().await.unwrap().lock_keys(["kiwi"]).await.unwrap();
     assert_eq!(cluster.refusals(), 0, "no lock is requested in spite of conflicts where it cannot be checked");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_whose_first_lock_failed_commits_other_keys() {
+    let cluster = Cluster::new();
+    let client = cluster.client();
+    cluster.fail(Fault::once("KvPessimisticLock", Effect::Fail(RpcError::Refused("not this key".to_owned()))));
+    let mut transaction = client.begin_pessimistic().await.unwrap();
+    transaction.lock_keys(["apple"]).await.unwrap_err();
+    transaction.put("kiwi", "1").unwrap();
+    transaction.commit().await.unwrap();
+    assert_eq!(client.get("kiwi").await.unwrap().unwrap(), "1");
+}

@@ -14,6 +14,8 @@ use crate::{Cf, Error, Result};
 
 /// Size of a blob file's header and footer together.
 const BLOB_FRAME_BYTES: u64 = 30 + 32;
+/// Most tables that an error lists by name.
+const NAMED_TABLES_MAX: usize = 40;
 
 /// A locked directory, as it was found.
 pub(super) struct Inspection<'a> {
@@ -121,7 +123,13 @@ impl<'a> Inspection<'a> {
             Error::CorruptFile(text) if !text.contains(".sst") => {
                 let files =
                     self.names(|name| name == "NOKV" || name.ends_with(".log") || name.starts_with("MANIFEST-"));
-                self.damaged(&format!("{text} (one of {files} is damaged, or a *.log file is missing)"))
+                // RocksDB blames the manifest for a table whose index or properties it cannot read.
+                let is_table = |name: &str| name.ends_with(".sst");
+                let are_few = self.files.iter().filter(|(name, _)| is_table(name)).count() <= NAMED_TABLES_MAX;
+                let tables = if are_few { self.names(is_table) } else { "*.sst".to_owned() };
+                let suspects = [files, tables].join(", ");
+                let suspects = suspects.trim_end_matches(", ");
+                self.damaged(&format!("{text} (one of {suspects} is damaged, or a *.log file is missing)"))
             }
             other => other,
         }

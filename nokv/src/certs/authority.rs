@@ -53,6 +53,18 @@ impl Authority {
         Ok(Self { certificate, issuer, is_newest: at == 0, others: known, key_file: key_file.to_owned() })
     }
 
+    /// Refuses something just signed whose issuer is not this CA's subject, byte for byte: nodes would reject such a
+    /// certificate and ignore such a revocation list. rcgen keeps one value for each type of attribute.
+    pub(super) fn check_issuer(&self, issuer_der: &[u8]) -> Result<(), CertError> {
+        if issuer_der == self.certificate.subject_der {
+            return Ok(());
+        }
+        Err(CertError::Refused(format!(
+            "cannot sign as {}: its subject repeats an attribute, such as DC or OU; use the tool that made this CA",
+            self.certificate.common_name
+        )))
+    }
+
     /// What is worth knowing about the key that signs.
     pub(super) fn notes(&self) -> Vec<String> {
         let mode = fs::metadata(&self.key_file).map_or(0, |file| file.permissions().mode());

@@ -146,6 +146,7 @@ impl CertsDir {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let signed = params.signed_by(&key, &authority.issuer)?.der().to_vec();
         let certificate = Certificate::parse(signed).map_err(|reason| CertError::file(cert_file, reason))?;
+        authority.check_issuer(&certificate.issuer_der)?;
 
         let prepared = [
             Prepared::write(key_file, &key.serialize_pem(), PRIVATE)?,

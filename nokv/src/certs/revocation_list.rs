@@ -6,7 +6,7 @@ use std::path::Path;
 
 use rcgen::{CertificateRevocationListParams, KeyIdMethod, RevokedCertParams, SerialNumber};
 use time::OffsetDateTime;
-use x509_parser::prelude::{CertificateRevocationList, FromDer as _, X509Certificate};
+use x509_parser::prelude::{CertificateRevocationList, FromDer as _, X509Certificate, X509Version};
 
 use super::authority::Authority;
 use super::certificate::{bytes, hex};
@@ -24,6 +24,8 @@ pub(super) struct RevocationList {
     issuer_der: Vec<u8>,
     /// The number of the list that follows it, big-endian.
     next_number: Vec<u8>,
+    /// False for a list that nodes refuse: one of version 1, or without a next update or extensions.
+    pub(super) is_loadable: bool,
     /// Serial numbers, with the time of their revocation.
     pub(super) revoked: BTreeMap<String, OffsetDateTime>,
 }
@@ -35,6 +37,9 @@ impl RevocationList {
         let revoked = list.iter_revoked_certificates();
         Ok(Self {
             issuer_der: list.issuer().as_raw().to_vec(),
+            is_loadable: list.version() == Some(X509Version::V2)
+                && list.next_update().is_some()
+                && !list.extensions().is_empty(),
             next_number: list.crl_number().map(|number| (number + 1_u32).to_bytes_be()).unwrap_or_else(|| vec![1]),
             revoked: revoked.map(|one| (hex(one.raw_serial()), one.revocation_date.to_datetime())).collect(),
             der: der.clone(),
@@ -65,7 +70,9 @@ impl RevocationList {
             revoked_certs: revoked_certs.collect(),
             key_identifier_method: key_identifier.map_or(KeyIdMethod::Sha256, KeyIdMethod::PreSpecified),
         };
-        Self::parse(list.signed_by(&authority.issuer)?.der().to_vec()).map_err(CertError::Refused)
+        let list = Self::parse(list.signed_by(&authority.issuer)?.der().to_vec()).map_err(CertError::Refused)?;
+        authority.check_issuer(&list.issuer_der)?;
+        Ok(list)
     }
 
     /// Whether it names this CA as its issuer.

@@ -150,7 +150,9 @@ fn merged(authority: &Authority, lists: &[&RevocationList], serials: &[String]) 
     for (serial, at) in known.chain(serials.iter().map(|serial| (serial.clone(), now))) {
         all.entry(serial).or_insert(at);
     }
-    let is_complete = |list: &&&RevocationList| list.revoked.len() == all.len() && list.is_of(&authority.certificate);
+    let is_complete = |list: &&&RevocationList| {
+        list.is_loadable && list.revoked.len() == all.len() && list.is_of(&authority.certificate)
+    };
     match lists.iter().find(is_complete) {
         Some(complete) => Ok((*complete).clone()),
         None => RevocationList::sign(authority, lists, &all, now),

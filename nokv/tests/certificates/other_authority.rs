@@ -112,3 +112,34 @@ fn another_common_name_needs_the_flag() {
     assert!(refusal_of_node(&folder).contains("not in --node-cn (node)"));
     assert!(folder.done(&["list"]).contains("--node-cn"));
 }
+
+#[test]
+fn a_ca_whose_subject_cannot_be_reproduced_signs_nothing() {
+    let folder = Folder::with_all();
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::OrganizationalUnitName, "one");
+    // The same attribute under its number.
+    params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 11]), "two");
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    fs::write(folder.certs().join("ca.crt"), params.self_signed(&ca_key(&folder)).unwrap().pem()).unwrap();
+    fs::remove_file(folder.file("ca.key.revoked")).unwrap();
+    folder.refused(&["create-client", "bob", "--ca-key", "ca.key"], "repeats an attribute");
+    folder.refused(&["update-crl", "--ca-key", "ca.key"], "repeats an attribute");
+}
+
+#[test]
+fn a_revocation_list_of_version_1_is_signed_again() {
+    let folder = Folder::with_all();
+    folder.done(&["revoke", "alice", "--ca-key", "ca.key"]);
+    let file = folder.certs().join("ca.crl");
+    let read = || pem::parse(fs::read(&file).unwrap()).unwrap().into_contents();
+    let list = read();
+    let (fields, algorithm) = (elements(elements(&list)[0]), elements(&list)[1]);
+    // Without the version and the extensions.
+    let content = element(0x30, &fields[1..fields.len() - 1].concat());
+    let signature = element(0x03, &[vec![0], ca_key(&folder).sign(&content).unwrap()].concat());
+    let old = element(0x30, &[&content, algorithm, &signature].concat());
+    fs::write(&file, pem::encode(&Pem::new("X509 CRL", old))).unwrap();
+    folder.done(&["update-crl", "--ca-key", "ca.key"]);
+    assert_eq!(elements(elements(&read())[0]).len(), fields.len());
+}

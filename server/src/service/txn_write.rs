@@ -2,6 +2,8 @@
 //! They are kvproto's; `tinykv_compat` turns TinyKV's own messages into these.
 //! Each turns its request into a command, and the reply into the response; the rules are percolator's.
 
+use std::collections::BTreeSet;
+
 use nokv_engine::Engine;
 use nokv_percolator::{
     Assertion, AssertionLevel, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Cleanup, Commit, CommitBy, Key,
@@ -21,7 +23,7 @@ use tonic::Status;
 use super::answer::answer;
 use super::context::{check_write_key, request_context, write_keys};
 use super::key_error;
-use super::permissions::may_write;
+use super::permissions::{busy_with_foreign_lock, may_write};
 use super::region_error::KeySpace;
 use super::txn_lock::NO_SHARED_LOCKS;
 use crate::executor::{Executor, ResolveRegion};
@@ -252,15 +254,22 @@ pub(super) async fn check_secondary_locks<E: Engine>(
     let command =
         CheckSecondaryLocks { keys: write_keys(&request.keys, "keys")?, start_ts: Timestamp(request.start_version) };
     let result = executor.write(&context, &command).await;
-    // Fewer locks than keys mean that it is decided: committed if there is a timestamp, else rolled back.
-    answer(result, KeySpace::Transactional, |reply| match reply {
-        SecondaryLocks::AllLocked(locks) => CheckSecondaryLocksResponse {
-            locks: locks.into_iter().map(key_error::lock_to_wire).collect(),
-            ..Default::default()
-        },
+    answer(result, KeySpace::Transactional, |reply| secondary_locks_response(reply, &command.keys))
+}
+
+/// To a client, fewer locks than keys mean that the transaction is decided: committed if there is a timestamp, else
+/// rolled back. The executor's refusal for a lock that the caller may not change has only that lock, so it must never
+/// reach a client without an error.
+fn secondary_locks_response(reply: SecondaryLocks, keys: &[Key]) -> CheckSecondaryLocksResponse {
+    match reply {
+        SecondaryLocks::AllLocked(locks) => {
+            let is_refusal = locks.len() < keys.iter().collect::<BTreeSet<_>>().len();
+            let response = if is_refusal { busy_with_foreign_lock() } else { CheckSecondaryLocksResponse::default() };
+            CheckSecondaryLocksResponse { locks: locks.into_iter().map(key_error::lock_to_wire).collect(), ..response }
+        }
         SecondaryLocks::Committed(at) => CheckSecondaryLocksResponse { commit_ts: at.0, ..Default::default() },
         SecondaryLocks::RolledBack => CheckSecondaryLocksResponse::default(),
-    })
+    }
 }
 
 pub(super) async fn cleanup<E: Engine>(
@@ -331,4 +340,19 @@ pub(super) async fn resolve_lock<E: Engine>(
         error: key_error::of_reply(reply),
         ..Default::default()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fewer_locks_than_keys_are_an_error_and_not_a_rollback() {
+        let is_error = |keys: &[&str]| {
+            let keys: Vec<_> = keys.iter().map(|key| Key::encode(key.as_bytes())).collect();
+            secondary_locks_response(SecondaryLocks::AllLocked(Vec::new()), &keys).region_error.is_some()
+        };
+        assert_eq!((is_error(&[]), is_error(&["a", "b"])), (false, true));
+        assert_eq!(secondary_locks_response(SecondaryLocks::RolledBack, &[Key::encode(b"a")]).region_error, None);
+    }
 }

@@ -91,10 +91,15 @@ where
             return Ok(answer);
         }
         if Instant::now() >= deadline {
-            return Ok(busy(IN_THE_WAY, BACKOFF));
+            return Ok(busy_with_foreign_lock());
         }
         asker.finish(foreign).await;
     }
+}
+
+/// The response to a request that met a lock which its sender may not change.
+pub(in crate::service) fn busy_with_foreign_lock<A: Revealing>() -> A {
+    busy(IN_THE_WAY, BACKOFF)
 }
 
 /// Whether whoever the thread works for may write a key, given as regions keep it.

@@ -29,5 +29,5 @@ mod usage;
 pub(super) use admit::Admission;
 pub(crate) use asker::Asker;
 pub(super) use call_rights::is_of_nodes;
-pub(super) use guarded::{guarded, may_write};
+pub(super) use guarded::{busy_with_foreign_lock, guarded, may_write};
 pub(crate) use usage::Place;

@@ -2,6 +2,7 @@
 //! sent; a follower restores one when nothing is left to apply, so that no older record is written over the new
 //! ones.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use nokv_engine::LogOp;
@@ -27,6 +28,18 @@ const LOG_GROWTH_MAX: u64 = 4;
 pub(super) struct Shelf {
     making: bool,
     ready: Option<(RegionSnapshot, MonotonicTime)>,
+    /// By peer. They outlast the view.
+    delivered: BTreeMap<u64, Delivered>,
+}
+
+/// A snapshot that has arrived at a peer which has not yet fetched the entries behind it.
+#[derive(Debug)]
+struct Delivered {
+    index: u64,
+    /// The leader's last index at the delivery: the peer has caught up when it has that.
+    last_index: u64,
+    /// The first tick after the delivery.
+    since: Option<MonotonicTime>,
 }
 
 impl Peer {
@@ -57,7 +70,7 @@ impl Peer {
 
     /// The task that makes a snapshot.
     pub fn make_snapshot(&mut self) -> ApplyTask {
-        self.shelf = Shelf { making: true, ready: None };
+        (self.shelf.making, self.shelf.ready) = (true, None);
         self.raw.mut_store().set_snapshot(None);
         ApplyTask::MakeSnapshot(self.region_id())
     }
@@ -80,6 +93,11 @@ impl Peer {
     /// Reports to raft whether a snapshot arrived at the peer `to`. After the last transfer the view is released, so
     /// that the next region gets its turn.
     pub fn snapshot_sent(&mut self, to: u64, arrived: bool) {
+        let sending = self.raw.raft.prs().get(to).filter(|it| arrived && it.state == ProgressState::Snapshot);
+        if let Some(progress) = sending {
+            let (index, last_index) = (progress.pending_snapshot, self.raw.raft.raft_log.last_index());
+            self.shelf.delivered.insert(to, Delivered { index, last_index, since: None });
+        }
         self.raw.report_snapshot(to, if arrived { SnapshotStatus::Finish } else { SnapshotStatus::Failure });
         if !self.is_sending_snapshot() {
             self.clear_shelf();
@@ -93,6 +111,11 @@ impl Peer {
 
     /// Gives the view back when it is of no use any more.
     pub(super) fn tick_shelf(&mut self, now: MonotonicTime) {
+        let (leads, members, age_max) = (self.leads(), self.raw.raft.prs(), self.config.snapshot_age_max);
+        self.shelf.delivered.retain(|peer, delivered| {
+            let is_behind = members.get(*peer).is_some_and(|progress| progress.matched < delivered.last_index);
+            leads && is_behind && now.since(*delivered.since.get_or_insert(now)) <= age_max
+        });
         let Some((snapshot, made)) = &self.shelf.ready else { return };
         // One that is not being sent waits for a member that has stopped responding: two heartbeats are enough.
         let unsent_max = self.config.tick.saturating_mul(u32::try_from(self.config.missed_ticks_max()).unwrap_or(1));
@@ -103,14 +126,15 @@ impl Peer {
         }
     }
 
-    /// The last entry that may be compacted without making snapshots that are on their way useless.
+    /// The last entry that may be compacted without making snapshots useless that are on their way or just delivered.
     pub(super) fn kept_for_snapshots(&self, entries: u64) -> u64 {
         if entries > self.config.log_entries_max.saturating_mul(LOG_GROWTH_MAX) {
             return u64::MAX;
         }
         let sending = self.raw.raft.prs().iter().filter(|(_, progress)| progress.state == ProgressState::Snapshot);
         let ready = self.shelf.ready.as_ref().map(|(snapshot, _)| snapshot.description.get_metadata().index);
-        sending.map(|(_, progress)| progress.pending_snapshot).chain(ready).min().unwrap_or(u64::MAX)
+        let delivered = self.shelf.delivered.values().map(|delivered| delivered.index);
+        sending.map(|(_, progress)| progress.pending_snapshot).chain(ready).chain(delivered).min().unwrap_or(u64::MAX)
     }
 
     /// raft sends a snapshot: it has a connection of its own, and its outcome is always reported to raft.

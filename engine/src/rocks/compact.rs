@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use rocksdb::{BottommostLevelCompaction, ColumnFamily, CompactOptions, DB, properties};
 
 use super::engine::RocksEngine;
-use super::tables::{SMALL_BYTES, SMALL_FILES_MAX, Span, Table, slices, small_tables};
+use super::tables::{SMALL_BYTES, SMALL_FILES_MAX, Span, Table, room_needed, slices, small_tables};
 use crate::{Cf, KeyRange};
 
 /// Files are rewritten if this frees at least one part in so many of their size.
@@ -104,6 +104,11 @@ impl Compactor {
         self.run(cf, span, 0.0, BottommostLevelCompaction::ForceOptimized);
     }
 
+    /// True if the disk can hold a second copy of the tables that a compaction of `span` takes.
+    pub(super) fn has_room_for(&self, cf: Cf, span: &Span) -> bool {
+        self.room_bytes() >= room_needed(&self.tables(cf), span)
+    }
+
     /// Moves the live values in `span` to new blob files, slice by slice while `goes_on` allows it. Where the disk
     /// cannot hold a copy of all of them, it takes several steps, each for the oldest files. False if it was stopped,
     /// or if there is no room for one file.
@@ -119,7 +124,7 @@ impl Compactor {
             // RocksDB rounds the number of files down.
             let share = ((files as f64 + 0.5) / blobs.files as f64).min(1.0);
             for part in slices.iter().filter_map(|slice| slice.span.intersection(span)) {
-                if !goes_on() {
+                if !goes_on() || !self.has_room_for(cf, &part) {
                     return false;
                 }
                 self.run(cf, &part, share, BottommostLevelCompaction::Force);

@@ -16,7 +16,7 @@ use super::engine::{RocksEngine, Shared};
 use super::flusher::Flusher;
 use super::inspect::Inspection;
 use super::options::RocksOptions;
-use super::short_disk::options_without_room;
+use super::short_disk::{options_without_room, sync_logs};
 use super::{families, import};
 use crate::failure::Failure;
 use crate::marker::{self, Lock};
@@ -152,7 +152,10 @@ impl RocksEngine {
         let checked = check(format, Some(&Self::inspect(&inspection, options, format, None)?))?;
         let marks = inspection.marks();
         let engine = match options_without_room(directory, options) {
-            Some(options) => Self::open_database(location, &options, format, lock, (Access::WriteWithoutRoom, marks))?,
+            Some(options) => {
+                sync_logs(directory).map_err(|error| location.refuse(error))?;
+                Self::open_database(location, &options, format, lock, (Access::WriteWithoutRoom, marks))?
+            }
             None => Self::open_database(location, options, format, lock, (Access::Write, marks))?,
         };
         // What the log held is in tables, and only the new manifest says so.

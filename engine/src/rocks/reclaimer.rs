@@ -228,7 +228,7 @@ impl Worker {
             self.wait_until_idle()?;
             // RocksDB's own compactions may have done it meanwhile.
             let Some(Slice { span, bytes, .. }) = self.next_slice(cf, &from) else { break };
-            if self.compactor.room_bytes() < bytes {
+            if !self.compactor.has_room_for(cf, &span) {
                 pass.lacked_room = true;
             } else {
                 self.compactor.compact_tables(cf, &span);

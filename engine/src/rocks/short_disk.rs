@@ -3,6 +3,7 @@
 //! and the log on disk, until there is room.
 
 use std::fs;
+use std::io;
 use std::path::Path;
 
 use super::options::RocksOptions;
@@ -30,11 +31,20 @@ fn holding(log_bytes: u64, options: &RocksOptions) -> RocksOptions {
     }
 }
 
+/// Syncs the write-ahead log that an earlier process left. RocksDB keeps those files when it does not flush them, but
+/// never syncs them, so later syncs would vouch for records that are only in the page cache.
+pub(super) fn sync_logs(directory: &Path) -> io::Result<()> {
+    logs(directory).try_for_each(|log| fs::File::open(log.path())?.sync_data())
+}
+
 /// Size of the write-ahead log.
 fn log_bytes(directory: &Path) -> u64 {
+    logs(directory).filter_map(|log| Some(log.metadata().ok()?.len())).sum()
+}
+
+fn logs(directory: &Path) -> impl Iterator<Item = fs::DirEntry> {
     let files = fs::read_dir(directory).into_iter().flatten().flatten();
-    let logs = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "log"));
-    logs.filter_map(|log| Some(log.metadata().ok()?.len())).sum()
+    files.filter(|file| file.path().extension().is_some_and(|extension| extension == "log"))
 }
 
 #[cfg(test)]

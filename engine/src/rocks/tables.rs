@@ -1,6 +1,8 @@
 //! What the list of a column family's tables says about compaction: where deletions may hide much, and where small
 //! tables have piled up. Pure: the list is an argument.
 
+use std::collections::BTreeSet;
+
 use rocksdb::LiveFile;
 
 /// Size of the tables of the last level that are compacted together. RocksDB's own compactions wait meanwhile.
@@ -108,6 +110,27 @@ pub(super) fn slices(tables: &[Table]) -> Vec<Slice> {
     slices
 }
 
+/// Free space that compacting `span` may need. RocksDB goes down level by level. Each step takes whole tables, and all
+/// tables of the next level under them, and deletes them only at its end.
+pub(super) fn room_needed(tables: &[Table], span: &Span) -> u64 {
+    let levels: BTreeSet<i32> = tables.iter().map(|table| table.level).collect();
+    let within = |level: i32, span: &Span| -> Vec<&Table> {
+        let touches = |table: &Table| span.intersection(&Span::new(&table.first, &table.last)).is_some();
+        // Tables of level 0 overlap, and pull each other in.
+        tables.iter().filter(|table| table.level == level && (level == 0 || touches(table))).collect()
+    };
+    let step = |level: &i32| {
+        let mut taken = within(*level, span);
+        let bounds = taken.iter().map(|table| &table.first).min().zip(taken.iter().map(|table| &table.last).max());
+        if let (Some((first, last)), Some(next)) = (bounds, levels.range(level + 1..).next()) {
+            let wider = Span::new(first, last);
+            taken.extend(within(*next, &wider));
+        }
+        taken.iter().map(|table| table.bytes).sum()
+    };
+    levels.iter().map(step).max().unwrap_or_default()
+}
+
 /// The first span with many small tables side by side that can be merged by rewriting at most `bytes_max`.
 pub(super) fn small_tables(tables: &[Table], bytes_max: u64) -> Option<Span> {
     let mut in_order: Vec<_> = tables.iter().collect();
@@ -160,6 +183,14 @@ mod tests {
         let hidden = |blobs| slices(&tables).iter().map(|slice| slice.hidden_bytes(blobs) / MIB).collect::<Vec<_>>();
         assert_eq!(hidden(0), [0, 1, 0, 0]);
         assert_eq!(hidden(300 * MIB), [0, 301, 0, 0]);
+    }
+
+    #[test]
+    fn a_wide_table_makes_a_compaction_take_all_tables_under_it() {
+        let span = Span::new(&[10], &[29]);
+        assert_eq!(room_needed(&bottom(), &span), 32 * MIB);
+        assert_eq!(room_needed(&[bottom(), vec![table(11, 88, 0, MIB, 1, 1)]].concat(), &span), 129 * MIB);
+        assert_eq!(room_needed(&[bottom(), vec![table(50, 88, 5, MIB, 1, 1)]].concat(), &span), 32 * MIB);
     }
 
     #[test]

@@ -113,3 +113,23 @@ fn a_node_does_not_start_with_certificates_that_are_not_its_own() {
     assert_eq!(code, 2);
     assert!(err.contains("--certs-dir"), "{err}");
 }
+
+/// Otherwise placement could not elect the leader from which the table comes.
+#[tokio::test]
+async fn a_node_that_waits_for_permissions_hears_other_nodes_without_certificates() {
+    let (certificates, data) = (Certificates::new(), TempDir::new().unwrap());
+    let (directory, workdir) = (certificates.directory(), data.path().join("2"));
+    let first = Node::start(&data.path().join("1"), &[]);
+    let address = first.address.clone();
+    drop((Node::start(&workdir, &["--join", &address]), first));
+    for file in ["access", "access.copy"] {
+        // It may not have had a table yet.
+        let _ = std::fs::remove_file(workdir.join(file));
+    }
+    let node = Node::start(&workdir, &["--join", &address, "--certs-dir", &directory, "--tls", "accept"]);
+    let endpoint = Endpoint::from_shared(format!("http://{}", node.address)).unwrap();
+    let plain = buffered::connect_by(&endpoint, Duration::from_secs(60), None).await.unwrap();
+    let waits = |answer: Result<(), Status>| answer.is_err_and(|status| status.message().contains("permissions yet"));
+    assert!(waits(TikvClient::new(plain.clone()).raw_get(RawGetRequest::default()).await.map(drop)));
+    assert!(!waits(RaftTransportClient::new(plain).image(tokio_stream::iter([])).await.map(drop)));
+}

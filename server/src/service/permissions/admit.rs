@@ -67,6 +67,11 @@ impl Admission {
                 // They may count one day while the stream is still open.
                 return Ok((path == STREAM).then(|| Arc::new(asker())));
             }
+            // The table comes from placement, which elects no leader unless its members hear each other. With
+            // `--tls accept` they may have no certificates yet.
+            if !rules.is_known() && peer.may_act_as_node() && super::is_of_nodes(path) {
+                return Ok(None);
+            }
             rules.revision()
         };
         let note = |user: &str, outcome: &str| {

@@ -78,7 +78,7 @@ fn a_gateway_with_a_certificate_knows_its_callers() {
     assert_eq!(status(&http(Some(&nobody), web, "GET /kv/a", "")), 401);
     assert_eq!(status(&http(Some(&nobody), web, "GET /healthz", "")), 200);
     assert_eq!(status(&http(Some(&nobody), web, "PUT /kv/b", &anns_token)), 204);
-    let mistyped = format!("{}0", &anns_token[..anns_token.len() - 1]);
+    let mistyped = format!("{}{}", &anns_token[..anns_token.len() - 1], u8::from(anns_token.ends_with('0')));
     assert!([401, 403].contains(&status(&http(Some(&nobody), web, "GET /kv/b", &mistyped))));
     let ping = format!("PING\r\nHELLO 3\r\nAUTH wrong\r\nAUTH {anns_token}\r\nPING\r\n{REDIS_ENDS}");
     let answers = talk(Some(&nobody), redis, &ping);

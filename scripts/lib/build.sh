@@ -7,7 +7,7 @@ build_nokv() {
     realpath "$NOKV_BIN"
     return
   fi
-  printf 'building nokv (%s profile; the first time compiles RocksDB: ten to twenty minutes on two cores)\n' "$1" >&2
+  printf 'building nokv (%s profile; the first time compiles RocksDB: about half an hour on two cores)\n' "$1" >&2
   build_programs "$1" --bin nokv && build_output "$1" nokv
 }
 

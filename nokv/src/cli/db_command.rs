@@ -29,7 +29,7 @@ pub(super) struct DbArgs {
     /// The directory: of a program, or of a node that is stopped
     #[arg(long, value_name = "DIR", global = true)]
     dir: Option<PathBuf>,
-    /// Read the directory of a node that crashed and does not start; its latest writes may be missing
+    /// Read the directory of a node that crashed and does not start; writes that are only in its raft log are missing
     #[arg(long, global = true)]
     allow_incomplete: bool,
     /// Print JSON
@@ -154,6 +154,12 @@ impl Opened {
                 "cannot use the workdir {}: the node did not stop in order, and a part of its data is in its log only; \
                  start it once, and stop it with SIGTERM (Ctrl+C). If it does not start, --allow-incomplete reads the \
                  rest",
+                dir.display()
+            ))),
+            // A node whose identity was in a lost log looks like an embedded store with few keys, or none.
+            Self::Program(_) if !allows_incomplete && Parts::read(dir, None).is_err() => Err(Failure::error(format!(
+                "{} has a raft log or placement data, but its database has lost the store's identity and the writes \
+                 after it; keep the directory. --allow-incomplete reads what is left",
                 dir.display()
             ))),
             _ => Ok(self),
@@ -344,7 +350,7 @@ fn export_to(opened: &Opened, out: impl Write) -> Result<(u64, Option<String>), 
     let notes = [
         Some("raw keys, spaces, users and old versions are not exported".to_owned()),
         (!node.has_all_keys()).then(|| "some regions have no replica on this store".to_owned()),
-        (!node.is_complete).then(|| "the latest writes before the crash may be missing".to_owned()),
+        node.missing_writes(),
         (pending > 0).then(|| format!("{pending} locked keys are exported as they were before their transactions")),
     ];
     Ok((pairs, Some(notes.into_iter().flatten().collect::<Vec<_>>().join("; "))))

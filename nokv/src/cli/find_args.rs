@@ -162,7 +162,11 @@ pub(super) fn unreached(status: &Status) -> Failure {
     }
     let text = PlacementLink::reason(status);
     Failure {
-        advice: Some("name a node that hosts placement and runs; nothing was changed".to_owned()),
+        advice: Some(
+            "name a node that hosts placement and runs; if placement has no leader, start the nodes that are down; \
+             nothing was changed"
+                .to_owned(),
+        ),
         reason: Some("unreachable"),
         ..Failure::error(format!("placement cannot be asked: {text}"))
     }

@@ -5,8 +5,9 @@
 use std::path::Path;
 
 use nokv_engine::{Engine as _, Error as EngineError, RecoveredLog, RocksEngine, RocksOptions};
+use nokv_proto::metapb::Region;
 use nokv_raftstore::records::{ApplyRecord, INITIAL_INDEX, Liveness};
-use nokv_raftstore::{StoreIdent, load_regions};
+use nokv_raftstore::{RegionExt as _, StoreIdent, load_regions};
 use nokv_server::pd_client::KeptAddresses;
 
 use super::{NodeError, NodeOptions, placement_host, placement_role};
@@ -71,6 +72,17 @@ impl Parts {
         ))
         .into())
     }
+}
+
+/// Number of entries in the raft log of `workdir` that the database has not applied to `regions`; `None` if one of the
+/// two cannot be read.
+pub(crate) fn unapplied_entries(workdir: &Path, engine: &RocksEngine, regions: &[Region]) -> Option<u64> {
+    let (log, view) = (RecoveredLog::read(workdir.join(RAFT_LOG_DIRECTORY)).ok()?, engine.view());
+    let of_region = |region: &Region| {
+        let applied_index = ApplyRecord::load(&view, region.region_id()).ok()?.applied_index;
+        Some(log.bounds(region.id).map_or(0, |(_, last)| last.saturating_sub(applied_index)))
+    };
+    regions.iter().map(of_region).sum()
 }
 
 /// Checks that the raft log of each region reaches what the database has applied. Returns whether any has entries.

@@ -11,7 +11,7 @@ mod export;
 mod read;
 mod rest_mark;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use nokv_engine::{Engine as _, RocksEngine, RocksOptions, RocksView};
 use nokv_proto::metapb::Region;
@@ -21,11 +21,12 @@ use nokv_raftstore::{RegionExt as _, StoreIdent, load_regions};
 pub(crate) use self::read::Seen;
 pub(crate) use self::rest_mark::{note_rest, remove_rest_mark};
 use crate::node::NodeError;
-use crate::node::consistency::Parts;
+use crate::node::consistency::{Parts, unapplied_entries};
 
 /// See the module's head.
 #[derive(Debug)]
 pub(crate) struct StoppedNode {
+    workdir: PathBuf,
     engine: RocksEngine,
     view: RocksView,
     /// The node was shut down gracefully. Otherwise its latest writes may be in the raft log only.
@@ -48,7 +49,21 @@ impl StoppedNode {
         let records = load_regions(&engine)?.into_values().filter(|record| has_data(&record.liveness));
         let mut regions: Vec<Region> = records.map(|record| record.region).collect();
         regions.sort_by(|a, b| a.range().start.cmp(b.range().start));
-        Ok(Some(Self { view: engine.view(), engine, is_complete: rest_mark::is_at_rest(workdir), ident, regions }))
+        let is_complete = rest_mark::is_at_rest(workdir);
+        Ok(Some(Self { workdir: workdir.to_owned(), view: engine.view(), engine, is_complete, ident, regions }))
+    }
+
+    /// A warning if the raft log has, or may have, writes that the database lacks. Nothing here reads those.
+    pub(crate) fn missing_writes(&self) -> Option<String> {
+        match unapplied_entries(&self.workdir, &self.engine, &self.regions) {
+            Some(0) => None,
+            Some(entries) => Some(format!(
+                "{entries} entries of the raft log are not in the database, and their writes are missing; if the node \
+                 starts, start it, shut it down gracefully, and export again"
+            )),
+            None if self.is_complete => None,
+            None => Some("writes that were only in the raft log are missing, and they may be many".to_owned()),
+        }
     }
 
     /// Makes the checks of a start, and reads every record of the store's database and of placement's.

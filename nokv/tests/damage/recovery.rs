@@ -62,6 +62,31 @@ fn the_data_of_a_node_that_does_not_start_is_exported_and_served_again() {
 }
 
 #[test]
+fn an_export_says_when_writes_are_only_in_the_raft_log() {
+    for (is_flushed, flags, warning) in [
+        (true, &["--allow-incomplete"][..], "entries of the raft log are not in the database"),
+        (false, &[], "has lost the store's identity"),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let workdir = folder.path().join("data");
+        if is_flushed {
+            Node::start(&workdir, None, &[]).unwrap().stop();
+        }
+        // It is killed when it is dropped.
+        Node::start(&workdir, None, &[]).unwrap().ask(&["put", "pear", "green"]).unwrap();
+        // The manual's repair of a damaged write-ahead log.
+        for log in Files::read(&workdir).of_kind("*.log") {
+            fs::write(workdir.join(log), []).unwrap();
+        }
+        fs::remove_file(workdir.join("SYNCED")).unwrap();
+        let mut export = Command::new(binary());
+        export.args(["db", "export", "--dir"]).args([&workdir, &folder.path().join("export")]).args(flags);
+        let said = String::from_utf8(export.output().unwrap().stderr).unwrap();
+        assert!(said.contains(warning), "{said}");
+    }
+}
+
+#[test]
 fn a_directory_of_a_released_version_is_refused_without_any_of_its_parts() {
     let folder = tempfile::tempdir().unwrap();
     let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/formats-2-3.tar.gz");

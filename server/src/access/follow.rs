@@ -11,7 +11,7 @@ use nokv_transport::StoreId;
 use slog::{Logger, info, warn};
 use tonic::{Code, Status};
 
-use super::{Access, AccessError, kept_table};
+use super::{Access, kept_table};
 
 /// Interval between two questions, and while nothing is known yet.
 const EVERY: Duration = Duration::from_secs(3);
@@ -48,7 +48,7 @@ impl Access {
                     }
                 }
                 Some(response) if !has_last || response.revision != known.revision() => {
-                    let said = self.take_over(response, &log).err().map(|error| error.to_string()).unwrap_or_default();
+                    let said = self.take_over(response, &log).await.err().unwrap_or_default();
                     if !said.is_empty() && said != complaint {
                         warn!(log, "trouble with permissions"; "why" => &said);
                     }
@@ -63,10 +63,13 @@ impl Access {
         }
     }
 
-    fn take_over(&self, response: GetAccessResponse, log: &Logger) -> Result<(), AccessError> {
-        let table = response.table.unwrap_or_default();
-        self.take(&table)?;
-        info!(log, "permissions taken over"; "revision" => table.revision, "enabled" => table.enabled);
+    /// The table is written on another thread: a sync that hangs must not stop a request thread.
+    async fn take_over(&self, response: GetAccessResponse, log: &Logger) -> Result<(), String> {
+        let (access, table) = (self.clone(), response.table.unwrap_or_default());
+        let (revision, enabled) = (table.revision, table.enabled);
+        let taken = tokio::task::spawn_blocking(move || access.take(&table)).await;
+        taken.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+        info!(log, "permissions taken over"; "revision" => revision, "enabled" => enabled);
         Ok(())
     }
 }

@@ -17,6 +17,8 @@ const VERSION: u8 = 1;
 pub struct KeptAddresses<E> {
     engine: E,
     kept: Mutex<BTreeMap<StoreId, String>>,
+    /// Held during a write. `kept` is not, so that readers do not wait for the disk.
+    writing: Mutex<()>,
 }
 
 impl<E: Engine> KeptAddresses<E> {
@@ -36,7 +38,7 @@ impl<E: Engine> KeptAddresses<E> {
             cursor.next()?;
         }
         drop(cursor);
-        Ok(Self { engine, kept: Mutex::new(kept) })
+        Ok(Self { engine, kept: Mutex::new(kept), writing: Mutex::default() })
     }
 
     /// Each store and where it listens.
@@ -49,8 +51,9 @@ impl<E: Engine> KeptAddresses<E> {
     /// # Errors
     /// The disk fails.
     pub fn keep(&self, stores: BTreeMap<StoreId, String>) -> Result<(), EngineError> {
-        let mut kept = self.kept.lock();
-        if *kept == stores {
+        let _writing = self.writing.lock();
+        let kept = self.entries();
+        if kept == stores {
             return Ok(());
         }
         let mut batch = WriteBatch::new();
@@ -61,8 +64,13 @@ impl<E: Engine> KeptAddresses<E> {
             batch.put(Cf::Raft, &raft_keys::address_key(store.0), &[&[VERSION], address.as_bytes()].concat());
         }
         self.engine.write(&batch, true)?;
-        *kept = stores;
+        *self.kept.lock() = stores;
         Ok(())
+    }
+
+    /// True while a write is in progress.
+    pub(super) fn is_writing(&self) -> bool {
+        self.writing.is_locked()
     }
 }
 

@@ -317,16 +317,22 @@ impl<E: Engine> Reporter<E> {
     async fn learn_stores(&self, client: &mut PdClient<Channel>, header: &RequestHeader) -> Result<(), Status> {
         let request = GetAllStoresRequest { header: Some(header.clone()), exclude_tombstone_stores: true };
         let response = timeout(TIMEOUT, client.get_all_stores(request)).await;
-        self.learn(response.map_err(late)??.into_inner().stores)
+        self.learn(response.map_err(late)??.into_inner().stores);
+        Ok(())
     }
 
     /// Takes in where the stores of the cluster listen.
-    fn learn(&self, stores: Vec<Store>) -> Result<(), Status> {
+    fn learn(&self, stores: Vec<Store>) {
         self.link.learn(stores.iter().map(|store| store.address.clone()));
         let others = stores.iter().filter(|store| store.id != self.me.store.id);
         let before = self.me.addresses.entries();
         let kept = others.clone().map(|store| (StoreId(store.id), store.address.clone())).collect();
-        self.me.addresses.keep(kept).map_err(|error| Status::internal(error.to_string()))?;
+        if kept != before && !self.me.addresses.is_writing() {
+            // A sync that hangs must stop neither the heartbeats nor a request thread. If the write fails, the
+            // addresses still differ at the next call, and the engine refuses the store's next write.
+            let addresses = self.me.addresses.clone();
+            drop(tokio::task::spawn_blocking(move || addresses.keep(kept)));
+        }
         for store in others {
             let id = StoreId(store.id);
             // A store that moved may have been found before placement has heard of it.
@@ -338,7 +344,6 @@ impl<E: Engine> Reporter<E> {
                 warn!(self.log, "placement returned an invalid store address"; "why" => %bad);
             }
         }
-        Ok(())
     }
 
     async fn report_regions(&self, session: &mut Session) -> Result<(), Status> {

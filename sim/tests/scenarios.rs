@@ -245,3 +245,10 @@ fn nobody_is_taken_for_who_was_at_his_address() {
 fn a_commit_is_seen_by_whoever_begins_after_an_outage_of_the_clock() {
     passes(15793, scenario("placement_crashes"), 20);
 }
+
+/// Placement's new leader has a clock that is 12 s ahead, and a store that had failed to reach it refused its
+/// timestamps without asking again.
+#[test]
+fn a_store_asks_the_oracle_again_before_it_refuses_a_timestamp() {
+    passes(4068, Scenario::named("locks_placement_crashes").unwrap(), 20);
+}

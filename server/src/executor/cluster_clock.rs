@@ -28,6 +28,8 @@ const SLOWEST_BY: u32 = 8;
 const SURE_FOR: Duration = Duration::from_millis(50);
 /// How far it may be out of a store's sight before a version is refused while nobody answers.
 const AHEAD_WITHOUT_ORACLE_MS: u64 = 10_000;
+/// How long the oracle is tried before that refusal, which clients do not retry: a new leader's clock may have jumped.
+const ASKING_MAX: Duration = Duration::from_millis(800);
 /// How long the answer to a commit is held back for a clock that has not come so far. Clients give up long before.
 const PASSING_MAX: Duration = Duration::from_secs(10);
 /// Before anything is known.
@@ -149,13 +151,17 @@ impl<E: Engine> Executor<E> {
 
     /// Asks the clock, and waits for it if `version` is a moment ahead.
     pub(super) async fn await_clock(&self, version: Timestamp) -> Reply<()> {
+        let began = Instant::now();
         loop {
             let Some(newest) = self.freshness.timestamp().await else {
                 let seen = self.freshness.clock().now();
                 let is_absurd = |now: &Timestamp| version > now.later(AHEAD_WITHOUT_ORACLE_MS);
-                return seen
-                    .filter(is_absurd)
-                    .map_or(Ok(()), |newest| Err(KeyError::NotGivenOut { ts: version, newest }));
+                let Some(newest) = seen.filter(is_absurd) else { return Ok(()) };
+                if began.elapsed() >= ASKING_MAX {
+                    return Err(KeyError::NotGivenOut { ts: version, newest });
+                }
+                sleep(ORACLE_PAUSE / 4).await;
+                continue;
             };
             if version <= newest || self.freshness.clock().has_reached(version) {
                 return Ok(());

@@ -6,6 +6,7 @@ that transactions wrote) is left to the programs in other languages.
 """
 
 import asyncio
+import os
 import sys
 import time
 
@@ -178,4 +179,7 @@ if __name__ == "__main__":
     if len(sys.argv) != 3 or sys.argv[1] != "--addr":
         print("usage: compat.py --addr HOST:PORT", file=sys.stderr)
         sys.exit(2)
-    sys.exit(1 if asyncio.run(main(sys.argv[2].split(","))) else 0)
+    status = 1 if asyncio.run(main(sys.argv[2].split(","))) else 0
+    # The client's native threads cannot be stopped, and crash if they enter an interpreter that is shutting down.
+    # So the process exits without finalizing it. Every line has been flushed.
+    os._exit(status)

@@ -13,9 +13,9 @@ use nokv_proto::nokvpb::{
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Response};
 
-use crate::budget::Budget;
 use crate::client::Client;
 use crate::error::{Error, Result};
+use crate::routing::budget::Budget;
 
 /// Maximum size of a response: placement keeps a table of less.
 const ANSWER_BYTES_MAX: usize = 8 << 20;

@@ -10,29 +10,29 @@ use nokv_percolator::{Key, Timestamp};
 use nokv_transport::tls::Token;
 use tokio::sync::Semaphore;
 
-use crate::asking::AskingDirectory;
-use crate::background::Background;
-use crate::budget::{Budget, Shared};
-use crate::directory::RegionDirectory;
-use crate::discover::DiscoveringDirectory;
 use crate::error::{Error, InvalidInput, Result};
-use crate::grpc::GrpcRpc;
-use crate::known_outcomes::KnownOutcomes;
-use crate::lock_keys::{NEWEST_LOCKS_PAUSE, WAITERS_MAX};
-use crate::near_store::{NearOracle, NearStore};
-use crate::network_oracle::NetworkOracle;
 use crate::options::{DEFAULT_DEADLINE, DURATION_MAX, Options, Transport};
 use crate::oracle::TimestampOracle;
-use crate::own_timestamp::{NewestCommit, OWN_TIMESTAMP_PAUSE};
-use crate::pause::Pause;
-use crate::placement_directory::PlacementDirectory;
-use crate::placement_link::PlacementLink;
-use crate::placement_oracle::PlacementOracle;
+use crate::oracle::network::NetworkOracle;
+use crate::placement::directory::PlacementDirectory;
+use crate::placement::link::PlacementLink;
+use crate::placement::oracle::PlacementOracle;
 use crate::refusal::THIS_CLIENT;
-use crate::router::Router;
+use crate::routing::asking::AskingDirectory;
+use crate::routing::budget::{Budget, Shared};
+use crate::routing::directory::RegionDirectory;
+use crate::routing::discover::DiscoveringDirectory;
+use crate::routing::pause::Pause;
+use crate::routing::router::Router;
+use crate::routing::topology::Topology;
 use crate::rpc::Rpc;
-use crate::stream_rpc::StreamRpc;
-use crate::topology::Topology;
+use crate::rpc::grpc::GrpcRpc;
+use crate::rpc::near_store::{NearOracle, NearStore};
+use crate::rpc::stream_rpc::StreamRpc;
+use crate::txn::background::Background;
+use crate::txn::known_outcomes::KnownOutcomes;
+use crate::txn::lock_keys::{NEWEST_LOCKS_PAUSE, WAITERS_MAX};
+use crate::txn::own_timestamp::{NewestCommit, OWN_TIMESTAMP_PAUSE};
 
 /// A client of one cluster. Cheap to clone; clones share connections and the region cache.
 ///

@@ -39,25 +39,15 @@
 //! | [`Client::new`] | your own network, map or clock |
 //!
 //! # Map
-//! - Surface: `client` (state, making one), `options` with `options_builder`, `error` with `refusal` (reasons as
-//!   values), `stats`; `get`, `batch_get`, `scan`, `scan_reverse`, `scan_stream`, `scan_keys`, `snapshot`,
-//!   `named_snapshot`, `hold_versions`, `raw`, `autocommit`, `delete_range`, `two_phase`, `transaction` with
-//!   `transaction_scan`, `run` (again, when others were first), `mutation`, `collect_garbage` (setting the safe point);
-//!   `space` with `space_views` and `sweep_spaces` (keys of their own, times to live); `access` (users, for NoKV's own
-//!   programs); `blocking`, the same without async.
-//! - Interfaces: `rpc` with `grpc` (a call for each request; `tinykv_compat` for stores that know TinyKv only) and
-//!   `stream_rpc` (many on a stream: `stream_link` is the queue and the pending requests, `stream_drive` keeps it open,
-//!   `stream_call` converts requests and responses; `near_store` is one in the same process); `oracle` with
-//!   `network_oracle` (a stream: `tso_stream`) and `http_oracle`, whose callers share requests in `oracle_queue`;
-//!   `directory` with `topology` (fixed), `asking` (its stores are asked) and `discover` (from addresses alone).
-//! - Placement, where the cluster has it: `placement_link` finds its leader, `placement_directory` and
-//!   `placement_oracle` ask that for regions, stores and timestamps.
-//! - Routing: `router` over `region_cache` and `store_health`; `attempt` (one try), `call` (common part of all
-//!   requests), `spread` (many keys), `budget` (deadline, pauses, unknown outcomes), `pause`
-//!   (what a store has just refused), `leader_watch` (a leader that hangs).
-//! - Protocol: `prewrite`, `commit`, `own_timestamp` (one phase, asynchronous commit), `rollback`, `resolve` with
-//!   `known_outcomes`, `key_error`, `background`.
-//! - Pessimistic transactions: `pessimistic`, `lock_keys` (one or many, waiting), `held_locks` (kept alive, released).
+//! | module | what |
+//! | --- | --- |
+//! | `client`, `options`, `options_builder` | the client, its constructors and its settings |
+//! | `error`, `refusal`, `stats` | errors; refusals that a program can act on; counters |
+//! | `read/`, `txn/`, `raw`, `space/` | reads at a timestamp; transactions; raw keys; spaces and times to live |
+//! | `routing/` | finds regions and leaders, retries under a deadline |
+//! | `rpc/`, `oracle/`, `placement/` | connections to stores, to the timestamp oracle and to placement |
+//! | `access` | users, roles and tokens, for NoKV's own programs |
+//! | `blocking/` | the same API without async |
 //!
 //! # Invariants
 //! - One deadline for each operation; every retry pauses through [`Options`]-bounded, jittered back-off; nothing
@@ -79,90 +69,26 @@
 //!   [`Client::stats`].
 
 mod access;
-mod asking;
-mod attempt;
-mod autocommit;
-mod background;
-mod batch_get;
 pub mod blocking;
-mod budget;
-mod call;
 mod client;
-mod collect_garbage;
-mod commit;
-mod delete_range;
-mod directory;
-mod discover;
 mod error;
-mod get;
-mod grpc;
-mod held_locks;
-mod hold_versions;
-mod http_oracle;
-mod key_error;
-mod known_outcomes;
-mod leader_watch;
-mod lock_keys;
-mod mutation;
-mod named_snapshot;
-mod near_store;
-mod network_oracle;
 mod options;
 mod options_builder;
 mod oracle;
-mod oracle_queue;
-mod own_timestamp;
-mod pause;
-mod pessimistic;
-mod placement_directory;
-mod placement_link;
-mod placement_oracle;
-mod prewrite;
+mod placement;
 mod raw;
+mod read;
 mod refusal;
-mod region_cache;
-mod resolve;
-mod rollback;
-mod router;
+mod routing;
 mod rpc;
-mod run;
-mod scan;
-mod scan_keys;
-mod scan_reverse;
-mod scan_stream;
-mod snapshot;
 mod space;
-mod space_views;
-mod spread;
 mod stats;
-mod store_health;
-mod stream_call;
-mod stream_drive;
-mod stream_link;
-mod stream_rpc;
-mod sweep_spaces;
-mod tinykv_compat;
-mod topology;
-mod transaction;
-mod transaction_scan;
-mod tso_stream;
-mod two_phase;
+mod txn;
 
 #[doc(hidden)]
 pub use access::Following;
-pub use asking::AskingDirectory;
 pub use client::Client;
-pub use collect_garbage::GarbageReport;
-pub use directory::{DirectoryError, Located, RegionDirectory, StaticDirectory};
-pub use discover::DiscoveringDirectory;
 pub use error::{AbortReason, Error, InvalidInput, Result};
-pub use get::Versioned;
-pub use grpc::{GrpcOptions, GrpcRpc};
-pub use http_oracle::HttpOracle;
-pub use mutation::{Mutation, Write};
-pub use named_snapshot::NamedSnapshot;
-pub use near_store::NearStore;
-pub use network_oracle::NetworkOracle;
 pub use nokv_percolator::{ShownKey, Timestamp};
 pub use nokv_spaces::is_reserved;
 pub use nokv_topology::{NotText, saved_text};
@@ -170,22 +96,33 @@ pub use nokv_transport::tls::{BadToken, CertFiles, Tls, TlsError, Token};
 pub use nokv_transport::unary::ConnectionTimes;
 pub use options::{Options, ReadFrom, Transport};
 pub use options_builder::OptionsBuilder;
+pub use oracle::http::HttpOracle;
+pub use oracle::network::NetworkOracle;
 pub use oracle::{OracleError, TimestampOracle};
-pub use placement_directory::PlacementDirectory;
-pub use placement_link::{PlacementLeader, PlacementLink};
-pub use placement_oracle::PlacementOracle;
+pub use placement::directory::PlacementDirectory;
+pub use placement::link::{PlacementLeader, PlacementLink};
+pub use placement::oracle::PlacementOracle;
+pub use read::get::Versioned;
+pub use read::named_snapshot::NamedSnapshot;
+pub use read::scan::{Pair, ScanRange};
+pub use read::scan_stream::ScanStream;
+pub use read::snapshot::Snapshot;
 pub use refusal::Refusal;
+pub use routing::asking::AskingDirectory;
+pub use routing::directory::{DirectoryError, Located, RegionDirectory, StaticDirectory};
+pub use routing::discover::DiscoveringDirectory;
+pub use routing::topology::Topology;
+pub use rpc::grpc::{GrpcOptions, GrpcRpc};
+pub use rpc::near_store::NearStore;
+pub use rpc::stream_rpc::{StreamOptions, StreamRpc};
 pub use rpc::{Reply, Rpc, RpcError};
-pub use run::TransactionError;
-pub use scan::{Pair, ScanRange};
-pub use scan_stream::ScanStream;
-pub use snapshot::Snapshot;
+pub use space::views::{SpaceRange, SpaceSnapshot, SpaceTransaction};
 pub use space::{Space, WithTtl};
-pub use space_views::{SpaceRange, SpaceSnapshot, SpaceTransaction};
 pub use stats::Stats;
-pub use stream_rpc::{StreamOptions, StreamRpc};
-pub use topology::Topology;
-pub use transaction::Transaction;
+pub use txn::collect_garbage::GarbageReport;
+pub use txn::mutation::{Mutation, Write};
+pub use txn::run::TransactionError;
+pub use txn::transaction::Transaction;
 
 /// The programs in the README and in the manual must compile.
 #[cfg(doctest)]

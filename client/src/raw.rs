@@ -4,12 +4,12 @@
 use bytes::Bytes;
 use nokv_proto::{kvrpcpb, tinykvpb};
 
-use crate::budget::Budget;
-use crate::call::Call;
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::router::Route;
-use crate::scan::{PageSize, Pair, ScanRange, successor};
+use crate::read::scan::{PageSize, Pair, ScanRange, successor};
+use crate::routing::budget::Budget;
+use crate::routing::call::Call;
+use crate::routing::router::Route;
 
 impl Client {
     /// The value of a raw key, or `None`.

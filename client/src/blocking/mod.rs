@@ -38,8 +38,8 @@ pub use self::space::{Space, SpaceRange, SpaceSnapshot, SpaceTransaction};
 pub use self::transaction::Transaction;
 use crate::error::{Error, Result};
 use crate::options::Options;
-use crate::run::{TransactionError, may_run_again};
-use crate::scan::{Pair, ScanRange};
+use crate::read::scan::{Pair, ScanRange};
+use crate::txn::run::{TransactionError, may_run_again};
 
 /// A client of one cluster whose methods block. Cheap to clone; clones share everything.
 ///

@@ -8,8 +8,8 @@ use nokv_percolator::Timestamp;
 
 use super::Client;
 use crate::error::Result;
-use crate::scan::{Pair, ScanRange};
-use crate::scan_stream::ScanStream;
+use crate::read::scan::{Pair, ScanRange};
+use crate::read::scan_stream::ScanStream;
 
 /// See [`crate::Snapshot`].
 #[derive(Clone, Debug)]

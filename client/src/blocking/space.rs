@@ -9,7 +9,7 @@ use nokv_percolator::Timestamp;
 
 use super::{Client, Snapshot, Transaction};
 use crate::error::Result;
-use crate::scan::Pair;
+use crate::read::scan::Pair;
 use crate::space::WithTtl;
 
 /// See [`crate::Space`].

@@ -6,7 +6,7 @@ use nokv_percolator::Timestamp;
 
 use super::Client;
 use crate::error::Result;
-use crate::scan::{Pair, ScanRange};
+use crate::read::scan::{Pair, ScanRange};
 
 /// See [`crate::Transaction`].
 #[derive(Debug)]

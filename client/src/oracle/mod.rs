@@ -1,0 +1,42 @@
+//! Interface to the timestamp oracle, whose timestamps never repeat and never go back. `NetworkOracle` is a client of
+//! `nokv tso`, and of any other server of placement's stream; `HttpOracle` of the former.
+//!
+//! | file | what |
+//! | --- | --- |
+//! | `network.rs`, `tso_stream.rs` | timestamps over `pdpb.PD/Tso`; one open stream |
+//! | `http.rs` | timestamps over HTTP |
+//! | `queue.rs` | batches concurrent callers into one request |
+
+pub(crate) mod http;
+pub(crate) mod network;
+pub(crate) mod queue;
+pub(crate) mod tso_stream;
+
+use futures_util::future::BoxFuture;
+use nokv_percolator::Timestamp;
+
+/// Source of timestamps.
+pub trait TimestampOracle: Send + Sync + 'static {
+    /// Reserves `count` (at least 1) consecutive timestamps and returns the first.
+    ///
+    /// They are larger than every timestamp that any client got before this call. One try: the client retries under the
+    /// deadline of the operation.
+    fn timestamps(&self, count: u32) -> BoxFuture<'_, Result<Timestamp, OracleError>>;
+
+    /// Why the latest try failed, for an oracle that retries by itself; `None` after a success. The client reports it
+    /// when a call of [`Self::timestamps`] times out.
+    fn last_failure(&self) -> Option<OracleError> {
+        None
+    }
+}
+
+/// Reason why there is no timestamp.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum OracleError {
+    /// The oracle cannot be reached, or did not respond in time. Ask again.
+    #[error("timestamp oracle: {0}")]
+    Unavailable(String),
+    /// The response breaks the protocol (a timestamp that went back, a wrong count, no JSON). Give up.
+    #[error("timestamp oracle: {0}")]
+    Protocol(String),
+}

@@ -1,0 +1,501 @@
+//! Discovery of placement's leader: the known nodes are asked, the result is kept until it fails, and the search starts
+//! anew then. One address of a cluster is enough: its response names the others, and the leader is asked for them again
+//! from time to time: all that were known at first may be gone one day. `failover.rs` leaves a leader that hangs.
+
+mod failover;
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, FutureExt as _, Shared};
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use nokv_percolator::Timestamp;
+use nokv_proto::pdpb::pd_client::PdClient;
+use nokv_proto::pdpb::{GetMembersRequest, GetMembersResponse, Member, RequestHeader, UpdateGcSafePointRequest};
+use nokv_transport::Channel;
+use nokv_transport::buffered;
+use nokv_transport::tls::Tls;
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+use tonic::transport::Endpoint;
+use tonic::{Code, Response, Status};
+
+use crate::error::InvalidInput;
+use crate::refusal::for_good;
+use crate::rpc::grpc::words;
+
+/// Timeout for the response of one node that is asked for the leader.
+const QUESTION_MAX: Duration = Duration::from_secs(1);
+/// Timeout of one request to the leader.
+const REQUEST_MAX: Duration = Duration::from_secs(2);
+/// Number of tries of a request, each time with the current leader, and the pause before the next try.
+const TRIES: u32 = 3;
+const PAUSE: Duration = Duration::from_millis(100);
+/// Maximum size of a response: regions may be many, and their bounds long.
+const ANSWER_BYTES_MAX: usize = 64 << 20;
+/// What a search says that did not come to its end.
+const ENDED: &str = "the search for placement's leader was broken off";
+/// Interval at which the leader is asked for the members.
+const REFRESH: Duration = Duration::from_secs(3);
+/// The same while fewer than [`MEMBERS_ENOUGH`] are known. A growing cluster needs two seconds from the moment it lists
+/// a second node until it can lose the first.
+const REFRESH_FEW: Duration = Duration::from_secs(1);
+const MEMBERS_ENOUGH: usize = 3;
+
+/// Link to placement's leader. Cheap to clone; clones share the result of the search.
+#[derive(Clone, Debug)]
+pub struct PlacementLink {
+    known: Arc<Mutex<Known>>,
+}
+
+#[derive(Debug, Default)]
+struct Known {
+    /// HOST:PORT of nodes that may know the leader, as the caller gave them.
+    given: BTreeSet<String>,
+    /// The members, as the leader named them last.
+    members: BTreeSet<String>,
+    /// Other nodes of the cluster, as they were reported last.
+    stores: BTreeSet<String>,
+    /// Id of the cluster; 0 until a node has reported it. Nodes of another cluster are ignored from then on.
+    cluster_id: u64,
+    leader: Option<PlacementLeader>,
+    /// The search for it that is under way.
+    search: Option<Shared<BoxFuture<'static, Result<PlacementLeader, Status>>>>,
+    /// Held by the request that asks whether a late leader was replaced.
+    asking: Arc<tokio::sync::Mutex<()>>,
+    /// The last response with the members.
+    last_members: Option<GetMembersResponse>,
+    /// True while a task refreshes them from time to time.
+    is_kept_new: bool,
+    /// Identity towards all of them.
+    tls: Option<Tls>,
+    /// An address that was given with `https://`.
+    secure: Option<String>,
+}
+
+impl Known {
+    fn addresses(&self) -> BTreeSet<String> {
+        self.given.iter().chain(&self.members).chain(&self.stores).cloned().collect()
+    }
+
+    fn take_in(&mut self, members: GetMembersResponse) {
+        self.members = members.members.iter().filter_map(address_of).collect();
+        self.last_members = Some(members);
+    }
+}
+
+/// The leader of placement, as far as is known, and a connection to it.
+#[derive(Clone, Debug)]
+pub struct PlacementLeader {
+    /// HOST:PORT.
+    pub address: Arc<str>,
+    /// The cluster.
+    pub cluster_id: u64,
+    channel: Channel,
+}
+
+impl PlacementLeader {
+    /// A client of it.
+    pub fn client(&self) -> PdClient<Channel> {
+        PdClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    /// The connection.
+    pub fn channel(&self) -> Channel {
+        self.channel.clone()
+    }
+
+    /// Header of requests.
+    pub fn header(&self) -> RequestHeader {
+        RequestHeader { cluster_id: self.cluster_id, ..RequestHeader::default() }
+    }
+}
+
+impl PlacementLink {
+    /// A link that begins with these addresses (HOST:PORT, with or without `http://`), of which one will do. No
+    /// connection is made yet.
+    pub fn new(addresses: impl IntoIterator<Item = String>) -> Self {
+        let addresses: Vec<String> = addresses.into_iter().collect();
+        let secure = addresses.iter().find(|address| has_scheme(address.trim(), HTTPS)).cloned();
+        let given = addresses.iter().map(|address| host_and_port(address)).collect();
+        let known = Known { given, secure, ..Known::default() };
+        Self { known: Arc::new(Mutex::new(known)) }
+    }
+
+    /// The same link, encrypted if there is an identity. To be called before it is used.
+    pub fn with_tls(self, tls: Option<Tls>) -> Self {
+        {
+            let mut known = self.known.lock();
+            known.tls = if known.secure.is_some() { tls.map(|tls| tls.never_plain()) } else { tls };
+        }
+        self
+    }
+
+    /// Identity towards placement's nodes.
+    pub fn tls(&self) -> Option<Tls> {
+        self.known.lock().tls.clone()
+    }
+
+    /// Fault of the known addresses, if there are any, and none of them can be one.
+    pub(crate) fn fault(&self) -> Option<InvalidInput> {
+        {
+            let known = self.known.lock();
+            if let (Some(address), None) = (&known.secure, &known.tls) {
+                let reason = "give certificates (`Options::tls`, --certs-dir)".to_owned();
+                return Some(InvalidInput::Address { address: address.clone(), reason });
+            }
+        }
+        let addresses = self.addresses();
+        let wrong = addresses.first().filter(|_| !addresses.iter().any(|address| names_a_port(address)))?;
+        Some(InvalidInput::Address { address: format!("{wrong:?}"), reason: "write HOST:PORT".to_owned() })
+    }
+
+    /// Ignores nodes of other clusters from now on; 0 = the id is not known yet.
+    pub fn is_of_cluster(&self, cluster_id: u64) {
+        if cluster_id != 0 {
+            self.known.lock().cluster_id = cluster_id;
+        }
+    }
+
+    /// The leader as it was found last, or as the nodes report it now.
+    ///
+    /// # Errors
+    /// No node that responds knows a leader: ask again.
+    pub async fn leader(&self) -> Result<PlacementLeader, Status> {
+        if let Some(leader) = self.known.lock().leader.clone() {
+            return Ok(leader);
+        }
+        if let Some(fault) = self.fault() {
+            return Err(Status::invalid_argument(fault.to_string()));
+        }
+        // All who come during a search share its result: each connection made for one of them would slow down the rest.
+        let search = {
+            let mut known = self.known.lock();
+            let begin = || {
+                // A task of its own: whoever began it may give up, and the others must not wait for that one.
+                let search = tokio::spawn(search(Arc::downgrade(&self.known)));
+                let ended = |_| Err(Status::cancelled(ENDED));
+                search.map(move |found| found.unwrap_or_else(ended)).boxed().shared()
+            };
+            known.search.get_or_insert_with(begin).clone()
+        };
+        let found = search.await;
+        if matches!(&found, Err(status) if status.message() == ENDED) {
+            self.known.lock().search = None;
+        }
+        found
+    }
+
+    /// The last known members, as long as there is a known leader.
+    pub fn last_members(&self) -> Option<GetMembersResponse> {
+        let known = self.known.lock();
+        known.leader.as_ref().and(known.last_members.clone())
+    }
+
+    /// The earlier name of [`Self::last_members`].
+    #[doc(hidden)]
+    pub fn told(&self) -> Option<GetMembersResponse> {
+        self.last_members()
+    }
+
+    /// Replaces the list of other nodes of the cluster: they may know the leader once all others that are known are
+    /// gone.
+    pub fn learn(&self, addresses: impl IntoIterator<Item = String>) {
+        self.known.lock().stores = addresses.into_iter().collect();
+    }
+
+    /// HOST:PORT of the nodes that are asked for the leader: those that were given, and those that were reported.
+    pub fn addresses(&self) -> BTreeSet<String> {
+        self.known.lock().addresses()
+    }
+
+    /// Forgets a leader that failed, so that the next request searches anew.
+    pub fn lost(&self, leader: &PlacementLeader) {
+        let mut known = self.known.lock();
+        if known.leader.as_ref().is_some_and(|kept| kept.address == leader.address) {
+            known.leader = None;
+        }
+    }
+
+    /// Raises the cluster's safe point to `target`, as far as snapshots and services allow. Returns the safe point,
+    /// which may be above `target`: it never goes back.
+    ///
+    /// # Errors
+    /// The leader's, or that there is no leader.
+    pub async fn raise_safe_point(&self, target: Timestamp) -> Result<Timestamp, Status> {
+        let asked = self.ask(|leader| async move {
+            let request = UpdateGcSafePointRequest { header: Some(leader.header()), safe_point: target.0 };
+            leader.client().update_gc_safe_point(request).await
+        });
+        let answer = asked.await?;
+        match answer.header.and_then(|header| header.error) {
+            Some(error) => Err(Status::failed_precondition(error.message)),
+            None => Ok(Timestamp(answer.new_safe_point)),
+        }
+    }
+
+    /// True if this status means that nobody will serve this client as it is: it has no right, or nobody knows it.
+    #[must_use]
+    pub fn is_refused(status: &Status) -> bool {
+        matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated) || for_good(&words(status)).is_some()
+    }
+
+    /// What a status says, with what to do about it if this client is refused.
+    #[must_use]
+    pub fn reason(status: &Status) -> String {
+        let words = words(status);
+        for_good(&words).unwrap_or(words)
+    }
+
+    /// Sends a request to the leader. If it is not the leader any more, or does not respond, another one is searched
+    /// for: so `call` may be executed more than once.
+    ///
+    /// # Errors
+    /// The leader's, or that there is no leader.
+    pub async fn ask<T, F>(&self, call: impl Fn(PlacementLeader) -> F) -> Result<T, Status>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let mut tries = 1;
+        loop {
+            let failed = match self.leader().await {
+                Ok(leader) => match timeout(REQUEST_MAX, self.unless_replaced(&leader, call(leader.clone()))).await {
+                    Ok(Ok(answer)) => return Ok(answer.into_inner()),
+                    Ok(Err(status)) if !may_have_moved(&status) => return Err(status),
+                    Ok(Err(status)) => {
+                        self.lost(&leader);
+                        status
+                    }
+                    Err(_) => {
+                        self.lost(&leader);
+                        Status::deadline_exceeded(format!("{}: no answer in time", leader.address))
+                    }
+                },
+                Err(status) => status,
+            };
+            if tries >= TRIES || Self::is_refused(&failed) {
+                return Err(failed);
+            }
+            tries += 1;
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+/// Finds the leader of a link that is in use.
+async fn search(link: Weak<Mutex<Known>>) -> Result<PlacementLeader, Status> {
+    let gone = || Status::cancelled(ENDED);
+    let (addresses, cluster_id, tls) = {
+        let link = link.upgrade().ok_or_else(gone)?;
+        let known = link.lock();
+        (known.addresses(), known.cluster_id, known.tls.clone())
+    };
+    let found: Result<_, Status> = async {
+        let members = failover::ask_until_elected(&addresses, cluster_id, tls.as_ref()).await?;
+        let (url, cluster_id) = leader_url(&members).ok_or_else(|| Status::unavailable("placement has no leader"))?;
+        let channel = channel(&url, tls.as_ref())?;
+        Ok((members, PlacementLeader { address: url.as_str().into(), cluster_id, channel }))
+    }
+    .await;
+    let link = link.upgrade().ok_or_else(gone)?;
+    let mut known = link.lock();
+    known.search = None;
+    let (members, leader) = found?;
+    known.cluster_id = leader.cluster_id;
+    known.take_in(members);
+    known.leader = Some(leader.clone());
+    if !std::mem::replace(&mut known.is_kept_new, true) {
+        tokio::spawn(keep_new(Arc::downgrade(&link)));
+    }
+    Ok(leader)
+}
+
+/// Refreshes the members, as long as the link is in use.
+async fn keep_new(link: Weak<Mutex<Known>>) {
+    let mut has_failed = false;
+    loop {
+        let Some(are_few) = link.upgrade().map(|known| known.lock().members.len() < MEMBERS_ENOUGH) else { return };
+        sleep(if are_few && !has_failed { REFRESH_FEW } else { REFRESH }).await;
+        let answer = current_members(&link).await;
+        let Some(known) = link.upgrade() else { return };
+        let mut known = known.lock();
+        let leader = answer.as_ref().and_then(leader_url).filter(|(_, cluster_id)| *cluster_id == known.cluster_id);
+        has_failed = leader.is_none();
+        let (Some(answer), Some((address, _))) = (answer, leader) else { continue };
+        known.take_in(answer);
+        if known.leader.as_ref().is_some_and(|kept| *kept.address != *address) {
+            known.leader = None;
+        }
+    }
+}
+
+/// The members according to the leader or, if that is unknown or does not answer, to any known node: an idle client has
+/// to follow them, too.
+async fn current_members(link: &Weak<Mutex<Known>>) -> Option<GetMembersResponse> {
+    let (leader, addresses, cluster_id, tls) = {
+        let link = link.upgrade()?;
+        let known = link.lock();
+        (known.leader.clone(), known.addresses(), known.cluster_id, known.tls.clone())
+    };
+    if let Some(leader) = leader {
+        match timeout(QUESTION_MAX, leader.client().get_members(GetMembersRequest::default())).await {
+            Ok(Ok(answer)) => return Some(answer.into_inner()),
+            Ok(Err(status)) if !may_have_moved(&status) => return None,
+            _ => {}
+        }
+    }
+    ask_all(&addresses, cluster_id, tls.as_ref()).await.ok()
+}
+
+/// True if another node may serve the request that this one does not.
+pub(crate) fn may_have_moved(status: &Status) -> bool {
+    matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Unknown | Code::Cancelled)
+}
+
+/// Asks every address for the members. A node that reports itself as the leader counts at once, a report about another
+/// only if there is no such node: it may not have heard yet of an election.
+async fn ask_all(
+    addresses: &BTreeSet<String>,
+    cluster_id: u64,
+    tls: Option<&Tls>,
+) -> Result<GetMembersResponse, Status> {
+    let mut answers: FuturesUnordered<_> = addresses.iter().map(|address| ask_one(address, tls)).collect();
+    let mut failed = Status::unavailable("no node of the cluster is known");
+    let mut hearsay = None;
+    while let Some((address, answer)) = answers.next().await {
+        match answer {
+            Ok(members) => match leader_url(&members) {
+                Some((_, other)) if cluster_id != 0 && other != cluster_id => {
+                    failed = Status::failed_precondition(format!(
+                        "{address} is a node of cluster {other}, not of cluster {cluster_id}"
+                    ));
+                }
+                Some((leader, _)) if leader == *address => return Ok(members),
+                Some(_) => hearsay = Some(members),
+                None => failed = Status::unavailable(format!("{address}: placement has no leader at the moment")),
+            },
+            // Others may be down, which would say less.
+            Err(_) if PlacementLink::is_refused(&failed) => {}
+            Err(status) => failed = Status::new(status.code(), format!("{address}: {}", words(&status))),
+        }
+    }
+    hearsay.ok_or(failed)
+}
+
+async fn ask_one<'a>(address: &'a str, tls: Option<&Tls>) -> (&'a str, Result<GetMembersResponse, Status>) {
+    let asking = async {
+        let mut client = PdClient::new(channel(address, tls)?);
+        let answer = client.get_members(GetMembersRequest::default()).await;
+        answer.map(Response::into_inner).map_err(or_no_grpc)
+    };
+    let late = |_| Err(Status::deadline_exceeded("no answer in time"));
+    (address, timeout(QUESTION_MAX, asking).await.unwrap_or_else(late))
+}
+
+/// What answers with a page, as the status port does, has no gRPC status to give.
+fn or_no_grpc(status: Status) -> Status {
+    let answers_otherwise = ["invalid compression flag", "invalid content-type", "status: 404"];
+    if !answers_otherwise.iter().any(|words| status.message().contains(words)) {
+        return status;
+    }
+    Status::failed_precondition("it does not speak gRPC; is it the status port?")
+}
+
+fn leader_url(members: &GetMembersResponse) -> Option<(String, u64)> {
+    let cluster_id = members.header.as_ref().map_or(0, |header| header.cluster_id);
+    let address = members.leader.as_ref().and_then(address_of)?;
+    (cluster_id != 0).then_some((address, cluster_id))
+}
+
+fn address_of(member: &Member) -> Option<String> {
+    member.client_urls.first().map(|url| host_and_port(url))
+}
+
+fn names_a_port(address: &str) -> bool {
+    let parts = address.rsplit_once(':').filter(|(host, _)| !host.is_empty() && !host.contains('/'));
+    parts.is_some_and(|(_, port)| port.parse::<u16>().is_ok_and(|port| port > 0))
+}
+
+const HTTP: &str = "http://";
+const HTTPS: &str = "https://";
+
+fn has_scheme(address: &str, scheme: &str) -> bool {
+    address.get(..scheme.len()).is_some_and(|found| found.eq_ignore_ascii_case(scheme))
+}
+
+/// An address as people write it, and as members name theirs, without what belongs to a URL.
+fn host_and_port(address: &str) -> String {
+    let address = address.trim();
+    let scheme = [HTTP, HTTPS].into_iter().find(|scheme| has_scheme(address, scheme)).map_or(0, str::len);
+    let address = address.get(scheme..).unwrap_or_default();
+    address.trim_end_matches('/').to_owned()
+}
+
+fn channel(address: &str, tls: Option<&Tls>) -> Result<Channel, Status> {
+    let endpoint = Endpoint::from_shared(format!("http://{address}"))
+        .map_err(|error| Status::invalid_argument(format!("{address}: {error}")))?;
+    let endpoint = endpoint.http2_keep_alive_interval(REQUEST_MAX).keep_alive_timeout(QUESTION_MAX);
+    Ok(buffered::connect_lazy(&endpoint, QUESTION_MAX, tls))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn all_who_come_at_once_search_once() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let link = PlacementLink::new([listener.local_addr().unwrap().to_string()]);
+        let all: Vec<_> = (0..500)
+            .map(|_| {
+                tokio::spawn({
+                    let link = link.clone();
+                    async move { link.leader().await }
+                })
+            })
+            .collect();
+        let mut dialled = Vec::new();
+        // Nobody answers, so that the search takes its whole time.
+        while let Ok(accepted) = timeout(QUESTION_MAX * 2, listener.accept()).await {
+            dialled.push(accepted.unwrap());
+        }
+        for one in all {
+            let failed = one.await.unwrap().unwrap_err();
+            assert!(failed.message().contains("no answer in time"), "{failed}");
+        }
+        assert!(dialled.len() <= 2, "{} connections", dialled.len());
+        // The next one begins anew.
+        let next = link.leader();
+        assert!(tokio::join!(next, listener.accept()).1.is_ok());
+    }
+
+    #[test]
+    fn addresses_are_taken_as_people_write_them() {
+        for written in [
+            "10.0.0.1:20160",
+            "http://10.0.0.1:20160",
+            "HTTP://10.0.0.1:20160/",
+            "https://10.0.0.1:20160",
+            " 10.0.0.1:20160\n",
+        ] {
+            assert_eq!(host_and_port(written), "10.0.0.1:20160", "{written:?}");
+        }
+    }
+
+    #[test]
+    fn what_can_be_no_address_is_known_at_once() {
+        let fault = |given: &[&str]| PlacementLink::new(given.iter().map(|address| address.to_string())).fault();
+        for right in ["10.0.0.1:20160", "http://node:1/", "[::1]:20160"] {
+            assert_eq!(fault(&[right, "nonsense"]), None, "{right}");
+        }
+        for wrong in [&[""][..], &["node"], &["node:"], &[":20160"], &["node:0"]] {
+            let fault = fault(wrong).unwrap().to_string();
+            assert!(fault.ends_with("write HOST:PORT"), "{wrong:?}: {fault}");
+        }
+        let plain = fault(&["node:20160", "https://node:20160"]).unwrap().to_string();
+        assert!(plain.contains("give certificates"), "nothing is sent in plain text: {plain}");
+    }
+}

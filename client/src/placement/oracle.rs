@@ -1,0 +1,122 @@
+//! Timestamps from a cluster's placement: a stream to its leader, and to the next one when that changes. A leader that
+//! fails is given up at once; the others know the new one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use nokv_percolator::Timestamp;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+use tonic::Status;
+
+use super::link::{PlacementLeader, PlacementLink};
+use crate::oracle::queue::{OracleQueue, Way};
+use crate::oracle::tso_stream::{TsoStream, first_of};
+use crate::oracle::{OracleError, TimestampOracle};
+use crate::rpc::grpc::words;
+
+/// Timeout of a request, which is tried with one leader after another.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for the response of one leader.
+const ANSWER_MAX: Duration = Duration::from_secs(1);
+/// The pause before the next try.
+const PAUSE: Duration = Duration::from_millis(25);
+
+/// A client of placement's clock. Callers that come while a request is in flight share the next one.
+#[derive(Debug)]
+pub struct PlacementOracle {
+    queue: OracleQueue<LeaderWay>,
+    last_failure: Arc<Mutex<Option<OracleError>>>,
+}
+
+impl PlacementOracle {
+    /// An oracle over the leader that `link` finds.
+    pub fn new(link: PlacementLink) -> Self {
+        let last_failure = Arc::default();
+        Self {
+            queue: OracleQueue::new(LeaderWay { link, open: None, last_failure: Arc::clone(&last_failure) }),
+            last_failure,
+        }
+    }
+}
+
+impl TimestampOracle for PlacementOracle {
+    fn timestamps(&self, count: u32) -> BoxFuture<'_, Result<Timestamp, OracleError>> {
+        Box::pin(self.queue.timestamps(count))
+    }
+
+    fn last_failure(&self) -> Option<OracleError> {
+        self.last_failure.lock().clone()
+    }
+}
+
+/// Requests over one stream to the leader. A clone opens its own.
+#[derive(Debug)]
+struct LeaderWay {
+    link: PlacementLink,
+    open: Option<(PlacementLeader, TsoStream)>,
+    last_failure: Arc<Mutex<Option<OracleError>>>,
+}
+
+impl Clone for LeaderWay {
+    fn clone(&self) -> Self {
+        LeaderWay { link: self.link.clone(), open: None, last_failure: self.last_failure.clone() }
+    }
+}
+
+impl Way for LeaderWay {
+    async fn reserve(&mut self, count: u32) -> Result<Timestamp, OracleError> {
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            let failed = match self.once(count).await {
+                Ok(first) => {
+                    *self.last_failure.lock() = None;
+                    return first;
+                }
+                Err(status) => status,
+            };
+            let is_refused = PlacementLink::is_refused(&failed);
+            let error = OracleError::Unavailable(format!("placement: {}", words(&failed)));
+            // A refusal is returned at once, and must not fail later operations that merely time out.
+            *self.last_failure.lock() = (!is_refused).then(|| error.clone());
+            if Instant::now() + PAUSE >= deadline || is_refused {
+                return Err(error);
+            }
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+impl LeaderWay {
+    /// One request. The inner error is final; with the outer one, another leader may succeed.
+    async fn once(&mut self, count: u32) -> Result<Result<Timestamp, OracleError>, Status> {
+        let late = |_| Status::deadline_exceeded("no timestamp in time");
+        let (leader, mut stream) = match self.open.take() {
+            Some(open) => open,
+            None => {
+                let leader = self.link.leader().await?;
+                let opened =
+                    timeout(ANSWER_MAX, self.link.unless_replaced(&leader, TsoStream::open(leader.channel()))).await;
+                match opened.map_err(late).and_then(|opened| opened) {
+                    Ok(stream) => (leader, stream),
+                    Err(status) => {
+                        self.link.lost(&leader);
+                        return Err(status);
+                    }
+                }
+            }
+        };
+        let asked = timeout(ANSWER_MAX, self.link.unless_replaced(&leader, stream.ask(leader.cluster_id, count))).await;
+        match asked.map_err(late).and_then(|answer| answer) {
+            Ok(answer) => {
+                self.open = Some((leader, stream));
+                Ok(first_of(&answer, count))
+            }
+            Err(status) => {
+                self.link.lost(&leader);
+                Err(status)
+            }
+        }
+    }
+}

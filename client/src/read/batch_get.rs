@@ -1,0 +1,109 @@
+//! Reading many keys: a request for each region. What a transaction is in the way of is read again by itself, so that
+//! the rest need not be.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use futures_util::stream::{StreamExt as _, TryStreamExt as _, iter};
+use nokv_percolator::Timestamp;
+use nokv_proto::kvrpcpb;
+use parking_lot::Mutex;
+
+use super::get::{Point, Versioned};
+use crate::client::Client;
+use crate::error::{Error, InvalidInput, Result};
+use crate::options::ReadFrom;
+use crate::routing::budget::Budget;
+use crate::routing::spread::{Batch, OnError, Step};
+use crate::txn::mutation::LocatedKey;
+
+/// What has been read so far.
+#[derive(Default)]
+struct Read {
+    found: BTreeMap<Bytes, Versioned>,
+    /// Keys without an answer.
+    left: Vec<Bytes>,
+}
+
+impl Client {
+    /// The newest committed values of `keys`, each by itself: they need not be of one moment. Absent keys are left out;
+    /// the second list has those that a transaction is in the way of, which are not waited for.
+    ///
+    /// # Errors
+    /// As [`Client::get`].
+    pub async fn newest_of<K: AsRef<[u8]>>(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+    ) -> Result<(BTreeMap<Bytes, Bytes>, Vec<Bytes>)> {
+        let keys = self.checked(keys)?;
+        let point = Point { at: Timestamp::MAX, with_version: false };
+        let Read { found, left } = self.read_batches(keys, point, &self.budget("get")).await?;
+        Ok((found.into_iter().map(|(key, found)| (key, found.value)).collect(), left))
+    }
+
+    pub(crate) async fn batch_get_points<K: AsRef<[u8]>>(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+        point: Point,
+    ) -> Result<BTreeMap<Bytes, Versioned>> {
+        let keys = self.checked(keys)?;
+        let budget = self.budget("batch get");
+        // Replicas are asked one by one, in turn.
+        let Read { mut found, left } = match keys.len() {
+            2.. if self.inner.options.read_from == ReadFrom::Leader => self.read_batches(keys, point, &budget).await?,
+            _ => Read { left: keys, ..Read::default() },
+        };
+        let reads = left.into_iter().map(|key| {
+            let mut budget = budget.clone();
+            async move { Ok::<_, Error>((key.clone(), self.read(key, point, &mut budget).await?)) }
+        });
+        let pairs = iter(reads).buffer_unordered(self.inner.options.concurrency.max(1));
+        let rest: Vec<_> =
+            pairs.try_filter_map(async |(key, found)| Ok(found.map(|found| (key, found)))).try_collect().await?;
+        found.extend(rest);
+        Ok(found)
+    }
+
+    fn checked<K: AsRef<[u8]>>(&self, keys: impl IntoIterator<Item = K>) -> Result<Vec<Bytes>> {
+        let check = |key: K| self.check_key(key.as_ref()).map(|()| Bytes::copy_from_slice(key.as_ref()));
+        keys.into_iter().map(check).collect()
+    }
+
+    async fn read_batches(&self, keys: Vec<Bytes>, point: Point, budget: &Budget) -> Result<Read> {
+        let read = Mutex::new(Read::default());
+        let located = keys.into_iter().map(LocatedKey::from).collect();
+        let send = |batch| self.read_batch(batch, point, &read);
+        self.spread(located, budget, OnError::Stop, send).await?;
+        Ok(read.into_inner())
+    }
+
+    async fn read_batch(&self, batch: Batch<LocatedKey>, point: Point, read: &Mutex<Read>) -> Result<Step<LocatedKey>> {
+        let Batch { route, items, mut budget } = batch;
+        let keys: Vec<Bytes> = items.iter().map(|key| key.user.clone()).collect();
+        let (version, need_commit_ts) = (point.at.0, point.with_version);
+        let request = kvrpcpb::BatchGetRequest { keys: keys.clone(), version, need_commit_ts, ..Default::default() };
+        let response = match self.attempt(&route, request, &mut budget).await {
+            Ok(Some(response)) => response,
+            Ok(None) => return Ok(Step::Again(items, budget)),
+            // One by one they fit.
+            Err(Error::InvalidInput(InvalidInput::MessageTooLarge { .. })) => {
+                read.lock().left.extend(keys);
+                return Ok(Step::Done);
+            }
+            Err(error) => return Err(error),
+        };
+        let mut read = read.lock();
+        if response.error.is_some() {
+            read.left.extend(keys);
+            return Ok(Step::Done);
+        }
+        for pair in response.pairs {
+            if pair.error.is_some() {
+                read.left.push(pair.key);
+            } else {
+                read.found.insert(pair.key, point.versioned(pair.value, pair.commit_ts, &route.address)?);
+            }
+        }
+        Ok(Step::Done)
+    }
+}

@@ -1,0 +1,169 @@
+//! Reading keys at a timestamp: one, or many at once.
+//! What is in the way of a read is resolved, or waited for.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use nokv_percolator::{Key, Timestamp};
+use nokv_proto::kvrpcpb;
+
+use crate::client::Client;
+use crate::error::{Error, Result};
+use crate::options::ReadFrom;
+use crate::refusal::THIS_CLIENT;
+use crate::routing::budget::Budget;
+use crate::txn::key_error;
+use crate::txn::known_outcomes::TxnOutcome;
+
+/// A value, and when it was committed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Versioned {
+    /// The value.
+    pub value: Bytes,
+    /// Commit timestamp of the transaction that wrote it. A key that is written again, with the same value or another,
+    /// has a larger one.
+    pub version: Timestamp,
+}
+
+/// A read of one key.
+#[derive(Clone, Copy)]
+pub(crate) struct Point {
+    pub(crate) at: Timestamp,
+    pub(crate) with_version: bool,
+}
+
+impl Point {
+    /// A value as a store returned it.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if a version is missing that was asked for.
+    pub(crate) fn versioned(self, value: Bytes, commit_ts: u64, address: &str) -> Result<Versioned> {
+        if self.with_version && commit_ts == 0 {
+            let reason = format!("the store at {address} returns no versions: it knows TinyKv's calls only");
+            return Err(Error::Refused { address: THIS_CLIENT.to_owned(), reason });
+        }
+        Ok(Versioned { value, version: Timestamp(commit_ts) })
+    }
+}
+
+impl Client {
+    /// The newest committed value of `key`, or `None`. Linearizable: it sees every write acknowledged before the call.
+    ///
+    /// # Errors
+    /// [`Error::Locked`] or [`Error::Unavailable`] at the deadline.
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
+        // One key needs no snapshot: the newest version that its leader has is the answer, without a timestamp.
+        self.get_at(key, Timestamp::MAX).await
+    }
+
+    /// The value of `key` as of `version`, or `None`.
+    ///
+    /// # Errors
+    /// As [`Client::get`].
+    pub async fn get_at(&self, key: impl AsRef<[u8]>, version: Timestamp) -> Result<Option<Bytes>> {
+        let point = Point { at: version, with_version: false };
+        Ok(self.get_point(key.as_ref(), point).await?.map(|found| found.value))
+    }
+
+    /// The newest committed value of `key` with its version, or `None`. As linearizable as [`Client::get`].
+    ///
+    /// # Errors
+    /// As [`Client::get`]; [`Error::Refused`] from stores that know TinyKv's calls only, which name no versions.
+    pub async fn get_with_version(&self, key: impl AsRef<[u8]>) -> Result<Option<Versioned>> {
+        self.get_with_version_at(key, Timestamp::MAX).await
+    }
+
+    /// The value that `key` had at `at`, with its version, or `None`.
+    ///
+    /// # Errors
+    /// As [`Client::get_with_version`].
+    pub async fn get_with_version_at(&self, key: impl AsRef<[u8]>, at: Timestamp) -> Result<Option<Versioned>> {
+        self.get_point(key.as_ref(), Point { at, with_version: true }).await
+    }
+
+    async fn get_point(&self, key: &[u8], point: Point) -> Result<Option<Versioned>> {
+        self.check_key(key)?;
+        self.read(Bytes::copy_from_slice(key), point, &mut self.budget("get")).await
+    }
+
+    /// The newest committed values of `keys` as of one moment; absent keys are left out.
+    ///
+    /// # Errors
+    /// As [`Client::get`].
+    pub async fn batch_get<K: AsRef<[u8]>>(&self, keys: impl IntoIterator<Item = K>) -> Result<BTreeMap<Bytes, Bytes>> {
+        let version = self.timestamp().await?;
+        self.batch_get_at(keys, version).await
+    }
+
+    /// The values of `keys` as of `version`; absent keys are left out.
+    ///
+    /// # Errors
+    /// As [`Client::get`].
+    pub async fn batch_get_at<K: AsRef<[u8]>>(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+        version: Timestamp,
+    ) -> Result<BTreeMap<Bytes, Bytes>> {
+        let found = self.batch_get_points(keys, Point { at: version, with_version: false }).await?;
+        Ok(found.into_iter().map(|(key, found)| (key, found.value)).collect())
+    }
+
+    /// The values that `keys` had at `at`, with their versions; absent keys are left out.
+    ///
+    /// # Errors
+    /// As [`Client::get_with_version`].
+    pub async fn batch_get_with_versions_at<K: AsRef<[u8]>>(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+        at: Timestamp,
+    ) -> Result<BTreeMap<Bytes, Versioned>> {
+        self.batch_get_points(keys, Point { at, with_version: true }).await
+    }
+
+    /// Reads one key, resolving or waiting for the locks in the way.
+    pub(crate) async fn read(&self, key: Bytes, point: Point, budget: &mut Budget) -> Result<Option<Versioned>> {
+        let encoded = Key::encode(&key);
+        let need_commit_ts = point.with_version;
+        let mut request = kvrpcpb::GetRequest { key, version: point.at.0, need_commit_ts, ..Default::default() };
+        let mut from = self.inner.options.read_from;
+        loop {
+            let (route, answer) = self.read_call(encoded.as_encoded(), &request, from, budget).await?;
+            let Some(error) = answer.error else {
+                if answer.not_found {
+                    return Ok(None);
+                }
+                return point.versioned(answer.value, answer.commit_ts, &route.address).map(Some);
+            };
+            let Some(lock) = error.locked else {
+                return Err(Error::Refused { address: route.address.to_string(), reason: key_error::words(&error) });
+            };
+            if !self.read_past(&lock, &mut request) {
+                self.resolve(vec![lock], budget).await?;
+            }
+            // A replica may have applied the lock, and not yet its end.
+            from = ReadFrom::Leader;
+        }
+    }
+
+    /// Lets `request` read the value behind `lock` if it belongs to a transaction of this client that is committed and
+    /// whose locks are about to go. Not twice: a store that does not support this (TinyKV's) returns the lock again.
+    fn read_past(&self, lock: &kvrpcpb::LockInfo, request: &mut kvrpcpb::GetRequest) -> bool {
+        let owner = lock.lock_version;
+        let known = request.context.get_or_insert_default();
+        if known.committed_locks.contains(&owner) || known.resolved_locks.contains(&owner) {
+            return false;
+        }
+        match self.inner.outcomes.finishing(Timestamp(owner), &lock.primary_lock) {
+            // Stores take no version from a lock: its transaction's end has to be there.
+            Some(TxnOutcome::Committed(commit_ts)) if commit_ts.0 <= request.version => {
+                if request.need_commit_ts {
+                    return false;
+                }
+                known.committed_locks.push(owner);
+            }
+            Some(_) => known.resolved_locks.push(owner),
+            None => return false,
+        }
+        true
+    }
+}

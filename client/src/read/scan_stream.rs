@@ -1,0 +1,106 @@
+//! A range as a stream: page after page as of one moment, so that it may be larger than memory.
+//! A page is asked for when the one before it is used up.
+
+use std::fmt;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use futures_util::stream::{BoxStream, Stream, StreamExt as _, TryStreamExt as _, iter, try_unfold};
+use nokv_percolator::Timestamp;
+
+use super::scan::{PageSize, Pair, ScanRange};
+use super::snapshot::Snapshot;
+use crate::client::Client;
+use crate::error::Result;
+
+/// The pairs of a range as of one moment, by key. It ends after the first error.
+#[must_use = "nothing is read before the first pair is asked for"]
+pub struct ScanStream(BoxStream<'static, Result<Pair>>);
+
+impl ScanStream {
+    /// The next pair; `None` at the end. The same as `StreamExt::next`, for programs that use no other stream.
+    pub async fn next(&mut self) -> Option<Result<Pair>> {
+        self.0.next().await
+    }
+}
+
+impl Stream for ScanStream {
+    type Item = Result<Pair>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.0.poll_next_unpin(cx)
+    }
+}
+
+impl fmt::Debug for ScanStream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ScanStream").finish_non_exhaustive()
+    }
+}
+
+/// What is left to read.
+struct Rest {
+    client: Client,
+    range: ScanRange,
+    version: Option<Timestamp>,
+    size: PageSize,
+    next: Option<Bytes>,
+}
+
+impl Client {
+    /// All pairs of `range` as of the moment at which the first one is asked for, by key. Only a page of them is in
+    /// memory at a time.
+    ///
+    /// ```no_run
+    /// # async fn example(client: nokv_client::Client) -> nokv_client::Result<()> {
+    /// let mut users = client.scan_stream("user/".."user0");
+    /// while let Some(pair) = users.next().await {
+    ///     let (key, value) = pair?;
+    ///     println!("{}: {} bytes", key.escape_ascii(), value.len());
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// Errors come as items, as those of [`Client::scan`]; the deadline is for a page. If it takes longer than the
+    /// cluster keeps old versions, ten minutes by default, it ends with [`crate::Refusal::SnapshotTooOld`]: read a
+    /// named snapshot then.
+    pub fn scan_stream(&self, range: impl Into<ScanRange>) -> ScanStream {
+        self.stream(range.into(), None)
+    }
+
+    fn stream(&self, range: ScanRange, version: Option<Timestamp>) -> ScanStream {
+        let (size, next) = (PageSize::new(self.options().scan_page_rows), Some(range.start.clone()));
+        let rest = Rest { client: self.clone(), range, version, size, next };
+        let pages = try_unfold(rest, Rest::page);
+        ScanStream(pages.map_ok(|page| iter(page.into_iter().map(Ok))).try_flatten().boxed())
+    }
+}
+
+impl Snapshot {
+    /// All pairs of `range` in it, as [`Client::scan_stream`].
+    pub fn scan_stream(&self, range: impl Into<ScanRange>) -> ScanStream {
+        self.client.stream(range.into(), Some(self.version()))
+    }
+}
+
+impl Rest {
+    /// The next page, and what is left behind it.
+    async fn page(mut self) -> Result<Option<(Vec<Pair>, Self)>> {
+        let Some(from) = self.next.take().filter(|from| !self.range.ends_at(from)) else {
+            // One that is empty from the beginning may have been written wrong.
+            return self.range.check().map(|()| None);
+        };
+        let mut budget = self.client.budget("scan");
+        let version = match self.version {
+            Some(version) => version,
+            None => *self.version.insert(self.client.draw(&mut budget).await?),
+        };
+        let page = self.client.page(from, &self.range, usize::MAX, &mut self.size, version, &mut budget).await?;
+        self.next = page.next;
+        let mut pairs = page.pairs;
+        pairs.retain(|(key, _)| !self.range.ends_at(key));
+        Ok(Some((pairs, self)))
+    }
+}

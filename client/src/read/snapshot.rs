@@ -1,0 +1,94 @@
+//! The whole keyspace as of one moment, to read from as often as one likes.
+//! It is a timestamp and nothing else: to keep and to drop it costs nothing.
+
+use std::collections::BTreeMap;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use nokv_percolator::Timestamp;
+
+use super::scan::{Pair, ScanRange};
+use crate::client::Client;
+use crate::error::{Error, Result};
+use crate::refusal::THIS_CLIENT;
+
+/// The keyspace as of a moment. Readable for as long as the cluster keeps old versions, ten minutes by default; then
+/// reads fail with [`crate::Refusal::SnapshotTooOld`]. A named one lasts: [`Client::create_snapshot`].
+#[derive(Clone, Debug)]
+pub struct Snapshot {
+    pub(crate) client: Client,
+    version: Timestamp,
+}
+
+impl Client {
+    /// The keyspace as it is now.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if there is no timestamp by the deadline.
+    pub async fn snapshot(&self) -> Result<Snapshot> {
+        let version = self.timestamp().await?;
+        Ok(self.snapshot_of(version))
+    }
+
+    /// The keyspace as it was at `time`, by the cluster's clock.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if that lies in the future; else as [`Client::snapshot`].
+    pub async fn snapshot_at(&self, time: SystemTime) -> Result<Snapshot> {
+        let now = self.timestamp().await?;
+        let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+        let wanted_ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
+        if wanted_ms > now.physical_ms() {
+            let ahead_ms = wanted_ms - now.physical_ms();
+            return Err(Error::Refused {
+                address: THIS_CLIENT.to_owned(),
+                reason: format!(
+                    "a snapshot {ahead_ms} ms in the future of the cluster's clock; name a moment in the past"
+                ),
+            });
+        }
+        // All that was committed within that millisecond is in it.
+        let version = Timestamp::compose(wanted_ms, Timestamp::LOGICAL_MAX).min(now);
+        Ok(self.snapshot_of(version))
+    }
+
+    pub(crate) fn snapshot_of(&self, version: Timestamp) -> Snapshot {
+        Snapshot { client: self.clone(), version }
+    }
+}
+
+impl Snapshot {
+    /// Its timestamp.
+    pub fn version(&self) -> Timestamp {
+        self.version
+    }
+
+    /// The same, by the name that it has in `nokv-embedded`.
+    pub fn timestamp(&self) -> Timestamp {
+        self.version
+    }
+
+    /// The value of `key` in it.
+    ///
+    /// # Errors
+    /// As [`Client::get_at`].
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
+        self.client.get_at(key, self.version).await
+    }
+
+    /// The values of `keys` in it; absent keys are left out.
+    ///
+    /// # Errors
+    /// As [`Client::get_at`].
+    pub async fn batch_get<K: AsRef<[u8]>>(&self, keys: impl IntoIterator<Item = K>) -> Result<BTreeMap<Bytes, Bytes>> {
+        self.client.batch_get_at(keys, self.version).await
+    }
+
+    /// The first `limit` pairs of `range` in it, by key.
+    ///
+    /// # Errors
+    /// As [`Client::scan_at`].
+    pub async fn scan(&self, range: impl Into<ScanRange>, limit: usize) -> Result<Vec<Pair>> {
+        self.client.scan_at(range.into(), limit, self.version).await
+    }
+}

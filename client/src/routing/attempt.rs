@@ -1,0 +1,202 @@
+//! One request to the region that holds a key: route, send, and learn from errors. Every error that a better route or a
+//! pause can solve is handled here, under the operation's budget.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::future::{Either, select};
+use nokv_percolator::Timestamp;
+use nokv_percolator::failpoint::{self, SERVE_FUTURE_READS};
+use nokv_proto::metapb::Peer;
+
+use super::budget::{Budget, Wait};
+use super::call::Call;
+use super::leader_watch::LATE;
+use super::router::{Route, Verdict};
+use crate::client::Client;
+use crate::error::{Error, Result};
+use crate::options::ReadFrom;
+use crate::oracle::OracleError;
+use crate::rpc::RpcError;
+
+/// Why a request has no response.
+enum NoResponse {
+    Failed(RpcError),
+    /// It was given up, since this peer was elected meanwhile.
+    Replaced(Peer),
+}
+
+impl Client {
+    /// Sends `call` once. `None`: there is no response, the pause is over, find the route anew.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] at the deadline; [`Error::Refused`] or [`Error::InvalidInput`] if the store refuses for
+    /// good. The budget knows if any try may have been executed.
+    pub(crate) async fn attempt<C: Call>(
+        &self,
+        route: &Route,
+        call: C,
+        budget: &mut Budget,
+    ) -> Result<Option<C::Response>> {
+        let inner = &self.inner;
+        budget.check()?;
+        let full_timeout = inner.options.timeout_for(call.bytes());
+        let timeout = budget.request_timeout(full_timeout);
+        let call = call.with_context(route.context());
+        let verdict = match self.response(route, call.send(inner.rpc.as_ref(), &route.address), timeout).await {
+            Err(NoResponse::Replaced(leader)) => {
+                budget.note(format!("store {}: no response, and store {} leads", route.peer.store_id, leader.store_id));
+                inner.router.leader_replaced(route, leader)
+            }
+            Ok(mut response) => match C::take_region_error(&mut response) {
+                None => {
+                    inner.router.succeeded(route);
+                    return Ok(Some(response));
+                }
+                Some(error) => {
+                    budget.note(format!("store {}: {}", route.peer.store_id, error.message));
+                    inner.router.region_failed(route, *error)
+                }
+            },
+            Err(NoResponse::Failed(error)) => {
+                if matches!(error, RpcError::Timeout(_)) {
+                    if timeout < full_timeout {
+                        // It is the operation's deadline that cut it short: that says nothing about the store.
+                        budget.note_may_have_run();
+                        return Err(budget.expired());
+                    }
+                    budget.timed_out();
+                }
+                budget.note(format!("store {} at {}: {error}", route.peer.store_id, route.address));
+                inner.router.rpc_failed(route, error)
+            }
+        };
+        match verdict {
+            Verdict::Again { wait, at_least, may_have_run } => {
+                if may_have_run {
+                    budget.note_may_have_run();
+                }
+                budget.back_off(wait, at_least).await?;
+                Ok(None)
+            }
+            Verdict::Final { error, may_have_run } => {
+                if may_have_run {
+                    budget.note_may_have_run();
+                }
+                Err(error)
+            }
+        }
+    }
+
+    /// Waits for the response to a request that was `sent` by `route`: for `timeout`, or until another peer leads.
+    async fn response<T>(
+        &self,
+        route: &Route,
+        sent: impl Future<Output = std::result::Result<T, RpcError>>,
+        timeout: Duration,
+    ) -> std::result::Result<T, NoResponse> {
+        let mut sent = pin!(sent);
+        let deadline = tokio::time::Instant::now() + timeout;
+        let first_wait = if route.read_from == ReadFrom::Leader { LATE.min(timeout) } else { timeout };
+        let timed_out = NoResponse::Failed(RpcError::Timeout(timeout.as_millis()));
+        match tokio::time::timeout(first_wait, &mut sent).await {
+            Ok(response) => return response.map_err(NoResponse::Failed),
+            Err(_) if first_wait == timeout => return Err(timed_out),
+            Err(_) => {}
+        }
+        // In a box, so that requests that are not late pay nothing for it.
+        match tokio::time::timeout_at(deadline, select(sent, Box::pin(self.new_leader(route)))).await {
+            Ok(Either::Left((response, _))) => response.map_err(NoResponse::Failed),
+            Ok(Either::Right((leader, _))) => Err(NoResponse::Replaced(leader)),
+            Err(_) => Err(timed_out),
+        }
+    }
+
+    /// Sends `call` to the region that holds `key` (encoded as bounds are) until it is answered.
+    ///
+    /// # Errors
+    /// As [`Client::attempt`].
+    pub(crate) async fn call<C: Call>(
+        &self,
+        key: &[u8],
+        call: &C,
+        budget: &mut Budget,
+    ) -> Result<(Route, C::Response)> {
+        loop {
+            let route = self.inner.router.locate(key, budget).await?;
+            if let Some(response) = self.attempt(&route, call.clone(), budget).await? {
+                return Ok((route, response));
+            }
+        }
+    }
+
+    /// As [`Client::call`], for a read: from one of the replicas first, if it may be, else and then from the leader.
+    ///
+    /// # Errors
+    /// As [`Client::attempt`].
+    pub(crate) async fn read_call<C: Call>(
+        &self,
+        key: &[u8],
+        call: &C,
+        from: ReadFrom,
+        budget: &mut Budget,
+    ) -> Result<(Route, C::Response)> {
+        if from != ReadFrom::Leader {
+            let route = self.inner.router.locate_replica(key, from, budget).await?;
+            if let Some(response) = self.attempt(&route, call.clone(), budget).await? {
+                return Ok((route, response));
+            }
+        }
+        self.call(key, call, budget).await
+    }
+
+    /// Draws one timestamp, larger than all that anyone got before the call, and not below this client's own commits.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] at the deadline, [`Error::Protocol`] if the oracle is broken.
+    pub(crate) async fn draw(&self, budget: &mut Budget) -> Result<Timestamp> {
+        self.draw_some(1, budget).await
+    }
+
+    /// Draws `count` timestamps that follow one another, and returns the first.
+    ///
+    /// # Errors
+    /// As [`Client::draw`].
+    pub(crate) async fn draw_some(&self, count: u32, budget: &mut Budget) -> Result<Timestamp> {
+        self.draw_from(self.inner.newest_commit.get(), count, budget).await
+    }
+
+    /// The same, not below `bound`, which a store chose: if the oracle's clock has not come so far, it is waited for.
+    ///
+    /// # Errors
+    /// As [`Client::draw`].
+    pub(crate) async fn draw_from(&self, bound: Timestamp, count: u32, budget: &mut Budget) -> Result<Timestamp> {
+        loop {
+            let first = self.ask_oracle(count, budget).await?;
+            if first >= bound || failpoint::is_on(SERVE_FUTURE_READS) {
+                return Ok(first);
+            }
+            let ahead_ms = bound.physical_ms().saturating_sub(first.physical_ms());
+            budget.note(format!("the timestamp oracle is {ahead_ms} ms behind a commit timestamp that a store chose"));
+            budget.back_off(Wait::Moved, Duration::from_millis(ahead_ms)).await?;
+        }
+    }
+
+    async fn ask_oracle(&self, count: u32, budget: &mut Budget) -> Result<Timestamp> {
+        loop {
+            budget.check()?;
+            let timeout = budget.request_timeout(self.inner.options.request_timeout);
+            match tokio::time::timeout(timeout, self.inner.oracle.timestamps(count)).await {
+                Ok(Ok(Timestamp::ZERO)) => return Err(Error::Protocol("timestamp oracle: it gave 0".to_owned())),
+                Ok(Ok(timestamp)) => return Ok(timestamp),
+                Ok(Err(error @ OracleError::Protocol(_))) => return Err(Error::Protocol(error.to_string())),
+                Ok(Err(error)) => budget.note(error.to_string()),
+                Err(_) => budget.note(match self.inner.oracle.last_failure() {
+                    Some(cause) => cause.to_string(),
+                    None => format!("timestamp oracle: no response within {} ms", timeout.as_millis()),
+                }),
+            }
+            budget.back_off(Wait::Oracle, Duration::ZERO).await?;
+        }
+    }
+}

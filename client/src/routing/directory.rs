@@ -1,0 +1,68 @@
+//! Interface to the source of regions: a topology, the stores, or placement. The client asks it only for regions that
+//! are not in its cache, and learns the rest from region errors.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use nokv_percolator::Timestamp;
+use nokv_proto::metapb;
+
+use super::topology::Topology;
+use crate::placement::link::PlacementLink;
+
+/// A region and, if known, the peer that leads it.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Located {
+    /// The region; its bounds are memcomparable-encoded.
+    pub region: metapb::Region,
+    /// The leader, as a hint: the client finds out if it is wrong.
+    pub leader: Option<metapb::Peer>,
+}
+
+/// Source of regions and stores. It may be out of date: a store corrects the client with its next response.
+pub trait RegionDirectory: Send + Sync + 'static {
+    /// The region that holds `key` (encoded as region bounds are), or `None` if none is known.
+    fn region<'a>(&'a self, key: &'a [u8]) -> BoxFuture<'a, Result<Option<Located>, DirectoryError>>;
+
+    /// The address of a store, or `None` if it is not known.
+    fn address(&self, store_id: u64) -> BoxFuture<'_, Result<Option<String>, DirectoryError>>;
+
+    /// Raises the cluster's safe point to `target`, as far as snapshots and services allow, and returns it; `None` if
+    /// the cluster keeps none, as one without placement.
+    fn raise_safe_point(&self, _target: Timestamp) -> BoxFuture<'_, Result<Option<Timestamp>, DirectoryError>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
+
+    /// The way to the cluster's placement, which keeps named snapshots; `None` if it has none.
+    fn placement(&self) -> Option<PlacementLink> {
+        None
+    }
+}
+
+/// The directory does not respond at the moment. The client asks again under the operation's deadline.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("region directory: {0}")]
+pub struct DirectoryError(pub String);
+
+/// A directory that never changes.
+#[derive(Clone, Debug)]
+pub struct StaticDirectory {
+    topology: Arc<Topology>,
+}
+
+impl StaticDirectory {
+    /// A directory of `topology`.
+    pub fn new(topology: Topology) -> Self {
+        StaticDirectory { topology: Arc::new(topology) }
+    }
+}
+
+impl RegionDirectory for StaticDirectory {
+    fn region<'a>(&'a self, key: &'a [u8]) -> BoxFuture<'a, Result<Option<Located>, DirectoryError>> {
+        Box::pin(std::future::ready(Ok(self.topology.region(key).cloned())))
+    }
+
+    fn address(&self, store_id: u64) -> BoxFuture<'_, Result<Option<String>, DirectoryError>> {
+        Box::pin(std::future::ready(Ok(self.topology.stores.get(&store_id).cloned())))
+    }
+}

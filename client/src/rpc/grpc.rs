@@ -1,0 +1,321 @@
+//! The stores over gRPC: a connection or a few each, made when first needed, watched by HTTP/2 pings. Each failure
+//! shows if the request can have been executed.
+
+use std::collections::BTreeMap;
+use std::error::Error as StdError;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
+
+use nokv_proto::nokvpb::admin_client::AdminClient;
+use nokv_proto::tikvpb::tikv_client::TikvClient;
+use nokv_proto::tinykvpb::tiny_kv_client::TinyKvClient;
+use nokv_proto::{kvrpcpb, nokvpb};
+use nokv_transport::tls::Tls;
+use nokv_transport::unary::{ConnectionTimes, UnaryChannel};
+use parking_lot::Mutex;
+use tonic::transport::Endpoint;
+use tonic::{Code, ConnectError, Request, Response, Status};
+
+use super::tinykv_compat;
+use crate::rpc::{Reply, Rpc, RpcError, unserved};
+
+/// Options of connections.
+#[derive(Clone, Debug)]
+pub struct GrpcOptions {
+    /// Connections to each store, used in turn. With one, more requests share a system call; more connections spread
+    /// the work over processors, where there are many. Default 1.
+    pub connections_per_store: usize,
+    /// Timeouts for connecting and for keepalives.
+    pub times: ConnectionTimes,
+    /// Maximum size of a response in bytes. Default 64 MiB.
+    pub answer_bytes_max: usize,
+    /// Maximum size of a request in bytes. Default 16 MiB.
+    pub request_bytes_max: usize,
+}
+
+impl Default for GrpcOptions {
+    fn default() -> Self {
+        GrpcOptions {
+            connections_per_store: 1,
+            times: ConnectionTimes::default(),
+            answer_bytes_max: 64 << 20,
+            request_bytes_max: 16 << 20,
+        }
+    }
+}
+
+impl GrpcOptions {
+    /// Endpoint of a store, but for `connect_timeout`. Windows are hyper's own, 5 MiB for a connection: h2 ends one on
+    /// which more small responses wait to be read than half of its window stands for, 256 bytes each, and a window that
+    /// adapts begins with 64 KiB: 128 responses.
+    pub(crate) fn endpoint(&self, address: &str) -> Result<Endpoint, RpcError> {
+        let uri = if address.contains("://") { address.to_owned() } else { format!("http://{address}") };
+        let endpoint = Endpoint::from_shared(uri).map_err(|error| RpcError::Unreachable(error.to_string()))?;
+        let ConnectionTimes { keepalive_interval, keepalive_timeout, .. } = self.times;
+        Ok(endpoint.http2_keep_alive_interval(keepalive_interval).keep_alive_timeout(keepalive_timeout))
+    }
+}
+
+/// TinyKv, and TiKV's calls where the store has them, over gRPC.
+#[derive(Debug, Default)]
+pub struct GrpcRpc {
+    options: GrpcOptions,
+    pub(crate) tls: Option<Tls>,
+    pools: Mutex<BTreeMap<String, Arc<Pool>>>,
+}
+
+/// The connections to one store.
+#[derive(Debug)]
+struct Pool {
+    channels: Vec<UnaryChannel>,
+    turn: AtomicUsize,
+    /// Support of TiKV's calls: [`NOT_KNOWN`], [`SERVED`] or [`UNSERVED`].
+    tikv: AtomicU8,
+}
+
+const NOT_KNOWN: u8 = 0;
+const SERVED: u8 = 1;
+const UNSERVED: u8 = 2;
+
+impl GrpcRpc {
+    /// A network with these `options`. No connection is made yet.
+    pub fn new(options: GrpcOptions) -> Self {
+        GrpcRpc { options, tls: None, pools: Mutex::default() }
+    }
+
+    /// The same, encrypted if there is an identity.
+    pub fn with_tls(self, tls: Option<Tls>) -> Self {
+        GrpcRpc { tls, ..self }
+    }
+
+    /// The next connection to `address` in turn. A broken one reconnects by itself with its next request.
+    fn channel(&self, address: &str) -> Result<UnaryChannel, RpcError> {
+        self.pool(address)?.next()
+    }
+
+    fn pool(&self, address: &str) -> Result<Arc<Pool>, RpcError> {
+        let mut pools = self.pools.lock();
+        if let Some(pool) = pools.get(address) {
+            return Ok(pool.clone());
+        }
+        let pool = Arc::new(self.dial(address)?);
+        pools.insert(address.to_owned(), pool.clone());
+        Ok(pool)
+    }
+
+    fn dial(&self, address: &str) -> Result<Pool, RpcError> {
+        let endpoint = self.options.endpoint(address)?;
+        let authority = endpoint.uri().authority().map_or(address, |authority| authority.as_str());
+        let channel = || UnaryChannel::by(authority, self.options.times, self.tls.as_ref());
+        let channels: Result<_, _> = (0..self.options.connections_per_store.max(1)).map(|_| channel()).collect();
+        let channels = channels.map_err(|error| RpcError::Unreachable(format!("{address}: {error}")))?;
+        Ok(Pool { channels, turn: AtomicUsize::new(0), tikv: AtomicU8::new(NOT_KNOWN) })
+    }
+}
+
+impl Pool {
+    fn next(&self) -> Result<UnaryChannel, RpcError> {
+        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
+        let channel = self.channels.get(turn % self.channels.len().max(1)).cloned();
+        channel.ok_or_else(|| RpcError::Unreachable("no connection is configured".to_owned()))
+    }
+}
+
+/// Beginning of a status message that is not the server's, but made of an HTTP/2 error.
+const HTTP2_ERROR: &str = "h2 protocol error";
+
+/// Classifies a gRPC status by its meaning for the request.
+pub(crate) fn classify(status: &Status) -> RpcError {
+    let message = status.message().to_owned();
+    if never_left(status) {
+        return RpcError::Unreachable(innermost(status));
+    }
+    match status.code() {
+        Code::Unimplemented => RpcError::Unimplemented(message),
+        Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated => RpcError::Refused(message),
+        // A server that ends a connection because too much was asked of it says nothing of this request's size.
+        Code::ResourceExhausted if message.starts_with(HTTP2_ERROR) => RpcError::Disconnected(message),
+        Code::OutOfRange | Code::ResourceExhausted => RpcError::TooLarge(message),
+        // A status with a source was made here, of a connection that broke; one without came from the store.
+        Code::Unavailable | Code::Unknown | Code::Internal | Code::Cancelled if status.source().is_some() => {
+            RpcError::Disconnected(innermost(status))
+        }
+        code => RpcError::Other(format!("{code:?}: {message}")),
+    }
+}
+
+/// True for the error of a connection whose server did not accept this client's certificate, and so has read nothing.
+/// HTTP/2 keeps only the text. Other alerts end a connection that was in use.
+fn is_certificate_refused(text: &str) -> bool {
+    let alert = text.split_once("received fatal alert: ").map_or("", |(_, alert)| alert);
+    alert.contains("Certificate") || alert.starts_with("UnknownCA") || alert.starts_with("AccessDenied")
+}
+
+/// True if the request failed because there was no connection to send it over.
+fn never_left(status: &Status) -> bool {
+    causes(status).any(|cause| cause.is::<ConnectError>() || is_certificate_refused(&cause.to_string()))
+}
+
+/// Text of the first cause: the errors around it only say that something failed.
+pub(crate) fn innermost(error: &dyn StdError) -> String {
+    causes(error).last().map_or_else(|| error.to_string(), |cause| cause.to_string())
+}
+
+/// Text of a status: of its first cause, or else the server's own.
+pub(crate) fn words(status: &Status) -> String {
+    causes(status).last().map_or_else(|| status.message().to_owned(), |cause| cause.to_string())
+}
+
+fn causes(error: &dyn StdError) -> impl Iterator<Item = &(dyn StdError + 'static)> {
+    std::iter::successors(error.source(), |cause: &&(dyn StdError + 'static)| (*cause).source())
+}
+
+macro_rules! forward {
+    (
+        tiny { $($method:ident: $request:ty => $response:ty;)* }
+        tikv { $($call:ident, $tikv_method:ident: $asked:ty => $returned:ty, else $fallback:expr;)* }
+    ) => {
+        impl Rpc for GrpcRpc {
+            $(fn $method<'a>(&'a self, address: &'a str, request: $request) -> Reply<'a, $response> {
+                Box::pin(async move {
+                    let mut client = TinyKvClient::new(self.channel(address)?)
+                        .max_decoding_message_size(self.options.answer_bytes_max)
+                        .max_encoding_message_size(self.options.request_bytes_max);
+                    let answer = client.$method(Request::new(request)).await;
+                    answer.map(Response::into_inner).map_err(|status| classify(&status))
+                })
+            })*
+
+            fn region_at<'a>(
+                &'a self,
+                address: &'a str,
+                request: nokvpb::RegionAtRequest,
+            ) -> Reply<'a, nokvpb::RegionAtResponse> {
+                Box::pin(async move {
+                    let answer = AdminClient::new(self.channel(address)?).region_at(Request::new(request)).await;
+                    answer.map(Response::into_inner).map_err(|status| classify(&status))
+                })
+            }
+
+            fn kv_scan_lock<'a>(
+                &'a self,
+                address: &'a str,
+                request: kvrpcpb::ScanLockRequest,
+            ) -> Reply<'a, kvrpcpb::ScanLockResponse> {
+                Box::pin(async move {
+                    let mut client = TikvClient::new(self.channel(address)?)
+                        .max_decoding_message_size(self.options.answer_bytes_max);
+                    let answer = client.kv_scan_lock(Request::new(request)).await;
+                    answer.map(Response::into_inner).map_err(|status| classify(&status))
+                })
+            }
+
+            fn kv_gc<'a>(&'a self, address: &'a str, request: kvrpcpb::GcRequest) -> Reply<'a, kvrpcpb::GcResponse> {
+                Box::pin(async move {
+                    let answer = TikvClient::new(self.channel(address)?).kv_gc(Request::new(request)).await;
+                    answer.map(Response::into_inner).map_err(|status| classify(&status))
+                })
+            }
+
+            $(fn $call<'a>(&'a self, address: &'a str, request: $asked) -> Reply<'a, $returned> {
+                Box::pin(async move {
+                    let pool = self.pool(address)?;
+                    let known = pool.tikv.load(Ordering::Relaxed);
+                    if known == UNSERVED {
+                        return $fallback(self, address, request).await;
+                    }
+                    let mut client = TikvClient::new(pool.next()?)
+                        .max_decoding_message_size(self.options.answer_bytes_max)
+                        .max_encoding_message_size(self.options.request_bytes_max);
+                    // Kept only until it is known that the store has the call.
+                    let copy = (known == NOT_KNOWN).then(|| Box::new(request.clone()));
+                    match (client.$tikv_method(Request::new(request)).await, copy) {
+                        (Ok(answer), _) => {
+                            pool.tikv.store(SERVED, Ordering::Relaxed);
+                            Ok(answer.into_inner())
+                        }
+                        (Err(status), Some(request)) if status.code() == Code::Unimplemented => {
+                            pool.tikv.store(UNSERVED, Ordering::Relaxed);
+                            $fallback(self, address, *request).await
+                        }
+                        (Err(status), _) => Err(classify(&status)),
+                    }
+                })
+            })*
+        }
+    };
+}
+
+fn tiny_prewrite<'a>(
+    rpc: &'a GrpcRpc,
+    address: &'a str,
+    request: kvrpcpb::PrewriteRequest,
+) -> Reply<'a, kvrpcpb::PrewriteResponse> {
+    rpc.kv_prewrite(address, tinykv_compat::prewrite(request))
+}
+
+fn tiny_batch_get<'a>(
+    rpc: &'a GrpcRpc,
+    address: &'a str,
+    request: kvrpcpb::BatchGetRequest,
+) -> Reply<'a, kvrpcpb::BatchGetResponse> {
+    Box::pin(tinykv_compat::batch_get(request, |request| rpc.kv_get(address, request)))
+}
+
+fn tiny_status<'a>(
+    rpc: &'a GrpcRpc,
+    address: &'a str,
+    request: kvrpcpb::CheckTxnStatusRequest,
+) -> Reply<'a, kvrpcpb::CheckTxnStatusResponse> {
+    let answer = rpc.kv_check_txn_status(address, tinykv_compat::status(request));
+    Box::pin(async move { answer.await.map(tinykv_compat::status_answer) })
+}
+
+nokv_proto::for_tiny_kv_calls! {
+    forward
+    tikv {
+        txn_prewrite, kv_prewrite: kvrpcpb::PrewriteRequest => kvrpcpb::PrewriteResponse, else tiny_prewrite;
+        kv_batch_get, kv_batch_get: kvrpcpb::BatchGetRequest => kvrpcpb::BatchGetResponse, else tiny_batch_get;
+        txn_scan, kv_scan: kvrpcpb::ScanRequest => kvrpcpb::ScanResponse, else |_, _, _| unserved("KvScan of TiKV");
+        txn_commit, kv_commit: kvrpcpb::CommitRequest => kvrpcpb::CommitResponse, else GrpcRpc::kv_commit;
+        txn_status, kv_check_txn_status: kvrpcpb::CheckTxnStatusRequest => kvrpcpb::CheckTxnStatusResponse,
+            else tiny_status;
+        check_secondary_locks, kv_check_secondary_locks:
+            kvrpcpb::CheckSecondaryLocksRequest => kvrpcpb::CheckSecondaryLocksResponse,
+            else |_, _, _| unserved("KvCheckSecondaryLocks");
+        kv_pessimistic_lock, kv_pessimistic_lock: kvrpcpb::PessimisticLockRequest => kvrpcpb::PessimisticLockResponse,
+            else |_, _, _| unserved("KvPessimisticLock");
+        kv_pessimistic_rollback, kv_pessimistic_rollback:
+            kvrpcpb::PessimisticRollbackRequest => kvrpcpb::PessimisticRollbackResponse,
+            else |_, _, _| unserved("KVPessimisticRollback");
+        kv_txn_heart_beat, kv_txn_heart_beat: kvrpcpb::TxnHeartBeatRequest => kvrpcpb::TxnHeartBeatResponse,
+            else |_, _, _| unserved("KvTxnHeartBeat");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_connection_that_is_cut_off_is_no_message_that_is_too_large() {
+        let cut_off = Status::resource_exhausted("h2 protocol error: error reading a body from connection");
+        assert_eq!(classify(&cut_off), RpcError::Disconnected(cut_off.message().to_owned()));
+        let large = Status::resource_exhausted("decoded message length too large");
+        assert_eq!(classify(&large), RpcError::TooLarge(large.message().to_owned()));
+    }
+
+    #[test]
+    fn only_a_refused_certificate_proves_that_nothing_was_read() {
+        let ended = |alert: &str| {
+            let why = std::io::Error::other(format!("received fatal alert: {alert}"));
+            classify(&Status::from_error(Box::new(why)))
+        };
+        for alert in ["CertificateExpired", "UnknownCA", "BadCertificate", "AccessDenied"] {
+            assert!(matches!(ended(alert), RpcError::Unreachable(_)), "{alert}");
+        }
+        for alert in ["InternalError", "BadRecordMac"] {
+            assert!(matches!(ended(alert), RpcError::Disconnected(_)), "{alert}: it may have been executed");
+        }
+    }
+}

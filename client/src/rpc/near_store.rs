@@ -1,0 +1,88 @@
+//! A store in the client's own process, which is asked without a network.
+//! Its responses are those that it would send.
+
+use std::fmt;
+use std::sync::Arc;
+
+use futures_util::future::{BoxFuture, FutureExt as _, ready};
+use nokv_percolator::Timestamp;
+use nokv_proto::tikvpb::batch_commands_request::request::Cmd;
+use nokv_proto::tikvpb::batch_commands_response::response::Cmd as Reply;
+use tonic::Status;
+
+use super::grpc::classify;
+use super::stream_call::Streamed;
+use crate::oracle::{OracleError, TimestampOracle};
+use crate::placement::oracle::PlacementOracle;
+use crate::rpc::RpcError;
+
+/// See the file's head.
+pub trait NearStore: fmt::Debug + Send + Sync + 'static {
+    /// Does what a request of a batch asks for. Dropping the future gives the response up, as a lost connection does.
+    fn run(&self, command: Cmd) -> BoxFuture<'static, Result<Reply, Status>>;
+
+    /// The first of `count` timestamps that follow one another, as [`TimestampOracle::timestamps`] has them; `None` if
+    /// placement is led elsewhere, or has none just now.
+    fn timestamps(&self, _count: u32) -> BoxFuture<'_, Option<Timestamp>> {
+        ready(None).boxed()
+    }
+}
+
+/// Timestamps of the own process while it leads placement, else of whoever does.
+#[derive(Debug)]
+pub(crate) struct NearOracle {
+    pub(crate) store: Arc<dyn NearStore>,
+    pub(crate) others: PlacementOracle,
+}
+
+impl TimestampOracle for NearOracle {
+    fn timestamps(&self, count: u32) -> BoxFuture<'_, Result<Timestamp, OracleError>> {
+        let answered = async move {
+            match self.store.timestamps(count).await {
+                Some(first) => Ok(first),
+                None => self.others.timestamps(count).await,
+            }
+        };
+        answered.boxed()
+    }
+
+    fn last_failure(&self) -> Option<OracleError> {
+        self.others.last_failure()
+    }
+}
+
+/// The answer of `store` to `request`.
+pub(crate) async fn ask<Q: Streamed>(store: &dyn NearStore, request: Q) -> Result<Q::Answer, RpcError> {
+    Q::answer(store.run(request.into_command()).await.map_err(|status| classify(&status))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use parking_lot::Mutex;
+
+    use super::*;
+    use crate::placement::link::PlacementLink;
+
+    #[derive(Debug)]
+    struct Leads(Mutex<Option<Timestamp>>);
+
+    impl NearStore for Leads {
+        fn run(&self, _: Cmd) -> BoxFuture<'static, Result<Reply, Status>> {
+            ready(Err(Status::unimplemented(""))).boxed()
+        }
+
+        fn timestamps(&self, _: u32) -> BoxFuture<'_, Option<Timestamp>> {
+            ready(*self.0.lock()).boxed()
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn timestamps_are_near_as_long_as_placement_is_led_there() {
+        let store = Arc::new(Leads(Mutex::new(Some(Timestamp(7)))));
+        let others = PlacementOracle::new(PlacementLink::new(["nobody".to_owned()]));
+        let oracle = NearOracle { store: store.clone(), others };
+        assert_eq!(oracle.timestamps(1).await, Ok(Timestamp(7)));
+        *store.0.lock() = None;
+        assert!(matches!(oracle.timestamps(1).await, Err(OracleError::Unavailable(why)) if why.contains("nobody")));
+    }
+}

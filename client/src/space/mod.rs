@@ -1,0 +1,293 @@
+//! A space: a part of the key space with a name and keys of its own, whose entries may have a time to live. The format
+//! is that of the crate `spaces`, as in an embedded store, whose directory may have become this cluster.
+//! Here: opening, listing and dropping them, and single operations. `space_views` has them in snapshots and
+//! transactions, `sweep_spaces` removes what has expired.
+//!
+//! | file | what |
+//! | --- | --- |
+//! | `views.rs` | spaces within a snapshot or a transaction |
+//! | `sweep.rs` | removes expired entries and the data of dropped spaces |
+
+pub(crate) mod sweep;
+pub(crate) mod views;
+
+use std::ops::RangeBounds;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use nokv_percolator::{ShownKey, Timestamp};
+use nokv_spaces::{AccountId, Directory, Dropped, HEAD_BYTES_MAX, Value, end_of};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use self::views::{SpaceRange, SpaceSnapshot};
+use crate::client::Client;
+use crate::error::{Error, InvalidInput, Result};
+use crate::read::scan::{Pair, ScanRange};
+use crate::refusal::{Refusal, THIS_CLIENT};
+use crate::txn::mutation::Mutation;
+
+/// Time for which a handle is used before it looks again whether its space is still there. Whoever drops one has all
+/// that was written to it meanwhile removed as well.
+const TRUSTED: Duration = Duration::from_secs(5);
+
+/// An entry's value, and the time that it has left: `None` if it stays.
+pub type WithTtl = (Bytes, Option<Duration>);
+
+/// A named part of the key space; see [`Client::space`]. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Space {
+    pub(crate) client: Client,
+    name: Arc<str>,
+    pub(crate) id: nokv_spaces::Space,
+    /// The last time that it was there.
+    seen: Arc<Mutex<Instant>>,
+}
+
+impl Client {
+    /// The space with this name, which is made if there is none. Its keys are its own: neither plain keys nor those of
+    /// other spaces are seen in it.
+    ///
+    /// ```no_run
+    /// # async fn example(client: nokv_client::Client) -> nokv_client::Result<()> {
+    /// use std::time::Duration;
+    ///
+    /// let sessions = client.space("sessions").await?;
+    /// sessions.put_with_ttl("token", "alice", Duration::from_secs(3600)).await?;
+    /// assert_eq!(sessions.get("token").await?.unwrap(), "alice");
+    ///
+    /// // Together with plain keys, or those of other spaces.
+    /// let mut transaction = client.begin().await?;
+    /// transaction.put("last login/alice", "today")?;
+    /// transaction.space(&sessions).delete("token")?;
+    /// transaction.commit().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the name is empty or too long; as [`Client::run`].
+    pub async fn space(&self, name: impl AsRef<str>) -> Result<Space> {
+        let name: Arc<str> = name.as_ref().into();
+        let key = self.key_of_name(&name)?;
+        let id = match self.get(&key).await? {
+            Some(record) => understood(&*name, Directory::SPACES.space(&record))?,
+            None => self.make_space(name.clone(), key).await?,
+        };
+        Ok(Space { client: self.clone(), name, id, seen: Arc::new(Mutex::new(Instant::now())) })
+    }
+
+    async fn make_space(&self, name: Arc<str>, key: Bytes) -> Result<nokv_spaces::Space> {
+        let made = self.run(move |transaction, _attempt| {
+            let (name, key) = (name.clone(), key.clone());
+            Box::pin(async move {
+                if let Some(record) = transaction.get(&key).await? {
+                    return understood(&*name, Directory::SPACES.space(&record));
+                }
+                let last_key = Directory::last_id_key(AccountId::NONE);
+                let last = transaction.get(&last_key).await?;
+                let (id, last) = understood(&*name, Directory::next_id(last.as_ref()))?;
+                transaction.put(&last_key, last)?;
+                transaction.put(&key, Directory::record(id))?;
+                Ok(nokv_spaces::Space::new(id))
+            })
+        });
+        made.await
+    }
+
+    /// The names of all spaces, in order.
+    ///
+    /// # Errors
+    /// As [`Client::scan`].
+    pub async fn spaces(&self) -> Result<Vec<String>> {
+        let (start, end) = Directory::SPACES.names();
+        let records = self.scan(ScanRange { start, end }, usize::MAX).await?;
+        let name = |(key, record): Pair| Ok(understood("", Directory::SPACES.named(&key, &record))?.name);
+        records.into_iter().map(name).collect()
+    }
+
+    /// Drops a space with all that is in it, and returns whether there was one. Its name is free at once; other handles
+    /// get [`Refusal::SpaceDropped`] within five seconds. Returns when its data is removed; if that is interrupted,
+    /// [`Client::sweep_spaces`] goes on.
+    ///
+    /// # Errors
+    /// As [`Client::space`].
+    pub async fn drop_space(&self, name: impl AsRef<str>) -> Result<bool> {
+        let name: Arc<str> = name.as_ref().into();
+        let key = self.key_of_name(&name)?;
+        let dropped = self.run(move |transaction, _attempt| {
+            let (name, key) = (name.clone(), key.clone());
+            Box::pin(async move {
+                let Some(record) = transaction.get(&key).await? else { return Ok::<_, Error>(None) };
+                let space = understood(&*name, Directory::SPACES.space(&record))?;
+                let dropped = Dropped { space, dropped_at_ms: transaction.now().physical_ms() };
+                transaction.delete(&key)?;
+                transaction.put(dropped.key(), dropped.record())?;
+                Ok(Some(dropped))
+            })
+        });
+        let Some(dropped) = dropped.await? else { return Ok(false) };
+        self.remove_dropped(&dropped).await?;
+        Ok(true)
+    }
+
+    fn key_of_name(&self, name: &str) -> Result<Bytes> {
+        let bytes_max = self.options().key_bytes_max.saturating_sub(Directory::SPACES.overhead_bytes());
+        if name.is_empty() || name.len() > bytes_max {
+            return Err(refused(format!("the name of a space has 1 to {bytes_max} bytes, not {}", name.len())));
+        }
+        Ok(Directory::SPACES.key(name))
+    }
+}
+
+impl Space {
+    /// Its name.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The newest committed value of `key`, unless it has expired.
+    ///
+    /// # Errors
+    /// As [`Client::get`]; [`Refusal::SpaceDropped`].
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
+        Ok(self.get_with_ttl(key).await?.map(|(value, _)| value))
+    }
+
+    /// The same, and the time that it has left; `None` if it stays.
+    ///
+    /// # Errors
+    /// As [`Space::get`].
+    pub async fn get_with_ttl(&self, key: impl AsRef<[u8]>) -> Result<Option<WithTtl>> {
+        let whole_key = self.checked_key(key.as_ref())?;
+        self.check().await?;
+        let Some(bytes) = self.client.get(whole_key).await? else { return Ok(None) };
+        // Only an entry that ends needs a timestamp.
+        let ends = understood(key.as_ref(), Value::decode(&bytes))?.ends_at_ms.is_some();
+        let now = if ends { self.client.timestamp().await? } else { Timestamp::ZERO };
+        read(key.as_ref(), &bytes, now)
+    }
+
+    /// Sets `key` to `value` in a transaction of its own, and returns its commit timestamp. The entry stays: a time to
+    /// live that it had is over.
+    ///
+    /// # Errors
+    /// As [`Client::put`]; [`Refusal::SpaceDropped`].
+    pub async fn put(&self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<Timestamp> {
+        self.put_ending(key.as_ref(), value.into(), None).await
+    }
+
+    /// The same for an entry that ends after `ttl`: from then on nobody sees it. It takes space until it is swept, see
+    /// [`Client::sweep_spaces`]. When placement's leader changes, entries may end up to three seconds early.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the time is zero, or outlasts all timestamps; else as [`Space::put`].
+    pub async fn put_with_ttl(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl Into<Bytes>,
+        ttl: Duration,
+    ) -> Result<Timestamp> {
+        self.put_ending(key.as_ref(), value.into(), Some(ttl)).await
+    }
+
+    async fn put_ending(&self, key: &[u8], value: Bytes, ttl: Option<Duration>) -> Result<Timestamp> {
+        let whole_key = self.checked_key(key)?;
+        // What is wrong is said before anything is sent.
+        self.new_value(key, value.clone(), ttl, Timestamp::ZERO)?;
+        self.check().await?;
+        let make = |start_ts| Ok(Mutation::put(&whole_key, self.new_value(key, value.clone(), ttl, start_ts)?));
+        self.client.write_made("put", make).await
+    }
+
+    /// Removes `key`, if it exists, in a transaction of its own.
+    ///
+    /// # Errors
+    /// As [`Space::put`].
+    pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<Timestamp> {
+        let whole_key = self.checked_key(key.as_ref())?;
+        self.check().await?;
+        self.client.delete(whole_key).await
+    }
+
+    /// The entries whose keys lie within `bounds`, as of the moment at which the first one is asked for, by key.
+    pub fn range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> SpaceRange {
+        SpaceRange::new(self, None, self.id.range(bounds))
+    }
+
+    /// The entries whose keys begin with `prefix`, as [`Space::range`].
+    pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> SpaceRange {
+        SpaceRange::new(self, None, self.id.prefix_range(prefix.as_ref()))
+    }
+
+    /// All entries, as [`Space::range`].
+    pub fn iter(&self) -> SpaceRange {
+        self.prefix([])
+    }
+
+    /// The space as it is now. [`crate::Snapshot::space`] has several as of one moment.
+    ///
+    /// # Errors
+    /// As [`Client::snapshot`].
+    pub async fn snapshot(&self) -> Result<SpaceSnapshot> {
+        Ok(self.client.snapshot().await?.space(self))
+    }
+
+    /// What a value becomes that is put at `now`.
+    pub(crate) fn new_value(&self, key: &[u8], value: Bytes, ttl: Option<Duration>, now: Timestamp) -> Result<Bytes> {
+        let bytes_max = self.client.options().value_bytes_max.saturating_sub(HEAD_BYTES_MAX);
+        if value.len() > bytes_max {
+            let key = Bytes::copy_from_slice(key);
+            return Err(InvalidInput::ValueTooLarge { key, bytes: value.len(), bytes_max }.into());
+        }
+        let ends_at_ms = ttl.map(|ttl| end_of(ttl, now)).transpose().map_err(|error| refused(error.to_string()))?;
+        Ok(Value::bytes(value, ends_at_ms).encode())
+    }
+
+    /// The key in the key space, if it may be used.
+    pub(crate) fn checked_key(&self, key: &[u8]) -> Result<Bytes> {
+        let bytes_max = self.client.options().key_bytes_max.saturating_sub(nokv_spaces::Space::PREFIX_BYTES);
+        if key.is_empty() {
+            return Err(InvalidInput::EmptyKey.into());
+        }
+        if key.len() > bytes_max {
+            return Err(InvalidInput::KeyTooLong { bytes: key.len(), bytes_max }.into());
+        }
+        Ok(self.id.key(key))
+    }
+
+    /// True if the space was seen so recently that it need not be looked up.
+    pub(crate) fn is_trusted(&self) -> bool {
+        self.seen.lock().elapsed() < TRUSTED
+    }
+
+    /// Refuses if the space was dropped, which is looked up every few seconds.
+    pub(crate) async fn check(&self) -> Result<()> {
+        if self.is_trusted() {
+            return Ok(());
+        }
+        let now = Instant::now();
+        let record = self.client.get(Directory::SPACES.key(&self.name)).await?;
+        let there = record.map(|record| understood(&*self.name, Directory::SPACES.space(&record))).transpose()?;
+        if there != Some(self.id) {
+            return Err(Refusal::SpaceDropped { name: self.name.to_string() }.into());
+        }
+        *self.seen.lock() = now;
+        Ok(())
+    }
+}
+
+/// The value of an entry for whoever reads at `at`, and the time that it has left then.
+pub(crate) fn read(key: &[u8], bytes: &Bytes, at: Timestamp) -> Result<Option<WithTtl>> {
+    understood(key, Value::read(bytes, at))
+}
+
+/// What the record of `key` says.
+pub(crate) fn understood<T>(key: impl AsRef<[u8]>, decoded: nokv_spaces::Result<T>) -> Result<T> {
+    decoded.map_err(|damage| refused(format!("entry {:?}: {damage}", ShownKey::new(&key))))
+}
+
+fn refused(reason: String) -> Error {
+    Error::Refused { address: THIS_CLIENT.to_owned(), reason }
+}

@@ -1,0 +1,115 @@
+//! Removal of what nobody sees any more in spaces: expired entries, and what is left of dropped spaces. Page by page,
+//! each in a transaction, so that an entry which was written anew meanwhile is a conflict, and stays.
+
+use bytes::Bytes;
+use nokv_spaces::{AccountId, Directory, Dropped, Kind, Replay, Space, Value};
+
+use crate::client::Client;
+use crate::error::{Error, Result};
+use crate::read::scan::{ScanRange, successor};
+
+/// Entries that are read, and removed together at most.
+const PAGE_ROWS: usize = 512;
+/// Times that a page is read again because of others, before it is left for the next call.
+const ATTEMPTS: u32 = 5;
+
+impl Client {
+    /// Removes what nobody sees any more: expired entries of spaces, dropped spaces, and the gateway's expired records
+    /// of requests, those of accounts too. Returns the number of entries. Nobody else does so in a cluster: call it now
+    /// and then, from one place. It reads all spaces from end to end; to stop in the middle does no harm.
+    ///
+    /// # Errors
+    /// As [`Client::run`]. What was removed by then is.
+    pub async fn sweep_spaces(&self) -> Result<u64> {
+        let (start, end) = Directory::ACCOUNTS.names();
+        let accounts = self.scan(ScanRange { start, end }, usize::MAX).await?;
+        let accounts = accounts.iter().filter_map(|(_, record)| Directory::ACCOUNTS.space(record).ok());
+        let mut removed = 0;
+        for part in accounts.map(|part| AccountId(part.id.0)).chain([AccountId::NONE]) {
+            removed += self.sweep_part(part).await?;
+        }
+        Ok(removed)
+    }
+
+    async fn sweep_part(&self, part: AccountId) -> Result<u64> {
+        let (start, end) = Dropped::all(part);
+        let mut removed = 0;
+        for (key, record) in self.scan(ScanRange { start, end }, usize::MAX).await? {
+            // What a newer version has written is its business.
+            if let Ok(dropped) = Dropped::decode(&key, &record) {
+                removed += self.remove_dropped(&dropped).await?;
+            }
+        }
+        let (mut start, behind) = Space::all_entries(part);
+        for space in self.indexed_spaces(part).await? {
+            let (end, next) = space.prefix_range(&[]);
+            removed += self.sweep(ScanRange { start, end }, false).await?;
+            start = next;
+        }
+        removed += self.sweep(ScanRange { start, end: behind }, false).await?;
+        let (start, end) = Replay::all(part);
+        removed += self.sweep(ScanRange { start, end }, false).await?;
+        Ok(removed)
+    }
+
+    /// Spaces whose entries have others that lead to them, in order. Gateways remove them together.
+    async fn indexed_spaces(&self, part: AccountId) -> Result<Vec<Space>> {
+        let (start, end) = Directory::all_spaces(part);
+        let names = self.scan(ScanRange { start, end }, usize::MAX).await?;
+        let directory = Directory::of(part, Kind::Space);
+        let indexed = names.iter().filter_map(|(_, record)| directory.space_with_indexes(record).ok());
+        let mut indexed: Vec<_> = indexed.filter(|(_, indexes)| !indexes.is_empty()).map(|(space, _)| space).collect();
+        indexed.sort_unstable();
+        Ok(indexed)
+    }
+
+    /// Removes all that a dropped space has, and returns the number of entries.
+    pub(crate) async fn remove_dropped(&self, dropped: &Dropped) -> Result<u64> {
+        let (start, end) = dropped.space.prefix_range(&[]);
+        let removed = self.sweep(ScanRange { start, end }, true).await?;
+        if dropped.is_over(self.timestamp().await?) {
+            self.delete(dropped.key()).await?;
+        }
+        Ok(removed)
+    }
+
+    async fn sweep(&self, mut range: ScanRange, goes_whole: bool) -> Result<u64> {
+        let (mut removed, mut attempt) = (0, 1);
+        while !range.ends_at(&range.start) {
+            match self.sweep_page(&range, goes_whole).await {
+                Ok((count, next)) => {
+                    removed += count;
+                    range.start = next;
+                }
+                Err(Error::Aborted { .. }) if attempt < ATTEMPTS => {
+                    attempt += 1;
+                    continue;
+                }
+                Err(error) => return Err(error),
+            }
+            attempt = 1;
+        }
+        Ok(removed)
+    }
+
+    /// Removes what may go of the first page of `range`; returns the number of entries, and where the rest begins.
+    async fn sweep_page(&self, range: &ScanRange, goes_whole: bool) -> Result<(u64, Bytes)> {
+        let mut transaction = self.begin().await?;
+        let page = transaction.scan(range.clone(), PAGE_ROWS).await?;
+        let next = match page.last() {
+            Some((last, _)) if page.len() == PAGE_ROWS => successor(last),
+            _ => range.end.clone(),
+        };
+        let mut removed = 0;
+        for (key, bytes) in page {
+            // What is no value may be somebody's: whoever reads it gets an error.
+            let has_expired = Value::decode(&bytes).is_ok_and(|value| value.has_expired(transaction.start_ts()));
+            if goes_whole || has_expired {
+                transaction.delete(key)?;
+                removed += 1;
+            }
+        }
+        transaction.commit().await?;
+        Ok((removed, next))
+    }
+}

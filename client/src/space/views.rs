@@ -1,0 +1,332 @@
+//! Spaces within a snapshot or a transaction, and their ranges. An entry is there or has expired as of the timestamp
+//! that is read at, so all answers of one snapshot agree.
+
+use std::fmt;
+use std::ops::RangeBounds;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt as _};
+use nokv_percolator::Timestamp;
+
+use crate::error::{Error, Result};
+use crate::read::scan::{Pair, ScanRange, successor};
+use crate::read::snapshot::Snapshot;
+use crate::refusal::Refusal;
+use crate::space::{Space, WithTtl, read};
+use crate::txn::transaction::Transaction;
+
+impl Snapshot {
+    /// A space as it is in this snapshot.
+    pub fn space(&self, space: &Space) -> SpaceSnapshot {
+        SpaceSnapshot { space: space.clone(), snapshot: self.clone() }
+    }
+}
+
+impl Transaction {
+    /// A space, to read and write in this transaction.
+    pub fn space<'t>(&'t mut self, space: &'t Space) -> SpaceTransaction<'t> {
+        SpaceTransaction { space, transaction: self }
+    }
+
+    /// The present, as far as it knows without asking.
+    pub(crate) fn now(&self) -> Timestamp {
+        self.start_ts().later(u64::try_from(self.began().elapsed().as_millis()).unwrap_or(u64::MAX))
+    }
+}
+
+/// A space as of one moment; see [`Snapshot::space`].
+#[derive(Clone, Debug)]
+pub struct SpaceSnapshot {
+    space: Space,
+    snapshot: Snapshot,
+}
+
+impl SpaceSnapshot {
+    /// As [`Space::get`].
+    ///
+    /// # Errors
+    /// As that.
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
+        Ok(self.get_with_ttl(key).await?.map(|(value, _)| value))
+    }
+
+    /// As [`Space::get_with_ttl`]; the time is counted from the moment of the snapshot.
+    ///
+    /// # Errors
+    /// As that.
+    pub async fn get_with_ttl(&self, key: impl AsRef<[u8]>) -> Result<Option<WithTtl>> {
+        let whole_key = self.space.checked_key(key.as_ref())?;
+        self.space.check().await?;
+        let Some(bytes) = self.snapshot.get(whole_key).await? else { return Ok(None) };
+        read(key.as_ref(), &bytes, self.snapshot.version())
+    }
+
+    /// The entries whose keys lie within `bounds`, by key.
+    pub fn range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> SpaceRange {
+        SpaceRange::new(&self.space, Some(self.snapshot.clone()), self.space.id.range(bounds))
+    }
+
+    /// The entries whose keys begin with `prefix`.
+    pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> SpaceRange {
+        SpaceRange::new(&self.space, Some(self.snapshot.clone()), self.space.id.prefix_range(prefix.as_ref()))
+    }
+
+    /// All entries.
+    pub fn iter(&self) -> SpaceRange {
+        self.prefix([])
+    }
+
+    /// The last `limit` entries within `bounds`, the last key first.
+    ///
+    /// # Errors
+    /// As [`Snapshot::scan_reverse`].
+    pub async fn scan_reverse<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>, limit: usize) -> Result<Vec<Pair>> {
+        self.space.check().await?;
+        let range = self.space.id.range(bounds);
+        entries(&self.space, Source::Snapshot(&self.snapshot), range, limit, true).await
+    }
+}
+
+/// A space within a transaction; see [`Transaction::space`].
+#[derive(Debug)]
+pub struct SpaceTransaction<'t> {
+    space: &'t Space,
+    transaction: &'t mut Transaction,
+}
+
+impl SpaceTransaction<'_> {
+    /// The value of `key`: its own write if there is one, else the snapshot's.
+    ///
+    /// # Errors
+    /// As [`Space::get`].
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
+        Ok(self.get_with_ttl(key).await?.map(|(value, _)| value))
+    }
+
+    /// The same, and the time that it has left, counted from the beginning of the transaction.
+    ///
+    /// # Errors
+    /// As [`Space::get`].
+    pub async fn get_with_ttl(&self, key: impl AsRef<[u8]>) -> Result<Option<WithTtl>> {
+        let whole_key = self.space.checked_key(key.as_ref())?;
+        self.space.check().await?;
+        let Some(bytes) = self.transaction.get(whole_key).await? else { return Ok(None) };
+        read(key.as_ref(), &bytes, self.transaction.start_ts())
+    }
+
+    /// As [`Transaction::get_for_update`].
+    ///
+    /// # Errors
+    /// As [`Space::get`], and as that.
+    pub async fn get_for_update(&mut self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
+        let whole_key = self.space.checked_key(key.as_ref())?;
+        self.space.check().await?;
+        let Some(bytes) = self.transaction.get_for_update(whole_key).await? else { return Ok(None) };
+        // A pessimistic transaction may have waited, and sees what is there now.
+        let at = self.transaction.held.as_ref().map_or(self.transaction.start_ts(), |held| held.for_update_ts);
+        Ok(read(key.as_ref(), &bytes, at)?.map(|(value, _)| value))
+    }
+
+    /// The first `limit` entries within `bounds`, own writes included, by key.
+    ///
+    /// # Errors
+    /// As [`Transaction::scan`].
+    pub async fn scan<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>, limit: usize) -> Result<Vec<Pair>> {
+        self.space.check().await?;
+        let range = self.space.id.range(bounds);
+        entries(self.space, Source::Transaction(self.transaction), range, limit, false).await
+    }
+
+    /// The last `limit` entries within `bounds`, own writes included, the last key first.
+    ///
+    /// # Errors
+    /// As [`Transaction::scan_reverse`].
+    pub async fn scan_reverse<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>, limit: usize) -> Result<Vec<Pair>> {
+        self.space.check().await?;
+        let range = self.space.id.range(bounds);
+        entries(self.space, Source::Transaction(self.transaction), range, limit, true).await
+    }
+
+    /// Sets `key` to `value` at commit. The entry stays.
+    ///
+    /// # Errors
+    /// As [`Transaction::put`].
+    pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<()> {
+        self.put_ending(key.as_ref(), value.into(), None)
+    }
+
+    /// The same for an entry that ends after `ttl`, counted from now, and not from the commit.
+    ///
+    /// # Errors
+    /// As [`Space::put_with_ttl`], and as [`Transaction::put`].
+    pub fn put_with_ttl(&mut self, key: impl AsRef<[u8]>, value: impl Into<Bytes>, ttl: Duration) -> Result<()> {
+        self.put_ending(key.as_ref(), value.into(), Some(ttl))
+    }
+
+    /// As [`SpaceTransaction::put`], for a key that must not be there. One that has expired is not.
+    ///
+    /// # Errors
+    /// As [`Transaction::insert`].
+    pub async fn insert(&mut self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<()> {
+        self.check_absent(key.as_ref()).await?;
+        self.put(key, value)
+    }
+
+    /// The same with a time to live.
+    ///
+    /// # Errors
+    /// As [`SpaceTransaction::insert`] and [`SpaceTransaction::put_with_ttl`].
+    pub async fn insert_with_ttl(
+        &mut self,
+        key: impl AsRef<[u8]>,
+        value: impl Into<Bytes>,
+        ttl: Duration,
+    ) -> Result<()> {
+        self.check_absent(key.as_ref()).await?;
+        self.put_with_ttl(key, value, ttl)
+    }
+
+    /// Removes `key` at commit.
+    ///
+    /// # Errors
+    /// As [`Transaction::put`].
+    pub fn delete(&mut self, key: impl AsRef<[u8]>) -> Result<()> {
+        let whole_key = self.key_to_write(key.as_ref())?;
+        self.transaction.delete(whole_key)
+    }
+
+    /// As [`Transaction::lock_key`].
+    ///
+    /// # Errors
+    /// As that.
+    pub fn lock_key(&mut self, key: impl AsRef<[u8]>) -> Result<()> {
+        let whole_key = self.key_to_write(key.as_ref())?;
+        self.transaction.lock_key(whole_key)
+    }
+
+    async fn check_absent(&mut self, key: &[u8]) -> Result<()> {
+        let locks = self.transaction.held.is_some();
+        let found = if locks { self.get_for_update(key).await? } else { self.get(key).await? };
+        found.map_or(Ok(()), |_| Err(Refusal::AlreadyExists { key: Bytes::copy_from_slice(key) }.into()))
+    }
+
+    fn key_to_write(&mut self, key: &[u8]) -> Result<Bytes> {
+        let whole_key = self.space.checked_key(key)?;
+        self.transaction.spaces.entry(self.space.id).or_insert_with(|| self.space.clone());
+        Ok(whole_key)
+    }
+
+    fn put_ending(&mut self, key: &[u8], value: Bytes, ttl: Option<Duration>) -> Result<()> {
+        let whole_key = self.key_to_write(key)?;
+        let value = self.space.new_value(key, value, ttl, self.transaction.now())?;
+        self.transaction.put(whole_key, value)
+    }
+}
+
+/// Whoever reads a range.
+#[derive(Clone, Copy)]
+enum Source<'a> {
+    Snapshot(&'a Snapshot),
+    Transaction(&'a Transaction),
+}
+
+impl Source<'_> {
+    fn at(self) -> Timestamp {
+        match self {
+            Source::Snapshot(snapshot) => snapshot.version(),
+            Source::Transaction(transaction) => transaction.start_ts(),
+        }
+    }
+
+    async fn scan(self, range: ScanRange, limit: usize, reverse: bool) -> Result<Vec<Pair>> {
+        match (self, reverse) {
+            (Source::Snapshot(snapshot), false) => snapshot.scan(range, limit).await,
+            (Source::Snapshot(snapshot), true) => snapshot.scan_reverse(range, limit).await,
+            (Source::Transaction(transaction), false) => transaction.scan(range, limit).await,
+            (Source::Transaction(transaction), true) => transaction.scan_reverse(range, limit).await,
+        }
+    }
+}
+
+/// The first or last `limit` entries of a range that have not expired, however many have.
+async fn entries(
+    space: &Space,
+    source: Source<'_>,
+    (start, end): (Bytes, Bytes),
+    limit: usize,
+    reverse: bool,
+) -> Result<Vec<Pair>> {
+    let mut range = ScanRange { start, end };
+    let mut found = Vec::new();
+    loop {
+        let wanted = limit - found.len();
+        let page = source.scan(range.clone(), wanted, reverse).await?;
+        let is_last = page.len() < wanted;
+        match page.last() {
+            Some((last, _)) if reverse => range.end = last.clone(),
+            Some((last, _)) => range.start = successor(last),
+            None => {}
+        }
+        for (key, bytes) in page {
+            found.extend(entry(space, &key, &bytes, source.at())?);
+        }
+        if is_last || found.len() == limit || range.ends_at(&range.start) {
+            return Ok(found);
+        }
+    }
+}
+
+/// The pair that a user sees, unless it has expired.
+fn entry(space: &Space, key: &Bytes, bytes: &Bytes, at: Timestamp) -> Result<Option<Pair>> {
+    let key = space.id.strip(key).unwrap_or_default();
+    Ok(read(&key, bytes, at)?.map(|(value, _)| (key, value)))
+}
+
+/// Entries of a space, by key, without those that have expired. Only a page of them is in memory at a time. It ends
+/// after the first error.
+#[must_use = "nothing is read before the first entry is asked for"]
+pub struct SpaceRange(BoxStream<'static, Result<Pair>>);
+
+impl SpaceRange {
+    pub(crate) fn new(space: &Space, snapshot: Option<Snapshot>, (start, end): (Bytes, Bytes)) -> Self {
+        let space = space.clone();
+        let opened = async move {
+            space.check().await?;
+            let snapshot = match snapshot {
+                Some(snapshot) => snapshot,
+                None => space.client.snapshot().await?,
+            };
+            let at = snapshot.version();
+            let pairs = snapshot.scan_stream(ScanRange { start, end });
+            let seen = move |(key, bytes): Pair| std::future::ready(entry(&space, &key, &bytes, at));
+            Ok::<_, Error>(pairs.try_filter_map(seen))
+        };
+        SpaceRange(stream::once(opened).try_flatten().boxed())
+    }
+
+    /// The next entry; `None` at the end. The same as `StreamExt::next`, for programs that use no other stream.
+    pub async fn next(&mut self) -> Option<Result<Pair>> {
+        StreamExt::next(self).await
+    }
+}
+
+impl Stream for SpaceRange {
+    type Item = Result<Pair>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let next = self.0.poll_next_unpin(cx);
+        if let Poll::Ready(Some(Err(_))) = next {
+            self.0 = stream::empty().boxed();
+        }
+        next
+    }
+}
+
+impl fmt::Debug for SpaceRange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SpaceRange").finish_non_exhaustive()
+    }
+}

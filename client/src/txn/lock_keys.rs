@@ -1,0 +1,273 @@
+//! Locking keys before their new values are known. A key that another transaction has locked is waited for at its
+//! store, in the order in which the waiters came, until the operation's deadline.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use nokv_percolator::{ShownKey, Timestamp};
+use nokv_proto::kvrpcpb;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use super::held_locks::HeldLocks;
+use super::key_error;
+use super::mutation::LocatedKey;
+use crate::client::Client;
+use crate::error::{AbortReason, Error, Result};
+use crate::routing::budget::Budget;
+use crate::routing::region_cache::contains;
+use crate::routing::spread::{Batch, Located as _, OnError, Step};
+
+/// Requests of a client that may wait for locks at once. They take places on its streams, and the commits that release
+/// those locks need some as well.
+pub(crate) const WAITERS_MAX: usize = 256;
+/// Time during which keys are locked in the plain way after a store refused [`WAKE_UP_MODE`].
+pub(crate) const NEWEST_LOCKS_PAUSE: Duration = Duration::from_secs(60);
+/// The field that locks a key in spite of a conflict. Stores of earlier releases refuse it by its name.
+const WAKE_UP_MODE: &str = "wake_up_mode";
+
+/// A request to lock keys, and what has come of it.
+struct Locking {
+    start_ts: Timestamp,
+    primary: Bytes,
+    began: Instant,
+    returns_values: bool,
+    found: Mutex<Found>,
+}
+
+struct Found {
+    values: BTreeMap<Bytes, Bytes>,
+    granted_at: BTreeMap<Bytes, Timestamp>,
+    for_update_ts: Timestamp,
+}
+
+impl Client {
+    /// Locks `keys` for the transaction of `held`, all of them or none, within a deadline of their own. Returns their
+    /// newest values if asked to; absent ones are left out.
+    ///
+    /// # Errors
+    /// [`Error::Locked`] if another transaction holds one of them up to the deadline: this one goes on, and may try
+    /// again. [`Error::Aborted`] if it would wait in a circle. [`Error::Unavailable`] at the deadline.
+    pub(crate) async fn lock_for(
+        &self,
+        held: &mut HeldLocks,
+        mut keys: BTreeSet<Bytes>,
+        returns_values: bool,
+    ) -> Result<BTreeMap<Bytes, Bytes>> {
+        let budget = &mut self.budget("lock");
+        keys.retain(|key| !held.keys.contains(key));
+        let Some(first) = keys.first().cloned() else { return Ok(BTreeMap::new()) };
+        if !held.doubtful.is_empty() {
+            // What an earlier failure left is being released, up to its timestamp.
+            held.for_update_ts = self.draw(budget).await?;
+        }
+        let is_new = held.keys.is_empty();
+        // Should the caller stop waiting, the locks are still known, and the next request begins anew.
+        held.doubtful.extend(keys.iter().cloned());
+        let primary = held.primary.take().filter(|_| !is_new).unwrap_or(first);
+        held.primary = Some(primary.clone());
+        let locking = Locking {
+            start_ts: held.start_ts,
+            primary,
+            began: held.began,
+            returns_values,
+            found: Mutex::new(Found {
+                values: BTreeMap::new(),
+                granted_at: BTreeMap::new(),
+                for_update_ts: held.for_update_ts,
+            }),
+        };
+        let located = keys.iter().cloned().map(LocatedKey::from).collect();
+        let outcome = self.lock_located(&locking, located, is_new, budget).await;
+        let Found { values, mut granted_at, for_update_ts } = locking.found.into_inner();
+        held.for_update_ts = held.for_update_ts.max(for_update_ts);
+        if let Err(error) = outcome {
+            held.release(keys);
+            return Err(error);
+        }
+        held.doubtful.retain(|key| !keys.contains(key));
+        held.keys.append(&mut keys);
+        held.granted_at.append(&mut granted_at);
+        held.keep_alive();
+        Ok(values)
+    }
+
+    /// The primary's region comes first, if the primary is new: without its lock, others would release the rest.
+    async fn lock_located(
+        &self,
+        locking: &Locking,
+        mut keys: Vec<LocatedKey>,
+        is_new: bool,
+        budget: &mut Budget,
+    ) -> Result<()> {
+        let send = |batch| self.lock_batch(locking, batch);
+        if is_new && let Some(primary) = keys.iter().find(|key| key.user == locking.primary).cloned() {
+            let route = self.inner.router.locate(primary.encoded(), budget).await?;
+            let (first, others) = keys.into_iter().partition(|key| contains(&route.region, key.encoded()));
+            self.spread(first, budget, OnError::Stop, send).await?;
+            keys = others;
+        }
+        self.spread(keys, budget, OnError::Stop, send).await
+    }
+
+    async fn lock_batch(&self, locking: &Locking, batch: Batch<LocatedKey>) -> Result<Step<LocatedKey>> {
+        let Batch { route, items, mut budget } = batch;
+        let for_update_ts = locking.found.lock().for_update_ts;
+        // The first request does not wait, so that waiters never fill the streams.
+        let mut wait = None;
+        loop {
+            // Its time counts from the grant, however long it was waited for.
+            let ttl_ms =
+                self.inner.options.lock_ttl_ms(0, locking.began.elapsed() + self.inner.options.request_timeout);
+            let wait_timeout = wait.as_ref().map_or(-1, |_| wait_timeout(self.inner.options.request_timeout));
+            let mut request = locking.request(&items, for_update_ts, ttl_ms, wait_timeout);
+            // One key is locked as it is by then: nobody who has waited goes back to the end of the queue.
+            let takes_newest = items.len() == 1 && !self.inner.newest_locks_pause.is_on();
+            request.wake_up_mode = takes_newest.into();
+            let asked = Instant::now();
+            let answer = self.attempt(&route, request, &mut budget).await;
+            if wait.is_some() {
+                self.inner.shared.counters.waited_for_lock(asked.elapsed());
+            }
+            let answer = match answer {
+                Err(Error::Refused { reason, .. }) if takes_newest && reason.contains(WAKE_UP_MODE) => {
+                    self.inner.newest_locks_pause.begin();
+                    continue;
+                }
+                answer => answer?,
+            };
+            let Some(answer) = answer else { return Ok(Step::Again(items, budget)) };
+            if answer.errors.is_empty() {
+                if !self.inner.newest_locks_pause.is_on() {
+                    let conflict = answer.results.first().map_or(0, |result| result.locked_with_conflict_ts);
+                    let granted_at = for_update_ts.max(Timestamp(conflict));
+                    locking.found.lock().granted_at.extend(items.iter().map(|key| (key.user.clone(), granted_at)));
+                }
+                locking.note(items, answer)?;
+                return Ok(Step::Done);
+            }
+            let locks = self.locks_or_conflict(locking, answer.errors, &mut budget).await?;
+            if locks.is_empty() {
+                return Ok(Step::Again(items, budget));
+            }
+            let has_expired = |lock: &kvrpcpb::LockInfo| {
+                Timestamp(lock.lock_version).ttl_over(lock.lock_ttl, for_update_ts.max(locking.start_ts))
+            };
+            if wait.is_some() || locks.iter().any(has_expired) {
+                self.resolve(locks, &mut budget).await?;
+                return Ok(Step::Again(items, budget));
+            }
+            wait = Some(self.place_to_wait(&mut budget).await?);
+        }
+    }
+
+    /// The locks among the errors of a request. None if it was too early: then it is repeated with a newer timestamp.
+    ///
+    /// # Errors
+    /// [`Error::Aborted`] for everything else.
+    async fn locks_or_conflict(
+        &self,
+        locking: &Locking,
+        errors: Vec<kvrpcpb::KeyError>,
+        budget: &mut Budget,
+    ) -> Result<Vec<kvrpcpb::LockInfo>> {
+        let start_ts = locking.start_ts;
+        let mut locks = Vec::new();
+        for error in errors {
+            if let Some(lock) = error.locked {
+                locks.push(lock);
+                continue;
+            }
+            if let Some(deadlock) = error.deadlock {
+                self.inner.shared.counters.conflicted();
+                return Err(Error::Aborted { start_ts, reason: AbortReason::Refused(in_circle(&deadlock)) });
+            }
+            match &error.conflict {
+                Some(conflict) if conflict.conflict_ts != start_ts.0 => {
+                    let newer = self.draw_from(Timestamp(conflict.conflict_commit_ts), 1, budget).await?;
+                    let mut found = locking.found.lock();
+                    found.for_update_ts = found.for_update_ts.max(newer);
+                    return Ok(Vec::new());
+                }
+                _ => return Err(Error::Aborted { start_ts, reason: key_error::reason(error) }),
+            }
+        }
+        Ok(locks)
+    }
+
+    /// # Errors
+    /// [`Error::Unavailable`] at the deadline.
+    async fn place_to_wait(&self, budget: &mut Budget) -> Result<tokio::sync::SemaphorePermit<'_>> {
+        let waiters: &Semaphore = &self.inner.lock_waiters;
+        match tokio::time::timeout(budget.remaining(), waiters.acquire()).await {
+            Ok(Ok(place)) => Ok(place),
+            _ => Err(budget.expired()),
+        }
+    }
+}
+
+impl Locking {
+    fn request(
+        &self,
+        keys: &[LocatedKey],
+        for_update_ts: Timestamp,
+        lock_ttl: u64,
+        wait_timeout: i64,
+    ) -> kvrpcpb::PessimisticLockRequest {
+        let mutation = |key: &LocatedKey| kvrpcpb::Mutation {
+            op: kvrpcpb::Op::PessimisticLock.into(),
+            key: key.user.clone(),
+            ..Default::default()
+        };
+        kvrpcpb::PessimisticLockRequest {
+            mutations: keys.iter().map(mutation).collect(),
+            primary_lock: self.primary.clone(),
+            start_version: self.start_ts.0,
+            lock_ttl,
+            for_update_ts: for_update_ts.0,
+            wait_timeout,
+            return_values: self.returns_values,
+            ..Default::default()
+        }
+    }
+
+    /// # Errors
+    /// [`Error::Protocol`] if there is not a value for each key.
+    fn note(&self, mut keys: Vec<LocatedKey>, answer: kvrpcpb::PessimisticLockResponse) -> Result<()> {
+        if let ([result], Some(key)) = (&answer.results[..], keys.pop_if(|_| answer.results.len() == 1)) {
+            let mut found = self.found.lock();
+            found.for_update_ts = found.for_update_ts.max(Timestamp(result.locked_with_conflict_ts));
+            if result.existence {
+                found.values.insert(key.user, result.value.clone());
+            }
+            return Ok(());
+        }
+        if !self.returns_values {
+            return Ok(());
+        }
+        if answer.values.len() != keys.len() || answer.not_founds.len() != keys.len() {
+            return Err(Error::Protocol(format!("{} values for {} locked keys", answer.values.len(), keys.len())));
+        }
+        let pairs = keys.into_iter().zip(answer.values).zip(answer.not_founds);
+        let there = pairs.filter(|(_, not_found)| !not_found).map(|((key, value), _)| (key.user, value));
+        self.found.lock().values.extend(there);
+        Ok(())
+    }
+}
+
+/// The longest that a request waits in the queue of a key: less than the time after which its answer is given up.
+fn wait_timeout(request_timeout: Duration) -> i64 {
+    i64::try_from((request_timeout / 2).as_millis()).unwrap_or(i64::MAX).max(1)
+}
+
+fn in_circle(deadlock: &kvrpcpb::Deadlock) -> String {
+    let waits = deadlock.wait_chain.iter().map(|wait| format!("{} for {}", wait.txn, wait.wait_for_txn));
+    let waits: Vec<String> = waits.collect();
+    format!(
+        "deadlock at key {}: transactions wait for each other ({})",
+        ShownKey::new(&deadlock.lock_key),
+        waits.join(", ")
+    )
+}

@@ -1,0 +1,33 @@
+//! Transactions: buffered writes, Percolator's two-phase commit, pessimistic locks, and the resolution of locks that
+//! other transactions left behind.
+//!
+//! | file | what |
+//! | --- | --- |
+//! | `transaction.rs`, `scan.rs`, `mutation.rs` | a transaction, its range reads and its buffered writes |
+//! | `run.rs` | the retry loop after a write conflict |
+//! | `autocommit.rs`, `delete_range.rs` | single writes; deletion of a range, page by page |
+//! | `two_phase.rs`, `prewrite.rs`, `commit.rs`, `rollback.rs` | the commit protocol |
+//! | `own_timestamp.rs` | one-phase and async commit |
+//! | `pessimistic.rs`, `lock_keys.rs`, `held_locks.rs` | pessimistic locks: taken, kept alive, released |
+//! | `resolve.rs`, `known_outcomes.rs`, `collect_garbage.rs` | lock resolution, its cache, and raising the safe point |
+//! | `key_error.rs`, `background.rs` | a store's key errors; work that continues after the reply |
+
+pub(crate) mod autocommit;
+pub(crate) mod background;
+pub(crate) mod collect_garbage;
+pub(crate) mod commit;
+pub(crate) mod delete_range;
+pub(crate) mod held_locks;
+pub(crate) mod key_error;
+pub(crate) mod known_outcomes;
+pub(crate) mod lock_keys;
+pub(crate) mod mutation;
+pub(crate) mod own_timestamp;
+pub(crate) mod pessimistic;
+pub(crate) mod prewrite;
+pub(crate) mod resolve;
+pub(crate) mod rollback;
+pub(crate) mod run;
+pub(crate) mod scan;
+pub(crate) mod transaction;
+pub(crate) mod two_phase;

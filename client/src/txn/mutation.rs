@@ -1,0 +1,119 @@
+//! The user's writes, and their form on the way to the stores. Keys are encoded once, when a mutation is located in its
+//! region, and never again.
+
+use bytes::Bytes;
+use nokv_percolator::Key;
+use nokv_proto::kvrpcpb;
+
+use crate::routing::spread::Located;
+
+/// One key's change within a transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Mutation {
+    /// The user key.
+    pub key: Bytes,
+    /// Its change.
+    pub write: Write,
+}
+
+/// Change of a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Write {
+    /// It gets this value (which may be empty).
+    Put(Bytes),
+    /// It is removed.
+    Delete,
+    /// It stays as it is, but no other transaction may have written it since this one began, nor write it until this
+    /// one ends. Turns a read that a decision rests on into a check at commit.
+    Lock,
+}
+
+impl Mutation {
+    /// Sets `key` to `value`.
+    pub fn put(key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Self {
+        Mutation { key: Bytes::copy_from_slice(key.as_ref()), write: Write::Put(value.into()) }
+    }
+
+    /// Removes `key`.
+    pub fn delete(key: impl AsRef<[u8]>) -> Self {
+        Mutation { key: Bytes::copy_from_slice(key.as_ref()), write: Write::Delete }
+    }
+
+    /// Guards `key` without changing it.
+    pub fn lock(key: impl AsRef<[u8]>) -> Self {
+        Mutation { key: Bytes::copy_from_slice(key.as_ref()), write: Write::Lock }
+    }
+
+    /// Bytes of key and value.
+    pub fn bytes(&self) -> usize {
+        self.key.len() + self.write.bytes()
+    }
+}
+
+impl Write {
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Write::Put(value) => value.len(),
+            Write::Delete | Write::Lock => 0,
+        }
+    }
+}
+
+/// A mutation with its key encoded for routing.
+#[derive(Clone, Debug)]
+pub(crate) struct LocatedMutation {
+    pub(crate) key: LocatedKey,
+    pub(crate) write: Write,
+}
+
+impl From<Mutation> for LocatedMutation {
+    fn from(mutation: Mutation) -> Self {
+        LocatedMutation { key: mutation.key.into(), write: mutation.write }
+    }
+}
+
+impl LocatedMutation {
+    /// The mutation in kvproto's form.
+    pub(crate) fn to_wire(&self) -> kvrpcpb::Mutation {
+        let (op, value) = match &self.write {
+            Write::Put(value) => (kvrpcpb::Op::Put, value.clone()),
+            Write::Delete => (kvrpcpb::Op::Del, Bytes::new()),
+            Write::Lock => (kvrpcpb::Op::Lock, Bytes::new()),
+        };
+        kvrpcpb::Mutation { op: op.into(), key: self.key.user.clone(), value, ..Default::default() }
+    }
+}
+
+impl Located for LocatedMutation {
+    fn encoded(&self) -> &[u8] {
+        self.key.encoded()
+    }
+
+    fn bytes(&self) -> usize {
+        self.key.bytes() + self.write.bytes()
+    }
+}
+
+/// A user key with its encoding.
+#[derive(Clone, Debug)]
+pub(crate) struct LocatedKey {
+    pub(crate) user: Bytes,
+    encoded: Key,
+}
+
+impl From<Bytes> for LocatedKey {
+    fn from(user: Bytes) -> Self {
+        let encoded = Key::encode(&user);
+        LocatedKey { user, encoded }
+    }
+}
+
+impl Located for LocatedKey {
+    fn encoded(&self) -> &[u8] {
+        self.encoded.as_encoded()
+    }
+
+    fn bytes(&self) -> usize {
+        self.user.len()
+    }
+}

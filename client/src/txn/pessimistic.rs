@@ -1,0 +1,121 @@
+//! Pessimistic transactions: keys are locked when they are read for a change, so that whoever comes later waits instead
+//! of failing at its commit. What is written without a lock is checked then, as in any other transaction.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use nokv_percolator::Timestamp;
+
+use super::held_locks::HeldLocks;
+use super::mutation::{Mutation, Write};
+use super::transaction::Transaction;
+use super::two_phase::Begun;
+use crate::client::Client;
+use crate::error::Result;
+
+impl Client {
+    /// Begins a pessimistic transaction: [`Transaction::get_for_update`] and [`Transaction::lock_keys`] lock keys at
+    /// once, and others that want them wait. Its locks live until it ends; to drop it releases them. What it writes
+    /// without having locked it is a conflict if others have written it since the beginning.
+    ///
+    /// For keys that many change at the same time. Where conflicts are rare, [`Client::begin`] is faster.
+    ///
+    /// # Errors
+    /// As [`Client::begin`].
+    pub async fn begin_pessimistic(&self) -> Result<Transaction> {
+        let mut transaction = self.begin().await?;
+        transaction.held = Some(HeldLocks::new(self.clone(), transaction.start_ts(), transaction.began()));
+        Ok(transaction)
+    }
+
+    /// Commits a transaction that may hold locks. `first` is the primary if it holds none.
+    ///
+    /// Keys that it only locked are part of the commit: a lock that was lost meanwhile shows there.
+    pub(crate) async fn commit_locked(
+        &self,
+        mut held: HeldLocks,
+        first: Bytes,
+        writes: BTreeMap<Bytes, Write>,
+    ) -> Result<Timestamp> {
+        let (client, start_ts) = (self.clone(), held.start_ts);
+        let work = async move {
+            let begun = Begun { elapsed: held.began.elapsed(), locked: held.before_commit(), ..Begun::at(start_ts) };
+            // The primary of a first lock request that failed is no key of the transaction.
+            let primary = held.primary.clone().filter(|_| !held.keys.is_empty()).unwrap_or(first);
+            let mutations: Vec<_> = writes.into_iter().map(|(key, write)| Mutation { key, write }).collect();
+            let budget = client.commit_budget(mutations.iter().map(Mutation::bytes).sum());
+            let commit_ts = client.commit_mutations(&primary, mutations, begun, budget).await?;
+            held.forget();
+            Ok(commit_ts)
+        };
+        self.to_its_end(start_ts, work.boxed()).await
+    }
+}
+
+impl Transaction {
+    /// The newest value of `key` (its own write, if there is one), which nobody else can change until this transaction
+    /// ends.
+    ///
+    /// A pessimistic transaction waits here while another one holds the key, up to [`crate::Options::deadline`]. The
+    /// value may be newer than the snapshot that [`Transaction::get`] reads. An optimistic one reads its snapshot, and
+    /// its commit fails if somebody has changed the key.
+    ///
+    /// # Errors
+    /// [`crate::Error::Locked`]: another transaction held the key all the time; this one goes on and may ask again.
+    /// [`crate::Error::Aborted`]: begin again; of two that wait for each other, one gets it. Else as [`Client::get`].
+    pub async fn get_for_update(&mut self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
+        Ok(self.batch_get_for_update([key]).await?.pop_first().map(|(_, value)| value))
+    }
+
+    /// The same for several keys, which are locked all or none; absent keys are locked and left out.
+    ///
+    /// # Errors
+    /// As [`Transaction::get_for_update`].
+    pub async fn batch_get_for_update<K: AsRef<[u8]>>(
+        &mut self,
+        keys: impl IntoIterator<Item = K>,
+    ) -> Result<BTreeMap<Bytes, Bytes>> {
+        let keys: BTreeSet<Bytes> = keys.into_iter().map(|key| Bytes::copy_from_slice(key.as_ref())).collect();
+        let before = self.held.as_ref().map(|held| held.keys.clone()).unwrap_or_default();
+        let mut values = self.lock(&keys, true).await?;
+        if let Some(held) = &self.held {
+            // Nobody else has changed these since they were locked.
+            let known = keys.intersection(&before).cloned();
+            values.append(&mut held.read(known).await?);
+        } else {
+            return self.batch_get(keys).await;
+        }
+        for key in keys {
+            match self.writes.get(&key) {
+                Some(Write::Put(value)) => drop(values.insert(key, value.clone())),
+                Some(Write::Delete) => drop(values.remove(&key)),
+                Some(Write::Lock) | None => {}
+            }
+        }
+        Ok(values)
+    }
+
+    /// Locks `keys`, all or none, until the transaction ends. An optimistic transaction only notes them, as
+    /// [`Transaction::lock_key`] does.
+    ///
+    /// # Errors
+    /// As [`Transaction::get_for_update`].
+    pub async fn lock_keys<K: AsRef<[u8]>>(&mut self, keys: impl IntoIterator<Item = K>) -> Result<()> {
+        let keys = keys.into_iter().map(|key| Bytes::copy_from_slice(key.as_ref())).collect();
+        self.lock(&keys, false).await.map(drop)
+    }
+
+    /// Locks what is not locked yet; its values if asked for.
+    async fn lock(&mut self, keys: &BTreeSet<Bytes>, returns_values: bool) -> Result<BTreeMap<Bytes, Bytes>> {
+        let new: Vec<&Bytes> = keys.iter().filter(|key| !self.writes.contains_key(*key)).collect();
+        let mut outcome = new.iter().try_for_each(|key| self.lock_key(key)).map(|()| BTreeMap::new());
+        if let (Ok(_), Some(held)) = (&outcome, &mut self.held) {
+            outcome = self.client.lock_for(held, keys.clone(), returns_values).await;
+        }
+        if outcome.is_err() {
+            new.into_iter().for_each(|key| self.unlock_key(key));
+        }
+        outcome
+    }
+}

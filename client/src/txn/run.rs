@@ -1,0 +1,116 @@
+//! The loop around a transaction: when others were first, it is begun again, from its first read on.
+//! What may have been committed is never repeated.
+
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use nokv_percolator::Timestamp;
+use tracing::{Instrument as _, debug_span};
+
+use super::transaction::Transaction;
+use crate::client::Client;
+use crate::error::Error;
+use crate::routing::budget::{Budget, Wait};
+
+/// The error of a program's transaction: the client's own, or one that may hold it.
+pub trait TransactionError: From<Error> {
+    /// The client's error, if that is what this is. Any other ends the loop, and nothing is written.
+    fn client_error(&self) -> Option<&Error>;
+}
+
+impl TransactionError for Error {
+    fn client_error(&self) -> Option<&Error> {
+        Some(self)
+    }
+}
+
+impl TransactionError for Box<dyn std::error::Error + Send + Sync> {
+    fn client_error(&self) -> Option<&Error> {
+        self.downcast_ref()
+    }
+}
+
+impl Client {
+    /// Runs `work` in a transaction and commits it; runs it again, from the beginning, as long as others are first.
+    /// `work` gets the number of the attempt, from 1 on, and must have no other effects that may not happen twice.
+    ///
+    /// ```no_run
+    /// # async fn example(client: nokv_client::Client) -> nokv_client::Result<()> {
+    /// let visits = client
+    ///     .run(|transaction, _attempt| {
+    ///         Box::pin(async move {
+    ///             let known = transaction.get("visits").await?.map_or(0, |value| value.len());
+    ///             transaction.put("visits", vec![b'|'; known + 1])?;
+    ///             Ok::<_, nokv_client::Error>(known + 1)
+    ///         })
+    ///     })
+    ///     .await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Those of `work`, after which nothing is written. [`Error::Aborted`] if others were first up to the deadline.
+    /// [`Error::Undetermined`]: an attempt that may have been committed is never repeated.
+    pub async fn run<T, E, F>(&self, work: F) -> Result<T, E>
+    where
+        E: TransactionError,
+        F: for<'t> FnMut(&'t mut Transaction, u32) -> BoxFuture<'t, Result<T, E>>,
+    {
+        self.run_each(false, work).await.map(|(value, _)| value)
+    }
+
+    /// The same, and the commit timestamp: the version of all that it wrote. Of a transaction that wrote nothing it is
+    /// the start timestamp.
+    ///
+    /// # Errors
+    /// As [`Client::run`].
+    pub async fn run_with_version<T, E, F>(&self, work: F) -> Result<(T, Timestamp), E>
+    where
+        E: TransactionError,
+        F: for<'t> FnMut(&'t mut Transaction, u32) -> BoxFuture<'t, Result<T, E>>,
+    {
+        self.run_each(false, work).await
+    }
+
+    /// The same with [`Client::begin_pessimistic`], for keys that many change at once.
+    ///
+    /// # Errors
+    /// As [`Client::run`].
+    pub async fn run_pessimistic<T, E, F>(&self, work: F) -> Result<T, E>
+    where
+        E: TransactionError,
+        F: for<'t> FnMut(&'t mut Transaction, u32) -> BoxFuture<'t, Result<T, E>>,
+    {
+        self.run_each(true, work).await.map(|(value, _)| value)
+    }
+
+    async fn run_each<T, E, F>(&self, locks: bool, mut work: F) -> Result<(T, Timestamp), E>
+    where
+        E: TransactionError,
+        F: for<'t> FnMut(&'t mut Transaction, u32) -> BoxFuture<'t, Result<T, E>>,
+    {
+        let mut budget = self.budget("transaction");
+        let mut attempt = 1;
+        loop {
+            let mut transaction = if locks { self.begin_pessimistic().await? } else { self.begin().await? };
+            let span = debug_span!("transaction", start_ts = transaction.start_ts().0, attempt);
+            let once = async {
+                let value = work(&mut transaction, attempt).await?;
+                Ok((value, transaction.commit().await?))
+            };
+            let outcome = once.instrument(span).await;
+            let Err(error) = outcome else { return outcome };
+            if !may_run_again(&error, &mut budget).await {
+                return Err(error);
+            }
+            attempt += 1;
+        }
+    }
+}
+
+/// True after a pause, if others were first and the deadline has not passed.
+pub(crate) async fn may_run_again<E: TransactionError>(error: &E, budget: &mut Budget) -> bool {
+    let others_were_first = matches!(error.client_error(), Some(Error::Aborted { .. } | Error::Locked { .. }));
+    others_were_first && budget.back_off(Wait::Conflict, Duration::ZERO).await.is_ok()
+}

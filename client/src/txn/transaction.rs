@@ -1,0 +1,255 @@
+//! A transaction: reads at one snapshot, writes kept here until the commit. Of an optimistic one nothing reaches a
+//! store before `commit`, so to drop or roll it back costs nothing; for the locks of a pessimistic one see
+//! `pessimistic`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use nokv_percolator::Timestamp;
+use tokio::time::Instant;
+
+use super::held_locks::HeldLocks;
+use super::mutation::{Mutation, Write};
+use super::two_phase::Begun;
+use crate::client::Client;
+use crate::error::{InvalidInput, Result};
+use crate::read::get::Versioned;
+use crate::refusal::Refusal;
+use crate::space::Space;
+
+/// Age up to which a transaction's [`Transaction::floor`] is used.
+const FLOOR_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// A transaction under snapshot isolation: it reads what was committed before it began, and its own writes; it
+/// commits only if nobody else has since committed a key that it writes or locks.
+///
+/// Two transactions that each read what the other writes may both commit (write skew): [`Transaction::lock_key`] what
+/// a decision rests on.
+#[derive(Debug)]
+pub struct Transaction {
+    pub(crate) client: Client,
+    start_ts: Timestamp,
+    began: Instant,
+    /// Lower bound of its commit timestamp, if it needs no later one.
+    floor: Option<Timestamp>,
+    pub(crate) writes: BTreeMap<Bytes, Write>,
+    bytes: usize,
+    /// Of a pessimistic transaction.
+    pub(crate) held: Option<HeldLocks>,
+    /// Spaces that it writes to, which have to be there when it commits.
+    pub(crate) spaces: BTreeMap<nokv_spaces::Space, Space>,
+}
+
+impl Client {
+    /// Begins a transaction: all its reads are as of now.
+    ///
+    /// # Errors
+    /// [`crate::Error::Unavailable`] if there is no timestamp by the deadline.
+    pub async fn begin(&self) -> Result<Transaction> {
+        let began = Instant::now();
+        let start_ts = self.timestamp().await?;
+        Ok(self.begun_at(start_ts, began))
+    }
+
+    /// Begins a transaction that ends within one request of somebody else's, who hears nothing of it before. So it may
+    /// count as committed at any moment since its beginning, and its commit draws no timestamp of its own.
+    ///
+    /// # Errors
+    /// As [`Client::begin`].
+    pub async fn begin_within_request(&self) -> Result<Transaction> {
+        if !self.may_choose() {
+            return self.begin().await;
+        }
+        let began = Instant::now();
+        let start_ts = self.draw_some(2, &mut self.budget("timestamp")).await?;
+        Ok(Transaction { floor: Some(start_ts.next()), ..self.begun_at(start_ts, began) })
+    }
+
+    fn begun_at(&self, start_ts: Timestamp, began: Instant) -> Transaction {
+        Transaction {
+            client: self.clone(),
+            start_ts,
+            began,
+            floor: None,
+            writes: BTreeMap::new(),
+            bytes: 0,
+            held: None,
+            spaces: BTreeMap::new(),
+        }
+    }
+}
+
+impl Transaction {
+    /// The snapshot that it reads at, and its name.
+    pub fn start_ts(&self) -> Timestamp {
+        self.start_ts
+    }
+
+    pub(crate) fn began(&self) -> Instant {
+        self.began
+    }
+
+    /// True if there is nothing to commit.
+    pub fn is_read_only(&self) -> bool {
+        self.writes.is_empty()
+    }
+
+    /// The value of `key`: its own write if there is one, else the snapshot's.
+    ///
+    /// # Errors
+    /// As [`Client::get`].
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
+        match self.writes.get(key.as_ref()) {
+            Some(Write::Put(value)) => Ok(Some(value.clone())),
+            Some(Write::Delete) => Ok(None),
+            Some(Write::Lock) | None => self.client.get_at(key, self.start_ts).await,
+        }
+    }
+
+    /// What `key` had when this transaction began, with its version; own writes are not seen. See
+    /// [`Client::get_with_version`].
+    ///
+    /// # Errors
+    /// As that.
+    pub async fn get_committed(&self, key: impl AsRef<[u8]>) -> Result<Option<Versioned>> {
+        self.client.get_with_version_at(key, self.start_ts).await
+    }
+
+    /// The values of `keys`, own writes included; absent keys are left out.
+    ///
+    /// # Errors
+    /// As [`Client::get`].
+    pub async fn batch_get<K: AsRef<[u8]>>(&self, keys: impl IntoIterator<Item = K>) -> Result<BTreeMap<Bytes, Bytes>> {
+        let mut values = BTreeMap::new();
+        let mut others = Vec::new();
+        for key in keys {
+            match self.writes.get(key.as_ref()) {
+                Some(Write::Put(value)) => drop(values.insert(Bytes::copy_from_slice(key.as_ref()), value.clone())),
+                Some(Write::Delete) => {}
+                Some(Write::Lock) | None => others.push(key),
+            }
+        }
+        values.append(&mut self.client.batch_get_at(others, self.start_ts).await?);
+        Ok(values)
+    }
+
+    /// Sets `key` to `value` at commit.
+    ///
+    /// # Errors
+    /// [`InvalidInput`] if a bound is broken; the transaction is as it was.
+    pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<()> {
+        self.buffer(Mutation::put(key, value))
+    }
+
+    /// Sets `key` to `value` at commit, if it is not there. Of several that insert the same key only one commits.
+    ///
+    /// # Errors
+    /// [`crate::Error::Refused`] with [`Refusal::AlreadyExists`] if it is there: the transaction goes on as it was.
+    /// Else as [`Transaction::get`] and [`Transaction::put`]; a pessimistic transaction locks the key, see
+    /// [`Transaction::get_for_update`].
+    pub async fn insert(&mut self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<()> {
+        let key = key.as_ref();
+        let found = if self.held.is_some() { self.get_for_update(key).await? } else { self.get(key).await? };
+        if found.is_some() {
+            return Err(Refusal::AlreadyExists { key: Bytes::copy_from_slice(key) }.into());
+        }
+        self.put(key, value)
+    }
+
+    /// Removes `key` at commit.
+    ///
+    /// # Errors
+    /// As [`Transaction::put`].
+    pub fn delete(&mut self, key: impl AsRef<[u8]>) -> Result<()> {
+        self.buffer(Mutation::delete(key))
+    }
+
+    /// Makes the commit fail if anybody commits `key` between this transaction's begin and its commit. An own write
+    /// of the key does that as well, and stays.
+    ///
+    /// # Errors
+    /// As [`Transaction::put`].
+    pub fn lock_key(&mut self, key: impl AsRef<[u8]>) -> Result<()> {
+        if self.writes.contains_key(key.as_ref()) {
+            return Ok(());
+        }
+        self.buffer(Mutation::lock(key))
+    }
+
+    /// Commits all writes at once and returns the commit timestamp. Without writes there is nothing to do: the start
+    /// timestamp is returned.
+    ///
+    /// When this returns, every later begin anywhere sees the writes. Should the caller drop the future, the commit
+    /// still runs to its end, without a report.
+    ///
+    /// # Errors
+    /// [`crate::Error::Aborted`] and [`crate::Error::Unavailable`]: certainly not committed, begin again;
+    /// [`crate::Error::Undetermined`]: read to find out.
+    pub async fn commit(self) -> Result<Timestamp> {
+        let Some(primary) = self.primary() else { return Ok(self.start_ts) };
+        if self.spaces.values().all(Space::is_trusted) {
+            return self.commit_with(primary).await;
+        }
+        // Looking a space up waits for the cluster, so it belongs to the task that outlives a dropped future.
+        let (client, start_ts) = (self.client.clone(), self.start_ts);
+        let work = async move {
+            for space in self.spaces.values() {
+                space.check().await?;
+            }
+            self.commit_with(primary).await
+        };
+        client.to_its_end(start_ts, work.boxed()).await
+    }
+
+    /// Does not wait before the commit has a task of its own.
+    async fn commit_with(mut self, primary: Bytes) -> Result<Timestamp> {
+        if let Some(held) = self.held.take() {
+            return self.client.commit_locked(held, primary, self.writes).await;
+        }
+        let mutations = self.writes.into_iter().map(|(key, write)| Mutation { key, write }).collect();
+        let budget = self.client.commit_budget(self.bytes);
+        let elapsed = self.began.elapsed();
+        // Stores choose no timestamp far above it.
+        let floor = self.floor.filter(|_| elapsed < FLOOR_AGE_MAX);
+        let begun = Begun { elapsed, floor, ..Begun::at(self.start_ts) };
+        self.client.commit_mutations(&primary, mutations, begun, budget).await
+    }
+
+    /// Takes back that a key is to be locked.
+    pub(crate) fn unlock_key(&mut self, key: &Bytes) {
+        if self.writes.get(key) == Some(&Write::Lock) {
+            self.writes.remove(key);
+            self.bytes -= key.len();
+        }
+    }
+
+    /// Rolls the transaction back. The same as to drop it, in words.
+    pub fn rollback(self) {}
+
+    /// The first key that is written, or if there is none, the first that is only locked.
+    fn primary(&self) -> Option<Bytes> {
+        let written = self.writes.iter().find(|(_, write)| **write != Write::Lock);
+        written.or_else(|| self.writes.iter().next()).map(|(key, _)| key.clone())
+    }
+
+    fn buffer(&mut self, mutation: Mutation) -> Result<()> {
+        match &mutation.write {
+            Write::Put(value) => self.client.check_pair(&mutation.key, value)?,
+            Write::Delete | Write::Lock => self.client.check_key(&mutation.key)?,
+        }
+        let options = self.client.options();
+        let (keys_max, bytes_max) = (options.transaction_keys_max, options.transaction_bytes_max);
+        let old = self.writes.get(&mutation.key);
+        let keys = self.writes.len() + usize::from(old.is_none());
+        let replaced = old.map_or(0, |old| mutation.key.len() + old.bytes());
+        let bytes = self.bytes + mutation.bytes() - replaced;
+        if keys > keys_max || bytes > bytes_max {
+            return Err(InvalidInput::TransactionTooLarge { keys, bytes, keys_max, bytes_max }.into());
+        }
+        self.bytes = bytes;
+        self.writes.insert(mutation.key, mutation.write);
+        Ok(())
+    }
+}

@@ -13,8 +13,8 @@ use nokv_spaces::{Counts, Database, Sweeper};
 use slog::{debug, info};
 use tokio::sync::watch;
 
-use super::database::Databases;
-use super::serve::Shared;
+use super::connection::serve::Shared;
+use super::exec::database::Databases;
 use super::sweep_rows::Sorted;
 
 /// Pause between two passes, and between two pages of one.

@@ -4,8 +4,8 @@
 use mlua::{Lua, Value};
 use serde_json::Value as Json;
 
-use super::super::number::float_text;
 use super::values::Keys;
+use crate::redis::protocol::number::float_text;
 
 /// Tables within tables: what fits the stack of a thread several times.
 const DEPTH_MAX: usize = 200;

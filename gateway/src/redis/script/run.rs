@@ -10,9 +10,9 @@ use mlua::{ChunkMode, Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Va
 use slog::{Logger, debug, info, warn};
 use tokio::sync::{mpsc, oneshot};
 
-use super::super::reply::Reply;
-use super::super::server_commands::REDIS_VERSION;
 use super::{bits, json, msgpack, structs, values, variadic};
+use crate::redis::commands::server_commands::REDIS_VERSION;
+use crate::redis::protocol::reply::Reply;
 
 /// Memory of a script.
 const BYTES_MAX: usize = 64 << 20;

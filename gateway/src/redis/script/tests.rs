@@ -7,8 +7,8 @@ use bytes::Bytes;
 use slog::{Discard, Logger, o};
 use tokio::sync::mpsc;
 
-use super::super::reply::Reply;
 use super::*;
+use crate::redis::protocol::reply::Reply;
 
 const TIME_MAX: Duration = Duration::from_secs(1);
 

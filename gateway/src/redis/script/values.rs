@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use mlua::{Lua, Table, Value};
 
-use super::super::number::float_text;
-use super::super::reply::Reply;
+use crate::redis::protocol::number::float_text;
+use crate::redis::protocol::reply::Reply;
 
 /// Tables within tables.
 const DEPTH_MAX: usize = 100;

@@ -1,0 +1,118 @@
+//! `MULTI`, `EXEC` and `WATCH`: commands that take effect together, if nobody has changed what they rest on.
+//! A key counts as changed if it was written, even with the same value, or if it has expired.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use nokv_client::{Result, Timestamp, Versioned};
+use nokv_spaces::Value;
+
+use super::serve::Shared;
+use crate::redis::commands::table::Command;
+use crate::redis::exec::attempt::{Attempt, Source};
+use crate::redis::exec::call::Call;
+use crate::redis::exec::execute::Attempts;
+use crate::redis::exec::key_locks::{Turns, waited_too_long};
+use crate::redis::exec::view::Key;
+use crate::redis::protocol::decode::Request;
+use crate::redis::protocol::reply::Reply;
+
+/// Most commands between `MULTI` and `EXEC`, and most bytes.
+const COMMANDS_MAX: usize = 100_000;
+const BYTES_MAX: usize = 64 << 20;
+
+/// The commands since `MULTI`.
+#[derive(Default)]
+pub(crate) struct Queue {
+    pub(crate) commands: Vec<(&'static Command, Request)>,
+    bytes: usize,
+    /// One of them was refused, so none may run.
+    pub(crate) is_spoilt: bool,
+}
+
+impl Queue {
+    pub(crate) fn len(&self) -> usize {
+        self.commands.len()
+    }
+
+    pub(crate) fn push(&mut self, command: &'static Command, args: Request) -> Reply {
+        self.bytes += args.iter().map(|arg| arg.len()).sum::<usize>();
+        if self.commands.len() >= COMMANDS_MAX || self.bytes > BYTES_MAX {
+            self.is_spoilt = true;
+            self.commands.clear();
+            return Reply::error(format!("ERR a transaction has up to {COMMANDS_MAX} commands and {BYTES_MAX} bytes"));
+        }
+        self.commands.push((command, args));
+        Reply::Simple("QUEUED")
+    }
+}
+
+/// A key as it was when it was watched.
+#[derive(Clone, Debug)]
+pub(crate) struct Watched {
+    key: Key,
+    /// `None`: it was not there.
+    version: Option<Timestamp>,
+}
+
+impl Shared {
+    /// Notes what a key is now.
+    pub(crate) async fn watch(&self, key: Key) -> Result<Watched> {
+        let client = self.gateway.client();
+        let now = self.clock.now(client).await?;
+        let found = client.get_with_version(key.entry()).await?;
+        Ok(Watched { key, version: version(found.as_ref(), now) })
+    }
+
+    /// Runs all commands as one; `None` if a watched key has changed.
+    pub(crate) async fn run_exactly(
+        self: &Arc<Self>,
+        calls: &[Call],
+        watched: &[Watched],
+    ) -> Result<Option<Vec<Reply>>> {
+        let all = calls.iter().flat_map(Call::keys).chain(watched.iter().map(|watched| watched.key.clone()));
+        let keys: BTreeSet<Key> = all.filter(|_| calls.iter().any(|call| call.command.writes())).collect();
+        let Some(turns) = Turns::take(self, keys, self.deadline()).await else {
+            return Ok(Some(calls.iter().map(|_| waited_too_long()).collect()));
+        };
+        let mut attempts = Attempts::new(self.deadline(), u32::MAX);
+        let outcome = loop {
+            match self.run_once(calls, watched).await {
+                Err(error) if attempts.may_go_on(&error).await => {}
+                outcome => break outcome,
+            }
+        };
+        drop(turns);
+        outcome
+    }
+
+    async fn run_once(&self, calls: &[Call], watched: &[Watched]) -> Result<Option<Vec<Reply>>> {
+        let mut attempt = Attempt::of_transaction(self).await?;
+        for Watched { key, version } in watched {
+            if attempt.version(key).await? != *version {
+                return Ok(None);
+            }
+        }
+        let replies = attempt.run(calls).await?;
+        attempt.commit().await?;
+        Ok(Some(replies))
+    }
+}
+
+/// The version of an entry, unless it has expired.
+fn version(found: Option<&Versioned>, now: Timestamp) -> Option<Timestamp> {
+    let is_there = |found: &&Versioned| Value::decode(&found.value).map_or(true, |value| !value.has_expired(now));
+    found.filter(is_there).map(|found| found.version)
+}
+
+impl Attempt<'_> {
+    /// The version of an entry, if it is there. It counts as read.
+    async fn version(&mut self, key: &Key) -> Result<Option<Timestamp>> {
+        self.begun().await?;
+        let Source::Transaction(Some(transaction)) = &self.source else { return Ok(None) };
+        let found = transaction.get_committed(key.entry()).await?;
+        let version = version(found.as_ref(), transaction.start_ts());
+        self.view.learn(key.clone(), found.as_ref().map(|found| &found.value));
+        Ok(version)
+    }
+}

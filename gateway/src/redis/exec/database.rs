@@ -1,0 +1,111 @@
+//! Databases: each number that `SELECT` knows stands for a space of the cluster.
+//! It is made when it is first used, by whichever gateway comes first.
+
+use nokv_client::{Client, Error, Result, ScanRange};
+use nokv_spaces::{AccountId, Damage, Database, Directory, Kind};
+use parking_lot::Mutex;
+
+use super::view::{Outcome, Stop};
+use crate::redis::protocol::number::integer;
+
+/// Databases of a connection.
+pub(crate) const DATABASES: usize = 16;
+
+/// The databases of an account, or those that belong to none. They are never dropped, so what was found once stays.
+#[derive(Debug, Default)]
+pub(crate) struct Databases([Mutex<Option<Database>>; DATABASES], AccountId);
+
+/// The number that a command names a database by.
+pub(crate) fn number_of_database(text: &[u8]) -> Outcome<usize> {
+    let number = integer(text).ok_or(Stop::NOT_AN_INTEGER)?;
+    let number = usize::try_from(number).ok().filter(|number| *number < DATABASES);
+    number.ok_or(Stop::error("ERR DB index is out of range"))
+}
+
+impl Databases {
+    pub(crate) fn of_account(account: AccountId) -> Self {
+        Self(Default::default(), account)
+    }
+
+    fn directory(&self) -> Directory<'static> {
+        Directory::of(self.1, Kind::Database)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn of(databases: impl IntoIterator<Item = Database>) -> Self {
+        let all = Self::default();
+        all.0.iter().zip(databases).for_each(|(known, database)| *known.lock() = Some(database));
+        all
+    }
+
+    /// The database with this number, if it was opened before.
+    pub(crate) fn known(&self, number: usize) -> Option<Database> {
+        self.0.get(number).and_then(|known| *known.lock())
+    }
+
+    /// All databases that were ever used, with their numbers.
+    ///
+    /// # Errors
+    /// As [`Client::scan`].
+    pub(crate) async fn existing(&self, client: &Client) -> Result<Vec<(usize, Database)>> {
+        let (start, end) = self.directory().names();
+        let records = client.scan(ScanRange { start, end }, DATABASES).await?;
+        let database = |(key, record)| {
+            let named = understood(self.directory().named(&key, &record))?;
+            // Only numbers are given as names.
+            Ok((named.name.parse().unwrap_or(DATABASES), Database::of(self.1, named.space.id)))
+        };
+        records.into_iter().map(database).collect()
+    }
+
+    /// Those of all accounts as well: for whoever sweeps.
+    ///
+    /// # Errors
+    /// As [`Client::scan`].
+    pub(crate) async fn of_all(client: &Client) -> Result<Vec<Database>> {
+        let (start, end) = Directory::ACCOUNTS.names();
+        let accounts = client.scan(ScanRange { start, end }, usize::MAX).await?;
+        let accounts = accounts.iter().filter_map(|(_, record)| Directory::ACCOUNTS.space(record).ok());
+        let mut all = Vec::new();
+        for account in accounts.map(|part| AccountId(part.id.0)).chain([AccountId::NONE]) {
+            all.extend(Self::of_account(account).existing(client).await?.into_iter().map(|(_, database)| database));
+        }
+        Ok(all)
+    }
+
+    /// The database with this number, which is below [`DATABASES`].
+    ///
+    /// # Errors
+    /// As [`Client::run`].
+    pub(crate) async fn open(&self, client: &Client, number: usize) -> Result<Database> {
+        if let Some(database) = self.known(number) {
+            return Ok(database);
+        }
+        let database = find_or_make(client, self.directory(), number).await?;
+        self.0.get(number).into_iter().for_each(|known| *known.lock() = Some(database));
+        Ok(database)
+    }
+}
+
+async fn find_or_make(client: &Client, directory: Directory<'static>, number: usize) -> Result<Database> {
+    let key = directory.key(&number.to_string());
+    let made = client.run(move |transaction, _attempt| {
+        let key = key.clone();
+        Box::pin(async move {
+            if let Some(record) = transaction.get(&key).await? {
+                return Ok(Database::of(directory.part, understood(directory.space(&record))?.id));
+            }
+            let last_key = Directory::last_id_key(directory.part);
+            let last = transaction.get(&last_key).await?;
+            let (id, last) = understood(Directory::next_id(last.as_ref()))?;
+            transaction.put(&last_key, last)?;
+            transaction.put(&key, Directory::record(id))?;
+            Ok::<_, Error>(Database::of(directory.part, id))
+        })
+    });
+    made.await
+}
+
+fn understood<T>(decoded: Result<T, Damage>) -> Result<T> {
+    decoded.map_err(|damage| Error::Refused { address: "this gateway".to_owned(), reason: damage.to_string() })
+}

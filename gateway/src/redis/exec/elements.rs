@@ -1,0 +1,256 @@
+//! Elements of collections as a transaction knows them: single ones, and stretches of keys of which it knows all.
+//! Their keys are those in the cluster.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use nokv_client::{Mutation, Pair, ScanRange};
+
+/// What a transaction may know of elements, so that a few of them cannot fill a gateway's memory.
+pub(crate) const KNOWN_BYTES_MAX: usize = 64 << 20;
+/// What an element costs besides its own bytes.
+const ROW_BYTES: usize = 64;
+
+/// The first elements of a range, or the last ones, that a command wants to see.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Span {
+    pub(crate) range: ScanRange,
+    pub(crate) count: usize,
+    /// The last ones first.
+    pub(crate) is_reverse: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Row {
+    value: Option<Bytes>,
+    is_changed: bool,
+}
+
+/// See the file's head.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Elements {
+    rows: BTreeMap<Bytes, Row>,
+    /// Stretches without a gap: the first key of each, and the first one behind it.
+    stretches: BTreeMap<Bytes, Bytes>,
+    /// Ranges whose elements were only counted.
+    counts: BTreeMap<(Bytes, Bytes), usize>,
+    bytes: usize,
+}
+
+impl Elements {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.rows.is_empty() && self.stretches.is_empty()
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.bytes > KNOWN_BYTES_MAX
+    }
+
+    /// Forgets what was only read, to be read again if need be.
+    pub(crate) fn keep_changes(&mut self) {
+        self.rows.retain(|_, row| row.is_changed);
+        self.stretches.clear();
+        self.counts.clear();
+        self.bytes = 0;
+    }
+
+    /// The value at `key`, `None` inside if there is none; `None` outside if that is not known.
+    pub(crate) fn get(&self, key: &Bytes) -> Option<Option<&Bytes>> {
+        match self.rows.get(key) {
+            Some(row) => Some(row.value.as_ref()),
+            None => self.stretch_at(key).map(|_| None),
+        }
+    }
+
+    /// The end of the stretch that has `key` in it.
+    fn stretch_at(&self, key: &Bytes) -> Option<&Bytes> {
+        self.stretches.range::<Bytes, _>(..=key).next_back().map(|(_, end)| end).filter(|end| *end > key)
+    }
+
+    /// The beginning of the stretch that goes up to `end`.
+    fn stretch_below(&self, end: &Bytes) -> Option<&Bytes> {
+        self.stretches.range::<Bytes, _>(..end).next_back().filter(|(_, behind)| *behind >= end).map(|(start, _)| start)
+    }
+
+    /// The elements that `span` asks for.
+    ///
+    /// # Errors
+    /// What has to be read first.
+    pub(crate) fn of_span(&self, span: &Span) -> Result<Vec<Pair>, Span> {
+        let (mut found, mut range) = (Vec::new(), span.range.clone());
+        while range.start < range.end && found.len() < span.count {
+            let count = span.count - found.len();
+            let end = if span.is_reverse { self.stretch_below(&range.end) } else { self.stretch_at(&range.start) };
+            let Some(end) = end else { return Err(Span { range, count, is_reverse: span.is_reverse }) };
+            let row = |(key, row): (&Bytes, &Row)| Some((key.clone(), row.value.clone()?));
+            if span.is_reverse {
+                let start = end.max(&range.start).clone();
+                found.extend(self.rows.range::<Bytes, _>(&start..&range.end).rev().filter_map(row).take(count));
+                range.end = start;
+            } else {
+                let end = end.min(&range.end).clone();
+                found.extend(self.rows.range::<Bytes, _>(&range.start..&end).filter_map(row).take(count));
+                range.start = end;
+            }
+        }
+        Ok(found)
+    }
+
+    /// The number of elements of a range, if it is known.
+    ///
+    /// # Errors
+    /// `true`: it has to be counted; `false`: read, since elements of it have changed.
+    pub(crate) fn count(&self, range: &ScanRange) -> Result<usize, bool> {
+        if range.start >= range.end {
+            return Ok(0);
+        }
+        let all = Span { range: range.clone(), count: usize::MAX, is_reverse: false };
+        if let Ok(found) = self.of_span(&all) {
+            return Ok(found.len());
+        }
+        let is_changed = self.rows.range::<Bytes, _>(&range.start..&range.end).any(|(_, row)| row.is_changed);
+        let counted = self.counts.get(&(range.start.clone(), range.end.clone()));
+        counted.filter(|_| !is_changed).copied().ok_or(!is_changed)
+    }
+
+    /// Notes how many elements a range has.
+    pub(crate) fn learn_count(&mut self, range: ScanRange, count: usize) {
+        self.counts.insert((range.start, range.end), count);
+    }
+
+    /// Adds what was read at `key`, unless that is known already.
+    pub(crate) fn learn(&mut self, key: Bytes, value: Option<Bytes>) {
+        let bytes = key.len() + value.as_ref().map_or(0, Bytes::len) + ROW_BYTES;
+        if let std::collections::btree_map::Entry::Vacant(place) = self.rows.entry(key) {
+            place.insert(Row { value, is_changed: false });
+            self.bytes += bytes;
+        }
+    }
+
+    /// Adds what was read for `span`, and returns what is left of it.
+    pub(crate) fn learn_span(&mut self, mut span: Span, pairs: Vec<Pair>) -> Span {
+        let is_all = pairs.len() < span.count;
+        span.count -= pairs.len().min(span.count);
+        let ScanRange { start, end } = span.range.clone();
+        let last = pairs.last().map(|(key, _)| key.clone()).filter(|_| !is_all);
+        pairs.into_iter().for_each(|(key, value)| self.learn(key, Some(value)));
+        let (known, left) = match last {
+            None => ((start, end.clone()), (end.clone(), end)),
+            Some(last) if span.is_reverse => ((last.clone(), end), (start, last)),
+            Some(last) => {
+                let behind = Bytes::from([&last[..], &[0]].concat());
+                ((start, behind.clone()), (behind, end))
+            }
+        };
+        self.cover(known.0, known.1);
+        span.range = ScanRange { start: left.0, end: left.1 };
+        span
+    }
+
+    /// Notes that every element from `start` to `end` is known.
+    pub(crate) fn cover(&mut self, mut start: Bytes, mut end: Bytes) {
+        while let Some((first, behind)) =
+            self.stretches.range::<Bytes, _>(..=&end).next_back().filter(|(_, end)| **end >= start)
+        {
+            let first = first.clone();
+            end = end.max(behind.clone());
+            self.stretches.remove(&first);
+            start = start.min(first);
+        }
+        self.stretches.insert(start, end);
+    }
+
+    /// Changes an element, or with `None` removes it.
+    pub(crate) fn change(&mut self, key: Bytes, value: Option<Bytes>) {
+        // What is known not to be there need not be removed.
+        let is_changed = value.is_some() || self.get(&key) != Some(None);
+        let row = self.rows.entry(key).or_default();
+        row.is_changed |= is_changed;
+        row.value = value;
+    }
+
+    /// Forgets the changes from `start` to `end`, which nobody will see.
+    pub(crate) fn drop_changes(&mut self, start: &Bytes, end: &Bytes) {
+        self.rows.range_mut::<Bytes, _>(start..end).for_each(|(_, row)| row.is_changed = false);
+    }
+
+    /// The changes, to be written.
+    pub(crate) fn changes(&self) -> impl Iterator<Item = Mutation> {
+        let changed = self.rows.iter().filter(|(_, row)| row.is_changed);
+        changed.map(|(key, row)| match &row.value {
+            Some(value) => Mutation::put(key, value.clone()),
+            None => Mutation::delete(key),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn key(number: usize) -> Bytes {
+        format!("{number:02}").into()
+    }
+
+    /// Random spans over a store that is read as far as is asked for give what the store has with the changes over it.
+    #[test]
+    fn spans_are_what_the_store_has_under_the_changes() {
+        let mut random = fastrand::Rng::with_seed(7);
+        for _ in 0..300 {
+            let mut rows: BTreeMap<Bytes, Bytes> =
+                (0..50).filter(|_| random.bool()).map(|number| (key(number), "old".into())).collect();
+            let store = rows.clone();
+            let mut elements = Elements::default();
+            for _ in 0..30 {
+                let changed = key(random.usize(..50));
+                if random.bool() {
+                    if random.bool() {
+                        elements.learn(changed.clone(), store.get(&changed).cloned());
+                    }
+                    let value = random.bool().then(|| Bytes::from("new"));
+                    elements.change(changed.clone(), value.clone());
+                    match value {
+                        Some(value) => drop(rows.insert(changed, value)),
+                        None => drop(rows.remove(&changed)),
+                    }
+                }
+                if random.u8(..8) == 0 {
+                    elements.keep_changes();
+                }
+                let (start, end) = (key(random.usize(..50)), key(random.usize(..50)));
+                let range = ScanRange { start, end: end.clone() };
+                let span = Span { range, count: random.usize(..20), is_reverse: random.bool() };
+                let found = loop {
+                    match elements.of_span(&span) {
+                        Ok(found) => break found,
+                        Err(unread) => {
+                            let ScanRange { start, end } = unread.range.clone();
+                            let mut pairs: Vec<_> =
+                                store.range(start..end).map(|(k, v)| (k.clone(), v.clone())).collect();
+                            if unread.is_reverse {
+                                pairs.reverse();
+                            }
+                            pairs.truncate(unread.count);
+                            elements.learn_span(unread, pairs);
+                        }
+                    }
+                };
+                let within = rows.iter().filter(|(key, _)| span.range.start <= **key && **key < end);
+                let mut expected: Vec<_> = within.map(|(key, value)| (key.clone(), value.clone())).collect();
+                if span.is_reverse {
+                    expected.reverse();
+                }
+                expected.truncate(span.count);
+                assert_eq!(found, expected, "{span:?}");
+            }
+            let mut written = store;
+            for mutation in elements.changes() {
+                match mutation.write {
+                    nokv_client::Write::Put(value) => drop(written.insert(mutation.key, value)),
+                    _ => drop(written.remove(&mutation.key)),
+                }
+            }
+            assert_eq!(written, rows);
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! From commands to replies: which of them share a transaction, and what happens if others were first.
+//! Reads take no turns: they see what is committed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use nokv_client::{Error, InvalidInput, Result};
+use tokio::time::{Instant, sleep};
+
+use super::attempt::Attempt;
+use super::batcher::Rounds;
+use super::call::Call;
+use super::key_locks::{Turns, waited_too_long};
+use super::view::Key;
+use crate::redis::commands::table::Access;
+use crate::redis::connection::serve::Shared;
+use crate::redis::protocol::reply::Reply;
+
+/// Attempts of commands that need not be one transaction, before each of them is run by itself.
+const ATTEMPTS_TOGETHER: u32 = 3;
+/// Pauses after a conflict: the first, and the longest.
+const PAUSE_MS: u64 = 1;
+const PAUSE_MS_MAX: u64 = 64;
+
+/// Attempts to run a transaction until others let it.
+pub(crate) struct Attempts {
+    began: Instant,
+    deadline: Duration,
+    done: u32,
+    max: u32,
+}
+
+impl Attempts {
+    pub(crate) fn new(deadline: Duration, max: u32) -> Self {
+        Self { began: Instant::now(), deadline, done: 0, max }
+    }
+
+    /// True after a pause, if `error` means that others were first, and there is time for another attempt.
+    pub(crate) async fn may_go_on(&mut self, error: &Error) -> bool {
+        self.done += 1;
+        let others_were_first = matches!(error, Error::Aborted { .. } | Error::Locked { .. });
+        if !others_were_first || self.done >= self.max || self.began.elapsed() >= self.deadline {
+            return false;
+        }
+        let pause_ms = PAUSE_MS.checked_shl(self.done - 1).unwrap_or(PAUSE_MS_MAX).min(PAUSE_MS_MAX);
+        sleep(Duration::from_micros(fastrand::u64(pause_ms * 500..=pause_ms * 1_000))).await;
+        true
+    }
+}
+
+impl Shared {
+    /// Time that a command may take in all.
+    pub(crate) fn deadline(&self) -> Duration {
+        self.gateway.client().options().deadline
+    }
+
+    /// Runs what a connection has sent, in order; a reply for each.
+    pub(crate) async fn run(self: &Arc<Self>, mut calls: Vec<Call>) -> Vec<Reply> {
+        let only_key = match &calls[..] {
+            [call] if call.command.access != Access::ReadsMany => call.only_key(),
+            _ => None,
+        };
+        if let Some(key) = only_key
+            && let Some(call) = calls.pop()
+        {
+            return vec![Rounds::run(self, &key, call).await];
+        }
+        if calls.iter().all(|call| !call.command.writes()) {
+            return self.read(&calls).await.unwrap_or_else(|error| self.failed_all(&calls, &error));
+        }
+        let keys = calls.iter().flat_map(Call::keys).collect();
+        let Some(turns) = Turns::take(self, keys, self.deadline()).await else {
+            return calls.iter().map(|_| waited_too_long()).collect();
+        };
+        let replies = self.run_together(&calls).await;
+        drop(turns);
+        replies
+    }
+
+    async fn read(&self, calls: &[Call]) -> Result<Vec<Reply>> {
+        let is_one = calls.iter().map(|call| call.keys().count()).sum::<usize>() <= 1
+            && calls.iter().all(|call| call.command.access != Access::ReadsMany);
+        let mut attempt = if is_one { Attempt::of_newest(self).await? } else { Attempt::of_snapshot(self).await? };
+        attempt.run(calls).await
+    }
+
+    /// Runs a command that reads one key.
+    pub(crate) async fn read_alone(&self, call: Call) -> Reply {
+        let replies = self.read(std::slice::from_ref(&call)).await;
+        replies.map_or_else(|error| self.failed(&error), |replies| replies.into_iter().next().unwrap_or_else(ended))
+    }
+
+    /// Runs commands in one transaction if that can be, and else one by one. Their keys are the caller's.
+    pub(crate) async fn run_together(&self, calls: &[Call]) -> Vec<Reply> {
+        let max = if calls.len() > 1 { ATTEMPTS_TOGETHER } else { u32::MAX };
+        match self.transact(calls, max).await {
+            Ok(replies) => replies,
+            Err(Error::Aborted { .. } | Error::InvalidInput(InvalidInput::TransactionTooLarge { .. }))
+                if calls.len() > 1 =>
+            {
+                in_turn(calls, |one| self.transact(one, u32::MAX), |error| self.failed(error)).await
+            }
+            Err(error) => self.failed_all(calls, &error),
+        }
+    }
+
+    /// Runs commands on one key each, which need not be one transaction: if others are in the way of one key, the rest
+    /// does not wait for it.
+    pub(crate) async fn run_by_key(&self, calls: Vec<Call>) -> Vec<Reply> {
+        let keys: BTreeSet<Key> = calls.iter().flat_map(Call::keys).collect();
+        if keys.len() <= 1 {
+            return self.run_on_one_key(&calls).await;
+        }
+        match self.transact(&calls, 1).await {
+            Err(Error::Aborted { .. } | Error::Locked { .. } | Error::InvalidInput(_)) => {}
+            outcome => return outcome.unwrap_or_else(|error| self.failed_all(&calls, &error)),
+        }
+        let mut by_key: BTreeMap<Option<Key>, (Vec<usize>, Vec<Call>)> = BTreeMap::new();
+        for (place, call) in calls.into_iter().enumerate() {
+            let (places, calls) = by_key.entry(call.keys().next()).or_default();
+            places.push(place);
+            calls.push(call);
+        }
+        let each = by_key.into_values().map(async |(places, calls)| {
+            let replies = self.run_on_one_key(&calls).await;
+            places.into_iter().zip(replies)
+        });
+        let mut replies: Vec<_> = join_all(each).await.into_iter().flatten().collect();
+        replies.sort_unstable_by_key(|(place, _)| *place);
+        replies.into_iter().map(|(_, reply)| reply).collect()
+    }
+
+    async fn run_on_one_key(&self, calls: &[Call]) -> Vec<Reply> {
+        match self.transact(calls, u32::MAX).await {
+            // A collection grows by many elements at once.
+            Err(Error::InvalidInput(InvalidInput::TransactionTooLarge { .. })) => self.run_together(calls).await,
+            outcome => outcome.unwrap_or_else(|error| self.failed_all(calls, &error)),
+        }
+    }
+
+    /// The replies to commands that failed together.
+    pub(crate) fn failed_all(&self, calls: &[Call], error: &Error) -> Vec<Reply> {
+        calls.iter().map(|_| self.failed(error)).collect()
+    }
+
+    async fn transact(&self, calls: &[Call], attempts_max: u32) -> Result<Vec<Reply>> {
+        let mut attempts = Attempts::new(self.deadline(), attempts_max);
+        loop {
+            let once = async {
+                let mut attempt = Attempt::of_transaction(self).await?;
+                let replies = attempt.run(calls).await?;
+                attempt.commit().await?;
+                Ok(replies)
+            };
+            match once.await {
+                Err(error) if attempts.may_go_on(&error).await => {}
+                outcome => return outcome,
+            }
+        }
+    }
+}
+
+/// Runs each of `calls` by itself, until the cluster does not serve one. Those behind it are not run then: libraries
+/// that hear `TRYAGAIN` first send the whole pipeline again, and would have them twice.
+async fn in_turn<'c, C, F: Future<Output = Result<Vec<Reply>>>>(
+    calls: &'c [C],
+    run: impl Fn(&'c [C]) -> F,
+    failed: impl Fn(&Error) -> Reply,
+) -> Vec<Reply> {
+    let mut replies = Vec::with_capacity(calls.len());
+    for call in calls {
+        match run(std::slice::from_ref(call)).await {
+            Ok(reply) => replies.extend(reply),
+            Err(error) => {
+                replies.push(failed(&error));
+                // What is wrong with this command alone is nothing to the others.
+                if !matches!(error, Error::InvalidInput(_) | Error::Refused { .. }) {
+                    break;
+                }
+            }
+        }
+    }
+    replies.resize(calls.len(), Reply::error("TRYAGAIN not run, since a command before it was not served"));
+    replies
+}
+
+/// The task that ran the command is gone, as at the end of the process.
+pub(crate) fn ended() -> Reply {
+    Reply::error("UNDETERMINED the gateway stopped; read before writing again")
+}
+
+#[cfg(test)]
+mod tests {
+    use nokv_client::{AbortReason, Timestamp};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn nothing_is_run_behind_a_command_that_was_not_served() {
+        let refused = || Error::Refused { address: String::new(), reason: "no".to_owned() };
+        let aborted = || Error::Aborted { start_ts: Timestamp(1), reason: AbortReason::Refused(String::new()) };
+        let run = |one: &[u8]| {
+            std::future::ready(match one {
+                [0] => Ok(vec![Reply::OK]),
+                [1] => Err(refused()),
+                _ => Err(aborted()),
+            })
+        };
+        let kinds = |replies: Vec<Reply>| {
+            let kind = |reply| if let Reply::Error(text) = reply { text[..3].to_owned() } else { "OK".to_owned() };
+            replies.into_iter().map(kind).collect::<Vec<_>>()
+        };
+        assert_eq!(
+            kinds(in_turn(&[0, 1, 0, 2, 0, 0], run, Reply::failed).await),
+            ["OK", "ERR", "OK", "TRY", "TRY", "TRY"]
+        );
+    }
+}

@@ -1,0 +1,248 @@
+//! What a transaction knows: entries and elements that it has read, and those that it changes. Commands run on this
+//! alone. What they lack is read for them, and they run again; so they read first, and change only when nothing is
+//! missing.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use nokv_client::{Mutation, ScanRange, Timestamp};
+use nokv_spaces::{Damage, Database, Type, Value};
+
+use super::database::Databases;
+use super::elements::{Elements, Span};
+use crate::redis::commands::cursors::Cursors;
+use crate::redis::protocol::reply::Reply;
+
+/// An entry of a database.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Key {
+    pub(crate) database: Database,
+    pub(crate) name: Bytes,
+}
+
+impl Key {
+    /// Its key in the cluster.
+    pub(crate) fn entry(&self) -> Bytes {
+        self.database.entry(&self.name)
+    }
+}
+
+/// What has to be read before a command can go on.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Unread {
+    Entry(Key),
+    /// Elements, by their keys in the cluster.
+    Elements(Vec<Bytes>),
+    Span(Span),
+    /// The number of elements of a range.
+    Count(ScanRange),
+}
+
+/// Reason why a command has no reply yet, or never will have another than an error.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Stop {
+    /// The reply is this error.
+    Error(Cow<'static, str>),
+    /// This has to be read first.
+    Unread(Unread),
+    /// A collection is to be created, and the view has no generation for it.
+    NoGeneration,
+    /// The database with this number has to be opened first.
+    Unopened(usize),
+}
+
+pub(crate) type Outcome<T = Reply> = Result<T, Stop>;
+
+impl Stop {
+    pub(crate) const SYNTAX: Self = Self::Error(Cow::Borrowed("ERR syntax error"));
+    pub(crate) const NOT_AN_INTEGER: Self = Self::Error(Cow::Borrowed("ERR value is not an integer or out of range"));
+    pub(crate) const WRONG_TYPE: Self =
+        Self::Error(Cow::Borrowed("WRONGTYPE Operation against a key holding the wrong kind of value"));
+
+    pub(crate) fn error(text: impl Into<Cow<'static, str>>) -> Self {
+        Self::Error(text.into())
+    }
+}
+
+#[derive(Clone, Debug)]
+struct Known {
+    value: Result<Option<Value>, Damage>,
+    is_changed: bool,
+}
+
+/// See the file's head.
+#[derive(Clone, Debug)]
+pub(crate) struct View {
+    now: Timestamp,
+    entries: BTreeMap<Key, Known>,
+    pub(crate) elements: Elements,
+    /// A timestamp that nobody else has drawn: the generation of collections that are created now. A key gets it once.
+    generation: Option<u64>,
+    created: BTreeMap<Key, u64>,
+    /// What a command's random choices are made of, so that it makes the same ones when it runs again.
+    pub(crate) seed: u64,
+    /// Commands run only to see what they will lack, and change nothing.
+    pub(crate) is_trial: bool,
+}
+
+impl View {
+    /// The view of a transaction that reads at `now`, as far as times to live are concerned.
+    pub(crate) fn new(now: Timestamp) -> Self {
+        let (entries, created) = (BTreeMap::new(), BTreeMap::new());
+        Self {
+            now,
+            entries,
+            elements: Elements::default(),
+            generation: None,
+            created,
+            seed: fastrand::u64(..),
+            is_trial: false,
+        }
+    }
+
+    pub(crate) fn now(&self) -> Timestamp {
+        self.now
+    }
+
+    /// Sets the moment that it reads at, which is a timestamp that nobody else has drawn.
+    pub(crate) fn set_now(&mut self, now: Timestamp) {
+        self.now = now;
+        self.generation = Some(now.0);
+    }
+
+    /// Gives it another timestamp that nobody else has drawn.
+    pub(crate) fn set_generation(&mut self, drawn: Timestamp) {
+        self.generation = Some(drawn.0);
+    }
+
+    /// The generation of a collection that is created at `key` now.
+    pub(crate) fn generation_for(&self, key: &Key) -> Outcome<u64> {
+        let fresh = self.generation.filter(|generation| self.created.get(key) != Some(generation));
+        fresh.ok_or(Stop::NoGeneration)
+    }
+
+    pub(crate) fn note_created(&mut self, key: Key, generation: u64) {
+        self.created.insert(key, generation);
+    }
+
+    pub(crate) fn knows(&self, key: &Key) -> bool {
+        self.entries.contains_key(key)
+    }
+
+    /// The value of an entry as far as it is known, whether or not it has expired.
+    pub(crate) fn value_of(&self, key: &Key) -> Option<&Value> {
+        self.entries.get(key).and_then(|known| known.value.as_ref().ok()?.as_ref())
+    }
+
+    /// Adds what was read of an entry, unless it is known already.
+    pub(crate) fn learn(&mut self, key: Key, bytes: Option<&Bytes>) {
+        let value = bytes.map(Value::decode).transpose();
+        self.entries.entry(key).or_insert(Known { value, is_changed: false });
+    }
+
+    /// What there is to write: the changes; and if there are any, here or `elsewhere` in the transaction, locks on all
+    /// that was only read.
+    pub(crate) fn mutations(&self, elsewhere: bool) -> Vec<Mutation> {
+        let writes = elsewhere || self.entries.values().any(|known| known.is_changed);
+        let entries = self.entries.iter().filter(|_| writes).map(mutation);
+        // Whoever changes an element changes its entry too, so there are no locks on elements.
+        entries.chain(self.elements.changes()).collect()
+    }
+
+    /// The changes alone.
+    pub(crate) fn changes(&self) -> Vec<Mutation> {
+        let changed = self.entries.iter().filter(|(_, known)| known.is_changed).map(mutation);
+        changed.chain(self.elements.changes()).collect()
+    }
+
+    /// Forgets all that it has read, to be read again from where the mutations are put that this returns.
+    pub(crate) fn forget(&mut self) -> Vec<Mutation> {
+        let elements = std::mem::take(&mut self.elements);
+        std::mem::take(&mut self.entries).iter().map(mutation).chain(elements.changes()).collect()
+    }
+}
+
+fn mutation((key, known): (&Key, &Known)) -> Mutation {
+    match &known.value {
+        _ if !known.is_changed => Mutation::lock(key.entry()),
+        Ok(Some(value)) => Mutation::put(key.entry(), value.encode()),
+        _ => Mutation::delete(key.entry()),
+    }
+}
+
+/// A command's access to the view.
+pub(crate) struct Scope<'v> {
+    pub(crate) view: &'v mut View,
+    pub(crate) database: Database,
+    pub(crate) databases: &'v Databases,
+    pub(crate) cursors: &'v Cursors,
+    pub(crate) limits: Limits,
+}
+
+/// What fits the cluster.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Limits {
+    /// Longest string of an entry or an element.
+    pub(crate) string_bytes: usize,
+    /// Longest key in the cluster.
+    pub(crate) key_bytes: usize,
+}
+
+impl Scope<'_> {
+    /// The present, in milliseconds since 1970.
+    pub(crate) fn now_ms(&self) -> i64 {
+        i64::try_from(self.view.now.physical_ms()).unwrap_or(i64::MAX)
+    }
+
+    /// The same view of another database.
+    pub(crate) fn on(&mut self, database: Database) -> Scope<'_> {
+        Scope { view: self.view, database, databases: self.databases, cursors: self.cursors, limits: self.limits }
+    }
+
+    pub(crate) fn key(&self, name: &Bytes) -> Key {
+        Key { database: self.database, name: name.clone() }
+    }
+
+    /// The value of an entry, unless it is not there or has expired.
+    pub(crate) fn find(&self, name: &Bytes) -> Outcome<Option<&Value>> {
+        let key = self.key(name);
+        match self.view.entries.get(&key).map(|known| &known.value) {
+            None => Err(Stop::Unread(Unread::Entry(key))),
+            Some(Ok(value)) => Ok(value.as_ref().filter(|value| !value.has_expired(self.view.now))),
+            Some(Err(damage)) => Err(Stop::error(format!("ERR {damage}"))),
+        }
+    }
+
+    /// The same for a string.
+    pub(crate) fn string(&self, name: &Bytes) -> Outcome<Option<&Value>> {
+        match self.find(name)? {
+            Some(value) if value.type_ != Type::Bytes => Err(Stop::WRONG_TYPE),
+            found => Ok(found),
+        }
+    }
+
+    /// Refuses strings that are too long for an entry. To be asked before anything is changed.
+    pub(crate) fn fits(&self, bytes: usize) -> Outcome<()> {
+        if bytes > self.limits.string_bytes {
+            let most = self.limits.string_bytes;
+            let text = format!("ERR string exceeds maximum allowed size (proto-max-bulk-len) of {most} bytes");
+            return Err(Stop::error(text));
+        }
+        Ok(())
+    }
+
+    /// Changes an entry, or with `None` removes it.
+    pub(crate) fn change(&mut self, name: &Bytes, value: Option<Value>) {
+        if self.view.is_trial {
+            return;
+        }
+        let key = self.key(name);
+        self.drop_elements(&key, value.as_ref());
+        let known = self.view.entries.get(&key).map(|known| &known.value);
+        // What is not there need not be removed; one that has expired may go as well.
+        let is_changed = value.is_some() || !matches!(known, Some(Ok(None)));
+        let is_changed = is_changed || self.view.entries.get(&key).is_some_and(|known| known.is_changed);
+        self.view.entries.insert(key, Known { value: Ok(value), is_changed });
+    }
+}

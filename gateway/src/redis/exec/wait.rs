@@ -1,0 +1,114 @@
+//! Waiting for an element: the connection runs the command again whenever there may be one. An element is taken only
+//! while the other side is there to get it, so it is watched meanwhile.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use nokv_transport::tls::Stream;
+use tokio::io::AsyncReadExt as _;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use super::call::Call;
+use super::view::Key;
+use super::waiters::Waiter;
+use crate::redis::commands::table::by_name;
+use crate::redis::commands::wait_commands::waits_for;
+use crate::redis::connection::serve::Shared;
+use crate::redis::connection::{Connection, READ_BYTES};
+use crate::redis::protocol::reply::Reply;
+
+/// Time between two looks for what other gateways have written: at first, and in the long run.
+const PAUSE: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(250);
+/// What the other side may send ahead while it waits.
+const AHEAD_BYTES_MAX: usize = 1 << 20;
+
+impl Connection {
+    /// The reply to a command that may wait; `None` if the other side is gone, or the gateway stops.
+    pub(crate) async fn wait(
+        &mut self,
+        call: Call,
+        socket: &mut Stream,
+        input: &mut BytesMut,
+        stopped: &mut watch::Receiver<bool>,
+    ) -> io::Result<Option<Reply>> {
+        self.session.show(call.command.name);
+        // A time that makes no sense is the command's to refuse.
+        let time_max = waits_for(call.command.name, &call.args).unwrap_or_default();
+        let until = time_max.and_then(|time| Instant::now().checked_add(time));
+        let first = self.shared.run_one_call(call.clone()).await;
+        if !matches!(first, Reply::Nil | Reply::NilArray) {
+            return Ok(Some(first));
+        }
+        let waiter = Waiter::new(&self.shared, call.sources());
+        let mut pause = PAUSE;
+        loop {
+            let nothing = match self.shared.look(&call).await {
+                Ok(reply) => return Ok(Some(reply)),
+                Err(nothing) => nothing,
+            };
+            let left = until.map(|until| until.saturating_duration_since(Instant::now()));
+            if left.is_some_and(|left| left.is_zero()) {
+                return Ok(Some(nothing));
+            }
+            input.reserve(READ_BYTES);
+            tokio::select! {
+                () = waiter.news() => {}
+                () = sleep(left.map_or(pause, |left| left.min(pause))) => pause = (pause * 2).min(PAUSE_MAX),
+                read = socket.read_buf(input), if input.len() < AHEAD_BYTES_MAX => {
+                    if read? == 0 {
+                        return Ok(None);
+                    }
+                }
+                _ = stopped.wait_for(|stopped| *stopped) => return Ok(None),
+            }
+        }
+    }
+}
+
+impl Call {
+    /// The entries that it takes elements from.
+    fn sources(&self) -> BTreeSet<Key> {
+        self.keys().take(if self.is_move() { 1 } else { usize::MAX }).collect()
+    }
+
+    fn is_move(&self) -> bool {
+        matches!(self.command.name, "blmove" | "brpoplpush")
+    }
+}
+
+impl Shared {
+    /// Runs a command that waits, if there is anything at its keys: a look costs less than what may write.
+    ///
+    /// # Errors
+    /// There is nothing yet; the reply is for who has waited long enough.
+    async fn look(self: &Arc<Self>, call: &Call) -> Result<Reply, Reply> {
+        let look = if call.is_move() { "llen" } else { "exists" };
+        let Some(command) = by_name(look) else { return Err(Reply::NilArray) };
+        let keys = call.sources().into_iter().map(|key| key.name);
+        let args = std::iter::once(Bytes::from_static(look.as_bytes())).chain(keys).collect();
+        let (reply, is_there) = match self.run_one_call(Call { command, args, database: call.database }).await {
+            Reply::Integer(0) => return Err(Reply::NilArray),
+            Reply::Integer(_) => (self.run_one_call(call.clone()).await, true),
+            refused => (refused, false),
+        };
+        match &reply {
+            Reply::Nil | Reply::NilArray => Err(Reply::NilArray),
+            // What holds something else may hold elements later; but an element that has nowhere to go is an error.
+            Reply::Error(text) if text.starts_with("WRONGTYPE") && !(is_there && call.is_move()) => {
+                Err(Reply::NilArray)
+            }
+            // It is looked for again, but who has waited in vain hears of it.
+            Reply::Error(text) if text.starts_with("TRYAGAIN") => Err(reply),
+            _ => Ok(reply),
+        }
+    }
+
+    async fn run_one_call(self: &Arc<Self>, call: Call) -> Reply {
+        self.run(vec![call]).await.pop().unwrap_or(Reply::NilArray)
+    }
+}

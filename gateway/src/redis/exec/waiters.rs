@@ -1,0 +1,75 @@
+//! Who waits for elements, by key. Whoever writes a key by this gateway wakes the one that has waited longest for it;
+//! what others write is found by looking again.
+
+use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::view::Key;
+use crate::redis::connection::serve::Shared;
+
+/// See the file's head.
+#[derive(Default)]
+pub(crate) struct Waiters {
+    count: AtomicUsize,
+    /// In the order in which they came. A key for which nobody waits is not here.
+    by_key: Mutex<HashMap<Key, VecDeque<Arc<Notify>>>>,
+}
+
+/// A place among them, until it is dropped.
+pub(crate) struct Waiter {
+    shared: Arc<Shared>,
+    keys: BTreeSet<Key>,
+    news: Arc<Notify>,
+}
+
+impl Waiters {
+    /// How many wait.
+    pub(crate) fn count(&self) -> usize {
+        self.count.load(Ordering::Relaxed)
+    }
+
+    /// Wakes who is first to look at a key that was written.
+    pub(crate) fn written(&self, key: &Key) {
+        // Every writer comes by.
+        if self.count() > 0
+            && let Some(first) = self.by_key.lock().get(key).and_then(VecDeque::front)
+        {
+            first.notify_one();
+        }
+    }
+}
+
+impl Waiter {
+    pub(crate) fn new(shared: &Arc<Shared>, keys: BTreeSet<Key>) -> Self {
+        let news = Arc::new(Notify::new());
+        shared.waiters.count.fetch_add(1, Ordering::Relaxed);
+        let mut by_key = shared.waiters.by_key.lock();
+        keys.iter().for_each(|key| by_key.entry(key.clone()).or_default().push_back(news.clone()));
+        Self { shared: shared.clone(), keys, news }
+    }
+
+    /// Waits until one of its keys was written, now or since it last did.
+    pub(crate) async fn news(&self) {
+        self.news.notified().await;
+    }
+}
+
+impl Drop for Waiter {
+    fn drop(&mut self) {
+        self.shared.waiters.count.fetch_sub(1, Ordering::Relaxed);
+        let mut by_key = self.shared.waiters.by_key.lock();
+        for key in &self.keys {
+            let Some(waiting) = by_key.get_mut(key) else { continue };
+            waiting.retain(|news| !Arc::ptr_eq(news, &self.news));
+            match waiting.front() {
+                // There may be more than this one has taken.
+                Some(next) => next.notify_one(),
+                None => drop(by_key.remove(key)),
+            }
+        }
+    }
+}

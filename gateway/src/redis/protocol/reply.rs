@@ -1,0 +1,154 @@
+//! Replies, and their bytes in either version of the protocol.
+//! What only the third has, a map for instance, becomes what clients of the second expect in its place.
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+use nokv_client::{Error, Refusal};
+
+use super::number::float_text;
+
+/// Version of the protocol that a connection speaks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Protocol {
+    #[default]
+    Resp2 = 2,
+    Resp3 = 3,
+}
+
+/// The reply to a command.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Reply {
+    /// A word of the protocol's own, such as `OK`.
+    Simple(&'static str),
+    /// The same, as a script chose it.
+    Status(String),
+    /// Its first word is a code that clients look at.
+    Error(String),
+    Integer(i64),
+    Bulk(Bytes),
+    /// Text for people.
+    Verbatim(Bytes),
+    Array(Vec<Reply>),
+    Set(Vec<Reply>),
+    /// Keys and values in turn.
+    Map(Vec<(Reply, Reply)>),
+    /// Pairs in order.
+    Pairs(Vec<(Reply, Reply)>),
+    Double(f64),
+    /// There is no such string.
+    Nil,
+    /// There is no array.
+    NilArray,
+}
+
+impl Reply {
+    pub(crate) const OK: Self = Self::Simple("OK");
+
+    pub(crate) fn error(text: impl Into<String>) -> Self {
+        Self::Error(text.into())
+    }
+
+    pub(crate) fn text(text: impl Into<Bytes>) -> Self {
+        Self::Bulk(text.into())
+    }
+
+    pub(crate) fn length(length: usize) -> Self {
+        Self::Integer(i64::try_from(length).unwrap_or(i64::MAX))
+    }
+
+    /// The reply to a command that the cluster did not serve. By its first word clients know whether it was written.
+    pub(crate) fn failed(error: &Error) -> Self {
+        let code = match error {
+            Error::Aborted { .. } | Error::Unavailable { .. } | Error::Locked { .. } => "TRYAGAIN",
+            Error::Undetermined { .. } => "UNDETERMINED",
+            Error::Refused { .. } if matches!(error.refusal(), Some(Refusal::NotPermitted { .. })) => "NOPERM",
+            Error::InvalidInput(_) | Error::Refused { .. } | Error::Protocol(_) => "ERR",
+        };
+        Self::error(format!("{code} {error}"))
+    }
+
+    /// Appends its bytes.
+    pub(crate) fn encode(&self, protocol: Protocol, out: &mut BytesMut) {
+        let is_third = protocol == Protocol::Resp3;
+        match self {
+            Self::Simple(word) => line(out, b'+', word.as_bytes()),
+            Self::Status(word) => line(out, b'+', word.replace(['\r', '\n'], " ").as_bytes()),
+            // A line end within would begin another reply.
+            Self::Error(text) => line(out, b'-', text.replace(['\r', '\n'], " ").as_bytes()),
+            Self::Integer(number) => line(out, b':', number.to_string().as_bytes()),
+            Self::Bulk(bytes) => string(out, b'$', &[], bytes),
+            Self::Verbatim(text) if is_third => string(out, b'=', b"txt:", text),
+            Self::Verbatim(text) => string(out, b'$', &[], text),
+            Self::Array(replies) | Self::Set(replies) => {
+                let kind = if is_third && matches!(self, Self::Set(_)) { b'~' } else { b'*' };
+                line(out, kind, replies.len().to_string().as_bytes());
+                replies.iter().for_each(|reply| reply.encode(protocol, out));
+            }
+            Self::Map(pairs) => {
+                let (kind, length) = if is_third { (b'%', pairs.len()) } else { (b'*', pairs.len() * 2) };
+                line(out, kind, length.to_string().as_bytes());
+                for (key, value) in pairs {
+                    key.encode(protocol, out);
+                    value.encode(protocol, out);
+                }
+            }
+            Self::Pairs(pairs) if is_third => {
+                line(out, b'*', pairs.len().to_string().as_bytes());
+                for (one, other) in pairs {
+                    out.put_slice(b"*2\r\n");
+                    one.encode(protocol, out);
+                    other.encode(protocol, out);
+                }
+            }
+            Self::Pairs(pairs) => {
+                line(out, b'*', (pairs.len() * 2).to_string().as_bytes());
+                pairs.iter().flat_map(|(one, other)| [one, other]).for_each(|reply| reply.encode(protocol, out));
+            }
+            Self::Double(number) if is_third => line(out, b',', float_text(*number).as_bytes()),
+            Self::Double(number) => string(out, b'$', &[], float_text(*number).as_bytes()),
+            Self::Nil | Self::NilArray if is_third => out.put_slice(b"_\r\n"),
+            Self::Nil => out.put_slice(b"$-1\r\n"),
+            Self::NilArray => out.put_slice(b"*-1\r\n"),
+        }
+    }
+}
+
+fn line(out: &mut BytesMut, kind: u8, text: &[u8]) {
+    out.reserve(text.len() + 3);
+    out.put_u8(kind);
+    out.put_slice(text);
+    out.put_slice(b"\r\n");
+}
+
+fn string(out: &mut BytesMut, kind: u8, format: &[u8], text: &[u8]) {
+    line(out, kind, (format.len() + text.len()).to_string().as_bytes());
+    out.reserve(format.len() + text.len() + 2);
+    out.put_slice(format);
+    out.put_slice(text);
+    out.put_slice(b"\r\n");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_version_has_its_own_bytes() {
+        let scores = Reply::Pairs(vec![(Reply::text("a"), Reply::Double(1.5))]);
+        let info = Reply::Map(vec![(Reply::text("a"), Reply::Set(vec![Reply::Integer(-1)]))]);
+        for (reply, second, third) in [
+            (Reply::OK, "+OK\r\n", "+OK\r\n"),
+            (Reply::error("ERR two\r\nlines"), "-ERR two  lines\r\n", "-ERR two  lines\r\n"),
+            (Reply::Nil, "$-1\r\n", "_\r\n"),
+            (Reply::NilArray, "*-1\r\n", "_\r\n"),
+            (scores, "*2\r\n$1\r\na\r\n$3\r\n1.5\r\n", "*1\r\n*2\r\n$1\r\na\r\n,1.5\r\n"),
+            (info, "*2\r\n$1\r\na\r\n*1\r\n:-1\r\n", "%1\r\n$1\r\na\r\n~1\r\n:-1\r\n"),
+            (Reply::Verbatim("a:1".into()), "$3\r\na:1\r\n", "=7\r\ntxt:a:1\r\n"),
+        ] {
+            for (protocol, expected) in [(Protocol::Resp2, second), (Protocol::Resp3, third)] {
+                let mut out = BytesMut::new();
+                reply.encode(protocol, &mut out);
+                assert_eq!(out, expected.as_bytes(), "{reply:?}");
+            }
+        }
+    }
+}

@@ -4,70 +4,32 @@
 //!   args ──▶ command ──▶ Answer (text, exit) or Failure (text, exit) ──▶ stdout / stderr, exit code
 //! ```
 //!
-//! * `args.rs`: the commands and their shared flags; `exit.rs`: answers, failures and exit codes.
-//! * `config_command.rs`, `serve_command.rs`, `tso_command.rs`, `gateway_command.rs`: the topology file; one store; the
-//!   timestamp server; other protocols.
-//! * `connect.rs`, `client_failure.rs`: a client from flags; its errors as failures with advice.
-//! * `read_command.rs`, `write_command.rs`: get, scan, put, delete. `txn_script.rs`, `txn_command.rs`: transactions.
-//! * `region_survey.rs`, `regions_command.rs`: who leads what, asked from the stores.
-//! * `region_args.rs`, `region_command.rs`, `region_members.rs`, `region_merge.rs`, `region_refill.rs`,
-//!   `region_show.rs`: one region, looked at and changed;
-//!   `cluster_admin.rs`: all stores, queried and changed.
-//! * `find_args.rs`, `placement_calls.rs`: a cluster by one address; what its placement is asked.
-//!   `cluster_command.rs`, `store_command.rs`, `operator_command.rs`, `snapshot_command.rs`,
-//!   `keyspace_command.rs` (with `keyspace_calls.rs`): the commands that do.
-//! * `can_stop.rs`, `stop_verdict.rs`: whether a store can be stopped safely; the evidence, and the decision.
-//! * `moment.rs`: `--at`, ages and dates. `gc_command.rs`: the safe point of garbage collection.
-//! * `role_command.rs`, `user_command.rs`, `token_command.rs`, `auth_command.rs`: who may do what;
-//!   `access_calls.rs`: how placement is asked for it, and how it is changed.
-//! * `db_command.rs`: a directory without a server. `cert_command.rs`: certificates, as files.
-//! * `bench_command.rs`: the benchmark, which is a crate of its own.
-//! * `table.rs`: tables for people. `signals.rs`: SIGINT and SIGTERM. `runtime.rs`: for one thread, or for many.
+//! | file | what |
+//! | --- | --- |
+//! | `args.rs`, `exit.rs` | the commands and their shared flags; answers, failures and exit codes |
+//! | `serve_command.rs`, `tso_command.rs`, `gateway_command.rs` | the servers |
+//! | `data/`, `region/`, `cluster/`, `auth/`, `bench_command.rs` | the other commands |
+//! | `find_args.rs`, `connect.rs`, `client_failure.rs` | finding the cluster; a client; its errors with advice |
+//! | `moment.rs`, `table.rs` | `--at`, ages and dates; tables |
+//! | `signals.rs`, `runtime.rs` | SIGINT and SIGTERM; the runtime |
 
-mod access_calls;
 mod args;
-mod auth_command;
+mod auth;
 mod bench_command;
-mod can_stop;
-mod cert_command;
 mod client_failure;
-mod cluster_admin;
-mod cluster_command;
-mod config_command;
+mod cluster;
 mod connect;
-mod db_command;
+mod data;
 mod exit;
 mod find_args;
 mod gateway_command;
-mod gc_command;
-mod keyspace_calls;
-mod keyspace_command;
 mod moment;
-mod operator_command;
-mod placement_calls;
-mod read_command;
-mod region_args;
-mod region_command;
-mod region_members;
-mod region_merge;
-mod region_refill;
-mod region_show;
-mod region_survey;
-mod regions_command;
-mod role_command;
+mod region;
 mod runtime;
 mod serve_command;
 mod signals;
-mod snapshot_command;
-mod stop_verdict;
-mod store_command;
 mod table;
-mod token_command;
 mod tso_command;
-mod txn_command;
-mod txn_script;
-mod user_command;
-mod write_command;
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -86,29 +48,29 @@ pub fn run() -> ExitCode {
     };
     let json = cli.command.json();
     let outcome = match cli.command {
-        Command::Config(args) => config_command::run(&args),
+        Command::Config(args) => cluster::config_command::run(&args),
         Command::Serve(args) => serve_command::run(&args),
         Command::Gateway(args) => gateway_command::run(&args),
         Command::Tso(args) => tso_command::run(args),
-        Command::Get(args) => read_command::get(&args),
-        Command::Scan(args) => read_command::scan(&args),
-        Command::Put(args) => write_command::put(&args),
-        Command::Delete(args) => write_command::delete(&args),
-        Command::Txn(args) => txn_command::run(&args),
-        Command::Regions(args) => regions_command::run(&args),
-        Command::Region(args) => region_command::run(&args),
-        Command::Cluster(args) => cluster_command::run(&args),
-        Command::Store(args) => store_command::run(&args),
-        Command::Operator(args) => operator_command::run(&args),
-        Command::Snapshot(args) => snapshot_command::run(&args),
-        Command::Keyspace(args) => keyspace_command::run(&args),
-        Command::Gc(args) => gc_command::run(&args),
-        Command::Db(args) => db_command::run(&args),
-        Command::Cert(args) => cert_command::run(&args),
-        Command::Role(args) => role_command::run(&args),
-        Command::User(args) => user_command::run(&args),
-        Command::Token(args) => token_command::run(&args),
-        Command::Auth(args) => auth_command::run(&args),
+        Command::Get(args) => data::read_command::get(&args),
+        Command::Scan(args) => data::read_command::scan(&args),
+        Command::Put(args) => data::write_command::put(&args),
+        Command::Delete(args) => data::write_command::delete(&args),
+        Command::Txn(args) => data::txn_command::run(&args),
+        Command::Regions(args) => region::list_command::run(&args),
+        Command::Region(args) => region::command::run(&args),
+        Command::Cluster(args) => cluster::cluster_command::run(&args),
+        Command::Store(args) => cluster::store_command::run(&args),
+        Command::Operator(args) => cluster::operator_command::run(&args),
+        Command::Snapshot(args) => data::snapshot_command::run(&args),
+        Command::Keyspace(args) => cluster::keyspace_command::run(&args),
+        Command::Gc(args) => data::gc_command::run(&args),
+        Command::Db(args) => data::db_command::run(&args),
+        Command::Cert(args) => auth::cert_command::run(&args),
+        Command::Role(args) => auth::role_command::run(&args),
+        Command::User(args) => auth::user_command::run(&args),
+        Command::Token(args) => auth::token_command::run(&args),
+        Command::Auth(args) => auth::auth_command::run(&args),
         Command::Bench(args) => bench_command::run(args),
     };
     print(outcome, json)

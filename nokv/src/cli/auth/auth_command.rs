@@ -1,0 +1,247 @@
+//! `nokv auth enable|disable|status|check|export`: whether permissions count, on which nodes, and what they come to for
+//! one user and some keys.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueEnum};
+use nokv_access::{Action, KeySpace, Rights};
+use nokv_proto::accesspb::access_change::Change;
+use nokv_proto::nokvpb::AccessFollower;
+use nokv_topology::KeyText;
+use serde_json::{Value, json};
+
+use super::access_calls::rules;
+use crate::auth_text::{GrantText, TableText};
+use crate::cli::cluster::placement_calls::said;
+use crate::cli::connect::block_on;
+use crate::cli::data::write_command::definite;
+use crate::cli::exit::{Answer, Exit, Failure};
+use crate::cli::region::args::ClusterArgs;
+use crate::cli::table::Table;
+use crate::node::auth_file;
+
+/// For the end of `nokv auth --help`.
+const STEPS: &str = "\
+The first administrator, on a cluster whose nodes all require TLS (`nokv serve --certs-dir …`):
+  nokv user create alice --role root
+  nokv auth enable --user alice --certs-dir certs --addr …
+A node's certificate may always do everything, so nobody can lock a cluster for good.";
+
+/// Without permissions, everybody who can connect may do everything.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = STEPS)]
+pub(crate) struct AuthCommandArgs {
+    #[command(subcommand)]
+    command: AuthCommand,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+enum AuthCommand {
+    /// Have permissions count, on all nodes within 10 s; only for who stays an administrator then
+    Enable(ClusterArgs),
+    /// Have them count no more; roles and users stay
+    Disable(ClusterArgs),
+    /// Whether they count, and which nodes know the last change, and whether all have the same revocation lists
+    Status(ClusterArgs),
+    /// Whether a user may do something, and which permission says so; exit code 1 if not
+    Check(CheckArgs),
+    /// All roles, users and tokens, as JSON that `nokv auth import` and `nokv serve --auth-file` read
+    Export(ClusterArgs),
+    /// Take over the roles, users and tokens of a file at once, each in the place of the one of that name; others stay
+    Import(ImportArgs),
+}
+
+#[derive(Clone, Debug, Args)]
+struct CheckArgs {
+    /// Whose permissions
+    #[arg(id = "of", value_name = "USER")]
+    user: String,
+    /// To do what
+    #[arg(value_enum)]
+    action: ActionArg,
+    /// With this key
+    key: KeyText,
+    /// Or with all keys from there up to this one, - for all that follow
+    end: Option<KeyText>,
+    /// With the raw key
+    #[arg(long)]
+    raw: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+#[derive(Clone, Debug, Args)]
+struct ImportArgs {
+    /// JSON as `nokv auth export` prints it; whether permissions count stays as it is
+    file: PathBuf,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum ActionArg {
+    Read,
+    Write,
+}
+
+impl AuthCommandArgs {
+    pub(crate) fn json(&self) -> bool {
+        match &self.command {
+            AuthCommand::Enable(cluster) | AuthCommand::Disable(cluster) | AuthCommand::Status(cluster) => {
+                cluster.output.json
+            }
+            AuthCommand::Check(args) => args.cluster.output.json,
+            AuthCommand::Import(args) => args.cluster.output.json,
+            AuthCommand::Export(_) => true,
+        }
+    }
+}
+
+pub(crate) fn run(args: &AuthCommandArgs) -> Result<Answer, Failure> {
+    match &args.command {
+        AuthCommand::Enable(cluster) => block_on(switch(cluster, true))?,
+        AuthCommand::Disable(cluster) => block_on(switch(cluster, false))?,
+        AuthCommand::Status(cluster) => block_on(status(cluster))?,
+        AuthCommand::Check(args) => block_on(check(args))?,
+        AuthCommand::Import(args) => block_on(import(args))?,
+        AuthCommand::Export(cluster) => block_on(async {
+            let table = TableText::of(&cluster.placement()?.access_table().await?);
+            let text = serde_json::to_string_pretty(&table).map_err(|error| Failure::error(error.to_string()))?;
+            Ok(Answer::ok(format!("{text}\n")))
+        })?,
+    }
+}
+
+async fn import(args: &ImportArgs) -> Result<Answer, Failure> {
+    let new = auth_file::read_part(&args.file).map_err(Failure::usage)?;
+    let edit = |_: &_| Ok(Some(Change::PutAll(new.clone())));
+    args.cluster.placement()?.edit_access(edit).await?;
+    let [roles, users, tokens] = [new.roles.len(), new.users.len(), new.tokens.len()];
+    let text = format!("taken over: roles: {roles}, users: {users}, tokens: {tokens}");
+    Ok(said(args.cluster.output.json, text, &json!({ "roles": roles, "users": users, "tokens": tokens })))
+}
+
+async fn switch(cluster: &ClusterArgs, on: bool) -> Result<Answer, Failure> {
+    let edit = |table: &nokv_proto::accesspb::AccessTable| Ok((table.enabled != on).then_some(Change::Enable(on)));
+    cluster.placement()?.edit_access(edit).await?;
+    let text = format!("permissions are {}; all nodes follow within 10 s", if on { "on" } else { "off" });
+    Ok(said(cluster.output.json, text, &json!({ "enabled": on })))
+}
+
+async fn status(cluster: &ClusterArgs) -> Result<Answer, Failure> {
+    let response = cluster.placement()?.access().await?;
+    let table = response.table.unwrap_or_default();
+    let difference = revocations_differ(&response.followers);
+    if cluster.output.json {
+        let nodes = response.followers.iter().map(|it| {
+            let (age_ms, tls) = (it.heard_ms, it.requires_tls);
+            json!({
+                "store_id": it.store_id, "revision": it.revision, "requires_tls": tls, "heard_ms": age_ms,
+                "revoked": it.revocations.map(|it| it.count),
+                "revoked_checksum": it.revocations.map(|it| format!("{:016x}", it.checksum)),
+            })
+        });
+        let (enabled, revision) = (table.enabled, table.revision);
+        let [roles, users, tokens] = [table.roles.len(), table.users.len(), table.tokens.len()];
+        return Ok(Answer::json(&json!({
+            "enabled": enabled, "revision": revision, "roles": roles, "users": users, "tokens": tokens,
+            "nodes": nodes.collect::<Value>(), "revocations_differ": difference.is_some(),
+        })));
+    }
+    let mut text = format!(
+        "permissions are {}; revision {}; roles: {}, users: {}, tokens: {}\n",
+        if table.enabled { "on" } else { "off: everybody who can connect may do everything" },
+        table.revision,
+        table.roles.len(),
+        table.users.len(),
+        table.tokens.len()
+    );
+    let mut nodes = Table::new(&["STORE", "REVISION", "TLS", "HEARD", "REVOKED"]);
+    for it in &response.followers {
+        let tls = if it.requires_tls { "required" } else { "not required" };
+        let heard = format!("{} s ago", it.heard_ms / 1_000);
+        let revoked = it.revocations.map_or_else(|| "-".to_owned(), |it| it.count.to_string());
+        nodes.row([it.store_id.to_string(), it.revision.to_string(), tls.to_owned(), heard, revoked]);
+    }
+    text.push_str(&nodes.render());
+    text.extend(difference);
+    Ok(Answer::ok(text))
+}
+
+/// A warning that groups the stores by their revocation lists, if these are not all the same.
+fn revocations_differ(followers: &[AccessFollower]) -> Option<String> {
+    let mut stores: BTreeMap<(u64, u64), Vec<String>> = BTreeMap::new();
+    for (it, store) in followers.iter().filter_map(|node| Some((node.revocations?, node.store_id))) {
+        stores.entry((it.count, it.checksum)).or_default().push(store.to_string());
+    }
+    let groups: Vec<String> =
+        stores.iter().rev().map(|((count, _), stores)| format!("{count} on store {}", stores.join(", "))).collect();
+    (groups.len() > 1).then(|| {
+        format!(
+            "warning: the revocation lists differ ({}); run `nokv cert update-crl`, and copy ca.crl to every node\n",
+            groups.join("; ")
+        )
+    })
+}
+
+async fn check(args: &CheckArgs) -> Result<Answer, Failure> {
+    let table = args.cluster.placement()?.access_table().await?;
+    let rights = rules(&table)?.user(&args.user);
+    let rights = rights.ok_or_else(|| Failure::refused(format!("there is no user {:?}", args.user)))?;
+    let action = match args.action {
+        ActionArg::Read => Action::Read,
+        ActionArg::Write => Action::Write,
+    };
+    let space = if args.raw { KeySpace::Raw } else { KeySpace::Txn };
+    let reasons = match &args.end {
+        None => deciding(&rights, action, space, &definite(&args.key)?, None),
+        Some(end) => deciding(&rights, action, space, args.key.as_bytes(), Some(end.as_bytes())),
+    };
+    let (allowed, grants) = match &reasons {
+        Ok(grants) => (true, grants),
+        Err(_) => (false, &Vec::new()),
+    };
+    let exit = if allowed { Exit::Ok } else { Exit::Error };
+    let denied_at = reasons.as_ref().err().map(|key| KeyText::from_bytes(key.clone()));
+    if args.cluster.output.json {
+        let grants: Value = grants.iter().map(|(role, grant)| json!({ "role": role, "grant": grant })).collect();
+        let value = json!({ "allowed": allowed, "grants": grants, "denied_at": denied_at, "enabled": table.enabled });
+        return Ok(Answer::json(&value).with_exit(exit));
+    }
+    let text = match denied_at {
+        Some(key) => format!("denied: no role of {} allows it at key {key}\n", args.user),
+        None => {
+            let line = |(role, grant): &(String, GrantText)| format!("allowed by role {role}: {}\n", grant.line());
+            grants.iter().map(line).collect()
+        }
+    };
+    let answer = Answer::ok(text).with_exit(exit);
+    let note = "permissions are off: until `nokv auth enable`, everybody may do everything";
+    Ok(if table.enabled { answer } else { answer.with_note(note.to_owned()) })
+}
+
+/// The grants that allow it together, each beginning where the one before ends, or the first key that none covers.
+/// Without `end`, one key is meant; with an empty one, all that follow.
+fn deciding(
+    rights: &Rights,
+    action: Action,
+    space: KeySpace,
+    start: &[u8],
+    end: Option<&[u8]>,
+) -> Result<Vec<(String, GrantText)>, Vec<u8>> {
+    let (mut at, mut found) = (start.to_vec(), Vec::new());
+    loop {
+        let grant = rights.why(action, space, &at).ok_or_else(|| at.clone())?;
+        found.extend(
+            GrantText::of_parts(grant.operation, grant.spaces, &grant.range).map(|it| (grant.role.clone(), it)),
+        );
+        let reaches = &grant.range.end;
+        match end {
+            None => return Ok(found),
+            Some(_) if reaches.is_empty() => return Ok(found),
+            Some(end) if !end.is_empty() && end <= reaches.as_slice() => return Ok(found),
+            Some(_) => at.clone_from(reaches),
+        }
+    }
+}

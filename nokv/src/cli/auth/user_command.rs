@@ -1,0 +1,188 @@
+//! `nokv user create|grant|revoke|limit|list|drop`: who may connect, with which roles, and how much of each node they
+//! may take.
+
+use clap::{Args, Subcommand};
+use nokv_proto::accesspb::access_change::Change;
+use nokv_proto::accesspb::{Limits, User};
+use serde_json::{Value, json};
+
+use super::access_calls::user;
+use crate::auth_text::UserText;
+use crate::cli::cluster::placement_calls::said;
+use crate::cli::connect::block_on;
+use crate::cli::exit::{Answer, Failure};
+use crate::cli::region::args::ClusterArgs;
+use crate::cli::table::Table;
+
+/// A user is who shows a certificate with this name (`nokv cert create-client NAME`), or a token of theirs
+/// (`nokv token create NAME`).
+#[derive(Clone, Debug, Args)]
+pub(crate) struct UserCommandArgs {
+    #[command(subcommand)]
+    command: UserCommand,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+enum UserCommand {
+    /// Create a user
+    Create(CreateArgs),
+    /// Give a user roles
+    Grant(RolesArgs),
+    /// Take roles from a user
+    Revoke(RolesArgs),
+    /// Limit what a user takes of each node; 0 = no limit
+    Limit(LimitArgs),
+    /// All users
+    List(ClusterArgs),
+    /// Remove a user, and all tokens of theirs
+    Drop(NameArgs),
+}
+
+#[derive(Clone, Debug, Args)]
+struct NameArgs {
+    /// The user's name
+    name: String,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+#[derive(Clone, Debug, Args)]
+struct CreateArgs {
+    /// The name, as in the user's certificate
+    name: String,
+    /// A role of this user; may be given many times. "root" may do everything
+    #[arg(long = "role", value_name = "ROLE")]
+    roles: Vec<String>,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+#[derive(Clone, Debug, Args)]
+struct RolesArgs {
+    /// The user's name
+    name: String,
+    /// Names of roles
+    #[arg(required = true, value_name = "ROLE")]
+    roles: Vec<String>,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// What is not named stays as it is.
+#[derive(Clone, Debug, Args)]
+struct LimitArgs {
+    /// The user's name
+    name: String,
+    /// Requests a second
+    #[arg(long, value_name = "N", required_unless_present_any = ["bytes", "connections"])]
+    requests: Option<u64>,
+    /// Bytes of requests and responses a second
+    #[arg(long, value_name = "N")]
+    bytes: Option<u64>,
+    /// Open connections
+    #[arg(long, value_name = "N")]
+    connections: Option<u32>,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+impl UserCommandArgs {
+    pub(crate) fn json(&self) -> bool {
+        let cluster = match &self.command {
+            UserCommand::Create(args) => &args.cluster,
+            UserCommand::Grant(args) | UserCommand::Revoke(args) => &args.cluster,
+            UserCommand::Limit(args) => &args.cluster,
+            UserCommand::List(cluster) => cluster,
+            UserCommand::Drop(args) => &args.cluster,
+        };
+        cluster.output.json
+    }
+}
+
+pub(crate) fn run(args: &UserCommandArgs) -> Result<Answer, Failure> {
+    match &args.command {
+        UserCommand::Create(args) => block_on(create(args))?,
+        UserCommand::Grant(args) => block_on(edit(&args.name, &args.cluster, |user| {
+            let new: Vec<_> = args.roles.iter().filter(|role| !user.roles.contains(role)).cloned().collect();
+            user.roles.extend(new);
+            Ok(())
+        }))?,
+        UserCommand::Revoke(args) => block_on(edit(&args.name, &args.cluster, |user| {
+            if let Some(role) = args.roles.iter().find(|role| !user.roles.contains(role)) {
+                return Err(Failure::refused(format!("there is no role {role:?} among those of user {}", args.name)));
+            }
+            user.roles.retain(|role| !args.roles.contains(role));
+            Ok(())
+        }))?,
+        UserCommand::Limit(args) => block_on(edit(&args.name, &args.cluster, |user| {
+            let before = user.limits.unwrap_or_default();
+            user.limits = Some(Limits {
+                requests_per_s: args.requests.unwrap_or(before.requests_per_s),
+                bytes_per_s: args.bytes.unwrap_or(before.bytes_per_s),
+                connections: args.connections.unwrap_or(before.connections),
+            });
+            Ok(())
+        }))?,
+        UserCommand::List(cluster) => block_on(list(cluster))?,
+        UserCommand::Drop(args) => block_on(remove(args))?,
+    }
+}
+
+async fn create(args: &CreateArgs) -> Result<Answer, Failure> {
+    let new = User { name: args.name.clone(), roles: args.roles.clone(), limits: None };
+    let edit = |table: &_| match user(table, &args.name) {
+        Ok(_) => Err(Failure::refused(format!("there is a user {:?} already", args.name))),
+        Err(_) => Ok(Some(Change::PutUser(new.clone()))),
+    };
+    args.cluster.placement()?.edit_access(edit).await?;
+    Ok(shown(&new, args.cluster.output.json))
+}
+
+async fn edit(
+    name: &str,
+    cluster: &ClusterArgs,
+    change: impl Fn(&mut User) -> Result<(), Failure>,
+) -> Result<Answer, Failure> {
+    let placement = cluster.placement()?;
+    let edit = |table: &_| {
+        let before = user(table, name)?;
+        let mut after = before.clone();
+        change(&mut after)?;
+        Ok((after != *before).then_some(Change::PutUser(after)))
+    };
+    placement.edit_access(edit).await?;
+    Ok(shown(user(&placement.access_table().await?, name)?, cluster.output.json))
+}
+
+async fn list(args: &ClusterArgs) -> Result<Answer, Failure> {
+    let users = args.placement()?.access_table().await?.users;
+    if args.output.json {
+        return Ok(Answer::json(&users.iter().map(|user| json!(UserText::of(user))).collect::<Value>()));
+    }
+    Ok(Answer::ok(describe(&users).render()))
+}
+
+async fn remove(args: &NameArgs) -> Result<Answer, Failure> {
+    let edit = |_: &_| Ok(Some(Change::DropUser(args.name.clone())));
+    let placement = args.cluster.placement()?;
+    placement.edit_access(edit).await?;
+    // Until then they would serve it. Who has dropped itself may not ask any more.
+    let _ = placement.followed().await;
+    let text = format!("user {} is gone, with all tokens", args.name);
+    Ok(said(args.cluster.output.json, text, &json!({ "name": args.name, "dropped": true })))
+}
+
+fn shown(user: &User, json: bool) -> Answer {
+    if json { Answer::json(&json!(UserText::of(user))) } else { Answer::ok(describe([user]).render()) }
+}
+
+fn describe<'a>(users: impl IntoIterator<Item = &'a User>) -> Table {
+    let mut table = Table::new(&["USER", "ROLES", "REQUESTS/S", "BYTES/S", "CONNECTIONS"]);
+    let limit = |limit: u64| if limit == 0 { String::new() } else { limit.to_string() };
+    for user in users {
+        let Limits { requests_per_s, bytes_per_s, connections } = user.limits.unwrap_or_default();
+        let limits = [requests_per_s, bytes_per_s, connections.into()].map(limit);
+        table.row([user.name.clone(), user.roles.join(",")].into_iter().chain(limits));
+    }
+    table
+}

@@ -1,0 +1,20 @@
+//! Commands about the cluster as a whole. Except for `config`, which reads a topology file, they ask placement's
+//! leader.
+//!
+//! | file | what |
+//! | --- | --- |
+//! | `cluster_command.rs`, `operator_command.rs` | `cluster`, `operator` |
+//! | `store_command.rs`, `can_stop.rs`, `stop_verdict.rs` | `store`; the evidence and the decision of `can-stop` |
+//! | `keyspace_command.rs`, `keyspace_calls.rs` | `keyspace` |
+//! | `config_command.rs` | `config` |
+//! | `placement_calls.rs` | calls to placement's leader |
+
+pub(super) mod can_stop;
+pub(super) mod cluster_command;
+pub(super) mod config_command;
+pub(super) mod keyspace_calls;
+pub(super) mod keyspace_command;
+pub(super) mod operator_command;
+pub(super) mod placement_calls;
+pub(super) mod stop_verdict;
+pub(super) mod store_command;

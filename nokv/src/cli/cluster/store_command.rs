@@ -1,0 +1,294 @@
+//! `nokv store list|show|can-stop|remove|cancel-remove`: the stores of a cluster, through its placement.
+//! Removing one is a request to placement, which moves the data; `--wait` watches it.
+
+use std::fmt;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use nokv_proto::nokvpb::{StoreView, ViewResponse};
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::can_stop::{self, CanStopArgs};
+use super::placement_calls::{mib, said};
+use crate::cli::connect::block_on;
+use crate::cli::exit::{Answer, Failure};
+use crate::cli::region::args::ClusterArgs;
+use crate::cli::table::Table;
+
+/// How often it is looked how far a store has come.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// A store whose draining moves nothing for so long is reported and no longer waited for.
+const STUCK_LOOKS: u32 = 120;
+
+/// Looks at the stores of a cluster, and has them leave.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct StoreCommandArgs {
+    #[command(subcommand)]
+    pub(crate) command: StoreCommand,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+pub(crate) enum StoreCommand {
+    /// All stores: how they are, what they hold and lead
+    List(ListArgs),
+    /// One store
+    Show(OneArgs),
+    /// Check that every region and placement keep a quorum if this store is stopped; exit code 1 if they do not
+    CanStop(CanStopArgs),
+    /// Have a store leave: its replicas are moved to the others, then its id is never used again
+    Remove(RemoveArgs),
+    /// Have a store that was to leave stay
+    CancelRemove(OneArgs),
+}
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ListArgs {
+    /// Also stores that have left for good
+    #[arg(long)]
+    all: bool,
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+}
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct OneArgs {
+    /// The store's id
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    store: u64,
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+}
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct RemoveArgs {
+    #[command(flatten)]
+    pub(crate) one: OneArgs,
+    /// Wait until it is empty and its node has no part in placement any more, and show on standard error how far it is
+    #[arg(long)]
+    wait: bool,
+}
+
+impl StoreCommandArgs {
+    pub(crate) fn json(&self) -> bool {
+        match &self.command {
+            StoreCommand::List(args) => args.cluster.output.json,
+            StoreCommand::Show(args) | StoreCommand::CancelRemove(args) => args.cluster.output.json,
+            StoreCommand::CanStop(args) => args.cluster.output.json,
+            StoreCommand::Remove(args) => args.one.cluster.output.json,
+        }
+    }
+}
+
+pub(crate) fn run(args: &StoreCommandArgs) -> Result<Answer, Failure> {
+    match &args.command {
+        StoreCommand::List(args) => block_on(list(args))?,
+        StoreCommand::Show(args) => block_on(show(args))?,
+        StoreCommand::CanStop(args) => block_on(can_stop::run(args))?,
+        StoreCommand::Remove(args) => block_on(remove(args))?,
+        StoreCommand::CancelRemove(args) => block_on(cancel_remove(args))?,
+    }
+}
+
+async fn list(args: &ListArgs) -> Result<Answer, Failure> {
+    let mut stores = args.cluster.placement()?.view(0).await?.stores;
+    stores.retain(|store| args.all || store.condition != "gone");
+    Ok(if args.cluster.output.json {
+        Answer::json(&stores.iter().map(store_json).collect())
+    } else {
+        Answer::ok(store_table(&stores))
+    })
+}
+
+async fn show(args: &OneArgs) -> Result<Answer, Failure> {
+    let view = args.cluster.placement()?.view(0).await?;
+    let store = find(&view.stores, args.store)?;
+    if args.cluster.output.json {
+        return Ok(Answer::json(&store_json(store)));
+    }
+    let mut text = store_table(std::slice::from_ref(store));
+    text.push_str(&format!("not caught up: {} peers\n", store.pending_peers));
+    text.push_str(&format!(
+        "written: {}/s; read from its leaders: {}/s in {} lookups/s; load: {}/s\n",
+        mib(store.write_bytes),
+        mib(store.read_bytes),
+        store.lookups,
+        mib(store.cost)
+    ));
+    let step = format!("store {}", args.store);
+    let here = view.operators.iter().filter(|it| it.steps.iter().any(|text| text.ends_with(&step))).count();
+    text.push_str(&format!("under way to it or from it: {here} operators\n"));
+    Ok(Answer::ok(text))
+}
+
+async fn remove(args: &RemoveArgs) -> Result<Answer, Failure> {
+    let (store, json) = (args.one.store, args.one.cluster.output.json);
+    let placement = args.one.cluster.placement()?;
+    placement.change_store(store, false).await?;
+    if args.wait {
+        return until_removed(&args.one).await;
+    }
+    let value = json!({ "store_id": store, "state": "leaving" });
+    Ok(said(json, format!("store {store} is to leave; `nokv store show {store}` shows its progress"), &value))
+}
+
+async fn until_removed(args: &OneArgs) -> Result<Answer, Failure> {
+    let store = args.store;
+    let (mut last, mut stuck) = (None, 0);
+    loop {
+        let view = args.cluster.placement()?.view(0).await?;
+        let left = what_is_left(&view, store)?;
+        if left == Left::Nothing {
+            let value = json!({ "store_id": store, "state": "gone" });
+            let text = format!("store {store} is empty and has left the cluster; stop its node");
+            return Ok(said(args.cluster.output.json, text, &value));
+        }
+        if last.as_ref() != Some(&left) {
+            eprintln!("store {store}: {left}");
+            (last, stuck) = (Some(left), 0);
+        }
+        stuck += 1;
+        if stuck > STUCK_LOOKS {
+            let left = last.unwrap_or(Left::Nothing);
+            let text = format!("store {store}: {left}, and for two minutes nothing has changed");
+            let advice = match left {
+                Left::Placement => "let it run until another node that may host placement has joined",
+                _ => "see `nokv cluster status`; it is still to leave, until `nokv store cancel-remove`",
+            };
+            return Err(Failure { advice: Some(advice.to_owned()), ..Failure::error(text) });
+        }
+        sleep(LOOK_EVERY).await;
+    }
+}
+
+/// What a node that is to leave is still needed for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Left {
+    Replicas { left: u64, from: u64 },
+    Placement,
+    Nothing,
+}
+
+impl fmt::Display for Left {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Left::Replicas { left, from } => write!(f, "{left} of {from} replicas are left"),
+            Left::Placement => f.write_str("it is empty, and its node still hosts placement"),
+            Left::Nothing => f.write_str("nothing is left"),
+        }
+    }
+}
+
+fn what_is_left(view: &ViewResponse, store: u64) -> Result<Left, Failure> {
+    let now = find(&view.stores, store)?;
+    Ok(match now.condition.as_str() {
+        "gone" if view.member_store_ids.contains(&store) => Left::Placement,
+        "gone" => Left::Nothing,
+        _ => Left::Replicas { left: now.drain_left, from: now.drain_from },
+    })
+}
+
+async fn cancel_remove(args: &OneArgs) -> Result<Answer, Failure> {
+    args.cluster.placement()?.change_store(args.store, true).await?;
+    let value = json!({ "store_id": args.store, "state": "up" });
+    Ok(said(args.cluster.output.json, format!("store {} stays", args.store), &value))
+}
+
+fn find(stores: &[StoreView], id: u64) -> Result<&StoreView, Failure> {
+    let found = stores.iter().find(|store| store.store.as_ref().is_some_and(|store| store.id == id));
+    found.ok_or_else(|| Failure::error(format!("there is no store {id}; see `nokv store list --all`")))
+}
+
+/// Stores as a table for people.
+pub(crate) fn store_table(stores: &[StoreView]) -> String {
+    let mut table =
+        Table::new(&["STORE", "ADDRESS", "STATE", "HEARD", "PEERS", "LEADERS", "DATA", "FREE", "OF", "LEAVING"]);
+    for view in stores {
+        let store = view.store.clone().unwrap_or_default();
+        let removing = view.drain_from > 0 && view.condition != "gone";
+        table.row([
+            store.id.to_string(),
+            store.address,
+            view.condition.clone(),
+            format!("{} s", view.heartbeat_age_ms / 1_000),
+            view.peers.to_string(),
+            view.leaders.to_string(),
+            mib(view.bytes),
+            of_disk(view, view.available_bytes).map(mib).unwrap_or_default(),
+            of_disk(view, view.capacity_bytes).map(mib).unwrap_or_default(),
+            if removing { format!("{} of {} left", view.drain_left, view.drain_from) } else { String::new() },
+        ]);
+    }
+    table.render()
+}
+
+/// A figure of a store's disk; `None` = the store has reported none since placement's leader began.
+fn of_disk(view: &StoreView, bytes: u64) -> Option<u64> {
+    (view.capacity_bytes > 0).then_some(bytes)
+}
+
+/// The usual word for a store's state. `state` itself keeps the word that scripts compare.
+fn standard_word(state: &str) -> &str {
+    match state {
+        "well" => "up",
+        "silent" => "disconnected",
+        "leaving" => "removing",
+        "gone" => "tombstone",
+        other => other,
+    }
+}
+
+/// A store as JSON. What is not known is null.
+pub(crate) fn store_json(view: &StoreView) -> Value {
+    let store = view.store.clone().unwrap_or_default();
+    json!({
+        "store_id": store.id, "address": store.address, "version": store.version,
+        "labels": store.labels.iter().map(|it| json!({ "key": it.key, "value": it.value })).collect::<Vec<_>>(),
+        "state": view.condition, "condition": standard_word(&view.condition), "heartbeat_age_ms": view.heartbeat_age_ms,
+        "silent_ms": view.heartbeat_age_ms, "peers": view.peers, "leaders": view.leaders,
+        "bytes": view.bytes, "pending_peers": view.pending_peers,
+        "capacity_bytes": of_disk(view, view.capacity_bytes),
+        "available_bytes": of_disk(view, view.available_bytes), "drain_left": view.drain_left,
+        "drain_from": view.drain_from, "write_bytes": view.write_bytes, "read_bytes": view.read_bytes,
+        "lookups": view.lookups, "load": view.cost,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use nokv_proto::metapb::Store;
+
+    use super::*;
+
+    fn store(id: u64, condition: &str) -> StoreView {
+        let store = Store { id, ..Store::default() };
+        StoreView { store: Some(store), condition: condition.to_owned(), ..StoreView::default() }
+    }
+
+    #[test]
+    fn a_node_is_needed_until_placement_has_left_it_too() {
+        let removing = StoreView { drain_left: 3, drain_from: 9, ..store(2, "leaving") };
+        let view = |stores: &[StoreView], members: &[u64]| ViewResponse {
+            stores: stores.to_vec(),
+            member_store_ids: members.to_vec(),
+            ..ViewResponse::default()
+        };
+        let left = |view: &ViewResponse| what_is_left(view, 2).unwrap();
+        assert_eq!(left(&view(&[store(1, "well"), removing], &[1, 2, 3])), Left::Replicas { left: 3, from: 9 });
+        assert_eq!(left(&view(&[store(2, "gone")], &[1, 2, 3])), Left::Placement);
+        assert_eq!(left(&view(&[store(2, "gone")], &[1, 3, 4])), Left::Nothing);
+        assert!(what_is_left(&view(&[], &[1]), 2).is_err());
+    }
+
+    #[test]
+    fn what_a_store_has_not_reported_is_not_known() {
+        let unheard = store(1, "not heard of yet");
+        let row = store_table(std::slice::from_ref(&unheard)).lines().nth(1).unwrap().to_owned();
+        assert_eq!(row.split_whitespace().rev().take(3).collect::<Vec<_>>(), ["-", "-", "-"], "{row}");
+        assert_eq!(store_json(&unheard)["capacity_bytes"], Value::Null);
+        let full = StoreView { capacity_bytes: 5 << 20, ..store(1, "well") };
+        assert!(store_table(std::slice::from_ref(&full)).contains("0 MiB  5 MiB"));
+        assert_eq!(store_json(&full)["available_bytes"], 0);
+        assert_eq!((&store_json(&full)["state"], &store_json(&full)["condition"]), (&"well".into(), &"up".into()));
+    }
+}

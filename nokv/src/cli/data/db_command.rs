@@ -1,0 +1,382 @@
+//! `nokv db`: a directory without a server. One that a program uses by itself (`nokv-embedded`) is read and written;
+//! one of a node that was stopped is read only, and nothing in it changes.
+
+use std::fs::{self, DirEntry, File};
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use clap::{Args, Subcommand};
+use nokv_client::ScanRange;
+use nokv_embedded::{Db, Error};
+use nokv_percolator::Timestamp;
+use nokv_topology::{KeyText, ValueText};
+use serde_json::{Value, json};
+
+use super::read_command::{SCAN_LIMIT_MAX, row_json, row_text, value_answer};
+use super::write_command::definite;
+use crate::cli::exit::{Answer, Failure};
+use crate::node::consistency::Parts;
+use crate::stopped_node::{Seen, StoppedNode};
+
+/// Rows of a node's directory that are read at a time.
+const ROWS_PER_STEP: usize = 10_000;
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct DbArgs {
+    #[command(subcommand)]
+    command: DbCommand,
+    /// The directory: of a program, or of a node that is stopped
+    #[arg(long, value_name = "DIR", global = true)]
+    dir: Option<PathBuf>,
+    /// Read the directory of a node that crashed and does not start; writes that are only in its raft log are missing
+    #[arg(long, global = true)]
+    allow_incomplete: bool,
+    /// Print JSON
+    #[arg(long, global = true)]
+    pub(crate) json: bool,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+enum DbCommand {
+    /// Read one key; exit code 1 if it is not there
+    Get {
+        /// The key: plain text, or hex:6b6579 for bytes
+        key: KeyText,
+    },
+    /// Read a range of keys in order
+    Scan {
+        /// The first key; - for the beginning
+        #[arg(default_value = "-")]
+        start: KeyText,
+        /// The first key behind the range; - for the end
+        #[arg(default_value = "-")]
+        end: KeyText,
+        /// How many rows at most (1 to 100000)
+        #[arg(long, default_value_t = 100, value_name = "ROWS",
+              value_parser = clap::value_parser!(u32).range(1..=i64::from(SCAN_LIMIT_MAX)))]
+        limit: u32,
+    },
+    /// Write one key; the directory is made if it is missing
+    Put {
+        /// The key: plain text, or hex:6b6579 for bytes
+        key: KeyText,
+        /// The value: plain text, or hex:76616c7565 for bytes
+        value: ValueText,
+    },
+    /// Remove one key, whether it is there or not
+    Delete {
+        /// The key: plain text, or hex:6b6579 for bytes
+        key: KeyText,
+    },
+    /// Show whose directory it is, and what is in it
+    Stats,
+    /// Verify every file, and count the keys; exit code 1 if anything is damaged
+    Check,
+    /// Copy the directory, of a program, into a new one
+    Checkpoint {
+        /// The copy; must not exist
+        to: PathBuf,
+    },
+    /// Write all pairs to a file; of a node, the transactional keys of its regions
+    Export {
+        /// The file; - for standard output
+        file: PathBuf,
+    },
+    /// Load the pairs of an export, over what is there
+    Import {
+        /// The file; - for standard input
+        file: PathBuf,
+    },
+}
+
+/// An open directory.
+enum Opened {
+    Program(Db),
+    Node(StoppedNode),
+}
+
+pub(crate) fn run(args: &DbArgs) -> Result<Answer, Failure> {
+    let dir = args.dir.as_deref().ok_or_else(|| Failure::usage("name the directory: --dir DIR"))?;
+    let to_read = || Opened::to_read(dir)?.complete(dir, args.allow_incomplete);
+    match &args.command {
+        DbCommand::Get { key } => get(&to_read()?, key, args.json),
+        DbCommand::Scan { start, end, limit } => scan(&to_read()?, (start, end), *limit as usize, args.json),
+        DbCommand::Put { key, value } => {
+            let key = definite(key)?;
+            write(dir, args.json, |db| db.put(&key, value.clone().into_bytes()))
+        }
+        DbCommand::Delete { key } => {
+            let key = definite(key)?;
+            write(dir, args.json, |db| db.delete(&key))
+        }
+        DbCommand::Stats => stats(&to_read()?, args.json),
+        DbCommand::Check => check(&Opened::to_read(dir)?, dir, args),
+        DbCommand::Checkpoint { to } => {
+            // What is in the log only can be copied by those alone who may write.
+            let db = to_write(dir, "checkpoint")?;
+            db.checkpoint(to)?;
+            db.close()?;
+            Ok(done(
+                args.json,
+                &json!({ "copied_to": to.display().to_string() }),
+                format!("copied to {}", to.display()),
+            ))
+        }
+        DbCommand::Export { file } => export(&to_read()?, file, args.json),
+        DbCommand::Import { file } => {
+            let db = to_write(dir, "import")?;
+            let source: Box<dyn Read> = if is_dash(file) { Box::new(io::stdin()) } else { Box::new(open(file)?) };
+            let pairs = db.import(source)?;
+            db.close()?;
+            Ok(done(args.json, &json!({ "pairs": pairs }), format!("{pairs} pairs loaded")))
+        }
+    }
+}
+
+impl Opened {
+    fn to_read(dir: &Path) -> Result<Self, Failure> {
+        match Db::open_read_only(dir) {
+            Ok(db) => Ok(Self::Program(db)),
+            Err(Error::BelongsToCluster { .. }) => match StoppedNode::open(dir) {
+                Ok(Some(node)) => Ok(Self::Node(node)),
+                Ok(None) => Err(Failure::error(format!("{} belongs to nobody yet", dir.display()))),
+                Err(error) => Err(Failure::error(error.to_string())),
+            },
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Refuses the directory of a node that crashed, unless `allows_incomplete`.
+    fn complete(self, dir: &Path, allows_incomplete: bool) -> Result<Self, Failure> {
+        match &self {
+            Self::Node(node) if !node.is_complete && !allows_incomplete => Err(Failure::error(format!(
+                "cannot use the workdir {}: the node did not stop in order, and a part of its data is in its log only; \
+                 start it once, and stop it with SIGTERM (Ctrl+C). If it does not start, --allow-incomplete reads the \
+                 rest",
+                dir.display()
+            ))),
+            // A node whose identity was in a lost log looks like an embedded store with few keys, or none.
+            Self::Program(_) if !allows_incomplete && Parts::read(dir, None).is_err() => Err(Failure::error(format!(
+                "{} has a raft log or placement data, but its database has lost the store's identity and the writes \
+                 after it; keep the directory. --allow-incomplete reads what is left",
+                dir.display()
+            ))),
+            _ => Ok(self),
+        }
+    }
+
+    fn program(&self, what: &str) -> Result<&Db, Failure> {
+        match self {
+            Self::Program(db) => Ok(db),
+            Self::Node(node) => Err(Failure::error(format!(
+                "{what} is for a program's directory, and this one is store {}'s; start the node, and ask the cluster",
+                node.ident.store
+            ))),
+        }
+    }
+
+    /// The keys that are there, in order; without a value where only other stores know what they have.
+    fn rows(&self, (start, end): (&[u8], &[u8]), limit: usize) -> Result<Vec<(Bytes, Option<Bytes>)>, Failure> {
+        match self {
+            Self::Program(db) => {
+                let snapshot = db.snapshot();
+                let range = if end.is_empty() { snapshot.range(start..) } else { snapshot.range(start..end) };
+                let rows = range.take(limit).map(|pair| pair.map(|(key, value)| (key, Some(value))));
+                Ok(rows.collect::<Result<_, _>>()?)
+            }
+            Self::Node(node) => {
+                let found = node.scan((start, end), limit, Timestamp::MAX);
+                let found = found.map_err(|error| Failure::error(error.to_string()))?;
+                let value = |seen| if let Seen::Decided(value) = seen { value } else { None };
+                Ok(found.into_iter().map(|(key, seen)| (key, value(seen))).collect())
+            }
+        }
+    }
+}
+
+fn get(opened: &Opened, key: &KeyText, json: bool) -> Result<Answer, Failure> {
+    let bytes = definite(key)?;
+    let found = match opened {
+        Opened::Program(db) => db.get(&bytes)?,
+        Opened::Node(node) => {
+            match node.get(&bytes, Timestamp::MAX).map_err(|error| Failure::error(error.to_string()))? {
+                Some(Seen::Decided(found)) => found,
+                Some(Seen::Pending { start_ts, before }) => return Err(pending(key, start_ts, before.as_deref())),
+                None => return Err(Failure::error(format!("{key} lies in no region of this store"))),
+            }
+        }
+    };
+    Ok(value_answer(key, found, false, json))
+}
+
+fn pending(key: &KeyText, start_ts: Timestamp, before: Option<&[u8]>) -> Failure {
+    let before = before.map_or("nothing".to_owned(), |value| ValueText::from_bytes(value).to_string());
+    Failure::error(format!(
+        "{key} is locked by transaction {start_ts}, whose outcome only other stores know; before it was {before}"
+    ))
+}
+
+fn scan(opened: &Opened, (start, end): (&KeyText, &KeyText), limit: usize, json: bool) -> Result<Answer, Failure> {
+    // One more than asked for shows whether there are more.
+    let mut found = Vec::new();
+    for part in ScanRange::new(start.as_bytes(), end.as_bytes()).without_reserved() {
+        found.extend(opened.rows((&part.start, &part.end), limit + 1 - found.len())?);
+    }
+    let next = found.get(limit).map(|(key, _)| KeyText::from_bytes(key.as_ref()));
+    found.truncate(limit);
+    let pending = found.iter().filter(|(_, value)| value.is_none()).count();
+    let rows: Vec<_> = found.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
+    if json {
+        let rows: Vec<_> = rows.iter().map(row_json).collect();
+        return Ok(Answer::json(&json!({ "pairs": rows, "next": next, "pending": pending })));
+    }
+    let answer = Answer::ok(rows.iter().map(row_text).collect::<String>());
+    let more = next.map(|next| format!("there are more rows; go on from {next}, or raise --limit"));
+    let open = (pending > 0).then(|| format!("{pending} keys are left out: only other stores know what they have"));
+    let notes: Vec<String> = more.into_iter().chain(open).collect();
+    Ok(if notes.is_empty() { answer } else { answer.with_note(notes.join("; ")) })
+}
+
+/// Opens a program's directory to write. One that is there is only read until it is known to be one.
+fn to_write(dir: &Path, what: &str) -> Result<Db, Failure> {
+    let is_used = |file: io::Result<DirEntry>| !file.is_ok_and(|file| file.file_name() == "lost+found");
+    if dir.read_dir().is_ok_and(|mut files| files.any(is_used)) {
+        Opened::to_read(dir)?.program(what)?;
+    }
+    Ok(Db::open(dir)?)
+}
+
+fn write(dir: &Path, json: bool, change: impl FnOnce(&Db) -> Result<Timestamp, Error>) -> Result<Answer, Failure> {
+    let db = to_write(dir, "writing")?;
+    let commit_ts = change(&db)?;
+    db.close()?;
+    Ok(done(json, &json!({ "commit_ts": commit_ts.0 }), format!("committed at {commit_ts}")))
+}
+
+fn stats(opened: &Opened, json: bool) -> Result<Answer, Failure> {
+    match opened {
+        Opened::Program(db) => {
+            let stats = db.stats()?;
+            let (newest, oldest) = (stats.newest, stats.safe_point);
+            let value = json!({ "kind": "embedded", "bytes": stats.bytes, "newest_commit": newest.0,
+                                "safe_point": oldest.0 });
+            let text = format!(
+                "a program's directory\nbytes on disk   {}\nnewest commit   {newest}\nreadable from   {oldest}",
+                stats.bytes
+            );
+            Ok(done(json, &value, text))
+        }
+        Opened::Node(node) => {
+            let regions: Vec<Value> = node.regions.iter().map(region_json).collect();
+            let (store, cluster) = (node.ident.store, node.ident.cluster);
+            let text = format!("the directory of store {store} of cluster {cluster}\nregions   {}", regions.len());
+            Ok(done(json, &json!({ "kind": "store", "store": store.0, "cluster": cluster, "regions": regions }), text))
+        }
+    }
+}
+
+fn region_json(region: &nokv_proto::metapb::Region) -> Value {
+    let bound = |key: &Bytes| nokv_percolator::Key::decode_encoded(key).map_or_else(|_| key.to_vec(), Into::into);
+    json!({
+        "id": region.id,
+        "start": KeyText::from_bytes(bound(&region.start_key)),
+        "end": KeyText::from_bytes(bound(&region.end_key)),
+    })
+}
+
+fn check(opened: &Opened, dir: &Path, args: &DbArgs) -> Result<Answer, Failure> {
+    match opened {
+        Opened::Program(db) => {
+            // It may be a node's that has lost its identity.
+            Parts::read(dir, None)?;
+            db.verify()?;
+        }
+        Opened::Node(node) => node.verify(dir)?,
+    }
+    if matches!(opened, Opened::Node(node) if !node.is_complete && !args.allow_incomplete) {
+        let text = "no file is damaged; keys are not counted, because the node did not shut down gracefully";
+        return Ok(done(args.json, &json!({ "keys": null, "bytes": null, "pending": null }), text.to_owned()));
+    }
+    count(opened, args.json)
+}
+
+fn count(opened: &Opened, json: bool) -> Result<Answer, Failure> {
+    let (mut keys, mut bytes, mut pending, mut start) = (0, 0, 0, Vec::new());
+    loop {
+        let rows = opened.rows((&start, b""), ROWS_PER_STEP)?;
+        for (key, value) in &rows {
+            match value {
+                Some(value) => (keys, bytes) = (keys + 1, bytes + key.len() + value.len()),
+                None => pending += 1,
+            }
+        }
+        let Some((last, _)) = rows.last().filter(|_| rows.len() == ROWS_PER_STEP) else { break };
+        start = [&last[..], &[0]].concat();
+    }
+    if let Opened::Program(db) = opened {
+        // A node's rows have them already.
+        for name in db.spaces()? {
+            for pair in db.space(&name)?.iter() {
+                let (key, value) = pair?;
+                (keys, bytes) = (keys + 1, bytes + key.len() + value.len());
+            }
+        }
+    }
+    let text = format!("{keys} keys are there and whole, {bytes} bytes; {pending} wait for other stores");
+    Ok(done(json, &json!({ "keys": keys, "bytes": bytes, "pending": pending }), text))
+}
+
+fn export(opened: &Opened, file: &Path, json: bool) -> Result<Answer, Failure> {
+    let (answer, note) = if is_dash(file) {
+        (Answer::ok(""), export_to(opened, io::stdout().lock())?.1)
+    } else {
+        let mut out = File::create_new(file).map_err(|error| failed(file, &error))?;
+        // An export without its end cannot be imported, and would be in the way of the next attempt.
+        let (pairs, note) = export_to(opened, &mut out).inspect_err(|_| drop(fs::remove_file(file)))?;
+        out.flush().and_then(|()| out.sync_all()).map_err(|error| failed(file, &error))?;
+        (done(json, &json!({ "pairs": pairs }), format!("{pairs} pairs written to {}", file.display())), note)
+    };
+    Ok(note.into_iter().fold(answer, Answer::with_note))
+}
+
+/// Returns the number of pairs, and what the export of a node lacks.
+fn export_to(opened: &Opened, out: impl Write) -> Result<(u64, Option<String>), Failure> {
+    let node = match opened {
+        Opened::Program(db) => return Ok((db.snapshot().iter().export(out)?, None)),
+        Opened::Node(node) => node,
+    };
+    let (pairs, pending) = node.export(out).map_err(Failure::error)?;
+    let notes = [
+        Some("raw keys, spaces, users and old versions are not exported".to_owned()),
+        (!node.has_all_keys()).then(|| "some regions have no replica on this store".to_owned()),
+        node.missing_writes(),
+        (pending > 0).then(|| format!("{pending} locked keys are exported as they were before their transactions")),
+    ];
+    Ok((pairs, Some(notes.into_iter().flatten().collect::<Vec<_>>().join("; "))))
+}
+
+fn is_dash(file: &Path) -> bool {
+    file.as_os_str() == "-"
+}
+
+fn open(file: &Path) -> Result<File, Failure> {
+    File::open(file).map_err(|error| failed(file, &error))
+}
+
+fn failed(file: &Path, error: &io::Error) -> Failure {
+    Failure::error(format!("{}: {error}", file.display()))
+}
+
+fn done(json: bool, value: &Value, text: String) -> Answer {
+    if json { Answer::json(value) } else { Answer::ok(format!("{text}\n")) }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::InvalidInput(_) => Failure::usage(error.to_string()),
+            _ => Failure::error(error.to_string()),
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! `nokv gc`: sets the safe point of garbage collection, once. Without placement, whoever wants it to go by itself runs
+//! this from time to time; with placement it goes no further than snapshots and services allow.
+
+use std::time::Duration;
+
+use clap::{ArgGroup, Args};
+use nokv_client::{Client, Timestamp};
+use serde_json::json;
+
+use crate::cli::connect::{ConnectArgs, Timestamps};
+use crate::cli::exit::{Answer, Failure};
+use crate::cli::moment::{date_of, earlier, parse_age};
+
+/// Ends what transactions older than the safe point left locked, then sends the safe point to every region: reads below
+/// it are refused from then on, and what only they could see goes by and by. It never goes back, and stops at the
+/// oldest named snapshot.
+#[derive(Clone, Debug, Args)]
+#[command(group = ArgGroup::new("when").required(true))]
+pub(crate) struct GcArgs {
+    /// The safe point, as a timestamp
+    #[arg(long, value_name = "TIMESTAMP", group = "when", value_parser = clap::value_parser!(u64).range(1..))]
+    safe_point: Option<u64>,
+    /// The safe point, as a time before now: 90s, 10m, 24h, 7d. No transaction and no read may take longer
+    #[arg(long, value_name = "TIME", group = "when", value_parser = parse_age)]
+    before: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) connect: ConnectArgs,
+}
+
+pub(crate) fn run(args: &GcArgs) -> Result<Answer, Failure> {
+    let (safe_point, before) = (args.safe_point.map(Timestamp), args.before);
+    args.connect.with_client(Timestamps::Needed, async |client: Client| {
+        let safe_point = match (safe_point, before) {
+            (Some(safe_point), _) => safe_point,
+            (None, before) => earlier(client.timestamp().await?, before.unwrap_or_default()),
+        };
+        let report = client.collect_garbage(safe_point).await?;
+        let held_at = report.safe_point;
+        if args.connect.output.json {
+            return Ok(Answer::json(&json!({
+                "safe_point": held_at.0,
+                "asked_for": safe_point.0,
+                "regions": report.regions,
+                "locks_committed": report.locks_committed,
+                "locks_rolled_back": report.locks_rolled_back,
+            })));
+        }
+        let mut text = format!(
+            "safe point {} in {} regions; locks of older transactions: {} committed, {} rolled back\n\
+             nothing from before {} can be read any more\n",
+            held_at.0,
+            report.regions,
+            report.locks_committed,
+            report.locks_rolled_back,
+            date_of(held_at.0)
+        );
+        if held_at < safe_point {
+            text.push_str(&format!(
+                "it was to be {}, but a named snapshot or a service still reads at {}: see `nokv cluster status`\n",
+                safe_point.0, held_at.0
+            ));
+        }
+        Ok(Answer::ok(text))
+    })
+}

@@ -1,0 +1,17 @@
+//! Commands that read and write data, in a cluster or in a directory without a server, and those that decide how long
+//! old versions are kept.
+//!
+//! | file | what |
+//! | --- | --- |
+//! | `read_command.rs`, `write_command.rs` | `get`, `scan`, `put`, `delete` |
+//! | `txn_command.rs`, `txn_script.rs` | `txn` and its script language |
+//! | `snapshot_command.rs`, `gc_command.rs` | `snapshot`, `gc` |
+//! | `db_command.rs` | `db` |
+
+pub(super) mod db_command;
+pub(super) mod gc_command;
+pub(super) mod read_command;
+pub(super) mod snapshot_command;
+pub(super) mod txn_command;
+pub(super) mod txn_script;
+pub(super) mod write_command;

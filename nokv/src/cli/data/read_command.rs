@@ -1,0 +1,145 @@
+//! `nokv get` and `nokv scan`: committed values, now or as of a timestamp; raw ones with `--raw`.
+//!
+//! A key that is not there is distinguished from an empty value by the exit code and a note, never by an empty line
+//! alone.
+
+use bytes::Bytes;
+use clap::Args;
+use nokv_client::{Client, Pair, ScanRange};
+use nokv_topology::{KeyText, ValueText};
+use serde_json::json;
+
+use super::write_command::definite;
+use crate::cli::connect::{ConnectArgs, Timestamps};
+use crate::cli::exit::{Answer, Exit, Failure};
+use crate::cli::moment::Moment;
+
+/// The most rows that one scan prints: all of them are held in memory.
+pub(crate) const SCAN_LIMIT_MAX: u32 = 100_000;
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct GetArgs {
+    /// The key: plain text, or hex:6b6579 for bytes
+    key: KeyText,
+    #[command(flatten)]
+    how: ReadArgs,
+    /// Print the value's bytes as they are, without a line end
+    #[arg(long, conflicts_with = "json")]
+    bytes: bool,
+    #[command(flatten)]
+    pub(crate) connect: ConnectArgs,
+}
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ScanArgs {
+    /// The first key; - for the beginning
+    #[arg(default_value = "-")]
+    start: KeyText,
+    /// The first key behind the range; - for the end
+    #[arg(default_value = "-")]
+    end: KeyText,
+    /// Only keys that begin with this
+    #[arg(long, value_name = "PREFIX", conflicts_with = "end")]
+    prefix: Option<KeyText>,
+    /// How many rows at most (1 to 100000)
+    #[arg(long, default_value_t = 100, value_name = "ROWS",
+          value_parser = clap::value_parser!(u32).range(1..=i64::from(SCAN_LIMIT_MAX)))]
+    limit: u32,
+    #[command(flatten)]
+    how: ReadArgs,
+    #[command(flatten)]
+    pub(crate) connect: ConnectArgs,
+}
+
+#[derive(Clone, Debug, Args)]
+struct ReadArgs {
+    /// Read raw keys, which are apart from transactional ones
+    #[arg(long)]
+    raw: bool,
+    /// Read as of then instead of now: a timestamp, an age (10m), a date (2026-01-31T12:00Z), or a snapshot's name
+    #[arg(long, value_name = "MOMENT", conflicts_with = "raw")]
+    at: Option<Moment>,
+}
+
+impl ReadArgs {
+    /// Whether a timestamp must be drawn, by this client's rules: a scan is a snapshot, a get is not.
+    fn timestamps(&self, snapshot: bool) -> Timestamps {
+        match &self.at {
+            Some(moment) => moment.timestamps(),
+            None if snapshot && !self.raw => Timestamps::Needed,
+            None => Timestamps::NotNeeded,
+        }
+    }
+}
+
+pub(crate) fn get(args: &GetArgs) -> Result<Answer, Failure> {
+    let key = definite(&args.key)?;
+    args.connect.with_client(args.how.timestamps(false), async |client: Client| {
+        let found = match &args.how {
+            ReadArgs { raw: true, .. } => client.raw_get(key).await?,
+            ReadArgs { at: Some(at), .. } => client.get_at(key, at.version(&client, &args.connect).await?).await?,
+            ReadArgs { .. } => client.get(key).await?,
+        };
+        Ok(value_answer(&args.key, found, args.bytes, args.connect.output.json))
+    })
+}
+
+/// What is printed of a key that was read; `as_bytes`: of its value, nothing but that.
+pub(crate) fn value_answer(key: &KeyText, found: Option<Bytes>, as_bytes: bool, json: bool) -> Answer {
+    let exit = if found.is_some() { Exit::Ok } else { Exit::Error };
+    let value = found.as_ref().map(|bytes| ValueText::from_bytes(bytes.as_ref()));
+    if json {
+        return Answer::json(&json!({ "key": key, "found": value.is_some(), "value": value })).with_exit(exit);
+    }
+    match (found, value) {
+        (Some(bytes), _) if as_bytes => Answer::ok(bytes),
+        (Some(_), Some(value)) => Answer::ok(format!("{value}\n")),
+        _ => Answer::ok("").with_exit(exit).with_note(format!("{key}: no such key")),
+    }
+}
+
+pub(crate) fn scan(args: &ScanArgs) -> Result<Answer, Failure> {
+    let mut range = ScanRange::new(args.start.as_bytes(), args.end.as_bytes());
+    if let Some(prefix) = &args.prefix {
+        // A first key may stand beside it, to go on from there.
+        let within = ScanRange::prefix(prefix.as_bytes());
+        range = ScanRange { start: range.start.max(within.start), end: within.end };
+    }
+    // One more than asked for shows whether there are more.
+    let limit = args.limit as usize;
+    args.connect.with_client(args.how.timestamps(true), async |client: Client| {
+        let mut pairs = if args.how.raw {
+            client.raw_scan(range, limit + 1).await?
+        } else {
+            let version = match &args.how.at {
+                Some(at) => at.version(&client, &args.connect).await?,
+                None => client.timestamp().await?,
+            };
+            let mut pairs = Vec::new();
+            for part in range.without_reserved() {
+                pairs.extend(client.scan_at(part, limit + 1 - pairs.len(), version).await?);
+            }
+            pairs
+        };
+        let next = pairs.get(limit).map(|(key, _)| KeyText::from_bytes(key.as_ref()));
+        pairs.truncate(limit);
+        if args.connect.output.json {
+            let rows: Vec<_> = pairs.iter().map(row_json).collect();
+            return Ok(Answer::json(&json!({ "pairs": rows, "next": next })));
+        }
+        let answer = Answer::ok(pairs.iter().map(row_text).collect::<String>());
+        Ok(match next {
+            Some(next) => answer.with_note(format!("there are more rows; go on from {next}, or raise --limit")),
+            None => answer,
+        })
+    })
+}
+
+/// A tab between key and value: neither ever shows one, for control characters are printed as hex.
+pub(crate) fn row_text((key, value): &Pair) -> String {
+    format!("{}\t{}\n", KeyText::from_bytes(key.as_ref()), ValueText::from_bytes(value.as_ref()))
+}
+
+pub(crate) fn row_json((key, value): &Pair) -> serde_json::Value {
+    json!({ "key": KeyText::from_bytes(key.as_ref()), "value": ValueText::from_bytes(value.as_ref()) })
+}

@@ -1,0 +1,122 @@
+//! `nokv txn`: the steps of a script in one transaction, committed at once or not at all.
+//!
+//! Reads are of one snapshot and see the script's own earlier writes; they are printed only once the commit is known.
+
+use std::io::Read as _;
+
+use clap::Args;
+use nokv_client::{Client, Timestamp, saved_text};
+use nokv_topology::{KeyText, ValueText};
+use serde_json::json;
+
+use super::txn_script::{Step, from_arguments, from_lines};
+use super::write_command::refuse_reserved;
+use crate::cli::connect::{ConnectArgs, Timestamps};
+use crate::cli::exit::{Answer, Failure};
+use crate::cli::moment::date_of;
+
+/// The longest script on standard input.
+const SCRIPT_BYTES_MAX: u64 = 256 << 20;
+
+/// For the end of `nokv txn --help`.
+const OPERATIONS: &str = "\
+Operations, after all flags:
+  put KEY VALUE  set a key
+  get KEY        read a key, as of the beginning and with the changes before it
+  delete KEY     remove a key
+
+Examples:
+  nokv txn --addr 127.0.0.1:20160 put alice 90 -- put bob 110 -- get carol
+  nokv txn --addr 127.0.0.1:20160 < script    # an operation a line; # begins a comment, \"a b\" is one word";
+
+/// See [`OPERATIONS`].
+#[derive(Clone, Debug, Args)]
+#[command(after_help = OPERATIONS)]
+pub(crate) struct TxnArgs {
+    #[command(flatten)]
+    pub(crate) connect: ConnectArgs,
+    /// The operations, separated by `--`; none: they are read from standard input, one a line
+    #[arg(trailing_var_arg = true, value_name = "OPERATION")]
+    script: Vec<String>,
+}
+
+/// The result of a transaction that has committed.
+struct Committed {
+    start_ts: Timestamp,
+    /// The start timestamp where nothing was written.
+    commit_ts: Timestamp,
+    reads: Vec<(KeyText, Option<ValueText>)>,
+    writes: usize,
+}
+
+pub(crate) fn run(args: &TxnArgs) -> Result<Answer, Failure> {
+    let script = if args.script.is_empty() { from_lines(&read_script()?) } else { from_arguments(&args.script) };
+    let steps = script.map_err(|error| Failure::usage(error.to_string()))?;
+    for step in &steps {
+        if let Step::Put(key, _) | Step::Delete(key) = step {
+            refuse_reserved(key)?;
+        }
+    }
+    if steps.is_empty() {
+        return Err(Failure::usage("the transaction is empty; write for instance: nokv txn … put a 1 -- delete b"));
+    }
+    args.connect.with_client(Timestamps::Needed, async |client: Client| {
+        let committed = execute(&client, steps).await?;
+        Ok(if args.connect.output.json { committed.json() } else { committed.text() })
+    })
+}
+
+async fn execute(client: &Client, steps: Vec<Step>) -> Result<Committed, Failure> {
+    let mut transaction = client.begin().await?;
+    let start_ts = transaction.start_ts();
+    let mut reads = Vec::new();
+    let mut writes = 0;
+    for step in steps {
+        match step {
+            Step::Put(key, value) => transaction.put(key, value)?,
+            Step::Delete(key) => transaction.delete(key)?,
+            Step::Get(key) => {
+                let value = transaction.get(&key).await?;
+                reads.push((KeyText::from_bytes(key), value.map(|bytes| ValueText::from_bytes(bytes.as_ref()))));
+                continue;
+            }
+        }
+        writes += 1;
+    }
+    let commit_ts = transaction.commit().await?;
+    Ok(Committed { start_ts, commit_ts, reads, writes })
+}
+
+impl Committed {
+    fn json(&self) -> Answer {
+        let reads: Vec<_> = self.reads.iter().map(|(key, value)| json!({ "key": key, "value": value })).collect();
+        let (start_ts, commit_ts) = (self.start_ts.0, self.commit_ts.0);
+        Answer::json(&json!({ "start_ts": start_ts, "commit_ts": commit_ts, "writes": self.writes, "reads": reads }))
+    }
+
+    fn text(&self) -> Answer {
+        let mut text = String::new();
+        let mut missing = Vec::new();
+        for (key, value) in &self.reads {
+            match value {
+                Some(value) => text.push_str(&format!("{key}\t{value}\n")),
+                None => missing.push(format!("{key}: no such key")),
+            }
+        }
+        let (start_ts, commit_ts, writes) = (self.start_ts, self.commit_ts, self.writes);
+        let date = date_of(commit_ts.0);
+        text.push_str(&format!("committed start_ts {start_ts} commit_ts {commit_ts} writes {writes} at {date}\n"));
+        let answer = Answer::ok(text);
+        if missing.is_empty() { answer } else { answer.with_note(missing.join("; ")) }
+    }
+}
+
+fn read_script() -> Result<String, Failure> {
+    let mut bytes = Vec::new();
+    let read = std::io::stdin().lock().take(SCRIPT_BYTES_MAX + 1).read_to_end(&mut bytes);
+    read.map_err(|error| Failure::error(format!("cannot read the script from standard input: {error}")))?;
+    if bytes.len() as u64 > SCRIPT_BYTES_MAX {
+        return Err(Failure::usage(format!("the script is longer than {SCRIPT_BYTES_MAX} bytes")));
+    }
+    saved_text(&bytes).map_err(|not_text| Failure::usage(format!("the script on standard input: {not_text}")))
+}

@@ -30,7 +30,7 @@
 //! | `raw.rs`, `raw_batch.rs`, `raw_cas.rs` | raw keys: one or a range, many at once, compare-and-swap |
 //! | `raw_checksum.rs` | a number for a range of them |
 //! | `raw_space.rs` | where they are kept, by the API's version |
-//! | `raw_endings.rs`, `raw_ended.rs` | those that end by themselves: when, and their removal, a turn at a time |
+//! | `raw_ttl/` | expiry of those that have a time to live |
 //! | `budget.rs` | how much may be under way |
 //! | `error.rs` | why there is no answer |
 //! | `tests/` | a store in memory: `order`, `bounds`, `latches`, `in_memory_locks`, `gc`, `counted`, |
@@ -60,9 +60,8 @@ mod raw;
 mod raw_batch;
 mod raw_cas;
 mod raw_checksum;
-mod raw_ended;
-mod raw_endings;
 mod raw_space;
+mod raw_ttl;
 mod read;
 mod replica;
 mod resolve_lock;
@@ -93,9 +92,9 @@ use self::lock_waits::LockWaits;
 pub use self::raw::{RawPair, RawRange};
 pub use self::raw_batch::RawWrite;
 pub use self::raw_checksum::{RawChecksum, crc64};
-pub use self::raw_ended::{RawEndedResult, RawEndedTurn};
-use self::raw_endings::RawEndings;
 pub use self::raw_space::{RawSpace, RawValue};
+use self::raw_ttl::schedule::RawEndings;
+pub use self::raw_ttl::sweep::{RawEndedResult, RawEndedTurn};
 pub use self::read::RegionScan;
 pub use self::replica::Leaders;
 pub use self::resolve_lock::ResolveRegion;

@@ -8,8 +8,8 @@ use nokv_proto::metapb::Region;
 use nokv_raftstore::{Proposal, RegionError, RegionExt as _, RequestContext};
 use tokio::sync::OwnedRwLockReadGuard;
 
-use super::raw_endings::RawEnding;
 use super::raw_space::{RawSpace, RawValue};
+use super::raw_ttl::schedule::RawEnding;
 use super::{ExecuteError, Executor, RawPair, RawRange};
 
 /// Keys that are read in one turn.

@@ -1,5 +1,5 @@
 //! The part of a store's heartbeat that is about health: whether the node is shutting down or stalled, and which other
-//! stores fail its Raft leaders. `placement/health.rs` reads it.
+//! stores fail its Raft leaders. `placement/leader/health.rs` reads it.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -17,12 +17,12 @@ use slog::Logger;
 use tokio::sync::{mpsc, oneshot};
 
 use super::PlacementError;
-use super::deadlocks::Deadlocks;
-use super::health::StoreHealth;
-use super::leader_loop::{Job, LeaderLoop};
-use super::leader_state::LeaderState;
+use super::leader::deadlocks::Deadlocks;
+use super::leader::health::StoreHealth;
+use super::leader::leader_loop::{Job, LeaderLoop};
+use super::leader::leader_state::LeaderState;
+use super::leader::pushes::Pushes;
 use super::machine::Machine;
-use super::pushes::Pushes;
 use crate::stall_watch::StallWatch;
 
 /// A store whose last word is older has something the matter with it, in milliseconds.

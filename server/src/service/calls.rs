@@ -9,7 +9,7 @@ use prometheus::core::Collector;
 use prometheus::{Histogram, HistogramOpts, IntCounter, Opts, exponential_buckets};
 use tonic::Status;
 
-use super::answer::{Answer, Kind};
+use super::handlers::answer::{Answer, Kind};
 
 /// The counters of one call.
 #[derive(Debug)]

@@ -21,8 +21,8 @@ use tonic::codegen::http::header::USER_AGENT;
 use tonic::codegen::http::{Request, Response};
 use tonic::service::Routes;
 
-use super::go_client::GoClientService;
 use super::node_calls::{check, refused};
+use super::nokv_go::store::GoClientService;
 use super::permissions::Admission;
 use super::tikv::TikvService;
 use super::tinykv::TinyKvService;

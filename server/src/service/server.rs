@@ -31,8 +31,8 @@ use tonic_health::server::HealthReporter;
 
 use super::admin::AdminService;
 use super::calls::Calls;
-use super::go_client::GoClientService;
-use super::go_placement::GoPlacementService;
+use super::nokv_go::placement::GoPlacementService;
+use super::nokv_go::store::GoClientService;
 use super::permissions::Admission;
 use super::router::Router;
 use super::serve_each::serve_each;
@@ -42,8 +42,9 @@ use crate::access::Access;
 use crate::admin::{RegionAdmin, StoreHandshake};
 use crate::audit::Audit;
 use crate::executor::Executor;
+use crate::placement::pages;
 use crate::placement::{
-    EtcdService, KeyspaceService, PdService, Placement, SchedulerService, ViewService, pages, unknown_path,
+    EtcdService, KeyspaceService, PdService, Placement, SchedulerService, ViewService, unknown_path,
 };
 use crate::response_memory::{ClosableStream, LARGE_RESPONSE_BYTES_MAX, RESPONSE_BYTES_MAX, ResponseMemory};
 

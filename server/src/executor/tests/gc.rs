@@ -9,7 +9,8 @@ use nokv_percolator::{
 };
 
 use super::super::RegionScan;
-use super::{ExecutorOptions, Rig, context, prewrite};
+use super::context;
+use super::{ExecutorOptions, Rig, prewrite};
 use crate::gc_worker::{GcMetrics, GcOptions, GcWorker};
 
 /// Turns so small that the versions of one key take several.

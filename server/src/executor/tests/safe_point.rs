@@ -9,7 +9,8 @@ use nokv_engine::MemoryEngine;
 use nokv_percolator::{Get, Key, ReadPoint, Timestamp};
 
 use super::super::{Executor, SafePointKeeper, SafePointRefusal};
-use super::{ExecutorOptions, Rig, context};
+use super::context;
+use super::{ExecutorOptions, Rig};
 
 /// What this machine's clock shows, in milliseconds.
 const CLOCK_MS: u64 = 1_800_000_000_000;

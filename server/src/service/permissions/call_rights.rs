@@ -163,7 +163,7 @@ fn placement(method: &str) -> Option<Needs> {
         | "GetGCState"
         | "GetAllKeyspacesGCStates"
         | "GetExternalTimestamp" => Needs::User,
-        // Without `operate` a hold is limited: see `placement/holds.rs`.
+        // Without `operate` a hold is limited: see `placement/grpc/holds.rs`.
         "UpdateServiceGCSafePoint" => Needs::User,
         "GetOperator" | "LoadGlobalConfig" | "WatchGlobalConfig" => MONITOR,
         "SplitRegions"

@@ -10,7 +10,7 @@ use nokv_proto::kvrpcpb::{self, KeyError, LockInfo};
 use nokv_proto::{errorpb, tinykvpb};
 
 use super::Asker;
-use crate::service::answer::Answer;
+use crate::service::handlers::answer::Answer;
 
 /// How long a request is served again and again before its client has to do that.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(1);

@@ -11,7 +11,7 @@ use nokv_proto::kvrpcpb::{self, KeyError, KeyRange, KvPair, LockInfo, Mutation, 
 use super::foreign_locks::{foreign_locks, hide};
 use super::looked_at::LookedAt;
 use super::requests::Guarded;
-use crate::service::tikv_calls::tikv_calls;
+use crate::service::tikv::calls::tikv_calls;
 
 /// What a call needs of its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,0 +1,127 @@
+//! Users, roles and tokens, for people who change them and nodes that follow. How far each node is, and whether it
+//! requires TLS, the nodes say themselves when they ask: without TLS everywhere, permissions would protect nothing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use nokv_access::{Caller, Rules};
+use nokv_engine::Engine;
+use nokv_placement::state::{Command, Refusal};
+use nokv_proto::accesspb::access_change::Change;
+use nokv_proto::nokvpb::{
+    AccessFollower, ChangeAccessRequest, GetAccessRequest, GetAccessResponse, PlacementChangeResponse, WhoAmIRequest,
+    WhoAmIResponse,
+};
+use nokv_raftstore::StoreId;
+use parking_lot::Mutex;
+use tonic::{Request, Status};
+
+use super::view::header;
+use crate::access::caller_of;
+use crate::placement::{Placement, PlacementError};
+
+/// Three questions, in milliseconds: a node that has asked within this time is there.
+const HEARD_WITHIN_MS: u64 = 10_000;
+
+/// What the nodes said last, and when.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Followers(Arc<Mutex<BTreeMap<StoreId, (AccessFollower, u64)>>>);
+
+impl Followers {
+    fn note(&self, follower: AccessFollower, now_ms: u64) {
+        self.0.lock().insert(StoreId(follower.store_id), (follower, now_ms));
+    }
+
+    fn of(&self, stores: &[StoreId], now_ms: u64) -> Vec<AccessFollower> {
+        let followers = self.0.lock();
+        let known = stores.iter().filter_map(|store| followers.get(store));
+        known.map(|(it, at_ms)| AccessFollower { heard_ms: now_ms.saturating_sub(*at_ms), ..*it }).collect()
+    }
+
+    /// Why permissions would not protect these stores.
+    fn without_tls(&self, stores: impl Iterator<Item = StoreId>, now_ms: u64) -> Option<String> {
+        let followers = self.0.lock();
+        stores.into_iter().find_map(|store| match followers.get(&store) {
+            Some((it, at_ms)) if now_ms.saturating_sub(*at_ms) < HEARD_WITHIN_MS => (!it.requires_tls).then(|| {
+                format!(
+                    "store {store} also serves connections without TLS, whose users nobody knows: start all nodes with \
+                     certificates, and without --tls accept"
+                )
+            }),
+            _ => Some(format!(
+                "store {store} has not asked for permissions lately: try again in a few seconds, and if that does not \
+                 help, see whether it runs, with this version"
+            )),
+        })
+    }
+}
+
+impl<E: Engine> Placement<E> {
+    /// The table, unless it is the one that is known.
+    pub(crate) fn access(
+        &self,
+        request: &GetAccessRequest,
+        followers: &Followers,
+    ) -> Result<GetAccessResponse, Status> {
+        self.check_cluster(Some(&header(request.cluster_id)))?;
+        let now_ms = self.now_ms();
+        let (table, stores) = self.look(|leader| {
+            let stores: Vec<StoreId> = leader.state.stores_up().map(|store| store.id()).collect();
+            (leader.state.access().clone(), stores)
+        })?;
+        if let Some(follower) = request.follower {
+            followers.note(follower, now_ms);
+        }
+        Ok(GetAccessResponse {
+            revision: table.revision,
+            table: (request.known_revision != Some(table.revision)).then(|| table.as_ref().clone()),
+            followers: if request.follower.is_none() { followers.of(&stores, now_ms) } else { Vec::new() },
+        })
+    }
+
+    /// Who asks, as the table knows them now.
+    pub(crate) fn caller_of<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
+        let table = self.look(|leader| leader.state.access().clone())?;
+        // It was checked when it was changed.
+        let rules = Rules::compile(&table).unwrap_or_default();
+        Ok(caller_of(request.metadata().as_ref(), request.extensions(), &rules, self.now_ms()))
+    }
+
+    /// The same for themselves.
+    pub(crate) fn who_asks(&self, request: &Request<WhoAmIRequest>) -> Result<WhoAmIResponse, Status> {
+        self.check_cluster(Some(&header(request.get_ref().cluster_id)))?;
+        let enabled = self.look(|leader| leader.state.access().enabled)?;
+        let user = match self.caller_of(request)? {
+            Caller::User(name) => name,
+            Caller::Node | Caller::Unknown => String::new(),
+        };
+        Ok(WhoAmIResponse { user, enabled })
+    }
+
+    /// Changes it, for this caller.
+    pub(crate) async fn change_access(
+        &self,
+        request: ChangeAccessRequest,
+        caller: Caller,
+        followers: &Followers,
+    ) -> Result<PlacementChangeResponse, Status> {
+        self.check_cluster(Some(&header(request.cluster_id)))?;
+        let change = request.change.unwrap_or_default();
+        if change.change == Some(Change::Enable(true)) {
+            let now_ms = self.now_ms();
+            let refused =
+                self.look(|leader| followers.without_tls(leader.state.stores_up().map(|store| store.id()), now_ms))?;
+            if let Some(refused) = refused {
+                return Ok(PlacementChangeResponse { refused });
+            }
+        }
+        match self.decide(Command::ChangeAccess { change, caller }).await {
+            Ok(_) => Ok(PlacementChangeResponse::default()),
+            Err(PlacementError::Refused(Refusal::AccessChanged)) => {
+                Err(Status::aborted(Refusal::AccessChanged.to_string()))
+            }
+            Err(PlacementError::Refused(why)) => Ok(PlacementChangeResponse { refused: why.to_string() }),
+            Err(error) => Err(error.into()),
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Heartbeats of stores and of regions' leaders, and the streams of timestamps and lookups.
+//! A stream ends with its client, or with a status that says who leads instead.
+
+use std::pin::Pin;
+
+use futures_util::stream::{Stream, unfold};
+use nokv_engine::Engine;
+use nokv_placement::schedule::StoreReport;
+use nokv_placement::state::Refusal;
+use nokv_proto::metapb::NodeState;
+use nokv_proto::pdpb::*;
+use nokv_raftstore::StoreId;
+use tokio::sync::oneshot;
+use tonic::{Status, Streaming};
+
+use super::calls::last_of;
+use super::wire::{header, next_step, refusal, report};
+use crate::placement::leader::leader_loop::Job;
+use crate::placement::leader::pushes::pushed_between;
+use crate::placement::{Placement, PlacementError};
+
+/// Answers of a stream.
+pub(crate) type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+
+impl<E: Engine> Placement<E> {
+    /// Takes in how a store is.
+    ///
+    /// # Errors
+    /// Placement does not lead here, or is not begun.
+    pub async fn store_heartbeat(&self, request: StoreHeartbeatRequest) -> Result<StoreHeartbeatResponse, Status> {
+        let cluster_id = self.check_cluster(request.header.as_ref())?;
+        self.check_not_stalled()?;
+        let stats = request.stats.unwrap_or_default();
+        let id = StoreId(stats.store_id);
+        let report = StoreReport {
+            capacity_bytes: stats.capacity,
+            available_bytes: stats.available,
+            peers: stats.region_count.into(),
+            busy: stats.is_busy,
+            stopping: stats.is_stopping,
+            slow_score: stats.slow_score,
+        };
+        let now_ms = self.now_ms();
+        let known = self.look(|leader| {
+            let record = leader.state.store(id);
+            let known = record.map(|record| record.store.node_state());
+            if known.is_some() {
+                leader.scheduler.on_store(id, report, now_ms);
+                self.inner.health.lock().on_heartbeat(id, stats.network_slow_scores.into_iter().collect());
+            }
+            known
+        })?;
+        let refused = |why| {
+            let header = Some(refusal(cluster_id, &why));
+            Ok(StoreHeartbeatResponse { header, ..StoreHeartbeatResponse::default() })
+        };
+        let Some(state) = known else { return refused(Refusal::StoreNotFound(id)) };
+        if state == NodeState::Removed {
+            return refused(Refusal::StoreTombstone(id));
+        }
+        Ok(StoreHeartbeatResponse {
+            header: Some(header(cluster_id)),
+            state: state.into(),
+            ..StoreHeartbeatResponse::default()
+        })
+    }
+
+    /// Answers one heartbeat of a region's leader; `None` = there is nothing to do.
+    ///
+    /// # Errors
+    /// Placement does not lead here, or is not begun.
+    pub async fn region_beat(
+        &self,
+        request: RegionHeartbeatRequest,
+    ) -> Result<Option<RegionHeartbeatResponse>, Status> {
+        let cluster_id = self.check_cluster(request.header.as_ref())?;
+        let (answer, receiver) = oneshot::channel();
+        let job = Job::Heartbeat(Box::new(report(request)), answer);
+        self.inner.jobs.send(job).await.map_err(|_| PlacementError::Stopping)?;
+        match receiver.await.unwrap_or(Err(PlacementError::Stopping)) {
+            Ok(next) => Ok(next.map(|it| next_step(cluster_id, it))),
+            // An old report needs no error: whoever sent it will report anew.
+            Err(PlacementError::Refused(_)) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    pub(crate) fn region_heartbeats(
+        self,
+        incoming: Streaming<RegionHeartbeatRequest>,
+    ) -> Answers<RegionHeartbeatResponse> {
+        pushed_between(|way| {
+            answers(incoming, move |request: RegionHeartbeatRequest| {
+                let placement = self.clone();
+                if let Some(leader) = &request.leader {
+                    placement.inner.pushes.note(StoreId(leader.store_id), &way);
+                }
+                async move { placement.region_beat(request).await }
+            })
+        })
+    }
+
+    pub(crate) fn query_regions(self, incoming: Streaming<QueryRegionRequest>) -> Answers<QueryRegionResponse> {
+        answers(incoming, move |request| {
+            let placement = self.clone();
+            async move { placement.query_region(&request).map(Some) }
+        })
+    }
+
+    pub(crate) fn tso_stream(self, incoming: Streaming<TsoRequest>) -> Answers<TsoResponse> {
+        answers(incoming, move |request: TsoRequest| {
+            let placement = self.clone();
+            async move { placement.tso(&request).await.map(Some) }
+        })
+    }
+
+    async fn tso(&self, request: &TsoRequest) -> Result<TsoResponse, Status> {
+        let cluster_id = self.check_cluster(request.header.as_ref())?;
+        if !matches!(request.dc_location.as_str(), "" | "global") {
+            return Err(Status::invalid_argument("there is one clock: leave the location empty, or say global"));
+        }
+        let first = self.timestamps(request.count).await?;
+        let timestamp = Some(last_of(first, request.count));
+        Ok(TsoResponse { header: Some(header(cluster_id)), count: request.count, timestamp })
+    }
+}
+
+/// Answers each request in turn; after an error the stream ends.
+fn answers<Q, A, F>(incoming: Streaming<Q>, answer: impl Fn(Q) -> F + Send + 'static) -> Answers<A>
+where
+    Q: Send + 'static,
+    A: Send + 'static,
+    F: Future<Output = Result<Option<A>, Status>> + Send + 'static,
+{
+    Box::pin(unfold(Some((incoming, answer)), |state| async move {
+        let (mut incoming, answer) = state?;
+        loop {
+            match incoming.message().await {
+                Ok(Some(request)) => match answer(request).await {
+                    Ok(Some(answered)) => return Some((Ok(answered), Some((incoming, answer)))),
+                    Ok(None) => {}
+                    Err(status) => return Some((Err(status), None)),
+                },
+                // The client has ended, or its connection.
+                Ok(None) | Err(_) => return None,
+            }
+        }
+    }))
+}

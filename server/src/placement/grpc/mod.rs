@@ -1,0 +1,27 @@
+//! Placement's gRPC services. A call reads the leader's state or submits a command to its loop; other nodes answer
+//! that they are not the leader.
+//!
+//! | file | what |
+//! | --- | --- |
+//! | `services.rs`, `wire.rs` | `pdpb.PD` and `schedulerpb.Scheduler`; their headers and errors |
+//! | `calls.rs`, `lookups.rs`, `found_regions.rs` | calls about the cluster; about regions; the size of an answer |
+//! | `heartbeats.rs`, `watch.rs` | heartbeats and other streams; streams of changes |
+//! | `gc_states.rs`, `keyspace_safe_points.rs`, `holds.rs` | safe points, and who holds them |
+//! | `keyspaces.rs`, `global_config.rs`, `etcd.rs` | keyspaces; what PD's clients store and ask of etcd |
+//! | `view.rs`, `access.rs` | `nokvpb.Placement`; users, roles and tokens |
+
+pub(super) mod access;
+pub(super) mod calls;
+pub(super) mod etcd;
+pub(super) mod found_regions;
+pub(super) mod gc_states;
+pub(super) mod global_config;
+pub(super) mod heartbeats;
+pub(super) mod holds;
+pub(super) mod keyspace_safe_points;
+pub(super) mod keyspaces;
+pub(super) mod lookups;
+pub(super) mod services;
+pub(super) mod view;
+pub(super) mod watch;
+pub(super) mod wire;

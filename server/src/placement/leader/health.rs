@@ -1,0 +1,211 @@
+//! Health of each store within seconds, for operators and for the choice of placement's members. It combines the
+//! store's heartbeats, what the Raft leaders of other stores report about it, and `probes.rs`. Scheduling has slower
+//! limits of its own, because moving data is expensive.
+
+use std::collections::BTreeMap;
+
+use nokv_placement::schedule::Scheduler;
+use nokv_raftstore::StoreId;
+
+/// `StoreStats::slow_score` of a healthy store. Earlier versions send 0.
+pub(crate) const SCORE_HEALTHY: u64 = 1;
+/// `StoreStats::slow_score` of a stalled store.
+pub(crate) const SCORE_STALLED: u64 = 100;
+/// Value in `StoreStats::network_slow_scores` for a store with a follower that stays behind.
+pub(crate) const SCORE_LAGGING: u64 = 50;
+/// Value in `StoreStats::network_slow_scores` for a store with a follower that does not answer.
+pub(crate) const SCORE_UNRESPONSIVE: u64 = 100;
+
+/// Age of the last heartbeat from which a store is disconnected, in milliseconds: three were missed.
+const DISCONNECTED_MS: u64 = 3_500;
+/// The same for earlier versions, which send one every three seconds.
+const EARLIER_DISCONNECTED_MS: u64 = 6_500;
+/// Time for which probes must fail before a store is unreachable, in milliseconds.
+const UNREACHABLE_MS: u64 = 3_000;
+
+/// What is wrong with a store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Trouble {
+    /// It has sent no heartbeat to this leader, which was elected so many milliseconds ago.
+    NotHeardOf(u64),
+    /// Its last heartbeat is so many milliseconds old.
+    Disconnected(u64),
+    /// Its node is shutting down.
+    Stopping,
+    /// Its raft loops do not run.
+    Stalled,
+    /// It sends heartbeats, but does not answer these stores.
+    Unreachable(Vec<StoreId>),
+    /// Its replicas stay behind the leaders on these stores.
+    Lagging(Vec<StoreId>),
+}
+
+impl Trouble {
+    /// The state of such a store in `nokv cluster status`.
+    pub(crate) fn state(&self) -> &'static str {
+        match self {
+            Trouble::NotHeardOf(_) => "not heard of yet",
+            Trouble::Disconnected(_) => "silent",
+            Trouble::Stopping => "stopping",
+            Trouble::Stalled => "stalled",
+            Trouble::Unreachable(_) => "unreachable",
+            Trouble::Lagging(_) => "lagging",
+        }
+    }
+
+    /// The problem in words. `state` is the store's state as it is shown.
+    pub(crate) fn describe(&self, store: StoreId, state: &str) -> String {
+        match self {
+            Trouble::NotHeardOf(ms) => {
+                format!("store {store} has not reported since placement's leader began, {} s ago", ms / 1_000)
+            }
+            Trouble::Disconnected(ms) => format!("store {store} is {state}: not heard of for {} s", ms / 1_000),
+            Trouble::Stopping => format!("store {store} is stopping: its node began a graceful shutdown"),
+            Trouble::Stalled => format!("store {store} is stalled: it cannot write its Raft log; check its disk"),
+            Trouble::Unreachable(from) => format!(
+                "store {store} is unreachable: it sends heartbeats, but does not answer {}; check the network and its \
+                 advertised address",
+                listed(from.iter().copied())
+            ),
+            Trouble::Lagging(behind) => format!(
+                "store {store} is lagging: it has replicas that stay behind their leaders on {}",
+                listed(behind.iter().copied())
+            ),
+        }
+    }
+}
+
+/// "store 1", or "stores 1, 2".
+pub(crate) fn listed(stores: impl IntoIterator<Item = StoreId>) -> String {
+    let ids: Vec<String> = stores.into_iter().map(|store| store.to_string()).collect();
+    format!("{} {}", if ids.len() == 1 { "store" } else { "stores" }, ids.join(", "))
+}
+
+/// What placement's leader knows of the stores beside their own heartbeats.
+#[derive(Debug, Default)]
+pub(crate) struct StoreHealth {
+    /// By reporting store: the scores of other stores in its last heartbeat. Stores that report none are left out.
+    scores: BTreeMap<StoreId, BTreeMap<u64, u64>>,
+    /// Stores that do not answer probes: who sends these, and since when they fail, in milliseconds.
+    failing: BTreeMap<StoreId, (StoreId, u64)>,
+}
+
+impl StoreHealth {
+    /// Records the scores in a store's heartbeat.
+    pub(crate) fn on_heartbeat(&mut self, store: StoreId, scores: BTreeMap<u64, u64>) {
+        if scores.is_empty() {
+            self.scores.remove(&store);
+        } else {
+            self.scores.insert(store, scores);
+        }
+    }
+
+    /// Records that `store` has answered a probe.
+    pub(crate) fn on_probe_answered(&mut self, store: StoreId) {
+        self.failing.remove(&store);
+    }
+
+    /// Records the stores that have not answered the probes which `prober` sent at `sent_ms`, and forgets all others.
+    pub(crate) fn on_probes_failed(&mut self, prober: StoreId, stores: &[StoreId], sent_ms: u64) {
+        let since = |store: &StoreId| (*store, self.failing.get(store).copied().unwrap_or((prober, sent_ms)));
+        self.failing = stores.iter().map(since).collect();
+    }
+
+    /// The worst trouble of a store, if it has any.
+    pub(crate) fn trouble(&self, scheduler: &Scheduler, store: StoreId, now_ms: u64) -> Option<Trouble> {
+        if let Some(own) = own_trouble(scheduler, store, now_ms) {
+            return Some(own);
+        }
+        // The report of a store that is in trouble itself is out of date.
+        let reporting = |score: u64| -> Vec<StoreId> {
+            let reporters = self.scores.iter().filter(|(_, scores)| scores.get(&store.0) == Some(&score));
+            reporters.map(|(by, _)| *by).filter(|by| own_trouble(scheduler, *by, now_ms).is_none()).collect()
+        };
+        let mut unanswered = reporting(SCORE_UNRESPONSIVE);
+        if let Some((prober, since_ms)) = self.failing.get(&store)
+            && now_ms.saturating_sub(*since_ms) >= UNREACHABLE_MS
+            && !unanswered.contains(prober)
+        {
+            unanswered.push(*prober);
+        }
+        if !unanswered.is_empty() {
+            return Some(Trouble::Unreachable(unanswered));
+        }
+        let behind = reporting(SCORE_LAGGING);
+        (!behind.is_empty()).then_some(Trouble::Lagging(behind))
+    }
+}
+
+/// Trouble that a store's own heartbeats show.
+fn own_trouble(scheduler: &Scheduler, store: StoreId, now_ms: u64) -> Option<Trouble> {
+    let Some((report, age_ms)) = scheduler.last_word(store, now_ms) else {
+        return Some(Trouble::NotHeardOf(scheduler.heartbeat_age_ms(store, now_ms)));
+    };
+    if age_ms >= if report.slow_score == 0 { EARLIER_DISCONNECTED_MS } else { DISCONNECTED_MS } {
+        Some(Trouble::Disconnected(age_ms))
+    } else if report.stopping {
+        Some(Trouble::Stopping)
+    } else {
+        (report.slow_score >= SCORE_STALLED).then_some(Trouble::Stalled)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nokv_placement::schedule::StoreReport;
+
+    use super::*;
+
+    const ONE: StoreId = StoreId(1);
+    const TWO: StoreId = StoreId(2);
+
+    fn healthy() -> StoreReport {
+        StoreReport { slow_score: SCORE_HEALTHY, ..StoreReport::default() }
+    }
+
+    /// Both stores have sent a heartbeat at `at_ms`.
+    fn scheduler(second: StoreReport, at_ms: u64) -> Scheduler {
+        let mut scheduler = Scheduler::new(0, 1);
+        scheduler.on_store(ONE, healthy(), at_ms);
+        scheduler.on_store(TWO, second, at_ms);
+        scheduler
+    }
+
+    #[test]
+    fn heartbeats_show_a_store_that_is_killed_stopping_or_stalled() {
+        let trouble = |report, now_ms| StoreHealth::default().trouble(&scheduler(report, 0), TWO, now_ms);
+        assert_eq!(trouble(healthy(), 2_500), None);
+        assert_eq!(trouble(healthy(), 4_000), Some(Trouble::Disconnected(4_000)));
+        assert_eq!(trouble(StoreReport { stopping: true, ..healthy() }, 0), Some(Trouble::Stopping));
+        assert_eq!(trouble(StoreReport { slow_score: SCORE_STALLED, ..healthy() }, 0), Some(Trouble::Stalled));
+        assert_eq!(trouble(StoreReport::default(), 4_000), None, "an earlier version reports less often");
+        assert_eq!(trouble(StoreReport::default(), 7_000), Some(Trouble::Disconnected(7_000)));
+        let unheard = StoreHealth::default().trouble(&Scheduler::new(0, 1), TWO, 9_500).unwrap();
+        let said = unheard.describe(TWO, unheard.state());
+        assert_eq!(said, "store 2 has not reported since placement's leader began, 9 s ago");
+    }
+
+    #[test]
+    fn reports_of_other_stores_count_while_these_are_healthy() {
+        let (mut health, mut scheduler) = (StoreHealth::default(), scheduler(healthy(), 0));
+        health.on_heartbeat(ONE, [(2, SCORE_LAGGING)].into());
+        assert_eq!(health.trouble(&scheduler, TWO, 0), Some(Trouble::Lagging(vec![ONE])));
+        health.on_heartbeat(ONE, BTreeMap::new());
+        assert_eq!(health.trouble(&scheduler, TWO, 0), None);
+        health.on_heartbeat(ONE, [(2, SCORE_UNRESPONSIVE)].into());
+        assert_eq!(health.trouble(&scheduler, TWO, 0), Some(Trouble::Unreachable(vec![ONE])));
+        scheduler.on_store(TWO, healthy(), 10_000);
+        assert_eq!(health.trouble(&scheduler, TWO, 10_000), None, "store 1 has been killed");
+    }
+
+    #[test]
+    fn one_failed_probe_is_no_alarm() {
+        let (mut health, scheduler) = (StoreHealth::default(), scheduler(healthy(), 3_000));
+        health.on_probes_failed(ONE, &[TWO], 1_000);
+        assert_eq!(health.trouble(&scheduler, TWO, 3_000), None);
+        health.on_probes_failed(ONE, &[TWO], 3_000);
+        assert_eq!(health.trouble(&scheduler, TWO, 4_000), Some(Trouble::Unreachable(vec![ONE])));
+        health.on_probe_answered(TWO);
+        assert_eq!(health.trouble(&scheduler, TWO, 4_000), None);
+    }
+}

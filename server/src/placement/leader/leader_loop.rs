@@ -1,0 +1,337 @@
+//! The one task that decides. What has arrived while the last batch was replicated is the next batch: all of it is
+//! decided in order on the state in memory, proposed as one batch, and answered when that is applied.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use nokv_engine::{Engine, WriteBatch};
+use nokv_placement::regions::Report;
+use nokv_placement::schedule::NextStep;
+use nokv_placement::state::{Command, IDS_MAX, LoadError, Reply, Settings, State};
+use nokv_raftstore::{Proposal, RegionExt as _, Role, StoreError};
+use slog::{info, warn};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::leader_state::LeaderState;
+use crate::placement::host::StatedSetting;
+use crate::placement::host::context;
+use crate::placement::{PLACEMENT_REGION, Placement, PlacementError};
+
+/// How often it is looked whether this node leads, and whether a bound or ids run out.
+const LOOK: Duration = Duration::from_millis(100);
+/// How often the cluster is looked at as a whole, in milliseconds.
+const TICK_MS: u64 = 2_000;
+/// Requests decided in one batch.
+const JOBS_MAX: usize = 1_024;
+/// Fewer ids for new peers than this are added to.
+const PEER_IDS_MIN: u64 = 256;
+/// How many are added.
+const PEER_IDS_MORE: u32 = 1_024;
+
+type Answer<R> = oneshot::Sender<Result<R, PlacementError>>;
+
+/// What is to be decided.
+#[derive(Debug)]
+pub(crate) enum Job {
+    /// A command; answered when it is applied.
+    Decide(Box<Command>, Answer<Reply>),
+    /// A region's leader is heard of; answered at once with what it is to do.
+    Heartbeat(Box<Report>, Answer<Option<NextStep>>),
+}
+
+/// A reply that is sent when the batch is applied.
+struct PendingReply {
+    answer: Answer<Reply>,
+    reply: Result<Reply, PlacementError>,
+}
+
+/// What becomes true of the leader's memory when the batch is applied, and what regions' leaders are sent then.
+#[derive(Default)]
+struct Durable {
+    peer_ids: Option<(u64, u32)>,
+    next_steps: Vec<NextStep>,
+}
+
+/// The task that decides while this node leads placement.
+pub(crate) struct LeaderLoop<E: Engine> {
+    placement: Placement<E>,
+    on_failure: Arc<dyn Fn(StoreError) + Send + Sync>,
+}
+
+impl<E: Engine> LeaderLoop<E> {
+    pub(crate) fn new(placement: Placement<E>, on_failure: Arc<dyn Fn(StoreError) + Send + Sync>) -> Self {
+        Self { placement, on_failure }
+    }
+
+    /// Runs until the last handle is gone, which is when the node ends.
+    pub(crate) async fn run(self, mut jobs: mpsc::Receiver<Job>) {
+        let mut look = interval(LOOK);
+        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let mut batch = Vec::new();
+            // What has arrived goes first: each batch does the background tasks as well.
+            tokio::select! {
+                biased;
+                job = jobs.recv() => match job {
+                    Some(job) => batch.push(job),
+                    None => return,
+                },
+                _ = look.tick() => {}
+            }
+            while batch.len() < JOBS_MAX {
+                let Ok(job) = jobs.try_recv() else { break };
+                batch.push(job);
+            }
+            self.decide_all(batch).await;
+        }
+    }
+
+    async fn decide_all(&self, jobs: Vec<Job>) {
+        if let Err(error) = self.lead().await {
+            *self.placement.inner.leader_state.lock() = None;
+            jobs.into_iter().for_each(|job| job.refuse(&error));
+            return;
+        }
+        let mut batch = WriteBatch::new();
+        let mut pending = Vec::new();
+        let Ok((term, durable)) = self.placement.look(|leader| {
+            let now_ms = self.placement.now_ms();
+            let present_ms = leader.allocator.present_ms(self.placement.reading());
+            jobs.into_iter().for_each(|job| decide(leader, job, (now_ms, present_ms), &mut batch, &mut pending));
+            (leader.term, self.background_tasks(leader, now_ms, &mut batch))
+        }) else {
+            return;
+        };
+        let applied = self.propose(term, batch).await;
+        if applied.is_ok() {
+            // If the term has ended meanwhile, whoever leads now has read it.
+            let _ = self.placement.look(|leader| note_durable(leader, term, &durable));
+            self.placement.push(durable.next_steps);
+        } else {
+            *self.placement.inner.leader_state.lock() = None;
+        }
+        for pending in pending {
+            // Whoever asked may have gone away.
+            let _ = pending.answer.send(applied.clone().and(pending.reply));
+        }
+    }
+
+    /// Makes sure that this node leads, and that what it knows is of this term.
+    async fn lead(&self) -> Result<(), PlacementError> {
+        let placement = &self.placement;
+        let status = placement.inner.raftstore.region(PLACEMENT_REGION).ok_or(PlacementError::NotLeader)?;
+        if status.state.role != Role::Leader {
+            return Err(PlacementError::NotLeader);
+        }
+        if placement.look(|leader| leader.term == status.state.term).unwrap_or(false) {
+            return Ok(());
+        }
+        let view = placement.inner.raftstore.view(&context()).await?;
+        let term = view.term;
+        let loaded = if placement.inner.machine.has_slow_disk {
+            let loading = tokio::task::spawn_blocking(move || State::load(&view.view)).await;
+            loading.map_err(|_| PlacementError::Stopping)?
+        } else {
+            State::load(&view.view)
+        };
+        let state = loaded.map_err(|error| self.fail(error))?;
+        info!(placement.inner.log, "this node leads placement"; "term" => term, "regions" => state.regions().len());
+        if state.cluster_id() != 0 {
+            self.warn_of_ignored_flags(state.settings());
+        }
+        *placement.inner.leader_state.lock() = Some(LeaderState::begin(term, state, placement));
+        Ok(())
+    }
+
+    /// Who gives a flag to a cluster that has begun without it would wait for its effect.
+    fn warn_of_ignored_flags(&self, cluster: &Settings) {
+        let inner = &self.placement.inner;
+        let differs = |(flag, value): &StatedSetting| {
+            let (stated, stays) = (value(&inner.options.settings), value(cluster));
+            (stated != stays).then(|| format!("{flag} {stated} (it stays {stays})"))
+        };
+        let ignored: Vec<String> = inner.options.stated.iter().filter_map(differs).collect();
+        if !ignored.is_empty() {
+            warn!(inner.log, "flags that describe a new cluster are ignored: this one has begun";
+                  "flags" => ignored.join(", "),
+                  "change" => "--replicas by PD's call PutClusterConfig; the others cannot be changed");
+        }
+    }
+
+    /// The state cannot be read: this node must not go on as if nothing were wrong.
+    fn fail(&self, error: LoadError) -> PlacementError {
+        let what = match error {
+            LoadError::Engine(error) => StoreError::Engine(error),
+            LoadError::Unreadable { .. } => {
+                StoreError::Unreadable { region: PLACEMENT_REGION, what: "one of placement's records" }
+            }
+        };
+        (self.on_failure)(what);
+        PlacementError::Stopping
+    }
+
+    async fn propose(&self, term: u64, batch: WriteBatch) -> Result<(), PlacementError> {
+        if batch.is_empty() {
+            return Ok(());
+        }
+        let epoch = self.placement.region_epoch();
+        let proposal = Proposal { region_id: PLACEMENT_REGION, term, epoch, batch, held: Box::new(()) };
+        let applied = self.placement.inner.raftstore.propose(proposal).await;
+        if let Err(error) = &applied {
+            warn!(self.placement.inner.log, "what placement decided was not applied"; "why" => %error);
+        }
+        applied.map_err(PlacementError::from)
+    }
+
+    /// What has to be decided without anybody asking.
+    fn background_tasks(&self, leader: &mut LeaderState, now_ms: u64, batch: &mut WriteBatch) -> Durable {
+        let mut durable = Durable::default();
+        self.bootstrap(leader, now_ms, batch);
+        if leader.state.cluster_id() == 0 {
+            return durable;
+        }
+        let mut decide = |leader: &mut LeaderState, command| leader.state.decide(command, now_ms, batch);
+        if let Some(bound_ms) = leader.allocator.bound_soon_needed() {
+            // It is refused by nobody, and never falls.
+            let _ = decide(leader, Command::RaiseTimestampBound { bound_ms });
+        }
+        if leader.peer_ids.left(leader.state.next_id()) < PEER_IDS_MIN
+            && let Ok(Reply::Ids { first, count }) = decide(leader, Command::AllocateIds { count: PEER_IDS_MORE })
+        {
+            durable.peer_ids = Some((first, count));
+        }
+        let LeaderState { scheduler, state, peer_ids, .. } = &mut *leader;
+        durable.next_steps = scheduler.resume(state, now_ms, &mut || peer_ids.take(state.next_id()));
+        if leader.next_tick_ms <= now_ms && leader.state.is_bootstrapped() {
+            leader.next_tick_ms = now_ms + TICK_MS;
+            let LeaderState { scheduler, state, peer_ids, .. } = leader;
+            let next_id = state.next_id();
+            let tick = scheduler.tick(state, now_ms, &mut || peer_ids.take(next_id));
+            durable.next_steps.extend(tick.next_steps);
+            for command in tick.commands {
+                if let Err(refusal) = leader.state.decide(command, now_ms, batch) {
+                    warn!(self.placement.inner.log, "what scheduling wants is refused"; "why" => %refusal);
+                }
+            }
+        }
+        durable
+    }
+
+    /// A cluster begins with whoever leads placement first.
+    fn bootstrap(&self, leader: &mut LeaderState, now_ms: u64, batch: &mut WriteBatch) {
+        let inner = &self.placement.inner;
+        if leader.state.cluster_id() != 0 {
+            return;
+        }
+        let cluster_id = match inner.options.cluster_id {
+            0 => (inner.machine.draw)() >> 1 | 1,
+            known => known,
+        };
+        let (store, region) = (inner.store.clone(), Some(inner.options.first_region.clone()));
+        let settings = Command::PutSettings(inner.options.settings.clone());
+        // From the first moment on, no other directory can come as this store.
+        let shown = Command::PutStore { store: store.clone(), directory: inner.options.directory };
+        let begin = [Command::Initialize { cluster_id }, Command::Bootstrap { store, region }, shown, settings];
+        // Leaders report their regions one after the other, and the first of them may be given a new peer at once.
+        let taken = u32::try_from(inner.options.highest_id).unwrap_or(IDS_MAX).min(IDS_MAX);
+        let ids = (taken > 0).then_some(Command::AllocateIds { count: taken });
+        for command in begin.into_iter().chain(ids) {
+            if let Err(refusal) = leader.state.decide(command, now_ms, batch) {
+                warn!(inner.log, "the cluster cannot begin as it was described"; "why" => %refusal);
+            }
+        }
+        info!(inner.log, "a new cluster begins"; "cluster" => cluster_id);
+    }
+}
+
+impl Job {
+    fn refuse(self, error: &PlacementError) {
+        // Whoever asked may have gone away.
+        match self {
+            Job::Decide(_, answer) => drop(answer.send(Err(error.clone()))),
+            Job::Heartbeat(_, answer) => drop(answer.send(Err(error.clone()))),
+        }
+    }
+}
+
+/// What is kept with an end is decided by the clock of timestamps, `present_ms`, which the next leader continues; what
+/// only this leader knows, by its own.
+fn decide(
+    leader: &mut LeaderState,
+    job: Job,
+    (now_ms, present_ms): (u64, u64),
+    batch: &mut WriteBatch,
+    pending: &mut Vec<PendingReply>,
+) {
+    match job {
+        Job::Decide(command, answer) => {
+            let at_ms = if matches!(*command, Command::Report(_)) { now_ms } else { present_ms };
+            let reply = leader.state.decide(*command, at_ms, batch).map_err(PlacementError::from);
+            pending.push(PendingReply { answer, reply });
+        }
+        Job::Heartbeat(report, answer) => {
+            let id = report.region.region_id();
+            let taken = leader.state.decide(Command::Report(report), now_ms, batch);
+            let next = taken.map_err(PlacementError::from).map(|_| {
+                let LeaderState { scheduler, state, peer_ids, .. } = leader;
+                let next_id = state.next_id();
+                scheduler.on_region(state, id, now_ms, &mut || peer_ids.take(next_id))
+            });
+            // Whoever reported may have gone away.
+            let _ = answer.send(next);
+        }
+    }
+}
+
+/// The batch is applied: what it made durable may be used.
+fn note_durable(leader: &mut LeaderState, term: u64, durable: &Durable) {
+    if leader.term != term {
+        return;
+    }
+    leader.allocator.bound_is_durable(leader.state.timestamp_bound_ms());
+    if let Some((first, count)) = durable.peer_ids {
+        leader.peer_ids.fill(first, count);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nokv_placement::clock::{Allocator, ClockReading};
+    use nokv_placement::schedule::Scheduler;
+
+    use super::*;
+    use crate::placement::leader::peer_ids::PeerIdPool;
+
+    const NOW_MS: u64 = 1_800_000_000_000;
+
+    fn leader(state: State, bound_ms: u64, clock: ClockReading) -> LeaderState {
+        let allocator = Allocator::starting_at(bound_ms, clock);
+        let scheduler = Scheduler::new(clock.wall_ms, 1);
+        LeaderState { term: 1, state, scheduler, allocator, peer_ids: PeerIdPool::default(), next_tick_ms: 0 }
+    }
+
+    fn asked(leader: &mut LeaderState, clock: ClockReading, command: Command) -> Reply {
+        let (answer, _) = oneshot::channel();
+        let (mut batch, mut pending) = (WriteBatch::new(), Vec::new());
+        let present_ms = leader.allocator.present_ms(clock);
+        decide(leader, Job::Decide(Box::new(command), answer), (clock.wall_ms, present_ms), &mut batch, &mut pending);
+        pending.remove(0).reply.unwrap()
+    }
+
+    #[test]
+    fn a_hold_ends_in_its_time_though_the_leaders_clocks_differ() {
+        // The first leader's clock is an hour ahead.
+        let ahead = ClockReading { wall_ms: NOW_MS + 3_600_000, steady_ms: 0 };
+        let mut first = leader(State::default(), 0, ahead);
+        asked(&mut first, ahead, Command::Initialize { cluster_id: 7 });
+        let hold = Command::HoldSafePoint { holder: "backup".to_owned(), safe_point: 100, ttl_s: 30 };
+        asked(&mut first, ahead, hold);
+        // Of the next one it is right; its timestamps go on from the bound that the first left.
+        let clock = |steady_ms| ClockReading { wall_ms: NOW_MS + steady_ms, steady_ms };
+        let mut next = leader(first.state, ahead.wall_ms + 3_000, clock(0));
+        let mut risen = |steady_ms| asked(&mut next, clock(steady_ms), Command::AdvanceSafePoint { target: 200 });
+        assert_eq!(risen(10_000), Reply::SafePoint(100));
+        assert_eq!(risen(60_000), Reply::SafePoint(200));
+    }
+}

@@ -1,0 +1,49 @@
+//! What a node knows of the cluster while it leads placement, all of it read or begun under one term.
+//! It is thrown away when the term ends, or when something that it decided could not be applied.
+
+use nokv_engine::Engine;
+use nokv_engine::failpoint::{self, BEGIN_AT_NEW_LEADERS_CLOCK};
+use nokv_placement::clock::Allocator;
+use nokv_placement::schedule::Scheduler;
+use nokv_placement::state::State;
+use nokv_proto::metapb::Store;
+use nokv_raftstore::StoreId;
+
+use super::peer_ids::PeerIdPool;
+use crate::placement::Placement;
+
+/// See the file's head.
+#[derive(Debug)]
+pub(crate) struct LeaderState {
+    pub(crate) term: u64,
+    pub(crate) state: State,
+    pub(crate) scheduler: Scheduler,
+    pub(crate) allocator: Allocator,
+    pub(crate) peer_ids: PeerIdPool,
+    /// When the cluster is looked at next, in milliseconds.
+    pub(crate) next_tick_ms: u64,
+}
+
+/// A store without a heartbeat for so long, in milliseconds, is replaced by a new one that comes from its address.
+const REPLACED_AFTER_MS: u64 = 10_000;
+
+impl LeaderState {
+    /// The stores that a new one replaces: those that were at its address, if all of them are disconnected.
+    pub(crate) fn replaced_by(&self, store: &Store, now_ms: u64) -> Vec<StoreId> {
+        if self.state.store(StoreId(store.id)).is_some() {
+            return Vec::new();
+        }
+        let there: Vec<StoreId> = self.state.stores_at(&store.address).collect();
+        let are_disconnected = there.iter().all(|it| self.scheduler.heartbeat_age_ms(*it, now_ms) >= REPLACED_AFTER_MS);
+        if are_disconnected { there } else { Vec::new() }
+    }
+
+    pub(crate) fn begin<E: Engine>(term: u64, state: State, placement: &Placement<E>) -> Self {
+        let now_ms = placement.now_ms();
+        let bound_ms = if failpoint::is_on(BEGIN_AT_NEW_LEADERS_CLOCK) { 0 } else { state.timestamp_bound_ms() };
+        let bound_ms = bound_ms.max(placement.inner.options.timestamps_from_ms);
+        let allocator = Allocator::starting_at(bound_ms, placement.reading());
+        let scheduler = Scheduler::new(now_ms, (placement.inner.machine.draw)());
+        Self { term, state, scheduler, allocator, peer_ids: PeerIdPool::default(), next_tick_ms: now_ms }
+    }
+}

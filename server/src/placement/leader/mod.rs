@@ -1,0 +1,24 @@
+//! What placement's leader does. All of its state is read or created under one term, and is discarded when the term
+//! ends.
+//!
+//! | file | what |
+//! | --- | --- |
+//! | `leader_loop.rs`, `leader_state.rs` | the one task that decides and proposes; its state |
+//! | `timestamps.rs`, `peer_ids.rs` | allocates timestamps and ids |
+//! | `garbage.rs` | advances the safe point |
+//! | `members.rs` | the membership of placement's own Raft group |
+//! | `health.rs`, `probes.rs` | the health of each store; whether it is reachable |
+//! | `deadlocks.rs` | deadlock detection across stores |
+//! | `asked.rs`, `pushes.rs` | requested splits and scatters; operator steps sent between heartbeats |
+
+pub(super) mod asked;
+pub(super) mod deadlocks;
+pub(super) mod garbage;
+pub(super) mod health;
+pub(super) mod leader_loop;
+pub(super) mod leader_state;
+pub(super) mod members;
+pub(super) mod peer_ids;
+pub(super) mod probes;
+pub(super) mod pushes;
+pub(super) mod timestamps;

@@ -1,0 +1,74 @@
+//! The streams on which regions' leaders are answered, by store: what is decided between two heartbeats leaves at once.
+//! One that is full or gone gets nothing: the next heartbeat brings the same.
+
+use std::collections::BTreeMap;
+use std::task::Poll;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::poll_fn;
+use nokv_engine::Engine;
+use nokv_placement::schedule::NextStep;
+use nokv_proto::pdpb::RegionHeartbeatResponse;
+use nokv_raftstore::StoreId;
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+
+use crate::placement::Placement;
+use crate::placement::grpc::heartbeats::Answers;
+use crate::placement::grpc::wire::next_step;
+
+/// What may wait for one stream.
+const WAITING_MAX: usize = 1_024;
+
+/// See the file's head.
+#[derive(Debug, Default)]
+pub(crate) struct Pushes(Mutex<BTreeMap<StoreId, mpsc::WeakSender<RegionHeartbeatResponse>>>);
+
+/// The way to one stream, which ends with it.
+#[derive(Clone, Debug)]
+pub(crate) struct Way(mpsc::Sender<RegionHeartbeatResponse>);
+
+impl Pushes {
+    /// The leaders on `store` are answered on this stream from now on.
+    pub(crate) fn note(&self, store: StoreId, way: &Way) {
+        let mut ways = self.0.lock();
+        if !ways.get(&store).and_then(mpsc::WeakSender::upgrade).is_some_and(|known| known.same_channel(&way.0)) {
+            ways.retain(|_, known| known.strong_count() > 0);
+            ways.insert(store, way.0.downgrade());
+        }
+    }
+
+    /// Sends a response that no heartbeat has asked for.
+    pub(crate) fn push(&self, store: StoreId, response: RegionHeartbeatResponse) {
+        let way = self.0.lock().get(&store).and_then(mpsc::WeakSender::upgrade);
+        if let Some(way) = way {
+            // The next heartbeat brings it, too.
+            let _ = way.try_send(response);
+        }
+    }
+}
+
+impl<E: Engine> Placement<E> {
+    /// Has regions' leaders begin with what was decided without a heartbeat of theirs.
+    pub(crate) fn push(&self, next_steps: Vec<NextStep>) {
+        for it in next_steps {
+            let store = StoreId(it.leader.store_id);
+            self.inner.pushes.push(store, next_step(self.cluster_id(), it));
+        }
+    }
+}
+
+/// Makes a stream of responses to heartbeats, and has what is pushed leave on it in between. It ends as the first does.
+pub(crate) fn pushed_between(
+    responses: impl FnOnce(Way) -> Answers<RegionHeartbeatResponse>,
+) -> Answers<RegionHeartbeatResponse> {
+    let (way, mut pushed) = mpsc::channel(WAITING_MAX);
+    let mut responses = responses(Way(way));
+    Box::pin(poll_fn(move |cx| match responses.poll_next_unpin(cx) {
+        Poll::Pending => match pushed.poll_recv(cx) {
+            Poll::Ready(Some(response)) => Poll::Ready(Some(Ok(response))),
+            Poll::Ready(None) | Poll::Pending => Poll::Pending,
+        },
+        ready => ready,
+    }))
+}

@@ -1,0 +1,143 @@
+//! The calls that read transactional keys: KvGet, KvBatchGet, KvScan, KvScanLock.
+//! None of them latches anything or leaves a log entry.
+//! Each turns its request into a command, and the reply into the response; the rules are percolator's.
+
+use nokv_engine::Engine;
+use nokv_percolator::{BatchGet, Get, Key, Pair, Timestamp};
+use nokv_proto::kvrpcpb::{
+    BatchGetRequest, BatchGetResponse, GetRequest, GetResponse, KvPair, ScanLockRequest, ScanLockResponse, ScanRequest,
+    ScanResponse,
+};
+use nokv_raftstore::RequestContext;
+use tonic::Status;
+
+use super::answer::answer;
+use super::context::{encoded_bound, read_point, request_context};
+use super::key_error;
+use super::region_error::KeySpace;
+use crate::executor::{Executor, RegionLocks, RegionScan};
+
+pub(crate) async fn get<E: Engine>(executor: &Executor<E>, request: GetRequest) -> Result<GetResponse, Status> {
+    let with_commit_ts = request.need_commit_ts;
+    let (context, command) = get_command(request)?;
+    let result = executor.get(&context, &command).await;
+    answer(result, KeySpace::Transactional, |reply| match reply {
+        Ok(Some(found)) => {
+            let commit_ts = if with_commit_ts { found.commit_ts.0 } else { 0 };
+            GetResponse { value: found.value, commit_ts, ..Default::default() }
+        }
+        Ok(None) => GetResponse { not_found: true, ..Default::default() },
+        Err(error) => GetResponse { error: key_error::of_reply::<()>(Err(error)), ..Default::default() },
+    })
+}
+
+/// Takes the request whole, as all do that are called often: what an async function has borrowed from, it keeps.
+fn get_command(request: GetRequest) -> Result<(RequestContext, Get), Status> {
+    let context = request_context(request.context.as_ref())?;
+    let read = read_point(request.context.as_ref(), request.version, request.need_commit_ts)?;
+    Ok((context, Get { key: Key::encode(&request.key), read }))
+}
+
+pub(crate) async fn batch_get<E: Engine>(
+    executor: &Executor<E>,
+    request: BatchGetRequest,
+) -> Result<BatchGetResponse, Status> {
+    let context = request_context(request.context.as_ref())?;
+    let read = read_point(request.context.as_ref(), request.version, request.need_commit_ts)?;
+    let command = BatchGet { keys: request.keys.iter().map(|key| Key::encode(key)).collect(), read };
+    let result = executor.batch_get(&context, &command).await;
+    let with_commit_ts = request.need_commit_ts;
+    answer(result, KeySpace::Transactional, |reply| {
+        let pairs = match reply {
+            Ok(pairs) => pairs,
+            Err(error) => {
+                let (error, pairs) = key_error::of_whole(key_error::to_wire(error));
+                return BatchGetResponse { error, pairs, ..Default::default() };
+            }
+        };
+        let pair = |pair: Pair| {
+            let commit_ts = pair.result.as_ref().map_or(0, |found| found.commit_ts.0);
+            KvPair { commit_ts: if with_commit_ts { commit_ts } else { 0 }, ..pair_to_wire(pair) }
+        };
+        BatchGetResponse { pairs: pairs.into_iter().map(pair).collect(), ..Default::default() }
+    })
+}
+
+pub(crate) async fn scan<E: Engine>(executor: &Executor<E>, request: ScanRequest) -> Result<ScanResponse, Status> {
+    let context = request_context(request.context.as_ref())?;
+    if request.sample_step != 0 {
+        return Err(Status::invalid_argument("sample_step is not served; leave it out"));
+    }
+    let (lower, upper) = if request.reverse {
+        check_reverse_start(executor, &context, &request.start_key)?;
+        (encoded_bound(&request.end_key), encoded_bound(&request.start_key))
+    } else {
+        (Key::encode(&request.start_key).into_encoded(), encoded_bound(&request.end_key))
+    };
+    let scan = RegionScan {
+        lower,
+        upper,
+        read: read_point(request.context.as_ref(), request.version, false)?,
+        limit: usize::try_from(request.limit).unwrap_or(usize::MAX),
+        key_only: request.key_only,
+        reverse: request.reverse,
+    };
+    let result = executor.scan(&context, &scan).await;
+    answer(result, KeySpace::Transactional, |reply| match reply {
+        Ok(pairs) => ScanResponse { pairs: pairs.into_iter().map(pair_to_wire).collect(), ..Default::default() },
+        Err(error) => {
+            let (error, pairs) = key_error::of_whole(key_error::to_wire(error));
+            ScanResponse { error, pairs, ..Default::default() }
+        }
+    })
+}
+
+pub(crate) async fn scan_lock<E: Engine>(
+    executor: &Executor<E>,
+    request: ScanLockRequest,
+) -> Result<ScanLockResponse, Status> {
+    let context = request_context(request.context.as_ref())?;
+    let limit = usize::try_from(request.limit).unwrap_or(usize::MAX);
+    let locks = RegionLocks {
+        lower: encoded_bound(&request.start_key),
+        upper: encoded_bound(&request.end_key),
+        max_ts: Timestamp(request.max_version),
+        // In TiKV's call no limit is none at all.
+        limit: if limit == 0 { usize::MAX } else { limit },
+    };
+    let result = executor.scan_locks(&context, &locks).await;
+    answer(result, KeySpace::Transactional, |locks| ScanLockResponse {
+        locks: locks.into_iter().map(key_error::lock_to_wire).collect(),
+        ..Default::default()
+    })
+}
+
+/// Downwards from no key at all is downwards from the last one there is. client-go asks the first region for that,
+/// whose keys would be a wrong answer, and an empty one no better.
+pub(crate) fn check_reverse_start<E: Engine>(
+    executor: &Executor<E>,
+    context: &RequestContext,
+    start_key: &[u8],
+) -> Result<(), Status> {
+    let Some(status) = executor.raftstore().region(context.region_id).filter(|_| start_key.is_empty()) else {
+        return Ok(());
+    };
+    // Who knows the region as it was before first learns how it is now.
+    let is_known =
+        context.epoch.is_none_or(|epoch| epoch.version == status.state.region.region_epoch.unwrap_or_default().version);
+    if status.state.region.end_key.is_empty() || !is_known {
+        return Ok(());
+    }
+    Err(Status::invalid_argument(format!(
+        "a reverse scan without start_key begins at the last key of all, and region {} is not the last; name a \
+         start_key",
+        context.region_id
+    )))
+}
+
+fn pair_to_wire(pair: Pair) -> KvPair {
+    match pair.result {
+        Ok(found) => KvPair { key: pair.key, value: found.value, ..Default::default() },
+        Err(error) => KvPair { key: pair.key, error: key_error::of_reply::<()>(Err(error)), ..Default::default() },
+    }
+}

@@ -1,0 +1,358 @@
+//! The calls that write transactional keys: prewrite, commit, rollback, status, resolving, and older clients' clean-up.
+//! They are kvproto's; `tinykv_compat` turns TinyKV's own messages into these.
+//! Each turns its request into a command, and the reply into the response; the rules are percolator's.
+
+use std::collections::BTreeSet;
+
+use nokv_engine::Engine;
+use nokv_percolator::{
+    Assertion, AssertionLevel, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Cleanup, Commit, CommitBy, Key,
+    KeyError, KeyGuard, LockConstraints, Mutation, MutationOp, Prewrite, SecondaryLocks, StatusAction, Timestamp,
+    TxnHeartBeat, TxnStatus,
+};
+use nokv_proto::kvrpcpb::prewrite_request::PessimisticAction;
+use nokv_proto::kvrpcpb::{
+    self, Action, BatchRollbackRequest, BatchRollbackResponse, CheckSecondaryLocksRequest, CheckSecondaryLocksResponse,
+    CheckTxnStatusRequest, CheckTxnStatusResponse, CleanupRequest, CleanupResponse, CommitRequest, CommitResponse, Op,
+    PrewriteRequest, PrewriteResponse, ResolveLockRequest, ResolveLockResponse, TxnHeartBeatRequest,
+    TxnHeartBeatResponse,
+};
+use nokv_raftstore::RequestContext;
+use tonic::Status;
+
+use super::answer::answer;
+use super::context::{check_write_key, request_context, write_keys};
+use super::key_error;
+use super::region_error::KeySpace;
+use super::txn_lock::NO_SHARED_LOCKS;
+use crate::executor::{Executor, ResolveRegion};
+use crate::service::permissions::{busy_with_foreign_lock, may_write};
+
+pub(crate) async fn prewrite<E: Engine>(
+    executor: &Executor<E>,
+    request: PrewriteRequest,
+) -> Result<PrewriteResponse, Status> {
+    let max_commit_ts = Timestamp(request.max_commit_ts);
+    let one_phase = request.try_one_pc;
+    let constraints = lock_constraints(&request)?;
+    let (context, command) = prewrite_command(request)?;
+    let result = executor.prewrite_constrained(&context, command, &constraints, max_commit_ts).await;
+    answer(result, KeySpace::Transactional, |mut reply| {
+        // Clients report the first error. After a write conflict, a failed assertion says nothing about the data.
+        reply.errors.sort_by_key(|error| matches!(error, KeyError::AssertionFailed { .. }));
+        // Where neither is set, who asked for an asynchronous commit, or for one phase, has to commit in two. That the
+        // transaction is committed already is said in the field that was asked for: client-go ends its process if the
+        // other one is set.
+        let (min_commit_ts, one_pc_commit_ts) = if one_phase {
+            (reply.min_commit_ts, reply.commit_ts)
+        } else {
+            (reply.min_commit_ts.max(reply.commit_ts), Timestamp::ZERO)
+        };
+        PrewriteResponse {
+            errors: reply.errors.into_iter().map(key_error::to_wire).collect(),
+            min_commit_ts: min_commit_ts.0,
+            one_pc_commit_ts: one_pc_commit_ts.0,
+            ..Default::default()
+        }
+    })
+}
+
+fn prewrite_command(request: PrewriteRequest) -> Result<(RequestContext, Prewrite), Status> {
+    let context = request_context(request.context.as_ref())?;
+    check_served(&request)?;
+    if !request.mutations.is_empty() {
+        check_write_key(&request.primary_lock, "primary_lock")?;
+    }
+    let assertion_level = match request.assertion_level() {
+        kvrpcpb::AssertionLevel::Off => AssertionLevel::Off,
+        kvrpcpb::AssertionLevel::Fast => AssertionLevel::Fast,
+        kvrpcpb::AssertionLevel::Strict => AssertionLevel::Strict,
+    };
+    let commit_by = if request.try_one_pc {
+        CommitBy::OnePhase
+    } else if request.use_async_commit {
+        CommitBy::Async { secondaries: request.secondaries }
+    } else {
+        CommitBy::TwoPhases
+    };
+    let command = Prewrite {
+        mutations: mutations(request.mutations, request.for_update_ts != 0, &request.pessimistic_actions)?,
+        primary: request.primary_lock,
+        start_ts: Timestamp(request.start_version),
+        ttl_ms: request.lock_ttl,
+        txn_size: request.txn_size,
+        min_commit_ts: Timestamp(request.min_commit_ts),
+        for_update_ts: Timestamp(request.for_update_ts),
+        commit_by,
+        assertion_level,
+    };
+    Ok((context, command))
+}
+
+fn lock_constraints(request: &PrewriteRequest) -> Result<LockConstraints, Status> {
+    let by_key = request.for_update_ts_constraints.iter().map(|constraint| {
+        let Some(mutation) = request.mutations.get(constraint.index as usize) else {
+            let (index, count) = (constraint.index, request.mutations.len());
+            let text = format!("a lock constraint has index {index}, but the request has {count} mutations");
+            return Err(Status::invalid_argument(text));
+        };
+        Ok((Key::encode(&mutation.key), Timestamp(constraint.expected_for_update_ts)))
+    });
+    by_key.collect()
+}
+
+/// Refuses what would be a misunderstanding to leave out.
+fn check_served(request: &PrewriteRequest) -> Result<(), Status> {
+    let unserved = if request.skip_constraint_check {
+        "skip_constraint_check is not served; leave it out"
+    } else if !request.txn_file_chunks.is_empty() {
+        "txn_file_chunks are not served; send mutations"
+    } else {
+        return Ok(());
+    };
+    Err(Status::invalid_argument(unserved))
+}
+
+/// The mutations with what guards their keys. Of a part of a transaction, client-rust sends the actions of the whole.
+fn mutations(
+    mutations: Vec<kvrpcpb::Mutation>,
+    is_pessimistic: bool,
+    actions: &[i32],
+) -> Result<Vec<Mutation>, Status> {
+    let guard = |at: usize| match actions.get(at).map(|action| PessimisticAction::try_from(*action)) {
+        Some(Ok(PessimisticAction::DoPessimisticCheck)) => Ok(KeyGuard::PessimisticLock),
+        Some(Ok(PessimisticAction::DoConstraintCheck)) => Ok(KeyGuard::Prewrite),
+        Some(Err(_)) => Err(Status::invalid_argument(format!("pessimistic_actions[{at}] is none that is known"))),
+        None | Some(Ok(PessimisticAction::SkipPessimisticCheck)) if is_pessimistic => Ok(KeyGuard::OtherKey),
+        None | Some(Ok(PessimisticAction::SkipPessimisticCheck)) => Ok(KeyGuard::Prewrite),
+    };
+    mutations.into_iter().enumerate().map(|(at, each)| mutation(at, each, guard(at)?)).collect()
+}
+
+fn mutation(at: usize, mutation: kvrpcpb::Mutation, guard: KeyGuard) -> Result<Mutation, Status> {
+    check_write_key(&mutation.key, &format!("mutations[{at}].key"))?;
+    let assertion = match mutation.assertion() {
+        kvrpcpb::Assertion::None => Assertion::None,
+        kvrpcpb::Assertion::Exist => Assertion::Exist,
+        kvrpcpb::Assertion::NotExist => Assertion::NotExist,
+    };
+    let op = match Op::try_from(mutation.op) {
+        Ok(Op::Put) => MutationOp::Put(mutation.value),
+        Ok(Op::Del) => MutationOp::Delete,
+        Ok(Op::Lock) => MutationOp::Lock,
+        Ok(Op::Insert) => MutationOp::Insert(mutation.value),
+        Ok(Op::CheckNotExists) => MutationOp::CheckNotExists,
+        Ok(Op::SharedLock) => return Err(Status::invalid_argument(NO_SHARED_LOCKS)),
+        _ => {
+            let known = "Put 0, Del 1, Lock 2, Insert 4, CheckNotExists 6";
+            let text = format!("mutations[{at}].op is {}; served are {known}", mutation.op);
+            return Err(Status::invalid_argument(text));
+        }
+    };
+    Ok(Mutation { key: Key::encode(&mutation.key), op, assertion, guard })
+}
+
+pub(crate) async fn commit<E: Engine>(
+    executor: &Executor<E>,
+    request: CommitRequest,
+) -> Result<CommitResponse, Status> {
+    commit_with(executor, request, key_error::of_commit).await
+}
+
+/// As [`commit`], its error in the words of `to_wire`.
+pub(crate) async fn commit_with<E: Engine>(
+    executor: &Executor<E>,
+    request: CommitRequest,
+    to_wire: fn(KeyError) -> kvrpcpb::KeyError,
+) -> Result<CommitResponse, Status> {
+    let (context, command) = commit_command(request)?;
+    let result = executor.write(&context, &command).await;
+    answer(result, KeySpace::Transactional, |reply| CommitResponse {
+        error: reply.err().map(|error| Box::new(to_wire(error))),
+        ..Default::default()
+    })
+}
+
+fn commit_command(request: CommitRequest) -> Result<(RequestContext, Commit), Status> {
+    let context = request_context(request.context.as_ref())?;
+    let command = Commit {
+        keys: write_keys(&request.keys, "keys")?,
+        start_ts: Timestamp(request.start_version),
+        commit_ts: Timestamp(request.commit_version),
+    };
+    Ok((context, command))
+}
+
+pub(crate) async fn batch_rollback<E: Engine>(
+    executor: &Executor<E>,
+    request: BatchRollbackRequest,
+) -> Result<BatchRollbackResponse, Status> {
+    let context = request_context(request.context.as_ref())?;
+    let keys = write_keys(&request.keys, "keys")?;
+    let command = BatchRollback { keys, start_ts: Timestamp(request.start_version) };
+    let result = executor.write(&context, &command).await;
+    answer(result, KeySpace::Transactional, |reply| BatchRollbackResponse {
+        error: key_error::of_reply(reply),
+        ..Default::default()
+    })
+}
+
+pub(crate) async fn check_txn_status<E: Engine>(
+    executor: &Executor<E>,
+    request: CheckTxnStatusRequest,
+) -> Result<CheckTxnStatusResponse, Status> {
+    let context = request_context(request.context.as_ref())?;
+    check_write_key(&request.primary_key, "primary_key")?;
+    let command = CheckTxnStatus {
+        primary: Key::encode(&request.primary_key),
+        lock_ts: Timestamp(request.lock_ts),
+        caller_start_ts: Timestamp(request.caller_start_ts),
+        current_ts: Timestamp(request.current_ts),
+        rollback_if_not_exist: request.rollback_if_not_exist,
+        verify_is_primary: request.verify_is_primary,
+        force_sync_commit: request.force_sync_commit,
+        resolving_pessimistic_lock: request.resolving_pessimistic_lock,
+    };
+    let result = executor.check_txn_status(&context, &command).await;
+    answer(result, KeySpace::Transactional, |reply| {
+        let reply = match reply {
+            Ok(reply) => reply,
+            Err(error) => {
+                let error = key_error::of_reply::<()>(Err(error));
+                return CheckTxnStatusResponse { error, ..Default::default() };
+            }
+        };
+        let mut answer = CheckTxnStatusResponse { action: action(reply.action).into(), ..Default::default() };
+        match reply.status {
+            TxnStatus::Alive(lock) => {
+                answer.lock_ttl = lock.ttl_ms;
+                answer.lock_info = Some(key_error::lock_to_wire(lock));
+            }
+            TxnStatus::Committed(commit_ts) => answer.commit_version = commit_ts.0,
+            TxnStatus::RolledBack => {}
+        }
+        answer
+    })
+}
+
+fn action(action: StatusAction) -> Action {
+    match action {
+        StatusAction::None => Action::NoAction,
+        StatusAction::TtlExpireRollback => Action::TtlExpireRollback,
+        StatusAction::LockNotExistRollback => Action::LockNotExistRollback,
+        StatusAction::MinCommitTsPushed => Action::MinCommitTsPushed,
+        StatusAction::TtlExpirePessimisticRollback => Action::TtlExpirePessimisticRollback,
+        StatusAction::LockNotExistDoNothing => Action::LockNotExistDoNothing,
+    }
+}
+
+pub(crate) async fn check_secondary_locks<E: Engine>(
+    executor: &Executor<E>,
+    request: CheckSecondaryLocksRequest,
+) -> Result<CheckSecondaryLocksResponse, Status> {
+    let context = request_context(request.context.as_ref())?;
+    let command =
+        CheckSecondaryLocks { keys: write_keys(&request.keys, "keys")?, start_ts: Timestamp(request.start_version) };
+    let result = executor.write(&context, &command).await;
+    answer(result, KeySpace::Transactional, |reply| secondary_locks_response(reply, &command.keys))
+}
+
+/// To a client, fewer locks than keys mean that the transaction is decided: committed if there is a timestamp, else
+/// rolled back. The executor's refusal for a lock that the caller may not change has only that lock, so it must never
+/// reach a client without an error.
+fn secondary_locks_response(reply: SecondaryLocks, keys: &[Key]) -> CheckSecondaryLocksResponse {
+    match reply {
+        SecondaryLocks::AllLocked(locks) => {
+            let is_refusal = locks.len() < keys.iter().collect::<BTreeSet<_>>().len();
+            let response = if is_refusal { busy_with_foreign_lock() } else { CheckSecondaryLocksResponse::default() };
+            CheckSecondaryLocksResponse { locks: locks.into_iter().map(key_error::lock_to_wire).collect(), ..response }
+        }
+        SecondaryLocks::Committed(at) => CheckSecondaryLocksResponse { commit_ts: at.0, ..Default::default() },
+        SecondaryLocks::RolledBack => CheckSecondaryLocksResponse::default(),
+    }
+}
+
+pub(crate) async fn cleanup<E: Engine>(
+    executor: &Executor<E>,
+    request: CleanupRequest,
+) -> Result<CleanupResponse, Status> {
+    let context = request_context(request.context.as_ref())?;
+    check_write_key(&request.key, "key")?;
+    let command = Cleanup {
+        key: Key::encode(&request.key),
+        start_ts: Timestamp(request.start_version),
+        current_ts: Timestamp(request.current_ts),
+    };
+    let result = executor.write(&context, &command).await;
+    answer(result, KeySpace::Transactional, |reply| match reply {
+        // That it has committed is what was asked, not an error.
+        Err(KeyError::Committed { commit_ts, .. }) => {
+            CleanupResponse { commit_version: commit_ts.0, ..Default::default() }
+        }
+        reply => CleanupResponse { error: key_error::of_reply(reply), ..Default::default() },
+    })
+}
+
+pub(crate) async fn txn_heart_beat<E: Engine>(
+    executor: &Executor<E>,
+    request: TxnHeartBeatRequest,
+) -> Result<TxnHeartBeatResponse, Status> {
+    let context = request_context(request.context.as_ref())?;
+    check_write_key(&request.primary_lock, "primary_lock")?;
+    let command = TxnHeartBeat {
+        primary: Key::encode(&request.primary_lock),
+        start_ts: Timestamp(request.start_version),
+        advise_ttl_ms: request.advise_lock_ttl,
+        min_commit_ts: Timestamp(request.min_commit_ts),
+    };
+    let result = executor.write(&context, &command).await;
+    answer(result, KeySpace::Transactional, |reply| match reply {
+        Ok(lock_ttl) => TxnHeartBeatResponse { lock_ttl, ..Default::default() },
+        Err(error) => TxnHeartBeatResponse { error: key_error::of_reply::<()>(Err(error)), ..Default::default() },
+    })
+}
+
+/// TinyKV knows the form for a whole region only; kvproto's two others come with the message.
+pub(crate) async fn resolve_lock<E: Engine>(
+    executor: &Executor<E>,
+    request: ResolveLockRequest,
+) -> Result<ResolveLockResponse, Status> {
+    let context = request_context(request.context.as_ref())?;
+    let keys = write_keys(&request.keys, "keys")?;
+    let one =
+        ResolveRegion { start_ts: Timestamp(request.start_version), commit_ts: Timestamp(request.commit_version) };
+    let result = if !keys.is_empty() {
+        executor.resolve_keys(&context, one, keys).await
+    } else if request.txn_infos.is_empty() {
+        executor.resolve_region(&context, one, may_write).await
+    } else {
+        let mut result = Ok(Ok(()));
+        for info in request.txn_infos {
+            let each = ResolveRegion { start_ts: Timestamp(info.txn), commit_ts: Timestamp(info.status) };
+            result = executor.resolve_region(&context, each, may_write).await;
+            if !matches!(result, Ok(Ok(()))) {
+                break;
+            }
+        }
+        result
+    };
+    answer(result, KeySpace::Transactional, |reply| ResolveLockResponse {
+        error: key_error::of_reply(reply),
+        ..Default::default()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fewer_locks_than_keys_are_an_error_and_not_a_rollback() {
+        let is_error = |keys: &[&str]| {
+            let keys: Vec<_> = keys.iter().map(|key| Key::encode(key.as_bytes())).collect();
+            secondary_locks_response(SecondaryLocks::AllLocked(Vec::new()), &keys).region_error.is_some()
+        };
+        assert_eq!((is_error(&[]), is_error(&["a", "b"])), (false, true));
+        assert_eq!(secondary_locks_response(SecondaryLocks::RolledBack, &[Key::encode(b"a")]).region_error, None);
+    }
+}

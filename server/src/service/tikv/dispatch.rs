@@ -1,0 +1,161 @@
+//! One request of a batch, whichever call it is: handed to what serves the call alone, and answered in the batch's
+//! words. A request that is refused is answered under its own id; its neighbours do not notice.
+
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use nokv_engine::Engine;
+use nokv_proto::errorpb;
+use nokv_proto::tikvpb::batch_commands_request::request::Cmd;
+use nokv_proto::tikvpb::batch_commands_response::Response;
+use nokv_proto::tikvpb::batch_commands_response::response::Cmd as Reply;
+use nokv_proto::tikvpb::{BatchCommandsEmptyRequest, BatchCommandsEmptyResponse};
+use tonic::{Code, Status};
+
+use super::calls::tikv_calls;
+use super::refusal::Refusable;
+use crate::executor::Executor;
+use crate::service::calls::Calls;
+use crate::service::cluster_check::ClusterCheck;
+use crate::service::handlers::answer::Answer;
+use crate::service::handlers::delete_range;
+use crate::service::handlers::gc;
+use crate::service::handlers::raw;
+use crate::service::handlers::raw_range;
+use crate::service::handlers::txn_lock;
+use crate::service::handlers::txn_read;
+use crate::service::handlers::txn_write;
+use crate::service::permissions::guarded;
+
+/// The longest that an empty request may ask its answer to be held back.
+const EMPTY_DELAY_MAX: Duration = Duration::from_secs(60);
+/// Backoff that a client is asked for if this node cannot serve for the moment.
+const BACKOFF_MS: u64 = 100;
+
+/// What serves requests, alone or in a batch.
+#[derive(Debug)]
+pub(crate) struct Dispatch<E: Engine> {
+    pub(crate) executor: Executor<E>,
+    pub(crate) calls: Arc<Calls>,
+    pub(crate) cluster: ClusterCheck,
+}
+
+/// What a request of a batch is answered.
+#[derive(Debug)]
+pub(crate) struct Answered {
+    /// In kvproto's words.
+    pub(crate) response: Response,
+    /// Why it was not executed, if so.
+    pub(crate) refusal: Option<Status>,
+}
+
+macro_rules! dispatch {
+    (
+        served { $($name:ident $method:ident($request:ident) -> $response:ident: $serve:path;)* }
+        batched { $($unserved:ident),* }
+        refused { $($rest:tt)* }
+    ) => {
+        impl<E: Engine> Dispatch<E> {
+            /// Does what one request of a batch asks for. Dropping the future gives the answer up, as for a call alone.
+            pub(crate) fn run(self: Arc<Self>, request: Option<Cmd>) -> BoxFuture<'static, Answered> {
+                match request {
+                    $(Some(Cmd::$name(request)) => Box::pin(async move {
+                        if let Err(error) = self.cluster.check(request.context.as_ref()) {
+                            return answered(Ok(Answer::refused(error)), Reply::$name);
+                        }
+                        let served = guarded(request, |request| $serve(&self.executor, request));
+                        answered(self.calls.$method.measure(served).await, Reply::$name)
+                    }),)*
+                    Some(Cmd::Empty(request)) => Box::pin(empty(request)),
+                    $(Some(Cmd::$unserved(_)) => {
+                        Box::pin(ready(unserved(stringify!($unserved), Reply::$unserved)))
+                    })*
+                    None => Box::pin(ready(nothing())),
+                }
+            }
+        }
+    };
+}
+
+tikv_calls!(dispatch);
+
+/// Wraps what the call by itself would have answered.
+fn answered<A: Answer + Refusable>(result: Result<A, Status>, wrap: impl FnOnce(A) -> Reply) -> Answered {
+    match result {
+        Ok(answer) => Answered { response: Response { cmd: Some(wrap(answer)) }, refusal: None },
+        Err(status) => {
+            let text = status.message().to_owned();
+            // Nothing is wrong with the request if it is this node that cannot: another one will.
+            let answer = if status.code() == Code::Unavailable { A::refused(busy(text)) } else { A::because(text) };
+            Answered { response: Response { cmd: Some(wrap(answer)) }, refusal: Some(status) }
+        }
+    }
+}
+
+fn busy(reason: String) -> Box<errorpb::Error> {
+    let message = reason.clone();
+    let server_is_busy = Some(errorpb::ServerIsBusy { reason, backoff_ms: BACKOFF_MS, ..Default::default() });
+    Box::new(errorpb::Error { message, server_is_busy, ..Default::default() })
+}
+
+/// The refusal of a call, by its name in a batch or by its method.
+pub(crate) fn not_served(name: &str) -> String {
+    let advice = match name {
+        "Flush" | "BufferBatchGet" | "kv_flush" | "kv_buffer_batch_get" => {
+            ": pipelined transactions are not supported; use an ordinary transaction"
+        }
+        _ => "",
+    };
+    format!("{name} is not served{advice}")
+}
+
+fn unserved<A: Refusable>(name: &str, wrap: impl FnOnce(A) -> Reply) -> Answered {
+    let text = not_served(name);
+    let refusal = Some(Status::unimplemented(text.clone()));
+    Answered { response: Response { cmd: Some(wrap(A::because(text))) }, refusal }
+}
+
+/// A request without a command, or with one that is unknown here, which decodes to the same.
+fn nothing() -> Answered {
+    let refusal = Some(Status::unimplemented("a request of the batch has no command, or one that is unknown here"));
+    Answered { response: Response { cmd: None }, refusal }
+}
+
+/// Answers itself, after the time that it asks for.
+async fn empty(request: BatchCommandsEmptyRequest) -> Answered {
+    if request.delay_time > 0 {
+        tokio::time::sleep(Duration::from_millis(request.delay_time).min(EMPTY_DELAY_MAX)).await;
+    }
+    let answer = BatchCommandsEmptyResponse { test_id: request.test_id };
+    Answered { response: Response { cmd: Some(Reply::Empty(answer)) }, refusal: None }
+}
+
+impl Answered {
+    /// Instead of an answer that is larger than an answer may be.
+    pub(crate) fn too_large(response: &Response, bytes: usize, bytes_max: usize) -> Answered {
+        let text = format!("the answer has {bytes} bytes, {bytes_max} at most are sent; ask for less at once");
+        let cmd = response.cmd.as_ref().map(|cmd| because_in_place_of(cmd, &text));
+        Answered { response: Response { cmd }, refusal: Some(Status::resource_exhausted(text)) }
+    }
+}
+
+macro_rules! because_in_place_of {
+    (
+        served { $($name:ident $method:ident($request:ident) -> $response:ident: $serve:path;)* }
+        batched { $($unserved:ident),* }
+        refused { $($rest:tt)* }
+    ) => {
+        /// The refusal in the kind of answer that `reply` is.
+        fn because_in_place_of(reply: &Reply, text: &str) -> Reply {
+            match reply {
+                $(Reply::$name(_) => Reply::$name(Refusable::because(text.to_owned())),)*
+                $(Reply::$unserved(_) => Reply::$unserved(Refusable::because(text.to_owned())),)*
+                Reply::Empty(answer) => Reply::Empty(*answer),
+            }
+        }
+    };
+}
+
+tikv_calls!(because_in_place_of);

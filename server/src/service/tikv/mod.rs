@@ -1,0 +1,347 @@
+//! The service `tikvpb.Tikv`: TiKV's calls as far as the cores have them, alone or many on one stream. What each call
+//! does is shared with `tinykvpb.TinyKv`; see `tikv_calls` for which there are.
+//!
+//! | file | what |
+//! | --- | --- |
+//! | `calls.rs` | the table of calls: the handler of each, and those that are refused |
+//! | `stream.rs`, `dispatch.rs`, `refusal.rs` | a `BatchCommands` stream; one of its requests; how one is refused |
+//! | `near_store.rs` | the same requests from clients in this process |
+
+pub(super) mod calls;
+pub(super) mod dispatch;
+pub(super) mod near_store;
+pub(super) mod refusal;
+pub(super) mod stream;
+#[cfg(test)]
+mod stream_tests;
+
+use std::fmt;
+use std::future::{Future, poll_fn};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use futures_channel::mpsc;
+use futures_util::FutureExt as _;
+use futures_util::stream::{Stream, StreamExt as _};
+use nokv_engine::Engine;
+use nokv_proto::coprocessor;
+use nokv_proto::kvrpcpb::*;
+use nokv_proto::raft_serverpb::{Done, RaftMessage, SnapshotChunk};
+use nokv_proto::tikvpb::batch_commands_request::request::Cmd;
+use nokv_proto::tikvpb::tikv_server::Tikv;
+use nokv_proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse, BatchRaftMessage};
+use nokv_transport::Doorkeeper;
+use nokv_transport::grpc::heard;
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
+use tonic::{Code, Request, Response, Status, Streaming};
+
+use self::calls::tikv_calls;
+use self::dispatch::{Answered, Dispatch, not_served};
+use self::refusal::Refusable;
+use self::stream::{StreamBounds, StreamWork};
+use super::calls::Calls;
+use super::cluster_check::ClusterCheck;
+use super::handlers::answer::Answer;
+use super::handlers::delete_range;
+use super::handlers::gc;
+use super::handlers::key_error;
+use super::handlers::raw;
+use super::handlers::raw_range;
+use super::handlers::read_index;
+use super::handlers::split_region;
+use super::handlers::txn_lock;
+use super::handlers::txn_read;
+use super::handlers::txn_write;
+use super::permissions::guarded;
+use crate::admin::RegionAdmin;
+use crate::executor::Executor;
+use crate::resolved_ts_worker::check_leader;
+use crate::response_memory::{LARGE_RESPONSE_BYTES_MAX, Within, count_body, current, current_asker};
+
+/// The bounds of every stream.
+const BOUNDS: StreamBounds = StreamBounds {
+    frame_requests_max: 16_384,
+    under_way_max: 1_024,
+    unsent_bytes_max: 4 << 20,
+    frame_bytes_max: 1 << 20,
+    // A frame has a few bytes more than its only answer.
+    answer_bytes_max: LARGE_RESPONSE_BYTES_MAX - 1_024,
+    turn_requests_max: 128,
+};
+
+/// Answers TiKV's clients.
+pub struct TikvService<E: Engine> {
+    dispatch: Arc<Dispatch<E>>,
+    admin: RegionAdmin<E>,
+    /// Judges other nodes that ask for their own sake.
+    doorkeeper: Option<Arc<dyn Doorkeeper>>,
+    /// True once this node is about to stop.
+    stopping: watch::Receiver<bool>,
+}
+
+impl<E: Engine> TikvService<E> {
+    /// The service on an executor and the regions of `admin`. Streams end when `stopping` turns true, once what they
+    /// have read is answered.
+    pub fn new(
+        executor: Executor<E>,
+        admin: RegionAdmin<E>,
+        calls: Arc<Calls>,
+        stopping: watch::Receiver<bool>,
+    ) -> Self {
+        let dispatch = Arc::new(Dispatch { executor, calls, cluster: ClusterCheck::default() });
+        Self { dispatch, admin, doorkeeper: None, stopping }
+    }
+
+    /// Has `doorkeeper` refuse nodes of other clusters that ask for something, and take this one for another.
+    #[must_use]
+    pub fn guarded_by(self, doorkeeper: Arc<dyn Doorkeeper>) -> Self {
+        let (executor, calls) = (self.dispatch.executor.clone(), self.dispatch.calls.clone());
+        let dispatch = Arc::new(Dispatch { executor, calls, cluster: ClusterCheck::new(doorkeeper.clone()) });
+        Self { dispatch, doorkeeper: Some(doorkeeper), ..self }
+    }
+
+    fn check_sender<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        let (Some(doorkeeper), Some(hello)) = (&self.doorkeeper, heard(request)?) else { return Ok(()) };
+        doorkeeper.admit(&hello).map_err(Status::failed_precondition)
+    }
+
+    /// Serves one stream on a task of its own: what its requests hold must not depend on whether the client takes its
+    /// answers.
+    fn serve(&self, incoming: Streaming<BatchCommandsRequest>) -> Answers {
+        let dispatch = self.dispatch.clone();
+        let start = move |id, request| dispatch.clone().run(request).map(move |answered| (id, answered));
+        // One frame may wait while another is under way to the client.
+        let (sender, frames) = mpsc::channel(1);
+        let work = StreamWork::new(incoming, start, BOUNDS);
+        count_body();
+        let driving = Box::pin(drive(work, sender, self.stopping.clone()));
+        let task = tokio::spawn(Within::new(current(), driving).asked_by(current_asker())).abort_handle();
+        Answers { frames, task }
+    }
+}
+
+impl<E: Engine> fmt::Debug for TikvService<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TikvService").field("dispatch", &self.dispatch).finish_non_exhaustive()
+    }
+}
+
+type Frame = Result<BatchCommandsResponse, Status>;
+
+/// Does a stream's work until there is no more, or nobody to take it.
+async fn drive<I, S, F>(mut work: StreamWork<I, S, F>, mut frames: mpsc::Sender<Frame>, mut stop: watch::Receiver<bool>)
+where
+    I: Stream<Item = Result<BatchCommandsRequest, Status>> + Unpin,
+    S: FnMut(u64, Option<Cmd>) -> F,
+    F: Future<Output = (u64, Answered)> + Unpin,
+{
+    // An error means that the node is gone, which is a reason to stop as well.
+    let ended = current().and_then(|connection| Some(connection.peer()?.ended()));
+    let mut stopped = pin!(async move {
+        let ended = async { ended?.await };
+        tokio::select! {
+            _ = stop.wait_for(|stop| *stop) => {}
+            Some(_) = ended => {}
+        }
+    });
+    let mut stopping = false;
+    poll_fn(|cx| {
+        if !stopping && stopped.as_mut().poll(cx).is_ready() {
+            stopping = true;
+            work.stop_reading();
+        }
+        work.advance(cx);
+        while work.has_frame() {
+            if ready!(frames.poll_ready(cx)).is_err() {
+                return Poll::Ready(());
+            }
+            if let Some(frame) = work.take_frame()
+                && frames.start_send(frame).is_err()
+            {
+                return Poll::Ready(());
+            }
+        }
+        if work.is_over() {
+            return Poll::Ready(());
+        }
+        if work.can_begin() {
+            // Answers that left have made room.
+            cx.waker().wake_by_ref();
+        }
+        Poll::Pending
+    })
+    .await;
+}
+
+/// The answers of one stream. Dropping it ends the stream's task, and with it every answer that nobody will read;
+/// what was proposed goes on.
+#[derive(Debug)]
+pub struct Answers {
+    frames: mpsc::Receiver<Frame>,
+    task: AbortHandle,
+}
+
+impl Stream for Answers {
+    type Item = Frame;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Frame>> {
+        self.frames.poll_next_unpin(cx)
+    }
+}
+
+impl Drop for Answers {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+type Replied<T> = Result<Response<T>, Status>;
+
+fn unserved<T>(call: &str) -> Replied<T> {
+    Err(Status::unimplemented(not_served(call)))
+}
+
+/// What is wrong with a request, in its answer: client-go takes a status for a store that is down.
+fn in_words<A: Refusable>(result: Result<A, Status>) -> Replied<A> {
+    match result {
+        Err(status) if matches!(status.code(), Code::InvalidArgument | Code::PermissionDenied) => {
+            Ok(Response::new(A::because(status.message().to_owned())))
+        }
+        result => result.map(Response::new),
+    }
+}
+
+/// Returns a region error from the calling method if `$request` is meant for another cluster.
+macro_rules! check_cluster {
+    ($service:ident, $request:ident) => {
+        if let Err(error) = $service.dispatch.cluster.check($request.get_ref().context.as_ref()) {
+            return Ok(Response::new(Answer::refused(error)));
+        }
+    };
+}
+
+macro_rules! service {
+    (
+        served { $($name:ident $method:ident($request:ident) -> $response:ident: $serve:path;)* }
+        batched { $($unserved:ident),* }
+        refused { $($refused:ident($asked:ident) -> $answer:ident;)* }
+    ) => {
+        #[tonic::async_trait]
+        impl<E: Engine> Tikv for TikvService<E> {
+            type BatchCommandsStream = Answers;
+            type CoprocessorStreamStream = tokio_stream::Empty<Result<coprocessor::Response, Status>>;
+
+            $(async fn $method(&self, request: Request<$request>) -> Replied<$response> {
+                self.check_sender(&request)?;
+                check_cluster!(self, request);
+                let Dispatch { executor, calls, .. } = self.dispatch.as_ref();
+                let served = guarded(request.into_inner(), |request| $serve(executor, request));
+                calls.$method.measure(served).await.map(Response::new)
+            })*
+
+            async fn batch_commands(
+                &self,
+                request: Request<Streaming<BatchCommandsRequest>>,
+            ) -> Replied<Self::BatchCommandsStream> {
+                Ok(Response::new(self.serve(request.into_inner())))
+            }
+
+            $(async fn $refused(&self, _: Request<$asked>) -> Replied<$answer> {
+                unserved(stringify!($refused))
+            })*
+
+            async fn split_region(&self, request: Request<SplitRegionRequest>) -> Replied<SplitRegionResponse> {
+                if let Err(error) = self.dispatch.cluster.check(request.get_ref().context.as_ref()) {
+                    return Ok(Response::new(SplitRegionResponse { region_error: Some(error), ..Default::default() }));
+                }
+                split_region::split_region(&self.admin, request.into_inner()).await.map(Response::new)
+            }
+
+            async fn unsafe_destroy_range(
+                &self,
+                request: Request<UnsafeDestroyRangeRequest>,
+            ) -> Replied<UnsafeDestroyRangeResponse> {
+                let Dispatch { executor, calls, cluster } = self.dispatch.as_ref();
+                if let Err(error) = cluster.check(request.get_ref().context.as_ref()) {
+                    // Clients read no region error in this response.
+                    return Ok(Response::new(UnsafeDestroyRangeResponse { error: error.message, region_error: None }));
+                }
+                let destroyed = delete_range::unsafe_destroy_range(executor, request.into_inner());
+                calls.unsafe_destroy_range.measure(destroyed).await.map(Response::new)
+            }
+
+            async fn raw_compare_and_swap(&self, request: Request<RawCasRequest>) -> Replied<RawCasResponse> {
+                check_cluster!(self, request);
+                let Dispatch { executor, calls, .. } = self.dispatch.as_ref();
+                let swapped = guarded(request.into_inner(), |request| raw::compare_and_swap(executor, request));
+                in_words(calls.raw_compare_and_swap.measure(swapped).await)
+            }
+
+            async fn raw_get_key_ttl(&self, request: Request<RawGetKeyTtlRequest>) -> Replied<RawGetKeyTtlResponse> {
+                check_cluster!(self, request);
+                let Dispatch { executor, calls, .. } = self.dispatch.as_ref();
+                let found = guarded(request.into_inner(), |request| raw::get_key_ttl(executor, request));
+                in_words(calls.raw_get_key_ttl.measure(found).await)
+            }
+
+            async fn raw_checksum(&self, request: Request<RawChecksumRequest>) -> Replied<RawChecksumResponse> {
+                check_cluster!(self, request);
+                let Dispatch { executor, calls, .. } = self.dispatch.as_ref();
+                let summed = guarded(request.into_inner(), |request| raw_range::checksum(executor, request));
+                in_words(calls.raw_checksum.measure(summed).await)
+            }
+
+            async fn get_lock_wait_info(
+                &self,
+                _: Request<GetLockWaitInfoRequest>,
+            ) -> Replied<GetLockWaitInfoResponse> {
+                let entries = self.dispatch.executor.lock_waits().into_iter().map(key_error::wait_to_wire).collect();
+                Ok(Response::new(GetLockWaitInfoResponse { entries, ..Default::default() }))
+            }
+
+            async fn get_store_safe_ts(&self, request: Request<StoreSafeTsRequest>) -> Replied<StoreSafeTsResponse> {
+                let KeyRange { start_key, end_key } = request.into_inner().key_range.unwrap_or_default();
+                let range = nokv_engine::KeyRange::new(&start_key, &end_key);
+                Ok(Response::new(StoreSafeTsResponse { safe_ts: self.dispatch.executor.safe_ts(range).0 }))
+            }
+
+            async fn read_index(&self, request: Request<ReadIndexRequest>) -> Replied<ReadIndexResponse> {
+                self.check_sender(&request)?;
+                let Dispatch { executor, .. } = self.dispatch.as_ref();
+                read_index::read_index(executor, request.into_inner()).await.map(Response::new)
+            }
+
+            async fn check_leader(&self, request: Request<CheckLeaderRequest>) -> Replied<CheckLeaderResponse> {
+                self.check_sender(&request)?;
+                Ok(Response::new(check_leader(&self.dispatch.executor, request.get_ref())))
+            }
+
+            async fn coprocessor(&self, _: Request<coprocessor::Request>) -> Replied<coprocessor::Response> {
+                unserved("Coprocessor")
+            }
+
+            async fn coprocessor_stream(
+                &self,
+                _: Request<coprocessor::Request>,
+            ) -> Replied<Self::CoprocessorStreamStream> {
+                unserved("CoprocessorStream")
+            }
+
+            async fn raft(&self, _: Request<Streaming<RaftMessage>>) -> Replied<Done> {
+                unserved("Raft of TiKV's stores")
+            }
+
+            async fn batch_raft(&self, _: Request<Streaming<BatchRaftMessage>>) -> Replied<Done> {
+                unserved("BatchRaft of TiKV's stores")
+            }
+
+            async fn snapshot(&self, _: Request<Streaming<SnapshotChunk>>) -> Replied<Done> {
+                unserved("Snapshot of TiKV's stores")
+            }
+        }
+    };
+}
+
+tikv_calls!(service);

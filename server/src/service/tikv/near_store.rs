@@ -1,0 +1,51 @@
+//! This store for clients in its own process.
+//! A request gets the response that it would get in a batch.
+
+use std::sync::Arc;
+
+use futures_util::future::{BoxFuture, FutureExt as _, ready};
+use nokv_client::{NearStore, Timestamp};
+use nokv_engine::Engine;
+use nokv_proto::tikvpb::batch_commands_request::request::Cmd;
+use nokv_proto::tikvpb::batch_commands_response::response::Cmd as Reply;
+use tonic::Status;
+
+use super::dispatch::Dispatch;
+use crate::executor::Executor;
+use crate::placement::Placement;
+use crate::service::calls::Calls;
+
+/// See the file's head. Whoever has it may do everything, as nodes may.
+#[derive(Debug)]
+pub struct ThisStore<E: Engine> {
+    dispatch: Arc<Dispatch<E>>,
+    placement: Option<Placement<E>>,
+}
+
+impl<E: Engine> ThisStore<E> {
+    /// The store of `executor`, which counts its requests in `calls`.
+    pub fn new(executor: Executor<E>, calls: Arc<Calls>) -> Arc<Self> {
+        Self::with_placement(executor, calls, None)
+    }
+
+    /// The same in a process that also hosts `placement`, from which it gives timestamps while that leads here.
+    pub fn with_placement(executor: Executor<E>, calls: Arc<Calls>, placement: Option<Placement<E>>) -> Arc<Self> {
+        Arc::new(Self { dispatch: Arc::new(Dispatch { executor, calls, cluster: Default::default() }), placement })
+    }
+}
+
+impl<E: Engine> NearStore for ThisStore<E> {
+    fn run(&self, command: Cmd) -> BoxFuture<'static, Result<Reply, Status>> {
+        let answered = self.dispatch.clone().run(Some(command));
+        answered.map(|answered| answered.refusal.map_or_else(|| reply(answered.response.cmd), Err)).boxed()
+    }
+
+    fn timestamps(&self, count: u32) -> BoxFuture<'_, Option<Timestamp>> {
+        let Some(placement) = &self.placement else { return ready(None).boxed() };
+        placement.timestamps(count).map(|first| first.ok().map(Timestamp)).boxed()
+    }
+}
+
+fn reply(reply: Option<Reply>) -> Result<Reply, Status> {
+    reply.ok_or_else(|| Status::unimplemented("this store has no answer to it"))
+}

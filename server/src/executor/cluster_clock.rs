@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::Executor;
-use super::freshness::ORACLE_PAUSE;
+use super::max_ts_sync::ORACLE_PAUSE;
 
 /// A version so far ahead is waited for: programs whose clock is a little fast.
 const AHEAD_MAX_MS: u64 = 100;
@@ -134,7 +134,7 @@ impl<E: Engine> Executor<E> {
         let is_known = version == Timestamp::MAX
             || version <= self.in_memory_locks.max_ts()
             || failpoint::is_on(SERVE_FUTURE_READS);
-        if is_known || self.freshness.clock().has_reached(version) {
+        if is_known || self.max_ts_sync.clock().has_reached(version) {
             return Ok(());
         }
         // Seldom: in a box, so that every other read pays nothing for it.
@@ -153,8 +153,8 @@ impl<E: Engine> Executor<E> {
     pub(super) async fn await_clock(&self, version: Timestamp) -> Reply<()> {
         let began = Instant::now();
         loop {
-            let Some(newest) = self.freshness.timestamp().await else {
-                let seen = self.freshness.clock().now();
+            let Some(newest) = self.max_ts_sync.timestamp().await else {
+                let seen = self.max_ts_sync.clock().now();
                 let is_absurd = |now: &Timestamp| version > now.later(AHEAD_WITHOUT_ORACLE_MS);
                 let Some(newest) = seen.filter(is_absurd) else { return Ok(()) };
                 if began.elapsed() >= ASKING_MAX {
@@ -163,7 +163,7 @@ impl<E: Engine> Executor<E> {
                 sleep(ORACLE_PAUSE / 4).await;
                 continue;
             };
-            if version <= newest || self.freshness.clock().has_reached(version) {
+            if version <= newest || self.max_ts_sync.clock().has_reached(version) {
                 return Ok(());
             }
             let ahead_ms = version.physical_ms().saturating_sub(newest.physical_ms());
@@ -179,13 +179,13 @@ impl<E: Engine> Executor<E> {
     /// another region could not choose, commits above it. The clock is asked while the write is under way, where it
     /// would not have come so far for sure when that is done.
     pub(super) async fn replicate_at(&self, bound: Timestamp, proposal: Proposal) -> Result<(), RegionError> {
-        let (clock, began) = (self.freshness.clock(), Instant::now());
+        let (clock, began) = (self.max_ts_sync.clock(), Instant::now());
         let write = self.replicate(proposal);
         let done_at = began + Duration::from_micros(clock.write_us.load(Ordering::Relaxed));
         if clock.has_passed(bound, done_at) {
             write.await?;
         } else {
-            match select(pin!(self.freshness.timestamp()), pin!(write)).await {
+            match select(pin!(self.max_ts_sync.timestamp()), pin!(write)).await {
                 Either::Left((_, write)) => write.await?,
                 Either::Right((written, _)) => written?,
             }
@@ -201,11 +201,11 @@ impl<E: Engine> Executor<E> {
     /// [`RegionError::StaleCommand`]: it took too long. What was committed stays so.
     pub(super) async fn until_passed(&self, bound: Timestamp) -> Result<(), RegionError> {
         let began = Instant::now();
-        while self.freshness.has_oracle() && !self.freshness.clock().has_passed(bound, Instant::now()) {
+        while self.max_ts_sync.has_oracle() && !self.max_ts_sync.clock().has_passed(bound, Instant::now()) {
             if began.elapsed() > PASSING_MAX {
                 return Err(RegionError::StaleCommand);
             }
-            match self.freshness.timestamp().await {
+            match self.max_ts_sync.timestamp().await {
                 Some(newest) if bound <= newest => {}
                 Some(newest) => {
                     let ahead_ms = bound.physical_ms().saturating_sub(newest.physical_ms());
@@ -219,8 +219,8 @@ impl<E: Engine> Executor<E> {
 
     /// Looks at the clock once, if anybody relied on how far it has come since the last time.
     pub async fn look_at_clock(&self) {
-        if self.freshness.clock().was_in_use() {
-            self.freshness.timestamp().await;
+        if self.max_ts_sync.clock().was_in_use() {
+            self.max_ts_sync.timestamp().await;
         }
     }
 }

@@ -20,7 +20,7 @@
 //! | `txn_status.rs` | status checks, which count as reads |
 //! | `foreign_locks.rs` | locks that the user may not change |
 //! | `forgotten_locks.rs` | a failpoint: locks that a new leader does not know |
-//! | `freshness.rs` | whether it is known how far earlier leaders read |
+//! | `max_ts_sync.rs` | whether it is known how far earlier leaders read |
 //! | `cluster_clock.rs` | whether a version can have been given out yet |
 //! | `resolve_lock.rs` | a whole region's locks of one transaction, in bounded batches |
 //! | `scan_lock.rs` | the locks of old transactions |
@@ -52,9 +52,9 @@ mod destroy_range;
 mod error;
 mod foreign_locks;
 mod forgotten_locks;
-mod freshness;
 mod gc;
 mod lock_waits;
+mod max_ts_sync;
 mod prewrite;
 mod raw;
 mod raw_batch;
@@ -86,9 +86,9 @@ use self::budget::Budget;
 pub use self::deadlocks::DeadlockDetector;
 pub use self::delete_range::{DoomedRange, RangeKind};
 pub use self::error::ExecuteError;
-use self::freshness::{Drawn, Freshness};
 pub use self::gc::{GcTurn, GcTurnResult};
 use self::lock_waits::LockWaits;
+use self::max_ts_sync::{Drawn, MaxTsSync};
 pub use self::raw::{RawPair, RawRange};
 pub use self::raw_batch::RawWrite;
 pub use self::raw_checksum::{RawChecksum, crc64};
@@ -173,7 +173,7 @@ pub struct Executor<E: Engine> {
     latches: Latches,
     in_memory_locks: InMemoryLocks,
     newest_records: Arc<NewestRecords>,
-    freshness: Arc<Freshness>,
+    max_ts_sync: Arc<MaxTsSync>,
     lock_waits: Arc<LockWaits>,
     budget: Arc<Budget>,
     options: ExecutorOptions,
@@ -195,7 +195,7 @@ impl<E: Engine> Executor<E> {
             latches: Latches::new(options.latch_slots),
             in_memory_locks: InMemoryLocks::default(),
             newest_records: Arc::new(NewestRecords::new(options.latch_slots)),
-            freshness: Arc::new(Freshness::new(None)),
+            max_ts_sync: Arc::new(MaxTsSync::new(None)),
             lock_waits: Arc::default(),
             budget,
             options,
@@ -212,7 +212,7 @@ impl<E: Engine> Executor<E> {
     /// Transactions may choose their own commit timestamp, where this store has learned from `oracle` how far it was
     /// read before it led.
     pub fn with_oracle(self, oracle: Arc<dyn TimestampOracle>) -> Self {
-        Self { freshness: Arc::new(Freshness::new(Some(oracle))), ..self }
+        Self { max_ts_sync: Arc::new(MaxTsSync::new(Some(oracle))), ..self }
     }
 
     /// The same, able to serve reads also where it follows: `leaders` asks those that lead.
@@ -278,7 +278,7 @@ impl<E: Engine> Clone for Executor<E> {
             latches: self.latches.clone(),
             in_memory_locks: self.in_memory_locks.clone(),
             newest_records: self.newest_records.clone(),
-            freshness: self.freshness.clone(),
+            max_ts_sync: self.max_ts_sync.clone(),
             lock_waits: self.lock_waits.clone(),
             budget: self.budget.clone(),
             options: self.options,

@@ -16,7 +16,7 @@ use nokv_percolator::{
 use nokv_raftstore::{Proposal, RegionView, RequestContext};
 
 use super::budget::Charge;
-use super::freshness::{Drawn, Leadership};
+use super::max_ts_sync::{Drawn, Leadership};
 use super::safe_point::check_at_least;
 use super::write::WriteCommand;
 use super::{ExecuteError, Executor};
@@ -173,15 +173,15 @@ impl<E: Engine> Executor<E> {
     ) -> Result<(RegionView<E::View>, Option<Drawn>), ExecuteError> {
         let view = self.view(context, encoded(command)).await?;
         let leadership = Leadership::of(&view);
-        let drawn = self.freshness.drawn(leadership);
-        let is_unavailable = self.freshness.is_unavailable();
+        let drawn = self.max_ts_sync.drawn(leadership);
+        let is_unavailable = self.max_ts_sync.is_unavailable();
         if drawn.is_some() && !is_unavailable && self.clock_allows(command) {
             return Ok((view, drawn));
         }
         // It must not keep old data on disk while the oracle is asked.
         drop(view);
         if drawn.is_none() || is_unavailable {
-            self.freshness.draw(leadership, &self.in_memory_locks).await;
+            self.max_ts_sync.draw(leadership, &self.in_memory_locks).await;
         }
         if !self.clock_allows(command) {
             // Whatever it says, the clock has the last word below.
@@ -189,14 +189,14 @@ impl<E: Engine> Executor<E> {
         }
         let view = self.view(context, encoded(command)).await?;
         // How far a clock has come that does not answer is only supposed, and the next one may be behind.
-        let is_known = !self.freshness.is_unavailable() && self.clock_allows(command);
-        let drawn = self.freshness.drawn(Leadership::of(&view)).filter(|_| is_known);
+        let is_known = !self.max_ts_sync.is_unavailable() && self.clock_allows(command);
+        let drawn = self.max_ts_sync.drawn(Leadership::of(&view)).filter(|_| is_known);
         Ok((view, drawn))
     }
 
     /// Whether the bound that would be chosen now does not lie ahead of the cluster's clock.
     fn clock_allows(&self, command: &Prewrite) -> bool {
-        self.freshness.clock().has_reached(self.newest_bound(command)) || failpoint::is_on(SERVE_FUTURE_READS)
+        self.max_ts_sync.clock().has_reached(self.newest_bound(command)) || failpoint::is_on(SERVE_FUTURE_READS)
     }
 
     /// The bound that would be chosen now lies right above this, or here.

@@ -12,7 +12,7 @@
 //!   its lock (or what became of it) is within I, and a reader meets it; if not, its timestamp lies above `ts`;
 //! * one that chooses its commit timestamp itself was locked in memory before `max_ts` was raised, and is waited for,
 //!   or lies above `ts`;
-//! * a later leader's lie above a timestamp that it draws once it leads (`freshness.rs`), which is after `ts` was
+//! * a later leader's lie above a timestamp that it draws once it leads (`max_ts_sync.rs`), which is after `ts` was
 //!   drawn: a quorum was still in this leader's term then.
 //!
 //! So a resolved timestamp stays resolved, whoever leads and whatever is written. It is not stored; after a start, and
@@ -146,7 +146,7 @@ impl<E: Engine> Executor<E> {
         if wanted.is_empty() {
             return Vec::new();
         }
-        let Some(ts) = self.freshness.timestamp().await else { return Vec::new() };
+        let Some(ts) = self.max_ts_sync.timestamp().await else { return Vec::new() };
         self.in_memory_locks.raise(ts);
         if !failpoint::is_on(RESOLVE_BEFORE_IN_MEMORY_LOCKS) {
             let read = ReadPoint::snapshot(ts);

@@ -75,9 +75,9 @@ impl<E: Engine> Executor<E> {
         if let Some(keeper) = &self.safe_point_keeper {
             return keeper.agree(target).await;
         }
-        let is_past = if self.freshness.has_oracle() {
+        let is_past = if self.max_ts_sync.has_oracle() {
             let unavailable = || SafePointRefusal::NotKnown("the timestamp server does not answer".to_owned());
-            target < self.freshness.timestamp().await.ok_or_else(unavailable)?
+            target < self.max_ts_sync.timestamp().await.ok_or_else(unavailable)?
         } else {
             // Where timestamps come from is the clients' affair: what was read here shows how far they have come.
             target <= self.in_memory_locks.max_ts()

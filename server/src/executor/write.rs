@@ -13,7 +13,7 @@ use nokv_percolator::{
 use nokv_raftstore::{Proposal, RegionError, RequestContext};
 
 use super::budget::Charge;
-use super::freshness::Leadership;
+use super::max_ts_sync::Leadership;
 use super::prewrite::Constrained;
 use super::safe_point::check_at_least;
 use super::{ExecuteError, Executor};
@@ -80,7 +80,7 @@ impl<E: Engine> Executor<E> {
                 return Ok(refusal);
             }
             let leadership = Leadership::of(&view);
-            let drawn = self.freshness.drawn(leadership);
+            let drawn = self.max_ts_sync.drawn(leadership);
             let decided = command.decide(&view.view, self.known_records(drawn), self.safe_point());
             let Outcome { batch, reply } = self.checked(decided)?;
             if batch.is_empty() {
@@ -94,7 +94,9 @@ impl<E: Engine> Executor<E> {
         };
         let applied = self.replicate(proposal);
         match undrawn {
-            Some(leadership) => self.freshness.draw_during(leadership, &self.in_memory_locks, applied).boxed().await?,
+            Some(leadership) => {
+                self.max_ts_sync.draw_during(leadership, &self.in_memory_locks, applied).boxed().await?
+            }
             None => applied.await?,
         }
         self.lock_waits.released(command.keys().map(Key::as_encoded));

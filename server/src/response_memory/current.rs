@@ -13,13 +13,13 @@ use tonic::body::Body;
 use super::connection::{Connection, Count};
 use super::growing::counted;
 use super::{COUNTED_BYTES_MIN, State};
-use crate::service::Asker;
+use crate::service::Principal;
 
 #[derive(Debug)]
 struct Asked {
     connection: Arc<Connection>,
     /// Whose permissions count, where there are any.
-    asker: Option<Arc<Asker>>,
+    asker: Option<Arc<Principal>>,
     /// The response has counted parts, or will have.
     counts_body: bool,
 }
@@ -34,7 +34,7 @@ pub(crate) fn current() -> Option<Arc<Connection>> {
 }
 
 /// Who asked, if it matters who.
-pub(crate) fn current_asker() -> Option<Arc<Asker>> {
+pub(crate) fn current_asker() -> Option<Arc<Principal>> {
     ASKED.with_borrow(|asked| asked.as_ref().and_then(|asked| asked.asker.clone()))
 }
 
@@ -67,7 +67,7 @@ impl<F> Within<F> {
     }
 
     /// The same on behalf of `asker`.
-    pub(crate) fn asked_by(mut self, asker: Option<Arc<Asker>>) -> Self {
+    pub(crate) fn asked_by(mut self, asker: Option<Arc<Principal>>) -> Self {
         if let Some(asked) = &mut self.asked {
             asked.asker = asker;
         }

@@ -12,9 +12,9 @@ use tokio::net::TcpStream;
 pub(super) struct Cipher(Connection);
 
 /// A socket that takes what it has room for, and never waits.
-pub(super) struct Unwaiting<'a>(pub(super) &'a TcpStream);
+pub(super) struct NonBlocking<'a>(pub(super) &'a TcpStream);
 
-impl Write for Unwaiting<'_> {
+impl Write for NonBlocking<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.try_write(bytes)
     }

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
-use super::cipher::{Cipher, Unwaiting};
+use super::cipher::{Cipher, NonBlocking};
 use super::counters::LinkCounters;
 use super::options::GrpcOptions;
 use super::queue::Queue;
@@ -50,7 +50,7 @@ impl Outgoing {
     /// Writes the encoded bytes, as far as the socket takes them now.
     fn write(&mut self) -> io::Result<()> {
         if let Some(cipher) = &self.cipher {
-            return cipher.lock().send(&mut self.frames, &mut Unwaiting(&self.stream));
+            return cipher.lock().send(&mut self.frames, &mut NonBlocking(&self.stream));
         }
         while !self.frames.is_empty() {
             let written = self.stream.try_write(&self.frames)?;

@@ -29,7 +29,7 @@ use tokio::time::timeout;
 use tokio_util::codec::{Decoder, LengthDelimitedCodec};
 use tonic::Status;
 
-use super::cipher::{Cipher, Unwaiting};
+use super::cipher::{Cipher, NonBlocking};
 use super::options::GrpcOptions;
 use super::queue::Batch;
 use crate::tls::{self, Protocol, Stream, Tls};
@@ -199,7 +199,7 @@ pub(super) async fn last_words(stream: &TcpStream, cipher: Option<&Mutex<Cipher>
 fn take_in(cipher: &mut Cipher, received: &[u8], words: &mut BytesMut, stream: &TcpStream) -> io::Result<()> {
     cipher.receive(received, words)?;
     // A change of keys is answered. If the socket is full, the next message takes it along.
-    match cipher.send(&mut BytesMut::new(), &mut Unwaiting(stream)) {
+    match cipher.send(&mut BytesMut::new(), &mut NonBlocking(stream)) {
         Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
         _ => Ok(()),
     }

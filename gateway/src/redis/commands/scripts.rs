@@ -262,7 +262,7 @@ impl Attempt<'_> {
         match command.action {
             Action::Entries(_) => {}
             Action::Session(_)
-            | Action::Alone(_)
+            | Action::BarrierCommand(_)
             | Action::Waits(_)
             | Action::Script(_)
             | Action::Range(Range::Scripts(_)) => {

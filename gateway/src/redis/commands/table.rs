@@ -22,7 +22,7 @@ use super::sorted_sets as sorted;
 use super::strings;
 use super::times;
 use super::wait_commands as wait;
-use crate::redis::connection::barrier::Alone;
+use crate::redis::connection::barrier::BarrierCommand;
 use crate::redis::connection::session::Context;
 use crate::redis::exec::view::{Outcome, Scope};
 use crate::redis::protocol::number::integer;
@@ -42,7 +42,7 @@ pub(crate) enum Action {
     /// On a whole database.
     Range(Range),
     /// When all before it is done.
-    Alone(Alone),
+    BarrierCommand(BarrierCommand),
 }
 
 /// What a command does with its keys.
@@ -115,7 +115,7 @@ impl Command {
     pub(crate) fn waits_for_share(&self) -> bool {
         match self.action {
             Action::Session(_) => false,
-            Action::Alone(alone) => alone == Alone::Exec,
+            Action::BarrierCommand(alone) => alone == BarrierCommand::Exec,
             Action::Entries(_) | Action::Waits(_) | Action::Script(_) | Action::Range(_) => true,
         }
     }
@@ -136,8 +136,14 @@ const fn session(
     Command { name, arity, access: Access::None, keys: NO_KEYS, action: Action::Session(run), group, summary }
 }
 
-const fn alone(name: &'static str, arity: isize, run: Alone, group: &'static str, summary: &'static str) -> Command {
-    Command { name, arity, access: Access::None, keys: NO_KEYS, action: Action::Alone(run), group, summary }
+const fn alone(
+    name: &'static str,
+    arity: isize,
+    run: BarrierCommand,
+    group: &'static str,
+    summary: &'static str,
+) -> Command {
+    Command { name, arity, access: Access::None, keys: NO_KEYS, action: Action::BarrierCommand(run), group, summary }
 }
 
 const fn range(name: &'static str, arity: isize, run: Range, group: &'static str, summary: &'static str) -> Command {
@@ -230,13 +236,13 @@ use Access::{Changes, Reads, ReadsMany, Sets};
 
 /// All commands.
 pub(crate) static COMMANDS: &[Command] = &[
-    alone("hello", -1, Alone::Hello, "connection", "Greets the server and chooses the protocol's version"),
-    alone("auth", -2, Alone::Auth, "connection", "Chooses an account, in the name of a token"),
+    alone("hello", -1, BarrierCommand::Hello, "connection", "Greets the server and chooses the protocol's version"),
+    alone("auth", -2, BarrierCommand::Auth, "connection", "Chooses an account, in the name of a token"),
     session("ping", -1, client::ping, "connection", "Replies at once"),
     session("echo", 2, client::echo, "connection", "Returns the text given"),
     session("select", 2, client::select, "connection", "Chooses a database"),
-    alone("quit", -1, Alone::Quit, "connection", "Ends the connection"),
-    alone("reset", 1, Alone::Reset, "connection", "Makes the connection as good as new"),
+    alone("quit", -1, BarrierCommand::Quit, "connection", "Ends the connection"),
+    alone("reset", 1, BarrierCommand::Reset, "connection", "Makes the connection as good as new"),
     session("client|id", 2, client::id, "connection", "The connection's number"),
     session("client|getname", 2, client::getname, "connection", "The connection's name"),
     session("client|setname", 3, client::setname, "connection", "Names the connection"),
@@ -409,11 +415,11 @@ pub(crate) static COMMANDS: &[Command] = &[
     range("script|load", 3, Range::Scripts(Memory::Load), "scripting", "Remembers a script, and returns its digest"),
     range("script|exists", -3, Range::Scripts(Memory::Exists), "scripting", "Which scripts are remembered"),
     range("script|flush", -2, Range::Scripts(Memory::Flush), "scripting", "Forgets all scripts"),
-    alone("multi", 1, Alone::Multi, "transactions", "Begins a transaction"),
-    alone("exec", 1, Alone::Exec, "transactions", "Runs the commands since MULTI as one"),
-    alone("discard", 1, Alone::Discard, "transactions", "Forgets the commands since MULTI"),
-    alone("watch", -2, Alone::Watch, "transactions", "Has EXEC do nothing if a key changes before it"),
-    alone("unwatch", 1, Alone::Unwatch, "transactions", "Forgets the keys that are watched"),
+    alone("multi", 1, BarrierCommand::Multi, "transactions", "Begins a transaction"),
+    alone("exec", 1, BarrierCommand::Exec, "transactions", "Runs the commands since MULTI as one"),
+    alone("discard", 1, BarrierCommand::Discard, "transactions", "Forgets the commands since MULTI"),
+    alone("watch", -2, BarrierCommand::Watch, "transactions", "Has EXEC do nothing if a key changes before it"),
+    alone("unwatch", 1, BarrierCommand::Unwatch, "transactions", "Forgets the keys that are watched"),
 ];
 
 /// Commands whose second word says what to do.

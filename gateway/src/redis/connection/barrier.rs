@@ -20,7 +20,7 @@ const HELLO_UNKNOWN: &str = "NOAUTH HELLO must be called with the client already
 
 /// See the file's head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Alone {
+pub(crate) enum BarrierCommand {
     Auth,
     Hello,
     Quit,
@@ -32,7 +32,7 @@ pub(crate) enum Alone {
     Unwatch,
 }
 
-impl Alone {
+impl BarrierCommand {
     /// Whether it may be sent by who is not known yet: it may say who that is, or end the connection.
     pub(crate) fn is_for_everybody(self) -> bool {
         matches!(self, Self::Auth | Self::Hello | Self::Quit | Self::Reset)
@@ -45,34 +45,34 @@ impl Alone {
 }
 
 impl Connection {
-    pub(crate) async fn run_alone(&mut self, command: Alone, args: Request) -> Reply {
+    pub(crate) async fn run_alone(&mut self, command: BarrierCommand, args: Request) -> Reply {
         let session = &mut self.session;
         match command {
-            Alone::Auth => self.auth(&args).await,
-            Alone::Hello => self.hello(&args).await.map_or_else(|refused| refused, |()| self.greeting()),
-            Alone::Quit => {
+            BarrierCommand::Auth => self.auth(&args).await,
+            BarrierCommand::Hello => self.hello(&args).await.map_or_else(|refused| refused, |()| self.greeting()),
+            BarrierCommand::Quit => {
                 self.ends = true;
                 Reply::OK
             }
-            Alone::Reset => {
+            BarrierCommand::Reset => {
                 session.reset();
                 self.log_out();
                 Reply::Simple("RESET")
             }
-            Alone::Multi if session.queue.is_some() => Reply::error("ERR MULTI calls can not be nested"),
-            Alone::Multi => {
+            BarrierCommand::Multi if session.queue.is_some() => Reply::error("ERR MULTI calls can not be nested"),
+            BarrierCommand::Multi => {
                 session.queue = Some(Queue::default());
                 Reply::OK
             }
-            Alone::Exec => self.exec().await,
-            Alone::Discard if session.queue.is_none() => Reply::error("ERR DISCARD without MULTI"),
-            Alone::Discard | Alone::Unwatch => {
+            BarrierCommand::Exec => self.exec().await,
+            BarrierCommand::Discard if session.queue.is_none() => Reply::error("ERR DISCARD without MULTI"),
+            BarrierCommand::Discard | BarrierCommand::Unwatch => {
                 session.queue = None;
                 session.watched.clear();
                 Reply::OK
             }
-            Alone::Watch if session.queue.is_some() => Reply::error("ERR WATCH inside MULTI is not allowed"),
-            Alone::Watch => self.watch(args.get(1..).unwrap_or_default()).await,
+            BarrierCommand::Watch if session.queue.is_some() => Reply::error("ERR WATCH inside MULTI is not allowed"),
+            BarrierCommand::Watch => self.watch(args.get(1..).unwrap_or_default()).await,
         }
     }
 
@@ -151,7 +151,7 @@ impl Connection {
         for (command, args) in queue.commands {
             let run = match command.action {
                 Action::Session(run) => run,
-                Action::Alone(_) => {
+                Action::BarrierCommand(_) => {
                     replies.push(Some(Reply::OK));
                     continue;
                 }

@@ -108,7 +108,7 @@ impl Connection {
         if is_known && !self.home.gateway.is_strict() {
             return Ok(());
         }
-        let is_for_everybody = matches!(command.action, Action::Alone(alone) if alone.is_for_everybody());
+        let is_for_everybody = matches!(command.action, Action::BarrierCommand(alone) if alone.is_for_everybody());
         match self.home.gateway.identity_of(self.peer.as_ref()) {
             Identity::Plain => {
                 self.ends = true;

@@ -144,7 +144,7 @@ impl Connection {
                 return None;
             }
         };
-        let runs_now = matches!(command.action, Action::Alone(alone) if alone.runs_within_multi());
+        let runs_now = matches!(command.action, Action::BarrierCommand(alone) if alone.runs_within_multi());
         if let Some(queue) = self.session.queue.as_mut().filter(|_| !runs_now) {
             self.replies.push(Some(queue.push(command, request)));
             return None;
@@ -180,7 +180,7 @@ impl Connection {
                 };
                 self.replies.push(Some(reply));
             }
-            Action::Alone(alone) => {
+            Action::BarrierCommand(alone) => {
                 self.flush().await;
                 let reply = self.run_alone(alone, request).await;
                 self.replies.push(Some(reply));

@@ -12,7 +12,7 @@ use crate::redis::commands::table::Command;
 use crate::redis::exec::attempt::{Attempt, Source};
 use crate::redis::exec::call::Call;
 use crate::redis::exec::execute::Attempts;
-use crate::redis::exec::key_locks::{Turns, waited_too_long};
+use crate::redis::exec::key_locks::{KeyLocks, waited_too_long};
 use crate::redis::exec::view::Key;
 use crate::redis::protocol::decode::Request;
 use crate::redis::protocol::reply::Reply;
@@ -72,7 +72,7 @@ impl Shared {
     ) -> Result<Option<Vec<Reply>>> {
         let all = calls.iter().flat_map(Call::keys).chain(watched.iter().map(|watched| watched.key.clone()));
         let keys: BTreeSet<Key> = all.filter(|_| calls.iter().any(|call| call.command.writes())).collect();
-        let Some(turns) = Turns::take(self, keys, self.deadline()).await else {
+        let Some(turns) = KeyLocks::take(self, keys, self.deadline()).await else {
             return Ok(Some(calls.iter().map(|_| waited_too_long()).collect()));
         };
         let mut attempts = Attempts::new(self.deadline(), u32::MAX);

@@ -24,10 +24,10 @@ use crate::callers::Callers;
 use crate::listen::keep_alive;
 use crate::redis::commands::cursors::Cursors;
 use crate::redis::commands::scripts::Scripts;
-use crate::redis::exec::batcher::Rounds;
+use crate::redis::exec::batcher::CommandBatcher;
 use crate::redis::exec::clock::Clock;
 use crate::redis::exec::database::Databases;
-use crate::redis::exec::key_locks::Turns;
+use crate::redis::exec::key_locks::KeyLocks;
 use crate::redis::exec::view::Limits;
 use crate::redis::exec::waiters::Waiters;
 use crate::redis::sweep::sweep;
@@ -52,12 +52,12 @@ pub(crate) struct Shared {
     pub(crate) cursors: Cursors,
     pub(crate) scripts: Scripts,
     pub(crate) sessions: Arc<Sessions>,
-    pub(crate) turns: Turns,
+    pub(crate) turns: KeyLocks,
     pub(crate) waiters: Waiters,
     pub(crate) limits: Limits,
     /// What each database had when it was last swept.
     pub(crate) counts: Mutex<BTreeMap<usize, Counts>>,
-    pub(crate) rounds: Rounds,
+    pub(crate) rounds: CommandBatcher,
     /// Whose databases these are; `None`: nobody's.
     pub(crate) login: Option<Login>,
     /// Of all who have logged in here, by token and account.
@@ -78,10 +78,10 @@ impl Shared {
             cursors: Cursors::default(),
             scripts: Scripts::default(),
             sessions: Arc::default(),
-            turns: Turns::default(),
+            turns: KeyLocks::default(),
             waiters: Waiters::default(),
             counts: Mutex::default(),
-            rounds: Rounds::default(),
+            rounds: CommandBatcher::default(),
             login: None,
             logins: Callers::default(),
             clients: Callers::default(),

@@ -121,7 +121,7 @@ impl<'s> Attempt<'s> {
             Action::Range(range) => return self.run_range(range, call).await,
             Action::Script(how) => return self.evaluate(how, call).await,
             // These need no cluster, and are not sent here.
-            Action::Session(_) | Action::Alone(_) => return Ok(Reply::error("ERR not allowed here")),
+            Action::Session(_) | Action::BarrierCommand(_) => return Ok(Reply::error("ERR not allowed here")),
         };
         self.view.seed = fastrand::u64(..);
         // What the commands before it have read is not held against it.

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use super::attempt::Attempt;
 use super::call::Call;
 use super::execute::ended;
-use super::key_locks::{Turns, waited_too_long};
+use super::key_locks::{KeyLocks, waited_too_long};
 use super::view::Key;
 use crate::redis::connection::serve::Shared;
 use crate::redis::protocol::reply::Reply;
@@ -34,7 +34,7 @@ const WORKERS_MAX: usize = 16;
 
 /// Who waits to be run. A lane in which nobody waits or works is not here.
 #[derive(Default)]
-pub(crate) struct Rounds(Mutex<HashMap<LaneId, Lane>>);
+pub(crate) struct CommandBatcher(Mutex<HashMap<LaneId, Lane>>);
 
 /// Reads and writes of each region go their own ways.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -62,7 +62,7 @@ struct Worker {
     lane: LaneId,
 }
 
-impl Rounds {
+impl CommandBatcher {
     /// Runs a command on one key with all others that wait.
     pub(crate) async fn run(shared: &Arc<Shared>, key: &Key, call: Call) -> Reply {
         // Those of a region that is not known yet have another one's company, which only costs time.
@@ -205,7 +205,7 @@ async fn write(shared: &Arc<Shared>, batch: Vec<Waiting>) {
         }
     }
     let keys: BTreeSet<Key> = calls.iter().flat_map(Call::keys).collect();
-    let outcomes = match Turns::take(shared, keys, wait_max).await {
+    let outcomes = match KeyLocks::take(shared, keys, wait_max).await {
         // The turns end before anybody hears a reply, so that whoever writes next finds them free.
         Some(_turns) => shared.run_by_key(calls).await,
         None => calls.iter().map(|_| waited_too_long()).collect(),

@@ -10,9 +10,9 @@ use nokv_client::{Error, InvalidInput, Result};
 use tokio::time::{Instant, sleep};
 
 use super::attempt::Attempt;
-use super::batcher::Rounds;
+use super::batcher::CommandBatcher;
 use super::call::Call;
-use super::key_locks::{Turns, waited_too_long};
+use super::key_locks::{KeyLocks, waited_too_long};
 use super::view::Key;
 use crate::redis::commands::table::Access;
 use crate::redis::connection::serve::Shared;
@@ -65,13 +65,13 @@ impl Shared {
         if let Some(key) = only_key
             && let Some(call) = calls.pop()
         {
-            return vec![Rounds::run(self, &key, call).await];
+            return vec![CommandBatcher::run(self, &key, call).await];
         }
         if calls.iter().all(|call| !call.command.writes()) {
             return self.read(&calls).await.unwrap_or_else(|error| self.failed_all(&calls, &error));
         }
         let keys = calls.iter().flat_map(Call::keys).collect();
-        let Some(turns) = Turns::take(self, keys, self.deadline()).await else {
+        let Some(turns) = KeyLocks::take(self, keys, self.deadline()).await else {
             return calls.iter().map(|_| waited_too_long()).collect();
         };
         let replies = self.run_together(&calls).await;

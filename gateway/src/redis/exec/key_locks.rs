@@ -15,7 +15,7 @@ use crate::redis::protocol::reply::Reply;
 
 /// Whose turn it is, by key, and who waits for it. A key for which nobody has a turn is not here.
 #[derive(Default)]
-pub(crate) struct Turns(Mutex<HashMap<Key, VecDeque<oneshot::Sender<Turn>>>>);
+pub(crate) struct KeyLocks(Mutex<HashMap<Key, VecDeque<oneshot::Sender<Turn>>>>);
 
 /// The right to write a key, until it is dropped.
 pub(crate) struct Turn {
@@ -24,7 +24,7 @@ pub(crate) struct Turn {
     key: Option<Key>,
 }
 
-impl Turns {
+impl KeyLocks {
     /// Waits for the turns of all `keys`; `None` if that takes longer than `wait_max`. All take them in the same order,
     /// so nobody waits in a circle.
     pub(crate) async fn take(shared: &Arc<Shared>, keys: BTreeSet<Key>, wait_max: Duration) -> Option<Vec<Turn>> {

@@ -230,7 +230,7 @@ async fn while_the_clock_is_unavailable_nothing_commits_ahead_of_it() {
     assert!(!commit(&rig.executor, "a", start_ts.0, 0).await.commit_ts.is_zero());
     clock.set(0);
     let ahead = start_ts.later(40);
-    while !rig.executor.freshness.clock().has_reached(ahead) {
+    while !rig.executor.max_ts_sync.clock().has_reached(ahead) {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     assert_eq!(get(&rig.executor, "b", ahead.0).await, Ok(None), "so far it must have come by now");
@@ -242,8 +242,8 @@ async fn while_the_clock_is_unavailable_nothing_commits_ahead_of_it() {
 
     // The answer to what has committed waits for the clock's own word.
     clock.set(0);
-    assert_eq!(rig.executor.freshness.timestamp().await, None);
+    assert_eq!(rig.executor.max_ts_sync.timestamp().await, None);
     clock.set(10_500);
     rig.executor.until_passed(Timestamp::compose(10_400, 0)).await.unwrap();
-    assert!(rig.executor.freshness.clock().has_passed(Timestamp::compose(10_400, 0), tokio::time::Instant::now()));
+    assert!(rig.executor.max_ts_sync.clock().has_passed(Timestamp::compose(10_400, 0), tokio::time::Instant::now()));
 }

@@ -12,7 +12,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{Method, Request};
 
-use super::Asker;
+use super::Principal;
 use super::call_rights::{Needs, needs_of, page_needs};
 use super::usage::Usages;
 use crate::access::{Access, GUESSES};
@@ -57,10 +57,10 @@ impl Admission {
         self: &Arc<Self>,
         request: &Request<Body>,
         connection: &Connection,
-    ) -> Result<Option<Arc<Asker>>, Status> {
+    ) -> Result<Option<Arc<Principal>>, Status> {
         let Some(peer) = connection.peer() else { return Ok(None) };
         let path = request.uri().path();
-        let asker = || Asker::new(self, request.headers(), peer.clone(), connection.address());
+        let asker = || Principal::new(self, request.headers(), peer.clone(), connection.address());
         let revision = {
             let rules = self.access.rules();
             if !rules.is_enabled() {

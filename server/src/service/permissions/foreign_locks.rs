@@ -9,7 +9,7 @@ use nokv_access::{Action, KeySpace, Rights};
 use nokv_proto::kvrpcpb::{self, KeyError, LockInfo};
 use nokv_proto::{errorpb, tinykvpb};
 
-use super::Asker;
+use super::Principal;
 use crate::service::handlers::answer::Answer;
 
 /// How long a request is served again and again before its client has to do that.
@@ -43,7 +43,7 @@ fn may_write_all<'k>(mut keys: impl Iterator<Item = &'k Bytes>, rights: &Rights)
     keys.all(|key| rights.covers_key(Action::Write, KeySpace::Txn, key))
 }
 
-impl Asker {
+impl Principal {
     /// Returns true for the locks that this user may change: those that it may see. `None` if it may change all.
     pub(crate) fn lock_filter(&self) -> Option<impl Fn(&nokv_percolator::LockInfo) -> bool + use<>> {
         let rights = match self.known() {

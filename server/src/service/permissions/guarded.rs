@@ -12,9 +12,9 @@ use prost::Message;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::asker::Asker;
 use super::foreign_locks::{Revealing, WAIT_MAX, busy, foreign_locks, hide};
 use super::looked_at::LookedAt;
+use super::principal::Principal;
 use super::requests::Guarded;
 use crate::response_memory::current_asker;
 
@@ -44,7 +44,7 @@ where
 
 /// The rights by which the answer is to be looked at; `None` if whoever asks may see everything.
 fn admitted<Q: Guarded + Message, A: Revealing>(
-    asker: &Asker,
+    asker: &Principal,
     request: &Q,
 ) -> Result<Option<Arc<Rights>>, Result<A, Status>> {
     let call = type_name::<Q>();
@@ -72,7 +72,7 @@ fn call_name(request: &str) -> &str {
 
 /// For who may not write everything: others' locks are finished by this node, and never shown.
 async fn limited<Q, A, F>(
-    asker: Arc<Asker>,
+    asker: Arc<Principal>,
     rights: Arc<Rights>,
     request: Q,
     serve: impl Fn(Q) -> F,

@@ -7,7 +7,7 @@
 //!                                                                        └ foreign_locks.rs: what an answer may show
 //! ```
 //!
-//! * `asker.rs`: who has sent what is being done, also long after a stream was opened. `usage.rs`: its limits.
+//! * `principal.rs`: who has sent what is being done, also long after a stream was opened. `usage.rs`: its limits.
 //! * `looked_at.rs`: which keys were checked, for the audit log.
 //!
 //! Invariants: a call without a row is refused, and a test goes through all that are described; a request or an answer
@@ -16,18 +16,18 @@
 //! Deliberately absent: region bounds, which every client needs, are no secret. Do not put any at the start of keys.
 
 mod admit;
-mod asker;
 mod call_rights;
 mod foreign_locks;
 mod guarded;
 mod looked_at;
+mod principal;
 mod requests;
 #[cfg(test)]
 mod tests;
 mod usage;
 
 pub(super) use admit::Admission;
-pub(crate) use asker::Asker;
 pub(super) use call_rights::is_of_nodes;
 pub(super) use guarded::{busy_with_foreign_lock, guarded, may_write};
+pub(crate) use principal::Principal;
 pub(crate) use usage::Place;

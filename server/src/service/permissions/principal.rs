@@ -28,7 +28,7 @@ const TRUSTED: Duration = Duration::from_secs(1);
 const FINISH_MAX: Duration = Duration::from_secs(1);
 
 /// The sender of a request, or of all requests of a stream.
-pub(crate) struct Asker {
+pub(crate) struct Principal {
     admission: Arc<Admission>,
     /// Its token, if it shows one, and the other end of its connection.
     headers: HeaderMap,
@@ -56,7 +56,7 @@ impl Known {
     }
 }
 
-impl Asker {
+impl Principal {
     pub(super) fn new(
         admission: &Arc<Admission>,
         headers: &HeaderMap,
@@ -198,8 +198,8 @@ impl Asker {
     }
 }
 
-impl fmt::Debug for Asker {
+impl fmt::Debug for Principal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Asker").field("peer", &Peer::of(&self.extensions)).finish_non_exhaustive()
+        f.debug_struct("Principal").field("peer", &Peer::of(&self.extensions)).finish_non_exhaustive()
     }
 }

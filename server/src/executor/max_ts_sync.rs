@@ -49,7 +49,7 @@ pub(super) struct Drawn {
 }
 
 /// The leaderships for which a timestamp was drawn, the latest of each region.
-pub(super) struct Freshness {
+pub(super) struct MaxTsSync {
     oracle: Option<Arc<dyn TimestampOracle>>,
     known: Mutex<BTreeMap<RegionId, (Leadership, Drawn)>>,
     /// Set when the oracle did not answer.
@@ -57,9 +57,9 @@ pub(super) struct Freshness {
     clock: ClusterClock,
 }
 
-impl Freshness {
+impl MaxTsSync {
     pub(super) fn new(oracle: Option<Arc<dyn TimestampOracle>>) -> Self {
-        Freshness { oracle, known: Mutex::default(), ask_again_at: Mutex::default(), clock: ClusterClock::new() }
+        MaxTsSync { oracle, known: Mutex::default(), ask_again_at: Mutex::default(), clock: ClusterClock::new() }
     }
 
     /// How far the oracle's clock has come.
@@ -74,7 +74,7 @@ impl Freshness {
     }
 
     /// Draws a timestamp for `leadership`, under which a view was taken before this call. Says nothing if it cannot:
-    /// ask [`Freshness::drawn`].
+    /// ask [`MaxTsSync::drawn`].
     pub(super) async fn draw(&self, leadership: Leadership, in_memory_locks: &InMemoryLocks) {
         if let Some(timestamp) = self.timestamp().await {
             in_memory_locks.raise(timestamp);
@@ -125,8 +125,8 @@ impl Freshness {
     }
 }
 
-impl fmt::Debug for Freshness {
+impl fmt::Debug for MaxTsSync {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Freshness").field("has_oracle", &self.oracle.is_some()).finish_non_exhaustive()
+        f.debug_struct("MaxTsSync").field("has_oracle", &self.oracle.is_some()).finish_non_exhaustive()
     }
 }

@@ -13,12 +13,12 @@ fi
 usage() {
   cat <<'END'
 Usage: scripts/run_local_cluster.sh [--nodes N | --static | --config FILE] [--secure] [--workdir DIR] [--release]
-  --nodes N       so many nodes, on free ports (default: three, at the addresses in raft_config.example.json)
-  --static        the static cluster that raft_config.example.json describes
-  --config FILE   the static cluster that this topology file describes: stores, regions, timestamp server
-  --secure        with certificates, which it makes: all ports speak TLS (not with --static or --config)
-  --workdir DIR   data, logs and process ids (default: artifacts/cluster in the repository)
-  --release       build with full optimisation (default: the tests' profile, which shares their build)
+  --nodes N       number of nodes, on free ports (default: three, at the addresses in raft_config.example.json)
+  --static        run the static cluster that raft_config.example.json describes
+  --config FILE   run the static cluster that this topology file describes
+  --secure        create certificates and require TLS on all ports (not with --static or --config)
+  --workdir DIR   directory for data, logs and process ids (default: artifacts/cluster in the repository)
+  --release       build with full optimisation (default: the dev profile, which builds faster)
 Environment: NOKV_BIN=FILE runs that binary instead of building one.
 END
 }
@@ -45,10 +45,10 @@ CONFIG="" NODE_COUNT=0 NODE_FLAGS=() WORKDIR="" PROFILE=dev PLACEMENT=1 SECURE=0
 read_arguments "$@"
 [[ -z $CONFIG ]] || PLACEMENT=0
 if [[ ! $NODE_COUNT =~ ^[0-9]$ || $PLACEMENT == 0 && $NODE_COUNT != 0 ]]; then
-  echo "run_local_cluster: --nodes takes 1 to 9, and neither --config nor --static beside it" >&2 && exit 2
+  echo "run_local_cluster: --nodes must be 1 to 9, and cannot be combined with --config or --static" >&2 && exit 2
 fi
 if [[ $SECURE == 1 && $PLACEMENT == 0 ]]; then
-  echo "run_local_cluster: --secure is for clusters with placement" >&2 && exit 2
+  echo "run_local_cluster: --secure cannot be combined with --config or --static" >&2 && exit 2
 fi
 WORKDIR=${WORKDIR:-$ROOT/artifacts/cluster$([[ $NODE_COUNT == 0 ]] || echo "-of-$NODE_COUNT")}
 [[ $SECURE == 0 || $WORKDIR != "$ROOT"/artifacts/cluster* ]] || WORKDIR+=-secure
@@ -59,7 +59,7 @@ if [[ $NODE_COUNT == 0 ]]; then
   [[ -r $CONFIG ]] || { echo "run_local_cluster: cannot read the topology file $CONFIG" >&2 && exit 2; }
   CONFIG=$(realpath "$CONFIG")
   if [[ $PLACEMENT == 1 && -d $WORKDIR/tso ]]; then
-    echo "run_local_cluster: the static cluster in $WORKDIR goes on; --workdir DIR begins one with placement" >&2
+    echo "run_local_cluster: restarting the static cluster in $WORKDIR; use --workdir DIR for a new cluster" >&2
     PLACEMENT=0
   fi
 fi
@@ -127,18 +127,18 @@ watch_nodes() {
       [[ ! -d /proc/$pid ]] || continue
       wait "$pid" 2>/dev/null || status=$?
       nodes_forget "$name"
-      nodes_say "$name (process $pid) ended with status $status. Start it again, from any terminal, with"
+      nodes_say "$name (process $pid) exited with status $status. To restart it, run in any terminal:"
       nodes_say "  $(nodes_command "$name" | tr '\n' ' ')"
     done
     sleep 0.3
   done
-  nodes_say "no node is left"
+  nodes_say "all nodes have exited"
   return 1
 }
 
 trap 'exit 0' INT TERM HUP
 trap stop_everything EXIT
-NOKV=$(build_nokv "$PROFILE")
+NOKV=$(build_nokv "$PROFILE" alone)
 [[ $SECURE == 0 ]] || certs_make "$NOKV" "$WORKDIR" me
 [[ $PLACEMENT == 1 ]] || "$NOKV" config check --config "$CONFIG"
 nodes_open

@@ -1,14 +1,20 @@
 # Building the programs that the scripts run, for the scripts that source this file.
 # shellcheck shell=bash
 
-# Prints the path of the `nokv` binary, after building it unless NOKV_BIN names one. $1: the cargo profile.
+# Prints the path of the `nokv` binary, after building it unless NOKV_BIN names one. $1: the cargo profile. With
+# $2 = alone, nothing else is built: the quickest way to a running node, but the build is not shared with the tests.
 build_nokv() {
   if [[ -n ${NOKV_BIN:-} ]]; then
     realpath "$NOKV_BIN"
     return
   fi
-  printf 'building nokv (%s profile; the first time compiles RocksDB: about half an hour on two cores)\n' "$1" >&2
-  build_programs "$1" --bin nokv && build_output "$1" nokv
+  printf 'building nokv (%s profile); the first build compiles RocksDB and takes about 20 minutes on two cores\n' \
+    "$1" >&2
+  if [[ ${2:-} == alone ]]; then
+    build_with_cargo --package nokv --bin nokv --profile "$1"
+  else
+    build_programs "$1" --bin nokv
+  fi && build_output "$1" nokv
 }
 
 # Prints the path of an example of one of our crates, after building it unless NOKV_BIN names a binary: then the one
@@ -25,12 +31,18 @@ build_example() {
 # the features of every dependency as it does for the tests, and RocksDB, tokio and all others are compiled once for
 # both. A release has only what the program itself asks for, and so nothing that is there for tests.
 build_programs() {
-  local root profile=$1 targets=("${@:2}")
+  local profile=$1 targets=("${@:2}")
+  [[ $profile != dev ]] || targets=(--bins --examples --all-features)
+  build_with_cargo --workspace "${targets[@]}" --profile "$profile"
+}
+
+# Runs `cargo build` with these arguments, in the environment that scripts/setup.sh provides.
+build_with_cargo() {
+  local root
   root=$(cd "${BASH_SOURCE[0]%/*}/../.." && pwd)
   # shellcheck source=scripts/setup.sh
   source "$root/scripts/setup.sh" || return 1
-  [[ $profile != dev ]] || targets=(--bins --examples --all-features)
-  (cd "$root" && cargo build --locked --workspace "${targets[@]}" --profile "$profile") >&2
+  (cd "$root" && cargo build --locked "$@") >&2
 }
 
 # Where cargo puts a program. The profile `dev` has a folder of another name.

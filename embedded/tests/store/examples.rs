@@ -1,7 +1,7 @@
 //! A program moves from a directory to a cluster by beginning its transactions there, and adding `.await`: the example
 //! that both crates have shows it, and this shows that the example is right.
 
-const EMBEDDED: &str = include_str!("../../examples/transfer.rs");
+const EMBEDDED: &str = include_str!("../../examples/bank.rs");
 const CLUSTER: &str = include_str!("../../../client/examples/transfer.rs");
 
 /// What both have in common, by their own words.

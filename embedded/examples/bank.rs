@@ -2,7 +2,7 @@
 //! changes.
 //!
 //! ```sh
-//! cargo run -p nokv-embedded --example transfer
+//! cargo run -p nokv-embedded --example bank
 //! ```
 //!
 //! `nokv-client` has the same example on a cluster.

@@ -1,7 +1,7 @@
 //! Sessions that end: each has a time to live, and is prolonged whenever it is used. Nobody has to remove them.
 //!
 //! ```sh
-//! cargo run -p nokv-embedded --example sessions
+//! cargo run -p nokv-embedded --example session_store
 //! ```
 
 use std::time::Duration;

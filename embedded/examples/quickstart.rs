@@ -1,7 +1,7 @@
 //! Opens a store, writes, reads, and finds everything again the next time.
 //!
 //! ```sh
-//! cargo run -p nokv-embedded --example hello
+//! cargo run -p nokv-embedded --example quickstart
 //! ```
 
 use nokv_embedded::{Db, Result};

@@ -3,11 +3,34 @@
 # (scripts/fix.sh does) and ends with the number of tests that ran. Needs what scripts/setup.sh provides.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+usage() {
+  cat <<'END'
+Usage: scripts/check.sh [--long]
+  --long  then run scripts/check_long.sh: all fault scenarios, the outside test suites and the security advisories
+A step whose tool is not installed is skipped and listed at the end; scripts/install_check_tools.sh installs them.
+Environment: with CI set, a skipped step fails.
+END
+}
+
+LONG=0
+for argument in "$@"; do
+  case $argument in
+    --long) LONG=1 ;;
+    -h | --help) usage && exit 0 ;;
+    *) echo "check: unknown argument: $argument" >&2 && usage >&2 && exit 2 ;;
+  esac
+done
+
 # shellcheck source=scripts/setup.sh
 source scripts/setup.sh
+# shellcheck source=scripts/lib/skip.sh
+source scripts/lib/skip.sh
 
 readonly SCOPE=(--workspace --all-features --locked)
 current_step="" test_log=$(mktemp)
+NOKV_SKIPPED=$(mktemp)
+export NOKV_SKIPPED
 
 # Runs a step under a heading. A failing command anywhere in it ends the check (set -e), through finish.
 step() {
@@ -23,7 +46,10 @@ step() {
 finish() {
   local status=$?
   printf '\n'
-  if ((status == 0)); then
+  sed 's/^/check: SKIPPED: /' "$NOKV_SKIPPED"
+  if ((status == 0)) && [[ -s $NOKV_SKIPPED ]]; then
+    printf 'check: the other steps passed in %s s; scripts/install_check_tools.sh installs missing tools\n' "$SECONDS"
+  elif ((status == 0)); then
     printf 'check: everything passed in %s s\n' "$SECONDS"
   else
     printf 'check: FAILED at: %s\n' "$current_step"
@@ -37,7 +63,7 @@ finish() {
       if ($i ~ /^passed/) passed += $(i - 1); if ($i ~ /^failed/) failed += $(i - 1)
       if ($i ~ /^timed/) failed += $(i - 1); if ($i ~ /^skipped/) ignored += $(i - 1) } }
     END { printf "tests: %d passed, %d failed, %d ignored\n", passed, failed, ignored }' "$test_log"
-  rm -f "$test_log"
+  rm -f "$test_log" "$NOKV_SKIPPED"
 }
 trap finish EXIT
 
@@ -50,7 +76,15 @@ shell_scripts() {
   if command -v shellcheck >/dev/null; then
     shellcheck --external-sources "${scripts[@]}"
   else
-    echo "shellcheck is not installed: only the syntax was checked"
+    skip "shellcheck is not installed"
+  fi
+}
+
+dependencies() {
+  if command -v cargo-deny >/dev/null; then
+    cargo-deny --locked check --deny warnings licenses bans sources
+  else
+    skip "cargo-deny is not installed"
   fi
 }
 
@@ -91,9 +125,11 @@ step "shell scripts" shell_scripts
 step "Python: ruff and mypy" scripts/check_python.sh
 step "format" cargo fmt --all --check
 step "who uses whom" scripts/crate_table.py
+step "dependencies" dependencies
 step "clippy" cargo clippy --quiet --all-targets "${SCOPE[@]}" -- -D warnings
 step "documentation" documentation
 step "tests" tests
 step "fault tests, other cores" fault_tests_the_other_way
 step "TiKV's clients" clients_of_tikv
 step "simulated seeds" simulated_seeds
+((LONG == 0)) || step "long checks" scripts/check_long.sh

@@ -35,6 +35,8 @@ source "$ROOT/scripts/lib/build.sh"
 source "$ROOT/scripts/lib/certs.sh"
 # shellcheck source=scripts/lib/venv.sh
 source "$ROOT/scripts/lib/venv.sh"
+# shellcheck source=scripts/lib/skip.sh
+source "$ROOT/scripts/lib/skip.sh"
 # Far beyond what a program takes: seconds.
 readonly PROGRAM_SECONDS=240
 # With this status a program cannot be built because its registry does not have the client.
@@ -92,12 +94,14 @@ program() {
   [[ -z $ONLY || $ONLY == "$name" ]] || return 0
   : >"$said"
   if ! command -v "$3" >/dev/null; then
-    result="not run: no $3 here"
+    result="skipped: $3 is not installed"
+    skip "$2: $3 is not installed" || FAILED=1
   else
     "$build" >"$said.build" 2>&1 || status=$?
   fi
   if ((status == NOT_TO_BE_HAD)); then
-    result="not run: its packages are not to be had (see $said.build)"
+    result="skipped: its packages could not be downloaded (see $said.build)"
+    skip "$2: its packages could not be downloaded" || FAILED=1
   elif ((status != 0)); then
     tail -n 20 "$said.build" >&2
     result="FAILED to build" FAILED=1

@@ -128,6 +128,8 @@ nokv_export_environment() {
   export NOKV_CACHE="${NOKV_CACHE:-$HOME/.cache/nokv}"
   export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$NOKV_CACHE/target}"
   mkdir -p "$NOKV_CACHE" "$CARGO_TARGET_DIR" || return 1
+  # Where scripts/install_check_tools.sh puts what Debian does not package.
+  [[ :$PATH: == *":$NOKV_CACHE/tools/bin:"* ]] || export PATH="$PATH:$NOKV_CACHE/tools/bin"
   # A second profile or a changed flag compiles RocksDB anew; through ccache that takes seconds.
   if command -v ccache >/dev/null; then
     export CC="${CC:-ccache cc}" CXX="${CXX:-ccache c++}"

@@ -1,0 +1,96 @@
+#!/usr/bin/env bash
+# Runs what takes too long for every commit: each script in scripts/scenarios/, the test suites of other projects, more
+# simulator seeds, and the check for security advisories. A failure does not stop the other checks.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+usage() {
+  cat <<'END'
+Usage: scripts/check_long.sh [--list] [NAME...]
+  NAME    run only these checks (default: all, which takes hours)
+  --list  print the names of the checks
+Some scenarios need root. Each check's output is kept under artifacts/long.
+Environment: NOKV_OLD_BIN=FILE is the previous release, for the upgrade scenario (default: built from the history).
+             With CI set, a skipped check fails.
+END
+}
+
+# The commit of the release from which a rolling upgrade must work.
+readonly PREVIOUS_RELEASE=6e9c5a3
+ALL=(advisories seeds mutations damage wire redis-suite http-suite compat-tls)
+for script in scripts/scenarios/*.sh; do
+  ALL+=("$(basename "$script" .sh)")
+done
+for argument in "$@"; do
+  case $argument in
+    --list) printf '%s\n' "${ALL[@]}" && exit 0 ;;
+    -h | --help) usage && exit 0 ;;
+  esac
+  [[ " ${ALL[*]} " == *" $argument "* ]] || { echo "check_long: unknown check: $argument; see --list" >&2 && exit 2; }
+done
+(($# > 0)) || set -- "${ALL[@]}"
+
+# shellcheck source=scripts/lib/skip.sh
+source scripts/lib/skip.sh
+# shellcheck source=scripts/lib/build.sh
+source scripts/lib/build.sh
+# shellcheck source=scripts/setup.sh
+source scripts/setup.sh
+
+# Prints why a check cannot run on this machine, if it cannot.
+obstacle() {
+  local programs=() program
+  case $1 in
+    advisories) programs=(cargo-deny) ;;
+    redis-suite) programs=(tclsh redis-cli redis-benchmark) ;;
+    chaos | full_disk) ((EUID == 0)) || echo "needs root" ;;
+  esac
+  for program in "${programs[@]}"; do
+    command -v "$program" >/dev/null || { echo "$program is not installed" && return; }
+  done
+}
+
+# Prints the path of the previous release's binary. It is built once, in a target directory of its own.
+previous_release() {
+  local tree="$NOKV_CACHE/release-$PREVIOUS_RELEASE"
+  [[ -z ${NOKV_OLD_BIN:-} ]] || { echo "$NOKV_OLD_BIN" && return; }
+  if [[ ! -x $tree/target/debug/nokv ]]; then
+    mkdir -p "$tree" && git archive "$PREVIOUS_RELEASE" | tar -x -C "$tree" &&
+      (cd "$tree" && cargo build --locked --package nokv --bin nokv --target-dir target >&2) || return 1
+  fi
+  echo "$tree/target/debug/nokv"
+}
+
+run() {
+  local old
+  case $1 in
+    advisories) cargo-deny --locked check advisories ;;
+    seeds) "${NOKV_BIN%/*}/nokv-sim" --seeds 360..10360 --jobs "$(nproc)" ;;
+    mutations) "${NOKV_BIN%/*}/nokv-sim" --mutations ;;
+    damage) NOKV_DAMAGE=all cargo test --workspace --all-features --locked --test damage ;;
+    wire) scripts/wire/conformance.sh ;;
+    redis-suite) scripts/redis_suite.sh ;;
+    http-suite) scripts/http_suite.sh ;;
+    compat-tls) scripts/compat.sh --secure ;;
+    upgrade) old=$(previous_release) && scripts/scenarios/upgrade.sh "$old" "$NOKV_BIN" ;;
+    *) "scripts/scenarios/$1.sh" ;;
+  esac
+}
+
+NOKV_BIN=$(build_nokv dev)
+export NOKV_BIN
+logs="artifacts/long/$(date +%Y%m%d-%H%M%S)" failed=0
+mkdir -p "$logs"
+for name in "$@"; do
+  began=$SECONDS reason=$(obstacle "$name") result=passed
+  if [[ -n $reason ]]; then
+    result=skipped
+    skip "$name: $reason" || result=FAILED
+  elif ! run "$name" >"$logs/$name.log" 2>&1; then
+    tail -n 20 "$logs/$name.log" >&2
+    result="FAILED (see $logs/$name.log)"
+  fi
+  [[ $result != FAILED* ]] || failed=1
+  printf '%-20s %5s s  %s\n' "$name" "$((SECONDS - began))" "$result"
+done
+exit "$failed"

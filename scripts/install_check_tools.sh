@@ -1,0 +1,32 @@
+#!/usr/bin/env bash
+# Installs the tools without which scripts/check.sh skips a step. With --long, also those of scripts/check_long.sh.
+# Debian's packages are installed as root or through sudo; cargo-deny goes into NoKV's cache directory.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+[[ $* == "" || $* == --long ]] || { echo "Usage: scripts/install_check_tools.sh [--long]" >&2 && exit 2; }
+# shellcheck source=scripts/setup.sh
+source scripts/setup.sh
+
+readonly CARGO_DENY=0.19.0
+# The Debian package of each program.
+declare -A packages=([shellcheck]=shellcheck [go]=golang-go [mvn]=maven [javac]=default-jdk-headless
+  [column]=bsdextrautils)
+[[ $* != --long ]] || packages+=([tclsh]=tcl [redis-cli]=redis-tools [ip]=iproute2)
+
+missing=()
+for program in "${!packages[@]}"; do
+  command -v "$program" >/dev/null || missing+=("${packages[$program]}")
+done
+python3 -c 'import ensurepip' 2>/dev/null || missing+=(python3-venv)
+if ((${#missing[@]} > 0)) && ! nokv_apt_install "${missing[@]}"; then
+  nokv_say "failed to install ${missing[*]}; install them with your package manager"
+  exit 1
+fi
+
+# conda-forge has a binary; compiling it takes several minutes.
+if ! command -v cargo-deny >/dev/null && command -v micromamba >/dev/null; then
+  micromamba create --yes --quiet --prefix "$NOKV_CACHE/tools" --override-channels --channel conda-forge \
+    "cargo-deny=$CARGO_DENY" || nokv_say "conda-forge did not provide cargo-deny; compiling it"
+fi
+command -v cargo-deny >/dev/null ||
+  env -u CARGO_TARGET_DIR cargo install --locked --root "$NOKV_CACHE/tools" "cargo-deny@$CARGO_DENY"

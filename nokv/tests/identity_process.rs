@@ -331,7 +331,7 @@ fn strangers_and_copies_at_familiar_addresses_disturb_nobody() {
     let copy = std::fs::read_dir(folders[4].path()).unwrap().next().unwrap().unwrap().path();
     let third = Node::start(&at_four, folders[2].path(), &join);
     let copy = Node::begin(&at_three, &copy, &join);
-    assert!(copy.says("this very directory").contains(&at_four));
+    assert!(copy.says("the same directory identity").contains(&at_four));
     assert_eq!(copy.ends(), 1);
     assert_eq!(third.does(&["get", "apple"]), "ours\n");
 }
@@ -344,7 +344,7 @@ fn a_store_that_has_left_says_so_and_takes_no_part() {
     let second = Node::start(&at_two, folders[1].path(), &["--join", &at_one, "--store-id", "2"]);
     let (code, out, said) = process::run(&["store", "remove", "2", "--wait", "--addr", &at_one]);
     assert_eq!(code, 0, "{out} {said}");
-    assert!(second.says("placement refuses this store").contains("left the cluster for good"));
+    assert!(second.says("placement rejected this store").contains("left the cluster for good"));
     second.says("no part in the cluster any more");
     drop(first);
 }

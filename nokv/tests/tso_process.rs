@@ -158,7 +158,7 @@ fn a_damaged_record_is_refused_until_somebody_says_where_to_go_on() {
     // An hour ahead of the clock: that is reported, and a normal start goes on there.
     tso.signal("TERM");
     let (_, log) = tso.wait();
-    assert!(log.contains("the machine's clock is behind the timestamps"), "{log}");
+    assert!(log.contains("the system clock is behind the allocated timestamps"), "{log}");
     assert!(Tso::start(path, &[]).timestamps(1) > after);
 }
 

@@ -135,7 +135,7 @@ timestamp_record() {
   truncate --size 20 "$WORKDIR/tso/tso.bound"
   must_say "a truncated record" 1 "is damaged" "20 bytes" "--recover-bound-ms" -- "${tso[@]}"
   must_say "the same again: the first try changed nothing" 1 "20 bytes" -- "${tso[@]}"
-  must_say "a time to go on from that is none" 1 "no time to go on from" -- "${tso[@]}" --recover-bound-ms $((10 ** 17))
+  must_say "a time to go on from that is none" 1 "after the year 3000" -- "${tso[@]}" --recover-bound-ms $((10 ** 17))
   tso+=(--recover-bound-ms $(($(date +%s%3N) + 3600000)))
   "${tso[@]}" >>"$WORKDIR/logs/tso.out" 2>>"$WORKDIR/logs/tso.log" 9>&- &
   NODE_PID[tso]=$!
@@ -180,7 +180,7 @@ region_changes() {
   must_say "a split key at the region's end" 1 "m is not in region 1, which holds - up to m" -- \
     "$NOKV" region split 1 m "${where[@]}"
   must_say "a split key at the region's beginning" 1 "begins at m already" -- "$NOKV" region split 2 m "${where[@]}"
-  must_say "a split with an id that is taken" 1 "region id 2 is taken" -- \
+  must_say "a split with an id that is taken" 1 "region id 2 is in use" -- \
     "$NOKV" region split 1 g --ids 2,7001,7002,7003 "${where[@]}"
   must_hold "a split that is right" "$NOKV" region split 2 t "${where[@]}"
   third=$(region_at t)

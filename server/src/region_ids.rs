@@ -53,10 +53,10 @@ pub trait IdSource: Send + Sync {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdError {
     /// The timestamp server does not answer, or not as it should.
-    #[error("no ids can be drawn: {0}")]
+    #[error("failed to allocate ids: {0}")]
     Oracle(#[from] OracleError),
     /// Its clock shows a time at which this program did not exist; timestamps of it were never used for ids.
-    #[error("no ids can be drawn: the timestamp server's clock is before February 2026; correct it")]
+    #[error("failed to allocate ids: the timestamp server's clock is before February 2026; correct the clock")]
     ClockTooEarly,
 }
 

@@ -70,7 +70,7 @@ async fn accept_all(
                 Ok(stream) => drop(ready.send((stream, from)).await),
                 Err(error) if is_lost(&error) => {}
                 Err(error) if refusals.is_due(&format!("{error} {}", from.ip())) => {
-                    warn!(log, "closed an accepted connection: no TLS with it"; "port" => port, "from" => %from,
+                    warn!(log, "TLS handshake failed; closed the incoming connection"; "port" => port, "from" => %from,
                           "why" => %error);
                 }
                 Err(_) => {}

@@ -23,7 +23,7 @@ fn permissions_stay_on_without_a_table_and_with_an_older_one() {
         ["access", "access.copy"].iter().for_each(|name| drop(fs::remove_file(workdir.join(name))));
         let mut node = start(flags);
         assert!(!node.serves_anybody(), "{flags:?}");
-        until("the table is back", || node.log().contains("permissions taken over"));
+        until("the table is back", || node.log().contains("updated permissions"));
         node.ask(&["put", "key", "value"]).unwrap();
         node.stop();
     }
@@ -36,6 +36,8 @@ fn permissions_stay_on_without_a_table_and_with_an_older_one() {
     fs::remove_dir_all(workdir.join("placement")).unwrap();
     older.0.keys().filter(|name| name.contains("placement")).for_each(|name| older.write_one(&workdir, name));
     let node = start(&[]);
-    until("placement has answered", || ["older table", "taken over"].iter().any(|words| node.log().contains(words)));
+    until("placement has answered", || {
+        ["are older than this node's", "updated permissions"].iter().any(|words| node.log().contains(words))
+    });
     assert!(!node.serves_anybody());
 }

@@ -53,11 +53,11 @@ async fn a_whole_region_fits_one_response_unless_the_node_has_less_memory() {
     let own = TikvClient::connect(format!("http://{}", node.address)).await.unwrap();
     let frames = own.max_decoding_message_size(64 << 20).batch_commands(tokio_stream::iter([frame])).await;
     let refused = frames.unwrap().into_inner().message().await.unwrap().unwrap();
-    assert!(format!("{refused:?}").contains("ask for less at once"));
+    assert!(format!("{refused:?}").contains("request less data at a time"));
     assert_eq!(client.scan(("a".."b").into(), 1_000).await.unwrap().len(), VALUES);
 
     drop((node, client));
     let node = Node::start(folder.path(), &[&flags[..], &["--response-memory-mib", "16"]].concat());
     let refused = go_client(&node).await.kv_scan(scan_of_all(&node).await).await.unwrap_err();
-    assert!(refused.message().contains(&format!("more than {} bytes", 32 << 20)), "{refused:?}");
+    assert!(refused.message().contains(&format!("the limit of {} bytes", 32 << 20)), "{refused:?}");
 }

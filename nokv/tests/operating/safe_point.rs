@@ -75,7 +75,7 @@ async fn a_store_that_gets_a_safe_point_asks_first() {
         store.kv_gc(request).await.map(|answer| answer.into_inner())
     };
     let refused = send(held.now).await.unwrap().error.unwrap().abort;
-    assert!(refused.contains(&format!("held back at {}", held.taken)), "{refused}");
+    assert!(refused.contains(&format!("blocked at {}", held.taken)), "{refused}");
     held.is_whole();
     assert_eq!(send(held.taken).await.unwrap(), Default::default());
     held.is_whole();

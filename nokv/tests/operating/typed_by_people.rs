@@ -98,10 +98,10 @@ fn flags_of_a_new_cluster_that_come_too_late_are_named_in_the_log() {
     let flags = ["--addr", &port, "--status-addr", "off", "--gc-life", "60", "--replicas", "3"];
     let mut child = serve(&workdir, &flags).stdout(Stdio::null()).stderr(File::create(&log).unwrap()).spawn().unwrap();
     let text = || std::fs::read_to_string(&log).unwrap();
-    until("a warning", || if text().contains("are ignored") { Ok(()) } else { Err(text().into()) });
+    until("a warning", || if text().contains("ignoring flags") { Ok(()) } else { Err(text().into()) });
     crate::process::end(&mut child);
     let text = text();
-    assert!(text.contains("--gc-life 60 (it stays 900)") && !text.contains("--replicas 3"), "{text}");
+    assert!(text.contains("--gc-life 60 (current value: 900)") && !text.contains("--replicas 3"), "{text}");
     assert!(text.contains("region: placement") && !text.contains("18446744073709551614"), "{text}");
     assert!(text.lines().all(|line| line.starts_with("20") && line.get(10..11) == Some("T")), "{text}");
 }

@@ -122,6 +122,6 @@ async fn a_user_cannot_undo_a_transaction_over_keys_that_it_may_not_write() {
     let responses = try_to_end_locks(&bob, &at, start).await;
     assert_eq!(ann.kv_scan_lock(scan).await.unwrap().into_inner().locks, before);
     for response in responses {
-        assert!(response.contains("is in the way") && !response.contains("b1"), "{response}");
+        assert!(response.contains("blocked by a transaction") && !response.contains("b1"), "{response}");
     }
 }

@@ -46,6 +46,6 @@ async fn a_user_holds_versions_within_limits_and_releases_no_hold_of_others() {
         bob.hold_versions(&number.to_string(), backup, HOUR).await.unwrap();
     }
     let refused = bob.hold_versions("one more", backup, HOUR).await.unwrap_err().to_string();
-    assert!(refused.contains("at most 100 holds"), "{refused}");
+    assert!(refused.contains("limited to 100 per user"), "{refused}");
     bob.hold_versions("99", backup, HOUR).await.expect("a hold is renewed at the limit");
 }

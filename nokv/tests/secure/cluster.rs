@@ -95,7 +95,7 @@ async fn a_timestamp_server_of_a_cluster_lends_its_certificate_to_nobody() {
     let refused = PdClient::new(channel.clone()).put_store(PutStoreRequest::default()).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
     let refused = TikvClient::new(channel).raw_get(RawGetRequest::default()).await.unwrap_err();
-    assert!(refused.message().contains("timestamps alone"), "{refused}");
+    assert!(refused.message().contains("serves only timestamps"), "{refused}");
 }
 
 #[test]

@@ -92,7 +92,7 @@ async fn what_cannot_be_done_to_a_region_is_refused_with_a_reason() {
         (&["region", "split", "1", "z"], "z is not in region 1, which holds - up to m"),
         (&["region", "split", "1", "m"], "m is not in region 1"),
         (&["region", "split", "2", "m"], "region 2 begins at m already"),
-        (&["region", "split", "1", "g", "--ids", "2,7,8,9"], "region id 2 is taken"),
+        (&["region", "split", "1", "g", "--ids", "2,7,8,9"], "region id 2 is in use"),
         (&["region", "merge", "1", "1"], "not into itself"),
         (&["region", "merge", "1", "9"], "no store has a region 9"),
         (&["region", "add-peer", "1", "9"], "store 9 is not in the topology file; it has 1, 2, 3"),

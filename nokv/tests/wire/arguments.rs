@@ -21,7 +21,7 @@ fn says<T: std::fmt::Debug>(result: Result<T, Status>, words: &str) {
 #[tokio::test]
 async fn a_context_with_a_region_is_needed_by_every_call() {
     let mut rig = Rig::start().await;
-    for (context, words) in [(None, "no context"), (Some(Context::default()), "no region_id")] {
+    for (context, words) in [(None, "no context"), (Some(Context::default()), "region_id is required")] {
         let client = &mut rig.client;
         says(client.kv_get(GetRequest { context: context.clone(), key: key("a"), ..Default::default() }).await, words);
         says(client.kv_scan(ScanRequest { context: context.clone(), ..Default::default() }).await, words);
@@ -70,7 +70,7 @@ async fn a_key_to_write_has_at_least_one_byte() {
 #[tokio::test]
 async fn what_is_no_mutation_is_refused() {
     let mut rig = Rig::start().await;
-    for (op, words) in [(2, "Rollback"), (4, "op is 4"), (-1, "op is -1")] {
+    for (op, words) in [(2, "Rollback"), (4, ".op 4:"), (-1, ".op -1:")] {
         let mutations = vec![Mutation { op, key: key("a"), value: Bytes::new() }];
         let context = Some(context(1));
         let request = PrewriteRequest { context, mutations, primary_lock: key("a"), ..Default::default() };

@@ -253,8 +253,8 @@ async fn a_bad_request_gets_its_own_error_among_good_ones() {
     let bad: Vec<(Cmd, Code, &str)> = vec![
         (Cmd::RawGet(RawGetRequest::default()), Code::InvalidArgument, "no context"),
         (Cmd::Get(GetRequest::default()), Code::InvalidArgument, "no context"),
-        (Cmd::RawPut(raw_put(1, &"k".repeat(65_537), "v")), Code::InvalidArgument, "key has 65537 bytes"),
-        (Cmd::Prewrite(prewrite(1, &[(Op::Rollback, "a", "")])), Code::InvalidArgument, "op is 3"),
+        (Cmd::RawPut(raw_put(1, &"k".repeat(65_537), "v")), Code::InvalidArgument, "key is too long: 65537 bytes"),
+        (Cmd::Prewrite(prewrite(1, &[(Op::Rollback, "a", "")])), Code::InvalidArgument, ".op 3:"),
         (
             Cmd::Prewrite(PrewriteRequest { skip_constraint_check: true, ..prewrite(1, &[(Op::Put, "a", "")]) }),
             Code::InvalidArgument,
@@ -263,10 +263,10 @@ async fn a_bad_request_gets_its_own_error_among_good_ones() {
         (
             Cmd::RawScan(RawScanRequest { cf: "lock".to_owned(), context: Some(context(1)), ..Default::default() }),
             Code::InvalidArgument,
-            "no column family",
+            "unknown column family",
         ),
         (Cmd::CheckSecondaryLocks(CheckSecondaryLocksRequest::default()), Code::InvalidArgument, "no context"),
-        (Cmd::RawCoprocessor(RawCoprocessorRequest::default()), Code::Unimplemented, "RawCoprocessor is not served"),
+        (Cmd::RawCoprocessor(RawCoprocessorRequest::default()), Code::Unimplemented, "RawCoprocessor is not supported"),
         (Cmd::PessimisticLock(PessimisticLockRequest::default()), Code::InvalidArgument, "no context"),
     ];
     let mut requests = vec![(0, good())];
@@ -307,7 +307,7 @@ async fn ids_that_belong_to_no_request_end_the_stream_and_no_other() {
     broken.frames.send(BatchCommandsRequest { requests, request_ids: vec![1, 2], ..Default::default() }).unwrap();
     let status: Status = broken.answers.message().await.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument);
-    assert!(status.message().contains("1 requests and 2 request_ids"), "{status:?}");
+    assert!(status.message().contains("1 requests but 2 request_ids"), "{status:?}");
     assert!(matches!(other.ask(Cmd::RawGet(raw_get(1, "a"))).await, Reply::RawGet(_)));
     drop((broken, other));
     rig.stop().await;
@@ -353,7 +353,7 @@ async fn the_same_calls_alone() {
     let status = client.raw_get(RawGetRequest::default()).await.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument);
     let status = client.kv_import(ImportRequest::default()).await.unwrap_err();
-    assert_eq!((status.code(), status.message()), (Code::Unimplemented, "kv_import is not served"));
+    assert_eq!((status.code(), status.message()), (Code::Unimplemented, "kv_import is not supported"));
     drop(client);
     rig.stop().await;
 }

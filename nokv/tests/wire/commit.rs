@@ -114,7 +114,10 @@ async fn a_commit_below_the_locks_bound_may_be_tried_again_and_tikvs_clients_lea
     let expired = tikv.kv_commit(commit).await.unwrap().into_inner().error.unwrap().commit_ts_expired.unwrap();
     assert_eq!((expired.attempted_commit_ts, expired.min_commit_ts), (20, 30));
     let error = rig.commit(1, 10, 20, &["k"]).await.unwrap();
-    assert!(error.commit_ts_expired.is_none() && error.retryable.contains("not before 30"), "{error:?}");
+    assert!(
+        error.commit_ts_expired.is_none() && error.retryable.contains("minimum commit timestamp is 30"),
+        "{error:?}"
+    );
     assert_eq!(rig.commit(1, 10, 30, &["k"]).await, None);
     rig.stop().await;
 }

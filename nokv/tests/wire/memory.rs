@@ -168,7 +168,7 @@ async fn one_key_named_very_often_is_refused_before_it_is_collected() {
     };
     let refused = client.kv_batch_get(named(4_000)).await.unwrap_err();
     assert_eq!(refused.code(), Code::ResourceExhausted, "{refused:?}");
-    assert!(refused.message().contains("ask for less at once"), "{refused:?}");
+    assert!(refused.message().contains("request less data at a time"), "{refused:?}");
     let BatchGetResponse { pairs, .. } = client.kv_batch_get(named(3)).await.unwrap().into_inner();
     assert_eq!(pairs.len(), 3, "each is answered, as by TiKV");
     drop(client);
@@ -201,7 +201,7 @@ async fn a_frame_of_very_many_requests_ends_its_stream_and_nothing_else() {
     };
     let mut answers = client.batch_commands(tokio_stream::iter([frame(70_000)])).await.unwrap().into_inner();
     let ended = answers.message().await.unwrap_err();
-    assert!(ended.code() == Code::ResourceExhausted && ended.message().contains("send several"), "{ended:?}");
+    assert!(ended.code() == Code::ResourceExhausted && ended.message().contains("several frames"), "{ended:?}");
     let mut answers = client.batch_commands(tokio_stream::iter([frame(3)])).await.unwrap().into_inner();
     assert_eq!(answers.message().await.unwrap().unwrap().responses.len(), 3);
     let missing = BatchGetRequest { context: Some(context(1)), keys: bytes_of(&["a"]), ..Default::default() };

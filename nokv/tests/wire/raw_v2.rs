@@ -132,7 +132,7 @@ async fn keys_end_when_their_time_is_over() {
     assert!(client.raw_get_key_ttl(ttl(0)).await.unwrap().into_inner().not_found);
     let unclear =
         RawBatchPutRequest { context: within(&second()), pairs: pairs(0..3), ttls: vec![1, 2], ..Default::default() };
-    assert!(client.raw_batch_put(unclear).await.unwrap_err().message().contains("2 ttls and 3 pairs"));
+    assert!(client.raw_batch_put(unclear).await.unwrap_err().message().contains("2 ttls for 3 pairs"));
     drop(client);
     rig.stop().await;
 }

@@ -19,7 +19,7 @@ const EVERY_AT_FIRST: Duration = Duration::from_millis(200);
 /// Maximum size of a response: placement keeps a table of less.
 const ANSWER_BYTES_MAX: usize = 8 << 20;
 
-const OLDER_TABLE: &str = "placement has an older table of users and roles than this node, which keeps its own";
+const OLDER_TABLE: &str = "placement's users and roles are older than this node's; keeping this node's copy";
 
 impl Access {
     /// Follows the cluster's table, for ever.
@@ -43,14 +43,14 @@ impl Access {
                 Some(response) if response.revision < known.revision() => {
                     let before = std::mem::replace(&mut complaint, OLDER_TABLE.to_owned());
                     if before != complaint {
-                        warn!(log, "trouble with permissions"; "why" => OLDER_TABLE,
+                        warn!(log, "failed to update permissions"; "why" => OLDER_TABLE,
                               "here" => known.revision(), "placement" => response.revision);
                     }
                 }
                 Some(response) if !has_last || response.revision != known.revision() => {
                     let said = self.take_over(response, &log).await.err().unwrap_or_default();
                     if !said.is_empty() && said != complaint {
-                        warn!(log, "trouble with permissions"; "why" => &said);
+                        warn!(log, "failed to update permissions"; "why" => &said);
                     }
                     (is_new, is_kept) = (said.is_empty(), said.is_empty());
                     complaint = said;
@@ -69,7 +69,7 @@ impl Access {
         let (revision, enabled) = (table.revision, table.enabled);
         let taken = tokio::task::spawn_blocking(move || access.take(&table)).await;
         taken.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
-        info!(log, "permissions taken over"; "revision" => revision, "enabled" => enabled);
+        info!(log, "updated permissions"; "revision" => revision, "enabled" => enabled);
         Ok(())
     }
 }

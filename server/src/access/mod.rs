@@ -61,7 +61,7 @@ pub enum AccessError {
     #[error(transparent)]
     Table(#[from] TableError),
     /// It counts, but would be forgotten by a restart. Look after the disk.
-    #[error("the permissions cannot be kept in {}: {source}", path.display())]
+    #[error("failed to save permissions in {}: {source}", path.display())]
     Disk {
         /// The file.
         path: PathBuf,
@@ -123,7 +123,9 @@ impl Access {
         }
         match caller_of(headers, extensions, &rules, now_ms()) {
             Caller::Node => Ok(self.0.everything.clone()),
-            _ if !rules.is_known() => Err(Status::unavailable("this node does not know the cluster's permissions yet")),
+            _ if !rules.is_known() => {
+                Err(Status::unavailable("this node has not loaded the cluster's permissions yet"))
+            }
             Caller::User(name) => Ok(rules.user(&name).unwrap_or_else(|| Arc::new(Rights::nothing(&name)))),
             Caller::Unknown => Err(self.unidentified(headers, Peer::of(extensions))),
         }

@@ -34,17 +34,17 @@ impl<E: Engine> Doorkeeper for StoreHandshake<E> {
         if !is_one_cluster(me.cluster, caller.cluster_id) {
             self.is_looked_for(caller).map_err(broken)?;
             return Err(format!(
-                "here is store {} of cluster {}, and the caller is store {} of cluster {}; a node that was emptied is \
-                 to be started with an empty directory and --join; if the address was given to another cluster, remove \
-                 the store that was there",
+                "cluster mismatch: this is store {} of cluster {}, but the caller is store {} of cluster {}; if a node \
+                 lost its data, start it with an empty directory and --join; if the address was reassigned to another \
+                 cluster, remove the store that had it",
                 me.store, me.cluster, caller.store_id, caller.cluster_id
             ));
         }
         if caller.to_store_id != me.store.0 {
-            return Err(format!("this is store {}, and not store {}", me.store, caller.to_store_id));
+            return Err(format!("store id mismatch: this is store {}, not store {}", me.store, caller.to_store_id));
         }
         if caller.store_id == me.store.0 {
-            return Err(format!("both nodes are store {}; each needs an id of its own", me.store));
+            return Err(format!("duplicate store id: both nodes are store {}; give each node a unique id", me.store));
         }
         if caller.to_directory_id != 0 && me.directory != 0 && caller.to_directory_id != me.directory {
             self.shared.doubt.notify_one();
@@ -122,13 +122,14 @@ impl<E: Engine> StoreHandshake<E> {
 }
 
 fn broken(error: StoreError) -> String {
-    format!("this node cannot serve: {error}")
+    format!("this node is unavailable: {error}")
 }
 
 fn another_directory(store: StoreId) -> String {
     format!(
-        "store {store} has another directory than before: it was emptied or exchanged, and what it once acknowledged \
-         would be denied; stop that node, and start it with the old directory, or with an empty one and --join"
+        "store {store} is registered with another directory: its data directory was emptied or replaced, so it may \
+         lack writes that it acknowledged; stop that node, and start it with its original directory, or with an empty \
+         one and --join"
     )
 }
 
@@ -136,9 +137,9 @@ fn another_directory(store: StoreId) -> String {
 pub fn emptied(cluster: u64, caller: &str) -> String {
     let join = if caller.is_empty() { "a node of that cluster" } else { caller };
     format!(
-        "cluster {cluster} has a store at this address, and this directory is a new one: if the node was emptied, \
-         move the directory aside and start with --join {join}; if a new cluster is to begin here, name it: \
-         --store-id 1 --initial-cluster 1=HOST:PORT, with this node's address"
+        "cluster {cluster} has a store at this address, but this data directory is new: if the node lost its data, \
+         move the directory aside and start with --join {join}; to create a new cluster here, pass --store-id 1 \
+         --initial-cluster 1=HOST:PORT with this node's address"
     )
 }
 
@@ -174,19 +175,19 @@ mod tests {
         sends(&one, &two, 2).unwrap();
         sends(&two, &one, 1).unwrap();
         let emptied = node(1, 12, 0);
-        refused(sends(&emptied, &two, 2), "store 1 has another directory");
-        refused(sends(&two, &emptied, 1), "store 1 has another directory");
+        refused(sends(&emptied, &two, 2), "store 1 is registered with another directory");
+        refused(sends(&two, &emptied, 1), "store 1 is registered with another directory");
         sends(&one, &two, 2).unwrap();
     }
 
     #[test]
     fn nodes_of_two_clusters_take_nothing_from_each_other_and_remember_nothing() {
         let (ours, theirs) = (node(1, 11, 7), node(2, 22, 8));
-        refused(sends(&ours, &theirs, 2), "cluster 8, and the caller is store 1 of cluster 7");
-        refused(sends(&theirs, &ours, 1), "cluster 7, and the caller is store 2 of cluster 8");
+        refused(sends(&ours, &theirs, 2), "cluster 8, but the caller is store 1 of cluster 7");
+        refused(sends(&theirs, &ours, 1), "cluster 7, but the caller is store 2 of cluster 8");
         sends(&node(2, 33, 7), &ours, 1).unwrap();
         sends(&node(3, 44, 0), &ours, 1).unwrap();
-        refused(sends(&ours, &node(3, 44, 7), 2), "this is store 3, and not store 2");
+        refused(sends(&ours, &node(3, 44, 7), 2), "this is store 3, not store 2");
         refused(sends(&node(1, 55, 7), &ours, 1), "both nodes are store 1");
     }
 

@@ -57,7 +57,7 @@ impl<E: Engine> StoreHandshake<E> {
     /// # Errors
     /// The directory has no identity, or it cannot be read.
     pub fn new(engine: E, book: AddressBook) -> Result<Self, StoreError> {
-        let no_ident = || StoreError::Mismatch("the directory has no identity yet".to_owned());
+        let no_ident = || StoreError::Mismatch("the data directory is not initialized yet".to_owned());
         let ident = StoreIdent::load(&engine)?.ok_or_else(no_ident)?;
         Ok(Self {
             shared: Arc::new(Shared {

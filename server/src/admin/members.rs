@@ -43,7 +43,8 @@ impl<E: Engine> RegionAdmin<E> {
                     return Err(AdminError::Refused(reason));
                 }
                 Some(peer) if peer.role() == nokv_proto::metapb::PeerRole::Learner => {
-                    let reason = format!("peer {} of region {region_id} is a learner, which cannot lead", peer.id);
+                    let reason =
+                        format!("peer {} of region {region_id} is a learner and cannot become leader", peer.id);
                     return Err(AdminError::Refused(reason));
                 }
                 Some(_) => {}
@@ -66,7 +67,7 @@ impl<E: Engine> RegionAdmin<E> {
         match region.peers.iter().map(|known| known.id).max() {
             // A store distinguishes its later peer of a region from an earlier one by that.
             Some(largest) if peer.0 <= largest => Err(AdminError::Refused(format!(
-                "peer id {peer} is not above {largest}, which region {} has; the ids of later peers are larger",
+                "peer id {peer} must be greater than {largest}, the largest peer id of region {}",
                 region.id
             ))),
             _ => Ok(()),

@@ -99,7 +99,8 @@ impl<E: Engine> RegionAdmin<E> {
             return Ok(Vec::new().into_iter());
         }
         let Some(ids) = &self.ids else {
-            let reason = "this node knows no timestamp server to draw new ids from; give the ids".to_owned();
+            let reason =
+                "cannot allocate ids: this node has no timestamp server configured; specify the ids".to_owned();
             return Err(AdminError::Refused(reason));
         };
         let drawn = ids.draw(count).await.map_err(|error| AdminError::Refused(error.to_string()))?;

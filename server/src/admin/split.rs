@@ -35,7 +35,8 @@ impl<E: Engine> RegionAdmin<E> {
         keys: Vec<SplitKey>,
     ) -> Result<Vec<Region>, AdminError> {
         if keys.is_empty() || keys.len() > NEW_REGIONS_MAX {
-            let reason = format!("{} split keys; a request has 1 to {NEW_REGIONS_MAX}", keys.len());
+            let reason =
+                format!("invalid number of split keys: {}; must be between 1 and {NEW_REGIONS_MAX}", keys.len());
             return Err(AdminError::Refused(reason));
         }
         let region = self.leader_region(region_id, epoch, |ours, theirs| ours.version == theirs.version)?;
@@ -76,13 +77,14 @@ impl<E: Engine> RegionAdmin<E> {
     fn check_given(&self, region: &Region, key: &SplitKey) -> Result<(), AdminError> {
         let id = key.region_id;
         if self.raftstore.region(RegionId(id)).is_some() {
-            return Err(AdminError::Refused(format!("region id {id} is taken; give one that was never used")));
+            return Err(AdminError::Refused(format!(
+                "region id {id} is in use; specify an id that has never been used"
+            )));
         }
         if key.peer_ids.len() != region.peers.len() || key.peer_ids.contains(&0) {
             let (given, wanted) = (key.peer_ids.len(), region.peers.len());
             let reason = format!(
-                "region {} has {wanted} peers, so a new one needs as many peer ids, none of them 0; \
-                                  {given} were given",
+                "region {} has {wanted} peers, so a new region requires as many nonzero peer ids; got {given}",
                 region.id
             );
             return Err(AdminError::Refused(reason));

@@ -62,15 +62,15 @@ impl AuditedChange {
 fn text_of_change(change: &AccessChange) -> String {
     match &change.change {
         Some(Change::PutRole(role)) => text_of_role(role),
-        Some(Change::DropRole(name)) => format!("no role {name} any more"),
+        Some(Change::DropRole(name)) => format!("drop role {name}"),
         Some(Change::PutUser(user)) => text_of_user(user),
-        Some(Change::DropUser(name)) => format!("no user {name} any more, and no token of theirs"),
-        Some(Change::NewToken(new)) => format!("token {} of user {}", new.name, new.user),
-        Some(Change::RevokeToken(name)) => format!("token {name} is revoked"),
-        Some(Change::Enable(true)) => "permissions are on".to_owned(),
-        Some(Change::Enable(false)) => "permissions are off".to_owned(),
+        Some(Change::DropUser(name)) => format!("drop user {name} and revoke the user's tokens"),
+        Some(Change::NewToken(new)) => format!("create token {} for user {}", new.name, new.user),
+        Some(Change::RevokeToken(name)) => format!("revoke token {name}"),
+        Some(Change::Enable(true)) => "enable access control".to_owned(),
+        Some(Change::Enable(false)) => "disable access control".to_owned(),
         Some(Change::PutAll(table)) => text_of_all(table),
-        None => "a change that this version does not know".to_owned(),
+        None => "unknown change".to_owned(),
     }
 }
 
@@ -116,14 +116,13 @@ fn text_of_grant(grant: &Grant) -> String {
 }
 
 fn text_of_user(user: &User) -> String {
-    let roles =
-        if user.roles.is_empty() { "no role".to_owned() } else { format!("the roles {}", user.roles.join(", ")) };
+    let roles = if user.roles.is_empty() { "no roles".to_owned() } else { format!("roles {}", user.roles.join(", ")) };
     let mut text = format!("user {} has {roles}", user.name);
     let limits = user.limits.unwrap_or_default();
     let connections = u64::from(limits.connections);
     for (limit, what) in [
-        (limits.requests_per_s, "requests a second"),
-        (limits.bytes_per_s, "bytes a second"),
+        (limits.requests_per_s, "requests per second"),
+        (limits.bytes_per_s, "bytes per second"),
         (connections, "connections"),
     ] {
         if limit != 0 {
@@ -164,8 +163,8 @@ mod tests {
         );
         let limits = Some(Limits { requests_per_s: 5, ..Limits::default() });
         let user = User { name: "shop".to_owned(), roles: vec!["app".to_owned(), "root".to_owned()], limits };
-        assert_eq!(text(Change::PutUser(user)), "user shop has the roles app, root; up to 5 requests a second");
+        assert_eq!(text(Change::PutUser(user)), "user shop has roles app, root; up to 5 requests per second");
         let new = NewToken { name: "ci".to_owned(), user: "shop".to_owned(), hash: "secret".into(), ttl_ms: 0 };
-        assert_eq!(text(Change::NewToken(new)), "token ci of user shop");
+        assert_eq!(text(Change::NewToken(new)), "create token ci for user shop");
     }
 }

@@ -35,10 +35,10 @@ pub(crate) use page::AuditedPage;
 const QUEUE_MAX: usize = 16_384;
 
 /// What hears who wants to change users or settings while the log takes nothing.
-pub(crate) const NO_ROOM: &str = "the audit log of this node takes no more records, and this call has to be in it: \
-                                  look after the disk of --audit-log";
+pub(crate) const NO_ROOM: &str = "cannot record this call: the audit log of this node is not accepting records; check \
+     the disk that holds --audit-log";
 
-/// See the file's head. Clones write to the same file; the default one to none.
+/// The audit log, as JSON lines in a file. Clones write to the same file; the default one to none.
 #[derive(Clone, Debug, Default)]
 pub struct Audit(Option<Arc<Shared>>);
 
@@ -87,7 +87,7 @@ impl Audit {
         let stuck = Arc::downgrade(&is_stuck);
         let run = move || file.write_all_of(&records, &stuck, &log);
         std::thread::Builder::new().name("nokv-audit".to_owned()).spawn(run)?;
-        let options = Opts::new("nokv_audit_dropped_total", "Records that the audit log had no room for.");
+        let options = Opts::new("nokv_audit_dropped_total", "Audit records dropped because the queue was full.");
         let dropped = IntCounter::with_opts(options).map_err(io::Error::other)?;
         Ok(Self(Some(Arc::new(Shared { queue, dropped, is_stuck, handshakes: Seldom::default() }))))
     }

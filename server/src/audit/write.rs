@@ -59,14 +59,14 @@ impl LogFile {
                 stuck.store(true, Ordering::Relaxed);
                 if complaint != why.to_string() {
                     complaint = why.to_string();
-                    error!(log, "the audit log cannot be written: its records wait, and changes of users and settings \
-                                 are refused"; "file" => %self.path.display(), "why" => &complaint);
+                    error!(log, "failed to write the audit log; queuing records and refusing changes to users and \
+                         settings"; "file" => %self.path.display(), "why" => &complaint);
                 }
                 drop(stuck);
                 std::thread::sleep(LOOK);
             }
             if !complaint.is_empty() {
-                info!(log, "the audit log is written again"; "file" => %self.path.display());
+                info!(log, "resumed writing the audit log"; "file" => %self.path.display());
                 stuck.upgrade().iter().for_each(|stuck| stuck.store(false, Ordering::Relaxed));
             }
         }

@@ -64,18 +64,18 @@ fn smaller_side(sorted: &[&[u8]], bound: &[u8]) -> usize {
 fn why_not(inside: &[&[u8]], earlier: &[&[u8]], later: &[&[u8]]) -> String {
     let all = sorted(Some(inside));
     let most = all.chunk_by(|one, other| one == other).map(<[_]>::len).max().unwrap_or(0);
-    let of = |count: usize| format!("{count} of {} requests in a sample", inside.len());
+    let of = |count: usize| format!("{count} of {} sampled requests", inside.len());
     if most * 2 > inside.len() {
-        return format!("{} are for one key", of(most));
+        return format!("{} are for a single key", of(most));
     }
     let is_behind = |one: &[&[u8]], other: &[&[u8]]| match (one.last(), other.get(other.len() / 4)) {
         (Some(last), Some(first)) => last < first,
         _ => false,
     };
     if is_behind(earlier, later) {
-        return "the load moves on to higher keys, and leaves every split key behind".to_owned();
+        return "the load is sequential: it moves past every candidate split key".to_owned();
     }
-    format!("no key has {SIDE_PERCENT_MIN} % of the load on either side, all of {} looked at", of(inside.len()))
+    format!("no split key has {SIDE_PERCENT_MIN} % of the load on each side (examined {})", of(inside.len()))
 }
 
 #[cfg(test)]
@@ -116,9 +116,9 @@ mod tests {
     #[test]
     fn one_key_cannot_be_split() {
         let one = keys([7; 40]);
-        assert_eq!(found(&one, &region("", "")), "InVain(\"40 of 40 requests in a sample are for one key\")");
+        assert_eq!(found(&one, &region("", "")), "InVain(\"40 of 40 sampled requests are for a single key\")");
         let mostly = keys((0..40).map(|number| if number % 10 == 0 { number } else { 7 }));
-        assert_eq!(found(&mostly, &region("", "")), "InVain(\"36 of 40 requests in a sample are for one key\")");
+        assert_eq!(found(&mostly, &region("", "")), "InVain(\"36 of 40 sampled requests are for a single key\")");
         // A bound at the region's own first key would split nothing off.
         assert!(matches!(split_key_by_load(&one, &region("k0007", "")), Verdict::InVain(_)));
     }
@@ -127,7 +127,7 @@ mod tests {
     fn a_load_that_moves_on_is_not_split() {
         let appended = keys(0..64);
         let said = found(&appended, &region("", ""));
-        assert_eq!(said, "InVain(\"the load moves on to higher keys, and leaves every split key behind\")");
+        assert_eq!(said, "InVain(\"the load is sequential: it moves past every candidate split key\")");
         // Several that append at once are split between each other.
         let four = keys((0..64).map(|number| number % 4 * 1_000 + number / 4));
         let at = found(&four, &region("", ""));

@@ -67,7 +67,7 @@ impl AutoSplitState {
         match self {
             AutoSplitState::On => "on",
             AutoSplitState::Off => "off",
-            AutoSplitState::NoIds => "off: no timestamp server is configured to draw ids of new regions from",
+            AutoSplitState::NoIds => "off: no timestamp server is configured to allocate region ids",
         }
     }
 }
@@ -106,7 +106,7 @@ impl<E: Engine> AutoSplit<E> {
     /// Looks until the node stops.
     pub async fn run(mut self, mut stopping: watch::Receiver<bool>) {
         if self.state() != AutoSplitState::On {
-            info!(self.log, "regions are not split by themselves"; "automatic splits" => self.state().as_str());
+            info!(self.log, "automatic splits are disabled"; "automatic splits" => self.state().as_str());
         }
         loop {
             let stopped = async {
@@ -131,7 +131,8 @@ impl<E: Engine> AutoSplit<E> {
         for status in leading {
             if let Err(error) = self.look_at(&status).await {
                 // Whatever it is of the disk's, those who write will meet it, and the node ends.
-                warn!(self.log, "a region's size is not known"; "region" => status.state.region.id, "error" => %error);
+                warn!(self.log, "failed to estimate a region's size";
+                    "region" => status.state.region.id, "error" => %error);
             }
         }
     }
@@ -154,7 +155,7 @@ impl<E: Engine> AutoSplit<E> {
         }
         if self.state() != AutoSplitState::On {
             self.walked.insert(region.region_id(), Walked { version, size });
-            warn!(self.log, "a region is too large, and is not split by itself"; "region" => region.id,
+            warn!(self.log, "a region is oversized, but automatic splits are disabled"; "region" => region.id,
                 "bytes" => size.bytes, "automatic splits" => self.state().as_str());
             return Ok(());
         }
@@ -188,10 +189,10 @@ impl<E: Engine> AutoSplit<E> {
             found.keys.into_iter().map(|start_key| SplitKey { start_key, ..SplitKey::default() }).collect();
         let count = keys.len();
         match self.admin.split(region.region_id(), Some(region.epoch()), keys).await {
-            Ok(_) => info!(self.log, "a region was too large, and is split"; "region" => region.id,
+            Ok(_) => info!(self.log, "split an oversized region"; "region" => region.id,
                 "bytes" => bytes, "new regions" => count),
             // It is tried again when the region has grown, or has another epoch.
-            Err(error) => warn!(self.log, "a region is too large, and is not split"; "region" => region.id,
+            Err(error) => warn!(self.log, "failed to split an oversized region"; "region" => region.id,
                 "bytes" => bytes, "error" => %error),
         }
     }
@@ -215,7 +216,7 @@ pub async fn split_in_half<E: Engine>(
     let sample = admin.raftstore().with_load(region_id, RegionLoad::sample).unwrap_or_default();
     let start_key = match split_key_by_load(&sample, &region) {
         Verdict::SplitKey(start_key) => start_key,
-        Verdict::InVain(why) => return Err(AdminError::Refused(format!("region {region_id} is not split: {why}"))),
+        Verdict::InVain(why) => return Err(AdminError::Refused(format!("failed to split region {region_id}: {why}"))),
         Verdict::Unknown => middle_of_data(admin, &region).await?,
     };
     admin.split(region_id, Some(epoch), vec![SplitKey { start_key, ..SplitKey::default() }]).await.map(drop)
@@ -232,7 +233,7 @@ async fn middle_of_data<E: Engine>(admin: &RegionAdmin<E>, region: &Region) -> R
         let half = RegionSize { bytes: (whole.bytes / 2).max(1), records: u64::MAX };
         find_split_keys(&view, &of, &SizeLimits { max: half, target: half, split_keys_max: 1 }, bound_of)
     });
-    let none = || AdminError::Refused(format!("region {} has no key at which it could be split in half", region.id));
+    let none = || AdminError::Refused(format!("region {} has no key at which to split it in half", region.id));
     found.await.map_err(disk)?.keys.into_iter().next().ok_or_else(none)
 }
 
@@ -242,6 +243,6 @@ async fn blocking<T: Send + 'static>(
 ) -> Result<T, StoreError> {
     match tokio::task::spawn_blocking(work).await {
         Ok(outcome) => outcome,
-        Err(error) => Err(StoreError::Mismatch(format!("the walk did not end: {error}"))),
+        Err(error) => Err(StoreError::Mismatch(format!("the scan for split keys failed: {error}"))),
     }
 }

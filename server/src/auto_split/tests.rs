@@ -193,7 +193,7 @@ async fn a_busy_region_is_split_where_its_load_halves_and_a_quiet_one_where_its_
     rig.raftstore.with_load(RegionId(1), RegionLoad::watch).unwrap();
     (0..10_000).for_each(|_| read(50));
     let refused = split_in_half(&admin, RegionId(1), epoch(1)).await.unwrap_err().to_string();
-    assert!(refused.contains("for one key"), "{refused}");
+    assert!(refused.contains("for a single key"), "{refused}");
     assert_eq!(rig.starts(), [""]);
 
     rig.raftstore.with_load(RegionId(1), |load| (load.watch(), load.watch())).unwrap();

@@ -45,9 +45,9 @@ impl Budget {
         let total = self.bytes.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes);
         let charge = Charge { budget: self.clone(), bytes };
         let reason = if commands > self.commands_max {
-            format!("{} writes are under way on this store, the most it takes", self.commands_max)
+            format!("too many pending writes on this store (limit {} writes)", self.commands_max)
         } else if total > self.bytes_max {
-            format!("writes of {} bytes are under way on this store, the most it takes", self.bytes_max)
+            format!("too much pending write data on this store (limit {} bytes)", self.bytes_max)
         } else {
             return Ok(charge);
         };

@@ -14,7 +14,7 @@ pub enum ExecuteError {
     #[error(transparent)]
     Region(#[from] RegionError),
     /// The answer would be larger than an answer may be. The client asks for less at once.
-    #[error("the answer would take more than {bytes_max} bytes, the most that one may; ask for less at once")]
+    #[error("the response would exceed the limit of {bytes_max} bytes; request less data at a time")]
     AnswerTooLarge {
         /// The bound, in bytes.
         bytes_max: usize,

@@ -135,7 +135,7 @@ impl<E: Engine> Executor<E> {
     pub(super) async fn raw_order(&self, context: &RequestContext) -> Result<OwnedRwLockReadGuard<()>, RegionError> {
         let order = self.raw_endings.write(context.region_id);
         tokio::time::timeout(self.options.latch_wait_max, order).await.map_err(|_| RegionError::ServerIsBusy {
-            reason: "a removal of ended keys has been under way for too long".to_owned(),
+            reason: "timed out waiting for expired keys to be deleted".to_owned(),
             backoff_ms: 100,
         })
     }

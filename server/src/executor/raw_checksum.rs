@@ -23,7 +23,7 @@ static TABLE: LazyLock<[u64; 256]> = LazyLock::new(|| {
 /// A number for raw keys, and how many they are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RawChecksum {
-    /// See the file's head.
+    /// The XOR of the CRC-64 of each key and its value.
     pub checksum: u64,
     /// Keys.
     pub pairs: u64,

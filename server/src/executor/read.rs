@@ -212,7 +212,7 @@ impl<E: Engine> Executor<E> {
         match Box::pin(self.await_release(blocked)).await {
             None => Ok(()),
             Some(_) => Err(RegionError::ServerIsBusy {
-                reason: "a write that may have to be read has been under way for too long".to_owned(),
+                reason: "timed out waiting for a pending write that this read may depend on".to_owned(),
                 backoff_ms: 100,
             }),
         }

@@ -28,16 +28,15 @@ pub trait SafePointKeeper: Send + Sync + 'static {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SafePointRefusal {
     /// No transaction has a timestamp from there yet: every read would be refused. Give an older one.
-    #[error("safe point {asked} lies in the future; give one that no transaction under way is older than")]
+    #[error(
+        "safe point {asked} is in the future; specify one that is not later than the start of any running transaction"
+    )]
     Ahead {
         /// What was asked for.
         asked: Timestamp,
     },
     /// Somebody needs what is older. Go no further than this, or end what holds it.
-    #[error(
-        "safe point {asked} is held back at {held_at}: a named snapshot or a service still reads there \
-         (`nokv cluster status` names it)"
-    )]
+    #[error("safe point {asked} is blocked at {held_at} by a named snapshot or a service; see `nokv cluster status`")]
     Held {
         /// What was asked for.
         asked: Timestamp,
@@ -45,7 +44,7 @@ pub enum SafePointRefusal {
         held_at: Timestamp,
     },
     /// Whoever knows does not answer. Ask again.
-    #[error("it is not known who still needs what is older: {0}")]
+    #[error("cannot validate the new safe point: {0}")]
     NotKnown(String),
 }
 
@@ -76,7 +75,7 @@ impl<E: Engine> Executor<E> {
             return keeper.agree(target).await;
         }
         let is_past = if self.max_ts_sync.has_oracle() {
-            let unavailable = || SafePointRefusal::NotKnown("the timestamp server does not answer".to_owned());
+            let unavailable = || SafePointRefusal::NotKnown("the timestamp server is not responding".to_owned());
             target < self.max_ts_sync.timestamp().await.ok_or_else(unavailable)?
         } else {
             // Where timestamps come from is the clients' affair: what was read here shows how far they have come.

@@ -106,7 +106,7 @@ impl<E: Engine> Executor<E> {
     pub(super) async fn latch(&self, keys: impl Iterator<Item = &[u8]>) -> Result<LatchGuard, RegionError> {
         let acquire = self.latches.acquire(keys);
         tokio::time::timeout(self.options.latch_wait_max, acquire).await.map_err(|_| RegionError::ServerIsBusy {
-            reason: "other commands on the same keys have been under way for too long".to_owned(),
+            reason: "timed out waiting for other commands on the same keys".to_owned(),
             backoff_ms: 100,
         })
     }

@@ -33,15 +33,24 @@ impl Default for GcMetrics {
         Self {
             safe_point: gauge(
                 "nokv_gc_safe_point_unix_seconds",
-                "The safe point, in seconds since 1970; 0 = none yet.",
+                "GC safe point in seconds since the Unix epoch; 0 if not set.",
             ),
-            safe_point_ms: gauge("nokv_gc_safe_point_ms", "The same in milliseconds: read the one in seconds."),
-            regions_due: gauge("nokv_gc_regions_due", "Regions led here that are still to be looked through."),
-            regions: counter("nokv_gc_regions_total", "Regions looked through for garbage."),
-            given_up: counter("nokv_gc_regions_given_up_total", "Regions given up half-way, to be tried again."),
-            seen: counter("nokv_gc_records_seen_total", "Records looked at for garbage."),
-            removed: counter("nokv_gc_records_removed_total", "Records removed as garbage."),
-            batch_bytes: counter("nokv_gc_batch_bytes_total", "Bytes of the batches that removed garbage."),
+            safe_point_ms: gauge(
+                "nokv_gc_safe_point_ms",
+                "GC safe point in milliseconds since the Unix epoch; prefer the metric in seconds.",
+            ),
+            regions_due: gauge(
+                "nokv_gc_regions_due",
+                "Regions led by this store that are waiting for garbage collection.",
+            ),
+            regions: counter("nokv_gc_regions_total", "Regions scanned by garbage collection."),
+            given_up: counter(
+                "nokv_gc_regions_given_up_total",
+                "Region scans that were interrupted and will be retried.",
+            ),
+            seen: counter("nokv_gc_records_seen_total", "Records scanned by garbage collection."),
+            removed: counter("nokv_gc_records_removed_total", "Records deleted by garbage collection."),
+            batch_bytes: counter("nokv_gc_batch_bytes_total", "Bytes of the write batches of garbage collection."),
         }
     }
 }

@@ -40,7 +40,7 @@ pub async fn runs_elsewhere(
 /// The error for the operator of such a node.
 pub fn is_a_copy(store: StoreId, elsewhere: &str) -> String {
     format!(
-        "the node at {elsewhere} runs store {store} with this very directory: one of the two is a copy; delete the \
-         copy, and start that node with an empty directory"
+        "the node at {elsewhere} runs store {store} with the same directory identity: one of the two directories is a \
+         copy; stop the node with the copy, move the copy aside, and start that node with an empty directory"
     )
 }

@@ -61,7 +61,7 @@ pub(super) fn describe(step: &RegionHeartbeatResponse) -> String {
 
 fn change_of(step: &RegionHeartbeatResponse) -> String {
     if let Some(peer) = step.transfer_leader.as_ref().and_then(|it| it.peer.as_ref()) {
-        return format!("leader to store {}", peer.store_id);
+        return format!("transfer leader to store {}", peer.store_id);
     }
     if let Some(target) = step.merge.as_ref().and_then(|it| it.target.as_ref()) {
         return format!("merge into region {}", target.id);
@@ -74,9 +74,9 @@ fn change_of(step: &RegionHeartbeatResponse) -> String {
         return "unknown".to_owned();
     };
     match kind {
-        ConfChangeType::AddLearnerNode => format!("new learner on store {}", peer.store_id),
-        ConfChangeType::AddNode => format!("voter on store {}", peer.store_id),
-        ConfChangeType::RemoveNode => format!("no peer on store {}", peer.store_id),
+        ConfChangeType::AddLearnerNode => format!("add learner on store {}", peer.store_id),
+        ConfChangeType::AddNode => format!("promote to voter on store {}", peer.store_id),
+        ConfChangeType::RemoveNode => format!("remove peer on store {}", peer.store_id),
     }
 }
 

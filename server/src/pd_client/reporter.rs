@@ -167,7 +167,7 @@ impl<E: Engine> Reporter<E> {
             let Err(status) = ended else { continue };
             if !complained {
                 complained = true;
-                info!(self.log, "placement is not reached at the moment"; "why" => status.message());
+                info!(self.log, "failed to reach placement"; "why" => status.message());
             }
             // What was refused for a reason is not asked again at once.
             let is_refused = status.code() == Code::FailedPrecondition;
@@ -189,10 +189,10 @@ impl<E: Engine> Reporter<E> {
         if !self.me.handshake.may_belong_to(leader.cluster_id) {
             let ours = self.me.handshake.ident().cluster;
             if self.refusals.is_due(&leader.address) {
-                warn!(self.log, "another cluster answers: this node neither reports to it nor follows it";
+                warn!(self.log, "ignoring a placement leader that belongs to another cluster";
                       "ours" => ours, "theirs" => leader.cluster_id, "address" => &*leader.address);
             }
-            return Err(Status::failed_precondition("another cluster answers"));
+            return Err(Status::failed_precondition("placement belongs to another cluster"));
         }
         let ident = self.me.handshake.ident();
         if let Some(elsewhere) = runs_elsewhere(
@@ -213,7 +213,7 @@ impl<E: Engine> Reporter<E> {
         let mut request = Request::new(PutStoreRequest { header: Some(header.clone()), store });
         request.metadata_mut().insert(DIRECTORY_HEADER, MetadataValue::from(ident.directory));
         let answered = timeout(TIMEOUT, client.put_store(request)).await;
-        let answered = answered.map_err(|_| Status::deadline_exceeded("placement does not answer"))??.into_inner();
+        let answered = answered.map_err(|_| Status::deadline_exceeded("placement is not responding"))??.into_inner();
         if let Some(error) = answered.header.and_then(|header| header.error) {
             return Err(self.refused(error));
         }
@@ -226,7 +226,7 @@ impl<E: Engine> Reporter<E> {
         let log = self.log.clone();
         let steps = timeout(TIMEOUT, steps)
             .await
-            .map_err(|_| Status::deadline_exceeded("placement takes no heartbeats"))??
+            .map_err(|_| Status::deadline_exceeded("placement is not accepting heartbeats"))??
             .into_inner();
         tokio::spawn(StepRunner::new(admin, header.clone(), beats.downgrade(), log).run(steps));
         Ok(Session { leader, header, beats, reported: BTreeMap::new() })
@@ -236,7 +236,7 @@ impl<E: Engine> Reporter<E> {
     /// another directory's to keep, or nobody's.
     fn refused(&self, error: Error) -> Status {
         if self.refusals.is_due(&error.message) {
-            warn!(self.log, "placement refuses this store"; "why" => &error.message);
+            warn!(self.log, "placement rejected this store"; "why" => &error.message);
         }
         let why = error.message.clone();
         match error.r#type() {
@@ -382,7 +382,7 @@ impl<E: Engine> Reporter<E> {
                 let passed = now.duration_since(last.at);
                 Counted { load, passed, until_s: unix_seconds() }.add_to_heartbeat(&mut beat);
             }
-            session.beats.send(beat).await.map_err(|_| Status::unavailable("the stream of heartbeats has ended"))?;
+            session.beats.send(beat).await.map_err(|_| Status::unavailable("the heartbeat stream was closed"))?;
             let (region, leader, term) = (state.region.clone(), state.peer, state.term);
             let reported = LastReport { region, leader, term, at: now, load: status.load, page };
             session.reported.insert(id, reported);
@@ -418,7 +418,7 @@ pub async fn beat<E: Engine>(
 }
 
 fn late(_: tokio::time::error::Elapsed) -> Status {
-    Status::deadline_exceeded("placement does not answer")
+    Status::deadline_exceeded("placement is not responding")
 }
 
 fn unix_seconds() -> u64 {

@@ -62,8 +62,8 @@ impl<E: Engine> StepRunner<E> {
         let executed = execute(&self.admin, step).await;
         match &executed {
             Ok(true) => info!(self.log, "operator step executed"; "region" => region, "change" => change),
-            Ok(false) => info!(self.log, "operator step of an unknown kind; ignored"; "region" => region),
-            Err(why) => info!(self.log, "operator step refused; placement decides anew";
+            Ok(false) => info!(self.log, "ignored an operator step of an unknown kind"; "region" => region),
+            Err(why) => info!(self.log, "operator step rejected; placement will reschedule";
                               "region" => region, "change" => change, "why" => %why),
         }
         matches!(executed, Ok(true))

@@ -6,7 +6,7 @@ use nokv_placement::state::Refusal;
 use nokv_raftstore::RegionError;
 use tonic::Status;
 
-/// See the file's head.
+/// Why placement could not serve a request.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum PlacementError {
     /// Another node leads placement, or none does. Ask for the members, and ask the leader.
@@ -22,7 +22,7 @@ pub enum PlacementError {
     #[error(transparent)]
     Timestamps(#[from] AllocateError),
     /// The node is going down. Ask another.
-    #[error("the node is stopping")]
+    #[error("the node is shutting down")]
     Stopping,
 }
 

@@ -7,7 +7,7 @@ use nokv_transport::{Inbox, SnapshotSink, StoreId};
 
 use super::PLACEMENT_REGION;
 
-/// See the file's head.
+/// Routes incoming Raft messages by region id: to placement's raftstore or to the one that holds the data.
 #[derive(Clone, Debug)]
 pub struct BothInboxes {
     /// Of the regions that hold data.

@@ -5,7 +5,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use nokv_placement::clock::ClockReading;
 
-/// See the file's head.
+/// The clocks and the source of random numbers that placement uses; a simulation supplies its own.
 pub struct Machine {
     /// What its clocks show now.
     pub reading: Box<dyn Fn() -> ClockReading + Send + Sync>,

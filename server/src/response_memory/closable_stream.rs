@@ -42,7 +42,7 @@ impl Taken {
     }
 }
 
-/// See the file's head.
+/// A connection that can be closed from outside, and that counts the bytes that the client reads.
 #[derive(Debug)]
 pub(crate) struct ClosableStream<S> {
     inner: S,
@@ -65,7 +65,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for ClosableStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         self.connection.taken.reader.register(cx.waker());
         if self.connection.taken.is_given_up() {
-            let text = "the client was given up: it took no responses, or did not leave when it was asked to";
+            let text =
+                "closed the connection: the client did not read its responses, or did not disconnect when asked to";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, text)));
         }
         Pin::new(&mut self.inner).poll_read(cx, buf)

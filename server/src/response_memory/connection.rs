@@ -26,7 +26,7 @@ const BACKOFF_MS: u64 = 500;
 /// How often it is looked for connections that stand still, while somebody waits.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// See the file's head.
+/// A client connection and its share of the response memory.
 #[derive(Debug)]
 pub(crate) struct Connection {
     node: Arc<Node>,
@@ -138,7 +138,8 @@ impl Connection {
                 () = sleep(LOOK), if !only_unfinished && !self.has_unsent() => {
                     self.node.give_up_stalled(Instant::now());
                     if Instant::now() >= deadline {
-                        let reason = "the memory for responses is held by clients that do not take theirs".to_owned();
+                        let reason =
+                            "response memory is exhausted by clients that are not reading their responses".to_owned();
                         return Err(RegionError::ServerIsBusy { reason, backoff_ms: BACKOFF_MS });
                     }
                 }

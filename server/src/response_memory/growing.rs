@@ -14,7 +14,7 @@ use super::{CONTENT_BYTES_MAX, COUNTED_BYTES_MIN, State};
 /// our words and in the wire's, and an allocation for each of them.
 const PART_BYTES: usize = 256;
 
-/// See the file's head.
+/// Accounts for the memory of a response while it is being built.
 #[derive(Debug)]
 pub(crate) struct Growing {
     /// Keys and values, which is about what the response has on the wire.
@@ -31,7 +31,7 @@ pub(crate) struct Growing {
 
 /// The response would be larger than a response may be; the number is the bound that it met, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the answer would take more than {0} bytes, the most that one may; ask for less at once")]
+#[error("the response would exceed the limit of {0} bytes; request less data at a time")]
 pub(crate) struct TooLarge(pub(crate) usize);
 
 impl From<TooLarge> for Status {

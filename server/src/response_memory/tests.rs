@@ -117,7 +117,7 @@ async fn a_client_that_takes_little_by_little_is_waited_for_and_then_others_get_
         }
     };
     assert!(!slow.taken.is_given_up());
-    assert!(error.to_string().contains("clients that do not take theirs"), "{error}");
+    assert!(error.to_string().contains("clients that are not reading their responses"), "{error}");
 }
 
 #[tokio::test]

@@ -115,7 +115,7 @@ impl<E: Engine> Admin for AdminService<E> {
     async fn merge(&self, request: Request<nokvpb::MergeRequest>) -> Answered<ChangeResponse> {
         let request = request.into_inner();
         let (Some(source_epoch), Some(target_epoch)) = (request.source_epoch, request.target_epoch) else {
-            return Err(Status::invalid_argument("the request needs source_epoch and target_epoch"));
+            return Err(Status::invalid_argument("source_epoch and target_epoch are required"));
         };
         let (source, target) = (region_id(request.source_region_id)?, region_id(request.target_region_id)?);
         changed(self.admin.merge(MergeRequest { source, source_epoch, target, target_epoch }).await)
@@ -124,29 +124,29 @@ impl<E: Engine> Admin for AdminService<E> {
     async fn meet(&self, request: Request<HandshakeRequest>) -> Answered<HandshakeResponse> {
         let request = request.into_inner();
         if request.store_id == 0 {
-            return Err(Status::invalid_argument("the request has no store_id"));
+            return Err(Status::invalid_argument("store_id is required"));
         }
         let answer = self.handshake.answer(&request);
-        answer.map(Response::new).map_err(|error| Status::unavailable(format!("this node cannot serve: {error}")))
+        answer.map(Response::new).map_err(|error| Status::unavailable(format!("this node is unavailable: {error}")))
     }
 }
 
 fn region_id(id: u64) -> Result<RegionId, Status> {
-    if id == 0 { Err(Status::invalid_argument("the request has no region_id")) } else { Ok(RegionId(id)) }
+    if id == 0 { Err(Status::invalid_argument("region_id is required")) } else { Ok(RegionId(id)) }
 }
 
 fn member_change(change: &nokvpb::MemberChange) -> Result<MemberChange, Status> {
     let (store, peer) = (StoreId(change.store_id), PeerId(change.peer_id));
     let needs_store = matches!(change.kind(), Kind::AddLearner | Kind::AddVoter);
     if needs_store && store.0 == 0 {
-        return Err(Status::invalid_argument("a change that adds a peer has no store_id"));
+        return Err(Status::invalid_argument("store_id is required to add a peer"));
     }
     match Kind::try_from(change.kind) {
         Ok(Kind::AddLearner) => Ok(MemberChange::AddLearner { store, peer }),
         Ok(Kind::AddVoter) => Ok(MemberChange::AddVoter { store, peer }),
         Ok(Kind::Demote) => Ok(MemberChange::Demote(peer)),
         Ok(Kind::Remove) => Ok(MemberChange::Remove(peer)),
-        Err(_) => Err(Status::invalid_argument(format!("{} is no kind of change of a member", change.kind))),
+        Err(_) => Err(Status::invalid_argument(format!("invalid membership change type {}", change.kind))),
     }
 }
 

@@ -25,10 +25,10 @@ pub(super) struct CallMetrics {
 impl CallMetrics {
     fn new(call: &str) -> Self {
         let buckets = exponential_buckets(32e-6, 2.0, 20).expect("constant buckets are valid");
-        let options = HistogramOpts::new("nokv_request_seconds", "Time to answer a request.");
+        let options = HistogramOpts::new("nokv_request_seconds", "Request duration in seconds.");
         let seconds = Histogram::with_opts(options.buckets(buckets).const_label("call", call));
         let counter = |outcome: &str| {
-            let options = Opts::new("nokv_requests_total", "Requests by how they ended.");
+            let options = Opts::new("nokv_requests_total", "Requests by outcome.");
             let counter = IntCounter::with_opts(options.const_label("call", call).const_label("outcome", outcome));
             counter.expect("constant names are valid")
         };

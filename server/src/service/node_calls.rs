@@ -25,7 +25,7 @@ pub(super) fn check(peer: &Peer, request: &Request<Body>, access: &Access) -> Re
         return Err(access.unidentified(request.headers(), Peer::of(request.extensions())));
     }
     if peer.is_proxied() && !TIMESTAMPS.contains(&path) {
-        let text = "a timestamp server serves timestamps alone; for all else go to the nodes";
+        let text = "a timestamp server serves only timestamps; send other requests to a node";
         return Err(Status::permission_denied(text));
     }
     if !peer.may_act_as_node() && is_of_nodes(path) { Peer::check_node(request.extensions()) } else { Ok(()) }

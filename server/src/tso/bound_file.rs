@@ -53,7 +53,7 @@ pub enum BoundFileError {
         damage: RecordDamage,
     },
     /// A time to recover from that no clock shows: correct it.
-    #[error("{bound_ms} ms since 1970 is no time to go on from; it lies beyond the year 3000")]
+    #[error("invalid bound of {bound_ms} ms since 1970: it is after the year 3000")]
     AbsurdRecovery {
         /// What was given.
         bound_ms: u64,
@@ -73,14 +73,12 @@ pub enum BoundFileError {
 fn explain_damage(path: &Path, damage: &RecordDamage) -> String {
     let path = path.display();
     format!(
-        "the timestamp record {path} is damaged: {damage}.\n\
-         It says below which time timestamps may have been handed out; going on without it could hand one out twice, \
-         so nothing was started and nothing was changed.\n\
-         To go on: put back a whole copy of the file if its server has not run since the copy was made. Without one, \
-         choose a time later than every timestamp ever handed out (the present plus an hour, unless the clock once ran \
-         further ahead) and start once with\n  \
-         --recover-bound-ms $(( $(date +%s%3N) + 3600000 ))\n\
-         The damaged file is then kept as {DAMAGED_FILE}."
+        "the timestamp record {path} is damaged: {damage}.\nIt holds the upper bound of all allocated timestamps. \
+         Starting without it could allocate a timestamp twice, so the server did not start and nothing was \
+         changed.\nTo recover, restore an intact copy of the file, but only if the server has not run since the copy \
+         was made. Otherwise choose a time later than every timestamp ever allocated (the current time plus an hour, \
+         unless the clock was once further ahead) and start once with\n  --recover-bound-ms $(( $(date +%s%3N) + \
+         3600000 ))\nThe damaged file is then kept as {DAMAGED_FILE}."
     )
 }
 
@@ -111,7 +109,7 @@ impl BoundFile {
             }
             (Err(BoundFileError::Damaged { path, .. }), Some(wanted_ms)) => {
                 let kept = dir.join(DAMAGED_FILE);
-                fs::copy(&path, &kept).map_err(|source| io_error("keep the damaged record as", &kept, source))?;
+                fs::copy(&path, &kept).map_err(|source| io_error("save the damaged record as", &kept, source))?;
                 file.save(wanted_ms)?;
             }
             (Err(error), _) => return Err(error),

@@ -30,10 +30,10 @@ pub enum RecordDamage {
         found: usize,
     },
     /// Some other file, or its beginning is overwritten.
-    #[error("it does not begin like a timestamp record")]
+    #[error("it does not start with the magic number of a timestamp record")]
     Magic,
     /// Written by a newer program.
-    #[error("it is of version {found}, and this program knows version {VERSION}")]
+    #[error("it has format version {found}, but this program supports version {VERSION}")]
     Version {
         /// The version byte.
         found: u8,

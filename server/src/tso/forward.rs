@@ -54,7 +54,7 @@ async fn accept(listener: &TcpListener, placement: &PlacementLink, log: &Logger)
         let (placement, log) = (placement.clone(), log.clone());
         tokio::spawn(async move {
             if let Err(why) = connect_through(client, &placement).await {
-                debug!(log, "a connection for timestamps has ended"; "why" => %why);
+                debug!(log, "a timestamp connection was closed"; "why" => %why);
             }
         });
     }

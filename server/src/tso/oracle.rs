@@ -40,10 +40,10 @@ pub enum OracleError {
     #[error(transparent)]
     Allocate(#[from] AllocateError),
     /// The bound could not be made durable; ask again once the disk has been seen to.
-    #[error("the bound of timestamps cannot be made durable: {0}")]
+    #[error("failed to persist the timestamp bound: {0}")]
     Disk(#[from] BoundFileError),
     /// The clock moved past every bound while it was written, or the process is ending; ask again.
-    #[error("timestamps are not available at this moment; ask again")]
+    #[error("timestamps are temporarily unavailable; retry the request")]
     Unavailable,
 }
 
@@ -53,7 +53,7 @@ impl Oracle {
         let started = Instant::now();
         let bound_ms = file.bound_ms();
         let allocator = Mutex::new(Allocator::starting_at(bound_ms, reading(started)));
-        info!(log, "timestamps go on above the recorded bound"; "bound_ms" => bound_ms);
+        info!(log, "resuming timestamps above the persisted bound"; "bound_ms" => bound_ms);
         let writing_early = AtomicBool::new(false);
         Oracle { inner: Arc::new(Inner { allocator, file: Mutex::new(file), writing_early, started, log }) }
     }
@@ -97,7 +97,7 @@ impl Oracle {
         // Nobody waits for it: a caller that comes too early finds `BoundNeeded` and does it itself.
         drop(tokio::task::spawn_blocking(move || {
             if let Err(error) = inner.write_bound() {
-                error!(inner.log, "the next bound could not be written early"; "error" => %error);
+                error!(inner.log, "failed to persist the next timestamp bound in advance"; "error" => %error);
             }
             inner.writing_early.store(false, Ordering::Release);
         }));
@@ -128,7 +128,7 @@ impl Inner {
                 Decision::Granted { first } => return Ok(Timestamp(first)),
                 Decision::BoundNeeded { bound_ms } => {
                     if let Err(error) = file.save(bound_ms) {
-                        error!(self.log, "the bound of timestamps cannot be made durable"; "error" => %error);
+                        error!(self.log, "failed to persist the timestamp bound"; "error" => %error);
                         return Err(error.into());
                     }
                     self.allocator.lock().bound_is_durable(bound_ms);
@@ -153,17 +153,17 @@ impl Inner {
         let log = &self.log;
         match news {
             ClockEvent::Behind { by_ms } => warn!(
-                log, "the machine's clock is behind the timestamps; going on from the bound without it";
+                log, "the system clock is behind the allocated timestamps; allocating from the persisted bound";
                 "behind_ms" => by_ms
             ),
             ClockEvent::Ahead { by_ms } => {
-                warn!(log, "the machine's clock jumped forward; timestamps follow it"; "jump_ms" => by_ms);
+                warn!(log, "the system clock jumped forward; timestamps follow it"; "jump_ms" => by_ms);
             }
             ClockEvent::Absurd { wall_ms } => warn!(
-                log, "the machine's clock shows a year beyond 3000; going on from the bound without it";
+                log, "the system clock is after the year 3000; ignoring it and allocating from the persisted bound";
                 "clock_ms" => wall_ms
             ),
-            ClockEvent::Reached => info!(log, "the machine's clock is followed again"),
+            ClockEvent::Reached => info!(log, "timestamps follow the system clock again"),
         }
     }
 }

@@ -97,7 +97,7 @@ pub async fn serve(
 }
 
 pub(super) fn print_startup(address: SocketAddr, is_secure: bool, log: &Logger) {
-    info!(log, "the timestamp server listens"; "address" => %address);
+    info!(log, "the timestamp server is listening"; "address" => %address);
     let scheme = if is_secure { "https" } else { "http" };
     let mut out = std::io::stdout().lock();
     // Whoever started us may have closed standard output; that is no reason not to serve.

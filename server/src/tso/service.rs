@@ -53,12 +53,12 @@ async fn timestamps(State(oracle): State<Oracle>, Query(query): Query<HashMap<St
 /// One timestamp where nothing is said; unknown parameters are refused, for they may be misspelt.
 fn batch(query: &HashMap<String, String>) -> Result<u32, String> {
     if let Some(unknown) = query.keys().filter(|name| *name != "batch").min() {
-        return Err(format!("unknown parameter {unknown:?}; the only one is batch"));
+        return Err(format!("unknown parameter {unknown:?}; the only parameter is batch"));
     }
     let Some(text) = query.get("batch") else { return Ok(1) };
     match text.parse() {
         Ok(count) if (1..=BATCH_MAX).contains(&count) => Ok(count),
-        _ => Err(format!("batch must be a whole number from 1 to {BATCH_MAX}, not {text:?}")),
+        _ => Err(format!("batch must be an integer between 1 and {BATCH_MAX}, not {text:?}")),
     }
 }
 
@@ -69,14 +69,14 @@ async fn healthy() -> Response {
 async fn unknown_path(uri: Uri) -> Response {
     if uri.path().starts_with("/pdpb.PD/") {
         // Clients of gRPC read a status, not a page.
-        return tonic::Status::unimplemented("only pdpb.PD/Tso is served here").into_http();
+        return tonic::Status::unimplemented("this server supports only pdpb.PD/Tso").into_http();
     }
-    let problem = format!("nothing is served at {}; there are /tso?batch=N and /healthz", uri.path());
+    let problem = format!("path {} not found; available: /tso?batch=N and /healthz", uri.path());
     refuse(StatusCode::NOT_FOUND, problem)
 }
 
 async fn wrong_method() -> Response {
-    refuse(StatusCode::METHOD_NOT_ALLOWED, "only GET is served here".into())
+    refuse(StatusCode::METHOD_NOT_ALLOWED, "only GET is supported".into())
 }
 
 fn refuse(status: StatusCode, problem: String) -> Response {

@@ -13,7 +13,7 @@ use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 /// Regions whose numbers leave the same rest share an order, which costs a wait at times.
 const ORDERS: usize = 256;
 
-/// See the file's head.
+/// The next expiry of a raw key in each region, and the exclusion between writers and the deletion of expired keys.
 #[derive(Debug)]
 pub(crate) struct RawEndings {
     orders: [Arc<RwLock<()>>; ORDERS],

@@ -105,7 +105,7 @@ impl<E: Engine> Executor<E> {
     ) -> Result<u64, ExecuteError> {
         let alone = tokio::time::timeout(WRITERS_WAIT_MAX, self.raw_endings.remove(turn.region)).await;
         let alone = alone.map_err(|_| RegionError::ServerIsBusy {
-            reason: "writes of raw keys are under way for too long".to_owned(),
+            reason: "timed out waiting for pending raw writes".to_owned(),
             backoff_ms: 1_000,
         })?;
         let (mut batch, mut removed) = (WriteBatch::new(), 0);

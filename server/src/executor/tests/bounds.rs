@@ -20,7 +20,7 @@ async fn a_full_budget_is_answered_with_the_bound() {
     let first = tokio::spawn(async move { executor.write(&context(1), &prewrite(&["k"], 10)).await });
     rig.log.until_waited_for().await;
     let busy = rig.prewrite("h", 20).await.unwrap_err().to_string();
-    assert!(busy.contains("1 writes are under way"), "{busy}");
+    assert!(busy.contains("too many pending writes on this store (limit 1 writes)"), "{busy}");
     rig.log.release();
     first.await.unwrap().unwrap();
     assert_eq!(rig.prewrite("h", 20).await.unwrap(), 0);

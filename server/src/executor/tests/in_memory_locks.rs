@@ -173,7 +173,7 @@ async fn a_reader_that_waited_long_enough_gets_the_lock() {
     assert!(matches!(&result, Err(KeyError::Locked(lock)) if lock.start_ts.0 == 300), "{result:?}");
     let scan = RegionScan { read: ReadPoint::snapshot(Timestamp(400)), limit: 9, ..Default::default() };
     let busy = rig.executor.scan(&context(1), &scan).await.unwrap_err().to_string();
-    assert!(busy.contains("under way for too long"), "{busy}");
+    assert!(busy.contains("timed out waiting for a pending write"), "{busy}");
     rig.log.release();
     write.await.unwrap();
     assert_eq!(rig.executor.scan(&context(1), &scan).await.unwrap().unwrap().len(), 2);

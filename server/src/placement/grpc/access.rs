@@ -44,8 +44,8 @@ impl Followers {
         stores.into_iter().find_map(|store| match followers.get(&store) {
             Some((it, at_ms)) if now_ms.saturating_sub(*at_ms) < HEARD_WITHIN_MS => (!it.requires_tls).then(|| {
                 format!(
-                    "store {store} also serves connections without TLS, whose users nobody knows: start all nodes with \
-                     certificates, and without --tls accept"
+                    "store {store} also accepts connections without TLS, which cannot be authenticated: start all \
+                     nodes with certificates, and without --tls accept"
                 )
             }),
             _ => Some(format!(

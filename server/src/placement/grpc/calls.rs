@@ -24,7 +24,7 @@ impl<E: Engine> Placement<E> {
     pub(crate) fn check_cluster(&self, header: Option<&RequestHeader>) -> Result<u64, Status> {
         let (ours, theirs) = (self.cluster_id(), claimed(header));
         if ours == 0 {
-            return Err(Status::unavailable("the cluster has not begun yet; not leader of placement"));
+            return Err(Status::unavailable("the cluster is not initialized yet; not leader of placement"));
         }
         if theirs != 0 && theirs != ours {
             return Err(Status::failed_precondition(Refusal::OtherCluster { ours, theirs }.to_string()));
@@ -150,7 +150,7 @@ impl<E: Engine> Placement<E> {
                 id: first + u64::from(count) - 1,
                 count,
             },
-            Ok(_) => return Err(Status::internal("ids were asked for, and something else was answered")),
+            Ok(_) => return Err(Status::internal("unexpected reply to an id allocation")),
             Err(refused) => AllocIdResponse { header: Some(refused), ..AllocIdResponse::default() },
         })
     }
@@ -269,7 +269,7 @@ impl<E: Engine> Placement<E> {
                 ttl: least.ttl_s,
                 min_safe_point: least.safe_point,
             },
-            Ok(_) => return Err(Status::internal("a holder was asked for, and something else was answered")),
+            Ok(_) => return Err(Status::internal("unexpected reply to a service safe point update")),
             Err(refused) => UpdateServiceGcSafePointResponse { header: Some(refused), ..Default::default() },
         })
     }

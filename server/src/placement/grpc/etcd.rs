@@ -125,7 +125,7 @@ impl<E: Engine> Kv for EtcdService<E> {
         }
         let RangeRequest { key, range_end, .. } = request.into_inner();
         if !range_end.is_empty() {
-            return Err(Status::unimplemented("one key at a time is kept here, not ranges of them"));
+            return Err(Status::unimplemented("key ranges are not supported; request a single key"));
         }
         let (mut found, safe_point) =
             self.0.look(|leader| (leader.state.value(&key).cloned(), leader.state.safe_point()))?;
@@ -155,10 +155,10 @@ impl<E: Engine> Kv for EtcdService<E> {
     }
 
     async fn delete_range(&self, _: Request<DeleteRangeRequest>) -> Result<Response<DeleteRangeResponse>, Status> {
-        Err(Status::unimplemented("delete_range is not served"))
+        Err(Status::unimplemented("delete_range is not supported"))
     }
 
     async fn txn(&self, _: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
-        Err(Status::unimplemented("txn is not served"))
+        Err(Status::unimplemented("txn is not supported"))
     }
 }

@@ -13,7 +13,7 @@ use crate::response_memory::{CONTENT_BYTES_MAX, Growing};
 /// What a region takes besides its bounds, in parts of an answer.
 const PARTS: usize = 4;
 
-/// See the file's head.
+/// The regions collected for one response, counted against its size limit.
 #[derive(Debug)]
 pub(crate) struct FoundRegions {
     answer: Growing,

@@ -54,7 +54,7 @@ impl<E: Engine> Placement<E> {
         if keyspace > KEYSPACE_ID_MAX {
             return Ok(Ok(()));
         }
-        let why = Refusal::Wrong("a keyspace has no safe point of its own here: leave the keyspace out");
+        let why = Refusal::Wrong("per-keyspace safe points are not supported; omit the keyspace");
         Ok(self.check_scope(cluster_id, keyspace)?.and(Err(refusal(cluster_id, &why))))
     }
 
@@ -105,7 +105,9 @@ impl<E: Engine> Placement<E> {
         let cluster_id = self.check_cluster(request.header.as_ref())?;
         let checked = self.check_collector(cluster_id, keyspace_of(request.keyspace_scope))?;
         let safe_point = self.look(|leader| leader.state.safe_point())?;
-        let too_far = Refusal::Wrong("the data is kept from the transactions' safe point on: advance that one first");
+        let too_far = Refusal::Wrong(
+            "the GC safe point cannot exceed the transaction safe point; advance the transaction safe point first",
+        );
         let is_below = (request.target <= safe_point).then_some(()).ok_or_else(|| refusal(cluster_id, &too_far));
         Ok(answer!(
             checked.and(is_below),
@@ -125,10 +127,12 @@ impl<E: Engine> Placement<E> {
         let refuse = |why| Ok(Err(refusal(cluster_id, &why)));
         let GcBarrierInfo { barrier_id, barrier_ts, ttl_seconds } = wanted.clone();
         if barrier_id == GC_WORKER {
-            return refuse(Refusal::Wrong("gc_worker is no name for a barrier: older clients collect under it"));
+            return refuse(Refusal::Wrong(
+                "the barrier id gc_worker is reserved for the garbage collection of older clients",
+            ));
         }
         if barrier_id == GLOBAL {
-            return refuse(Refusal::Wrong("a barrier has a name"));
+            return refuse(Refusal::Wrong("the barrier id must not be empty"));
         }
         let (holder, reading) = (in_keyspace(keyspace, &barrier_id), self.reading());
         let before = self.look(|leader| {
@@ -149,7 +153,7 @@ impl<E: Engine> Placement<E> {
     /// Sets a barrier that stands for a time.
     async fn put_barrier(&self, cluster_id: u64, keyspace: u32, wanted: GcBarrierInfo) -> Answer<GcBarrierInfo> {
         if wanted.ttl_seconds <= 0 {
-            return Ok(Err(refusal(cluster_id, &Refusal::Wrong("a barrier stands for a second at least"))));
+            return Ok(Err(refusal(cluster_id, &Refusal::Wrong("the TTL of a barrier must be at least 1 second"))));
         }
         Ok(self.set_barrier(cluster_id, keyspace, &wanted).await?.map(|_| wanted))
     }

@@ -23,7 +23,9 @@ fn folder(path: &str) -> Result<String, Status> {
         return Ok(ROOT.to_owned());
     }
     if !path.starts_with(ROOT) {
-        return Err(Status::invalid_argument(format!("global configuration lies under {ROOT}, and {path:?} does not")));
+        return Err(Status::invalid_argument(format!(
+            "invalid global configuration path {path:?}: must start with {ROOT}"
+        )));
     }
     Ok(path.to_owned())
 }
@@ -121,7 +123,9 @@ impl<E: Engine> Placement<E> {
         let header = if request.timestamp > self.timestamps(1).await? {
             refusal(
                 cluster_id,
-                &Refusal::Wrong("the external timestamp cannot lie in the future: none is as large yet"),
+                &Refusal::Wrong(
+                    "the external timestamp must not be in the future: it is greater than every allocated timestamp",
+                ),
             )
         } else {
             let command = Command::SetExternalTimestamp { timestamp: request.timestamp };

@@ -117,7 +117,9 @@ impl<E: Engine> Placement<E> {
     async fn tso(&self, request: &TsoRequest) -> Result<TsoResponse, Status> {
         let cluster_id = self.check_cluster(request.header.as_ref())?;
         if !matches!(request.dc_location.as_str(), "" | "global") {
-            return Err(Status::invalid_argument("there is one clock: leave the location empty, or say global"));
+            return Err(Status::invalid_argument(
+                "local timestamp allocators are not supported; leave dc_location empty or set it to global",
+            ));
         }
         let first = self.timestamps(request.count).await?;
         let timestamp = Some(last_of(first, request.count));

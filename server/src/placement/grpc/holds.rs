@@ -86,7 +86,9 @@ impl<E: Engine> Placement<E> {
         }
         let unless = "without the right `operate`";
         if request.ttl > USER_TTL_MAX_S {
-            let text = format!("{unless}, a hold lasts at most {USER_TTL_MAX_S} seconds; renew it before it expires");
+            let text = format!(
+                "{unless}, a service safe point lasts at most {USER_TTL_MAX_S} seconds; renew it before it expires"
+            );
             return Err(Status::invalid_argument(text));
         }
         let guard = self.inner.user_holds.lock().await;
@@ -99,13 +101,14 @@ impl<E: Engine> Placement<E> {
             (now_ms.saturating_sub(age_max_ms), count(&prefix), count(USERS))
         })?;
         if Timestamp(request.safe_point).physical_ms() < oldest_ms {
-            let text = format!("{unless}, a hold keeps versions for at most 24 hours beyond --gc-life");
+            let text =
+                format!("{unless}, a service safe point can retain versions for at most 24 hours beyond --gc-life");
             return Err(Status::invalid_argument(text));
         }
         if own >= USER_HOLDS_MAX || all >= ALL_USERS_HOLDS_MAX {
             return Err(Status::resource_exhausted(format!(
-                "{unless}, a user has at most {USER_HOLDS_MAX} holds of old versions, and all users together \
-                 {ALL_USERS_HOLDS_MAX}; release one, or wait until one expires"
+                "{unless}, service safe points are limited to {USER_HOLDS_MAX} per user and {ALL_USERS_HOLDS_MAX} for \
+                 all users; release one, or wait until one expires"
             )));
         }
         Ok((holder, Some(guard)))

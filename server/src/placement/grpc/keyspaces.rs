@@ -87,7 +87,7 @@ impl<E: Engine> Placement<E> {
     pub(crate) async fn decide_keyspace(&self, command: Command) -> Result<KeyspaceMeta, PlacementError> {
         match self.decide(command).await? {
             Reply::Keyspace(keyspace) => Ok(keyspace),
-            _ => Err(Refusal::Wrong("a keyspace was asked for, and something else was answered").into()),
+            _ => Err(Refusal::Wrong("unexpected reply to a keyspace request").into()),
         }
     }
 }
@@ -116,7 +116,7 @@ impl<E: Engine> Keyspace for KeyspaceService<E> {
         &self,
         _: Request<LookupKeyspaceRequest>,
     ) -> Result<Response<LookupKeyspaceResponse>, Status> {
-        Err(Status::unimplemented("lookup_keyspace is not served: there are no namespaces above keyspaces"))
+        Err(Status::unimplemented("lookup_keyspace is not supported: keyspaces have no namespaces"))
     }
 
     async fn watch_keyspaces(
@@ -139,7 +139,7 @@ impl<E: Engine> Keyspace for KeyspaceService<E> {
         let request = request.into_inner();
         let cluster_id = self.0.check_cluster(request.header.as_ref())?;
         let state = KeyspaceState::try_from(request.state)
-            .map_err(|_| Status::invalid_argument(format!("{} is no state of a keyspace", request.state)))?;
+            .map_err(|_| Status::invalid_argument(format!("invalid keyspace state {}", request.state)))?;
         let command = Command::SetKeyspaceState { keyspace: KeyspaceRef::Id(request.id.unwrap_or_default()), state };
         let (header, keyspace) = match self.0.decide_keyspace(command).await {
             Ok(keyspace) => (header(cluster_id), Some(keyspace)),

@@ -98,7 +98,7 @@ impl<E: Engine> Placement<E> {
                 BatchScanRegionsResponse { header: Some(header(cluster_id)), regions: found.finish(self.here()) }
             }
             None => {
-                let text = "regions with gaps between them: some are not known at the moment";
+                let text = "the known regions do not cover the whole key range yet";
                 let header = Some(refused(cluster_id, ErrorType::RegionsNotContainAllKeyRange, text));
                 BatchScanRegionsResponse { header, regions: Vec::new() }
             }
@@ -122,13 +122,13 @@ impl<E: Engine> Placement<E> {
             return Ok(AskBatchSplitResponse { header, ids: Vec::new() });
         }
         if asked.peers.is_empty() || request.split_count == 0 || request.split_count > SPLITS_MAX {
-            return Err(Status::invalid_argument("a split has 1 to 1024 new regions, and the region has peers"));
+            return Err(Status::invalid_argument("a split requires 1 to 1024 new regions and a region with peers"));
         }
         let each = u32::try_from(asked.peers.len()).unwrap_or(u32::MAX).saturating_add(1);
         let count = each.saturating_mul(request.split_count);
         let reply = self.decide(Command::AllocateIds { count }).await?;
         let Reply::Ids { first, .. } = reply else {
-            return Err(Status::internal("ids were asked for, and something else was answered"));
+            return Err(Status::internal("unexpected reply to an id allocation"));
         };
         let split = |at: u32| {
             let new_region_id = first + u64::from(at * each);
@@ -156,7 +156,7 @@ impl<E: Engine> Placement<E> {
             running.or_else(ended)
         })?;
         let Some((operator, status)) = found else {
-            let header = Some(refused(cluster_id, ErrorType::EntryNotFound, "nothing is under way with that region"));
+            let header = Some(refused(cluster_id, ErrorType::EntryNotFound, "no operator found for the region"));
             return Ok(GetOperatorResponse { header, ..GetOperatorResponse::default() });
         };
         Ok(GetOperatorResponse {

@@ -106,21 +106,21 @@ macro_rules! serve {
                 &self,
                 _: Request<WatchGcSafePointV2Request>,
             ) -> Answered<Self::WatchGCSafePointV2Stream> {
-                Err(Status::unimplemented("watch_gc_safe_point_v2 is not served"))
+                Err(Status::unimplemented("watch_gc_safe_point_v2 is not supported"))
             }
 
             async fn report_buckets(
                 &self,
                 _: Request<Streaming<ReportBucketsRequest>>,
             ) -> Answered<ReportBucketsResponse> {
-                Err(Status::unimplemented("report_buckets is not served"))
+                Err(Status::unimplemented("report_buckets is not supported"))
             }
 
             $(async fn $pd_call(&self, request: Request<$pd_question>) -> Answered<$pd_answer> {
                 self.0.$pd_call(request.into_inner()).await.map(Response::new)
             })*
             $(async fn $absent(&self, _: Request<$absent_question>) -> Answered<$absent_answer> {
-                Err(Status::unimplemented(concat!(stringify!($absent), " is not served")))
+                Err(Status::unimplemented(concat!(stringify!($absent), " is not supported")))
             })*
         }
     };

@@ -181,7 +181,7 @@ fn view(leader: &LeaderState, health: &StoreHealth, now_ms: u64, ended_max: usiz
     };
     view.problems = troubles.into_iter().flatten().chain(problems(&view, gap(regions.iter()))).collect();
     if let (uneven @ 1.., Some(label)) = (regions_not_spread(state), state.settings().location_labels.first()) {
-        view.problems.push(format!("{uneven} regions are not evenly spread by the label {label} yet"));
+        view.problems.push(format!("{uneven} regions are not yet evenly distributed by label {label}"));
     }
     view
 }
@@ -285,13 +285,13 @@ fn problems(view: &ViewResponse, gap: bool) -> Vec<String> {
         }
     }
     if view.regions_without_leader > 0 {
-        problems.push(format!("{} regions have no leader that was heard of", view.regions_without_leader));
+        problems.push(format!("{} regions have no known leader", view.regions_without_leader));
     }
     if view.regions_lacking_replicas > 0 {
         problems.push(format!("{} regions have too few replicas", view.regions_lacking_replicas));
     }
     if gap {
-        problems.push("there are keys of which no region has been heard".to_owned());
+        problems.push("some key ranges are not covered by any known region".to_owned());
     }
     problems
 }

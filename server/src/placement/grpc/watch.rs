@@ -53,7 +53,7 @@ where
                 Err(error) => return Some((Err(Status::from(error)), None)),
             };
             if *sent.rights.get_or_insert(rights) != rights {
-                return Some((Err(Status::unavailable("the rights of users have changed: watch again")), None));
+                return Some((Err(Status::unavailable("permissions have changed; restart the watch")), None));
             }
             let is_first = sent.of.replace(now).is_none();
             let changes = changed.map(|all| differences(&std::mem::replace(&mut sent.all, all), &sent.all));

@@ -57,7 +57,7 @@ async fn list<E: Engine>(
         Some(text) => text.parse::<u32>(),
     };
     let (Ok(first), Ok(limit)) = (number("page_token"), number("limit")) else {
-        return refuse(StatusCode::BAD_REQUEST, "page_token and limit are numbers");
+        return refuse(StatusCode::BAD_REQUEST, "page_token and limit must be numbers");
     };
     // One more, to know where the next page begins.
     let mut found = match placement.keyspaces(first, limit.saturating_add(u32::from(limit != 0))) {
@@ -84,7 +84,7 @@ async fn one<E: Engine>(State(placement): State<Placement<E>>, Path(name): Path<
 async fn one_by_id<E: Engine>(State(placement): State<Placement<E>>, Path(id): Path<String>) -> Response {
     match id.parse() {
         Ok(id) => answer(find(&placement, KeyspaceRef::Id(id))),
-        Err(_) => refuse(StatusCode::BAD_REQUEST, "a keyspace's id is a number"),
+        Err(_) => refuse(StatusCode::BAD_REQUEST, "the keyspace id must be a number"),
     }
 }
 
@@ -98,7 +98,7 @@ async fn set_state<E: Engine>(
         Err(problem) => return refuse(StatusCode::BAD_REQUEST, problem),
     };
     let Some(state) = KeyspaceState::from_str_name(&wanted.to_uppercase()) else {
-        let problem = format!("{wanted:?} is no state of a keyspace: it is enabled, disabled, archived or tombstone");
+        let problem = format!("invalid keyspace state {wanted:?}: must be enabled, disabled, archived or tombstone");
         return refuse(StatusCode::BAD_REQUEST, problem);
     };
     let command = Command::SetKeyspaceState { keyspace: KeyspaceRef::Name(name), state };
@@ -120,7 +120,7 @@ async fn configure<E: Engine>(
 
 /// PD reads any body as JSON, whatever it is called.
 fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(body).map_err(|error| format!("the body is not right: {error}"))
+    serde_json::from_slice(body).map_err(|error| format!("invalid request body: {error}"))
 }
 
 fn find<E: Engine>(placement: &Placement<E>, keyspace: KeyspaceRef) -> Result<KeyspaceMeta, PlacementError> {

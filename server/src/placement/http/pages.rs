@@ -69,10 +69,10 @@ fn by_anybody<E: Engine>() -> Vec<Page<E>> {
 pub(crate) async fn unknown_path(request: Request) -> Response {
     let kind = request.headers().get(CONTENT_TYPE).map(|kind| kind.as_bytes());
     if kind.is_some_and(|kind| kind.starts_with(b"application/grpc")) {
-        return tonic::Status::unimplemented("this node does not serve that").into_http();
+        return tonic::Status::unimplemented("not supported by this node").into_http();
     }
-    let problem = "nothing is served here; there are /tso, /pd/api/v2/keyspaces and, under /pd/api/v1, members, \
-                   stores, regions, health and version; status pages have a port of their own";
+    let problem = "path not found; available: /tso, /pd/api/v2/keyspaces and, under /pd/api/v1, members, stores, \
+         regions, health and version; status pages are on a separate port";
     refuse(StatusCode::NOT_FOUND, problem)
 }
 
@@ -98,7 +98,7 @@ async fn tso<E: Engine>(
     let count = match count {
         Ok(count) if (1..=BATCH_MAX).contains(&count) && !unknown => count,
         _ => {
-            let problem = format!("the only parameter is batch, a whole number from 1 to {BATCH_MAX}");
+            let problem = format!("the only parameter is batch, an integer between 1 and {BATCH_MAX}");
             return refuse(StatusCode::BAD_REQUEST, problem);
         }
     };

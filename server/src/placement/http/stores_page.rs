@@ -35,7 +35,9 @@ fn wanted(query: &str) -> Result<BTreeSet<StoreState>, String> {
     let state = |(_, text): (_, &str)| {
         let state = text.parse().ok().and_then(|number: i32| StoreState::try_from(number).ok());
         state.ok_or_else(|| {
-            format!("{text:?} is no state of a store: 0 is up, 1 offline (to leave), 2 tombstone (removed)")
+            format!(
+                "invalid store state {text:?}: must be 0 (up), 1 (offline, being removed) or 2 (tombstone, removed)"
+            )
         })
     };
     let states = asked.map(state).collect::<Result<BTreeSet<_>, _>>()?;

@@ -42,7 +42,10 @@ pub(crate) async fn through_leader<E: Engine>(
     }
     let (parts, body) = request.into_parts();
     let Ok(body) = to_bytes(body, BODY_BYTES_MAX).await else {
-        return refuse(StatusCode::PAYLOAD_TOO_LARGE, format!("a request has at most {BODY_BYTES_MAX} bytes"));
+        return refuse(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            format!("the request body exceeds the limit of {BODY_BYTES_MAX} bytes"),
+        );
     };
     let page = parts.uri.path_and_query().map_or("/", |page| page.as_str()).to_owned();
     let asked = Asked { method: parts.method.clone(), page, body: body.clone() };
@@ -51,7 +54,8 @@ pub(crate) async fn through_leader<E: Engine>(
         match ask_leader(&placement, &asked).await {
             Outcome::Answered(answer) => return answer,
             Outcome::Unknown if asked.method != Method::GET => {
-                let problem = "the leader of placement did not answer: look whether it was done before you ask again";
+                let problem =
+                    "no response from the placement leader; check whether the request took effect before you retry";
                 return refuse(StatusCode::GATEWAY_TIMEOUT, problem);
             }
             Outcome::Unknown | Outcome::NoLeader => {}

@@ -124,7 +124,9 @@ fn split(leader: &mut LeaderState, keys: &BTreeSet<Bytes>, now_ms: u64) -> (Vec<
 
 fn check_count(count: usize) -> Result<(), Status> {
     if count == 0 || count > ASKED_MAX {
-        return Err(Status::invalid_argument(format!("{count} were named; a request names 1 to {ASKED_MAX}")));
+        return Err(Status::invalid_argument(format!(
+            "invalid number of regions or split keys: {count}; must be between 1 and {ASKED_MAX}"
+        )));
     }
     Ok(())
 }

@@ -52,7 +52,7 @@ impl<E: Engine> Placement<E> {
         }
         match self.decide(Command::AdvanceSafePoint { target }).await? {
             Reply::SafePoint(safe_point) => Ok(safe_point),
-            _ => Err(Refusal::Wrong("the safe point was asked for, and something else was answered").into()),
+            _ => Err(Refusal::Wrong("unexpected reply to a safe point request").into()),
         }
     }
 }
@@ -74,7 +74,7 @@ pub async fn keep_safe_point<E: Engine>(placement: Placement<E>, client: Client,
         }
         match turn(&placement, &client, life_ms, sent, &log).await {
             Ok(safe_point) => (sent, last) = (safe_point, Some(Instant::now())),
-            Err(why) => warn!(log, "the safe point did not reach every region; it will be sent again"; "why" => why),
+            Err(why) => warn!(log, "failed to send the safe point to every region; will retry"; "why" => why),
         }
     }
 }
@@ -96,7 +96,7 @@ async fn turn<E: Engine>(
     }
     tokio::time::sleep(placement.notice()).await;
     let report = client.collect_garbage(safe_point).await.map_err(|error| error.to_string())?;
-    info!(log, "the safe point was advanced"; "to" => safe_point.0, "regions" => report.regions,
+    info!(log, "advanced the safe point"; "to" => safe_point.0, "regions" => report.regions,
         "locks committed" => report.locks_committed, "locks rolled back" => report.locks_rolled_back);
     Ok(safe_point)
 }

@@ -57,9 +57,12 @@ impl Trouble {
     pub(crate) fn describe(&self, store: StoreId, state: &str) -> String {
         match self {
             Trouble::NotHeardOf(ms) => {
-                format!("store {store} has not reported since placement's leader began, {} s ago", ms / 1_000)
+                format!(
+                    "store {store} has not sent a heartbeat since the placement leader was elected {} s ago",
+                    ms / 1_000
+                )
             }
-            Trouble::Disconnected(ms) => format!("store {store} is {state}: not heard of for {} s", ms / 1_000),
+            Trouble::Disconnected(ms) => format!("store {store} is {state}: no heartbeat for {} s", ms / 1_000),
             Trouble::Stopping => format!("store {store} is stopping: its node began a graceful shutdown"),
             Trouble::Stalled => format!("store {store} is stalled: it cannot write its Raft log; check its disk"),
             Trouble::Unreachable(from) => format!(
@@ -182,7 +185,7 @@ mod tests {
         assert_eq!(trouble(StoreReport::default(), 7_000), Some(Trouble::Disconnected(7_000)));
         let unheard = StoreHealth::default().trouble(&Scheduler::new(0, 1), TWO, 9_500).unwrap();
         let said = unheard.describe(TWO, unheard.state());
-        assert_eq!(said, "store 2 has not reported since placement's leader began, 9 s ago");
+        assert_eq!(said, "store 2 has not sent a heartbeat since the placement leader was elected 9 s ago");
     }
 
     #[test]

@@ -136,7 +136,8 @@ impl<E: Engine> LeaderLoop<E> {
             State::load(&view.view)
         };
         let state = loaded.map_err(|error| self.fail(error))?;
-        info!(placement.inner.log, "this node leads placement"; "term" => term, "regions" => state.regions().len());
+        info!(placement.inner.log, "this node became the placement leader";
+            "term" => term, "regions" => state.regions().len());
         if state.cluster_id() != 0 {
             self.warn_of_ignored_flags(state.settings());
         }
@@ -149,13 +150,13 @@ impl<E: Engine> LeaderLoop<E> {
         let inner = &self.placement.inner;
         let differs = |(flag, value): &StatedSetting| {
             let (stated, stays) = (value(&inner.options.settings), value(cluster));
-            (stated != stays).then(|| format!("{flag} {stated} (it stays {stays})"))
+            (stated != stays).then(|| format!("{flag} {stated} (current value: {stays})"))
         };
         let ignored: Vec<String> = inner.options.stated.iter().filter_map(differs).collect();
         if !ignored.is_empty() {
-            warn!(inner.log, "flags that describe a new cluster are ignored: this one has begun";
+            warn!(inner.log, "ignoring flags that apply only to a new cluster: the cluster is already initialized";
                   "flags" => ignored.join(", "),
-                  "change" => "--replicas by PD's call PutClusterConfig; the others cannot be changed");
+                  "change" => "change --replicas with the PD call PutClusterConfig; the other flags cannot be changed");
         }
     }
 
@@ -164,7 +165,7 @@ impl<E: Engine> LeaderLoop<E> {
         let what = match error {
             LoadError::Engine(error) => StoreError::Engine(error),
             LoadError::Unreadable { .. } => {
-                StoreError::Unreadable { region: PLACEMENT_REGION, what: "one of placement's records" }
+                StoreError::Unreadable { region: PLACEMENT_REGION, what: "a placement record" }
             }
         };
         (self.on_failure)(what);
@@ -179,7 +180,7 @@ impl<E: Engine> LeaderLoop<E> {
         let proposal = Proposal { region_id: PLACEMENT_REGION, term, epoch, batch, held: Box::new(()) };
         let applied = self.placement.inner.raftstore.propose(proposal).await;
         if let Err(error) = &applied {
-            warn!(self.placement.inner.log, "what placement decided was not applied"; "why" => %error);
+            warn!(self.placement.inner.log, "failed to apply a placement update"; "why" => %error);
         }
         applied.map_err(PlacementError::from)
     }
@@ -211,7 +212,7 @@ impl<E: Engine> LeaderLoop<E> {
             durable.next_steps.extend(tick.next_steps);
             for command in tick.commands {
                 if let Err(refusal) = leader.state.decide(command, now_ms, batch) {
-                    warn!(self.placement.inner.log, "what scheduling wants is refused"; "why" => %refusal);
+                    warn!(self.placement.inner.log, "a scheduler command was rejected"; "why" => %refusal);
                 }
             }
         }
@@ -238,10 +239,10 @@ impl<E: Engine> LeaderLoop<E> {
         let ids = (taken > 0).then_some(Command::AllocateIds { count: taken });
         for command in begin.into_iter().chain(ids) {
             if let Err(refusal) = leader.state.decide(command, now_ms, batch) {
-                warn!(inner.log, "the cluster cannot begin as it was described"; "why" => %refusal);
+                warn!(inner.log, "failed to initialize the cluster with the given configuration"; "why" => %refusal);
             }
         }
-        info!(inner.log, "a new cluster begins"; "cluster" => cluster_id);
+        info!(inner.log, "initializing a new cluster"; "cluster" => cluster_id);
     }
 }
 

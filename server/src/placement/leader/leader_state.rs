@@ -12,7 +12,7 @@ use nokv_raftstore::StoreId;
 use super::peer_ids::PeerIdPool;
 use crate::placement::Placement;
 
-/// See the file's head.
+/// The placement leader's view of the cluster, valid for one term.
 #[derive(Debug)]
 pub(crate) struct LeaderState {
     pub(crate) term: u64,

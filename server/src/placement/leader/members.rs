@@ -62,8 +62,8 @@ impl<E: Engine> Placement<E> {
         let epoch = status.state.region.epoch();
         let request = MembersRequest { region_id: PLACEMENT_REGION, epoch, changes, forced: false };
         match raftstore.change_members(request).await {
-            Ok(()) => info!(self.inner.log, "placement's members were changed"; "step" => ?step),
-            Err(why) => warn!(self.inner.log, "placement's members were not changed"; "step" => ?step, "why" => %why),
+            Ok(()) => info!(self.inner.log, "changed placement's members"; "step" => ?step),
+            Err(why) => warn!(self.inner.log, "failed to change placement's members"; "step" => ?step, "why" => %why),
         }
     }
 
@@ -87,7 +87,7 @@ impl<E: Engine> Placement<E> {
         let status = self.inner.raftstore.region(PLACEMENT_REGION)?;
         match self.group(&status).await {
             Some(group) => problem(&group),
-            None => Some("placement's leader cannot check its members at the moment".to_owned()),
+            None => Some("the placement leader cannot check its members at the moment".to_owned()),
         }
     }
 

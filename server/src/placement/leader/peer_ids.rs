@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use nokv_raftstore::PeerId;
 
-/// See the file's head.
+/// Ids for new peers that are already durably allocated.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PeerIdPool {
     ids: Range<u64>,

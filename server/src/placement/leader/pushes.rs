@@ -20,7 +20,7 @@ use crate::placement::grpc::wire::next_step;
 /// What may wait for one stream.
 const WAITING_MAX: usize = 1_024;
 
-/// See the file's head.
+/// The region heartbeat response stream of each store, for sending operator steps between heartbeats.
 #[derive(Debug, Default)]
 pub(crate) struct Pushes(Mutex<BTreeMap<StoreId, mpsc::WeakSender<RegionHeartbeatResponse>>>);
 

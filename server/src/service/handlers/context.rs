@@ -12,10 +12,12 @@ use tonic::Status;
 /// Where a request wants to go.
 pub(crate) fn request_context(context: Option<&kvrpcpb::Context>) -> Result<RequestContext, Status> {
     let Some(context) = context else {
-        return Err(Status::invalid_argument("the request has no context; it needs one with region_id and peer"));
+        return Err(Status::invalid_argument(
+            "the request has no context; a context with region_id and peer is required",
+        ));
     };
     if context.region_id == 0 {
-        return Err(Status::invalid_argument("the request's context has no region_id"));
+        return Err(Status::invalid_argument("context.region_id is required"));
     }
     Ok(RequestContext {
         region_id: RegionId(context.region_id),
@@ -60,7 +62,7 @@ pub(crate) fn read_point(
 /// Refuses keys that can never be written; `what` says which field holds it.
 pub(crate) fn check_write_key(key: &[u8], what: &str) -> Result<(), Status> {
     if key.is_empty() {
-        return Err(Status::invalid_argument(format!("{what} is empty; a key to write has at least one byte")));
+        return Err(Status::invalid_argument(format!("{what} is empty; a key to write must have at least one byte")));
     }
     check_key_size(key, what)
 }
@@ -68,7 +70,7 @@ pub(crate) fn check_write_key(key: &[u8], what: &str) -> Result<(), Status> {
 /// Refuses keys that are too long. Raw keys may be empty: TiKV's client for Java writes that one whenever it starts.
 pub(crate) fn check_key_size(key: &[u8], what: &str) -> Result<(), Status> {
     if key.len() > Key::USER_KEY_BYTES_MAX {
-        let text = format!("{what} has {} bytes; a key has at most {}", key.len(), Key::USER_KEY_BYTES_MAX);
+        let text = format!("{what} is too long: {} bytes, the limit is {}", key.len(), Key::USER_KEY_BYTES_MAX);
         return Err(Status::invalid_argument(text));
     }
     Ok(())

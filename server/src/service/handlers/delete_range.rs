@@ -23,7 +23,7 @@ pub(crate) async fn delete_range<E: Engine>(
 ) -> Result<DeleteRangeResponse, Status> {
     let context = request_context(request.context.as_ref())?;
     if request.notify_only {
-        return Err(Status::invalid_argument("notify_only is not served: nobody here is notified; leave it out"));
+        return Err(Status::invalid_argument("notify_only is not supported; omit it"));
     }
     check_order(&request.start_key, &request.end_key)?;
     let range = transactional(&request.start_key, &request.end_key);
@@ -57,7 +57,7 @@ pub(crate) async fn unsafe_destroy_range<E: Engine>(
     let range = transactional(&request.start_key, &request.end_key);
     let error = match executor.destroy_range(&range).await {
         Ok(()) => String::new(),
-        Err(error) => format!("part of the range may be left, ask again: {error}"),
+        Err(error) => format!("the range may be only partly deleted, retry the request: {error}"),
     };
     Ok(UnsafeDestroyRangeResponse { error, ..Default::default() })
 }
@@ -71,5 +71,5 @@ fn check_order(start: &[u8], end: &[u8]) -> Result<(), Status> {
     if end.is_empty() || start < end {
         return Ok(());
     }
-    Err(Status::invalid_argument("end_key does not lie behind start_key"))
+    Err(Status::invalid_argument("end_key must be greater than start_key"))
 }

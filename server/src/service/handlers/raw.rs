@@ -16,7 +16,7 @@ use crate::executor::{Executor, RawWrite};
 /// What is wrong with a column family's name, if anything.
 pub(crate) fn refuse_cf(cf: &str) -> Option<String> {
     let served = cf.is_empty() || cf == "default";
-    (!served).then(|| format!("there is no column family {cf:?} of raw keys; use \"default\" or leave it out"))
+    (!served).then(|| format!("unknown column family {cf:?} for raw keys; use \"default\" or omit it"))
 }
 
 pub(crate) async fn get<E: Engine>(executor: &Executor<E>, request: RawGetRequest) -> Result<RawGetResponse, Status> {

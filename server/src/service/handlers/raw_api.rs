@@ -90,8 +90,8 @@ impl RawKeys {
             return Ok(());
         }
         let text = match self.region {
-            None => "ttl is served for raw keys of API V2 only; use that, or leave ttl out",
-            Some(_) => "ttl is not served in this cluster, which is older than that; leave it out",
+            None => "ttl is supported only for raw keys of API V2; use API V2, or omit ttl",
+            Some(_) => "ttl is not supported in this cluster, which was created by an older version; omit it",
         };
         Err(Status::invalid_argument(text))
     }
@@ -112,8 +112,8 @@ fn holds(region: &Region, key: &[u8]) -> bool {
 
 fn refused(region: &Region) -> Status {
     Status::failed_precondition(format!(
-        "region {} ({:?} to {:?}) ends among these raw keys of API V2, which this older cluster serves only where \
-         none does: merge it with its neighbour (nokv region merge), or use API V1 for raw keys",
+        "region {} ({:?} to {:?}) has a boundary inside this range of API V2 raw keys, which a cluster created by an \
+         older version does not support: merge it with its neighbour (nokv region merge), or use API V1 for raw keys",
         region.id,
         ShownKey::new(&region.start_key),
         ShownKey::new(&region.end_key)

@@ -69,7 +69,7 @@ fn ttls(request: &RawBatchPutRequest) -> Result<Vec<u64>, Status> {
         [for_all] => Ok(vec![for_all; pairs]),
         _ if named.len() == pairs => Ok(named.clone()),
         _ => Err(Status::invalid_argument(format!(
-            "there are {} ttls and {pairs} pairs; name one for all, or one for each",
+            "got {} ttls for {pairs} pairs; specify one for all pairs, or one per pair",
             named.len()
         ))),
     }
@@ -162,7 +162,7 @@ pub(crate) async fn checksum<E: Engine>(
 ) -> Result<RawChecksumResponse, Status> {
     let context = request_context(request.context.as_ref())?;
     if ChecksumAlgorithm::try_from(request.algorithm) != Ok(ChecksumAlgorithm::Crc64Xor) {
-        return Err(Status::invalid_argument("this checksum is not served; ask for Crc64_Xor"));
+        return Err(Status::invalid_argument("the checksum algorithm is not supported; use Crc64_Xor"));
     }
     let keys = RawKeys::of(executor, request.context.as_ref());
     let mut ranges = Vec::with_capacity(request.ranges.len());

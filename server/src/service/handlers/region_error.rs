@@ -30,7 +30,7 @@ pub(crate) fn to_wire(error: ExecuteError, keys: KeySpace) -> Result<Box<errorpb
             ..Default::default()
         })),
         ExecuteError::AnswerTooLarge { .. } => Err(Status::resource_exhausted(error.to_string())),
-        ExecuteError::Machine(error) => Err(Status::unavailable(format!("this node cannot serve: {error}"))),
+        ExecuteError::Machine(error) => Err(Status::unavailable(format!("this node is unavailable: {error}"))),
     }
 }
 

@@ -18,7 +18,7 @@ pub(crate) async fn split_region<E: Engine>(
 ) -> Result<SplitRegionResponse, Status> {
     let context = request_context(request.context.as_ref())?;
     if request.is_raw_kv && !encodes_raw_keys(admin, request.context.as_ref()) {
-        let text = "regions are split at encoded keys only; name user keys and leave out is_raw_kv";
+        let text = "is_raw_kv is not supported: regions are split only at encoded keys; omit it and specify user keys";
         return Err(Status::invalid_argument(text));
     }
     let split_keys = split_keys(&request)?;

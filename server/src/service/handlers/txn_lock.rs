@@ -35,7 +35,7 @@ pub(crate) async fn pessimistic_lock<E: Engine>(
         return Err(Status::invalid_argument("wake_up_mode is for requests with one mutation; leave it out"));
     }
     if request.lock_only_if_exists && !request.return_values {
-        return Err(Status::invalid_argument("lock_only_if_exists needs return_values"));
+        return Err(Status::invalid_argument("lock_only_if_exists requires return_values"));
     }
     check_write_key(&request.primary_lock, "primary_lock")?;
     let wait_max = match request.wait_timeout {
@@ -102,7 +102,7 @@ fn key_to_lock((at, mutation): (usize, &Mutation)) -> Result<(Key, bool), Status
         return Err(Status::invalid_argument(NO_SHARED_LOCKS));
     }
     if mutation.op() != Op::PessimisticLock {
-        let text = format!("mutations[{at}].op is {}; keys are locked by PessimisticLock, 5", mutation.op);
+        let text = format!("invalid mutations[{at}].op {}: must be PessimisticLock (5)", mutation.op);
         return Err(Status::invalid_argument(text));
     }
     Ok((Key::encode(&mutation.key), mutation.assertion() == Assertion::NotExist))

@@ -66,7 +66,7 @@ pub(crate) async fn batch_get<E: Engine>(
 pub(crate) async fn scan<E: Engine>(executor: &Executor<E>, request: ScanRequest) -> Result<ScanResponse, Status> {
     let context = request_context(request.context.as_ref())?;
     if request.sample_step != 0 {
-        return Err(Status::invalid_argument("sample_step is not served; leave it out"));
+        return Err(Status::invalid_argument("sample_step is not supported; omit it"));
     }
     let (lower, upper) = if request.reverse {
         check_reverse_start(executor, &context, &request.start_key)?;
@@ -129,8 +129,8 @@ pub(crate) fn check_reverse_start<E: Engine>(
         return Ok(());
     }
     Err(Status::invalid_argument(format!(
-        "a reverse scan without start_key begins at the last key of all, and region {} is not the last; name a \
-         start_key",
+        "a reverse scan without start_key starts at the end of the key space, but region {} is not the last region; \
+         specify start_key",
         context.region_id
     )))
 }

@@ -104,9 +104,9 @@ fn lock_constraints(request: &PrewriteRequest) -> Result<LockConstraints, Status
 /// Refuses what would be a misunderstanding to leave out.
 fn check_served(request: &PrewriteRequest) -> Result<(), Status> {
     let unserved = if request.skip_constraint_check {
-        "skip_constraint_check is not served; leave it out"
+        "skip_constraint_check is not supported; omit it"
     } else if !request.txn_file_chunks.is_empty() {
-        "txn_file_chunks are not served; send mutations"
+        "txn_file_chunks is not supported; send mutations"
     } else {
         return Ok(());
     };
@@ -122,7 +122,7 @@ fn mutations(
     let guard = |at: usize| match actions.get(at).map(|action| PessimisticAction::try_from(*action)) {
         Some(Ok(PessimisticAction::DoPessimisticCheck)) => Ok(KeyGuard::PessimisticLock),
         Some(Ok(PessimisticAction::DoConstraintCheck)) => Ok(KeyGuard::Prewrite),
-        Some(Err(_)) => Err(Status::invalid_argument(format!("pessimistic_actions[{at}] is none that is known"))),
+        Some(Err(_)) => Err(Status::invalid_argument(format!("pessimistic_actions[{at}] has an unknown value"))),
         None | Some(Ok(PessimisticAction::SkipPessimisticCheck)) if is_pessimistic => Ok(KeyGuard::OtherKey),
         None | Some(Ok(PessimisticAction::SkipPessimisticCheck)) => Ok(KeyGuard::Prewrite),
     };
@@ -145,7 +145,7 @@ fn mutation(at: usize, mutation: kvrpcpb::Mutation, guard: KeyGuard) -> Result<M
         Ok(Op::SharedLock) => return Err(Status::invalid_argument(NO_SHARED_LOCKS)),
         _ => {
             let known = "Put 0, Del 1, Lock 2, Insert 4, CheckNotExists 6";
-            let text = format!("mutations[{at}].op is {}; served are {known}", mutation.op);
+            let text = format!("invalid mutations[{at}].op {}: must be one of {known}", mutation.op);
             return Err(Status::invalid_argument(text));
         }
     };

@@ -22,15 +22,15 @@ pub(crate) fn mutation((at, mutation): (usize, pb::Mutation)) -> Result<kvrpcpb:
     use pb::mutation::Op;
     let refused = |why: &str| Err(Status::invalid_argument(format!("mutations[{at}].{why}")));
     if mutation.expires_at != 0 {
-        return refused("expires_at is not served; leave it 0");
+        return refused("expires_at is not supported; set it to 0");
     }
     let op = match Op::try_from(mutation.op) {
         Ok(Op::Put) if mutation.assertion_not_exist => kvrpcpb::Op::Insert,
         Ok(Op::Put) => kvrpcpb::Op::Put,
         Ok(Op::Delete) => kvrpcpb::Op::Del,
         Ok(Op::Lock) => kvrpcpb::Op::Lock,
-        Ok(Op::Rollback) => return refused("op is Rollback, which is no mutation; call KvBatchRollback"),
-        Err(_) => return refused(&format!("op is {}; known are Put 0, Delete 1, Lock 2", mutation.op)),
+        Ok(Op::Rollback) => return refused("invalid op Rollback: not a mutation; call KvBatchRollback"),
+        Err(_) => return refused(&format!("invalid op {}: must be one of Put 0, Delete 1, Lock 2", mutation.op)),
     };
     let assertion = match op {
         kvrpcpb::Op::Del | kvrpcpb::Op::Lock if mutation.assertion_not_exist => kvrpcpb::Assertion::NotExist,
@@ -77,13 +77,13 @@ pub(crate) fn until_a_lock(pairs: Vec<kvrpcpb::KvPair>, version: u64) -> Result<
 fn scan_stopped(error: &kvrpcpb::KeyError) -> Status {
     match &error.locked {
         Some(lock) => Status::aborted(format!(
-            "key {:?} is locked by transaction {} with the primary key {:?}: get the key to have the lock, resolve \
-             it, and scan again",
+            "key {:?} is locked by transaction {} with primary key {:?}: get the key to obtain the lock, resolve it, \
+             and retry the scan",
             ShownKey::new(&lock.key),
             lock.lock_version,
             ShownKey::new(&lock.primary_lock)
         )),
-        None => Status::aborted(format!("the scan stopped: {}{}", error.abort, error.retryable)),
+        None => Status::aborted(format!("scan failed: {}{}", error.abort, error.retryable)),
     }
 }
 

@@ -76,6 +76,6 @@ impl Pd for GoPlacementService {
 fn count(count: u64) -> Result<u32, Status> {
     match u32::try_from(count) {
         Ok(count) if count > 0 => Ok(count),
-        _ => Err(Status::invalid_argument(format!("count is {count}; ask for 1 to {}", u32::MAX))),
+        _ => Err(Status::invalid_argument(format!("invalid count {count}: must be between 1 and {}", u32::MAX))),
     }
 }

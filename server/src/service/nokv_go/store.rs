@@ -70,7 +70,7 @@ impl<E: Engine> TinyKv for GoClientService<E> {
         let requests = present(request)?.requests;
         let version = requests.first().map_or(0, |first| first.version);
         if requests.iter().any(|each| each.version != version) {
-            return Err(Status::invalid_argument("the requests differ in version; send one batch for each version"));
+            return Err(Status::invalid_argument("the requests have different versions; send one batch per version"));
         }
         let keys: Vec<_> = requests.into_iter().map(|each| each.key).collect();
         let (context, version) = (context.map(messages::context), newest_if_zero(version));
@@ -84,7 +84,7 @@ impl<E: Engine> TinyKv for GoClientService<E> {
         let pb::KvScanRequest { context, request } = request.into_inner();
         let pb::ScanRequest { start_key, limit, version, include_start, reverse } = present(request)?;
         if reverse {
-            return Err(Status::invalid_argument("reverse scans are not served to this client; scan forwards"));
+            return Err(Status::invalid_argument("reverse scans are not supported by this protocol; scan forward"));
         }
         let start_key = if include_start || start_key.is_empty() {
             start_key
@@ -215,7 +215,7 @@ fn either<T>(
 }
 
 fn present<T>(request: Option<T>) -> Result<T, Status> {
-    request.ok_or_else(|| Status::invalid_argument("the call has a context and no request; fill in `request`"))
+    request.ok_or_else(|| Status::invalid_argument("the call has a context but no request; set `request`"))
 }
 
 /// Version 0 is the newest there is.

@@ -34,7 +34,7 @@ pub(super) const HOLD_SAFE_POINT: &str = "/pdpb.PD/UpdateServiceGCSafePoint";
 const CHANGE: &str = "/nokvpb.Placement/ChangeAccess";
 const LOOK: &str = "/nokvpb.Placement/GetAccess";
 
-/// See the file's head.
+/// Decides whether a caller may make a gRPC call, by the call's row in `call_rights.rs`.
 #[derive(Debug, Default)]
 pub(in crate::service) struct Admission {
     pub(in crate::service) access: Access,
@@ -121,7 +121,7 @@ impl Admission {
         }
         needs.ok_or_else(|| {
             // Clients fall back to older calls when they hear this.
-            Status::unimplemented(format!("{:?} is not served", ShownKey::new(path)))
+            Status::unimplemented(format!("{:?} is not supported", ShownKey::new(path)))
         })
     }
 

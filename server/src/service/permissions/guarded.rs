@@ -19,8 +19,8 @@ use super::requests::Guarded;
 use crate::response_memory::current_asker;
 
 /// Why a client is to come back later.
-const IN_THE_WAY: &str = "a transaction over keys that this user may not write is in the way";
-const OVER_LIMIT: &str = "this user has used up its requests or bytes a second on this node";
+const IN_THE_WAY: &str = "blocked by a transaction on keys that this user has no permission to write";
+const OVER_LIMIT: &str = "rate limit exceeded: this user's requests or bytes per second on this node";
 /// Backoff that it is asked for while somebody is in the way.
 const BACKOFF: Duration = Duration::from_millis(100);
 

@@ -9,7 +9,7 @@ use nokv_access::Rights;
 /// Keys of one request that the audit log names; it says how many more there were.
 const KEYS_MAX: usize = 100;
 
-/// See the file's head.
+/// The rights that a request is checked against, and the keys checked so far, for the audit log.
 pub(in crate::service) struct LookedAt<'a> {
     rights: &'a Rights,
     /// Texts of keys and ranges, and the number of those that are left out; `None` if nobody wants to know.

@@ -61,7 +61,8 @@ impl Usage {
         let mut connections = self.connections.lock();
         if connections_max != 0 && *connections >= connections_max {
             let user = rights.user();
-            let text = format!("user {user:?} has {connections} connections to this node, which are all it may have");
+            let text =
+                format!("too many connections: user {user:?} has reached the limit of {connections} on this node");
             return Err(Status::resource_exhausted(text));
         }
         *connections += 1;

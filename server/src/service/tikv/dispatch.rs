@@ -108,7 +108,7 @@ pub(crate) fn not_served(name: &str) -> String {
         }
         _ => "",
     };
-    format!("{name} is not served{advice}")
+    format!("{name} is not supported{advice}")
 }
 
 fn unserved<A: Refusable>(name: &str, wrap: impl FnOnce(A) -> Reply) -> Answered {
@@ -119,7 +119,7 @@ fn unserved<A: Refusable>(name: &str, wrap: impl FnOnce(A) -> Reply) -> Answered
 
 /// A request without a command, or with one that is unknown here, which decodes to the same.
 fn nothing() -> Answered {
-    let refusal = Some(Status::unimplemented("a request of the batch has no command, or one that is unknown here"));
+    let refusal = Some(Status::unimplemented("a request in the batch has a missing or unknown command"));
     Answered { response: Response { cmd: None }, refusal }
 }
 
@@ -135,7 +135,8 @@ async fn empty(request: BatchCommandsEmptyRequest) -> Answered {
 impl Answered {
     /// Instead of an answer that is larger than an answer may be.
     pub(crate) fn too_large(response: &Response, bytes: usize, bytes_max: usize) -> Answered {
-        let text = format!("the answer has {bytes} bytes, {bytes_max} at most are sent; ask for less at once");
+        let text =
+            format!("the response of {bytes} bytes exceeds the limit of {bytes_max}; request less data at a time");
         let cmd = response.cmd.as_ref().map(|cmd| because_in_place_of(cmd, &text));
         Answered { response: Response { cmd }, refusal: Some(Status::resource_exhausted(text)) }
     }

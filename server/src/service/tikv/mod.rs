@@ -330,15 +330,15 @@ macro_rules! service {
             }
 
             async fn raft(&self, _: Request<Streaming<RaftMessage>>) -> Replied<Done> {
-                unserved("Raft of TiKV's stores")
+                unserved("Raft (TiKV's store-to-store call)")
             }
 
             async fn batch_raft(&self, _: Request<Streaming<BatchRaftMessage>>) -> Replied<Done> {
-                unserved("BatchRaft of TiKV's stores")
+                unserved("BatchRaft (TiKV's store-to-store call)")
             }
 
             async fn snapshot(&self, _: Request<Streaming<SnapshotChunk>>) -> Replied<Done> {
-                unserved("Snapshot of TiKV's stores")
+                unserved("Snapshot (TiKV's store-to-store call)")
             }
         }
     };

@@ -15,7 +15,7 @@ use crate::executor::Executor;
 use crate::placement::Placement;
 use crate::service::calls::Calls;
 
-/// See the file's head. Whoever has it may do everything, as nodes may.
+/// This store, for clients in the same process. Its callers are unrestricted, as nodes are.
 #[derive(Debug)]
 pub struct ThisStore<E: Engine> {
     dispatch: Arc<Dispatch<E>>,
@@ -47,5 +47,5 @@ impl<E: Engine> NearStore for ThisStore<E> {
 }
 
 fn reply(reply: Option<Reply>) -> Result<Reply, Status> {
-    reply.ok_or_else(|| Status::unimplemented("this store has no answer to it"))
+    reply.ok_or_else(|| Status::unimplemented("the request is not supported by this store"))
 }

@@ -169,12 +169,12 @@ where
         let (requests, ids) = (frame.requests, frame.request_ids);
         if requests.len() != ids.len() {
             // Which answer would be whose cannot be known.
-            let text = format!("a frame has {} requests and {} request_ids", requests.len(), ids.len());
+            let text = format!("a frame has {} requests but {} request_ids", requests.len(), ids.len());
             return self.fail(Status::invalid_argument(text));
         }
         if requests.len() > self.bounds.frame_requests_max {
             let (found, most) = (requests.len(), self.bounds.frame_requests_max);
-            let text = format!("a frame has {found} requests, {most} at most are taken; send several");
+            let text = format!("a frame has {found} requests, the limit is {most}; split it into several frames");
             return self.fail(Status::resource_exhausted(text));
         }
         let requests = requests.into_iter().map(|request| request.cmd);

@@ -219,12 +219,12 @@ fn a_frame_that_makes_no_sense_ends_the_stream() {
     let requests = vec![Request::default(); 2];
     let status = ends_with(Ok(BatchCommandsRequest { requests, request_ids: vec![7], ..Default::default() }));
     assert_eq!(status.code(), Code::InvalidArgument);
-    assert!(status.message().contains("2 requests and 1 request_ids"), "{status:?}");
+    assert!(status.message().contains("2 requests but 1 request_ids"), "{status:?}");
 
     let (requests, request_ids) = (vec![Request::default(); 9], vec![7; 9]);
     let status = ends_with(Ok(BatchCommandsRequest { requests, request_ids, ..Default::default() }));
     assert_eq!(status.code(), Code::ResourceExhausted);
-    assert!(status.message().contains("9 requests, 8 at most"), "{status:?}");
+    assert!(status.message().contains("9 requests, the limit is 8"), "{status:?}");
 
     assert_eq!(ends_with(Err(Status::data_loss("cut"))).message(), "cut");
 }

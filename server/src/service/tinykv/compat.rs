@@ -56,11 +56,11 @@ fn mutation((at, mutation): (usize, tinykvpb::Mutation)) -> Result<kvrpcpb::Muta
         Ok(tinykvpb::Op::Del) => kvrpcpb::Op::Del,
         Ok(tinykvpb::Op::Lock) => kvrpcpb::Op::Lock,
         Ok(tinykvpb::Op::Rollback) => {
-            let text = format!("mutations[{at}].op is Rollback, which is no mutation; call KvBatchRollback");
+            let text = format!("invalid mutations[{at}].op Rollback: not a mutation; call KvBatchRollback");
             return Err(Status::invalid_argument(text));
         }
         Err(_) => {
-            let text = format!("mutations[{at}].op is {}; known are Put 0, Del 1, Lock 3", mutation.op);
+            let text = format!("invalid mutations[{at}].op {}: must be one of Put 0, Del 1, Lock 3", mutation.op);
             return Err(Status::invalid_argument(text));
         }
     };
@@ -96,7 +96,8 @@ fn retryable_if_expired(mut error: Box<kvrpcpb::KeyError>) -> Box<kvrpcpb::KeyEr
     if let Some(expired) = error.commit_ts_expired.take() {
         let kvrpcpb::CommitTsExpired { start_ts, attempted_commit_ts, key, min_commit_ts } = expired;
         error.retryable = format!(
-            "transaction {start_ts} cannot commit key \"{}\" at {attempted_commit_ts}: not before {min_commit_ts}",
+            "transaction {start_ts} cannot commit key \"{}\" at {attempted_commit_ts}: the minimum commit timestamp is \
+             {min_commit_ts}",
             ShownKey::new(&key)
         );
     }

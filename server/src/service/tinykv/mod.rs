@@ -148,6 +148,6 @@ impl<E: Engine> TinyKv for TinyKvService<E> {
     }
 
     async fn coprocessor(&self, _request: Request<coprocessor::Request>) -> Answered<coprocessor::Response> {
-        Err(Status::unimplemented("Coprocessor is not served: nothing is computed on the store; read with KvScan"))
+        Err(Status::unimplemented("Coprocessor is not supported; read with KvScan"))
     }
 }

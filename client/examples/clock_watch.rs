@@ -62,7 +62,7 @@ async fn watch(
         let before = highest.load(Ordering::SeqCst);
         match oracle.timestamps(u32::try_from(batch)?).await {
             Ok(first) if first.0 <= before => {
-                return Err(format!("time went back: {} after {before}", first.0).into());
+                return Err(format!("timestamp went backwards: {} after {before}", first.0).into());
             }
             Ok(first) => {
                 highest.fetch_max(first.0 + batch - 1, Ordering::SeqCst);
@@ -82,7 +82,7 @@ fn report(all: &[Drawn]) -> Fallible<()> {
         if let [(first, count), (next, _)] = pair
             && first + count > *next
         {
-            return Err(format!("a timestamp was given twice: {next}").into());
+            return Err(format!("duplicate timestamp: {next}").into());
         }
     }
     let mut at_ms: Vec<u64> = all.iter().flat_map(|drawn| drawn.at_ms.iter().copied()).collect();
@@ -92,7 +92,7 @@ fn report(all: &[Drawn]) -> Fallible<()> {
     gaps.truncate(8);
     let count: u64 = ranges.iter().map(|(_, count)| count).sum();
     let failures: u64 = all.iter().map(|drawn| drawn.failures).sum();
-    println!("{count} timestamps in {} requests of {} clients: none repeats, none goes back", ranges.len(), all.len());
-    println!("longest times without a timestamp, in ms: {gaps:?}; requests that failed for good: {failures}");
+    println!("{count} timestamps in {} requests from {} clients: all unique and increasing", ranges.len(), all.len());
+    println!("longest gaps between timestamps, in ms: {gaps:?}; failed requests: {failures}");
     Ok(())
 }

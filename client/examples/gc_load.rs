@@ -21,7 +21,7 @@ type Fallible<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Fallible<()> {
     let mut arguments = std::env::args().skip(1);
-    let command = arguments.next().ok_or("which command? update, read or hold")?;
+    let command = arguments.next().ok_or("missing command: update, read or hold")?;
     let mut flags = BTreeMap::new();
     while let Some(flag) = arguments.next() {
         let value = arguments.next().ok_or_else(|| format!("{flag} needs a value"))?;
@@ -64,7 +64,7 @@ fn value_of(number: u64, bytes: usize) -> Bytes {
 }
 
 fn number_of(value: Option<&Bytes>) -> Fallible<u64> {
-    let value = value.ok_or("the key is gone")?;
+    let value = value.ok_or("key not found")?;
     let digits = value.split(|byte| *byte == b':').next().unwrap_or_default();
     Ok(std::str::from_utf8(digits)?.parse()?)
 }
@@ -105,7 +105,7 @@ async fn hold(client: &Client, key: &str, at: Timestamp, number: u64, flag: &Pat
         let found = client.get_at(key, at).await?;
         let seen = number_of(found.as_ref())?;
         if seen != number {
-            return Err(format!("as of {at} it was version {number}, and now it is {seen}").into());
+            return Err(format!("the read as of {at} returned version {seen}, expected {number}").into());
         }
         reads += 1;
         tokio::time::sleep(Duration::from_millis(5)).await;

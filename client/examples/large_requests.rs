@@ -30,8 +30,10 @@ const ANSWER_BYTES_MAX: usize = 256 * MIB;
 #[tokio::main]
 async fn main() -> Fallible<()> {
     let mut arguments = std::env::args().skip(1);
-    let address = arguments.next().ok_or("which node? ADDRESS CASE")?;
-    let case = arguments.next().ok_or("which case? see the file's head")?;
+    let address = arguments.next().ok_or("usage: large_requests ADDRESS CASE")?;
+    let case = arguments
+        .next()
+        .ok_or("missing case: repeated-key, slow-calls, slow-streams, locks, many-requests or many-ranges")?;
     let channel = Channel::from_shared(format!("http://{address}"))?.connect().await?;
     let pd = PdClient::new(channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
     let tikv = TikvClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
@@ -53,7 +55,7 @@ async fn main() -> Fallible<()> {
         "locks" => node.locks().await?,
         "many-requests" => node.many_requests().await?,
         "many-ranges" => node.many_ranges().await?,
-        other => return Err(format!("there is no case {other}").into()),
+        other => return Err(format!("unknown case {other}").into()),
     };
     println!("{case}: {outcome} ({:.1} s)", began.elapsed().as_secs_f64());
     node.raw_put("after", 1).await
@@ -82,7 +84,7 @@ impl Node {
     /// Context of the region that holds a key, encoded as region bounds are.
     async fn context(&mut self, region_key: Bytes) -> Fallible<Option<Context>> {
         let found = self.pd.get_region(GetRegionRequest { region_key, ..Default::default() }).await?.into_inner();
-        let region = found.region.ok_or("placement knows no region")?;
+        let region = found.region.ok_or("placement returned no region")?;
         let (region_id, region_epoch) = (region.id, region.region_epoch);
         Ok(Some(Context { region_id, region_epoch, peer: found.leader, ..Default::default() }))
     }
@@ -90,7 +92,7 @@ impl Node {
     async fn now(&mut self) -> Fallible<u64> {
         let request = TsoRequest { count: 1, ..Default::default() };
         let answer = self.pd.tso(tokio_stream::iter([request])).await?.into_inner().message().await?;
-        let now = answer.and_then(|answer| answer.timestamp).ok_or("placement gives no timestamp")?;
+        let now = answer.and_then(|answer| answer.timestamp).ok_or("placement returned no timestamp")?;
         Ok(u64::try_from(now.physical << 18 | now.logical)?)
     }
 
@@ -169,7 +171,7 @@ impl Node {
             scans += u32::from(answer.kvs.len() == 14);
         }
         drop(slow);
-        Ok(format!("others were served {scans} large scans meanwhile, and small requests within {longest:?}"))
+        Ok(format!("other clients completed {scans} large scans meanwhile, and small requests within {longest:?}"))
     }
 
     /// A lock that names 300,000 keys, asked for 4,000 times; 2,000 locks with a primary of 60 KiB.

@@ -38,11 +38,11 @@ fn main() -> Fallible<()> {
                 client.update(|txn| part.iter().try_for_each(|number| txn.delete(key(number))))?;
             }
         }
-        other => return Err(format!("unknown way to delete {other}: keys or range").into()),
+        other => return Err(format!("unknown delete mode {other}: keys or range").into()),
     }
     report("deleted")?;
     if client.scan(ScanRange::new("a", "z"), 2)? != [("stays".into(), value_of(count, bytes).into())] {
-        return Err("the keys that are left are wrong".into());
+        return Err("the remaining keys are not the expected ones".into());
     }
     Ok(())
 }

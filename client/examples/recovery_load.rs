@@ -53,7 +53,7 @@ impl Outcome {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Fallible<()> {
     let mut arguments = std::env::args().skip(1);
-    let command = arguments.next().ok_or("which command? load, verify or mend")?;
+    let command = arguments.next().ok_or("missing command: load, verify or mend")?;
     let mut flags = BTreeMap::new();
     while let Some(flag) = arguments.next() {
         let value = arguments.next().ok_or_else(|| format!("{flag} needs a value"))?;
@@ -127,7 +127,7 @@ fn part_of(count: usize, part: &str) -> Fallible<Range<usize>> {
     let (number, of) = part.split_once('/').ok_or("--part takes K/N")?;
     let (number, of) = (number.parse::<usize>()?, of.parse::<usize>()?);
     if number >= of {
-        return Err("--part K/N counts from 0/N to N-1/N".into());
+        return Err("--part K/N must be between 0/N and N-1/N".into());
     }
     Ok(count * number / of..count * (number + 1) / of)
 }
@@ -207,7 +207,7 @@ async fn mend(client: &Client, transactions: &[Pairs], path: &str) -> Fallible<(
 fn read_ledger(path: &str, count: usize) -> Fallible<Vec<Outcome>> {
     let mut outcomes = vec![None; count];
     for line in fs::read_to_string(path)?.lines() {
-        let bad = || format!("ledger: not a line of ours: {line}");
+        let bad = || format!("ledger: invalid line: {line}");
         let mut words = line.split(' ').skip(1);
         let (name, at) = (words.next().ok_or_else(bad)?, words.next().ok_or_else(bad)?);
         let outcome = Outcome::ALL.into_iter().find(|outcome| outcome.name() == name).ok_or_else(bad)?;
@@ -229,7 +229,7 @@ async fn verify(client: &Client, transactions: &[Pairs], outcomes: &[Outcome]) -
         };
         if !sound {
             let (name, all) = (outcome.name(), pairs.len());
-            complaints.push(format!("transaction {at} is {name}, but {there} of its {all} keys are there"));
+            complaints.push(format!("transaction {at} is {name}, but {there} of its {all} keys exist"));
         }
         for (key, value) in pairs.iter().filter(|_| there > 0) {
             stored.remove(key);
@@ -237,14 +237,14 @@ async fn verify(client: &Client, transactions: &[Pairs], outcomes: &[Outcome]) -
         }
     }
     for key in stored.keys() {
-        complaints.push(format!("key {} belongs to no transaction that is there", key.escape_ascii()));
+        complaints.push(format!("key {} belongs to no committed transaction", key.escape_ascii()));
     }
     if digest_stored != digest(&expected) {
-        complaints.push("the digest of the scan is not that of the loaded set".into());
+        complaints.push("the digest of the scan differs from that of the loaded data".into());
     }
     println!("scanned {} keys, digest {digest_stored:016x}, expected {:016x}", expected.len(), digest(&expected));
     complaints.iter().take(20).for_each(|complaint| println!("WRONG: {complaint}"));
-    if complaints.is_empty() { Ok(()) } else { Err(format!("{} complaints", complaints.len()).into()) }
+    if complaints.is_empty() { Ok(()) } else { Err(format!("{} checks failed", complaints.len()).into()) }
 }
 
 /// All pairs, at one moment.
@@ -260,7 +260,7 @@ async fn scan_everything(client: &Client) -> Result<Pairs, Error> {
         for (key, value) in rows {
             // A scan that gives a key twice, or out of order, is wrong whatever the values say.
             if pairs.last_key_value().is_some_and(|(last, _)| *last >= key) {
-                return Err(Error::Protocol(format!("scan gave {} out of order", key.escape_ascii())));
+                return Err(Error::Protocol(format!("scan returned {} out of order", key.escape_ascii())));
             }
             pairs.insert(key, value);
         }

@@ -26,7 +26,7 @@ async fn main() -> Result<()> {
         orders += 1;
         sum += String::from_utf8_lossy(&amount).parse::<u64>().unwrap_or(0);
     }
-    println!("{orders} orders, {sum} in all");
+    println!("{orders} orders, {sum} in total");
     for (key, amount) in client.scan_reverse("order/".."order0", 3).await? {
         println!("among the newest: {} = {}", key.escape_ascii(), amount.escape_ascii());
     }
@@ -34,7 +34,7 @@ async fn main() -> Result<()> {
     client.drop_snapshot("month").await?;
     if let Err(error) = month.get(key(0)).await {
         match error.refusal() {
-            Some(Refusal::SnapshotTooOld { .. }) => println!("the month has been collected"),
+            Some(Refusal::SnapshotTooOld { .. }) => println!("the month's versions have been garbage collected"),
             _ => return Err(error),
         }
     }

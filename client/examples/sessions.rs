@@ -32,9 +32,9 @@ fn main() -> Result<()> {
     }
     for _ in 0..4 {
         std::thread::sleep(IDLE_MAX / 2);
-        println!("token 1 is {}'s", user_of(&client, &sessions, "token 1")?);
+        println!("token 1 belongs to {}", user_of(&client, &sessions, "token 1")?);
     }
-    println!("token 2, which was not used, is {}'s", user_of(&client, &sessions, "token 2")?);
+    println!("token 2, which was not used, belongs to {}", user_of(&client, &sessions, "token 2")?);
     println!("expired entries removed: {}", client.sweep_spaces()?);
     client.drain();
     Ok(())

@@ -62,7 +62,7 @@ impl Client {
     /// [`Error::Refused`] if permissions count and nobody knows it; [`Error::Unavailable`] at the deadline.
     #[doc(hidden)]
     pub async fn who_am_i(&self) -> Result<WhoAmIResponse> {
-        let mut budget = self.budget("question who this is");
+        let mut budget = self.budget("identity lookup");
         let answer = self.ask_placement(&mut budget, |leader| async move {
             let request = WhoAmIRequest { cluster_id: leader.cluster_id };
             PlacementClient::new(leader.channel()).who_am_i(request).await
@@ -78,7 +78,7 @@ impl Client {
     /// deadline: some changes may be made.
     #[doc(hidden)]
     pub async fn edit_access(&self, next: impl Fn(&AccessTable) -> Option<Change>) -> Result<AccessTable> {
-        let mut budget = self.budget("change of users");
+        let mut budget = self.budget("access control change");
         loop {
             let table = self.access_table(&mut budget).await?;
             let Some(change) = next(&table) else { return Ok(table) };
@@ -109,7 +109,7 @@ impl Client {
     /// As [`Client::edit_access`].
     #[doc(hidden)]
     pub async fn access_followed(&self) -> Result<()> {
-        let (mut budget, following) = (self.budget("change of users"), Following::default());
+        let (mut budget, following) = (self.budget("access control change"), Following::default());
         while !following.is_over(self.access(&mut budget).await?).await {}
         Ok(())
     }

@@ -135,8 +135,10 @@ impl Client {
     /// [`InvalidInput::Address`] if none of `addresses` can be one.
     pub fn connect_to_cluster(addresses: impl IntoIterator<Item = String>, options: Options) -> Self {
         let link = PlacementLink::new(addresses).with_tls(options.identity());
-        let none =
-            || InvalidInput::Address { address: "of the cluster".to_owned(), reason: "none is given".to_owned() };
+        let none = || InvalidInput::Address {
+            address: "of the cluster".to_owned(),
+            reason: "no address was given".to_owned(),
+        };
         let fault = link.addresses().is_empty().then(none).or_else(|| link.fault());
         Client::over_placement(link, options, fault)
     }
@@ -155,7 +157,7 @@ impl Client {
     pub fn with_token(&self, token: Token) -> Result<Self> {
         let link = self.inner.router.placement();
         let Some((link, tls)) = link.and_then(|link| link.tls().map(|tls| (link, tls))) else {
-            let reason = "a token needs a cluster with placement and encrypted connections: leave it out".to_owned();
+            let reason = "a token requires a cluster with placement and TLS; omit the token".to_owned();
             return Err(Error::Refused { address: THIS_CLIENT.to_owned(), reason });
         };
         let link = PlacementLink::new(link.addresses()).with_tls(Some(tls.with_token(Some(token))));
@@ -170,7 +172,7 @@ impl Client {
     /// [`crate::Error::Refused`] without placement.
     pub fn with_near_store(&self, address: String, store: Arc<dyn NearStore>) -> Result<Self> {
         let Some(link) = self.inner.router.placement() else {
-            let reason = "a store is only near in a cluster with placement".to_owned();
+            let reason = "an in-process store requires a cluster with placement".to_owned();
             return Err(Error::Refused { address: THIS_CLIENT.to_owned(), reason });
         };
         let mut options = self.inner.options.clone();

@@ -15,12 +15,12 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The input breaks a rule or a bound. Nothing was sent. Fix the input; asking again cannot help.
-    #[error("bad input: {0}")]
+    #[error("invalid input: {0}")]
     InvalidInput(InvalidInput),
 
     /// The transaction did not commit and never will; nothing of it is or becomes visible. Begin a new transaction
     /// and run its reads and writes again. What it left behind is cleaned up in the background.
-    #[error("transaction {start_ts} was aborted, begin it again: {reason}")]
+    #[error("transaction {start_ts} was aborted, retry it: {reason}")]
     Aborted {
         /// Start timestamp of the transaction.
         start_ts: Timestamp,
@@ -58,7 +58,7 @@ pub enum Error {
 
     /// A read waited until its deadline for a transaction that is alive and has not decided. Ask again later; the
     /// lock goes away when its owner commits or its time to live ends.
-    #[error("key {} stayed locked by the live transaction {owner} for {} ms", ShownKey::new(.key), .waited.as_millis())]
+    #[error("key {} remained locked by active transaction {owner} for {} ms", ShownKey::new(.key), .waited.as_millis())]
     Locked {
         /// The locked user key.
         key: Bytes,
@@ -98,8 +98,11 @@ impl Error {
 
 fn to_find_out(start_ts: &Option<Timestamp>) -> &'static str {
     match start_ts {
-        Some(_) => "read the keys (what is absent is final once a later transaction has written or locked one of them)",
-        None => "read the key",
+        Some(_) => {
+            "read the keys to find out (a missing write is final once a later transaction has written or locked one \
+             of them)"
+        }
+        None => "read the key to find out",
     }
 }
 
@@ -120,7 +123,7 @@ pub enum InvalidInput {
     #[error("the key is empty")]
     EmptyKey,
     /// The key is too long.
-    #[error("a key of {bytes} bytes is longer than {bytes_max}")]
+    #[error("a key of {bytes} bytes exceeds the limit of {bytes_max} bytes")]
     KeyTooLong {
         /// Its length.
         bytes: usize,
@@ -128,7 +131,7 @@ pub enum InvalidInput {
         bytes_max: usize,
     },
     /// The value is too large.
-    #[error("the value of {bytes} bytes for key {} is larger than {bytes_max}", ShownKey::new(.key))]
+    #[error("the value of {bytes} bytes for key {} exceeds the limit of {bytes_max} bytes", ShownKey::new(.key))]
     ValueTooLarge {
         /// The key.
         key: Bytes,
@@ -139,7 +142,7 @@ pub enum InvalidInput {
     },
     /// The transaction writes more than one transaction may. Split it.
     #[error(
-        "a transaction of {keys} keys and {bytes} bytes exceeds the bound of {keys_max} keys and {bytes_max} bytes"
+        "a transaction of {keys} keys and {bytes} bytes exceeds the limit of {keys_max} keys and {bytes_max} bytes"
     )]
     TransactionTooLarge {
         /// Keys it writes.
@@ -152,7 +155,7 @@ pub enum InvalidInput {
         bytes_max: usize,
     },
     /// The store takes no write of this size, though the client's bounds allow it. Write less at once.
-    #[error("region {region} refuses a write of {entry_bytes} bytes as too large")]
+    #[error("a write of {entry_bytes} bytes is too large for region {region}")]
     WriteTooLarge {
         /// The region.
         region: u64,
@@ -169,7 +172,7 @@ pub enum InvalidInput {
         reason: String,
     },
     /// The transaction has no mutations.
-    #[error("there is no mutation")]
+    #[error("the transaction has no mutations")]
     NoMutations,
     /// The primary must be one of the mutated keys.
     #[error("primary key {} is not among the mutations", ShownKey::new(.primary))]
@@ -186,7 +189,7 @@ pub enum InvalidInput {
         commit_ts: Timestamp,
     },
     /// A safe point has to lie in the past.
-    #[error("the safe point {safe_point} does not lie before the present, {now}")]
+    #[error("the safe point {safe_point} must be earlier than the current timestamp {now}")]
     SafePoint {
         /// The safe point given.
         safe_point: Timestamp,
@@ -213,7 +216,7 @@ pub enum InvalidInput {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AbortReason {
     /// Another transaction committed a key after this one began.
-    #[error("key {} was written by transaction {by} in the meantime", ShownKey::new(.key))]
+    #[error("write conflict: key {} was written by concurrent transaction {by}", ShownKey::new(.key))]
     Conflict {
         /// The user key.
         key: Bytes,
@@ -221,7 +224,7 @@ pub enum AbortReason {
         by: Timestamp,
     },
     /// Another transaction, alive, held a key's lock for longer than a writer waits.
-    #[error("key {} is locked by the live transaction {owner}", ShownKey::new(.key))]
+    #[error("key {} is locked by active transaction {owner}", ShownKey::new(.key))]
     Locked {
         /// The user key.
         key: Bytes,
@@ -230,7 +233,7 @@ pub enum AbortReason {
     },
     /// Another transaction found this one's locks expired, or one without its primary, and rolled it back. That may be
     /// one of the same client.
-    #[error("another transaction found its locks expired or without their primary, and rolled it back: {0}")]
+    #[error("another transaction rolled it back because its locks had expired or its primary lock was missing: {0}")]
     RolledBack(String),
     /// The store refused it for a reason of its own.
     #[error("{0}")]

@@ -159,7 +159,7 @@ impl Options {
         let is_useless = self.token.is_some() && self.tls.is_none();
         is_useless.then(|| InvalidInput::Address {
             address: "of the cluster".to_owned(),
-            reason: "a token is sent over TLS only; give certificates (`Options::tls`)".to_owned(),
+            reason: "a token requires TLS; specify certificates (`Options::tls`)".to_owned(),
         })
     }
 

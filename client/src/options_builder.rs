@@ -9,7 +9,7 @@ use crate::options::{Options, ReadFrom, Transport};
 
 /// Makes [`Options`], beginning with the defaults: see [`Options::builder`].
 #[derive(Clone, Debug, Default)]
-#[must_use = "it makes options when `build` is called"]
+#[must_use = "a builder has no effect until `build` is called"]
 pub struct OptionsBuilder(Options);
 
 macro_rules! setters {

@@ -106,7 +106,7 @@ fn audit(db: &Db, accounts: u64) -> Result<()> {
         balances => balances?,
     };
     let sum: i64 = balances.values().map(|balance| parse(balance)).sum();
-    assert_eq!(sum, BALANCE * i64::try_from(accounts).unwrap_or(i64::MAX), "money was made or lost");
+    assert_eq!(sum, BALANCE * i64::try_from(accounts).unwrap_or(i64::MAX), "the total balance has changed");
     Ok(())
 }
 
@@ -114,8 +114,8 @@ fn report(tallies: Vec<Tally>, audits: u64) {
     let sum = |count: fn(&Tally) -> u64| tallies.iter().map(count).sum::<u64>();
     let (committed, retried) = (sum(|tally| tally.committed), sum(|tally| tally.retried));
     let undetermined = sum(|tally| tally.undetermined);
-    println!("{committed} transfers committed, {retried} begun again, {undetermined} undetermined");
-    println!("the sum was right in all {audits} audits");
+    println!("{committed} transfers committed, {retried} retried, {undetermined} undetermined");
+    println!("the total was correct in all {audits} audits");
 }
 
 fn parse(balance: &[u8]) -> i64 {

@@ -32,7 +32,7 @@ fn main() -> Result<()> {
         threads.into_iter().try_for_each(|thread| thread.join().expect("it does not panic"))
     })?;
     let after = db.get("count")?.map_or(0, |value| number(&value));
-    println!("{THREADS} threads counted from {before} to {after}; {} were begun again", db.stats()?.conflicts);
+    println!("{THREADS} threads counted from {before} to {after}; {} transactions were retried", db.stats()?.conflicts);
     assert_eq!(after - before, THREADS * EACH);
     db.close()
 }

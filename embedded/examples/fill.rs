@@ -12,7 +12,7 @@ fn main() -> Result<()> {
         std::process::exit(2);
     };
     let keys: usize = keys.parse().unwrap_or_else(|_| {
-        eprintln!("fill: {keys:?} is no number");
+        eprintln!("fill: {keys:?} is not a number");
         std::process::exit(2);
     });
     let db = Db::open(dir)?;

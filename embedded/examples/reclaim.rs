@@ -40,11 +40,11 @@ fn main() -> Fallible<()> {
                 db.update(|txn| part.iter().try_for_each(|key| txn.space(&load).delete(key.to_be_bytes())))?;
             }
         }
-        other => return Err(format!("unknown way to delete {other}: keys or range").into()),
+        other => return Err(format!("unknown delete mode {other}: keys or range").into()),
     }
     report("deleted")?;
     if db.space("load")?.iter().next().is_some() || db.get("stays")? != Some(value_of(count).into()) {
-        return Err("the keys that are left are wrong".into());
+        return Err("the remaining keys are not the expected ones".into());
     }
     Ok(db.close()?)
 }

@@ -39,8 +39,8 @@ fn main() -> Result<()> {
         std::thread::sleep(IDLE_MAX / 2);
         assert_eq!(user_of(&db, &sessions, &alice)?.as_deref(), Some(&b"alice"[..]));
     }
-    println!("alice, who was busy, is still here: {}", sessions.get(&alice)?.is_some());
-    println!("bob, who was not, is still here: {}", sessions.get(&bob)?.is_some());
+    println!("session of alice (active) exists: {}", sessions.get(&alice)?.is_some());
+    println!("session of bob (idle) exists: {}", sessions.get(&bob)?.is_some());
     for pair in sessions.iter() {
         let (token, user) = pair?;
         println!("  {} {}", token.escape_ascii(), user.escape_ascii());

@@ -33,7 +33,7 @@ pub enum Isolation {
 
 /// Options of a store; see [`Db::builder`].
 #[derive(Clone, Debug)]
-#[must_use = "it opens nothing before `open`"]
+#[must_use = "a builder has no effect until `open` is called"]
 pub struct Builder {
     path: PathBuf,
     rocks: RocksOptions,

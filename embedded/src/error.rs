@@ -15,7 +15,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 pub enum Error {
     /// Another transaction committed this key first. Nothing was written: begin again, and read again.
     /// [`Db::update`](crate::Db::update) does so by itself.
-    #[error("key \"{}\" was committed by another transaction in the meantime; begin again", key.escape_ascii())]
+    #[error("write conflict: key \"{}\" was committed concurrently; retry the transaction", key.escape_ascii())]
     Conflict {
         /// The key; of an entry, its key in the space.
         key: Bytes,
@@ -23,7 +23,10 @@ pub enum Error {
     /// More was committed since the transaction began than is remembered, so that nobody knows whether what it has
     /// read still holds ([`Isolation::Serializable`](crate::Isolation)). Nothing was written: run it again, make it
     /// shorter, or have more remembered ([`Builder::recent_commits_bytes`](crate::Builder::recent_commits_bytes)).
-    #[error("the transaction began at {began}, and commits are known from {known_from} on; run it again, or shorter")]
+    #[error(
+        "transaction too old: it started at {began}, but commits are tracked only from {known_from}; retry or shorten \
+         it"
+    )]
     TransactionTooOld {
         /// The moment that it reads.
         began: Timestamp,
@@ -37,14 +40,14 @@ pub enum Error {
         key: Bytes,
     },
     /// The disk cannot keep up: flushes or compactions are behind. Nothing was written: try again later, or write less.
-    #[error("the disk cannot keep up, and nothing was written within {} ms; try again later", waited.as_millis())]
+    #[error("write stall: the disk cannot keep up, nothing was written in {} ms; retry later", waited.as_millis())]
     Busy {
         /// Time that the commit waited ([`Builder::write_wait`](crate::Builder::write_wait)).
         waited: Duration,
     },
     /// The key is committed more often than [`Builder::key_writes_max`](crate::Builder::key_writes_max) allows. Nothing
     /// was written.
-    #[error("key \"{}\" is committed too often; try again in {} ms", key.escape_ascii(), retry_after.as_millis())]
+    #[error("key \"{}\" exceeded its write rate limit; retry in {} ms", key.escape_ascii(), retry_after.as_millis())]
     HotKey {
         /// The key; of an entry, its key in the space.
         key: Bytes,
@@ -52,11 +55,11 @@ pub enum Error {
         retry_after: Duration,
     },
     /// The input breaks a rule or a bound. Nothing was written. Fix the input.
-    #[error("bad input: {0}")]
+    #[error("invalid input: {0}")]
     InvalidInput(#[from] InvalidInput),
     /// What was there at that moment has been removed. Read at a later one, or have more kept from now on
     /// ([`Builder::history`](crate::Builder::history)).
-    #[error("versions below {oldest} are no longer kept, and so nothing as of {timestamp}")]
+    #[error("snapshot too old: cannot read as of {timestamp}, versions below {oldest} have been garbage collected")]
     SnapshotTooOld {
         /// The moment asked for.
         timestamp: Timestamp,
@@ -66,17 +69,17 @@ pub enum Error {
     /// The snapshot, transaction or range was kept for longer than
     /// [`Builder::snapshot_age_max`](crate::Builder::snapshot_age_max) allows. Nothing was written: begin again, and
     /// take less time.
-    #[error("it was kept for longer than snapshots may be; begin again, and take less time")]
+    #[error("snapshot exceeded `snapshot_age_max`; start a new snapshot or transaction and finish it sooner")]
     SnapshotEnded,
     /// The directory is open already, in another process or in this one. Use the handle that there is (it can be
     /// cloned), or drop it and all its snapshots first.
-    #[error("{path} is in use: close it there first, or clone the handle that this process has")]
+    #[error("{path} is in use: close it in the other process first, or clone this process's existing handle")]
     InUse {
         /// The directory.
         path: String,
     },
     /// The directory is a cluster node's. Connect to the cluster with `nokv-client` instead.
-    #[error("{path} belongs to store {store} of cluster {cluster}: start it with nokv serve, and connect to that")]
+    #[error("{path} belongs to store {store} of cluster {cluster}: start it with nokv serve, and connect to that node")]
     BelongsToCluster {
         /// The directory.
         path: String,
@@ -97,14 +100,14 @@ pub enum Error {
     #[error("written by a newer version of nokv-embedded: {0}; use that version")]
     NewerFormat(String),
     /// The store was opened only to read: [`Db::open`](crate::Db::open) it to write.
-    #[error("the store was opened only to read")]
+    #[error("the store is open read-only")]
     ReadOnly,
     /// An export could not be written or read. The store itself goes on; a damaged export has changed nothing.
     #[error("export: {0}")]
     Stream(String),
     /// The disk failed. Nothing more is written from now on; reads go on. Whether the commit that got this is on disk
     /// is unknown: mend the disk or free space, open the directory again, and read.
-    #[error("{}, open the directory again, and read what is there", explain_disk(.0))]
+    #[error("{}, then reopen the directory and check which writes were applied", explain_disk(.0))]
     Disk(String),
     /// Data on disk is damaged. Keep the directory, and restore a backup into another one.
     #[error(
@@ -127,7 +130,7 @@ pub enum Error {
         damage: nokv_spaces::Damage,
     },
     /// The store was closed. Open it again to write.
-    #[error("the store was closed; open it again to write")]
+    #[error("the store is closed; reopen it to write")]
     Closed,
 }
 
@@ -162,7 +165,7 @@ pub enum InvalidInput {
     #[error("the key is empty")]
     EmptyKey,
     /// The key is too long.
-    #[error("a key of {bytes} bytes is longer than {bytes_max}")]
+    #[error("a key of {bytes} bytes exceeds the limit of {bytes_max} bytes")]
     KeyTooLong {
         /// Its length.
         bytes: usize,
@@ -173,7 +176,7 @@ pub enum InvalidInput {
     #[error("keys that begin with the bytes ff 4e 4b are reserved")]
     ReservedKey,
     /// The value is too large.
-    #[error("the value of {bytes} bytes for key \"{}\" is larger than {bytes_max}", .key.escape_ascii())]
+    #[error("the value of {bytes} bytes for key \"{}\" exceeds the limit of {bytes_max} bytes", .key.escape_ascii())]
     ValueTooLarge {
         /// The key.
         key: Bytes,
@@ -184,7 +187,7 @@ pub enum InvalidInput {
     },
     /// The transaction writes more than one transaction may. Split it.
     #[error(
-        "a transaction of {keys} keys and {bytes} bytes exceeds the bound of {keys_max} keys and {bytes_max} bytes"
+        "a transaction of {keys} keys and {bytes} bytes exceeds the limit of {keys_max} keys and {bytes_max} bytes"
     )]
     TransactionTooLarge {
         /// Keys it writes.
@@ -197,10 +200,10 @@ pub enum InvalidInput {
         bytes_max: usize,
     },
     /// The savepoint is another transaction's, or was taken back with what lies behind an earlier one.
-    #[error("there is no such savepoint in this transaction")]
+    #[error("savepoint not found in this transaction")]
     NoSuchSavepoint,
     /// The name of a space is empty or too long.
-    #[error("the name of a space has 1 to {bytes_max} bytes, not {bytes}")]
+    #[error("a space name must be 1 to {bytes_max} bytes long, not {bytes}")]
     SpaceName {
         /// Its length.
         bytes: usize,
@@ -208,13 +211,13 @@ pub enum InvalidInput {
         bytes_max: usize,
     },
     /// The space belongs to another store than the snapshot or transaction.
-    #[error("the space is another store's; open it in the one that the snapshot or transaction is of")]
+    #[error("the space belongs to another store; open it in the same store as the snapshot or transaction")]
     OtherStore,
     /// An entry cannot have this time to live.
     #[error(transparent)]
     Ttl(nokv_spaces::InvalidTtl),
     /// A moment that has not come yet.
-    #[error("{timestamp} lies in the future; name a moment in the past")]
+    #[error("timestamp {timestamp} is in the future; specify a time in the past")]
     InFuture {
         /// The moment.
         timestamp: Timestamp,
@@ -249,6 +252,6 @@ impl From<nokv_percolator::Error> for Error {
 impl From<nokv_percolator::KeyError> for Error {
     /// Locks and the like, which only a server leaves.
     fn from(error: nokv_percolator::KeyError) -> Self {
-        Error::Corrupt(format!("a directory that was never a server's has a server's record: {error}"))
+        Error::Corrupt(format!("found a server's record in a directory that no server has used: {error}"))
     }
 }

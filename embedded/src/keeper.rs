@@ -34,7 +34,7 @@ impl Keeper {
             *store.counters.failure.lock() = failure.filter(|error| *error != Error::Closed);
         };
         let thread = std::thread::Builder::new().name("nokv-embedded".to_owned()).spawn(run);
-        let thread = thread.map_err(|error| Error::Disk(format!("no thread for the background: {error}")))?;
+        let thread = thread.map_err(|error| Error::Disk(format!("failed to start the background thread: {error}")))?;
         Ok(Self { running: Mutex::new(Some((stop, thread))) })
     }
 

@@ -31,7 +31,7 @@ const RESERVED_END: &[u8] = b"\xffNL\0\0\0\0\0\xfa";
 /// Do not put one aside half read for long: files that it is in stay on disk, even if they are replaced. And short keys
 /// and values share blocks of 1 KiB with their neighbours: copy those that you keep, if they are few of many.
 #[derive(Clone, Debug)]
-#[must_use = "it reads nothing before it is iterated"]
+#[must_use = "iterators are lazy and read nothing unless consumed"]
 pub struct Range<E: Engine = RocksEngine> {
     snapshot: Snapshot<E>,
     /// The transaction's own writes in the range.
@@ -182,7 +182,7 @@ impl<E: Engine> FusedIterator for Range<E> {}
 
 /// Keys of a [`Range`].
 #[derive(Clone, Debug)]
-#[must_use = "it reads nothing before it is iterated"]
+#[must_use = "iterators are lazy and read nothing unless consumed"]
 pub struct Keys<E: Engine = RocksEngine>(Range<E>);
 
 impl<E: Engine> Iterator for Keys<E> {

@@ -199,7 +199,7 @@ impl<E: Engine> SpaceTransaction<'_, E> {
 
 /// Entries of a space, by key; an iterator from both ends, without those that have expired. It ends after an error.
 #[derive(Clone, Debug)]
-#[must_use = "it reads nothing before it is iterated"]
+#[must_use = "iterators are lazy and read nothing unless consumed"]
 pub struct SpaceRange<E: Engine = RocksEngine> {
     space: Space<E>,
     /// The time by which they are judged.

@@ -50,7 +50,7 @@ impl<R: Read> Read for Spool<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.source.read(buffer)?;
         self.keep(buffer.get(..read).unwrap_or_default()).map_err(|error| {
-            io::Error::other(format!("cannot keep a temporary copy in {}: {error}", self.directory.display()))
+            io::Error::other(format!("failed to write a temporary copy in {}: {error}", self.directory.display()))
         })?;
         Ok(read)
     }

@@ -13,7 +13,7 @@ const CALLERS_MAX: usize = 256;
 /// Time after which the one goes who asks for nothing: a client looks after its cluster all the while.
 const IDLE_MAX: Duration = Duration::from_secs(600);
 
-/// See the file's head.
+/// Per-caller state: a client that presents the caller's token, and everything built on it. Never shared.
 #[derive(Debug)]
 pub(crate) struct Callers<K, S>(Mutex<BTreeMap<K, (Instant, S)>>);
 

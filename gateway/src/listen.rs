@@ -16,8 +16,8 @@ const PROBED_EVERY: Duration = Duration::from_secs(30);
 pub enum ListenError {
     /// Others could reach it, which was not asked for. Listen on loopback, or ask for it.
     #[error(
-        "{address} can be reached from other machines, and whoever connects may read and write everything; listen \
-             on 127.0.0.1, or add --open"
+        "{address} is reachable from other machines, and any client could read and write all data; listen on \
+         127.0.0.1, or add --open"
     )]
     Open {
         /// The address given.

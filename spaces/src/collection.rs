@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use crate::{Damage, Result};
 
-const HEAD: &str = "the head of a collection";
+const HEAD: &str = "collection header";
 
 /// The place of a list's first element when it is created: there is as much room before it as behind.
 pub const LIST_BEGIN: u64 = 1 << 63;

@@ -16,7 +16,7 @@ const INDEXES: u8 = 1;
 const LAST_ID: u8 = 0;
 const DROPPED: u8 = 0xff;
 
-const RECORD: &str = "a record of the directory of spaces";
+const RECORD: &str = "space directory record";
 const FOREIGN: Damage = Damage::Foreign { what: RECORD };
 
 /// The spaces of one kind, by name. They lie in the same part of the key space as their directory, so that whoever may

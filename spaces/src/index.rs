@@ -14,7 +14,7 @@ use bytes::Bytes;
 use crate::space::{Kind, Space};
 use crate::{Damage, Result};
 
-const RECORD: &str = "a record of indexes";
+const RECORD: &str = "index record";
 const FOREIGN: Damage = Damage::Foreign { what: RECORD };
 
 /// Sign bit of a float, and an offset that makes a small difference positive.
@@ -72,7 +72,11 @@ impl IndexedValue {
     /// A whole number, of up to 64 bits and a sign.
     pub fn integer(value: i128) -> Self {
         // Beyond 2^53 several have the same float; they are less than 2^15 apart.
-        #[expect(clippy::cast_precision_loss, clippy::cast_possible_truncation, reason = "the difference is kept")]
+        #[expect(
+            clippy::cast_precision_loss,
+            clippy::cast_possible_truncation,
+            reason = "the difference must be stored"
+        )]
         let (float, difference) = (value as f64, value - value as f64 as i128);
         let [.., high, low] = (difference + MIDDLE).to_be_bytes();
         Self([&[3][..], &ordered(float), &[high, low]].concat())

@@ -10,7 +10,7 @@ use crate::{Damage, Result};
 
 /// Version of the records.
 const VERSION: u8 = 1;
-const RECORD: &str = "the record of a request that may come again";
+const RECORD: &str = "idempotency record";
 const FOREIGN: Damage = Damage::Foreign { what: RECORD };
 
 /// A request that was executed.

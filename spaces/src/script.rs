@@ -37,7 +37,7 @@ impl Scripts {
     /// # Errors
     /// [`Damage`] if it is none.
     pub fn decode(record: &Bytes) -> Result<Bytes> {
-        const WHAT: &str = "the record of a script";
+        const WHAT: &str = "script record";
         match record.first() {
             Some(&VERSION) => Ok(record.slice(1..)),
             Some(byte) => Err(Damage::Newer { what: WHAT, byte: *byte }),

@@ -40,6 +40,6 @@ mod tests {
         assert_eq!(end_of(last, now), Err(InvalidTtl::TooLong { ttl: last }));
         assert!(end_of(last - Duration::from_millis(1), now).is_ok());
         let error = end_of(Duration::MAX, now).unwrap_err();
-        assert!(error.to_string().contains("put the entry without one"), "{error}");
+        assert!(error.to_string().contains("omit it to keep the entry"), "{error}");
     }
 }

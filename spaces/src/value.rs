@@ -15,7 +15,7 @@ const HAS_MEDIA_TYPE: u8 = 2;
 /// The longest head without a media type: what a value may be shorter by than one of a plain key.
 pub const HEAD_BYTES_MAX: usize = 10;
 
-const VALUE: &str = "the value of an entry";
+const VALUE: &str = "entry value";
 
 /// What an entry is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -187,7 +187,7 @@ mod tests {
         assert!((1_000..19_000).contains(&decoded), "{decoded} are both");
         for text in ["", "1", "{\"cart\": 3}", "\x7fELF"] {
             let error = Value::decode(&text.into()).unwrap_err();
-            assert!(error.to_string().contains("write it anew, or delete it"), "{error}");
+            assert!(error.to_string().contains("overwrite or delete it"), "{error}");
         }
         let newer = Value::decode(&b"\x10\x04value".to_vec().into()).unwrap_err();
         assert!(newer.to_string().contains("use that version"), "{newer}");

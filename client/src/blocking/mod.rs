@@ -85,7 +85,7 @@ impl Client {
         // One thread that goes on between two calls: commits end there, and locks are kept alive.
         let runtime = Builder::new_multi_thread().worker_threads(1).thread_name("nokv-client").enable_all().build();
         let failed = |error: std::io::Error| Error::Unavailable {
-            operation: "start of the client's thread",
+            operation: "client thread startup",
             waited: Duration::ZERO,
             last: error.to_string(),
         };

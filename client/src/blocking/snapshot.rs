@@ -60,7 +60,7 @@ impl Snapshot {
 
 /// The pairs of a range. It ends after the first error.
 #[derive(Debug)]
-#[must_use = "nothing is read before the first pair is asked for"]
+#[must_use = "iterators are lazy and read nothing unless consumed"]
 pub struct Range {
     pairs: ScanStream,
     client: Client,

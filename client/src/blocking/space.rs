@@ -284,7 +284,7 @@ impl SpaceTransaction<'_> {
 
 /// Entries of a space. It ends after the first error.
 #[derive(Debug)]
-#[must_use = "nothing is read before the first entry is asked for"]
+#[must_use = "iterators are lazy and read nothing unless consumed"]
 pub struct SpaceRange {
     entries: crate::SpaceRange,
     client: Client,

@@ -58,9 +58,9 @@ impl OracleTarget {
         let uri: Uri = url.parse().map_err(|error: hyper::http::uri::InvalidUri| bad(&error.to_string()))?;
         let is_secure = uri.scheme_str() == Some("https");
         if !is_secure && uri.scheme_str() != Some("http") {
-            return Err(bad("it must begin with http:// or https://").into());
+            return Err(bad("the URL must begin with http:// or https://").into());
         }
-        let authority = uri.authority().ok_or_else(|| bad("it names no host"))?;
+        let authority = uri.authority().ok_or_else(|| bad("the URL has no host"))?;
         let authority = match authority.port() {
             Some(_) => authority.to_string(),
             None => format!("{authority}:{}", if is_secure { 443 } else { 80 }),
@@ -80,7 +80,7 @@ impl OracleTarget {
     /// The URL asks for encryption, and there is none.
     pub(crate) fn tls(&self) -> std::result::Result<Option<&Tls>, OracleError> {
         if self.is_secure && self.tls.is_none() {
-            let text = format!("https://{}: give certificates (`Options::tls`, --certs-dir)", self.authority);
+            let text = format!("https://{} requires certificates (`Options::tls`, --certs-dir)", self.authority);
             return Err(OracleError::Protocol(text));
         }
         Ok(self.tls.as_ref())
@@ -149,7 +149,7 @@ impl Way for HttpWay {
         let mut fresh = self.connect().await?;
         let answer = timeout(self.target.request_timeout, self.ask(&mut fresh, count))
             .await
-            .map_err(|_| self.target.unavailable("it gave no answer in time"))??;
+            .map_err(|_| self.target.unavailable("request timed out"))??;
         self.connection = Some(fresh);
         check(&answer, count)
     }
@@ -170,7 +170,7 @@ impl HttpWay {
             Ok(stream)
         };
         let stream = timeout(target.connect_timeout, dial(tls, &target.authority, Protocol::Http1, connect)).await;
-        let stream = stream.map_err(|_| target.unavailable("connecting took too long"))?;
+        let stream = stream.map_err(|_| target.unavailable("connection timed out"))?;
         let stream = stream.map_err(|error| target.unavailable(error))?;
         let shaken = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
         let (sender, connection) = shaken.map_err(|error| target.unavailable(error))?;
@@ -206,7 +206,7 @@ impl HttpWay {
 
 fn check(answer: &Answer, count: u32) -> std::result::Result<Timestamp, OracleError> {
     if answer.count != count {
-        return Err(OracleError::Protocol(format!("asked for {count} timestamps, got {}", answer.count)));
+        return Err(OracleError::Protocol(format!("requested {count} timestamps, received {}", answer.count)));
     }
     Ok(Timestamp(answer.timestamp))
 }

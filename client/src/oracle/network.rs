@@ -135,13 +135,13 @@ impl StreamWay {
             TsoStream::open(channel).await.map_err(|status| target.unavailable(words(&status)))
         };
         let opening_timeout = target.connect_timeout.saturating_add(target.request_timeout);
-        timeout(opening_timeout, opening).await.map_err(|_| target.unavailable("connecting took too long"))?
+        timeout(opening_timeout, opening).await.map_err(|_| target.unavailable("connection timed out"))?
     }
 
     async fn ask(&self, open: &mut TsoStream, count: u32) -> std::result::Result<TsoResponse, OracleError> {
         // Whichever cluster it is: the URL is all that is known of it.
         let asked = timeout(self.target.request_timeout, open.ask(0, count)).await;
-        let asked = asked.map_err(|_| self.target.unavailable("it gave no answer in time"))?;
+        let asked = asked.map_err(|_| self.target.unavailable("request timed out"))?;
         asked.map_err(|status| self.target.unavailable(words(&status)))
     }
 }

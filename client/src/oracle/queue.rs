@@ -50,12 +50,14 @@ impl<W: Way> OracleQueue<W> {
 
     pub(crate) async fn timestamps(&self, count: u32) -> Result<Timestamp, OracleError> {
         if count == 0 || count > BATCH_MAX {
-            return Err(OracleError::Protocol(format!("{count} timestamps at once; 1 to {BATCH_MAX} can be had")));
+            return Err(OracleError::Protocol(format!(
+                "cannot allocate {count} timestamps at once; the range is 1 to {BATCH_MAX}"
+            )));
         }
         let (answer, answered) = oneshot::channel();
         let full = |_| OracleError::Unavailable("too many callers are waiting".to_owned());
         self.queue().try_send(Waiter { count, answer }).map_err(full)?;
-        answered.await.map_err(|_| OracleError::Unavailable("its runtime has ended".to_owned()))?
+        answered.await.map_err(|_| OracleError::Unavailable("the runtime has shut down".to_owned()))?
     }
 
     fn queue(&self) -> mpsc::Sender<Waiter> {
@@ -111,7 +113,7 @@ impl<W: Way> Worker<W> {
 
     fn check(&mut self, first: Timestamp, count: u32) -> Result<Timestamp, OracleError> {
         let Some(next) = first.0.checked_add(u64::from(count)).filter(|_| first > self.last) else {
-            return Err(OracleError::Protocol(format!("it went back, from {} to {first}", self.last)));
+            return Err(OracleError::Protocol(format!("timestamps went backwards, from {} to {first}", self.last)));
         };
         self.last = Timestamp(next - 1);
         Ok(first)

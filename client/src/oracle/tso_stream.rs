@@ -39,7 +39,7 @@ impl TsoStream {
         let header = Some(RequestHeader { cluster_id, ..Default::default() });
         let request = TsoRequest { header, count, ..Default::default() };
         self.requests.send(request).await.map_err(|_| Status::unavailable("the stream has ended"))?;
-        self.answers.message().await?.ok_or_else(|| Status::unavailable("it has closed the stream"))
+        self.answers.message().await?.ok_or_else(|| Status::unavailable("the server closed the stream"))
     }
 }
 
@@ -49,9 +49,9 @@ pub(crate) fn first_of(answer: &TsoResponse, count: u32) -> Result<Timestamp, Or
         return Err(OracleError::Unavailable(error.message.clone()));
     }
     if answer.count != count {
-        return Err(OracleError::Protocol(format!("asked for {count} timestamps, got {}", answer.count)));
+        return Err(OracleError::Protocol(format!("requested {count} timestamps, received {}", answer.count)));
     }
-    let broken = || OracleError::Protocol(format!("it gave no timestamp that can be: {answer:?}"));
+    let broken = || OracleError::Protocol(format!("invalid timestamp in the response: {answer:?}"));
     let last = answer.timestamp.as_ref().ok_or_else(broken)?;
     let (physical, logical) = (u64::try_from(last.physical), u64::try_from(last.logical));
     let (Ok(physical), Ok(logical)) = (physical, logical) else { return Err(broken()) };

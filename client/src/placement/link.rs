@@ -35,7 +35,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Maximum size of a response: regions may be many, and their bounds long.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// What a search says that did not come to its end.
-const ENDED: &str = "the search for placement's leader was broken off";
+const ENDED: &str = "the search for the placement leader was interrupted";
 /// Interval at which the leader is asked for the members.
 const REFRESH: Duration = Duration::from_secs(3);
 /// The same while fewer than [`MEMBERS_ENOUGH`] are known. A growing cluster needs two seconds from the moment it lists
@@ -142,13 +142,13 @@ impl PlacementLink {
         {
             let known = self.known.lock();
             if let (Some(address), None) = (&known.secure, &known.tls) {
-                let reason = "give certificates (`Options::tls`, --certs-dir)".to_owned();
+                let reason = "TLS requires certificates (`Options::tls`, --certs-dir)".to_owned();
                 return Some(InvalidInput::Address { address: address.clone(), reason });
             }
         }
         let addresses = self.addresses();
         let wrong = addresses.first().filter(|_| !addresses.iter().any(|address| names_a_port(address)))?;
-        Some(InvalidInput::Address { address: format!("{wrong:?}"), reason: "write HOST:PORT".to_owned() })
+        Some(InvalidInput::Address { address: format!("{wrong:?}"), reason: "expected HOST:PORT".to_owned() })
     }
 
     /// Ignores nodes of other clusters from now on; 0 = the id is not known yet.
@@ -269,7 +269,7 @@ impl PlacementLink {
                     }
                     Err(_) => {
                         self.lost(&leader);
-                        Status::deadline_exceeded(format!("{}: no answer in time", leader.address))
+                        Status::deadline_exceeded(format!("{}: request timed out", leader.address))
                     }
                 },
                 Err(status) => status,
@@ -389,7 +389,7 @@ async fn ask_one<'a>(address: &'a str, tls: Option<&Tls>) -> (&'a str, Result<Ge
         let answer = client.get_members(GetMembersRequest::default()).await;
         answer.map(Response::into_inner).map_err(or_no_grpc)
     };
-    let late = |_| Err(Status::deadline_exceeded("no answer in time"));
+    let late = |_| Err(Status::deadline_exceeded("request timed out"));
     (address, timeout(QUESTION_MAX, asking).await.unwrap_or_else(late))
 }
 
@@ -399,7 +399,7 @@ fn or_no_grpc(status: Status) -> Status {
     if !answers_otherwise.iter().any(|words| status.message().contains(words)) {
         return status;
     }
-    Status::failed_precondition("it does not speak gRPC; is it the status port?")
+    Status::failed_precondition("not a gRPC endpoint; is it the status port?")
 }
 
 fn leader_url(members: &GetMembersResponse) -> Option<(String, u64)> {
@@ -464,7 +464,7 @@ mod tests {
         }
         for one in all {
             let failed = one.await.unwrap().unwrap_err();
-            assert!(failed.message().contains("no answer in time"), "{failed}");
+            assert!(failed.message().contains("request timed out"), "{failed}");
         }
         assert!(dialled.len() <= 2, "{} connections", dialled.len());
         // The next one begins anew.
@@ -493,9 +493,9 @@ mod tests {
         }
         for wrong in [&[""][..], &["node"], &["node:"], &[":20160"], &["node:0"]] {
             let fault = fault(wrong).unwrap().to_string();
-            assert!(fault.ends_with("write HOST:PORT"), "{wrong:?}: {fault}");
+            assert!(fault.ends_with("expected HOST:PORT"), "{wrong:?}: {fault}");
         }
         let plain = fault(&["node:20160", "https://node:20160"]).unwrap().to_string();
-        assert!(plain.contains("give certificates"), "nothing is sent in plain text: {plain}");
+        assert!(plain.contains("requires certificates"), "nothing is sent in plain text: {plain}");
     }
 }

@@ -91,7 +91,7 @@ impl Way for LeaderWay {
 impl LeaderWay {
     /// One request. The inner error is final; with the outer one, another leader may succeed.
     async fn once(&mut self, count: u32) -> Result<Result<Timestamp, OracleError>, Status> {
-        let late = |_| Status::deadline_exceeded("no timestamp in time");
+        let late = |_| Status::deadline_exceeded("timestamp request timed out");
         let (leader, mut stream) = match self.open.take() {
             Some(open) => open,
             None => {

@@ -39,7 +39,8 @@ impl Point {
     /// [`Error::Refused`] if a version is missing that was asked for.
     pub(crate) fn versioned(self, value: Bytes, commit_ts: u64, address: &str) -> Result<Versioned> {
         if self.with_version && commit_ts == 0 {
-            let reason = format!("the store at {address} returns no versions: it knows TinyKv's calls only");
+            let reason =
+                format!("the store at {address} does not return versions: it supports only the TinyKv protocol");
             return Err(Error::Refused { address: THIS_CLIENT.to_owned(), reason });
         }
         Ok(Versioned { value, version: Timestamp(commit_ts) })

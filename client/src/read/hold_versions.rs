@@ -21,7 +21,7 @@ impl Client {
     /// # Errors
     /// [`Refusal::SnapshotTooOld`] if it comes too late; as [`Client::create_snapshot`].
     pub async fn hold_versions(&self, name: &str, at: Timestamp, ttl: Duration) -> Result<()> {
-        let mut budget = self.budget("hold of old versions");
+        let mut budget = self.budget("hold versions");
         let answer = self.ask_placement(&mut budget, |leader| {
             let request = UpdateServiceGcSafePointRequest {
                 header: Some(leader.header()),

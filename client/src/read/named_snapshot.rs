@@ -35,7 +35,7 @@ impl Client {
     /// [`Error::Refused`] if there is one of that name, or if the cluster has no placement; [`Error::Unavailable`] at
     /// the deadline.
     pub async fn create_snapshot(&self, name: &str) -> Result<Snapshot> {
-        let mut budget = self.budget("creation of a snapshot");
+        let mut budget = self.budget("create snapshot");
         let version = self.draw(&mut budget).await?;
         if let Err(error) = self.change_snapshot(name, version, &mut budget).await {
             // Asked again after a lost response, placement refuses what is there. Nobody else has this timestamp.
@@ -63,7 +63,7 @@ impl Client {
     /// # Errors
     /// As [`Client::create_snapshot`].
     pub async fn list_snapshots(&self) -> Result<Vec<NamedSnapshot>> {
-        self.list_snapshots_within(&mut self.budget("list of snapshots")).await
+        self.list_snapshots_within(&mut self.budget("list snapshots")).await
     }
 
     /// Gives up the snapshot `name`: what only it showed is removed in time.
@@ -71,7 +71,7 @@ impl Client {
     /// # Errors
     /// As [`Client::named_snapshot`].
     pub async fn drop_snapshot(&self, name: &str) -> Result<()> {
-        self.change_snapshot(name, Timestamp::ZERO, &mut self.budget("removal of a snapshot")).await
+        self.change_snapshot(name, Timestamp::ZERO, &mut self.budget("drop snapshot")).await
     }
 
     async fn list_snapshots_within(&self, budget: &mut Budget) -> Result<Vec<NamedSnapshot>> {
@@ -117,7 +117,7 @@ impl Client {
         F: Future<Output = std::result::Result<Response<T>, Status>>,
     {
         let Some(link) = self.inner.router.placement() else {
-            let reason = "named snapshots need a cluster with placement; connect by Client::connect_to_cluster";
+            let reason = "named snapshots require a cluster with placement; connect with Client::connect_to_cluster";
             return Err(refused(THIS_CLIENT, reason.to_owned()));
         };
         loop {

@@ -15,7 +15,7 @@ use crate::client::Client;
 use crate::error::Result;
 
 /// The pairs of a range as of one moment, by key. It ends after the first error.
-#[must_use = "nothing is read before the first pair is asked for"]
+#[must_use = "streams are lazy and read nothing unless polled"]
 pub struct ScanStream(BoxStream<'static, Result<Pair>>);
 
 impl ScanStream {

@@ -43,7 +43,8 @@ impl Client {
             return Err(Error::Refused {
                 address: THIS_CLIENT.to_owned(),
                 reason: format!(
-                    "a snapshot {ahead_ms} ms in the future of the cluster's clock; name a moment in the past"
+                    "the snapshot timestamp is {ahead_ms} ms in the future of the cluster's clock; specify a time in \
+                     the past"
                 ),
             });
         }

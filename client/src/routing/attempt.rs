@@ -45,7 +45,10 @@ impl Client {
         let call = call.with_context(route.context());
         let verdict = match self.response(route, call.send(inner.rpc.as_ref(), &route.address), timeout).await {
             Err(NoResponse::Replaced(leader)) => {
-                budget.note(format!("store {}: no response, and store {} leads", route.peer.store_id, leader.store_id));
+                budget.note(format!(
+                    "store {}: no response, and store {} is the leader",
+                    route.peer.store_id, leader.store_id
+                ));
                 inner.router.leader_replaced(route, leader)
             }
             Ok(mut response) => match C::take_region_error(&mut response) {
@@ -177,7 +180,7 @@ impl Client {
                 return Ok(first);
             }
             let ahead_ms = bound.physical_ms().saturating_sub(first.physical_ms());
-            budget.note(format!("the timestamp oracle is {ahead_ms} ms behind a commit timestamp that a store chose"));
+            budget.note(format!("the timestamp oracle is {ahead_ms} ms behind a commit timestamp chosen by a store"));
             budget.back_off(Wait::Moved, Duration::from_millis(ahead_ms)).await?;
         }
     }
@@ -187,7 +190,7 @@ impl Client {
             budget.check()?;
             let timeout = budget.request_timeout(self.inner.options.request_timeout);
             match tokio::time::timeout(timeout, self.inner.oracle.timestamps(count)).await {
-                Ok(Ok(Timestamp::ZERO)) => return Err(Error::Protocol("timestamp oracle: it gave 0".to_owned())),
+                Ok(Ok(Timestamp::ZERO)) => return Err(Error::Protocol("timestamp oracle: returned 0".to_owned())),
                 Ok(Ok(timestamp)) => return Ok(timestamp),
                 Ok(Err(error @ OracleError::Protocol(_))) => return Err(Error::Protocol(error.to_string())),
                 Ok(Err(error)) => budget.note(error.to_string()),

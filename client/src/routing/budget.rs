@@ -183,7 +183,7 @@ impl Budget {
             Wait::Conflict => {}
             _ => self.shared.counters.retried(),
         }
-        debug!(operation = self.operation, reason = ?wait, ?pause, last = self.last.as_deref(), "tries again");
+        debug!(operation = self.operation, reason = ?wait, ?pause, last = self.last.as_deref(), "retrying");
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
@@ -206,7 +206,7 @@ impl Budget {
 
     /// The last error.
     pub(crate) fn last(&self) -> String {
-        self.last.clone().unwrap_or_else(|| "the deadline passed before an answer came".to_owned())
+        self.last.clone().unwrap_or_else(|| "deadline exceeded before a response arrived".to_owned())
     }
 }
 

@@ -106,7 +106,7 @@ impl DiscoveringDirectory {
         }
         self.learn_stores(stores).await;
         if stores.is_empty() {
-            return Err(DirectoryError(format!("no store answers at {}", self.addresses.join(", "))));
+            return Err(DirectoryError(format!("no store responds at {}", self.addresses.join(", "))));
         }
         for first in (1..=REGION_ID_MAX).step_by(usize::try_from(REGIONS_AT_ONCE).unwrap_or(usize::MAX)) {
             let located =

@@ -150,12 +150,12 @@ impl Router {
                             Ok(Some(address)) => {
                                 return Ok(Route { region: cached.region, peer, address, read_from });
                             }
-                            Ok(None) => budget.note(format!("address of store {} is not known", peer.store_id)),
+                            Ok(None) => budget.note(format!("the address of store {} is unknown", peer.store_id)),
                             Err(reason) => budget.note(reason),
                         }
                     }
                 }
-                Ok(None) => budget.note(format!("no region is known for key {}", ShownKey::new(key))),
+                Ok(None) => budget.note(format!("no region found for key {}", ShownKey::new(key))),
                 Err(reason) => budget.note(reason),
             }
             budget.back_off(Wait::Oracle, Duration::ZERO).await?;

@@ -48,7 +48,7 @@ impl Topology {
                 }
             }
             if let Some(other) = topology.regions.insert(located.region.start_key.clone(), located) {
-                return Err(bad(format!("regions {} and {id} start at one key", other.region.id)));
+                return Err(bad(format!("regions {} and {id} have the same start key", other.region.id)));
             }
         }
         topology.check_overlaps()?;
@@ -79,7 +79,7 @@ impl Topology {
     pub fn parse_key(text: &str) -> Result<Option<Vec<u8>>> {
         match text.parse::<KeyText>() {
             Ok(key) => Ok(key.into_key().ok()),
-            Err(_) => Err(bad(format!("key {text}: not pairs of hexadecimal digits"))),
+            Err(_) => Err(bad(format!("key {text}: expected pairs of hexadecimal digits"))),
         }
     }
 
@@ -158,7 +158,7 @@ mod tests {
             other => panic!("{other:?}"),
         };
         assert_eq!(reason(&TWO_REGIONS.replace("hex:6D", "b")), "regions 7 and 8 overlap");
-        assert_eq!(reason(&TWO_REGIONS.replace("hex:6D", "-")), "regions 7 and 8 start at one key");
+        assert_eq!(reason(&TWO_REGIONS.replace("hex:6D", "-")), "regions 7 and 8 have the same start key");
         assert_eq!(
             reason(&TWO_REGIONS.replace("hex:6D", "hex:6")),
             "7: regions[1].start_key: \"hex:6\" has an odd number of hexadecimal digits; every byte takes two"

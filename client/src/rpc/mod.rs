@@ -92,8 +92,7 @@ pub trait Rpc: Send + Sync + 'static {
         address: &'a str,
         request: nokvpb::RegionAtRequest,
     ) -> Reply<'a, nokvpb::RegionAtResponse> {
-        let unknown =
-            format!("{address}: nothing is known of the call that asks for {:?}", ShownKey::new(&request.key));
+        let unknown = format!("{address}: region lookup for key {:?} is not supported", ShownKey::new(&request.key));
         Box::pin(std::future::ready(Err(RpcError::Unimplemented(unknown))))
     }
 
@@ -181,7 +180,7 @@ pub trait Rpc: Send + Sync + 'static {
 
 /// The response of a store that knows TinyKv only to one of TiKV's calls.
 pub(crate) fn unserved<'a, T: Send + 'a>(call: &str) -> Reply<'a, T> {
-    Box::pin(std::future::ready(Err(RpcError::Unimplemented(format!("the store does not know {call}")))))
+    Box::pin(std::future::ready(Err(RpcError::Unimplemented(format!("the store does not support {call}")))))
 }
 
 /// Reason why a request has no response. Each variant says if the store may have executed it all the same.

@@ -16,7 +16,7 @@ use crate::oracle::{OracleError, TimestampOracle};
 use crate::placement::oracle::PlacementOracle;
 use crate::rpc::RpcError;
 
-/// See the file's head.
+/// A store in the client's own process, called without a network. It returns the same responses as over gRPC.
 pub trait NearStore: fmt::Debug + Send + Sync + 'static {
     /// Does what a request of a batch asks for. Dropping the future gives the response up, as a lost connection does.
     fn run(&self, command: Cmd) -> BoxFuture<'static, Result<Reply, Status>>;

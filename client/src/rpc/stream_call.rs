@@ -24,7 +24,7 @@ pub(crate) trait Streamed {
 }
 
 fn other_kind<T>() -> Result<T, RpcError> {
-    Err(RpcError::Other("the store's reply is one to another call".to_owned()))
+    Err(RpcError::Other("the store's response does not match the request type".to_owned()))
 }
 
 macro_rules! streamed {

@@ -93,7 +93,7 @@ impl Driver {
         loop {
             let handed = match answers.message().await {
                 Ok(Some(frame)) => link.answer(frame),
-                Ok(None) => Err("the store has closed the stream".to_owned()),
+                Ok(None) => Err("the store closed the stream".to_owned()),
                 Err(status) => Err(words(&status)),
             };
             match handed {

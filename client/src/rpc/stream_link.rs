@@ -100,7 +100,10 @@ impl Link {
         // Nothing in it borrows from the request, or it would be kept, and copied, twice.
         async move {
             if bytes > self.bounds.request_bytes_max {
-                let text = format!("the request has {bytes} bytes, {} at most are sent", self.bounds.request_bytes_max);
+                let text = format!(
+                    "the request of {bytes} bytes exceeds the limit of {} bytes",
+                    self.bounds.request_bytes_max
+                );
                 return Err(Lost::Failed(RpcError::TooLarge(text)));
             }
             let Ok(_room) = self.room.acquire().await else { return Err(stopped()) };
@@ -203,7 +206,7 @@ impl Link {
             let reply = match (refusals.remove(&id), response.cmd) {
                 (Some(refusal), _) => Err(refusal),
                 (None, Some(reply)) => Ok(reply),
-                (None, None) => Err(Lost::Failed(RpcError::Unimplemented("the store has no answer to it".to_owned()))),
+                (None, None) => Err(Lost::Failed(RpcError::Unimplemented("the response is empty".to_owned()))),
             };
             // Whoever gave up meanwhile does not want it.
             let _ = waiter.send(reply);
@@ -257,7 +260,7 @@ fn fail(waiters: impl Iterator<Item = Waiter>, lost: &Lost) {
 }
 
 /// Error of requests after the stream's task has ended: its client was dropped, or its runtime ends.
-pub(crate) const STOPPED: &str = "the client has ended its streams";
+pub(crate) const STOPPED: &str = "the client has closed its streams";
 
 fn stopped() -> Lost {
     Lost::Failed(RpcError::Disconnected(STOPPED.to_owned()))

@@ -183,7 +183,7 @@ macro_rules! stream {
                     match (lost, copy) {
                         (Lost::Unserved, Some(request)) => self.unary.$method(address, *request).await,
                         (Lost::Unserved, None) => {
-                            Err(RpcError::Unreachable("the store takes no streams any more".to_owned()))
+                            Err(RpcError::Unreachable("the store has stopped accepting streams".to_owned()))
                         }
                         (Lost::Failed(error), _) => Err(error),
                     }

@@ -135,7 +135,7 @@ impl Client {
     fn key_of_name(&self, name: &str) -> Result<Bytes> {
         let bytes_max = self.options().key_bytes_max.saturating_sub(Directory::SPACES.overhead_bytes());
         if name.is_empty() || name.len() > bytes_max {
-            return Err(refused(format!("the name of a space has 1 to {bytes_max} bytes, not {}", name.len())));
+            return Err(refused(format!("a space name must be 1 to {bytes_max} bytes long, not {}", name.len())));
         }
         Ok(Directory::SPACES.key(name))
     }

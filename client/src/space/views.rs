@@ -287,7 +287,7 @@ fn entry(space: &Space, key: &Bytes, bytes: &Bytes, at: Timestamp) -> Result<Opt
 
 /// Entries of a space, by key, without those that have expired. Only a page of them is in memory at a time. It ends
 /// after the first error.
-#[must_use = "nothing is read before the first entry is asked for"]
+#[must_use = "scans are lazy and read nothing until the first entry is requested"]
 pub struct SpaceRange(BoxStream<'static, Result<Pair>>);
 
 impl SpaceRange {

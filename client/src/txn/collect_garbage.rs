@@ -54,7 +54,7 @@ impl Client {
         if safe_point.is_zero() || safe_point >= now {
             return Err(InvalidInput::SafePoint { safe_point, now }.into());
         }
-        let mut budget = self.budget("garbage collection: what is held");
+        let mut budget = self.budget("garbage collection: check holds");
         let safe_point = self.inner.router.raise_safe_point(safe_point, &mut budget).await?;
         let mut report = GarbageReport { safe_point, ..GarbageReport::default() };
         if safe_point.is_zero() {
@@ -75,7 +75,7 @@ impl Client {
     /// Resolves locks of older transactions in a region, from the user key `from` on, as far as one request lists them.
     /// Returns the start of the rest.
     async fn end_older(&self, from: Bytes, safe_point: Timestamp, report: &mut GarbageReport) -> Result<Option<Bytes>> {
-        let mut budget = self.budget("garbage collection: locks");
+        let mut budget = self.budget("garbage collection: resolve locks");
         let request = ScanLockRequest {
             max_version: safe_point.0 - 1,
             start_key: from.clone(),
@@ -116,7 +116,7 @@ impl Client {
 
     /// Sends it to the region of the user key `from`. Returns the start of the next one.
     async fn send_safe_point(&self, from: Bytes, safe_point: Timestamp) -> Result<Option<Bytes>> {
-        let mut budget = self.budget("garbage collection: safe point");
+        let mut budget = self.budget("garbage collection: set the safe point");
         let request = GcRequest { safe_point: safe_point.0, ..GcRequest::default() };
         let (route, answer) = self.call(&encoded(&from), &request, &mut budget).await?;
         match answer.error {

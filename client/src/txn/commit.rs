@@ -111,7 +111,7 @@ impl Client {
             CommitTs::Given(commit_ts) => Ok(commit_ts),
             CommitTs::Drawn { .. } => match self.draw_from(bound, 1, budget).await? {
                 commit_ts if commit_ts > start_ts => Ok(commit_ts),
-                commit_ts => Err(Error::Protocol(format!("timestamp oracle: it gave {commit_ts} after {start_ts}"))),
+                commit_ts => Err(Error::Protocol(format!("timestamp oracle: returned {commit_ts} after {start_ts}"))),
             },
         }
     }

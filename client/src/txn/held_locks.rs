@@ -147,6 +147,6 @@ impl Client {
             let answer = self.attempt(&route, request, &mut budget).await?;
             Ok(if answer.is_some() { Step::Done } else { Step::Again(items, budget) })
         };
-        self.spread(keys, &self.budget("release of locks"), OnError::GoOn, send).await
+        self.spread(keys, &self.budget("release locks"), OnError::GoOn, send).await
     }
 }

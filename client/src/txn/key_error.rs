@@ -15,12 +15,15 @@ pub(crate) fn reason(error: KeyError) -> AbortReason {
     }
     if let Some(conflict) = error.conflict {
         if conflict.reason() == Reason::SelfRolledBack {
-            return AbortReason::RolledBack(format!("key {} bears its rollback mark", show(&conflict.key)));
+            return AbortReason::RolledBack(format!(
+                "key {} has a rollback mark for this transaction",
+                show(&conflict.key)
+            ));
         }
         return AbortReason::Conflict { key: conflict.key, by: Timestamp(conflict.conflict_ts) };
     }
     if let Some(missing) = error.txn_lock_not_found {
-        return AbortReason::RolledBack(format!("its lock of key {} is gone", show(&missing.key)));
+        return AbortReason::RolledBack(format!("its lock on key {} was not found", show(&missing.key)));
     }
     if let Some(expired) = error.commit_ts_expired {
         return AbortReason::Refused(format!(

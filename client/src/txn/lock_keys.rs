@@ -266,7 +266,7 @@ fn in_circle(deadlock: &kvrpcpb::Deadlock) -> String {
     let waits = deadlock.wait_chain.iter().map(|wait| format!("{} for {}", wait.txn, wait.wait_for_txn));
     let waits: Vec<String> = waits.collect();
     format!(
-        "deadlock at key {}: transactions wait for each other ({})",
+        "deadlock at key {}: transactions are waiting for each other ({})",
         ShownKey::new(&deadlock.lock_key),
         waits.join(", ")
     )

@@ -128,7 +128,7 @@ impl Client {
     /// # Errors
     /// [`Error::Unavailable`] at the deadline, [`Error::Locked`] if a transaction still goes on then.
     pub async fn finish_locks(&self, locks: Vec<LockInfo>) -> Result<()> {
-        let mut budget = self.budget("finishing others' locks");
+        let mut budget = self.budget("resolve locks");
         while self.resolve(locks.clone(), &mut budget).await?.is_some() {}
         Ok(())
     }
@@ -201,7 +201,7 @@ impl Client {
         match self.status_of(start_ts, primary, Asked::at_the_end(Timestamp::ZERO), budget).await? {
             TxnStatus::Ended(outcome) => Ok(outcome),
             TxnStatus::Alive(_) | TxnStatus::Fresh | TxnStatus::Forgotten | TxnStatus::Lapsed => {
-                Err(Error::Protocol("a lock outlived the end of time".to_owned()))
+                Err(Error::Protocol("a forced rollback left the transaction undecided".to_owned()))
             }
         }
     }
@@ -221,10 +221,10 @@ impl Client {
             TxnStatus::Forgotten => Err(Error::Undetermined {
                 operation: "commit",
                 start_ts: Some(start_ts),
-                last: "it began before the safe point, and its record may have been collected".to_owned(),
+                last: "it started before the safe point, and its record may have been garbage collected".to_owned(),
             }),
             TxnStatus::Alive(_) | TxnStatus::Fresh | TxnStatus::Lapsed => {
-                Err(Error::Protocol("a lock outlived the end of time".to_owned()))
+                Err(Error::Protocol("a forced rollback left the transaction undecided".to_owned()))
             }
         }
     }
@@ -298,7 +298,7 @@ impl Client {
     async fn txn_status(&self, question: kvrpcpb::CheckTxnStatusRequest, budget: &mut Budget) -> Result<AtPrimary> {
         let (start_ts, primary) = (Timestamp(question.lock_ts), &question.primary_key);
         if primary.is_empty() {
-            return Err(Error::Protocol(format!("a lock of transaction {start_ts} names no primary")));
+            return Err(Error::Protocol(format!("a lock of transaction {start_ts} has no primary key")));
         }
         let (route, answer) = self.call(Key::encode(primary).as_encoded(), &question, budget).await?;
         match &answer.error {
@@ -311,7 +311,7 @@ impl Client {
                 Ok(AtPrimary::Mismatch(lock.map(Box::new)))
             }
             Some(error) => Err(Error::Protocol(format!(
-                "store {} cannot say what became of transaction {start_ts}: {}",
+                "store {} failed to check the status of transaction {start_ts}: {}",
                 route.peer.store_id,
                 key_error::words(error)
             ))),
@@ -343,7 +343,7 @@ impl Client {
                 };
                 if let Some(error) = answer.error {
                     return Err(Error::Protocol(format!(
-                        "store {} cannot list the locks of transaction {owner}: {}",
+                        "store {} failed to list the locks of transaction {owner}: {}",
                         route.peer.store_id,
                         key_error::words(&error)
                     )));
@@ -390,7 +390,7 @@ impl Client {
             match answer.error {
                 None => Ok(Step::Done),
                 Some(error) => Err(Error::Protocol(format!(
-                    "store {} cannot resolve the locks of transaction {owner}, whose outcome is {outcome:?}: {}",
+                    "store {} failed to resolve the locks of transaction {owner}, whose outcome is {outcome:?}: {}",
                     route.peer.store_id,
                     key_error::words(&error)
                 ))),

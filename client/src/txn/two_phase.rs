@@ -164,7 +164,7 @@ impl Client {
         let work = async move { client.run_here(transaction, budget).await };
         let outcome = self.to_its_end(start_ts, work.instrument(span).boxed()).await;
         if let Err(error @ Error::Aborted { reason, .. }) = &outcome {
-            debug!(%error, "was not committed");
+            debug!(%error, "transaction aborted");
             if !matches!(reason, AbortReason::Refused(_)) {
                 self.inner.shared.counters.conflicted();
             }

@@ -46,7 +46,7 @@ async fn nobody_at_any_address_is_said_at_the_deadline() {
     let cluster = Cluster::new();
     cluster.state.lock().down.extend([1, 2, 3]);
     let error = client(&cluster, [1, 2]).get("apple").await.unwrap_err();
-    assert!(matches!(&error, Error::Unavailable { last, .. } if last.contains("no store answers at")), "{error}");
+    assert!(matches!(&error, Error::Unavailable { last, .. } if last.contains("no store responds at")), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

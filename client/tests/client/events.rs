@@ -82,7 +82,7 @@ async fn one_listens_alone() {
     assert_eq!(work.await, Ok::<_, Error>(()));
     let lines = listener.0.lock();
     let has = |parts: &[&str]| lines.iter().any(|line| parts.iter().all(|part| line.contains(part)));
-    assert!(has(&["event", "tries again", "operation=\"get\"", "reason=Network", "connection lost"]), "{lines:#?}");
-    assert!(has(&["event", "was not committed", "apple was written by transaction"]), "{lines:#?}");
+    assert!(has(&["event", "retrying", "operation=\"get\"", "reason=Network", "connection lost"]), "{lines:#?}");
+    assert!(has(&["event", "transaction aborted", "apple was written by concurrent transaction"]), "{lines:#?}");
     assert!(has(&["span transaction", "attempt=2"]) && has(&["span commit", "keys=1"]), "{lines:#?}");
 }

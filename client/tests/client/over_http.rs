@@ -148,7 +148,10 @@ async fn a_server_without_streams_is_asked_over_http() {
 #[tokio::test]
 async fn answers_that_cannot_be_are_not_believed() {
     let broken: [(Answer, &str); 5] = [
-        (|_, count| ok(&format!(r#"{{"timestamp":{},"count":{}}}"#, 5, count + 1)), "asked for 1 timestamps, got 2"),
+        (
+            |_, count| ok(&format!(r#"{{"timestamp":{},"count":{}}}"#, 5, count + 1)),
+            "requested 1 timestamps, received 2",
+        ),
         (|before, count| next(10 - before, count), "went back"),
         (|_, _| ok(&format!(r#"{{"timestamp":{},"count":1}}"#, u64::MAX)), "went back"),
         (|_, _| ok("hello"), "expected"),
@@ -190,7 +193,7 @@ async fn an_oracle_that_cannot_serve_is_unavailable() {
 async fn a_secure_address_is_never_asked_in_plain_text() {
     let oracle = HttpOracle::new("https://127.0.0.1:1").unwrap();
     let error = oracle.timestamps(1).await.unwrap_err().to_string();
-    assert!(error.contains("give certificates"), "{error}");
+    assert!(error.contains("requires certificates"), "{error}");
 }
 
 #[test]

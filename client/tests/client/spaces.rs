@@ -158,7 +158,7 @@ async fn what_cannot_be_meant_is_refused_before_anything_is_sent() {
     let client = cluster.client_with(Options { key_bytes_max: 108, value_bytes_max: 110, ..Options::default() });
     let space = client.space("space").await.unwrap();
     cluster.take_trace();
-    for (ttl, advice) in [(Duration::ZERO, "delete the key instead"), (Duration::MAX, "put the entry without one")] {
+    for (ttl, advice) in [(Duration::ZERO, "delete the key instead"), (Duration::MAX, "omit it to keep the entry")] {
         let error = space.put_with_ttl("key", "1", ttl).await.unwrap_err();
         assert!(error.to_string().contains(advice), "{error}");
     }
@@ -183,7 +183,7 @@ async fn what_cannot_be_meant_is_refused_before_anything_is_sent() {
     foreign.push(b'k');
     client.put(&foreign, "plain").await.unwrap();
     let error = space.get("k").await.unwrap_err();
-    assert!(error.to_string().contains("write it anew, or delete it"), "{error}");
+    assert!(error.to_string().contains("overwrite or delete it"), "{error}");
     assert!(space.range("k".."l").next().await.unwrap().is_err());
     space.put("k", "1").await.unwrap();
     assert_eq!(space.get("k").await.unwrap().unwrap(), "1");

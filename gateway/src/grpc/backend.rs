@@ -10,7 +10,7 @@ use super::status::status;
 use crate::kv::area::Area;
 use crate::kv::buckets::{BucketName, Buckets, NO_BUCKET};
 
-/// See the file's head.
+/// What all services share: the client on whose behalf they call the cluster, and its cached buckets.
 #[derive(Clone, Debug)]
 pub(super) struct Backend {
     pub(super) client: Client,
@@ -28,7 +28,7 @@ impl Backend {
             return Ok(Area::Plain);
         }
         if account.is_empty() || bucket.is_empty() {
-            return Err(Status::invalid_argument("a bucket has an account and a name: give both, or none of them"));
+            return Err(Status::invalid_argument("specify both the account and the bucket name, or neither"));
         }
         let name = BucketName::new(account, bucket).map_err(status)?;
         let found = self.buckets.find(&self.client, &name).await.map_err(status)?;

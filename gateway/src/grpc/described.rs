@@ -44,7 +44,7 @@ struct ClusterHealth(Client);
 fn check_name(name: &str) -> Result<(), Status> {
     match ["", KV, TRANSACTIONS, ACCOUNTS, HEALTH].contains(&name) {
         true => Ok(()),
-        false => Err(Status::not_found(format!("there is no service {name:?} here"))),
+        false => Err(Status::not_found(format!("service {name:?} not found"))),
     }
 }
 

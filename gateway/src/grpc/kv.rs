@@ -95,7 +95,7 @@ impl Kv for KvService {
         let media_type = Some(asked.media_type.clone()).filter(|text| !text.is_empty());
         if area == Area::Plain && media_type.is_some() || media_type.as_ref().is_some_and(|text| text.len() > 255) {
             return Err(Status::invalid_argument(
-                "a media type has at most 255 bytes, and belongs to entries of buckets",
+                "a media type is limited to 255 bytes and is supported only for bucket entries",
             ));
         }
         let value = NewValue { bytes: asked.value.clone(), ttl, media_type };

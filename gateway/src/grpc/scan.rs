@@ -37,7 +37,7 @@ impl Scan {
         let ScanKeysRequest { start, end, limit, reverse, keys_only, at, .. } = asked;
         let now = client.timestamp().await.map_err(|error| status(error.into()))?;
         if Timestamp(at) > now {
-            return Err(Status::invalid_argument(format!("at lies in the future: the newest timestamp is {now}")));
+            return Err(Status::invalid_argument(format!("`at` is in the future: the latest timestamp is {now}")));
         }
         if !end.is_empty() && start > end {
             return Err(Status::invalid_argument("the range ends before it starts"));

@@ -20,7 +20,7 @@ const ID_BYTES: usize = 16;
 pub(super) fn once(area: &Area, session: Option<Session>, request: &impl Message) -> Result<Option<Once>, Status> {
     let Some(Session { id, sequence, answered }) = session else { return Ok(None) };
     if id.len() != ID_BYTES || sequence == 0 || answered >= sequence {
-        let text = "a session has an id of 16 bytes, counts from 1, and has answers to earlier writes only";
+        let text = "invalid session: `id` must be 16 bytes, `sequence` at least 1, and `answered` less than `sequence`";
         return Err(Status::invalid_argument(text));
     }
     let key = |number: u64| Bytes::from([&[0][..], &id, &number.to_be_bytes()].concat());

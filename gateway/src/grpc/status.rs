@@ -42,7 +42,7 @@ pub(super) fn complete_up_to(mut error: Status, pairs: u64) -> Status {
 
 /// The condition does not hold for a key that has this version, or is not there.
 pub(super) fn condition(version: Option<u64>) -> Status {
-    let Some(version) = version else { return Status::failed_precondition("the key is not there") };
+    let Some(version) = version else { return Status::failed_precondition("key not found") };
     let mut status = Status::failed_precondition(format!("the key has version {version}"));
     status.metadata_mut().insert(MODIFIED_AT, MetadataValue::from(version));
     status

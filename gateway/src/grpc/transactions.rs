@@ -35,7 +35,7 @@ impl Transactions for TransactionsService {
     async fn begin(&self, request: Request<BeginRequest>) -> Result<Response<BeginResponse>, Status> {
         let hold = Duration::from_secs(request.into_inner().hold_seconds);
         if hold > HOLD_MAX {
-            return Err(Status::invalid_argument(format!("hold_seconds is at most {}", HOLD_MAX.as_secs())));
+            return Err(Status::invalid_argument(format!("hold_seconds must be at most {}", HOLD_MAX.as_secs())));
         }
         let now = self.0.client.timestamp().await.map_err(|error| status(error.into()))?;
         if !hold.is_zero() {
@@ -55,7 +55,7 @@ impl Transactions for TransactionsService {
         let once = once(&area, asked.session.take(), &asked)?;
         let CommitRequest { at, reads, writes, .. } = asked;
         if reads.len() + writes.len() > STEPS_MAX {
-            return Err(Status::invalid_argument(format!("a transaction has at most {STEPS_MAX} reads and writes")));
+            return Err(Status::invalid_argument(format!("a transaction is limited to {STEPS_MAX} reads and writes")));
         }
         let write = |write: nokv_proto::gateway::Write| match write.value {
             Some(bytes) => Operation::Put(write.key, NewValue { bytes, ..NewValue::default() }),

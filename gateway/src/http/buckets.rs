@@ -47,7 +47,7 @@ struct IndexBody {
 }
 
 fn name(uri: &Uri) -> Result<BucketName> {
-    let (name, _) = bucket_of(uri.path())?.ok_or_else(|| Problem::invalid("the path names no bucket"))?;
+    let (name, _) = bucket_of(uri.path())?.ok_or_else(|| Problem::invalid("the path does not specify a bucket"))?;
     Ok(name)
 }
 
@@ -96,7 +96,7 @@ pub(super) async fn put(State(api): State<Arc<Api>>, uri: Uri, headers: HeaderMa
     if has_indexes && !is_new {
         tokio::spawn(async move {
             if let Err(error) = finish_indexes(api.client(), &name).await {
-                warn!(api.gateway.log(), "an index is not finished yet: this is tried again"; "error" => %error);
+                warn!(api.gateway.log(), "failed to finish building an index; will retry"; "error" => %error);
             }
         });
     }

@@ -46,7 +46,7 @@ pub(super) async fn load(
         LINES | "application/jsonl" | "application/json" => PairDecoder::of_lines(read_line),
         BINARY => PairDecoder::of_export(),
         _ => {
-            let text = format!("send lines of JSON as {LINES}, or an export as {BINARY}");
+            let text = format!("unsupported content type: send JSON lines as {LINES}, or an export as {BINARY}");
             return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "media_type", text));
         }
     };
@@ -65,7 +65,7 @@ async fn take(body: &mut Body, decoder: &mut PairDecoder, loader: &mut Loader) -
     loop {
         let frame = tokio::time::timeout(SILENCE_MAX, body.frame()).await;
         let frame =
-            frame.map_err(|_| Problem::new(StatusCode::REQUEST_TIMEOUT, "slow", "nothing came for a minute"))?;
+            frame.map_err(|_| Problem::new(StatusCode::REQUEST_TIMEOUT, "slow", "no data received for a minute"))?;
         let Some(frame) = frame else { break };
         let frame = frame.map_err(|error| Problem::invalid(format!("the body ended early: {error}")))?;
         decoder.push(frame.data_ref().map_or(&[], |data| data.as_ref()));
@@ -96,10 +96,10 @@ fn read_line(line: &[u8]) -> Result<Option<Pair>, String> {
     }
     let line: Line = serde_json::from_slice(line).map_err(|error| {
         // It sees one line, and counts it as the first.
-        format!("this is no pair: {error}").replace(" at line 1 column ", " at column ")
+        format!("invalid key-value pair: {error}").replace(" at line 1 column ", " at column ")
     })?;
     let of = |what, text, base64| match given(what, text, base64) {
-        Ok(bytes) => bytes.ok_or_else(|| format!("there is no {what}")),
+        Ok(bytes) => bytes.ok_or_else(|| format!("{what} is missing")),
         Err(problem) => Err(problem.detail),
     };
     Ok(Some((of("key", line.key, line.key_base64)?, of("value", line.value, line.value_base64)?)))

@@ -107,7 +107,7 @@ impl Known {
         }
         let user: Arc<str> = self.client.who_am_i().await?.user.into();
         if user.is_empty() {
-            return Err(refused("nobody knows this token: look at what is sent, or make another".to_owned()));
+            return Err(refused("invalid token: check the token that was sent, or create a new one".to_owned()));
         }
         *self.seen.lock() = Some((Instant::now(), user.clone()));
         Ok(user)
@@ -123,7 +123,7 @@ pub(super) fn token_in(headers: &HeaderMap) -> Result<Option<Token>> {
     let Some(text) = headers.get(header::AUTHORIZATION) else { return Ok(None) };
     let text = text.to_str().ok().and_then(|text| text.split_once(' '));
     let Some((_, text)) = text.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")) else {
-        let text = "Authorization is `Bearer TOKEN`, with a token that `nokv token create` printed";
+        let text = "Authorization must be `Bearer TOKEN`, with a token from `nokv token create`";
         return Err(refused(text.to_owned()));
     };
     text.parse().map(Some).map_err(|error: BadToken| refused(error.to_string()))

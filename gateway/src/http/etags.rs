@@ -57,7 +57,7 @@ fn tags(headers: &HeaderMap, name: &header::HeaderName, weak_too: bool) -> Resul
     if values.peek().is_none() {
         return Ok(Tags::None);
     }
-    let wrong = || Problem::invalid(format!("{name} is neither * nor a list of tags like \"451\""));
+    let wrong = || Problem::invalid(format!("{name} must be * or a list of entity tags such as \"451\""));
     let (mut versions, mut count) = (Vec::new(), 0);
     for value in values {
         let text = value.to_str().map_err(|_| wrong())?.trim();

@@ -15,7 +15,8 @@ pub(super) fn check_host(uri: &Uri, headers: &HeaderMap) -> Result<()> {
     if is_local(host) {
         return Ok(());
     }
-    let text = format!("Host is {host:?}: name the gateway by its address or as localhost, or start it with --open");
+    let text =
+        format!("Host {host:?} is not allowed: use the gateway's IP address or localhost, or start it with --open");
     Err(Problem::new(StatusCode::FORBIDDEN, "host", text))
 }
 

@@ -53,7 +53,9 @@ pub(super) async fn list(State(api): State<Arc<Api>>, target: Target, uri: Uri) 
     let page = match (search, &target.area) {
         (None, area) => page(api.client(), area, &listing, at).await?,
         (Some(search), Area::Bucket(bucket)) => find(api.client(), bucket, &search, &listing, at).await?,
-        (Some(_), Area::Plain) => return Err(Problem::invalid("plain keys have no indexes: buckets do")),
+        (Some(_), Area::Plain) => {
+            return Err(Problem::invalid("indexes are supported only in buckets, not for plain keys"));
+        }
     };
     let next = page.items.last().filter(|_| page.has_more).map(|(key, _)| as_text(key));
     let (next, next_base64) = match next {
@@ -72,22 +74,26 @@ pub(super) async fn list(State(api): State<Arc<Api>>, target: Target, uri: Uri) 
 fn search(query: &Query) -> Result<Option<Search>> {
     let text = |name, bytes: Option<Bytes>| match bytes.map(|bytes| String::from_utf8(bytes.to_vec())).transpose() {
         Ok(text) => Ok(text),
-        Err(_) => Err(Problem::invalid(format!("{name} is no UTF-8 text"))),
+        Err(_) => Err(Problem::invalid(format!("{name} is not valid UTF-8"))),
     };
     // An empty value is one that can be looked for; an empty end is none.
     let equals = text("equals", query.given("equals"))?;
     let (from, to) = (text("from", query.bytes("from"))?, text("to", query.bytes("to"))?);
     let Some(index) = text("index", query.bytes("index"))? else {
         let is_asked = equals.is_some() || from.is_some() || to.is_some();
-        return if is_asked { Err(Problem::invalid("equals, from and to ask an index: name it")) } else { Ok(None) };
+        return if is_asked {
+            Err(Problem::invalid("equals, from and to require the index parameter"))
+        } else {
+            Ok(None)
+        };
     };
     if ["prefix", "start", "end"].into_iter().any(|name| query.bytes(name).is_some()) {
-        return Err(Problem::invalid("an index is asked by equals, or by from and to, not by keys"));
+        return Err(Problem::invalid("an index query takes equals, or from and to, not key bounds"));
     }
     match (equals, from, to) {
         (Some(text), None, None) => Ok(Some(Search { index, wanted: Wanted::Equal(text) })),
         (None, from, to) => Ok(Some(Search { index, wanted: Wanted::Between(from, to) })),
-        _ => Err(Problem::invalid("ask for one value by equals, or for a range by from and to")),
+        _ => Err(Problem::invalid("specify either equals for one value, or from and to for a range")),
     }
 }
 
@@ -153,7 +159,7 @@ pub(super) async fn get(
 /// Keys given as text and as base64, within the bound of one request.
 pub(super) fn all_keys(keys: Vec<String>, keys_base64: Vec<String>) -> Result<Vec<Bytes>> {
     if keys.len() + keys_base64.len() > STEPS_MAX {
-        let text = format!("one request names at most {STEPS_MAX} keys");
+        let text = format!("a request is limited to {STEPS_MAX} keys");
         return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", text));
     }
     let decoded = keys_base64.into_iter().map(|key| given("keys", None, Some(key)).map(Option::unwrap_or_default));
@@ -162,5 +168,5 @@ pub(super) fn all_keys(keys: Vec<String>, keys_base64: Vec<String>) -> Result<Ve
 
 /// A version in JSON, where it is text: it is too large for many programs' numbers.
 pub(super) fn version_of(what: &str, text: &str) -> Result<nokv_client::Timestamp> {
-    super::etags::version(text).ok_or_else(|| Problem::invalid(format!("{what} is no version: {text:?}")))
+    super::etags::version(text).ok_or_else(|| Problem::invalid(format!("{what} is not a valid version: {text:?}")))
 }

@@ -20,8 +20,8 @@ pub(super) struct Metrics {
 
 impl Default for Metrics {
     fn default() -> Self {
-        let requests = Opts::new("nokv_gateway_http_requests_total", "Requests that were answered");
-        let seconds = HistogramOpts::new("nokv_gateway_http_seconds", "Time until a request was answered");
+        let requests = Opts::new("nokv_gateway_http_requests_total", "Total number of HTTP requests served");
+        let seconds = HistogramOpts::new("nokv_gateway_http_seconds", "HTTP request latency in seconds");
         let valid = "names and labels are constants that are valid";
         let metrics = Self {
             registry: Registry::new(),
@@ -62,8 +62,8 @@ impl Metrics {
         let mut text = String::from_utf8_lossy(&text).into_owned();
         let stats = client.stats();
         for (name, help, value) in [
-            ("conflicts", "Transactions that another one was before", stats.conflicts),
-            ("retries", "Requests to stores that were sent again", stats.retries),
+            ("conflicts", "Total number of transactions aborted by a conflict", stats.conflicts),
+            ("retries", "Total number of retried requests to stores", stats.retries),
         ] {
             let name = format!("nokv_gateway_{name}_total");
             text += &format!("# HELP {name} {help}\n# TYPE {name} counter\n{name} {value}\n");

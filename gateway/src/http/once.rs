@@ -24,7 +24,9 @@ pub(super) fn once(
     let mut keys = headers.get_all(HEADER).iter();
     let Some(key) = keys.next() else { return Ok(None) };
     if key.is_empty() || key.len() > KEY_BYTES_MAX || keys.next().is_some() {
-        return Err(Problem::invalid(format!("Idempotency-Key is given once, with 1 to {KEY_BYTES_MAX} bytes")));
+        return Err(Problem::invalid(format!(
+            "Idempotency-Key must appear once and be 1 to {KEY_BYTES_MAX} bytes long"
+        )));
     }
     let mut hash = Xxh3::new();
     let path = uri.path_and_query().map_or("", |path| path.as_str());

@@ -40,7 +40,7 @@ pub(super) async fn get(State(api): State<Arc<Api>>, target: Target, uri: Uri, h
         (Some(_), version) => return Err(Problem::condition(version)),
         (None, _) => {}
     }
-    let entry = entry.ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, "not_found", "the key is not there"))?;
+    let entry = entry.ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, "not_found", "key not found"))?;
     Ok(answer(&target.key, entry, &headers))
 }
 
@@ -101,7 +101,7 @@ fn new_value(target: &Target, uri: &Uri, headers: &HeaderMap, bytes: Bytes) -> R
     let known: &[&str] = if target.area == Area::Plain { &[] } else { &["ttl"] };
     let query = Query::parse(uri.query(), known)?;
     if query.given("ttl").is_some_and(|ttl| ttl.is_empty()) {
-        return Err(Problem::invalid("ttl is empty: say how many seconds the entry lives, or leave it out"));
+        return Err(Problem::invalid("ttl is empty: specify the time to live in seconds, or omit it"));
     }
     let ttl = query.number("ttl", 1..=TTL_MAX)?.map(Duration::from_secs);
     let media_type = headers.get(header::CONTENT_TYPE).filter(|_| target.area != Area::Plain);
@@ -113,7 +113,7 @@ fn new_value(target: &Target, uri: &Uri, headers: &HeaderMap, bytes: Bytes) -> R
 pub(super) fn check_media_type(text: String) -> Result<String> {
     match text.len() {
         0..=255 => Ok(text),
-        _ => Err(Problem::invalid("the Content-Type has more than 255 bytes")),
+        _ => Err(Problem::invalid("Content-Type exceeds 255 bytes")),
     }
 }
 

@@ -59,7 +59,7 @@ impl Problem {
     pub(super) fn condition(version: Option<u64>) -> Self {
         let detail = match version {
             Some(version) => format!("the key has version {version}"),
-            None => "the key is not there".to_owned(),
+            None => "key not found".to_owned(),
         };
         Self { version, ..Self::new(StatusCode::PRECONDITION_FAILED, "condition", detail) }
     }
@@ -68,7 +68,7 @@ impl Problem {
 impl From<KvError> for Problem {
     fn from(error: KvError) -> Self {
         if error.is_unidentified() {
-            let detail = format!("send `Authorization: Bearer TOKEN`, with a token that counts ({error})");
+            let detail = format!("send `Authorization: Bearer TOKEN` with a valid token ({error})");
             return Self::new(StatusCode::UNAUTHORIZED, "token", detail);
         }
         let (status, kind) = match &error {

@@ -24,14 +24,14 @@ impl Query {
             };
             if !known.contains(&name) {
                 let text = if known.is_empty() {
-                    "this path takes no query".to_owned()
+                    "this path accepts no query parameters".to_owned()
                 } else {
-                    format!("the query has {name:?}; known are {}", known.join(", "))
+                    format!("unknown query parameter {name:?}; expected one of {}", known.join(", "))
                 };
                 return Err(Problem::invalid(text));
             }
             if members.iter().any(|(before, _)| before == name) {
-                return Err(Problem::invalid(format!("the query has {name:?} twice")));
+                return Err(Problem::invalid(format!("duplicate query parameter {name:?}")));
             }
             members.push((name.to_owned(), value));
         }
@@ -54,7 +54,7 @@ impl Query {
         match self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_deref()) {
             Some(None | Some(b"true" | b"1")) => Ok(true),
             None | Some(Some(b"" | b"false" | b"0")) => Ok(false),
-            Some(Some(_)) => Err(Problem::invalid(format!("{name} is neither true nor false"))),
+            Some(Some(_)) => Err(Problem::invalid(format!("{name} must be true or false"))),
         }
     }
 
@@ -63,7 +63,7 @@ impl Query {
         let Some(bytes) = self.bytes(name) else { return Ok(None) };
         let number = std::str::from_utf8(&bytes).ok().and_then(number);
         let (first, last) = (bounds.start(), bounds.end());
-        let wrong = || Problem::invalid(format!("{name} is no whole number from {first} to {last}"));
+        let wrong = || Problem::invalid(format!("{name} must be an integer from {first} to {last}"));
         number.filter(|number| bounds.contains(number)).map(Some).ok_or_else(wrong)
     }
 

@@ -20,7 +20,7 @@ const JSON_BYTES_MAX: usize = 12 << 20;
 /// Refuses a part of a value, which would replace all of it.
 pub(super) fn check_whole(headers: &HeaderMap) -> Result<()> {
     match headers.contains_key(header::CONTENT_RANGE) {
-        true => Err(Problem::invalid("Content-Range: a value is put as a whole")),
+        true => Err(Problem::invalid("Content-Range is not supported: send the whole value")),
         false => Ok(()),
     }
 }
@@ -30,7 +30,7 @@ pub(super) fn check_plain(headers: &HeaderMap) -> Result<()> {
     let encodings = headers.get_all(header::CONTENT_ENCODING);
     match encodings.iter().find(|encoding| !encoding.as_bytes().eq_ignore_ascii_case(b"identity")) {
         Some(_) => {
-            let text = "the body is compressed (Content-Encoding): send it as it is";
+            let text = "Content-Encoding is not supported: send the body uncompressed";
             Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "media_type", text))
         }
         None => Ok(()),
@@ -43,11 +43,11 @@ pub(super) async fn whole(body: Body, bytes_max: usize) -> Result<Bytes> {
     match collected {
         Ok(Ok(collected)) => Ok(collected.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => {
-            let text = format!("the body has more than {bytes_max} bytes");
+            let text = format!("the body exceeds the limit of {bytes_max} bytes");
             Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", text))
         }
         Ok(Err(error)) => Err(Problem::invalid(format!("the body ended early: {error}"))),
-        Err(_) => Err(Problem::new(StatusCode::REQUEST_TIMEOUT, "slow", "the body did not come in time")),
+        Err(_) => Err(Problem::new(StatusCode::REQUEST_TIMEOUT, "slow", "timed out reading the body")),
     }
 }
 
@@ -56,11 +56,11 @@ pub(super) async fn json<T: DeserializeOwned>(headers: &HeaderMap, body: Body) -
     let media_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let essence = media_type.split(';').next().unwrap_or_default().trim();
     if !essence.eq_ignore_ascii_case("application/json") {
-        let text = "the body is JSON: send it with Content-Type: application/json";
+        let text = "the body must be JSON, sent with Content-Type: application/json";
         return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "media_type", text));
     }
     check_plain(headers)?;
     let bytes = whole(body, JSON_BYTES_MAX).await?;
-    let parsed = from_saved(&bytes).map_err(|error| Problem::invalid(format!("the body: {error}")))?;
+    let parsed = from_saved(&bytes).map_err(|error| Problem::invalid(format!("invalid body: {error}")))?;
     Ok((parsed, bytes))
 }

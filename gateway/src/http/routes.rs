@@ -67,11 +67,11 @@ impl Api {
 pub(super) fn router(api: Arc<Api>) -> Router {
     let router = ROUTES.iter().fold(Router::new(), |router, (path, route)| router.route(path, route()));
     let no_path = async |uri: Uri, headers: HeaderMap| {
-        let text = format!("nothing is served at {}; /openapi.json has all paths", uri.path());
+        let text = format!("path {} not found; /openapi.json lists all paths", uri.path());
         Problem::new(StatusCode::NOT_FOUND, "no_such_path", text).answer(&headers)
     };
     let no_method = async |method: Method, uri: Uri| {
-        let text = format!("{} does not take {method}", uri.path());
+        let text = format!("method {method} is not allowed for {}", uri.path());
         Problem::new(StatusCode::METHOD_NOT_ALLOWED, "method", text)
     };
     // The empty key is refused by name.

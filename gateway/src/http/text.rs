@@ -20,8 +20,9 @@ pub(super) fn percent_decode(text: &str, is_query: bool) -> Result<Bytes> {
             b'%' => {
                 let mut digit = || char::from(rest.next()?).to_digit(16);
                 let decoded = digit().zip(digit()).and_then(|(high, low)| u8::try_from(high * 16 + low).ok());
-                decoded
-                    .ok_or_else(|| Problem::invalid("a % is not followed by two hexadecimal digits: write it as %25"))?
+                decoded.ok_or_else(|| {
+                    Problem::invalid("a % is not followed by two hexadecimal digits: encode it as %25")
+                })?
             }
             b'+' if is_query => b' ',
             byte => byte,
@@ -33,7 +34,9 @@ pub(super) fn percent_decode(text: &str, is_query: bool) -> Result<Bytes> {
 /// Bytes given in JSON, as text or as base64; `what` names the member.
 pub(super) fn given(what: &str, text: Option<String>, base64: Option<String>) -> Result<Option<Bytes>> {
     match (text, base64) {
-        (Some(_), Some(_)) => Err(Problem::invalid(format!("{what} and {what}_base64 are both given: leave one out"))),
+        (Some(_), Some(_)) => {
+            Err(Problem::invalid(format!("{what} and {what}_base64 are mutually exclusive: omit one")))
+        }
         (Some(text), None) => Ok(Some(text.into())),
         (None, Some(base64)) => match STANDARD.decode(&base64) {
             Ok(bytes) => Ok(Some(bytes.into())),

@@ -34,7 +34,7 @@ pub(super) fn share<B>(
 
 /// The answer to who has to wait.
 pub(super) fn too_many(headers: &HeaderMap, wait: Wait) -> Response {
-    let text = format!("this account or address has used up its share: try again in {} ms", wait.ms());
+    let text = format!("rate limit exceeded for this account or address: retry in {} ms", wait.ms());
     let mut response = Problem::new(StatusCode::TOO_MANY_REQUESTS, "throttled", text).answer(headers);
     response.headers_mut().insert(header::RETRY_AFTER, wait.seconds().into());
     response

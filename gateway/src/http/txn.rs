@@ -107,13 +107,15 @@ pub(super) async fn commit(
 fn request(target: &Target, asked: TxnBody) -> Result<Request> {
     let steps = asked.conditions.len() + asked.then.len().max(asked.otherwise.len());
     if steps > STEPS_MAX {
-        return Err(too_large(format!("{steps} conditions and operations; one request has at most {STEPS_MAX}")));
+        return Err(too_large(format!(
+            "{steps} conditions and operations exceed the limit of {STEPS_MAX} per request"
+        )));
     }
     let reads = all_keys(asked.reads, asked.reads_base64)?;
     let unchanged = match asked.read_at {
         Some(text) => Some(Unchanged { since: version_of("read_at", &text)?, keys: reads }),
         None if reads.is_empty() => None,
-        None => return Err(Problem::invalid("reads are given without read_at")),
+        None => return Err(Problem::invalid("reads requires read_at")),
     };
     let request = Request {
         area: target.area.clone(),
@@ -125,7 +127,7 @@ fn request(target: &Target, asked: TxnBody) -> Result<Request> {
     for operations in [&request.then, &request.otherwise] {
         let bytes: usize = operations.iter().map(written_bytes).sum();
         if bytes > WRITE_BYTES_MAX {
-            return Err(too_large(format!("{bytes} bytes to write; one request writes at most {WRITE_BYTES_MAX}")));
+            return Err(too_large(format!("{bytes} bytes to write exceed the limit of {WRITE_BYTES_MAX} per request")));
         }
     }
     Ok(request)
@@ -145,13 +147,13 @@ fn written_bytes(operation: &Operation) -> usize {
 
 fn condition(asked: ConditionBody) -> Result<Condition> {
     let key = given("key", asked.key, asked.key_base64)?;
-    let key = key.filter(|key| !key.is_empty()).ok_or_else(|| Problem::invalid("a condition names no key"))?;
+    let key = key.filter(|key| !key.is_empty()).ok_or_else(|| Problem::invalid("a condition requires a key"))?;
     let value = given("value", asked.value, asked.value_base64)?;
     let test = match (asked.version, asked.exists, value) {
         (Some(version), None, None) => Test::OneOf(vec![version_of("version", &version)?]),
         (None, Some(exists), None) => Test::Exists(exists),
         (None, None, Some(value)) => Test::Value(value),
-        _ => return Err(Problem::invalid("a condition has one of version, exists and value")),
+        _ => return Err(Problem::invalid("a condition requires exactly one of version, exists and value")),
     };
     Ok(Condition { key, test })
 }
@@ -159,7 +161,7 @@ fn condition(asked: ConditionBody) -> Result<Condition> {
 fn operation(asked: OperationBody, area: &Area) -> Result<Operation> {
     let key = |name: &str, key, key_base64| {
         let key = given("key", key, key_base64)?.filter(|key| !key.is_empty());
-        key.ok_or_else(|| Problem::invalid(format!("a {name} names no key")))
+        key.ok_or_else(|| Problem::invalid(format!("a {name} requires a key")))
     };
     match asked {
         OperationBody::Get(one) => Ok(Operation::Get(key("get", one.key, one.key_base64)?)),
@@ -167,12 +169,12 @@ fn operation(asked: OperationBody, area: &Area) -> Result<Operation> {
         OperationBody::Put(put) => {
             let key = key("put", put.key, put.key_base64)?;
             let value = given("value", put.value, put.value_base64)?;
-            let bytes = value.ok_or_else(|| Problem::invalid("a put has no value"))?;
+            let bytes = value.ok_or_else(|| Problem::invalid("a put requires a value"))?;
             if *area == Area::Plain && (put.ttl.is_some() || put.content_type.is_some()) {
-                return Err(Problem::invalid("plain keys have neither ttl nor content_type: entries of buckets do"));
+                return Err(Problem::invalid("ttl and content_type are supported only in buckets, not for plain keys"));
             }
             if put.ttl.is_some_and(|ttl| !(1..=TTL_MAX).contains(&ttl)) {
-                return Err(Problem::invalid(format!("ttl is no whole number from 1 to {TTL_MAX}")));
+                return Err(Problem::invalid(format!("ttl must be an integer from 1 to {TTL_MAX}")));
             }
             let media_type = put.content_type.map(check_media_type).transpose()?;
             Ok(Operation::Put(key, NewValue { bytes, ttl: put.ttl.map(Duration::from_secs), media_type }))
@@ -219,13 +221,13 @@ mod tests {
             (r#"{"iff":[]}"#, "iff"),
             (r#"{"if":[{"key":"a"}]}"#, "one of version, exists and value"),
             (r#"{"if":[{"key":"a","version":451}]}"#, "string"),
-            (r#"{"if":[{"exists":true}]}"#, "no key"),
-            (r#"{"else":[{"get":{"key":""}}]}"#, "no key"),
-            (r#"{"then":[{"put":{"key":"a"}}]}"#, "no value"),
+            (r#"{"if":[{"exists":true}]}"#, "requires a key"),
+            (r#"{"else":[{"get":{"key":""}}]}"#, "requires a key"),
+            (r#"{"then":[{"put":{"key":"a"}}]}"#, "requires a value"),
             (r#"{"then":[{"get":{"key":"a","value":"1"}}]}"#, "unknown field `value`"),
-            (r#"{"then":[{"put":{"key":"a","value":"1","ttl":5}}]}"#, "entries of buckets do"),
+            (r#"{"then":[{"put":{"key":"a","value":"1","ttl":5}}]}"#, "only in buckets"),
             (r#"{"then":[{"increment":{"key":"a"}}]}"#, "increment"),
-            (r#"{"reads":["a"]}"#, "without read_at"),
+            (r#"{"reads":["a"]}"#, "requires read_at"),
         ] {
             let error = format!("{:?}", parse(text).unwrap_err());
             assert!(error.contains(words), "{text}: {error}");

@@ -37,7 +37,7 @@ pub(crate) fn check_name(name: &str) -> Result<()> {
     if (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_known) {
         return Ok(());
     }
-    let text = format!("{name:?} is no name: they have 1 to {NAME_BYTES_MAX} of the characters a to z, 0 to 9 and -");
+    let text = format!("invalid name {name:?}: use 1 to {NAME_BYTES_MAX} of the characters a to z, 0 to 9 and -");
     Err(KvError::Invalid(text))
 }
 
@@ -86,7 +86,7 @@ pub(crate) async fn create(client: &Client, account: &str) -> Result<Account> {
     check_name(account)?;
     if account == "default" {
         return Err(KvError::Invalid(
-            "no account can have the name \"default\", which means that none is named".into(),
+            "the account name \"default\" is reserved: it means that no account is specified".into(),
         ));
     }
     let made = client.run(|transaction, _attempt| {
@@ -126,7 +126,7 @@ pub(crate) async fn remove(client: &Client, account: &str) -> Result<bool> {
             for (start, end) in used {
                 if !transaction.scan(ScanRange { start, end }, 1).await?.is_empty() {
                     let text =
-                        format!("account {account} has buckets, or keys in a database of Redis: remove them first");
+                        format!("account {account} still has buckets or keys in a Redis database: delete them first");
                     return Err(KvError::InUse(text));
                 }
             }

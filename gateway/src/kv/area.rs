@@ -43,7 +43,7 @@ impl Area {
     pub(crate) fn key(&self, key: &Bytes) -> Result<Bytes> {
         match self {
             Self::Plain if is_reserved(key) => {
-                Err(KvError::Invalid("keys that begin with FF 4E 4B are NoKV's own: use another".to_owned()))
+                Err(KvError::Invalid("keys that begin with FF 4E 4B are reserved: use another key".to_owned()))
             }
             Self::Plain => Ok(key.clone()),
             Self::Bucket(_) if key.is_empty() => {
@@ -89,9 +89,9 @@ impl Area {
     /// The bytes of a value that is written at `now`.
     pub(crate) fn encode(&self, value: &NewValue, now: Timestamp) -> Result<Bytes> {
         match self {
-            Self::Plain if value.ttl.is_some() => {
-                Err(KvError::Invalid("plain keys have no time to live: put the entry into a bucket".to_owned()))
-            }
+            Self::Plain if value.ttl.is_some() => Err(KvError::Invalid(
+                "a time to live is not supported for plain keys: put the entry into a bucket".to_owned(),
+            )),
             Self::Plain => Ok(value.bytes.clone()),
             Self::Bucket(_) => {
                 let ends_at_ms = value.ttl.map(|ttl| end_of(ttl, now)).transpose();
@@ -111,7 +111,10 @@ impl Area {
         let damaged = |damage| KvError::Damaged { key: key.clone(), damage };
         let value = Value::decode(&value).map_err(damaged)?;
         if value.type_ != Type::Bytes {
-            return Err(KvError::Invalid(format!("key \"{}\" holds no bytes", nokv_client::ShownKey::new(&key))));
+            return Err(KvError::Invalid(format!(
+                "key \"{}\" holds a value of another type than bytes",
+                nokv_client::ShownKey::new(&key)
+            )));
         }
         let is_there = !value.has_expired(at);
         Ok(is_there.then_some(Entry { value: value.payload, version, media_type: value.media_type }))

@@ -21,7 +21,7 @@ const MAINTAINED_AFTER_MS: u64 = 16_000;
 /// Time until all transactions have ended that do not.
 pub(crate) const COMPLETE_AFTER: Duration = Duration::from_secs(30);
 
-/// See the file's head.
+/// A gateway's cached view of a bucket: where its entries are, and its indexes. It may be a few seconds stale.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Bucket {
     /// Where its entries are.

@@ -64,7 +64,7 @@ pub(super) async fn read_record(client: &Client, name: &BucketName) -> Result<Op
 }
 
 /// For whoever names one that is not there.
-pub(crate) const NO_BUCKET: &str = "there is no bucket of this name: make it first";
+pub(crate) const NO_BUCKET: &str = "bucket not found: create it first";
 
 /// The buckets that a gateway knows.
 #[derive(Debug, Default)]

@@ -21,7 +21,7 @@ pub(crate) enum KvError {
     #[error("{0}")]
     TooLarge(String),
     /// A key has changed since it was read. Begin again, with a new timestamp.
-    #[error("key {:?} has changed since timestamp {since}: begin again from a new one", ShownKey::new(.key))]
+    #[error("key {:?} has changed since timestamp {since}: retry with a new timestamp", ShownKey::new(.key))]
     Changed {
         /// The key.
         key: Bytes,
@@ -29,25 +29,25 @@ pub(crate) enum KvError {
         since: u64,
     },
     /// Another request was sent under the same idempotency key. Give each request its own.
-    #[error("this idempotency key was used for another request: give each request its own")]
+    #[error("this idempotency key was used for a different request: use a unique key for each request")]
     KeyReused,
     /// What is to be removed has something in it. Remove that first.
     #[error("{0}")]
     InUse(String),
     /// Another key has a value that may be there once only. Take another value, or change that key first.
-    #[error("another key has the same value in the index {index:?}, which allows it once")]
+    #[error("duplicate value in unique index {index:?}: another key has the same value")]
     Taken {
         /// The index.
         index: String,
     },
     /// An index is being made. Ask again in some seconds.
-    #[error("the index {index:?} is being made: ask again in some seconds")]
+    #[error("the index {index:?} is still building; retry shortly")]
     NotReady {
         /// The index.
         index: String,
     },
     /// An index was made after the moment that was asked for. Ask for a later one.
-    #[error("the index {index:?} does not reach back that far: leave out `at`, or take a later one")]
+    #[error("the index {index:?} was built after the requested timestamp: omit `at`, or use a later one")]
     TooEarly {
         /// The index.
         index: String,

@@ -99,7 +99,7 @@ pub(crate) async fn find(
 fn usable<'b>(bucket: &'b Bucket, name: &str, at: Timestamp) -> Result<&'b Index> {
     let wanted = |index: &&Index| index.name == name && index.state != IndexState::Dropped;
     let Some(index) = bucket.indexes.iter().find(wanted) else {
-        return Err(KvError::Invalid(format!("the bucket has no index {name:?}: GET of the bucket lists them")));
+        return Err(KvError::Invalid(format!("index {name:?} not found: GET on the bucket lists its indexes")));
     };
     match index.state {
         IndexState::Ready if at.physical_ms() < bucket.since_ms(index) => {
@@ -108,8 +108,8 @@ fn usable<'b>(bucket: &'b Bucket, name: &str, at: Timestamp) -> Result<&'b Index
         IndexState::Ready => Ok(index),
         IndexState::Filling => Err(KvError::NotReady { index: name.to_owned() }),
         IndexState::Refused | IndexState::Dropped => Err(KvError::Invalid(format!(
-            "the index {name:?} could not be made: two keys have one value, or a text is too long. Change them, and \
-             put the index again"
+            "failed to build the index {name:?}: two keys have the same value, or a string is too long; fix the \
+             entries and create the index again"
         ))),
     }
 }
@@ -128,7 +128,7 @@ async fn rest(
     let value = found.get(after).map(|entry| places(&entry.value, std::iter::once(index)));
     let Some([Place::At(value)]) = value.as_deref() else {
         let text = format!(
-            "after=\"{}\" is no key of this index as of `at`: take `next` and `at` of the page before",
+            "after=\"{}\" is not a key of this index as of `at`: use `next` and `at` from the previous page",
             after.escape_ascii()
         );
         return Err(KvError::Invalid(text));

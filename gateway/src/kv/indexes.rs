@@ -81,8 +81,10 @@ pub(super) async fn maintain(
             let after = after.as_ref().and_then(|places| places.get(at)).unwrap_or(&Place::None);
             if *after == Place::TooLong {
                 let Index { name, path, .. } = index;
-                let text =
-                    format!("the text at {path:?} is too long for the index {name:?}: {TEXT_BYTES_MAX} bytes at most");
+                let text = format!(
+                    "the string at {path:?} is too long for the index {name:?}: the limit is {TEXT_BYTES_MAX} \
+                         bytes"
+                );
                 return Err(KvError::Invalid(text));
             }
             if before == after {

@@ -44,10 +44,10 @@ impl IndexWanted {
     fn check(&self) -> Result<()> {
         let Self { name, path, .. } = self;
         let fault = if !(1..=NAME_BYTES_MAX).contains(&name.len()) {
-            format!("{name:?} is no name of an index: they have 1 to {NAME_BYTES_MAX} bytes")
+            format!("invalid index name {name:?}: it must be 1 to {NAME_BYTES_MAX} bytes long")
         } else if !path.is_empty() && !path.starts_with('/') || path.len() > PATH_BYTES_MAX {
             format!(
-                "{path:?} is no JSON Pointer of up to {PATH_BYTES_MAX} bytes: write /email for the member \"email\""
+                "{path:?} is not a JSON Pointer of at most {PATH_BYTES_MAX} bytes: use /email for the member \"email\""
             )
         } else {
             return Ok(());
@@ -60,12 +60,12 @@ impl IndexWanted {
 /// What cannot be, before anything is done.
 pub(crate) fn check_wanted(wanted: &[IndexWanted]) -> Result<()> {
     if wanted.len() > INDEXES_MAX {
-        return Err(KvError::Invalid(format!("{} indexes; a bucket has at most {INDEXES_MAX}", wanted.len())));
+        return Err(KvError::Invalid(format!("{} indexes exceed the limit of {INDEXES_MAX} per bucket", wanted.len())));
     }
     for (at, index) in wanted.iter().enumerate() {
         index.check()?;
         if wanted.iter().take(at).any(|before| before.name == index.name) {
-            return Err(KvError::Invalid(format!("two indexes are called {:?}", index.name)));
+            return Err(KvError::Invalid(format!("duplicate index name {:?}", index.name)));
         }
     }
     Ok(())

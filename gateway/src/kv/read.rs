@@ -47,7 +47,7 @@ pub(crate) async fn get_many(
             }
         }
         if bytes > ANSWER_BYTES_MAX {
-            let text = format!("the values have more than {ANSWER_BYTES_MAX} bytes: ask for fewer keys at once");
+            let text = format!("the values exceed the limit of {ANSWER_BYTES_MAX} bytes: request fewer keys at once");
             return Err(KvError::TooLarge(text));
         }
     }
@@ -58,7 +58,7 @@ pub(crate) async fn get_many(
 pub(crate) async fn check_past(client: &Client, at: Timestamp) -> Result<()> {
     let now = client.timestamp().await?;
     if at > now {
-        return Err(KvError::Invalid(format!("version {at} lies in the future: the newest timestamp is {now}")));
+        return Err(KvError::Invalid(format!("version {at} is in the future: the latest timestamp is {now}")));
     }
     Ok(())
 }

@@ -64,8 +64,8 @@ pub(super) async fn find(client: &Client, once: &Once, now: Timestamp) -> Result
     let found = client.get_with_version_at(&key, now).await.map_err(|error| match error.refusal() {
         // The caller knows nothing of records.
         Some(Refusal::NotPermitted { reason }) if once.account == AccountId::NONE => {
-            let text = "only users who may write all keys can repeat requests for plain keys: use a bucket, or leave \
-                        the idempotency key out";
+            let text = "an idempotency key for plain keys requires permission to write all keys: use a bucket, or \
+                        omit the idempotency key";
             Refusal::NotPermitted { reason: format!("{text} ({reason})") }.into()
         }
         _ => error,
@@ -76,7 +76,7 @@ pub(super) async fn find(client: &Client, once: &Once, now: Timestamp) -> Result
     if replay.fingerprint != once.fingerprint {
         return Err(KvError::KeyReused);
     }
-    let outcome = Outcome::decode(replay.answer).map_err(|_| damaged(Damage::Foreign { what: "an answer" }))?;
+    let outcome = Outcome::decode(replay.answer).map_err(|_| damaged(Damage::Foreign { what: "stored response" }))?;
     Ok(Some(outcome.committed_at(found.version)))
 }
 
@@ -98,7 +98,8 @@ pub(super) async fn record(
     }
     let answer = Bytes::from(outcome.encode_to_vec());
     if answer.len() > RECORD_BYTES_MAX {
-        let text = format!("an answer that is kept for repetitions has at most {RECORD_BYTES_MAX} bytes: read less");
+        let text =
+            format!("the response to an idempotent request is limited to {RECORD_BYTES_MAX} bytes: read less data");
         return Err(KvError::TooLarge(text));
     }
     let replay = Replay { fingerprint: once.fingerprint, answer };

@@ -11,7 +11,7 @@ use super::accounts::{Account, earlier_buckets, to_its_end};
 use super::error::Result;
 
 /// For whoever wants to remove one that is not there.
-pub(crate) const NO_ACCOUNT: &str = "there is no account of this name";
+pub(crate) const NO_ACCOUNT: &str = "account not found";
 
 /// What protects an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,17 +39,20 @@ impl AccountUser {
     pub(crate) fn detail(&self) -> &'static str {
         match (self.protection, &self.token) {
             (Protection::None, _) => {
-                "The cluster has no certificates, and so no users: this account is a name, and whoever reaches a \
-                 gateway may use it."
+                "The cluster runs without TLS and therefore without users: any client that can reach a gateway can \
+                 use this account."
             }
             (Protection::Prepared, _) => {
-                "Permissions are off: whoever reaches a gateway may use this account, until an administrator turns \
-                 them on (nokv auth enable)."
+                "Access control is disabled: any client that can reach a gateway can use this account until an \
+                 administrator enables it (nokv auth enable)."
             }
-            (Protection::Full, Some(_)) => "Keep the token: it is shown only now.",
-            (Protection::Full, None) if self.has_token => "It has a token already; `nokv token create` makes another.",
+            (Protection::Full, Some(_)) => "Save the token: it is shown only once.",
+            (Protection::Full, None) if self.has_token => {
+                "The account already has a token; `nokv token create` creates another."
+            }
             (Protection::Full, None) => {
-                "Its user was there before, and may do more than this account's: `nokv token create` makes a token."
+                "The account's user already existed and may have permissions beyond this account; `nokv token create` \
+                 creates a token."
             }
         }
     }

@@ -32,7 +32,7 @@ async fn a_bucket_is_the_same_over_grpc_and_http() {
     let (account, bucket) = ("shop".to_owned(), "carts".to_owned());
     assert_eq!(kv.put_key(put("a", "1")).await.unwrap_err().code(), Code::NotFound);
     let made = accounts.create_account(CreateAccountRequest { account: account.clone() }).await.unwrap().into_inner();
-    assert!(!made.protected && made.token.is_empty() && made.detail.contains("no certificates"), "{made:?}");
+    assert!(!made.protected && made.token.is_empty() && made.detail.contains("without TLS"), "{made:?}");
     for _ in 0..2 {
         let asked = CreateBucketRequest { account: account.clone(), bucket: bucket.clone() };
         accounts.create_bucket(asked).await.unwrap();

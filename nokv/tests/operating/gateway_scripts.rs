@@ -37,7 +37,7 @@ fn scripts_are_one_transaction_and_known_to_all_gateways() {
     let failed = one.ask("EVAL \"redis.call('SET', 'kept', 1) return redis.call('INCR', 'all')\" 0");
     assert!(failed.starts_with("-WRONGTYPE"), "{failed}");
     let stopped = one.ask("EVAL \"redis.call('SET', 'lost', 1) redis.call('DEL', 'all') while true do end\" 0");
-    assert!(stopped.contains("nothing of it was written"), "{stopped}");
+    assert!(stopped.contains("nothing was written"), "{stopped}");
     other.expect(&[("MGET kept lost", "[1 $-1]"), ("HGET all n", "122")]);
     let refused = other.ask("EVAL_RO \"return redis.call('SET', 'a', 1)\" 0");
     assert!(refused.starts_with("-ERR Write commands are not allowed from read-only scripts."), "{refused}");

@@ -59,10 +59,10 @@ fn a_wrong_address_is_called_by_its_name() {
     let node = Node::start(folder.path(), &STATUS);
     for words in [&["get", "a"][..], &["cluster", "status"]] {
         let (code, _, said) = run(&[words, &["--addr", &node.status, "--timeout", "1"]].concat());
-        assert!(code == 1 && said.contains("does not speak gRPC; is it the status port?"), "{words:?}: {said}");
+        assert!(code == 1 && said.contains("not a gRPC endpoint; is it the status port?"), "{words:?}: {said}");
         let began = Instant::now();
         let (code, _, said) = run(&[words, &["--addr", "node-1", "--timeout", "300"]].concat());
-        assert!(code == 1 && said.contains("write HOST:PORT"), "{words:?}: {said}");
+        assert!(code == 1 && said.contains("expected HOST:PORT"), "{words:?}: {said}");
         assert!(began.elapsed() < Duration::from_secs(300), "it waited for its timeout");
     }
 }

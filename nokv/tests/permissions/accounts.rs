@@ -85,7 +85,7 @@ fn an_account_reaches_its_own_buckets_and_no_others() {
     cluster.does("ann", "role create app");
     cluster.does("ann", "user grant bob app");
     let from_before = gateway.ask("PUT", "/accounts/bob", &[], "").json();
-    assert!(from_before["detail"].as_str().unwrap().contains("was there before"), "{from_before}");
+    assert!(from_before["detail"].as_str().unwrap().contains("already existed"), "{from_before}");
     assert_eq!(gateway.ask("DELETE", "/accounts/bank", &[], "").json()["type"], "in_use");
     assert_eq!(ask(&bank, "DELETE", own[0]).status, 204);
     assert_eq!(gateway.ask("DELETE", "/accounts/bank", &[], "").status, 204);

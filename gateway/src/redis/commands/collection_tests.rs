@@ -188,7 +188,7 @@ fn each_kind_has_its_own_commands() {
     let key = store.databases.known(0).unwrap().entry(b"odd");
     let odd = Value { type_: Type::Hash, ..Value::bytes("".into(), None) };
     store.entries.insert(key, odd.encode());
-    assert!(matches!(store.run("HGET odd a"), Reply::Error(text) if text.contains("write it anew, or delete it")));
+    assert!(matches!(store.run("HGET odd a"), Reply::Error(text) if text.contains("overwrite or delete it")));
     store.play("DEL odd -> :1\nHSET odd a 1 -> :1");
 }
 

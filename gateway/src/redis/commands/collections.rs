@@ -45,7 +45,7 @@ impl Collection {
 
     pub(crate) fn too_large(&self) -> Stop {
         Stop::error(format!(
-            "ERR the collection has {} elements, and one command reads up to {ELEMENTS_MAX}",
+            "ERR the collection has {} elements, and a command can read at most {ELEMENTS_MAX}",
             self.head.count
         ))
     }
@@ -60,7 +60,7 @@ pub(crate) fn after_prefix(prefix: &[u8]) -> Bytes {
 }
 
 const TOO_MUCH: Stop = Stop::Error(std::borrow::Cow::Borrowed(
-    "ERR one command reads up to 64 MiB of elements: ask for parts of the collection",
+    "ERR a command can read at most 64 MiB of elements: read the collection in parts",
 ));
 const _: () = assert!(KNOWN_BYTES_MAX == 64 << 20, "the text above names it");
 

@@ -419,6 +419,6 @@ fn other_kinds_of_entries_are_no_strings() {
     }
     store.play("MGET a -> *1 $-1\nTYPE a -> +hash\nSETNX a 1 -> :0\nEXPIRE a 5 -> :1\nSET a 1 -> +OK\nGET a -> $1 1");
     store.entries.insert(key, "foreign".into());
-    assert!(matches!(store.run("GET a"), Reply::Error(text) if text.contains("write it anew, or delete it")));
+    assert!(matches!(store.run("GET a"), Reply::Error(text) if text.contains("overwrite or delete it")));
     store.play("SET a 1 -> +OK\nGET a -> $1 1");
 }

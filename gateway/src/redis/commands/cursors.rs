@@ -16,7 +16,7 @@ const SCANS_MAX: usize = 100_000;
 /// Larger numbers are rounded by some clients.
 const CURSOR_MAX: u64 = (1 << 53) - 1;
 
-/// See the file's head.
+/// The positions of clients' scans, by cursor. A cursor is a random number.
 #[derive(Default)]
 pub(crate) struct Cursors(Mutex<Known>);
 

@@ -72,7 +72,7 @@ pub(crate) fn sample(scope: &Scope<'_>, of: &Collection, range: ScanRange, choic
         return Ok(Vec::new());
     }
     if repeats && wanted > REPEATED_MAX {
-        return Err(Stop::error(format!("ERR one command returns up to {REPEATED_MAX} random elements")));
+        return Err(Stop::error(format!("ERR a command can return at most {REPEATED_MAX} random elements")));
     }
     if all <= ALL_MAX || wanted > all / 4 {
         if all > ELEMENTS_MAX {

@@ -210,7 +210,7 @@ impl Attempt<'_> {
     async fn run_script(&mut self, script: Script, mut database: Database, is_read_only: bool) -> Result<Reply> {
         let before = self.view.clone();
         let Ok(place) = self.shared.scripts.running.clone().acquire_owned().await else {
-            return Ok(Reply::error("ERR the gateway stops"));
+            return Ok(Reply::error("ERR the gateway is shutting down"));
         };
         let (calls, mut asked) = mpsc::channel::<Asked>(1);
         let running = tokio::task::spawn_blocking(move || {
@@ -229,9 +229,9 @@ impl Attempt<'_> {
                 Ok(None) => match running.await {
                     Ok(Ended::Done(reply)) => return Ok(reply),
                     Ok(Ended::Stopped(text)) => break text,
-                    Err(_) => break "ERR the script was stopped; nothing of it was written".to_owned(),
+                    Err(_) => break "ERR the script was stopped; nothing was written".to_owned(),
                 },
-                Err(_) => break "ERR the script did not respond and was left; nothing of it was written".to_owned(),
+                Err(_) => break "ERR the script did not respond and was abandoned; nothing was written".to_owned(),
             }
         };
         if has_ranges && matches!(self.source, Source::Transaction(_)) {

@@ -93,7 +93,7 @@ pub(crate) fn docs(_: &mut Context<'_>, args: &[Bytes]) -> Reply {
 
 fn docs_of(name: &str) -> Reply {
     let described = by_name(name).or_else(|| within(name).next());
-    let summary = by_name(name).map_or("See its subcommands", |command| command.summary);
+    let summary = by_name(name).map_or("A container for subcommands", |command| command.summary);
     let mut docs = vec![
         (Reply::text("summary"), Reply::text(summary)),
         (Reply::text("group"), Reply::text(described.map_or("server", |command| command.group))),

@@ -50,7 +50,7 @@ pub(crate) fn invalid_time(command: &str) -> Stop {
     Stop::error(format!("ERR invalid expire time in '{command}' command"))
 }
 
-/// See the file's head.
+/// The parsed options of `SET` and `GETEX`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StringOptions<'a> {
     pub(crate) condition: Option<Condition>,

@@ -18,7 +18,7 @@ const HELLO_UNKNOWN: &str = "NOAUTH HELLO must be called with the client already
                              <proto> AUTH <user> <pass> option can be used to authenticate the client and select the \
                              RESP protocol version at the same time";
 
-/// See the file's head.
+/// A command that waits for all earlier ones, because it changes the state of the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BarrierCommand {
     Auth,

@@ -277,9 +277,9 @@ impl Shared {
             }
             Err(KvError::Client(error)) if !is_forbidden(&error) => Err(self.failed(&error)),
             _ if login.user.is_some() => {
-                Err(Reply::error("NOAUTH the token or its account is gone: authenticate anew"))
+                Err(Reply::error("NOAUTH the token is no longer valid or its account was deleted: authenticate again"))
             }
-            _ => Err(Reply::error("NOAUTH the account is gone: authenticate anew")),
+            _ => Err(Reply::error("NOAUTH the account was deleted: authenticate again")),
         }
     }
 }

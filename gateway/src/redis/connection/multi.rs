@@ -40,7 +40,9 @@ impl Queue {
         if self.commands.len() >= COMMANDS_MAX || self.bytes > BYTES_MAX {
             self.is_spoilt = true;
             self.commands.clear();
-            return Reply::error(format!("ERR a transaction has up to {COMMANDS_MAX} commands and {BYTES_MAX} bytes"));
+            return Reply::error(format!(
+                "ERR a transaction is limited to {COMMANDS_MAX} commands and {BYTES_MAX} bytes"
+            ));
         }
         self.commands.push((command, args));
         Reply::Simple("QUEUED")

@@ -15,7 +15,7 @@ use super::multi::{Queue, Watched};
 use super::serve::Shared;
 use crate::redis::protocol::reply::{Protocol, Reply};
 
-/// See the file's head.
+/// The state of one connection.
 pub(crate) struct Session {
     pub(crate) id: u64,
     /// The number of its database.

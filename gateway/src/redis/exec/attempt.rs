@@ -20,7 +20,7 @@ pub(crate) enum Source {
     Transaction(Option<Box<Transaction>>),
 }
 
-/// See the file's head.
+/// One attempt to run commands: reads what they need, runs them, and writes their changes.
 pub(crate) struct Attempt<'s> {
     pub(crate) shared: &'s Shared,
     pub(crate) view: View,

@@ -9,7 +9,7 @@ use crate::redis::commands::table::{Access, Command};
 use crate::redis::protocol::decode::Request;
 use crate::redis::protocol::reply::Reply;
 
-/// See the file's head.
+/// A command that is ready to run, and its keys.
 #[derive(Clone)]
 pub(crate) struct Call {
     pub(crate) command: &'static Command,
@@ -30,7 +30,7 @@ impl Call {
         if command.keys_of(&args).any(is_too_long) {
             let bytes_max = bytes_max.saturating_sub(database.entry(&[]).len());
             return Err(Reply::error(format!(
-                "ERR a key is longer than {bytes_max} bytes, where a byte 0 counts twice"
+                "ERR a key is longer than {bytes_max} bytes (each zero byte counts as two)"
             )));
         }
         Ok(Self { command, args, database })

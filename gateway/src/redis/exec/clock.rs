@@ -10,7 +10,7 @@ use tokio::time::Instant;
 /// Time after which a timestamp is drawn again.
 const TRUSTED: Duration = Duration::from_secs(1);
 
-/// See the file's head.
+/// The gateway's estimate of the cluster's time: the last allocated timestamp plus the time elapsed since.
 #[derive(Debug, Default)]
 pub(crate) struct Clock(Mutex<Option<(Timestamp, Instant)>>);
 

@@ -26,7 +26,7 @@ struct Row {
     is_changed: bool,
 }
 
-/// See the file's head.
+/// The collection elements that a transaction has read: single elements and complete key ranges.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Elements {
     rows: BTreeMap<Bytes, Row>,

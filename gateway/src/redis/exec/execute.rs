@@ -182,13 +182,13 @@ async fn in_turn<'c, C, F: Future<Output = Result<Vec<Reply>>>>(
             }
         }
     }
-    replies.resize(calls.len(), Reply::error("TRYAGAIN not run, since a command before it was not served"));
+    replies.resize(calls.len(), Reply::error("TRYAGAIN not executed because an earlier command failed"));
     replies
 }
 
 /// The task that ran the command is gone, as at the end of the process.
 pub(crate) fn ended() -> Reply {
-    Reply::error("UNDETERMINED the gateway stopped; read before writing again")
+    Reply::error("UNDETERMINED the gateway shut down; read before writing again")
 }
 
 #[cfg(test)]

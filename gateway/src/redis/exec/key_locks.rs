@@ -78,5 +78,5 @@ impl Drop for Turn {
 }
 
 pub(crate) fn waited_too_long() -> Reply {
-    Reply::error("TRYAGAIN others were writing the key for too long; nothing was written")
+    Reply::error("TRYAGAIN timed out waiting for concurrent writes to the key; nothing was written")
 }

@@ -71,7 +71,7 @@ struct Known {
     is_changed: bool,
 }
 
-/// See the file's head.
+/// The entries and elements that a transaction has read or changed. Commands run on this view only.
 #[derive(Clone, Debug)]
 pub(crate) struct View {
     now: Timestamp,

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use super::view::Key;
 use crate::redis::connection::serve::Shared;
 
-/// See the file's head.
+/// The connections that are blocked waiting for elements, by key.
 #[derive(Default)]
 pub(crate) struct Waiters {
     count: AtomicUsize,

@@ -124,7 +124,7 @@ fn write_table(table: &Table, out: &mut Vec<u8>, depth: usize) -> mlua::Result<(
 fn unpack(lua: &Lua, text: &Text, offset: i64, limit: Option<i64>) -> mlua::Result<(usize, MultiValue)> {
     let text = text.as_bytes();
     let (Ok(from), Ok(limit)) = (usize::try_from(offset), usize::try_from(limit.unwrap_or(i64::MAX))) else {
-        return Err(failed("an offset or a limit to unpack is negative"));
+        return Err(failed("the offset and the limit to unpack must not be negative"));
     };
     let too_far = || failed(format!("Start offset {from} greater than input length {}.", text.len()));
     let mut rest = text.get(from..).ok_or_else(too_far)?;
@@ -179,7 +179,7 @@ fn read(lua: &Lua, rest: &mut &[u8], depth: usize) -> mlua::Result<Value> {
             for _ in 0..length {
                 let (key, value) = (read(lua, rest, depth + 1)?, read(lua, rest, depth + 1)?);
                 if key.is_nil() || key.as_f64().is_some_and(f64::is_nan) {
-                    return Err(failed("a key in input is nil or no number"));
+                    return Err(failed("a key in input is nil or NaN"));
                 }
                 table.raw_set(key, value)?;
             }

@@ -77,7 +77,7 @@ fn try_run(script: &Script, calls: &mpsc::Sender<Asked>) -> mlua::Result<Ended> 
     lua.remove_hook();
     if is_over.get() {
         let time = script.time_max;
-        return Ok(Ended::Stopped(format!("ERR the script ran for more than {time:?}; nothing of it was written")));
+        return Ok(Ended::Stopped(format!("ERR the script ran for more than {time:?}; nothing was written")));
     }
     let (has_succeeded, value) = ended?;
     if has_succeeded {
@@ -86,7 +86,7 @@ fn try_run(script: &Script, calls: &mpsc::Sender<Asked>) -> mlua::Result<Ended> 
     let Value::Table(failure) = value else {
         // Without memory there is none for a table either.
         let text = value.as_string().map(|text| text.to_string_lossy()).unwrap_or_default();
-        let text = if text.contains(NO_MEMORY) { too_large() } else { format!("{text}; nothing of it was written") };
+        let text = if text.contains(NO_MEMORY) { too_large() } else { format!("{text}; nothing was written") };
         return Ok(Ended::Stopped(format!("ERR {text}")));
     };
     let text = String::from_utf8_lossy(&failure.raw_get::<mlua::String>("err")?.as_bytes()).into_owned();
@@ -114,7 +114,7 @@ fn no_script(message: &str) -> String {
 }
 
 fn too_large() -> String {
-    format!("the script needed more than {} MiB; nothing of it was written", BYTES_MAX >> 20)
+    format!("the script needed more than {} MiB; nothing was written", BYTES_MAX >> 20)
 }
 
 /// Has a script fail once its time is over. The prelude sees to it that no script goes on by catching that.
@@ -125,7 +125,7 @@ fn stop_in_time(lua: &Lua, time_max: Duration, is_over: Rc<Cell<bool>>) -> mlua:
             return Ok(VmState::Continue);
         }
         is_over.set(true);
-        Err(mlua::Error::runtime("the time is over"))
+        Err(mlua::Error::runtime("script timed out"))
     })
 }
 
@@ -225,7 +225,7 @@ fn call(args: &Variadic<Value>, calls: &mpsc::Sender<Asked>) -> mlua::Result<Rep
         return Ok(Reply::error("ERR Lua redis lib command arguments must be strings or integers"));
     };
     let (reply, replied) = oneshot::channel();
-    let gone = || mlua::Error::runtime("the gateway waits for it no longer");
+    let gone = || mlua::Error::runtime("the gateway has abandoned the script");
     calls.blocking_send(Asked { args, reply }).map_err(|_| gone())?;
     replied.blocking_recv().map_err(|_| gone())
 }
@@ -256,9 +256,9 @@ fn write_log(lua: &Lua, args: &Variadic<Value>, log: &Logger) -> mlua::Result<(b
     let texts: Vec<_> = texts.iter().filter_map(values::argument).collect();
     let text = String::from_utf8_lossy(&texts.join(&b' ')).into_owned();
     match level {
-        0 | 1 => debug!(log, "a script says"; "text" => text),
-        2 => info!(log, "a script says"; "text" => text),
-        3 => warn!(log, "a script says"; "text" => text),
+        0 | 1 => debug!(log, "script log message"; "text" => text),
+        2 => info!(log, "script log message"; "text" => text),
+        3 => warn!(log, "script log message"; "text" => text),
         _ => return refused("ERR Invalid debug level."),
     }
     Ok((true, Value::Nil))

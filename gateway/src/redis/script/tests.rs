@@ -327,7 +327,7 @@ fn no_function_panics_at_many_arguments_or_results() {
             let more = format!("local function f(...) return {name}('1', '1', '1', '1', '1', ...) end");
             for text in [format!("return {name}(unpack(ARGV))"), format!("{more} return f(unpack(ARGV))")] {
                 let Ended::Done(reply) = run(&text) else { panic!("{text} was stopped") };
-                let limit = format!("a function takes up to {}", variadic::VALUES_MAX);
+                let limit = format!("a function accepts at most {}", variadic::VALUES_MAX);
                 let said = matches!(&reply, Reply::Error(said) if said.contains(&limit) || said.contains("overflow"));
                 assert!(said || !is_refused, "{text}: {reply:?}");
             }

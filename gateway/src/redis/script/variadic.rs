@@ -10,7 +10,7 @@ use mlua::{FromLuaMulti, Function, IntoLuaMulti, Lua, ffi};
 
 /// Arguments or results of one call. The remaining references are for the gateway's own use.
 pub(super) const VALUES_MAX: usize = 7_900;
-const TOO_MANY: &std::ffi::CStr = c"too many arguments: a function takes up to 7900; call it in batches";
+const TOO_MANY: &std::ffi::CStr = c"too many arguments: a function accepts at most 7900; call it in batches";
 
 /// As [`Lua::create_function`], for a function whose arguments include a `Variadic` or a `MultiValue`.
 pub(super) fn function<A: FromLuaMulti, R: IntoLuaMulti>(

@@ -24,7 +24,7 @@ const FOLLOWED_MAX: Duration = Duration::from_secs(10);
 const DISCONNECTED_MS: u64 = 10_000;
 const FOLLOWED_PAUSE: Duration = Duration::from_millis(500);
 
-/// A wait until all nodes that are up know the last change of the table, or for as long as they take to learn one.
+/// Waits until all live nodes have the latest access table, or until the time they need to learn it has passed.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Following(Instant);
@@ -36,7 +36,7 @@ impl Default for Following {
 }
 
 impl Following {
-    /// Whether the wait is over, by what placement says now. If not, it is time to ask again when this returns.
+    /// Whether the wait is over, given placement's latest response. If not, poll again when this returns.
     pub async fn is_over(&self, now: GetAccessResponse) -> bool {
         let is_behind = |it: &AccessFollower| it.revision < now.revision && it.heard_ms < DISCONNECTED_MS;
         if !now.followers.iter().any(is_behind) || self.0.elapsed() >= FOLLOWED_MAX {
@@ -49,17 +49,17 @@ impl Following {
 }
 
 impl Client {
-    /// True if the cluster knows one user from another: tokens are shown on encrypted connections alone, and kept by
-    /// placement.
+    /// True if the cluster can authenticate users: that requires TLS and placement.
     #[doc(hidden)]
     pub fn knows_users(&self) -> bool {
         self.inner.router.placement().is_some_and(|link| link.tls().is_some())
     }
 
-    /// Who this client is to the cluster: its token's or its certificate's user.
+    /// The user that the cluster authenticates this client as, by its token or certificate.
     ///
     /// # Errors
-    /// [`Error::Refused`] if permissions count and nobody knows it; [`Error::Unavailable`] at the deadline.
+    /// [`Error::Refused`] if access control is enabled and authentication fails; [`Error::Unavailable`] at the
+    /// deadline.
     #[doc(hidden)]
     pub async fn who_am_i(&self) -> Result<WhoAmIResponse> {
         let mut budget = self.budget("identity lookup");
@@ -70,12 +70,12 @@ impl Client {
         answer.await
     }
 
-    /// Makes the changes that `next` wants in view of the table, one after the other, until it wants none; returns the
-    /// table then.
+    /// Applies the changes that `next` derives from the current table, one at a time, until it returns `None`. Returns
+    /// the resulting table.
     ///
     /// # Errors
-    /// [`Error::Refused`] if this client's user may not see the table or change it; [`Error::Unavailable`] at the
-    /// deadline: some changes may be made.
+    /// [`Error::Refused`] if the user may not read or change the table; [`Error::Unavailable`] at the deadline, in
+    /// which case some changes may have been applied.
     #[doc(hidden)]
     pub async fn edit_access(&self, next: impl Fn(&AccessTable) -> Option<Change>) -> Result<AccessTable> {
         let mut budget = self.budget("access control change");
@@ -103,7 +103,7 @@ impl Client {
         }
     }
 
-    /// Waits until all nodes that are up know the last change of the table, or for as long as they take to learn one.
+    /// Waits until all live nodes have the latest access table, or until the time they need to learn it has passed.
     ///
     /// # Errors
     /// As [`Client::edit_access`].

@@ -99,7 +99,7 @@ impl Client {
         self.deadline.unwrap_or(DEFAULT_DEADLINE)
     }
 
-    /// The same client with another deadline for its operations, and for the transactions that it begins.
+    /// Returns a clone with a different deadline for its operations and transactions.
     pub fn with_deadline(&self, deadline: Duration) -> Self {
         Client { deadline: Some(deadline.min(DURATION_MAX)), ..self.clone() }
     }
@@ -117,8 +117,8 @@ impl Client {
         Ok(Client::new(rpc, Arc::new(oracle), Arc::new(directory), options))
     }
 
-    /// A client of the cluster whose stores are at `addresses` (host:port), some of them at least. Regions are found by
-    /// asking the stores: see [`DiscoveringDirectory`]. No connection is made before the first operation.
+    /// Creates a client from the addresses (host:port) of at least some of the cluster's stores. Regions are discovered
+    /// from the stores: see [`DiscoveringDirectory`]. No connection is made before the first operation.
     ///
     /// # Errors
     /// [`crate::Error::InvalidInput`] if the URL is invalid.
@@ -130,9 +130,9 @@ impl Client {
         Ok(Client::new(rpc, Arc::new(oracle), Arc::new(directory), options))
     }
 
-    /// A client of the cluster that has a node at one of `addresses` (host:port) and hosts its own placement, the
-    /// source of regions, stores and timestamps. No connection is made before the first operation, which fails with
-    /// [`InvalidInput::Address`] if none of `addresses` can be one.
+    /// Creates a client of a cluster that hosts its own placement (the source of regions, stores and timestamps) and
+    /// has a node at one of `addresses` (host:port). No connection is made before the first operation, which fails with
+    /// [`InvalidInput::Address`] if none of `addresses` is valid.
     pub fn connect_to_cluster(addresses: impl IntoIterator<Item = String>, options: Options) -> Self {
         let link = PlacementLink::new(addresses).with_tls(options.identity());
         let none = || InvalidInput::Address {
@@ -143,17 +143,18 @@ impl Client {
         Client::over_placement(link, options, fault)
     }
 
-    /// The same, over an existing link, whose identity is used towards the stores as well, unless the options have one.
+    /// Like [`Client::connect_to_cluster`], over an existing link. The link's TLS identity is also used for the stores,
+    /// unless the options specify one.
     pub fn connect_to_placement(link: PlacementLink, options: Options) -> Self {
         let link = if link.tls().is_some() { link } else { link.with_tls(options.identity()) };
         let fault = link.fault();
         Client::over_placement(link, options, fault)
     }
 
-    /// A client of the same cluster for somebody else, who is known by a token. It has connections of its own.
+    /// Creates a client of the same cluster that authenticates with `token`. It has its own connections.
     ///
     /// # Errors
-    /// [`crate::Error::Refused`] where nothing is encrypted, since a token would be seen by all, or without placement.
+    /// [`crate::Error::Refused`] without TLS, which would expose the token, or without placement.
     pub fn with_token(&self, token: Token) -> Result<Self> {
         let link = self.inner.router.placement();
         let Some((link, tls)) = link.and_then(|link| link.tls().map(|tls| (link, tls))) else {
@@ -165,8 +166,8 @@ impl Client {
         Ok(Client { deadline: self.deadline, ..Client::connect_to_placement(link, options) })
     }
 
-    /// A client of the same cluster for a process that has one of its stores, which others reach at `address`: this one
-    /// asks it without a network.
+    /// Creates a client of the same cluster for a process that hosts one of its stores. Requests for the store at
+    /// `address` bypass the network.
     ///
     /// # Errors
     /// [`crate::Error::Refused`] without placement.
@@ -192,18 +193,17 @@ impl Client {
         Client::with_fault(rpc, Arc::new(PlacementOracle::new(link)), Arc::new(directory), options, fault)
     }
 
-    /// The region that holds `key`, as far as this client has heard: it may have changed since. For programs that put
-    /// keys of one region into one request.
+    /// The cached region that contains `key`; it may be stale. Useful for batching keys by region.
     pub fn known_region(&self, key: impl AsRef<[u8]>) -> Option<u64> {
         self.inner.router.known_region(Key::encode(key.as_ref()).as_encoded())
     }
 
-    /// The options it was made with.
+    /// The options that the client was created with.
     pub fn options(&self) -> &Options {
         &self.inner.options
     }
 
-    /// A fresh timestamp, larger than all that any client got before the call.
+    /// Allocates a timestamp greater than any that a client received before the call.
     ///
     /// # Errors
     /// [`crate::Error::Unavailable`] if the oracle does not respond by the deadline.
@@ -211,8 +211,8 @@ impl Client {
         self.draw(&mut self.budget("timestamp")).await
     }
 
-    /// Waits until all background work (commits of secondaries, clean-ups) is done. To be awaited before a process
-    /// exits, so that it leaves no locks for others to resolve.
+    /// Waits until all background work (commits of secondaries, clean-ups) is done. Await it before the process exits,
+    /// so that it leaves no locks for other clients to resolve.
     pub async fn drain(&self) {
         self.inner.background.drained().await;
     }

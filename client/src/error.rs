@@ -14,26 +14,26 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// Reason why an operation failed. The variant says what to do next.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The input breaks a rule or a bound. Nothing was sent. Fix the input; asking again cannot help.
+    /// The input is invalid or exceeds a limit. Nothing was sent. Fix the input; retrying cannot help.
     #[error("invalid input: {0}")]
     InvalidInput(InvalidInput),
 
-    /// The transaction did not commit and never will; nothing of it is or becomes visible. Begin a new transaction
-    /// and run its reads and writes again. What it left behind is cleaned up in the background.
+    /// The transaction did not commit and never will; none of its writes become visible. Retry its reads and writes in
+    /// a new transaction. Its locks are cleaned up in the background.
     #[error("transaction {start_ts} was aborted, retry it: {reason}")]
     Aborted {
         /// Start timestamp of the transaction.
         start_ts: Timestamp,
-        /// The obstacle.
+        /// Why it was aborted.
         reason: AbortReason,
     },
 
     /// The write may or may not have taken effect, and the deadline passed before that could be determined. It is
     /// neither a success nor a failure. Never simply repeat a write that is not idempotent.
     ///
-    /// Read the keys in a new transaction to find out. A value that is there stays. One that is absent may still come,
-    /// for as long as a request is on its way: commit a transaction that writes one of the keys, or locks it
-    /// ([`crate::Transaction::lock_key`]). What its keys show then is final.
+    /// Read the keys in a new transaction to find out. A write that is visible is final. A missing one may still be
+    /// applied while a request is in flight: commit a transaction that writes or locks one of the keys
+    /// ([`crate::Transaction::lock_key`]). After that, the state of the keys is final.
     #[error("outcome of {operation} is undetermined, {}: {last}", to_find_out(.start_ts))]
     Undetermined {
         /// The operation.
@@ -56,8 +56,8 @@ pub enum Error {
         last: String,
     },
 
-    /// A read waited until its deadline for a transaction that is alive and has not decided. Ask again later; the
-    /// lock goes away when its owner commits or its time to live ends.
+    /// A read waited until its deadline for the lock of an active transaction. Retry later; the lock is released when
+    /// its owner commits or its time to live expires.
     #[error("key {} remained locked by active transaction {owner} for {} ms", ShownKey::new(.key), .waited.as_millis())]
     Locked {
         /// The locked user key.
@@ -68,9 +68,9 @@ pub enum Error {
         waited: Duration,
     },
 
-    /// A server refuses the request for good: it does not know the call, finds the request wrong, or has no room on its
-    /// disk for it. Trying again cannot help: do what the reason says, or check versions and limits.
-    /// [`Error::refusal`] has the reasons that a program can act on.
+    /// A server rejected the request permanently: the call is unsupported, the request is invalid, or the disk is full.
+    /// Retrying cannot help: follow the advice in the reason, or check versions and limits. [`Error::refusal`] returns
+    /// the reasons that a program can act on.
     #[error("{}{reason}", refused_by(.address))]
     Refused {
         /// The server's address.
@@ -79,7 +79,7 @@ pub enum Error {
         reason: String,
     },
 
-    /// A response breaks the protocol. A defect of the server or the timestamp oracle: report it, do not go on.
+    /// A response violates the protocol. This is a bug in the server or the timestamp oracle: stop and report it.
     #[error("protocol violation in a response: {0}")]
     Protocol(String),
 }
@@ -90,7 +90,7 @@ impl Error {
         matches!(self, Error::Aborted { .. } | Error::Unavailable { .. } | Error::Locked { .. })
     }
 
-    /// True if the write may have taken effect all the same.
+    /// True if the write may have taken effect despite the error.
     pub fn is_undetermined(&self) -> bool {
         matches!(self, Error::Undetermined { .. })
     }
@@ -116,7 +116,7 @@ impl From<InvalidInput> for Error {
     }
 }
 
-/// Fault in the caller's input.
+/// What is wrong with the caller's input.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidInput {
     /// A key to read or write must not be empty.
@@ -127,7 +127,7 @@ pub enum InvalidInput {
     KeyTooLong {
         /// Its length.
         bytes: usize,
-        /// The bound ([`crate::Options::key_bytes_max`]).
+        /// The limit ([`crate::Options::key_bytes_max`]).
         bytes_max: usize,
     },
     /// The value is too large.
@@ -137,10 +137,10 @@ pub enum InvalidInput {
         key: Bytes,
         /// Size of the value.
         bytes: usize,
-        /// The bound ([`crate::Options::value_bytes_max`]).
+        /// The limit ([`crate::Options::value_bytes_max`]).
         bytes_max: usize,
     },
-    /// The transaction writes more than one transaction may. Split it.
+    /// The transaction exceeds the size limit. Split it.
     #[error(
         "a transaction of {keys} keys and {bytes} bytes exceeds the limit of {keys_max} keys and {bytes_max} bytes"
     )]
@@ -149,12 +149,12 @@ pub enum InvalidInput {
         keys: usize,
         /// Bytes of keys and values.
         bytes: usize,
-        /// The bound ([`crate::Options::transaction_keys_max`]).
+        /// The limit ([`crate::Options::transaction_keys_max`]).
         keys_max: usize,
-        /// The bound ([`crate::Options::transaction_bytes_max`]).
+        /// The limit ([`crate::Options::transaction_bytes_max`]).
         bytes_max: usize,
     },
-    /// The store takes no write of this size, though the client's bounds allow it. Write less at once.
+    /// The write exceeds the store's size limit, although the client's limits allow it. Write less at once.
     #[error("a write of {entry_bytes} bytes is too large for region {region}")]
     WriteTooLarge {
         /// The region.
@@ -162,8 +162,8 @@ pub enum InvalidInput {
         /// Size of the log entry that would be needed.
         entry_bytes: u64,
     },
-    /// A request or its answer is larger than a message may be. Write or read less at once. (Scans do so by themselves
-    /// until a single row is too large.)
+    /// A request or response exceeds the message size limit. Write or read less at once. (Scans shrink their pages
+    /// automatically, unless a single row is too large.)
     #[error("message to or from {address} is too large: {reason}")]
     MessageTooLarge {
         /// The store's address.
@@ -188,7 +188,7 @@ pub enum InvalidInput {
         /// Commit timestamp given.
         commit_ts: Timestamp,
     },
-    /// A safe point has to lie in the past.
+    /// A safe point must be in the past.
     #[error("the safe point {safe_point} must be earlier than the current timestamp {now}")]
     SafePoint {
         /// The safe point given.
@@ -196,10 +196,10 @@ pub enum InvalidInput {
         /// The current timestamp.
         now: Timestamp,
     },
-    /// A range whose end lies before its start.
+    /// The end of the range is before its start.
     #[error("the range ends before it starts")]
     EmptyRange,
-    /// The topology does not make sense.
+    /// The topology is invalid.
     #[error("topology: {0}")]
     Topology(String),
     /// An address or URL that cannot be parsed.
@@ -207,7 +207,7 @@ pub enum InvalidInput {
     Address {
         /// The text given.
         address: String,
-        /// The fault in it.
+        /// What is wrong with it.
         reason: String,
     },
 }
@@ -215,7 +215,7 @@ pub enum InvalidInput {
 /// Reason why a transaction was aborted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AbortReason {
-    /// Another transaction committed a key after this one began.
+    /// Write conflict: another transaction committed a key after this one began.
     #[error("write conflict: key {} was written by concurrent transaction {by}", ShownKey::new(.key))]
     Conflict {
         /// The user key.
@@ -223,7 +223,7 @@ pub enum AbortReason {
         /// Start timestamp of the transaction that came first.
         by: Timestamp,
     },
-    /// Another transaction, alive, held a key's lock for longer than a writer waits.
+    /// An active transaction held a key's lock for longer than the lock wait timeout.
     #[error("key {} is locked by active transaction {owner}", ShownKey::new(.key))]
     Locked {
         /// The user key.
@@ -231,11 +231,11 @@ pub enum AbortReason {
         /// Start timestamp of the lock's owner.
         owner: Timestamp,
     },
-    /// Another transaction found this one's locks expired, or one without its primary, and rolled it back. That may be
-    /// one of the same client.
+    /// Another transaction, possibly of the same client, rolled this one back because its locks had expired or its
+    /// primary lock was missing.
     #[error("another transaction rolled it back because its locks had expired or its primary lock was missing: {0}")]
     RolledBack(String),
-    /// The store refused it for a reason of its own.
+    /// The store rejected the transaction for another reason.
     #[error("{0}")]
     Refused(String),
 }

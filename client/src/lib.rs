@@ -1,6 +1,6 @@
 //! The client of a NoKV cluster, and of any other that serves TinyKv: raw keys, snapshot reads, and transactions over
 //! all regions by Percolator's two-phase commit. It follows leaders and splits, waits under one deadline, and never
-//! calls failed what it does not know to have failed.
+//! reports a write as failed unless it is known to have failed.
 //!
 //! ```text
 //!   Client::{get, batch_get, scan, put, delete, mutate, two_phase_commit, raw_*}    Transaction::{get, put, commit, …}

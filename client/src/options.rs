@@ -17,8 +17,8 @@ pub(crate) const DURATION_MAX: Duration = Duration::from_secs(10 * 365 * 86_400)
 pub enum Transport {
     /// A unary call for each request: every TinyKv server supports it.
     Unary,
-    /// Many requests on a stream ([`crate::StreamRpc`]): several times as many a second, and less waiting under load. A
-    /// store without streams is asked by unary calls.
+    /// Many requests on one stream ([`crate::StreamRpc`]): several times the throughput, and lower latency under load.
+    /// Falls back to unary calls for a store that does not support streams.
     #[default]
     Stream,
 }
@@ -29,74 +29,74 @@ pub enum ReadFrom {
     /// The leader of the keys' region, under its lease.
     #[default]
     Leader,
-    /// All replicas in turn, learners too: they ask the leader for the read index, which costs a message, and read by
-    /// themselves, which spreads the work. Just as fresh. Where one cannot, the leader is asked. For NoKV's and TiKV's
-    /// servers; TinyKV's do not support it.
+    /// All replicas in turn, including learners (follower reads). A replica asks the leader for the read index, which
+    /// costs a message, and then reads locally, which spreads the load. Reads are as fresh as the leader's, and fall
+    /// back to the leader. Supported by NoKV and TiKV, not by TinyKV.
     Replicas,
-    /// The same, but a replica serves reads at or below its resolved timestamp by itself, where nothing can change any
-    /// more: about two seconds after it happened, if the cluster has a timestamp server. For `*_at` reads, and for
-    /// transactions that have been going on for a while; costs no message, and works without a leader. Newer or locked
-    /// keys are read as with `Replicas`, or from the leader.
+    /// Like `Replicas`, but a replica serves reads at or below its resolved timestamp without contacting the leader
+    /// (stale reads). That timestamp lags by about two seconds if the cluster has a timestamp server. Useful for `*_at`
+    /// reads and long-running transactions; costs no message and works without a leader. Newer or locked keys are read
+    /// as with `Replicas`, or from the leader.
     ResolvedTs,
 }
 
 impl ReadFrom {
-    /// The first name of [`ReadFrom::ResolvedTs`], for programs that use it.
+    /// An alias of [`ReadFrom::ResolvedTs`], kept for compatibility.
     #[doc(hidden)]
     #[allow(non_upper_case_globals)]
     pub const Settled: Self = Self::ResolvedTs;
 }
 
-/// Options of a client. Take [`Options::default`] and change what you must.
+/// Options of a client. Start from [`Options::default`].
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Deadline of one operation: a read, a raw write, each phase of a commit together. Default 10 s; with the
     /// default, the commit of a [`crate::Transaction`] gets [`Options::request_timeout_per_mib`] more for each MiB.
     pub deadline: Duration,
-    /// Timeout of the first try of a request. After a timeout the next try waits twice as long, up to four times, so
-    /// that a slow cluster gets the time to respond and not only more requests. Default 1.5 s.
+    /// Timeout of a request's first attempt. It doubles after each timeout, up to four times, so that a slow cluster
+    /// gets time to respond instead of more requests. Default 1.5 s.
     pub request_timeout: Duration,
-    /// Added to the timeout for each MiB of the request, which takes its time to the disks of a quorum. A client that
-    /// gives up too early sends all of it again, and keeps the disks busy with the first copy. Default 2 s.
+    /// Added to the timeout for each MiB of the request, which must reach the disks of a quorum. A client that times
+    /// out too early resends the request while the disks are still busy with the first copy. Default 2 s.
     pub request_timeout_per_mib: Duration,
-    /// Time that a write waits for a lock whose owner is alive before its transaction is aborted. Short, because the
-    /// owner's commit would be a conflict anyway, and because two writers may wait for each other. Default 500 ms.
+    /// How long a write waits for the lock of an active transaction before it aborts. Short, because the owner's commit
+    /// would cause a write conflict anyway, and because two writers may deadlock. Default 500 ms.
     pub write_lock_wait: Duration,
-    /// Time that a lock on a secondary is left alone before its primary is asked for the status. All regions are
-    /// prewritten at once, so for a moment a secondary may be there before its primary, and to ask TinyKv about a
-    /// missing primary is to abort its transaction. Default 300 ms.
+    /// Grace period before the primary of a secondary lock is checked. All regions are prewritten concurrently, so a
+    /// secondary may briefly exist before its primary, and on TinyKv a status check of a missing primary aborts the
+    /// transaction. Default 300 ms.
     pub secondary_grace: Duration,
-    /// Time to live of the locks of a small transaction, beyond the time it took so far. TinyKv has no heartbeat to
-    /// prolong it: it must cover prewrite and commit through a failover. Default 6 s.
+    /// Time to live of a small transaction's locks, in addition to its elapsed time. TinyKv has no heartbeat to extend
+    /// it, so it must cover prewrite and commit across a failover. Default 6 s.
     pub lock_ttl_base: Duration,
     /// Added to the time to live for each MiB that the transaction writes. Default 2 s.
     pub lock_ttl_per_mib: Duration,
-    /// The longest time to live, beyond the time the transaction took so far. Default 120 s.
+    /// Maximum time to live of locks, in addition to the transaction's elapsed time. Default 120 s.
     pub lock_ttl_max: Duration,
-    /// Longest key in bytes. Default 64 KiB, which is the most that stores take.
+    /// Maximum key length in bytes. Default 64 KiB, which is the stores' limit.
     pub key_bytes_max: usize,
-    /// Largest value in bytes. Default 4 MiB.
+    /// Maximum value size in bytes. Default 4 MiB.
     pub value_bytes_max: usize,
-    /// Most keys one transaction may write. Default 100,000.
+    /// Maximum number of keys that a transaction may write. Default 100,000.
     pub transaction_keys_max: usize,
-    /// Most bytes of keys and values one transaction may write. Default 64 MiB.
+    /// Maximum bytes of keys and values that a transaction may write. Default 64 MiB.
     pub transaction_bytes_max: usize,
-    /// Keys and values in one prewrite, commit or rollback request; a single larger mutation goes alone.
+    /// Maximum bytes of keys and values in one prewrite, commit or rollback request; a larger mutation is sent alone.
     /// Default 256 KiB.
     pub batch_bytes_max: usize,
-    /// Keys in one prewrite, commit or rollback request. Default 1,024.
+    /// Maximum number of keys in one prewrite, commit or rollback request. Default 1,024.
     pub batch_keys_max: usize,
     /// Maximum number of requests that one operation has in flight. Default 32.
     pub concurrency: usize,
     /// Rows per request of a scan. Default 256.
     pub scan_page_rows: u32,
-    /// Commits and clean-ups that may run in the background at once; beyond it the caller waits for its own.
-    /// Default 256.
+    /// Maximum number of concurrent background commits and clean-ups; beyond it the caller waits for its own. Default
+    /// 256.
     pub background_max: usize,
     /// True to commit in one phase if all keys lie in one region. Default true.
     pub one_phase_commit: bool,
-    /// True to use async commit else: the transaction is committed as soon as all its keys are locked, and the caller
-    /// gets the result then. Default true.
+    /// True to use async commit otherwise: the transaction is committed, and the call returns, as soon as all its keys
+    /// are locked. Default true.
     pub async_commit: bool,
     /// Maximum number of keys of an async commit, whose primary names all others; a larger transaction commits in two
     /// phases. Default 256.
@@ -106,17 +106,15 @@ pub struct Options {
     /// Transport of requests to the stores; [`crate::Client::new`] is given one and ignores this. Default
     /// [`Transport::Stream`].
     pub transport: Transport,
-    /// Identity, for a cluster that requires TLS: `Tls::load(CertFiles::of_user(dir, "ann"))`. Connections are
-    /// encrypted then, and nothing is sent to whom the certificates do not vouch for. Default: none, plain connections.
+    /// TLS identity, for a cluster that requires TLS: `Tls::load(CertFiles::of_user(dir, "ann"))`. Connections are then
+    /// encrypted, and nothing is sent to a server whose certificate fails verification. Default: none (plaintext).
     pub tls: Option<Tls>,
-    /// Token of the user who asks, for a program that has no certificate of its own, or acts for somebody else: the
-    /// text that `nokv token create` prints, or a file with it (`Token::read`). It is sent by encrypted connections
-    /// only, so it goes with `tls`. Default: none.
+    /// Authentication token, for a program that has no certificate or acts on behalf of another user: the text that
+    /// `nokv token create` prints, or a file that contains it (`Token::read`). Requires `tls`. Default: none.
     pub token: Option<Token>,
     /// Replica that serves reads. Default [`ReadFrom::Leader`].
     pub read_from: ReadFrom,
-    /// Seed of the jitter in waiting times. Clients that share a seed move in step: give each its own.
-    /// Default: from the system's random source.
+    /// Seed of the back-off jitter. Clients that share a seed retry in lockstep, so give each its own. Default: random.
     pub seed: u64,
 }
 

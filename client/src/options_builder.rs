@@ -7,7 +7,7 @@ use nokv_transport::tls::{Tls, Token};
 
 use crate::options::{Options, ReadFrom, Transport};
 
-/// Makes [`Options`], beginning with the defaults: see [`Options::builder`].
+/// Builds [`Options`], starting from the defaults: see [`Options::builder`].
 #[derive(Clone, Debug, Default)]
 #[must_use = "a builder has no effect until `build` is called"]
 pub struct OptionsBuilder(Options);

@@ -27,11 +27,11 @@ impl Client {
 
     /// Sets a raw key.
     ///
-    /// A request whose response is lost is sent again: where others write the same key at the same time, this value may
-    /// come back once after theirs.
+    /// A request whose response is lost is resent, so this value may reappear once after a concurrent write of the same
+    /// key.
     ///
     /// # Errors
-    /// [`Error::Undetermined`] if it may have been written; else as [`Client::raw_get`].
+    /// [`Error::Undetermined`] if it may have been written; otherwise as [`Client::raw_get`].
     pub async fn raw_put(&self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<()> {
         let (key, value) = (self.raw_key(key.as_ref())?, value.into());
         self.check_pair(&key, &value)?;

@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use crate::client::Client;
 
-/// Counts since the client was made; its clones share them.
+/// Counters since the client was created; clones share them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stats {
-    /// Requests that were sent again, after an election, a split, a lost connection, or from a busy store.
+    /// Requests that were retried after an election, a split, a lost connection, or a busy store.
     pub retries: u64,
-    /// Transactions that were aborted because another one was first.
+    /// Transactions aborted by a conflict.
     pub conflicts: u64,
-    /// Times that a lock of another transaction was waited for.
+    /// Number of waits for another transaction's lock.
     pub lock_waits: u64,
-    /// Time spent on that, of all operations together.
+    /// Total time spent waiting for locks.
     pub lock_waited: Duration,
 }
 

@@ -14,20 +14,22 @@ pub enum Durability {
     /// Once it is on disk: neither `kill -9` nor a power cut loses it. Commits at the same time share one sync.
     #[default]
     Sync,
-    /// Once the operating system has it: `kill -9` does not lose it, a power cut about the last second
-    /// ([`Builder::sync_interval`]). What survives is a state that there was: the first so many commits, whole.
+    /// Once the operating system has it: `kill -9` does not lose it, but a power failure may lose about the last second
+    /// ([`Builder::sync_interval`]). What survives is a prefix of the commits, each complete.
     Buffered,
 }
 
-/// What transactions notice of one another.
+/// The isolation level of transactions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Isolation {
-    /// Each reads one moment, and commits unless another has committed what it writes or locks. As in a cluster.
+    /// Snapshot isolation, as in a cluster: a transaction reads one snapshot, and commits unless another has committed
+    /// a key that it writes or locks.
     #[default]
     Snapshot,
-    /// As if they had run one after the other, in the order of their commits: what one has read, keys and ranges,
-    /// absent keys included, must not have been committed by another since. Costs memory for what they read and commit,
-    /// and conflicts. A cluster does not have it: there, read with `get_for_update` what a decision rests on.
+    /// Transactions behave as if they ran one at a time, in commit order: a commit fails if another transaction has
+    /// since written a key or range that it read, including missing keys. Costs memory for read and write sets, and
+    /// causes more conflicts. Not available in a cluster: there, use `get_for_update` for the keys that a decision
+    /// depends on.
     Serializable,
 }
 
@@ -92,104 +94,104 @@ impl Builder {
         self
     }
 
-    /// What transactions notice of one another. Default [`Isolation::Snapshot`].
+    /// The isolation level of transactions. Default [`Isolation::Snapshot`].
     pub fn isolation(mut self, isolation: Isolation) -> Self {
         self.options.isolation = isolation;
         self
     }
 
-    /// Memory for the keys that were committed since the oldest open transaction began, with
-    /// [`Isolation::Serializable`], in bytes. One that began before what there is room for gets
-    /// [`Error::TransactionTooOld`] if it has read anything. Default 64 MiB, for about 350,000 short keys.
+    /// Memory limit in bytes for tracking the keys committed since the oldest open transaction began, with
+    /// [`Isolation::Serializable`]. A transaction that began before the oldest tracked commit gets
+    /// [`Error::TransactionTooOld`] if it has read anything. Default 64 MiB, enough for about 350,000 short keys.
     pub fn recent_commits_bytes(mut self, bytes: usize) -> Self {
         self.options.recent_commits_bytes = bytes;
         self
     }
 
-    /// Interval at which commits with [`Durability::Buffered`] are brought to disk. Default 1 s.
+    /// Interval at which commits with [`Durability::Buffered`] are synced to disk. Default 1 s.
     pub fn sync_interval(mut self, interval: Duration) -> Self {
         self.options.sync_interval = interval;
         self
     }
 
-    /// How far back [`Db::snapshot_at`] can read. Every version of that time takes space. Default: not at all.
+    /// How far back [`Db::snapshot_at`] can read. All versions within that period use disk space. Default: zero.
     pub fn history(mut self, history: Duration) -> Self {
         self.options.history = history;
         self
     }
 
-    /// Interval at which entries of spaces that have expired are removed, if there may be any. Nobody sees them
-    /// meanwhile. Default 1 min.
+    /// Interval at which expired entries of spaces are deleted, if there may be any. They are invisible in the
+    /// meantime. Default 1 min.
     pub fn sweep_interval(mut self, interval: Duration) -> Self {
         self.options.sweep_interval = interval;
         self
     }
 
-    /// Longest time for which a snapshot, a transaction or a range may be kept: a forgotten one keeps all that is
-    /// overwritten since. Up to a second later it ends, and its user gets [`Error::SnapshotEnded`]. Default: any.
+    /// Maximum age of a snapshot, transaction or range; a forgotten one retains every version overwritten since. It
+    /// expires within a second of this age, and then returns [`Error::SnapshotEnded`]. Default: unlimited.
     pub fn snapshot_age_max(mut self, age: Duration) -> Self {
         self.options.snapshot_age_max = Some(age);
         self
     }
 
-    /// How long [`Db::update`] begins again while others are first. Default 10 s.
+    /// How long [`Db::update`] retries on conflicts. Default 10 s.
     pub fn retry_for(mut self, time: Duration) -> Self {
         self.options.retry_for = time;
         self
     }
 
-    /// How long a commit waits while the disk cannot keep up, before it gets [`Error::Busy`]. Default 10 s.
+    /// How long a commit waits during a write stall before it fails with [`Error::Busy`]. Default 10 s.
     pub fn write_wait(mut self, time: Duration) -> Self {
         self.options.write_wait = time;
         self
     }
 
-    /// Most commits of one key in a second: others get [`Error::HotKey`]. Default: any number.
+    /// Maximum commits of one key per second; further commits fail with [`Error::HotKey`]. Default: unlimited.
     pub fn key_writes_max(mut self, per_second: u32) -> Self {
         self.options.key_writes_max = Some(per_second);
         self
     }
 
-    /// Most keys that a transaction may write. Default 100,000, as in a cluster.
+    /// Maximum number of keys that a transaction may write. Default 100,000, as in a cluster.
     pub fn transaction_keys_max(mut self, keys: usize) -> Self {
         self.options.transaction_keys_max = keys;
         self
     }
 
-    /// Most bytes of keys and values that a transaction may write. Default 64 MiB, as in a cluster.
+    /// Maximum bytes of keys and values that a transaction may write. Default 64 MiB, as in a cluster.
     pub fn transaction_bytes_max(mut self, bytes: usize) -> Self {
         self.options.transaction_bytes_max = bytes;
         self
     }
 
-    /// Size of the cache of blocks read, in bytes. Default 256 MiB.
+    /// Size of the block cache, in bytes. Default 256 MiB.
     pub fn cache_bytes(mut self, bytes: usize) -> Self {
         self.rocks.block_cache_bytes = bytes;
         self
     }
 
-    /// Size of the cache of newest versions, in bytes. A key that is in it is read many times faster, by [`Db::get`]
-    /// and by transactions alike, since a version has to be searched for on disk and in the cache of blocks. Values
-    /// that would take more than a 128th of it are not kept. [`Stats::cached_reads`](crate::Stats::cached_reads) shows
-    /// whether it helps. Default 16 MiB; 0: none.
+    /// Size of the cache of newest versions, in bytes. [`Db::get`] and transactions read a cached key many times
+    /// faster, because they skip the search on disk and in the block cache. Values larger than 1/128 of the cache are
+    /// not cached. [`Stats::cached_reads`](crate::Stats::cached_reads) shows whether it helps. Default 16 MiB; 0
+    /// disables it.
     pub fn newest_versions_bytes(mut self, bytes: usize) -> Self {
         self.options.newest_versions_bytes = bytes;
         self
     }
 
-    /// All options of RocksDB, for those who know it.
+    /// Advanced RocksDB options.
     pub fn rocks(mut self, options: RocksOptions) -> Self {
         self.rocks = options;
         self
     }
 
-    /// Opens what an engine holds; see [`Db::over`].
+    /// Opens the store in an existing engine; see [`Db::over`].
     #[doc(hidden)]
     pub fn over<E: Engine>(self, engine: E) -> Result<Db<E>> {
         Db::on_engine(engine, self.options)
     }
 
-    /// Opens the directory, which is made if it is missing. A relative path is resolved once, here.
+    /// Opens the directory, creating it if it does not exist. A relative path is resolved once, by this call.
     ///
     /// # Errors
     /// [`Error::InUse`], [`Error::BelongsToCluster`], or [`Error::Open`] with the reason; [`Error::Disk`] and
@@ -200,11 +202,11 @@ impl Builder {
         self.explain(Db::on_engine(engine, options))?.reclaiming()
     }
 
-    /// Opens the directory to read only: nothing in it changes. Any number of processes may do so at the same time, but
-    /// none beside one that writes.
+    /// Opens the directory read-only. Any number of processes may do so at the same time, but not while one has it open
+    /// for writing.
     ///
     /// # Errors
-    /// As [`Builder::open`]; a missing directory is not made.
+    /// As [`Builder::open`]; a missing directory is not created.
     pub fn open_read_only(self) -> Result<Db> {
         let engine = RocksEngine::open_read_only(&self.path, &self.rocks)?;
         self.explain(Db::reading(engine, self.options.clone()))

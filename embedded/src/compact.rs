@@ -21,10 +21,10 @@ impl Db {
         Ok(self)
     }
 
-    /// Removes old versions, and writes the files that hold `bounds` anew, without what was deleted and replaced there.
-    /// Needs room for them meanwhile, and takes about as long as to write what is left. What a snapshot or an open
-    /// transaction can still see stays. Values of 4 KiB and more are in files that are not ordered by key: if a tenth
-    /// of those would still be garbage, they are all rewritten.
+    /// Removes old versions and rewrites the files that cover `bounds`, dropping deleted and overwritten data. Needs
+    /// temporary disk space for those files, and takes about as long as writing the remaining data. Versions visible to
+    /// a snapshot or an open transaction are kept. Values of 4 KiB or more are stored in files that are not ordered by
+    /// key: if a tenth of those would still be garbage, they are all rewritten.
     ///
     /// # Errors
     /// [`Error::ReadOnly`], [`Error::Disk`]; damaged data.

@@ -30,7 +30,7 @@ struct Owner<E: Engine> {
 }
 
 impl Db {
-    /// Opens the store in a directory, which is made if it is missing.
+    /// Opens the store in a directory, which is created if it does not exist.
     ///
     /// # Errors
     /// As [`Builder::open`].
@@ -38,20 +38,20 @@ impl Db {
         Self::builder(path).open()
     }
 
-    /// Opens the store in a directory to read only: see [`Builder::open_read_only`].
+    /// Opens the store in a directory read-only: see [`Builder::open_read_only`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`Builder::open_read_only`].
     pub fn open_read_only(path: impl Into<PathBuf>) -> Result<Self> {
         Self::builder(path).open_read_only()
     }
 
-    /// Copies the store as it is now into a new directory, which can be opened like this one. Tables are linked, not
-    /// copied, if it is on the same file system, so it takes no more than a moment, and hardly any space at first.
+    /// Creates a checkpoint: a copy of the current store in a new directory, which can be opened like this one. On the
+    /// same file system tables are hard-linked, so it is almost instant and initially uses almost no space.
     ///
     /// # Errors
-    /// [`Error::Open`] if there is something already; [`Error::ReadOnly`], since the copy would lack what is in the log
-    /// only; [`Error::Disk`]. This store goes on.
+    /// [`Error::Open`] if the destination already exists; [`Error::ReadOnly`], because the copy would lack data that is
+    /// only in the log; [`Error::Disk`]. This store remains usable.
     pub fn checkpoint(&self, directory: impl AsRef<Path>) -> Result<()> {
         if self.store().committer.lock().refusal == Some(Error::ReadOnly) {
             return Err(Error::ReadOnly);
@@ -68,14 +68,14 @@ impl Db {
         Ok(self.store().engine.verify()?)
     }
 
-    /// Options to open the store in a directory with.
+    /// Returns a builder for opening the store in a directory with options.
     pub fn builder(path: impl Into<PathBuf>) -> Builder {
         Builder::new(path.into())
     }
 }
 
 impl Db<MemoryEngine> {
-    /// An empty store in memory, for tests. What is to run on both takes a `&Db<E>` with `E: Engine`.
+    /// An empty in-memory store, for tests. Code that must work with both kinds takes a `&Db<E>` with `E: Engine`.
     ///
     /// # Errors
     /// If the system cannot start a thread.
@@ -85,7 +85,7 @@ impl Db<MemoryEngine> {
 }
 
 impl<E: Engine> Db<E> {
-    /// The store that an engine holds. For tests that have the engine fail, or lose what was not synced.
+    /// Opens the store in an existing engine. For tests that inject engine failures or lose unsynced data.
     ///
     /// # Errors
     /// As [`Builder::open`].
@@ -128,7 +128,7 @@ impl<E: Engine> Db<E> {
         self.store().get(key).map(|(value, _)| value)
     }
 
-    /// Sets `key` to `value`, in a transaction of its own, which never conflicts, and returns the commit timestamp.
+    /// Sets `key` to `value`, in its own transaction, which never conflicts, and returns the commit timestamp.
     ///
     /// # Errors
     /// [`Error::InvalidInput`], [`Error::Busy`], [`Error::HotKey`], [`Error::Disk`], [`Error::Closed`].
@@ -138,7 +138,7 @@ impl<E: Engine> Db<E> {
         self.write(key, Write::Put(value))
     }
 
-    /// Removes `key`, in a transaction of its own, which never conflicts. It need not be there.
+    /// Deletes `key`, if it exists, in its own transaction, which never conflicts.
     ///
     /// # Errors
     /// As [`Db::put`].
@@ -151,12 +151,12 @@ impl<E: Engine> Db<E> {
         self.store().commit(None, writes, self.store().options.durability)
     }
 
-    /// Begins a transaction: all its reads are as of now. [`Db::update`] also repeats it after a conflict.
+    /// Begins a transaction that reads the current snapshot. [`Db::update`] also retries on conflicts.
     pub fn begin(&self) -> Transaction<E> {
         Transaction::new(self.clone(), self.store().transaction_snapshot())
     }
 
-    /// The store as it is now.
+    /// Takes a snapshot of the current store.
     pub fn snapshot(&self) -> Snapshot<E> {
         self.store().snapshot()
     }
@@ -181,8 +181,8 @@ impl<E: Engine> Db<E> {
         Ok(Snapshot::new(store, reader, wanted))
     }
 
-    /// Returns once everything that was committed before this call is on disk. For
-    /// [`Durability::Buffered`](crate::Durability::Buffered): other commits are there when they return.
+    /// Returns once everything committed before this call is on disk. Needed only with
+    /// [`Durability::Buffered`](crate::Durability::Buffered): other commits are durable when they return.
     ///
     /// # Errors
     /// [`Error::Disk`].
@@ -196,7 +196,7 @@ impl<E: Engine> Db<E> {
         self.store().published()
     }
 
-    /// Figures of the store.
+    /// Statistics of the store.
     ///
     /// # Errors
     /// If the disk cannot be read.
@@ -204,7 +204,7 @@ impl<E: Engine> Db<E> {
         self.store().stats()
     }
 
-    /// Removes the old versions that nobody can read any more, which otherwise happens by itself, little by little.
+    /// Removes old versions that are not visible to any reader. This also happens incrementally in the background.
     ///
     /// # Errors
     /// [`Error::Disk`]; damaged data.
@@ -212,8 +212,8 @@ impl<E: Engine> Db<E> {
         self.store().collect_all()
     }
 
-    /// Ends writing on every clone, and brings everything to disk. Dropping the last handle does the same, but cannot
-    /// report an error. The directory is free once the last handle, transaction and snapshot is gone.
+    /// Stops writes on every clone and syncs everything to disk. Dropping the last handle does the same, but cannot
+    /// report an error. The directory is unlocked once the last handle, transaction and snapshot is dropped.
     ///
     /// # Errors
     /// [`Error::Disk`]: the last commits with [`Durability::Buffered`](crate::Durability::Buffered) may be lost.

@@ -13,27 +13,27 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Another transaction committed this key first. Nothing was written: begin again, and read again.
-    /// [`Db::update`](crate::Db::update) does so by itself.
+    /// Write conflict: another transaction committed this key first. Nothing was written: retry the transaction,
+    /// including its reads. [`Db::update`](crate::Db::update) does that automatically.
     #[error("write conflict: key \"{}\" was committed concurrently; retry the transaction", key.escape_ascii())]
     Conflict {
-        /// The key; of an entry, its key in the space.
+        /// The key; for an entry of a space, its key within the space.
         key: Bytes,
     },
-    /// More was committed since the transaction began than is remembered, so that nobody knows whether what it has
-    /// read still holds ([`Isolation::Serializable`](crate::Isolation)). Nothing was written: run it again, make it
-    /// shorter, or have more remembered ([`Builder::recent_commits_bytes`](crate::Builder::recent_commits_bytes)).
+    /// More was committed since the transaction began than the store tracks, so its reads cannot be validated
+    /// ([`Isolation::Serializable`](crate::Isolation)). Nothing was written: retry it, shorten it, or raise
+    /// [`Builder::recent_commits_bytes`](crate::Builder::recent_commits_bytes).
     #[error(
         "transaction too old: it started at {began}, but commits are tracked only from {known_from}; retry or shorten \
          it"
     )]
     TransactionTooOld {
-        /// The moment that it reads.
+        /// The transaction's start timestamp.
         began: Timestamp,
-        /// The moment from which on all commits are remembered.
+        /// The timestamp from which all commits are tracked.
         known_from: Timestamp,
     },
-    /// An [`insert`](crate::Transaction::insert) found the key. The transaction is as it was before.
+    /// The key of an [`insert`](crate::Transaction::insert) already exists. The transaction is unchanged.
     #[error("key \"{}\" already exists", key.escape_ascii())]
     AlreadyExists {
         /// The key.
@@ -49,46 +49,45 @@ pub enum Error {
     /// was written.
     #[error("key \"{}\" exceeded its write rate limit; retry in {} ms", key.escape_ascii(), retry_after.as_millis())]
     HotKey {
-        /// The key; of an entry, its key in the space.
+        /// The key; for an entry of a space, its key within the space.
         key: Bytes,
         /// Time after which it may be committed again.
         retry_after: Duration,
     },
-    /// The input breaks a rule or a bound. Nothing was written. Fix the input.
+    /// The input is invalid or exceeds a limit. Nothing was written. Fix the input.
     #[error("invalid input: {0}")]
     InvalidInput(#[from] InvalidInput),
-    /// What was there at that moment has been removed. Read at a later one, or have more kept from now on
-    /// ([`Builder::history`](crate::Builder::history)).
+    /// The versions at that timestamp have been garbage collected. Read at a later one, or retain more from here on
+    /// with [`Builder::history`](crate::Builder::history).
     #[error("snapshot too old: cannot read as of {timestamp}, versions below {oldest} have been garbage collected")]
     SnapshotTooOld {
-        /// The moment asked for.
+        /// The requested timestamp.
         timestamp: Timestamp,
         /// The oldest one that can be read.
         oldest: Timestamp,
     },
-    /// The snapshot, transaction or range was kept for longer than
-    /// [`Builder::snapshot_age_max`](crate::Builder::snapshot_age_max) allows. Nothing was written: begin again, and
-    /// take less time.
+    /// The snapshot, transaction or range exceeded [`Builder::snapshot_age_max`](crate::Builder::snapshot_age_max).
+    /// Nothing was written: start a new one and finish it sooner.
     #[error("snapshot exceeded `snapshot_age_max`; start a new snapshot or transaction and finish it sooner")]
     SnapshotEnded,
-    /// The directory is open already, in another process or in this one. Use the handle that there is (it can be
-    /// cloned), or drop it and all its snapshots first.
+    /// The directory is already open, in this or another process. Clone the existing handle, or drop it and all its
+    /// snapshots first.
     #[error("{path} is in use: close it in the other process first, or clone this process's existing handle")]
     InUse {
         /// The directory.
         path: String,
     },
-    /// The directory is a cluster node's. Connect to the cluster with `nokv-client` instead.
+    /// The directory belongs to a cluster node. Connect to the cluster with `nokv-client` instead.
     #[error("{path} belongs to store {store} of cluster {cluster}: start it with nokv serve, and connect to that node")]
     BelongsToCluster {
         /// The directory.
         path: String,
         /// The store.
         store: u64,
-        /// The cluster; 0 if it has no number.
+        /// The cluster id; 0 if it has none.
         cluster: u64,
     },
-    /// The directory cannot be opened: the reason says what is in the way.
+    /// The directory cannot be opened; `reason` says why.
     #[error("cannot open {path}: {reason}")]
     Open {
         /// The directory.
@@ -99,14 +98,14 @@ pub enum Error {
     /// A newer version of this crate wrote something that this one does not know. Use that version.
     #[error("written by a newer version of nokv-embedded: {0}; use that version")]
     NewerFormat(String),
-    /// The store was opened only to read: [`Db::open`](crate::Db::open) it to write.
+    /// The store is open read-only: use [`Db::open`](crate::Db::open) to write.
     #[error("the store is open read-only")]
     ReadOnly,
-    /// An export could not be written or read. The store itself goes on; a damaged export has changed nothing.
+    /// An export could not be written or read. The store remains usable; a damaged export has changed nothing.
     #[error("export: {0}")]
     Stream(String),
-    /// The disk failed. Nothing more is written from now on; reads go on. Whether the commit that got this is on disk
-    /// is unknown: mend the disk or free space, open the directory again, and read.
+    /// The disk failed. Further writes are rejected; reads continue. It is unknown whether the failed commit is on
+    /// disk: repair the disk or free space, reopen the directory, and read to find out.
     #[error("{}, then reopen the directory and check which writes were applied", explain_disk(.0))]
     Disk(String),
     /// Data on disk is damaged. Keep the directory, and restore a backup into another one.
@@ -115,16 +114,16 @@ pub enum Error {
          the data with `nokv db export` (see \"Damaged files\" in docs/operations.md)"
     )]
     Corrupt(String),
-    /// The space was dropped. Open one of this name again ([`Db::space`](crate::Db::space)): it begins empty.
+    /// The space was dropped. Reopening the name ([`Db::space`](crate::Db::space)) creates an empty space.
     #[error("the space \"{name}\" was dropped; open it again to begin an empty one")]
     SpaceDropped {
         /// Its name.
         name: String,
     },
-    /// An entry of a space, or of the directory of spaces, is not what it should be. The text says what to do.
+    /// An entry of a space, or of the directory of spaces, cannot be decoded. The message says what to do.
     #[error("entry \"{}\": {damage}", key.escape_ascii())]
     DamagedEntry {
-        /// Its key in the space; of the directory, the name.
+        /// Its key within the space; for a directory record, the name of the space.
         key: Bytes,
         /// The damage.
         damage: nokv_spaces::Damage,
@@ -151,13 +150,13 @@ impl Error {
         )
     }
 
-    /// True if the write may have taken effect all the same. Only a failed disk leaves that open.
+    /// True if the write may have taken effect despite the error. That happens only after a disk failure.
     pub fn is_undetermined(&self) -> bool {
         matches!(self, Error::Disk(_))
     }
 }
 
-/// Fault in the caller's input.
+/// What is wrong with the caller's input.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum InvalidInput {
@@ -169,10 +168,10 @@ pub enum InvalidInput {
     KeyTooLong {
         /// Its length.
         bytes: usize,
-        /// The bound ([`KEY_BYTES_MAX`](crate::KEY_BYTES_MAX)).
+        /// The limit ([`KEY_BYTES_MAX`](crate::KEY_BYTES_MAX)).
         bytes_max: usize,
     },
-    /// Keys that begin with the bytes `FF 4E 4B` are NoKV's own.
+    /// Keys that begin with the bytes `FF 4E 4B` are reserved.
     #[error("keys that begin with the bytes ff 4e 4b are reserved")]
     ReservedKey,
     /// The value is too large.
@@ -182,10 +181,10 @@ pub enum InvalidInput {
         key: Bytes,
         /// Size of the value.
         bytes: usize,
-        /// The bound ([`VALUE_BYTES_MAX`](crate::VALUE_BYTES_MAX)).
+        /// The limit ([`VALUE_BYTES_MAX`](crate::VALUE_BYTES_MAX)).
         bytes_max: usize,
     },
-    /// The transaction writes more than one transaction may. Split it.
+    /// The transaction exceeds the size limit. Split it.
     #[error(
         "a transaction of {keys} keys and {bytes} bytes exceeds the limit of {keys_max} keys and {bytes_max} bytes"
     )]
@@ -194,12 +193,12 @@ pub enum InvalidInput {
         keys: usize,
         /// Bytes of keys and values.
         bytes: usize,
-        /// The bound ([`Builder::transaction_keys_max`](crate::Builder::transaction_keys_max)).
+        /// The limit ([`Builder::transaction_keys_max`](crate::Builder::transaction_keys_max)).
         keys_max: usize,
-        /// The bound ([`Builder::transaction_bytes_max`](crate::Builder::transaction_bytes_max)).
+        /// The limit ([`Builder::transaction_bytes_max`](crate::Builder::transaction_bytes_max)).
         bytes_max: usize,
     },
-    /// The savepoint is another transaction's, or was taken back with what lies behind an earlier one.
+    /// The savepoint belongs to another transaction, or was discarded by a rollback to an earlier one.
     #[error("savepoint not found in this transaction")]
     NoSuchSavepoint,
     /// The name of a space is empty or too long.
@@ -207,7 +206,7 @@ pub enum InvalidInput {
     SpaceName {
         /// Its length.
         bytes: usize,
-        /// The bound.
+        /// The limit.
         bytes_max: usize,
     },
     /// The space belongs to another store than the snapshot or transaction.
@@ -216,10 +215,10 @@ pub enum InvalidInput {
     /// An entry cannot have this time to live.
     #[error(transparent)]
     Ttl(nokv_spaces::InvalidTtl),
-    /// A moment that has not come yet.
+    /// The timestamp is in the future.
     #[error("timestamp {timestamp} is in the future; specify a time in the past")]
     InFuture {
-        /// The moment.
+        /// The requested timestamp.
         timestamp: Timestamp,
     },
 }

@@ -28,8 +28,8 @@ const RESERVED_END: &[u8] = b"\xffNL\0\0\0\0\0\xfa";
 /// Pairs of a snapshot or transaction, by key; an iterator from both ends. It owns its snapshot, and ends after an
 /// error.
 ///
-/// Do not put one aside half read for long: files that it is in stay on disk, even if they are replaced. And short keys
-/// and values share blocks of 1 KiB with their neighbours: copy those that you keep, if they are few of many.
+/// Do not keep a partly read range for long: it pins its files on disk, even after they are replaced. Short keys and
+/// values share 1 KiB blocks with their neighbours: copy them if you keep only a few of many.
 #[derive(Clone, Debug)]
 #[must_use = "iterators are lazy and read nothing unless consumed"]
 pub struct Range<E: Engine = RocksEngine> {

@@ -13,20 +13,20 @@ const ATTEMPTS_AT_ONCE: u32 = 3;
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
 impl<E: Engine> Db<E> {
-    /// Runs `work` in a transaction and commits it; runs it again, from the beginning, as long as others are first.
-    /// `work` must have no other effects that may not happen twice.
+    /// Runs `work` in a transaction and commits it, retrying from the start on conflicts. `work` must have no side
+    /// effects that are unsafe to repeat.
     ///
     /// # Errors
-    /// Those of `work`, after which nothing is written; those of [`Transaction::commit`]; [`Error::Conflict`] only if
-    /// others were first for 10 s ([`Builder::retry_for`](crate::Builder::retry_for)).
+    /// The errors of `work`, after which nothing is written; those of [`Transaction::commit`]; [`Error::Conflict`] only
+    /// if conflicts persist for 10 s ([`Builder::retry_for`](crate::Builder::retry_for)).
     pub fn update<T>(&self, mut work: impl FnMut(&mut Transaction<E>) -> Result<T>) -> Result<T> {
         self.run(|transaction, _attempt| work(transaction))
     }
 
-    /// [`Db::update`] for a program with an error type of its own. `work` gets the number of the attempt, from 1 on.
+    /// Like [`Db::update`], with the caller's own error type. `work` receives the attempt number, starting at 1.
     ///
     /// # Errors
-    /// As that.
+    /// As [`Db::update`].
     pub fn run<T, X: From<Error>>(
         &self,
         mut work: impl FnMut(&mut Transaction<E>, u32) -> Result<T, X>,

@@ -9,7 +9,7 @@ use nokv_percolator::Key;
 use crate::commit::Write;
 use crate::{InvalidInput, Result, Transaction};
 
-/// A place in a transaction to go back to; see [`Transaction::savepoint`].
+/// A point in a transaction to roll back to; see [`Transaction::savepoint`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Savepoint(u64);
 
@@ -32,7 +32,7 @@ impl History {
 }
 
 impl<E: Engine> Transaction<E> {
-    /// Marks the writes so far, so that later ones can be taken back.
+    /// Creates a savepoint, so that later writes can be rolled back.
     pub fn savepoint(&mut self) -> Savepoint {
         // Unique in the process, so that one of another transaction is none of this.
         static NEXT: AtomicU64 = AtomicU64::new(0);
@@ -41,10 +41,10 @@ impl<E: Engine> Transaction<E> {
         savepoint
     }
 
-    /// Takes back what was written and locked since the savepoint, which stays. Those after it are gone.
+    /// Undoes the writes and locks since the savepoint. The savepoint remains valid; later ones are discarded.
     ///
     /// # Errors
-    /// [`InvalidInput::NoSuchSavepoint`]; the transaction is as it was.
+    /// [`InvalidInput::NoSuchSavepoint`]; the transaction is unchanged.
     pub fn roll_back_to(&mut self, savepoint: Savepoint) -> Result<()> {
         let savepoints = &mut self.history.savepoints;
         let at = savepoints.iter().position(|(one, ..)| *one == savepoint).ok_or(InvalidInput::NoSuchSavepoint)?;

@@ -19,8 +19,8 @@ use crate::recent_commits::Reads;
 use crate::store::Store;
 use crate::{Error, Range, Result};
 
-/// The store as of one moment. Cheap to clone. What is overwritten meanwhile takes space until the last clone is
-/// dropped; [`Db::stats`](crate::Db::stats) has the age of the oldest.
+/// A consistent, read-only view of the store at one timestamp. Cheap to clone. Overwritten versions use disk space
+/// until the last clone is dropped; [`Db::stats`](crate::Db::stats) reports the age of the oldest snapshot.
 #[derive(Clone, Debug)]
 pub struct Snapshot<E: Engine = RocksEngine> {
     pinned: Arc<Pinned<E>>,
@@ -67,7 +67,7 @@ impl<E: Engine> Snapshot<E> {
         self.pinned.reader.timestamp()
     }
 
-    /// The value of `key` in it.
+    /// The value of `key` in this snapshot.
     ///
     /// # Errors
     /// [`Error::InvalidInput`], [`Error::SnapshotEnded`]; damaged data.
@@ -75,7 +75,7 @@ impl<E: Engine> Snapshot<E> {
         self.get_encoded(checked_key(key.as_ref())?)
     }
 
-    /// The values of `keys` in it; absent keys are left out.
+    /// The values of `keys` in this snapshot; missing keys are omitted.
     ///
     /// # Errors
     /// As [`Snapshot::get`].
@@ -83,7 +83,7 @@ impl<E: Engine> Snapshot<E> {
         present(keys, |key| self.get(key))
     }
 
-    /// The pairs whose keys lie within `bounds`, by key, from either end.
+    /// The pairs whose keys lie within `bounds`, in key order, from either end.
     pub fn range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Range<E> {
         Range::within(self.clone(), bounds)
     }
@@ -151,7 +151,7 @@ impl<E: Engine> Held for Pinned<E> {
     }
 }
 
-/// The values that `get` finds, by key.
+/// The values that `get` finds, in key order.
 pub(crate) fn present<K: AsRef<[u8]>>(
     keys: impl IntoIterator<Item = K>,
     get: impl Fn(&[u8]) -> Result<Option<Bytes>>,
@@ -170,7 +170,7 @@ pub(crate) fn read_point(at: Timestamp) -> ReadPoint {
     ReadPoint { isolation: Isolation::ReadCommitted, ..ReadPoint::snapshot(at) }
 }
 
-/// A moment in the past: a timestamp, or a time by the clock.
+/// A point in the past: a timestamp or a wall-clock time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Moment(pub(crate) Timestamp);
 

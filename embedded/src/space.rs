@@ -15,7 +15,7 @@ use crate::commit::Write;
 use crate::space_views::{SpaceRange, SpaceSnapshot};
 use crate::{Db, Error, InvalidInput, KEY_BYTES_MAX, Result, Snapshot, VALUE_BYTES_MAX};
 
-/// An entry's value, and the time that it has left: `None` if it stays.
+/// An entry's value and its remaining time to live; `None` if it does not expire.
 pub type WithTtl = (Bytes, Option<Duration>);
 
 /// A named part of a store; see [`Db::space`]. Clones share it, and may be used from any thread. It keeps the store
@@ -28,8 +28,8 @@ pub struct Space<E: Engine = RocksEngine> {
 }
 
 impl<E: Engine> Db<E> {
-    /// The space with this name, which is made if there is none. Its keys are its own: neither plain keys nor those of
-    /// other spaces are seen in it, and plain ranges and exports do not show it.
+    /// Opens the space with this name, creating it if it does not exist. Its keys are isolated from plain keys and from
+    /// other spaces, and do not appear in plain ranges and exports.
     ///
     /// ```
     /// # fn main() -> nokv_embedded::Result<()> {
@@ -51,7 +51,7 @@ impl<E: Engine> Db<E> {
     /// ```
     ///
     /// # Errors
-    /// [`InvalidInput::SpaceName`]; those of [`Db::update`] if it has to be made.
+    /// [`InvalidInput::SpaceName`]; those of [`Db::update`] if the space has to be created.
     pub fn space(&self, name: impl AsRef<str>) -> Result<Space<E>> {
         let name = name.as_ref();
         let key = key_of_name(name)?;
@@ -86,8 +86,9 @@ impl<E: Engine> Db<E> {
         records.map(name).collect()
     }
 
-    /// Drops a space with all that is in it, and returns whether there was one. Its data is removed in the background
-    /// ([`Db::sweep_spaces`]: now). Handles that are left get [`Error::SpaceDropped`]; its name is free at once.
+    /// Drops a space and all its entries, and returns whether it existed. Its data is deleted in the background, or
+    /// immediately by [`Db::sweep_spaces`]. Remaining handles get [`Error::SpaceDropped`]; the name can be reused
+    /// immediately.
     ///
     /// # Errors
     /// As [`Db::space`].
@@ -112,12 +113,12 @@ impl<E: Engine> Db<E> {
 }
 
 impl<E: Engine> Space<E> {
-    /// Longest key, in bytes: eight of a store's are the space's.
+    /// Maximum key length in bytes: the store's limit, less the eight bytes of the space's prefix.
     pub const KEY_BYTES_MAX: usize = KEY_BYTES_MAX - nokv_spaces::Space::PREFIX_BYTES;
-    /// Largest value, in bytes: ten of a store's may say when it ends.
+    /// Maximum value size in bytes: the store's limit, less ten bytes for the header with the expiry time.
     pub const VALUE_BYTES_MAX: usize = VALUE_BYTES_MAX - HEAD_BYTES_MAX;
 
-    /// Its name.
+    /// The name of the space.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -130,7 +131,7 @@ impl<E: Engine> Space<E> {
         Ok(self.get_with_ttl(key)?.map(|(value, _)| value))
     }
 
-    /// The same, and the time that it has left; `None` if it stays.
+    /// Like [`Space::get`], with the remaining time to live; `None` if the entry does not expire.
     ///
     /// # Errors
     /// As [`Space::get`].
@@ -144,8 +145,8 @@ impl<E: Engine> Space<E> {
         read(key, &bytes, store.spaces.judge(store.present()))
     }
 
-    /// Sets `key` to `value`, in a transaction of its own, which never conflicts, and returns the commit timestamp. The
-    /// entry stays: a time to live that it had is over.
+    /// Sets `key` to `value` in its own transaction, which never conflicts, and returns the commit timestamp. Clears
+    /// any previous time to live.
     ///
     /// # Errors
     /// [`Error::InvalidInput`], [`Error::SpaceDropped`], and as [`Db::put`].
@@ -153,18 +154,19 @@ impl<E: Engine> Space<E> {
         self.write(key.as_ref(), self.new_value(key.as_ref(), value.into(), None)?)
     }
 
-    /// The same for an entry that ends after `ttl`: from then on nobody sees it. The disk has it until it is swept.
+    /// Like [`Space::put`], for an entry that expires after `ttl`. An expired entry is invisible, but uses disk space
+    /// until it is swept.
     ///
-    /// After any number of crashes it may end up to three seconds early. While the system's clock is behind what
-    /// timestamps have reached, because it was set back, time goes on an eighth slower.
+    /// After any number of crashes it may expire up to three seconds early. If the system clock is set back, time
+    /// passes an eighth slower until the clock catches up with the store's timestamps.
     ///
     /// # Errors
-    /// [`InvalidInput::Ttl`] if that is zero, or outlasts all timestamps; else as [`Space::put`].
+    /// [`InvalidInput::Ttl`] if `ttl` is zero or exceeds the timestamp range; otherwise as [`Space::put`].
     pub fn put_with_ttl(&self, key: impl AsRef<[u8]>, value: impl Into<Bytes>, ttl: Duration) -> Result<Timestamp> {
         self.write(key.as_ref(), self.new_value(key.as_ref(), value.into(), Some(ttl))?)
     }
 
-    /// Removes `key`, in a transaction of its own, which never conflicts. It need not be there.
+    /// Deletes `key`, if it exists, in its own transaction, which never conflicts.
     ///
     /// # Errors
     /// As [`Space::put`].
@@ -172,7 +174,7 @@ impl<E: Engine> Space<E> {
         self.write(key.as_ref(), Write::Delete)
     }
 
-    /// The entries whose keys lie within `bounds`, as of now, by key, from either end.
+    /// The entries whose keys lie within `bounds`, as of now, in key order, from either end.
     pub fn range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> SpaceRange<E> {
         self.snapshot().range(bounds)
     }
@@ -187,7 +189,8 @@ impl<E: Engine> Space<E> {
         self.snapshot().iter()
     }
 
-    /// The space as it is now. [`Snapshot::space`](crate::Snapshot::space) has several as of one moment.
+    /// Takes a snapshot of the space. Use [`Snapshot::space`](crate::Snapshot::space) to read several spaces from one
+    /// snapshot.
     pub fn snapshot(&self) -> SpaceSnapshot<E> {
         self.db.snapshot().space(self)
     }

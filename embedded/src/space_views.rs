@@ -26,7 +26,7 @@ impl<E: Engine> Transaction<E> {
     }
 }
 
-/// A space as of one moment; see [`Snapshot::space`].
+/// A snapshot of a space; see [`Snapshot::space`].
 #[derive(Clone, Debug)]
 pub struct SpaceSnapshot<E: Engine = RocksEngine> {
     space: Space<E>,
@@ -37,22 +37,22 @@ impl<E: Engine> SpaceSnapshot<E> {
     /// As [`Space::get`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`Space::get`].
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         Ok(self.get_with_ttl(key)?.map(|(value, _)| value))
     }
 
-    /// As [`Space::get_with_ttl`]; the time is counted from the moment of the snapshot.
+    /// As [`Space::get_with_ttl`]; the time to live is relative to the snapshot's timestamp.
     ///
     /// # Errors
-    /// As that.
+    /// As [`Space::get_with_ttl`].
     pub fn get_with_ttl(&self, key: impl AsRef<[u8]>) -> Result<Option<WithTtl>> {
         let (whole_key, at) = (self.space.checked_key(key.as_ref())?, self.space.judged_at(&self.snapshot)?);
         let Some(bytes) = self.snapshot.get_encoded(Key::encode(&whole_key))? else { return Ok(None) };
         read(key.as_ref(), &bytes, at)
     }
 
-    /// The entries whose keys lie within `bounds`, by key, from either end.
+    /// The entries whose keys lie within `bounds`, in key order, from either end.
     pub fn range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> SpaceRange<E> {
         self.of(self.space.id.range(bounds))
     }
@@ -88,7 +88,7 @@ impl<E: Engine> SpaceTransaction<'_, E> {
         Ok(self.get_with_ttl(key)?.map(|(value, _)| value))
     }
 
-    /// The same, and the time that it has left, counted from the beginning of the transaction.
+    /// Like [`SpaceTransaction::get`], with the remaining time to live as of the start of the transaction.
     ///
     /// # Errors
     /// As [`Space::get`].
@@ -101,13 +101,13 @@ impl<E: Engine> SpaceTransaction<'_, E> {
     /// As [`Transaction::get_for_update`].
     ///
     /// # Errors
-    /// As [`Space::get`], and as that.
+    /// As [`Space::get`], and as [`Transaction::get_for_update`].
     pub fn get_for_update(&mut self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         self.lock_key(key.as_ref())?;
         self.get(key)
     }
 
-    /// The entries whose keys lie within `bounds`, own writes included, by key, from either end. What is written
+    /// The entries whose keys lie within `bounds`, own writes included, in key order, from either end. What is written
     /// afterwards is not in it.
     pub fn range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> SpaceRange<E> {
         self.of(self.space.id.range(bounds))
@@ -123,7 +123,7 @@ impl<E: Engine> SpaceTransaction<'_, E> {
         self.prefix([])
     }
 
-    /// Sets `key` to `value` at commit. The entry stays.
+    /// Sets `key` to `value` at commit, without a time to live.
     ///
     /// # Errors
     /// [`Error::SpaceDropped`], and as [`Transaction::put`].
@@ -132,7 +132,7 @@ impl<E: Engine> SpaceTransaction<'_, E> {
         self.write(key.as_ref(), write)
     }
 
-    /// The same for an entry that ends after `ttl`, counted from now, and not from the commit.
+    /// Like [`SpaceTransaction::put`], for an entry that expires `ttl` after this call, not after the commit.
     ///
     /// # Errors
     /// [`InvalidInput::Ttl`](crate::InvalidInput::Ttl), and as [`SpaceTransaction::put`].
@@ -141,7 +141,7 @@ impl<E: Engine> SpaceTransaction<'_, E> {
         self.write(key.as_ref(), write)
     }
 
-    /// As [`SpaceTransaction::put`], for a key that must not be there. One that has expired is not.
+    /// Like [`SpaceTransaction::put`], for a key that must not exist. An expired key does not exist.
     ///
     /// # Errors
     /// As [`Transaction::insert`].
@@ -150,7 +150,7 @@ impl<E: Engine> SpaceTransaction<'_, E> {
         self.put(key, value)
     }
 
-    /// The same with a time to live.
+    /// Like [`SpaceTransaction::insert`], with a time to live.
     ///
     /// # Errors
     /// As [`SpaceTransaction::insert`] and [`SpaceTransaction::put_with_ttl`].

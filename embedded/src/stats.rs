@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use crate::store::Store;
 use crate::{Error, Result};
 
-/// Figures of a store; see [`Db::stats`](crate::Db::stats).
+/// Statistics of a store; see [`Db::stats`](crate::Db::stats).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stats {
@@ -23,23 +23,23 @@ pub struct Stats {
     /// Reads of single keys that the cache of newest versions answered
     /// ([`Builder::newest_versions_bytes`](crate::Builder::newest_versions_bytes)).
     pub cached_reads: u64,
-    /// The keys that were written most, ten at most, each with its part of all writes in percent. Of a sample of the
-    /// last thousands of them, so a key of less than 2 percent is not in it.
+    /// The most frequently written keys, at most ten, each with its share of all writes in percent. Based on a sample
+    /// of the last few thousand writes, so keys below 2 percent are not listed.
     pub most_written: Vec<(Bytes, u8)>,
     /// Old versions removed.
     pub collected: u64,
     /// Open transactions, snapshots and ranges.
     pub readers: usize,
-    /// Age of the one that reads furthest in the past: what was overwritten since takes space until it is dropped.
+    /// Age of the reader with the oldest snapshot: versions overwritten since then use disk space until it is dropped.
     pub oldest_reader: Option<Duration>,
     /// Timestamp of the last commit.
     pub newest: Timestamp,
-    /// The oldest moment that can still be read.
+    /// The oldest timestamp that can still be read.
     pub safe_point: Timestamp,
     /// Approximate size of all versions in the directory's tables, in bytes. What was written last is still in the
     /// log, so a new store shows 0 for some megabytes.
     pub bytes: u64,
-    /// Error that ended the work in the background; until the store is opened again, old versions stay.
+    /// The error that stopped background work; old versions are not removed until the store is reopened.
     pub failure: Option<Error>,
 }
 

@@ -14,11 +14,12 @@ use crate::savepoint::History;
 use crate::snapshot::present;
 use crate::{Db, Durability, Error, InvalidInput, Range, Result, Snapshot};
 
-/// A transaction under snapshot isolation: it reads what was committed before it began, and its own writes; it commits
-/// only if nobody else has since committed a key that it writes or locks.
+/// A transaction under snapshot isolation. It reads what was committed before it began, and its own writes. It commits
+/// only if no other transaction has since committed a key that it writes or locks.
 ///
-/// Two transactions that each read what the other writes may both commit (write skew): read what a decision rests on
-/// with [`Transaction::get_for_update`], or open the store with [`Isolation::Serializable`](crate::Isolation).
+/// Two transactions that each read what the other writes may both commit (write skew). To prevent that, read the keys
+/// that a decision depends on with [`Transaction::get_for_update`], or open the store with
+/// [`Isolation::Serializable`](crate::Isolation).
 #[derive(Debug)]
 pub struct Transaction<E: Engine = RocksEngine> {
     db: Db<E>,
@@ -34,7 +35,7 @@ impl<E: Engine> Transaction<E> {
         Self { db, snapshot, writes: BTreeMap::new(), bytes: 0, history: History::default() }
     }
 
-    /// The moment that it reads.
+    /// The timestamp of the snapshot that it reads.
     pub fn start_ts(&self) -> Timestamp {
         self.snapshot.timestamp()
     }
@@ -60,7 +61,7 @@ impl<E: Engine> Transaction<E> {
         }
     }
 
-    /// The values of `keys`, own writes included; absent keys are left out.
+    /// The values of `keys`, own writes included; missing keys are omitted.
     ///
     /// # Errors
     /// As [`Transaction::get`].
@@ -77,7 +78,7 @@ impl<E: Engine> Transaction<E> {
         self.get(key)
     }
 
-    /// The pairs whose keys lie within `bounds`, own writes included, by key, from either end. What is written
+    /// The pairs whose keys lie within `bounds`, own writes included, in key order, from either end. What is written
     /// afterwards is not in it.
     pub fn range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Range<E> {
         self.snapshot.range(bounds).over(&self.writes)
@@ -96,18 +97,18 @@ impl<E: Engine> Transaction<E> {
     /// Sets `key` to `value` at commit.
     ///
     /// # Errors
-    /// [`Error::InvalidInput`] if a bound is broken; the transaction is as it was.
+    /// [`Error::InvalidInput`] if a limit is exceeded; the transaction is unchanged.
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<()> {
         let (key, value) = (key.as_ref(), value.into());
         check_value(key, &value)?;
         self.write(key, Write::Put(value))
     }
 
-    /// As [`Transaction::put`], for a key that must not be there.
+    /// Like [`Transaction::put`], for a key that must not exist.
     ///
     /// # Errors
-    /// [`Error::AlreadyExists`], and as [`Transaction::put`]; the transaction is as it was. If another one inserts the
-    /// key meanwhile, the commit gets [`Error::Conflict`].
+    /// [`Error::AlreadyExists`], and as [`Transaction::put`]; the transaction is unchanged. If another transaction
+    /// inserts the key concurrently, the commit fails with [`Error::Conflict`].
     pub fn insert(&mut self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<()> {
         let key = key.as_ref();
         if self.get(key)?.is_some() {
@@ -124,8 +125,8 @@ impl<E: Engine> Transaction<E> {
         self.write(key.as_ref(), Write::Delete)
     }
 
-    /// Makes the commit fail if anybody commits `key` between this transaction's begin and its commit. An own write of
-    /// the key does that as well, and stays.
+    /// Makes the commit fail if another transaction commits `key` between this one's start and commit. Writing the key
+    /// has the same effect; such a write is kept.
     ///
     /// # Errors
     /// As [`Transaction::put`].
@@ -140,17 +141,17 @@ impl<E: Engine> Transaction<E> {
     /// timestamp of its reads is returned.
     ///
     /// # Errors
-    /// [`Error::Conflict`]: nothing was written, begin again.
-    /// [`Error::Disk`]: whether it is committed is unknown, open the store again and read.
+    /// [`Error::Conflict`]: nothing was written, retry the transaction. [`Error::Disk`]: the outcome is unknown, reopen
+    /// the store and read to find out.
     pub fn commit(self) -> Result<Timestamp> {
         let durability = self.db.store().options.durability;
         self.commit_with(durability)
     }
 
-    /// [`Transaction::commit`], with a durability of its own.
+    /// Like [`Transaction::commit`], with the given durability.
     ///
     /// # Errors
-    /// As that.
+    /// As [`Transaction::commit`].
     pub fn commit_with(self, durability: Durability) -> Result<Timestamp> {
         if self.writes.is_empty() {
             return Ok(self.start_ts());
@@ -159,7 +160,7 @@ impl<E: Engine> Transaction<E> {
         self.db.store().commit(Some(&self.snapshot), self.writes, durability)
     }
 
-    /// Rolls the transaction back. The same as to drop it, in words.
+    /// Rolls the transaction back. Equivalent to dropping it.
     pub fn rollback(self) {}
 
     fn write(&mut self, user_key: &[u8], write: Write) -> Result<()> {

@@ -72,12 +72,12 @@ impl Client {
     /// See [`crate::Client::connect_to_cluster`].
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if the system gives no thread.
+    /// [`Error::Unavailable`] if the runtime's thread cannot be started.
     pub fn connect_to_cluster(addresses: impl IntoIterator<Item = String>, options: Options) -> Result<Self> {
         Client::over(crate::Client::connect_to_cluster(addresses, options))
     }
 
-    /// The operations of `client`, which was connected in whatever way and has not been used yet.
+    /// Wraps an asynchronous `client` that has not been used yet.
     ///
     /// # Errors
     /// As [`Client::connect_to_cluster`].
@@ -92,7 +92,7 @@ impl Client {
         Ok(Client { client, runtime: Arc::new(OwnRuntime(Some(runtime.map_err(failed)?))) })
     }
 
-    /// The client that does the work, for what has no method here: see [`Client::block_on`].
+    /// The underlying asynchronous client, for operations without a blocking method: see [`Client::block_on`].
     pub fn client(&self) -> &crate::Client {
         &self.client
     }
@@ -112,7 +112,7 @@ impl Client {
     /// See [`crate::Client::get`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Client::get`].
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         self.block_on(self.client.get(key))
     }
@@ -120,7 +120,7 @@ impl Client {
     /// See [`crate::Client::put`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Client::put`].
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<Timestamp> {
         self.block_on(self.client.put(key, value))
     }
@@ -128,7 +128,7 @@ impl Client {
     /// See [`crate::Client::delete`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Client::delete`].
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<Timestamp> {
         self.block_on(self.client.delete(key))
     }
@@ -136,7 +136,7 @@ impl Client {
     /// See [`crate::Client::scan`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Client::scan`].
     pub fn scan(&self, range: impl Into<ScanRange>, limit: usize) -> Result<Vec<Pair>> {
         self.block_on(self.client.scan(range.into(), limit))
     }
@@ -144,7 +144,7 @@ impl Client {
     /// See [`crate::Client::begin`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Client::begin`].
     pub fn begin(&self) -> Result<Transaction> {
         Ok(Transaction::new(self.block_on(self.client.begin())?, self.clone()))
     }
@@ -152,28 +152,28 @@ impl Client {
     /// See [`crate::Client::begin_pessimistic`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Client::begin_pessimistic`].
     pub fn begin_pessimistic(&self) -> Result<Transaction> {
         Ok(Transaction::new(self.block_on(self.client.begin_pessimistic())?, self.clone()))
     }
 
-    /// Runs `work` in a transaction and commits it, again and again while others are first: see [`crate::Client::run`].
+    /// Runs `work` in a transaction and commits it, retrying on conflicts: see [`crate::Client::run`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Client::run`].
     pub fn run<T, E: TransactionError>(&self, work: impl FnMut(&mut Transaction, u32) -> Result<T, E>) -> Result<T, E> {
         self.run_each(Client::begin, work)
     }
 
-    /// [`Client::run`] for work that need not know of earlier attempts, as in `nokv-embedded`.
+    /// Like [`Client::run`], without the attempt number, as in `nokv-embedded`.
     ///
     /// # Errors
-    /// As that.
+    /// As [`Client::run`].
     pub fn update<T>(&self, mut work: impl FnMut(&mut Transaction) -> Result<T>) -> Result<T> {
         self.run(|transaction, _attempt| work(transaction))
     }
 
-    /// The same with [`Client::begin_pessimistic`].
+    /// Like [`Client::run`], with a pessimistic transaction ([`Client::begin_pessimistic`]).
     ///
     /// # Errors
     /// As [`Client::run`].
@@ -208,7 +208,7 @@ impl Client {
     /// See [`crate::Client::snapshot`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Client::snapshot`].
     pub fn snapshot(&self) -> Result<Snapshot> {
         Ok(Snapshot::new(self.block_on(self.client.snapshot())?, self.clone()))
     }
@@ -216,7 +216,7 @@ impl Client {
     /// See [`crate::Client::snapshot_at`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Client::snapshot_at`].
     pub fn snapshot_at(&self, time: SystemTime) -> Result<Snapshot> {
         Ok(Snapshot::new(self.block_on(self.client.snapshot_at(time))?, self.clone()))
     }
@@ -224,12 +224,12 @@ impl Client {
     /// See [`crate::Client::named_snapshot`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Client::named_snapshot`].
     pub fn named_snapshot(&self, name: &str) -> Result<Snapshot> {
         Ok(Snapshot::new(self.block_on(self.client.named_snapshot(name))?, self.clone()))
     }
 
-    /// Waits until all background work is done: see [`crate::Client::drain`]. To be called before the program ends.
+    /// Waits until all background work is done: see [`crate::Client::drain`]. Call it before the program exits.
     pub fn drain(&self) {
         self.block_on(self.client.drain());
     }

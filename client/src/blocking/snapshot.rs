@@ -23,7 +23,7 @@ impl Snapshot {
         Snapshot { snapshot, client }
     }
 
-    /// Its timestamp.
+    /// The snapshot's timestamp.
     pub fn timestamp(&self) -> Timestamp {
         self.snapshot.version()
     }
@@ -31,7 +31,7 @@ impl Snapshot {
     /// See [`crate::Snapshot::get`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Snapshot::get`].
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         self.client.block_on(self.snapshot.get(key))
     }
@@ -39,7 +39,7 @@ impl Snapshot {
     /// See [`crate::Snapshot::batch_get`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Snapshot::batch_get`].
     pub fn batch_get<K: AsRef<[u8]>>(&self, keys: impl IntoIterator<Item = K>) -> Result<BTreeMap<Bytes, Bytes>> {
         self.client.block_on(self.snapshot.batch_get(keys))
     }
@@ -47,12 +47,12 @@ impl Snapshot {
     /// See [`crate::Snapshot::scan_reverse`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Snapshot::scan_reverse`].
     pub fn scan_reverse(&self, range: impl Into<ScanRange>, limit: usize) -> Result<Vec<Pair>> {
         self.client.block_on(self.snapshot.scan_reverse(range, limit))
     }
 
-    /// All pairs of `range` in it, by key.
+    /// Iterates over the pairs of `range`, in key order.
     pub fn range(&self, range: impl Into<ScanRange>) -> Range {
         Range { pairs: self.snapshot.scan_stream(range), client: self.client.clone() }
     }

@@ -23,7 +23,7 @@ impl Client {
     /// See [`crate::Client::space`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Client::space`].
     pub fn space(&self, name: impl AsRef<str>) -> Result<Space> {
         Ok(Space { space: self.block_on(self.client().space(name))?, client: self.clone() })
     }
@@ -31,7 +31,7 @@ impl Client {
     /// See [`crate::Client::spaces`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Client::spaces`].
     pub fn spaces(&self) -> Result<Vec<String>> {
         self.block_on(self.client().spaces())
     }
@@ -39,7 +39,7 @@ impl Client {
     /// See [`crate::Client::drop_space`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Client::drop_space`].
     pub fn drop_space(&self, name: impl AsRef<str>) -> Result<bool> {
         self.block_on(self.client().drop_space(name))
     }
@@ -47,14 +47,14 @@ impl Client {
     /// See [`crate::Client::sweep_spaces`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Client::sweep_spaces`].
     pub fn sweep_spaces(&self) -> Result<u64> {
         self.block_on(self.client().sweep_spaces())
     }
 }
 
 impl Space {
-    /// Its name.
+    /// The name of the space.
     pub fn name(&self) -> &str {
         self.space.name()
     }
@@ -62,7 +62,7 @@ impl Space {
     /// See [`crate::Space::get`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Space::get`].
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         self.client.block_on(self.space.get(key))
     }
@@ -70,7 +70,7 @@ impl Space {
     /// See [`crate::Space::get_with_ttl`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Space::get_with_ttl`].
     pub fn get_with_ttl(&self, key: impl AsRef<[u8]>) -> Result<Option<WithTtl>> {
         self.client.block_on(self.space.get_with_ttl(key))
     }
@@ -78,7 +78,7 @@ impl Space {
     /// See [`crate::Space::put`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Space::put`].
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<Timestamp> {
         self.client.block_on(self.space.put(key, value))
     }
@@ -86,7 +86,7 @@ impl Space {
     /// See [`crate::Space::put_with_ttl`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Space::put_with_ttl`].
     pub fn put_with_ttl(&self, key: impl AsRef<[u8]>, value: impl Into<Bytes>, ttl: Duration) -> Result<Timestamp> {
         self.client.block_on(self.space.put_with_ttl(key, value, ttl))
     }
@@ -94,7 +94,7 @@ impl Space {
     /// See [`crate::Space::delete`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Space::delete`].
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<Timestamp> {
         self.client.block_on(self.space.delete(key))
     }
@@ -117,7 +117,7 @@ impl Space {
     /// See [`crate::Space::snapshot`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Space::snapshot`].
     pub fn snapshot(&self) -> Result<SpaceSnapshot> {
         Ok(self.client.snapshot()?.space(self))
     }
@@ -148,7 +148,7 @@ impl SpaceSnapshot {
     /// See [`crate::SpaceSnapshot::get`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::SpaceSnapshot::get`].
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         self.client.block_on(self.snapshot.get(key))
     }
@@ -156,7 +156,7 @@ impl SpaceSnapshot {
     /// See [`crate::SpaceSnapshot::get_with_ttl`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::SpaceSnapshot::get_with_ttl`].
     pub fn get_with_ttl(&self, key: impl AsRef<[u8]>) -> Result<Option<WithTtl>> {
         self.client.block_on(self.snapshot.get_with_ttl(key))
     }
@@ -179,7 +179,7 @@ impl SpaceSnapshot {
     /// See [`crate::SpaceSnapshot::scan_reverse`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::SpaceSnapshot::scan_reverse`].
     pub fn scan_reverse<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>, limit: usize) -> Result<Vec<Pair>> {
         self.client.block_on(self.snapshot.scan_reverse(bounds, limit))
     }
@@ -196,7 +196,7 @@ impl SpaceTransaction<'_> {
     /// See [`crate::SpaceTransaction::get`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::SpaceTransaction::get`].
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         self.client.block_on(self.transaction.get(key))
     }
@@ -204,7 +204,7 @@ impl SpaceTransaction<'_> {
     /// See [`crate::SpaceTransaction::get_with_ttl`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::SpaceTransaction::get_with_ttl`].
     pub fn get_with_ttl(&self, key: impl AsRef<[u8]>) -> Result<Option<WithTtl>> {
         self.client.block_on(self.transaction.get_with_ttl(key))
     }
@@ -212,7 +212,7 @@ impl SpaceTransaction<'_> {
     /// See [`crate::SpaceTransaction::get_for_update`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::SpaceTransaction::get_for_update`].
     pub fn get_for_update(&mut self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         self.client.block_on(self.transaction.get_for_update(key))
     }
@@ -220,7 +220,7 @@ impl SpaceTransaction<'_> {
     /// See [`crate::SpaceTransaction::scan`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::SpaceTransaction::scan`].
     pub fn scan<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>, limit: usize) -> Result<Vec<Pair>> {
         self.client.block_on(self.transaction.scan(bounds, limit))
     }
@@ -228,7 +228,7 @@ impl SpaceTransaction<'_> {
     /// See [`crate::SpaceTransaction::scan_reverse`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::SpaceTransaction::scan_reverse`].
     pub fn scan_reverse<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>, limit: usize) -> Result<Vec<Pair>> {
         self.client.block_on(self.transaction.scan_reverse(bounds, limit))
     }
@@ -236,7 +236,7 @@ impl SpaceTransaction<'_> {
     /// See [`crate::SpaceTransaction::put`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::SpaceTransaction::put`].
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<()> {
         self.transaction.put(key, value)
     }
@@ -244,7 +244,7 @@ impl SpaceTransaction<'_> {
     /// See [`crate::SpaceTransaction::put_with_ttl`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::SpaceTransaction::put_with_ttl`].
     pub fn put_with_ttl(&mut self, key: impl AsRef<[u8]>, value: impl Into<Bytes>, ttl: Duration) -> Result<()> {
         self.transaction.put_with_ttl(key, value, ttl)
     }
@@ -252,7 +252,7 @@ impl SpaceTransaction<'_> {
     /// See [`crate::SpaceTransaction::insert`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::SpaceTransaction::insert`].
     pub fn insert(&mut self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<()> {
         self.client.block_on(self.transaction.insert(key, value))
     }
@@ -260,7 +260,7 @@ impl SpaceTransaction<'_> {
     /// See [`crate::SpaceTransaction::insert_with_ttl`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::SpaceTransaction::insert_with_ttl`].
     pub fn insert_with_ttl(&mut self, key: impl AsRef<[u8]>, value: impl Into<Bytes>, ttl: Duration) -> Result<()> {
         self.client.block_on(self.transaction.insert_with_ttl(key, value, ttl))
     }
@@ -268,7 +268,7 @@ impl SpaceTransaction<'_> {
     /// See [`crate::SpaceTransaction::delete`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::SpaceTransaction::delete`].
     pub fn delete(&mut self, key: impl AsRef<[u8]>) -> Result<()> {
         self.transaction.delete(key)
     }
@@ -276,7 +276,7 @@ impl SpaceTransaction<'_> {
     /// See [`crate::SpaceTransaction::lock_key`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::SpaceTransaction::lock_key`].
     pub fn lock_key(&mut self, key: impl AsRef<[u8]>) -> Result<()> {
         self.transaction.lock_key(key)
     }

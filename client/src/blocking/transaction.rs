@@ -37,7 +37,7 @@ impl Transaction {
     /// See [`crate::Transaction::get`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Transaction::get`].
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         self.client.block_on(self.get_ref().get(key))
     }
@@ -45,7 +45,7 @@ impl Transaction {
     /// See [`crate::Transaction::get_for_update`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Transaction::get_for_update`].
     pub fn get_for_update(&mut self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         let client = self.client.clone();
         client.block_on(self.get_mut().get_for_update(key))
@@ -54,7 +54,7 @@ impl Transaction {
     /// See [`crate::Transaction::scan`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Transaction::scan`].
     pub fn scan(&self, range: impl Into<ScanRange>, limit: usize) -> Result<Vec<Pair>> {
         self.client.block_on(self.get_ref().scan(range.into(), limit))
     }
@@ -62,7 +62,7 @@ impl Transaction {
     /// See [`crate::Transaction::scan_reverse`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Transaction::scan_reverse`].
     pub fn scan_reverse(&self, range: impl Into<ScanRange>, limit: usize) -> Result<Vec<Pair>> {
         self.client.block_on(self.get_ref().scan_reverse(range, limit))
     }
@@ -70,7 +70,7 @@ impl Transaction {
     /// See [`crate::Transaction::put`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Transaction::put`].
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<()> {
         self.get_mut().put(key, value)
     }
@@ -78,7 +78,7 @@ impl Transaction {
     /// See [`crate::Transaction::insert`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Transaction::insert`].
     pub fn insert(&mut self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<()> {
         let client = self.client.clone();
         client.block_on(self.get_mut().insert(key, value))
@@ -87,7 +87,7 @@ impl Transaction {
     /// See [`crate::Transaction::delete`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Transaction::delete`].
     pub fn delete(&mut self, key: impl AsRef<[u8]>) -> Result<()> {
         self.get_mut().delete(key)
     }
@@ -95,7 +95,7 @@ impl Transaction {
     /// See [`crate::Transaction::lock_key`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Transaction::lock_key`].
     pub fn lock_key(&mut self, key: impl AsRef<[u8]>) -> Result<()> {
         self.get_mut().lock_key(key)
     }
@@ -103,7 +103,7 @@ impl Transaction {
     /// See [`crate::Transaction::commit`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`crate::Transaction::commit`].
     pub fn commit(mut self) -> Result<Timestamp> {
         match self.transaction.take() {
             Some(transaction) => self.client.block_on(transaction.commit()),
@@ -111,7 +111,7 @@ impl Transaction {
         }
     }
 
-    /// Rolls the transaction back. The same as to drop it, in words.
+    /// Rolls the transaction back. Equivalent to dropping it.
     pub fn rollback(self) {}
 }
 

@@ -24,7 +24,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const ANSWER_BYTES_MAX: usize = 4 << 10;
 
-/// A client of `nokv tso` over HTTP. Callers that come while a request is in flight share the next one.
+/// A client of `nokv tso` over HTTP. Calls that arrive while a request is in flight are batched into the next one.
 #[derive(Debug)]
 pub struct HttpOracle {
     queue: OracleQueue<HttpWay>,
@@ -100,8 +100,8 @@ impl HttpOracle {
         Ok(HttpOracle { queue: OracleQueue::new(HttpWay::new(OracleTarget::parse(url)?)) })
     }
 
-    /// Sets the timeouts of a connection attempt (default 1 s) and of one request, for which the callers behind it wait
-    /// too (default 2 s). To be called before the first timestamp is drawn.
+    /// Sets the connect timeout (default 1 s) and the request timeout (default 2 s), which also delays queued callers.
+    /// Call it before the first timestamp is allocated.
     pub fn with_timeouts(mut self, connect: Duration, request: Duration) -> Self {
         let target = &mut self.queue.way_mut().target;
         target.connect_timeout = connect;
@@ -109,7 +109,7 @@ impl HttpOracle {
         self
     }
 
-    /// The same, encrypted if there is an identity. To be called before the first timestamp is drawn.
+    /// Enables TLS if an identity is given. Call it before the first timestamp is allocated.
     pub fn with_tls(mut self, tls: Option<Tls>) -> Self {
         self.queue.way_mut().target.set_tls(tls);
         self

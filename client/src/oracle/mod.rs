@@ -19,8 +19,8 @@ use nokv_percolator::Timestamp;
 pub trait TimestampOracle: Send + Sync + 'static {
     /// Reserves `count` (at least 1) consecutive timestamps and returns the first.
     ///
-    /// They are larger than every timestamp that any client got before this call. One try: the client retries under the
-    /// deadline of the operation.
+    /// They are greater than every timestamp that any client received before this call. Makes one attempt: the client
+    /// retries until the operation's deadline.
     fn timestamps(&self, count: u32) -> BoxFuture<'_, Result<Timestamp, OracleError>>;
 
     /// Why the latest try failed, for an oracle that retries by itself; `None` after a success. The client reports it
@@ -30,13 +30,13 @@ pub trait TimestampOracle: Send + Sync + 'static {
     }
 }
 
-/// Reason why there is no timestamp.
+/// Why a timestamp could not be allocated.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OracleError {
-    /// The oracle cannot be reached, or did not respond in time. Ask again.
+    /// The oracle is unreachable or timed out. Retry.
     #[error("timestamp oracle: {0}")]
     Unavailable(String),
-    /// The response breaks the protocol (a timestamp that went back, a wrong count, no JSON). Give up.
+    /// The response violates the protocol (a timestamp that went backwards, a wrong count, invalid JSON). Do not retry.
     #[error("timestamp oracle: {0}")]
     Protocol(String),
 }

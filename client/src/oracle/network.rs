@@ -18,8 +18,8 @@ use crate::error::Result;
 use crate::oracle::{OracleError, TimestampOracle};
 use crate::rpc::grpc::{innermost, words};
 
-/// A client of a timestamp server: over a stream where the server has one, else over HTTP. Callers that come while a
-/// request is in flight share the next one.
+/// A client of a timestamp server: over a stream if the server supports it, otherwise over HTTP. Calls that arrive
+/// while a request is in flight are batched into the next one.
 #[derive(Debug)]
 pub struct NetworkOracle {
     queue: OracleQueue<EitherWay>,
@@ -37,8 +37,8 @@ impl NetworkOracle {
         Ok(NetworkOracle { queue: OracleQueue::new(way) })
     }
 
-    /// Sets the timeouts of a connection attempt (default 1 s) and of one request, for which the callers behind it wait
-    /// too (default 2 s). To be called before the first timestamp is drawn.
+    /// Sets the connect timeout (default 1 s) and the request timeout (default 2 s), which also delays queued callers.
+    /// Call it before the first timestamp is allocated.
     pub fn with_timeouts(mut self, connect: Duration, request: Duration) -> Self {
         let way = self.queue.way_mut();
         let target = OracleTarget { connect_timeout: connect, request_timeout: request, ..way.stream.target.clone() };
@@ -47,7 +47,7 @@ impl NetworkOracle {
         self
     }
 
-    /// The same, encrypted if there is an identity. To be called before the first timestamp is drawn.
+    /// Enables TLS if an identity is given. Call it before the first timestamp is allocated.
     pub fn with_tls(mut self, tls: Option<Tls>) -> Self {
         let way = self.queue.way_mut();
         way.stream.target.set_tls(tls);

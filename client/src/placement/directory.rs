@@ -17,7 +17,7 @@ use crate::routing::directory::{DirectoryError, Located, RegionDirectory};
 use crate::rpc::Rpc;
 use crate::rpc::grpc::words;
 
-/// Directory over placement, and over the stores during its outages.
+/// A region directory that queries placement, and the stores while placement is unavailable.
 pub struct PlacementDirectory {
     link: PlacementLink,
     rpc: Arc<dyn Rpc>,

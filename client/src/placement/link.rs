@@ -85,18 +85,18 @@ impl Known {
     }
 }
 
-/// The leader of placement, as far as is known, and a connection to it.
+/// The last known placement leader, and a connection to it.
 #[derive(Clone, Debug)]
 pub struct PlacementLeader {
     /// HOST:PORT.
     pub address: Arc<str>,
-    /// The cluster.
+    /// The cluster id.
     pub cluster_id: u64,
     channel: Channel,
 }
 
 impl PlacementLeader {
-    /// A client of it.
+    /// A gRPC client of the leader.
     pub fn client(&self) -> PdClient<Channel> {
         PdClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
@@ -113,7 +113,7 @@ impl PlacementLeader {
 }
 
 impl PlacementLink {
-    /// A link that begins with these addresses (HOST:PORT, with or without `http://`), of which one will do. No
+    /// Creates a link from seed addresses (HOST:PORT, with or without `http://`); one reachable node is enough. No
     /// connection is made yet.
     pub fn new(addresses: impl IntoIterator<Item = String>) -> Self {
         let addresses: Vec<String> = addresses.into_iter().collect();
@@ -123,7 +123,7 @@ impl PlacementLink {
         Self { known: Arc::new(Mutex::new(known)) }
     }
 
-    /// The same link, encrypted if there is an identity. To be called before it is used.
+    /// Enables TLS if an identity is given. Call it before the link is used.
     pub fn with_tls(self, tls: Option<Tls>) -> Self {
         {
             let mut known = self.known.lock();
@@ -132,7 +132,7 @@ impl PlacementLink {
         self
     }
 
-    /// Identity towards placement's nodes.
+    /// The TLS identity presented to placement's nodes.
     pub fn tls(&self) -> Option<Tls> {
         self.known.lock().tls.clone()
     }
@@ -158,10 +158,10 @@ impl PlacementLink {
         }
     }
 
-    /// The leader as it was found last, or as the nodes report it now.
+    /// The cached leader, or else the one that the nodes report.
     ///
     /// # Errors
-    /// No node that responds knows a leader: ask again.
+    /// If no responding node knows a leader. Retry.
     pub async fn leader(&self) -> Result<PlacementLeader, Status> {
         if let Some(leader) = self.known.lock().leader.clone() {
             return Ok(leader);
@@ -199,8 +199,7 @@ impl PlacementLink {
         self.last_members()
     }
 
-    /// Replaces the list of other nodes of the cluster: they may know the leader once all others that are known are
-    /// gone.
+    /// Replaces the list of the cluster's other nodes, which are asked for the leader when all known nodes are gone.
     pub fn learn(&self, addresses: impl IntoIterator<Item = String>) {
         self.known.lock().stores = addresses.into_iter().collect();
     }
@@ -210,7 +209,7 @@ impl PlacementLink {
         self.known.lock().addresses()
     }
 
-    /// Forgets a leader that failed, so that the next request searches anew.
+    /// Forgets a failed leader, so that the next request searches for the current one.
     pub fn lost(&self, leader: &PlacementLeader) {
         let mut known = self.known.lock();
         if known.leader.as_ref().is_some_and(|kept| kept.address == leader.address) {
@@ -222,7 +221,7 @@ impl PlacementLink {
     /// which may be above `target`: it never goes back.
     ///
     /// # Errors
-    /// The leader's, or that there is no leader.
+    /// The leader's error, or an error if there is no leader.
     pub async fn raise_safe_point(&self, target: Timestamp) -> Result<Timestamp, Status> {
         let asked = self.ask(|leader| async move {
             let request = UpdateGcSafePointRequest { header: Some(leader.header()), safe_point: target.0 };
@@ -235,24 +234,24 @@ impl PlacementLink {
         }
     }
 
-    /// True if this status means that nobody will serve this client as it is: it has no right, or nobody knows it.
+    /// True if the status is a permanent rejection of this client: permission denied, or not authenticated.
     #[must_use]
     pub fn is_refused(status: &Status) -> bool {
         matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated) || for_good(&words(status)).is_some()
     }
 
-    /// What a status says, with what to do about it if this client is refused.
+    /// The message of a status, with advice if this client was rejected.
     #[must_use]
     pub fn reason(status: &Status) -> String {
         let words = words(status);
         for_good(&words).unwrap_or(words)
     }
 
-    /// Sends a request to the leader. If it is not the leader any more, or does not respond, another one is searched
-    /// for: so `call` may be executed more than once.
+    /// Sends a request to the leader. If that node has lost leadership or does not respond, the request goes to the new
+    /// leader, so `call` may be executed more than once.
     ///
     /// # Errors
-    /// The leader's, or that there is no leader.
+    /// The leader's error, or an error if there is no leader.
     pub async fn ask<T, F>(&self, call: impl Fn(PlacementLeader) -> F) -> Result<T, Status>
     where
         F: Future<Output = Result<Response<T>, Status>>,

@@ -23,7 +23,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// The pause before the next try.
 const PAUSE: Duration = Duration::from_millis(25);
 
-/// A client of placement's clock. Callers that come while a request is in flight share the next one.
+/// A client of placement's timestamp oracle. Calls that arrive while a request is in flight are batched into the next
+/// one.
 #[derive(Debug)]
 pub struct PlacementOracle {
     queue: OracleQueue<LeaderWay>,

@@ -26,8 +26,8 @@ struct Read {
 }
 
 impl Client {
-    /// The newest committed values of `keys`, each by itself: they need not be of one moment. Absent keys are left out;
-    /// the second list has those that a transaction is in the way of, which are not waited for.
+    /// The latest committed values of `keys`, read independently rather than from one snapshot. Missing keys are
+    /// omitted; the second list has the keys that are locked by a transaction, which are not waited for.
     ///
     /// # Errors
     /// As [`Client::get`].

@@ -69,7 +69,7 @@ impl Client {
     /// The newest committed value of `key` with its version, or `None`. As linearizable as [`Client::get`].
     ///
     /// # Errors
-    /// As [`Client::get`]; [`Error::Refused`] from stores that know TinyKv's calls only, which name no versions.
+    /// As [`Client::get`]; [`Error::Refused`] from stores that support only TinyKv, which returns no versions.
     pub async fn get_with_version(&self, key: impl AsRef<[u8]>) -> Result<Option<Versioned>> {
         self.get_with_version_at(key, Timestamp::MAX).await
     }
@@ -87,7 +87,7 @@ impl Client {
         self.read(Bytes::copy_from_slice(key), point, &mut self.budget("get")).await
     }
 
-    /// The newest committed values of `keys` as of one moment; absent keys are left out.
+    /// The latest committed values of `keys`, from one snapshot; missing keys are omitted.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -96,7 +96,7 @@ impl Client {
         self.batch_get_at(keys, version).await
     }
 
-    /// The values of `keys` as of `version`; absent keys are left out.
+    /// The values of `keys` as of `version`; missing keys are omitted.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -109,7 +109,7 @@ impl Client {
         Ok(found.into_iter().map(|(key, found)| (key, found.value)).collect())
     }
 
-    /// The values that `keys` had at `at`, with their versions; absent keys are left out.
+    /// The values that `keys` had at `at`, with their versions; missing keys are omitted.
     ///
     /// # Errors
     /// As [`Client::get_with_version`].

@@ -12,14 +12,15 @@ use crate::error::{Error, Result};
 use crate::refusal::Refusal;
 
 impl Client {
-    /// Keeps all that can be read at `at` and later readable for `ttl`, under a name of the caller's. Call it again to
-    /// renew the hold, and with a `ttl` of zero to end it. `ttl` is rounded up to whole seconds.
+    /// Protects the versions visible at `at` and later from garbage collection for `ttl`, under a name chosen by the
+    /// caller. Call it again to renew the hold, or with a `ttl` of zero to release it. `ttl` is rounded up to whole
+    /// seconds.
     ///
-    /// With permissions on, a user without the right `operate` has names of their own, and up to 100 holds of up to an
-    /// hour each.
+    /// With access control enabled, a user without the right `operate` has a private namespace, and at most 100 holds
+    /// of at most an hour each.
     ///
     /// # Errors
-    /// [`Refusal::SnapshotTooOld`] if it comes too late; as [`Client::create_snapshot`].
+    /// [`Refusal::SnapshotTooOld`] if `at` is below the safe point; otherwise as [`Client::create_snapshot`].
     pub async fn hold_versions(&self, name: &str, at: Timestamp, ttl: Duration) -> Result<()> {
         let mut budget = self.budget("hold versions");
         let answer = self.ask_placement(&mut budget, |leader| {

@@ -17,23 +17,22 @@ use crate::refusal::THIS_CLIENT;
 use crate::routing::budget::{Budget, Wait};
 use crate::rpc::grpc::words;
 
-/// A named snapshot in the list of all.
+/// A named snapshot, as listed by [`Client::list_snapshots`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NamedSnapshot {
     /// Its name.
     pub name: String,
-    /// The moment that it shows.
+    /// Its timestamp.
     pub version: Timestamp,
 }
 
 impl Client {
-    /// Keeps the keyspace as it is now readable under `name`, for as long as it takes: garbage collection waits until
-    /// the snapshot is dropped.
+    /// Creates a named snapshot of the current keyspace. Garbage collection keeps its versions until it is dropped.
     ///
     /// # Errors
-    /// [`Error::Refused`] if there is one of that name, or if the cluster has no placement; [`Error::Unavailable`] at
-    /// the deadline.
+    /// [`Error::Refused`] if the name already exists or the cluster has no placement; [`Error::Unavailable`] at the
+    /// deadline.
     pub async fn create_snapshot(&self, name: &str) -> Result<Snapshot> {
         let mut budget = self.budget("create snapshot");
         let version = self.draw(&mut budget).await?;
@@ -51,7 +50,7 @@ impl Client {
     /// The keyspace as of the moment at which the snapshot `name` was created.
     ///
     /// # Errors
-    /// [`Error::Refused`] if there is none of that name; else as [`Client::create_snapshot`].
+    /// [`Error::Refused`] if the snapshot does not exist; otherwise as [`Client::create_snapshot`].
     pub async fn named_snapshot(&self, name: &str) -> Result<Snapshot> {
         let known = self.list_snapshots().await?.into_iter().find(|known| known.name == name);
         let missing = || refused(THIS_CLIENT, format!("there is no snapshot {name:?}"));
@@ -66,7 +65,7 @@ impl Client {
         self.list_snapshots_within(&mut self.budget("list snapshots")).await
     }
 
-    /// Gives up the snapshot `name`: what only it showed is removed in time.
+    /// Drops the snapshot `name`. Versions that only it needed are eventually garbage collected.
     ///
     /// # Errors
     /// As [`Client::named_snapshot`].

@@ -24,7 +24,7 @@ pub type Pair = (Bytes, Bytes);
 pub struct ScanRange {
     /// First key.
     pub start: Bytes,
-    /// First key no longer in the range; empty for no end.
+    /// End of the range (exclusive); empty for unbounded.
     pub end: Bytes,
 }
 
@@ -48,8 +48,8 @@ impl ScanRange {
         Self::new(prefix, end)
     }
 
-    /// The parts of it that hold plain keys. Those that begin with the bytes `ff 4e 4b` are NoKV's own: entries of
-    /// spaces, and what the gateway keeps. A range that begins among them asks for them, and stays as it is.
+    /// The parts of the range that contain plain keys. Keys that begin with the bytes `ff 4e 4b` are reserved for
+    /// spaces and the gateway. A range that starts among the reserved keys is returned unchanged.
     ///
     /// ```
     /// use nokv_client::ScanRange;
@@ -148,9 +148,9 @@ impl Rows {
 }
 
 impl Client {
-    /// The first `limit` pairs of `range` with their newest committed values, as of one moment, by key.
+    /// The first `limit` pairs of `range` with their latest committed values, from one snapshot, in key order.
     ///
-    /// Rows are held in memory: bound `limit`, and go on behind the last key for more.
+    /// Rows are held in memory: keep `limit` small, and continue after the last key for more.
     ///
     /// # Errors
     /// [`Error::Locked`] or [`Error::Unavailable`] at the deadline; [`InvalidInput::EmptyRange`].
@@ -159,7 +159,7 @@ impl Client {
         self.scan_at(range, limit, version).await
     }
 
-    /// The first `limit` pairs of `range` as of `version`, by key.
+    /// The first `limit` pairs of `range` as of `version`, in key order.
     ///
     /// # Errors
     /// As [`Client::scan`].

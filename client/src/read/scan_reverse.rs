@@ -16,16 +16,17 @@ use crate::routing::call::Call;
 use crate::rpc::{Reply, Rpc};
 
 impl Client {
-    /// The last `limit` pairs of `range` with their newest committed values, as of one moment, the last key first.
+    /// The last `limit` pairs of `range` with their latest committed values, from one snapshot, in descending key
+    /// order.
     ///
     /// # Errors
-    /// As [`Client::scan`]; [`crate::Error::Refused`] from stores that know TinyKv's calls only.
+    /// As [`Client::scan`]; [`crate::Error::Refused`] from stores that support only TinyKv.
     pub async fn scan_reverse(&self, range: impl Into<ScanRange>, limit: usize) -> Result<Vec<Pair>> {
         let version = self.timestamp().await?;
         self.scan_reverse_at(range, limit, version).await
     }
 
-    /// The last `limit` pairs of `range` as of `version`, the last key first.
+    /// The last `limit` pairs of `range` as of `version`, in descending key order.
     ///
     /// # Errors
     /// As [`Client::scan_reverse`].
@@ -118,7 +119,7 @@ impl Client {
 }
 
 impl Snapshot {
-    /// The last `limit` pairs of `range` in it, the last key first.
+    /// The last `limit` pairs of `range` in this snapshot, in descending key order.
     ///
     /// # Errors
     /// As [`Client::scan_reverse`].

@@ -14,7 +14,7 @@ use super::snapshot::Snapshot;
 use crate::client::Client;
 use crate::error::Result;
 
-/// The pairs of a range as of one moment, by key. It ends after the first error.
+/// A stream of the pairs of a range, from one snapshot, in key order. It ends after the first error.
 #[must_use = "streams are lazy and read nothing unless polled"]
 pub struct ScanStream(BoxStream<'static, Result<Pair>>);
 
@@ -49,8 +49,8 @@ struct Rest {
 }
 
 impl Client {
-    /// All pairs of `range` as of the moment at which the first one is asked for, by key. Only a page of them is in
-    /// memory at a time.
+    /// Streams all pairs of `range` in key order, from a snapshot taken when the first pair is requested. Only one page
+    /// is in memory at a time.
     ///
     /// ```no_run
     /// # async fn example(client: nokv_client::Client) -> nokv_client::Result<()> {
@@ -63,9 +63,9 @@ impl Client {
     /// # }
     /// ```
     ///
-    /// Errors come as items, as those of [`Client::scan`]; the deadline is for a page. If it takes longer than the
-    /// cluster keeps old versions, ten minutes by default, it ends with [`crate::Refusal::SnapshotTooOld`]: read a
-    /// named snapshot then.
+    /// Errors are those of [`Client::scan`] and are yielded as items; the deadline applies to each page. A scan that
+    /// outlasts the cluster's retention of old versions, ten minutes by default, ends with
+    /// [`crate::Refusal::SnapshotTooOld`]: use a named snapshot for such scans.
     pub fn scan_stream(&self, range: impl Into<ScanRange>) -> ScanStream {
         self.stream(range.into(), None)
     }
@@ -79,7 +79,7 @@ impl Client {
 }
 
 impl Snapshot {
-    /// All pairs of `range` in it, as [`Client::scan_stream`].
+    /// Streams all pairs of `range` in this snapshot, like [`Client::scan_stream`].
     pub fn scan_stream(&self, range: impl Into<ScanRange>) -> ScanStream {
         self.client.stream(range.into(), Some(self.version()))
     }

@@ -12,8 +12,9 @@ use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::refusal::THIS_CLIENT;
 
-/// The keyspace as of a moment. Readable for as long as the cluster keeps old versions, ten minutes by default; then
-/// reads fail with [`crate::Refusal::SnapshotTooOld`]. A named one lasts: [`Client::create_snapshot`].
+/// A consistent, read-only view of the keyspace at one timestamp. Readable for as long as the cluster retains old
+/// versions, ten minutes by default; then reads fail with [`crate::Refusal::SnapshotTooOld`]. A named snapshot does not
+/// expire: see [`Client::create_snapshot`].
 #[derive(Clone, Debug)]
 pub struct Snapshot {
     pub(crate) client: Client,
@@ -21,7 +22,7 @@ pub struct Snapshot {
 }
 
 impl Client {
-    /// The keyspace as it is now.
+    /// Takes a snapshot of the current keyspace.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if there is no timestamp by the deadline.
@@ -33,7 +34,7 @@ impl Client {
     /// The keyspace as it was at `time`, by the cluster's clock.
     ///
     /// # Errors
-    /// [`Error::Refused`] if that lies in the future; else as [`Client::snapshot`].
+    /// [`Error::Refused`] if `time` is in the future; otherwise as [`Client::snapshot`].
     pub async fn snapshot_at(&self, time: SystemTime) -> Result<Snapshot> {
         let now = self.timestamp().await?;
         let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -59,17 +60,17 @@ impl Client {
 }
 
 impl Snapshot {
-    /// Its timestamp.
+    /// The snapshot's timestamp.
     pub fn version(&self) -> Timestamp {
         self.version
     }
 
-    /// The same, by the name that it has in `nokv-embedded`.
+    /// An alias of [`Snapshot::version`], named as in `nokv-embedded`.
     pub fn timestamp(&self) -> Timestamp {
         self.version
     }
 
-    /// The value of `key` in it.
+    /// The value of `key` in this snapshot.
     ///
     /// # Errors
     /// As [`Client::get_at`].
@@ -77,7 +78,7 @@ impl Snapshot {
         self.client.get_at(key, self.version).await
     }
 
-    /// The values of `keys` in it; absent keys are left out.
+    /// The values of `keys` in this snapshot; missing keys are omitted.
     ///
     /// # Errors
     /// As [`Client::get_at`].
@@ -85,7 +86,7 @@ impl Snapshot {
         self.client.batch_get_at(keys, self.version).await
     }
 
-    /// The first `limit` pairs of `range` in it, by key.
+    /// The first `limit` pairs of `range` in this snapshot, in key order.
     ///
     /// # Errors
     /// As [`Client::scan_at`].

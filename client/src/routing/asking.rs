@@ -22,7 +22,7 @@ pub struct AskingDirectory {
 }
 
 impl AskingDirectory {
-    /// A directory over the stores of `topology`, whose regions count only where no store can be asked.
+    /// A directory over the stores of `topology`. The topology's regions are used only when no store responds.
     pub fn new(rpc: Arc<dyn Rpc>, topology: Topology) -> Self {
         AskingDirectory { rpc, topology }
     }

@@ -33,13 +33,13 @@ pub trait RegionDirectory: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(None)))
     }
 
-    /// The way to the cluster's placement, which keeps named snapshots; `None` if it has none.
+    /// The link to the cluster's placement, which stores named snapshots; `None` if there is none.
     fn placement(&self) -> Option<PlacementLink> {
         None
     }
 }
 
-/// The directory does not respond at the moment. The client asks again under the operation's deadline.
+/// The directory is temporarily unavailable. The client retries until the operation's deadline.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("region directory: {0}")]
 pub struct DirectoryError(pub String);

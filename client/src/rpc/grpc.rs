@@ -83,7 +83,7 @@ impl GrpcRpc {
         GrpcRpc { options, tls: None, pools: Mutex::default() }
     }
 
-    /// The same, encrypted if there is an identity.
+    /// Enables TLS if an identity is given.
     pub fn with_tls(self, tls: Option<Tls>) -> Self {
         GrpcRpc { tls, ..self }
     }

@@ -24,8 +24,8 @@ pub type Reply<'a, T> = BoxFuture<'a, Result<T, RpcError>>;
 
 /// One request to one store, one response. No retries here, and no timeouts beyond connecting: the client has both.
 ///
-/// `address` is the store's address from the region directory. Dropping the future gives the request up; it is then
-/// unknown if the store still executes it, as after any lost response.
+/// `address` is the store's address from the region directory. Dropping the future cancels the request; as after any
+/// lost response, the store may still execute it.
 pub trait Rpc: Send + Sync + 'static {
     /// Reads one key at a timestamp.
     fn kv_get<'a>(&'a self, address: &'a str, request: kvrpcpb::GetRequest) -> Reply<'a, kvrpcpb::GetResponse>;
@@ -96,8 +96,8 @@ pub trait Rpc: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(RpcError::Unimplemented(unknown))))
     }
 
-    /// Phase one in TiKV's form, which can ask for one phase and for async commit. To a store that knows TinyKV only it
-    /// goes without, and the response shows it: this is the default implementation.
+    /// Phase one in TiKV's form, which can request one-phase and async commit. The default implementation, for stores
+    /// that support only TinyKV, omits both, and the response shows that.
     fn txn_prewrite<'a>(
         &'a self,
         address: &'a str,
@@ -111,8 +111,8 @@ pub trait Rpc: Send + Sync + 'static {
         unserved("KvScan of TiKV")
     }
 
-    /// Reads many keys of one region. Stores that know TinyKv only are asked for one by one: this is the default
-    /// implementation.
+    /// Reads many keys of one region. The default implementation, for stores that support only TinyKv, reads them one
+    /// by one.
     fn kv_batch_get<'a>(
         &'a self,
         address: &'a str,
@@ -149,7 +149,7 @@ pub trait Rpc: Send + Sync + 'static {
         unserved("KvPessimisticLock")
     }
 
-    /// Releases such locks; the transaction goes on.
+    /// Releases pessimistic locks; the transaction continues.
     fn kv_pessimistic_rollback<'a>(
         &'a self,
         _address: &'a str,
@@ -158,7 +158,7 @@ pub trait Rpc: Send + Sync + 'static {
         unserved("KVPessimisticRollback")
     }
 
-    /// Prolongs the life of a transaction's locks.
+    /// Extends the time to live of a transaction's locks.
     fn kv_txn_heart_beat<'a>(
         &'a self,
         _address: &'a str,
@@ -183,7 +183,7 @@ pub(crate) fn unserved<'a, T: Send + 'a>(call: &str) -> Reply<'a, T> {
     Box::pin(std::future::ready(Err(RpcError::Unimplemented(format!("the store does not support {call}")))))
 }
 
-/// Reason why a request has no response. Each variant says if the store may have executed it all the same.
+/// Why a request has no response. Each variant states whether the store may have executed it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RpcError {
     /// No connection could be made: the request never left. Try another peer.
@@ -195,13 +195,13 @@ pub enum RpcError {
     /// No response in time; it may have been executed, or still be. Try another peer.
     #[error("no response within {0} ms")]
     Timeout(u128),
-    /// The store does not know the call. Final.
+    /// The store does not support the call. Not retryable.
     #[error("not implemented: {0}")]
     Unimplemented(String),
-    /// The store rejects the request as wrong, or not permitted. Final.
+    /// The store rejected the request as invalid or not permitted. Not retryable.
     #[error("refused: {0}")]
     Refused(String),
-    /// The request or the answer is larger than a message may be. Final.
+    /// The request or response exceeds the message size limit. Not retryable.
     #[error("message too large: {0}")]
     TooLarge(String),
     /// Any other error of the store; the request may have been executed. Try again.

@@ -18,11 +18,11 @@ use crate::rpc::RpcError;
 
 /// A store in the client's own process, called without a network. It returns the same responses as over gRPC.
 pub trait NearStore: fmt::Debug + Send + Sync + 'static {
-    /// Does what a request of a batch asks for. Dropping the future gives the response up, as a lost connection does.
+    /// Executes one request of a batch. Dropping the future discards the response, as a lost connection does.
     fn run(&self, command: Cmd) -> BoxFuture<'static, Result<Reply, Status>>;
 
-    /// The first of `count` timestamps that follow one another, as [`TimestampOracle::timestamps`] has them; `None` if
-    /// placement is led elsewhere, or has none just now.
+    /// Allocates `count` consecutive timestamps like [`TimestampOracle::timestamps`] and returns the first; `None` if
+    /// the placement leader is on another node or has none available.
     fn timestamps(&self, _count: u32) -> BoxFuture<'_, Option<Timestamp>> {
         ready(None).boxed()
     }

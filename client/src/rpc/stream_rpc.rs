@@ -55,8 +55,8 @@ impl Default for StreamOptions {
     }
 }
 
-/// The stores over streams. Streams are opened when first needed, by tasks of the runtime on which that is, and end
-/// when this is dropped.
+/// Calls stores over streams. A stream is opened on first use, by a task on the caller's runtime, and closed when this
+/// is dropped.
 #[derive(Debug)]
 pub struct StreamRpc {
     options: StreamOptions,
@@ -79,12 +79,12 @@ impl StreamRpc {
         StreamRpc { unary: GrpcRpc::new(options.grpc.clone()), options, stores: Mutex::default(), near: None }
     }
 
-    /// The same, encrypted if there is an identity.
+    /// Enables TLS if an identity is given.
     pub fn with_tls(self, tls: Option<Tls>) -> Self {
         StreamRpc { unary: self.unary.with_tls(tls), ..self }
     }
 
-    /// The same, with a store of this process that others reach at `address`.
+    /// Adds an in-process store, whose advertised address is `address`.
     #[must_use]
     pub fn with_near_store(self, address: String, store: Arc<dyn NearStore>) -> Self {
         StreamRpc { near: Some((address, store)), ..self }

@@ -32,7 +32,7 @@ use crate::txn::mutation::Mutation;
 /// that was written to it meanwhile removed as well.
 const TRUSTED: Duration = Duration::from_secs(5);
 
-/// An entry's value, and the time that it has left: `None` if it stays.
+/// An entry's value and its remaining time to live; `None` if it does not expire.
 pub type WithTtl = (Bytes, Option<Duration>);
 
 /// A named part of the key space; see [`Client::space`]. Cheap to clone.
@@ -46,8 +46,8 @@ pub struct Space {
 }
 
 impl Client {
-    /// The space with this name, which is made if there is none. Its keys are its own: neither plain keys nor those of
-    /// other spaces are seen in it.
+    /// Opens the space with this name, creating it if it does not exist. Its keys are isolated from plain keys and from
+    /// other spaces.
     ///
     /// ```no_run
     /// # async fn example(client: nokv_client::Client) -> nokv_client::Result<()> {
@@ -107,9 +107,9 @@ impl Client {
         records.into_iter().map(name).collect()
     }
 
-    /// Drops a space with all that is in it, and returns whether there was one. Its name is free at once; other handles
-    /// get [`Refusal::SpaceDropped`] within five seconds. Returns when its data is removed; if that is interrupted,
-    /// [`Client::sweep_spaces`] goes on.
+    /// Drops a space and all its entries, and returns whether it existed. The name can be reused immediately; other
+    /// handles get [`Refusal::SpaceDropped`] within five seconds. Returns when the data is deleted; if that is
+    /// interrupted, [`Client::sweep_spaces`] finishes it.
     ///
     /// # Errors
     /// As [`Client::space`].
@@ -142,7 +142,7 @@ impl Client {
 }
 
 impl Space {
-    /// Its name.
+    /// The name of the space.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -155,7 +155,7 @@ impl Space {
         Ok(self.get_with_ttl(key).await?.map(|(value, _)| value))
     }
 
-    /// The same, and the time that it has left; `None` if it stays.
+    /// Like [`Space::get`], with the remaining time to live; `None` if the entry does not expire.
     ///
     /// # Errors
     /// As [`Space::get`].
@@ -169,8 +169,8 @@ impl Space {
         read(key.as_ref(), &bytes, now)
     }
 
-    /// Sets `key` to `value` in a transaction of its own, and returns its commit timestamp. The entry stays: a time to
-    /// live that it had is over.
+    /// Sets `key` to `value` in its own transaction, and returns the commit timestamp. Clears any previous time to
+    /// live.
     ///
     /// # Errors
     /// As [`Client::put`]; [`Refusal::SpaceDropped`].
@@ -178,11 +178,12 @@ impl Space {
         self.put_ending(key.as_ref(), value.into(), None).await
     }
 
-    /// The same for an entry that ends after `ttl`: from then on nobody sees it. It takes space until it is swept, see
-    /// [`Client::sweep_spaces`]. When placement's leader changes, entries may end up to three seconds early.
+    /// Like [`Space::put`], for an entry that expires after `ttl`. An expired entry is invisible, but uses disk space
+    /// until it is swept: see [`Client::sweep_spaces`]. When the placement leader changes, entries may expire up to
+    /// three seconds early.
     ///
     /// # Errors
-    /// [`Error::Refused`] if the time is zero, or outlasts all timestamps; else as [`Space::put`].
+    /// [`Error::Refused`] if `ttl` is zero or exceeds the timestamp range; otherwise as [`Space::put`].
     pub async fn put_with_ttl(
         &self,
         key: impl AsRef<[u8]>,
@@ -201,7 +202,7 @@ impl Space {
         self.client.write_made("put", make).await
     }
 
-    /// Removes `key`, if it exists, in a transaction of its own.
+    /// Removes `key`, if it exists, in its own transaction.
     ///
     /// # Errors
     /// As [`Space::put`].
@@ -211,7 +212,7 @@ impl Space {
         self.client.delete(whole_key).await
     }
 
-    /// The entries whose keys lie within `bounds`, as of the moment at which the first one is asked for, by key.
+    /// The entries within `bounds` in key order, from a snapshot taken when the first entry is requested.
     pub fn range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> SpaceRange {
         SpaceRange::new(self, None, self.id.range(bounds))
     }
@@ -226,7 +227,7 @@ impl Space {
         self.prefix([])
     }
 
-    /// The space as it is now. [`crate::Snapshot::space`] has several as of one moment.
+    /// Takes a snapshot of the space. Use [`crate::Snapshot::space`] to read several spaces from one snapshot.
     ///
     /// # Errors
     /// As [`Client::snapshot`].

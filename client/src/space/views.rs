@@ -37,7 +37,7 @@ impl Transaction {
     }
 }
 
-/// A space as of one moment; see [`Snapshot::space`].
+/// A snapshot of a space; see [`Snapshot::space`].
 #[derive(Clone, Debug)]
 pub struct SpaceSnapshot {
     space: Space,
@@ -48,15 +48,15 @@ impl SpaceSnapshot {
     /// As [`Space::get`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`Space::get`].
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         Ok(self.get_with_ttl(key).await?.map(|(value, _)| value))
     }
 
-    /// As [`Space::get_with_ttl`]; the time is counted from the moment of the snapshot.
+    /// As [`Space::get_with_ttl`]; the time to live is relative to the snapshot's timestamp.
     ///
     /// # Errors
-    /// As that.
+    /// As [`Space::get_with_ttl`].
     pub async fn get_with_ttl(&self, key: impl AsRef<[u8]>) -> Result<Option<WithTtl>> {
         let whole_key = self.space.checked_key(key.as_ref())?;
         self.space.check().await?;
@@ -64,7 +64,7 @@ impl SpaceSnapshot {
         read(key.as_ref(), &bytes, self.snapshot.version())
     }
 
-    /// The entries whose keys lie within `bounds`, by key.
+    /// The entries whose keys lie within `bounds`, in key order.
     pub fn range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> SpaceRange {
         SpaceRange::new(&self.space, Some(self.snapshot.clone()), self.space.id.range(bounds))
     }
@@ -79,7 +79,7 @@ impl SpaceSnapshot {
         self.prefix([])
     }
 
-    /// The last `limit` entries within `bounds`, the last key first.
+    /// The last `limit` entries within `bounds`, in descending key order.
     ///
     /// # Errors
     /// As [`Snapshot::scan_reverse`].
@@ -106,7 +106,7 @@ impl SpaceTransaction<'_> {
         Ok(self.get_with_ttl(key).await?.map(|(value, _)| value))
     }
 
-    /// The same, and the time that it has left, counted from the beginning of the transaction.
+    /// Like [`SpaceTransaction::get`], with the remaining time to live as of the start of the transaction.
     ///
     /// # Errors
     /// As [`Space::get`].
@@ -120,7 +120,7 @@ impl SpaceTransaction<'_> {
     /// As [`Transaction::get_for_update`].
     ///
     /// # Errors
-    /// As [`Space::get`], and as that.
+    /// As [`Space::get`], and as [`Transaction::get_for_update`].
     pub async fn get_for_update(&mut self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         let whole_key = self.space.checked_key(key.as_ref())?;
         self.space.check().await?;
@@ -130,7 +130,7 @@ impl SpaceTransaction<'_> {
         Ok(read(key.as_ref(), &bytes, at)?.map(|(value, _)| value))
     }
 
-    /// The first `limit` entries within `bounds`, own writes included, by key.
+    /// The first `limit` entries within `bounds`, own writes included, in key order.
     ///
     /// # Errors
     /// As [`Transaction::scan`].
@@ -140,7 +140,7 @@ impl SpaceTransaction<'_> {
         entries(self.space, Source::Transaction(self.transaction), range, limit, false).await
     }
 
-    /// The last `limit` entries within `bounds`, own writes included, the last key first.
+    /// The last `limit` entries within `bounds`, own writes included, in descending key order.
     ///
     /// # Errors
     /// As [`Transaction::scan_reverse`].
@@ -150,7 +150,7 @@ impl SpaceTransaction<'_> {
         entries(self.space, Source::Transaction(self.transaction), range, limit, true).await
     }
 
-    /// Sets `key` to `value` at commit. The entry stays.
+    /// Sets `key` to `value` at commit, without a time to live.
     ///
     /// # Errors
     /// As [`Transaction::put`].
@@ -158,7 +158,7 @@ impl SpaceTransaction<'_> {
         self.put_ending(key.as_ref(), value.into(), None)
     }
 
-    /// The same for an entry that ends after `ttl`, counted from now, and not from the commit.
+    /// Like [`SpaceTransaction::put`], for an entry that expires `ttl` after this call, not after the commit.
     ///
     /// # Errors
     /// As [`Space::put_with_ttl`], and as [`Transaction::put`].
@@ -166,7 +166,7 @@ impl SpaceTransaction<'_> {
         self.put_ending(key.as_ref(), value.into(), Some(ttl))
     }
 
-    /// As [`SpaceTransaction::put`], for a key that must not be there. One that has expired is not.
+    /// Like [`SpaceTransaction::put`], for a key that must not exist. An expired key does not exist.
     ///
     /// # Errors
     /// As [`Transaction::insert`].
@@ -175,7 +175,7 @@ impl SpaceTransaction<'_> {
         self.put(key, value)
     }
 
-    /// The same with a time to live.
+    /// Like [`SpaceTransaction::insert`], with a time to live.
     ///
     /// # Errors
     /// As [`SpaceTransaction::insert`] and [`SpaceTransaction::put_with_ttl`].
@@ -201,7 +201,7 @@ impl SpaceTransaction<'_> {
     /// As [`Transaction::lock_key`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`Transaction::lock_key`].
     pub fn lock_key(&mut self, key: impl AsRef<[u8]>) -> Result<()> {
         let whole_key = self.key_to_write(key.as_ref())?;
         self.transaction.lock_key(whole_key)

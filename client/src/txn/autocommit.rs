@@ -13,8 +13,7 @@ use crate::error::{Error, Result};
 use crate::routing::budget::{Budget, Wait};
 
 impl Client {
-    /// Sets `key` to `value` in a transaction of its own, begun again if others are in its way. Returns its commit
-    /// timestamp.
+    /// Sets `key` to `value` in its own transaction, retrying on conflicts. Returns the commit timestamp.
     ///
     /// # Errors
     /// [`Error::Undetermined`]; [`Error::Aborted`] or [`Error::Unavailable`] at the deadline; [`Error::InvalidInput`].
@@ -22,7 +21,7 @@ impl Client {
         self.write("put", Mutation::put(key, value)).await
     }
 
-    /// Removes `key`, if it exists, in a transaction of its own.
+    /// Removes `key`, if it exists, in its own transaction.
     ///
     /// # Errors
     /// As [`Client::put`].
@@ -30,11 +29,11 @@ impl Client {
         self.write("delete", Mutation::delete(key)).await
     }
 
-    /// Applies all `mutations` in one transaction that begins and commits now. Of several of one key the last counts.
-    /// Returns its commit timestamp.
+    /// Applies all `mutations` in one transaction and returns its commit timestamp. If a key has several mutations, the
+    /// last one wins.
     ///
     /// # Errors
-    /// [`Error::Aborted`] if others are in its way, which was not tried again; else as [`Client::put`].
+    /// [`Error::Aborted`] on a conflict, which is not retried; otherwise as [`Client::put`].
     pub async fn write_together(&self, mutations: Vec<Mutation>) -> Result<Timestamp> {
         self.write_once(|_| Ok(mutations), &mut self.budget("write")).await
     }

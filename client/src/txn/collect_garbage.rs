@@ -26,7 +26,7 @@ const LOCKS_PAGE: u32 = 1_024;
 /// Result of setting the safe point.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GarbageReport {
-    /// The safe point now. Below the one asked for: a named snapshot or a service still reads there.
+    /// The resulting safe point. It is below the requested one if a named snapshot or a service holds it back.
     pub safe_point: Timestamp,
     /// Regions that have the safe point now.
     pub regions: u64,
@@ -37,18 +37,18 @@ pub struct GarbageReport {
 }
 
 impl Client {
-    /// Declares that nobody reads or begins below `safe_point` any more, so that older versions may be removed.
+    /// Advances the garbage collection safe point to `safe_point`, so that older versions may be removed.
     ///
-    /// An older transaction that has not committed is rolled back, alive or not. The safe point never goes back; from
-    /// then on reads and transactions below it are refused. If this fails half-way, nothing is broken, and it can be
-    /// called again. For each region that it walks over it takes up to the deadline of [`crate::Options`].
+    /// An older transaction that has not committed is rolled back, even if it is active. The safe point never moves
+    /// backwards; reads and transactions below it are rejected. A call that fails part-way is safe to repeat. The
+    /// deadline of [`crate::Options`] applies to each region separately.
     ///
     /// In a cluster with placement it goes no further than named snapshots and services allow:
     /// [`GarbageReport::safe_point`] has the result.
     ///
     /// # Errors
-    /// [`InvalidInput::SafePoint`] if it does not lie in the past; [`Error::Unavailable`] if a region does not respond;
-    /// [`Error::Refused`] if a store does not know the calls.
+    /// [`InvalidInput::SafePoint`] if it is not in the past; [`Error::Unavailable`] if a region does not respond;
+    /// [`Error::Refused`] if a store does not support the calls.
     pub async fn collect_garbage(&self, safe_point: Timestamp) -> Result<GarbageReport> {
         let now = self.timestamp().await?;
         if safe_point.is_zero() || safe_point >= now {

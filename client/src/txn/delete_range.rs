@@ -11,13 +11,13 @@ use crate::read::scan::{ScanRange, successor};
 const PAGE_KEYS: usize = 1_024;
 
 impl Client {
-    /// Removes all keys of `range`, and returns their number. A key that others write meanwhile may stay.
+    /// Deletes all keys of `range`, and returns their number. A key that is written concurrently may remain.
     ///
     /// Spaces and the data of gateways are not removed, unless the range begins among their keys: see
     /// [`ScanRange::without_reserved`].
     ///
     /// # Errors
-    /// As [`Client::run`], for one page. What was removed by then is: call it again.
+    /// As [`Client::run`], for one page. Earlier pages stay deleted: call it again to finish.
     pub async fn delete_range(&self, range: impl Into<ScanRange>) -> Result<u64> {
         let range = range.into();
         range.check()?;

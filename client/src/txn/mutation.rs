@@ -19,12 +19,12 @@ pub struct Mutation {
 /// Change of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Write {
-    /// It gets this value (which may be empty).
+    /// Sets the key to this value, which may be empty.
     Put(Bytes),
-    /// It is removed.
+    /// Deletes the key.
     Delete,
-    /// It stays as it is, but no other transaction may have written it since this one began, nor write it until this
-    /// one ends. Turns a read that a decision rests on into a check at commit.
+    /// Leaves the key unchanged, but conflicts with any other write of it between this transaction's start and end. Use
+    /// it to validate at commit a read that a decision depends on.
     Lock,
 }
 
@@ -39,7 +39,7 @@ impl Mutation {
         Mutation { key: Bytes::copy_from_slice(key.as_ref()), write: Write::Delete }
     }
 
-    /// Guards `key` without changing it.
+    /// Locks `key` without changing it.
     pub fn lock(key: impl AsRef<[u8]>) -> Self {
         Mutation { key: Bytes::copy_from_slice(key.as_ref()), write: Write::Lock }
     }

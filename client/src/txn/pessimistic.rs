@@ -15,11 +15,11 @@ use crate::client::Client;
 use crate::error::Result;
 
 impl Client {
-    /// Begins a pessimistic transaction: [`Transaction::get_for_update`] and [`Transaction::lock_keys`] lock keys at
-    /// once, and others that want them wait. Its locks live until it ends; to drop it releases them. What it writes
-    /// without having locked it is a conflict if others have written it since the beginning.
+    /// Begins a pessimistic transaction: [`Transaction::get_for_update`] and [`Transaction::lock_keys`] lock keys
+    /// immediately, and other transactions wait for them. Locks are held until the transaction ends or is dropped.
+    /// Writing a key without locking it causes a write conflict if another transaction has written it since the start.
     ///
-    /// For keys that many change at the same time. Where conflicts are rare, [`Client::begin`] is faster.
+    /// Use it for keys under high contention. Where conflicts are rare, [`Client::begin`] is faster.
     ///
     /// # Errors
     /// As [`Client::begin`].
@@ -54,21 +54,23 @@ impl Client {
 }
 
 impl Transaction {
-    /// The newest value of `key` (its own write, if there is one), which nobody else can change until this transaction
-    /// ends.
+    /// Reads the latest value of `key` (or this transaction's own write) and protects it from other writers until this
+    /// transaction ends.
     ///
-    /// A pessimistic transaction waits here while another one holds the key, up to [`crate::Options::deadline`]. The
-    /// value may be newer than the snapshot that [`Transaction::get`] reads. An optimistic one reads its snapshot, and
-    /// its commit fails if somebody has changed the key.
+    /// A pessimistic transaction waits here while another one holds the lock, up to [`crate::Options::deadline`]. The
+    /// value may be newer than the snapshot that [`Transaction::get`] reads. An optimistic transaction reads its
+    /// snapshot, and its commit fails if the key has changed.
     ///
     /// # Errors
-    /// [`crate::Error::Locked`]: another transaction held the key all the time; this one goes on and may ask again.
-    /// [`crate::Error::Aborted`]: begin again; of two that wait for each other, one gets it. Else as [`Client::get`].
+    /// [`crate::Error::Locked`]: the lock wait timed out; the transaction remains usable and may try again.
+    /// [`crate::Error::Aborted`]: retry the transaction; in a deadlock, one of the transactions gets this error.
+    /// Otherwise as [`Client::get`].
     pub async fn get_for_update(&mut self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         Ok(self.batch_get_for_update([key]).await?.pop_first().map(|(_, value)| value))
     }
 
-    /// The same for several keys, which are locked all or none; absent keys are locked and left out.
+    /// Like [`Transaction::get_for_update`] for several keys, which are locked all or none. Missing keys are locked but
+    /// omitted from the result.
     ///
     /// # Errors
     /// As [`Transaction::get_for_update`].

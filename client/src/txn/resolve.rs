@@ -123,10 +123,10 @@ impl Client {
     }
 
     /// Resolves those of `locks` whose transactions have ended, and waits for the others, up to the deadline of one
-    /// call. For who has met them on behalf of somebody else, and is to try again in any case.
+    /// call. For a proxy that met the locks on behalf of another client and retries in any case.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] at the deadline, [`Error::Locked`] if a transaction still goes on then.
+    /// [`Error::Unavailable`] at the deadline, or [`Error::Locked`] if a transaction is still active then.
     pub async fn finish_locks(&self, locks: Vec<LockInfo>) -> Result<()> {
         let mut budget = self.budget("resolve locks");
         while self.resolve(locks.clone(), &mut budget).await?.is_some() {}

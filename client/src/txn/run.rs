@@ -12,9 +12,9 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::routing::budget::{Budget, Wait};
 
-/// The error of a program's transaction: the client's own, or one that may hold it.
+/// The error type of a transaction's closure: the client's error, or a type that can contain it.
 pub trait TransactionError: From<Error> {
-    /// The client's error, if that is what this is. Any other ends the loop, and nothing is written.
+    /// The client's error, if this is one. Any other error stops the retries, and nothing is written.
     fn client_error(&self) -> Option<&Error>;
 }
 
@@ -31,8 +31,8 @@ impl TransactionError for Box<dyn std::error::Error + Send + Sync> {
 }
 
 impl Client {
-    /// Runs `work` in a transaction and commits it; runs it again, from the beginning, as long as others are first.
-    /// `work` gets the number of the attempt, from 1 on, and must have no other effects that may not happen twice.
+    /// Runs `work` in a transaction and commits it, retrying from the start on conflicts. `work` receives the attempt
+    /// number, starting at 1, and must have no side effects that are unsafe to repeat.
     ///
     /// ```no_run
     /// # async fn example(client: nokv_client::Client) -> nokv_client::Result<()> {
@@ -50,8 +50,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// Those of `work`, after which nothing is written. [`Error::Aborted`] if others were first up to the deadline.
-    /// [`Error::Undetermined`]: an attempt that may have been committed is never repeated.
+    /// The errors of `work`, after which nothing is written. [`Error::Aborted`] if conflicts persist until the
+    /// deadline. [`Error::Undetermined`]: an attempt that may have committed is never retried.
     pub async fn run<T, E, F>(&self, work: F) -> Result<T, E>
     where
         E: TransactionError,
@@ -60,8 +60,8 @@ impl Client {
         self.run_each(false, work).await.map(|(value, _)| value)
     }
 
-    /// The same, and the commit timestamp: the version of all that it wrote. Of a transaction that wrote nothing it is
-    /// the start timestamp.
+    /// Like [`Client::run`], and also returns the commit timestamp, which is the version of all its writes. For a
+    /// transaction without writes, that is the start timestamp.
     ///
     /// # Errors
     /// As [`Client::run`].
@@ -73,7 +73,8 @@ impl Client {
         self.run_each(false, work).await
     }
 
-    /// The same with [`Client::begin_pessimistic`], for keys that many change at once.
+    /// Like [`Client::run`], with a pessimistic transaction ([`Client::begin_pessimistic`]), for keys under high
+    /// contention.
     ///
     /// # Errors
     /// As [`Client::run`].

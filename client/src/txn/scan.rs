@@ -12,7 +12,7 @@ use crate::error::Result;
 use crate::read::scan::{Pair, ScanRange, successor};
 
 impl Transaction {
-    /// The first `limit` pairs of `range`, own writes included, by key.
+    /// The first `limit` pairs of `range`, own writes included, in key order.
     ///
     /// # Errors
     /// As [`crate::Client::scan`].
@@ -28,7 +28,7 @@ impl Transaction {
         Ok(rows.into_iter().take(limit).collect())
     }
 
-    /// The last `limit` pairs of `range`, own writes included, the last key first.
+    /// The last `limit` pairs of `range`, own writes included, in descending key order.
     ///
     /// # Errors
     /// As [`crate::Client::scan_reverse`].

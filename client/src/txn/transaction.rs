@@ -22,11 +22,11 @@ use crate::space::Space;
 /// Age up to which a transaction's [`Transaction::floor`] is used.
 const FLOOR_AGE_MAX: Duration = Duration::from_secs(1);
 
-/// A transaction under snapshot isolation: it reads what was committed before it began, and its own writes; it
-/// commits only if nobody else has since committed a key that it writes or locks.
+/// A transaction under snapshot isolation. It reads what was committed before it began, and its own writes. It commits
+/// only if no other transaction has since committed a key that it writes or locks.
 ///
-/// Two transactions that each read what the other writes may both commit (write skew): [`Transaction::lock_key`] what
-/// a decision rests on.
+/// Two transactions that each read what the other writes may both commit (write skew). To prevent that, call
+/// [`Transaction::lock_key`] on the keys that a decision depends on.
 #[derive(Debug)]
 pub struct Transaction {
     pub(crate) client: Client,
@@ -53,8 +53,8 @@ impl Client {
         Ok(self.begun_at(start_ts, began))
     }
 
-    /// Begins a transaction that ends within one request of somebody else's, who hears nothing of it before. So it may
-    /// count as committed at any moment since its beginning, and its commit draws no timestamp of its own.
+    /// Begins a transaction that starts and ends within one request of another client, which observes nothing until the
+    /// response. It may therefore commit at any timestamp since its start, and allocates no commit timestamp.
     ///
     /// # Errors
     /// As [`Client::begin`].
@@ -82,7 +82,7 @@ impl Client {
 }
 
 impl Transaction {
-    /// The snapshot that it reads at, and its name.
+    /// The start timestamp, which is the snapshot that it reads and also identifies it.
     pub fn start_ts(&self) -> Timestamp {
         self.start_ts
     }
@@ -108,16 +108,16 @@ impl Transaction {
         }
     }
 
-    /// What `key` had when this transaction began, with its version; own writes are not seen. See
+    /// The value and version that `key` had when this transaction began, ignoring its own writes. See
     /// [`Client::get_with_version`].
     ///
     /// # Errors
-    /// As that.
+    /// As [`Client::get_with_version`].
     pub async fn get_committed(&self, key: impl AsRef<[u8]>) -> Result<Option<Versioned>> {
         self.client.get_with_version_at(key, self.start_ts).await
     }
 
-    /// The values of `keys`, own writes included; absent keys are left out.
+    /// The values of `keys`, own writes included; missing keys are omitted.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -138,17 +138,17 @@ impl Transaction {
     /// Sets `key` to `value` at commit.
     ///
     /// # Errors
-    /// [`InvalidInput`] if a bound is broken; the transaction is as it was.
+    /// [`InvalidInput`] if a limit is exceeded; the transaction is unchanged.
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<()> {
         self.buffer(Mutation::put(key, value))
     }
 
-    /// Sets `key` to `value` at commit, if it is not there. Of several that insert the same key only one commits.
+    /// Sets `key` to `value` at commit, if it does not exist. Of concurrent inserts of the same key, only one commits.
     ///
     /// # Errors
-    /// [`crate::Error::Refused`] with [`Refusal::AlreadyExists`] if it is there: the transaction goes on as it was.
-    /// Else as [`Transaction::get`] and [`Transaction::put`]; a pessimistic transaction locks the key, see
-    /// [`Transaction::get_for_update`].
+    /// [`crate::Error::Refused`] with [`Refusal::AlreadyExists`] if the key exists; the transaction is unchanged and
+    /// remains usable. Otherwise as [`Transaction::get`] and [`Transaction::put`]; a pessimistic transaction locks the
+    /// key, see [`Transaction::get_for_update`].
     pub async fn insert(&mut self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<()> {
         let key = key.as_ref();
         let found = if self.held.is_some() { self.get_for_update(key).await? } else { self.get(key).await? };
@@ -166,8 +166,8 @@ impl Transaction {
         self.buffer(Mutation::delete(key))
     }
 
-    /// Makes the commit fail if anybody commits `key` between this transaction's begin and its commit. An own write
-    /// of the key does that as well, and stays.
+    /// Makes the commit fail if another transaction commits `key` between this one's start and commit. Writing the key
+    /// has the same effect; such a write is kept.
     ///
     /// # Errors
     /// As [`Transaction::put`].
@@ -181,11 +181,11 @@ impl Transaction {
     /// Commits all writes at once and returns the commit timestamp. Without writes there is nothing to do: the start
     /// timestamp is returned.
     ///
-    /// When this returns, every later begin anywhere sees the writes. Should the caller drop the future, the commit
-    /// still runs to its end, without a report.
+    /// When this returns, every transaction that begins later, on any client, sees the writes. If the future is
+    /// dropped, the commit still runs to completion, but its result is lost.
     ///
     /// # Errors
-    /// [`crate::Error::Aborted`] and [`crate::Error::Unavailable`]: certainly not committed, begin again;
+    /// [`crate::Error::Aborted`] and [`crate::Error::Unavailable`]: not committed, retry the transaction;
     /// [`crate::Error::Undetermined`]: read to find out.
     pub async fn commit(self) -> Result<Timestamp> {
         let Some(primary) = self.primary() else { return Ok(self.start_ts) };
@@ -225,7 +225,7 @@ impl Transaction {
         }
     }
 
-    /// Rolls the transaction back. The same as to drop it, in words.
+    /// Rolls the transaction back. Equivalent to dropping it.
     pub fn rollback(self) {}
 
     /// The first key that is written, or if there is none, the first that is only locked.

@@ -69,8 +69,8 @@ impl Begun {
 }
 
 impl Client {
-    /// Commits `mutations` at `start_ts`, with the commit timestamp drawn from the oracle after every prewrite
-    /// succeeded. Returns it. Of several mutations of one key the last counts; `primary` must be one of the keys.
+    /// Commits `mutations` at `start_ts`, and returns the commit timestamp, which is allocated after every prewrite has
+    /// succeeded. If a key has several mutations, the last one wins; `primary` must be one of the keys.
     ///
     /// # Errors
     /// [`Error::Aborted`] and [`Error::Unavailable`]: certainly not committed; [`Error::Undetermined`]: read to find
@@ -85,11 +85,11 @@ impl Client {
         self.commit_mutations(primary.as_ref(), mutations, Begun::at(start_ts), budget).await
     }
 
-    /// Commits `mutations` with timestamps of the caller's, and locks that live for `ttl_ms` milliseconds from the
+    /// Commits `mutations` with timestamps chosen by the caller. The locks expire `ttl_ms` milliseconds after the
     /// physical part of `start_ts`.
     ///
-    /// The caller answers for `commit_ts`: one that was drawn before the prewrites succeeded can make the writes
-    /// appear within snapshots that were read before. Use [`Client::two_phase_commit`] where there is a choice.
+    /// The caller is responsible for `commit_ts`: one that was allocated before the prewrites succeeded can make the
+    /// writes appear in snapshots that were already read. Prefer [`Client::two_phase_commit`].
     ///
     /// # Errors
     /// As [`Client::two_phase_commit`].

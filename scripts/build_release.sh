@@ -6,8 +6,8 @@ set -euo pipefail
 usage() {
   cat <<'END_OF_USAGE'
 Usage: scripts/build_release.sh [--seconds N]
-  --seconds N     length of each of the loads that are observed (default: 5)
-Takes twice as long as `cargo build --release`, and half a minute for the loads. Nothing else should run meanwhile.
+  --seconds N     duration of each profiled workload (default: 5)
+Takes twice as long as `cargo build --release`, plus half a minute for the workloads. Run it on an idle machine.
 END_OF_USAGE
 }
 

@@ -7,11 +7,11 @@ set -euo pipefail
 usage() {
   cat <<'END'
 Usage: scripts/compat.sh [--addr HOST:PORT] [--only NAME] [--secure] [--workdir DIR] [--release]
-  --addr HOST:PORT  a node of a running cluster, instead of a new one; keys below compat/ are written and deleted
-  --only NAME       one program: rust, go, go-older, python or java
-  --secure          nodes that require TLS, for the clients in Rust and Go
-  --workdir DIR     new or empty (default: a new one under artifacts/compat)
-  --release         build nokv with full optimisation (default: the tests' profile)
+  --addr HOST:PORT  use this node's cluster instead of starting one; keys under compat/ are written and deleted
+  --only NAME       run only this program: rust, go, go-older, python or java
+  --secure          require TLS on the nodes (Rust and Go clients only)
+  --workdir DIR     working directory, new or empty (default: a new one under artifacts/compat)
+  --release         build nokv with full optimisation (default: the test profile)
 Environment: NOKV_BIN=FILE runs that binary instead of building one.
 END
 }
@@ -21,7 +21,7 @@ ADDRESS="" ONLY="" SECURE=0 WORKDIR="" PROFILE=dev
 # shellcheck source=scripts/lib/scenario.sh
 source "$ROOT/scripts/lib/scenario.sh"
 scenario_arguments --addr ADDRESS --only ONLY --secure SECURE=1 --workdir WORKDIR --release PROFILE=release -- "$@"
-[[ -z $ONLY || " rust go go-older python java " == *" $ONLY "* ]] || scenario_refuse "there is no program $ONLY"
+[[ -z $ONLY || " rust go go-older python java " == *" $ONLY "* ]] || scenario_refuse "unknown program $ONLY"
 scenario_workdir compat
 # Three nodes that run themselves; nodes.sh reads these.
 # shellcheck disable=SC2034
@@ -78,7 +78,7 @@ version_python() { sed -n 's/^tikv-client==//p' "$ROOT/compat/python/requirement
 # Compiled into a folder of its own, beside the client, which Maven fetches.
 build_java() {
   local classes="$WORKDIR/programs/java" path="$WORKDIR/programs/java.path"
-  command -v javac >/dev/null || { echo "there is no javac beside mvn" >&2 && return 1; }
+  command -v javac >/dev/null || { echo "mvn is installed, but javac was not found" >&2 && return 1; }
   mvn --quiet --batch-mode --file "$ROOT/compat/java/pom.xml" dependency:build-classpath \
     "-Dmdep.outputFile=$path" || return "$NOT_TO_BE_HAD"
   javac -Xlint:-options -cp "$(<"$path")" -d "$classes" "$ROOT/compat/java/Compat.java" || return 1

@@ -7,8 +7,8 @@ usage() {
   cat <<'END'
 Usage: scripts/http_suite.sh [--examples N] [--workdir DIR] [--release]
   --examples N   requests of each kind for each operation (default: 50)
-  --workdir DIR  new or empty (default: a new one under artifacts/http-suite)
-  --release      build nokv with full optimisation (default: the tests' profile)
+  --workdir DIR  working directory, new or empty (default: a new one under artifacts/http-suite)
+  --release      build nokv with full optimisation (default: the test profile)
 Needs schemathesis 4 (pip install schemathesis).
 Environment: NOKV_BIN=FILE runs that binary instead of building one.
 END
@@ -19,7 +19,7 @@ EXAMPLES=50 WORKDIR="" PROFILE=dev
 # shellcheck source=scripts/lib/scenario.sh
 source "$ROOT/scripts/lib/scenario.sh"
 scenario_arguments --examples EXAMPLES --workdir WORKDIR --release PROFILE=release -- "$@"
-command -v schemathesis >/dev/null || scenario_refuse "there is no schemathesis here: pip install schemathesis"
+command -v schemathesis >/dev/null || scenario_refuse "schemathesis not found: pip install schemathesis"
 scenario_workdir http-suite
 # One node that runs itself; nodes.sh reads these.
 # shellcheck disable=SC2034

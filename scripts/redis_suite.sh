@@ -7,9 +7,9 @@ set -euo pipefail
 usage() {
   cat <<'END'
 Usage: scripts/redis_suite.sh [--only UNIT] [--workdir DIR] [--release]
-  --only UNIT    one of the suite's files, for instance unit/expire
-  --workdir DIR  new or empty (default: a new one under artifacts/redis-suite)
-  --release      build nokv with full optimisation (default: the tests' profile)
+  --only UNIT    run only this file of the suite, for example unit/expire
+  --workdir DIR  working directory, new or empty (default: a new one under artifacts/redis-suite)
+  --release      build nokv with full optimisation (default: the test profile)
 Needs tclsh, curl, redis-cli and redis-benchmark (Debian's packages tcl, curl and redis-tools).
 Environment: NOKV_BIN=FILE runs that binary instead of building one.
 END
@@ -21,7 +21,7 @@ ONLY="" WORKDIR="" PROFILE=dev
 source "$ROOT/scripts/lib/scenario.sh"
 scenario_arguments --only ONLY --workdir WORKDIR --release PROFILE=release -- "$@"
 for program in tclsh curl redis-cli redis-benchmark; do
-  command -v "$program" >/dev/null || scenario_refuse "there is no $program here"
+  command -v "$program" >/dev/null || scenario_refuse "$program not found"
 done
 scenario_workdir redis-suite
 # One node that runs itself; nodes.sh reads these.
@@ -67,7 +67,7 @@ start_gateway() {
   "$NOKV" gateway "${FIND[@]}" --redis 127.0.0.1:0 >"$said.out" 2>"$said.log" 9>&- &
   GATEWAY_PID=$!
   until PORT=$(sed -n 's/^ready: redis listening on .*://p' "$said.out") && [[ -n $PORT ]]; do
-    ((SECONDS < deadline)) || { echo "the gateway does not start: see $said.log" >&2 && return 1; }
+    ((SECONDS < deadline)) || { echo "the gateway failed to start: see $said.log" >&2 && return 1; }
     sleep 0.1
   done
 }

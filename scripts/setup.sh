@@ -56,7 +56,7 @@ nokv_apt_install() {
     as_root=(sudo -n)
   fi
   nokv_say "installing $* (apt)"
-  "${as_root[@]}" apt-get update -qq >&2 || nokv_say "apt-get update failed; trying with the lists that are here"
+  "${as_root[@]}" apt-get update -qq >&2 || nokv_say "apt-get update failed; using the existing package lists"
   "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@" >&2
 }
 

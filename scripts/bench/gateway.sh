@@ -12,11 +12,11 @@ turns=3
 while (($#)); do
   case $1 in
     --turns) turns=${2:?--turns takes a number}; shift 2 ;;
-    *) echo "unknown: $1; see the head of $0" >&2; exit 2 ;;
+    *) echo "unknown argument: $1; usage: $0 [--turns N]" >&2; exit 2 ;;
   esac
 done
 for program in redis-server redis-benchmark wrk curl etcd; do
-  command -v "$program" >/dev/null || { echo "$program is missing: install it, or put it into PATH" >&2; exit 2; }
+  command -v "$program" >/dev/null || { echo "$program not found: install it, or add it to PATH" >&2; exit 2; }
 done
 if [[ -z ${NOKV_BIN:-} ]]; then
   cargo build --release --locked --bin nokv
@@ -34,7 +34,7 @@ trap finish EXIT
 free_port() { python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])'; }
 await() {
   for _ in $(seq 300); do "$@" >/dev/null 2>&1 && return; sleep 0.1; done
-  echo "did not start: $*" >&2
+  echo "failed to start: $*" >&2
   exit 1
 }
 

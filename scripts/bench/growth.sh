@@ -11,11 +11,11 @@ fi
 usage() {
   cat <<'END_OF_USAGE'
 Usage: scripts/bench/growth.sh [--only PART] [--seconds N] [--cold-keys N] [--steady-seconds N] [--out DIR]
-  --only PART         values, clients, regions, cold or steady: only that part (default: all, one after the other)
-  --seconds N         length of each measurement (default: 5)
-  --cold-keys N       keys of the part with more data than memory for it (default: 10000000; 2.5 GB on each node)
-  --steady-seconds N  length of the steady part (default: 600)
-  --out DIR           new or empty (default: a new one under artifacts/growth)
+  --only PART         run only this part: values, clients, regions, cold or steady (default: all)
+  --seconds N         duration of each measurement (default: 5)
+  --cold-keys N       number of keys in the part whose data exceeds memory (default: 10000000; 2.5 GB on each node)
+  --steady-seconds N  duration of the steady part (default: 600)
+  --out DIR           output directory, new or empty (default: a new one under artifacts/growth)
 Environment: NOKV_BIN=FILE measures that binary instead of building one.
 END_OF_USAGE
 }
@@ -27,7 +27,7 @@ ONLY="" SECONDS_EACH=5 COLD_KEYS=10000000 STEADY_SECONDS=600 WORKDIR="" BENCH_PI
 source "$ROOT/scripts/lib/scenario.sh"
 scenario_arguments --only ONLY --seconds SECONDS_EACH --cold-keys COLD_KEYS --steady-seconds STEADY_SECONDS \
   --out WORKDIR -- "$@"
-[[ -z $ONLY || " ${PARTS[*]} " == *" $ONLY "* ]] || scenario_refuse "no part $ONLY; ${PARTS[*]}"
+[[ -z $ONLY || " ${PARTS[*]} " == *" $ONLY "* ]] || scenario_refuse "unknown part $ONLY; expected one of: ${PARTS[*]}"
 scenario_workdir growth
 mkdir "$WORKDIR/rows" "$WORKDIR/logs"
 CONFIG="$WORKDIR/topology.json"
@@ -98,7 +98,7 @@ cold() {
   nodes_stop_all
   # Where this is not allowed, the system's own cache stays warm.
   sync
-  { echo 1 >/proc/sys/vm/drop_caches; } 2>/dev/null || say "the system's cache cannot be emptied: not root"
+  { echo 1 >/proc/sys/vm/drop_caches; } 2>/dev/null || say "cannot drop the page cache: requires root"
   nodes_start_all >"$WORKDIR/logs/regions"
   measure cold-get-at --workload get-at --clients 64 --keys "$COLD_KEYS" --no-load
   measure cold-txn-put --workload txn-put --clients 64 --keys "$COLD_KEYS" --no-load
@@ -122,7 +122,7 @@ finish() {
   [[ -z $BENCH_PID ]] || kill -TERM "$BENCH_PID" 2>/dev/null || true
   nodes_stop_all
   rm -rf "$WORKDIR"/store-* "$WORKDIR/tso"
-  ((status == 0)) || nodes_say "growth: not finished (status $status); what there is: $WORKDIR"
+  ((status == 0)) || nodes_say "growth: did not finish (status $status); partial results: $WORKDIR"
 }
 
 trap 'exit 130' INT TERM HUP

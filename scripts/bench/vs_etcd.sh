@@ -30,13 +30,13 @@ usage() {
   cat <<'END_OF_USAGE'
 Usage: scripts/bench/vs_etcd.sh [--quick] [--rows NAME,…] [--turns N] [--seconds N] [--keys N] [--etcd leader|all]
                                 [--out DIR]
-  --quick         a few rows, one turn of 3 s each, 10,000 keys: shows that everything works, not how fast it is
-  --rows NAME,…   only these rows
-  --turns N       turns of each row (default: 3); the medians count
-  --seconds N     length of a turn (default: 10)
+  --quick         a few rows, one turn of 3 s each, 10,000 keys: a smoke test, not a measurement
+  --rows NAME,…   run only these rows
+  --turns N       turns per row (default: 3); the median is reported
+  --seconds N     duration of a turn (default: 10)
   --keys N        number of keys (default: 100000)
-  --etcd WHICH    ask etcd's leader only, as fast as it goes, or all members in turn (default: leader)
-  --out DIR       new or empty; the report's folder (default: a new one under artifacts/bench)
+  --etcd WHICH    send requests to etcd's leader only (fastest), or to all members in turn (default: leader)
+  --out DIR       output directory, new or empty (default: a new one under artifacts/bench)
 Environment: NOKV_BIN=FILE measures that binary instead of building one; ETCD_BIN_DIR=DIR has etcd and etcdctl.
 END_OF_USAGE
 }
@@ -51,7 +51,7 @@ if ((QUICK)); then
   ONLY=${ONLY:-$QUICK_ROWS} TURNS=${TURNS:-1} TURN_SECONDS=${TURN_SECONDS:-3} KEYS=${KEYS:-10000} LIMIT_SECONDS=1
 fi
 TURNS=${TURNS:-3} TURN_SECONDS=${TURN_SECONDS:-10} KEYS=${KEYS:-100000}
-[[ $ETCD_ASKED == leader || $ETCD_ASKED == all ]] || scenario_refuse "--etcd leader or all"
+[[ $ETCD_ASKED == leader || $ETCD_ASKED == all ]] || scenario_refuse "--etcd must be leader or all"
 scenario_workdir bench
 mkdir "$WORKDIR/rows"
 CONFIG="$WORKDIR/topology.json"
@@ -85,12 +85,12 @@ check_rows() {
     known+="${row%% *} "
   done
   for name in ${ONLY//,/ }; do
-    [[ $known == *" $name "* ]] || { echo "vs_etcd: no row $name; there are:$known" >&2 && exit 2; }
+    [[ $known == *" $name "* ]] || { echo "vs_etcd: unknown row $name; expected one of:$known" >&2 && exit 2; }
   done
 }
 
 measure_limits() {
-  say "what this machine can do"
+  say "baseline of this machine"
   bench "$WORKDIR/limits.json" limits --json --dir "$WORKDIR" --seconds "$LIMIT_SECONDS" --value-bytes "$VALUE_BYTES"
 }
 
@@ -142,7 +142,7 @@ finish() {
   stop_clusters
   rm -rf "$WORKDIR"/.tmp*  # what an interrupted measurement of the disk leaves
   [[ ! -s $WORKDIR/rows.txt ]] || report
-  ((status == 0)) || nodes_say "vs_etcd: not finished (status $status); what there is: $WORKDIR"
+  ((status == 0)) || nodes_say "vs_etcd: did not finish (status $status); partial results: $WORKDIR"
 }
 
 trap 'exit 130' INT TERM HUP

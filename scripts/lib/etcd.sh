@@ -22,7 +22,7 @@ etcd_fetch() {
     rm -rf "$cache"
     mv "$cache.part" "$cache"
   fi
-  [[ -x $ETCD_DIR/etcd ]] || { nodes_say "there is no etcd in $ETCD_DIR" && return 1; }
+  [[ -x $ETCD_DIR/etcd ]] || { nodes_say "etcd not found in $ETCD_DIR" && return 1; }
 }
 
 # Starts the members on empty directories and waits until they have a leader. Ports that were free a moment ago may be
@@ -70,7 +70,7 @@ leaders = [endpoint for endpoint, member, leader in members if member == leader]
 agree = len(members) == $ETCD_MEMBERS and len({leader for _, _, leader in members}) == 1 and len(leaders) == 1
 print(leaders[0]) if agree else sys.exit(1)" 2>/dev/null); do
     for pid in "${ETCD_PIDS[@]}"; do
-      nodes_alive "$pid" || { nodes_say "etcd ended while starting: see $WORKDIR/logs/etcd-*.log" && return 1; }
+      nodes_alive "$pid" || { nodes_say "etcd exited during startup: see $WORKDIR/logs/etcd-*.log" && return 1; }
     done
     ((SECONDS < deadline)) || { nodes_say "etcd has no leader after $1 s: see $WORKDIR/logs/etcd-*.log" && return 1; }
     sleep 0.2

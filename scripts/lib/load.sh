@@ -55,7 +55,7 @@ disturb_while() {
 
 load_under_kills() {
   local loader_pid
-  say "loading for about $SECONDS_OF_LOAD s while nodes die (seed $SEED)"
+  say "loading for about $SECONDS_OF_LOAD s while nodes are killed (seed $SEED)"
   loader load --seconds "$SECONDS_OF_LOAD" 9>&- &
   loader_pid=$!
   disturb_while "$loader_pid"

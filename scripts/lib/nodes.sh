@@ -68,7 +68,7 @@ nodes_end_orphans() {
     [[ -f $file ]] || continue
     pid=$(<"$file")
     if nodes_is_ours "$pid"; then
-      nodes_say "ending ${file##*/} (process $pid), left over from an earlier run"
+      nodes_say "stopping ${file##*/} (process $pid), left over from an earlier run"
       nodes_end_process "$pid"
     fi
     rm -f "$file"
@@ -101,12 +101,12 @@ nodes_check_ports() {
       host=${address%:*} port=${address##*:}
       [[ $host != 0.0.0.0 && -n $host ]] || host=127.0.0.1
       if (exec 3<>"/dev/tcp/$host/$port") 2>/dev/null; then
-        nodes_say "port $port on $host, which $name needs, is in use: stop what listens there (ss -ltnp sport = :$port)"
+        nodes_say "port $port on $host, which $name needs, is in use: stop its listener (ss -ltnp sport = :$port)"
         taken=1
       fi
     done
   done
-  ((taken == 0)) || nodes_say "or give other ports in a topology file of your own: --config FILE"
+  ((taken == 0)) || nodes_say "or specify other ports in a topology file: --config FILE"
   return "$taken"
 }
 
@@ -172,7 +172,7 @@ nodes_wait_ready() {
   local name=$1 seconds=$2 deadline=$((SECONDS + $2))
   until grep -q '^ready:' <(tail --bytes="+$((NODE_OUT_START[$name] + 1))" "$WORKDIR/logs/$name.out"); do
     if ! nodes_alive "${NODE_PID[$name]}"; then
-      nodes_say "$name ended while starting; its last words ($WORKDIR/logs/$name.log):"
+      nodes_say "$name exited during startup; end of its log ($WORKDIR/logs/$name.log):"
       tail -n 15 "$WORKDIR/logs/$name.log" >&2
       return 1
     fi
@@ -203,7 +203,7 @@ nodes_wait_leaders() {
   local deadline=$((SECONDS + $1)) regions
   until regions=$("$NOKV" regions "${FIND[@]}" --timeout 2 2>&1); do
     if ((SECONDS >= deadline)); then
-      nodes_say "after $1 s there still is a region without a leader:"
+      nodes_say "a region still has no leader after $1 s:"
       nodes_say "$regions"
       return 1
     fi

@@ -7,7 +7,7 @@ venv_python() {
   if [[ ! -x $venv/bin/python ]]; then
     printf 'making a Python environment in %s\n' "$venv" >&2
     if ! python3 -m venv "$venv" >&2; then
-      echo "python3 cannot make one (Debian: apt-get install python3-venv)" >&2
+      echo "python3 failed to create a virtual environment (Debian: apt-get install python3-venv)" >&2
       return 1
     fi
   fi

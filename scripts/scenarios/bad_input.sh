@@ -6,9 +6,9 @@ set -euo pipefail
 usage() {
   cat <<'END'
 Usage: scripts/scenarios/bad_input.sh [--workdir DIR] [--release]
-  --workdir DIR   new or empty (default: a new one under artifacts/bad-input)
-  --release       build with full optimisation (default: the tests' profile)
-The full disk is a small file system in memory, which takes root to mount; without, that part is left out and says so.
+  --workdir DIR   working directory, new or empty (default: a new one under artifacts/bad-input)
+  --release       build with full optimisation (default: the test profile)
+The full-disk test mounts a small in-memory file system, which requires root; otherwise it is reported as skipped.
 Environment: NOKV_BIN=FILE runs that binary instead of building one.
 END
 }
@@ -50,7 +50,7 @@ must_say() {
   shift
   said=$(timeout "$TIMEOUT_SECONDS" "$@" 2>&1 9>&-) || status=$?
   for word in "${words[@]}"; do
-    [[ $said == *"$word"* ]] || { verdict=FAIL && said+=$'\n'"(does not say: $word)"; }
+    [[ $said == *"$word"* ]] || { verdict=FAIL && said+=$'\n'"(missing from the output: $word)"; }
   done
   ((status == expected)) || { verdict=FAIL && said+=$'\n'"(status $status instead of $expected)"; }
   result "$verdict" "$name" "\$ ${*//"$NOKV"/nokv}" "$said"
@@ -88,10 +88,10 @@ json.dump(config, open(sys.argv[2], "w"), indent=1)' "$CONFIG" "$overlap"
     "$NOKV" serve --config "$overlap" --store-id 1 --workdir "$WORKDIR/never"
   must_say "a cluster with that topology" 1 "overlaps region 1" -- \
     "$ROOT/scripts/run_local_cluster.sh" --config "$overlap" --workdir "$WORKDIR/never-cluster"
-  must_say "a topology with a field that there is not" 1 "store_idd" -- "$NOKV" config check --config "$typo"
-  must_say "a topology that is cut off" 1 "$torn" -- "$NOKV" config check --config "$torn"
-  must_say "a topology that is not there" 1 "/no/such/file" -- "$NOKV" config check --config /no/such/file
-  must_hold "nothing was begun" test ! -e "$WORKDIR/never"
+  must_say "a topology with an unknown field" 1 "store_idd" -- "$NOKV" config check --config "$typo"
+  must_say "a truncated topology" 1 "$torn" -- "$NOKV" config check --config "$torn"
+  must_say "a missing topology file" 1 "/no/such/file" -- "$NOKV" config check --config /no/such/file
+  must_hold "nothing was created" test ! -e "$WORKDIR/never"
 }
 
 # The directory of store 3, which is stopped meanwhile, and that of store 1, which runs.
@@ -115,10 +115,10 @@ json.dump(config, open(sys.argv[2], "w"), indent=1)' "$CONFIG" "$WORKDIR/other-s
   must_say "a directory that the topology does not fit" 1 "does not fit" "region 1" -- \
     "$NOKV" serve --config "$WORKDIR/other-split.json" --store-id 3 --workdir "$WORKDIR/store-3"
   mkdir "$WORKDIR/theirs" && echo theirs >"$WORKDIR/theirs/file"
-  must_say "a directory with somebody else's files" 1 "not empty" -- \
+  must_say "a directory with unrelated files" 1 "not empty" -- \
     "$NOKV" serve --config "$CONFIG" --store-id 3 --workdir "$WORKDIR/theirs"
   start_node store-3
-  must_hold "store 3 goes on, on its own directory" "$NOKV" regions --config "$CONFIG"
+  must_hold "store 3 restarts on its own directory" "$NOKV" regions --config "$CONFIG"
 }
 
 start_node() { nodes_start "$1" && nodes_wait_ready "$1" "$TIMEOUT_SECONDS"; }
@@ -135,14 +135,14 @@ timestamp_record() {
   truncate --size 20 "$WORKDIR/tso/tso.bound"
   must_say "a truncated record" 1 "is damaged" "20 bytes" "--recover-bound-ms" -- "${tso[@]}"
   must_say "the same again: the first try changed nothing" 1 "20 bytes" -- "${tso[@]}"
-  must_say "a time to go on from that is none" 1 "after the year 3000" -- "${tso[@]}" --recover-bound-ms $((10 ** 17))
+  must_say "an invalid time to resume from" 1 "after the year 3000" -- "${tso[@]}" --recover-bound-ms $((10 ** 17))
   tso+=(--recover-bound-ms $(($(date +%s%3N) + 3600000)))
   "${tso[@]}" >>"$WORKDIR/logs/tso.out" 2>>"$WORKDIR/logs/tso.log" 9>&- &
   NODE_PID[tso]=$!
   until after=$(timestamp 2>/dev/null); do
     nodes_alive "${NODE_PID[tso]}" || { after=0 && break; }
   done
-  must_hold "after doing what the text says, timestamps go on above the earlier ones ($before < $after)" \
+  must_hold "after following the advice, timestamps resume above the earlier ones ($before < $after)" \
     test "$before" -lt "$after"
   stop_node tso
   start_node tso
@@ -155,9 +155,9 @@ values() {
   head -c $((64 << 20)) /dev/zero >"$file"
   must_say "a value of 64 MiB" 1 "67108864" -- "$NOKV" put --config "$CONFIG" big --value-file "$file"
   must_say "a raw value of 64 MiB" 1 "67108864" -- "$NOKV" put --raw --config "$CONFIG" big --value-file "$file"
-  must_say "nothing of it is there" 1 "" -- "$NOKV" get --config "$CONFIG" big
+  must_say "nothing was written" 1 "" -- "$NOKV" get --config "$CONFIG" big
   must_say "an empty key" 2 "empty" -- "$NOKV" put --config "$CONFIG" "" value
-  must_say "a key that is no hex" 2 "hex" -- "$NOKV" put --config "$CONFIG" hex:zz value
+  must_say "a key with invalid hex" 2 "hex" -- "$NOKV" put --config "$CONFIG" hex:zz value
   rm "$file"
 }
 
@@ -173,8 +173,8 @@ print(next(r["id"] for r in json.load(sys.stdin)
 region_changes() {
   local where=(--config "$CONFIG" --timeout 30) third
   say "changes of regions"
-  must_say "a region that there is not" 1 "no store has a region 999" -- "$NOKV" region show 999 "${where[@]}"
-  must_say "a split of a region that there is not" 1 "no store has a region 999" -- \
+  must_say "a nonexistent region" 1 "no store has a region 999" -- "$NOKV" region show 999 "${where[@]}"
+  must_say "a split of a nonexistent region" 1 "no store has a region 999" -- \
     "$NOKV" region split 999 g "${where[@]}"
   must_say "a split key outside of the region" 1 "z is not in region 1" -- "$NOKV" region split 1 z "${where[@]}"
   must_say "a split key at the region's end" 1 "m is not in region 1, which holds - up to m" -- \
@@ -182,15 +182,15 @@ region_changes() {
   must_say "a split key at the region's beginning" 1 "begins at m already" -- "$NOKV" region split 2 m "${where[@]}"
   must_say "a split with an id that is taken" 1 "region id 2 is in use" -- \
     "$NOKV" region split 1 g --ids 2,7001,7002,7003 "${where[@]}"
-  must_hold "a split that is right" "$NOKV" region split 2 t "${where[@]}"
+  must_hold "a valid split" "$NOKV" region split 2 t "${where[@]}"
   third=$(region_at t)
   must_say "a merge of regions that are not neighbours" 1 "are not neighbours" -- \
     "$NOKV" region merge 1 "$third" "${where[@]}"
   must_say "a merge into itself" 1 "not into itself" -- "$NOKV" region merge 1 1 "${where[@]}"
-  must_say "a merge into a region that there is not" 1 "no store has a region 999" -- \
+  must_say "a merge into a nonexistent region" 1 "no store has a region 999" -- \
     "$NOKV" region merge 1 999 "${where[@]}"
   must_hold "a merge of neighbours" "$NOKV" region merge "$third" 2 "${where[@]}"
-  must_say "a peer on a store that there is not" 1 "store 9 is not in the topology" -- \
+  must_say "a peer on a nonexistent store" 1 "store 9 is not in the topology" -- \
     "$NOKV" region add-peer 1 9 "${where[@]}"
   must_say "a leader where there is no peer" 1 "has no peer on store 9" -- \
     "$NOKV" region transfer-leader 1 9 "${where[@]}"
@@ -199,8 +199,8 @@ region_changes() {
     "$NOKV" region remove-peer 1 2 "${where[@]}"
   must_hold "the same, forced" "$NOKV" region remove-peer 1 2 --force "${where[@]}"
   start_node store-3
-  must_hold "with store 3 the region goes on, and gets its peer back" "$NOKV" region add-peer 1 2 "${where[@]}"
-  must_hold "and its replicas are alike" python3 "$NODES_LIB/topology.py" replicas "$CONFIG" "$TIMEOUT_SECONDS"
+  must_hold "with store 3 the region recovers, and gets its peer back" "$NOKV" region add-peer 1 2 "${where[@]}"
+  must_hold "and its replicas are identical" python3 "$NODES_LIB/topology.py" replicas "$CONFIG" "$TIMEOUT_SECONDS"
 }
 
 requests() {
@@ -247,20 +247,20 @@ full_disk() {
   nodes_alive "${NODE_PID[$node]}" && result FAIL "store $store never noticed that its disk is full" && return
   nodes_forget "$node"
   must_hold "the node stops, and says why" grep "fatal: store $store cannot go on" "$log"
-  must_hold "the text names the cause and what to do" grep -E "fatal: .*No space left.*free space" "$log"
+  must_hold "the message states the cause and the remedy" grep -E "fatal: .*No space left.*free space" "$log"
   nodes_wait_leaders 30
   for _ in {1..20}; do
     writes=$((writes + 1))
     write_value "$writes" || result FAIL "write $writes with one full node: $(tail -n 1 "$WORKDIR/writes.log")"
   done
-  must_hold "the other two go on: what was acknowledged is there" acknowledged_are_there
+  must_hold "the other two keep serving: all acknowledged writes are present" acknowledged_are_there
   must_say "started while the disk is still full, it says so again" 1 "No space left" "free space" -- \
     "$NOKV" serve --config "$CONFIG" --store-id "$store" --workdir "$WORKDIR/$node"
   mount -o "remount,size=$((2 * DISK_MIB))m" "$WORKDIR/$node"
   start_node "$node"
-  must_hold "after room was made it resumes: its replicas are like the others'" \
+  must_hold "after space is freed it resumes: its replicas match the others" \
     python3 "$NODES_LIB/topology.py" replicas "$CONFIG" "$TIMEOUT_SECONDS"
-  must_hold "all that was ever acknowledged is there" acknowledged_are_there
+  must_hold "all acknowledged writes are present" acknowledged_are_there
 }
 
 # Each store's directory becomes a file system of its own, in memory, whose size can be changed at will.
@@ -283,7 +283,7 @@ finish() {
     umount --lazy "$folder"
   done
   failed=$(count FAIL)
-  say "in all: $(count ok) ok, $failed FAIL, $(count --) not tried in $SECONDS s; logs: $WORKDIR"
+  say "total: $(count ok) ok, $failed FAIL, $(count --) not tried in $SECONDS s; logs: $WORKDIR"
   ((status == 0 && failed == 0)) || exit 1
   rm -rf "$WORKDIR"/store-* "$WORKDIR/tso" "$WORKDIR/value"
 }
@@ -309,5 +309,5 @@ requests
 if ((DISKS == 1)); then
   full_disk
 else
-  result -- "a full disk under one node" "not tried: mounting a small file system takes root"
+  result -- "a full disk under one node" "not tried: mounting a small file system requires root"
 fi

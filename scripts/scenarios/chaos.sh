@@ -11,13 +11,13 @@ set -euo pipefail
 usage() {
   cat <<'END'
 Usage: scripts/scenarios/chaos.sh [--seconds N] [--seed N] [--faults "KIND …"] [--workdir DIR]
-  --seconds N     how long clients are at work (default: 120)
-  --seed N        which faults strike whom: the same seed makes the same choices (default: the present time)
-  --faults LIST   kinds to choose from (default: all):
+  --seconds N     how long the clients run (default: 120)
+  --seed N        random seed: the same seed chooses the same faults and nodes (default: the current time)
+  --faults LIST   fault kinds to choose from (default: all):
                   kill freeze isolate flap mute deaf slow fill slowdisk badsync clock tsokill tsoclock reshape
-                  (reshape: regions are split, merged and handed over all the while, whatever strikes)
-  --workdir DIR   new or empty (default: a new one under artifacts/chaos)
-NOKV_BIN names the binary; without, it is built.
+                  (reshape: regions are split, merged and transferred continuously, during the other faults)
+  --workdir DIR   working directory, new or empty (default: a new one under artifacts/chaos)
+Environment: NOKV_BIN=FILE runs that binary instead of building one.
 END
 }
 
@@ -151,7 +151,7 @@ strike() {
     clock) set_clock "store-$store" ;;
     tsokill) nodes_kill tso && sleep 1 && nodes_start tso && nodes_wait_ready tso 30 ;;
     tsoclock) set_clock tso ;;
-    *) echo "chaos: no such fault: $1" >&2 && return 2 ;;
+    *) echo "chaos: unknown fault: $1" >&2 && return 2 ;;
   esac
 }
 
@@ -184,7 +184,7 @@ fail_sync() {
   while nodes_alive "$pid" && ((SECONDS < deadline)); do sleep 0.1; done
   hurt "$name" 0 0 0
   if nodes_alive "$pid"; then
-    echo "chaos: $name goes on though a sync failed" | tee -a "$WORKDIR/wrong" >&2
+    echo "chaos: $name kept running after a failed sync" | tee -a "$WORKDIR/wrong" >&2
     return 0
   fi
   wait "$pid" 2>/dev/null || true
@@ -207,7 +207,7 @@ fill_disk() {
     dd if=/dev/zero of="$WORKDIR/$name.full/ballast" bs=64K oflag=append conv=notrunc 2>/dev/null || true
     sleep 1
   done
-  ! nodes_alive "$pid" || echo "$name goes on: what it wrote had its room before the disk was full"
+  ! nodes_alive "$pid" || echo "$name kept running: its writes used space allocated before the disk was full"
   rm -f "$WORKDIR/$name.full/ballast"
   nodes_alive "$pid" || { wait "$pid" 2>/dev/null || true; nodes_forget "$name"; nodes_start "$name"; }
 }

@@ -7,9 +7,9 @@ set -euo pipefail
 usage() {
   cat <<'END'
 Usage: scripts/scenarios/embedded_to_cluster.sh [--keys N] [--workdir DIR] [--release]
-  --keys N        how many keys the program writes (default: 100000, the most that one scan reads)
-  --workdir DIR   new or empty (default: a new one under artifacts/embedded)
-  --release       build with full optimisation (default: the tests' profile)
+  --keys N        number of keys to write (default: 100000, the limit of one scan)
+  --workdir DIR   working directory, new or empty (default: a new one under artifacts/embedded)
+  --release       build with full optimisation (default: the test profile)
 Environment: NOKV_BIN=FILE runs that binary instead of building one.
 END
 }
@@ -20,7 +20,7 @@ KEYS=100000 WORKDIR="" PROFILE=dev
 source "$ROOT/scripts/lib/scenario.sh"
 scenario_arguments --keys KEYS --workdir WORKDIR --release PROFILE=release -- "$@"
 if [[ ! $KEYS =~ ^[1-9][0-9]*$ ]] || ((KEYS > 100000)); then
-  scenario_refuse "--keys is a number from 1 to 100000"
+  scenario_refuse "--keys must be a number from 1 to 100000"
 fi
 scenario_workdir embedded
 # One node begins; nodes.sh reads these.
@@ -48,7 +48,7 @@ until_whole() {
 read_all() {
   "$NOKV" scan "${FIND[@]}" --limit 100000 --timeout 60 >"$WORKDIR/found"
   cmp "$WORKDIR/written" "$WORKDIR/found" || { nodes_say "$1: keys are missing or wrong" && return 1; }
-  echo "$1: all $KEYS keys are there"
+  echo "$1: all $KEYS keys are present"
 }
 
 finish() {
@@ -79,7 +79,7 @@ FIND=(--addr "$(for name in "${NODES[@]}"; do printf '%s,' "${NODE_LISTENS[$name
 until_whole
 status | python3 "$NODES_LIB/cluster_table.py" topology >"$WORKDIR/live.json"
 python3 "$NODES_LIB/topology.py" replicas "$WORKDIR/live.json" 120
-say "the first node is gone for good"
+say "the first node is lost permanently"
 nodes_kill store-1
 rm -rf "$WORKDIR/store-1"
 nodes_wait_leaders 60

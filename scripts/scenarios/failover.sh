@@ -9,8 +9,8 @@ Usage: scripts/scenarios/failover.sh [--rounds N] [--signal STOP|KILL] [--within
   --rounds N      failures for each row (default: 5)
   --signal NAME   STOP freezes the node, KILL kills it (default: STOP)
   --within-ms N   fail if a median is above N milliseconds (default: 2000)
-  --workdir DIR   new or empty (default: a new one under artifacts/failover)
-  --release       build with full optimisation (default: the tests' profile)
+  --workdir DIR   working directory, new or empty (default: a new one under artifacts/failover)
+  --release       build with full optimisation (default: the test profile)
 Each failure is measured twice: by the slowest transaction of a client that writes all the time, and by a `nokv put`
 that starts right after the signal.
 Environment: NOKV_BIN=FILE measures that binary instead of building one.
@@ -42,7 +42,7 @@ now_ms() { date +%s%3N; }
 placement_leader() {
   local deadline=$((SECONDS + 60)) status
   until status=$("$NOKV" cluster status "${FIND[@]}" --json 2>>"$WORKDIR/logs/status.log"); do
-    ((SECONDS < deadline)) || { echo "FAIL the cluster does not recover: $status" >&2 && return 1; }
+    ((SECONDS < deadline)) || { echo "FAIL the cluster did not recover: $status" >&2 && return 1; }
     sleep 0.2
   done
   python3 -B "$NODES_LIB/cluster_table.py" leader <<<"$status"

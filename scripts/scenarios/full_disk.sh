@@ -8,9 +8,9 @@ usage() {
   cat <<'END'
 Usage: sudo scripts/scenarios/full_disk.sh [--disk-mib N] [--workdir DIR] [--release]
   --disk-mib N    size of each of the three disks (default: 700)
-  --workdir DIR   new or empty (default: a new one under artifacts/full-disk)
-  --release       build with full optimisation (default: the tests' profile)
-Environment: NOKV_BIN=FILE runs that binary instead of building one. Needs to be root, to mount the disks.
+  --workdir DIR   working directory, new or empty (default: a new one under artifacts/full-disk)
+  --release       build with full optimisation (default: the test profile)
+Environment: NOKV_BIN=FILE runs that binary instead of building one. Requires root, to mount the disks.
 END
 }
 
@@ -19,7 +19,7 @@ DISK_MIB=700 WORKDIR="" PROFILE=dev
 # shellcheck source=scripts/lib/scenario.sh
 source "$ROOT/scripts/lib/scenario.sh"
 scenario_arguments --disk-mib DISK_MIB --workdir WORKDIR --release PROFILE=release -- "$@"
-((EUID == 0)) || scenario_refuse "only root may mount the small disks"
+((EUID == 0)) || scenario_refuse "mounting the small disks requires root"
 scenario_workdir full-disk
 CONFIG="" NODE_COUNT=3 NODE_FLAGS=(--status-addr off)
 readonly ROOT WORKDIR PROFILE CONFIG NODE_COUNT NODE_FLAGS DISK_MIB
@@ -52,7 +52,7 @@ make_disks() {
 all_run() {
   local store
   for store in "${STORES[@]}"; do
-    nodes_alive "${NODE_PID[$store]}" || fail "$store has ended, see $WORKDIR/logs/$store.log"
+    nodes_alive "${NODE_PID[$store]}" || fail "$store has exited, see $WORKDIR/logs/$store.log"
     echo "$store runs, with $(free_mib "$store") MiB free"
   done
 }
@@ -62,7 +62,7 @@ fill() {
   local count=0
   while nokv put "fill-$count" --value-file "$VALUE" >/dev/null 2>"$REFUSED"; do
     count=$((count + 1))
-    ((count < DISK_MIB)) || fail "more was taken than there is room for"
+    ((count < DISK_MIB)) || fail "more data was accepted than the disks can hold"
   done
   grep -q "nearly full" "$REFUSED" || fail "the refusal does not say why: $(<"$REFUSED")"
   echo "$count"
@@ -80,13 +80,13 @@ reads_and_deletes() {
 deletions_make_room() {
   local key deadline=$((SECONDS + 120))
   for ((key = 1; key < $1; key++)); do nokv delete "fill-$key" >/dev/null || fail "fill-$key is not deleted"; done
-  nokv gc --before 1s >/dev/null || fail "old versions are not collected"
+  nokv gc --before 1s >/dev/null || fail "old versions were not garbage collected"
   until nokv put again --value-file "$VALUE" >/dev/null 2>"$REFUSED"; do
     grep -q "nearly full" "$REFUSED" || fail "$(<"$REFUSED")"
-    ((SECONDS < deadline)) || fail "the disks are still full two minutes after nearly all was deleted"
+    ((SECONDS < deadline)) || fail "the disks are still full two minutes after nearly all data was deleted"
     sleep 0.5
   done
-  echo "new values are taken again"
+  echo "new values are accepted again"
   all_run
 }
 
@@ -99,12 +99,12 @@ main() {
   nodes_start_all
   say "Three disks of $DISK_MIB MiB are filled"
   count=$(fill)
-  echo "$count values of 1 MiB were taken, then: $(<"$REFUSED")"
+  echo "$count values of 1 MiB were accepted, then: $(<"$REFUSED")"
   all_run
   reads_and_deletes 1
-  say "Nearly all is deleted"
+  say "Nearly all data is deleted"
   deletions_make_room "$count"
-  say "The disks are filled again, and every node is killed and started on what is left"
+  say "The disks are filled again, and every node is killed and restarted on the remaining space"
   fill >/dev/null
   for store in "${STORES[@]}"; do nodes_kill "$store"; done
   nodes_start_all
@@ -115,12 +115,12 @@ main() {
   until nokv put more --value-file "$VALUE" >/dev/null 2>"$REFUSED"; do
     grep -q "nearly full" "$REFUSED" || fail "$(<"$REFUSED")"
   done
-  echo "new values are taken"
-  say "Somebody else fills one disk to its last byte"
+  echo "new values are accepted"
+  say "Another process fills one disk completely"
   dd if=/dev/zero of="$WORKDIR/store-3/ballast" bs=64K 2>/dev/null || true
   for ((count = 0; count < 20; count++)); do
     nokv put "after-$count" --value-file "$VALUE" >/dev/null 2>"$REFUSED" && continue
-    grep -q "nearly full" "$REFUSED" || fail "the others do not go on: $(<"$REFUSED")"
+    grep -q "nearly full" "$REFUSED" || fail "the other nodes stopped serving: $(<"$REFUSED")"
   done
   reads_and_deletes 11
 }

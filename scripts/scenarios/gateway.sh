@@ -8,11 +8,11 @@ set -euo pipefail
 usage() {
   cat <<'END'
 Usage: scripts/scenarios/gateway.sh [--seconds N] [--clients N] [--seed N] [--workdir DIR]
-  --seconds N     how long clients are at work (default: 60)
-  --clients N     clients, half of them counting (default: 8)
-  --seed N        who is killed when: the same seed makes the same choices (default: the present time)
-  --workdir DIR   new or empty (default: a new one under artifacts/gateway)
-NOKV_BIN names the binary; without, it is built.
+  --seconds N     how long the clients run (default: 60)
+  --clients N     number of clients, half of which increment counters (default: 8)
+  --seed N        random seed: the same seed chooses the same kills (default: the current time)
+  --workdir DIR   working directory, new or empty (default: a new one under artifacts/gateway)
+Environment: NOKV_BIN=FILE runs that binary instead of building one.
 END
 }
 
@@ -58,7 +58,7 @@ main() {
   done
   victims=("${GATEWAYS[@]}" store-1 store-2 store-3)
   RANDOM=$((SEED % 32768))
-  say "$CLIENTS clients at work for $SECONDS_OF_WORK s (seed $SEED)"
+  say "$CLIENTS clients running for $SECONDS_OF_WORK s (seed $SEED)"
   work --seconds "$SECONDS_OF_WORK" --clients "$CLIENTS" "${urls[@]}" &
   WORK_PID=$!
   end=$((SECONDS + SECONDS_OF_WORK - AWAY_SECONDS - PAUSE_SECONDS))

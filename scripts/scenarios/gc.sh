@@ -10,8 +10,8 @@ usage() {
 Usage: scripts/scenarios/gc.sh [--updates N] [--bytes N] [--workdir DIR] [--release]
   --updates N     updates of the key (default: 100000)
   --bytes N       bytes of each version's value (default: 1000)
-  --workdir DIR   new or empty (default: a new one under artifacts/gc)
-  --release       build with full optimisation (default: the tests' profile)
+  --workdir DIR   working directory, new or empty (default: a new one under artifacts/gc)
+  --release       build with full optimisation (default: the test profile)
 Environment: NOKV_BIN=FILE runs that binary, and the example gc_load built along with it.
 END
 }
@@ -74,7 +74,7 @@ wait_for_disk() {
 read_below() {
   local said
   if said=$("$NOKV" get "$KEY" --at "$1" --config "$CONFIG" --timeout 5 2>&1 9>&-); then
-    echo "a read below the safe point was answered: $said" >&2 && return 1
+    echo "a read below the safe point succeeded: $said" >&2 && return 1
   fi
   printf 'a read below the safe point: %s\n' "$(head -n 1 <<<"$said")"
 }
@@ -86,7 +86,7 @@ finish() {
   nodes_stop_all || status=1
   if ((status == 0)); then
     rm -rf "$WORKDIR"/store-* "$WORKDIR/tso"
-    say "all held, in $SECONDS s; logs: $WORKDIR"
+    say "all checks passed in $SECONDS s; logs: $WORKDIR"
   else
     say "FAILED; data and logs: $WORKDIR"
   fi
@@ -109,7 +109,7 @@ full=$(disk_mib)
 printf 'tables of the three stores: %s MiB\n' "$full"
 printf 'reads before: ' && load read --count 2000
 
-say "a long reader at the version in the middle; the safe point rises to it"
+say "a long reader at the version in the middle; the safe point advances to it"
 touch "$READING"
 load hold --at "$MIDDLE_TS" --number "$MIDDLE" --while "$READING" &
 reader=$!
@@ -120,7 +120,7 @@ read_below "$FIRST_TS"
 rm -f "$READING"
 wait "$reader"
 
-say "the reader is done; the safe point rises to the present"
+say "the reader is done; the safe point advances to the current time"
 "$NOKV" gc --before 1s --config "$CONFIG" 9>&-
 wait_for_disk "$((full / 4))"
 printf 'reads after: ' && load read --count 2000 | tee "$WORKDIR/after"

@@ -7,9 +7,9 @@ set -euo pipefail
 usage() {
   cat <<'END'
 Usage: scripts/scenarios/large_requests.sh [--bound-mib N] [--workdir DIR] [--dev]
-  --bound-mib N   the most memory that a node may take (default: 1024)
-  --workdir DIR   new or empty (default: a new one under artifacts/large-requests)
-  --dev           the tests' profile instead of a build with full optimisation
+  --bound-mib N   memory limit of a node in MiB (default: 1024)
+  --workdir DIR   working directory, new or empty (default: a new one under artifacts/large-requests)
+  --dev           use the test profile instead of a release build
 Environment: NOKV_BIN=FILE runs that binary, and the example large_requests built along with it.
 END
 }
@@ -52,9 +52,9 @@ for case in "${CASES[@]}"; do
   timeout 300 "$SENDER" "$ADDRESS" "$case" || { FAILED=1 && echo "FAIL $case"; }
   peak_mib=$(awk '/^VmHWM/ {print int($2 / 1024)}' "/proc/$NODE/status" || echo gone)
   if [[ ! $peak_mib =~ ^[0-9]+$ || $peak_mib -ge $BOUND_MIB ]]; then
-    FAILED=1 && echo "FAIL $case: the node took $peak_mib MiB"
+    FAILED=1 && echo "FAIL $case: the node used $peak_mib MiB"
   else
-    echo "  at most $peak_mib MiB"
+    echo "  peak memory $peak_mib MiB"
   fi
   if kill "$NODE"; then wait "$NODE" || true; fi
   NODE=""

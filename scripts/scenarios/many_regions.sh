@@ -9,8 +9,8 @@ Usage: scripts/scenarios/many_regions.sh [--regions N] [--hibernate-after S] [--
   --regions N           regions, each with a replica on all three stores (default: 10000)
   --hibernate-after S   seconds after which an unused region hibernates; 0 = never (default: 10)
   --idle S              seconds over which idle CPU is measured (default: 20)
-  --workdir DIR         new or empty (default: a new one under artifacts/many-regions)
-  --dev                 measure the tests' profile instead of a build with full optimisation
+  --workdir DIR         working directory, new or empty (default: a new one under artifacts/many-regions)
+  --dev                 measure the test profile instead of a release build
 Environment: NOKV_BIN=FILE measures that binary instead of building one.
 END
 }

@@ -7,11 +7,11 @@ set -euo pipefail
 usage() {
   cat <<'END'
 Usage: scripts/scenarios/node_down.sh [--seconds N] [--turns N] [--clients N] [--workdir DIR] [--dev]
-  --seconds N     length of a turn (default: 8)
-  --turns N       turns of each row (default: 3); the median counts
-  --clients N     operations under way at any time (default: 32)
-  --workdir DIR   new or empty (default: a new one under artifacts/node-down)
-  --dev           measure the tests' profile instead of a build with full optimisation
+  --seconds N     duration of a turn (default: 8)
+  --turns N       turns per row (default: 3); the median is reported
+  --clients N     number of concurrent operations (default: 32)
+  --workdir DIR   working directory, new or empty (default: a new one under artifacts/node-down)
+  --dev           measure the test profile instead of a release build
 Environment: NOKV_BIN=FILE measures that binary instead of building one.
 END
 }
@@ -136,7 +136,7 @@ measure "three nodes"
 DEAD="store-$(leader_of 1)"
 kill_under_load "one-dies" "$DEAD" 12 true
 nodes_wait_leaders 30 >/dev/null
-measure "one of three gone" --no-load
+measure "one of three down" --no-load
 say "two of three down: $DEAD, and now the leader of region 1, under load; back after $AWAY_SECONDS s"
 SECOND="store-$(leader_of 1)"
 kill_under_load "two-down" "$SECOND" $((BEFORE_SECONDS + AWAY_SECONDS + 10)) away "$SECOND"
@@ -148,8 +148,8 @@ BEGAN=$(now_ms)
 until "$NOKV" put a back --config "$CONFIG" --timeout 1 && "$NOKV" put z back --config "$CONFIG" --timeout 1; do
   (($(now_ms) - BEGAN < 30000)) || { fail "no service within 30 s" && break; }
 done >/dev/null 2>&1
-echo "service is back $(($(now_ms) - BEGAN)) ms after one of them was started again, with nobody's help"
-measure "one of three gone, again" --no-load
+echo "service is back $(($(now_ms) - BEGAN)) ms after one of them was restarted, without intervention"
+measure "one of three down, again" --no-load
 nodes_start "$DEAD"
 nodes_wait_ready "$DEAD" 60
 python3 "$NODES_LIB/topology.py" replicas "$CONFIG" 120

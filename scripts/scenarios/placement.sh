@@ -9,13 +9,13 @@ set -euo pipefail
 usage() {
   cat <<'END'
 Usage: scripts/scenarios/placement.sh [--seconds N] [--regions N] [--kills N] [--workdir DIR] [--only PART] [--release]
-  --seconds N     how long the load runs beside the life of a cluster (default: 240)
+  --seconds N     duration of the load in the part "life" (default: 240)
   --regions N     regions to wait for before nodes join (default: 24)
   --kills N       how often the leader of placement is killed (default: 6)
-  --workdir DIR   new or empty (default: a new one under artifacts/placement)
+  --workdir DIR   working directory, new or empty (default: a new one under artifacts/placement)
   --only PART     refusals, life, leader or hot (hot-reads and hot-writes, or one of them): only that part
-                  (default: all, one after the other)
-  --release       build with full optimisation (default: the tests' profile)
+                  (default: all)
+  --release       build with full optimisation (default: the test profile)
 END
 }
 
@@ -61,7 +61,7 @@ until_is() {
   local deadline=$((SECONDS + CHANGE_SECONDS)) shown=$SECONDS
   until status | table is "$@" 2>/dev/null; do
     if ((SECONDS >= deadline)); then
-      say "after $CHANGE_SECONDS s the cluster still is not: $*"
+      say "after $CHANGE_SECONDS s the cluster has not reached the state: $*"
       "$NOKV" cluster status "${FIND[@]}" || true
       return 1
     fi
@@ -101,7 +101,7 @@ begin_load() {
 # Waits for the end of the load; nothing that was acknowledged may be missing, and replicas must be alike.
 judge() {
   wait "$LOAD"
-  say "the load has ended: is everything there, and alike?"
+  say "the load has ended: verifying the data and comparing replicas"
   nodes_wait_leaders 30 >/dev/null
   loader verify
   status | table topology >"$WORKDIR/live.json"
@@ -113,7 +113,7 @@ judge() {
 leader() {
   local watcher number
   SECONDS_OF_LOAD=$((KILLS * 10))
-  begin_load "placement's leader is killed $KILLS times, while four clients draw timestamps"
+  begin_load "placement's leader is killed $KILLS times, while four clients allocate timestamps"
   "$WATCHER" "${FIND[@]}" --seconds "$SECONDS_OF_LOAD" --clients 4 9>&- &
   watcher=$!
   for ((number = 0; number < KILLS; number++)); do
@@ -133,13 +133,13 @@ life() {
   start store-5
   until_is spread 25
   until_is led 50
-  say "store 4 is to leave"
+  say "store 4 is removed"
   event "store remove 4"
   "$NOKV" store remove 4 --wait --timeout 60 "${FIND[@]}" 9>&-
   row
   nodes_end_process "${NODE_PID[store-4]}" && nodes_forget store-4
-  say "store 3 is killed for good"
-  event "kill -9 store-3 for good"
+  say "store 3 is killed permanently"
+  event "kill -9 store-3 permanently"
   nodes_kill store-3
   until_is empty 3
   until_is whole
@@ -199,7 +199,7 @@ hot_steps() {
 hot() {
   local alone three five
   if ! mkdir -p "$CPU_GROUP-store-1" 2>/dev/null; then
-    echo "nodes cannot be held to a share of the processor here (no cpu cgroup): figures say little"
+    echo "cannot limit the nodes' CPU (no cpu cgroup): the figures are unreliable"
   else
     say "each node may use $NODE_PERCENT % of a core"
     hold_down store-1 store-2 store-3
@@ -255,14 +255,14 @@ refused() {
   said=$(timeout 60 "$NOKV" "$@" 2>&1 9>&-) || code=$?
   printf '  status %s: %s\n' "$code" "$(grep -m 1 '^error' <<<"$said")"
   [[ $code != 0 && $code != 124 && $said == *"$wanted"* ]] || {
-    echo "not refused as it should be: $said" >&2
+    echo "expected a refusal: $said" >&2
     return 1
   }
 }
 
 refusals() {
   local join other="$WORKDIR/another" free
-  say "who does not belong is refused, and nothing changes"
+  say "nodes that do not belong to the cluster are rejected, and nothing changes"
   join="${FIND[1]%%,*}"
   free=$(python3 "$NODES_LIB/topology.py" free-addresses 1 | cut -d ' ' -f 2)
   serve() { refused "$1" serve --workdir "$2" --addr "$3" --status-addr off "${@:4}"; }
@@ -280,7 +280,7 @@ finish() {
   rmdir "$CPU_GROUP"-store-* 2>/dev/null || true
   if ((status == 0)); then
     rm -rf "$WORKDIR"/store-* "$WORKDIR/another" "$STANZAS"
-    say "every check held in $SECONDS s; ledger and logs: $WORKDIR"
+    say "all checks passed in $SECONDS s; ledger and logs: $WORKDIR"
   else
     say "FAILED; data, ledger and logs: $WORKDIR"
   fi
@@ -300,7 +300,7 @@ case $ONLY in
   all) run_parts refusals life leader hot-writes hot-reads && exit 0 ;;
   hot) run_parts hot-writes hot-reads && exit 0 ;;
   refusals | life | leader | hot-writes | hot-reads) ;;
-  *) echo "placement: there is no part $ONLY" >&2 && exit 2 ;;
+  *) echo "placement: unknown part $ONLY" >&2 && exit 2 ;;
 esac
 trap 'exit 130' INT TERM HUP
 trap finish EXIT

@@ -10,9 +10,9 @@ Usage: scripts/scenarios/reclaim.sh [--mib N] [--bytes N] [--only STORE] [--wait
   --mib N          size of the values that are written and deleted (default: 300)
   --bytes N        bytes of each value (default: 100000)
   --only STORE     node or embedded (default: both)
-  --wait SECONDS   how long the space may take to come back (default: 300)
-  --workdir DIR    new or empty (default: a new one under artifacts/reclaim)
-  --release        build with full optimisation (default: the tests' profile)
+  --wait SECONDS   time limit for reclaiming the space (default: 300)
+  --workdir DIR    working directory, new or empty (default: a new one under artifacts/reclaim)
+  --release        build with full optimisation (default: the test profile)
 The node runs with --gc-life 10. An embedded store deletes a range by dropping a space.
 Environment: NOKV_BIN=FILE runs that binary, and the examples reclaim and reclaim_load built along with it.
 END
@@ -26,7 +26,7 @@ scenario_arguments --mib MIB --bytes BYTES --only ONLY --wait WAIT --workdir WOR
 for number in "$MIB" "$BYTES" "$WAIT"; do
   [[ $number =~ ^[1-9][0-9]*$ ]] || scenario_refuse "--mib, --bytes and --wait take a positive number, not $number"
 done
-[[ $ONLY =~ ^(node|embedded|)$ ]] || scenario_refuse "--only is node or embedded"
+[[ $ONLY =~ ^(node|embedded|)$ ]] || scenario_refuse "--only must be node or embedded"
 scenario_workdir reclaim
 # nodes.sh reads these.
 # shellcheck disable=SC2034
@@ -48,7 +48,7 @@ sizes() {
 await() {
   local step
   if ! read -r step <&"$FROM_LOADER" || [[ $step != "$1" ]]; then
-    echo "the loader ended before it had $1 the keys" >&2 && return 1
+    echo "the loader exited before it had $1 the keys" >&2 && return 1
   fi
 }
 
@@ -73,7 +73,7 @@ measure() {
   exec {TO_LOADER}>&- {FROM_LOADER}<&-
   wait "$LOADER_PID"
   LOADER_PID=""
-  ((now * 10 <= MIB)) || { echo "more than a tenth of $MIB MiB stays" >&2 && FAILED=1; }
+  ((now * 10 <= MIB)) || { echo "more than a tenth of $MIB MiB was not reclaimed" >&2 && FAILED=1; }
 }
 
 finish() {
@@ -83,7 +83,7 @@ finish() {
   nodes_stop_all
   if ((status == 0)); then
     rm -rf "$WORKDIR"/store-* "$WORKDIR"/embedded-*
-    say "all held, in $SECONDS s; logs: $WORKDIR"
+    say "all checks passed in $SECONDS s; logs: $WORKDIR"
   else
     say "FAILED; data and logs: $WORKDIR"
   fi

@@ -7,10 +7,10 @@ set -euo pipefail
 usage() {
   cat <<'END'
 Usage: scripts/scenarios/recovery.sh [--seconds N] [--seed N] [--workdir DIR] [--release]
-  --seconds N     how long the load lasts, during which nodes are killed (default: 120)
-  --seed N        which nodes, when: the same seed makes the same choices (default: the present time)
-  --workdir DIR   new or empty (default: a new one under artifacts/recovery)
-  --release       build with full optimisation (default: the tests' profile)
+  --seconds N     duration of the load, during which nodes are killed (default: 120)
+  --seed N        random seed: the same seed chooses the same kills (default: the current time)
+  --workdir DIR   working directory, new or empty (default: a new one under artifacts/recovery)
+  --release       build with full optimisation (default: the test profile)
 END
 }
 
@@ -75,7 +75,7 @@ finish() {
   nodes_stop_all || status=1
   if ((status == 0)); then
     rm -rf "$WORKDIR"/store-* "$WORKDIR/tso" "$STANZAS"
-    say "every check held in $SECONDS s; ledger and logs: $WORKDIR"
+    say "all checks passed in $SECONDS s; ledger and logs: $WORKDIR"
   else
     say "FAILED (seed $SEED); data, ledger and logs: $WORKDIR"
   fi
@@ -92,11 +92,11 @@ collect_stanzas
 nodes_open
 nodes_start_all
 load_under_kills
-verify "after the load: acknowledged whole, refused absent, undetermined whole or absent; replicas alike"
+verify "after the load: acknowledged present, refused absent, undetermined atomic; replicas identical"
 python3 "$NODES_LIB/ledger.py" "$LEDGER" "$EVENTS"
 kill_everything_at_once
-verify "after the death of everything"
+verify "after all processes were killed"
 without_a_quorum
-say "loading what was refused, then the whole index must be there"
+say "loading what was refused, then the whole index must be present"
 loader mend
 verify "the whole index"

@@ -9,11 +9,11 @@ usage() {
   cat <<'END'
 Usage: scripts/scenarios/regions.sh [--seconds N] [--seed N] [--workdir DIR] [--writes N] [--only PART] [--release]
   --seconds N     how long regions change under the load (default: 120)
-  --seed N        what happens to which region and node: the same seed makes the same choices (default: the time)
-  --workdir DIR   new or empty (default: a new one under artifacts/regions)
-  --writes N      writes while a store is away (default: 200000)
+  --seed N        random seed: the same seed chooses the same changes and kills (default: the current time)
+  --workdir DIR   working directory, new or empty (default: a new one under artifacts/regions)
+  --writes N      number of writes while a store is down (default: 200000)
   --only PART     changes, away or deleted: only that part (default: all)
-  --release       build with full optimisation (default: the tests' profile)
+  --release       build with full optimisation (default: the test profile)
 END
 }
 
@@ -84,7 +84,7 @@ count_changes() {
 
 changes_under_load() {
   local flag="$WORKDIR/changing" changer
-  say "regions change under the load while nodes die"
+  say "regions change under load while nodes are killed"
   collect_stanzas
   awk '/^Package: /{p=$2} /^Version: /{if (p != "") print p "/" $2; p=""}' "$STANZAS" | LC_ALL=C sort -u >"$KEYS"
   touch "$flag" "$CHANGES"
@@ -179,7 +179,7 @@ catch_up() {
 }
 
 a_store_away() {
-  say "store-3 is away for $WRITES writes and ten splits"
+  say "store-3 is down for $WRITES writes and ten splits"
   outage head
   foreground "with all stores, before"
   nodes_kill store-3
@@ -206,7 +206,7 @@ finish() {
   nodes_stop_all || status=1
   if ((status == 0)); then
     rm -rf "$WORKDIR"/store-* "$WORKDIR/tso" "$STANZAS"
-    say "every check held in $SECONDS s; ledger and logs: $WORKDIR"
+    say "all checks passed in $SECONDS s; ledger and logs: $WORKDIR"
   else
     say "FAILED (seed $SEED); data, ledger and logs: $WORKDIR"
   fi
@@ -223,7 +223,7 @@ nodes_open
 nodes_start_all
 if part changes; then changes_under_load; fi
 if part away || part deleted; then
-  say "keys for what follows"
+  say "loading keys for the next parts"
   bench txn-put --clients 64 --seconds 1 >"$WORKDIR/fill.json"
 fi
 if part away; then a_store_away; fi

@@ -8,8 +8,8 @@ usage() {
 Usage: scripts/scenarios/repair.sh [--regions N] [--within S] [--workdir DIR] [--release]
   --regions N     regions, each with a value of 1 KiB (default: 400)
   --within S      fail if the repair takes longer than S seconds (default: 30)
-  --workdir DIR   new or empty (default: a new one under artifacts/repair)
-  --release       build with full optimisation (default: the tests' profile)
+  --workdir DIR   working directory, new or empty (default: a new one under artifacts/repair)
+  --release       build with full optimisation (default: the test profile)
 Environment: NOKV_BIN=FILE measures that binary instead of building one.
 END
 }

@@ -8,9 +8,9 @@ set -euo pipefail
 usage() {
   cat <<'END'
 Usage: scripts/scenarios/tls_migration.sh [--seconds N] [--workdir DIR] [--release]
-  --seconds N     how long the load of each of the four moves lasts (default: 45)
-  --workdir DIR   new or empty (default: a new one under artifacts/tls-migration)
-  --release       build with full optimisation (default: the tests' profile)
+  --seconds N     duration of the load in each of the four steps (default: 45)
+  --workdir DIR   working directory, new or empty (default: a new one under artifacts/tls-migration)
+  --release       build with full optimisation (default: the test profile)
 END
 }
 
@@ -90,7 +90,7 @@ with_certificates() { export NOKV_CERTS_DIR=$CERTS; }
 without_certificates() { unset NOKV_CERTS_DIR; }
 
 judge() {
-  say "everything that was acknowledged must be there"
+  say "all acknowledged writes must be present"
   loader verify
   python3 - "$LEDGER" "$PAUSE_MS_MAX" <<'END'
 import sys
@@ -116,7 +116,7 @@ finish() {
   nodes_stop_all || status=1
   if ((status == 0)); then
     rm -rf "$WORKDIR"/store-* "$STANZAS"
-    say "every check held in $SECONDS s; ledger and logs: $WORKDIR"
+    say "all checks passed in $SECONDS s; ledger and logs: $WORKDIR"
   else
     say "FAILED; data, ledger and logs: $WORKDIR"
   fi
@@ -134,12 +134,12 @@ touch "$LEDGER"
 NODE_FLAGS=("${BASE_FLAGS[@]}")
 nodes_open
 nodes_start_all
-move 0 "plain text → accept; clients without certificates" --certs-dir "$CERTS" --tls accept
+move 0 "plaintext → accept; clients without certificates" --certs-dir "$CERTS" --tls accept
 with_certificates
 wait_until_all_encrypted
 move 1 "accept → require; clients with certificates" --certs-dir "$CERTS"
 move 2 "require → accept; clients with certificates" --certs-dir "$CERTS" --tls accept
 without_certificates
-move 3 "accept → plain text; clients without certificates"
+move 3 "accept → plaintext; clients without certificates"
 nodes_wait_leaders 60
 judge

@@ -8,9 +8,9 @@ usage() {
   cat <<'END'
 Usage: scripts/scenarios/zones.sh [--limit-ms N] [--only PART] [--workdir DIR] [--release]
   --limit-ms N    time from the kill within which a write must succeed (default: 5000)
-  --only PART     zones or pairs: only that part (default: all, one after the other)
-  --workdir DIR   new or empty (default: a new one under artifacts/zones)
-  --release       build with full optimisation (default: the tests' profile)
+  --only PART     zones or pairs: only that part (default: all)
+  --workdir DIR   working directory, new or empty (default: a new one under artifacts/zones)
+  --release       build with full optimisation (default: the test profile)
 Environment: NOKV_BIN=FILE runs that binary instead of building one.
 END
 }
@@ -53,7 +53,7 @@ until_healthy() {
   began=$(now_ms)
   until is_healthy $(($(now_ms) - began)); do
     if ((SECONDS >= deadline)); then
-      say "after $HEALTHY_SECONDS s the cluster still is not healthy"
+      say "after $HEALTHY_SECONDS s the cluster is still not healthy"
       "$NOKV" cluster status "${ALL[@]}" || true
       return 1
     fi
@@ -143,7 +143,7 @@ case $ONLY in
   all) run_parts ;;
   zones) ZONES=(a a b c) && COMMON_FLAGS+=(--location-labels zone) ;;
   pairs) ZONES=(a a a a a) && COMMON_FLAGS+=(--replicas 5) ;;
-  *) scenario_refuse "there is no part $ONLY" ;;
+  *) scenario_refuse "unknown part $ONLY" ;;
 esac
 NODE_SPARES=$((${#ZONES[@]} - 1)) FAILED=0
 trap 'exit 130' INT TERM HUP

@@ -8,9 +8,9 @@ usage() {
   cat <<'END'
 Usage: scripts/wire/conformance.sh [--proto-dir DIR] [--include-dir DIR] [--workdir DIR] [--release] [--quick]
   --proto-dir DIR    the client's proto files, with tinykvpb.proto among them (default: proto/proto; TinyKV's own do)
-  --include-dir DIR  what those files import and the folder does not have (gogoproto for TinyKV's)
-  --workdir DIR      new or empty (default: a new one under artifacts/wire)
-  --release          build with full optimisation (default: the tests' profile)
+  --include-dir DIR  directory of additional imports (gogoproto for TinyKV's)
+  --workdir DIR      working directory, new or empty (default: a new one under artifacts/wire)
+  --release          build with full optimisation (default: the test profile)
   --quick            one round, before any leader has moved
 Environment: NOKV_BIN=FILE runs that binary instead of building one.
 END
@@ -68,7 +68,7 @@ after_stop() {
   nodes_forget "store-$store"
   nodes_start "store-$store"
   nodes_wait_ready "store-$store" 60
-  try_round "right after SIGTERM of store $store, which led region $1 and handed it over, and its start"
+  try_round "right after SIGTERM of store $store, which led region $1 and transferred it, and its restart"
 }
 
 after_death_of_all() {
@@ -79,7 +79,7 @@ after_death_of_all() {
   for name in "${NODES[@]:1}"; do
     nodes_start "$name"
   done
-  try_round "right after kill -9 of all stores and their start"
+  try_round "right after kill -9 of all stores and their restart"
 }
 
 # The store that is left led region 1 a moment ago: it has to find out by itself that nobody follows it any more.
@@ -103,7 +103,7 @@ finish() {
   trap '' INT TERM HUP
   nodes_stop_all || status=1
   ((status == 0)) || FAILED=1
-  say "in all: $(count ok) ok, $(count FAIL) FAIL, $(count --) not tried in $SECONDS s; logs: $WORKDIR"
+  say "total: $(count ok) ok, $(count FAIL) FAIL, $(count --) not tried in $SECONDS s; logs: $WORKDIR"
   ((FAILED == 0)) && rm -rf "$WORKDIR"/store-* "$WORKDIR/tso"
   exit "$FAILED"
 }

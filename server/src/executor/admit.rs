@@ -18,6 +18,20 @@ impl<E: Engine> Executor<E> {
         self.admit_if(context, |region| keys.into_iter().try_for_each(|key| region.check_key(key)))
     }
 
+    /// As [`Executor::admit`] for a write. If it `adds_data`, the region's stores must have free disk space.
+    pub(super) fn admit_write<'k>(
+        &self,
+        context: &RequestContext,
+        keys: impl IntoIterator<Item = &'k [u8]>,
+        adds_data: bool,
+    ) -> Result<LeaderRegion, RegionError> {
+        let admitted = self.admit(context, keys)?;
+        if adds_data {
+            self.raftstore.check_room(&admitted.region, context)?;
+        }
+        Ok(admitted)
+    }
+
     /// As [`Executor::admit`], with any check of the keys.
     pub(super) fn admit_if(
         &self,

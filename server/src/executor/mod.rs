@@ -14,7 +14,8 @@
 //! | `read.rs` | get, batch get, scan |
 //! | `replica.rs` | reads where this store follows: [`Leaders`] |
 //! | `resolved_ts.rs` | stale reads, which ask nobody: [`ResolvedTs`] |
-//! | `write.rs` | every command that writes, in one path; [`WriteCommand`] |
+//! | `sequence.rs` | the write sequence, from the latches to the reply |
+//! | `write.rs` | the commands that it runs: [`WriteCommand`] |
 //! | `prewrite.rs` | prewrites that choose their own commit timestamp |
 //! | `lock_waits.rs`, `deadlocks.rs` | pessimistic locks: who waits for whom, and wakes whom; circles over stores |
 //! | `txn_status.rs` | status checks, which count as reads |
@@ -68,6 +69,7 @@ mod resolve_lock;
 mod resolved_ts;
 mod safe_point;
 mod scan_lock;
+mod sequence;
 #[cfg(test)]
 mod tests;
 mod txn_status;

@@ -7,23 +7,19 @@
 //! No bound lies ahead of the cluster's clock. So whoever commits in two phases after all, because another region could
 //! not let the transaction choose, draws a timestamp above every bound that its keys were given.
 
-use nokv_engine::failpoint::{self, BOUND_FROM_CHECKED_KEYS, RELEASE_LATCHES_EARLY, SERVE_FUTURE_READS};
+use nokv_engine::failpoint::{self, BOUND_FROM_CHECKED_KEYS, SERVE_FUTURE_READS};
 use nokv_engine::{Engine, ReadView};
 use nokv_percolator::{
-    CommitBy, InMemoryLockGuard, Key, KnownRecords, LatchGuard, LockConstraints, LockInfo, Outcome, Prewrite,
-    PrewriteReply, Timestamp,
+    CommitBy, Key, KnownRecords, LockConstraints, LockInfo, Outcome, Prewrite, PrewriteReply, Timestamp,
 };
-use nokv_raftstore::{Proposal, RegionView, RequestContext};
+use nokv_raftstore::{Proposal, RegionError, RequestContext};
+use nokv_transport::RegionId;
 
-use super::budget::Charge;
-use super::max_ts_sync::{Drawn, Leadership};
+use super::max_ts_sync::Leadership;
 use super::safe_point::check_at_least;
+use super::sequence::{Decision, LeaderView, Steps, encoded};
 use super::write::WriteCommand;
 use super::{ExecuteError, Executor};
-
-/// What a prewrite holds until its outcome is known. In this order it is given back: who latches a key next locks
-/// it in memory next.
-type Held = (Option<InMemoryLockGuard>, Option<LatchGuard>, Charge);
 
 /// A prewrite with the constraints on its pessimistic locks.
 pub(super) struct Constrained<'a>(pub(super) &'a Prewrite, pub(super) &'a LockConstraints);
@@ -56,6 +52,67 @@ impl WriteCommand for Constrained<'_> {
         match check_at_least(self.0.start_ts, safe_point) {
             Ok(()) => self.0.execute_constrained(view, known, self.1),
             Err(_) => self.0.refuse_below(view, safe_point).map(Outcome::unchanged),
+        }
+    }
+}
+
+/// The steps of a prewrite that chooses its commit timestamp.
+struct Choosing<'a> {
+    command: Prewrite,
+    constraints: &'a LockConstraints,
+    max_commit_ts: Timestamp,
+    /// The lower bound that was chosen for the commit timestamp; `None` after a fallback to two phases.
+    bound: Option<Timestamp>,
+}
+
+impl<E: Engine> Steps<E> for Choosing<'_> {
+    type Reply = PrewriteReply;
+    type Command = Prewrite;
+
+    fn command(&self) -> &Prewrite {
+        &self.command
+    }
+
+    fn view(
+        &self,
+        executor: &Executor<E>,
+        context: &RequestContext,
+    ) -> impl Future<Output = Result<LeaderView<E>, ExecuteError>> + Send {
+        executor.view_after_all_reads(context, &self.command)
+    }
+
+    fn decide(
+        &mut self,
+        executor: &Executor<E>,
+        (view, drawn): &LeaderView<E>,
+    ) -> Result<Decision<PrewriteReply>, ExecuteError> {
+        let command = &mut self.command;
+        let safe_point = executor.safe_point();
+        if check_at_least(command.start_ts, safe_point).is_err() {
+            let refusal = executor.checked(command.refuse_below(&view.view, safe_point))?;
+            return Ok(Outcome::unchanged(refusal).into());
+        }
+        let (bound, in_memory_locks) =
+            drawn.and_then(|_| executor.in_memory_locks.lock_in_memory(command, self.max_commit_ts)).unzip();
+        match bound {
+            Some(bound) => command.min_commit_ts = bound,
+            None => command.commit_by = CommitBy::TwoPhases,
+        }
+        self.bound = bound;
+        let known = executor.known_records(*drawn);
+        let outcome = executor.checked(command.execute_constrained(&view.view, known, self.constraints))?;
+        if !outcome.batch.is_empty() && bound.is_none() && self.max_commit_ts.is_zero() {
+            return Err(ExecuteError::ClockUnknown { region: RegionId(view.region.id) });
+        }
+        // The timestamp that an earlier attempt chose may still be in the future.
+        let reply_after = Some(outcome.reply.min_commit_ts.max(outcome.reply.commit_ts));
+        Ok(Decision { outcome, in_memory_locks, reply_after })
+    }
+
+    async fn replicate(&self, executor: &Executor<E>, proposal: Proposal) -> Result<(), RegionError> {
+        match self.bound {
+            Some(bound) if !failpoint::is_on(SERVE_FUTURE_READS) => executor.replicate_at(bound, proposal).await,
+            _ => executor.replicate(proposal).await,
         }
     }
 }
@@ -95,74 +152,10 @@ impl<E: Engine> Executor<E> {
             CommitBy::OnePhase => true,
         };
         if chooses {
-            self.choose_and_prewrite(context, command, constraints, max_commit_ts).await
+            self.run_write(context, &mut Choosing { command, constraints, max_commit_ts, bound: None }).await
         } else {
             self.write(context, &Constrained(&command, constraints)).await
         }
-    }
-
-    async fn choose_and_prewrite(
-        &self,
-        context: &RequestContext,
-        mut command: Prewrite,
-        constraints: &LockConstraints,
-        max_commit_ts: Timestamp,
-    ) -> Result<PrewriteReply, ExecuteError> {
-        let admitted = self.admit(context, encoded(&command))?;
-        if command.adds_data() {
-            self.raftstore.check_room(&admitted.region, context)?;
-        }
-        let charge = self.charge(command.bytes())?;
-        let latches = self.latch(encoded(&command)).await?;
-        let (reply, proposal, bound) = {
-            let (view, drawn) = self.view_after_all_reads(context, &command).await?;
-            if let Some(refusal) = self.refuse_foreign(&view.view, &command)? {
-                return Ok(refusal);
-            }
-            let safe_point = self.safe_point();
-            if check_at_least(command.start_ts, safe_point).is_err() {
-                return self.checked(command.refuse_below(&view.view, safe_point));
-            }
-            let lock_guard = match drawn.and_then(|_| self.in_memory_locks.lock_in_memory(&command, max_commit_ts)) {
-                Some((bound, lock_guard)) => {
-                    command.min_commit_ts = bound;
-                    Some(lock_guard)
-                }
-                None => {
-                    command.commit_by = CommitBy::TwoPhases;
-                    None
-                }
-            };
-            view.load().write(|| encoded(&command));
-            let Outcome { batch, reply } =
-                self.checked(command.execute_constrained(&view.view, self.known_records(drawn), constraints))?;
-            if batch.is_empty() {
-                // The in-memory locks are released before the latches.
-                drop(lock_guard);
-                // Nobody is to wait for these because this one waits for the clock.
-                drop((latches, charge, view));
-                // What an earlier try has committed may not be past yet.
-                self.until_passed(reply.min_commit_ts.max(reply.commit_ts)).await?;
-                return Ok(reply);
-            }
-            if lock_guard.is_none() && max_commit_ts.is_zero() {
-                return Err(ExecuteError::ClockUnknown { region: context.region_id });
-            }
-            let bound = lock_guard.as_ref().map(|_| command.min_commit_ts);
-            let latches = (!failpoint::is_on(RELEASE_LATCHES_EARLY)).then_some(latches);
-            let held: Box<Held> = Box::new((lock_guard, latches, charge));
-            let proposal = Proposal { region_id: context.region_id, term: view.term, epoch: view.epoch(), batch, held };
-            (reply, proposal, bound)
-        };
-        match bound {
-            Some(bound) if !failpoint::is_on(SERVE_FUTURE_READS) => {
-                self.replicate_at(bound, proposal).await?;
-            }
-            _ => self.replicate(proposal).await?,
-        }
-        // In one phase it has released the pessimistic locks of its keys.
-        self.lock_waits.released(encoded(&command));
-        Ok(reply)
     }
 
     /// A view, and what was drawn for its leadership, if the transaction may choose its commit timestamp.
@@ -170,7 +163,7 @@ impl<E: Engine> Executor<E> {
         &self,
         context: &RequestContext,
         command: &Prewrite,
-    ) -> Result<(RegionView<E::View>, Option<Drawn>), ExecuteError> {
+    ) -> Result<LeaderView<E>, ExecuteError> {
         let view = self.view(context, encoded(command)).await?;
         let leadership = Leadership::of(&view);
         let drawn = self.max_ts_sync.drawn(leadership);
@@ -203,8 +196,4 @@ impl<E: Engine> Executor<E> {
     fn newest_bound(&self, command: &Prewrite) -> Timestamp {
         self.in_memory_locks.max_ts().max(command.start_ts).max(command.for_update_ts).max(command.min_commit_ts)
     }
-}
-
-fn encoded(command: &Prewrite) -> impl Iterator<Item = &[u8]> {
-    command.keys().map(Key::as_encoded)
 }

@@ -108,10 +108,7 @@ impl<E: Engine> Executor<E> {
         latches: Option<LatchGuard>,
     ) -> Result<(), ExecuteError> {
         let keys = || writes.iter().map(|write| write.key);
-        let mut admitted = self.admit(context, keys())?;
-        if writes.iter().any(|write| write.value.is_some()) {
-            self.raftstore.check_room(&admitted.region, context)?;
-        }
+        let mut admitted = self.admit_write(context, keys(), writes.iter().any(|write| write.value.is_some()))?;
         let mut order = None;
         if space == RawSpace::Encoded {
             // No removal of ended keys that was decided before may come behind these.

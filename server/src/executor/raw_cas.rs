@@ -25,10 +25,7 @@ impl<E: Engine> Executor<E> {
         write: RawWrite<'_>,
     ) -> Result<(bool, Option<Bytes>), ExecuteError> {
         let key = write.key;
-        let admitted = self.admit(context, [key])?;
-        if write.value.is_some() {
-            self.raftstore.check_room(&admitted.region, context)?;
-        }
+        self.admit_write(context, [key], write.value.is_some())?;
         let latches = self.latch(once(key)).await?;
         let order = if space == RawSpace::Encoded { Some(self.raw_order(context).await?) } else { None };
         let (batch, ending) = self.raw_effects(context, space, &[write]);

@@ -1,9 +1,8 @@
-//! The one path of every command that writes: budget, latches, view, decision, proposal, answer.
-//! A command brings its keys and its decision; that the order is kept is this file's business alone.
+//! Commands that write: each brings its keys and its decision, and `sequence.rs` runs it.
+//! Also the two steps that raw writes and garbage collection share with that sequence: latching and replication.
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use nokv_engine::failpoint::{self, RELEASE_LATCHES_EARLY};
 use nokv_engine::{Engine, ReadView};
 use nokv_percolator::{
     BatchRollback, CheckSecondaryLocks, CheckTxnStatus, CheckTxnStatusReply, Cleanup, Commit, Key, KeyError,
@@ -16,6 +15,7 @@ use super::budget::Charge;
 use super::max_ts_sync::Leadership;
 use super::prewrite::Constrained;
 use super::safe_point::check_at_least;
+use super::sequence::{Decision, LeaderView, Steps, encoded};
 use super::{ExecuteError, Executor};
 
 /// A command that reads keys and may write them.
@@ -54,6 +54,48 @@ pub trait WriteCommand: Send + Sync {
     ) -> nokv_percolator::Result<Outcome<Self::Reply>>;
 }
 
+/// The steps of a command that does not choose a commit timestamp.
+struct Plain<'a, C> {
+    command: &'a C,
+    /// The view's leadership, if no timestamp was allocated for it yet: one is allocated during replication.
+    undrawn: Option<Leadership>,
+}
+
+impl<E: Engine, C: WriteCommand> Steps<E> for Plain<'_, C> {
+    type Reply = C::Reply;
+    type Command = C;
+
+    fn command(&self) -> &C {
+        self.command
+    }
+
+    async fn view(&self, executor: &Executor<E>, context: &RequestContext) -> Result<LeaderView<E>, ExecuteError> {
+        let view = executor.view(context, encoded(self.command)).await?;
+        let drawn = executor.max_ts_sync.drawn(Leadership::of(&view));
+        Ok((view, drawn))
+    }
+
+    fn decide(
+        &mut self,
+        executor: &Executor<E>,
+        (view, drawn): &LeaderView<E>,
+    ) -> Result<Decision<C::Reply>, ExecuteError> {
+        self.undrawn = drawn.is_none().then(|| Leadership::of(view));
+        let decided = self.command.decide(&view.view, executor.known_records(*drawn), executor.safe_point());
+        executor.checked(decided).map(Decision::from)
+    }
+
+    async fn replicate(&self, executor: &Executor<E>, proposal: Proposal) -> Result<(), RegionError> {
+        let applied = executor.replicate(proposal);
+        match self.undrawn {
+            Some(leadership) => {
+                executor.max_ts_sync.draw_during(leadership, &executor.in_memory_locks, applied).boxed().await
+            }
+            None => applied.await,
+        }
+    }
+}
+
 impl<E: Engine> Executor<E> {
     /// Runs a command. Its effects, if any, are replicated and applied when this resolves.
     ///
@@ -66,41 +108,7 @@ impl<E: Engine> Executor<E> {
         context: &RequestContext,
         command: &C,
     ) -> Result<C::Reply, ExecuteError> {
-        let keys = || command.keys().map(Key::as_encoded);
-        let admitted = self.admit(context, keys())?;
-        if command.adds_data() {
-            self.raftstore.check_room(&admitted.region, context)?;
-        }
-        let charge = self.budget.charge(command.bytes())?;
-        let latches = self.latch(keys()).await?;
-        let (reply, proposal, undrawn) = {
-            let view = self.view(context, keys()).await?;
-            view.load().write(keys);
-            if let Some(refusal) = self.refuse_foreign(&view.view, command)? {
-                return Ok(refusal);
-            }
-            let leadership = Leadership::of(&view);
-            let drawn = self.max_ts_sync.drawn(leadership);
-            let decided = command.decide(&view.view, self.known_records(drawn), self.safe_point());
-            let Outcome { batch, reply } = self.checked(decided)?;
-            if batch.is_empty() {
-                return Ok(reply);
-            }
-            let latches = (!failpoint::is_on(RELEASE_LATCHES_EARLY)).then_some(latches);
-            let held: Box<(Option<LatchGuard>, Charge)> = Box::new((latches, charge));
-            let proposal = Proposal { region_id: context.region_id, term: view.term, epoch: view.epoch(), batch, held };
-            // The view ends here: it must not keep old data on disk while the write is on its way.
-            (reply, proposal, drawn.is_none().then_some(leadership))
-        };
-        let applied = self.replicate(proposal);
-        match undrawn {
-            Some(leadership) => {
-                self.max_ts_sync.draw_during(leadership, &self.in_memory_locks, applied).boxed().await?
-            }
-            None => applied.await?,
-        }
-        self.lock_waits.released(command.keys().map(Key::as_encoded));
-        Ok(reply)
+        self.run_write(context, &mut Plain { command, undrawn: None }).await
     }
 
     pub(super) async fn latch(&self, keys: impl Iterator<Item = &[u8]>) -> Result<LatchGuard, RegionError> {

@@ -4,25 +4,27 @@
 use nokv_engine::{Cf, Engine, ReadView};
 use nokv_percolator::Lock;
 
-use super::{ExecuteError, Executor, WriteCommand};
-use crate::response_memory::current_asker;
+use super::{Authorized, ExecuteError, WritableKeys, WriteCommand};
 
-impl<E: Engine> Executor<E> {
-    /// The reply that refuses `command` if it would change a lock that the current user may not see. The service
+impl<E: Engine> Authorized<'_, E> {
+    /// The reply that refuses `command` if it would change a lock that the caller may not see. The service
     /// treats it like any other lock in the user's way, and does not show it.
     pub(super) fn refuse_foreign<C: WriteCommand, V: ReadView>(
         &self,
         view: &V,
         command: &C,
     ) -> Result<Option<C::Reply>, ExecuteError> {
-        let Some(may_change) = current_asker().and_then(|asker| asker.lock_filter()) else { return Ok(None) };
+        let writable = self.caller.writable_keys();
+        if matches!(writable, WritableKeys::All) {
+            return Ok(None);
+        }
         let find = || {
             for key in command.keys() {
                 let Some(record) = view.get(Cf::Lock, key.as_encoded())? else { continue };
                 let lock = Lock::decode(&record)?.info(key)?;
-                if !may_change(&lock)
-                    && let Some(reply) = command.refuse_own(lock)
-                {
+                let may_change =
+                    lock.secondaries.iter().chain([&lock.primary, &lock.key]).all(|key| writable.contains(key));
+                if !may_change && let Some(reply) = command.refuse_own(lock) {
                     return Ok(Some(reply));
                 }
             }

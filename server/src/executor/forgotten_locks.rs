@@ -10,14 +10,14 @@ use nokv_engine::Engine;
 use nokv_percolator::{Key, KeyError, LockKind, PessimisticLock, PessimisticRollback, Reply, Timestamp};
 use nokv_raftstore::RequestContext;
 
-use super::{ExecuteError, Executor};
+use super::{Authorized, ExecuteError};
 
 thread_local! {
     /// Stores (by where they keep who waits), keys and transactions that asked them for these locks.
     static GRANTED: RefCell<BTreeSet<(usize, Bytes, Timestamp)>> = const { RefCell::new(BTreeSet::new()) };
 }
 
-impl<E: Engine> Executor<E> {
+impl<E: Engine> Authorized<'_, E> {
     /// Remembers the keys that a transaction is about to lock here.
     pub(super) fn remember_locks(&self, command: &PessimisticLock) {
         let store = Arc::as_ptr(&self.lock_waits).addr();

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use super::{ExecuteError, Executor};
+use super::{Authorized, ExecuteError, Executor};
 
 /// A sleeping waiter looks again after this time even if nobody wakes it: the lock's time may be over, its region may
 /// have another leader, or another range.
@@ -196,11 +196,13 @@ impl<E: Engine> Executor<E> {
         let tags = self.lock_waits.tags.lock();
         tags.range((txn, 0)..=(txn, u64::MAX)).next_back().map(|(_, tag)| tag.clone()).unwrap_or_default()
     }
+}
 
+impl<E: Engine> Authorized<'_, E> {
     /// Locks keys for a transaction, and waits for up to `wait_max` while others hold them.
     ///
     /// # Errors
-    /// As [`Executor::write`].
+    /// As [`Authorized::write`].
     pub async fn lock_keys(
         &self,
         context: &RequestContext,
@@ -214,7 +216,7 @@ impl<E: Engine> Executor<E> {
     /// in vain would only come back behind the others. Returns the newest value, and with which timestamp it is locked.
     ///
     /// # Errors
-    /// As [`Executor::write`].
+    /// As [`Authorized::write`].
     pub async fn lock_newest(
         &self,
         context: &RequestContext,

@@ -11,6 +11,7 @@
 //! | file | what |
 //! | --- | --- |
 //! | `admit.rs` | is this request for this peer; the order of region errors |
+//! | `authorized.rs`, `unrestricted.rs` | the executor on behalf of a caller: [`Authorized`]; and of its owner |
 //! | `read.rs` | get, batch get, scan |
 //! | `replica.rs` | reads where this store follows: [`Leaders`] |
 //! | `resolved_ts.rs` | stale reads, which ask nobody: [`ResolvedTs`] |
@@ -45,6 +46,7 @@
 //! anybody is answered.
 
 mod admit;
+mod authorized;
 mod budget;
 mod cluster_clock;
 mod deadlocks;
@@ -71,8 +73,9 @@ mod safe_point;
 mod scan_lock;
 mod sequence;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod txn_status;
+mod unrestricted;
 mod write;
 
 use std::fmt;
@@ -84,6 +87,8 @@ use nokv_engine::{Engine, Error as EngineError};
 use nokv_percolator::{Error as MvccError, InMemoryLocks, KnownRecords, Latches, NewestRecords};
 use nokv_raftstore::Raftstore;
 
+pub use self::authorized::Authorized;
+pub(crate) use self::authorized::{Caller, WritableKeys};
 use self::budget::Budget;
 pub use self::deadlocks::DeadlockDetector;
 pub use self::delete_range::{DoomedRange, RangeKind};

@@ -19,7 +19,7 @@ use super::max_ts_sync::Leadership;
 use super::safe_point::check_at_least;
 use super::sequence::{Decision, LeaderView, Steps, encoded};
 use super::write::WriteCommand;
-use super::{ExecuteError, Executor};
+use super::{Authorized, ExecuteError, Executor};
 
 /// A prewrite with the constraints on its pessimistic locks.
 pub(super) struct Constrained<'a>(pub(super) &'a Prewrite, pub(super) &'a LockConstraints);
@@ -117,12 +117,12 @@ impl<E: Engine> Steps<E> for Choosing<'_> {
     }
 }
 
-impl<E: Engine> Executor<E> {
+impl<E: Engine> Authorized<'_, E> {
     /// Runs a prewrite. If it is to choose its own commit timestamp, that is at most `max_commit_ts` or it goes in two
     /// phases. Zero: there is no limit, and it does not go in two phases.
     ///
     /// # Errors
-    /// As [`Executor::write`], and [`ExecuteError::ClockUnknown`].
+    /// As [`Authorized::write`], and [`ExecuteError::ClockUnknown`].
     pub async fn prewrite(
         &self,
         context: &RequestContext,
@@ -132,7 +132,7 @@ impl<E: Engine> Executor<E> {
         self.prewrite_constrained(context, command, &LockConstraints::new(), max_commit_ts).await
     }
 
-    /// As [`Executor::prewrite`], if the transaction's pessimistic locks satisfy `constraints`.
+    /// As [`Authorized::prewrite`], if the transaction's pessimistic locks satisfy `constraints`.
     pub(crate) async fn prewrite_constrained(
         &self,
         context: &RequestContext,
@@ -157,7 +157,9 @@ impl<E: Engine> Executor<E> {
             self.write(context, &Constrained(&command, constraints)).await
         }
     }
+}
 
+impl<E: Engine> Executor<E> {
     /// A view, and what was drawn for its leadership, if the transaction may choose its commit timestamp.
     async fn view_after_all_reads(
         &self,

@@ -5,7 +5,7 @@ use nokv_engine::{Engine, KeyRange, fail_point};
 use nokv_percolator::{FindTxnLocks, Key, PessimisticRollback, Reply, ResolveLock, Timestamp};
 use nokv_raftstore::RequestContext;
 
-use super::{ExecuteError, Executor, WriteCommand};
+use super::{Authorized, ExecuteError, WriteCommand};
 
 /// What became of a transaction, to be made true of all its locks in a region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,9 +16,10 @@ pub struct ResolveRegion {
     pub commit_ts: Timestamp,
 }
 
-impl<E: Engine> Executor<E> {
-    /// Resolves every lock of the transaction in the region whose key is `meant`. If a lock may not commit at the
-    /// timestamp, the reply says so, and turns before it stay done: they are the same decision.
+impl<E: Engine> Authorized<'_, E> {
+    /// Resolves every lock of the transaction in the region whose key is `meant` and writable by the caller. If a
+    /// lock may not commit at the timestamp, the reply says so, and turns before it stay done: they are the same
+    /// decision.
     ///
     /// # Errors
     /// See [`ExecuteError`]. What was resolved until then stays resolved; asking again goes on from there.
@@ -32,18 +33,17 @@ impl<E: Engine> Executor<E> {
         self.write_in_turns(context, start_ts, meant, |keys| ResolveLock { keys, start_ts, commit_ts }).await
     }
 
-    /// Releases the transaction's pessimistic locks up to `for_update_ts` in the region, if their keys are `meant`.
-    /// Prewritten locks stay.
+    /// Releases the transaction's pessimistic locks up to `for_update_ts` in the region, if the caller may write
+    /// their keys. Prewritten locks stay.
     pub(crate) async fn release_region(
         &self,
         context: &RequestContext,
         start_ts: Timestamp,
         for_update_ts: Timestamp,
-        meant: impl Fn(&Key) -> bool,
     ) -> Result<Reply<()>, ExecuteError> {
         fail_point!(IGNORE_KEYLESS_ROLLBACK, return Ok(Ok(())));
         let release = |keys| PessimisticRollback { keys, start_ts, for_update_ts };
-        self.write_in_turns(context, start_ts, meant, release).await
+        self.write_in_turns(context, start_ts, |_| true, release).await
     }
 
     /// Runs `command` on all keys that the transaction has locked in the region, a bounded number at a time.
@@ -61,7 +61,8 @@ impl<E: Engine> Executor<E> {
         let mut resume_at = admitted.region.start_key.clone();
         loop {
             let (mut keys, rest) = self.find_locks(&context, start_ts, &resume_at).await?;
-            keys.retain(&meant);
+            let writable = self.caller.writable_keys();
+            keys.retain(|key| meant(key) && writable.contains_encoded(key));
             if !keys.is_empty() {
                 let reply = self.write(&context, &command(keys)).await?;
                 if reply.is_err() {

@@ -8,7 +8,7 @@ use nokv_raftstore::{Proposal, RegionError, RegionView, RequestContext};
 
 use super::budget::Charge;
 use super::max_ts_sync::Drawn;
-use super::{ExecuteError, Executor, WriteCommand};
+use super::{Authorized, ExecuteError, Executor, WriteCommand};
 
 /// What a proposal holds until its outcome is known. It is released in this order, so that the next command to latch a
 /// key is also the next to lock it in memory.
@@ -59,7 +59,7 @@ impl<R> From<Outcome<R>> for Decision<R> {
     }
 }
 
-impl<E: Engine> Executor<E> {
+impl<E: Engine> Authorized<'_, E> {
     /// Runs a command through the sequence. Once proposed, it continues and holds its latches even if the future is
     /// dropped.
     pub(super) async fn run_write<S: Steps<E>>(

@@ -5,13 +5,13 @@ use nokv_engine::Engine;
 use nokv_percolator::{CheckTxnStatus, CheckTxnStatusReply, Reply, Timestamp};
 use nokv_raftstore::RequestContext;
 
-use super::{ExecuteError, Executor};
+use super::{Authorized, ExecuteError};
 
-impl<E: Engine> Executor<E> {
+impl<E: Engine> Authorized<'_, E> {
     /// Runs a status check.
     ///
     /// # Errors
-    /// As [`Executor::write`].
+    /// As [`Authorized::write`].
     pub(crate) async fn check_txn_status(
         &self,
         context: &RequestContext,

@@ -16,7 +16,7 @@ use super::max_ts_sync::Leadership;
 use super::prewrite::Constrained;
 use super::safe_point::check_at_least;
 use super::sequence::{Decision, LeaderView, Steps, encoded};
-use super::{ExecuteError, Executor};
+use super::{Authorized, ExecuteError, Executor};
 
 /// A command that reads keys and may write them.
 pub trait WriteCommand: Send + Sync {
@@ -96,7 +96,7 @@ impl<E: Engine, C: WriteCommand> Steps<E> for Plain<'_, C> {
     }
 }
 
-impl<E: Engine> Executor<E> {
+impl<E: Engine> Authorized<'_, E> {
     /// Runs a command. Its effects, if any, are replicated and applied when this resolves.
     ///
     /// Dropping the future gives the answer up, not the command: once proposed, it goes on and holds its latches.
@@ -110,7 +110,9 @@ impl<E: Engine> Executor<E> {
     ) -> Result<C::Reply, ExecuteError> {
         self.run_write(context, &mut Plain { command, undrawn: None }).await
     }
+}
 
+impl<E: Engine> Executor<E> {
     pub(super) async fn latch(&self, keys: impl Iterator<Item = &[u8]>) -> Result<LatchGuard, RegionError> {
         let acquire = self.latches.acquire(keys);
         tokio::time::timeout(self.options.latch_wait_max, acquire).await.map_err(|_| RegionError::ServerIsBusy {

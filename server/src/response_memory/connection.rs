@@ -17,7 +17,6 @@ use tonic::Status;
 use super::closable_stream::Taken;
 use super::current::current;
 use super::{CONTENT_BYTES_MAX, COUNTED_BYTES_MIN, Node, State, Used};
-use crate::service::Place;
 
 /// How long a request waits for memory that other clients do not give back.
 const WAIT_MAX: Duration = Duration::from_secs(10);
@@ -39,7 +38,7 @@ pub(crate) struct Connection {
     peer: Option<Arc<Peer>>,
     address: OnceLock<SocketAddr>,
     /// Among the connections of its user, if these are limited.
-    place: Mutex<Option<Place>>,
+    place: Mutex<Option<Box<dyn std::fmt::Debug + Send>>>,
     /// Its client cannot take more than [`super::RESPONSE_BYTES_MAX`] at once.
     takes_small_only: AtomicBool,
 }
@@ -70,10 +69,13 @@ impl Connection {
     ///
     /// # Errors
     /// That there is none.
-    pub(crate) fn hold(&self, take: impl FnOnce() -> Result<Place, Status>) -> Result<(), Status> {
+    pub(crate) fn hold<P: std::fmt::Debug + Send + 'static>(
+        &self,
+        take: impl FnOnce() -> Result<P, Status>,
+    ) -> Result<(), Status> {
         let mut place = self.place.lock();
         if place.is_none() {
-            *place = Some(take()?);
+            *place = Some(Box::new(take()?));
         }
         Ok(())
     }

@@ -1,6 +1,5 @@
-//! Which connection, and who, asked for what this thread is doing. A response is put together far from where its
-//! connection is known, by code that serves the simulator just as well: there is no connection then, and no bound but
-//! the response's own.
+//! The connection whose response this thread is building, for memory accounting only. Responses are built by code that
+//! also serves the simulator: there is no connection then, and no limit but the response's own.
 
 use std::cell::RefCell;
 use std::pin::Pin;
@@ -13,13 +12,10 @@ use tonic::body::Body;
 use super::connection::{Connection, Count};
 use super::growing::counted;
 use super::{COUNTED_BYTES_MIN, State};
-use crate::service::Principal;
 
 #[derive(Debug)]
 struct Asked {
     connection: Arc<Connection>,
-    /// Whose permissions count, where there are any.
-    asker: Option<Arc<Principal>>,
     /// The response has counted parts, or will have.
     counts_body: bool,
 }
@@ -31,11 +27,6 @@ thread_local! {
 /// The connection that asked.
 pub(crate) fn current() -> Option<Arc<Connection>> {
     ASKED.with_borrow(|asked| asked.as_ref().map(|asked| asked.connection.clone()))
-}
-
-/// Who asked, if it matters who.
-pub(crate) fn current_asker() -> Option<Arc<Principal>> {
-    ASKED.with_borrow(|asked| asked.as_ref().and_then(|asked| asked.asker.clone()))
 }
 
 /// Whether a read for this connection may take its next step.
@@ -63,15 +54,7 @@ pub(crate) struct Within<F> {
 impl<F> Within<F> {
     /// Without a connection it is the future alone.
     pub(crate) fn new(connection: Option<Arc<Connection>>, doing: F) -> Self {
-        Self { asked: connection.map(|connection| Asked { connection, asker: None, counts_body: false }), doing }
-    }
-
-    /// The same on behalf of `asker`.
-    pub(crate) fn asked_by(mut self, asker: Option<Arc<Principal>>) -> Self {
-        if let Some(asked) = &mut self.asked {
-            asked.asker = asker;
-        }
-        self
+        Self { asked: connection.map(|connection| Asked { connection, counts_body: false }), doing }
     }
 
     /// The connection, if the response's bytes are to be counted.

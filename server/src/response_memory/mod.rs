@@ -40,7 +40,7 @@ use tokio::sync::Semaphore;
 
 pub(crate) use self::closable_stream::ClosableStream;
 pub(crate) use self::connection::{Connection, UnsentBytes};
-pub(crate) use self::current::{Within, count_body, counted_body, current, current_asker};
+pub(crate) use self::current::{Within, count_body, counted_body, current};
 pub(crate) use self::growing::{Growing, TooLarge};
 use self::stalled::Looks;
 

@@ -46,4 +46,5 @@ pub use self::tikv::near_store::ThisStore;
 pub use self::tikv::{Answers, TikvService};
 pub use self::tinykv::TinyKvService;
 pub(crate) use handlers::key_error::{wait_from_wire, wait_to_wire};
-pub(crate) use permissions::{Place, Principal};
+pub(crate) use permissions::ScopeSource;
+pub use permissions::{GuardedExecutor, RequestScope};

@@ -1,7 +1,7 @@
 //! The router gives every request to the service that its path names. The services that carry all reads and
 //! writes are asked at once; the others are found by tonic's router, which costs a request more than some reads do.
-//! What they do is done for the request's connection, whose part of the memory for responses it takes. Behind TLS they
-//! find who has asked in the request's extensions: `Peer::of`.
+//! What they do is done for the request's connection, whose part of the memory for responses it takes. They find the
+//! caller in the request's extensions: `RequestScope::of`.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -14,16 +14,16 @@ use nokv_engine::Engine;
 use nokv_proto::pb::tiny_kv_server::{SERVICE_NAME as GO_CLIENT, TinyKvServer as GoClientServer};
 use nokv_proto::tikvpb::tikv_server::{SERVICE_NAME as TIKV, TikvServer};
 use nokv_proto::tinykvpb::tiny_kv_server::{SERVICE_NAME as TINY_KV, TinyKvServer};
-use tonic::Code;
 use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::codegen::http::header::USER_AGENT;
 use tonic::codegen::http::{Request, Response};
 use tonic::service::Routes;
+use tonic::{Code, Status};
 
 use super::node_calls::{check, refused};
 use super::nokv_go::store::GoClientService;
-use super::permissions::Admission;
+use super::permissions::{Admission, NOT_ADMITTED};
 use super::tikv::TikvService;
 use super::tinykv::TinyKvService;
 use crate::response_memory::{Connection, Within, counted_body};
@@ -53,6 +53,24 @@ impl<E: Engine> Clone for Router<E> {
     }
 }
 
+impl<E: Engine> Router<E> {
+    /// Checks that the sender may make this call, and attaches its scope to the request.
+    fn admit(&self, request: &mut Request<Body>, connection: &Connection) -> Result<(), Status> {
+        if let Some(peer) = connection.peer() {
+            request.extensions_mut().insert(peer.clone());
+            check(peer, request, &self.admission.access)
+                .inspect_err(|denial| self.admission.note_denial(request, connection, denial))?;
+            if let Some(audited) = self.admission.audited(request.uri().path(), connection) {
+                request.extensions_mut().insert(audited);
+            }
+        }
+        if let Some(scope) = self.admission.admit(request, connection)? {
+            scope.attach_to(request.extensions_mut());
+        }
+        Ok(())
+    }
+}
+
 impl<E: Engine> Service<Request<Body>> for Router<E> {
     type Response = Response<Body>;
     type Error = Infallible;
@@ -64,32 +82,14 @@ impl<E: Engine> Service<Request<Body>> for Router<E> {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let connection = request.extensions().get::<Arc<Connection>>().cloned();
-        if let Some(connection) = connection.as_ref().filter(|_| takes_small_only(&request)) {
+        let Some(connection) = request.extensions().get::<Arc<Connection>>().cloned() else {
+            return Responding::refusal(None, &request, Status::permission_denied(NOT_ADMITTED));
+        };
+        if takes_small_only(&request) {
             connection.keep_responses_small();
         }
-        let mut asker = None;
-        if let Some((connection, peer)) = connection.as_ref().and_then(|it| Some((it, it.peer()?))) {
-            request.extensions_mut().insert(peer.clone());
-            let checked = check(peer, &request, &self.admission.access)
-                .inspect_err(|denial| self.admission.note_denial(&request, connection, denial));
-            match checked.and_then(|()| self.admission.admit(&request, connection)) {
-                Ok(found) => {
-                    asker = found;
-                    let audited = self.admission.audited(request.uri().path(), connection);
-                    audited.into_iter().for_each(|audited| drop(request.extensions_mut().insert(audited)));
-                }
-                Err(status) => {
-                    // Some clients try again at once, however often they have more than they may.
-                    let wait = if status.code() == Code::ResourceExhausted { REFUSED_AFTER } else { Duration::ZERO };
-                    let refused = refused(&request, status);
-                    let later = async move {
-                        tokio::time::sleep(wait).await;
-                        Ok(refused)
-                    };
-                    return Responding(Within::new(Some(connection.clone()), Box::pin(later)));
-                }
-            }
+        if let Err(status) = self.admit(&mut request, &connection) {
+            return Responding::refusal(Some(connection), &request, status);
         }
         let response = match request.uri().path().split('/').nth(1) {
             Some(TINY_KV) => self.tinykv.call(request),
@@ -97,7 +97,7 @@ impl<E: Engine> Service<Request<Body>> for Router<E> {
             Some(GO_CLIENT) => self.go_client.call(request),
             _ => Box::pin(self.others.call(request)),
         };
-        Responding(Within::new(connection, response).asked_by(asker))
+        Responding(Within::new(Some(connection), response))
     }
 }
 
@@ -112,6 +112,19 @@ fn takes_small_only(request: &Request<Body>) -> bool {
 
 /// A request under way.
 pub(super) struct Responding(Within<BoxFuture<'static, Result<Response<Body>, Infallible>>>);
+
+impl Responding {
+    fn refusal(connection: Option<Arc<Connection>>, request: &Request<Body>, status: Status) -> Self {
+        // Some clients retry immediately, however often they exceed a limit.
+        let wait = if status.code() == Code::ResourceExhausted { REFUSED_AFTER } else { Duration::ZERO };
+        let refused = refused(request, status);
+        let later = async move {
+            tokio::time::sleep(wait).await;
+            Ok(refused)
+        };
+        Self(Within::new(connection, Box::pin(later)))
+    }
+}
 
 impl Future for Responding {
     type Output = Result<Response<Body>, Infallible>;

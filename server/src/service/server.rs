@@ -92,14 +92,14 @@ impl<E: Engine> GrpcServer<E> {
         options: &GrpcOptions,
     ) -> Result<Self, tonic_reflection::server::Error> {
         let (stopping, stopped) = watch::channel(false);
-        let tikv = TikvService::new(executor.clone(), admin.clone(), calls.clone(), stopped);
+        let tikv = TikvService::new(executor.clone(), admin.clone(), calls.clone(), stopped).behind_admission();
         let tikv = TikvServer::new(tikv.guarded_by(Arc::new(handshake.clone())))
             .max_decoding_message_size(FRAME_BYTES_MAX)
             .max_encoding_message_size(LARGE_RESPONSE_BYTES_MAX);
         let go_client = GoClientServer::new(GoClientService::new(executor.clone(), calls.clone()))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(LARGE_RESPONSE_BYTES_MAX);
-        let tinykv = TinyKvServer::new(TinyKvService::new(executor, raft.clone(), calls))
+        let tinykv = TinyKvServer::new(TinyKvService::new(executor, raft.clone(), calls).behind_admission())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(LARGE_RESPONSE_BYTES_MAX);
         let admin = AdminServer::new(AdminService::new(admin, handshake))
@@ -191,7 +191,7 @@ impl<E: Engine> std::fmt::Debug for GrpcServer<E> {
 
 /// Placement under all of its names, and its pages.
 fn placement_routes<E: Engine>(placement: &Placement<E>) -> Routes {
-    let pd = PdServer::new(PdService::new(placement.clone()))
+    let pd = PdServer::new(PdService::new(placement.clone()).behind_admission())
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(RESPONSE_BYTES_MAX);
     let scheduler = SchedulerServer::new(SchedulerService::new(placement.clone()))
@@ -200,7 +200,7 @@ fn placement_routes<E: Engine>(placement: &Placement<E>) -> Routes {
     let view = PlacementServer::new(ViewService::new(placement.clone()))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(RESPONSE_BYTES_MAX);
-    let etcd = EtcdService::new(placement.clone());
+    let etcd = EtcdService::new(placement.clone()).behind_admission();
     let mut routes = Routes::new(pd)
         .add_service(scheduler)
         .add_service(view)

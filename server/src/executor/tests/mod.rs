@@ -34,8 +34,8 @@ use crate::boot_clock::BootClock;
 const STORE: StoreId = StoreId(1);
 
 /// A store with one peer of each region, and its executor.
-struct Rig {
-    executor: Executor<MemoryEngine>,
+pub(crate) struct Rig {
+    pub(crate) executor: Executor<MemoryEngine>,
     raftstore: Raftstore<MemoryEngine>,
     log: Arc<HeldLog>,
     failures: Arc<AtomicUsize>,
@@ -44,7 +44,7 @@ struct Rig {
 
 impl Rig {
     /// A rig whose regions have leaders and leases.
-    async fn start(options: ExecutorOptions) -> Rig {
+    pub(crate) async fn start(options: ExecutorOptions) -> Rig {
         Rig::start_with_regions(options, |_| ()).await
     }
 
@@ -87,7 +87,7 @@ impl Rig {
     }
 
     /// The start timestamp of the lock on a key.
-    async fn lock_on(&self, key: &str) -> Option<u64> {
+    pub(crate) async fn lock_on(&self, key: &str) -> Option<u64> {
         let command = Get { key: Key::encode(key.as_bytes()), read: ReadPoint::snapshot(Timestamp(u64::MAX - 1)) };
         match self.executor.get(&context(1), &command).await.unwrap() {
             Err(nokv_percolator::KeyError::Locked(lock)) => Some(lock.start_ts.0),
@@ -128,7 +128,7 @@ fn region(id: u64, start: &str, end: &str) -> Region {
     }
 }
 
-fn context(region: u64) -> RequestContext {
+pub(crate) fn context(region: u64) -> RequestContext {
     RequestContext { region_id: RegionId(region), ..Default::default() }
 }
 
@@ -136,7 +136,7 @@ fn raw<'a>(key: &'a [u8], value: &'a [u8]) -> RawWrite<'a> {
     RawWrite { key, value: Some(value), ttl_s: 0 }
 }
 
-fn prewrite(keys: &[&str], start_ts: u64) -> Prewrite {
+pub(crate) fn prewrite(keys: &[&str], start_ts: u64) -> Prewrite {
     let mutation = |key: &&str| Mutation {
         key: Key::encode(key.as_bytes()),
         op: MutationOp::Put(Bytes::from_static(b"value")),

@@ -13,6 +13,7 @@ use tonic::Status;
 
 use super::wire::{header, refusal, refusal_in_header, refused};
 use crate::placement::Placement;
+use crate::service::RequestScope;
 
 /// What a request's header says, if there is one.
 pub(crate) fn claimed(header: Option<&RequestHeader>) -> u64 {
@@ -257,10 +258,11 @@ impl<E: Engine> Placement<E> {
 
     pub(crate) async fn update_service_gc_safe_point(
         &self,
+        scope: &RequestScope,
         request: UpdateServiceGcSafePointRequest,
     ) -> Result<UpdateServiceGcSafePointResponse, Status> {
         let cluster_id = self.check_cluster(request.header.as_ref())?;
-        let (holder, _guard) = self.holder_of(&request).await?;
+        let (holder, _guard) = self.holder_of(scope, &request).await?;
         let command = Command::HoldSafePoint { holder, safe_point: request.safe_point, ttl_s: request.ttl };
         Ok(match self.answer(cluster_id, command).await? {
             Ok(Reply::Holder(least)) => UpdateServiceGcSafePointResponse {

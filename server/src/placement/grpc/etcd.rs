@@ -20,7 +20,7 @@ use tonic::{Request, Response, Status};
 use super::global_config::ROOT;
 use crate::placement::http::through_leader::{ANSWER_WAIT_MAX, PASSED_ON};
 use crate::placement::{Placement, PlacementError};
-use crate::response_memory::current_asker;
+use crate::service::{RequestScope, ScopeSource};
 
 /// The key of the safe point, in decimal digits. For a keyspace, the prefix and its id come first.
 const SAFE_POINT_KEY: &[u8] = b"/tidb/store/gcworker/saved_safe_point";
@@ -30,12 +30,17 @@ const EXTERNAL_TIMESTAMP: &[u8] = b"external_timestamp";
 
 /// Placement as clients of etcd see it.
 #[derive(Clone, Debug)]
-pub struct EtcdService<E: Engine>(Placement<E>);
+pub struct EtcdService<E: Engine>(Placement<E>, ScopeSource);
 
 impl<E: Engine> EtcdService<E> {
-    /// Serves this placement.
+    /// Serves this placement. Requests that are passed to it directly are unrestricted.
     pub fn new(placement: Placement<E>) -> Self {
-        Self(placement)
+        Self(placement, ScopeSource::Owner)
+    }
+
+    /// The same on a node's port, where a request that was not admitted is refused.
+    pub(crate) fn behind_admission(self) -> Self {
+        Self(self.0, ScopeSource::Admission)
     }
 
     fn etcd_header(&self) -> Option<ResponseHeader> {
@@ -79,11 +84,11 @@ impl<E: Engine> EtcdService<E> {
 }
 
 /// Global configuration needs the right that its own calls need.
-fn check_global(call: &str, key: &[u8], right: Right) -> Result<(), Status> {
+fn check_global(scope: &RequestScope, call: &str, key: &[u8], right: Right) -> Result<(), Status> {
     if !key.starts_with(ROOT.as_bytes()) && key != ROOT.trim_end_matches('/').as_bytes() {
         return Ok(());
     }
-    current_asker().map_or(Ok(()), |asker| asker.check(call, right))
+    scope.check_right(call, right)
 }
 
 /// Whether Go clients look for the safe point under this key: the cluster's, or that of a keyspace.
@@ -118,7 +123,7 @@ impl<E: Engine> Cluster for EtcdService<E> {
 #[tonic::async_trait]
 impl<E: Engine> Kv for EtcdService<E> {
     async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
-        check_global("etcdserverpb.KV/Range", &request.get_ref().key, Right::Monitor)?;
+        check_global(&self.1.scope_of(&request)?, "etcdserverpb.KV/Range", &request.get_ref().key, Right::Monitor)?;
         let ask = |mut leader: KvClient<_>, request| async move { leader.range(request).await };
         if let Some(answer) = self.through_leader(&request, ask).await {
             return answer;
@@ -140,7 +145,7 @@ impl<E: Engine> Kv for EtcdService<E> {
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
-        check_global("etcdserverpb.KV/Put", &request.get_ref().key, Right::Admin)?;
+        check_global(&self.1.scope_of(&request)?, "etcdserverpb.KV/Put", &request.get_ref().key, Right::Admin)?;
         if request.get_ref().key == EXTERNAL_TIMESTAMP {
             return Err(Status::invalid_argument("the key external_timestamp is reserved; use SetExternalTimestamp"));
         }

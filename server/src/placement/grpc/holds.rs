@@ -11,7 +11,7 @@ use tokio::sync::MutexGuard;
 use tonic::Status;
 
 use crate::placement::Placement;
-use crate::response_memory::current_asker;
+use crate::service::RequestScope;
 
 /// The longest name that placement keeps.
 const NAME_BYTES_MAX: usize = 128;
@@ -66,17 +66,18 @@ fn shortened(mut text: String, bytes_max: usize) -> String {
 }
 
 impl<E: Engine> Placement<E> {
-    /// The name in the table of the hold that the current caller asks for. Keep the guard until the hold is decided:
+    /// The name in the table of the hold that the caller asks for. Keep the guard until the hold is decided:
     /// it makes the count of a user's holds exact.
     ///
     /// # Errors
     /// `PERMISSION_DENIED`; `INVALID_ARGUMENT` or `RESOURCE_EXHAUSTED` if the hold exceeds a user's limits.
     pub(crate) async fn holder_of(
         &self,
+        scope: &RequestScope,
         request: &UpdateServiceGcSafePointRequest,
     ) -> Result<(String, Option<MutexGuard<'_, ()>>), Status> {
         let name = String::from_utf8_lossy(&request.service_id).into_owned();
-        let Some(user) = current_asker().map_or(Ok(None), |asker| asker.limited_holder())? else {
+        let Some(user) = scope.limited_holder()? else {
             return Ok((name, None));
         };
         let prefix = user_prefix(&user);

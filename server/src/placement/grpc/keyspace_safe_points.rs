@@ -8,6 +8,7 @@ use tonic::Status;
 use super::holds::{in_keyspace, seen_from_keyspace};
 use super::wire::header;
 use crate::placement::Placement;
+use crate::service::RequestScope;
 
 impl<E: Engine> Placement<E> {
     pub(crate) async fn get_gc_safe_point_v2(
@@ -47,8 +48,9 @@ impl<E: Engine> Placement<E> {
         let keyspace = keyspace_id.unwrap_or_default();
         let service_id = in_keyspace(keyspace, &String::from_utf8_lossy(&service_id)).into();
         let request = UpdateServiceGcSafePointRequest { header, service_id, ttl, safe_point };
+        // This call is admitted only with the right `operate`, whose holds have no limits.
         let UpdateServiceGcSafePointResponse { header, service_id, ttl, min_safe_point } =
-            self.update_service_gc_safe_point(request).await?;
+            self.update_service_gc_safe_point(&RequestScope::unrestricted(), request).await?;
         let service_id = seen_from_keyspace(keyspace, &String::from_utf8_lossy(&service_id)).into();
         Ok(UpdateServiceSafePointV2Response { header, service_id, ttl, min_safe_point })
     }

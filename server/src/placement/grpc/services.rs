@@ -9,22 +9,28 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::heartbeats::Answers;
 use crate::placement::Placement;
+use crate::service::ScopeSource;
 
 /// The header by which a store sends the number that its directory keeps.
 pub const DIRECTORY_HEADER: &str = "nokv-directory";
 
 /// Placement under PD's name.
 #[derive(Clone, Debug)]
-pub struct PdService<E: Engine>(Placement<E>);
+pub struct PdService<E: Engine>(Placement<E>, ScopeSource);
 
 /// Placement under TinyKV's name.
 #[derive(Clone, Debug)]
 pub struct SchedulerService<E: Engine>(Placement<E>);
 
 impl<E: Engine> PdService<E> {
-    /// Serves this placement.
+    /// Serves this placement. Requests that are passed to it directly are unrestricted.
     pub fn new(placement: Placement<E>) -> Self {
-        Self(placement)
+        Self(placement, ScopeSource::Owner)
+    }
+
+    /// The same on a node's port, where a request that was not admitted is refused.
+    pub(crate) fn behind_admission(self) -> Self {
+        Self(self.0, ScopeSource::Admission)
     }
 }
 
@@ -102,6 +108,14 @@ macro_rules! serve {
                 self.0.watch_global_config(&request.into_inner()).map(Response::new)
             }
 
+            async fn update_service_gc_safe_point(
+                &self,
+                request: Request<UpdateServiceGcSafePointRequest>,
+            ) -> Answered<UpdateServiceGcSafePointResponse> {
+                let scope = self.1.scope_of(&request)?;
+                self.0.update_service_gc_safe_point(&scope, request.into_inner()).await.map(Response::new)
+            }
+
             async fn watch_gc_safe_point_v2(
                 &self,
                 _: Request<WatchGcSafePointV2Request>,
@@ -156,7 +170,6 @@ serve! {
         report_batch_split(ReportBatchSplitRequest) -> ReportBatchSplitResponse;
         split_regions(SplitRegionsRequest) -> SplitRegionsResponse;
         split_and_scatter_regions(SplitAndScatterRegionsRequest) -> SplitAndScatterRegionsResponse;
-        update_service_gc_safe_point(UpdateServiceGcSafePointRequest) -> UpdateServiceGcSafePointResponse;
         is_snapshot_recovering(IsSnapshotRecoveringRequest) -> IsSnapshotRecoveringResponse;
         set_external_timestamp(SetExternalTimestampRequest) -> SetExternalTimestampResponse;
         get_external_timestamp(GetExternalTimestampRequest) -> GetExternalTimestampResponse;

@@ -14,11 +14,11 @@ use super::context::{encoded_bound, request_context};
 use super::raw::refuse_cf;
 use super::raw_api::RawKeys;
 use super::region_error::KeySpace;
-use crate::executor::{DoomedRange, Executor, RangeKind};
-use crate::response_memory::current_asker;
+use crate::executor::{Authorized, DoomedRange, RangeKind};
+use crate::service::{GuardedExecutor, RequestScope};
 
 pub(crate) async fn delete_range<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: DeleteRangeRequest,
 ) -> Result<DeleteRangeResponse, Status> {
     let context = request_context(request.context.as_ref())?;
@@ -32,7 +32,7 @@ pub(crate) async fn delete_range<E: Engine>(
 }
 
 pub(crate) async fn raw_delete_range<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: RawDeleteRangeRequest,
 ) -> Result<RawDeleteRangeResponse, Status> {
     let context = request_context(request.context.as_ref())?;
@@ -40,7 +40,7 @@ pub(crate) async fn raw_delete_range<E: Engine>(
         return Ok(RawDeleteRangeResponse { error, ..Default::default() });
     }
     check_order(&request.start_key, &request.end_key)?;
-    let keys = RawKeys::of(executor, request.context.as_ref());
+    let keys = RawKeys::of(&executor, request.context.as_ref());
     let (lower, upper) = keys.range(request.start_key, request.end_key)?;
     let range = DoomedRange { lower, upper, kind: RangeKind::Raw(keys.space) };
     let result = executor.delete_range(&context, &range).await;
@@ -49,11 +49,12 @@ pub(crate) async fn raw_delete_range<E: Engine>(
 
 /// On the regions of this store; the one in the context, if any, says nothing.
 pub(crate) async fn unsafe_destroy_range<E: Engine>(
-    executor: &Executor<E>,
+    executor: &GuardedExecutor<E>,
+    scope: &RequestScope,
     request: UnsafeDestroyRangeRequest,
 ) -> Result<UnsafeDestroyRangeResponse, Status> {
     check_order(&request.start_key, &request.end_key)?;
-    current_asker().map_or(Ok(()), |asker| asker.check_destroy(&request))?;
+    let executor = executor.authorize_destroy(scope, &request)?;
     let range = transactional(&request.start_key, &request.end_key);
     let error = match executor.destroy_range(&range).await {
         Ok(()) => String::new(),

@@ -10,12 +10,12 @@ use tonic::Status;
 use super::answer::answer;
 use super::context::request_context;
 use super::region_error::KeySpace;
-use crate::executor::{Executor, SafePointRefusal};
+use crate::executor::{Authorized, SafePointRefusal};
 
 /// How long a client waits before it asks again whether the safe point may rise.
 const ASK_AGAIN_MS: u64 = 500;
 
-pub(crate) async fn gc<E: Engine>(executor: &Executor<E>, request: GcRequest) -> Result<GcResponse, Status> {
+pub(crate) async fn gc<E: Engine>(executor: Authorized<'_, E>, request: GcRequest) -> Result<GcResponse, Status> {
     let context = request_context(request.context.as_ref())?;
     let safe_point = Timestamp(request.safe_point);
     let accepted = match executor.accept_safe_point(&context, safe_point, executor.wall_clock_ms()).await {

@@ -1,5 +1,5 @@
 //! The handlers behind all three store protocols. Each validates a kvproto request, runs it on the executor and builds
-//! the response.
+//! the response. Those that reach keys take an `Authorized` executor, which only a permission check produces.
 //!
 //! | file | what |
 //! | --- | --- |

@@ -11,7 +11,7 @@ use tonic::Status;
 use super::answer::answer;
 use super::context::{check_key_size, request_context};
 use super::raw_api::RawKeys;
-use crate::executor::{Executor, RawWrite};
+use crate::executor::{Authorized, RawWrite};
 
 /// What is wrong with a column family's name, if anything.
 pub(crate) fn refuse_cf(cf: &str) -> Option<String> {
@@ -19,7 +19,10 @@ pub(crate) fn refuse_cf(cf: &str) -> Option<String> {
     (!served).then(|| format!("unknown column family {cf:?} for raw keys; use \"default\" or omit it"))
 }
 
-pub(crate) async fn get<E: Engine>(executor: &Executor<E>, request: RawGetRequest) -> Result<RawGetResponse, Status> {
+pub(crate) async fn get<E: Engine>(
+    executor: Authorized<'_, E>,
+    request: RawGetRequest,
+) -> Result<RawGetResponse, Status> {
     let (context, space, key) = {
         // It ends with the block: what an async function has borrowed from, its future keeps.
         let request = request;
@@ -27,7 +30,7 @@ pub(crate) async fn get<E: Engine>(executor: &Executor<E>, request: RawGetReques
         if let Some(error) = refuse_cf(&request.cf) {
             return Ok(RawGetResponse { error, ..Default::default() });
         }
-        let keys = RawKeys::of(executor, request.context.as_ref());
+        let keys = RawKeys::of(&executor, request.context.as_ref());
         (context, keys.space, keys.key(request.key)?)
     };
     let result = executor.raw_get(&context, space, &key).await;
@@ -38,12 +41,15 @@ pub(crate) async fn get<E: Engine>(executor: &Executor<E>, request: RawGetReques
     })
 }
 
-pub(crate) async fn put<E: Engine>(executor: &Executor<E>, request: RawPutRequest) -> Result<RawPutResponse, Status> {
+pub(crate) async fn put<E: Engine>(
+    executor: Authorized<'_, E>,
+    request: RawPutRequest,
+) -> Result<RawPutResponse, Status> {
     let (context, space, key, value, ttl_s, in_order) = {
         let request = request;
         let context = request_context(request.context.as_ref())?;
         check_key_size(&request.key, "key")?;
-        let keys = RawKeys::of(executor, request.context.as_ref());
+        let keys = RawKeys::of(&executor, request.context.as_ref());
         keys.check_ttl(request.ttl)?;
         if let Some(error) = refuse_cf(&request.cf) {
             return Ok(RawPutResponse { error, ..Default::default() });
@@ -60,7 +66,7 @@ pub(crate) async fn put<E: Engine>(executor: &Executor<E>, request: RawPutReques
 }
 
 pub(crate) async fn delete<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: RawDeleteRequest,
 ) -> Result<RawDeleteResponse, Status> {
     let context = request_context(request.context.as_ref())?;
@@ -68,7 +74,7 @@ pub(crate) async fn delete<E: Engine>(
     if let Some(error) = refuse_cf(&request.cf) {
         return Ok(RawDeleteResponse { error, ..Default::default() });
     }
-    let keys = RawKeys::of(executor, request.context.as_ref());
+    let keys = RawKeys::of(&executor, request.context.as_ref());
     let key = keys.key(request.key)?;
     let write = [RawWrite { key: &key, ..RawWrite::default() }];
     let result = if request.for_cas {
@@ -80,12 +86,12 @@ pub(crate) async fn delete<E: Engine>(
 }
 
 pub(crate) async fn compare_and_swap<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: RawCasRequest,
 ) -> Result<RawCasResponse, Status> {
     let context = request_context(request.context.as_ref())?;
     check_key_size(&request.key, "key")?;
-    let keys = RawKeys::of(executor, request.context.as_ref());
+    let keys = RawKeys::of(&executor, request.context.as_ref());
     keys.check_ttl(request.ttl)?;
     if let Some(error) = refuse_cf(&request.cf) {
         return Ok(RawCasResponse { error, ..Default::default() });
@@ -105,14 +111,14 @@ pub(crate) async fn compare_and_swap<E: Engine>(
 
 /// How many seconds a key still has; 0 = it does not end by itself.
 pub(crate) async fn get_key_ttl<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: RawGetKeyTtlRequest,
 ) -> Result<RawGetKeyTtlResponse, Status> {
     let context = request_context(request.context.as_ref())?;
     if let Some(error) = refuse_cf(&request.cf) {
         return Ok(RawGetKeyTtlResponse { error, ..Default::default() });
     }
-    let keys = RawKeys::of(executor, request.context.as_ref());
+    let keys = RawKeys::of(&executor, request.context.as_ref());
     let key = keys.key(request.key)?;
     let result = executor.raw_ttl(&context, keys.space, &key).await;
     answer(result, keys.space.into(), |ttl| RawGetKeyTtlResponse {

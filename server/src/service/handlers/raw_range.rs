@@ -20,16 +20,16 @@ use super::raw::refuse_cf;
 use super::raw_api::RawKeys;
 use super::region_error;
 use super::txn_read::check_reverse_start;
-use crate::executor::{ExecuteError, Executor, RawChecksum, RawPair, RawRange, RawSpace, RawWrite};
+use crate::executor::{Authorized, ExecuteError, RawChecksum, RawPair, RawRange, RawSpace, RawWrite};
 
 /// Each key that exists, in the order in which they were asked for.
 pub(crate) async fn batch_get<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: RawBatchGetRequest,
 ) -> Result<RawBatchGetResponse, Status> {
     let context = request_context(request.context.as_ref())?;
     check_cf(&request.cf)?;
-    let keys = RawKeys::of(executor, request.context.as_ref());
+    let keys = RawKeys::of(&executor, request.context.as_ref());
     let result = executor.raw_batch_get(&context, keys.space, &keys.keys(request.keys)?).await;
     answer(result, keys.space.into(), |pairs| RawBatchGetResponse {
         pairs: to_wire(pairs, false),
@@ -39,14 +39,14 @@ pub(crate) async fn batch_get<E: Engine>(
 
 /// All or nothing, in one entry of the region's log.
 pub(crate) async fn batch_put<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: RawBatchPutRequest,
 ) -> Result<RawBatchPutResponse, Status> {
     let context = request_context(request.context.as_ref())?;
     if let Some(error) = refuse_cf(&request.cf) {
         return Ok(RawBatchPutResponse { error, ..Default::default() });
     }
-    let keys = RawKeys::of(executor, request.context.as_ref());
+    let keys = RawKeys::of(&executor, request.context.as_ref());
     let ttls = ttls(&request)?;
     ttls.iter().try_for_each(|ttl| keys.check_ttl(*ttl))?;
     for (at, pair) in request.pairs.iter().enumerate() {
@@ -77,7 +77,7 @@ fn ttls(request: &RawBatchPutRequest) -> Result<Vec<u64>, Status> {
 
 /// `in_order`: some of the keys are also compared and swapped.
 async fn write<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     context: &RequestContext,
     space: RawSpace,
     writes: &[RawWrite<'_>],
@@ -92,7 +92,7 @@ async fn write<E: Engine>(
 
 /// As [`batch_put`].
 pub(crate) async fn batch_delete<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: RawBatchDeleteRequest,
 ) -> Result<RawBatchDeleteResponse, Status> {
     let context = request_context(request.context.as_ref())?;
@@ -102,7 +102,7 @@ pub(crate) async fn batch_delete<E: Engine>(
     for (at, key) in request.keys.iter().enumerate() {
         check_key_size(key, &format!("keys[{at}]"))?;
     }
-    let keys = RawKeys::of(executor, request.context.as_ref());
+    let keys = RawKeys::of(&executor, request.context.as_ref());
     let kept = keys.keys(request.keys)?;
     let writes: Vec<_> = kept.iter().map(|key| RawWrite { key, ..RawWrite::default() }).collect();
     let result = write(executor, &context, keys.space, &writes, request.for_cas).await;
@@ -111,7 +111,7 @@ pub(crate) async fn batch_delete<E: Engine>(
 
 /// TinyKv's RawScan, whose answer has a text.
 pub(crate) async fn scan_tiny<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: tinykvpb::RawScanRequest,
 ) -> Result<tinykvpb::RawScanResponse, Status> {
     let tinykvpb::RawScanRequest { context, start_key, limit, cf } = request;
@@ -125,7 +125,7 @@ pub(crate) async fn scan_tiny<E: Engine>(
 
 /// TiKV's RawScan.
 pub(crate) async fn scan<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: RawScanRequest,
 ) -> Result<RawScanResponse, Status> {
     let scanned = Scans {
@@ -144,7 +144,7 @@ pub(crate) async fn scan<E: Engine>(
 
 /// Several ranges of one region, one after the other.
 pub(crate) async fn batch_scan<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: RawBatchScanRequest,
 ) -> Result<RawBatchScanResponse, Status> {
     let RawBatchScanRequest { context, ranges, each_limit, key_only, cf, reverse } = request;
@@ -157,14 +157,14 @@ pub(crate) async fn batch_scan<E: Engine>(
 
 /// A number for all pairs of some ranges of one region.
 pub(crate) async fn checksum<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: RawChecksumRequest,
 ) -> Result<RawChecksumResponse, Status> {
     let context = request_context(request.context.as_ref())?;
     if ChecksumAlgorithm::try_from(request.algorithm) != Ok(ChecksumAlgorithm::Crc64Xor) {
         return Err(Status::invalid_argument("the checksum algorithm is not supported; use Crc64_Xor"));
     }
-    let keys = RawKeys::of(executor, request.context.as_ref());
+    let keys = RawKeys::of(&executor, request.context.as_ref());
     let mut ranges = Vec::with_capacity(request.ranges.len());
     for KeyRange { start_key, end_key } in request.ranges {
         let (lower, upper) = keys.range(start_key, end_key)?;
@@ -189,15 +189,18 @@ struct Scans {
 }
 
 impl Scans {
-    async fn run<E: Engine>(self, executor: &Executor<E>) -> Result<Result<Vec<KvPair>, Box<errorpb::Error>>, Status> {
+    async fn run<E: Engine>(
+        self,
+        executor: Authorized<'_, E>,
+    ) -> Result<Result<Vec<KvPair>, Box<errorpb::Error>>, Status> {
         let context = request_context(self.context.as_ref())?;
         check_cf(&self.cf)?;
-        let keys = RawKeys::of(executor, self.context.as_ref());
+        let keys = RawKeys::of(&executor, self.context.as_ref());
         let limit = usize::try_from(self.each_limit).unwrap_or(usize::MAX);
         let mut ranges = Vec::with_capacity(self.ranges.len());
         for KeyRange { start_key, end_key } in self.ranges {
             if self.reverse {
-                check_reverse_start(executor, &context, &start_key)?;
+                check_reverse_start(&executor, &context, &start_key)?;
             }
             let (lower, upper) = if self.reverse { (end_key, start_key) } else { (start_key, end_key) };
             let (lower, upper) = keys.range(lower, upper)?;

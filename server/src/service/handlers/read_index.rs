@@ -9,10 +9,10 @@ use tonic::Status;
 
 use super::context::request_context;
 use super::region_error::{self, KeySpace};
-use crate::executor::Executor;
+use crate::service::GuardedExecutor;
 
 pub(crate) async fn read_index<E: Engine>(
-    executor: &Executor<E>,
+    executor: &GuardedExecutor<E>,
     request: ReadIndexRequest,
 ) -> Result<ReadIndexResponse, Status> {
     let context = request_context(request.context.as_ref())?;

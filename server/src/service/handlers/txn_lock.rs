@@ -17,8 +17,7 @@ use super::answer::answer;
 use super::context::{check_write_key, request_context, write_keys};
 use super::key_error;
 use super::region_error::KeySpace;
-use crate::executor::Executor;
-use crate::service::permissions::may_write;
+use crate::executor::{Authorized, Executor};
 
 /// The longest wait, and that of a client that names none: client-rust gives a request up after two seconds.
 const WAIT_MAX: Duration = Duration::from_secs(1);
@@ -26,7 +25,7 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 pub(crate) const NO_SHARED_LOCKS: &str = "shared locks are not supported; lock the keys in exclusive mode";
 
 pub(crate) async fn pessimistic_lock<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: PessimisticLockRequest,
 ) -> Result<PessimisticLockResponse, Status> {
     let context = request_context(request.context.as_ref())?;
@@ -64,14 +63,14 @@ pub(crate) async fn pessimistic_lock<E: Engine>(
                 // Clients look for a result of each key, too.
                 let failed =
                     PessimisticLockKeyResult { r#type: ResultType::LockResultFailed.into(), ..Default::default() };
-                PessimisticLockResponse { results: vec![failed], ..refused(executor, error) }
+                PessimisticLockResponse { results: vec![failed], ..refused(&executor, error) }
             }
         });
     }
     let result = executor.lock_keys(&context, &command, wait_max).await;
     answer(result, KeySpace::Transactional, |reply| match reply {
         Ok(values) => locked(values, request.return_values, wants_existence),
-        Err(error) => refused(executor, error),
+        Err(error) => refused(&executor, error),
     })
 }
 
@@ -116,7 +115,7 @@ fn locked(values: Vec<Option<Bytes>>, returns_values: bool, wants_existence: boo
 }
 
 pub(crate) async fn pessimistic_rollback<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: PessimisticRollbackRequest,
 ) -> Result<PessimisticRollbackResponse, Status> {
     let context = request_context(request.context.as_ref())?;
@@ -127,7 +126,7 @@ pub(crate) async fn pessimistic_rollback<E: Engine>(
     };
     let result = if command.keys.is_empty() {
         // Without keys it means all pessimistic locks of the transaction in the region.
-        executor.release_region(&context, command.start_ts, command.for_update_ts, may_write).await
+        executor.release_region(&context, command.start_ts, command.for_update_ts).await
     } else {
         executor.write(&context, &command).await
     };

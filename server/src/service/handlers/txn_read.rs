@@ -15,9 +15,9 @@ use super::answer::answer;
 use super::context::{encoded_bound, read_point, request_context};
 use super::key_error;
 use super::region_error::KeySpace;
-use crate::executor::{Executor, RegionLocks, RegionScan};
+use crate::executor::{Authorized, Executor, RegionLocks, RegionScan};
 
-pub(crate) async fn get<E: Engine>(executor: &Executor<E>, request: GetRequest) -> Result<GetResponse, Status> {
+pub(crate) async fn get<E: Engine>(executor: Authorized<'_, E>, request: GetRequest) -> Result<GetResponse, Status> {
     let with_commit_ts = request.need_commit_ts;
     let (context, command) = get_command(request)?;
     let result = executor.get(&context, &command).await;
@@ -39,7 +39,7 @@ fn get_command(request: GetRequest) -> Result<(RequestContext, Get), Status> {
 }
 
 pub(crate) async fn batch_get<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: BatchGetRequest,
 ) -> Result<BatchGetResponse, Status> {
     let context = request_context(request.context.as_ref())?;
@@ -63,13 +63,13 @@ pub(crate) async fn batch_get<E: Engine>(
     })
 }
 
-pub(crate) async fn scan<E: Engine>(executor: &Executor<E>, request: ScanRequest) -> Result<ScanResponse, Status> {
+pub(crate) async fn scan<E: Engine>(executor: Authorized<'_, E>, request: ScanRequest) -> Result<ScanResponse, Status> {
     let context = request_context(request.context.as_ref())?;
     if request.sample_step != 0 {
         return Err(Status::invalid_argument("sample_step is not supported; omit it"));
     }
     let (lower, upper) = if request.reverse {
-        check_reverse_start(executor, &context, &request.start_key)?;
+        check_reverse_start(&executor, &context, &request.start_key)?;
         (encoded_bound(&request.end_key), encoded_bound(&request.start_key))
     } else {
         (Key::encode(&request.start_key).into_encoded(), encoded_bound(&request.end_key))
@@ -93,7 +93,7 @@ pub(crate) async fn scan<E: Engine>(executor: &Executor<E>, request: ScanRequest
 }
 
 pub(crate) async fn scan_lock<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: ScanLockRequest,
 ) -> Result<ScanLockResponse, Status> {
     let context = request_context(request.context.as_ref())?;

@@ -25,11 +25,11 @@ use super::context::{check_write_key, request_context, write_keys};
 use super::key_error;
 use super::region_error::KeySpace;
 use super::txn_lock::NO_SHARED_LOCKS;
-use crate::executor::{Executor, ResolveRegion};
-use crate::service::permissions::{busy_with_foreign_lock, may_write};
+use crate::executor::{Authorized, ResolveRegion};
+use crate::service::permissions::busy_with_foreign_lock;
 
 pub(crate) async fn prewrite<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: PrewriteRequest,
 ) -> Result<PrewriteResponse, Status> {
     let max_commit_ts = Timestamp(request.max_commit_ts);
@@ -153,7 +153,7 @@ fn mutation(at: usize, mutation: kvrpcpb::Mutation, guard: KeyGuard) -> Result<M
 }
 
 pub(crate) async fn commit<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: CommitRequest,
 ) -> Result<CommitResponse, Status> {
     commit_with(executor, request, key_error::of_commit).await
@@ -161,7 +161,7 @@ pub(crate) async fn commit<E: Engine>(
 
 /// As [`commit`], its error in the words of `to_wire`.
 pub(crate) async fn commit_with<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: CommitRequest,
     to_wire: fn(KeyError) -> kvrpcpb::KeyError,
 ) -> Result<CommitResponse, Status> {
@@ -184,7 +184,7 @@ fn commit_command(request: CommitRequest) -> Result<(RequestContext, Commit), St
 }
 
 pub(crate) async fn batch_rollback<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: BatchRollbackRequest,
 ) -> Result<BatchRollbackResponse, Status> {
     let context = request_context(request.context.as_ref())?;
@@ -198,7 +198,7 @@ pub(crate) async fn batch_rollback<E: Engine>(
 }
 
 pub(crate) async fn check_txn_status<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: CheckTxnStatusRequest,
 ) -> Result<CheckTxnStatusResponse, Status> {
     let context = request_context(request.context.as_ref())?;
@@ -247,7 +247,7 @@ fn action(action: StatusAction) -> Action {
 }
 
 pub(crate) async fn check_secondary_locks<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: CheckSecondaryLocksRequest,
 ) -> Result<CheckSecondaryLocksResponse, Status> {
     let context = request_context(request.context.as_ref())?;
@@ -273,7 +273,7 @@ fn secondary_locks_response(reply: SecondaryLocks, keys: &[Key]) -> CheckSeconda
 }
 
 pub(crate) async fn cleanup<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: CleanupRequest,
 ) -> Result<CleanupResponse, Status> {
     let context = request_context(request.context.as_ref())?;
@@ -294,7 +294,7 @@ pub(crate) async fn cleanup<E: Engine>(
 }
 
 pub(crate) async fn txn_heart_beat<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: TxnHeartBeatRequest,
 ) -> Result<TxnHeartBeatResponse, Status> {
     let context = request_context(request.context.as_ref())?;
@@ -314,7 +314,7 @@ pub(crate) async fn txn_heart_beat<E: Engine>(
 
 /// TinyKV knows the form for a whole region only; kvproto's two others come with the message.
 pub(crate) async fn resolve_lock<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: ResolveLockRequest,
 ) -> Result<ResolveLockResponse, Status> {
     let context = request_context(request.context.as_ref())?;
@@ -324,12 +324,12 @@ pub(crate) async fn resolve_lock<E: Engine>(
     let result = if !keys.is_empty() {
         executor.resolve_keys(&context, one, keys).await
     } else if request.txn_infos.is_empty() {
-        executor.resolve_region(&context, one, may_write).await
+        executor.resolve_region(&context, one, |_| true).await
     } else {
         let mut result = Ok(Ok(()));
         for info in request.txn_infos {
             let each = ResolveRegion { start_ts: Timestamp(info.txn), commit_ts: Timestamp(info.status) };
-            result = executor.resolve_region(&context, each, may_write).await;
+            result = executor.resolve_region(&context, each, |_| true).await;
             if !matches!(result, Ok(Ok(()))) {
                 break;
             }

@@ -18,18 +18,18 @@ use crate::service::calls::Calls;
 use crate::service::handlers::key_error;
 use crate::service::handlers::txn_read;
 use crate::service::handlers::txn_write;
-use crate::service::permissions::guarded;
+use crate::service::permissions::{GuardedExecutor, RequestScope};
 
 /// Answers NoKV's client in Go.
 pub struct GoClientService<E: Engine> {
-    executor: Executor<E>,
+    executor: GuardedExecutor<E>,
     calls: Arc<Calls>,
 }
 
 impl<E: Engine> GoClientService<E> {
     /// The service on an executor.
     pub fn new(executor: Executor<E>, calls: Arc<Calls>) -> Self {
-        Self { executor, calls }
+        Self { executor: GuardedExecutor::new(executor), calls }
     }
 }
 
@@ -54,11 +54,12 @@ macro_rules! respond {
 #[tonic::async_trait]
 impl<E: Engine> TinyKv for GoClientService<E> {
     async fn kv_get(&self, request: Request<pb::KvGetRequest>) -> Answered<pb::KvGetResponse> {
+        let scope = RequestScope::of(&request)?;
         let pb::KvGetRequest { context, request } = request.into_inner();
         let pb::GetRequest { key, version } = present(request)?;
         let (context, version) = (context.map(messages::context), newest_if_zero(version));
         let request = kvrpcpb::GetRequest { context, key, version, ..Default::default() };
-        let served = self.calls.kv_get.measure(guarded(request, |request| txn_read::get(&self.executor, request)));
+        let served = self.calls.kv_get.measure(self.executor.serve(&scope, request, txn_read::get));
         respond!(KvGetResponse, served, |served: kvrpcpb::GetResponse| {
             let error = messages::optional_key_error(served.error);
             pb::GetResponse { value: served.value, not_found: served.not_found, error, expires_at: 0 }
@@ -66,6 +67,7 @@ impl<E: Engine> TinyKv for GoClientService<E> {
     }
 
     async fn kv_batch_get(&self, request: Request<pb::KvBatchGetRequest>) -> Answered<pb::KvBatchGetResponse> {
+        let scope = RequestScope::of(&request)?;
         let pb::KvBatchGetRequest { context, request } = request.into_inner();
         let requests = present(request)?.requests;
         let version = requests.first().map_or(0, |first| first.version);
@@ -75,12 +77,12 @@ impl<E: Engine> TinyKv for GoClientService<E> {
         let keys: Vec<_> = requests.into_iter().map(|each| each.key).collect();
         let (context, version) = (context.map(messages::context), newest_if_zero(version));
         let request = kvrpcpb::BatchGetRequest { context, keys: keys.clone(), version, ..Default::default() };
-        let served =
-            self.calls.kv_batch_get.measure(guarded(request, |request| txn_read::batch_get(&self.executor, request)));
+        let served = self.calls.kv_batch_get.measure(self.executor.serve(&scope, request, txn_read::batch_get));
         respond!(KvBatchGetResponse, served, |served| messages::by_position(&keys, served))
     }
 
     async fn kv_scan(&self, request: Request<pb::KvScanRequest>) -> Answered<pb::KvScanResponse> {
+        let scope = RequestScope::of(&request)?;
         let pb::KvScanRequest { context, request } = request.into_inner();
         let pb::ScanRequest { start_key, limit, version, include_start, reverse } = present(request)?;
         if reverse {
@@ -94,13 +96,13 @@ impl<E: Engine> TinyKv for GoClientService<E> {
         };
         let (context, version) = (context.map(messages::context), newest_if_zero(version));
         let request = kvrpcpb::ScanRequest { context, start_key, limit: limit.max(1), version, ..Default::default() };
-        let served =
-            self.calls.kv_scan.measure(guarded(request, |request| txn_read::scan(&self.executor, request))).await?;
+        let served = self.calls.kv_scan.measure(self.executor.serve(&scope, request, txn_read::scan)).await?;
         let (response, region_error) = either(served.region_error, || messages::until_a_lock(served.pairs, version))?;
         Ok(Response::new(pb::KvScanResponse { response: response.transpose()?, region_error }))
     }
 
     async fn kv_prewrite(&self, request: Request<pb::KvPrewriteRequest>) -> Answered<pb::KvPrewriteResponse> {
+        let scope = RequestScope::of(&request)?;
         let pb::KvPrewriteRequest { context, request } = request.into_inner();
         let request = present(request)?;
         let mutations = request.mutations.into_iter().enumerate().map(messages::mutation).collect::<Result<_, _>>()?;
@@ -115,19 +117,21 @@ impl<E: Engine> TinyKv for GoClientService<E> {
             assertion_level: kvrpcpb::AssertionLevel::Strict.into(),
             ..Default::default()
         };
-        let served =
-            self.calls.kv_prewrite.measure(guarded(request, |request| txn_write::prewrite(&self.executor, request)));
+        let served = self.calls.kv_prewrite.measure(self.executor.serve(&scope, request, txn_write::prewrite));
         respond!(KvPrewriteResponse, served, |served: kvrpcpb::PrewriteResponse| {
             pb::PrewriteResponse { errors: served.errors.into_iter().map(messages::key_error).collect() }
         })
     }
 
     async fn kv_commit(&self, request: Request<pb::KvCommitRequest>) -> Answered<pb::KvCommitResponse> {
+        let scope = RequestScope::of(&request)?;
         let pb::KvCommitRequest { context, request } = request.into_inner();
         let pb::CommitRequest { keys, start_version, commit_version } = present(request)?;
         let context = context.map(messages::context);
         let request = kvrpcpb::CommitRequest { context, keys, start_version, commit_version, ..Default::default() };
-        let served = guarded(request, |request| txn_write::commit_with(&self.executor, request, key_error::to_wire));
+        let served = self
+            .executor
+            .serve(&scope, request, |executor, request| txn_write::commit_with(executor, request, key_error::to_wire));
         respond!(KvCommitResponse, self.calls.kv_commit.measure(served), |served: kvrpcpb::CommitResponse| {
             pb::CommitResponse { error: messages::optional_key_error(served.error) }
         })
@@ -137,14 +141,13 @@ impl<E: Engine> TinyKv for GoClientService<E> {
         &self,
         request: Request<pb::KvBatchRollbackRequest>,
     ) -> Answered<pb::KvBatchRollbackResponse> {
+        let scope = RequestScope::of(&request)?;
         let pb::KvBatchRollbackRequest { context, request } = request.into_inner();
         let pb::BatchRollbackRequest { keys, start_version } = present(request)?;
         let context = context.map(messages::context);
         let request = kvrpcpb::BatchRollbackRequest { context, keys, start_version, ..Default::default() };
-        let served = self
-            .calls
-            .kv_batch_rollback
-            .measure(guarded(request, |request| txn_write::batch_rollback(&self.executor, request)));
+        let served =
+            self.calls.kv_batch_rollback.measure(self.executor.serve(&scope, request, txn_write::batch_rollback));
         respond!(KvBatchRollbackResponse, served, |served: kvrpcpb::BatchRollbackResponse| {
             pb::BatchRollbackResponse { error: messages::optional_key_error(served.error) }
         })
@@ -152,6 +155,7 @@ impl<E: Engine> TinyKv for GoClientService<E> {
 
     /// Without keys nothing is resolved, where TiKV's call would resolve the whole region.
     async fn kv_resolve_lock(&self, request: Request<pb::KvResolveLockRequest>) -> Answered<pb::KvResolveLockResponse> {
+        let scope = RequestScope::of(&request)?;
         let pb::KvResolveLockRequest { context, request } = request.into_inner();
         let pb::ResolveLockRequest { start_version, commit_version, keys } = present(request)?;
         if keys.is_empty() {
@@ -162,10 +166,7 @@ impl<E: Engine> TinyKv for GoClientService<E> {
         let context = context.map(messages::context);
         let request =
             kvrpcpb::ResolveLockRequest { context, keys, start_version, commit_version, ..Default::default() };
-        let served = self
-            .calls
-            .kv_resolve_lock
-            .measure(guarded(request, |request| txn_write::resolve_lock(&self.executor, request)));
+        let served = self.calls.kv_resolve_lock.measure(self.executor.serve(&scope, request, txn_write::resolve_lock));
         respond!(KvResolveLockResponse, served, |served: kvrpcpb::ResolveLockResponse| {
             let error = messages::optional_key_error(served.error);
             pb::ResolveLockResponse { resolved_locks: if error.is_none() { resolved } else { 0 }, error }
@@ -176,6 +177,7 @@ impl<E: Engine> TinyKv for GoClientService<E> {
         &self,
         request: Request<pb::KvCheckTxnStatusRequest>,
     ) -> Answered<pb::KvCheckTxnStatusResponse> {
+        let scope = RequestScope::of(&request)?;
         let pb::KvCheckTxnStatusRequest { context, request } = request.into_inner();
         let request = present(request)?;
         let request = kvrpcpb::CheckTxnStatusRequest {
@@ -187,10 +189,8 @@ impl<E: Engine> TinyKv for GoClientService<E> {
             rollback_if_not_exist: request.rollback_if_not_exist,
             ..Default::default()
         };
-        let served = self
-            .calls
-            .kv_check_txn_status
-            .measure(guarded(request, |request| txn_write::check_txn_status(&self.executor, request)));
+        let served =
+            self.calls.kv_check_txn_status.measure(self.executor.serve(&scope, request, txn_write::check_txn_status));
         respond!(KvCheckTxnStatusResponse, served, |served: kvrpcpb::CheckTxnStatusResponse| {
             pb::CheckTxnStatusResponse {
                 error: messages::optional_key_error(served.error),

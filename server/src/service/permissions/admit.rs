@@ -12,15 +12,19 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{Method, Request};
 
-use super::Principal;
 use super::call_rights::{Needs, needs_of, page_needs};
+use super::principal::Principal;
+use super::scope::RequestScope;
 use super::usage::Usages;
 use crate::access::{Access, GUESSES};
 use crate::audit::{Audit, AuditedChange, NO_ROOM, Record};
 use crate::response_memory::Connection;
 
-/// The call that goes on for as long as its client likes.
-const STREAM: &str = "/tikvpb.Tikv/BatchCommands";
+/// Calls that reach keys and stay open for as long as their clients like.
+pub(super) const STREAMS: [&str; 1] = ["/tikvpb.Tikv/BatchCommands"];
+
+/// The call that lists the keys for which transactions wait.
+pub(super) const LOCK_WAITS: &str = "/tikvpb.Tikv/GetLockWaitInfo";
 
 /// Calls of etcd, whose keys stand for what has calls of its own.
 const ETCD: &str = "/etcdserverpb.KV/";
@@ -49,7 +53,8 @@ impl Admission {
         Self { access, node, audit, usages: Usages::default() }
     }
 
-    /// Lets a request in, and returns who is to be asked about its keys, if anybody.
+    /// Admits a request, and returns its scope. A call that needs no further check may get none, and is then refused
+    /// by [`RequestScope::of`] if its handler asks for one.
     ///
     /// # Errors
     /// `UNAUTHENTICATED`, `PERMISSION_DENIED` or `RESOURCE_EXHAUSTED`, with what to do.
@@ -57,15 +62,21 @@ impl Admission {
         self: &Arc<Self>,
         request: &Request<Body>,
         connection: &Connection,
-    ) -> Result<Option<Arc<Principal>>, Status> {
-        let Some(peer) = connection.peer() else { return Ok(None) };
+    ) -> Result<Option<RequestScope>, Status> {
+        // A node without TLS has no access control.
+        let Some(peer) = connection.peer() else { return Ok(Some(RequestScope::unrestricted())) };
         let path = request.uri().path();
-        let asker = || Principal::new(self, request.headers(), peer.clone(), connection.address());
+        let principal = || Principal::new(self, request.headers(), peer.clone(), connection.address());
         let revision = {
             let rules = self.access.rules();
             if !rules.is_enabled() {
-                // They may count one day while the stream is still open.
-                return Ok((path == STREAM).then(|| Arc::new(asker())));
+                // Access control may be enabled while a stream is still open.
+                let is_stream = STREAMS.contains(&path);
+                return Ok(Some(if is_stream {
+                    RequestScope::user(principal())
+                } else {
+                    RequestScope::unrestricted()
+                }));
             }
             // The table comes from placement, which elects no leader unless its members hear each other. With
             // `--tls accept` they may have no certificates yet.
@@ -94,8 +105,8 @@ impl Admission {
         if !is_noted && needs == Needs::Right(Right::Admin) && path != LOOK {
             return Err(Status::unavailable(NO_ROOM));
         }
-        let is_about_keys = needs == Needs::Keys || path.starts_with(ETCD) || is_decided_later;
-        Ok(is_about_keys.then(|| Arc::new(asker().with(revision, rights))))
+        let is_about_keys = needs == Needs::Keys || path.starts_with(ETCD) || path == LOCK_WAITS || is_decided_later;
+        Ok(is_about_keys.then(|| RequestScope::user(principal().with(revision, rights))))
     }
 
     /// Writes to the audit log that a request was denied before its permissions were looked at.

@@ -230,6 +230,10 @@ mod tests {
 
     /// The paths of all calls that are described, those of health and reflection included.
     fn described() -> Vec<String> {
+        described_if(|_| true)
+    }
+
+    fn described_if(is_wanted: impl Fn(&&prost_types::MethodDescriptorProto) -> bool) -> Vec<String> {
         let sets = [
             FILE_DESCRIPTOR_SET,
             tonic_health::pb::FILE_DESCRIPTOR_SET,
@@ -241,7 +245,9 @@ mod tests {
             for file in prost_types::FileDescriptorSet::decode(set).unwrap().file {
                 for service in &file.service {
                     let name = format!("{}.{}", file.package(), service.name());
-                    paths.extend(service.method.iter().map(|method| format!("/{name}/{}", method.name())));
+                    paths.extend(
+                        service.method.iter().filter(&is_wanted).map(|method| format!("/{name}/{}", method.name())),
+                    );
                 }
             }
         }
@@ -254,6 +260,14 @@ mod tests {
         assert!(paths.len() > 130, "{}", paths.len());
         let missing: Vec<_> = paths.iter().filter(|path| needs_of(path).is_none()).collect();
         assert!(missing.is_empty(), "say in call_rights.rs what they need: {missing:?}");
+    }
+
+    /// Otherwise a stream that is opened while access control is disabled would stay unrestricted.
+    #[test]
+    fn every_stream_that_reaches_keys_is_listed() {
+        let mut streams = described_if(|method| method.client_streaming() || method.server_streaming());
+        streams.retain(|path| needs_of(path) == Some(Needs::Keys));
+        assert_eq!(streams, super::super::admit::STREAMS);
     }
 
     #[test]

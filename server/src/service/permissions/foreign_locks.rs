@@ -4,12 +4,10 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use nokv_access::{Action, KeySpace, Rights};
 use nokv_proto::kvrpcpb::{self, KeyError, LockInfo};
 use nokv_proto::{errorpb, tinykvpb};
 
-use super::Principal;
 use crate::service::handlers::answer::Answer;
 
 /// How long a request is served again and again before its client has to do that.
@@ -36,26 +34,8 @@ pub(super) fn foreign_locks(answer: &mut impl Revealing, rights: &Rights) -> Vec
 }
 
 fn may_see(lock: &LockInfo, rights: &Rights) -> bool {
-    may_write_all(lock.secondaries.iter().chain([&lock.primary_lock, &lock.key]), rights)
-}
-
-fn may_write_all<'k>(mut keys: impl Iterator<Item = &'k Bytes>, rights: &Rights) -> bool {
+    let mut keys = lock.secondaries.iter().chain([&lock.primary_lock, &lock.key]);
     keys.all(|key| rights.covers_key(Action::Write, KeySpace::Txn, key))
-}
-
-impl Principal {
-    /// Returns true for the locks that this user may change: those that it may see. `None` if it may change all.
-    pub(crate) fn lock_filter(&self) -> Option<impl Fn(&nokv_percolator::LockInfo) -> bool + use<>> {
-        let rights = match self.known() {
-            Ok(known) => Some(known.filter(|known| !known.rights.covers_all(Action::Write, KeySpace::Txn))?.rights),
-            // Its credentials have expired since the request was admitted.
-            Err(_) => None,
-        };
-        Some(move |lock: &nokv_percolator::LockInfo| {
-            let named = lock.secondaries.iter().chain([&lock.primary, &lock.key]);
-            rights.as_ref().is_some_and(|rights| may_write_all(named, rights))
-        })
-    }
 }
 
 /// Removes other keys that errors name for people to read.

@@ -1,22 +1,29 @@
-//! Serves a request as far as its sender may: its keys are checked before, and what its answer shows of others' keys
-//! after. While everybody may do everything it costs a look at the thread.
+//! The executor as services hold it: they reach keys only by presenting a [`RequestScope`]. A request's keys are
+//! checked before its handler runs, and keys of other users are removed from the response afterwards.
 
 use std::any::type_name;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, Either, FutureExt as _, ready};
-use nokv_access::{Action, KeySpace, Rights};
-use nokv_percolator::Key;
+use nokv_access::{Action, KeySpace, Right, Rights};
+use nokv_engine::{Engine, KeyRange};
+use nokv_percolator::{Timestamp, WaitFor};
+use nokv_proto::kvrpcpb::{CheckLeaderRequest, CheckLeaderResponse, UnsafeDestroyRangeRequest};
+use nokv_raftstore::RequestContext;
 use prost::Message;
 use tokio::time::Instant;
 use tonic::Status;
 
+use super::admit::{DESTROY_RANGE, LOCK_WAITS};
 use super::foreign_locks::{Revealing, WAIT_MAX, busy, foreign_locks, hide};
 use super::looked_at::LookedAt;
 use super::principal::Principal;
 use super::requests::Guarded;
-use crate::response_memory::current_asker;
+use super::scope::RequestScope;
+use crate::executor::{Authorized, ExecuteError, Executor};
+use crate::resolved_ts_worker::check_leader;
 
 /// Why a client is to come back later.
 const IN_THE_WAY: &str = "blocked by a transaction on keys that this user has no permission to write";
@@ -24,45 +31,197 @@ const OVER_LIMIT: &str = "rate limit exceeded: this user's requests or bytes per
 /// Backoff that it is asked for while somebody is in the way.
 const BACKOFF: Duration = Duration::from_millis(100);
 
-/// Has `request` served by `serve`, if whoever the thread works for may ask for it.
-pub(in crate::service) fn guarded<'a, Q, A, F>(
-    request: Q,
-    serve: impl Fn(Q) -> F + Send + 'a,
-) -> Either<F, BoxFuture<'a, Result<A, Status>>>
-where
-    Q: Guarded + Message + Clone + 'a,
-    A: Revealing + Send + 'a,
-    F: Future<Output = Result<A, Status>> + Send + 'a,
-{
-    let Some(asker) = current_asker() else { return Either::Left(serve(request)) };
-    match admitted(&asker, &request) {
-        Ok(None) => Either::Left(serve(request)),
-        Ok(Some(rights)) => Either::Right(limited(asker, rights, request, serve).boxed()),
-        Err(refusal) => Either::Right(ready(refusal).boxed()),
+/// An executor that can be used only on behalf of a caller. The store's services hold one instead of the [`Executor`].
+///
+/// A handler presents its scope and names its keys:
+///
+/// ```
+/// # use nokv_access::{Action, KeySpace};
+/// # use nokv_engine::MemoryEngine;
+/// # use nokv_raftstore::RequestContext;
+/// # use nokv_server::executor::RawSpace;
+/// # use nokv_server::service::{GuardedExecutor, RequestScope};
+/// async fn handler(executor: &GuardedExecutor<MemoryEngine>, scope: &RequestScope, context: &RequestContext) {
+///     let executor = executor.authorize_range(scope, "Get", Action::Read, KeySpace::Raw, b"a"..b"b").unwrap();
+///     let _ = executor.raw_get(context, RawSpace::Plain, b"a").await;
+/// }
+/// ```
+///
+/// Without the check, there is no method that reads or writes a key:
+///
+/// ```compile_fail,E0599
+/// # use nokv_engine::MemoryEngine;
+/// # use nokv_raftstore::RequestContext;
+/// # use nokv_server::executor::RawSpace;
+/// # use nokv_server::service::{GuardedExecutor, RequestScope};
+/// async fn handler(executor: &GuardedExecutor<MemoryEngine>, scope: &RequestScope, context: &RequestContext) {
+///     let _ = executor.raw_get(context, RawSpace::Plain, b"a").await;
+/// }
+/// ```
+///
+/// The check cannot be made without a caller:
+///
+/// ```compile_fail,E0061
+/// # use nokv_access::{Action, KeySpace};
+/// # use nokv_engine::MemoryEngine;
+/// # use nokv_raftstore::RequestContext;
+/// # use nokv_server::executor::RawSpace;
+/// # use nokv_server::service::{GuardedExecutor, RequestScope};
+/// async fn handler(executor: &GuardedExecutor<MemoryEngine>, scope: &RequestScope, context: &RequestContext) {
+///     let executor = executor.authorize_range("Get", Action::Read, KeySpace::Raw, b"a"..b"b").unwrap();
+///     let _ = executor.raw_get(context, RawSpace::Plain, b"a").await;
+/// }
+/// ```
+///
+/// The executor cannot be taken out:
+///
+/// ```compile_fail,E0616
+/// # use nokv_engine::MemoryEngine;
+/// # use nokv_raftstore::RequestContext;
+/// # use nokv_server::executor::RawSpace;
+/// # use nokv_server::service::{GuardedExecutor, RequestScope};
+/// async fn handler(executor: &GuardedExecutor<MemoryEngine>, scope: &RequestScope, context: &RequestContext) {
+///     let _ = executor.executor.raw_get(context, RawSpace::Plain, b"a").await;
+/// }
+/// ```
+pub struct GuardedExecutor<E: Engine> {
+    executor: Executor<E>,
+}
+
+impl<E: Engine> GuardedExecutor<E> {
+    /// Wraps an executor.
+    pub fn new(executor: Executor<E>) -> Self {
+        Self { executor }
+    }
+
+    /// The executor for a handler that keeps to one range of user keys. A long-running handler calls this again for
+    /// each batch, so that a revoked permission takes effect. Rate limits are not applied, and the handler must not
+    /// send locks that name keys outside the range.
+    ///
+    /// # Errors
+    /// As [`RequestScope::check_range`].
+    pub fn authorize_range<'a>(
+        &'a self,
+        scope: &'a RequestScope,
+        call: &str,
+        action: Action,
+        space: KeySpace,
+        keys: Range<&[u8]>,
+    ) -> Result<Authorized<'a, E>, Status> {
+        scope.check_range(call, action, space, keys)?;
+        Ok(self.executor.on_behalf_of(scope))
+    }
+
+    /// Runs `handler` on `request` if the caller has permission for its keys.
+    pub(in crate::service) fn serve<'a, Q, A, F>(
+        &'a self,
+        scope: &'a RequestScope,
+        request: Q,
+        handler: impl Fn(Authorized<'a, E>, Q) -> F + Send + 'a,
+    ) -> Either<F, BoxFuture<'a, Result<A, Status>>>
+    where
+        Q: Guarded + Message + Clone + 'a,
+        A: Revealing + Send + 'a,
+        F: Future<Output = Result<A, Status>> + Send + 'a,
+    {
+        let serve = move |request| handler(self.executor.on_behalf_of(scope), request);
+        match admitted(scope, &request) {
+            Ok(Visible::Everything) => Either::Left(serve(request)),
+            Ok(Visible::Granted(principal, rights)) => {
+                Either::Right(limited(principal, rights, request, serve).boxed())
+            }
+            Err(refusal) => Either::Right(ready(refusal).boxed()),
+        }
+    }
+
+    /// The executor for destroying a range. The outcome of the check is always audited.
+    ///
+    /// # Errors
+    /// As [`RequestScope::check_range`].
+    pub(in crate::service) fn authorize_destroy<'a>(
+        &'a self,
+        scope: &'a RequestScope,
+        request: &UnsafeDestroyRangeRequest,
+    ) -> Result<Authorized<'a, E>, Status> {
+        if let Some((principal, known)) = scope.restrictions(|| DESTROY_RANGE)? {
+            principal.note_outcome(&known.rights, DESTROY_RANGE, request.check(&LookedAt::new(&known.rights)))?;
+        }
+        Ok(self.executor.on_behalf_of(scope))
+    }
+
+    /// The lock waits of this store, which name keys of all users.
+    ///
+    /// # Errors
+    /// As [`RequestScope::check_right`], without the right `monitor`.
+    pub(in crate::service) fn lock_waits(&self, scope: &RequestScope) -> Result<Vec<WaitFor>, Status> {
+        scope.check_right(LOCK_WAITS, Right::Monitor).map(|()| self.executor.lock_waits())
     }
 }
 
-/// The rights by which the answer is to be looked at; `None` if whoever asks may see everything.
-fn admitted<Q: Guarded + Message, A: Revealing>(
-    asker: &Principal,
+/// Calls about regions. They neither read nor write a key, so they need no scope.
+impl<E: Engine> GuardedExecutor<E> {
+    pub(in crate::service) fn safe_ts(&self, range: KeyRange<'_>) -> Timestamp {
+        self.executor.safe_ts(range)
+    }
+
+    pub(in crate::service) async fn read_index(
+        &self,
+        context: &RequestContext,
+        version: Timestamp,
+    ) -> Result<u64, ExecuteError> {
+        self.executor.read_index(context, version).await
+    }
+
+    pub(in crate::service) fn check_leader(&self, request: &CheckLeaderRequest) -> CheckLeaderResponse {
+        check_leader(&self.executor, request)
+    }
+}
+
+impl<E: Engine> Clone for GuardedExecutor<E> {
+    fn clone(&self) -> Self {
+        Self::new(self.executor.clone())
+    }
+}
+
+impl<E: Engine> std::fmt::Debug for GuardedExecutor<E> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("GuardedExecutor").field(&self.executor).finish()
+    }
+}
+
+/// The locks and keys that a response may show.
+enum Visible<'a> {
+    Everything,
+    Granted(&'a Principal, Arc<Rights>),
+}
+
+/// Checks the request's keys and the caller's rate limits. The error is the response to send instead.
+fn admitted<'a, Q: Guarded + Message, A: Revealing>(
+    scope: &'a RequestScope,
     request: &Q,
-) -> Result<Option<Arc<Rights>>, Result<A, Status>> {
+) -> Result<Visible<'a>, Result<A, Status>> {
     let call = type_name::<Q>();
-    let Some(known) = asker.known_for(|| call_name(call)).map_err(Err)? else { return Ok(None) };
+    let Some((principal, known)) = scope.restrictions(|| call_name(call)).map_err(Err)? else {
+        return Ok(Visible::Everything);
+    };
     let rights = known.rights.clone();
     let note = |outcome: &str, keys: Vec<String>| {
-        asker.note(&known, (call_name(call), request.region()), keys, outcome);
+        principal.note(&known, (call_name(call), request.region()), keys, outcome);
     };
     let looked_at = LookedAt::new(&rights);
     request.check(&looked_at).map_err(|status| {
         note(status.message(), Vec::new());
         Err(status)
     })?;
-    asker.take(&known, || request.encoded_len()).map_err(|wait| Ok(busy(OVER_LIMIT, wait)))?;
+    principal.take(&known, || request.encoded_len()).map_err(|wait| Ok(busy(OVER_LIMIT, wait)))?;
     if rights.audits_data() {
         note("allowed", looked_at.into_keys());
     }
-    Ok((!rights.covers_all(Action::Write, KeySpace::Txn)).then_some(rights))
+    Ok(if rights.covers_all(Action::Write, KeySpace::Txn) {
+        Visible::Everything
+    } else {
+        Visible::Granted(principal, rights)
+    })
 }
 
 /// The name of a call in the audit log, from the name of its request's type.
@@ -72,7 +231,7 @@ fn call_name(request: &str) -> &str {
 
 /// For who may not write everything: others' locks are finished by this node, and never shown.
 async fn limited<Q, A, F>(
-    asker: Arc<Principal>,
+    principal: &Principal,
     rights: Arc<Rights>,
     request: Q,
     serve: impl Fn(Q) -> F,
@@ -93,21 +252,11 @@ where
         if Instant::now() >= deadline {
             return Ok(busy_with_foreign_lock());
         }
-        asker.finish(foreign).await;
+        principal.finish(foreign).await;
     }
 }
 
 /// The response to a request that met a lock which its sender may not change.
 pub(in crate::service) fn busy_with_foreign_lock<A: Revealing>() -> A {
     busy(IN_THE_WAY, BACKOFF)
-}
-
-/// Whether whoever the thread works for may write a key, given as regions keep it.
-pub(in crate::service) fn may_write(key: &Key) -> bool {
-    let Some(asker) = current_asker() else { return true };
-    match asker.known() {
-        Ok(None) => true,
-        Ok(Some(known)) => key.decode().is_ok_and(|key| known.rights.covers_key(Action::Write, KeySpace::Txn, &key)),
-        Err(_) => false,
-    }
 }

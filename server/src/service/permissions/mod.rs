@@ -2,16 +2,18 @@
 //! keys; here stands what each call needs.
 //!
 //! ```text
-//!   request ─► admit.rs: does its sender have the right? ─► service ─► guarded.rs: and its keys? ─► executor
-//!                 └ call_rights.rs: a row for each call                  │   └ requests.rs: the keys of each request
-//!                                                                        └ foreign_locks.rs: what an answer may show
+//!   request ─► admit.rs: may it make this call? ─► RequestScope ─► guarded.rs: and use these keys? ─► handler
+//!                 └ call_rights.rs: a row for each call               │   └ requests.rs: the keys of each request
+//!                                                                     └ foreign_locks.rs: what a response may show
 //! ```
 //!
-//! * `principal.rs`: who has sent what is being done, also long after a stream was opened. `usage.rs`: its limits.
+//! * `scope.rs`: the caller of a request, a user or explicitly unrestricted.
+//! * `principal.rs`: a user's credentials and current permissions. `usage.rs`: its limits.
 //! * `looked_at.rs`: which keys were checked, for the audit log.
 //!
 //! Invariants: a call without a row is refused, and a test goes through all that are described; a request or an answer
-//! that does not say what keys it has does not compile. Within a batch only the one request is refused.
+//! that does not say what keys it has does not compile. Neither does a handler that reaches keys without a
+//! scope, and a request that has none is refused. Within a batch only the one request is refused.
 //!
 //! Deliberately absent: region bounds, which every client needs, are no secret. Do not put any at the start of keys.
 
@@ -22,12 +24,17 @@ mod guarded;
 mod looked_at;
 mod principal;
 mod requests;
+mod scope;
+#[cfg(test)]
+mod scope_tests;
 #[cfg(test)]
 mod tests;
 mod usage;
 
 pub(super) use admit::Admission;
 pub(super) use call_rights::is_of_nodes;
-pub(super) use guarded::{busy_with_foreign_lock, guarded, may_write};
-pub(crate) use principal::Principal;
-pub(crate) use usage::Place;
+pub use guarded::GuardedExecutor;
+pub(super) use guarded::busy_with_foreign_lock;
+pub(super) use scope::NOT_ADMITTED;
+pub use scope::RequestScope;
+pub(crate) use scope::ScopeSource;

@@ -1,5 +1,5 @@
-//! Who has sent what a thread is doing, and what that may be about.
-//! A stream lives for days: what its sender may do is looked up again all the time.
+//! The authenticated sender of a request, and its permissions.
+//! A stream can be open for days, so they are looked up again when the table changes, and at least once a second.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nokv_access::{Action, KeySpace, Right, Rights};
-use nokv_proto::kvrpcpb::{LockInfo, UnsafeDestroyRangeRequest};
+use nokv_proto::kvrpcpb::LockInfo;
 use nokv_transport::tls::Peer;
 use parking_lot::Mutex;
 use tonic::Status;
@@ -15,9 +15,7 @@ use tonic::codegen::http::header::AUTHORIZATION;
 use tonic::codegen::http::{Extensions, HeaderMap};
 
 use super::Admission;
-use super::admit::{DESTROY_RANGE, HOLD_SAFE_POINT, check_right};
-use super::looked_at::LookedAt;
-use super::requests::Guarded as _;
+use super::admit::{HOLD_SAFE_POINT, check_right};
 use super::usage::Usage;
 use crate::access::GUESSES;
 use crate::audit::Record;
@@ -28,11 +26,11 @@ const TRUSTED: Duration = Duration::from_secs(1);
 const FINISH_MAX: Duration = Duration::from_secs(1);
 
 /// The sender of a request, or of all requests of a stream.
-pub(crate) struct Principal {
+pub(super) struct Principal {
     admission: Arc<Admission>,
     /// Its token, if it shows one, and the other end of its connection.
     headers: HeaderMap,
-    extensions: Extensions,
+    peer: Arc<Peer>,
     address: Option<SocketAddr>,
     known: Mutex<Option<Known>>,
     /// Until when its token needs no look, while permissions are off: it may be all that lets it in.
@@ -64,12 +62,10 @@ impl Principal {
         address: Option<SocketAddr>,
     ) -> Self {
         let token = headers.get(AUTHORIZATION).map(|token| (AUTHORIZATION, token.clone()));
-        let mut extensions = Extensions::new();
-        extensions.insert(peer);
         Self {
             admission: admission.clone(),
             headers: token.into_iter().collect(),
-            extensions,
+            peer,
             address,
             known: Mutex::default(),
             identified_until: Mutex::default(),
@@ -100,7 +96,9 @@ impl Principal {
         if let Some(known) = known.as_ref().filter(is_current) {
             return Ok(Some(known.clone()));
         }
-        let rights = self.admission.access.rights_of(&self.headers, &self.extensions)?;
+        let mut extensions = Extensions::new();
+        extensions.insert(self.peer.clone());
+        let rights = self.admission.access.rights_of(&self.headers, &extensions)?;
         Ok(Some(known.insert(Known::new(&self.admission, revision, rights)).clone()))
     }
 
@@ -108,39 +106,24 @@ impl Principal {
     pub(super) fn known_for<'a>(&self, call: impl FnOnce() -> &'a str) -> Result<Option<Known>, Status> {
         self.known().inspect_err(|denial| {
             if denial.message() != GUESSES {
-                let user = Peer::of(&self.extensions).and_then(|peer| peer.common_name()).unwrap_or_default();
+                let user = self.peer.common_name().unwrap_or_default();
                 self.note_call(user, call(), denial.message());
             }
         })
     }
 
-    /// # Errors
-    /// As [`Self::known`], and `PERMISSION_DENIED` without this right. The audit log gets it under the name `call`.
-    pub(crate) fn check(&self, call: &str, right: Right) -> Result<(), Status> {
-        let Some(Known { rights, .. }) = self.known_for(|| call)? else { return Ok(()) };
-        check_right(&rights, right).inspect_err(|denial| self.note_call(rights.user(), call, denial.message()))
-    }
-
-    /// # Errors
-    /// As [`Self::known`], and `PERMISSION_DENIED` unless the sender may write the whole range.
-    pub(in crate::service) fn check_destroy(&self, request: &UnsafeDestroyRangeRequest) -> Result<(), Status> {
-        let Some(Known { rights, .. }) = self.known_for(|| DESTROY_RANGE)? else { return Ok(()) };
-        self.note_outcome(&rights, DESTROY_RANGE, request.check(&LookedAt::new(&rights)))
-    }
-
     /// The user whose limits apply to a hold of the safe point; `None` if the sender may hold it without limits.
     ///
     /// # Errors
-    /// As [`Self::known`], and `PERMISSION_DENIED` for a user who may neither operate nor read any key.
-    pub(crate) fn limited_holder(&self) -> Result<Option<String>, Status> {
-        let Some(Known { rights, .. }) = self.known_for(|| HOLD_SAFE_POINT)? else { return Ok(None) };
+    /// `PERMISSION_DENIED` for a user who may neither operate nor read any key.
+    pub(super) fn limited_holder(&self, rights: &Rights) -> Result<Option<String>, Status> {
         if !rights.has(Right::Operate) && !rights.ranges(Action::Read, KeySpace::Txn).is_empty() {
             return Ok(Some(rights.user().to_owned()));
         }
-        self.note_outcome(&rights, HOLD_SAFE_POINT, check_right(&rights, Right::Operate)).map(|()| None)
+        self.note_outcome(rights, HOLD_SAFE_POINT, check_right(rights, Right::Operate)).map(|()| None)
     }
 
-    fn note_outcome(&self, rights: &Rights, call: &str, outcome: Result<(), Status>) -> Result<(), Status> {
+    pub(super) fn note_outcome(&self, rights: &Rights, call: &str, outcome: Result<(), Status>) -> Result<(), Status> {
         // Nodes have no name, and are not audited.
         if !rights.user().is_empty() {
             self.note_call(
@@ -152,21 +135,23 @@ impl Principal {
         outcome
     }
 
-    fn note_call(&self, user: &str, call: &str, outcome: &str) {
+    pub(super) fn note_call(&self, user: &str, call: &str, outcome: &str) {
         let (call, outcome) = (call.trim_start_matches('/').to_owned(), outcome.to_owned());
         self.admission.note(user, self.address, Record { call, outcome, ..Record::default() });
     }
 
     /// Refuses whose token does not count any more, if nothing else says who it is.
     fn check_token(&self) -> Result<(), Status> {
-        let Some(peer) = Peer::of(&self.extensions).filter(|_| !self.headers.is_empty()) else { return Ok(()) };
+        if self.headers.is_empty() {
+            return Ok(());
+        }
         let mut until = self.identified_until.lock();
         if until.is_some_and(|until| Instant::now() < until) {
             return Ok(());
         }
         let access = &self.admission.access;
-        if !access.is_identified(&self.headers, peer) {
-            return Err(access.unidentified(&self.headers, Some(peer)));
+        if !access.is_identified(&self.headers, &self.peer) {
+            return Err(access.unidentified(&self.headers, Some(&self.peer)));
         }
         *until = Some(Instant::now() + TRUSTED);
         Ok(())
@@ -200,6 +185,15 @@ impl Principal {
 
 impl fmt::Debug for Principal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Principal").field("peer", &Peer::of(&self.extensions)).finish_non_exhaustive()
+        f.debug_struct("Principal").field("peer", &self.peer).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+impl Principal {
+    /// A user without credentials, whose rights are trusted for as long as the table has this revision.
+    pub(super) fn for_test(admission: &Arc<Admission>, revision: u64, rights: Arc<Rights>) -> Self {
+        let known = Known { until: Instant::now() + 86_400 * TRUSTED, ..Known::new(admission, revision, rights) };
+        Self { known: Mutex::new(Some(known)), ..Self::new(admission, &HeaderMap::new(), Arc::default(), None) }
     }
 }

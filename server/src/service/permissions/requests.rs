@@ -1,6 +1,8 @@
 //! The keys of each request, and what it does with them.
 //! Whatever shows whether a key is there reads it as well.
 
+use std::ops::Range;
+
 use nokv_access::{Action, KeySpace, Right};
 use nokv_engine::ShownKey;
 use nokv_proto::kvrpcpb::{self, Mutation, Op};
@@ -68,6 +70,16 @@ fn quoted(key: &[u8]) -> String {
     format!("{:?}", ShownKey::new(key))
 }
 
+/// Checks a range of user keys that is not part of a request message.
+pub(super) fn check_range(
+    rights: &LookedAt<'_>,
+    action: Action,
+    space: KeySpace,
+    keys: Range<&[u8]>,
+) -> Result<(), Status> {
+    May(rights, action, space).range(keys.start, keys.end)
+}
+
 /// A scan downwards names its upper end first.
 fn check_scan(may: &May<'_>, start: &[u8], end: &[u8], reverse: bool) -> Result<(), Status> {
     if reverse { may.range(end, start) } else { may.range(start, end) }
@@ -117,7 +129,7 @@ guarded! {
         kvrpcpb::BatchRollbackRequest: |it| &it.keys,
         kvrpcpb::PessimisticRollbackRequest: |it| &it.keys,
         kvrpcpb::CheckSecondaryLocksRequest: |it| &it.keys,
-        // Without keys it is about all locks of a transaction in a region, of which others' stay: see `may_write`.
+        // Without keys it is about all locks of a transaction in a region, of which others' stay: see `Authorized`.
         kvrpcpb::ResolveLockRequest: |it| &it.keys,
         kvrpcpb::CleanupRequest: |it| [&it.key],
         kvrpcpb::TxnHeartBeatRequest: |it| [&it.primary_lock],

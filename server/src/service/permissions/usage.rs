@@ -72,7 +72,7 @@ impl Usage {
 
 /// A connection's place among those of its user.
 #[derive(Debug)]
-pub(crate) struct Place(Arc<Usage>);
+pub(super) struct Place(Arc<Usage>);
 
 impl Drop for Place {
     fn drop(&mut self) {

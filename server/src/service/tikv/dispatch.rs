@@ -16,7 +16,6 @@ use tonic::{Code, Status};
 
 use super::calls::tikv_calls;
 use super::refusal::Refusable;
-use crate::executor::Executor;
 use crate::service::calls::Calls;
 use crate::service::cluster_check::ClusterCheck;
 use crate::service::handlers::answer::Answer;
@@ -27,7 +26,7 @@ use crate::service::handlers::raw_range;
 use crate::service::handlers::txn_lock;
 use crate::service::handlers::txn_read;
 use crate::service::handlers::txn_write;
-use crate::service::permissions::guarded;
+use crate::service::permissions::{GuardedExecutor, RequestScope};
 
 /// The longest that an empty request may ask its answer to be held back.
 const EMPTY_DELAY_MAX: Duration = Duration::from_secs(60);
@@ -37,7 +36,7 @@ const BACKOFF_MS: u64 = 100;
 /// What serves requests, alone or in a batch.
 #[derive(Debug)]
 pub(crate) struct Dispatch<E: Engine> {
-    pub(crate) executor: Executor<E>,
+    pub(crate) executor: GuardedExecutor<E>,
     pub(crate) calls: Arc<Calls>,
     pub(crate) cluster: ClusterCheck,
 }
@@ -59,13 +58,17 @@ macro_rules! dispatch {
     ) => {
         impl<E: Engine> Dispatch<E> {
             /// Does what one request of a batch asks for. Dropping the future gives the answer up, as for a call alone.
-            pub(crate) fn run(self: Arc<Self>, request: Option<Cmd>) -> BoxFuture<'static, Answered> {
+            pub(crate) fn run(
+                self: Arc<Self>,
+                scope: RequestScope,
+                request: Option<Cmd>,
+            ) -> BoxFuture<'static, Answered> {
                 match request {
                     $(Some(Cmd::$name(request)) => Box::pin(async move {
                         if let Err(error) = self.cluster.check(request.context.as_ref()) {
                             return answered(Ok(Answer::refused(error)), Reply::$name);
                         }
-                        let served = guarded(request, |request| $serve(&self.executor, request));
+                        let served = self.executor.serve(&scope, request, $serve);
                         answered(self.calls.$method.measure(served).await, Reply::$name)
                     }),)*
                     Some(Cmd::Empty(request)) => Box::pin(empty(request)),

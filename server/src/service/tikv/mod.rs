@@ -54,11 +54,10 @@ use super::handlers::split_region;
 use super::handlers::txn_lock;
 use super::handlers::txn_read;
 use super::handlers::txn_write;
-use super::permissions::guarded;
+use super::permissions::{GuardedExecutor, RequestScope, ScopeSource};
 use crate::admin::RegionAdmin;
 use crate::executor::Executor;
-use crate::resolved_ts_worker::check_leader;
-use crate::response_memory::{LARGE_RESPONSE_BYTES_MAX, Within, count_body, current, current_asker};
+use crate::response_memory::{LARGE_RESPONSE_BYTES_MAX, Within, count_body, current};
 
 /// The bounds of every stream.
 const BOUNDS: StreamBounds = StreamBounds {
@@ -74,6 +73,7 @@ const BOUNDS: StreamBounds = StreamBounds {
 /// Answers TiKV's clients.
 pub struct TikvService<E: Engine> {
     dispatch: Arc<Dispatch<E>>,
+    scopes: ScopeSource,
     admin: RegionAdmin<E>,
     /// Judges other nodes that ask for their own sake.
     doorkeeper: Option<Arc<dyn Doorkeeper>>,
@@ -83,15 +83,21 @@ pub struct TikvService<E: Engine> {
 
 impl<E: Engine> TikvService<E> {
     /// The service on an executor and the regions of `admin`. Streams end when `stopping` turns true, once what they
-    /// have read is answered.
+    /// have read is answered. Requests that are passed to it directly are unrestricted.
     pub fn new(
         executor: Executor<E>,
         admin: RegionAdmin<E>,
         calls: Arc<Calls>,
         stopping: watch::Receiver<bool>,
     ) -> Self {
+        let executor = GuardedExecutor::new(executor);
         let dispatch = Arc::new(Dispatch { executor, calls, cluster: ClusterCheck::default() });
-        Self { dispatch, admin, doorkeeper: None, stopping }
+        Self { dispatch, scopes: ScopeSource::Owner, admin, doorkeeper: None, stopping }
+    }
+
+    /// The same on a node's port, where a request that was not admitted is refused.
+    pub(crate) fn behind_admission(self) -> Self {
+        Self { scopes: ScopeSource::Admission, ..self }
     }
 
     /// Has `doorkeeper` refuse nodes of other clusters that ask for something, and take this one for another.
@@ -109,15 +115,15 @@ impl<E: Engine> TikvService<E> {
 
     /// Serves one stream on a task of its own: what its requests hold must not depend on whether the client takes its
     /// answers.
-    fn serve(&self, incoming: Streaming<BatchCommandsRequest>) -> Answers {
+    fn serve(&self, scope: RequestScope, incoming: Streaming<BatchCommandsRequest>) -> Answers {
         let dispatch = self.dispatch.clone();
-        let start = move |id, request| dispatch.clone().run(request).map(move |answered| (id, answered));
+        let start = move |id, request| dispatch.clone().run(scope.clone(), request).map(move |answered| (id, answered));
         // One frame may wait while another is under way to the client.
         let (sender, frames) = mpsc::channel(1);
         let work = StreamWork::new(incoming, start, BOUNDS);
         count_body();
         let driving = Box::pin(drive(work, sender, self.stopping.clone()));
-        let task = tokio::spawn(Within::new(current(), driving).asked_by(current_asker())).abort_handle();
+        let task = tokio::spawn(Within::new(current(), driving)).abort_handle();
         Answers { frames, task }
     }
 }
@@ -237,7 +243,8 @@ macro_rules! service {
                 self.check_sender(&request)?;
                 check_cluster!(self, request);
                 let Dispatch { executor, calls, .. } = self.dispatch.as_ref();
-                let served = guarded(request.into_inner(), |request| $serve(executor, request));
+                let scope = self.scopes.scope_of(&request)?;
+                let served = executor.serve(&scope, request.into_inner(), $serve);
                 calls.$method.measure(served).await.map(Response::new)
             })*
 
@@ -245,7 +252,8 @@ macro_rules! service {
                 &self,
                 request: Request<Streaming<BatchCommandsRequest>>,
             ) -> Replied<Self::BatchCommandsStream> {
-                Ok(Response::new(self.serve(request.into_inner())))
+                let scope = self.scopes.scope_of(&request)?;
+                Ok(Response::new(self.serve(scope, request.into_inner())))
             }
 
             $(async fn $refused(&self, _: Request<$asked>) -> Replied<$answer> {
@@ -268,36 +276,41 @@ macro_rules! service {
                     // Clients read no region error in this response.
                     return Ok(Response::new(UnsafeDestroyRangeResponse { error: error.message, region_error: None }));
                 }
-                let destroyed = delete_range::unsafe_destroy_range(executor, request.into_inner());
+                let scope = self.scopes.scope_of(&request)?;
+                let destroyed = delete_range::unsafe_destroy_range(executor, &scope, request.into_inner());
                 calls.unsafe_destroy_range.measure(destroyed).await.map(Response::new)
             }
 
             async fn raw_compare_and_swap(&self, request: Request<RawCasRequest>) -> Replied<RawCasResponse> {
                 check_cluster!(self, request);
                 let Dispatch { executor, calls, .. } = self.dispatch.as_ref();
-                let swapped = guarded(request.into_inner(), |request| raw::compare_and_swap(executor, request));
+                let scope = self.scopes.scope_of(&request)?;
+                let swapped = executor.serve(&scope, request.into_inner(), raw::compare_and_swap);
                 in_words(calls.raw_compare_and_swap.measure(swapped).await)
             }
 
             async fn raw_get_key_ttl(&self, request: Request<RawGetKeyTtlRequest>) -> Replied<RawGetKeyTtlResponse> {
                 check_cluster!(self, request);
                 let Dispatch { executor, calls, .. } = self.dispatch.as_ref();
-                let found = guarded(request.into_inner(), |request| raw::get_key_ttl(executor, request));
+                let scope = self.scopes.scope_of(&request)?;
+                let found = executor.serve(&scope, request.into_inner(), raw::get_key_ttl);
                 in_words(calls.raw_get_key_ttl.measure(found).await)
             }
 
             async fn raw_checksum(&self, request: Request<RawChecksumRequest>) -> Replied<RawChecksumResponse> {
                 check_cluster!(self, request);
                 let Dispatch { executor, calls, .. } = self.dispatch.as_ref();
-                let summed = guarded(request.into_inner(), |request| raw_range::checksum(executor, request));
+                let scope = self.scopes.scope_of(&request)?;
+                let summed = executor.serve(&scope, request.into_inner(), raw_range::checksum);
                 in_words(calls.raw_checksum.measure(summed).await)
             }
 
             async fn get_lock_wait_info(
                 &self,
-                _: Request<GetLockWaitInfoRequest>,
+                request: Request<GetLockWaitInfoRequest>,
             ) -> Replied<GetLockWaitInfoResponse> {
-                let entries = self.dispatch.executor.lock_waits().into_iter().map(key_error::wait_to_wire).collect();
+                let waits = self.dispatch.executor.lock_waits(&self.scopes.scope_of(&request)?)?;
+                let entries = waits.into_iter().map(key_error::wait_to_wire).collect();
                 Ok(Response::new(GetLockWaitInfoResponse { entries, ..Default::default() }))
             }
 
@@ -315,7 +328,7 @@ macro_rules! service {
 
             async fn check_leader(&self, request: Request<CheckLeaderRequest>) -> Replied<CheckLeaderResponse> {
                 self.check_sender(&request)?;
-                Ok(Response::new(check_leader(&self.dispatch.executor, request.get_ref())))
+                Ok(Response::new(self.dispatch.executor.check_leader(request.get_ref())))
             }
 
             async fn coprocessor(&self, _: Request<coprocessor::Request>) -> Replied<coprocessor::Response> {

@@ -14,6 +14,7 @@ use super::dispatch::Dispatch;
 use crate::executor::Executor;
 use crate::placement::Placement;
 use crate::service::calls::Calls;
+use crate::service::{GuardedExecutor, RequestScope};
 
 /// This store, for clients in the same process. Its callers are unrestricted, as nodes are.
 #[derive(Debug)]
@@ -30,13 +31,14 @@ impl<E: Engine> ThisStore<E> {
 
     /// The same in a process that also hosts `placement`, from which it gives timestamps while that leads here.
     pub fn with_placement(executor: Executor<E>, calls: Arc<Calls>, placement: Option<Placement<E>>) -> Arc<Self> {
+        let executor = GuardedExecutor::new(executor);
         Arc::new(Self { dispatch: Arc::new(Dispatch { executor, calls, cluster: Default::default() }), placement })
     }
 }
 
 impl<E: Engine> NearStore for ThisStore<E> {
     fn run(&self, command: Cmd) -> BoxFuture<'static, Result<Reply, Status>> {
-        let answered = self.dispatch.clone().run(Some(command));
+        let answered = self.dispatch.clone().run(RequestScope::unrestricted(), Some(command));
         answered.map(|answered| answered.refusal.map_or_else(|| reply(answered.response.cmd), Err)).boxed()
     }
 

@@ -7,14 +7,14 @@ use nokv_proto::kvrpcpb::{self, PrewriteResponse};
 use nokv_proto::tinykvpb;
 use tonic::Status;
 
-use crate::executor::Executor;
+use crate::executor::Authorized;
 use crate::service::handlers::context::{check_write_key, request_context};
 use crate::service::handlers::key_error;
 use crate::service::handlers::raw;
 use crate::service::handlers::txn_write;
 
 pub(crate) async fn prewrite<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: tinykvpb::PrewriteRequest,
 ) -> Result<PrewriteResponse, Status> {
     let tinykvpb::PrewriteRequest { context, mutations, primary_lock, start_version, lock_ttl } = request;
@@ -26,7 +26,7 @@ pub(crate) async fn prewrite<E: Engine>(
 
 /// TinyKV refuses the empty key, which TiKV takes for a raw one.
 pub(crate) async fn raw_put<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: kvrpcpb::RawPutRequest,
 ) -> Result<kvrpcpb::RawPutResponse, Status> {
     check_raw_key(request.context.as_ref(), &request.key)?;
@@ -35,7 +35,7 @@ pub(crate) async fn raw_put<E: Engine>(
 
 /// As [`raw_put`].
 pub(crate) async fn raw_delete<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: kvrpcpb::RawDeleteRequest,
 ) -> Result<kvrpcpb::RawDeleteResponse, Status> {
     check_raw_key(request.context.as_ref(), &request.key)?;
@@ -70,7 +70,7 @@ fn mutation((at, mutation): (usize, tinykvpb::Mutation)) -> Result<kvrpcpb::Muta
 /// TinyKV's clients know no `commit_ts_expired`: to them it is an error to try again after, with a later timestamp.
 /// So is a commit after a rollback: TinySQL starts the transaction again only if the error is `retryable`.
 pub(crate) async fn commit<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: kvrpcpb::CommitRequest,
 ) -> Result<kvrpcpb::CommitResponse, Status> {
     let to_wire = |error: KeyError| match error {
@@ -84,7 +84,7 @@ pub(crate) async fn commit<E: Engine>(
 
 /// As [`commit`], for locks that somebody else left.
 pub(crate) async fn resolve_lock<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: kvrpcpb::ResolveLockRequest,
 ) -> Result<kvrpcpb::ResolveLockResponse, Status> {
     let mut answer = txn_write::resolve_lock(executor, request).await?;
@@ -106,7 +106,7 @@ fn retryable_if_expired(mut error: Box<kvrpcpb::KeyError>) -> Box<kvrpcpb::KeyEr
 
 /// TinyKv's call knows no reader to push past, and turns "nothing there" into a rollback.
 pub(crate) async fn check_txn_status<E: Engine>(
-    executor: &Executor<E>,
+    executor: Authorized<'_, E>,
     request: tinykvpb::CheckTxnStatusRequest,
 ) -> Result<tinykvpb::CheckTxnStatusResponse, Status> {
     let tinykvpb::CheckTxnStatusRequest { context, primary_key, lock_ts, current_ts } = request;

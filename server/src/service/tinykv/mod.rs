@@ -30,20 +30,27 @@ use super::handlers::raw;
 use super::handlers::raw_range;
 use super::handlers::txn_read;
 use super::handlers::txn_write;
-use super::permissions::guarded;
+use super::permissions::{GuardedExecutor, ScopeSource};
 use crate::executor::Executor;
 
 /// Answers TinyKv's clients, and the streams that TinyKV's nodes would send.
 pub struct TinyKvService<E: Engine> {
-    executor: Executor<E>,
+    executor: GuardedExecutor<E>,
+    scopes: ScopeSource,
     raft: RaftTransportService,
     calls: Arc<Calls>,
 }
 
 impl<E: Engine> TinyKvService<E> {
-    /// The service on an executor; `raft` takes the streams of other nodes.
+    /// The service on an executor; `raft` takes the streams of other nodes. Requests that are passed to it directly
+    /// are unrestricted.
     pub fn new(executor: Executor<E>, raft: RaftTransportService, calls: Arc<Calls>) -> Self {
-        Self { executor, raft, calls }
+        Self { executor: GuardedExecutor::new(executor), scopes: ScopeSource::Owner, raft, calls }
+    }
+
+    /// The same on a node's port, where a request that was not admitted is refused.
+    pub(crate) fn behind_admission(self) -> Self {
+        Self { scopes: ScopeSource::Admission, ..self }
     }
 }
 
@@ -55,88 +62,59 @@ impl<E: Engine> fmt::Debug for TinyKvService<E> {
 
 type Answered<T> = Result<Response<T>, Status>;
 
+/// Runs `$handler` on behalf of the request's caller, and counts the request as `$call`.
+macro_rules! serve {
+    ($service:ident, $call:ident, $request:ident, $handler:path) => {{
+        let scope = $service.scopes.scope_of(&$request)?;
+        let served = $service.executor.serve(&scope, $request.into_inner(), $handler);
+        $service.calls.$call.measure(served).await.map(Response::new)
+    }};
+}
+
 #[tonic::async_trait]
 impl<E: Engine> TinyKv for TinyKvService<E> {
     async fn kv_get(&self, request: Request<GetRequest>) -> Answered<GetResponse> {
-        self.calls
-            .kv_get
-            .measure(guarded(request.into_inner(), |request| txn_read::get(&self.executor, request)))
-            .await
-            .map(Response::new)
+        serve!(self, kv_get, request, txn_read::get)
     }
 
     async fn kv_scan(&self, request: Request<ScanRequest>) -> Answered<ScanResponse> {
-        self.calls
-            .kv_scan
-            .measure(guarded(request.into_inner(), |request| txn_read::scan(&self.executor, request)))
-            .await
-            .map(Response::new)
+        serve!(self, kv_scan, request, txn_read::scan)
     }
 
     async fn kv_prewrite(&self, request: Request<PrewriteRequest>) -> Answered<PrewriteResponse> {
-        self.calls
-            .kv_prewrite
-            .measure(guarded(request.into_inner(), |request| compat::prewrite(&self.executor, request)))
-            .await
-            .map(Response::new)
+        serve!(self, kv_prewrite, request, compat::prewrite)
     }
 
     async fn kv_commit(&self, request: Request<CommitRequest>) -> Answered<CommitResponse> {
-        self.calls
-            .kv_commit
-            .measure(guarded(request.into_inner(), |request| compat::commit(&self.executor, request)))
-            .await
-            .map(Response::new)
+        serve!(self, kv_commit, request, compat::commit)
     }
 
     async fn kv_check_txn_status(&self, request: Request<CheckTxnStatusRequest>) -> Answered<CheckTxnStatusResponse> {
-        let call = guarded(request.into_inner(), |request| compat::check_txn_status(&self.executor, request));
-        self.calls.kv_check_txn_status.measure(call).await.map(Response::new)
+        serve!(self, kv_check_txn_status, request, compat::check_txn_status)
     }
 
     async fn kv_batch_rollback(&self, request: Request<BatchRollbackRequest>) -> Answered<BatchRollbackResponse> {
-        let call = guarded(request.into_inner(), |request| txn_write::batch_rollback(&self.executor, request));
-        self.calls.kv_batch_rollback.measure(call).await.map(Response::new)
+        serve!(self, kv_batch_rollback, request, txn_write::batch_rollback)
     }
 
     async fn kv_resolve_lock(&self, request: Request<ResolveLockRequest>) -> Answered<ResolveLockResponse> {
-        self.calls
-            .kv_resolve_lock
-            .measure(guarded(request.into_inner(), |request| compat::resolve_lock(&self.executor, request)))
-            .await
-            .map(Response::new)
+        serve!(self, kv_resolve_lock, request, compat::resolve_lock)
     }
 
     async fn raw_get(&self, request: Request<RawGetRequest>) -> Answered<RawGetResponse> {
-        self.calls
-            .raw_get
-            .measure(guarded(request.into_inner(), |request| raw::get(&self.executor, request)))
-            .await
-            .map(Response::new)
+        serve!(self, raw_get, request, raw::get)
     }
 
     async fn raw_put(&self, request: Request<RawPutRequest>) -> Answered<RawPutResponse> {
-        self.calls
-            .raw_put
-            .measure(guarded(request.into_inner(), |request| compat::raw_put(&self.executor, request)))
-            .await
-            .map(Response::new)
+        serve!(self, raw_put, request, compat::raw_put)
     }
 
     async fn raw_delete(&self, request: Request<RawDeleteRequest>) -> Answered<RawDeleteResponse> {
-        self.calls
-            .raw_delete
-            .measure(guarded(request.into_inner(), |request| compat::raw_delete(&self.executor, request)))
-            .await
-            .map(Response::new)
+        serve!(self, raw_delete, request, compat::raw_delete)
     }
 
     async fn raw_scan(&self, request: Request<RawScanRequest>) -> Answered<RawScanResponse> {
-        self.calls
-            .raw_scan
-            .measure(guarded(request.into_inner(), |request| raw_range::scan_tiny(&self.executor, request)))
-            .await
-            .map(Response::new)
+        serve!(self, raw_scan, request, raw_range::scan_tiny)
     }
 
     async fn raft(&self, request: Request<Streaming<RaftMessage>>) -> Answered<Done> {

@@ -1,0 +1,104 @@
+//! Transactional writes for code that owns the executor itself, such as the simulator: no permissions apply.
+//! [`Authorized`] has a method of the same name for each of these, so a handler never calls them.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use nokv_engine::Engine;
+use nokv_percolator::{Key, PessimisticLock, Prewrite, PrewriteReply, Reply, Timestamp};
+use nokv_raftstore::RequestContext;
+
+use super::authorized::{Authorized, Caller, WritableKeys};
+use super::{ExecuteError, Executor, ResolveRegion, WriteCommand};
+
+/// The owner of the executor.
+struct Owner;
+
+impl Caller for Owner {
+    fn writable_keys(&self) -> WritableKeys {
+        WritableKeys::All
+    }
+}
+
+impl<E: Engine> Executor<E> {
+    pub(super) fn unrestricted(&self) -> Authorized<'_, E> {
+        self.on_behalf_of(&Owner)
+    }
+
+    /// [`Authorized::write`] without permission checks.
+    ///
+    /// # Errors
+    /// As that method.
+    pub async fn write<C: WriteCommand>(
+        &self,
+        context: &RequestContext,
+        command: &C,
+    ) -> Result<C::Reply, ExecuteError> {
+        self.unrestricted().write(context, command).await
+    }
+
+    /// [`Authorized::prewrite`] without permission checks.
+    ///
+    /// # Errors
+    /// As that method.
+    pub async fn prewrite(
+        &self,
+        context: &RequestContext,
+        command: Prewrite,
+        max_commit_ts: Timestamp,
+    ) -> Result<PrewriteReply, ExecuteError> {
+        self.unrestricted().prewrite(context, command, max_commit_ts).await
+    }
+
+    /// [`Authorized::lock_keys`] without permission checks.
+    ///
+    /// # Errors
+    /// As that method.
+    pub async fn lock_keys(
+        &self,
+        context: &RequestContext,
+        command: &PessimisticLock,
+        wait_max: Duration,
+    ) -> Result<Reply<Vec<Option<Bytes>>>, ExecuteError> {
+        self.unrestricted().lock_keys(context, command, wait_max).await
+    }
+
+    /// [`Authorized::lock_newest`] without permission checks.
+    ///
+    /// # Errors
+    /// As that method.
+    pub async fn lock_newest(
+        &self,
+        context: &RequestContext,
+        command: PessimisticLock,
+        wait_max: Duration,
+    ) -> Result<Reply<(Option<Bytes>, Timestamp)>, ExecuteError> {
+        self.unrestricted().lock_newest(context, command, wait_max).await
+    }
+
+    /// [`Authorized::resolve_region`] without permission checks.
+    ///
+    /// # Errors
+    /// As that method.
+    pub async fn resolve_region(
+        &self,
+        context: &RequestContext,
+        resolve: ResolveRegion,
+        meant: impl Fn(&Key) -> bool,
+    ) -> Result<Reply<()>, ExecuteError> {
+        self.unrestricted().resolve_region(context, resolve, meant).await
+    }
+
+    /// [`Authorized::resolve_keys`] without permission checks.
+    ///
+    /// # Errors
+    /// As that method.
+    pub async fn resolve_keys(
+        &self,
+        context: &RequestContext,
+        resolve: ResolveRegion,
+        keys: Vec<Key>,
+    ) -> Result<Reply<()>, ExecuteError> {
+        self.unrestricted().resolve_keys(context, resolve, keys).await
+    }
+}

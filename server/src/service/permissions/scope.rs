@@ -1,0 +1,153 @@
+//! The scope of a request: its caller, which is a user or explicitly unrestricted. It is an ordinary value, made when
+//! the call is admitted and passed as an argument, so a check gives the same result on every task and thread.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use nokv_access::{Action, KeySpace, Right};
+use tonic::codegen::http::Extensions;
+use tonic::{Request, Status};
+
+use super::looked_at::LookedAt;
+use super::principal::{Known, Principal};
+use super::requests::check_range;
+use crate::executor::{Caller, WritableKeys};
+
+/// The refusal of a request that has no scope.
+pub(in crate::service) const NOT_ADMITTED: &str = "permission denied: the request was not admitted with a caller";
+
+/// On whose behalf a request, or all requests of a stream, are served. Cheap to clone.
+///
+/// It holds the caller's credentials, not a copy of its permissions: each check uses the node's current table of users
+/// and roles, and notices an expired token within a second. A stream keeps its scope and checks again as it goes.
+///
+/// There is no default scope:
+///
+/// ```compile_fail,E0599
+/// let scope = nokv_server::service::RequestScope::default();
+/// ```
+///
+/// ```
+/// let scope = nokv_server::service::RequestScope::unrestricted();
+/// ```
+#[derive(Clone, Debug)]
+pub struct RequestScope(Sender);
+
+#[derive(Clone, Debug)]
+enum Sender {
+    Unrestricted,
+    User(Arc<Principal>),
+}
+
+/// Marks a request as admitted without restrictions. It has no size, so attaching it allocates nothing.
+#[derive(Clone, Copy)]
+struct AdmittedUnrestricted;
+
+impl RequestScope {
+    /// The scope of a caller that may do everything: the node itself, or any client while access control is disabled.
+    pub const fn unrestricted() -> Self {
+        Self(Sender::Unrestricted)
+    }
+
+    pub(super) fn user(principal: Principal) -> Self {
+        Self(Sender::User(Arc::new(principal)))
+    }
+
+    /// The scope that a request was given when [`GrpcServer`](crate::service::GrpcServer) admitted it.
+    ///
+    /// # Errors
+    /// `PERMISSION_DENIED` if it has none: it was not admitted, or `admit.rs` gives its call no scope.
+    pub fn of<T>(request: &Request<T>) -> Result<Self, Status> {
+        Self::attached_to(request.extensions()).ok_or_else(|| Status::permission_denied(NOT_ADMITTED))
+    }
+
+    fn attached_to(extensions: &Extensions) -> Option<Self> {
+        match extensions.get::<Arc<Principal>>() {
+            Some(principal) => Some(Self(Sender::User(principal.clone()))),
+            None => extensions.get::<AdmittedUnrestricted>().map(|_| Self::unrestricted()),
+        }
+    }
+
+    /// Passes the scope to the service that receives the request with these extensions.
+    pub(in crate::service) fn attach_to(self, extensions: &mut Extensions) {
+        match self.0 {
+            Sender::Unrestricted => drop(extensions.insert(AdmittedUnrestricted)),
+            Sender::User(principal) => drop(extensions.insert(principal)),
+        }
+    }
+
+    /// Checks that the caller has a right over the whole cluster. A denial is audited under the name `call`.
+    ///
+    /// # Errors
+    /// `PERMISSION_DENIED`; `UNAUTHENTICATED` if the caller's credentials have expired; `UNAVAILABLE` until the node
+    /// has the cluster's table of users.
+    pub fn check_right(&self, call: &str, right: Right) -> Result<(), Status> {
+        let Some((principal, known)) = self.restrictions(|| call)? else { return Ok(()) };
+        super::admit::check_right(&known.rights, right)
+            .inspect_err(|denial| principal.note_call(known.rights.user(), call, denial.message()))
+    }
+
+    /// Checks that the caller may read or write every user key of a range; an empty end means no upper limit. A denial
+    /// is audited under the name `call`.
+    ///
+    /// # Errors
+    /// As [`RequestScope::check_right`].
+    pub fn check_range(&self, call: &str, action: Action, space: KeySpace, keys: Range<&[u8]>) -> Result<(), Status> {
+        let Some((principal, known)) = self.restrictions(|| call)? else { return Ok(()) };
+        check_range(&LookedAt::new(&known.rights), action, space, keys)
+            .inspect_err(|denial| principal.note_call(known.rights.user(), call, denial.message()))
+    }
+
+    /// The user whose limits apply to a hold of the safe point; `None` if the caller may hold it without limits.
+    ///
+    /// # Errors
+    /// As [`RequestScope::check_right`], for a user who may neither operate nor read any key.
+    pub(crate) fn limited_holder(&self) -> Result<Option<String>, Status> {
+        let Some((principal, known)) = self.restrictions(|| super::admit::HOLD_SAFE_POINT)? else { return Ok(None) };
+        principal.limited_holder(&known.rights)
+    }
+
+    /// The user and its current permissions; `None` if the caller is unrestricted or access control is disabled.
+    pub(super) fn restrictions<'c>(
+        &self,
+        call: impl FnOnce() -> &'c str,
+    ) -> Result<Option<(&Principal, Known)>, Status> {
+        match &self.0 {
+            Sender::Unrestricted => Ok(None),
+            Sender::User(principal) => Ok(principal.known_for(call)?.map(|known| (principal.as_ref(), known))),
+        }
+    }
+}
+
+impl Caller for RequestScope {
+    fn writable_keys(&self) -> WritableKeys {
+        let Sender::User(principal) = &self.0 else { return WritableKeys::All };
+        match principal.known() {
+            Ok(Some(known)) if !known.rights.covers_all(Action::Write, KeySpace::Txn) => {
+                WritableKeys::Granted(known.rights)
+            }
+            Ok(_) => WritableKeys::All,
+            Err(_) => WritableKeys::Nothing,
+        }
+    }
+}
+
+/// How a service treats a request that has no scope.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ScopeSource {
+    /// The service is on a node's port: the request is refused.
+    Admission,
+    /// The service was constructed directly by the owner of the executor or of placement: the request is unrestricted.
+    Owner,
+}
+
+impl ScopeSource {
+    /// # Errors
+    /// As [`RequestScope::of`].
+    pub(crate) fn scope_of<T>(self, request: &Request<T>) -> Result<RequestScope, Status> {
+        match self {
+            Self::Admission => RequestScope::of(request),
+            Self::Owner => Ok(RequestScope::attached_to(request.extensions()).unwrap_or(RequestScope::unrestricted())),
+        }
+    }
+}

@@ -62,9 +62,9 @@ fn check_lists_every_mistake_and_fails() {
         lines,
         [
             format!(
-                "{file}:2: max_retrys: unknown field \"max_retrys\"; known here: max_retries, tso, stores, regions"
+                "{file}:2: max_retrys: unknown field \"max_retrys\"; expected one of: max_retries, tso, stores, regions"
             ),
-            format!("{file}:43: regions[1].start_key: a gap before this region: no region holds m up to n"),
+            format!("{file}:43: regions[1].start_key: gap before this region: no region covers m up to n"),
         ]
     );
 

@@ -38,12 +38,12 @@ impl Checker<'_> {
 
     fn store_ids(&mut self) {
         if self.topology.stores.is_empty() && !self.unread.stores {
-            self.report(1, "stores".into(), "there is no store".into());
+            self.report(1, "stores".into(), "at least one store is required".into());
         }
         let mut first_lines = BTreeMap::new();
         for (at, store) in self.topology.stores.iter().enumerate().filter(|(_, store)| store.store_id.0 != 0) {
             if let Some(first) = first_lines.get(&store.store_id) {
-                let problem = format!("store id {} is taken by the store on line {first}", store.store_id);
+                let problem = format!("store id {} is already used by the store on line {first}", store.store_id);
                 self.report(store.line, format!("stores[{at}].store_id"), problem);
             } else {
                 first_lines.insert(store.store_id, store.line);
@@ -88,7 +88,7 @@ impl Checker<'_> {
         let mut first_lines = BTreeMap::new();
         for (at, region) in self.topology.regions.iter().enumerate().filter(|(_, region)| region.id.0 != 0) {
             if let Some(first) = first_lines.get(&region.id) {
-                let problem = format!("region id {} is taken by the region on line {first}", region.id);
+                let problem = format!("region id {} is already used by the region on line {first}", region.id);
                 self.report(region.line, format!("regions[{at}].id"), problem);
             } else {
                 first_lines.insert(region.id, region.line);
@@ -102,7 +102,8 @@ impl Checker<'_> {
             for (n, peer) in region.peers.iter().enumerate().filter(|(_, peer)| peer.peer_id.0 != 0) {
                 if let Some(first) = first_lines.get(&peer.peer_id) {
                     let problem = format!(
-                        "peer id {} is taken by the peer on line {first}; peer ids are unique in the whole cluster",
+                        "peer id {} is already used by the peer on line {first}; peer ids must be unique across the \
+                         cluster",
                         peer.peer_id
                     );
                     self.report(peer.line, format!("regions[{at}].peers[{n}].peer_id"), problem);
@@ -115,19 +116,19 @@ impl Checker<'_> {
 
     fn peers(&mut self, at: usize, region: &RegionConfig) {
         if region.peers.is_empty() && !self.unread.peers.contains(&at) {
-            self.report(region.line, format!("regions[{at}].peers"), "the region has no peer".into());
+            self.report(region.line, format!("regions[{at}].peers"), "the region has no peers".into());
         }
         for (n, peer) in region.peers.iter().enumerate().filter(|(_, peer)| peer.store_id.0 != 0) {
             let field = format!("regions[{at}].peers[{n}].store_id");
             if !self.unread.stores && self.topology.store(peer.store_id).is_none() {
-                self.report(peer.line, field, format!("there is no store {}", peer.store_id));
+                self.report(peer.line, field, format!("store {} is not defined", peer.store_id));
             } else if region.peers.iter().take(n).any(|earlier| earlier.store_id == peer.store_id) {
-                self.report(peer.line, field, format!("the region has another peer on store {}", peer.store_id));
+                self.report(peer.line, field, format!("the region already has a peer on store {}", peer.store_id));
             }
         }
         let Some(leader) = region.leader_store_id else { return };
         if region.peer_on(leader).is_none() && !self.unread.peers.contains(&at) {
-            let problem = format!("store {leader} holds no peer of this region, so it cannot lead it");
+            let problem = format!("store {leader} has no peer of this region, so it cannot be the leader");
             self.report(region.line, format!("regions[{at}].leader_store_id"), problem);
         }
     }

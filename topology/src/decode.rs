@@ -241,7 +241,7 @@ impl<'a> Reader<'a> {
         match host {
             Some(host) if check_address(host, PortZero::Refused).is_ok() => Some(format!("http://{host}")),
             _ => {
-                self.source.report(place, format_args!("{text:?} is no URL of the form http://HOST:PORT"));
+                self.source.report(place, format_args!("invalid URL {text:?}: expected http://HOST:PORT"));
                 None
             }
         }
@@ -267,8 +267,8 @@ fn check_address(text: &str, zero: PortZero) -> Result<(), String> {
         }
     });
     match port {
-        Some(0) if zero == PortZero::Refused => Err(format!("{text:?} has port 0, to which nobody can connect")),
+        Some(0) if zero == PortZero::Refused => Err(format!("{text:?} has port 0, which clients cannot connect to")),
         Some(_) if host_fits => Ok(()),
-        _ => Err(format!("{text:?} is no address of the form HOST:PORT")),
+        _ => Err(format!("invalid address {text:?}: expected HOST:PORT")),
     }
 }

@@ -40,7 +40,7 @@ pub enum ConfigError {
         source: std::io::Error,
     },
     /// The file is larger than any topology is.
-    #[error("the topology file {} is larger than {bytes_max} bytes; is it the right file?", path.display())]
+    #[error("the topology file {} is larger than {bytes_max} bytes; check that it is the right file", path.display())]
     TooLarge {
         /// The file that was asked for.
         path: PathBuf,

@@ -54,7 +54,7 @@ impl<'a> Source<'a> {
         match serde_json::from_str::<&RawValue>(self.text) {
             Ok(raw) => Some(Place { path: String::new(), raw: raw.get() }),
             Err(error) => {
-                let problem = format!("this is no JSON: {error}");
+                let problem = format!("invalid JSON: {error}");
                 self.findings.push(Finding { line: error.line(), field: String::new(), problem });
                 None
             }
@@ -65,13 +65,13 @@ impl<'a> Source<'a> {
     pub(super) fn object(&mut self, place: &Place<'a>) -> Option<Fields<'a>> {
         let mut reader = serde_json::Deserializer::from_str(place.raw);
         let Ok(all) = reader.deserialize_map(FieldList) else {
-            self.report(place, format_args!("an object {{…}} belongs here, not {}", shorten(place.raw)));
+            self.report(place, format_args!("expected an object {{…}}, found {}", shorten(place.raw)));
             return None;
         };
         let mut rest: Vec<(String, &'a RawValue)> = Vec::with_capacity(all.len());
         for (name, raw) in all {
             if rest.iter().any(|(earlier, _)| *earlier == name) {
-                self.report(&place.field(&name, raw), "this field is given twice");
+                self.report(&place.field(&name, raw), "duplicate field");
             } else {
                 rest.push((name, raw));
             }
@@ -88,7 +88,7 @@ impl<'a> Source<'a> {
                 .map(|(i, raw)| Place { path: format!("{}[{i}]", place.path), raw: raw.get() })
                 .collect(),
             Err(_) => {
-                self.report(place, format_args!("a list […] belongs here, not {}", shorten(place.raw)));
+                self.report(place, format_args!("expected a list […], found {}", shorten(place.raw)));
                 Vec::new()
             }
         }
@@ -98,7 +98,7 @@ impl<'a> Source<'a> {
     pub(super) fn string(&mut self, place: &Place<'a>) -> Option<String> {
         let read = serde_json::from_str(place.raw).ok();
         if read.is_none() {
-            self.report(place, format_args!("a text in quotes belongs here, not {}", shorten(place.raw)));
+            self.report(place, format_args!("expected a string, found {}", shorten(place.raw)));
         }
         read
     }
@@ -109,7 +109,7 @@ impl<'a> Source<'a> {
             Ok(number) if (min..=max).contains(&number) => Some(number),
             _ => {
                 let found = shorten(place.raw);
-                self.report(place, format_args!("a whole number from {min} to {max} belongs here, not {found}"));
+                self.report(place, format_args!("expected an integer from {min} to {max}, found {found}"));
                 None
             }
         }
@@ -136,7 +136,7 @@ impl<'a> Fields<'a> {
     pub(super) fn required(&mut self, name: &'static str, source: &mut Source<'a>) -> Option<Place<'a>> {
         let found = self.optional(name);
         if found.is_none() {
-            source.report(&self.place, format_args!("the field {name:?} is missing"));
+            source.report(&self.place, format_args!("missing field {name:?}"));
         }
         found
     }
@@ -144,7 +144,7 @@ impl<'a> Fields<'a> {
     /// Reports every field that nobody asked for.
     pub(super) fn finish(self, source: &mut Source<'a>) {
         for (name, raw) in &self.rest {
-            let problem = format!("unknown field {name:?}; known here: {}", self.known.join(", "));
+            let problem = format!("unknown field {name:?}; expected one of: {}", self.known.join(", "));
             source.report(&self.place.field(name, raw), problem);
         }
     }

@@ -28,13 +28,13 @@ pub struct KeyText(Vec<u8>);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyTextError {
     /// An odd number of digits: half a byte is missing.
-    #[error("{text:?} has an odd number of hexadecimal digits; every byte takes two")]
+    #[error("{text:?} has an odd number of hexadecimal digits; each byte needs two")]
     OddDigits {
         /// The text as it was given.
         text: String,
     },
     /// Something other than 0-9, a-f, A-F after `hex:`.
-    #[error("{text:?} holds {found:?}, which is no hexadecimal digit")]
+    #[error("{text:?} contains {found:?}, which is not a hexadecimal digit")]
     NotADigit {
         /// The text as it was given.
         text: String,
@@ -42,7 +42,7 @@ pub enum KeyTextError {
         found: char,
     },
     /// `-` or nothing where one definite key is meant.
-    #[error("a key is needed here, and the empty key does not exist (write hex:2d for the key \"-\")")]
+    #[error("the key must not be empty (use hex:2d for the key \"-\")")]
     KeyNeeded,
 }
 

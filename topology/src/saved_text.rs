@@ -42,7 +42,7 @@ fn utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
 
 /// Bytes that are no text that can be read for sure. Save it as UTF-8.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("line {line} holds the byte {byte:#04x}, which is no text in UTF-8 or UTF-16: save the file as UTF-8")]
+#[error("line {line} contains the byte {byte:#04x}, which is not valid UTF-8 or UTF-16; save the file as UTF-8")]
 pub struct NotText {
     /// The line, from 1.
     pub line: usize,

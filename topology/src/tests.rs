@@ -104,12 +104,12 @@ fn what_may_be_left_out() {
 #[test]
 fn no_json_at_all() {
     let found = findings("{\n \"stores\": [,]\n}");
-    assert!(found.starts_with("2: this is no JSON:"), "{found}");
-    expect("[]", &["1: an object {…} belongs here, not []"]);
+    assert!(found.starts_with("2: invalid JSON:"), "{found}");
+    expect("[]", &["1: expected an object {…}, found []"]);
     let found = findings("{} {}");
     assert!(found.contains("trailing characters"), "{found}");
     let nested = "[".repeat(100_000);
-    assert!(findings(&nested).contains("this is no JSON"));
+    assert!(findings(&nested).contains("invalid JSON"));
 }
 
 #[test]
@@ -120,38 +120,35 @@ fn unknown_fields_everywhere_at_once() {
     expect(
         &text,
         &[
-            "2: max_retry: unknown field \"max_retry\"; known here: max_retries, tso, stores, regions",
-            "16: stores[1].port: unknown field \"port\"; known here: store_id, addr, listen_addr, docker_addr, \
+            "2: max_retry: unknown field \"max_retry\"; expected one of: max_retries, tso, stores, regions",
+            "16: stores[1].port: unknown field \"port\"; expected one of: store_id, addr, listen_addr, docker_addr, \
              docker_listen_addr",
-            "35: regions[0].epoch.conf_ver: unknown field \"conf_ver\"; known here: version, conf_version",
+            "35: regions[0].epoch.conf_ver: unknown field \"conf_ver\"; expected one of: version, conf_version",
         ],
     );
 }
 
 #[test]
 fn missing_twice_and_wrong_types() {
-    expect("{}", &["1: the field \"stores\" is missing", "1: the field \"regions\" is missing"]);
-    expect(&changed("\"id\": 1,", ""), &["31: regions[0]: the field \"id\" is missing"]);
-    expect(&changed("\"id\": 1,", "\"id\": 1, \"id\": 7,"), &["32: regions[0].id: this field is given twice"]);
+    expect("{}", &["1: missing field \"stores\"", "1: missing field \"regions\""]);
+    expect(&changed("\"id\": 1,", ""), &["31: regions[0]: missing field \"id\""]);
+    expect(&changed("\"id\": 1,", "\"id\": 1, \"id\": 7,"), &["32: regions[0].id: duplicate field"]);
     expect(
         &changed("\"id\": 1,", "\"id\": \"1\","),
-        &["32: regions[0].id: a whole number from 1 to 18446744073709551615 belongs here, not \"1\""],
+        &["32: regions[0].id: expected an integer from 1 to 18446744073709551615, found \"1\""],
     );
     expect(
         &changed("\"version\": 1", "\"version\": 0"),
-        &["35: regions[0].epoch.version: a whole number from 1 to 18446744073709551615 belongs here, not 0"],
+        &["35: regions[0].epoch.version: expected an integer from 1 to 18446744073709551615, found 0"],
     );
     expect(
         &changed("\"max_retries\": 5", "\"max_retries\": 4294967296"),
-        &["2: max_retries: a whole number from 1 to 4294967295 belongs here, not 4294967296"],
+        &["2: max_retries: expected an integer from 1 to 4294967295, found 4294967296"],
     );
-    expect(
-        &changed("\"end_key\": \"m\"", "\"end_key\": 5"),
-        &["34: regions[0].end_key: a text in quotes belongs here, not 5"],
-    );
+    expect(&changed("\"end_key\": \"m\"", "\"end_key\": 5"), &["34: regions[0].end_key: expected a string, found 5"]);
     expect(
         &changed("\"end_key\": \"m\"", "\"end_key\": \"hex:6\""),
-        &["34: regions[0].end_key: \"hex:6\" has an odd number of hexadecimal digits; every byte takes two"],
+        &["34: regions[0].end_key: \"hex:6\" has an odd number of hexadecimal digits; each byte needs two"],
     );
 }
 
@@ -159,11 +156,11 @@ fn missing_twice_and_wrong_types() {
 fn addresses() {
     expect(
         &changed("\"addr\": \"127.0.0.1:20171\"", "\"addr\": \"127.0.0.1\""),
-        &["17: stores[1].addr: \"127.0.0.1\" is no address of the form HOST:PORT"],
+        &["17: stores[1].addr: invalid address \"127.0.0.1\": expected HOST:PORT"],
     );
     expect(
         &changed("\"addr\": \"127.0.0.1:20171\"", "\"addr\": \"[::1]:0\""),
-        &["17: stores[1].addr: \"[::1]:0\" has port 0, to which nobody can connect"],
+        &["17: stores[1].addr: \"[::1]:0\" has port 0, which clients cannot connect to"],
     );
     expect(
         &changed("\"addr\": \"127.0.0.1:20171\"", "\"addr\": \"127.0.0.1:20170\""),
@@ -183,7 +180,7 @@ fn addresses() {
     );
     expect(
         &changed("http://127.0.0.1:20159", "127.0.0.1:20159"),
-        &["5: tso.advertise_url: \"127.0.0.1:20159\" is no URL of the form http://HOST:PORT"],
+        &["5: tso.advertise_url: invalid URL \"127.0.0.1:20159\": expected http://HOST:PORT"],
     );
     let everywhere = RIGHT.replace("\"listen_addr\": \"127.0.0.1:", "\"listen_addr\": \"0.0.0.0:");
     expect(&everywhere.replace("0.0.0.0:20171", "0.0.0.0:20170"), &[]);
@@ -194,29 +191,32 @@ fn ids() {
     expect(
         &changed("\"store_id\": 2,\n", "\"store_id\": 1,\n"),
         &[
-            "15: stores[1].store_id: store id 1 is taken by the store on line 8",
-            "38: regions[0].peers[1].store_id: there is no store 2",
-            "50: regions[1].peers[1].store_id: there is no store 2",
+            "15: stores[1].store_id: store id 1 is already used by the store on line 8",
+            "38: regions[0].peers[1].store_id: store 2 is not defined",
+            "50: regions[1].peers[1].store_id: store 2 is not defined",
         ],
     );
-    expect(&changed("\"id\": 2", "\"id\": 1"), &["43: regions[1].id: region id 1 is taken by the region on line 31"]);
+    expect(
+        &changed("\"id\": 2", "\"id\": 1"),
+        &["43: regions[1].id: region id 1 is already used by the region on line 31"],
+    );
     expect(
         &changed("\"peer_id\": 202", "\"peer_id\": 101"),
-        &["50: regions[1].peers[1].peer_id: peer id 101 is taken by the peer on line 37; peer ids are unique in the \
-           whole cluster"],
+        &["50: regions[1].peers[1].peer_id: peer id 101 is already used by the peer on line 37; peer ids must be \
+             unique across the cluster"],
     );
     expect(
         &changed("\"store_id\": 2, \"peer_id\": 201", "\"store_id\": 1, \"peer_id\": 201"),
-        &["38: regions[0].peers[1].store_id: the region has another peer on store 1"],
+        &["38: regions[0].peers[1].store_id: the region already has a peer on store 1"],
     );
     expect(
         &changed("\"store_id\": 3, \"peer_id\": 301", "\"store_id\": 4, \"peer_id\": 301"),
-        &["39: regions[0].peers[2].store_id: there is no store 4"],
+        &["39: regions[0].peers[2].store_id: store 4 is not defined"],
     );
     expect(&changed("\"leader_store_id\": 2", "\"leader_store_id\": 0"), &[]);
     expect(
         &changed("\"leader_store_id\": 2", "\"leader_store_id\": 9"),
-        &["43: regions[1].leader_store_id: store 9 holds no peer of this region, so it cannot lead it"],
+        &["43: regions[1].leader_store_id: store 9 has no peer of this region, so it cannot be the leader"],
     );
 }
 
@@ -239,13 +239,13 @@ fn regions_that_tile() {
 
 #[test]
 fn gaps() {
-    expect(&tiled(&[]), &["1: regions: no region holds any key; a single region needs neither bound"]);
+    expect(&tiled(&[]), &["1: regions: at least one region is required; a single region needs no start or end key"]);
     expect(
         &tiled(&[("b", "d"), ("f", "x")]),
         &[
-            "3: regions[0].start_key: a gap before this region: no region holds - up to b",
-            "4: regions[1].start_key: a gap before this region: no region holds d up to f",
-            "4: regions: a gap at the end: no region holds x and above",
+            "3: regions[0].start_key: gap before this region: no region covers - up to b",
+            "4: regions[1].start_key: gap before this region: no region covers d up to f",
+            "4: regions: gap at the end: no region covers x and above",
         ],
     );
 }
@@ -254,21 +254,21 @@ fn gaps() {
 fn overlaps() {
     expect(
         &tiled(&[("", "m"), ("f", "p"), ("p", "")]),
-        &["4: regions[1].start_key: overlaps region 1: both hold f up to m"],
+        &["4: regions[1].start_key: overlaps region 1: both cover f up to m"],
     );
     expect(
         &tiled(&[("", ""), ("f", "g"), ("h", "")]),
         &[
-            "4: regions[1].start_key: overlaps region 1: both hold f up to g",
-            "5: regions[2].start_key: overlaps region 1: both hold h up to -",
+            "4: regions[1].start_key: overlaps region 1: both cover f up to g",
+            "5: regions[2].start_key: overlaps region 1: both cover h up to -",
         ],
     );
     // The one that reaches furthest counts, not the one before.
     expect(
         &tiled(&[("", "m"), ("a", "b"), ("c", "d"), ("m", "")]),
         &[
-            "4: regions[1].start_key: overlaps region 1: both hold a up to b",
-            "5: regions[2].start_key: overlaps region 1: both hold c up to d",
+            "4: regions[1].start_key: overlaps region 1: both cover a up to b",
+            "5: regions[2].start_key: overlaps region 1: both cover c up to d",
         ],
     );
 }
@@ -290,15 +290,15 @@ fn one_unreadable_value_is_one_finding() {
     // Not also a gap, an unknown store, a missing leader.
     expect(
         &tiled(&[("", "hex:z"), ("m", "")]).replace("hex:z", "hex:zz"),
-        &["3: regions[0].end_key: \"hex:zz\" holds 'z', which is no hexadecimal digit"],
+        &["3: regions[0].end_key: \"hex:zz\" contains 'z', which is not a hexadecimal digit"],
     );
     expect(
         &changed("\"store_id\": 3,\n", "\"store_id\": -3,\n"),
-        &["23: stores[2].store_id: a whole number from 1 to 18446744073709551615 belongs here, not -3"],
+        &["23: stores[2].store_id: expected an integer from 1 to 18446744073709551615, found -3"],
     );
     expect(
         &changed("\"store_id\": 2, \"peer_id\": 202", "\"store_id\": null, \"peer_id\": 202"),
-        &["50: regions[1].peers[1]: the field \"store_id\" is missing"],
+        &["50: regions[1].peers[1]: missing field \"store_id\""],
     );
 }
 
@@ -307,7 +307,7 @@ fn the_error_names_file_line_and_field() {
     let error = Topology::parse("dir/f.json", &changed("\"leader_store_id\": 2", "\"leader\": 2")).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "1 mistake in dir/f.json:\n  dir/f.json:53: regions[1].leader: unknown field \"leader\"; known here: id, \
+        "1 mistake in dir/f.json:\n  dir/f.json:53: regions[1].leader: unknown field \"leader\"; expected one of: id, \
          start_key, end_key, epoch, peers, leader_store_id"
     );
 }

@@ -50,7 +50,7 @@ impl<'a> Sweep<'a> {
         let reached = &furthest.end_key;
         if reached.is_unbounded() || start < reached {
             let end = earlier_end(reached, &region.end_key);
-            let problem = format!("overlaps region {}: both hold {start} up to {end}", furthest.id);
+            let problem = format!("overlaps region {}: both cover {start} up to {end}", furthest.id);
             self.findings.push(Finding { line: region.line, field: format!("regions[{at}].start_key"), problem });
         } else if reached < start {
             self.gap(at, region, reached);
@@ -62,7 +62,7 @@ impl<'a> Sweep<'a> {
 
     fn gap(&mut self, at: usize, region: &RegionConfig, from: &KeyText) {
         if self.gaps_mean_something {
-            let problem = format!("a gap before this region: no region holds {from} up to {}", region.start_key);
+            let problem = format!("gap before this region: no region covers {from} up to {}", region.start_key);
             self.findings.push(Finding { line: region.line, field: format!("regions[{at}].start_key"), problem });
         }
     }
@@ -73,11 +73,11 @@ impl<'a> Sweep<'a> {
         }
         match self.furthest {
             None => {
-                let problem = "no region holds any key; a single region needs neither bound".to_string();
+                let problem = "at least one region is required; a single region needs no start or end key".to_string();
                 self.findings.push(Finding { line: 1, field: "regions".into(), problem });
             }
             Some(last) if !last.end_key.is_unbounded() => {
-                let problem = format!("a gap at the end: no region holds {} and above", last.end_key);
+                let problem = format!("gap at the end: no region covers {} and above", last.end_key);
                 self.findings.push(Finding { line: last.line, field: "regions".into(), problem });
             }
             Some(_) => {}

@@ -40,7 +40,7 @@ pub async fn load(target: &dyn Target, name: &str, args: &RunArgs, raw: bool) ->
         let loaded = target.load(pairs.collect(), raw).await;
         loaded.map_err(|reason| BenchError::Target {
             target: name.to_owned(),
-            reason: format!("while its keys were written: {reason}"),
+            reason: format!("failed to load the keys: {reason}"),
         })?;
         bar.inc(last - first);
         first = last;
@@ -77,7 +77,7 @@ pub async fn run(target: &Arc<dyn Target>, args: &Arc<RunArgs>, stretch: Stretch
     });
     for ended in join_all(clients).await {
         if let Err(error) = ended {
-            record.lock().failed(format!("a client of the benchmark failed: {error}"));
+            record.lock().failed(format!("benchmark client failed: {error}"));
         }
     }
     target.rest().await;

@@ -10,15 +10,15 @@ use rand_distr::{Distribution as _, Zipf};
 /// Distribution of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Distribution {
-    /// Each as likely as any other.
+    /// All keys are equally likely.
     Uniform,
-    /// A few very often (exponent 0.99, as YCSB).
+    /// A few keys are very frequent (exponent 0.99, as in YCSB).
     Zipfian,
-    /// Most often the highest numbers.
+    /// The highest-numbered keys are the most frequent.
     Latest,
-    /// One after the other.
+    /// Keys are used in order.
     Sequential,
-    /// Nine of ten on a hundredth of the keys, which are neighbours.
+    /// 90% of the operations use an adjacent 1% of the keys.
     HotSpot,
 }
 

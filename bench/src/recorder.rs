@@ -25,7 +25,7 @@ pub struct Record {
 /// Different error texts that are kept apart.
 const ERROR_TEXTS_MAX: usize = 32;
 const OTHER_ERRORS: &str = "other errors";
-const NEVER_BEGUN: &str = "due but never begun: the rate is more than these clients get done";
+const NEVER_BEGUN: &str = "scheduled but never started: the rate is too high for this number of clients";
 
 impl Default for Record {
     fn default() -> Self {

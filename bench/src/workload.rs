@@ -14,17 +14,17 @@ use crate::keys::{Distribution, Keys, Side};
 /// A workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Workload {
-    /// Write one non-transactional key (etcd: Put).
+    /// Write one raw key (etcd: Put).
     RawPut,
-    /// Read one non-transactional key (etcd: a linearizable Range).
+    /// Read one raw key (etcd: a linearizable Range).
     RawGet,
     /// Read one key at a fresh timestamp (etcd: a linearizable Range).
     Get,
-    /// Read one key at a timestamp drawn once before (etcd: a linearizable Range).
+    /// Read one key at a timestamp allocated before the run (etcd: a linearizable Range).
     GetAt,
-    /// Read one key from whatever member is asked (etcd: a serializable Range; NoKV: as get-at).
+    /// Read one key from any member (etcd: a serializable Range; NoKV: same as get-at).
     StaleGet,
-    /// Read rows in order at a fresh timestamp.
+    /// Scan a range of keys at a fresh timestamp.
     Scan,
     /// Write one key in a transaction (etcd: Put).
     TxnPut,
@@ -32,21 +32,21 @@ pub enum Workload {
     Txn,
     /// Read a key and write it, in a transaction.
     ReadModifyWrite,
-    /// The same under a lock that is taken before the key is read: with `--keys 1`, everybody waits in turn.
+    /// Lock, read and write a key in a pessimistic transaction; with `--keys 1`, all clients queue for one lock.
     LockModifyWrite,
     /// Move an amount between two accounts, one on each side of the key `m`, in a transaction.
     Transfer,
-    /// Half reads, half writes.
+    /// 50% reads, 50% writes.
     YcsbA,
-    /// 95 % reads, 5 % writes.
+    /// 95% reads, 5% writes.
     YcsbB,
     /// Reads only.
     YcsbC,
-    /// 95 % reads of the latest, 5 % writes.
+    /// 95% reads of the latest keys, 5% writes.
     YcsbD,
-    /// 95 % scans, 5 % writes.
+    /// 95% scans, 5% writes.
     YcsbE,
-    /// Half reads, half read-modify-writes.
+    /// 50% reads, 50% read-modify-writes.
     YcsbF,
 }
 

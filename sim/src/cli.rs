@@ -13,53 +13,53 @@ use crate::run::{Report, RunOptions, run};
 use crate::scenario::{QUIET, Scenario};
 use crate::trace::Sink;
 
-/// A whole NoKV cluster in one thread from one seed.
+/// Run deterministic simulations of a NoKV cluster, each on one thread from one seed.
 #[derive(Debug, Parser)]
 #[command(name = "nokv-sim", version)]
 struct Args {
     /// Run this seed only.
     #[arg(long)]
     seed: Option<u64>,
-    /// Run the seeds from A to B, B not included.
+    /// Range of seeds to run, from A (inclusive) to B (exclusive).
     #[arg(long, value_name = "A..B", value_parser = range, default_value = "0..200", conflicts_with = "seed")]
     seeds: (u64, u64),
-    /// The scenario, by name; without it each seed has one of all in turn.
+    /// Scenario to run; by default, the seeds cycle through all scenarios.
     #[arg(long)]
     scenario: Option<String>,
-    /// Of the scenarios whose name begins so, each seed has one in turn.
+    /// Cycle through the scenarios whose names have this prefix.
     #[arg(long, value_name = "PREFIX", conflicts_with = "scenario")]
     scenarios: Option<String>,
-    /// Virtual seconds under faults.
+    /// Duration of the fault injection phase, in virtual seconds.
     #[arg(long, default_value_t = 20)]
     seconds: u64,
-    /// Seeds that run at the same time.
+    /// Number of seeds to run in parallel.
     #[arg(long, default_value_t = 1)]
     jobs: usize,
     /// Print the trace.
     #[arg(long)]
     trace: bool,
-    /// Go on after a failure.
+    /// Continue after a failure.
     #[arg(long)]
     keep_going: bool,
-    /// Print one line a seed.
+    /// Print one line per seed.
     #[arg(long)]
     verbose: bool,
-    /// List the scenarios and end.
+    /// List the scenarios and exit.
     #[arg(long)]
     list: bool,
-    /// Measure the speed of three quiet nodes, and end.
+    /// Measure the speed of three idle nodes and exit.
     #[arg(long)]
     speed: bool,
-    /// Switch on each known mistake in turn, print the number of seeds until it was found, and end.
+    /// Enable each planted bug in turn, print the number of seeds needed to detect it, and exit.
     #[arg(long)]
     mutations: bool,
-    /// With --mutations: only those whose name contains this.
+    /// With --mutations, run only those whose names contain this text.
     #[arg(long, requires = "mutations")]
     only: Option<String>,
 }
 
 fn range(text: &str) -> Result<(u64, u64), String> {
-    let bad = || format!("{text} is not of the form A..B with A below B");
+    let bad = || format!("invalid range {text}: expected A..B with A less than B");
     let (first, end) = text.split_once("..").ok_or_else(bad)?;
     let (first, end) = (first.parse().map_err(|_| bad())?, end.parse().map_err(|_| bad())?);
     if first < end { Ok((first, end)) } else { Err(bad()) }
@@ -85,7 +85,7 @@ pub fn main() -> ExitCode {
     };
     let scenarios: Vec<Scenario> = Scenario::all().filter(|scenario| is_asked(scenario.name)).collect();
     if let Some(name) = asked.filter(|_| scenarios.is_empty()) {
-        eprintln!("there is no scenario {name}; --list shows all");
+        eprintln!("scenario {name} not found; see --list");
         return ExitCode::from(2);
     }
     let (first, end) = args.seed.map_or(args.seeds, |seed| (seed, seed.saturating_add(1)));

@@ -128,7 +128,7 @@ async fn stream_until(
     end: Instant,
 ) -> std::result::Result<u64, Status> {
     let (sender, receiver) = mpsc::channel(frames + 1);
-    let gone = || Status::unavailable("the stream has ended");
+    let gone = || Status::unavailable("stream closed");
     for _ in 0..frames {
         sender.send(requests(frame)).await.map_err(|_| gone())?;
     }

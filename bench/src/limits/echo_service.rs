@@ -48,7 +48,7 @@ impl Service<http::Request<Body>> for Echo {
             match request.uri().path() {
                 path if path == UNARY.path() => Ok(Grpc::new(ProstCodec::default()).unary(echo, request).await),
                 path if path == STREAM.path() => Ok(Grpc::new(ProstCodec::default()).streaming(echo, request).await),
-                _ => Ok(Status::unimplemented("only Unary and Stream").into_http()),
+                _ => Ok(Status::unimplemented("only Unary and Stream are implemented").into_http()),
             }
         })
     }

@@ -29,15 +29,15 @@ pub use clock::Limit;
 /// A part of the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Part {
-    /// tonic: unary calls that echo.
+    /// Unary gRPC echo calls (tonic).
     Unary,
-    /// tonic: streams of frames that echo.
+    /// Streaming gRPC echo (tonic).
     Stream,
-    /// fdatasync of a file that grows.
+    /// fdatasync after appending to a file.
     Disk,
-    /// RocksDB as the engine opens it.
+    /// RocksDB with the engine's options.
     Rocks,
-    /// raft-rs, three members in one thread, in memory.
+    /// raft-rs with three in-memory members on one thread.
     Raft,
 }
 

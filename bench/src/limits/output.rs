@@ -31,8 +31,8 @@ pub fn render(args: &LimitsArgs, limits: &[Limit]) -> String {
         ]);
     }
     format!(
-        "{cores} cores, {} clients, values of {} bytes, {} s each. Echoes are served by another runtime of this same \
-         process, so their CPU is both sides'.\n{table}\n",
+        "{cores} cores, {} clients, values of {} bytes, {} s each. The echo server runs in this process, so its CPU \
+         time includes both client and server.\n{table}\n",
         args.clients, args.value_bytes, args.seconds
     )
 }

@@ -27,16 +27,16 @@ pub fn render(args: &RunArgs, report: &Report) -> String {
     figures(&mut out, report);
     if args.clients.len() > 1 {
         let title = "latency in µs (p50 and p99) against load, from few clients to many";
-        draw(&mut out, title, "operations a second", &against_load(report));
+        draw(&mut out, title, "operations per second", &against_load(report));
     }
     let seconds = |index: usize| index as f64 * SLICE.as_secs_f64();
     let rates =
         lines(report, |row| row.timeline.iter().enumerate().map(|(index, slice)| (seconds(index), slice.0)).collect());
-    draw(&mut out, "operations a second", "seconds", &rates);
+    draw(&mut out, "operations per second", "seconds", &rates);
     let longest = lines(report, |row| {
         row.timeline.iter().enumerate().map(|(index, slice)| (seconds(index), slice.1 as f64)).collect()
     });
-    draw(&mut out, "longest operation in µs", "seconds", &longest);
+    draw(&mut out, "maximum latency in µs", "seconds", &longest);
     let percentiles = lines(report, |row| {
         row.percentiles.iter().enumerate().map(|(index, (_, us))| (index as f64, *us as f64)).collect()
     });

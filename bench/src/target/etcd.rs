@@ -26,7 +26,7 @@ impl Etcd {
         for _ in 0..connections.max(1) {
             for address in addresses.split(',') {
                 let channel = UnaryChannel::new(address, ConnectionTimes::default())
-                    .map_err(|error| BenchError::Setting(format!("etcd address {address:?}: {error}")))?;
+                    .map_err(|error| BenchError::Setting(format!("invalid etcd address {address:?}: {error}")))?;
                 members.push(KvClient::new(channel));
             }
         }
@@ -55,7 +55,7 @@ impl Target for Etcd {
             Workload::ReadModifyWrite | Workload::LockModifyWrite | Workload::Transfer | Workload::YcsbF
         );
         let unfit = reads_what_it_writes || workload == Workload::Txn;
-        unfit.then(|| "etcd is measured with puts and ranges only; choose one by --vs-workload".to_owned())
+        unfit.then(|| "only put and range workloads are supported for etcd; choose one with --vs-workload".to_owned())
     }
 
     fn run(&self, operation: Operation) -> BoxFuture<'_, Outcome> {
@@ -80,7 +80,7 @@ impl Target for Etcd {
                 Operation::Txn(_)
                 | Operation::ReadModifyWrite(..)
                 | Operation::LockModifyWrite(..)
-                | Operation::Transfer(..) => Err("etcd is not measured with this operation".to_owned()),
+                | Operation::Transfer(..) => Err("this operation is not supported for etcd".to_owned()),
             };
             done.map(|()| 0)
         }

@@ -61,9 +61,8 @@ pub fn connect(name: &str, connections: usize) -> Result<Box<dyn Target>> {
         Some(("nokv-unary", config)) => Ok(Box::new(nokv::Nokv::connect(config, connections, Transport::Unary)?)),
         Some(("etcd", addresses)) => Ok(Box::new(etcd::Etcd::connect(addresses, connections)?)),
         _ => Err(BenchError::Setting(format!(
-            "target {name:?} is neither nokv:CONFIG.json, nokv:HOST:PORT, nokv:https://HOST:PORT, \
-             the same with nokv-unary:, nor \
-             etcd:HOST:PORT,HOST:PORT"
+            "invalid target {name:?}: expected nokv:CONFIG.json, nokv:HOST:PORT, nokv:https://HOST:PORT (each also \
+             with nokv-unary:) or etcd:HOST:PORT,HOST:PORT"
         ))),
     }
 }

@@ -34,7 +34,7 @@ fn is_address(text: &str) -> bool {
 fn identity() -> Result<Tls> {
     let files = CertFiles::of_environment().map_err(|error| BenchError::Setting(error.to_string()))?;
     let files = files.ok_or_else(|| {
-        BenchError::Setting("https:// needs certificates; name their directory in NOKV_CERTS_DIR".to_owned())
+        BenchError::Setting("https:// requires certificates; set NOKV_CERTS_DIR to their directory".to_owned())
     })?;
     let setting = |error: TlsError| BenchError::Setting(error.to_string());
     Ok(Tls::load(files).map_err(setting)?.with_token(Token::of_environment().map_err(setting)?))
@@ -175,8 +175,10 @@ fn kind(error: Error) -> String {
     match error {
         Error::Aborted { reason: AbortReason::Conflict { .. }, .. } => "aborted: conflict".to_owned(),
         Error::Aborted { reason: AbortReason::Locked { .. }, .. } => "aborted: locked".to_owned(),
-        Error::Aborted { reason: AbortReason::RolledBack(_), .. } => "aborted: rolled back by another".to_owned(),
-        Error::Locked { .. } => "read waited for a lock until its deadline".to_owned(),
+        Error::Aborted { reason: AbortReason::RolledBack(_), .. } => {
+            "aborted: rolled back by another transaction".to_owned()
+        }
+        Error::Locked { .. } => "read timed out waiting for a lock".to_owned(),
         Error::Unavailable { last, .. } => format!("unavailable: {last}"),
         Error::Undetermined { last, .. } => format!("undetermined: {last}"),
         other => other.to_string(),

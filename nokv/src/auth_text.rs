@@ -123,7 +123,7 @@ macro_rules! words {
 words! {
     /// What a role may do with the cluster.
     RightText {
-        Monitor = Right::Monitor, "monitor", "See everything except values";
+        Monitor = Right::Monitor, "monitor", "View everything except values";
         Operate = Right::Operate, "operate", "Also change regions, stores and safe points";
         Admin = Right::Admin, "admin", "Also change users and settings"
     }: Right
@@ -214,7 +214,7 @@ impl GrantText {
         let range = match (&self.prefix, &self.start, &self.end) {
             (Some(_), None, None) => KeyRange::of_prefix(&key(&self.prefix)?),
             (None, start, end) => KeyRange { start: key(start)?, end: key(end)? },
-            (Some(_), ..) => return Err("a grant has a prefix, or start and end, and not both".to_owned()),
+            (Some(_), ..) => return Err("a grant takes either a prefix or start and end, not both".to_owned()),
         };
         let operation = self.operation.to_wire().into();
         let spaces = self.space.map_or(KeySpaces::All, SpaceText::to_wire).into();
@@ -274,7 +274,7 @@ impl TokenText {
         let bad = |why: &str| format!("token {}: {why}", self.name);
         let hash = format!("hex:{}", self.sha256.trim()).parse::<KeyText>().map_err(|error| bad(&error.to_string()))?;
         let moment = |text: &Option<String>| match text {
-            Some(text) => ms_of(text).ok_or_else(|| bad("write dates as in 2026-01-31T12:00:00Z")),
+            Some(text) => ms_of(text).ok_or_else(|| bad("expected a date such as 2026-01-31T12:00:00Z")),
             None => Ok(0),
         };
         let (created_ms, expires_ms) = (moment(&self.created)?, moment(&self.expires)?);
@@ -341,11 +341,11 @@ mod tests {
             ("", "EOF"),
             (r#"{ "role": [] }"#, "unknown field `role`"),
             (&grant(r#""operation": "delete""#), "unknown variant `delete`"),
-            (&grant(r#""operation": "read", "prefix": "a", "end": "b""#), "role r: a grant has a prefix, or"),
+            (&grant(r#""operation": "read", "prefix": "a", "end": "b""#), "role r: a grant takes either a prefix or"),
             (&grant(r#""operation": "read", "start": "hex:0""#), "role r: \"hex:0\" has an odd number"),
             (
                 r#"{ "tokens": [{ "name": "t", "user": "u", "sha256": "00", "expires": "soon" }] }"#,
-                "token t: write dates",
+                "token t: expected a date",
             ),
         ] {
             let error = TableText::parse(text).unwrap_err();

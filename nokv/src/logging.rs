@@ -13,56 +13,56 @@ use time::OffsetDateTime;
 /// Records that may wait to be written.
 const QUEUE_RECORDS_MAX: usize = 8_192;
 
-/// How log records look.
+/// Format of log records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum LogFormat {
-    /// One line a record for people, coloured on a terminal.
+    /// One human-readable line per record, coloured on a terminal.
     #[default]
     Terminal,
-    /// One JSON object a line, for programs.
+    /// One JSON object per line.
     Json,
 }
 
-/// The least important records that are written.
+/// Minimum severity of log records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum LogLevel {
-    /// The process cannot go on.
+    /// Failures that stop the process.
     Critical,
-    /// Something failed and somebody must look.
+    /// Failures that need an operator's attention.
     Error,
-    /// Something is wrong and copes with itself.
+    /// Problems that the process recovers from.
     Warning,
-    /// What an operator wants to know.
+    /// Normal operational events.
     #[default]
     Info,
-    /// What a developer wants to know.
+    /// Details for debugging.
     Debug,
-    /// Everything; only in builds for development.
+    /// Everything; available in development builds only.
     Trace,
 }
 
-/// What logs show of keys.
+/// Redaction of keys in logs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum RedactKeys {
-    /// Keys as they are.
+    /// Log keys unchanged.
     #[default]
     Off,
-    /// A question mark in the place of each key.
+    /// Replace each key with a question mark.
     On,
-    /// Keys between ‹ and ›, by which they can be removed later.
+    /// Enclose keys in ‹ and ›, so that they can be removed later.
     Marker,
 }
 
 /// The logging flags that long-running commands share.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub struct LogArgs {
-    /// How log lines on standard error look
+    /// Format of the log on standard error
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
     pub log_format: LogFormat,
-    /// The least important log lines that are written
+    /// Minimum severity of logged messages
     #[arg(long, value_enum, default_value_t, value_name = "LEVEL")]
     pub log_level: LogLevel,
-    /// What logs show of keys
+    /// Redaction of keys in the log
     #[arg(long, value_enum, default_value_t, value_name = "HOW")]
     pub redact_keys: RedactKeys,
 }

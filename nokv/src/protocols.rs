@@ -13,20 +13,20 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// Which protocols are served, and to whom.
+/// Gateway protocols and their listen addresses.
 #[derive(Clone, Debug, Args)]
 pub struct ProtocolArgs {
-    /// HOST:PORT for the Redis protocol; port 0 takes a free one
+    /// Address to listen on for the Redis protocol; port 0 selects a free port
     #[arg(long, value_name = "HOST:PORT")]
     redis: Option<String>,
-    /// HOST:PORT for HTTP; port 0 takes a free one
+    /// Address to listen on for HTTP; port 0 selects a free port
     #[arg(long, value_name = "HOST:PORT")]
     http: Option<String>,
-    /// Let --redis and --http listen on addresses that other machines reach: whoever connects may read and write
-    /// everything
+    /// Allow --redis and --http to listen on non-loopback addresses; any client that connects can read and write all
+    /// data
     #[arg(long)]
     open: bool,
-    /// Time for which a request over HTTP is known under its Idempotency-Key
+    /// Time for which an HTTP request is remembered under its Idempotency-Key, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 600,
           value_parser = clap::value_parser!(u64).range(1..=86_400))]
     replay_window: u64,
@@ -34,19 +34,19 @@ pub struct ProtocolArgs {
     limits: LimitArgs,
 }
 
-/// What one account or address may ask of this gateway, by all protocols together; 0 = no limit.
+/// Rate limits of this gateway per account and per address, across all protocols; 0 = no limit.
 #[derive(Clone, Copy, Debug, Args)]
 struct LimitArgs {
-    /// Requests (of --redis: commands) a second of one account
+    /// Maximum requests (Redis: commands) per second for each account; 0 = no limit
     #[arg(long, value_name = "COUNT", default_value_t = 0)]
     account_requests: u64,
-    /// Bytes of requests and responses a second of one account
+    /// Maximum request and response bytes per second for each account; 0 = no limit
     #[arg(long, value_name = "BYTES", default_value_t = 0)]
     account_bytes: u64,
-    /// Requests a second from one remote address
+    /// Maximum requests per second for each remote address; 0 = no limit
     #[arg(long, value_name = "COUNT", default_value_t = 0)]
     address_requests: u64,
-    /// Bytes of requests and responses a second from and to one remote address
+    /// Maximum request and response bytes per second for each remote address; 0 = no limit
     #[arg(long, value_name = "BYTES", default_value_t = 0)]
     address_bytes: u64,
 }
@@ -100,7 +100,7 @@ async fn warn_if_refused(client: Client, log: Logger) {
     let answered =
         if client.knows_users() { client.who_am_i().await.map(drop) } else { client.timestamp().await.map(drop) };
     if let Err(error) = answered {
-        warn!(log, "the cluster does not serve this gateway: look at the flags that name its nodes and certificates";
+        warn!(log, "the gateway cannot use the cluster; check the flags for its node addresses and certificates";
                    "error" => %error);
     }
 }
@@ -132,6 +132,6 @@ impl Listeners {
             served.spawn(http::serve(gateway.clone(), listener, self.options, stopped()));
         }
         served.join_all().await;
-        info!(gateway.log(), "the gateway has ended");
+        info!(gateway.log(), "gateway stopped");
     }
 }

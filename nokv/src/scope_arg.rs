@@ -6,10 +6,10 @@ use nokv_topology::AddressScope;
 /// A value of `--scope`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum ScopeArg {
-    /// `addr` and `listen_addr`: processes of this machine or network.
+    /// Use `addr` and `listen_addr`, for processes on this machine or network.
     #[default]
     Host,
-    /// `docker_addr` and `docker_listen_addr`, falling back on the host's: processes in containers.
+    /// Use `docker_addr` and `docker_listen_addr`, else the host addresses, for processes in containers.
     Docker,
 }
 

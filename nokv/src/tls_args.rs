@@ -6,19 +6,19 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 use nokv_transport::tls::{CertFiles, Tls, TlsError, TlsMode, TlsOptions, Token};
 
-/// Certificates of whoever runs the command.
+/// Client credentials.
 #[derive(Clone, Debug, Default, Args)]
 #[group(skip)]
 pub(crate) struct TlsArgs {
-    /// Directory with certificates, as `nokv cert` makes them: ca.crt, and client.NAME.crt and .key or node.crt and
-    /// .key. Connections are encrypted then [default: the environment's NOKV_CERTS_DIR, else none]
+    /// Certificate directory, as created by `nokv cert`: ca.crt, and client.NAME.crt and .key or node.crt and .key.
+    /// Enables TLS [default: NOKV_CERTS_DIR, else none]
     #[arg(long, value_name = "DIR")]
     certs_dir: Option<PathBuf>,
-    /// Which of the users in --certs-dir this is, where there are several
+    /// User whose certificate to use, if --certs-dir contains several
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
-    /// File with a token (`nokv token create`), which then says who asks; goes with certificates [default: the
-    /// environment's NOKV_TOKEN_FILE, else none]
+    /// File with a token (`nokv token create`) to authenticate with; requires --certs-dir [default: NOKV_TOKEN_FILE,
+    /// else none]
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
     /// True for a gateway, which has a certificate of its own.
@@ -37,10 +37,11 @@ impl TlsArgs {
         match self.certificates(token.is_some()).map_err(|error| error.to_string())? {
             Some(tls) => Ok(Some(tls.with_token(token))),
             None if token.is_some() => {
-                Err("a token is sent over TLS only: name the directory with certificates by --certs-dir".to_owned())
+                Err("a token can only be sent over TLS; specify the certificate directory with --certs-dir".to_owned())
             }
             None if self.user.is_some() => {
-                Err("--user goes with certificates: name their directory by --certs-dir or NOKV_CERTS_DIR".to_owned())
+                Err("--user requires certificates; specify their directory with --certs-dir or NOKV_CERTS_DIR"
+                    .to_owned())
             }
             None => Ok(None),
         }
@@ -64,7 +65,7 @@ impl TlsArgs {
             Some(TlsChoice::Require) | None => TlsMode::Require,
         };
         let Some(files) = files else {
-            let text = "--tls needs a gateway's certificate (`nokv cert create-gateway`): name its directory by \
+            let text = "--tls requires a gateway certificate (`nokv cert create-gateway`); specify its directory with \
                         --certs-dir";
             return if choice.is_some() { Err(text.to_owned()) } else { Ok(None) };
         };
@@ -73,8 +74,8 @@ impl TlsArgs {
         let tls = Tls::with(files, options).map_err(|error| error.to_string())?;
         if !tls.own_name().is_server {
             return Err(format!(
-                "{file}: it is not made for servers (extended key usage serverAuth); `nokv cert create-gateway` makes \
-                 those"
+                "{file}: not a server certificate (extended key usage serverAuth); create one with `nokv cert \
+                 create-gateway`"
             ));
         }
         Ok(Some(tls))
@@ -98,33 +99,33 @@ impl TlsArgs {
     }
 }
 
-/// Certificates of a node, and whom it serves.
+/// TLS settings of a node.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct ServerTlsArgs {
-    /// Directory with ca.crt, node.crt and node.key, as `nokv cert` makes them. All ports speak TLS then, and clients
-    /// need a certificate, too
+    /// Directory with ca.crt, node.crt and node.key, as created by `nokv cert`. Enables TLS on all ports and requires
+    /// client certificates
     #[arg(long, value_name = "DIR")]
     certs_dir: Option<PathBuf>,
-    /// The certificates of trusted authorities, where they are not in --certs-dir; goes with the next two. Revoked ones
-    /// are in ca.crl beside it, if there are any
+    /// File with the trusted CA certificates, instead of --certs-dir; requires --cert-path and --key-path. Revocations
+    /// are read from ca.crl in the same directory, if it exists
     #[arg(long, value_name = "FILE", requires = "cert_path", requires = "key_path", conflicts_with = "certs_dir")]
     ca_path: Option<PathBuf>,
-    /// This node's certificate
+    /// Certificate file of this node
     #[arg(long, value_name = "FILE", requires = "ca_path")]
     cert_path: Option<PathBuf>,
-    /// Its private key
+    /// Private key file of this node
     #[arg(long, value_name = "FILE", requires = "ca_path")]
     key_path: Option<PathBuf>,
-    /// Whether connections without TLS are served [default: require with certificates, else off]
+    /// TLS mode [default: require if certificates are given, else off]
     #[arg(long, value_enum, value_name = "MODE")]
     tls: Option<TlsChoice>,
-    /// Whether clients need a certificate
+    /// Whether clients must present a certificate
     #[arg(long, value_enum, value_name = "CHOICE", default_value = "require")]
     tls_client_auth: ClientAuth,
-    /// Common names in the certificates of nodes
+    /// Certificate common names that identify nodes
     #[arg(long, value_name = "NAME", value_delimiter = ',', default_value = "node")]
     node_cn: Vec<String>,
-    /// Common names in the certificates of those who are served, beside nodes [default: all]
+    /// Certificate common names allowed to connect, in addition to nodes [default: all]
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     cert_allowed_cn: Vec<String>,
 }
@@ -132,21 +133,21 @@ pub(crate) struct ServerTlsArgs {
 /// What `--tls-client-auth` takes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ClientAuth {
-    /// Who shows none is turned away
+    /// Reject clients without a certificate
     #[default]
     Require,
-    /// Who shows none may say by a token who it is
+    /// Clients without a certificate may authenticate with a token
     Optional,
 }
 
 /// What `--tls` takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum TlsChoice {
-    /// Plain connections
+    /// Accept only plaintext connections
     Off,
-    /// Both are served, while a cluster moves from one to the other
+    /// Accept both TLS and plaintext connections, while a cluster migrates
     Accept,
-    /// TLS alone
+    /// Accept only TLS connections
     Require,
 }
 
@@ -169,7 +170,7 @@ impl ServerTlsArgs {
             (Some(TlsChoice::Accept), _) => TlsMode::Accept,
             (Some(TlsChoice::Require) | None, _) => TlsMode::Require,
         };
-        let files = files.ok_or("--tls needs certificates; name their directory by --certs-dir")?;
+        let files = files.ok_or("--tls requires certificates; specify their directory with --certs-dir")?;
         let options = TlsOptions {
             mode,
             asks_clients: self.tls_client_auth == ClientAuth::Require,
@@ -181,15 +182,15 @@ impl ServerTlsArgs {
         let name = tls.own_name();
         if !name.is_server {
             return Err(format!(
-                "the certificate is of {:?}, and not one of a node: it is not made for servers (extended key usage \
-                 serverAuth); `nokv cert create-node` makes those",
+                "the certificate of {:?} is not a node certificate: it lacks the extended key usage serverAuth; create \
+                 one with `nokv cert create-node`",
                 name.common_name
             ));
         }
         if !tls.is_node(&name) {
             return Err(format!(
-                "the certificate is of {:?}, and not one of a node: its common name is not in --node-cn ({}); add it \
-                 there on all nodes, or make a certificate with `nokv cert create-node`",
+                "the certificate of {:?} is not a node certificate: its common name is not in --node-cn ({}); add it \
+                 there on all nodes, or create a certificate with `nokv cert create-node`",
                 name.common_name,
                 self.node_cn.join(",")
             ));

@@ -29,13 +29,13 @@ fn what_cannot_be_meant_is_a_usage_error() {
     let dir = tempfile::tempdir().unwrap();
     let config = deserted(dir.path());
     for (args, expected) in [
-        (&["get", "-"][..], "a key is needed"),
+        (&["get", "-"][..], "the key must not be empty"),
         (&["get", "hex:6"], "odd number of hexadecimal digits"),
         (&["get", "a", "--raw", "--at", "5"], "cannot be used with"),
         (&["put", "a"], "<VALUE>"),
         (&["put", "a", "1"], "--tso URL"),
         (&["scan", "--limit", "0"], "--limit"),
-        (&["txn", "put", "a", "1", "--", "put", "b"], "operation 2: \"put b\""),
+        (&["txn", "put", "a", "1", "--", "put", "b"], "operation 2: wrong number of arguments for \"put b\""),
         (&["txn"], "the transaction is empty"),
         (&["txn", "--nonsense"], "--nonsense"),
     ] {

@@ -241,7 +241,7 @@ fn an_emptied_store_of_a_topology_file_gives_nothing_away_either() {
     // Nobody is there yet who knows that it was here before.
     let first = start(0);
     let second = start(1);
-    assert!(first.says("fatal:").contains("was here before with another directory"));
+    assert!(first.says("fatal:").contains("previously ran with another data directory"));
     assert_eq!(first.ends(), 1);
     let (code, out, said) = run(&["get", "balance"]);
     assert!(code != 0 && out.is_empty(), "{code}: {out} {said}");
@@ -260,7 +260,7 @@ fn nodes_are_started_together_and_find_each_other_wherever_they_are() {
     // Those that join come first.
     let join = ["--join", old[0].as_str()];
     let others = [1, 2].map(|at| Node::begin(&old[at], folders[at].path(), &join));
-    assert!(others[0].says("waits until the cluster can take it").contains(&old[0]));
+    assert!(others[0].says("waiting to join the cluster").contains(&old[0]));
     let first = Node::start(&old[0], folders[0].path(), &ANY_DISK);
     others.iter().for_each(|node| drop(node.says("ready:")));
     let whole = until_whole(&first);
@@ -345,6 +345,6 @@ fn a_store_that_has_left_says_so_and_takes_no_part() {
     let (code, out, said) = process::run(&["store", "remove", "2", "--wait", "--addr", &at_one]);
     assert_eq!(code, 0, "{out} {said}");
     assert!(second.says("placement rejected this store").contains("left the cluster for good"));
-    second.says("no part in the cluster any more");
+    second.says("no longer a member of the cluster");
     drop(first);
 }

@@ -59,7 +59,7 @@ fn every_key_of_the_topology_file_is_documented() {
     let report: Value = serde_json::from_str(&report).unwrap();
     let mut real = Names::new();
     for finding in report["findings"].as_array().unwrap() {
-        let Some((_, known)) = finding["problem"].as_str().unwrap().split_once("known here: ") else { continue };
+        let Some((_, known)) = finding["problem"].as_str().unwrap().split_once("expected one of: ") else { continue };
         let within = finding["field"].as_str().unwrap().trim_end_matches('?').replace("[0]", "[]");
         real.extend(known.split(", ").map(|key| format!("{within}{key}")));
     }

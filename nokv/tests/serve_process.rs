@@ -162,7 +162,7 @@ fn a_store_alone_serves_says_so_and_stops_on_a_signal() {
         assert_eq!((status["store_id"].as_u64(), status["regions"][0]["id"].as_u64()), (Some(7), Some(1)));
         let (code, log) = store.end_by(signal);
         assert_eq!(code, Some(0), "{log}");
-        assert!(log.contains("the store has stopped"), "{log}");
+        assert!(log.contains("store stopped"), "{log}");
         drop(Serving::start(&flags));
     }
 }
@@ -315,7 +315,7 @@ async fn a_full_disk_ends_the_store_at_once_and_costs_nothing_that_was_acknowled
     let acknowledged = write_until_it_breaks(&mut store.client().await).await;
     let (code, log) = store.ended();
     assert_eq!(code, Some(1), "{log}");
-    assert!(log.contains("fatal: store 1 cannot go on"), "{log}");
+    assert!(log.contains("fatal: store 1 cannot continue"), "{log}");
     assert!(log.contains("disk failed"), "{log}");
     assert!(acknowledged > 0);
 

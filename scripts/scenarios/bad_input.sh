@@ -173,21 +173,21 @@ print(next(r["id"] for r in json.load(sys.stdin)
 region_changes() {
   local where=(--config "$CONFIG" --timeout 30) third
   say "changes of regions"
-  must_say "a nonexistent region" 1 "no store has a region 999" -- "$NOKV" region show 999 "${where[@]}"
-  must_say "a split of a nonexistent region" 1 "no store has a region 999" -- \
+  must_say "a nonexistent region" 1 "region 999 not found" -- "$NOKV" region show 999 "${where[@]}"
+  must_say "a split of a nonexistent region" 1 "region 999 not found" -- \
     "$NOKV" region split 999 g "${where[@]}"
   must_say "a split key outside of the region" 1 "z is not in region 1" -- "$NOKV" region split 1 z "${where[@]}"
-  must_say "a split key at the region's end" 1 "m is not in region 1, which holds - up to m" -- \
+  must_say "a split key at the region's end" 1 "m is not in region 1, which covers - up to m" -- \
     "$NOKV" region split 1 m "${where[@]}"
-  must_say "a split key at the region's beginning" 1 "begins at m already" -- "$NOKV" region split 2 m "${where[@]}"
+  must_say "a split key at the region's beginning" 1 "already starts at m" -- "$NOKV" region split 2 m "${where[@]}"
   must_say "a split with an id that is taken" 1 "region id 2 is in use" -- \
     "$NOKV" region split 1 g --ids 2,7001,7002,7003 "${where[@]}"
   must_hold "a valid split" "$NOKV" region split 2 t "${where[@]}"
   third=$(region_at t)
-  must_say "a merge of regions that are not neighbours" 1 "are not neighbours" -- \
+  must_say "a merge of regions that are not neighbours" 1 "are not adjacent" -- \
     "$NOKV" region merge 1 "$third" "${where[@]}"
-  must_say "a merge into itself" 1 "not into itself" -- "$NOKV" region merge 1 1 "${where[@]}"
-  must_say "a merge into a nonexistent region" 1 "no store has a region 999" -- \
+  must_say "a merge into itself" 1 "cannot merge a region into itself" -- "$NOKV" region merge 1 1 "${where[@]}"
+  must_say "a merge into a nonexistent region" 1 "region 999 not found" -- \
     "$NOKV" region merge 1 999 "${where[@]}"
   must_hold "a merge of neighbours" "$NOKV" region merge "$third" 2 "${where[@]}"
   must_say "a peer on a nonexistent store" 1 "store 9 is not in the topology" -- \
@@ -246,7 +246,7 @@ full_disk() {
   done
   nodes_alive "${NODE_PID[$node]}" && result FAIL "store $store never noticed that its disk is full" && return
   nodes_forget "$node"
-  must_hold "the node stops, and says why" grep "fatal: store $store cannot go on" "$log"
+  must_hold "the node stops, and says why" grep "fatal: store $store cannot continue" "$log"
   must_hold "the message states the cause and the remedy" grep -E "fatal: .*No space left.*free space" "$log"
   nodes_wait_leaders 30
   for _ in {1..20}; do

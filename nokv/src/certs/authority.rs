@@ -33,20 +33,23 @@ impl Authority {
         let file = dir.authorities_file();
         let mut known = dir.authorities()?;
         if known.is_empty() {
-            let reason = "it is missing; `nokv cert create-ca` makes a CA, or copy the file from where the CA was made";
+            let reason = "file not found; create a CA with `nokv cert create-ca`, or copy the existing CA's file here";
             return Err(CertError::file(&file, reason));
         }
         let key = read_key(key_file)?;
         let public_key = key.subject_public_key_info();
         let Some(at) = known.iter().position(|ca| ca.public_key == public_key) else {
             let names: Vec<_> = known.iter().map(|ca| ca.common_name.as_str()).collect();
-            let reason = format!("it is not the key of {}, in {}; name that", names.join(" or "), file.display());
+            let reason =
+                format!("not the key of {} in {}; specify the matching key", names.join(" or "), file.display());
             return Err(CertError::file(key_file, reason));
         };
         let certificate = known.remove(at);
         if let Some(problem) = certificate.problem_at(OffsetDateTime::now_utc()) {
-            let text =
-                format!("{} cannot sign: {problem}; `nokv cert create-ca` makes a new one", certificate.common_name);
+            let text = format!(
+                "{} cannot sign: {problem}; create a new CA with `nokv cert create-ca`",
+                certificate.common_name
+            );
             return Err(CertError::Refused(text));
         }
         let issuer = Issuer::from_ca_cert_der(&certificate.der.as_slice().into(), key)?;
@@ -60,7 +63,7 @@ impl Authority {
             return Ok(());
         }
         Err(CertError::Refused(format!(
-            "cannot sign as {}: its subject repeats an attribute, such as DC or OU; use the tool that made this CA",
+            "cannot sign as {}: its subject repeats an attribute, such as DC or OU; use the tool that created this CA",
             self.certificate.common_name
         )))
     }
@@ -69,7 +72,10 @@ impl Authority {
     pub(super) fn notes(&self) -> Vec<String> {
         let mode = fs::metadata(&self.key_file).map_or(0, |file| file.permissions().mode());
         let key = self.key_file.display();
-        (mode & 0o077 != 0).then(|| format!("others may read {key}; run `chmod 600 {key}`")).into_iter().collect()
+        (mode & 0o077 != 0)
+            .then(|| format!("{key} is readable by other users; run `chmod 600 {key}`"))
+            .into_iter()
+            .collect()
     }
 
     /// Keeps a certificate for the day on which it has to be revoked.
@@ -113,14 +119,14 @@ pub(super) fn beside(key_file: &Path, extension: &str) -> PathBuf {
 
 fn read_key(path: &Path) -> Result<KeyPair, CertError> {
     let Some(found) = pem_file::read(path, pem_file::PRIVATE_KEY)? else {
-        let reason = "the CA's key is missing; name the file that create-ca has made, with --ca-key";
+        let reason = "CA key not found; use --ca-key to specify the file that create-ca wrote";
         return Err(CertError::file(path, reason));
     };
     let key = found.first().map(|der| KeyPair::try_from(der.as_slice()));
     key.and_then(Result::ok).ok_or_else(|| {
         CertError::file(
             path,
-            "the key is damaged, or of a kind that is not supported: ECDSA P-256 and P-384, RSA, Ed25519 are",
+            "the key is damaged or of an unsupported type; supported types are ECDSA P-256 and P-384, RSA and Ed25519",
         )
     })
 }

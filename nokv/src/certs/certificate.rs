@@ -36,7 +36,7 @@ impl Certificate {
     /// # Errors
     /// What is wrong with it.
     pub(super) fn parse(der: Vec<u8>) -> Result<Self, String> {
-        let (_, parsed) = X509Certificate::from_der(&der).map_err(|error| format!("it has no certificate: {error}"))?;
+        let (_, parsed) = X509Certificate::from_der(&der).map_err(|error| format!("invalid certificate: {error}"))?;
         let usage = parsed.extended_key_usage().map_err(|error| error.to_string())?.map(|usage| usage.value);
         // Without a list of purposes, a certificate is for all of them.
         let is_for = |purpose: Option<bool>| purpose.unwrap_or(true);
@@ -81,8 +81,8 @@ impl Certificate {
     /// What is wrong with its dates at that moment.
     pub(super) fn problem_at(&self, now: OffsetDateTime) -> Option<String> {
         match () {
-            () if now > self.not_after => Some("it has expired".to_owned()),
-            () if now < self.not_before => Some(format!("it counts from {} on only", self.not_before.date())),
+            () if now > self.not_after => Some("certificate has expired".to_owned()),
+            () if now < self.not_before => Some(format!("certificate is not valid before {}", self.not_before.date())),
             () => None,
         }
     }

@@ -38,8 +38,8 @@ impl CertsDir {
     /// Makes a CA whose key is `key_file`. Those that are there stay valid.
     pub(crate) fn create_ca(&self, key_file: &Path, overwrite: bool) -> Result<Created, CertError> {
         if key_file.exists() && !overwrite {
-            let reason = "there is a key already, which signs and revokes for its own CA; name another file for the \
-                          new one's (or --overwrite it, if nothing needs that CA any more)";
+            let reason = "file already contains the key of a CA; specify another file for the new key, or use \
+                          --overwrite if that CA will never sign or revoke again";
             return Err(CertError::file(key_file, reason));
         }
         fs::create_dir_all(&self.path).map_err(|error| CertError::file(&self.path, error))?;
@@ -155,7 +155,9 @@ impl CertsDir {
         let mut notes = authority.notes();
         if !authority.is_newest {
             let name = &authority.certificate.common_name;
-            notes.push(format!("{name} is not the newest CA; what it signs is of no use after `drop-ca`"));
+            notes.push(format!(
+                "{name} is not the newest CA; certificates that it signs become invalid after `drop-ca`"
+            ));
         }
         // Before the certificate: a directory that a node can start with has the revocations.
         let updated = self.update_revocations(&authority, Update::Merge)?;
@@ -176,7 +178,8 @@ impl CertsDir {
         let whole = |path: &Path| path.canonicalize().map_err(|error| CertError::file(path, error));
         if whole(folder_of(key_file))?.starts_with(whole(&self.path)?) {
             let dir = self.path.display();
-            let reason = format!("the CA's key must not lie in {dir}, which nodes get; name a file elsewhere");
+            let reason =
+                format!("the CA key must not be stored in {dir}, which is copied to nodes; specify a file outside it");
             return Err(CertError::file(key_file, reason));
         }
         Ok(())

@@ -20,19 +20,18 @@ impl CertsDir {
         let file = self.authorities_file();
         let Some(at) = at else {
             let has = if all.is_empty() { "nothing".to_owned() } else { names(&all).join(" and ") };
-            return Err(CertError::file(&file, format!("it has no such CA, but {has}")));
+            return Err(CertError::file(&file, format!("CA not found; the file contains {has}")));
         };
         let dropped = all.remove(at);
         let gone = &dropped.common_name;
         if all.is_empty() {
-            let text =
-                format!("{gone} is the only CA, and without one nobody is trusted; make the next with create-ca");
+            let text = format!("cannot drop {gone}: it is the only CA; create another with create-ca first");
             return Err(CertError::Refused(text));
         }
         let still = self.signed_by(&dropped)?;
         if !still.is_empty() {
             let (still, dir) = (still.join(", "), self.path.display());
-            let text = format!("{gone} has signed {still} in {dir}; make new ones first, or delete them");
+            let text = format!("{gone} has signed {still} in {dir}; reissue or delete these certificates first");
             return Err(CertError::Refused(text));
         }
         let mut lists = self.lists_to_rewrite()?;

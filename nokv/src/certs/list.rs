@@ -36,7 +36,7 @@ impl CertsDir {
     /// # Errors
     /// If the directory cannot be read, or has none.
     pub(crate) fn list(&self) -> Result<Vec<Entry>, CertError> {
-        let none = || CertError::file(&self.path, "no certificate is here; begin with `nokv cert create-ca`");
+        let none = || CertError::file(&self.path, "no certificates found; start with `nokv cert create-ca`");
         let files = fs::read_dir(&self.path).map_err(|error| match error.kind() {
             ErrorKind::NotFound => none(),
             _ => CertError::file(&self.path, error),
@@ -63,7 +63,7 @@ impl CertsDir {
             entries.push(Entry {
                 file: "ca.crt".to_owned(),
                 certificate: None,
-                problem: Some("it is missing".to_owned()),
+                problem: Some("file not found".to_owned()),
             });
         }
         entries.extend(judge.authorities.iter().map(|ca| Entry {
@@ -104,29 +104,33 @@ impl Entry {
 impl Judge<'_> {
     fn problem_of_ca(&self, ca: &Certificate) -> Option<String> {
         if !ca.is_ca {
-            return Some("it is no CA's certificate".to_owned());
+            return Some("not a CA certificate".to_owned());
         }
         if self.authorities.iter().any(|other| other.subject_der == ca.subject_der && other.der != ca.der) {
             return Some("another CA has the same name".to_owned());
         }
         let forged = |list: &RevocationList| list.names(ca) && !list.is_of(ca);
         if self.lists.iter().any(forged) {
-            return Some("its list in ca.crl is damaged, or signed by another key; revoke again".to_owned());
+            return Some(
+                "its revocation list in ca.crl is damaged or signed by another key; revoke the certificates again"
+                    .to_owned(),
+            );
         }
         if self.lists.iter().filter(|list| list.names(ca)).count() > 1 {
-            let text = "ca.crl has several lists of it, and nodes read only one; `nokv cert update-crl` merges them";
+            let text = "ca.crl contains several lists of this CA, and nodes read only one; merge them with `nokv cert \
+                        update-crl`";
             return Some(text.to_owned());
         }
-        ca.problem_at(self.now).map(|problem| format!("{problem}; `nokv cert drop-ca` removes it"))
+        ca.problem_at(self.now).map(|problem| format!("{problem}; remove it with `nokv cert drop-ca`"))
     }
 
     fn problem_of_leaf(&self, file: &str, certificate: &Certificate, chain: &[Certificate]) -> Option<String> {
         let is_server = is_of_server(file);
         if let Some(problem) = certificate.problem_at(self.now) {
-            return Some(format!("{problem}; make a new one with --overwrite"));
+            return Some(format!("{problem}; create a new one with --overwrite"));
         }
         if self.lists.iter().any(|list| list.has(certificate)) {
-            return Some("it is revoked".to_owned());
+            return Some("certificate is revoked".to_owned());
         }
         // Those of a company's own CA come with the ones between it and them, each signed by the next.
         let between = chain.iter().zip(chain.iter().skip(1)).take_while(|(one, next)| one.is_signed_by(next));
@@ -135,7 +139,7 @@ impl Judge<'_> {
         else {
             // A CA of that name may have signed it with an algorithm that is not supported.
             let is_named = self.authorities.iter().any(|ca| ca.subject_der == highest.issuer_der);
-            let unsigned = || "no CA in ca.crt has signed it; make a new one with --overwrite".to_owned();
+            let unsigned = || "not signed by any CA in ca.crt; create a new one with --overwrite".to_owned();
             return Some(is_named.then(|| self.problem_at_load(file)).flatten().unwrap_or_else(unsigned));
         };
         if ca.problem_at(self.now).is_some() {
@@ -143,11 +147,11 @@ impl Judge<'_> {
         }
         if !certificate.is_for_clients || is_server && !certificate.is_for_servers {
             let both = if is_server { "servers and clients" } else { "clients" };
-            return Some(format!("it is not made for {both}"));
+            return Some(format!("certificate is not valid for {both}"));
         }
         let of_key = self.problem_of_key(&file.replace(".crt", ".key"), certificate);
         of_key.or_else(|| self.problem_at_load(file)).or_else(|| {
-            let text = "it names no host (as subject alternative name), so nobody can dial it";
+            let text = "certificate names no host (subject alternative name), so clients cannot verify it";
             (is_server && certificate.hosts.is_empty()).then(|| text.to_owned())
         })
     }
@@ -158,7 +162,7 @@ impl Judge<'_> {
         let (ca, key, crl) = (self.dir.authorities_file(), cert.with_extension("key"), Some(self.dir.revoked_file()));
         match Tls::load(CertFiles { ca, cert: cert.clone(), key, crl }) {
             Ok(tls) if is_of_server(file) && !tls.own_name().is_server => Some(
-                "it is not made for servers: it needs the extended key usages serverAuth and clientAuth".to_owned(),
+                "not a server certificate: the extended key usages serverAuth and clientAuth are required".to_owned(),
             ),
             Ok(_) => None,
             Err(TlsError::Unusable { path, reason }) if path == cert => Some(reason),
@@ -178,7 +182,8 @@ impl Judge<'_> {
         }
         // Other kinds of keys than those that are made here are for those who use them to judge.
         let key = KeyPair::try_from(key.as_slice()).ok()?;
-        (key.subject_public_key_info() != certificate.public_key).then(|| format!("{file} is the key of another one"))
+        (key.subject_public_key_info() != certificate.public_key)
+            .then(|| format!("{file} does not match the certificate"))
     }
 }
 

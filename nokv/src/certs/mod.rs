@@ -58,7 +58,7 @@ pub(crate) enum CertError {
     #[error("{0}")]
     Refused(String),
     /// Signing failed: the system gives no random numbers, or the CA's certificate is an odd one.
-    #[error("cannot sign: {0}; does the CA's certificate allow it to sign?")]
+    #[error("failed to sign: {0}; check that the CA certificate allows signing")]
     Signing(#[from] rcgen::Error),
 }
 

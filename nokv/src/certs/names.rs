@@ -50,26 +50,26 @@ impl FromStr for Host {
 
     fn from_str(text: &str) -> Result<Self, String> {
         if text.is_empty() || text.contains([' ', '\t', '\n', ',', ';']) {
-            return Err("write each host as a word of its own, separated by blanks".to_owned());
+            return Err("pass each host as a separate argument".to_owned());
         }
         let without_brackets = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
         if let Ok(address) = without_brackets.parse::<IpAddr>() {
             let any = address.is_unspecified();
             return if any {
-                Err("nobody dials this address; write the node's own".to_owned())
+                Err("clients cannot connect to a wildcard address; use the node's own address".to_owned())
             } else {
                 Ok(Host::Address(address))
             };
         }
         let bare = bare_host(text);
         if bare != text {
-            return Err(format!("certificates name hosts, without port or scheme: write {bare:?}"));
+            return Err(format!("a host must not include a port or scheme; use {bare:?}"));
         }
         if !text.is_ascii() {
-            return Err("write the name as DNS has it, beginning with xn--".to_owned());
+            return Err("use the ASCII (Punycode) form of the name, which begins with xn--".to_owned());
         }
         let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
-        if is_dns_name(&name) { Ok(Host::Name(name)) } else { Err("this is no address and no host name".to_owned()) }
+        if is_dns_name(&name) { Ok(Host::Name(name)) } else { Err("not a valid IP address or host name".to_owned()) }
     }
 }
 
@@ -118,14 +118,16 @@ impl FromStr for UserName {
 
     fn from_str(text: &str) -> Result<Self, String> {
         if text.eq_ignore_ascii_case(NODE) {
-            return Err("this is the name of nodes; for one of them, use create-node".to_owned());
+            return Err("this name is reserved for nodes; use create-node for a node certificate".to_owned());
         }
         let is_char = |byte: u8| byte.is_ascii_alphanumeric() || b".-_@".contains(&byte);
         let begins_well = text.bytes().next().is_some_and(|byte| byte.is_ascii_alphanumeric());
         if begins_well && text.len() <= USER_CHARS_MAX && text.bytes().all(is_char) {
             return Ok(Self(text.to_owned()));
         }
-        Err(format!("a user name has 1 to {USER_CHARS_MAX} letters, digits, and . - _ @ behind the first"))
+        Err(format!(
+            "a user name must have 1 to {USER_CHARS_MAX} characters: letters, digits and, after the first, . - _ @"
+        ))
     }
 }
 
@@ -165,11 +167,11 @@ mod tests {
             ("[::1]:20160", "\"::1\""),
             ("https://db1.example.com:20160/x", "\"db1.example.com\""),
             ("user@db1", "\"db1\""),
-            ("db1,db2", "word of its own"),
-            ("db 1", "word of its own"),
-            ("", "word of its own"),
-            ("0.0.0.0", "nobody dials"),
-            ("[::]", "nobody dials"),
+            ("db1,db2", "separate argument"),
+            ("db 1", "separate argument"),
+            ("", "separate argument"),
+            ("0.0.0.0", "wildcard address"),
+            ("[::]", "wildcard address"),
             ("größe.example", "xn--"),
         ];
         for (text, advice) in refused {

@@ -31,19 +31,18 @@ pub(super) fn read(path: &Path, tags: &[&str]) -> Result<Option<Vec<Vec<u8>>>, C
         Err(error) => return Err(CertError::file(path, error)),
     };
     if MARKS.iter().any(|mark| text.starts_with(mark)) {
-        let reason =
-            "it begins with a byte-order mark, which not every client understands; save it as plain text (ASCII)";
+        let reason = "file begins with a byte-order mark, which some clients reject; save it as plain text (ASCII)";
         return Err(CertError::file(path, reason));
     }
-    let blocks = pem::parse_many(&text).map_err(|error| CertError::file(path, format!("it is damaged: {error}")))?;
+    let blocks = pem::parse_many(&text).map_err(|error| CertError::file(path, format!("file is damaged: {error}")))?;
     let others: Vec<String> = blocks.iter().map(|block| block.tag().to_lowercase()).collect();
     let wanted: Vec<_> =
         blocks.into_iter().filter(|block| tags.contains(&block.tag())).map(Pem::into_contents).collect();
     if wanted.is_empty() {
-        let has = if others.is_empty() { "nothing in PEM form".to_owned() } else { others.join(", ") };
+        let has = if others.is_empty() { "no PEM data".to_owned() } else { others.join(", ") };
         let is_other_key = tags == PRIVATE_KEY && has.contains("private key");
         let advice = if is_other_key { "; convert it: openssl pkcs8 -topk8 -nocrypt -in OLD -out NEW" } else { "" };
-        let reason = format!("it should have a block {}, and has {has}{advice}", tags.join(" or "));
+        let reason = format!("expected a {} block, found {has}{advice}", tags.join(" or "));
         return Err(CertError::file(path, reason));
     }
     Ok(Some(wanted))
@@ -66,10 +65,10 @@ impl Prepared {
     pub(super) fn write(path: &Path, text: &str, mode: u32) -> Result<Self, CertError> {
         let folder = folder_of(path);
         let file = Builder::new().prefix(".nokv-cert-").permissions(Permissions::from_mode(mode)).tempfile_in(folder);
-        let mut file =
-            file.map_err(|error| CertError::file(folder, format!("cannot write there: {}", reason(&error))))?;
+        let mut file = file
+            .map_err(|error| CertError::file(folder, format!("cannot write to the directory: {}", reason(&error))))?;
         let written = file.write_all(text.as_bytes()).and_then(|()| file.as_file().sync_all());
-        written.map_err(|error| CertError::file(path, format!("cannot write it: {error}")))?;
+        written.map_err(|error| CertError::file(path, format!("failed to write the file: {error}")))?;
         Ok(Self { file, path: path.to_owned() })
     }
 
@@ -79,16 +78,21 @@ impl Prepared {
         let placed = if overwrite { file.persist(&path) } else { file.persist_noclobber(&path) };
         placed.map_err(|failed| match failed.error.kind() {
             ErrorKind::AlreadyExists => exists(&path),
-            _ => CertError::file(&path, format!("cannot write it: {}", failed.error)),
+            _ => CertError::file(&path, format!("failed to write the file: {}", failed.error)),
         })?;
         let synced = File::open(folder_of(&path)).and_then(|folder| folder.sync_all());
-        synced.map_err(|error| CertError::file(&path, format!("it may not survive a power cut: {error}")))
+        synced.map_err(|error| {
+            CertError::file(
+                &path,
+                format!("failed to sync the directory, so the file may not survive a power failure: {error}"),
+            )
+        })
     }
 }
 
 /// That a file would have to be replaced.
 pub(super) fn exists(path: &Path) -> CertError {
-    CertError::file(path, "it is there already; --overwrite replaces it")
+    CertError::file(path, "file already exists; use --overwrite to replace it")
 }
 
 /// The folder in which a file lies.

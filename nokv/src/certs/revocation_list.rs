@@ -33,7 +33,7 @@ pub(super) struct RevocationList {
 impl RevocationList {
     fn parse(der: Vec<u8>) -> Result<Self, String> {
         let (_, list) =
-            CertificateRevocationList::from_der(&der).map_err(|error| format!("it has no revocation list: {error}"))?;
+            CertificateRevocationList::from_der(&der).map_err(|error| format!("invalid revocation list: {error}"))?;
         let revoked = list.iter_revoked_certificates();
         Ok(Self {
             issuer_der: list.issuer().as_raw().to_vec(),

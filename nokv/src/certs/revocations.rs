@@ -42,7 +42,7 @@ impl CertsDir {
     /// The lists in `ca.crl`; none if there is no such file.
     pub(super) fn revocation_lists(&self) -> Result<Vec<RevocationList>, CertError> {
         if self.has_empty_revoked_file() {
-            let reason = "it is empty, and nodes refuse it; `nokv cert update-crl` rewrites it";
+            let reason = "file is empty, and nodes reject it; rewrite it with `nokv cert update-crl`";
             return Err(CertError::file(&self.revoked_file(), reason));
         }
         Ok(read_lists(&self.revoked_file())?.unwrap_or_default())
@@ -180,7 +180,7 @@ fn read_record(path: &Path, ca: &Certificate) -> Result<Option<Vec<RevocationLis
     let problem = match read_lists(path) {
         Ok(None) => return Ok(None),
         Ok(Some(lists)) if lists.last().is_some_and(|list| list.is_of(ca)) => return Ok(Some(lists)),
-        Ok(Some(_)) => format!("it is damaged, or not the record of {}", ca.common_name),
+        Ok(Some(_)) => format!("file is damaged or is not the revocation record of {}", ca.common_name),
         Err(CertError::File { reason, .. }) => reason,
         Err(other) => return Err(other),
     };

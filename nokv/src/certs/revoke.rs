@@ -40,7 +40,7 @@ impl CertsDir {
         if !authority.others.is_empty() {
             let others: Vec<_> = authority.others.iter().map(|ca| ca.common_name.as_str()).collect();
             let others = others.join(" and ");
-            notes.push(format!("certificates of {others} are as they were; revoke those with that CA's own key, too"));
+            notes.push(format!("certificates signed by {others} were not revoked; revoke them with that CA's key"));
         }
         Ok(Revoked { certificates, notes })
     }
@@ -54,8 +54,11 @@ fn find(text: &str, authority: &Authority, issued: &[Certificate]) -> Result<Vec
         let found = certificates(path)?;
         if let Some(other) = found.iter().find(|found| found.is_ca || !found.is_signed_by(ca)) {
             let reason = match other.is_ca {
-                true => "it is a CA's; `nokv cert drop-ca` ends one".to_owned(),
-                false => format!("it was signed by {}, not by {}; name that CA's key", other.issuer, ca.common_name),
+                true => "this is a CA certificate; remove a CA with `nokv cert drop-ca`".to_owned(),
+                false => format!(
+                    "certificate was signed by {}, not by {}; specify that CA's key",
+                    other.issuer, ca.common_name
+                ),
             };
             return Err(CertError::file(path, reason));
         }
@@ -63,7 +66,7 @@ fn find(text: &str, authority: &Authority, issued: &[Certificate]) -> Result<Vec
     }
     let all_nodes = text == NODE || text.parse().is_ok_and(|host| Host::of_any_machine().contains(&host));
     if all_nodes {
-        let text = format!("{text} means every node; name one by its address, by its file or by its serial number");
+        let text = format!("{text} matches every node; specify one by its address, file or serial number");
         return Err(CertError::Refused(text));
     }
     let host = text.parse::<Host>().map_or_else(|_| text.to_owned(), |host| host.to_string());
@@ -77,7 +80,8 @@ fn find(text: &str, authority: &Authority, issued: &[Certificate]) -> Result<Vec
         return Ok(vec![(hex(&bytes(&serial)), Vec::new())]);
     }
     let name = &ca.common_name;
-    let text = format!("{name} has signed no certificate for {text:?}; name a file, a user, a host or a serial number");
+    let text =
+        format!("{name} has signed no certificate for {text:?}; specify a file, a user, a host or a serial number");
     Err(CertError::Refused(text))
 }
 

@@ -31,7 +31,7 @@ use super::region::list_command::RegionsArgs;
 use super::tso_command::TsoArgs;
 use crate::node::ServeArgs;
 
-/// A multi-Raft, transactional key-value store
+/// NoKV is a distributed, transactional key-value database
 #[derive(Debug, Parser)]
 #[command(name = "nokv", version, after_help = EXIT_CODES, arg_required_else_help = true)]
 pub(super) struct Cli {
@@ -41,60 +41,80 @@ pub(super) struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Show and check a topology file
-    Config(ConfigArgs),
-    /// Serve one store until SIGINT or SIGTERM
+    /// Start a node
+    ///
+    /// Without --config, a single node is a complete cluster, and more nodes are added with --join. With --config, the
+    /// topology file defines the stores and regions. The node prints a line that begins with "ready:" on standard
+    /// output, and runs until SIGINT or SIGTERM shuts it down gracefully.
     Serve(Box<ServeArgs>),
-    /// Serve a cluster over the Redis protocol, HTTP and gRPC until SIGINT or SIGTERM
+    /// Start a gateway that serves the Redis protocol, HTTP and gRPC
+    ///
+    /// Prints "ready: PROTOCOL listening on HOST:PORT" on standard output for each protocol, and runs until SIGINT or
+    /// SIGTERM shuts it down gracefully.
     Gateway(Box<GatewayArgs>),
-    /// Serve timestamps over HTTP until SIGINT or SIGTERM
-    Tso(TsoArgs),
-    /// Read one key; exit code 1 if it is not there
+    /// Get the value of a key
+    ///
+    /// The exit code is 1 if the key is not found.
     Get(GetArgs),
-    /// Read a range of keys in order
+    /// List the keys and values in a range
     Scan(ScanArgs),
-    /// Write one key
+    /// Set the value of a key
     Put(PutArgs),
-    /// Remove one key, whether it is there or not
+    /// Delete a key
+    ///
+    /// Succeeds even if the key does not exist.
     Delete(DeleteArgs),
-    /// Read and write several keys as one transaction
+    /// Run several operations in one transaction
     Txn(TxnArgs),
-    /// Ask every store which regions it leads; exit code 1 if a region has no leader
+    /// List regions and their leaders
+    ///
+    /// Queries every store. The exit code is 1 if a region has no leader.
     Regions(RegionsArgs),
-    /// Look at one region, split it, give it other members or another leader
+    /// Inspect, split or merge regions and manage their replicas
     Region(RegionArgs),
-    /// Look at the whole cluster: stores, regions, what is under way, what is wrong
+    /// Show the status of the cluster
     Cluster(ClusterCommandArgs),
-    /// Look at the stores of a cluster, and have them leave
+    /// List, inspect or remove stores
     Store(StoreCommandArgs),
-    /// See what is moved between stores, and why
+    /// List scheduling operations, such as replica moves
     Operator(OperatorCommandArgs),
-    /// Keep the whole key space readable as of a moment, under a name
+    /// Create, list or drop named snapshots
+    ///
+    /// A named snapshot keeps the whole key space readable at one timestamp by holding back garbage collection.
     Snapshot(SnapshotCommandArgs),
-    /// Create keyspaces, which TiKV's clients open by name, and change their state
+    /// Manage keyspaces for TiKV clients
     Keyspace(KeyspaceCommandArgs),
-    /// Set the safe point of garbage collection: old versions below it go
+    /// Advance the garbage collection safe point
+    ///
+    /// Reads below the safe point are rejected, and the old versions that only they could see are removed.
     Gc(GcArgs),
-    /// Read and write a directory without a server: a program's own, or, read only, a stopped node's
+    /// Access an embedded database or a stopped node's data directory
     Db(DbArgs),
-    /// Make, list and revoke the certificates of a cluster
+    /// Create, list or revoke TLS certificates
     Cert(CertArgs),
-    /// Say what users may do: roles with permissions for ranges of keys
+    /// Manage roles and their permissions
     Role(RoleCommandArgs),
-    /// Create users, and give them roles and limits
+    /// Manage users, their roles and their rate limits
     User(UserCommandArgs),
-    /// Make and revoke tokens, for programs without a certificate
+    /// Create, list or revoke authentication tokens
     Token(TokenCommandArgs),
-    /// Have permissions count, or see what they come to
+    /// Enable, disable or check access control
     Auth(AuthCommandArgs),
-    /// Measure a cluster, beside another and beside what the machine can do
+    /// Inspect or validate a topology file
+    Config(ConfigArgs),
+    /// Start a standalone timestamp server
+    ///
+    /// Serves unique, increasing timestamps until SIGINT or SIGTERM: GET /tso?batch=N returns
+    /// {"timestamp":first,"count":N}, for N from 1 to 65536.
+    Tso(TsoArgs),
+    /// Run benchmarks
     Bench(BenchArgs),
 }
 
 /// The topology file, where a command needs one.
 #[derive(Clone, Debug, Args)]
 pub(super) struct ConfigFile {
-    /// The topology file (stores, regions, timestamp server), for instance raft_config.json
+    /// Topology file that lists the stores, regions and timestamp server, such as raft_config.json
     #[arg(long, value_name = "FILE")]
     pub(super) config: PathBuf,
 }
@@ -102,7 +122,7 @@ pub(super) struct ConfigFile {
 /// How results are printed.
 #[derive(Clone, Copy, Debug, Args)]
 pub(super) struct OutputArgs {
-    /// Print JSON for programs instead of text for people; errors become JSON objects on standard error
+    /// Print JSON instead of text; errors are printed as JSON objects on standard error
     #[arg(long)]
     pub(super) json: bool,
 }

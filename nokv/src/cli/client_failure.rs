@@ -20,29 +20,34 @@ impl From<Error> for Failure {
                 "undetermined",
                 "the write may or may not have taken effect; read the keys before you write them again",
             ),
-            Error::Unavailable { operation, .. } if is_read(operation) => {
-                (Exit::Error, "unavailable", "see `nokv regions` for who leads and which stores answer, and try again")
-            }
+            Error::Unavailable { operation, .. } if is_read(operation) => (
+                Exit::Error,
+                "unavailable",
+                "check region leaders and store availability with `nokv regions`, and try again",
+            ),
             Error::Unavailable { .. } => (
                 Exit::Error,
                 "unavailable",
-                "nothing was written; see `nokv regions` for who leads and which stores answer, and try again",
+                "nothing was written; check region leaders and store availability with `nokv regions`, and try again",
             ),
-            Error::Locked { .. } => {
-                (Exit::Error, "locked", "try again: the other transaction ends, or its lock runs out within seconds")
-            }
+            Error::Locked { .. } => (
+                Exit::Error,
+                "locked",
+                "try again: the other transaction will finish, or its lock will expire within seconds",
+            ),
             Error::Refused { .. } if matches!(error.refusal(), Some(Refusal::NotPermitted { .. })) => (
                 Exit::Error,
                 "refused",
-                "an administrator can allow it (`nokv role grant`); who you are is said by --certs-dir, --user, \
-                 --token-file; a scan asks for all keys up to its end: give it one, or --prefix",
+                "ask an administrator to grant the permission (`nokv role grant`), or check your identity \
+                 (--certs-dir, --user, --token-file); a scan needs permission for its whole range, so give it an end \
+                 key or --prefix",
             ),
             Error::Refused { .. } => (
                 Exit::Error,
                 "refused",
-                "do what the reason says, or compare the versions and limits of this client and the server",
+                "follow the error message, or compare the versions and limits of this client and the server",
             ),
-            Error::Protocol(_) => (Exit::Error, "protocol", "a defect of the server: please report it with this text"),
+            Error::Protocol(_) => (Exit::Error, "protocol", "this is a server bug; please report it with this message"),
         };
         Failure { text: error.to_string(), exit, advice: Some(advice.to_owned()), reason: Some(reason) }
     }
@@ -52,10 +57,10 @@ impl From<Error> for Failure {
 fn too_old(error: &Error) -> Failure {
     let mut text = error.to_string();
     if let Some(Refusal::SnapshotTooOld { safe_point, .. }) = error.refusal() {
-        text.push_str(&format!("; the oldest moment that can be read is {}", date_of(safe_point.0)));
+        text.push_str(&format!("; the oldest readable time is {}", date_of(safe_point.0)));
     }
-    let advice = "old versions are kept for ten minutes, or as long as --gc-life said when the cluster began; a moment \
-                  that is to be read later is kept by `nokv snapshot create NAME`";
+    let advice = "old versions are kept for ten minutes, or for the --gc-life that the cluster was created with; to \
+                  keep a point in time readable for longer, use `nokv snapshot create NAME`";
     Failure { advice: Some(advice.to_owned()), reason: Some("snapshot_too_old"), ..Failure::error(text) }
 }
 

@@ -29,7 +29,7 @@ pub(super) struct ConnectArgs {
     pub(super) find: FindArgs,
     #[command(flatten)]
     pub(super) stores: StoreArgs,
-    /// URL of the timestamp server, as http://HOST:PORT [default: that of the topology file, else placement]
+    /// URL of the timestamp server, as http://HOST:PORT [default: from the topology file, else placement]
     #[arg(long, value_name = "URL")]
     tso: Option<String>,
     #[command(flatten)]
@@ -39,10 +39,10 @@ pub(super) struct ConnectArgs {
 /// How stores are reached.
 #[derive(Clone, Copy, Debug, Args)]
 pub(super) struct StoreArgs {
-    /// Which addresses of the topology file are used
+    /// Set of addresses to use from the topology file
     #[arg(long, value_enum, default_value_t, value_name = "SCOPE")]
     pub(super) scope: ScopeArg,
-    /// How long one operation is tried before it fails, in seconds (1 to 3600)
+    /// Timeout for each operation, including retries, in seconds (1 to 3600)
     #[arg(long, default_value_t = 10, value_name = "SECONDS",
           value_parser = clap::value_parser!(u64).range(1..=TIMEOUT_SECONDS_MAX))]
     pub(super) timeout: u64,
@@ -88,7 +88,7 @@ impl ConnectArgs {
             (Some(url), _) => Arc::new(NetworkOracle::new(url)?.with_tls(tls.clone())),
             (None, Timestamps::NotNeeded) => Arc::new(NoOracle),
             (None, Timestamps::Needed) => {
-                return Err(Failure::usage("the topology file names no timestamp server; name one by --tso URL"));
+                return Err(Failure::usage("the topology file has no timestamp server; specify one with --tso URL"));
             }
         };
         let rpc = Arc::new(GrpcRpc::default().with_tls(tls));
@@ -115,7 +115,7 @@ impl ConnectArgs {
 /// Runs a future to its end on this thread.
 pub(super) fn block_on<T>(future: impl Future<Output = T>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| Failure::error(format!("cannot start the network: {error}")))?;
+    let runtime = runtime.map_err(|error| Failure::error(format!("failed to start the network runtime: {error}")))?;
     Ok(runtime.block_on(future))
 }
 
@@ -132,7 +132,8 @@ struct NoOracle;
 
 impl TimestampOracle for NoOracle {
     fn timestamps(&self, _count: u32) -> BoxFuture<'_, Result<Timestamp, OracleError>> {
-        let error = OracleError::Protocol("there is no timestamp server, and raw keys should need none".into());
+        let error =
+            OracleError::Protocol("no timestamp server is configured, and raw operations should not need one".into());
         Box::pin(std::future::ready(Err(error)))
     }
 }

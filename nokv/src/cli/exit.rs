@@ -11,12 +11,13 @@ use nokv_topology::ConfigError;
 /// For the end of `nokv --help`.
 pub(super) const EXIT_CODES: &str = "\
 Exit codes:
-  0  done
-  1  an error; nothing of what was asked has taken effect
-  2  the command line is wrong; nothing was tried
-  3  undetermined: a write was sent and its outcome could not be found out; read before writing again
+  0  success
+  1  error; the command had no effect
+  2  invalid command line; nothing was attempted
+  3  undetermined; a write was sent but its outcome is unknown, so read before you retry
 
-Keys are written alike everywhere: plain text, hex:6b6579 for bytes, - (or nothing) for no bound.";
+Keys are plain text, or hex:6b6579 for arbitrary bytes. In a range, - or an omitted key means unbounded.
+Run `nokv COMMAND --help` for the options of a command.";
 
 /// A process's exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

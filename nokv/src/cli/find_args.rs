@@ -26,7 +26,7 @@ const QUESTION_MAX: Duration = Duration::from_secs(2);
 /// The pause between two tries.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// See the file's head.
+/// Flags that locate a cluster: a topology file, or the address of any node.
 #[derive(Clone, Debug, Args)]
 pub(super) struct FindArgs {
     #[command(flatten)]
@@ -35,14 +35,14 @@ pub(super) struct FindArgs {
     tls: TlsArgs,
 }
 
-/// One of the two has to be given.
+/// Exactly one of the two is required.
 #[derive(Clone, Debug, Args)]
 #[group(required = true, multiple = true)]
 pub(super) struct NodesArgs {
-    /// The topology file (stores, regions, timestamp server), for instance raft_config.json
+    /// Topology file that lists the stores, regions and timestamp server, such as raft_config.json
     #[arg(long, value_name = "FILE", conflicts_with = "addr")]
     pub(super) config: Option<PathBuf>,
-    /// A node that hosts placement, of a cluster without a topology file; several may be given
+    /// Address of a node that hosts placement, instead of a topology file; may be repeated
     #[arg(long, visible_alias = "cluster", value_name = "HOST:PORT", value_delimiter = ',')]
     pub(super) addr: Vec<String>,
 }
@@ -140,8 +140,8 @@ async fn ask(link: &PlacementLink) -> Result<Topology, Status> {
 
 /// The nodes do not serve whoever runs the command.
 pub(super) fn not_served(status: &Status) -> Failure {
-    let advice = "nothing was changed; who you are is said by --certs-dir, --user, --token-file; what you may do, by \
-                  `nokv auth check`";
+    let advice = "nothing was changed; check your identity (--certs-dir, --user, --token-file) and your permissions \
+                  (`nokv auth check`)";
     let reason = Some("not_permitted");
     Failure { advice: Some(advice.to_owned()), reason, ..Failure::error(PlacementLink::reason(status)) }
 }
@@ -155,19 +155,19 @@ pub(super) fn unreached(status: &Status) -> Failure {
         return not_served(status);
     }
     if status.code() == Code::Unimplemented {
-        let advice = "name a node that hosts placement; clusters with a topology file have it if `nokv serve` was \
-                      started with --placement";
-        let failure = Failure::error("this cluster has no placement, which alone could answer".to_owned());
+        let advice = "specify a node that hosts placement; a cluster with a topology file has placement only if `nokv \
+                      serve` was started with --placement";
+        let failure = Failure::error("this command requires placement, and the cluster has no placement".to_owned());
         return Failure { advice: Some(advice.to_owned()), reason: Some(NO_PLACEMENT), ..failure };
     }
     let text = PlacementLink::reason(status);
     Failure {
         advice: Some(
-            "name a node that hosts placement and runs; if placement has no leader, start the nodes that are down; \
+            "specify a running node that hosts placement; if placement has no leader, start the nodes that are down; \
              nothing was changed"
                 .to_owned(),
         ),
         reason: Some("unreachable"),
-        ..Failure::error(format!("placement cannot be asked: {text}"))
+        ..Failure::error(format!("placement is unavailable: {text}"))
     }
 }

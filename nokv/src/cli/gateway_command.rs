@@ -19,19 +19,19 @@ use crate::node::certificates::keep_current;
 use crate::protocols::ProtocolArgs;
 use crate::tls_args::TlsChoice;
 
-/// Serves a cluster to programs that have no client of it. The cluster is found by --cluster HOST:PORT, which is the
-/// same as --addr. Prints "ready: PROTOCOL listening on HOST:PORT" on standard output for each protocol that it serves.
+/// Serves a cluster to applications that do not use a cluster client. --cluster HOST:PORT is an alias of --addr. Prints
+/// "ready: PROTOCOL listening on HOST:PORT" on standard output for each protocol.
 #[derive(Clone, Debug, Args)]
 #[command(group(ArgGroup::new("protocols").args(["redis", "http"]).required(true).multiple(true)))]
 pub(super) struct GatewayArgs {
     #[command(flatten)]
     protocols: ProtocolArgs,
-    /// Whether --redis and --http speak TLS, with gateway.crt and gateway.key of --certs-dir (`nokv cert
-    /// create-gateway`). If it is required, callers have to show a certificate or a token, and may come from other
-    /// machines [default: require if there are these files, else off]
+    /// TLS mode of --redis and --http, using gateway.crt and gateway.key in --certs-dir (`nokv cert create-gateway`).
+    /// With require, clients must present a certificate or a token, and may connect from other machines [default:
+    /// require if these files exist, else off]
     #[arg(long, value_enum, value_name = "MODE")]
     tls: Option<TlsChoice>,
-    /// Threads that serve connections [default: NOKV_CORES, else one for each core]
+    /// Number of threads that serve connections [default: NOKV_CORES, else one per core]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: Option<u16>,
     #[command(flatten)]
@@ -72,12 +72,12 @@ async fn serve(
     } else if client.knows_users() {
         warn!(
             logger,
-            "the gateway's ports speak no TLS, although the cluster does: whoever reaches them may do what the \
-                       gateway's own user may; `nokv cert create-gateway` makes a certificate for it"
+            "the cluster uses TLS but the gateway's ports do not: any client that connects has the permissions of the \
+             gateway's own user; create a certificate with `nokv cert create-gateway`"
         );
     }
     for line in listeners.lines().map_err(|error| Failure::error(error.to_string()))? {
-        info!(logger, "the gateway serves"; "protocol" => &line);
+        info!(logger, "gateway started"; "protocol" => &line);
         let mut out = std::io::stdout().lock();
         // Whoever started us may have closed standard output; that is no reason not to serve.
         let _ = writeln!(out, "ready: {line}").and_then(|()| out.flush());

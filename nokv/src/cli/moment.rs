@@ -30,13 +30,13 @@ impl FromStr for Moment {
     fn from_str(text: &str) -> Result<Self, String> {
         if let Ok(number) = text.parse() {
             return if number == 0 {
-                Err("0 is no timestamp".to_owned())
+                Err("0 is not a valid timestamp".to_owned())
             } else {
                 Ok(Self::Timestamp(Timestamp(number)))
             };
         }
         if text.is_empty() {
-            return Err("name a moment, as in 10m or 2026-01-31T12:00Z".to_owned());
+            return Err("expected a point in time, such as 10m or 2026-01-31T12:00Z".to_owned());
         }
         let dated = || parse_date(text).map(Self::Date);
         let moment = parse_age(text).ok().map(Self::Ago).or_else(dated);
@@ -62,8 +62,8 @@ impl Moment {
             Self::Snapshot(name) => match connect.client_of_cluster()?.named_snapshot(name).await {
                 Ok(snapshot) => snapshot.version(),
                 Err(Error::Refused { reason, .. }) => {
-                    let advice = "--at takes a timestamp, an age (10m), a date (2026-01-31T12:00Z) or the name of a \
-                                  snapshot: see `nokv snapshot list`";
+                    let advice = "--at takes a timestamp, an age (10m), a date (2026-01-31T12:00Z) or a snapshot name; \
+                        see `nokv snapshot list`";
                     return Err(Failure { advice: Some(advice.to_owned()), ..Failure::refused(reason) });
                 }
                 Err(error) => return Err(error.into()),
@@ -81,7 +81,7 @@ pub(super) fn earlier(now: Timestamp, age: Duration) -> Timestamp {
 
 /// A number of seconds, minutes, hours or days.
 pub(super) fn parse_age(text: &str) -> Result<Duration, String> {
-    let problem = || format!("{text:?} is no time; give a number and a unit, as in 90s, 10m, 24h or 7d");
+    let problem = || format!("invalid duration {text:?}; expected a number and a unit, such as 90s, 10m, 24h or 7d");
     let (unit_at, unit) = text.char_indices().next_back().ok_or_else(problem)?;
     let number: u64 = text.get(..unit_at).and_then(|number| number.parse().ok()).ok_or_else(problem)?;
     let seconds = match unit {

@@ -23,8 +23,8 @@ pub(super) fn run(args: &ServeArgs) -> Result<Answer, Failure> {
     }
     let (logger, log_guard) = args.log().start();
     if let Some(files) = files_max.filter(|files| *files < FILES_MIN) {
-        warn!(logger, "the limit of open files is too low, and the node may stop under load; raise the hard limit \
-                       (ulimit -n, LimitNOFILE)"; "limit" => files, "needed" => FILES_MIN);
+        warn!(logger, "the open file limit is too low, and the node may stop under load; raise the hard limit (ulimit \
+                       -n, LimitNOFILE)"; "limit" => files, "needed" => FILES_MIN);
     }
     let runtime = runtime(args.rpc_threads())?;
     let served = runtime.block_on(async {

@@ -15,7 +15,8 @@ use crate::node::end_process;
 /// # Errors
 /// As [`stop_signal`], for the operator.
 pub(super) fn until_stopped(log: &Logger) -> Result<impl Future<Output = ()> + Send + 'static, Failure> {
-    let signal = stop_signal().map_err(|error| Failure::error(format!("cannot listen for signals: {error}")))?;
+    let signal =
+        stop_signal().map_err(|error| Failure::error(format!("failed to install signal handlers: {error}")))?;
     let log = log.clone();
     Ok(async move {
         let name = signal.await;

@@ -18,25 +18,25 @@ use crate::tls_args::ServerTlsArgs;
 /// Worker threads: one request costs microseconds, and the disk has threads of its own.
 const WORKER_THREADS: usize = 2;
 
-/// Serves unique, growing timestamps: GET /tso?batch=N answers {"timestamp":first,"count":N}, N from 1 to 65536. They
-/// are its own, kept in --workdir, or those of a cluster that has placement, with --addr.
-/// Prints "ready: tso listening on http://HOST:PORT" on standard output once it serves.
+/// Serves unique, increasing timestamps: GET /tso?batch=N returns {"timestamp":first,"count":N}, for N from 1 to 65536.
+/// They are allocated locally (--workdir) or by a cluster that has placement (--addr). Prints "ready: tso listening on
+/// http://HOST:PORT" on standard output when it is ready.
 #[derive(Clone, Debug, Args)]
 pub(super) struct TsoArgs {
-    /// HOST:PORT to listen on; port 0 takes a free one [default: tso.listen_addr of the topology file]
+    /// Address to listen on; port 0 selects a free port [default: tso.listen_addr in the topology file]
     #[arg(long, value_name = "HOST:PORT", required_unless_present = "config")]
     listen: Option<String>,
-    /// The topology file whose tso.listen_addr is used where --listen is not given
+    /// Topology file whose tso.listen_addr is used if --listen is not given
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The directory that keeps the bound of timestamps; created if missing, used by one process at a time
+    /// Directory that stores the timestamp upper bound; created if missing, and used by one process at a time
     #[arg(long, value_name = "DIR", required_unless_present = "addr")]
     workdir: Option<PathBuf>,
-    /// Any nodes of a cluster that has placement: its timestamps are served, and nothing is kept here
+    /// Nodes of a cluster that has placement; its timestamps are served, and nothing is stored locally
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', conflicts_with_all = ["workdir", "recover_bound_ms"])]
     addr: Vec<String>,
-    /// After the record in the directory was damaged: go on above this time, in milliseconds since 1970. It must be
-    /// later than every timestamp ever handed out
+    /// Time above which to resume after the stored bound was damaged, in milliseconds since 1970. Must be later than
+    /// every timestamp ever allocated
     #[arg(long, value_name = "MS")]
     recover_bound_ms: Option<u64>,
     #[command(flatten)]

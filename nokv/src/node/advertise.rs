@@ -70,24 +70,26 @@ pub(super) fn is_everywhere(address: &str) -> bool {
 
 fn nowhere(listen: &str) -> NodeError {
     NodeError::Flags(format!(
-        "{listen} stands for every address of this machine, and others need one at which they reach this store: give \
-         it by --advertise-addr HOST:PORT"
+        "{listen} is a wildcard address, which clients and other stores cannot connect to; specify a reachable address \
+         with --advertise-addr HOST:PORT"
     ))
 }
 
 /// A value of `--advertise-addr`.
 pub(super) fn parse(text: &str) -> Result<String, String> {
-    let (host, port) = text.rsplit_once(':').ok_or("write HOST:PORT; port 0 stands for the one that is listened on")?;
+    let (host, port) = text.rsplit_once(':').ok_or("expected HOST:PORT; port 0 means the listening port")?;
     let is_bare = host.contains(':') && !(host.starts_with('[') && host.ends_with(']'));
     if host.is_empty() || is_bare || host.contains(|c: char| c.is_whitespace() || c.is_control() || "/@?#".contains(c))
     {
-        return Err(format!("{host:?} is no host: give a name, an IPv4 address, or an IPv6 address in brackets"));
+        return Err(format!("invalid host {host:?}: expected a name, an IPv4 address, or an IPv6 address in brackets"));
     }
     if port.parse::<u16>().is_err() {
-        return Err(format!("{port:?} is no port"));
+        return Err(format!("invalid port {port:?}"));
     }
     if is_everywhere(text) {
-        return Err("it stands for every address of a machine; give one at which others reach this store".to_owned());
+        return Err(
+            "a wildcard address cannot be advertised; specify an address at which this store is reachable".to_owned()
+        );
     }
     Ok(text.to_owned())
 }

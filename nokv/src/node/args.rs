@@ -27,79 +27,81 @@ const DEFAULT_LISTEN: &str = "127.0.0.1:20160";
 /// What `--status-addr` takes for "none".
 const STATUS_OFF: &str = "off";
 
-/// Serves one store: tinykvpb.TinyKv over gRPC, and status pages over HTTP (/status, /metrics, /health, /digest).
-/// Prints what it serves and then a line that begins with "ready:" on standard output.
+/// Runs one store: gRPC, and status pages over HTTP (/status, /metrics, /health, /digest). Prints its regions and then
+/// a line that begins with "ready:" on standard output.
 ///
-/// With --config the stores and regions are those of the topology file. Without it, the cluster runs itself: a node
-/// alone is a whole one, and others come by --join. Several that are to begin one together are all given
-/// --initial-cluster, or each other by --peer. A new directory is then given one region that holds every key, with a
-/// replica on each of them; a directory that has regions keeps them.
+/// With --config, the topology file defines the stores and regions. Without it, the cluster manages itself: a single
+/// node is a complete cluster, and more nodes are added with --join. To create a cluster from several nodes at once,
+/// give all of them --initial-cluster, or each other's addresses with --peer. A new directory then gets one region that
+/// covers all keys, with a replica on each node; an existing directory keeps its regions.
 #[derive(Clone, Debug, Args)]
 pub struct ServeArgs {
-    /// The store's directory; made if missing, used by one process at a time
+    /// Data directory; created if missing, and used by one process at a time
     #[arg(long, value_name = "DIR")]
     workdir: PathBuf,
-    /// This store's id, which its directory keeps for ever [default: the directory's; a new one's is given by the
-    /// cluster that it joins, or is 1]
+    /// Store id, recorded permanently in the data directory [default: the recorded id; for a new directory, assigned by
+    /// the cluster that it joins, else 1]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     store_id: Option<u64>,
-    /// HOST:PORT for gRPC [default: the store's listen address in the topology file, else 127.0.0.1:20160]
+    /// Address to listen on for gRPC [default: the store's listen address in the topology file, else 127.0.0.1:20160]
     #[arg(long, value_name = "HOST:PORT")]
     addr: Option<String>,
-    /// HOST:PORT at which clients and other stores reach this one, where that is not --addr: behind a network of
-    /// containers, say, or with 0.0.0.0 [default: as the topology file has it, else --addr]
+    /// Address at which clients and other stores reach this store, if it differs from --addr, as in a container network
+    /// or with 0.0.0.0 [default: from the topology file, else --addr]
     #[arg(long, value_name = "HOST:PORT", value_parser = advertise::parse)]
     advertise_addr: Option<String>,
-    /// Where another store listens; ID is its id or that of one of its peers. May be given many times
+    /// Address of another store; ID is its store id or the id of one of its peers. May be repeated
     #[arg(long = "peer", value_name = "ID=HOST:PORT")]
     peers: Vec<PeerFlag>,
-    /// The topology file (stores, regions)
+    /// Topology file that lists the stores and regions
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Which of the addresses in the topology file are used
+    /// Set of addresses to use from the topology file
     #[arg(long, value_enum, default_value_t, value_name = "SCOPE")]
     scope: ScopeArg,
-    /// URL of the timestamp server, as http://HOST:PORT. With it, transactions may commit in one phase and
-    /// asynchronously [default: tso.advertise_url of the topology file]
+    /// URL of the timestamp server, as http://HOST:PORT. Enables one-phase and async commit [default: tso.advertise_url
+    /// in the topology file]
     #[arg(long, value_name = "URL")]
     tso: Option<String>,
-    /// HOST:PORT for status pages, or "off" [default: the gRPC address with its port raised by 1000]
+    /// Address to listen on for status pages, or "off" [default: the gRPC address with its port increased by 1000]
     #[arg(long, value_name = "HOST:PORT")]
     status_addr: Option<String>,
-    /// RocksDB's block cache, which holds most of the memory that a store takes
+    /// Size of the RocksDB block cache in MiB; accounts for most of a store's memory
     #[arg(long, value_name = "MIB", default_value_t = 256)]
     block_cache_mib: u32,
-    /// RocksDB's write buffer for each column family; there may be four of each
+    /// Size of a RocksDB write buffer in MiB; each column family has up to four
     #[arg(long, value_name = "MIB", default_value_t = 16)]
     write_buffer_mib: u32,
-    /// Memory for responses while they are put together and until their clients have taken them; reads wait for it
+    /// Memory for responses that are being built or sent, in MiB; reads wait when it is exhausted
     #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..))]
     response_memory_mib: u32,
-    /// Memory of one scan response to a TiKV or TinyKV client. One at a time may exceed --response-memory-mib
-    /// [default: twice --response-memory-mib]
+    /// Maximum size of one scan response to a TiKV or TinyKV client, in MiB. One response at a time may exceed
+    /// --response-memory-mib [default: twice --response-memory-mib]
     #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u32).range(1..=2_046))]
     response_max_mib: Option<u32>,
-    /// Values from this size on live in blob files, out of compaction's way; 0 = none do
+    /// Minimum size of values that are stored in blob files, which compaction does not rewrite, in KiB; 0 = no blob
+    /// files
     #[arg(long, value_name = "KIB", default_value_t = 4)]
     blob_value_min_kib: u32,
     /// Number of processor cores that the node is tuned for. It sets the default of --rpc-threads and how writes are
     /// batched; it does not limit CPU usage [default: NOKV_CORES, else the cores available to the process]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(CORES_MAX)))]
     cores: Option<u16>,
-    /// Raft threads; each owns a share of the regions [default: NOKV_RAFT_LOOPS, else 1]
+    /// Number of Raft threads; each owns a share of the regions [default: NOKV_RAFT_LOOPS, else 1]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(RAFT_LOOPS_MAX)))]
     raft_loops: Option<u16>,
-    /// Threads that serve requests, reads included [default: half of --cores, at least one]
+    /// Number of threads that serve requests, including reads [default: half of --cores, at least one]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1_024))]
     rpc_threads: Option<u16>,
-    /// A region of about this size is split by itself, into parts of two thirds of it; 0 = none is
+    /// Approximate size in MiB at which a region is split into parts of two thirds of that size; 0 = no automatic
+    /// splits
     #[arg(long, value_name = "MIB", default_value_t = 144)]
     region_max_mib: u32,
-    /// With less free space on the store's disk, what adds data is refused; deletions, reads and all else go on. 0 =
-    /// nothing is refused [default: a twentieth of the disk, at most 4096; of one below 5 GiB up to a tenth]
+    /// Free disk space in MiB below which writes that add data are rejected; deletes, reads and other operations
+    /// continue. 0 = no reserve [default: 5% of the disk, at most 4096; up to 10% of a disk smaller than 5 GiB]
     #[arg(long, value_name = "MIB")]
     disk_reserve_mib: Option<u32>,
-    /// Seconds without a request after which a region hibernates; 0 = never
+    /// Idle time after which a region hibernates, in seconds; 0 = never
     #[arg(long, value_name = "SECONDS", default_value_t = 10,
           value_parser = clap::value_parser!(u32).range(0..=86_400))]
     hibernate_after: u32,
@@ -107,12 +109,12 @@ pub struct ServeArgs {
     protocols: ProtocolArgs,
     #[command(flatten)]
     tls: ServerTlsArgs,
-    /// Roles, users and tokens of a cluster without placement; the same file on all nodes, read again when it changes.
-    /// `nokv auth export` shows what it looks like
+    /// File with the roles, users and tokens of a cluster without placement, in the format of `nokv auth export`. Must
+    /// be the same on all nodes; reloaded when it changes
     #[arg(long, value_name = "FILE", requires = "config")]
     auth_file: Option<PathBuf>,
-    /// Write who did what to this file, as JSON lines: denials, changes of the cluster, and what roles read and write
-    /// that ask for it. Needs permissions (`nokv auth enable`)
+    /// File for the audit log, in JSON lines: denied requests, cluster changes, and the reads and writes of roles with
+    /// the audit permission. Requires access control (`nokv auth enable`)
     #[arg(long, value_name = "FILE")]
     audit_log: Option<PathBuf>,
     #[command(flatten)]
@@ -146,9 +148,9 @@ impl ServeArgs {
         let store = self.store_id.map(StoreId);
         let mut options = match (&self.config, store) {
             (Some(file), Some(store)) => NodeOptions::from_file(store, &self.workdir, file, self.scope.into())?,
-            (Some(_), None) => return Err(NodeError::Flags("with --config, --store-id says which store".to_owned())),
+            (Some(_), None) => return Err(NodeError::Flags("--config requires --store-id".to_owned())),
             (None, None) if !self.peers.is_empty() => {
-                return Err(NodeError::Flags("with --peer, --store-id says which store this is".to_owned()));
+                return Err(NodeError::Flags("--peer requires --store-id".to_owned()));
             }
             (None, store) => NodeOptions::new(store.unwrap_or(StoreId(0)), &self.workdir, DEFAULT_LISTEN),
         };
@@ -193,12 +195,14 @@ impl ServeArgs {
         }
         let parts = listen.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
         let Some((host, port)) = parts else {
-            return Err(NodeError::Flags(format!("{listen:?} is no HOST:PORT to listen on")));
+            return Err(NodeError::Flags(format!("invalid listen address {listen:?}: expected HOST:PORT")));
         };
         // Port 0 takes a free one, here as there.
         let port = if port == 0 { Some(0) } else { port.checked_add(STATUS_PORT_OFFSET) };
         let port = port.ok_or_else(|| {
-            NodeError::Flags(format!("no port is left {STATUS_PORT_OFFSET} above {listen}; give --status-addr"))
+            NodeError::Flags(format!(
+                "the default status port, {STATUS_PORT_OFFSET} above {listen}, is out of range; specify --status-addr"
+            ))
         })?;
         Ok(Some(format!("{host}:{port}")))
     }

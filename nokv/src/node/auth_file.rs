@@ -60,9 +60,9 @@ pub(crate) async fn keep_current(access: Access, path: PathBuf, mut last: Access
             Err(why) => Err(why),
         };
         match taken {
-            Ok(()) => info!(log, "the permissions were replaced"; "file" => %path.display()),
+            Ok(()) => info!(log, "reloaded the auth file"; "file" => %path.display()),
             Err(why) if why != refused => {
-                error!(log, "the new permissions are not usable; the old ones stay"; "why" => &why);
+                error!(log, "failed to reload the auth file; keeping the previous permissions"; "why" => &why);
                 refused = why;
             }
             Err(_) => {}

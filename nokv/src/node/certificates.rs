@@ -28,8 +28,8 @@ pub(super) fn check_address(options: &NodeOptions, bound: SocketAddr, log: &Logg
     let Some(tls) = &options.tls else { return };
     let address = advertise::addresses(options, bound, None).address;
     if !tls.is_for(&address) {
-        warn!(log, "this node's certificate does not name the address at which others dial it, so they cannot connect: \
-                    make one that does, by `nokv cert create-node`"; "address" => address);
+        warn!(log, "the node certificate does not include the advertised address, so clients and other nodes cannot \
+                    connect; create a new one with `nokv cert create-node`"; "address" => address);
     }
 }
 
@@ -39,8 +39,8 @@ fn warn_of_expiry(tls: &Tls, log: &Logger) -> bool {
     let left = Duration::from_secs(tls.expires().unwrap_or(u64::MAX)).saturating_sub(now);
     let is_soon = left < EXPIRES_SOON;
     if is_soon {
-        warn!(log, "this certificate expires soon, and nobody can connect then: make a new one, by `nokv cert`, and \
-                    put it in its place"; "days_left" => left.as_secs() / 86_400);
+        warn!(log, "certificate expires soon, after which connections will fail; create a new one with `nokv cert` and \
+                    replace it"; "days_left" => left.as_secs() / 86_400);
     }
     is_soon
 }
@@ -54,8 +54,9 @@ pub(crate) async fn keep_current(tls: Tls, log: Logger) {
             warned = Some(Instant::now());
             let plain: usize =
                 tls.accepted_connections().iter().filter(|((_, tls), _)| !tls).map(|(_, open)| open).sum();
-            warn!(log, "plain text is served, too (--tls accept): whoever is on the way can read it, and change it; go \
-                        on to --tls require once nokv_connections has none without TLS"; "open_without_tls" => plain);
+            warn!(log, "plaintext connections are accepted (--tls accept) and can be read or modified in transit; \
+                        switch to --tls require once nokv_connections shows none without \
+                        TLS"; "open_without_tls" => plain);
         }
         if warned_of_expiry.is_none_or(|at| at.elapsed() >= EXPIRY_WARNING_INTERVAL) {
             warned_of_expiry = warn_of_expiry(&tls, &log).then(Instant::now);
@@ -102,10 +103,10 @@ impl Files {
         match tls.reload(is_asked) {
             Ok(true) => {
                 self.is_new = true;
-                info!(log, "the certificates were replaced; new connections use them");
+                info!(log, "reloaded the certificates; new connections use them");
             }
             Ok(false) => {}
-            Err(why) => error!(log, "the new certificates are not usable; the old ones stay"; "why" => %why),
+            Err(why) => error!(log, "failed to reload the certificates; keeping the previous ones"; "why" => %why),
         }
         let (open, all) = (tls.clone(), self.is_new || was_new);
         let mut ended: BTreeMap<String, usize> = BTreeMap::new();
@@ -113,7 +114,7 @@ impl Files {
             *ended.entry(whose).or_default() += 1;
         }
         for (whose, connections) in ended {
-            info!(log, "ending connections: their certificate is not valid any more"; "whose" => whose,
+            info!(log, "closing connections whose certificate is no longer valid"; "whose" => whose,
                        "connections" => connections);
         }
     }

@@ -37,7 +37,7 @@ impl Parts {
         let Some(engine) = engine.filter(|_| ident.is_some()) else {
             // The identity is synced before either of them is written to.
             if !log.is_empty() || placement.is_some() {
-                return Err(older_database(workdir, "it has no store identity, but a raft log or placement data"));
+                return Err(older_database(workdir, "it has a Raft log or placement data, but no store identity"));
             }
             return Ok(Self { log, placement, has_history: false });
         };
@@ -97,7 +97,9 @@ fn check_regions(workdir: &Path, engine: &RocksEngine, log: &RecoveredLog) -> Re
         let (first, last) = log.bounds(id.0).unwrap_or_default();
         let has_applied = applied_index > INITIAL_INDEX;
         if last.max(truncated_index) < applied_index || (has_applied && !log.has_state(id.0)) {
-            return Err(log.damaged(&format!("region {id} has applied entry {applied_index}, which it lacks")).into());
+            return Err(log
+                .damaged(&format!("region {id} has applied entry {applied_index}, which is missing from the log"))
+                .into());
         }
         if first > applied_index + 1 {
             let what = format!("region {id} has applied entry {applied_index}, but its raft log begins at {first}");

@@ -43,16 +43,17 @@ impl DiskWatch {
                 raftstore.note_disk(self.is_low);
                 let (free_mib, reserve_mib) = (free_bytes >> 20, reserve_bytes >> 20);
                 if self.is_low {
-                    warn!(log, "the disk is nearly full: nothing is written that adds data until there is more room";
+                    warn!(log, "disk is nearly full; rejecting writes that add data until space is freed";
                           "free_mib" => free_mib, "wanted_mib" => reserve_mib);
                 } else {
-                    info!(log, "the disk has room again"; "free_mib" => free_mib);
+                    info!(log, "disk space is available again; accepting writes"; "free_mib" => free_mib);
                 }
             }
             if raftstore.engine().statistics().is_ok_and(|figures| self.is_stuck(&figures, free_bytes)) {
                 on_fatal(&format!(
-                    "RocksDB has held all writes back for {HELD_LOOKS_MAX} s since a compaction or a flush failed, \
-                     with {} MiB free on the disk of {}: make room and start the node again (its file LOG says more)",
+                    "RocksDB has stalled all writes for {HELD_LOOKS_MAX} s after a failed compaction or flush, with {} \
+                     MiB free on the disk of {}; free disk space and restart the node (see RocksDB's LOG file for \
+                     details)",
                     free_bytes >> 20,
                     self.workdir.display()
                 ));

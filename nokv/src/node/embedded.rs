@@ -22,28 +22,27 @@ pub(super) fn record(engine: &RocksEngine, options: &NodeOptions) -> Result<Opti
     }
     let refused = |what: &str| {
         let text = format!(
-            "the directory {} has data of a program that used it without a server: {what}; nothing was \
-             changed",
+            "the directory {} contains an embedded database: {what}; nothing was changed",
             options.workdir.display()
         );
         Err(NodeError::Flags(text))
     };
     if !options.join.is_empty() {
         return refused(
-            "it can begin a cluster, but not join one; start it without --join, and have the others join it",
+            "it can start a new cluster but cannot join one; start it without --join, and join the other nodes to it",
         );
     }
     let store = if options.store == StoreId(0) { FIRST_STORE } else { options.store };
     let regions = options.regions.clone().unwrap_or_else(|| vec![layout::whole_region(store, &options.peers)]);
     if !is_whole_and_alone(&regions, store) {
         return refused(
-            "it must begin a cluster alone, with one region, because the other stores do not have the data yet; start \
-             it without them, and have them join it",
+            "it must start a new cluster alone, with one region, because the other stores do not have the data yet; \
+             start it without them, and join them to it",
         );
     }
     if options.placement.is_none() && options.tso.is_none() {
         return refused(
-            "what is written next needs timestamps above its own; let this node host placement, or name a \
+            "new writes need timestamps above those in the directory; let this node host placement, or specify a \
              timestamp server (--tso)",
         );
     }
@@ -57,13 +56,16 @@ pub(super) fn record(engine: &RocksEngine, options: &NodeOptions) -> Result<Opti
 /// [`NodeError::Flags`] if it does not, or does not answer.
 pub(super) async fn check_time(record: &EmbeddedRecord, oracle: &Arc<dyn TimestampOracle>) -> Result<(), NodeError> {
     let refused = |what: String| NodeError::Flags(format!("{what}; nothing was changed"));
-    let now = oracle.timestamps(1).await.map_err(|error| refused(format!("the timestamp server: {error}")))?;
+    let now = oracle
+        .timestamps(1)
+        .await
+        .map_err(|error| refused(format!("request to the timestamp server failed: {error}")))?;
     if now.physical_ms() >= record.bound_ms {
         return Ok(());
     }
     Err(refused(format!(
-        "the timestamp server is {} ms behind the timestamps in the directory, and what is written next would not be \
-         seen; correct its clock, or let this node host placement, which goes on from there",
+        "the timestamp server is {} ms behind the timestamps in the directory, so new writes would not be visible; \
+         correct its clock, or let this node host placement, which continues from those timestamps",
         record.bound_ms - now.physical_ms()
     )))
 }

@@ -26,7 +26,7 @@ pub enum NodeError {
     #[error("{0}")]
     Flags(String),
     /// The cluster does not take this node; the text says what to do.
-    #[error("the cluster does not take this node: {0}")]
+    #[error("cannot join the cluster: {0}")]
     Joining(String),
     /// The workdir cannot be used; name another, or mend it.
     #[error("cannot use the workdir {path}: {reason}")]
@@ -59,10 +59,10 @@ pub enum NodeError {
     #[error("cannot start threads: {0}")]
     Threads(std::io::Error),
     /// The descriptions of the gRPC services do not decode: a broken build.
-    #[error("cannot describe the gRPC services: {0}")]
+    #[error("failed to set up gRPC reflection: {0}")]
     Reflection(#[from] tonic_reflection::server::Error),
     /// Serving ended by itself.
-    #[error("the gRPC server ended: {0}")]
+    #[error("the gRPC server stopped: {0}")]
     Ended(String),
 }
 

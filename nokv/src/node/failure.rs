@@ -17,7 +17,7 @@ pub fn exit_at_once(store: StoreId) -> OnFatal {
     // A node that was given no id learns it from its directory or its cluster.
     let name = if store.0 == 0 { "this store".to_owned() } else { format!("store {store}") };
     Arc::new(move |error| {
-        let _ = writeln!(std::io::stderr(), "fatal: {name} cannot go on and stops at once: {error}");
+        let _ = writeln!(std::io::stderr(), "fatal: {name} cannot continue and is stopping immediately: {error}");
         end_process(1);
     })
 }

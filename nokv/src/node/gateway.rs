@@ -63,8 +63,8 @@ impl Beside {
     ) -> Result<Option<Self>, NodeError> {
         let Some(protocols) = protocols.filter(|protocols| !protocols.is_empty()) else { return Ok(None) };
         let Some(client) = node.permissions.client.clone() else {
-            let text =
-                "--redis and --http need a cluster that hosts placement; start `nokv gateway --config` beside it";
+            let text = "--redis and --http require a cluster with placement; run `nokv gateway --config` as a separate \
+                        process instead";
             return Err(NodeError::Flags(text.to_owned()));
         };
         let (address, store) = node.near.clone();

@@ -60,14 +60,14 @@ impl<E: Engine> Handshaker<E> {
         let store = self.handshake.ident().store;
         let floor = match ids {
             Some(ids) => ids.draw(1).await.map_err(|error| lost(store, other, &error.to_string()))?,
-            None => return Err(lost(store, other, "the topology names no timestamp server")),
+            None => return Err(lost(store, other, "no timestamp server is configured")),
         };
         let floor = floor.first().copied().unwrap_or(u64::MAX);
         succeed(engine, raft_log, PeerId(floor))?;
         self.handshake.reload()?;
         self.ask_all(earlier).await;
-        warn!(self.log, "this store was here before with another directory, whose promises are lost: it begins without \
-                         regions; `nokv region refill` gives it new peers";
+        warn!(self.log, "this store previously ran with another data directory, whose Raft state is lost; starting \
+                         without regions; recreate its peers with `nokv region refill`";
               "store" => store.0, "says" => format!("store {other}"));
         Ok(())
     }
@@ -106,7 +106,7 @@ impl<E: Engine> Handshaker<E> {
         match ended {
             PartEnded::Mistaken(why) => on_fatal(why),
             PartEnded::Left(why) => {
-                warn!(self.log, "this store has no part in the cluster any more: stop its node"; "why" => why);
+                warn!(self.log, "this store is no longer a member of the cluster; stop its node"; "why" => why);
             }
         }
     }
@@ -156,15 +156,16 @@ impl<E: Engine> Handshaker<E> {
 
 fn emptied_meanwhile(says: u64) -> String {
     format!(
-        "this store was here before with another directory (says store {says}), whose promises are lost, and has taken \
-         part with this one since; move this directory aside, and start the store while others run"
+        "this store previously ran with another data directory (reported by store {says}), whose Raft state is lost, \
+         and has since taken part in Raft with this one; move this directory aside, and start the store while other \
+         stores are running"
     )
 }
 
 fn lost(store: StoreId, says: u64, why: &str) -> NodeError {
     NodeError::Flags(format!(
-        "store {store} was here before with another directory (says store {says}), whose promises are lost; it can \
-         only begin anew with ids for new peers, and none can be drawn ({why}); start it under a store id that was \
-         never used"
+        "store {store} previously ran with another data directory (reported by store {says}), whose Raft state is \
+         lost; it needs new peer ids to start over, and none can be allocated ({why}); start it with a store id that \
+         was never used"
     ))
 }

@@ -70,7 +70,7 @@ impl<D: Fn(StoreId) -> Store> Identifying<'_, D> {
         let directory = if kept.directory == 0 { rand::random() } else { kept.directory };
         let ident = StoreIdent { directory, ..kept };
         if ident.cluster == 0 && !self.options.join.is_empty() && !load_regions(engine)?.is_empty() {
-            let text = "the directory belongs to a cluster of its own, and has regions of it; join with an empty one";
+            let text = "the directory contains regions of a separate cluster; join with an empty directory";
             return Err(NodeError::Joining(text.to_owned()));
         }
         let Some(link) = self.link else { return Ok(ident) };
@@ -99,7 +99,7 @@ impl<D: Fn(StoreId) -> Store> Identifying<'_, D> {
         if !knows_others && !self.options.join.is_empty() {
             return Err(NodeError::Joining(text));
         }
-        warn!(self.log, "another cluster's node is where one of this cluster was: it is not heeded"; "why" => text);
+        warn!(self.log, "ignoring a node of another cluster at an address known for this cluster"; "why" => text);
         Ok(ident)
     }
 
@@ -116,7 +116,9 @@ impl<D: Fn(StoreId) -> Store> Identifying<'_, D> {
         match self.have_taken(&leader, ident).await {
             Ok(ident) => Ok(ident),
             Err(NotTaken::Refused(error)) => Err(error),
-            Err(NotTaken::NotYet(why)) => Err(NodeError::Joining(format!("{why}; nothing was changed, start again"))),
+            Err(NotTaken::NotYet(why)) => {
+                Err(NodeError::Joining(format!("{why}; nothing was changed, start the node again")))
+            }
         }
     }
 
@@ -129,7 +131,7 @@ impl<D: Fn(StoreId) -> Store> Identifying<'_, D> {
                 Ok(ident) => return Ok(ident),
                 Err(NotTaken::Refused(error)) => return Err(error),
                 Err(NotTaken::NotYet(why)) if said.is_due(&why) => {
-                    info!(self.log, "this node waits until the cluster can take it; nothing was changed yet";
+                    info!(self.log, "waiting to join the cluster; nothing has been changed yet";
                           "join" => self.options.join.join(", "), "waits_for" => why);
                 }
                 Err(NotTaken::NotYet(_)) => {}
@@ -140,10 +142,10 @@ impl<D: Fn(StoreId) -> Store> Identifying<'_, D> {
 
     /// `ident` keeps the store's id once it is given one.
     async fn try_to_join(&self, ident: &mut StoreIdent) -> Result<StoreIdent, NotTaken> {
-        let link = self.link.ok_or_else(|| NotTaken::NotYet("there is no placement".to_owned()))?;
+        let link = self.link.ok_or_else(|| NotTaken::NotYet("placement is not configured".to_owned()))?;
         let leader = link.leader().await.map_err(|status| match status.code() {
             Code::InvalidArgument => NotTaken::Refused(NodeError::Joining(status.message().to_owned())),
-            _ => NotTaken::NotYet(format!("a leader of placement ({})", status.message())),
+            _ => NotTaken::NotYet(format!("a placement leader ({})", status.message())),
         })?;
         if ident.store == StoreId(0) {
             ident.store = new_store(&leader).await.inspect_err(|_| link.lost(&leader))?;
@@ -155,7 +157,7 @@ impl<D: Fn(StoreId) -> Store> Identifying<'_, D> {
     async fn have_taken(&self, leader: &PlacementLeader, ident: StoreIdent) -> Result<StoreIdent, NotTaken> {
         if ident.cluster != 0 && ident.cluster != leader.cluster_id {
             return Err(NotTaken::Refused(NodeError::Joining(format!(
-                "the directory belongs to cluster {}, and the nodes at {} are cluster {}",
+                "the directory belongs to cluster {}, but the nodes at {} belong to cluster {}",
                 ident.cluster, leader.address, leader.cluster_id
             ))));
         }
@@ -171,7 +173,7 @@ impl<D: Fn(StoreId) -> Store> Identifying<'_, D> {
 }
 
 fn not_yet(leader: &PlacementLeader, status: &Status) -> NotTaken {
-    NotTaken::NotYet(format!("an answer of {}, which is said to lead placement ({})", leader.address, status.message()))
+    NotTaken::NotYet(format!("a response from the placement leader at {} ({})", leader.address, status.message()))
 }
 
 /// A store id that nobody has.
@@ -190,7 +192,7 @@ async fn register(leader: &PlacementLeader, store: Store, directory: u64) -> Res
 }
 
 fn late(leader: &PlacementLeader) -> Status {
-    Status::deadline_exceeded(format!("{} does not answer", leader.address))
+    Status::deadline_exceeded(format!("{} did not respond", leader.address))
 }
 
 fn refused(header: Option<ResponseHeader>) -> Result<(), NotTaken> {

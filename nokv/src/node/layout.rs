@@ -30,10 +30,14 @@ impl FromStr for PeerFlag {
     fn from_str(text: &str) -> Result<Self, String> {
         // Lists come out of files, with the ends of their lines.
         let (id, address) =
-            text.trim().split_once('=').ok_or("write ID=HOST:PORT, ID being a store's or a peer's id")?;
-        let id = id.parse().ok().filter(|id| *id != 0).ok_or_else(|| format!("{id:?} is no id (a number from 1)"))?;
+            text.trim().split_once('=').ok_or("expected ID=HOST:PORT, where ID is a store id or a peer id")?;
+        let id = id
+            .parse()
+            .ok()
+            .filter(|id| *id != 0)
+            .ok_or_else(|| format!("invalid id {id:?}: expected a positive integer"))?;
         if !address.contains(':') {
-            return Err(format!("{address:?} is no HOST:PORT"));
+            return Err(format!("invalid address {address:?}: expected HOST:PORT"));
         }
         Ok(Self { id, address: address.to_owned() })
     }

@@ -70,15 +70,14 @@ impl Leaders for StoreLeaders {
     ) -> BoxFuture<'a, Result<u64, RegionError>> {
         Box::pin(async move {
             let unreachable = |why: &str| unreachable(leader, context, why);
-            let channel =
-                self.channel(StoreId(leader.store_id)).ok_or_else(|| unreachable("its address is not known"))?;
+            let channel = self.channel(StoreId(leader.store_id)).ok_or_else(|| unreachable("address unknown"))?;
             // So that the leader resolves timestamps from now on.
             let context_to_wire = kvrpcpb::Context { stale_read: context.stale_read, ..to_wire(leader, context) };
             let request =
                 ReadIndexRequest { context: Some(context_to_wire), start_ts: version.0, ..Default::default() };
             let request = self.introduced(request, StoreId(leader.store_id)).map_err(|why| unreachable(&why))?;
             let answer = tokio::time::timeout(ANSWER_MAX, TikvClient::new(channel).read_index(request)).await;
-            let answer = answer.map_err(|_| unreachable("no answer in time"))?;
+            let answer = answer.map_err(|_| unreachable("request timed out"))?;
             let answer = answer.map_err(|status| unreachable(status.message()))?.into_inner();
             match answer.region_error {
                 None => Ok(answer.read_index),
@@ -95,8 +94,7 @@ impl Leaders for StoreLeaders {
     ) -> BoxFuture<'a, Result<(), RegionError>> {
         Box::pin(async move {
             let unreachable = |why: &str| unreachable(leader, context, why);
-            let channel =
-                self.channel(StoreId(leader.store_id)).ok_or_else(|| unreachable("its address is not known"))?;
+            let channel = self.channel(StoreId(leader.store_id)).ok_or_else(|| unreachable("address unknown"))?;
             let user_key = |bound: &[u8]| match bound {
                 [] => Ok(Bytes::new()),
                 _ => Key::decode_encoded(bound).map(Bytes::from).map_err(|error| unreachable(&error.to_string())),
@@ -109,7 +107,7 @@ impl Leaders for StoreLeaders {
             };
             let request = self.introduced(request, StoreId(leader.store_id)).map_err(|why| unreachable(&why))?;
             let answer = tokio::time::timeout(ANSWER_MAX, TikvClient::new(channel).kv_delete_range(request)).await;
-            let answer = answer.map_err(|_| unreachable("no answer in time"))?;
+            let answer = answer.map_err(|_| unreachable("request timed out"))?;
             let answer = answer.map_err(|status| unreachable(status.message()))?.into_inner();
             match answer.region_error {
                 Some(error) => Err(refused(*error, leader, context)),

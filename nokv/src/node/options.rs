@@ -176,7 +176,7 @@ impl NodeOptions {
 pub(super) fn ids_of(topology: &Topology, tls: Option<&Tls>) -> Result<Option<RegionIds>, NodeError> {
     let oracle = topology.tso.as_ref().map(|tso| HttpOracle::new(&tso.advertise_url)).transpose();
     let oracle =
-        oracle.map_err(|error| NodeError::Flags(format!("the timestamp server of the topology file: {error}")))?;
+        oracle.map_err(|error| NodeError::Flags(format!("invalid timestamp server in the topology file: {error}")))?;
     Ok(oracle.map(|oracle| RegionIds::new(Arc::new(oracle.with_tls(tls.cloned())))))
 }
 

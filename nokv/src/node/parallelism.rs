@@ -63,8 +63,9 @@ pub(crate) fn cores() -> Result<u16, String> {
 fn variable(name: &str, max: u16) -> Result<Option<u16>, String> {
     let parse = |text: OsString| {
         let number = text.to_str().and_then(|text| text.parse().ok()).filter(|number| (1..=max).contains(number));
-        number
-            .ok_or_else(|| format!("invalid value {text:?} of {name}: set it to a number from 1 to {max}, or unset it"))
+        number.ok_or_else(|| {
+            format!("invalid value {text:?} for {name}: set it to a number from 1 to {max}, or unset it")
+        })
     };
     std::env::var_os(name).filter(|text| !text.is_empty()).map(parse).transpose()
 }

@@ -15,13 +15,13 @@ use super::placement_role::bootstraps_alone;
 use super::{NodeError, NodeOptions, auth_file};
 
 /// Why a node does not start that would serve everybody.
-const WITHOUT_TLS: &str = "permissions are on in this cluster, and without certificates nobody knows who asks: start \
-                           this node with --certs-dir (and --tls accept, if others have no certificates any more), or \
-                           run `nokv auth disable` before you take the certificates away";
+const WITHOUT_TLS: &str = "access control is enabled in this cluster, and clients cannot be authenticated without \
+                           certificates; start this node with --certs-dir (and --tls accept, if other nodes have no \
+                           certificates), or run `nokv auth disable` before removing the certificates";
 
 /// Why a node without certificates does not start if it cannot read its table.
-const DAMAGED_TABLE: &str = "the file access is damaged, and so is access.copy if there is one; start the node with \
-                             --certs-dir, or, if permissions are off in this cluster, remove these two files";
+const DAMAGED_TABLE: &str = "the file \"access\" is damaged, and so is \"access.copy\" if it exists; start the node \
+                             with --certs-dir, or remove both files if access control is disabled in this cluster";
 
 /// The rules as they are now, as long as this lives.
 #[derive(Debug)]
@@ -50,13 +50,13 @@ impl Permissions {
         let requires_tls = options.tls.as_ref().is_some_and(|tls| tls.mode() == TlsMode::Require);
         let (access, task) = match (link, &options.auth_file) {
             (Some(_), Some(_)) => {
-                let text = "--auth-file is for clusters without placement; this one keeps users and roles itself: see \
-                            `nokv user --help`";
+                let text = "--auth-file is only for clusters without placement; this cluster stores users and roles \
+                            itself: see `nokv user --help`";
                 return Err(NodeError::Flags(text.to_owned()));
             }
             (None, Some(_)) if !requires_tls => {
-                let text =
-                    "--auth-file needs certificates (--certs-dir), by which users are known, and no --tls accept";
+                let text = "--auth-file requires certificates (--certs-dir) to authenticate users, and cannot be used \
+                            with --tls accept";
                 return Err(NodeError::Flags(text.to_owned()));
             }
             (None, Some(file)) => {

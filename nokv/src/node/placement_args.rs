@@ -11,53 +11,55 @@ use nokv_transport::StoreId;
 
 use super::{NodeError, NodeOptions, PeerFlag};
 
-/// See the file's head.
+/// Placement flags of `nokv serve`: whether to host it, which cluster to join, and the settings of a new cluster.
 #[derive(Clone, Debug, Args)]
 pub(super) struct PlacementArgs {
-    /// Host placement here: timestamps, ids, the map of regions and what should move. With a topology file all of its
-    /// stores must be started with it [default: on, but not with --config]
+    /// Host placement, the service for timestamps, ids, the region map and scheduling. With a topology file, all stores
+    /// must be started with this flag [default: on, unless --config is given]
     #[arg(long)]
     placement: bool,
-    /// Do not host placement here: nobody moves or repairs regions, and timestamps come from --tso
+    /// Do not host placement; in a cluster without it, regions are not moved or repaired and timestamps come from --tso
     #[arg(long, conflicts_with_all = ["placement", "initial_cluster"])]
     no_placement: bool,
-    /// Joins the cluster that has a node at this address; may be given several times
+    /// Address of a node of the cluster to join; may be repeated
     #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["config", "peers", "initial_cluster"])]
     join: Vec<String>,
-    /// All stores that begin a new cluster together, this one among them; the same on each of them
+    /// All stores of a new cluster, including this one; must be the same on each of them
     #[arg(long, value_name = "ID=HOST:PORT", value_delimiter = ',', conflicts_with = "config")]
     initial_cluster: Vec<PeerFlag>,
-    /// Where this store is, such as zone=east or host=a7; may be given several times
+    /// Location label of this store, such as zone=east or host=a7; may be repeated
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = label)]
     labels: Vec<StoreLabel>,
-    /// A new cluster keeps the replicas of a region apart by these labels, the strongest first, such as zone,host
+    /// Labels across which a region's replicas are spread, most significant first, such as zone,host. New clusters only
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     location_labels: Vec<String>,
-    /// A new cluster gives each region so many replicas [default: 3, or as many as there are stores at first if more]
+    /// Number of replicas per region. New clusters only [default: 3, or the initial number of stores if larger]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=15))]
     replicas: Option<u32>,
-    /// A new cluster takes a store without a heartbeat for so long as down, and makes its replicas anew elsewhere
-    /// [default: 1800]
+    /// Time without a heartbeat, in seconds, after which a store is considered down and its replicas are recreated
+    /// elsewhere. New clusters only [default: 1800]
     #[arg(long, value_name = "SECONDS")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=31_536_000))]
     store_down_after: Option<u64>,
-    /// A new cluster moves nothing to a store of which less than this is free, and less than 4 GiB [default: 10]
+    /// Free disk space, in percent, below which a store receives no replicas, unless 4 GiB or more are free. New
+    /// clusters only [default: 10]
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(0..=90))]
     min_free_percent: Option<u32>,
-    /// A new cluster merges regions smaller than this with a neighbour; 0 = none [default: 20]
+    /// Size in MiB below which a region is merged with an adjacent one; 0 = never. New clusters only [default: 20]
     #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u32).range(0..=1_024))]
     region_min_mib: Option<u32>,
-    /// A new cluster calls a region hot, and moves or splits it for it, from so much flow each second on; 0 = never
-    /// [default: 1024]
+    /// Traffic in KiB per second at which a region is considered hot, and is moved or split; 0 = never. New clusters
+    /// only [default: 1024]
     #[arg(long, value_name = "KIB")]
     #[arg(value_parser = clap::value_parser!(u32).range(0..=1_048_576))]
     hot_flow_kib: Option<u32>,
-    /// A new cluster keeps old versions for so long, and ends transactions that take longer; 0 = until `nokv gc`
-    /// [default: 600]
+    /// Retention time of old versions, in seconds; longer transactions are aborted. 0 = keep until `nokv gc`. New
+    /// clusters only [default: 600]
     #[arg(long, value_name = "SECONDS")]
     #[arg(value_parser = clap::value_parser!(u64).range(0..=31_536_000))]
     gc_life: Option<u64>,
-    /// In a new cluster a region that was moved is moved by nothing but need for so long [default: 300]
+    /// Time in seconds during which a moved region is not moved again unless necessary. New clusters only [default:
+    /// 300]
     #[arg(long, value_name = "SECONDS")]
     #[arg(value_parser = clap::value_parser!(u64).range(0..=86_400))]
     move_pause: Option<u64>,
@@ -70,9 +72,9 @@ impl PlacementArgs {
         if all.is_empty() {
             return Ok(Vec::new());
         }
-        let here = store.ok_or_else(|| wrong("with --initial-cluster, --store-id says which of its stores this is"))?;
+        let here = store.ok_or_else(|| wrong("--initial-cluster requires --store-id"))?;
         if all.iter().all(|flag| flag.id != here.0) {
-            return Err(wrong(&format!("--initial-cluster lacks store {here}, which this is to be")));
+            return Err(wrong(&format!("--initial-cluster does not include this store ({here})")));
         }
         Ok(all.iter().filter(|flag| flag.id != here.0).cloned().collect())
     }
@@ -140,7 +142,7 @@ fn seconds(ms: u64) -> String {
 
 fn label(text: &str) -> Result<StoreLabel, String> {
     let found = text.split_once('=').filter(|(key, value)| !key.is_empty() && !value.is_empty());
-    let (key, value) = found.ok_or_else(|| format!("{text:?} is no NAME=VALUE"))?;
+    let (key, value) = found.ok_or_else(|| format!("invalid label {text:?}: expected NAME=VALUE"))?;
     Ok(StoreLabel { key: key.to_owned(), value: value.to_owned() })
 }
 

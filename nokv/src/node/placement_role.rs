@@ -34,7 +34,7 @@ const LOOPS_END_MAX: Duration = Duration::from_secs(5);
 /// What is done when a store cannot go on.
 type OnStoreFailure = Arc<dyn Fn(StoreError) + Send + Sync>;
 
-/// See the file's head.
+/// This node's part in placement: it hosts placement, only reports its regions to it, or neither.
 #[derive(Default)]
 pub(super) struct PlacementRole {
     hosted: Option<(Placement<RocksEngine>, RunningStore, JoinHandle<()>)>,
@@ -184,7 +184,7 @@ impl PlacementRole {
         placement.raftstore().stop();
         let joined = tokio::task::spawn_blocking(move || running.join());
         if timeout(LOOPS_END_MAX, joined).await.is_err() {
-            warn!(log, "placement's loops did not end in time");
+            warn!(log, "timed out waiting for placement's Raft loops to stop");
         }
         rest(placement.raftstore().engine().clone(), log).await;
     }

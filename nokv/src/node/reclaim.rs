@@ -21,7 +21,7 @@ const DELETIONS_MIN: u64 = 10_000;
 pub(super) async fn reclaim(raftstore: Raftstore<RocksEngine>, log: Logger) {
     let engine = raftstore.engine();
     if let Err(error) = engine.reclaim_when_idle(IDLE_INTERVAL) {
-        warn!(log, "disk space of deleted data is reclaimed only as more is written"; "error" => %error);
+        warn!(log, "disk space of deleted data will be reclaimed only by later writes"; "error" => %error);
     }
     let mut last = [0; Cf::DATA.len()];
     loop {
@@ -38,7 +38,7 @@ pub(super) async fn reclaim(raftstore: Raftstore<RocksEngine>, log: Logger) {
             let flushed = tokio::task::spawn_blocking(move || engine.flush_cf(cf)).await;
             if let Ok(Err(error)) = flushed {
                 // Whoever writes next meets the same, and stops the node.
-                warn!(log, "a write buffer could not be written out"; "cf" => cf.name(), "error" => %error);
+                warn!(log, "failed to flush a write buffer"; "cf" => cf.name(), "error" => %error);
             }
         }
     }

@@ -28,7 +28,7 @@ pub async fn serve(options: NodeOptions, log: Logger, stop: impl Future<Output =
         () = &mut stop => return Ok(()),
     };
     let mut node = started?;
-    info!(log, "the store serves"; "address" => %node.address(), "workdir" => &workdir);
+    info!(log, "store started"; "address" => %node.address(), "workdir" => &workdir);
     let beside = Beside::start(&node, protocols, &log).await?;
     print_startup(&node, &workdir, beside.as_ref().map_or(&[], |beside| &beside.lines));
     let ended = tokio::select! {

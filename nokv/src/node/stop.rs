@@ -32,7 +32,7 @@ impl Node {
     /// Waits until serving ends by itself, which it should not. May be given up and called again.
     pub async fn ended(&mut self) -> String {
         match (&mut self.serving).await {
-            Ok(Ok(())) => "no stop was requested".to_owned(),
+            Ok(Ok(())) => "no shutdown was requested".to_owned(),
             Ok(Err(error)) => error.to_string(),
             Err(error) => error.to_string(),
         }
@@ -52,7 +52,7 @@ impl Node {
         self.network.shutdown();
         let serving = self.serving.abort_handle();
         if timeout(DRAIN_MAX, self.serving).await.is_err() {
-            warn!(self.log, "some requests did not end in time and are cut off");
+            warn!(self.log, "timed out waiting for requests to finish; cancelling them");
             serving.abort();
         }
         self.placement_role.stop(&self.log).await;
@@ -60,7 +60,7 @@ impl Node {
         let running = self.running;
         let joined = tokio::task::spawn_blocking(move || running.join());
         if timeout(LOOPS_END_MAX, joined).await.is_err() {
-            warn!(self.log, "the raft loops did not end in time");
+            warn!(self.log, "timed out waiting for the Raft loops to stop");
         }
         if let Some(status) = self.status {
             status.abort();
@@ -70,9 +70,10 @@ impl Node {
         if rest(self.raftstore.engine().clone(), &self.log).await
             && let Err(error) = note_rest(&self.workdir)
         {
-            warn!(self.log, "the order of this stop could not be noted; `nokv db` needs another"; "error" => %error);
+            warn!(self.log, "failed to write the clean-shutdown marker; `nokv db` requires another graceful \
+                             shutdown"; "error" => %error);
         }
-        info!(self.log, "the store has stopped");
+        info!(self.log, "store stopped");
     }
 }
 
@@ -90,7 +91,7 @@ pub(super) async fn transfer_leaders(raftstore: &Raftstore<RocksEngine>, log: &L
             Ok(()) => {
                 begun.insert(region);
             }
-            Err(error) => info!(log, "a leadership stays"; "region" => region.0, "why" => %error),
+            Err(error) => info!(log, "failed to transfer leadership"; "region" => region.0, "why" => %error),
         }
     }
     let left = || raftstore.leader_regions().into_iter().filter(|region| begun.contains(region)).count();
@@ -98,8 +99,8 @@ pub(super) async fn transfer_leaders(raftstore: &Raftstore<RocksEngine>, log: &L
         sleep(TRANSFER_POLL).await;
     }
     match left() {
-        0 => info!(log, "leaderships are handed over"; "regions" => begun.len()),
-        left => warn!(log, "some leaderships were not taken over in time"; "regions" => left),
+        0 => info!(log, "transferred leaderships"; "regions" => begun.len()),
+        left => warn!(log, "timed out waiting for leadership transfers"; "regions" => left),
     }
 }
 
@@ -112,8 +113,8 @@ pub(super) async fn rest(engine: RocksEngine, log: &Logger) -> bool {
     });
     match at_rest.await {
         Ok(Ok(())) => return true,
-        Ok(Err(error)) => warn!(log, "the disk did not come to rest"; "error" => %error),
-        Err(error) => warn!(log, "the disk did not come to rest"; "error" => %error),
+        Ok(Err(error)) => warn!(log, "failed to flush storage at shutdown"; "error" => %error),
+        Err(error) => warn!(log, "failed to flush storage at shutdown"; "error" => %error),
     }
     false
 }

@@ -58,11 +58,11 @@ impl StoppedNode {
         match unapplied_entries(&self.workdir, &self.engine, &self.regions) {
             Some(0) => None,
             Some(entries) => Some(format!(
-                "{entries} entries of the raft log are not in the database, and their writes are missing; if the node \
-                 starts, start it, shut it down gracefully, and export again"
+                "{entries} Raft log entries are not applied to the database, and their writes are missing; if the node \
+                 can start, start it, shut it down gracefully, and export again"
             )),
             None if self.is_complete => None,
-            None => Some("writes that were only in the raft log are missing, and they may be many".to_owned()),
+            None => Some("writes that were only in the Raft log are missing, and there may be many".to_owned()),
         }
     }
 

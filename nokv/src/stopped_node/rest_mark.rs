@@ -8,7 +8,7 @@ use std::path::Path;
 use crate::node::NodeError;
 
 const NAME: &str = "STOPPED";
-const TEXT: &str = "The node was stopped in order. It removes this file when it starts.\n";
+const TEXT: &str = "The node was shut down gracefully. It removes this file when it starts.\n";
 
 /// Notes that the database has everything.
 ///

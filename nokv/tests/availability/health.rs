@@ -28,7 +28,7 @@ fn assert_cannot_stop(cluster: &Cluster, store: usize, broken: usize) {
     });
     assert_eq!((code, &answer["can_stop"]), (1, &false.into()), "{answer}");
     let reasons = answer["reasons"].to_string();
-    for part in ["placement would have no quorum", "region 1 would have no quorum", &format!("store {broken} ")] {
+    for part in ["placement would lose quorum", "region 1 would lose quorum", &format!("store {broken} ")] {
         assert!(reasons.contains(part), "{answer}");
     }
 }

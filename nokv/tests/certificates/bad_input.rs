@@ -8,21 +8,21 @@ use super::folder::Folder;
 #[test]
 fn commands_say_what_is_missing_and_which_file_is_wrong() {
     let folder = Folder::empty();
-    folder.refused(&["list"], "begin with `nokv cert create-ca`");
-    folder.refused(&["create-node", "db1", "--ca-key", "ca.key"], "`nokv cert create-ca` makes a CA");
+    folder.refused(&["list"], "start with `nokv cert create-ca`");
+    folder.refused(&["create-node", "db1", "--ca-key", "ca.key"], "create a CA with `nokv cert create-ca`");
     folder.refused(&["create-ca"], "--ca-key <FILE>");
     folder.done(&["create-ca", "--ca-key", "ca.key"]);
-    folder.refused(&["create-node", "db1", "--ca-key", "other.key"], "the CA's key is missing");
+    folder.refused(&["create-node", "db1", "--ca-key", "other.key"], "CA key not found");
     folder.refused(&["create-node", "--ca-key", "ca.key"], "<HOST>");
-    folder.refused(&["create-node", "https://db1:20160", "--ca-key", "ca.key"], "write \"db1\"");
-    folder.refused(&["create-client", "node", "--ca-key", "ca.key"], "the name of nodes");
-    folder.refused(&["drop-ca", "other"], "it has no such CA, but nokv-ca-");
+    folder.refused(&["create-node", "https://db1:20160", "--ca-key", "ca.key"], "use \"db1\"");
+    folder.refused(&["create-client", "node", "--ca-key", "ca.key"], "reserved for nodes");
+    folder.refused(&["drop-ca", "other"], "CA not found; the file contains nokv-ca-");
 
     let other = Folder::with_all();
     fs::copy(other.file("ca.key"), folder.file("other.key")).unwrap();
-    folder.refused(&["create-client", "alice", "--ca-key", "other.key"], "it is not the key of nokv-ca-");
+    folder.refused(&["create-client", "alice", "--ca-key", "other.key"], "not the key of nokv-ca-");
     fs::write(folder.file("odd.key"), "-----BEGIN EC PRIVATE KEY-----\nAA==\n-----END EC PRIVATE KEY-----\n").unwrap();
-    folder.refused(&["create-client", "alice", "--ca-key", "odd.key"], "has ec private key; convert it");
+    folder.refused(&["create-client", "alice", "--ca-key", "odd.key"], "found ec private key; convert it");
 
     // A directory that cannot be written, whoever asks.
     fs::write(folder.file("file"), "").unwrap();
@@ -35,7 +35,7 @@ fn commands_say_what_is_missing_and_which_file_is_wrong() {
 fn the_cas_key_stays_out_of_the_directory_that_nodes_get() {
     let folder = Folder::with_all();
     for inside in ["certs/new.key", "certs/../certs/new.key"] {
-        folder.refused(&["create-ca", "--ca-key", inside], "must not lie in");
+        folder.refused(&["create-ca", "--ca-key", inside], "must not be stored in");
     }
 }
 

@@ -21,7 +21,7 @@ fn revoked_users_and_nodes_are_refused_and_no_others() {
     assert_refused(dial("client.alice", 0), "the server says InvalidCertificate(Revoked");
     assert_eq!(dial("client.bob", 0), Ok(()));
     assert_eq!(dial("client.bob", 364), Ok(()), "the list counts as long as they do");
-    assert_eq!(folder.entry("client.alice.crt")["problem"], "it is revoked");
+    assert_eq!(folder.entry("client.alice.crt")["problem"], "certificate is revoked");
 
     let node = certs.join("node.crt");
     folder.done(&["revoke", node.to_str().unwrap(), "--ca-key", "ca.key"]);
@@ -49,7 +49,7 @@ fn what_was_issued_can_be_revoked_without_its_file() {
     fs::remove_file(folder.file("ca.key.issued")).unwrap();
     let serial = folder.entry("node.crt")["serial"].as_str().unwrap().to_uppercase();
     folder.done(&["revoke", &serial, "--ca-key", "ca.key"]);
-    assert_eq!(folder.entry("node.crt")["problem"], "it is revoked");
+    assert_eq!(folder.entry("node.crt")["problem"], "certificate is revoked");
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn commands_that_run_at_once_lose_nothing() {
         });
     }
     for user in &users {
-        assert_eq!(folder.entry(&format!("client.{user}.crt"))["problem"], "it is revoked", "{user}");
+        assert_eq!(folder.entry(&format!("client.{user}.crt"))["problem"], "certificate is revoked", "{user}");
     }
 }
 
@@ -73,13 +73,13 @@ fn what_would_hit_everybody_or_nobody_is_refused() {
     let folder = Folder::with_all();
     let other = Folder::with_all();
     for all in ["node", "localhost", "127.0.0.1"] {
-        folder.refused(&["revoke", all, "--ca-key", "ca.key"], "means every node");
+        folder.refused(&["revoke", all, "--ca-key", "ca.key"], "matches every node");
     }
     folder.refused(&["revoke", "carol", "--ca-key", "ca.key"], "has signed no certificate for \"carol\"");
     let file = |folder: &Folder, name| folder.certs().join(name).to_str().unwrap().to_owned();
     folder.refused(&["revoke", &file(&folder, "ca.crt"), "--ca-key", "ca.key"], "drop-ca");
-    folder.refused(&["revoke", &file(&other, "node.crt"), "--ca-key", "ca.key"], "name that CA's key");
-    folder.refused(&["revoke", &file(&folder, "node.key"), "--ca-key", "ca.key"], "has private key");
+    folder.refused(&["revoke", &file(&other, "node.crt"), "--ca-key", "ca.key"], "specify that CA's key");
+    folder.refused(&["revoke", &file(&folder, "node.key"), "--ca-key", "ca.key"], "found private key");
 }
 
 /// A directory that has `ca.crt` alone.

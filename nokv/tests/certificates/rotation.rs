@@ -53,12 +53,12 @@ fn a_ca_is_replaced_without_anybody_being_locked_out() {
     assert_all_connected(&nodes, user);
 
     let said = folder.done(&["create-ca", "--ca-key", "second.key"]);
-    assert!(said.contains("is trusted as before; copy ca.crt to all"), "{said}");
+    assert!(said.contains("is still trusted; copy ca.crt to all"), "{said}");
     for machine in &machines {
         send(&folder, machine, &["ca.crt"]);
         assert_all_connected(&nodes, user);
     }
-    folder.refused(&["drop-ca"], "make new ones first");
+    folder.refused(&["drop-ca"], "reissue or delete");
     let said = folder.done(&["create-client", "alice", "--ca-key", "first.key", "--overwrite"]);
     assert!(said.contains("is not the newest CA"), "{said}");
     renew(&folder, "second.key", &nodes, user, || assert_all_connected(&nodes, user));
@@ -76,11 +76,11 @@ fn a_ca_is_replaced_without_anybody_being_locked_out() {
     folder.done(&["create-client", "eve", "--ca-key", "second.key"]);
     let eve = folder.copy("eve");
     let said = folder.done(&["revoke", "eve", "--ca-key", "second.key"]);
-    assert!(said.contains("are as they were; revoke those with that CA's own key"), "{said}");
+    assert!(said.contains("were not revoked; revoke them with that CA's key"), "{said}");
     assert_eq!(fs::read_to_string(folder.certs().join("ca.crl")).unwrap().matches("BEGIN X509 CRL").count(), 2);
 
     let dropped = folder.done(&["drop-ca"]);
-    assert!(dropped.contains("is dropped"), "{dropped}");
+    assert!(dropped.contains("dropped nokv-ca-"), "{dropped}");
     assert_eq!(fs::read_to_string(folder.certs().join("ca.crl")).unwrap().matches("BEGIN X509 CRL").count(), 1);
     for machine in &machines {
         send(&folder, machine, &["ca.crt", "ca.crl"]);
@@ -88,6 +88,6 @@ fn a_ca_is_replaced_without_anybody_being_locked_out() {
     }
     assert_refused(dial("client.mallory", &intruder), "the server says InvalidCertificate(UnknownIssuer");
     assert_refused(dial("client.eve", &eve), "the server says InvalidCertificate(Revoked");
-    folder.refused(&["create-client", "bob", "--ca-key", "first.key"], "it is not the key of");
+    folder.refused(&["create-client", "bob", "--ca-key", "first.key"], "not the key of");
     folder.refused(&["drop-ca"], "is the only CA");
 }

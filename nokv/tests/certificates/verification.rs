@@ -77,9 +77,9 @@ fn private_keys_are_for_their_owner_and_nothing_is_replaced_unasked() {
         assert_eq!(key.metadata().unwrap().permissions().mode() & 0o777, 0o600, "{}", key.display());
         assert!(fs::read_to_string(key).unwrap().starts_with("-----BEGIN PRIVATE KEY-----\n"), "PKCS #8");
     }
-    folder.refused(&["create-ca", "--ca-key", "ca.key"], "name another file");
-    folder.refused(&["create-node", "db2", "--ca-key", "ca.key"], "--overwrite replaces it");
-    folder.refused(&["create-client", "alice", "--ca-key", "ca.key"], "--overwrite replaces it");
+    folder.refused(&["create-ca", "--ca-key", "ca.key"], "specify another file");
+    folder.refused(&["create-node", "db2", "--ca-key", "ca.key"], "use --overwrite");
+    folder.refused(&["create-client", "alice", "--ca-key", "ca.key"], "use --overwrite");
     let before = folder.entry("node.crt");
     folder.done(&["create-node", "db2", "--ca-key", "ca.key", "--overwrite"]);
     let after = folder.entry("node.crt");
@@ -118,15 +118,15 @@ fn list_shows_what_is_there_and_finds_what_cannot_be_used() {
     assert!(problem("node.crt").contains("chmod 600"));
     fs::copy(certs.join("client.alice.key"), certs.join("node.key")).unwrap();
     fs::set_permissions(certs.join("node.key"), fs::Permissions::from_mode(0o600)).unwrap();
-    assert!(problem("node.crt").contains("the key of another one"));
+    assert!(problem("node.crt").contains("does not match the certificate"));
     fs::copy(certs.join("client.alice.crt"), certs.join("node.crt")).unwrap();
-    assert!(problem("node.crt").contains("not made for servers"));
+    assert!(problem("node.crt").contains("not valid for servers"));
     fs::remove_file(certs.join("client.alice.key")).unwrap();
     assert!(problem("client.alice.crt").contains("missing"));
     fs::write(certs.join("node.crt"), "-----BEGIN").unwrap();
-    assert!(problem("node.crt").contains("nothing in PEM form"));
+    assert!(problem("node.crt").contains("no PEM data"));
     fs::remove_file(certs.join("ca.crt")).unwrap();
-    assert!(problem("ca.crt").contains("missing"));
+    assert!(problem("ca.crt").contains("not found"));
 }
 
 #[test]
@@ -142,12 +142,12 @@ fn what_has_expired_is_named_and_signs_nothing() {
     let node_key = KeyPair::from_pem(&read(&certs.join("node.key"))).unwrap();
     fs::write(certs.join("node.crt"), params.signed_by(&node_key, &issuer).unwrap().pem()).unwrap();
     let (code, table, _) = folder.cert(&["list"]);
-    assert!(code == 1 && table.contains("  -1  ") && table.contains("it has expired; make a new one"), "{table}");
+    assert!(code == 1 && table.contains("  -1  ") && table.contains("has expired; create a new one"), "{table}");
 
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     fs::write(certs.join("ca.crt"), params.self_signed(issuer.key()).unwrap().pem()).unwrap();
     assert!(folder.entry("ca.crt")["problem"].as_str().unwrap().contains("has expired"));
-    folder.refused(&["create-client", "bob", "--ca-key", "ca.key"], "`nokv cert create-ca` makes a new one");
+    folder.refused(&["create-client", "bob", "--ca-key", "ca.key"], "create a new CA with `nokv cert create-ca`");
 }
 
 #[test]

@@ -64,8 +64,8 @@ fn the_data_of_a_node_that_does_not_start_is_exported_and_served_again() {
 #[test]
 fn an_export_says_when_writes_are_only_in_the_raft_log() {
     for (is_flushed, flags, warning) in [
-        (true, &["--allow-incomplete"][..], "entries of the raft log are not in the database"),
-        (false, &[], "has lost the store's identity"),
+        (true, &["--allow-incomplete"][..], "Raft log entries are not applied to the database"),
+        (false, &[], "has lost the store identity"),
     ] {
         let folder = tempfile::tempdir().unwrap();
         let workdir = folder.path().join("data");
@@ -107,9 +107,9 @@ fn a_low_limit_of_open_files_is_named_at_the_start() {
     let (folder, mut command) = (tempfile::tempdir().unwrap(), Command::new("sh"));
     command.args(["-c", "ulimit -n 200 && exec \"$0\" \"$@\"", &binary()]);
     let node = Node::start_by(command, folder.path(), None, &[]).unwrap();
-    until("the log is written", || node.log().contains("the store serves"));
+    until("the log is written", || node.log().contains("store started"));
     let log = node.log();
-    assert!(log.lines().any(|line| line.contains("limit of open files") && line.contains("200")), "{log}");
+    assert!(log.lines().any(|line| line.contains("open file limit") && line.contains("200")), "{log}");
     let error = nokv_engine::Error::Disk("IO error: While open a file: Too many open files".to_owned()).to_string();
     assert!(error.contains("ulimit -n") && !error.contains("disk failed"), "{error}");
 }

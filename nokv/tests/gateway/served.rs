@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use crate::node::Node;
 use crate::process;
 
-/// See the file's head.
+/// A gateway that runs as a child process and is killed when it is dropped.
 pub struct Gateway {
     child: Child,
     pub address: String,

@@ -20,7 +20,7 @@ fn an_address_that_nobody_can_dial_is_refused() {
     }
     let refused = serve(folder.path(), &["--advertise-addr", "0.0.0.0:20160"]).output().unwrap();
     assert_eq!(refused.status.code(), Some(2));
-    assert!(String::from_utf8(refused.stderr).unwrap().contains("every address of a machine"));
+    assert!(String::from_utf8(refused.stderr).unwrap().contains("wildcard address cannot be advertised"));
 }
 
 #[tokio::test]

@@ -73,7 +73,7 @@ fn a_stopped_nodes_directory_is_read_and_stays_as_it_is() {
     assert!(code == 1 && in_use.contains("in use"), "{in_use}");
     drop(node);
     let (code, _, killed) = db(dir.path(), &["get", "apple"]);
-    assert!(code == 1 && killed.contains("did not stop in order"), "{killed}");
+    assert!(code == 1 && killed.contains("did not shut down gracefully"), "{killed}");
 
     let node = Node::start(dir.path(), &["--status-addr", "off"]);
     node.json(&["delete", "plum"]);
@@ -144,9 +144,9 @@ async fn a_lock_is_judged_by_its_primary() {
     assert_eq!(says(dir.path(), &["scan"]), "a\tnew\nb\tnew\nc\tbefore\ne\tbefore\n");
     // A key that is left out counts: the next one is not lost.
     let (_, rows, note) = db(dir.path(), &["scan", "--limit", "4"]);
-    assert!(rows.ends_with("c\tbefore\n") && note.contains("go on from e"), "{rows}{note}");
+    assert!(rows.ends_with("c\tbefore\n") && note.contains("continue from e"), "{rows}{note}");
     let (code, _, open) = db(dir.path(), &["get", "d"]);
-    assert!(code == 1 && open.contains("d is locked by transaction") && open.ends_with("it was before\n"), "{open}");
+    assert!(code == 1 && open.contains("d is locked by transaction") && open.ends_with("value: before\n"), "{open}");
 
     // An export must not lose the committed value under a lock.
     let saved = TempDir::new().unwrap();
@@ -168,5 +168,5 @@ fn a_check_reads_the_entries_of_spaces_too() {
     drop((carts, store));
     let (code, out, err) = db(dir.path(), &["check"]);
     assert_eq!((code, err.as_str()), (0, ""));
-    assert!(out.starts_with("3 keys are there and whole"), "{out}");
+    assert!(out.starts_with("3 keys verified"), "{out}");
 }

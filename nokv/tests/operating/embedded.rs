@@ -70,8 +70,8 @@ fn what_could_lose_its_data_is_refused_and_changes_nothing() {
     let behind = format!("http://{}", tso.connect().peer_addr().unwrap());
     for (flags, why) in [
         (&["--join", "127.0.0.1:1"][..], "without --join"),
-        (&["--store-id", "1", "--initial-cluster", "1=127.0.0.1:1,2=127.0.0.1:2"], "have them join it"),
-        (&["--store-id", "1", "--peer", "2=127.0.0.1:2"], "have them join it"),
+        (&["--store-id", "1", "--initial-cluster", "1=127.0.0.1:1,2=127.0.0.1:2"], "join them to it"),
+        (&["--store-id", "1", "--peer", "2=127.0.0.1:2"], "join them to it"),
         (&["--tso", &behind], "behind the timestamps in the directory"),
     ] {
         let ended = serve(&workdir, &[&["--addr", "127.0.0.1:0", "--status-addr", "off"], flags].concat()).output();

@@ -40,7 +40,7 @@ async fn commands_pages_and_calls_show_the_same() {
     assert!(bounds(&node).is_empty(), "a cluster that nobody opens by API V2 is as it was");
 
     let (code, out, said) = node.run(&["keyspace", "create", "shop"]);
-    assert_eq!((code, out.as_str()), (0, "keyspace shop is there, with id 1\n"), "{said}");
+    assert_eq!((code, out.as_str()), (0, "keyspace shop created with id 1\n"), "{said}");
     let found = bounds(&node);
     for bound in ["7200000100000000FB", "7200000200000000FB", "7800000100000000FB", "7800000200000000FB"] {
         assert!(found.iter().any(|start| start == bound), "{bound} in {found:?}");

@@ -16,7 +16,7 @@ use crate::process;
 /// Far beyond anything that should happen.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// See the file's head.
+/// A node that runs as a child process and is killed when it is dropped.
 pub struct Node {
     child: Child,
     /// Where it listens, whatever it advertises.

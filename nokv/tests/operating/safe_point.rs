@@ -54,7 +54,7 @@ fn the_gc_command_stops_at_a_snapshot_and_says_so() {
     held.is_whole();
     let (code, out, _) = held.node.run(&["gc", "--before", "0s"]);
     assert_eq!(code, 0);
-    assert!(out.contains(&format!("still reads at {}", held.taken)), "{out}");
+    assert!(out.contains(&format!("holds it at {}", held.taken)), "{out}");
     let (_, status, _) = held.node.run(&["cluster", "status"]);
     assert!(status.contains("by snapshot before"), "{status}");
     held.is_whole();

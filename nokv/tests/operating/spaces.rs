@@ -53,7 +53,7 @@ fn a_directory_shows_the_same_spaces_as_the_cluster_that_it_becomes() {
         let (command, rest) = change.split_once(' ').unwrap();
         let words: Vec<&str> = [command, "--addr", &node.address].into_iter().chain(rest.split(' ')).collect();
         let (code, _, said) = process::run(&words);
-        assert!(code == 2 && said.contains("belongs to a space"), "{code} {said}");
+        assert!(code == 2 && said.contains("belong to spaces"), "{code} {said}");
     }
 
     // A new space shares nothing with those from before, nor with the one that was dropped.

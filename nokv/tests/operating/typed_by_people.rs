@@ -20,7 +20,7 @@ fn the_past_is_named_by_age_date_or_snapshot() {
     let node = Node::start(folder.path(), &STATUS);
     node.json(&["put", "apple", "1"]);
     let created = node.run(&["snapshot", "create", "before"]);
-    assert!(created.1.contains(" of 20") && created.0 == 0, "{created:?}");
+    assert!(created.1.contains(" created at 20") && created.0 == 0, "{created:?}");
     node.json(&["put", "apple", "2"]);
     let at = |moment: &str| node.run(&["get", "apple", "--at", moment]);
     assert_eq!(at("before").1, "1\n");
@@ -33,7 +33,7 @@ fn the_past_is_named_by_age_date_or_snapshot() {
     // Nothing is too old before the safe point has risen for the first time.
     until("a safe point", || if at("5").2.contains("safe point") { Ok(()) } else { Err(Value::Null) });
     let (code, _, said) = at("5");
-    assert!(code == 1 && said.contains("the oldest moment that can be read is 20"), "{said}");
+    assert!(code == 1 && said.contains("the oldest readable time is 20"), "{said}");
     assert!(said.contains("nokv snapshot create NAME") && !said.contains("compare the versions"), "{said}");
     let (_, _, said) = node.run(&["scan", "--at", "5", "--json"]);
     assert_eq!(serde_json::from_str::<Value>(&said).unwrap()["reason"], "snapshot_too_old");

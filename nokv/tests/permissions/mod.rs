@@ -203,7 +203,7 @@ fn only_an_administrator_turns_permissions_on_and_changes_them_then() {
     assert!(
         cluster
             .does("ann", "auth status")
-            .starts_with("permissions are on; revision 4; roles: 0, users: 2, tokens: 1\n")
+            .starts_with("access control is on; revision 4; roles: 0, users: 2, tokens: 1\n")
     );
     cluster.does("ann", "auth disable");
 }
@@ -223,7 +223,7 @@ fn a_token_says_who_asks_and_stands_in_for_a_certificate() {
     save(&cluster.does("ann", "token create ann --name ci"));
     cluster.does("bob", &limit(5));
     save("nokv_0");
-    assert!(cluster.refuses("ann", &limit(6)).contains("who you are"), "the token decides");
+    assert!(cluster.refuses("ann", &limit(6)).contains("check your identity"), "the token decides");
 
     // Who has the CA's certificate alone.
     save(&cluster.does("ann", "token create ann --name bare"));
@@ -299,7 +299,7 @@ fn what_was_exported_is_taken_over_at_once() {
     let text = format!("\u{feff}{{ \"roles\": [{}],\r\n\r\n\"users\": [{}] }}\r\n", all(&role), all(&user));
     std::fs::write(&file, text).unwrap();
     let import = format!("auth import {}", file.display());
-    assert_eq!(cluster.does("ann", &import), "taken over: roles: 500, users: 500, tokens: 0\n");
+    assert_eq!(cluster.does("ann", &import), "imported roles: 500, users: 500, tokens: 0\n");
     cluster.does("ann", "auth check u499 read u499/1");
     assert!(cluster.does("ann", "auth status").contains("roles: 500, users: 501, tokens: 0"));
     let exported = cluster.does("ann", "auth export");

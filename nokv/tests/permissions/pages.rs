@@ -42,7 +42,7 @@ fn each_page_is_for_those_who_may_see_it() {
     let status = node.status_address();
     let (code, served) = page(&cluster, &status, "ann", "GET /nothing");
     assert_eq!(code, 404, "{served}");
-    let served = served.split("there are ").nth(1).unwrap().split('\\').next().unwrap();
+    let served = served.split("available pages: ").nth(1).unwrap().split('\\').next().unwrap();
     for path in served.split(", ") {
         let is_open = match path {
             "/health" => true,

@@ -145,7 +145,7 @@ fn a_node_does_not_start_where_it_would_serve_everybody() {
     cluster.enable();
     cluster.node = None;
     let said = serve();
-    assert!(said.contains("permissions are on") && said.contains("nokv auth disable"), "{said}");
+    assert!(said.contains("access control is enabled") && said.contains("nokv auth disable"), "{said}");
     // With its certificates it goes on, and so do its other ports: they ask who comes (`gateway_ports.rs`).
     cluster.restart(&["--http", "127.0.0.1:0"]);
     cluster.does("ann", "auth disable");

@@ -108,7 +108,7 @@ fn a_node_does_not_start_with_certificates_that_are_not_its_own() {
     let (ca, cert, key) = (file("ca.crt"), file("client.ann.crt"), file("client.ann.key"));
     let (code, _, err) = starts(&["--ca-path", &ca, "--cert-path", &cert, "--key-path", &key]);
     assert_eq!(code, 2, "{err}");
-    assert!(err.contains("not one of a node"), "{err}");
+    assert!(err.contains("not a node certificate"), "{err}");
     let (code, _, err) = starts(&["--tls", "require"]);
     assert_eq!(code, 2);
     assert!(err.contains("--certs-dir"), "{err}");

@@ -56,5 +56,5 @@ async fn certificates_are_replaced_twenty_times_and_no_operation_fails() {
     let written = writing.await.unwrap();
     assert!(written > ROUNDS, "{written}");
     let log = node.log();
-    assert!(log.contains("the old ones stay") && log.contains("ending connections"), "{log}");
+    assert!(log.contains("keeping the previous ones") && log.contains("closing connections"), "{log}");
 }

@@ -87,14 +87,14 @@ async fn what_cannot_be_done_to_a_region_is_refused_with_a_reason() {
     let mut cluster = Cluster::start().await;
     let leader = cluster.put(1, "a", "1").await;
     for (words, expected) in [
-        (&["region", "show", "9"][..], "no store has a region 9"),
-        (&["region", "split", "9", "g"], "no store has a region 9"),
-        (&["region", "split", "1", "z"], "z is not in region 1, which holds - up to m"),
+        (&["region", "show", "9"][..], "region 9 not found"),
+        (&["region", "split", "9", "g"], "region 9 not found"),
+        (&["region", "split", "1", "z"], "z is not in region 1, which covers - up to m"),
         (&["region", "split", "1", "m"], "m is not in region 1"),
-        (&["region", "split", "2", "m"], "region 2 begins at m already"),
+        (&["region", "split", "2", "m"], "region 2 already starts at m"),
         (&["region", "split", "1", "g", "--ids", "2,7,8,9"], "region id 2 is in use"),
-        (&["region", "merge", "1", "1"], "not into itself"),
-        (&["region", "merge", "1", "9"], "no store has a region 9"),
+        (&["region", "merge", "1", "1"], "cannot merge a region into itself"),
+        (&["region", "merge", "1", "9"], "region 9 not found"),
         (&["region", "add-peer", "1", "9"], "store 9 is not in the topology file; it has 1, 2, 3"),
         (&["region", "remove-peer", "1", "9"], "region 1 has no peer on store 9"),
         (&["region", "transfer-leader", "1", "9"], "region 1 has no peer on store 9"),
@@ -103,7 +103,7 @@ async fn what_cannot_be_done_to_a_region_is_refused_with_a_reason() {
     }
     let (code, _, err) = nokv(&cluster, &["region", "split", "1", "g", "--ids", "7,8"]).await;
     assert_eq!(code, 2, "{err}");
-    assert!(err.contains("each of the 1 keys takes 4"), "{err}");
+    assert!(err.contains("each of the 1 keys needs 4"), "{err}");
 
     // Two of three are a quorum, one of the two that would remain is not.
     let others: Vec<u64> = STORES.into_iter().filter(|store| *store != leader).collect();

@@ -16,8 +16,8 @@ use crate::cli::find_args::NO_PLACEMENT;
 /// Maximum size of a response: placement keeps a table of less.
 const ANSWER_BYTES_MAX: usize = 8 << 20;
 /// What to do in a cluster without placement.
-const BY_FILE: &str = "without placement, roles, users and tokens are in the file of `nokv serve --auth-file FILE`: \
-                       look there, and change them there";
+const BY_FILE: &str = "in a cluster without placement, roles, users and tokens are defined in the file given to `nokv \
+                       serve --auth-file FILE`; view and edit them there";
 
 impl PlacementCalls {
     /// The table, and how far the nodes are.
@@ -93,7 +93,7 @@ fn is_made(table: &AccessTable, change: &Change) -> bool {
 /// The role of this name.
 pub(crate) fn role<'a>(table: &'a AccessTable, name: &str) -> Result<&'a Role, Failure> {
     let missing = || match name {
-        ROOT => Failure::refused("the role root is there from the beginning, and cannot be changed"),
+        ROOT => Failure::refused("the built-in role root cannot be changed"),
         name => Failure::refused(format!("there is no role {name:?}")),
     };
     table.roles.iter().find(|role| role.name == name).ok_or_else(missing)

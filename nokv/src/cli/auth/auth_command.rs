@@ -23,12 +23,12 @@ use crate::node::auth_file;
 
 /// For the end of `nokv auth --help`.
 const STEPS: &str = "\
-The first administrator, on a cluster whose nodes all require TLS (`nokv serve --certs-dir …`):
+To create the first administrator on a cluster whose nodes all require TLS (`nokv serve --certs-dir …`):
   nokv user create alice --role root
   nokv auth enable --user alice --certs-dir certs --addr …
-A node's certificate may always do everything, so nobody can lock a cluster for good.";
+A node certificate always has full access, so you cannot be locked out permanently.";
 
-/// Without permissions, everybody who can connect may do everything.
+/// While access control is disabled, every client that can connect has full access.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = STEPS)]
 pub(crate) struct AuthCommandArgs {
@@ -38,33 +38,36 @@ pub(crate) struct AuthCommandArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum AuthCommand {
-    /// Have permissions count, on all nodes within 10 s; only for who stays an administrator then
+    /// Enable access control
+    ///
+    /// Takes effect on all nodes within 10 s. The caller must remain an administrator afterwards.
     Enable(ClusterArgs),
-    /// Have them count no more; roles and users stay
+    /// Disable access control; roles and users are kept
     Disable(ClusterArgs),
-    /// Whether they count, and which nodes know the last change, and whether all have the same revocation lists
+    /// Show whether access control is enabled, and whether all nodes have its latest revision and the same revocation
+    /// lists
     Status(ClusterArgs),
-    /// Whether a user may do something, and which permission says so; exit code 1 if not
+    /// Check whether a user has a permission, and show the role that grants it; exit code 1 if denied
     Check(CheckArgs),
-    /// All roles, users and tokens, as JSON that `nokv auth import` and `nokv serve --auth-file` read
+    /// Print all roles, users and tokens as JSON for `nokv auth import` or `nokv serve --auth-file`
     Export(ClusterArgs),
-    /// Take over the roles, users and tokens of a file at once, each in the place of the one of that name; others stay
+    /// Import roles, users and tokens atomically, replacing those with the same names and keeping the others
     Import(ImportArgs),
 }
 
 #[derive(Clone, Debug, Args)]
 struct CheckArgs {
-    /// Whose permissions
+    /// User to check
     #[arg(id = "of", value_name = "USER")]
     user: String,
-    /// To do what
+    /// Action to check
     #[arg(value_enum)]
     action: ActionArg,
-    /// With this key
+    /// Key to check, or the start of a range
     key: KeyText,
-    /// Or with all keys from there up to this one, - for all that follow
+    /// End of the range (exclusive); - for no upper bound
     end: Option<KeyText>,
-    /// With the raw key
+    /// Check raw keys instead of transactional keys
     #[arg(long)]
     raw: bool,
     #[command(flatten)]
@@ -73,7 +76,7 @@ struct CheckArgs {
 
 #[derive(Clone, Debug, Args)]
 struct ImportArgs {
-    /// JSON as `nokv auth export` prints it; whether permissions count stays as it is
+    /// JSON file from `nokv auth export`; importing does not enable or disable access control
     file: PathBuf,
     #[command(flatten)]
     cluster: ClusterArgs,
@@ -118,14 +121,14 @@ async fn import(args: &ImportArgs) -> Result<Answer, Failure> {
     let edit = |_: &_| Ok(Some(Change::PutAll(new.clone())));
     args.cluster.placement()?.edit_access(edit).await?;
     let [roles, users, tokens] = [new.roles.len(), new.users.len(), new.tokens.len()];
-    let text = format!("taken over: roles: {roles}, users: {users}, tokens: {tokens}");
+    let text = format!("imported roles: {roles}, users: {users}, tokens: {tokens}");
     Ok(said(args.cluster.output.json, text, &json!({ "roles": roles, "users": users, "tokens": tokens })))
 }
 
 async fn switch(cluster: &ClusterArgs, on: bool) -> Result<Answer, Failure> {
     let edit = |table: &nokv_proto::accesspb::AccessTable| Ok((table.enabled != on).then_some(Change::Enable(on)));
     cluster.placement()?.edit_access(edit).await?;
-    let text = format!("permissions are {}; all nodes follow within 10 s", if on { "on" } else { "off" });
+    let text = format!("access control is {}; all nodes apply the change within 10 s", if on { "on" } else { "off" });
     Ok(said(cluster.output.json, text, &json!({ "enabled": on })))
 }
 
@@ -150,8 +153,8 @@ async fn status(cluster: &ClusterArgs) -> Result<Answer, Failure> {
         })));
     }
     let mut text = format!(
-        "permissions are {}; revision {}; roles: {}, users: {}, tokens: {}\n",
-        if table.enabled { "on" } else { "off: everybody who can connect may do everything" },
+        "access control is {}; revision {}; roles: {}, users: {}, tokens: {}\n",
+        if table.enabled { "on" } else { "off: every client that can connect has full access" },
         table.revision,
         table.roles.len(),
         table.users.len(),
@@ -217,7 +220,7 @@ async fn check(args: &CheckArgs) -> Result<Answer, Failure> {
         }
     };
     let answer = Answer::ok(text).with_exit(exit);
-    let note = "permissions are off: until `nokv auth enable`, everybody may do everything";
+    let note = "access control is off: every client has full access until you run `nokv auth enable`";
     Ok(if table.enabled { answer } else { answer.with_note(note.to_owned()) })
 }
 

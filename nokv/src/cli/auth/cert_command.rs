@@ -20,119 +20,119 @@ A cluster needs a CA, a certificate for each node, and one for each user:
   nokv cert create-node 10.0.0.1 db1.example.com --certs-dir certs --ca-key ca.key
   nokv cert create-client alice --certs-dir certs --ca-key ca.key
 
-A node gets ca.crt, node.crt and node.key; a user gets ca.crt and the two files with the name. Both get ca.crl if there
-is one. Keep the CA's key, with KEY.issued and KEY.revoked beside it, away from the nodes: the key can sign a
-certificate for any node.
+Copy ca.crt, node.crt and node.key to a node, and ca.crt, client.NAME.crt and client.NAME.key to a user. Both also need
+ca.crl if it exists. Do not store the CA key, KEY.issued or KEY.revoked on a node: the key can sign a certificate for
+any node. Keep these three files together.
 
-To replace the CA: create-ca with a new key file; copy ca.crt to all; make and copy new certificates of nodes and users
-(--overwrite); drop-ca; copy ca.crt again.";
+To rotate the CA: run create-ca with a new key file; distribute ca.crt; create and distribute new node and client
+certificates (--overwrite); run drop-ca; distribute ca.crt again.";
 
-/// See [`STEPS`].
+/// Arguments of `nokv cert`; [`STEPS`] describes the procedure.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = STEPS)]
 pub(crate) struct CertArgs {
     #[command(subcommand)]
     command: CertCommand,
-    /// The directory with the certificates; or set NOKV_CERTS_DIR
+    /// Certificate directory [default: NOKV_CERTS_DIR]
     #[arg(long, value_name = "DIR", global = true)]
     certs_dir: Option<PathBuf>,
-    /// Print JSON
+    /// Print JSON instead of text
     #[arg(long, global = true)]
     pub(crate) json: bool,
 }
 
 #[derive(Clone, Debug, Subcommand)]
 enum CertCommand {
-    /// Make a CA, valid for ten years; if there is one, it stays valid beside the new one
+    /// Create a CA, valid for ten years; an existing CA remains trusted
     CreateCa {
-        /// Where the new CA's private key goes: outside of the directory with the certificates
+        /// File for the new CA's private key; must be outside the certificate directory
         #[arg(long, value_name = "FILE")]
         ca_key: PathBuf,
-        /// Replace a key that is there; its CA can neither sign nor revoke from then on
+        /// Overwrite an existing key file; its CA can then neither sign nor revoke certificates
         #[arg(long)]
         overwrite: bool,
     },
-    /// Make a node's certificate, valid for a year: node.crt and node.key
+    /// Create a node certificate, valid for one year: node.crt and node.key
     ///
-    /// Name all that others dial the node by (--addr, --advertise-addr). localhost, 127.0.0.1 and ::1 are added, so
-    /// that commands on the node's own machine work. For the next node, move the two files away first, or name another
-    /// directory that has ca.crt.
+    /// List every name and address used to connect to the node (--addr, --advertise-addr). localhost, 127.0.0.1 and ::1
+    /// are added so that local commands work. For the next node, move the two files away first, or use another
+    /// directory that contains ca.crt.
     CreateNode {
-        /// A host name or an address of the node, without port; *.example.com stands for all names of that form
+        /// Host names or IP addresses of the node, without port; wildcards such as *.example.com are allowed
         #[arg(required = true, value_name = "HOST")]
         hosts: Vec<Host>,
         #[command(flatten)]
         signing: Signing,
     },
-    /// Make a gateway's certificate, valid for a year: gateway.crt and gateway.key
+    /// Create a gateway certificate, valid for one year: gateway.crt and gateway.key
     ///
-    /// With them, `nokv gateway --certs-dir` speaks TLS on its own ports. Name all that its callers dial it by;
-    /// localhost, 127.0.0.1 and ::1 are added.
+    /// With these files, `nokv gateway --certs-dir` serves TLS on its own ports. List every name and address that
+    /// clients use to connect to it; localhost, 127.0.0.1 and ::1 are added.
     CreateGateway {
-        /// A host name or an address of the gateway, without port; *.example.com stands for all names of that form
+        /// Host names or IP addresses of the gateway, without port; wildcards such as *.example.com are allowed
         #[arg(required = true, value_name = "HOST")]
         hosts: Vec<Host>,
-        /// The user that the gateway is to the cluster
+        /// User name with which the gateway authenticates to the cluster
         #[arg(long, value_name = "NAME", default_value = "gateway")]
         name: UserName,
         #[command(flatten)]
         signing: Signing,
     },
-    /// Make a user's certificate, valid for a year: client.NAME.crt and client.NAME.key
+    /// Create a client certificate, valid for one year: client.NAME.crt and client.NAME.key
     CreateClient {
-        /// The user's name, by which nodes know who calls
+        /// User name that the certificate authenticates
         name: UserName,
         #[command(flatten)]
         signing: Signing,
     },
-    /// Show all certificates in the directory; exit code 1 if one has expired or cannot be used
+    /// List the certificates in the directory; exit code 1 if any is expired or unusable
     List,
-    /// Revoke certificates: writes ca.crl, which every node and client needs
+    /// Revoke certificates and write ca.crl, which must be copied to every node and client
     Revoke {
-        /// A certificate's file, a user's name, a node's host or address, or a serial number
+        /// Certificates to revoke, each given by file, user name, node host or address, or serial number
         #[arg(required = true, value_name = "CERTIFICATE")]
         certificates: Vec<String>,
-        /// The private key of the CA that has signed them
+        /// Private key of the CA that signed the certificates
         #[arg(long, value_name = "FILE")]
         ca_key: PathBuf,
     },
-    /// Bring ca.crl up to date with all revocations of the CA
+    /// Update ca.crl with all revocations of the CA
     ///
-    /// Merges the directory's ca.crl with KEY.revoked, the record beside the CA's key, and writes both. The commands
-    /// that create and revoke certificates do this too.
+    /// Merges the directory's ca.crl with KEY.revoked, the record stored next to the CA key, and writes both. The
+    /// commands that create and revoke certificates also do this.
     UpdateCrl {
-        /// The private key of the CA
+        /// Private key of the CA
         #[arg(long, value_name = "FILE")]
         ca_key: PathBuf,
     },
-    /// Trust a CA no longer: the last step of replacing it
+    /// Stop trusting a CA; this is the last step of a CA rotation
     DropCa {
-        /// Its name, as `list` shows it; the oldest by default
+        /// Name of the CA, as shown by `list` [default: the oldest]
         name: Option<String>,
     },
 }
 
 #[derive(Clone, Debug, Args)]
 struct Signing {
-    /// The private key of the CA, as create-ca has made it
+    /// Private key of the CA, as written by create-ca
     #[arg(long, value_name = "FILE")]
     ca_key: PathBuf,
-    /// Replace the files that are there
+    /// Overwrite existing files
     #[arg(long)]
     overwrite: bool,
 }
 
 pub(crate) fn run(args: &CertArgs) -> Result<Answer, Failure> {
     let path = args.certs_dir.clone().or_else(CertFiles::environments_directory);
-    let path = path.ok_or_else(|| Failure::usage("name the directory: --certs-dir DIR"))?;
+    let path = path.ok_or_else(|| Failure::usage("no certificate directory given; use --certs-dir DIR"))?;
     let dir = CertsDir::new(path);
     match &args.command {
         CertCommand::CreateCa { ca_key, overwrite } => {
             let created = dir.create_ca(ca_key, *overwrite)?;
             let next = match created.older.as_slice() {
-                [] => "nodes and users need ca.crt; keep the key where no node is".to_owned(),
+                [] => "copy ca.crt to all nodes and users; do not store the key on a node".to_owned(),
                 older => format!(
-                    "{} is trusted as before; copy ca.crt to all nodes and users before you make new certificates",
+                    "{} is still trusted; copy ca.crt to all nodes and users before you create new certificates",
                     older.join(" and ")
                 ),
             };
@@ -170,8 +170,10 @@ pub(crate) fn run(args: &CertArgs) -> Result<Answer, Failure> {
         }
         CertCommand::DropCa { name } => {
             let (dropped, trusted) = dir.drop_ca(name.as_deref())?;
-            let text =
-                format!("{dropped} is dropped, {} stays; copy ca.crt to every node and user", trusted.join(" and "));
+            let text = format!(
+                "dropped {dropped}, still trusting {}; copy ca.crt to every node and user",
+                trusted.join(" and ")
+            );
             Ok(said(args.json, text, &json!({ "dropped": dropped, "trusted": trusted })))
         }
     }
@@ -211,7 +213,8 @@ fn list(dir: &CertsDir, json: bool) -> Result<Answer, Failure> {
     }
     let node = entries.iter().find(|entry| entry.file == "node.crt").and_then(|entry| entry.certificate.as_ref());
     let other_name = node.map(|node| &node.common_name).filter(|name| *name != NODE);
-    let notes = other_name.map(|name| format!("node.crt has the common name {name:?}; all nodes need it in --node-cn"));
+    let notes =
+        other_name.map(|name| format!("node.crt has the common name {name:?}; add it to --node-cn on all nodes"));
     let mut table = Table::new(&["FILE", "NAMES", "ISSUER", "DAYS LEFT", "PROBLEM"]);
     for entry in entries {
         let (names, issuer, days) = entry.certificate.as_ref().map_or_else(Default::default, |certificate| {

@@ -23,9 +23,9 @@ const EXAMPLES: &str = "\
   nokv role grant app read --start a --end c --space raw
   nokv role grant app monitor
 
-The role \"root\" is there from the beginning: it may do everything, and cannot be changed.";
+The built-in role \"root\" has all permissions and cannot be changed.";
 
-/// Roles say what their users may do, once permissions are on (`nokv auth enable`).
+/// Roles define what their users may do while access control is enabled (`nokv auth enable`).
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct RoleCommandArgs {
@@ -35,21 +35,21 @@ pub(crate) struct RoleCommandArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum RoleCommand {
-    /// Create a role, which allows nothing yet
+    /// Create a role with no permissions
     Create(NameArgs),
-    /// Allow something to a role: operations with a range of keys, or a right
+    /// Grant a role a permission on a key range or on the cluster
     Grant(GrantArgs),
-    /// Take something from a role that it was granted, in the same words
+    /// Revoke a permission from a role, using the same arguments that granted it
     Revoke(GrantArgs),
-    /// All roles, and what they allow
+    /// List roles and their permissions
     List(ClusterArgs),
-    /// Remove a role that no user has
+    /// Drop a role that is not granted to any user
     Drop(NameArgs),
 }
 
 #[derive(Clone, Debug, Args)]
 struct NameArgs {
-    /// Its name
+    /// Role name
     name: String,
     #[command(flatten)]
     cluster: ClusterArgs,
@@ -57,27 +57,27 @@ struct NameArgs {
 
 #[derive(Clone, Debug, Args)]
 struct GrantArgs {
-    /// The role's name
+    /// Role name
     role: String,
-    /// What it may do. With keys: read, write, readwrite. With the cluster: monitor (see everything except values),
-    /// operate (also regions, stores, backups, safe points), admin (also users and settings). audit: what its users
-    /// read and write is written to the audit log. impersonate: for gateways, which ask for users who show them a
-    /// certificate
+    /// Permission. On keys: read, write, readwrite. On the cluster: monitor (view everything except values), operate
+    /// (also manage regions, stores, backups and safe points), admin (also manage users and settings). audit: record
+    /// the users' reads and writes in the audit log. impersonate: let a gateway act on behalf of users who present a
+    /// certificate to it
     #[arg(value_enum)]
     permission: Permission,
-    /// Keys that begin with this
+    /// Apply to keys with this prefix
     #[arg(long, value_name = "PREFIX", conflicts_with_all = ["start", "end", "all"])]
     prefix: Option<KeyText>,
-    /// The first key
+    /// Start of the key range (inclusive)
     #[arg(long, value_name = "KEY", conflicts_with = "all")]
     start: Option<KeyText>,
-    /// The first key behind the range [default: there is no end]
+    /// End of the key range (exclusive) [default: no upper bound]
     #[arg(long, value_name = "KEY", conflicts_with = "all")]
     end: Option<KeyText>,
-    /// Every key there is
+    /// Apply to all keys
     #[arg(long)]
     all: bool,
-    /// Transactional keys, or raw ones [default: both]
+    /// Apply to transactional or raw keys only [default: both]
     #[arg(long, value_enum, value_name = "SPACE")]
     space: Option<SpaceText>,
     #[command(flatten)]
@@ -125,14 +125,14 @@ async fn create(args: &NameArgs) -> Result<Answer, Failure> {
         Err(_) => Ok(Some(Change::PutRole(new.clone()))),
     };
     args.cluster.placement()?.edit_access(edit).await?;
-    let text = format!("role {} is there; it allows nothing yet: see `nokv role grant --help`", args.name);
+    let text = format!("role {} created with no permissions; see `nokv role grant --help`", args.name);
     Ok(said(args.cluster.output.json, text, &json!(RoleText::of(&new))))
 }
 
 async fn remove(args: &NameArgs) -> Result<Answer, Failure> {
     let edit = |_: &_| Ok(Some(Change::DropRole(args.name.clone())));
     args.cluster.placement()?.edit_access(edit).await?;
-    let text = format!("role {} is gone", args.name);
+    let text = format!("role {} dropped", args.name);
     Ok(said(args.cluster.output.json, text, &json!({ "name": args.name, "dropped": true })))
 }
 
@@ -235,7 +235,7 @@ impl GrantArgs {
     fn check_no_keys(&self) -> Result<(), Failure> {
         let keys = [&self.prefix, &self.start, &self.end];
         if self.all || self.space.is_some() || keys.iter().any(|key| key.is_some()) {
-            return Err(Failure::usage("this permission is about the whole cluster: leave the keys out"));
+            return Err(Failure::usage("this permission applies to the whole cluster and takes no key range"));
         }
         Ok(())
     }
@@ -251,13 +251,13 @@ impl GrantArgs {
             }
         };
         if range.is_all() {
-            return Err(Failure::usage("say which keys: --prefix, --start and --end, or --all for every key there is"));
+            return Err(Failure::usage("a key range is required: use --prefix, --start and --end, or --all"));
         }
         Ok(range)
     }
 }
 
 fn not_granted(role: &Role) -> Failure {
-    let advice = "name it as `nokv role list` shows it, keys and space included".to_owned();
+    let advice = "specify the permission as `nokv role list` shows it, including keys and space".to_owned();
     Failure { advice: Some(advice), ..Failure::refused(format!("there is no such permission in role {}", role.name)) }
 }

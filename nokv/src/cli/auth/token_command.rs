@@ -18,7 +18,7 @@ use crate::cli::moment::parse_age;
 use crate::cli::region::args::ClusterArgs;
 use crate::cli::table::Table;
 
-/// A program shows its token with --token-file or NOKV_TOKEN_FILE, or as the header `authorization: Bearer TOKEN`.
+/// Clients present a token with --token-file, NOKV_TOKEN_FILE or the header `authorization: Bearer TOKEN`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct TokenCommandArgs {
     #[command(subcommand)]
@@ -27,23 +27,23 @@ pub(crate) struct TokenCommandArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum TokenCommand {
-    /// Make a token and print it, this once: `nokv token create ci --ttl 30d > token`
+    /// Create a token and print it once: `nokv token create ci --ttl 30d > token`
     Create(CreateArgs),
-    /// All tokens, without what is secret
+    /// List tokens, without their secrets
     List(ClusterArgs),
-    /// End a token; done once all nodes that are up refuse it
+    /// Revoke a token, and wait until all running nodes reject it
     Revoke(RevokeArgs),
 }
 
 #[derive(Clone, Debug, Args)]
 struct CreateArgs {
-    /// The user that it stands for
+    /// User that the token authenticates
     #[arg(id = "of", value_name = "USER")]
     user: String,
-    /// How long it counts: 12h, 30d; or "never" for one that does not expire
+    /// Lifetime of the token, such as 12h or 30d, or "never" for no expiry
     #[arg(long, value_name = "TIME", default_value = "30d", value_parser = parse_ttl)]
     ttl: Ttl,
-    /// Its name, by which it can be revoked [default: the user's, and a few digits]
+    /// Token name, used to revoke it [default: the user name followed by a few digits]
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
     #[command(flatten)]
@@ -52,7 +52,7 @@ struct CreateArgs {
 
 #[derive(Clone, Debug, Args)]
 struct RevokeArgs {
-    /// Its name, as `nokv token list` shows it
+    /// Token name, as shown by `nokv token list`
     name: String,
     #[command(flatten)]
     cluster: ClusterArgs,
@@ -66,7 +66,7 @@ fn parse_ttl(text: &str) -> Result<Ttl, String> {
     match text {
         "never" => Ok(Ttl(None)),
         text => match parse_age(text)? {
-            Duration::ZERO => Err("it would have expired already".to_owned()),
+            Duration::ZERO => Err("the lifetime must be greater than zero".to_owned()),
             ttl => Ok(Ttl(Some(ttl))),
         },
     }
@@ -113,8 +113,8 @@ async fn create(args: &CreateArgs) -> Result<Answer, Failure> {
         let value = json!({ "name": name, "user": args.user, "expires": expires, "token": text });
         return Ok(Answer::json(&value));
     }
-    let until = expires.map_or("it does not expire".to_owned(), |expires| format!("it counts until {expires}"));
-    let note = format!("token {name} of user {}; {until}, and is shown only now", args.user);
+    let until = expires.map_or("it does not expire".to_owned(), |expires| format!("it is valid until {expires}"));
+    let note = format!("created token {name} for user {}; {until}, and cannot be shown again", args.user);
     Ok(Answer::ok(format!("{text}\n")).with_note(note))
 }
 
@@ -138,6 +138,6 @@ async fn revoke(args: &RevokeArgs) -> Result<Answer, Failure> {
     placement.edit_access(edit).await?;
     // Until then they would serve it.
     placement.followed().await?;
-    let text = format!("token {} is revoked", args.name);
+    let text = format!("token {} revoked", args.name);
     Ok(said(args.cluster.output.json, text, &json!({ "name": args.name, "revoked": true })))
 }

@@ -14,8 +14,8 @@ use crate::cli::exit::{Answer, Failure};
 use crate::cli::region::args::ClusterArgs;
 use crate::cli::table::Table;
 
-/// A user is who shows a certificate with this name (`nokv cert create-client NAME`), or a token of theirs
-/// (`nokv token create NAME`).
+/// A user authenticates with a certificate in that name (`nokv cert create-client NAME`) or with a token (`nokv token
+/// create NAME`).
 #[derive(Clone, Debug, Args)]
 pub(crate) struct UserCommandArgs {
     #[command(subcommand)]
@@ -26,21 +26,21 @@ pub(crate) struct UserCommandArgs {
 enum UserCommand {
     /// Create a user
     Create(CreateArgs),
-    /// Give a user roles
+    /// Grant roles to a user
     Grant(RolesArgs),
-    /// Take roles from a user
+    /// Revoke roles from a user
     Revoke(RolesArgs),
-    /// Limit what a user takes of each node; 0 = no limit
+    /// Set a user's limits, which apply per node; 0 = no limit
     Limit(LimitArgs),
-    /// All users
+    /// List users
     List(ClusterArgs),
-    /// Remove a user, and all tokens of theirs
+    /// Drop a user and all of the user's tokens
     Drop(NameArgs),
 }
 
 #[derive(Clone, Debug, Args)]
 struct NameArgs {
-    /// The user's name
+    /// User name
     name: String,
     #[command(flatten)]
     cluster: ClusterArgs,
@@ -48,9 +48,9 @@ struct NameArgs {
 
 #[derive(Clone, Debug, Args)]
 struct CreateArgs {
-    /// The name, as in the user's certificate
+    /// User name, as in the user's certificate
     name: String,
-    /// A role of this user; may be given many times. "root" may do everything
+    /// Role to grant; may be repeated. "root" has all permissions
     #[arg(long = "role", value_name = "ROLE")]
     roles: Vec<String>,
     #[command(flatten)]
@@ -59,27 +59,27 @@ struct CreateArgs {
 
 #[derive(Clone, Debug, Args)]
 struct RolesArgs {
-    /// The user's name
+    /// User name
     name: String,
-    /// Names of roles
+    /// Role names
     #[arg(required = true, value_name = "ROLE")]
     roles: Vec<String>,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// What is not named stays as it is.
+/// Limits that are not specified are left unchanged.
 #[derive(Clone, Debug, Args)]
 struct LimitArgs {
-    /// The user's name
+    /// User name
     name: String,
-    /// Requests a second
+    /// Maximum requests per second
     #[arg(long, value_name = "N", required_unless_present_any = ["bytes", "connections"])]
     requests: Option<u64>,
-    /// Bytes of requests and responses a second
+    /// Maximum bytes per second, requests and responses combined
     #[arg(long, value_name = "N")]
     bytes: Option<u64>,
-    /// Open connections
+    /// Maximum number of open connections
     #[arg(long, value_name = "N")]
     connections: Option<u32>,
     #[command(flatten)]
@@ -168,7 +168,7 @@ async fn remove(args: &NameArgs) -> Result<Answer, Failure> {
     placement.edit_access(edit).await?;
     // Until then they would serve it. Who has dropped itself may not ask any more.
     let _ = placement.followed().await;
-    let text = format!("user {} is gone, with all tokens", args.name);
+    let text = format!("user {} dropped, with all tokens", args.name);
     Ok(said(args.cluster.output.json, text, &json!({ "name": args.name, "dropped": true })))
 }
 

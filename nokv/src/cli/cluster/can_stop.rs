@@ -21,10 +21,10 @@ const HEARTBEATS_MAX: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct CanStopArgs {
-    /// The store's id
+    /// Store id
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     store: u64,
-    /// Repeat the check for up to this many seconds, until the store can be stopped
+    /// Time to keep retrying until the store can be stopped, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     #[arg(value_parser = clap::value_parser!(u64).range(0..=86_400))]
     wait: u64,

@@ -13,7 +13,7 @@ use crate::cli::moment::date_of;
 use crate::cli::region::args::ClusterArgs;
 use crate::cli::table::Table;
 
-/// Looks at the whole cluster, through its placement.
+/// Shows the state of the cluster as placement reports it.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ClusterCommandArgs {
     #[command(subcommand)]
@@ -22,7 +22,7 @@ pub(crate) struct ClusterCommandArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Stores, regions, what is under way and what is wrong; exit code 1 if something is
+    /// Show stores, regions, running operators and problems; exit code 1 if there is a problem
     Status(ClusterArgs),
 }
 
@@ -54,7 +54,7 @@ fn text(view: &ViewResponse) -> String {
     text.push_str(&store_table(&view.stores));
     text.push('\n');
     if view.operators.is_empty() {
-        text.push_str("nothing is under way\n");
+        text.push_str("no operators running\n");
     } else {
         let mut table = Table::new(&["REGION", "KIND", "REASON", "STEPS", "AGE", "STATE"]);
         view.operators.iter().for_each(|operator| table.row(operator_line(operator)));
@@ -63,10 +63,14 @@ fn text(view: &ViewResponse) -> String {
     let done: Vec<_> =
         view.counts.iter().map(|count| format!("{} {} {}", count.count, count.kind, count.outcome)).collect();
     if !done.is_empty() {
-        text.push_str(&format!("since store {} leads: {}\n", view.leader_store_id, done.join(", ")));
+        text.push_str(&format!(
+            "operators finished since store {} became placement leader: {}\n",
+            view.leader_store_id,
+            done.join(", ")
+        ));
     }
     if view.problems.is_empty() {
-        text.push_str("nothing is wrong\n");
+        text.push_str("no problems found\n");
     }
     view.problems.iter().for_each(|problem| text.push_str(&format!("problem: {problem}\n")));
     text

@@ -18,13 +18,13 @@ pub(crate) struct ConfigArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum ConfigCommand {
-    /// The stores and their addresses
+    /// List the stores and their addresses
     Stores(Input),
-    /// The regions: their keys, peers and preferred leaders
+    /// List the regions with their key ranges, peers and preferred leaders
     Regions(Input),
-    /// The timestamp server's addresses
+    /// Show the addresses of the timestamp server
     Tso(Input),
-    /// Everything that is wrong with the file, all at once; exit code 1 if anything is
+    /// Validate the file and report all errors; exit code 1 if there are any
     Check(Input),
 }
 
@@ -151,7 +151,7 @@ fn tso_table(topology: &Topology) -> String {
     let mut table = Table::new(&["LISTEN", "ADVERTISED"]);
     match &topology.tso {
         Some(tso) => table.row([tso.listen_addr.clone(), tso.advertise_url.clone()]),
-        None => return "the file names no timestamp server\n".into(),
+        None => return "no timestamp server is configured\n".into(),
     }
     table.render()
 }

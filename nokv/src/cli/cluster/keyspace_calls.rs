@@ -15,7 +15,7 @@ use crate::cli::exit::Failure;
 /// A keyspace, or why there is none.
 fn answered(header: Option<ResponseHeader>, keyspace: Option<KeyspaceMeta>) -> Result<KeyspaceMeta, Failure> {
     let refused = header.and_then(|header| header.error).map(|error| error.message);
-    keyspace.ok_or_else(|| Failure::refused(refused.unwrap_or_else(|| "placement answered nothing".to_owned())))
+    keyspace.ok_or_else(|| Failure::refused(refused.unwrap_or_else(|| "empty response from placement".to_owned())))
 }
 
 impl PlacementCalls {

@@ -11,8 +11,8 @@ use crate::cli::exit::{Answer, Failure};
 use crate::cli::region::args::ClusterArgs;
 use crate::cli::table::Table;
 
-/// Keyspaces are parts of the key space, each as if it were a cluster of its own to TiKV's clients, which open one by
-/// its name (API V2). NoKV's own client and commands use none.
+/// A keyspace is an isolated part of the key space that TiKV clients open by name (API V2). NoKV's own client and
+/// commands do not use keyspaces.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct KeyspaceCommandArgs {
     #[command(subcommand)]
@@ -21,19 +21,19 @@ pub(crate) struct KeyspaceCommandArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum KeyspaceCommand {
-    /// Create one, with regions of its own; prints its id
+    /// Create a keyspace with its own regions, and print its id
     Create(NameArgs),
-    /// All keyspaces that there ever were
+    /// List all keyspaces, in any state
     List(ClusterArgs),
-    /// Mark one as disabled, for programs that look at its state; stores go on serving its keys
+    /// Mark a keyspace as disabled for clients that check its state; stores continue to serve its keys
     Disable(NameArgs),
-    /// Mark one as enabled again
+    /// Mark a keyspace as enabled
     Enable(NameArgs),
 }
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct NameArgs {
-    /// Its name: 1 to 20 letters, digits, hyphens and underscores
+    /// Keyspace name: 1 to 20 letters, digits, hyphens and underscores
     name: String,
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
@@ -61,7 +61,7 @@ pub(crate) fn run(args: &KeyspaceCommandArgs) -> Result<Answer, Failure> {
 
 async fn create(args: &NameArgs) -> Result<Answer, Failure> {
     let keyspace = args.cluster.placement()?.create_keyspace(&args.name).await?;
-    let text = format!("keyspace {} is there, with id {}", keyspace.name, keyspace.id());
+    let text = format!("keyspace {} created with id {}", keyspace.name, keyspace.id());
     Ok(said(args.cluster.output.json, text, &keyspace_json(&keyspace)))
 }
 

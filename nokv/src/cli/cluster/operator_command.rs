@@ -10,7 +10,7 @@ use crate::cli::exit::{Answer, Failure};
 use crate::cli::region::args::ClusterArgs;
 use crate::cli::table::Table;
 
-/// Looks at what is moved, and why.
+/// Shows scheduling operations and their reasons.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct OperatorCommandArgs {
     #[command(subcommand)]
@@ -19,13 +19,13 @@ pub(crate) struct OperatorCommandArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum OperatorCommand {
-    /// What is under way, and what has ended lately
+    /// List running and recently finished operators
     List(OperatorListArgs),
 }
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct OperatorListArgs {
-    /// How many of those that have ended are shown, the newest first
+    /// Number of finished operators to show, newest first
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(0..=4_096))]
     ended: u32,
     #[command(flatten)]

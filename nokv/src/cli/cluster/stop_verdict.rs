@@ -31,7 +31,7 @@ pub(crate) fn reasons_against(store: u64, evidence: &Evidence) -> Vec<String> {
     let members = &evidence.view.member_store_ids;
     if members.contains(&store) {
         let shortfall = shortfall(store, members, |member| evidence.store_fault(member));
-        reasons.extend(shortfall.map(|why| format!("placement would have no quorum: {why}")));
+        reasons.extend(shortfall.map(|why| format!("placement would lose quorum: {why}")));
     }
     let mut by_reason: BTreeMap<String, Vec<u64>> = BTreeMap::new();
     for region in evidence.regions().into_values() {
@@ -47,13 +47,13 @@ pub(crate) fn reasons_against(store: u64, evidence: &Evidence) -> Vec<String> {
             by_reason.entry(why).or_default().push(region.id);
         }
     }
-    reasons.extend(by_reason.iter().map(|(why, regions)| format!("{} would have no quorum: {why}", named(regions))));
+    reasons.extend(by_reason.iter().map(|(why, regions)| format!("{} would lose quorum: {why}", named(regions))));
     // Its regions may be known to no store that has answered.
     if !evidence.after.contains_key(&store) && evidence.store(store).is_some_and(|view| view.peers > 0) {
         let has_it = |region: &&Region| region.peers.iter().any(|peer| peer.store_id == store);
         let known = evidence.regions().into_values().filter(has_it).count() as u64;
         if evidence.store(store).is_some_and(|view| view.peers > known) {
-            reasons.push(format!("store {store} does not answer, and no other store describes all of its regions"));
+            reasons.push(format!("store {store} is unreachable, and no other store reports all of its regions"));
         }
     }
     reasons
@@ -65,7 +65,7 @@ fn shortfall(store: u64, voters: &[u64], fault: impl Fn(u64) -> Option<String>) 
     let faults: Vec<String> = others.iter().filter_map(|voter| fault(*voter)).collect();
     let (left, all) = (others.len() - faults.len(), voters.len());
     let because = if faults.is_empty() { String::new() } else { format!(" ({})", faults.join("; ")) };
-    (left * 2 <= all).then(|| format!("{left} of {all} voters would be left{because}"))
+    (left * 2 <= all).then(|| format!("{left} of {all} voters would remain{because}"))
 }
 
 fn named(regions: &[u64]) -> String {
@@ -88,7 +88,7 @@ impl Evidence {
         if !matches!(view.condition.as_str(), "well" | "leaving") {
             Some(format!("store {id} is {}", view.condition))
         } else if !self.after.contains_key(&id) {
-            Some(format!("store {id} does not answer"))
+            Some(format!("store {id} is unreachable"))
         } else {
             (view.heartbeat_age_ms > self.waited_ms).then(|| format!("store {id} sends no heartbeats"))
         }
@@ -185,7 +185,7 @@ mod tests {
     fn the_reasons_name_what_would_stop_and_why() {
         let mut evidence = cluster(3, 3);
         evidence.view.stores[2].condition = "stalled".to_owned();
-        let why = "would have no quorum: 1 of 3 voters would be left (store 3 is stalled)";
+        let why = "would lose quorum: 1 of 3 voters would remain (store 3 is stalled)";
         assert_eq!(reasons_against(2, &evidence), [format!("placement {why}"), format!("region 7 {why}")]);
         assert!(reasons_against(3, &evidence).is_empty(), "the broken one itself may be stopped");
     }
@@ -196,7 +196,7 @@ mod tests {
         for region in evidence.after.values_mut().flat_map(BTreeMap::values_mut).filter_map(|it| it.region.as_mut()) {
             region.peers[1..].iter_mut().for_each(|peer| peer.set_role(PeerRole::IncomingVoter));
         }
-        assert_eq!(reasons_against(1, &evidence), ["region 7 would have no quorum: 0 of 1 voters would be left"]);
+        assert_eq!(reasons_against(1, &evidence), ["region 7 would lose quorum: 0 of 1 voters would remain"]);
     }
 
     #[test]

@@ -21,7 +21,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// A store whose draining moves nothing for so long is reported and no longer waited for.
 const STUCK_LOOKS: u32 = 120;
 
-/// Looks at the stores of a cluster, and has them leave.
+/// Lists, inspects and removes the stores of a cluster.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct StoreCommandArgs {
     #[command(subcommand)]
@@ -30,21 +30,21 @@ pub(crate) struct StoreCommandArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum StoreCommand {
-    /// All stores: how they are, what they hold and lead
+    /// List stores with their state, replica counts and leader counts
     List(ListArgs),
-    /// One store
+    /// Show the details of a store
     Show(OneArgs),
     /// Check that every region and placement keep a quorum if this store is stopped; exit code 1 if they do not
     CanStop(CanStopArgs),
-    /// Have a store leave: its replicas are moved to the others, then its id is never used again
+    /// Decommission a store: move its replicas to other stores and retire its id permanently
     Remove(RemoveArgs),
-    /// Have a store that was to leave stay
+    /// Cancel the removal of a store
     CancelRemove(OneArgs),
 }
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ListArgs {
-    /// Also stores that have left for good
+    /// Include removed stores
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -53,7 +53,7 @@ pub(crate) struct ListArgs {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct OneArgs {
-    /// The store's id
+    /// Store id
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     store: u64,
     #[command(flatten)]
@@ -64,7 +64,7 @@ pub(crate) struct OneArgs {
 pub(crate) struct RemoveArgs {
     #[command(flatten)]
     pub(crate) one: OneArgs,
-    /// Wait until it is empty and its node has no part in placement any more, and show on standard error how far it is
+    /// Wait until the store is empty and its node is not a placement member; progress is printed on standard error
     #[arg(long)]
     wait: bool,
 }
@@ -117,7 +117,7 @@ async fn show(args: &OneArgs) -> Result<Answer, Failure> {
     ));
     let step = format!("store {}", args.store);
     let here = view.operators.iter().filter(|it| it.steps.iter().any(|text| text.ends_with(&step))).count();
-    text.push_str(&format!("under way to it or from it: {here} operators\n"));
+    text.push_str(&format!("operators moving to or from this store: {here}\n"));
     Ok(Answer::ok(text))
 }
 
@@ -129,7 +129,7 @@ async fn remove(args: &RemoveArgs) -> Result<Answer, Failure> {
         return until_removed(&args.one).await;
     }
     let value = json!({ "store_id": store, "state": "leaving" });
-    Ok(said(json, format!("store {store} is to leave; `nokv store show {store}` shows its progress"), &value))
+    Ok(said(json, format!("removing store {store}; follow the progress with `nokv store show {store}`"), &value))
 }
 
 async fn until_removed(args: &OneArgs) -> Result<Answer, Failure> {
@@ -140,7 +140,7 @@ async fn until_removed(args: &OneArgs) -> Result<Answer, Failure> {
         let left = what_is_left(&view, store)?;
         if left == Left::Nothing {
             let value = json!({ "store_id": store, "state": "gone" });
-            let text = format!("store {store} is empty and has left the cluster; stop its node");
+            let text = format!("store {store} is empty and has been removed from the cluster; stop its node");
             return Ok(said(args.cluster.output.json, text, &value));
         }
         if last.as_ref() != Some(&left) {
@@ -150,10 +150,10 @@ async fn until_removed(args: &OneArgs) -> Result<Answer, Failure> {
         stuck += 1;
         if stuck > STUCK_LOOKS {
             let left = last.unwrap_or(Left::Nothing);
-            let text = format!("store {store}: {left}, and for two minutes nothing has changed");
+            let text = format!("store {store}: {left}, with no progress for two minutes");
             let advice = match left {
-                Left::Placement => "let it run until another node that may host placement has joined",
-                _ => "see `nokv cluster status`; it is still to leave, until `nokv store cancel-remove`",
+                Left::Placement => "keep the node running until another node that can host placement has joined",
+                _ => "see `nokv cluster status`; the removal continues until you run `nokv store cancel-remove`",
             };
             return Err(Failure { advice: Some(advice.to_owned()), ..Failure::error(text) });
         }
@@ -172,9 +172,9 @@ enum Left {
 impl fmt::Display for Left {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Left::Replicas { left, from } => write!(f, "{left} of {from} replicas are left"),
-            Left::Placement => f.write_str("it is empty, and its node still hosts placement"),
-            Left::Nothing => f.write_str("nothing is left"),
+            Left::Replicas { left, from } => write!(f, "{left} of {from} replicas remaining"),
+            Left::Placement => f.write_str("empty, but its node still hosts placement"),
+            Left::Nothing => f.write_str("no replicas remaining"),
         }
     }
 }
@@ -191,12 +191,12 @@ fn what_is_left(view: &ViewResponse, store: u64) -> Result<Left, Failure> {
 async fn cancel_remove(args: &OneArgs) -> Result<Answer, Failure> {
     args.cluster.placement()?.change_store(args.store, true).await?;
     let value = json!({ "store_id": args.store, "state": "up" });
-    Ok(said(args.cluster.output.json, format!("store {} stays", args.store), &value))
+    Ok(said(args.cluster.output.json, format!("removal of store {} cancelled", args.store), &value))
 }
 
 fn find(stores: &[StoreView], id: u64) -> Result<&StoreView, Failure> {
     let found = stores.iter().find(|store| store.store.as_ref().is_some_and(|store| store.id == id));
-    found.ok_or_else(|| Failure::error(format!("there is no store {id}; see `nokv store list --all`")))
+    found.ok_or_else(|| Failure::error(format!("store {id} not found; see `nokv store list --all`")))
 }
 
 /// Stores as a table for people.

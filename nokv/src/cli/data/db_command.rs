@@ -26,66 +26,66 @@ const ROWS_PER_STEP: usize = 10_000;
 pub(crate) struct DbArgs {
     #[command(subcommand)]
     command: DbCommand,
-    /// The directory: of a program, or of a node that is stopped
+    /// Data directory of an embedded database (read-write) or of a stopped node (read-only)
     #[arg(long, value_name = "DIR", global = true)]
     dir: Option<PathBuf>,
-    /// Read the directory of a node that crashed and does not start; writes that are only in its raft log are missing
+    /// Read the directory of a crashed node that cannot start; writes that are only in its Raft log are missing
     #[arg(long, global = true)]
     allow_incomplete: bool,
-    /// Print JSON
+    /// Print JSON instead of text
     #[arg(long, global = true)]
     pub(crate) json: bool,
 }
 
 #[derive(Clone, Debug, Subcommand)]
 enum DbCommand {
-    /// Read one key; exit code 1 if it is not there
+    /// Get the value of a key; exit code 1 if it is not found
     Get {
-        /// The key: plain text, or hex:6b6579 for bytes
+        /// Key, as plain text or as hex:6b6579
         key: KeyText,
     },
-    /// Read a range of keys in order
+    /// List the keys and values in a range
     Scan {
-        /// The first key; - for the beginning
+        /// Start of the range (inclusive); - for no lower bound
         #[arg(default_value = "-")]
         start: KeyText,
-        /// The first key behind the range; - for the end
+        /// End of the range (exclusive); - for no upper bound
         #[arg(default_value = "-")]
         end: KeyText,
-        /// How many rows at most (1 to 100000)
+        /// Maximum number of rows (1 to 100000)
         #[arg(long, default_value_t = 100, value_name = "ROWS",
               value_parser = clap::value_parser!(u32).range(1..=i64::from(SCAN_LIMIT_MAX)))]
         limit: u32,
     },
-    /// Write one key; the directory is made if it is missing
+    /// Set the value of a key; creates the directory if it is missing
     Put {
-        /// The key: plain text, or hex:6b6579 for bytes
+        /// Key, as plain text or as hex:6b6579
         key: KeyText,
-        /// The value: plain text, or hex:76616c7565 for bytes
+        /// Value, as plain text or as hex:76616c7565
         value: ValueText,
     },
-    /// Remove one key, whether it is there or not
+    /// Delete a key; succeeds even if the key does not exist
     Delete {
-        /// The key: plain text, or hex:6b6579 for bytes
+        /// Key, as plain text or as hex:6b6579
         key: KeyText,
     },
-    /// Show whose directory it is, and what is in it
+    /// Show the type of the directory and statistics on its contents
     Stats,
-    /// Verify every file, and count the keys; exit code 1 if anything is damaged
+    /// Verify every file and count the keys; exit code 1 if anything is damaged
     Check,
-    /// Copy the directory, of a program, into a new one
+    /// Copy an embedded database to a new directory
     Checkpoint {
-        /// The copy; must not exist
+        /// Destination directory; must not exist
         to: PathBuf,
     },
-    /// Write all pairs to a file; of a node, the transactional keys of its regions
+    /// Export all key-value pairs to a file; for a node, the transactional keys of its regions
     Export {
-        /// The file; - for standard output
+        /// Output file; - for standard output
         file: PathBuf,
     },
-    /// Load the pairs of an export, over what is there
+    /// Import the pairs of an export, overwriting existing keys
     Import {
-        /// The file; - for standard input
+        /// Input file; - for standard input
         file: PathBuf,
     },
 }
@@ -97,7 +97,7 @@ enum Opened {
 }
 
 pub(crate) fn run(args: &DbArgs) -> Result<Answer, Failure> {
-    let dir = args.dir.as_deref().ok_or_else(|| Failure::usage("name the directory: --dir DIR"))?;
+    let dir = args.dir.as_deref().ok_or_else(|| Failure::usage("no data directory given; use --dir DIR"))?;
     let to_read = || Opened::to_read(dir)?.complete(dir, args.allow_incomplete);
     match &args.command {
         DbCommand::Get { key } => get(&to_read()?, key, args.json),
@@ -140,7 +140,7 @@ impl Opened {
             Ok(db) => Ok(Self::Program(db)),
             Err(Error::BelongsToCluster { .. }) => match StoppedNode::open(dir) {
                 Ok(Some(node)) => Ok(Self::Node(node)),
-                Ok(None) => Err(Failure::error(format!("{} belongs to nobody yet", dir.display()))),
+                Ok(None) => Err(Failure::error(format!("{} has not been initialized", dir.display()))),
                 Err(error) => Err(Failure::error(error.to_string())),
             },
             Err(error) => Err(error.into()),
@@ -151,15 +151,15 @@ impl Opened {
     fn complete(self, dir: &Path, allows_incomplete: bool) -> Result<Self, Failure> {
         match &self {
             Self::Node(node) if !node.is_complete && !allows_incomplete => Err(Failure::error(format!(
-                "cannot use the workdir {}: the node did not stop in order, and a part of its data is in its log only; \
-                 start it once, and stop it with SIGTERM (Ctrl+C). If it does not start, --allow-incomplete reads the \
-                 rest",
+                "cannot use the workdir {}: the node did not shut down gracefully, and some of its data is only in the \
+                 Raft log; start it, then stop it with SIGTERM (Ctrl+C). If it does not start, use --allow-incomplete \
+                 to read the rest",
                 dir.display()
             ))),
             // A node whose identity was in a lost log looks like an embedded store with few keys, or none.
             Self::Program(_) if !allows_incomplete && Parts::read(dir, None).is_err() => Err(Failure::error(format!(
-                "{} has a raft log or placement data, but its database has lost the store's identity and the writes \
-                 after it; keep the directory. --allow-incomplete reads what is left",
+                "{} has a Raft log or placement data, but its database has lost the store identity and all later \
+                 writes; keep the directory, and use --allow-incomplete to read what is left",
                 dir.display()
             ))),
             _ => Ok(self),
@@ -170,7 +170,8 @@ impl Opened {
         match self {
             Self::Program(db) => Ok(db),
             Self::Node(node) => Err(Failure::error(format!(
-                "{what} is for a program's directory, and this one is store {}'s; start the node, and ask the cluster",
+                "{what} requires an embedded database, but this directory belongs to store {}; start the node and use \
+                 the cluster",
                 node.ident.store
             ))),
         }
@@ -203,7 +204,7 @@ fn get(opened: &Opened, key: &KeyText, json: bool) -> Result<Answer, Failure> {
             match node.get(&bytes, Timestamp::MAX).map_err(|error| Failure::error(error.to_string()))? {
                 Some(Seen::Decided(found)) => found,
                 Some(Seen::Pending { start_ts, before }) => return Err(pending(key, start_ts, before.as_deref())),
-                None => return Err(Failure::error(format!("{key} lies in no region of this store"))),
+                None => return Err(Failure::error(format!("{key} is not in any region of this store"))),
             }
         }
     };
@@ -213,7 +214,8 @@ fn get(opened: &Opened, key: &KeyText, json: bool) -> Result<Answer, Failure> {
 fn pending(key: &KeyText, start_ts: Timestamp, before: Option<&[u8]>) -> Failure {
     let before = before.map_or("nothing".to_owned(), |value| ValueText::from_bytes(value).to_string());
     Failure::error(format!(
-        "{key} is locked by transaction {start_ts}, whose outcome only other stores know; before it was {before}"
+        "{key} is locked by transaction {start_ts}, whose outcome is recorded on another store; previous value: \
+         {before}"
     ))
 }
 
@@ -232,8 +234,9 @@ fn scan(opened: &Opened, (start, end): (&KeyText, &KeyText), limit: usize, json:
         return Ok(Answer::json(&json!({ "pairs": rows, "next": next, "pending": pending })));
     }
     let answer = Answer::ok(rows.iter().map(row_text).collect::<String>());
-    let more = next.map(|next| format!("there are more rows; go on from {next}, or raise --limit"));
-    let open = (pending > 0).then(|| format!("{pending} keys are left out: only other stores know what they have"));
+    let more = next.map(|next| format!("more rows are available; continue from {next}, or raise --limit"));
+    let open = (pending > 0)
+        .then(|| format!("{pending} keys were skipped: the outcome of their transactions is recorded on other stores"));
     let notes: Vec<String> = more.into_iter().chain(open).collect();
     Ok(if notes.is_empty() { answer } else { answer.with_note(notes.join("; ")) })
 }
@@ -262,7 +265,7 @@ fn stats(opened: &Opened, json: bool) -> Result<Answer, Failure> {
             let value = json!({ "kind": "embedded", "bytes": stats.bytes, "newest_commit": newest.0,
                                 "safe_point": oldest.0 });
             let text = format!(
-                "a program's directory\nbytes on disk   {}\nnewest commit   {newest}\nreadable from   {oldest}",
+                "embedded database\nbytes on disk   {}\nnewest commit   {newest}\nreadable from   {oldest}",
                 stats.bytes
             );
             Ok(done(json, &value, text))
@@ -270,7 +273,7 @@ fn stats(opened: &Opened, json: bool) -> Result<Answer, Failure> {
         Opened::Node(node) => {
             let regions: Vec<Value> = node.regions.iter().map(region_json).collect();
             let (store, cluster) = (node.ident.store, node.ident.cluster);
-            let text = format!("the directory of store {store} of cluster {cluster}\nregions   {}", regions.len());
+            let text = format!("data directory of store {store} of cluster {cluster}\nregions   {}", regions.len());
             Ok(done(json, &json!({ "kind": "store", "store": store.0, "cluster": cluster, "regions": regions }), text))
         }
     }
@@ -323,7 +326,7 @@ fn count(opened: &Opened, json: bool) -> Result<Answer, Failure> {
             }
         }
     }
-    let text = format!("{keys} keys are there and whole, {bytes} bytes; {pending} wait for other stores");
+    let text = format!("{keys} keys verified, {bytes} bytes; {pending} depend on transactions on other stores");
     Ok(done(json, &json!({ "keys": keys, "bytes": bytes, "pending": pending }), text))
 }
 

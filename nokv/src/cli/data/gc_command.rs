@@ -11,16 +11,16 @@ use crate::cli::connect::{ConnectArgs, Timestamps};
 use crate::cli::exit::{Answer, Failure};
 use crate::cli::moment::{date_of, earlier, parse_age};
 
-/// Ends what transactions older than the safe point left locked, then sends the safe point to every region: reads below
-/// it are refused from then on, and what only they could see goes by and by. It never goes back, and stops at the
-/// oldest named snapshot.
+/// Resolves the locks of transactions older than the safe point, then sends the safe point to every region. Reads below
+/// it are rejected from then on, and versions that only they could see are removed in the background. The safe point
+/// never decreases, and does not pass the oldest named snapshot.
 #[derive(Clone, Debug, Args)]
 #[command(group = ArgGroup::new("when").required(true))]
 pub(crate) struct GcArgs {
-    /// The safe point, as a timestamp
+    /// New safe point, as a timestamp
     #[arg(long, value_name = "TIMESTAMP", group = "when", value_parser = clap::value_parser!(u64).range(1..))]
     safe_point: Option<u64>,
-    /// The safe point, as a time before now: 90s, 10m, 24h, 7d. No transaction and no read may take longer
+    /// New safe point, as an age: 90s, 10m, 24h, 7d. Must exceed the duration of every transaction and read
     #[arg(long, value_name = "TIME", group = "when", value_parser = parse_age)]
     before: Option<Duration>,
     #[command(flatten)]
@@ -46,8 +46,8 @@ pub(crate) fn run(args: &GcArgs) -> Result<Answer, Failure> {
             })));
         }
         let mut text = format!(
-            "safe point {} in {} regions; locks of older transactions: {} committed, {} rolled back\n\
-             nothing from before {} can be read any more\n",
+            "safe point {} in {} regions; locks of older transactions: {} committed, {} rolled back\nreads before {} \
+             are rejected\n",
             held_at.0,
             report.regions,
             report.locks_committed,
@@ -56,7 +56,8 @@ pub(crate) fn run(args: &GcArgs) -> Result<Answer, Failure> {
         );
         if held_at < safe_point {
             text.push_str(&format!(
-                "it was to be {}, but a named snapshot or a service still reads at {}: see `nokv cluster status`\n",
+                "the requested safe point was {}, but a named snapshot or a service holds it at {}; see `nokv cluster \
+                 status`\n",
                 safe_point.0, held_at.0
             ));
         }

@@ -19,11 +19,11 @@ pub(crate) const SCAN_LIMIT_MAX: u32 = 100_000;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct GetArgs {
-    /// The key: plain text, or hex:6b6579 for bytes
+    /// Key, as plain text or as hex:6b6579
     key: KeyText,
     #[command(flatten)]
     how: ReadArgs,
-    /// Print the value's bytes as they are, without a line end
+    /// Print the value as raw bytes, without a trailing newline
     #[arg(long, conflicts_with = "json")]
     bytes: bool,
     #[command(flatten)]
@@ -32,16 +32,16 @@ pub(crate) struct GetArgs {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ScanArgs {
-    /// The first key; - for the beginning
+    /// Start of the range (inclusive); - for no lower bound
     #[arg(default_value = "-")]
     start: KeyText,
-    /// The first key behind the range; - for the end
+    /// End of the range (exclusive); - for no upper bound
     #[arg(default_value = "-")]
     end: KeyText,
-    /// Only keys that begin with this
+    /// Return only keys with this prefix
     #[arg(long, value_name = "PREFIX", conflicts_with = "end")]
     prefix: Option<KeyText>,
-    /// How many rows at most (1 to 100000)
+    /// Maximum number of rows (1 to 100000)
     #[arg(long, default_value_t = 100, value_name = "ROWS",
           value_parser = clap::value_parser!(u32).range(1..=i64::from(SCAN_LIMIT_MAX)))]
     limit: u32,
@@ -53,10 +53,10 @@ pub(crate) struct ScanArgs {
 
 #[derive(Clone, Debug, Args)]
 struct ReadArgs {
-    /// Read raw keys, which are apart from transactional ones
+    /// Read raw keys, which are separate from transactional keys
     #[arg(long)]
     raw: bool,
-    /// Read as of then instead of now: a timestamp, an age (10m), a date (2026-01-31T12:00Z), or a snapshot's name
+    /// Point in time to read at: a timestamp, an age (10m), a date (2026-01-31T12:00Z) or a snapshot name
     #[arg(long, value_name = "MOMENT", conflicts_with = "raw")]
     at: Option<Moment>,
 }
@@ -129,7 +129,7 @@ pub(crate) fn scan(args: &ScanArgs) -> Result<Answer, Failure> {
         }
         let answer = Answer::ok(pairs.iter().map(row_text).collect::<String>());
         Ok(match next {
-            Some(next) => answer.with_note(format!("there are more rows; go on from {next}, or raise --limit")),
+            Some(next) => answer.with_note(format!("more rows are available; continue from {next}, or raise --limit")),
             None => answer,
         })
     })

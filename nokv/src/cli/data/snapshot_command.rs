@@ -13,7 +13,7 @@ use crate::cli::moment::date_of;
 use crate::cli::region::args::ClusterArgs;
 use crate::cli::table::Table;
 
-/// Keeps the whole key space readable as of now: garbage collection waits for snapshots.
+/// A named snapshot keeps the whole key space readable at one timestamp by holding back garbage collection.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct SnapshotCommandArgs {
     #[command(subcommand)]
@@ -22,17 +22,17 @@ pub(crate) struct SnapshotCommandArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum SnapshotCommand {
-    /// Take one, as of now; prints its timestamp
+    /// Create a snapshot of the current state, and print its timestamp
     Create(NameArgs),
-    /// All snapshots that stand
+    /// List snapshots
     List(ClusterArgs),
-    /// Give one up: what only it could see goes by and by
+    /// Drop a snapshot, so that its old versions can be garbage collected
     Drop(NameArgs),
 }
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct NameArgs {
-    /// Its name
+    /// Snapshot name
     name: String,
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
@@ -60,7 +60,7 @@ async fn create(args: &NameArgs) -> Result<Answer, Failure> {
     let drawn = PlacementOracle::new(placement.link().clone()).timestamps(1).await;
     let timestamp = drawn.map_err(|error| Failure::error(error.to_string()))?.0;
     placement.change_snapshot(&args.name, timestamp).await?;
-    let text = format!("snapshot {} of {} stands: read it by --at {timestamp}", args.name, date_of(timestamp));
+    let text = format!("snapshot {} created at {}; read it with --at {timestamp}", args.name, date_of(timestamp));
     Ok(said(args.cluster.output.json, text, &json!({ "name": args.name, "timestamp": timestamp })))
 }
 
@@ -77,6 +77,6 @@ async fn list(args: &ClusterArgs) -> Result<Answer, Failure> {
 
 async fn fall(args: &NameArgs) -> Result<Answer, Failure> {
     args.cluster.placement()?.change_snapshot(&args.name, 0).await?;
-    let text = format!("snapshot {} stands no more", args.name);
+    let text = format!("snapshot {} dropped", args.name);
     Ok(said(args.cluster.output.json, text, &json!({ "name": args.name, "dropped": true })))
 }

@@ -22,20 +22,20 @@ const SCRIPT_BYTES_MAX: u64 = 256 << 20;
 const OPERATIONS: &str = "\
 Operations, after all flags:
   put KEY VALUE  set a key
-  get KEY        read a key, as of the beginning and with the changes before it
-  delete KEY     remove a key
+  get KEY        read a key at the transaction's snapshot, including its earlier writes
+  delete KEY     delete a key
 
 Examples:
   nokv txn --addr 127.0.0.1:20160 put alice 90 -- put bob 110 -- get carol
-  nokv txn --addr 127.0.0.1:20160 < script    # an operation a line; # begins a comment, \"a b\" is one word";
+  nokv txn --addr 127.0.0.1:20160 < script    # one operation per line; # starts a comment, \"a b\" is one word";
 
-/// See [`OPERATIONS`].
+/// Arguments of `nokv txn`; [`OPERATIONS`] describes the syntax.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = OPERATIONS)]
 pub(crate) struct TxnArgs {
     #[command(flatten)]
     pub(crate) connect: ConnectArgs,
-    /// The operations, separated by `--`; none: they are read from standard input, one a line
+    /// Operations, separated by `--`; if omitted, they are read from standard input, one per line
     #[arg(trailing_var_arg = true, value_name = "OPERATION")]
     script: Vec<String>,
 }
@@ -58,7 +58,7 @@ pub(crate) fn run(args: &TxnArgs) -> Result<Answer, Failure> {
         }
     }
     if steps.is_empty() {
-        return Err(Failure::usage("the transaction is empty; write for instance: nokv txn … put a 1 -- delete b"));
+        return Err(Failure::usage("the transaction is empty; example: nokv txn … put a 1 -- delete b"));
     }
     args.connect.with_client(Timestamps::Needed, async |client: Client| {
         let committed = execute(&client, steps).await?;
@@ -118,5 +118,5 @@ fn read_script() -> Result<String, Failure> {
     if bytes.len() as u64 > SCRIPT_BYTES_MAX {
         return Err(Failure::usage(format!("the script is longer than {SCRIPT_BYTES_MAX} bytes")));
     }
-    saved_text(&bytes).map_err(|not_text| Failure::usage(format!("the script on standard input: {not_text}")))
+    saved_text(&bytes).map_err(|not_text| Failure::usage(format!("invalid script on standard input: {not_text}")))
 }

@@ -57,10 +57,10 @@ fn step(words: &[&str]) -> Result<Step, String> {
         ["delete", name] => Ok(Step::Delete(key(name)?)),
         ["get", name] => Ok(Step::Get(key(name)?)),
         ["put" | "delete" | "get", ..] => Err(format!(
-            "{:?} has the wrong number of words; write put KEY VALUE, delete KEY or get KEY",
+            "wrong number of arguments for {:?}; expected put KEY VALUE, delete KEY or get KEY",
             words.join(" ")
         )),
-        _ => Err(format!("unknown operation {:?}; there are put, delete and get", words.join(" "))),
+        _ => Err(format!("unknown operation {:?}; expected put, delete or get", words.join(" "))),
     }
 }
 
@@ -76,7 +76,7 @@ fn split_words(line: &str) -> Result<Vec<String>, String> {
             }
         };
         if !behind.is_empty() && !behind.starts_with(char::is_whitespace) {
-            return Err(format!("a blank is missing before {behind:?}"));
+            return Err(format!("missing space before {behind:?}"));
         }
         words.push(word);
         rest = behind.trim_start();
@@ -93,12 +93,12 @@ fn quoted_word(text: &str) -> Result<(String, &str), String> {
             '"' => return Ok((word, chars.as_str())),
             '\\' => match chars.next() {
                 Some(escaped @ ('"' | '\\')) => word.push(escaped),
-                _ => return Err("within quotes a \\ stands only before \" or \\; write bytes as hex:…".into()),
+                _ => return Err("inside quotes, \\ can only escape \" or \\; write bytes as hex:…".into()),
             },
             other => word.push(other),
         }
     }
-    Err("a closing quote is missing".into())
+    Err("missing closing quote".into())
 }
 
 #[cfg(test)]
@@ -135,19 +135,19 @@ mod tests {
     #[test]
     fn mistakes_name_their_place() {
         for (script, expected) in [
-            ("put a 1 -- put b", "operation 2: \"put b\" has the wrong number of words"),
-            ("put a b c", "operation 1: \"put a b c\" has the wrong number of words"),
+            ("put a 1 -- put b", "operation 2: wrong number of arguments for \"put b\""),
+            ("put a b c", "operation 1: wrong number of arguments for \"put a b c\""),
             ("inc a", "operation 1: unknown operation \"inc a\""),
-            ("get -", "operation 1: a key is needed here"),
+            ("get -", "operation 1: the key must not be empty"),
             ("put a hex:0", "operation 1: \"hex:0\" has an odd number"),
         ] {
             let error = arguments(script).unwrap_err();
             assert!(error.starts_with(expected), "{error}");
         }
         for (script, expected) in [
-            ("\nput a \"1", "line 2: a closing quote is missing"),
-            ("put \"a\"b 1", "line 1: a blank is missing before \"b 1\""),
-            ("put a \"\\n\"", "line 1: within quotes"),
+            ("\nput a \"1", "line 2: missing closing quote"),
+            ("put \"a\"b 1", "line 1: missing space before \"b 1\""),
+            ("put a \"\\n\"", "line 1: inside quotes"),
         ] {
             let error = from_lines(script).unwrap_err().to_string();
             assert!(error.starts_with(expected), "{error}");

@@ -19,12 +19,12 @@ const FILE_BYTES_MAX: u64 = 256 << 20;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct PutArgs {
-    /// The key: plain text, or hex:6b6579 for bytes
+    /// Key, as plain text or as hex:6b6579
     key: KeyText,
-    /// The value: plain text, or hex:76616c7565 for bytes
+    /// Value, as plain text or as hex:76616c7565
     #[arg(required_unless_present = "value_file")]
     value: Option<ValueText>,
-    /// Take the value from this file, byte by byte; - for standard input
+    /// File whose exact bytes are the value; - for standard input
     #[arg(long, value_name = "FILE", conflicts_with = "value")]
     value_file: Option<PathBuf>,
     #[command(flatten)]
@@ -35,7 +35,7 @@ pub(crate) struct PutArgs {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DeleteArgs {
-    /// The key: plain text, or hex:6b6579 for bytes
+    /// Key, as plain text or as hex:6b6579
     key: KeyText,
     #[command(flatten)]
     kind: KindArgs,
@@ -45,7 +45,7 @@ pub(crate) struct DeleteArgs {
 
 #[derive(Clone, Copy, Debug, Args)]
 struct KindArgs {
-    /// Write a raw key: no transaction, no versions, apart from transactional keys
+    /// Write a raw key: non-transactional, unversioned and separate from transactional keys
     #[arg(long)]
     raw: bool,
 }
@@ -70,7 +70,7 @@ pub(crate) fn put(args: &PutArgs) -> Result<Answer, Failure> {
     let value = match (&args.value, &args.value_file) {
         (Some(value), _) => value.clone().into_bytes(),
         (None, Some(path)) => read_value(path)?,
-        (None, None) => return Err(Failure::usage("a value is missing: give VALUE or --value-file")),
+        (None, None) => return Err(Failure::usage("missing value: specify VALUE or --value-file")),
     };
     args.connect.with_client(args.kind.timestamps(), async |client: Client| {
         let commit_ts = if args.kind.raw {
@@ -116,7 +116,7 @@ pub(crate) fn refuse_reserved(key: &[u8]) -> Result<(), Failure> {
     }
     let key = KeyText::from_bytes(key);
     Err(Failure::usage(format!(
-        "{key} belongs to a space, or to a database of the gateway, as all keys from hex:ff4e4b on do; change it by \
+        "{key} is reserved: keys from hex:ff4e4b on belong to spaces and gateway databases; change it through \
          nokv-client's spaces or the gateway"
     )))
 }
@@ -131,7 +131,7 @@ fn read_value(path: &PathBuf) -> Result<Vec<u8>, Failure> {
     read.map_err(|error| Failure::error(format!("cannot read the value from {}: {error}", path.display())))?;
     if value.len() as u64 > FILE_BYTES_MAX {
         let path = path.display();
-        return Err(Failure::error(format!("{path} is larger than {FILE_BYTES_MAX} bytes, and so than any value")));
+        return Err(Failure::error(format!("{path} exceeds the maximum value size of {FILE_BYTES_MAX} bytes")));
     }
     Ok(value)
 }

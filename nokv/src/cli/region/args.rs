@@ -9,8 +9,8 @@ use crate::cli::args::OutputArgs;
 use crate::cli::connect::StoreArgs;
 use crate::cli::find_args::FindArgs;
 
-/// Looks at regions and changes them. Each command finds the leader by itself, goes on through elections and other
-/// changes, and may be run again if it was interrupted: what is done already is left alone.
+/// Inspects and changes regions. Each command finds the leader and retries through elections and other changes. An
+/// interrupted command can be run again: completed steps are skipped.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RegionArgs {
     #[command(subcommand)]
@@ -19,25 +19,25 @@ pub(crate) struct RegionArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum RegionCommand {
-    /// All regions with their leaders; the same as `nokv regions`
+    /// List regions and their leaders; same as `nokv regions`
     List(RegionsArgs),
-    /// One region: range, epoch, and how far each of its peers is
+    /// Show a region's key range, epoch and replication progress
     Show(ShowArgs),
-    /// Split a region at keys; its leader leads the new regions, too
+    /// Split a region at the given keys; its leader also leads the new regions
     Split(SplitArgs),
-    /// Have a region end in a neighbour with the same members, which goes on with both ranges
+    /// Merge a region into an adjacent region that has peers on the same stores
     Merge(MergeArgs),
-    /// Give a region a peer on another store: a learner first, made a voter once it has caught up
+    /// Add a peer on a store, as a learner that is promoted to voter once it has caught up
     AddPeer(AddPeerArgs),
-    /// Take a region's peer from a store
+    /// Remove a region's peer from a store
     RemovePeer(RemovePeerArgs),
-    /// Have the peer on a store lead a region
+    /// Transfer the leadership of a region to a store
     TransferLeader(TransferLeaderArgs),
-    /// Give a store that lost its directory new peers in place of those that it lost
+    /// Recreate the peers of a store that lost its data directory
     Refill(RefillArgs),
 }
 
-/// What all of them need.
+/// Flags that all region commands share.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ClusterArgs {
     #[command(flatten)]
@@ -50,7 +50,7 @@ pub(crate) struct ClusterArgs {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ShowArgs {
-    /// The region's id
+    /// Region id
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) region: u64,
     #[command(flatten)]
@@ -59,14 +59,14 @@ pub(crate) struct ShowArgs {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct SplitArgs {
-    /// The region's id
+    /// Region id
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) region: u64,
-    /// First keys of the new regions, each strictly inside the region
+    /// Start keys of the new regions, each strictly inside the region
     #[arg(required = true)]
     pub(crate) keys: Vec<KeyText>,
-    /// Ids for the new regions: for each key the region's, then its peers' in the order in which `nokv region show`
-    /// has them. They must never have been used before [default: drawn from the timestamp server]
+    /// Ids for the new regions: for each key, the region id followed by its peer ids in the order of `nokv region
+    /// show`. They must never have been used [default: allocated from the timestamp server]
     #[arg(long, value_delimiter = ',', value_name = "ID,ID,…")]
     pub(crate) ids: Vec<u64>,
     #[command(flatten)]
@@ -75,10 +75,10 @@ pub(crate) struct SplitArgs {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct MergeArgs {
-    /// The region that ends
+    /// Id of the region to merge, which ceases to exist
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) source: u64,
-    /// Its neighbour, which goes on
+    /// Id of the adjacent region, which takes over both key ranges
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) target: u64,
     #[command(flatten)]
@@ -87,19 +87,19 @@ pub(crate) struct MergeArgs {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AddPeerArgs {
-    /// The region's id
+    /// Region id
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) region: u64,
-    /// The store that is to get it; it must be in the topology file, and running
+    /// Store for the new peer; must be running and listed in the topology file
     pub(crate) store: u64,
-    /// Leave it a learner: it gets everything and has no vote
+    /// Keep the peer a learner, which replicates data but does not vote
     #[arg(long)]
     pub(crate) learner: bool,
-    /// The peer's id, larger than those of the region's peers and never used before [default: drawn from the timestamp
-    /// server]
+    /// Id of the new peer; must be unused and larger than the region's other peer ids [default: allocated from the
+    /// timestamp server]
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) peer_id: Option<u64>,
-    /// How long the learner is given to catch up, in seconds; afterwards it stays a learner
+    /// Time for the learner to catch up, in seconds; on timeout it remains a learner
     #[arg(long, default_value_t = 600, value_name = "SECONDS")]
     pub(crate) catch_up: u64,
     #[command(flatten)]
@@ -108,12 +108,12 @@ pub(crate) struct AddPeerArgs {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RemovePeerArgs {
-    /// The region's id
+    /// Region id
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) region: u64,
-    /// The store that is to lose it
+    /// Store to remove the peer from
     pub(crate) store: u64,
-    /// Remove it even if too few of the voters that remain were heard of lately: the region may lose its quorum
+    /// Remove the peer even if too few of the remaining voters are reachable; the region may lose its quorum
     #[arg(long)]
     pub(crate) force: bool,
     #[command(flatten)]
@@ -122,10 +122,10 @@ pub(crate) struct RemovePeerArgs {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct TransferLeaderArgs {
-    /// The region's id
+    /// Region id
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) region: u64,
-    /// The store that is to lead it
+    /// Store to transfer the leadership to
     pub(crate) store: u64,
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
@@ -133,9 +133,9 @@ pub(crate) struct TransferLeaderArgs {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RefillArgs {
-    /// The store; it runs, with its new directory
+    /// Store id; the store must be running with its new directory
     pub(crate) store: u64,
-    /// How long each new peer is given to catch up, in seconds
+    /// Time for each new peer to catch up, in seconds
     #[arg(long, default_value_t = 600, value_name = "SECONDS")]
     pub(crate) catch_up: u64,
     #[command(flatten)]

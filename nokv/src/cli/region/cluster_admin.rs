@@ -192,11 +192,11 @@ impl ClusterAdmin {
                 if answer.store_id == id {
                     Ok((answer.regions, answer.more))
                 } else {
-                    Err(Status::failed_precondition(format!("store {} answers at its address", answer.store_id)))
+                    Err(Status::failed_precondition(format!("its address is in use by store {}", answer.store_id)))
                 }
             }
             Ok(Err(status)) => Err(status),
-            Err(_) => Err(Status::deadline_exceeded(format!("no answer within {} s", self.answer_max.as_secs()))),
+            Err(_) => Err(Status::deadline_exceeded(format!("no response within {} s", self.answer_max.as_secs()))),
         };
         (id, answer)
     }
@@ -215,7 +215,7 @@ impl ClusterAdmin {
                 Taken::Refused(status.message().to_owned())
             }
             Ok(Err(status)) => Taken::Unknown(format!("store {store}: {}", whole_story(&status))),
-            Err(_) => Taken::Unknown(format!("store {store}: no answer within {} s", CHANGE_MAX.as_secs())),
+            Err(_) => Taken::Unknown(format!("store {store}: no response within {} s", CHANGE_MAX.as_secs())),
         }
     }
 }
@@ -242,16 +242,12 @@ pub(crate) async fn pause(deadline: Instant, waiting_for: &str, sent: bool) -> R
     }
     let exit = if sent { Exit::Undetermined } else { Exit::Error };
     let advice = if sent {
-        "part of it may have taken effect, or still will; look by `nokv region show`, and run the command again"
+        "the change may have partly taken effect, or may still take effect; check with `nokv region show`, and run the \
+         command again"
     } else {
-        "nothing was changed; see `nokv regions` for who leads and which stores answer"
+        "nothing was changed; check region leaders and store availability with `nokv regions`"
     };
-    Err(Failure {
-        text: format!("not done in time: {waiting_for}"),
-        exit,
-        advice: Some(advice.to_owned()),
-        reason: None,
-    })
+    Err(Failure { text: format!("timed out: {waiting_for}"), exit, advice: Some(advice.to_owned()), reason: None })
 }
 
 /// A status with its causes: the outermost text alone is often only "transport error".

@@ -78,7 +78,7 @@ async fn split(args: &SplitArgs) -> Result<Answer, Failure> {
     keys.sort();
     keys.dedup();
     if keys.iter().any(KeyText::is_unbounded) {
-        return Err(Failure::usage("a region is split at a key; - is no key (write hex:2d for the key \"-\")"));
+        return Err(Failure::usage("a split key is required, and - is not a key (use hex:2d for the key \"-\")"));
     }
     let done = drive_until_done(deadline, async |sent| {
         let picture = admin.look(args.region).await?;
@@ -109,7 +109,7 @@ fn new_regions(region: &metapb::Region, keys: &[&KeyText], ids: &[u64]) -> Resul
     let each = 1 + region.peers.len();
     if !ids.is_empty() && ids.len() != each * keys.len() {
         let text = format!(
-            "--ids has {} ids; region {} has {} peers, so each of the {} keys takes {each}",
+            "--ids has {} ids, but region {} has {} peers, so each of the {} keys needs {each}",
             ids.len(),
             region.id,
             region.peers.len(),
@@ -137,11 +137,11 @@ fn not_inside(region: &metapb::Region, key: &KeyText) -> Failure {
     let encoded = Key::encode(key.as_bytes()).into_encoded();
     let (id, start, end) = (region.id, bound(&region.start_key), bound(&region.end_key));
     let failure = if encoded == region.start_key {
-        Failure::error(format!("region {id} begins at {key} already"))
+        Failure::error(format!("region {id} already starts at {key}"))
     } else {
-        Failure::error(format!("{key} is not in region {id}, which holds {start} up to {end}"))
+        Failure::error(format!("{key} is not in region {id}, which covers {start} up to {end}"))
     };
-    Failure { advice: Some("nothing was changed; `nokv regions` shows who holds what".to_owned()), ..failure }
+    Failure { advice: Some("nothing was changed; `nokv regions` shows the key ranges".to_owned()), ..failure }
 }
 
 async fn transfer_leader(args: &TransferLeaderArgs) -> Result<Answer, Failure> {
@@ -187,7 +187,7 @@ fn check_may_lead(region: &metapb::Region, store: u64) -> Result<(), Failure> {
     match peer_on(region, store) {
         None => Err(no_peer(region, store)),
         Some(peer) if peer.role() == PeerRole::Learner => {
-            Err(refused(&format!("peer {} of region {} is a learner, which cannot lead", peer.id, region.id)))
+            Err(refused(&format!("peer {} of region {} is a learner and cannot become leader", peer.id, region.id)))
         }
         Some(_) => Ok(()),
     }
@@ -225,7 +225,7 @@ pub(crate) fn leader_of(region: u64, picture: &Picture) -> Result<Result<&Sighti
     match (picture.leader_up_to_date(), picture.leader()) {
         (Some(leader), _) => Ok(Ok(leader)),
         (None, Some(behind)) => {
-            Ok(Err(format!("store {} leads region {region} and has not applied its latest change", behind.store)))
+            Ok(Err(format!("store {} leads region {region} but has not applied its latest change", behind.store)))
         }
         (None, None) if picture.sightings.is_empty() && picture.unreachable.is_empty() => Err(unknown(region, picture)),
         (None, None) => {
@@ -255,9 +255,9 @@ pub(crate) fn refused(why: &str) -> Failure {
 fn unknown(region: u64, picture: &Picture) -> Failure {
     let unreachable: Vec<_> = picture.unreachable.iter().map(|(store, why)| format!("store {store}: {why}")).collect();
     let text = if unreachable.is_empty() {
-        format!("no store has a region {region}")
+        format!("region {region} not found")
     } else {
-        format!("no store that answers has a region {region}; unreachable: {}", unreachable.join("; "))
+        format!("region {region} not found on any reachable store; unreachable: {}", unreachable.join("; "))
     };
-    Failure { advice: Some("`nokv regions` lists those that there are".to_owned()), ..Failure::error(text) }
+    Failure { advice: Some("list the regions with `nokv regions`".to_owned()), ..Failure::error(text) }
 }

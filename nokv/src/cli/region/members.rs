@@ -43,7 +43,7 @@ pub(crate) async fn add_peer(args: &AddPeerArgs) -> Result<Answer, Failure> {
     }
     let first = admin.look(region).await?;
     if let Some(why) = first.unreachable.get(&store) {
-        return Err(refused(&format!("store {store} does not answer ({why}); start it first")));
+        return Err(refused(&format!("store {store} is unreachable ({why}); start it first")));
     }
     let deadline = args.cluster.deadline().max(Instant::now() + Duration::from_secs(args.catch_up));
     let next = |leader: &Sighting, _: &Picture| next_to_add(leader, args);
@@ -60,7 +60,7 @@ fn next_to_add(leader: &Sighting, args: &AddPeerArgs) -> Result<Step, Failure> {
         return Ok(change(Kind::AddLearner, args.peer_id.unwrap_or_default()));
     };
     if args.peer_id.is_some_and(|id| id != peer.id) {
-        let text = format!("region {} has another peer, {}, on store {store_id} already", args.region, peer.id);
+        let text = format!("region {} already has another peer, {}, on store {store_id}", args.region, peer.id);
         return Err(refused(&text));
     }
     Ok(match peer.role() {
@@ -70,10 +70,12 @@ fn next_to_add(leader: &Sighting, args: &AddPeerArgs) -> Result<Step, Failure> {
             Some(why) => Step::Wait(why),
         },
         PeerRole::Voter if args.learner => {
-            return Err(refused(&format!("peer {} on store {store_id} is a voter already", peer.id)));
+            return Err(refused(&format!("peer {} on store {store_id} is already a voter", peer.id)));
         }
         PeerRole::Voter => Step::Done,
-        PeerRole::IncomingVoter | PeerRole::DemotingVoter => Step::Wait("another change is under way".to_owned()),
+        PeerRole::IncomingVoter | PeerRole::DemotingVoter => {
+            Step::Wait("another membership change is in progress".to_owned())
+        }
     })
 }
 
@@ -82,14 +84,14 @@ fn how_far_behind(leader: &Sighting, peer: &metapb::Peer) -> Option<String> {
     let its = |progress: &&nokv_proto::nokvpb::PeerProgress| progress.peer.is_some_and(|known| known.id == peer.id);
     let (id, store) = (peer.id, peer.store_id);
     let Some(progress) = leader.said.progress.iter().find(its) else {
-        return Some(format!("the leader says nothing of peer {id}"));
+        return Some(format!("the leader reports no progress for peer {id}"));
     };
     let behind = leader.said.last_index.saturating_sub(progress.matched_index);
     match progress.state() {
         State::Replicate if behind <= BEHIND_MAX => None,
         State::Replicate => Some(format!("peer {id} on store {store} is {behind} entries behind")),
-        State::Snapshot => Some(format!("peer {id} on store {store} waits for a snapshot of the region")),
-        State::Probe => Some(format!("peer {id} on store {store} does not answer the leader")),
+        State::Snapshot => Some(format!("peer {id} on store {store} is waiting for a snapshot of the region")),
+        State::Probe => Some(format!("peer {id} on store {store} is not responding to the leader")),
     }
 }
 
@@ -108,9 +110,11 @@ pub(crate) async fn remove_peer(args: &RemovePeerArgs) -> Result<Answer, Failure
         };
         seen = Some(peer.id);
         Ok(match peer.role() {
-            PeerRole::IncomingVoter | PeerRole::DemotingVoter => Step::Wait("another change is under way".to_owned()),
+            PeerRole::IncomingVoter | PeerRole::DemotingVoter => {
+                Step::Wait("another membership change is in progress".to_owned())
+            }
             _ if leader.store == store && leader.region.peers.len() == 1 => {
-                return Err(refused(&format!("peer {} is the only one of region {region}", peer.id)));
+                return Err(refused(&format!("peer {} is the only peer of region {region}", peer.id)));
             }
             _ if !args.force
                 && let Some(why) = lost_quorum(&leader.region, store, picture) =>
@@ -144,8 +148,8 @@ fn lost_quorum(region: &metapb::Region, store: u64, picture: &Picture) -> Option
     }
     let unreachable: Vec<_> = unreachable.iter().map(|peer| format!("store {}", peer.store_id)).collect();
     Some(format!(
-        "region {} would lose its quorum: of the {} voters that would remain only {up} answer (unreachable: {}); \
-         start them, or remove the peer with --force",
+        "region {} would lose its quorum: of the {} remaining voters, only {up} are reachable (unreachable: {}); start \
+         them, or remove the peer with --force",
         region.id,
         remain.len(),
         unreachable.join(", ")

@@ -17,7 +17,7 @@ pub(crate) async fn merge(args: &MergeArgs) -> Result<Answer, Failure> {
     let (admin, deadline) = (args.cluster.admin().await?, args.cluster.deadline());
     let (source, target) = (args.source, args.target);
     if source == target {
-        return Err(refused("a region is merged into its neighbour, not into itself"));
+        return Err(refused("cannot merge a region into itself"));
     }
     let (first, _) = region_of_leader(&admin, source, deadline, false).await?;
     let done = drive_until_done(deadline, async |sent| {
@@ -42,7 +42,7 @@ pub(crate) async fn merge(args: &MergeArgs) -> Result<Answer, Failure> {
         Ok(ControlFlow::Continue(admin.request(leader.store, call).await))
     })
     .await?;
-    Ok(args.cluster.answer(target, &done, &format!("region {source} has ended in region {target}")))
+    Ok(args.cluster.answer(target, &done, &format!("region {source} merged into region {target}")))
 }
 
 /// A region as its leader has it, and as all stores have it.
@@ -72,7 +72,7 @@ fn check(source: &metapb::Region, target: &metapb::Region) -> Result<(), Failure
         |left: &metapb::Region, right: &metapb::Region| !left.end_key.is_empty() && left.end_key == right.start_key;
     let (one, other) = (source.id, target.id);
     if !adjoin(source, target) && !adjoin(target, source) {
-        return Err(refused(&format!("regions {one} and {other} are not neighbours")));
+        return Err(refused(&format!("regions {one} and {other} are not adjacent")));
     }
     let stores = |region: &metapb::Region| {
         let mut stores: Vec<u64> = region.peers.iter().map(|peer| peer.store_id).collect();
@@ -81,8 +81,8 @@ fn check(source: &metapb::Region, target: &metapb::Region) -> Result<(), Failure
     };
     if stores(source) != stores(target) {
         return Err(refused(&format!(
-            "regions {one} and {other} have peers on different stores ({:?}, {:?}); add and remove peers until they \
-             are the same",
+            "regions {one} and {other} have peers on different stores ({:?}, {:?}); add and remove peers until the \
+             stores match",
             stores(source),
             stores(target)
         )));

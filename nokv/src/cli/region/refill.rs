@@ -23,8 +23,8 @@ pub(crate) async fn refill(args: &RefillArgs) -> Result<Answer, Failure> {
         replaced.map_err(|failure| Failure {
             text: format!("region {region}: {}", failure.text),
             advice: Some(format!(
-                "{} regions are refilled; if region {region} has no peer on store {store} now, go on by `nokv region \
-                 add-peer {region} {store}`, then run refill again",
+                "{} regions were refilled; if region {region} has no peer on store {store}, run `nokv region add-peer \
+                 {region} {store}`, then run refill again",
                 refilled.len()
             )),
             ..failure
@@ -37,7 +37,7 @@ pub(crate) async fn refill(args: &RefillArgs) -> Result<Answer, Failure> {
     let names: Vec<_> = refilled.iter().map(u64::to_string).collect();
     Ok(Answer::ok(match names.len() {
         0 => format!("store {store} has all its peers; nothing to do\n"),
-        count => format!("store {store} has new peers of {count} regions: {}\n", names.join(", ")),
+        count => format!("store {store} has new peers for {count} regions: {}\n", names.join(", ")),
     }))
 }
 
@@ -54,7 +54,7 @@ async fn lost_peers(admin: &ClusterAdmin, store: u64) -> Result<BTreeMap<u64, me
     for region in regions.keys() {
         let picture = admin.look(*region).await?;
         if let Some(why) = picture.unreachable.get(&store) {
-            return Err(refused(&format!("store {store} does not answer ({why}); start it first")));
+            return Err(refused(&format!("store {store} is unreachable ({why}); start it first")));
         }
         let Some(member) = picture.best().and_then(|best| peer_on(&best.region, store)) else { continue };
         let has = |own: Option<metapb::Peer>| own.is_some_and(|own| own.id == member.id);

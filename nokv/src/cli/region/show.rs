@@ -14,7 +14,7 @@ use crate::cli::table::Table;
 
 /// For people.
 pub(crate) fn text(region_id: u64, picture: &Picture) -> String {
-    let Some(best) = picture.best() else { return format!("no store that answers has a region {region_id}\n") };
+    let Some(best) = picture.best() else { return format!("region {region_id} not found on any reachable store\n") };
     let region = &best.region;
     let epoch = region.region_epoch.unwrap_or_default();
     let mut out = format!(
@@ -25,12 +25,12 @@ pub(crate) fn text(region_id: u64, picture: &Picture) -> String {
         epoch.conf_ver,
         match picture.leader() {
             Some(leader) => format!("led by store {} in term {}", leader.store, leader.said.term),
-            None => "without a leader".to_owned(),
+            None => "no leader".to_owned(),
         }
     );
     out.push_str(&match picture.leader().and_then(size) {
         Some((bytes, records)) => format!("about {} in {records} records\n", mebibytes(bytes)),
-        None => "its size is not known yet\n".to_owned(),
+        None => "size not known yet\n".to_owned(),
     });
     let mut table =
         Table::new(&["STORE", "PEER", "MEMBER", "STATE", "APPLIED", "COMMITTED", "LAST", "MATCHED", "PROGRESS"]);
@@ -41,7 +41,7 @@ pub(crate) fn text(region_id: u64, picture: &Picture) -> String {
             peer.store_id.to_string(),
             peer.id.to_string(),
             role.to_owned(),
-            said.map_or_else(|| unreachable.unwrap_or("not there").to_owned(), |said| state(said).to_owned()),
+            said.map_or_else(|| unreachable.unwrap_or("missing").to_owned(), |said| state(said).to_owned()),
             number(|said| said.said.applied_index),
             number(|said| said.said.committed_index),
             number(|said| said.said.last_index),
@@ -224,6 +224,6 @@ mod tests {
         assert_eq!((&shown["approximate_bytes"], &shown["approximate_records"]), (&json!(1_200_000), &json!(12_000)));
         assert!(text(7, &picture(Some(1_200_000))).contains("about 1.2 MiB in 12000 records"));
         assert_eq!(json(7, &picture(None))["approximate_bytes"], Value::Null);
-        assert!(text(7, &picture(None)).contains("its size is not known yet"));
+        assert!(text(7, &picture(None)).contains("size not known yet"));
     }
 }

@@ -91,7 +91,7 @@ async fn probe(
         ..Default::default()
     };
     match tokio::time::timeout(timeout, rpc.kv_get(&address, request)).await {
-        Err(_) => unreachable(format!("no answer within {} s", timeout.as_secs())),
+        Err(_) => unreachable(format!("no response within {} s", timeout.as_secs())),
         Ok(Err(error)) => unreachable(error.to_string()),
         Ok(Ok(response)) => match response.region_error {
             None => (PeerState::Leader, Vec::new()),

@@ -42,7 +42,7 @@ const OPEN: &[(&str, Route)] = &[("/health", || get(pages::health))];
 
 async fn unknown_path(uri: Uri) -> Response {
     let pages: Vec<&str> = OPEN.iter().chain(MONITORED).map(|(path, _)| *path).collect();
-    let problem = format!("nothing is served at {}; there are {}", uri.path(), pages.join(", "));
+    let problem = format!("page {} not found; available pages: {}", uri.path(), pages.join(", "));
     pages::refuse(StatusCode::NOT_FOUND, &problem)
 }
 

@@ -51,7 +51,7 @@ impl OpenDirectory {
     pub(super) fn open(options: &mut NodeOptions) -> Result<Self, NodeError> {
         let refuse = |reason: String| NodeError::Workdir { path: options.workdir.display().to_string(), reason };
         if options.workdir.exists() && !options.workdir.is_dir() {
-            return Err(refuse("it is not a directory".to_owned()));
+            return Err(refuse("not a directory".to_owned()));
         }
         let workdir = std::path::absolute(&options.workdir).map_err(|error| refuse(error.to_string()))?;
         let check = |engine: Option<&RocksEngine>| -> Result<_, NodeError> {
@@ -88,6 +88,7 @@ impl OpenDirectory {
         if let Some(link) = link {
             remember(&addresses, link, &book);
         }
+        let recorded = StoreIdent::load(&engine)?;
         let describe = |store| myself(options, store, address);
         let identifying = Identifying { options, link, describe, book: &book, log: logger };
         let ident = identifying.identify(&engine).await?;
@@ -96,7 +97,11 @@ impl OpenDirectory {
             Some(regions) => regions.clone(),
             None => {
                 let kept: Vec<Region> = load_regions(&engine)?.into_values().map(|record| record.region).collect();
-                let begins = kept.is_empty() && options.join.is_empty();
+                let mut begins = kept.is_empty() && options.join.is_empty();
+                if begins && recorded.is_some_and(|recorded| recorded.cluster != 0 && recorded.store == ident.store) {
+                    check_rejoins(&ident, options, &book)?;
+                    begins = false;
+                }
                 if begins { vec![layout::whole_region(options.store, &options.peers)] } else { kept }
             }
         };
@@ -156,9 +161,22 @@ impl Disk {
         unknown.sort_unstable();
         unknown.dedup();
         if !unknown.is_empty() {
-            warn!(log, "nobody said where these stores listen; nothing is sent to them"; "stores" => ?unknown);
+            warn!(log, "no address is known for these stores; messages to them are dropped"; "stores" => ?unknown);
         }
     }
+}
+
+/// Checks that a store which joined a cluster, has no regions yet and is restarted without `--join` can find that
+/// cluster at the addresses in its directory. Otherwise it would bootstrap placement again, or run without it.
+fn check_rejoins(ident: &StoreIdent, options: &NodeOptions, book: &AddressBook) -> Result<(), NodeError> {
+    let knows_others = book.entries().iter().any(|(store, _)| *store != ident.store);
+    if knows_others && placement_role::bootstraps_alone(options) {
+        return Ok(());
+    }
+    Err(NodeError::Flags(format!(
+        "store {} joined cluster {} and has no regions yet; start it with --join HOST:PORT of a node of that cluster",
+        ident.store, ident.cluster
+    )))
 }
 
 /// A directory that was in use before: keeps what is new of its identity, unless it was found to be one that an emptied

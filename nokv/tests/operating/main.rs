@@ -25,6 +25,7 @@ mod parallelism;
 #[path = "../process/mod.rs"]
 mod process;
 mod reclaim;
+mod restart;
 mod safe_point;
 mod spaces;
 mod timestamps;

@@ -25,7 +25,7 @@ use crate::service::handlers::raw;
 fn table(revision: u64, enabled: bool, space: KeySpace) -> AccessTable {
     let spaces = if space == KeySpace::Raw { KeySpaces::Raw } else { KeySpaces::Txn };
     let (operation, spaces) = (Operation::ReadWrite.into(), spaces.into());
-    let grant = Grant { operation, spaces, start: "a".into(), end: "b".into(), ..Grant::default() };
+    let grant = Grant { operation, spaces, start: "a".into(), end: "b".into() };
     let roles = vec![Role { name: "owner".to_owned(), grants: vec![grant], ..Role::default() }];
     let users = vec![User { name: "ann".to_owned(), roles: vec!["owner".to_owned()], limits: None }];
     AccessTable { revision, enabled, roles, users, tokens: Vec::new() }

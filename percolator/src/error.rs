@@ -10,9 +10,12 @@ pub enum Error {
     /// The engine failed. Do what [`nokv_engine::Error`] says: stop the peer or the node loudly.
     #[error(transparent)]
     Engine(#[from] nokv_engine::Error),
-    /// A record does not decode, or a value that a record names is missing. Stop this peer and restore it from its
-    /// replicas; never skip the record.
-    #[error("mvcc: corrupt {what}; restore this region from its replicas")]
+    /// A record does not decode, or a value that a record names is missing. Stop, and keep the directory: there may
+    /// be no other replica. Never skip the record.
+    #[error(
+        "mvcc: corrupt {what}; keep the directory: it may hold the only copy. Replace this store only if other stores \
+         have replicas of all its regions (see \"Damaged files\" in docs/operations.md)"
+    )]
     Corrupt {
         /// The record, and its fault.
         what: &'static str,
@@ -26,4 +29,15 @@ pub enum Error {
         /// The tag as found.
         tag: u8,
     },
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn advice_for_a_corrupt_record_is_safe_without_replicas() {
+        let text = Error::Corrupt { what: "lock record" }.to_string();
+        assert!(text.contains("keep the directory") && text.contains("only if other stores have replicas"), "{text}");
+    }
 }

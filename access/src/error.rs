@@ -8,10 +8,10 @@ pub const NAME_BYTES_MAX: usize = 256;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TableError {
     /// Use another name.
-    #[error("{0:?} is no name: it takes 1 to {NAME_BYTES_MAX} bytes of text, without blanks at its ends")]
+    #[error("invalid name {0:?}: must be 1 to {NAME_BYTES_MAX} bytes of text without leading or trailing whitespace")]
     Name(String),
     /// Leave one of them out, or give it another name.
-    #[error("there are two of {what} {name}")]
+    #[error("duplicate {what} {name}")]
     Twice {
         /// Role, user or token.
         what: &'static str,
@@ -19,7 +19,7 @@ pub enum TableError {
         name: String,
     },
     /// Leave the role out: it is there, and cannot be changed.
-    #[error("the role {0} is there already, in every cluster, and cannot be changed; use another name")]
+    #[error("role {0} is built in and cannot be changed; use another name")]
     BuiltIn(String),
     /// Add the role, or take it from the user.
     #[error("user {user} has the role {role}, which does not exist")]
@@ -30,7 +30,7 @@ pub enum TableError {
         role: String,
     },
     /// Add the user, or remove the token.
-    #[error("token {token} is of user {user}, who does not exist")]
+    #[error("token {token} belongs to user {user}, which does not exist")]
     NoSuchUser {
         /// The token's name.
         token: String,
@@ -38,13 +38,13 @@ pub enum TableError {
         user: String,
     },
     /// Put the smaller key first.
-    #[error("a grant of role {role} ends before it starts; put the smaller key first")]
+    #[error("a grant of role {role} has its end key before its start key; put the smaller key first")]
     Range {
         /// The role.
         role: String,
     },
     /// Make a new token.
-    #[error("token {0} has no usable hash: SHA-256 has 32 bytes")]
+    #[error("token {0} has an invalid hash: a SHA-256 hash has 32 bytes")]
     Hash(String),
 }
 

@@ -72,19 +72,19 @@ pub enum Decision {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AllocateError {
     /// The caller asked for none or for too many; ask for 1 to [`BATCH_MAX`].
-    #[error("a batch has 1 to {BATCH_MAX} timestamps, not {count}")]
+    #[error("invalid batch size {count}: must be between 1 and {BATCH_MAX} timestamps")]
     BatchSize {
         /// Number of timestamps asked for.
         count: u64,
     },
     /// Demand has outrun the clock; ask again after this time.
-    #[error("timestamps are being used faster than time passes; ask again in {wait_ms} ms")]
+    #[error("timestamps are being allocated faster than the clock advances; retry in {wait_ms} ms")]
     TooFast {
         /// Milliseconds, at least 1.
         wait_ms: u64,
     },
     /// The year 4199 has been reached. There is nothing to be done with this directory.
-    #[error("there are no timestamps left")]
+    #[error("the timestamp space is exhausted")]
     NoneLeft,
 }
 

@@ -22,10 +22,10 @@ pub trait Importer: Debug + Send {
 }
 
 /// Error for a key out of order, or in a wrong column family.
-pub(crate) const OUT_OF_ORDER: crate::Error = crate::Error::Corrupt { what: "import: a key out of order" };
+pub(crate) const OUT_OF_ORDER: crate::Error = crate::Error::Corrupt { what: "import: a key is out of order" };
 
 /// The error for a name that no import has.
-pub(crate) const NO_SUCH_IMPORT: crate::Error = crate::Error::Corrupt { what: "import: there is none of that name" };
+pub(crate) const NO_SUCH_IMPORT: crate::Error = crate::Error::Corrupt { what: "import: name not found" };
 
 /// Check of the order of keys: the last key of each column family.
 #[derive(Debug, Default)]

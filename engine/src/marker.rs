@@ -36,7 +36,7 @@ pub fn claim(directory: &Path, format: &'static str) -> Result<(), String> {
 /// # Errors
 /// As [`claim`].
 pub fn claim_one(directory: &Path, formats: &[&'static str]) -> Result<&'static str, String> {
-    let newest = *formats.first().ok_or("no format can be read")?;
+    let newest = *formats.first().ok_or("no supported format")?;
     fs::create_dir_all(directory).map_err(|error| error.to_string())?;
     if let Some(format) = find(directory, formats)? {
         return Ok(format);
@@ -58,8 +58,8 @@ pub fn find(directory: &Path, formats: &[&'static str]) -> Result<Option<&'stati
     formats.iter().find(|format| format.as_bytes() == content).map(|format| Some(*format)).ok_or_else(|| {
         let (theirs, ours) = (String::from_utf8_lossy(&content), formats.first().unwrap_or(&"").trim_end());
         format!(
-            "written by another version of NoKV, or its file {NAME} is damaged (found {:?}, this one reads {ours:?}); \
-             keep the directory",
+            "written by another version of NoKV, or its file {NAME} is damaged (found {:?}, this version reads \
+             {ours:?}); keep the directory",
             theirs.trim_end()
         )
     })

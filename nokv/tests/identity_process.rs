@@ -344,7 +344,7 @@ fn a_store_that_has_left_says_so_and_takes_no_part() {
     let second = Node::start(&at_two, folders[1].path(), &["--join", &at_one, "--store-id", "2"]);
     let (code, out, said) = process::run(&["store", "remove", "2", "--wait", "--addr", &at_one]);
     assert_eq!(code, 0, "{out} {said}");
-    assert!(second.says("placement rejected this store").contains("left the cluster for good"));
+    assert!(second.says("placement rejected this store").contains("permanently removed"));
     second.says("no longer a member of the cluster");
     drop(first);
 }

@@ -182,7 +182,7 @@ async fn stores_join_by_one_flag_and_get_replicas() {
     assert!(refused.message.contains("another directory"), "{}", refused.message);
     let taken = PutStoreRequest { store: Some(Store { id: 9, ..second.clone() }), ..Default::default() };
     let refused = first.pd().await.put_store(taken).await.unwrap().into_inner().header.unwrap().error.unwrap();
-    assert!(refused.message.contains("store 2 is at"), "{}", refused.message);
+    assert!(refused.message.contains("is in use by store 2"), "{}", refused.message);
 }
 
 /// A bound as regions have it.
@@ -305,7 +305,7 @@ async fn a_node_of_another_version_is_refused_and_nothing_changes() {
         || async { first.pd().await.get_all_stores(GetAllStoresRequest::default()).await.unwrap().into_inner() };
     let before = stores().await;
     let said = newer("7.1.0").await.expect_err("it must not join").to_string();
-    assert!(said.contains("version 7.1.0 does not go with this cluster"), "{said}");
+    assert!(said.contains("version 7.1.0 is incompatible with this cluster"), "{said}");
     assert_eq!(stores().await.stores.len(), before.stores.len());
     // Its directory was given nothing: with a version that fits, the same one joins as if it were new.
     let node = newer("0.99.3").await.expect("it joins");

@@ -247,7 +247,7 @@ fn a_topology_that_does_not_fit_is_refused() {
     let run = |file: &Path, store: &str| refused(&configured(workdir, store, file).each_ref().map(String::as_str));
     start(&made_with).end_by("TERM");
     let other_split = topology(folder.path(), 1, "p");
-    says(run(&other_split, "1"), 1, &["does not fit", "region 1"]);
+    says(run(&other_split, "1"), 1, &["does not match", "region 1"]);
     says(run(&made_with, "3"), 1, &["has no store 3", "it has 1"]);
     says(run(Path::new("/no/such/file"), "1"), 1, &["/no/such/file"]);
     drop(start(&made_with));

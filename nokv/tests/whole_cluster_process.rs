@@ -159,7 +159,7 @@ fn stores_come_get_data_and_leave_again() {
     drop(others);
     let (code, said) = refused(folders[at].path(), &join);
     assert_eq!(code, 1);
-    assert!(said.contains("left the cluster for good"), "{said}");
+    assert!(said.contains("permanently removed"), "{said}");
 }
 
 #[test]

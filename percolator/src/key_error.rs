@@ -42,7 +42,7 @@ pub enum KeyError {
     /// A transaction committed the key after this one started, or this one was rolled back before. Start over at a
     /// newer timestamp.
     #[error(
-        "write conflict on key \"{}\": transaction {start_ts} met a record of transaction {conflict_start_ts} at \
+        "write conflict on key \"{}\": transaction {start_ts} conflicts with transaction {conflict_start_ts} at \
          {conflict_commit_ts} ({reason:?})",
         ShownKey::new(key)
     )]
@@ -63,7 +63,7 @@ pub enum KeyError {
     /// The holder of a lock waits, directly or through others, for this transaction. Roll it back and begin anew, so
     /// that the others can go on.
     #[error(
-        "deadlock: key \"{}\" is locked by transaction {}, which waits for this one",
+        "deadlock: key \"{}\" is locked by transaction {}, which is waiting for this transaction",
         ShownKey::new(&.lock.key),
         .lock.start_ts
     )]
@@ -131,7 +131,7 @@ pub enum KeyError {
     },
     /// Nothing is known of the transaction at its primary, and the caller did not want that turned into a rollback.
     /// Its prewrite may yet come: ask again later, with `rollback_if_not_exist` once its time is over.
-    #[error("transaction {start_ts} is not found at its primary \"{}\"", ShownKey::new(primary))]
+    #[error("transaction {start_ts} not found at its primary key \"{}\"", ShownKey::new(primary))]
     TxnNotFound {
         /// The transaction.
         start_ts: Timestamp,
@@ -140,7 +140,8 @@ pub enum KeyError {
     },
     /// A reader has pushed the transaction: it must commit later. Draw a new commit timestamp and commit again.
     #[error(
-        "transaction {start_ts} cannot commit key \"{}\" at {attempted_commit_ts}: not before {min_commit_ts}",
+        "transaction {start_ts} cannot commit key \"{}\" at {attempted_commit_ts}: the minimum commit timestamp is \
+         {min_commit_ts}",
         ShownKey::new(key)
     )]
     CommitTsExpired {

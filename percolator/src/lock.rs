@@ -109,7 +109,7 @@ impl Lock {
             2 => LockKind::Delete,
             3 => LockKind::Lock,
             4 => LockKind::Pessimistic,
-            kind => return Err(Error::UnknownFormat { what: "kind of lock", tag: kind }),
+            kind => return Err(Error::UnknownFormat { what: "lock type", tag: kind }),
         };
         let mut lock = Lock {
             kind,
@@ -142,7 +142,7 @@ impl Lock {
                     }
                     lock.async_commit = Some(secondaries);
                 }
-                tag => return Err(Error::UnknownFormat { what: "field of a lock", tag }),
+                tag => return Err(Error::UnknownFormat { what: "lock field", tag }),
             }
             content.end()?;
         }
@@ -264,11 +264,11 @@ mod tests {
             Lock::decode(&record.into())
         };
         assert!(matches!(decode_with(0, 0x21), Err(Error::UnknownFormat { what: "lock record", tag: 0x21 })));
-        assert!(matches!(decode_with(0, 0x15), Err(Error::UnknownFormat { what: "kind of lock", tag: 5 })));
+        assert!(matches!(decode_with(0, 0x15), Err(Error::UnknownFormat { what: "lock type", tag: 5 })));
         for tag in [6, 7, 200] {
             let record = [&good[..], &[tag, 0]].concat();
             let error = Lock::decode(&record.into()).unwrap_err();
-            assert!(matches!(error, Error::UnknownFormat { what: "field of a lock", tag: found } if found == tag));
+            assert!(matches!(error, Error::UnknownFormat { what: "lock field", tag: found } if found == tag));
         }
         for length in 0..good.len() {
             assert!(Lock::decode(&Bytes::copy_from_slice(&good[..length])).is_err(), "cut off at {length}");

@@ -103,7 +103,7 @@ pub(crate) fn locked_value<V: ReadView>(view: &V, key: &Key, lock: Lock) -> Resu
 /// The large value at `versioned` (key and start timestamp), which a record refers to.
 pub(crate) fn large_value<V: ReadView>(view: &V, versioned: &[u8]) -> Result<Bytes> {
     let value = view.get(Cf::Default, versioned)?;
-    value.ok_or(Error::Corrupt { what: "value: a record names one that is missing" })
+    value.ok_or(Error::Corrupt { what: "value: a record refers to a value that is missing" })
 }
 
 /// Outcome of one transaction by a key's records.

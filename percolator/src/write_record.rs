@@ -83,7 +83,7 @@ impl<'a> WriteRecord<'a> {
             2 => WriteKind::Delete,
             3 => WriteKind::Lock,
             4 => WriteKind::Rollback,
-            kind => return Err(Error::UnknownFormat { what: "kind of write record", tag: kind }),
+            kind => return Err(Error::UnknownFormat { what: "write record type", tag: kind }),
         };
         let mut decoded = Self::commit(kind, reader.timestamp()?, None);
         while let Some((tag, content)) = reader.field()? {
@@ -99,7 +99,7 @@ impl<'a> WriteRecord<'a> {
                     content.end()?;
                     decoded.has_overlapped_rollback = true;
                 }
-                tag => return Err(Error::UnknownFormat { what: "field of a write record", tag }),
+                tag => return Err(Error::UnknownFormat { what: "write record field", tag }),
             }
         }
         Ok(decoded)
@@ -135,8 +135,7 @@ mod tests {
     #[test]
     fn what_is_not_known_is_an_error() {
         let good = WriteRecord::rollback_mark(Timestamp(9)).encode();
-        for (head, what) in [(0x04, WHAT), (0x24, WHAT), (0x10, "kind of write record"), (0x15, "kind of write record")]
-        {
+        for (head, what) in [(0x04, WHAT), (0x24, WHAT), (0x10, "write record type"), (0x15, "write record type")] {
             let record = [&[head], &good[1..]].concat();
             assert!(
                 matches!(WriteRecord::decode(&record), Err(Error::UnknownFormat { what: found, .. }) if found == what)
@@ -145,7 +144,7 @@ mod tests {
         for tag in [3, 4, 99] {
             let record = [&good[..], &[tag, 0]].concat();
             let found = WriteRecord::decode(&record).unwrap_err();
-            assert!(matches!(found, Error::UnknownFormat { what: "field of a write record", tag: t } if t == tag));
+            assert!(matches!(found, Error::UnknownFormat { what: "write record field", tag: t } if t == tag));
         }
         for length in 0..good.len() {
             assert!(WriteRecord::decode(&good[..length]).is_err(), "cut off at {length}");

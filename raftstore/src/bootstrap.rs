@@ -40,7 +40,7 @@ pub fn bootstrap_as(
     let here: Vec<&Region> = regions.iter().filter(|region| region.peer_on(store).is_some()).collect();
     match StoreIdent::load(engine)? {
         Some(ident) if ident.store != store => Err(StoreError::Mismatch(format!(
-            "the directory belongs to store {}, not to store {store}; start it with --store-id {} or name another \
+            "the directory belongs to store {}, not to store {store}; start with --store-id {} or specify another \
              directory",
             ident.store, ident.store
         ))),
@@ -57,15 +57,15 @@ pub fn bootstrap_as(
 /// # Errors
 /// [`StoreError::Mismatch`] with a text for people if it has taken part in something.
 pub fn succeed(engine: &impl Engine, log: &dyn RaftLog, peer_floor: PeerId) -> Result<(), StoreError> {
-    let no_ident = || StoreError::Mismatch("the directory has no identity yet".to_owned());
+    let no_ident = || StoreError::Mismatch("the data directory is not initialized yet".to_owned());
     let ident = StoreIdent::load(engine)?.ok_or_else(no_ident)?;
     let mut batch = LogBatch::default();
     for id in load_regions(engine)?.into_keys() {
         if log.bounds(id.0)?.is_some() || log.state(id.0)?.is_some_and(|state| state != first_state()) {
             return Err(StoreError::Mismatch(format!(
-                "store {} was here before with another directory, whose promises are lost, and has taken part in \
-                 region {id} with this one since; move this directory aside, and start the store while others of \
-                 the cluster run",
+                "store {} was previously in the cluster with another directory, whose Raft state is lost, and has \
+                 since participated in region {id} with this one; move this directory aside, and start the store while \
+                 other nodes of the cluster are running",
                 ident.store
             )));
         }
@@ -92,7 +92,7 @@ pub fn load_regions(engine: &impl Engine) -> Result<BTreeMap<RegionId, RegionRec
     let mut regions = BTreeMap::new();
     while let Some(value) = cursor.value() {
         let record = RegionRecord::decode(bytes::Bytes::copy_from_slice(value))
-            .ok_or(StoreError::Unreadable { region: RegionId(0), what: "a region's description" })?;
+            .ok_or(StoreError::Unreadable { region: RegionId(0), what: "a region descriptor" })?;
         regions.insert(record.region.region_id(), record);
         cursor.next()?;
     }
@@ -123,8 +123,8 @@ pub(crate) fn write_bootstrap(
 fn check_fits(kept: &BTreeMap<RegionId, RegionRecord>, wanted: &[&Region], store: StoreId) -> Result<(), StoreError> {
     let mismatch = |what: String| {
         Err(StoreError::Mismatch(format!(
-            "the topology does not fit the directory of store {store}: {what}; start it with the topology that it was \
-             made with, or name another directory"
+            "the topology does not match the directory of store {store}: {what}; start with the topology that the \
+             directory was created with, or specify another directory"
         )))
     };
     for region in wanted {
@@ -137,10 +137,10 @@ fn check_fits(kept: &BTreeMap<RegionId, RegionRecord>, wanted: &[&Region], store
         }
         let (kept, wanted) = (record.region.epoch(), region.epoch());
         if kept.conf_ver == wanted.conf_ver && record.region.peer_on(store) != region.peer_on(store) {
-            return mismatch(format!("region {} has another peer here", region.id));
+            return mismatch(format!("region {} has a different peer on this store", region.id));
         }
         if kept == wanted && (record.region.range() != region.range() || record.region.peers != region.peers) {
-            return mismatch(format!("region {} has another range or other members", region.id));
+            return mismatch(format!("region {} has a different key range or different members", region.id));
         }
     }
     let wanted: BTreeSet<RegionId> = wanted.iter().map(|region| region.region_id()).collect();
@@ -151,7 +151,7 @@ fn check_fits(kept: &BTreeMap<RegionId, RegionRecord>, wanted: &[&Region], store
         record.liveness != Liveness::Tombstone && epoch.version <= 1 && epoch.conf_ver <= 1
     };
     match kept.iter().find(|(id, record)| !known(id) && first_epoch(record)) {
-        Some((extra, _)) => mismatch(format!("the directory holds region {extra}, which the topology does not name")),
+        Some((extra, _)) => mismatch(format!("the directory contains region {extra}, which is not in the topology")),
         None => Ok(()),
     }
 }

@@ -162,11 +162,11 @@ impl Config {
     /// A text that names the setting and its bound.
     pub fn check(&self) -> Result<(), String> {
         if self.tick.is_zero() {
-            return Err("raft tick must be longer than 0".to_owned());
+            return Err("the raft tick must be greater than 0".to_owned());
         }
         if self.heartbeat_ticks == 0 || self.election_ticks_min <= self.heartbeat_ticks + 1 {
             return Err(format!(
-                "election_ticks_min ({}) must exceed heartbeat_ticks ({}) by two at least",
+                "election_ticks_min ({}) must exceed heartbeat_ticks ({}) by at least 2",
                 self.election_ticks_min, self.heartbeat_ticks
             ));
         }

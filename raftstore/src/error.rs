@@ -10,7 +10,7 @@ use nokv_transport::{RegionId, StoreId};
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum RegionError {
     /// Sent to the wrong store. Refresh the store's address.
-    #[error("request is for store {request_store}, this is store {actual_store}")]
+    #[error("store id mismatch: the request is for store {request_store}, but this is store {actual_store}")]
     StoreNotMatch {
         /// The store that the request names.
         request_store: StoreId,
@@ -18,13 +18,13 @@ pub enum RegionError {
         actual_store: StoreId,
     },
     /// This store has no such region. Refresh the region.
-    #[error("region {region} is not on this store")]
+    #[error("region {region} not found on this store")]
     RegionNotFound {
         /// The region asked for.
         region: RegionId,
     },
     /// Another peer leads, or none does. Ask the leader if it is named, else wait a moment and ask any peer.
-    #[error("peer does not lead region {region}")]
+    #[error("peer is not the leader of region {region}")]
     NotLeader {
         /// The region.
         region: RegionId,
@@ -32,7 +32,7 @@ pub enum RegionError {
         leader: Option<metapb::Peer>,
     },
     /// The region was split, merged or got other members. Refresh it from `current` and ask again.
-    #[error("the region's epoch is another one")]
+    #[error("region epoch does not match")]
     EpochNotMatch {
         /// The regions that now cover the range, as this store knows them.
         current: Vec<metapb::Region>,
@@ -50,15 +50,15 @@ pub enum RegionError {
         end_key: Bytes,
     },
     /// The term is no longer the one for which the request was made. It did not take effect; ask again.
-    #[error("the leader changed before the request was taken in; it did not take effect")]
+    #[error("the leader changed before the request was accepted; it did not take effect")]
     TermMoved,
     /// The leader changed while the request was under way: it may or may not have taken effect. Ask again; a command
     /// that is not idempotent must first find out.
-    #[error("the leader changed while the request was under way; whether it took effect is unknown")]
+    #[error("the leader changed while the request was in progress; its result is undetermined")]
     StaleCommand,
     /// The members cannot be changed as asked. Do what the reason says; the same request again helps only if it says
     /// so.
-    #[error("the members of region {region} were not changed: {reason}")]
+    #[error("failed to change the members of region {region}: {reason}")]
     MembersRefused {
         /// The region.
         region: RegionId,
@@ -75,7 +75,7 @@ pub enum RegionError {
         into: RegionId,
     },
     /// The regions were not merged. Do what the reason says; the same request again helps only if it says so.
-    #[error("region {region} was not merged: {reason}")]
+    #[error("failed to merge region {region}: {reason}")]
     MergeRefused {
         /// The region that was to end.
         region: RegionId,
@@ -93,8 +93,8 @@ pub enum RegionError {
     /// The disks of these stores are nearly full, and the write would add data. Delete something, or give them room;
     /// asking again helps only then.
     #[error(
-        "the disks of stores {stores:?} are nearly full, and region {region} takes nothing that adds data; delete \
-         something, or give them more space",
+        "the disks of stores {stores:?} are nearly full, so region {region} rejects writes that add data; add disk \
+         space, or delete keys that are not needed",
         stores = .stores.iter().map(|store| store.0).collect::<Vec<_>>()
     )]
     DiskFull {
@@ -104,7 +104,10 @@ pub enum RegionError {
         stores: Vec<StoreId>,
     },
     /// The write is larger than a log entry may be. Split it.
-    #[error("a write of {entry_bytes} bytes is larger than the {entry_bytes_max} that region {region} takes; split it")]
+    #[error(
+        "a write of {entry_bytes} bytes is larger than the limit of {entry_bytes_max} for region {region}; split it \
+         into smaller writes"
+    )]
     RaftEntryTooLarge {
         /// The region.
         region: RegionId,
@@ -118,7 +121,7 @@ pub enum RegionError {
 impl RegionError {
     /// The answer when this node is going down, or has lost the thread that owned the region.
     pub(crate) fn stopping() -> Self {
-        RegionError::ServerIsBusy { reason: "this node is stopping".to_owned(), backoff_ms: 100 }
+        RegionError::ServerIsBusy { reason: "this node is shutting down".to_owned(), backoff_ms: 100 }
     }
 }
 
@@ -185,8 +188,8 @@ pub enum StoreError {
     },
     /// A leader believes that this store holds entries that it does not hold.
     #[error(
-        "region {region}: the leader counts on log entry {expected} of this store, whose log ends at {actual}; this \
-         store lost acknowledged data (was its directory replaced by an older one?): keep the directory; only if \
+        "region {region}: the leader expects this store to have log entry {expected}, but its log ends at {actual}; \
+         this store lost acknowledged data (was its directory replaced by an older one?): keep the directory; only if \
          other stores have replicas of all its regions, move it aside and start the store on an empty one while they \
          run; otherwise save the data with `nokv db export`"
     )]
@@ -207,7 +210,7 @@ pub enum StoreError {
         reason: String,
     },
     /// A merge that is committed needs a source that this store cannot give.
-    #[error("region {region}: its merge into region {into} is committed, but this store cannot follow: {reason}")]
+    #[error("region {region}: its merge into region {into} is committed, but this store cannot apply it: {reason}")]
     SourceLost {
         /// The source.
         region: RegionId,

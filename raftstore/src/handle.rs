@@ -134,7 +134,7 @@ impl<E: Engine> Raftstore<E> {
                 return Ok(RegionView { region: state.region.clone(), term, view, delegate });
             }
         }
-        let reason = format!("region {} changes faster than it can be read", context.region_id);
+        let reason = format!("region {} changed repeatedly during the read", context.region_id);
         Err(RegionError::ServerIsBusy { reason, backoff_ms: 20 })
     }
 

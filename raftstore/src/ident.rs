@@ -71,7 +71,9 @@ impl StoreIdent {
             return Ok(None);
         };
         Self::decode(&bytes).map(Some).ok_or_else(|| {
-            StoreError::Mismatch("the directory's identity record is of another version of this program".to_owned())
+            StoreError::Mismatch(
+                "the directory's identity record was written by a different version of NoKV".to_owned(),
+            )
         })
     }
 
@@ -110,7 +112,7 @@ pub fn note(engine: &impl Engine, store: StoreId, directory: u64) -> Result<(), 
 pub fn acquaintance(engine: &impl Engine, store: StoreId) -> Result<Option<u64>, StoreError> {
     let Some(bytes) = engine.get(Cf::Raft, &raft_keys::acquaintance_key(store.0))? else { return Ok(None) };
     let known = <[u8; 8]>::try_from(bytes.as_ref()).map(u64::from_le_bytes);
-    known.map(Some).map_err(|_| StoreError::Mismatch(format!("what is kept of store {store} cannot be read")))
+    known.map(Some).map_err(|_| StoreError::Mismatch(format!("the saved identity of store {store} cannot be read")))
 }
 
 #[cfg(test)]

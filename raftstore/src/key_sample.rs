@@ -8,7 +8,7 @@ const KEYS_MAX: usize = 128;
 /// them.
 pub const SAMPLED_KEY_BYTES_MAX: usize = 252;
 
-/// See the file's head: the time now, and the one before the page was turned.
+/// An evenly spaced sample of the keys requested from a region, in the current period and the previous one.
 #[derive(Debug, Default)]
 pub(crate) struct KeySample {
     now: Page,

@@ -67,7 +67,7 @@ impl LogStorage {
         if apply.truncated_index > apply.applied_index {
             return Err(StoreError::Unreadable {
                 region: id,
-                what: "its apply record (it compacts what is not applied)",
+                what: "its apply record (the truncated index is above the applied index)",
             });
         }
         // The commit index is written only along with entries and votes; what was applied was surely committed.
@@ -96,7 +96,7 @@ impl LogStorage {
     fn check(&self) {
         let (first, last) = (self.truncated_index + 1, self.last_index);
         assert!(first <= last + 1, "region {}: the log ends at {last}, before its first entry {first}", self.region);
-        assert!(self.disk_first <= first, "region {}: entries from {first} on are gone from disk", self.region);
+        assert!(self.disk_first <= first, "region {}: log entries from index {first} are missing on disk", self.region);
     }
 
     /// Adds what raft wants durable to the ready batch; from here on it can be read back, as raft requires.

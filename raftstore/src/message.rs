@@ -170,7 +170,7 @@ impl From<Refused> for RegionError {
     fn from(refused: Refused) -> Self {
         match refused {
             Refused::Full => {
-                let reason = "too many requests wait for the raft loop".to_owned();
+                let reason = "too many requests are queued for the raft loop".to_owned();
                 RegionError::ServerIsBusy { reason, backoff_ms: 50 }
             }
             Refused::Ended => RegionError::stopping(),

@@ -36,33 +36,36 @@ impl Default for RaftMetrics {
         Self {
             ready_messages: histogram(
                 "nokv_raft_ready_messages",
-                "Messages taken in by one iteration of a raft loop.",
+                "Messages processed by one iteration of a raft loop.",
                 counts(),
             ),
             round_messages: histogram(
                 "nokv_raft_round_messages",
-                "The same under its first name: read nokv_raft_ready_messages.",
+                "Deprecated alias of nokv_raft_ready_messages.",
                 counts(),
             ),
-            messages_refused: counter("nokv_raft_messages_refused_total", "Raft messages that the network refused."),
-            lease_reads: counter("nokv_raft_lease_reads_total", "Read views given out under the leader's lease."),
-            quorum_reads: counter("nokv_raft_quorum_reads_total", "Read views that had to ask the quorum."),
+            messages_refused: counter(
+                "nokv_raft_messages_refused_total",
+                "Raft messages that the transport refused to send.",
+            ),
+            lease_reads: counter("nokv_raft_lease_reads_total", "Read views served under the leader's lease."),
+            quorum_reads: counter("nokv_raft_quorum_reads_total", "Read views that required confirmation by a quorum."),
             resolved_ts_reads: counter(
                 "nokv_raft_resolved_ts_reads_total",
-                "Read views below the resolved timestamp that were given out without asking the leader.",
+                "Read views below the resolved timestamp that were served without contacting the leader.",
             ),
             settled_reads: counter(
                 "nokv_raft_settled_reads_total",
-                "The same under its first name: read nokv_raft_resolved_ts_reads_total.",
+                "Deprecated alias of nokv_raft_resolved_ts_reads_total.",
             ),
             log_write_synced: histogram(
                 "nokv_raft_log_write_synced_seconds",
-                "Time of a raft loop's log write with sync.",
+                "Duration of a raft loop's log write with sync, in seconds.",
                 seconds(),
             ),
             log_write_unsynced: histogram(
                 "nokv_raft_log_write_unsynced_seconds",
-                "Time of a raft loop's log write without sync.",
+                "Duration of a raft loop's log write without sync, in seconds.",
                 seconds(),
             ),
         }

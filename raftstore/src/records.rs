@@ -142,7 +142,7 @@ impl RegionRecord {
     /// If it is missing or unreadable.
     pub fn load(view: &impl ReadView, region: RegionId) -> Result<Self, StoreError> {
         let bytes = view.get(Cf::Raft, &raft_keys::region_state_key(region.0))?;
-        bytes.and_then(Self::decode).ok_or(StoreError::Unreadable { region, what: "its description" })
+        bytes.and_then(Self::decode).ok_or(StoreError::Unreadable { region, what: "its descriptor" })
     }
 
     /// Adds the record to `batch`.

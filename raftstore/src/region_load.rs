@@ -20,7 +20,7 @@ const WRITES_PER_SAMPLE: u64 = 23;
 /// Pairs of a scan that cost about what a lookup does, beside the one for the place where it begins.
 const PAIRS_PER_LOOKUP: usize = 32;
 
-/// See the file's head. Counters only rise, for as long as this process has the replica.
+/// A region's load on this store. Counters only rise, for as long as this process has the replica.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 pub struct RegionLoad {

@@ -31,8 +31,8 @@ pub fn take_over(
 ) -> Result<(), StoreError> {
     let region = regions.first().filter(|_| is_whole_and_alone(regions, new.store)).ok_or_else(|| {
         StoreError::Mismatch(
-            "the directory has data that no other store has: its first region must be one that \
-                              holds every key, on this store alone"
+            "the directory has data that no other store has: its first region must cover the whole key space and have \
+             its only replica on this store"
                 .to_owned(),
         )
     })?;

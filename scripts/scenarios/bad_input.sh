@@ -112,7 +112,7 @@ directories() {
 config = json.load(open(sys.argv[1]))
 config["regions"][0]["end_key"] = config["regions"][1]["start_key"] = "p"
 json.dump(config, open(sys.argv[2], "w"), indent=1)' "$CONFIG" "$WORKDIR/other-split.json"
-  must_say "a directory that the topology does not fit" 1 "does not fit" "region 1" -- \
+  must_say "a directory that the topology does not fit" 1 "does not match" "region 1" -- \
     "$NOKV" serve --config "$WORKDIR/other-split.json" --store-id 3 --workdir "$WORKDIR/store-3"
   mkdir "$WORKDIR/theirs" && echo theirs >"$WORKDIR/theirs/file"
   must_say "a directory with unrelated files" 1 "not empty" -- \

@@ -52,7 +52,7 @@ impl AddressBook {
 
 /// A text that is no address. Nothing was changed; the caller corrects its configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("store {store}: {address:?} is not an address like host:port: {reason}")]
+#[error("store {store}: invalid address {address:?}, expected host:port: {reason}")]
 pub struct BadAddress {
     /// The store whose address it was to be.
     pub store: StoreId,
@@ -63,20 +63,20 @@ pub struct BadAddress {
 }
 
 fn check(address: &str) -> Result<(), &'static str> {
-    let (host, port) = address.rsplit_once(':').ok_or("there is no port")?;
+    let (host, port) = address.rsplit_once(':').ok_or("the port is missing")?;
     if host.is_empty() {
-        return Err("there is no host");
+        return Err("the host is missing");
     }
     if host.contains(':') && !(host.starts_with('[') && host.ends_with(']')) {
-        return Err("an IPv6 address has to be in brackets");
+        return Err("an IPv6 address must be in brackets");
     }
     if host.contains(|c: char| c.is_whitespace() || "/@?#".contains(c)) {
-        return Err("the host has a character that hosts do not have");
+        return Err("the host contains an invalid character");
     }
     match port.parse::<u16>() {
-        Ok(0) => Err("port 0 cannot be dialled"),
+        Ok(0) => Err("the port must not be 0"),
         Ok(_) => Ok(()),
-        Err(_) => Err("the port is not a number up to 65535"),
+        Err(_) => Err("the port must be a number between 1 and 65535"),
     }
 }
 

@@ -11,7 +11,7 @@ use tonic::transport::channel::{Channel as TonicChannel, ResponseFuture};
 
 use crate::tls::{Tls, Token};
 
-/// See the file's head.
+/// A gRPC channel that adds the identity's token, if it has one, to each request.
 #[derive(Clone, Debug)]
 pub struct Channel {
     inner: TonicChannel,

@@ -36,6 +36,6 @@ impl Doorkeeper for OpenDoor {
         if caller.to_store_id == self.0.0 {
             return Ok(());
         }
-        Err(format!("this is store {}, and not store {}", self.0, caller.to_store_id))
+        Err(format!("store id mismatch: this is store {}, not store {}", self.0, caller.to_store_id))
     }
 }

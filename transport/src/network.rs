@@ -61,13 +61,13 @@ pub enum SendRefused {
     #[error("no address is known for the store")]
     UnknownStore,
     /// The store's queue is full: it is down, or slower than we are. Later messages may pass.
-    #[error("the queue to the store is full")]
+    #[error("the send queue for the store is full")]
     QueueFull,
     /// The last connection attempt failed and the next is not due yet. The attempt was reported to
     /// [`Inbox::unreachable`].
     #[error("the store is not connected, and the next attempt is not due yet")]
     Disconnected,
     /// The message is over the size that a receiver takes: it can never pass, so the sender must make smaller ones.
-    #[error("the message is larger than receivers accept")]
+    #[error("the message is larger than the receiver's limit")]
     TooLarge,
 }

@@ -54,7 +54,7 @@ impl SnapshotReport {
 impl Drop for SnapshotReport {
     fn drop(&mut self) {
         if let Some(notify) = self.notify.take() {
-            notify(Err("the snapshot was dropped on its way".to_owned()));
+            notify(Err("the snapshot was dropped in transit".to_owned()));
         }
     }
 }

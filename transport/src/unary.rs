@@ -133,7 +133,7 @@ impl Shared {
             }
             if self.failures.load(Ordering::Relaxed) == failures {
                 let dialled = timeout(self.times.connect_timeout, self.dial()).await;
-                match dialled.unwrap_or_else(|_| Err("no connection in time".into())) {
+                match dialled.unwrap_or_else(|_| Err("connection timed out".into())) {
                     Ok(connection) => {
                         *self.connection.lock() = Some(connection);
                         continue;
@@ -180,7 +180,9 @@ impl Shared {
             // Only an answer shows that the server has accepted the certificate. A request that was sent before would
             // be lost with the connection, and might have been executed, for all that is known.
             tokio::select! {
-                ended = &mut connection => return Err(ended.err().map_or("the server has hung up".into(), Into::into)),
+                ended = &mut connection => {
+                    return Err(ended.err().map_or("the server closed the connection".into(), Into::into));
+                }
                 answered = pings.ping(Ping::opaque()) => answered.map(|_| ())?,
             }
         }

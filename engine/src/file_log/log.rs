@@ -282,7 +282,7 @@ impl Log {
             file.read(&mut bytes, u64::from(slot.at)).map_err(|error| self.failed(&error))?;
             if crc32fast::hash(&bytes) != slot.checksum {
                 let path = file.path().display();
-                return Err(Error::CorruptFile(format!("{path}: entry {index} of group {group} has other bytes")));
+                return Err(Error::CorruptFile(format!("{path}: checksum mismatch in entry {index} of group {group}")));
             }
             return Ok(bytes.into());
         }

@@ -90,7 +90,7 @@ impl<E: Engine> FileRaftLog<E> {
         let log = Arc::new(recovered.open(options.clone())?);
         let kept = Arc::clone(&log);
         let thread = std::thread::Builder::new().name("raft-log".to_owned()).spawn(move || keep::keep(&kept));
-        let keeper = thread.map_err(|error| Error::Disk(format!("raft log: no thread: {error}")))?;
+        let keeper = thread.map_err(|error| Error::Disk(format!("raft log: failed to start a thread: {error}")))?;
         Ok(Self { data, log, keeper: Some(keeper) })
     }
 }

@@ -96,7 +96,7 @@ impl RecoveredLog {
             if names.is_empty() { "none".to_owned() } else { names.join(", ") }
         };
         Error::CorruptFile(format!(
-            "{}: {what}; a *{SUFFIX} file is damaged, outdated or missing (read up to: {}; without a valid head: {})",
+            "{}: {what}; a *{SUFFIX} file is damaged, outdated or missing (read up to: {}; without a valid header: {})",
             self.location.directory.display(),
             names(&mut suspects.iter().copied()),
             names(&mut self.unused.iter().map(PathBuf::as_path)),
@@ -190,7 +190,8 @@ fn replay_file(bytes: &[u8], head: Head, end: u64, index: &mut Index) -> Result<
     while record < end
         && let Some(payload) = bytes.get(at..).and_then(|rest| payload_at(head.salt, record, rest))
     {
-        let place = u32::try_from(at + FRAME_BYTES).map_err(|_| Error::Corrupt { what: "raft log: a file's size" })?;
+        let place =
+            u32::try_from(at + FRAME_BYTES).map_err(|_| Error::Corrupt { what: "raft log: invalid file size" })?;
         index.apply(payload, head.number, place)?;
         at += FRAME_BYTES + payload.len();
         record += 1;

@@ -183,7 +183,7 @@ pub fn ops(payload: &[u8]) -> impl Iterator<Item = Result<Op<'_>>> {
             let op = take_op(payload.len(), &mut rest);
             op.ok_or_else(|| {
                 rest = &[];
-                Error::Corrupt { what: "raft log: an operation" }
+                Error::Corrupt { what: "raft log: invalid operation" }
             })
         })
     })

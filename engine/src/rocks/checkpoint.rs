@@ -27,8 +27,8 @@ impl RocksEngine {
         // Without a slash at the end, which would follow a symbolic link.
         let destination = location.directory.components().as_path();
         let parent = destination.parent().filter(|_| destination.symlink_metadata().is_err());
-        let parent = parent
-            .ok_or_else(|| location.refuse("there is something already; a checkpoint makes its own directory"))?;
+        let parent =
+            parent.ok_or_else(|| location.refuse("the path already exists; a checkpoint creates its own directory"))?;
         let disk = |error: io::Error| Error::Disk(format!("checkpoint {}: {error}", location.name));
         fs::create_dir_all(parent).map_err(disk)?;
         let staging = parent.join(format!(".nokv-checkpoint-{:016x}", RandomState::new().hash_one(destination)));

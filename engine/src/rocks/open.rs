@@ -95,7 +95,7 @@ impl RocksEngine {
             if format == EMBEDDED || engine.map_or(Ok(false), has_owner)? {
                 return Ok(());
             }
-            Err(location.refuse("made by a server that never got to use it; choose another directory"))
+            Err(location.refuse("it was created by a server that never used it; choose another directory"))
         };
         Self::open_one(&location, options, &[EMBEDDED, OF_NODES, WITHOUT_RAW_V2], check).map(|(engine, ())| engine)
     }
@@ -109,7 +109,7 @@ impl RocksEngine {
     pub fn open_read_only(directory: impl AsRef<Path>, options: &RocksOptions) -> Result<Self> {
         let location = Location::of(directory.as_ref())?;
         let format = find_format(&location, &[EMBEDDED, OF_NODES, WITHOUT_RAW_V2])?;
-        let format = format.ok_or_else(|| location.refuse("no NoKV database"))?;
+        let format = format.ok_or_else(|| location.refuse("not a NoKV database"))?;
         let lock = lock_to_read(&location)?;
         Self::inspect(&Inspection::begin(&location)?, options, format, Some(lock))
     }
@@ -138,7 +138,7 @@ impl RocksEngine {
         let format = marker::claim_one(directory, formats).map_err(|reason| location.refuse(reason))?;
         // Where files cannot be locked, RocksDB's own lock is enough among those who write.
         let lock = match marker::lock(directory, false) {
-            Ok(None) => return Err(in_use(location, "it is open".to_owned()).into()),
+            Ok(None) => return Err(in_use(location, "it is already open".to_owned()).into()),
             locked => locked.ok().flatten(),
         };
         let inspection = Inspection::begin(location)?;
@@ -205,8 +205,8 @@ impl RocksEngine {
             _ => DB::open_cf_descriptors(&database_options, &location.directory, descriptors),
         };
         let db = Arc::new(db.map_err(explain)?);
-        let flusher =
-            Flusher::start(db.clone()).map_err(|error| location.refuse(format!("no thread for it: {error}")))?;
+        let flusher = Flusher::start(db.clone())
+            .map_err(|error| location.refuse(format!("failed to start a thread: {error}")))?;
 
         let unsynced = WriteOptions::default();
         let mut unwaiting = WriteOptions::default();
@@ -243,8 +243,8 @@ fn find_format(location: &Location, formats: &[&'static str]) -> Result<Option<&
 
 fn lock_to_read(location: &Location) -> Result<Lock> {
     let lock = marker::lock(&location.directory, true);
-    let lock = lock.map_err(|error| location.refuse(format!("cannot lock it: {error}")))?;
-    lock.ok_or_else(|| in_use(location, "it is being written".to_owned()))
+    let lock = lock.map_err(|error| location.refuse(format!("failed to lock it: {error}")))?;
+    lock.ok_or_else(|| in_use(location, "it is open for writing".to_owned()))
 }
 
 /// RocksDB's reason for not opening a database, as our error.

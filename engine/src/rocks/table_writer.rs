@@ -81,7 +81,8 @@ impl TableWriter {
             tables.open.into_iter().try_for_each(close)
         };
         let thread = std::thread::Builder::new().name("nokv-tables".to_owned()).spawn(run);
-        let thread = thread.map_err(|error| Error::Disk(format!("no thread for tables: {error}")))?;
+        let thread =
+            thread.map_err(|error| Error::Disk(format!("failed to start the table writer thread: {error}")))?;
         Ok(Self { parts: Some(parts), thread: Some(thread), outcome: Ok(()) })
     }
 
@@ -103,7 +104,7 @@ impl TableWriter {
     pub(super) fn end(&mut self) -> Result<()> {
         self.parts = None;
         if let Some(thread) = self.thread.take() {
-            let stopped = Err(Error::Disk("the thread that writes tables has stopped".to_owned()));
+            let stopped = Err(Error::Disk("the table writer thread has stopped".to_owned()));
             self.outcome = thread.join().unwrap_or(stopped);
         }
         self.outcome.clone()

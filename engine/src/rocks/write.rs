@@ -18,7 +18,8 @@ const ROCKS_HEADER_BYTES: usize = 12;
 const TURN_WAIT_MAX: Duration = Duration::from_millis(1);
 
 /// Error for data that a directory of an older format cannot hold. Its cluster has none (see `on-disk.md`).
-const NO_SUCH_FAMILY: Error = Error::Corrupt { what: "write batch: data that this directory's format does not have" };
+const NO_SUCH_FAMILY: Error =
+    Error::Corrupt { what: "write batch: data that this directory's format does not support" };
 
 /// Behaviour of a writer when RocksDB stalls writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -102,7 +102,7 @@ fn a_directory_of_a_node_is_opened_as_embedded_only_to_see_whose_it_is() {
     let mut batch = WriteBatch::new();
     batch.put(Cf::Raft, &raft_keys::store_ident_key(), b"identity");
     drop(engine);
-    assert!(reason(open_embedded(), directory.path()).contains("made by a server that never got to use it"));
+    assert!(reason(open_embedded(), directory.path()).contains("created by a server that never used it"));
     open(directory.path()).unwrap().write(&batch, true).unwrap();
     open_embedded().unwrap();
 }

@@ -155,7 +155,10 @@ mod tests {
             (Refusal::KeyspaceNotFound(KeyspaceRef::Name(name())), "not_found"),
             (Refusal::SnapshotExists(name()), "exists"),
             (Refusal::KeyspaceExists(name()), "exists"),
-            (Refusal::Wrong("a keyspace's name has 1 to 20 letters, digits, hyphens and underscores"), "refused"),
+            (
+                Refusal::Wrong("a keyspace name must consist of 1 to 20 letters, digits, hyphens and underscores"),
+                "refused",
+            ),
         ] {
             let json: serde_json::Value =
                 serde_json::from_str(&Failure::refused(refusal.to_string()).render(true)).unwrap();

@@ -97,7 +97,7 @@ async fn an_external_timestamp_lies_in_the_past_and_rises() {
     };
     assert_eq!(set(now - 1).await, "");
     assert_eq!(set(now).await, "");
-    assert!(set(now).await.contains("rises") && set(now - 1).await.contains("rises"));
+    assert!(set(now).await.contains("current value") && set(now - 1).await.contains("current value"));
     assert!(set(now + (1 << 40)).await.contains("future"));
     let read = node.pd().await.get_external_timestamp(GetExternalTimestampRequest::default()).await.unwrap();
     assert_eq!(read.into_inner().timestamp, now);

@@ -52,7 +52,7 @@ async fn denials_on_every_port_are_logged() {
         ("", "Redis auth", "WRONGPASS"),
         ("", "Redis hello", "NOAUTH"),
         ("", "TLS handshake", "UnknownIssuer"),
-        ("bob", "pdpb.PD/AllocID", "only nodes make this call"),
+        ("bob", "pdpb.PD/AllocID", "requires a node certificate"),
         ("bob", "etcdserverpb.KV/Range", "has not the right to monitor"),
     ];
     let began = Instant::now();

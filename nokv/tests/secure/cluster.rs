@@ -63,7 +63,9 @@ async fn calls_of_nodes_are_refused_to_users() {
         buffered::connect_by(&endpoint, Duration::from_secs(5), Some(&Tls::load(files).unwrap())).await.unwrap()
     };
     let is_refused = |answer: Result<(), Status>| {
-        answer.is_err_and(|status| status.code() == Code::PermissionDenied && status.message().contains("only nodes"))
+        answer.is_err_and(|status| {
+            status.code() == Code::PermissionDenied && status.message().contains("requires a node certificate")
+        })
     };
     let ann = channel_of(CertFiles::of_user(directory.as_ref(), "ann")).await;
     assert!(!is_refused(PdClient::new(ann.clone()).get_members(GetMembersRequest::default()).await.map(drop)));

@@ -91,7 +91,7 @@ fn each_port_refuses_who_is_not_of_the_cluster_and_serves_the_others() {
         is_served();
     }
     let refused = ask(&node.address, "127.0.0.1", b"nokv-raft", (&ann, Some(&ann)), b"\0NoKV\0r1").unwrap();
-    assert!(refused.contains("the certificate is not one of a node"), "{refused}");
+    assert!(refused.contains("the certificate is not a node certificate"), "{refused}");
 
     let (log, tso_log) = (node.log(), tso.log());
     let reasons = ["does not speak TLS", "no certificates", "UnknownIssuer", "expired", "not valid yet"];
@@ -99,7 +99,7 @@ fn each_port_refuses_who_is_not_of_the_cluster_and_serves_the_others() {
         assert!(log.contains(reason) && tso_log.contains(reason), "{reason}: {log}\n{tso_log}");
         assert!(log.lines().any(|line| line.contains(reason) && line.contains("port: status")), "{reason}: {log}");
     }
-    assert!(log.contains("its certificate is not one of a node"), "{log}");
+    assert!(log.contains("its certificate is not a node certificate"), "{log}");
 }
 
 #[test]

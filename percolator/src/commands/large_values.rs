@@ -51,6 +51,8 @@ impl<'v, V: ReadView> LargeValues<'v, V> {
             cursor.seek(versioned)?;
         }
         let found = cursor.value().filter(|_| cursor.key() == Some(versioned));
-        found.map(Bytes::copy_from_slice).ok_or(Error::Corrupt { what: "value: a record names one that is missing" })
+        found
+            .map(Bytes::copy_from_slice)
+            .ok_or(Error::Corrupt { what: "value: a record refers to a value that is missing" })
     }
 }

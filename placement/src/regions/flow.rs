@@ -62,7 +62,7 @@ impl fmt::Display for Flow {
         if is_written {
             write!(f, "{records} records of {} KiB", write_bytes >> 10)?;
         }
-        f.write_str(" a second")
+        f.write_str(" per second")
     }
 }
 

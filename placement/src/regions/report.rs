@@ -37,7 +37,8 @@ pub struct Report {
 /// Rejection of a report: this region is in the map already, and newer.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[error(
-    "the report is old: region {} is known with version {}.{}", known.id, known.epoch().version, known.epoch().conf_ver
+    "stale region report: region {} is already at version {}.{}",
+    known.id, known.epoch().version, known.epoch().conf_ver
 )]
 pub struct StaleReport {
     /// The newer region.

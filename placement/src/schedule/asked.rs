@@ -27,7 +27,7 @@ pub enum Unwilling {
     #[error("there is no such region")]
     NoRegion,
     /// An operator is running on it, a replica is missing, or its stores have no room. Ask again later.
-    #[error("the region is busy, lacks a replica, or its stores have no room; ask again later")]
+    #[error("the region is busy, lacks a replica, or its stores are at their operator limit; retry later")]
     NotNow,
 }
 
@@ -78,7 +78,7 @@ impl Scheduler {
         let (stores, leader) = spread(&look, info, &sent);
         let steps = steps_to(info, &stores, leader);
         if !steps.is_empty() {
-            let plan = Plan::new(Kind::Scatter, format!("group {group:?} is spread"), info, steps);
+            let plan = Plan::new(Kind::Scatter, format!("scatter of group {group:?}"), info, steps);
             self.admit(&look, plan, ids).ok_or(Unwilling::NotNow)?;
         }
         let sent = self.groups.sent(group);
@@ -104,7 +104,7 @@ impl Scheduler {
         if info.leader.is_none() || self.operators.contains_key(&id) {
             return Err(Unwilling::NotNow);
         }
-        let reason = format!("it is to be split at {} keys", keys.len());
+        let reason = format!("split requested at {} keys", keys.len());
         let plan = Plan { split_keys: keys, ..Plan::new(Kind::Split, reason, info, vec![Step::Split]) };
         let operator = self.admit(&look, plan, &mut || None).ok_or(Unwilling::NotNow)?;
         Ok(operator.next_step(info, state.regions()))

@@ -46,9 +46,9 @@ impl Scheduler {
         }
         if now_ms >= operator.until_ms {
             let why = if operator.is_split_for_load() {
-                "its leader found no key to split it at"
+                "the leader found no split key"
             } else {
-                "it took too long"
+                "the time limit was exceeded"
             };
             return self.end(state, id, Outcome::TimedOut, why, now_ms);
         }
@@ -68,7 +68,7 @@ impl Scheduler {
             match map.get(id) {
                 Some(info) => self.follow(state, info, now_ms),
                 None if merged => self.end(state, id, Outcome::Done, "", now_ms),
-                None => self.end(state, id, Outcome::Cancelled, "the region is no more", now_ms),
+                None => self.end(state, id, Outcome::Cancelled, "the region no longer exists", now_ms),
             }
         }
         // Whoever was to take a region in is free again when that region's operator has ended.
@@ -80,7 +80,7 @@ impl Scheduler {
         for (id, other) in alone {
             match map.get(other) {
                 None => self.end(state, id, Outcome::Done, "", now_ms),
-                Some(_) => self.end(state, id, Outcome::Cancelled, "the merge was given up", now_ms),
+                Some(_) => self.end(state, id, Outcome::Cancelled, "the merge was abandoned", now_ms),
             }
         }
     }

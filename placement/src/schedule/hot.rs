@@ -94,7 +94,7 @@ impl Scheduler {
         let least = |store: &StoreId| (look.cost(*store), *store);
         let reason = |to: StoreId| {
             let loads =
-                format!("store {from} has a load of {} KiB/s, store {to} of {}", here >> 10, look.cost(to) >> 10);
+                format!("store {from} has a load of {} KiB/s, store {to} has {}", here >> 10, look.cost(to) >> 10);
             format!("{}; {loads}", info.flow)
         };
         let leads = info.leader_store() == Some(from);
@@ -123,7 +123,7 @@ impl Scheduler {
         let splits = leads && cost > mean / 2 && is_worth_it;
         let reason = || {
             let (cost, mean) = (cost >> 10, mean >> 10);
-            format!("{}, a load of {cost} KiB/s where stores have {mean} on average", info.flow)
+            format!("{}, a load of {cost} KiB/s against a store average of {mean}", info.flow)
         };
         splits.then(|| Plan::new(Kind::Hot, reason(), info, vec![Step::Split]))
     }

@@ -80,7 +80,7 @@ fn plans(state: &State, id: u32) -> Vec<Plan> {
     }
     let plan = |(region, split_keys): (RegionId, Vec<Bytes>)| {
         let info = state.regions().get(region).filter(|info| info.leader.is_some())?;
-        let reason = format!("keyspace {id} gets regions of its own");
+        let reason = format!("split at the boundaries of keyspace {id}");
         Some(Plan { split_keys, ..Plan::new(Kind::Split, reason, info, vec![Step::Split]) })
     };
     wanted.into_iter().filter_map(plan).collect()

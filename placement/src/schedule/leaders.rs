@@ -78,7 +78,7 @@ impl Scheduler {
         leaders.find_map(|(from, id)| {
             let info = look.state.regions().get(id).filter(|info| self.operator(info.id()).is_none())?;
             let to = look.transferee(info, from)?;
-            let reason = format!("store {from} is slow, or about to stop");
+            let reason = format!("store {from} is slow or shutting down");
             Some(Plan::new(Kind::Leader, reason, info, vec![Step::Transfer(to)]))
         })
     }

@@ -30,7 +30,7 @@ impl Scheduler {
         let into = neighbours.filter(fits).min_by_key(|other| (other.size_bytes, other.id()))?;
         let mut steps = align(look, info, into)?;
         steps.push(Step::MergeInto(into.id()));
-        let reason = format!("it is small, with {} MiB", info.size_bytes >> 20);
+        let reason = format!("the region is small ({} MiB)", info.size_bytes >> 20);
         Some(Plan { partner: Some(into.id()), ..Plan::new(Kind::Merge, reason, info, steps) })
     }
 

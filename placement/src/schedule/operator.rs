@@ -118,7 +118,7 @@ impl Operator {
             return Some("the region's range changed");
         }
         if epoch.conf_ver != expected && !info.is_joint() {
-            return Some("somebody else changed the region's members");
+            return Some("the region's membership was changed concurrently");
         }
         current.is_vain(info)
     }
@@ -154,12 +154,12 @@ impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Step::AddLearner(store) => write!(f, "add a learner on store {store}"),
-            Step::Promote(store) => write!(f, "make the peer on store {store} a voter"),
+            Step::Promote(store) => write!(f, "promote the peer on store {store} to voter"),
             Step::Transfer(store) => write!(f, "transfer the leader to store {store}"),
             Step::Remove(store) => write!(f, "remove the peer on store {store}"),
             Step::Split => f.write_str("split"),
             Step::MergeInto(region) => write!(f, "merge into region {region}"),
-            Step::TakeIn(region) => write!(f, "take region {region} in"),
+            Step::TakeIn(region) => write!(f, "absorb region {region}"),
         }
     }
 }

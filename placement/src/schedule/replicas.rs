@@ -51,12 +51,12 @@ fn mend_learner(look: &Look<'_>, info: &RegionInfo) -> Option<Plan> {
     if useful && look.is_up(store) {
         return Some(Plan::new(
             Kind::Repair,
-            "a voter is missing, and a learner is there",
+            "a voter is missing, and a learner is available",
             info,
             vec![Step::Promote(store)],
         ));
     }
-    Some(Plan::new(Kind::Repair, "a learner was left behind", info, vec![Step::Remove(store)]))
+    Some(Plan::new(Kind::Repair, "the region has a leftover learner", info, vec![Step::Remove(store)]))
 }
 
 /// A voter on a store that is given up is replaced, or at least goes if there are voters enough.
@@ -110,7 +110,7 @@ fn leave(look: &Look<'_>, info: &RegionInfo) -> Option<Plan> {
         return None;
     }
     let to = look.best_place(info, &others(&all, removing))?;
-    Some(Plan::new(Kind::Drain, format!("store {removing} is to leave"), info, replace(info, removing, to)))
+    Some(Plan::new(Kind::Drain, format!("store {removing} is being removed"), info, replace(info, removing, to)))
 }
 
 /// The voter that is least apart from the others is moved where it is more so.
@@ -129,6 +129,6 @@ fn isolate_better(look: &Look<'_>, info: &RegionInfo) -> Option<Plan> {
     if look.isolation(to, &rest) <= isolation(worst) {
         return None;
     }
-    let reason = format!("store {to} is further apart from the others than store {worst}");
+    let reason = format!("store {to} isolates the replicas better than store {worst}");
     Some(Plan::new(Kind::Repair, reason, info, replace(info, worst, to)))
 }

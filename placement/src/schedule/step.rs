@@ -84,9 +84,9 @@ impl Step {
     pub(super) fn is_vain(self, info: &RegionInfo) -> Option<&'static str> {
         let leads_there = |store| info.leader_store() == Some(store);
         match self {
-            Step::Remove(store) if leads_there(store) => Some("the peer that was to go leads"),
+            Step::Remove(store) if leads_there(store) => Some("the peer to remove is the leader"),
             Step::Promote(store) | Step::Transfer(store) if info.region.peer_on(store).is_none() => {
-                Some("the peer is gone")
+                Some("the peer no longer exists")
             }
             _ => None,
         }

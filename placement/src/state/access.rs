@@ -33,7 +33,7 @@ impl State {
             return Err(Refusal::AccessChanged);
         }
         let Some(change) = change.change else {
-            return Err(Refusal::Wrong("this change is one of a later version: update the nodes first"));
+            return Err(Refusal::Wrong("this change requires a newer version: upgrade the nodes first"));
         };
         if self.access.enabled {
             check_administrator(caller, &Rules::compile(&self.access)?)?;

@@ -20,7 +20,7 @@ impl State {
             return Err(Refusal::NotInitialized);
         }
         match command {
-            Command::Initialize { .. } => Err(Refusal::Wrong("a cluster is initialized once")),
+            Command::Initialize { .. } => Err(Refusal::Wrong("the cluster is already initialized")),
             Command::Bootstrap { store, region } => self.bootstrap(store, region, batch),
             Command::PutStore { store, directory } => self.put_store(store, directory, batch),
             Command::ReplaceStores { replaced, store, directory } => {

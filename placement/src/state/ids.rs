@@ -50,7 +50,7 @@ impl Ids {
 impl State {
     pub(super) fn allocate_ids(&mut self, count: u32, batch: &mut WriteBatch) -> Result<Reply, Refusal> {
         if count == 0 || count > IDS_MAX {
-            return Err(Refusal::Wrong("ids are taken one to 1048576 at a time"));
+            return Err(Refusal::Wrong("the number of ids to allocate must be between 1 and 1048576"));
         }
         let first = self.take_ids(u64::from(count), batch)?;
         Ok(Reply::Ids { first, count })
@@ -62,7 +62,7 @@ impl State {
     }
 
     pub(super) fn take_ids(&mut self, count: u64, batch: &mut WriteBatch) -> Result<u64, Refusal> {
-        let (first, raised) = self.ids.take(count).ok_or(Refusal::Wrong("there are no ids left"))?;
+        let (first, raised) = self.ids.take(count).ok_or(Refusal::Wrong("the id space is exhausted"))?;
         if raised {
             Records(batch).id_bound(self.ids.bound);
         }
@@ -72,7 +72,7 @@ impl State {
     /// An id that came from elsewhere (a topology file, flags) is never given to anybody else.
     pub(super) fn reserve_id(&mut self, id: u64, batch: &mut WriteBatch) -> Result<(), Refusal> {
         if id >= self.ids.next {
-            let beyond = id.checked_add(1).ok_or(Refusal::Wrong("there are no ids left above this one"))?;
+            let beyond = id.checked_add(1).ok_or(Refusal::Wrong("the id is too large: no ids remain above it"))?;
             self.take_ids(beyond - self.ids.next, batch)?;
         }
         Ok(())

@@ -12,7 +12,7 @@ use crate::regions::Report;
 impl State {
     pub(super) fn initialize(&mut self, cluster_id: u64, batch: &mut WriteBatch) -> Result<Reply, Refusal> {
         match (self.cluster.id, cluster_id) {
-            (_, 0) => Err(Refusal::Wrong("a cluster's id is not 0")),
+            (_, 0) => Err(Refusal::Wrong("the cluster id must not be 0")),
             (0, id) => {
                 self.cluster = ClusterRecord { id, bootstrapped: false };
                 self.settings = Settings::initial();
@@ -75,17 +75,17 @@ impl State {
 
 fn check_first(region: &Region, store: StoreId) -> Result<(), Refusal> {
     if region.id == 0 || region.peers.iter().any(|peer| peer.id == 0 || peer.store_id == 0) {
-        return Err(Refusal::Wrong("the first region and its peers need ids that are not 0"));
+        return Err(Refusal::Wrong("the ids of the first region and its peers must not be 0"));
     }
     if !region.start_key.is_empty() || !region.end_key.is_empty() {
-        return Err(Refusal::Wrong("the first region has to hold every key"));
+        return Err(Refusal::Wrong("the first region must cover the whole key space"));
     }
     if region.peer_on(store).is_none() {
-        return Err(Refusal::Wrong("the first region has to have a peer on the first store"));
+        return Err(Refusal::Wrong("the first region must have a peer on the first store"));
     }
     let epoch = region.epoch();
     if epoch.version == 0 || epoch.conf_ver == 0 {
-        return Err(Refusal::Wrong("the first region needs an epoch of which no number is 0"));
+        return Err(Refusal::Wrong("the version and conf_ver of the first region's epoch must not be 0"));
     }
     Ok(())
 }

@@ -143,7 +143,7 @@ impl State {
     ) -> Result<Reply, Refusal> {
         let mut keyspace = self.known_keyspace(&KeyspaceRef::Name(name))?;
         if !matches!(keyspace.state(), KeyspaceState::Enabled | KeyspaceState::Disabled) {
-            return Err(Refusal::Wrong("an archived keyspace's configuration cannot be changed any more"));
+            return Err(Refusal::Wrong("the configuration of an archived keyspace cannot be changed"));
         }
         let differs = |(key, value): &(&String, &Option<String>)| keyspace.config.get(*key) != value.as_ref();
         if let Some((key, _)) = expected.iter().find(differs) {
@@ -174,7 +174,7 @@ impl State {
 fn check_name(name: &str) -> Result<(), Refusal> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     if name.is_empty() || name.len() > NAME_MAX || !name.bytes().all(is_allowed) {
-        return Err(Refusal::Wrong("a keyspace's name has 1 to 20 letters, digits, hyphens and underscores"));
+        return Err(Refusal::Wrong("a keyspace name must consist of 1 to 20 letters, digits, hyphens and underscores"));
     }
     Ok(())
 }
@@ -182,10 +182,10 @@ fn check_name(name: &str) -> Result<(), Refusal> {
 fn check_config(config: &BTreeMap<String, String>) -> Result<(), Refusal> {
     let (key, only) = GC_MANAGEMENT;
     if config.get(key).is_some_and(|value| value != only) {
-        return Err(Refusal::Wrong("all keyspaces have one safe point here: gc_management_type can only be unified"));
+        return Err(Refusal::Wrong("per-keyspace safe points are not supported: gc_management_type must be unified"));
     }
     if config.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() > CONFIG_BYTES_MAX {
-        return Err(Refusal::Wrong("a keyspace's configuration has at most 4 KiB"));
+        return Err(Refusal::Wrong("the configuration of a keyspace must not exceed 4 KiB"));
     }
     Ok(())
 }

@@ -19,10 +19,10 @@ use crate::regions::Report;
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     /// The disk.
-    #[error("placement's records cannot be read: {0}")]
+    #[error("failed to read placement's records: {0}")]
     Engine(#[from] nokv_engine::Error),
     /// A record of another program, or damage.
-    #[error("placement's record {key:02x?} is damaged, or of a newer program")]
+    #[error("placement record {key:02x?} is damaged or was written by a newer version")]
     Unreadable {
         /// Its key.
         key: Vec<u8>,

@@ -36,19 +36,19 @@ impl State {
 fn check_report(report: &Report) -> Result<(), Refusal> {
     let region = &report.region;
     if region.id >= ID_MAX || region.peers.iter().any(|peer| peer.id >= ID_MAX) {
-        return Err(Refusal::Wrong("ids of regions and peers are below 2^62"));
+        return Err(Refusal::Wrong("region and peer ids must be less than 2^62"));
     }
     if region.id == 0 || region.peers.iter().any(|peer| peer.id == 0 || peer.store_id == 0) {
-        return Err(Refusal::Wrong("a region and its peers have ids that are not 0"));
+        return Err(Refusal::Wrong("the ids of a region and its peers must not be 0"));
     }
     if region.peers.is_empty() || region.region_epoch.is_none() {
-        return Err(Refusal::Wrong("a region has peers and an epoch"));
+        return Err(Refusal::Wrong("a region must have peers and an epoch"));
     }
     if !region.end_key.is_empty() && region.start_key >= region.end_key {
-        return Err(Refusal::Wrong("a region ends behind its first key"));
+        return Err(Refusal::Wrong("a region's end key must be greater than its start key"));
     }
     if report.leader.is_some_and(|leader| region.peers.iter().all(|peer| peer.id != leader.id)) {
-        return Err(Refusal::Wrong("a region is led by one of its peers"));
+        return Err(Refusal::Wrong("a region's leader must be one of its peers"));
     }
     Ok(())
 }

@@ -15,7 +15,7 @@ pub enum Refusal {
     NotInitialized,
     /// The cluster has another id: a node has reached another cluster. Give up; an administrator has to check the
     /// addresses.
-    #[error("this is cluster {ours}, and the request is for cluster {theirs}")]
+    #[error("cluster id mismatch: this is cluster {ours}, but the request is for cluster {theirs}")]
     OtherCluster {
         /// The id here.
         ours: u64,
@@ -32,7 +32,10 @@ pub enum Refusal {
     #[error("there is no store {0}")]
     StoreNotFound(StoreId),
     /// The store left for good. Start with an empty directory and a new id.
-    #[error("store {0} has left the cluster for good; start with an empty directory, under a new id")]
+    #[error(
+        "store {0} was permanently removed from the cluster; move its directory aside, and start with an empty \
+         directory and a new store id"
+    )]
     StoreTombstone(StoreId),
     /// Another directory has that id. Use that directory, or another id.
     #[error(
@@ -43,7 +46,8 @@ pub enum Refusal {
     /// Another store is at that address, and may live. Use another, or ask again: once it has been disconnected for
     /// long enough, the new store takes its place.
     #[error(
-        "store {store} is at {address} already; a new store takes its place once it has been disconnected for a while"
+        "address {address} is in use by store {store}; a new store can replace it after it has been disconnected for a \
+         while"
     )]
     AddressTaken {
         /// The store there.
@@ -52,7 +56,7 @@ pub enum Refusal {
         address: String,
     },
     /// The program is too old or too new for this cluster.
-    #[error("version {version} does not go with this cluster, whose stores have version {ours}.*")]
+    #[error("version {version} is incompatible with this cluster, whose stores have version {ours}.*")]
     Version {
         /// The store's.
         version: String,
@@ -61,8 +65,8 @@ pub enum Refusal {
     },
     /// Too few stores would remain for the replicas that regions have. Add a store first.
     #[error(
-        "without store {store} there would be {remaining} stores, and there are regions with {replicas} replicas: add \
-         a store first"
+        "removing store {store} would leave {remaining} stores, but some regions have {replicas} replicas: add a store \
+         first"
     )]
     TooFewStores {
         /// The store that is to leave.
@@ -95,7 +99,7 @@ pub enum Refusal {
         safe_point: u64,
     },
     /// A safe point lies before the present, or every read would be refused until then. Take an older one.
-    #[error("safe point {asked} lies in the future: no timestamp above {now} has been handed out yet")]
+    #[error("safe point {asked} is in the future: the latest allocated timestamp is {now}")]
     SafePointAhead {
         /// The safe point asked for.
         asked: u64,
@@ -116,8 +120,8 @@ pub enum Refusal {
     KeyspaceNotFound(KeyspaceRef),
     /// A keyspace goes from state to state in one order only. Take the step between, if there is one.
     #[error(
-        "keyspace {name:?} cannot go from {from} to {to}: an enabled one can be disabled, a disabled one enabled or \
-         archived, and an archived one become a tombstone"
+        "keyspace {name:?} cannot change from {from} to {to}: the allowed transitions are enabled to disabled, \
+         disabled to enabled or archived, and archived to tombstone"
     )]
     KeyspaceStep {
         /// Its name.
@@ -128,7 +132,7 @@ pub enum Refusal {
         to: &'static str,
     },
     /// What was expected of a keyspace's configuration is not so. Read it again.
-    #[error("the configuration of keyspace {name:?} is not as expected: {key:?} has another value")]
+    #[error("precondition failed for the configuration of keyspace {name:?}: {key:?} has a different value")]
     KeyspaceChanged {
         /// Its name.
         name: String,
@@ -136,7 +140,7 @@ pub enum Refusal {
         key: String,
     },
     /// Users or roles were changed meanwhile. Read them again, and change what is there now.
-    #[error("users and roles were changed at the same moment; look at them again")]
+    #[error("users and roles were modified concurrently; read them again and retry")]
     AccessChanged,
     /// There is no role, user or token of that name.
     #[error("there is no {what} {name:?}")]
@@ -150,7 +154,7 @@ pub enum Refusal {
     #[error("there is a token {0:?} already")]
     TokenExists(String),
     /// A user has the role. Take it away first.
-    #[error("user {user} has the role {role}; take it away first")]
+    #[error("user {user} has the role {role}; remove the role from the user first")]
     RoleInUse {
         /// The role.
         role: String,
@@ -158,23 +162,26 @@ pub enum Refusal {
         user: String,
     },
     /// The table has no room. Remove what nobody needs.
-    #[error("users, roles and tokens take more than 2 MiB; remove what nobody needs")]
+    #[error("users, roles and tokens exceed the limit of 2 MiB; remove unused ones")]
     AccessFull,
     /// The change makes no sense. Correct it.
     #[error(transparent)]
     Access(#[from] TableError),
     /// Permissions were to count, and nobody knows who asks. Connect with a certificate or a token.
-    #[error("permissions need to know who you are: connect with a certificate, as in --certs-dir DIR --user NAME")]
+    #[error(
+        "access control requires an authenticated caller: connect with a certificate, for example with --certs-dir DIR \
+         --user NAME"
+    )]
     CallerUnknown,
     /// Who asks would not be an administrator, and could not undo it. Give that user the right `admin` first, or ask as
     /// an administrator.
     #[error(
-        "user {0} is no administrator, or would not stay one: ask as somebody who has the role root, or another with \
-         the right admin, or with a node's certificate"
+        "user {0} is not an administrator, or would no longer be one: connect as a user with the role root or another \
+         role with the right admin, or with a node's certificate"
     )]
     NoAdministrator(String),
     /// The bound on what is kept here is reached. Drop something first.
-    #[error("there are {count} {what} already, and no more fit")]
+    #[error("the limit of {count} {what} has been reached")]
     Full {
         /// Kind of object.
         what: &'static str,

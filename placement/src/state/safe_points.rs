@@ -53,7 +53,7 @@ impl State {
         let known = self.holders.contains_key(&holder);
         let adds = ttl_s > 0 && !known;
         if adds && self.holders.values().filter(|other| other.until_ms > now_ms).count() >= HOLDERS_MAX {
-            return Err(Refusal::Full { what: "holders of the safe point", count: HOLDERS_MAX });
+            return Err(Refusal::Full { what: "service safe points", count: HOLDERS_MAX });
         }
         self.expire(now_ms, batch);
         if ttl_s <= 0 {
@@ -106,7 +106,7 @@ pub fn seconds_left(until_ms: u64, now_ms: u64) -> i64 {
 
 pub(super) fn check_name(name: &str) -> Result<(), Refusal> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) {
-        return Err(Refusal::Wrong("a name has 1 to 128 bytes, and no control characters"));
+        return Err(Refusal::Wrong("a name must have 1 to 128 bytes and no control characters"));
     }
     Ok(())
 }

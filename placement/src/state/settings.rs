@@ -86,22 +86,28 @@ impl Settings {
     /// Checks that scheduling can work with these settings; an error text for people if not.
     pub(super) fn check(&self) -> Result<(), &'static str> {
         if self.replicas == 0 || self.replicas > 15 {
-            return Err("a region has 1 to 15 replicas");
+            return Err("the number of replicas must be between 1 and 15");
         }
         if self.moves_per_store == 0 || self.transfers_per_store == 0 {
-            return Err("with no move allowed at a time, no replica could ever be repaired");
+            return Err(
+                "the limits of concurrent moves and leader transfers per store must be at least 1, or replicas could \
+                 never be repaired",
+            );
         }
         if self.store_disconnected_ms == 0 || self.store_down_ms < self.store_disconnected_ms {
-            return Err("a store is given up later than it is left alone, and not at once");
+            return Err(
+                "the time until a store is disconnected must be greater than 0, and not greater than the time until it \
+                 is down",
+            );
         }
         if self.merge_bytes_max > self.merged_bytes_max {
-            return Err("regions would be merged that may not be merged");
+            return Err("the maximum size of a region to merge must not exceed the maximum size of a merged region");
         }
         if self.tolerance_permille > 500 || self.free_permille_min > 900 {
-            return Err("the tolerance is at most 500 thousandths, and the free space at most 900");
+            return Err("the tolerance must not exceed 500 per mille, and the minimum free space 900 per mille");
         }
         if self.location_labels.len() > 8 || self.location_labels.iter().any(String::is_empty) {
-            return Err("there are at most 8 labels of place, and each has a name");
+            return Err("at most 8 location labels are allowed, and none may be empty");
         }
         Ok(())
     }

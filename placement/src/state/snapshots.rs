@@ -51,7 +51,7 @@ fn check_snapshot_name(name: &str) -> Result<(), Refusal> {
     let seen: String = name.chars().filter(|c| !is_quote(c)).collect();
     if seen.escape_debug().count() != seen.chars().count() || name.trim() != name {
         return Err(Refusal::Wrong(
-            "a snapshot's name is one that can be typed: no invisible characters, and no blanks at its ends",
+            "a snapshot name must not contain invisible characters, or begin or end with whitespace",
         ));
     }
     Ok(())

@@ -88,13 +88,13 @@ impl State {
 
 fn check_store(store: &Store) -> Result<(), Refusal> {
     if store.id == 0 {
-        return Err(Refusal::Wrong("a store's id is not 0"));
+        return Err(Refusal::Wrong("the store id must not be 0"));
     }
     if !store.address.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok()) {
-        return Err(Refusal::Wrong("a store's address is like host:port"));
+        return Err(Refusal::Wrong("a store address must have the form host:port"));
     }
     if store.labels.len() > LABELS_MAX || store.labels.iter().any(|label| label.key.is_empty()) {
-        return Err(Refusal::Wrong("a store has at most 32 labels, and each has a key"));
+        return Err(Refusal::Wrong("a store can have at most 32 labels, and each must have a key"));
     }
     // Clients of other makers send the version of their own product, or none: only a number is held against ours.
     let major = store.version.trim_start_matches('v').split('.').next();

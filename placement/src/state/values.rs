@@ -38,10 +38,10 @@ impl State {
     ) -> Result<Reply, Refusal> {
         let size = |(key, value): &(Bytes, Option<Bytes>)| key.len() + value.as_ref().map_or(0, Bytes::len);
         if changes.iter().any(|change| change.0.is_empty() || size(change) > VALUE_BYTES_MAX) {
-            return Err(Refusal::Wrong("a key that is kept here is not empty, and with its value not above 64 KiB"));
+            return Err(Refusal::Wrong("a key must not be empty, and together with its value must not exceed 64 KiB"));
         }
         if changes.len() > CHANGES_MAX || changes.iter().map(size).sum::<usize>() > CHANGED_BYTES_MAX {
-            return Err(Refusal::Wrong("at most 128 keys are changed at once, and 1 MiB with their values"));
+            return Err(Refusal::Wrong("a request can change at most 128 keys, and at most 1 MiB of keys and values"));
         }
         let new = changes.iter().filter(|(key, value)| value.is_some() && !self.values.contains_key(key)).count();
         if new > 0 && self.values.len() + new > VALUES_MAX {
@@ -60,7 +60,7 @@ impl State {
 
     pub(super) fn set_external_timestamp(&mut self, to: u64, batch: &mut WriteBatch) -> Result<Reply, Refusal> {
         if to <= self.external_timestamp() {
-            return Err(Refusal::Wrong("the external timestamp only rises: there is a later one, or the same"));
+            return Err(Refusal::Wrong("the external timestamp must be greater than its current value"));
         }
         let change = (Bytes::from_static(EXTERNAL_TIMESTAMP), Some(Bytes::from(to.to_string())));
         self.change_values(vec![change], batch)

@@ -11,7 +11,7 @@ pub(crate) fn why_not(source: &Region, target: &Region) -> Option<&'static str> 
         return Some("a region cannot be merged into itself");
     }
     if union(source, target).is_none() {
-        return Some("the regions are not neighbours");
+        return Some("the regions are not adjacent");
     }
     if members(source) != members(target) {
         return Some("the regions have different members; move their peers to the same stores first");

@@ -35,7 +35,7 @@ impl Peer {
                 self.raw.raft.become_follower(term, 0);
             }
             let joined = self.raw.raft.raft_log.maybe_append(known, before_term, source.commit, &missing);
-            joined.ok_or_else(|| self.lost(target, "its log does not reach up to what the merge brings"))?;
+            joined.ok_or_else(|| self.lost(target, "its log ends before the entries that the merge carries"))?;
         }
         self.merging.claim = Some(Claimed { target, commit: source.commit, by_log: true, reported: false });
         Ok(())

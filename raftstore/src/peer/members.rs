@@ -72,7 +72,7 @@ impl Peer {
 
     pub(super) fn why_no_change(&self) -> Option<&'static str> {
         if self.raw.raft.lead_transferee.is_some() {
-            return Some("its leader hands over; ask the new one");
+            return Some("a leader transfer is in progress; send the request to the new leader");
         }
         self.raw.raft.has_pending_conf().then_some("another change is under way; try again when it is done")
     }
@@ -92,7 +92,7 @@ impl Peer {
             .iter()
             .any(|c| matches!(c, MemberChange::Remove(peer) | MemberChange::Demote(peer) if *peer == me))
         {
-            return Err(refuse("the peer leads; transfer the leadership first"));
+            return Err(refuse("the peer is the leader; transfer the leadership first"));
         }
         let region = region_after(&self.region, &request.changes, request.forced).map_err(refuse)?;
         if !request.forced {
@@ -190,30 +190,30 @@ fn region_after(region: &Region, changes: &[MemberChange], forced: bool) -> Resu
             MemberChange::AddLearner { store, peer } => add(&mut after, *store, *peer, PeerRole::Learner)?,
             MemberChange::AddVoter { store, peer } => match after.peers.iter_mut().find(|known| known.id == peer.0) {
                 Some(known) if known.role() == PeerRole::Learner && known.store_id == store.0 => known.set_role(voter),
-                Some(_) => return Err("the peer is a voter already, or on another store"),
+                Some(_) => return Err("the peer is already a voter, or is on another store"),
                 None if forced => add(&mut after, *store, *peer, voter)?,
-                None => return Err("the peer is no member; add it as a learner first, or force it"),
+                None => return Err("the peer is not a member; add it as a learner first, or force the change"),
             },
             MemberChange::Demote(peer) => match after.peers.iter_mut().find(|known| known.id == peer.0) {
                 Some(known) if known.role() == PeerRole::Voter => {
                     known.set_role(if joint { PeerRole::DemotingVoter } else { PeerRole::Learner });
                 }
-                _ => return Err("the peer is no voter"),
+                _ => return Err("the peer is not a voter"),
             },
             MemberChange::Remove(peer) => match after.peers.iter().position(|known| known.id == peer.0) {
                 Some(at) if !joint || after.peers.get(at).is_some_and(|known| known.role() == PeerRole::Learner) => {
                     after.peers.remove(at);
                 }
-                Some(_) => return Err("among several changes a voter is demoted, and removed later"),
-                None => return Err("the peer is no member"),
+                Some(_) => return Err("a joint change cannot remove a voter; demote it, and remove it afterwards"),
+                None => return Err("the peer is not a member"),
             },
         }
     }
     if changes.is_empty() || (joint && !is_joint(&after)) {
-        return Err("changes that no vote depends on are made one at a time");
+        return Err("changes that affect no voter must be made one at a time");
     }
     if !after.peers.iter().any(|peer| matches!(peer.role(), PeerRole::Voter | PeerRole::IncomingVoter)) {
-        return Err("a voter has to remain");
+        return Err("at least one voter must remain");
     }
     let epoch = region.epoch();
     after.region_epoch = Some(RegionEpoch { conf_ver: epoch.conf_ver + changes.len() as u64, ..epoch });
@@ -222,7 +222,7 @@ fn region_after(region: &Region, changes: &[MemberChange], forced: bool) -> Resu
 
 fn add(region: &mut Region, store: StoreId, peer: PeerId, role: PeerRole) -> Result<(), &'static str> {
     if region.peer_on(store).is_some() || region.peer(peer).is_some() {
-        return Err("the store has a peer of the region already, or the id is taken");
+        return Err("the store already has a peer of the region, or the peer id is in use");
     }
     region.peers.push(Member { id: peer.0, store_id: store.0, role: role.into(), ..Member::default() });
     Ok(())

@@ -77,7 +77,8 @@ impl Peer {
 
     /// The region is frozen, by an applied entry. The lease ended when that was known to be committed.
     pub fn prepared(&mut self, prepared: Prepared, region: Region) {
-        slog::info!(self.logger, "frozen to be merged"; "into" => prepared.target.id, "entry" => prepared.commit);
+        slog::info!(self.logger, "froze the region for a merge";
+            "into" => prepared.target.id, "entry" => prepared.commit);
         self.resume_merge(prepared);
         self.set_region(region);
     }
@@ -88,7 +89,7 @@ impl Peer {
         self.thaw();
         self.set_region(region);
         if let Some((_, waiter)) = self.merging.waiter.take() {
-            let reason = "the target changed meanwhile, and the merge was rolled back; ask again with its new epoch";
+            let reason = "the target region changed, so the merge was rolled back; retry with its new epoch";
             waiter.notify(Err(RegionError::MergeRefused { region: self.region_id(), reason: reason.to_owned() }));
         }
     }

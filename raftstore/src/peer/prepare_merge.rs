@@ -53,7 +53,7 @@ impl Peer {
     /// The first entry that some member may lack, if those from there on may travel in the target's log.
     fn first_missing(&self) -> Result<u64, &'static str> {
         if self.merging.waiter.is_some() {
-            return Err("it is being merged already");
+            return Err("it is already being merged");
         }
         if !self.caught_up_with_term() {
             return Err("its leader is new; try again in a moment");

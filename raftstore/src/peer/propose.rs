@@ -103,7 +103,7 @@ impl Peer {
             let leader = self.region.peer(nokv_transport::PeerId(transferee)).copied();
             return RegionError::NotLeader { region: self.region_id(), leader };
         }
-        let reason = format!("region {} has too many bytes that are not committed yet", self.region.id);
+        let reason = format!("region {} has too many uncommitted bytes", self.region.id);
         RegionError::ServerIsBusy { reason, backoff_ms: 100 }
     }
 

@@ -49,7 +49,7 @@ impl Peer {
     pub(super) fn tick_reads(&mut self, now: MonotonicTime) {
         self.reads.repeat_lost(now, self.config.lease());
         for late in self.reads.take_late(now) {
-            let reason = format!("region {} got no answer from a quorum", self.region.id);
+            let reason = format!("region {} received no response from a quorum", self.region.id);
             let _ = late.done.send(Err(RegionError::ServerIsBusy { reason, backoff_ms: 100 }));
         }
     }

@@ -81,7 +81,8 @@ impl Peer {
 
     /// The error for a merge whose target is not on this store.
     pub fn unknown_target(region: nokv_transport::RegionId) -> RegionError {
-        let reason = "this store has no such target; ask a store that has both".to_owned();
+        let reason =
+            "the target region is not on this store; send the request to a store that has both regions".to_owned();
         RegionError::MergeRefused { region, reason }
     }
 }

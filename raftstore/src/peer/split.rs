@@ -79,7 +79,8 @@ impl Peer {
         let mut regions = vec![Region::clone(&self.region)];
         for new in new {
             if new.peer_ids.len() != self.region.peers.len() {
-                let reason = format!("a split of region {} needs {} peer ids", self.region.id, self.region.peers.len());
+                let reason =
+                    format!("a split of region {} requires {} peer ids", self.region.id, self.region.peers.len());
                 return Err(RegionError::ServerIsBusy { reason, backoff_ms: 1_000 });
             }
             let members = self.region.peers.iter().zip(&new.peer_ids);

@@ -49,10 +49,10 @@ impl<E: Engine> EngineReceiver<E> {
     fn reserve(&self, region: RegionId) -> Result<Reserved, String> {
         let mut receiving = self.receiving.lock();
         if receiving.len() >= self.receiving_max {
-            return Err(format!("this store receives {} snapshots already", receiving.len()));
+            return Err(format!("this store is already receiving {} snapshots", receiving.len()));
         }
         if !receiving.insert(region) {
-            return Err(format!("a snapshot of region {region} is being received already"));
+            return Err(format!("a snapshot of region {region} is already being received"));
         }
         Ok(Reserved { region, receiving: self.receiving.clone() })
     }
@@ -116,14 +116,14 @@ struct EngineSink {
 
 impl EngineSink {
     fn put_all(&mut self, batch: &[u8]) -> Result<(), String> {
-        let importer = self.importer.as_mut().ok_or("the snapshot failed before")?;
+        let importer = self.importer.as_mut().ok_or("the snapshot has already failed")?;
         let mut records = 0;
         for op in WriteOps::new(batch) {
             match op.map_err(|error| error.to_string())? {
                 WriteOp::Put { cf, key, value } if in_region(&self.region, key) => {
                     importer.add(cf, key, value).map_err(|error| error.to_string())?;
                 }
-                _ => return Err("a chunk holds what does not belong to the snapshot".to_owned()),
+                _ => return Err("a chunk contains data that does not belong to the snapshot".to_owned()),
             }
             records += 1;
         }
@@ -135,8 +135,8 @@ impl EngineSink {
 impl SnapshotSink for EngineSink {
     fn chunk(&mut self, chunk: Bytes) -> Result<(), String> {
         let taken = match chunk::decode(&chunk) {
-            _ if self.ended.is_some() => Err("a chunk after the last one".to_owned()),
-            None => Err("a chunk's checksum is wrong".to_owned()),
+            _ if self.ended.is_some() => Err("received a chunk after the last one".to_owned()),
+            None => Err("checksum mismatch in a chunk".to_owned()),
             Some(Chunk::Data(batch)) => self.put_all(&batch),
             Some(Chunk::End(totals)) => {
                 self.ended = Some(totals);
@@ -150,15 +150,15 @@ impl SnapshotSink for EngineSink {
     }
 
     fn finish(mut self: Box<Self>) -> Result<(), String> {
-        let importer = self.importer.take().ok_or("the snapshot failed before")?;
+        let importer = self.importer.take().ok_or("the snapshot has already failed")?;
         if self.ended != Some(self.counting.totals()) {
-            return Err("the snapshot is not whole".to_owned());
+            return Err("the snapshot is incomplete".to_owned());
         }
         importer.finish().map_err(|error| error.to_string())?;
         let Self { message, region, import, safe_point, mailboxes, .. } = *self;
         let arrived = ArrivedSnapshot { message, region, import, safe_point };
         let mailbox = mailboxes.of(arrived.region.region_id());
-        mailbox.push(StoreMessage::Snapshot(Box::new(arrived))).map_err(|_| "this node is stopping".to_owned())
+        mailbox.push(StoreMessage::Snapshot(Box::new(arrived))).map_err(|_| "this node is shutting down".to_owned())
     }
 }
 

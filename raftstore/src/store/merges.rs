@@ -90,7 +90,7 @@ impl Store {
     fn claimed(&mut self, claim: Claim) -> Result<(), StoreError> {
         let Claim { source, target, cause } = claim;
         let Some(peer) = self.wake(source) else {
-            let reason = "it is not here";
+            let reason = "it is not on this store";
             let lost = StoreError::SourceLost { region: source, into: target, reason };
             return if matches!(cause, Cause::Commit(_)) { Err(lost) } else { Ok(()) };
         };

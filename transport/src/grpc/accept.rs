@@ -55,7 +55,7 @@ impl RaftTransportService {
             Ok(1..) => {}
             // What was closed before it said anything is the server's, too: it counts as accepted there.
             Ok(_) => return drop(others.send(Ok(Stream::plain(stream))).await),
-            Err(error) => return debug!(self.network.logger, "an accepted connection was lost"; "why" => %error),
+            Err(error) => return debug!(self.network.logger, "lost an incoming connection"; "why" => %error),
         }
         let from = stream.peer_addr().ok();
         let stream = match self.network.tls() {
@@ -63,7 +63,7 @@ impl RaftTransportService {
             Some(tls) => match tls.receive(stream, PORT).await {
                 Ok(stream) => stream,
                 Err(error) if tls::is_lost(&error) => {
-                    return debug!(self.network.logger, "an accepted connection was lost"; "why" => %error);
+                    return debug!(self.network.logger, "lost an incoming connection"; "why" => %error);
                 }
                 Err(error) => return self.turned_away(from, &error.to_string()),
             },
@@ -81,7 +81,8 @@ impl RaftTransportService {
         self.network.counters.refused_insecure.increment();
         let whose = from.map_or_else(String::new, |from| from.ip().to_string());
         if self.network.refusals.is_due(&format!("{why} {whose}")) {
-            warn!(self.network.logger, "closed an accepted connection: no TLS with it"; "from" => ?from, "why" => why);
+            warn!(self.network.logger, "TLS handshake failed; closed the incoming connection";
+                "from" => ?from, "why" => why);
         }
     }
 }

@@ -146,7 +146,7 @@ impl Arrivals {
         self.connections.retain(|_, connection| {
             let has_ended = connection.peer.as_ref().is_some_and(|peer| peer.has_ended());
             if has_ended {
-                info!(self.service.network.logger, "closed a raft connection: its certificate is not valid any more";
+                info!(self.service.network.logger, "closed a raft connection: its certificate is no longer valid";
                       "from" => ?connection.from);
             }
             !has_ended

@@ -24,7 +24,7 @@ pub(super) async fn connect(address: &str, options: &GrpcOptions, tls: Option<&T
     let connected = buffered::connect_by(&endpoint, options.connect_timeout, tls);
     match tokio::time::timeout(options.connect_timeout, connected).await {
         Ok(connected) => connected.map_err(|error| whole_story(&error)),
-        Err(_) => Err(format!("no connection within {:?}", options.connect_timeout)),
+        Err(_) => Err(format!("connection timed out after {:?}", options.connect_timeout)),
     }
 }
 

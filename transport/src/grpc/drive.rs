@@ -95,7 +95,7 @@ impl Driver {
                     continue;
                 }
                 Ended::Outdated(why) => {
-                    info!(self.logger, "ending a connection to the store, and making another"; "why" => why);
+                    info!(self.logger, "reconnecting to the store"; "why" => why);
                     self.link.set_state(LinkState::Idle);
                     continue;
                 }
@@ -103,7 +103,7 @@ impl Driver {
                 Ended::Refused(why) => {
                     self.link.counters.connect_failures.increment();
                     if self.refusals.is_due(&why) {
-                        warn!(self.logger, "the store rejects the raft connection of this node"; "why" => &why);
+                        warn!(self.logger, "the store rejected this node's raft connection"; "why" => &why);
                     }
                     self.failure_logged = true;
                     why
@@ -150,18 +150,18 @@ impl Driver {
         let stream = match dialled {
             Ok(Ok(stream)) => stream,
             Ok(Err(NotWelcome::Closed)) => {
-                return Ended::NotConnected("the connection was closed instead of answered".to_owned());
+                return Ended::NotConnected("the connection was closed without a response".to_owned());
             }
             Ok(Err(NotWelcome::Unreachable(error))) => {
                 // The store may reach all others meanwhile, and look well. The text has the time, so it is always new.
                 if is_bad_certificate(&error) && self.refusals.is_due("certificate") {
-                    warn!(self.logger, "the certificate of the store is not accepted"; "address" => %address,
+                    warn!(self.logger, "rejected the store's certificate"; "address" => %address,
                           "why" => %error);
                 }
                 return Ended::NotConnected(error.to_string());
             }
             Ok(Err(NotWelcome::Refused(why))) => return Ended::Refused(format!("{address}: {why}")),
-            Err(_) => return Ended::NotConnected(format!("no connection within {limit:?}")),
+            Err(_) => return Ended::NotConnected(format!("connection timed out after {limit:?}")),
         };
         self.link.counters.connects.increment();
         self.link.set_state(LinkState::Connected);

@@ -27,5 +27,5 @@ pub fn say_hello<T>(request: &mut Request<T>, doorkeeper: &dyn Doorkeeper, to: S
 pub fn heard<T>(request: &Request<T>) -> Result<Option<Hello>, Status> {
     let Some(hello) = request.metadata().get_bin(HEADER) else { return Ok(None) };
     let hello = hello.to_bytes().ok().and_then(|hello| Hello::decode(hello).ok());
-    hello.map(Some).ok_or_else(|| Status::invalid_argument("the sender's hello cannot be read"))
+    hello.map(Some).ok_or_else(|| Status::invalid_argument("failed to decode the sender's hello message"))
 }

@@ -56,7 +56,7 @@ impl RaftTransportService {
     {
         if self.network.tls().is_some_and(|tls| tls.mode() == TlsMode::Require) {
             // Nothing in it says that a node has sent it; NoKV's own nodes have connections of their own.
-            return Err(Status::permission_denied("with --tls require, raft messages are not taken by this call"));
+            return Err(Status::permission_denied("this call does not accept raft messages with --tls require"));
         }
         let mut stopping = self.network.stopping.subscribe();
         let mut from = None;
@@ -84,16 +84,20 @@ impl RaftTransportService {
     #[must_use]
     pub fn refuse_snapshot_stream(&self) -> Status {
         self.network.counters.snapshots_refused.increment();
-        Status::unimplemented("this call does not accept raft snapshots: TinyKV's files are not NoKV's")
+        Status::unimplemented("this call does not accept raft snapshots: TinyKV's snapshot format is not supported")
     }
 
     /// Accepts a connection of another node for raft messages, if the doorkeeper admits it.
     pub(super) async fn receive_from(self, mut stream: Connection) {
         let GrpcNetwork { options, counters, logger, .. } = self.network.as_ref();
         if let Some(user) = stream.peer().filter(|peer| !peer.may_act_as_node()) {
-            warn!(logger, "rejected a raft connection: its certificate is not one of a node";
+            warn!(logger, "rejected a raft connection: its certificate is not a node certificate";
                   "from" => ?stream.tcp().peer_addr().ok(), "name" => user.common_name());
-            return refuse(stream, "the certificate is not one of a node; `nokv cert create-node` makes those").await;
+            return refuse(
+                stream,
+                "the certificate is not a node certificate; create one with `nokv cert create-node`",
+            )
+            .await;
         }
         let heard = timeout(options.connect_timeout, hear(&mut stream, options)).await;
         let speaker = match heard.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
@@ -163,7 +167,7 @@ impl RaftTransportService {
             if speaks_for.is_some_and(|store| store != sender) {
                 counters.refused_malformed.increment();
                 return Err(Status::failed_precondition(format!(
-                    "a raft message on this connection has another sender: store {sender}"
+                    "a raft message on this connection has a different sender: store {sender}"
                 )));
             }
             if from.is_none() {
@@ -184,11 +188,11 @@ impl RaftTransportService {
         let counters = &self.network.counters;
         let (Some(from), Some(to)) = (&message.from_peer, &message.to_peer) else {
             counters.refused_malformed.increment();
-            return Err(Status::invalid_argument("a raft message needs from_peer and to_peer"));
+            return Err(Status::invalid_argument("a raft message requires from_peer and to_peer"));
         };
         if message.region_id == 0 {
             counters.refused_malformed.increment();
-            return Err(Status::invalid_argument("a raft message needs a region_id"));
+            return Err(Status::invalid_argument("a raft message requires a region_id"));
         }
         let this = self.network.store;
         if to.store_id != this.0 {
@@ -225,7 +229,7 @@ impl RaftTransport for RaftTransportService {
 
 fn two_processes(store: StoreId) -> String {
     format!(
-        "another process speaks for store {store} already: one of the two directories is a copy; delete the copy, and \
-         start that node with an empty directory"
+        "another process is already connected as store {store}: one of the two directories is a copy; stop the node \
+         with the copy, move the copy aside, and start that node with an empty directory"
     )
 }

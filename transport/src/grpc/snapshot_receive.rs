@@ -22,7 +22,7 @@ impl RaftTransportService {
         let mut stopping = self.network.stopping.subscribe();
         let received = tokio::select! {
             biased;
-            _ = stopping.wait_for(|stopping| *stopping) => Err(Status::unavailable("this node is stopping")),
+            _ = stopping.wait_for(|stopping| *stopping) => Err(Status::unavailable("this node is shutting down")),
             received = self.take_in(stream) => received,
         };
         match &received {
@@ -37,8 +37,8 @@ impl RaftTransportService {
 
     async fn take_in(&self, mut stream: Streaming<SnapshotChunk>) -> Result<Done, Status> {
         let first = self.next(&mut stream).await?.and_then(|chunk| chunk.message);
-        let message =
-            first.ok_or_else(|| Status::invalid_argument("a snapshot begins with the message that describes it"))?;
+        let message = first
+            .ok_or_else(|| Status::invalid_argument("a snapshot must begin with the message that describes it"))?;
         let (from, region) = (self.check(&message)?, message.region_id);
         let _permit = timeout(TURN_WAIT_MAX, self.network.receive_permits.acquire()).await;
         let inbox = self.inbox.clone();
@@ -55,7 +55,7 @@ impl RaftTransportService {
         let stall_timeout = self.network.options.snapshot_stall_timeout;
         match timeout(stall_timeout, stream.next()).await {
             Ok(item) => item.transpose(),
-            Err(_) => Err(Status::deadline_exceeded(format!("no chunk of the snapshot came for {stall_timeout:?}"))),
+            Err(_) => Err(Status::deadline_exceeded(format!("no snapshot chunk received for {stall_timeout:?}"))),
         }
     }
 }

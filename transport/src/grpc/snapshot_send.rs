@@ -37,7 +37,7 @@ impl GrpcNetwork {
             let sent = tokio::select! {
                 sent = sending =>
                     sent.unwrap_or_else(|_| Err(format!("timed out after {:?}", self.options.snapshot_timeout))),
-                _ = stopping.wait_for(|stopping| *stopping) => Err("this node is stopping".to_owned()),
+                _ = stopping.wait_for(|stopping| *stopping) => Err("this node is shutting down".to_owned()),
             };
             match &sent {
                 Ok(()) => {

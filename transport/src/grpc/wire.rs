@@ -103,7 +103,7 @@ async fn dial_with(
     match stream.read_u8().await {
         Ok(WELCOME) => Ok(stream),
         Ok(REFUSAL) => Err(NotWelcome::Refused(reason(stream).await)),
-        Ok(_) => Err(io::Error::other("what answers there is no NoKV node of this version").into()),
+        Ok(_) => Err(io::Error::other("the remote end is not a NoKV node of a compatible version").into()),
         Err(error) if is_closed(&error) => Err(NotWelcome::Closed),
         Err(error) => Err(error.into()),
     }
@@ -122,11 +122,11 @@ pub(super) async fn hear(stream: &mut Stream, options: &GrpcOptions) -> io::Resu
         return Ok(None);
     }
     if preface != PREFACE {
-        return Err(io::Error::other("a connection began as raft's do, but goes on otherwise"));
+        return Err(io::Error::other("invalid preface on a raft connection"));
     }
     let length = usize::try_from(stream.read_u32().await?).unwrap_or(usize::MAX);
     if length > HELLO_BYTES_MAX {
-        return Err(io::Error::other("a node said a hello that is too long"));
+        return Err(io::Error::other("the hello message is too long"));
     }
     let mut hello = vec![0; length];
     stream.read_exact(&mut hello).await?;
@@ -181,7 +181,7 @@ pub(super) async fn last_words(stream: &TcpStream, cipher: Option<&Mutex<Cipher>
             Err(error) => Err(error),
         };
         let received = match read {
-            Ok(0) if words.is_empty() => return "the store ended the connection".to_owned(),
+            Ok(0) if words.is_empty() => return "the store closed the connection".to_owned(),
             Ok(0) => return String::from_utf8_lossy(&words).into_owned(),
             Ok(read) => buffer.get(..read).unwrap_or_default(),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,

@@ -37,12 +37,12 @@ pub(super) fn of_pem(path: &Path, text: &[u8], error: &PemError) -> TlsError {
     let reason = match error {
         PemError::NoItemsFound => nothing_in(path, text),
         PemError::MissingSectionEnd { .. } => {
-            "it is cut off: the last \"-----END …\" is missing; copy it anew".to_owned()
+            "it is truncated: the last \"-----END …\" is missing; copy it again".to_owned()
         }
         PemError::IllegalSectionStart { line } => {
-            format!("{:?} should begin a block; copy {file} anew", String::from_utf8_lossy(line))
+            format!("{:?} is not a valid start of a PEM block; copy {file} again", String::from_utf8_lossy(line))
         }
-        error => format!("it is damaged ({error}); copy it anew"),
+        error => format!("it is damaged ({error}); copy it again"),
     };
     TlsError::unusable(path, reason)
 }
@@ -52,21 +52,22 @@ fn nothing_in(path: &Path, text: &[u8]) -> String {
     let begins = |with: &[&[u8]]| with.iter().any(|it| text.starts_with(it));
     let blocks = String::from_utf8_lossy(text);
     let mut blocks = blocks.lines().filter_map(|line| line.trim().strip_prefix("-----BEGIN ")?.strip_suffix("-----"));
-    let nothing = "nothing in PEM form (\"-----BEGIN …\") is in it";
+    let nothing = "it contains no PEM data (\"-----BEGIN …\")";
     match blocks.next() {
         Some("ENCRYPTED PRIVATE KEY") => {
             format!(
-                "the key has a password, and nobody is there to type it: `openssl pkey -in {file} -out NEW` removes it"
+                "the key is encrypted with a password, which is not supported; decrypt it with `openssl pkey -in \
+                 {file} -out NEW`"
             )
         }
-        Some(other) => format!("what it has is called {other}; it is the wrong file"),
+        Some(other) => format!("it contains a PEM block of type {other}; it is the wrong file"),
         None if begins(&DER) => {
             let kind = match path.extension().and_then(|it| it.to_str()) {
                 Some("key") => "pkey",
                 Some("crl") => "crl",
                 _ => "x509",
             };
-            format!("{nothing}, but DER: `openssl {kind} -inform DER -in {file} -out NEW` converts it")
+            format!("{nothing}, but DER: convert it with `openssl {kind} -inform DER -in {file} -out NEW`")
         }
         None if begins(&UTF_16) => format!("{nothing}, but UTF-16: save it as plain text (ASCII)"),
         None => nothing.to_owned(),
@@ -76,28 +77,35 @@ fn nothing_in(path: &Path, text: &[u8]) -> String {
 /// Why the own certificate would not be accepted by others that trust the authorities in `ca`.
 pub(super) fn of_own(error: &Error, ca: &Path) -> String {
     let ca = ca.display();
-    let clock = |now| format!("the clock of this machine says {}", date(now));
+    let clock = |now| format!("the system clock reads {}", date(now));
     match error {
         Error::InvalidCertificate(CertificateError::ExpiredContext { time, not_after }) => {
-            format!("it has expired on {}; make a new one (`nokv cert`). {}", date(not_after), clock(time))
+            format!("it expired on {}; create a new one (`nokv cert`); {}", date(not_after), clock(time))
         }
         Error::InvalidCertificate(CertificateError::NotValidYetContext { time, not_before }) => {
-            format!("it counts from {} on only. {}: correct that, or make a new one", date(not_before), clock(time))
+            format!(
+                "it is not valid before {}; {}: correct the clock, or create a new certificate",
+                date(not_before),
+                clock(time)
+            )
         }
         Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
-            format!("no authority in {ca} has signed it; copy that file anew from where certificates are made")
+            format!(
+                "it is not signed by any certificate authority in {ca}; copy that file again from where certificates \
+                 are issued"
+            )
         }
         Error::InvalidCertificate(
             CertificateError::UnsupportedSignatureAlgorithmContext { .. }
             | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
         ) => format!(
-            "its signature algorithm is not supported; the authority in {ca} has to sign with ECDSA P-256 or P-384, \
-             RSA or Ed25519, and with SHA-256 or SHA-384"
+            "its signature algorithm is not supported; the certificate authority in {ca} must sign with ECDSA P-256 or \
+             P-384, RSA or Ed25519, and with SHA-256 or SHA-384"
         ),
         Error::InvalidCertificate(CertificateError::InvalidPurposeContext { .. }) => {
             "its extended key usage lacks clientAuth, which users and nodes both need".to_owned()
         }
-        error => format!("{error}; it has to be one for clients, of an authority in {ca}"),
+        error => format!("{error}; it must be a client certificate signed by a certificate authority in {ca}"),
     }
 }
 

@@ -91,7 +91,7 @@ impl Tls {
         #[cfg(feature = "grpc")]
         if protocol == Protocol::Raft && (!Self::is_raft(&stream) || !stream.peer().is_some_and(|peer| peer.is_node()))
         {
-            return Err(io::Error::other("what answers there is no node of this cluster, by its certificate"));
+            return Err(io::Error::other("the remote end's certificate is not a node certificate of this cluster"));
         }
         if !self.looks_after_connections() {
             self.watch_revocations();
@@ -119,7 +119,8 @@ async fn connect(
     name: ServerName<'static>,
 ) -> io::Result<TlsStream<TcpStream>> {
     let shaken = timeout(HANDSHAKE_MAX, connector.connect(name, stream)).await;
-    let shaken = shaken.map_err(|_| io::Error::other("no TLS handshake within 5 s; does that port speak TLS?"))?;
+    let shaken =
+        shaken.map_err(|_| io::Error::other("TLS handshake timed out after 5 s; does that port speak TLS?"))?;
     shaken.map(Into::into).map_err(|error| {
         let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
         match cause {

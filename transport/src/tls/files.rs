@@ -10,7 +10,7 @@ use thiserror::Error;
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum TlsError {
     /// A file cannot be read.
-    #[error("{}: {reason}; `nokv cert` makes certificates", path.display())]
+    #[error("{}: {reason}; use `nokv cert` to create certificates", path.display())]
     Unreadable {
         /// The file.
         path: PathBuf,
@@ -80,12 +80,12 @@ impl CertFiles {
             [] if directory.join("gateway.crt").exists() => Ok(Self::of_gateway(directory)),
             [] => Err(TlsError::unusable(
                 directory,
-                "no client.NAME.crt is there; `nokv cert create-client` makes one (`create-gateway` a gateway's)",
+                "no client.NAME.crt found; create one with `nokv cert create-client` (for a gateway, `create-gateway`)",
             )),
             [name] => Ok(Self::of_user(directory, name)),
             several => Err(TlsError::unusable(
                 directory,
-                format!("certificates of several users are there: {}; say which with --user", several.join(", ")),
+                format!("found certificates of several users: {}; choose one with --user", several.join(", ")),
             )),
         }
     }

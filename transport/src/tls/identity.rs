@@ -247,7 +247,7 @@ impl Tls {
         last.seen = seen;
         let refusal = match load(&self.shared.files, &self.shared.options) {
             Ok(loaded) if self.is_node(&self.own_name()) && !self.is_node(&loaded.own_name) => {
-                TlsError::unusable(&self.shared.files.cert, "it is not one of a node, as the one before was")
+                TlsError::unusable(&self.shared.files.cert, "it is not a node certificate, but the previous one was")
             }
             Ok(loaded) => {
                 self.shared.current.store(Arc::new(loaded));
@@ -359,7 +359,7 @@ impl Tls {
     pub async fn accept(&self, stream: TcpStream, port: &'static str) -> io::Result<Stream> {
         let loaded = self.shared.current.load_full();
         let Some(config) = loaded.server.clone() else {
-            return Err(io::Error::other("a user's certificate is no server's"));
+            return Err(io::Error::other("a client certificate cannot be used as a server certificate"));
         };
         let from = stream.peer_addr()?.ip();
         self.check_source(from)?;
@@ -390,7 +390,7 @@ struct HeldOff;
 
 impl fmt::Display for HeldOff {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("too many handshakes with its address have failed; others are closed unheard for a moment")
+        f.write_str("too many failed handshakes from this address; temporarily rejecting its connections")
     }
 }
 

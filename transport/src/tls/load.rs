@@ -195,7 +195,7 @@ pub fn check_private(path: &Path) -> Result<(), TlsError> {
     if mode & others == 0 {
         return Ok(());
     }
-    let text = format!("others may read this private key (mode {:o}); run `chmod 600` on it", mode & 0o777);
+    let text = format!("this private key is readable by other users (mode {:o}); run `chmod 600` on it", mode & 0o777);
     Err(TlsError::unusable(path, text))
 }
 
@@ -224,7 +224,7 @@ fn check_own(
     let signing = provider().key_provider.load_private_key(key.clone_key());
     let signing = signing.map_err(|_| TlsError::unusable(&files.key, UNSUPPORTED_KEY))?;
     CertifiedKey::new(chain.to_vec(), signing).keys_match().map_err(|error| match error {
-        Error::InconsistentKeys(_) => bad(format!("it does not belong to the key {}", files.key.display())),
+        Error::InconsistentKeys(_) => bad(format!("it does not match the key {}", files.key.display())),
         error => bad(of_own(&error, &files.ca)),
     })?;
     let verify = |lists: Lists| {
@@ -236,8 +236,8 @@ fn check_own(
     match (verify(revoked.clone())?, &files.crl) {
         (Err(error), Some(lists)) if error != CertificateError::Revoked.into() => {
             let text = format!(
-                "with this list no certificate of the authority that has signed {} would be accepted ({error}): revoke \
-                 again with that authority's key, or copy the file anew",
+                "this revocation list would reject every certificate of the authority that signed {} ({error}): revoke \
+                 again with that authority's key, or copy the file again",
                 files.cert.display()
             );
             return Err(TlsError::unusable(lists, text));
@@ -251,7 +251,7 @@ fn check_own(
 fn bad_trust(files: &CertFiles, error: &VerifierBuilderError) -> TlsError {
     match (error, &files.crl) {
         (VerifierBuilderError::InvalidCrl(_), Some(lists)) => {
-            let text = format!("{error}; a list of version 2 is needed, as `nokv cert revoke` makes it");
+            let text = format!("{error}; a version 2 revocation list is required, as created by `nokv cert revoke`");
             TlsError::unusable(lists, text)
         }
         _ => TlsError::unusable(&files.ca, error),

@@ -92,7 +92,7 @@ impl Tls {
                 .find_map(|shown| verify(shown, &loaded, now).err())
                 .filter(|_| !peer.has_ended());
             if let Some(why) = refused {
-                peer.end(&format!("its certificate is not valid any more: {why}"));
+                peer.end(&format!("its certificate is no longer valid: {why}"));
                 ended.push(format!("{}: {why}", peer.common_name().unwrap_or_default()));
             }
         }

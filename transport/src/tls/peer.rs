@@ -136,7 +136,8 @@ impl Peer {
             Some(peer) if !peer.may_act_as_node() => Err(Status::new(
                 Code::PermissionDenied,
                 format!(
-                    "only nodes make this call, and this certificate is {:?}'s (`nokv cert create-node` makes theirs)",
+                    "this call requires a node certificate, but the certificate belongs to {:?} (`nokv cert \
+                     create-node` creates node certificates)",
                     peer.common_name().unwrap_or_default()
                 ),
             )),

@@ -65,7 +65,7 @@ impl Tls {
                 let Ok(Ok(stream)) = timeout(HANDSHAKE_MAX, TcpStream::connect(&address)).await else { continue };
                 if tls.shake_hands(stream, &address, protocol).await.is_ok() {
                     tls.plain_addresses().known.lock().remove(&address);
-                    return weak.upgrade().iter().for_each(|peer| peer.end("TLS is spoken there now"));
+                    return weak.upgrade().iter().for_each(|peer| peer.end("the server now accepts TLS"));
                 }
             }
         });

@@ -31,7 +31,7 @@ struct Shared {
 
 /// A text that is no token. Look at what was copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("that is no token: it is one word of letters, digits and signs, as `nokv token create` prints it")]
+#[error("invalid token: expected a single word of letters, digits and punctuation, as printed by `nokv token create`")]
 pub struct BadToken;
 
 impl FromStr for Token {

@@ -157,7 +157,7 @@ fn new_certificates_are_taken_when_they_are_whole() {
     authority.node("127.0.0.1");
     fs::write(&key, &old_key).unwrap();
     let error = tls.reload(false).unwrap_err();
-    assert!(error.to_string().contains("node.crt: it does not belong to the key"), "{error}");
+    assert!(error.to_string().contains("node.crt: it does not match the key"), "{error}");
     assert_eq!(tls.reload(false), Ok(false), "said once");
     fs::write(&crt, &old_crt[..100]).unwrap();
     assert!(matches!(tls.reload(false), Err(TlsError::Unusable { .. })));
@@ -209,7 +209,7 @@ fn what_cannot_be_used_is_tried_again_and_a_user_never_replaces_a_node() {
         params.extended_key_usages.remove(0);
     });
     let error = tls.reload(false).unwrap_err().to_string();
-    assert!(error.contains("not one of a node"), "{error}");
+    assert!(error.contains("not a node certificate"), "{error}");
     authority.node("127.0.0.1");
     fs::set_permissions(&files.key, fs::Permissions::from_mode(0o644)).unwrap();
     assert!(tls.reload(false).unwrap_err().to_string().contains("chmod 600"));
@@ -223,7 +223,8 @@ fn a_list_of_revoked_certificates_that_is_not_understood_is_no_empty_one() {
     let crl = authority.directory.path().join("ca.crl");
     let files = CertFiles { crl: Some(crl.clone()), ..authority.node("127.0.0.1") };
     Tls::load(files.clone()).unwrap();
-    for (text, reason) in [(&b""[..], "ca.crl: it is empty"), (b"\x30\x82\x01\x02", "ca.crl: nothing in PEM form")] {
+    for (text, reason) in [(&b""[..], "ca.crl: it is empty"), (b"\x30\x82\x01\x02", "ca.crl: it contains no PEM data")]
+    {
         fs::write(&crl, text).unwrap();
         assert!(Tls::load(files.clone()).unwrap_err().to_string().contains(reason));
     }
@@ -249,7 +250,7 @@ fn what_is_wrong_with_files_is_said_with_their_names() {
         assert!(error.contains(words), "{error}");
     };
     says(CertFiles { ca: "/nowhere/ca.crt".into(), ..good.clone() }, "/nowhere/ca.crt");
-    says(CertFiles { cert: good.key.clone(), ..good.clone() }, "is called PRIVATE KEY; it is the wrong file");
+    says(CertFiles { cert: good.key.clone(), ..good.clone() }, "of type PRIVATE KEY; it is the wrong file");
     let changed = |name: &str, text: &[u8]| {
         let path = authority.directory.path().join(name);
         fs::write(&path, text).unwrap();
@@ -258,12 +259,12 @@ fn what_is_wrong_with_files_is_said_with_their_names() {
     };
     let text = fs::read_to_string(&good.cert).unwrap();
     let cut = changed("cut.crt", text.split_once("-----END").unwrap().0.as_bytes());
-    says(CertFiles { cert: cut, ..good.clone() }, "it is cut off");
+    says(CertFiles { cert: cut, ..good.clone() }, "it is truncated");
     let der = changed("der.key", b"\x30\x81\x87\x02\x01\x00");
     says(CertFiles { key: der, ..good.clone() }, "`openssl pkey -inform DER -in ");
     let block = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nMA==\n-----END ENCRYPTED PRIVATE KEY-----\n";
     let encrypted = changed("encrypted.key", block.as_bytes());
-    says(CertFiles { key: encrypted, ..good.clone() }, "the key has a password");
+    says(CertFiles { key: encrypted, ..good.clone() }, "the key is encrypted with a password");
     fs::set_permissions(&good.key, fs::Permissions::from_mode(0o644)).unwrap();
     says(good.clone(), "chmod 600");
     fs::set_permissions(&good.key, fs::Permissions::from_mode(0o600)).unwrap();
@@ -272,12 +273,12 @@ fn what_is_wrong_with_files_is_said_with_their_names() {
         params.not_before = rcgen::date_time_ymd(2001, 1, 1);
         params.not_after = rcgen::date_time_ymd(2002, 1, 1);
     });
-    says(expired, "old.crt: it has expired on Jan  1 ");
+    says(expired, "old.crt: it expired on Jan  1 ");
     let later = authority.issue("later", "node", &["127.0.0.1"], |params| {
         params.not_before = rcgen::date_time_ymd(2101, 1, 1);
         params.not_after = rcgen::date_time_ymd(2102, 1, 1);
     });
-    says(later, "the clock of this machine says");
+    says(later, "the system clock reads");
 }
 
 #[test]
@@ -289,7 +290,7 @@ fn a_list_that_would_end_all_connections_is_not_taken_over() {
     // Both authorities have the same name, as one has that got a new key.
     fs::write(&crl, other.revoked(&[7])).unwrap();
     let error = tls.reload(false).unwrap_err().to_string();
-    assert!(error.contains("ca.crl: with this list no certificate"), "{error}");
+    assert!(error.contains("ca.crl: this revocation list would reject every certificate"), "{error}");
     fs::write(&crl, authority.revoked(&[7])).unwrap();
     assert_eq!(tls.reload(false), Ok(true));
 }

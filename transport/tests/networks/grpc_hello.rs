@@ -92,7 +92,7 @@ fn messages_are_of_whom_the_connection_speaks_for() {
     stream.write_all(&batch).unwrap();
     let mut words = String::new();
     stream.read_to_string(&mut words).unwrap();
-    assert_eq!(words, "a raft message on this connection has another sender: store 3");
+    assert_eq!(words, "a raft message on this connection has a different sender: store 3");
     assert_eq!(rig.inbox(TWO).numbers(), [1]);
 }
 

@@ -72,9 +72,9 @@ fn a_wrong_entry_in_the_address_book_is_reported_to_the_sender() {
 fn an_envelope_that_is_not_whole_is_refused() {
     let whole = message(ONE, TWO, 1);
     let cases = [
-        (RaftMessage { to_peer: None, ..whole.clone() }, "a raft message needs from_peer and to_peer"),
-        (RaftMessage { from_peer: None, ..whole.clone() }, "a raft message needs from_peer and to_peer"),
-        (RaftMessage { region_id: 0, ..whole }, "a raft message needs a region_id"),
+        (RaftMessage { to_peer: None, ..whole.clone() }, "a raft message requires from_peer and to_peer"),
+        (RaftMessage { from_peer: None, ..whole.clone() }, "a raft message requires from_peer and to_peer"),
+        (RaftMessage { region_id: 0, ..whole }, "a raft message requires a region_id"),
     ];
     let rig = rig();
     for (broken, text) in cases {

@@ -107,7 +107,7 @@ async fn plain_text_is_spoken_to_whom_answers_in_it_and_until_tls_is_answered() 
     .unwrap();
     assert!(accepted.is_encrypted());
     let ended = timeout(SOON, first.read_u8()).await.unwrap().unwrap_err();
-    assert!(ended.to_string().contains("TLS is spoken there now"), "{ended}");
+    assert!(ended.to_string().contains("the server now accepts TLS"), "{ended}");
 }
 
 #[tokio::test]
@@ -179,7 +179,7 @@ async fn connections_end_with_their_certificates() {
     tokio::time::sleep(Duration::from_secs(4)).await;
     let ended = server.end_invalid(false);
     assert!(ended.len() == 1 && ended[0].starts_with("short: "), "{ended:?}");
-    assert!(ending.peer().unwrap().ended().await.unwrap().contains("not valid any more"));
+    assert!(ending.peer().unwrap().ended().await.unwrap().contains("no longer valid"));
     assert!(!staying.peer().unwrap().has_ended());
 
     // An authority that is trusted no more takes along whom it has vouched for.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use nokv_proto::accesspb::access_change::Change;
 use nokv_proto::accesspb::{AccessChange, AccessTable};
+use nokv_proto::errors;
 use nokv_proto::nokvpb::placement_client::PlacementClient;
 use nokv_proto::nokvpb::{
     AccessFollower, ChangeAccessRequest, GetAccessRequest, GetAccessResponse, PlacementChangeResponse, WhoAmIRequest,
@@ -95,8 +96,9 @@ impl Client {
                     }
                 }
             });
-            let reason = answer.await?.refused;
-            if !reason.is_empty() {
+            let answer = answer.await?;
+            if !answer.refused.is_empty() {
+                let reason = errors::of_placement(&answer.code, &answer.refused);
                 return Err(Error::Refused { address: "placement".to_owned(), reason });
             }
             budget.check()?;

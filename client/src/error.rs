@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_percolator::{ShownKey, Timestamp};
+use nokv_proto::errors::plain;
 
 use crate::refusal::THIS_CLIENT;
 
@@ -71,11 +72,12 @@ pub enum Error {
     /// A server rejected the request permanently: the call is unsupported, the request is invalid, or the disk is full.
     /// Retrying cannot help: follow the advice in the reason, or check versions and limits. [`Error::refusal`] returns
     /// the reasons that a program can act on.
-    #[error("{}{reason}", refused_by(.address))]
+    #[error("{}{}", refused_by(.address), plain(.reason))]
     Refused {
         /// The server's address.
         address: String,
-        /// Its reason.
+        /// Its reason. It may start with a tag such as `[permission_denied] `, which [`Error::code`] reads and
+        /// `Display` omits.
         reason: String,
     },
 
@@ -233,9 +235,12 @@ pub enum AbortReason {
     },
     /// Another transaction, possibly of the same client, rolled this one back because its locks had expired or its
     /// primary lock was missing.
-    #[error("another transaction rolled it back because its locks had expired or its primary lock was missing: {0}")]
+    #[error(
+        "another transaction rolled it back because its locks had expired or its primary lock was missing: {}",
+        plain(.0)
+    )]
     RolledBack(String),
     /// The store rejected the transaction for another reason.
-    #[error("{0}")]
+    #[error("{}", plain(.0))]
     Refused(String),
 }

@@ -1,27 +1,15 @@
-//! Refusals that a program can act on. [`Error::Refused`] has them as text, as the stores do; it is read here and
-//! nowhere else.
+//! Error codes, and refusals that a program can act on. [`Error::Refused`] keeps the code as a tag at the start of its
+//! reason (`nokv_proto::errors`).
 
 use bytes::Bytes;
 use nokv_percolator::{ShownKey, Timestamp, without_marks};
+use nokv_proto::errors::{self, ErrorCode, Tagged};
 
 use crate::error::{AbortReason, Error};
+use crate::rpc::foreign_text::{CertificateAlert, certificate_alert};
 
 /// What stands for an address where this client itself refuses.
 pub(crate) const THIS_CLIENT: &str = "this client";
-
-/// What servers say to users without the permission, without the right, and without an identity.
-const NOT_PERMITTED: [&str; 3] = ["; see `nokv auth check`", " has not the right to ", UNIDENTIFIED];
-const UNIDENTIFIED: &str = "has to know who asks";
-/// What a server's alert says of this client's certificate for good, and what to do then. One that its server does not
-/// know may be accepted soon: nodes read new certificates within seconds.
-const CERTIFICATE_ENDED: [(&str, &str); 3] = [
-    ("CertificateExpired", "this client's certificate has expired, or is not valid yet: make a new one"),
-    ("CertificateRevoked", "this client's certificate was revoked: make a new one"),
-    ("AccessDenied", "the nodes do not serve the name in this client's certificate (--cert-allowed-cn)"),
-];
-/// The text around the name of a space that was dropped.
-const SPACE: &str = "the space \"";
-const WAS_DROPPED: &str = "\" was dropped; open it again to begin an empty one";
 
 /// Reason of a refusal, where a program has a choice: see [`Error::refusal`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -29,27 +17,27 @@ const WAS_DROPPED: &str = "\" was dropped; open it again to begin an empty one";
 pub enum Refusal {
     /// What was there at that moment may have been removed. Read at a later one; before it comes to that, a named
     /// snapshot keeps all that a moment had ([`crate::Client::create_snapshot`]).
-    #[error("timestamp {version} is below the safe point {safe_point}: older versions may have been removed")]
+    #[error("{}", errors::plain(&errors::snapshot_too_old(.version.0, .safe_point.0)))]
     SnapshotTooOld {
         /// The moment asked for.
         version: Timestamp,
         /// The oldest that can be read.
         safe_point: Timestamp,
     },
-    /// The cluster does not let this user do so. Ask an administrator for a role, or show a token that counts.
-    #[error("{reason}")]
+    /// The cluster does not let this user do so. Ask an administrator for a role, or present a valid token.
+    #[error("{}", errors::plain(.reason))]
     NotPermitted {
-        /// What is not permitted, and to whom.
+        /// The reason, as in [`Error::Refused`].
         reason: String,
     },
     /// The space was dropped. Open one of this name again ([`crate::Client::space`]): it begins empty.
-    #[error("{SPACE}{name}{WAS_DROPPED}")]
+    #[error("the space \"{name}\" was dropped; open it again to begin an empty one")]
     SpaceDropped {
         /// Its name.
         name: String,
     },
     /// The key to insert is there. Nothing was written.
-    #[error("key {:?} exists already", ShownKey::new(.key))]
+    #[error("key {:?} already exists", ShownKey::new(.key))]
     AlreadyExists {
         /// The key.
         key: Bytes,
@@ -57,45 +45,94 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// True if the cluster does not know who asks: the token or certificate that was shown is of no use, or there was
-    /// none. Show another.
+    /// True if no valid token or certificate was presented. Present another.
     #[must_use]
     pub fn is_unidentified(&self) -> bool {
-        matches!(self, Self::NotPermitted { reason } if reason.contains(UNIDENTIFIED))
+        self.code() == ErrorCode::Unauthenticated
     }
 
-    /// The refusal whose text, or whose server's, is in `reason`.
+    /// The stable code of this refusal.
+    #[must_use]
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            Self::SnapshotTooOld { .. } => ErrorCode::SnapshotTooOld,
+            Self::NotPermitted { reason } => match errors::code_of(reason) {
+                Some(ErrorCode::Unauthenticated) => ErrorCode::Unauthenticated,
+                _ => ErrorCode::PermissionDenied,
+            },
+            Self::SpaceDropped { .. } => ErrorCode::SpaceDropped,
+            Self::AlreadyExists { .. } => ErrorCode::KeyExists,
+        }
+    }
+
+    /// The refusal whose code is in `reason`.
     fn parse(reason: &str) -> Option<Self> {
         let reason = &*without_marks(reason);
-        if let Some(key) = reason.strip_prefix("key \"").and_then(|rest| rest.strip_suffix("\" exists already")) {
-            return Some(Refusal::AlreadyExists { key: unescape(key)? });
-        }
-        if let Some(name) = reason.strip_prefix(SPACE).and_then(|rest| rest.strip_suffix(WAS_DROPPED)) {
-            return Some(Refusal::SpaceDropped { name: name.to_owned() });
-        }
-        if NOT_PERMITTED.iter().any(|words| reason.contains(words)) {
-            return Some(Refusal::NotPermitted { reason: reason.to_owned() });
-        }
-        let (before, behind) = reason.split_once(" is below the safe point ")?;
-        let (_, version) = before.rsplit_once("timestamp ")?;
-        let digits = behind.find(|c: char| !c.is_ascii_digit()).unwrap_or(behind.len());
-        let safe_point = behind.get(..digits)?;
-        let timestamp = |text: &str| text.parse().ok().map(Timestamp);
-        Some(Refusal::SnapshotTooOld { version: timestamp(version)?, safe_point: timestamp(safe_point)? })
+        let text = errors::with_tag(reason);
+        let tagged = Tagged::parse(&text)?;
+        let timestamp = |name| tagged.number(name).map(Timestamp);
+        // A key or a name is the only quoted part of its message.
+        let quoted = || Some(tagged.message.split_once('"')?.1.rsplit_once('"')?.0);
+        Some(match tagged.code {
+            ErrorCode::SnapshotTooOld => {
+                Self::SnapshotTooOld { version: timestamp("version")?, safe_point: timestamp("safe_point")? }
+            }
+            ErrorCode::Unauthenticated | ErrorCode::PermissionDenied => {
+                Self::NotPermitted { reason: reason.to_owned() }
+            }
+            ErrorCode::SpaceDropped => Self::SpaceDropped { name: quoted()?.to_owned() },
+            ErrorCode::KeyExists => Self::AlreadyExists { key: unescape(quoted()?)? },
+            _ => return None,
+        })
     }
 }
 
-/// What to do about a failure of this text, if nobody will serve this client as it is: no other node, and not later.
-pub(crate) fn for_good(reason: &str) -> Option<String> {
-    if reason.contains(UNIDENTIFIED) {
-        return Some(reason.to_owned());
+/// The tagged reason, if a connection failed because no node will accept this client's credentials.
+///
+/// The layers between the connection and the caller each put a prefix before `failure`, so this looks at all of it.
+/// It must not be given a text that may contain a key.
+pub(crate) fn rejected_credentials(failure: &str) -> Option<String> {
+    if let Some((before, after)) = failure.split_once(&errors::tag(ErrorCode::Unauthenticated, "")) {
+        return Some(errors::tag(ErrorCode::Unauthenticated, format_args!("{before}{after}")));
     }
-    let (_, alert) = reason.split_once("received fatal alert: ")?;
-    let (_, advice) = CERTIFICATE_ENDED.into_iter().find(|(name, _)| alert.starts_with(name))?;
-    Some(format!("{advice} ({reason})"))
+    let advice = match certificate_alert(failure)? {
+        CertificateAlert::Expired => "this client's certificate has expired, or is not valid yet: make a new one",
+        CertificateAlert::Revoked => "this client's certificate was revoked: make a new one",
+        CertificateAlert::NameNotAllowed => {
+            "the nodes do not serve the name in this client's certificate (--cert-allowed-cn)"
+        }
+        CertificateAlert::Other => return None,
+    };
+    Some(errors::tag(ErrorCode::CertificateRejected, format_args!("{advice} ({failure})")))
 }
 
 impl Error {
+    /// The stable code of this error. Branch on it rather than on the message, which may change.
+    ///
+    /// ```
+    /// # use nokv_client::{Error, ErrorCode};
+    /// # fn example(error: Error) {
+    /// if error.code() == ErrorCode::PermissionDenied {
+    ///     println!("ask an administrator for a role");
+    /// }
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            Error::InvalidInput(_) => ErrorCode::InvalidInput,
+            Error::Aborted { reason: AbortReason::Refused(reason) | AbortReason::RolledBack(reason), .. } => {
+                errors::code_of(reason).filter(|code| *code != ErrorCode::Refused).unwrap_or(ErrorCode::Aborted)
+            }
+            Error::Aborted { .. } => ErrorCode::Aborted,
+            Error::Undetermined { .. } => ErrorCode::Undetermined,
+            Error::Unavailable { .. } => ErrorCode::Unavailable,
+            Error::Locked { .. } => ErrorCode::Locked,
+            Error::Refused { reason, .. } => errors::code_of(reason).unwrap_or(ErrorCode::Refused),
+            Error::Protocol(_) => ErrorCode::Protocol,
+        }
+    }
+
     /// The reason as a value, if it is one that a program can act on. Of a transaction that was aborted because it took
     /// too long, too.
     ///
@@ -120,7 +157,13 @@ impl Error {
 
 impl From<Refusal> for Error {
     fn from(refusal: Refusal) -> Self {
-        Error::Refused { address: THIS_CLIENT.to_owned(), reason: refusal.to_string() }
+        let code = refusal.code();
+        let reason = match refusal {
+            Refusal::SnapshotTooOld { version, safe_point } => errors::snapshot_too_old(version.0, safe_point.0),
+            Refusal::NotPermitted { reason } if errors::code_of(&reason) == Some(code) => reason,
+            refusal => errors::tag(code, refusal),
+        };
+        Error::Refused { address: THIS_CLIENT.to_owned(), reason }
     }
 }
 
@@ -162,11 +205,18 @@ mod tests {
             let error = Error::Refused { address: "store".to_owned(), reason };
             assert_eq!(error.refusal(), Some(too_old.clone()), "{error}");
         }
-        let ended = for_good("store 1: cannot connect: received fatal alert: CertificateExpired").unwrap();
-        assert!(ended.starts_with("this client's certificate has expired"), "{ended}");
-        assert!(for_good("placement: this node has to know who asks: show a certificate").is_some());
+        let ended = rejected_credentials("store 1: cannot connect: received fatal alert: CertificateExpired").unwrap();
+        assert!(ended.starts_with("[certificate_rejected] this client's certificate has expired"), "{ended}");
+        assert!(
+            rejected_credentials("placement: [unauthenticated] blah")
+                .is_some_and(|it| it == "[unauthenticated] placement: blah")
+        );
         // The node will know the new authority in a moment, or the connection broke for another reason.
-        assert!(["received fatal alert: UnknownCA", "connection reset"].iter().all(|text| for_good(text).is_none()));
+        assert!(
+            ["received fatal alert: UnknownCA", "connection reset"]
+                .iter()
+                .all(|text| rejected_credentials(text).is_none())
+        );
         let aborted = Error::Aborted { start_ts: version, reason: AbortReason::Refused(servers) };
         assert_eq!(aborted.refusal(), Some(too_old));
         for key in [&b"apple"[..], b"\"a\" \\n\t\r\n\x00\xff'", b""] {
@@ -184,6 +234,17 @@ mod tests {
             let refusal = error.refusal().unwrap();
             assert_eq!(refusal.is_unidentified(), reason.starts_with("this node"));
             assert_eq!(refusal, Refusal::NotPermitted { reason: reason.to_owned() });
+        }
+        let too_old = Refusal::SnapshotTooOld { version, safe_point };
+        for (reason, refusal) in [
+            ("[snapshot_too_old version=5 safe_point=70] blah", too_old),
+            ("[key_exists] blah \"a\" blah", Refusal::AlreadyExists { key: "a".into() }),
+            ("key \"a\" exists already", Refusal::AlreadyExists { key: "a".into() }),
+            ("[space_dropped] blah \"a\" blah", Refusal::SpaceDropped { name: "a".to_owned() }),
+            ("[unauthenticated] blah", Refusal::NotPermitted { reason: "[unauthenticated] blah".to_owned() }),
+        ] {
+            let error = Error::Refused { address: "store".to_owned(), reason: reason.to_owned() };
+            assert_eq!((error.code(), error.refusal()), (refusal.code(), Some(refusal)));
         }
         for other in ["disk full", "timestamp x is below the safe point y", "key \"\\x0\" exists already"] {
             let error = Error::Refused { address: "store".to_owned(), reason: other.to_owned() };

@@ -135,7 +135,7 @@ pub enum Error {
 
 /// An I/O error with the advice that fits its cause.
 fn explain_disk(cause: &str) -> String {
-    if cause.contains("Too many open files") {
+    if nokv_engine::is_out_of_files(cause) {
         return format!("{cause}; raise the limit of open files (ulimit -n) or lower `RocksOptions::open_files_max`");
     }
     format!("disk failed: {cause}; repair it or free space")

@@ -9,9 +9,15 @@ const DAMAGE_ADVICE: &str = "keep the directory: it may hold the only copy. If o
                              regions, move it aside and start the node on an empty one with --join; otherwise save the \
                              data with `nokv db export` (see \"Damaged files\" in docs/operations.md)";
 
+/// True if the text of an [`Error::Disk`] says that the open file limit is reached. RocksDB has no type for it.
+#[must_use]
+pub fn is_out_of_files(cause: &str) -> bool {
+    cause.contains("Too many open files")
+}
+
 /// An I/O error with the advice that fits its cause.
 fn explain_disk(cause: &str) -> String {
-    if cause.contains("Too many open files") {
+    if is_out_of_files(cause) {
         return format!("{cause}; raise the limit of open files (ulimit -n, LimitNOFILE), and start the node again");
     }
     format!("disk failed: {cause}; stop this node, repair the disk or free space, and start it again")

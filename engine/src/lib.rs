@@ -80,7 +80,7 @@ pub use batch::{WriteBatch, WriteOp, WriteOps};
 pub use cf::Cf;
 pub use embedded_record::EmbeddedRecord;
 pub use engine::{Cursor, Engine, KeyRange, RangeEstimate, ReadView};
-pub use error::{Error, Result};
+pub use error::{Error, Result, is_out_of_files};
 pub use file_log::{FileLogOptions, FileRaftLog, RecoveredLog};
 pub use import::Importer;
 pub use memory::{FaultPlan, MemoryCursor, MemoryEngine, MemoryView};

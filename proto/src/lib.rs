@@ -39,6 +39,7 @@
 //! | `coprocessor`, `deadlock`, `disk_usage`, `eraftpb`, `replication_modepb` | small packages that the others name |
 //!
 //! `src/codec.rs` reads and writes them, within bounds of memory.
+//! `src/errors/` has the error codes, and how each protocol carries them.
 //! `src/tiny_kv_calls.rs` lists the calls of TinyKV's service, for code that treats them alike.
 //!
 //! A package is a module here, however many files it has. `build.rs` compiles them with a compiler that is a crate,
@@ -68,6 +69,7 @@
 
 #[cfg(feature = "grpc")]
 pub mod codec;
+pub mod errors;
 mod tiny_kv_calls;
 
 /// Declares the module of one protobuf package. What the generator writes is not held to this workspace's lints.

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use nokv_engine::Error as EngineError;
+use nokv_proto::errors::{ErrorCode, code_of, plain};
 use nokv_proto::{errorpb, metapb};
 use nokv_transport::{RegionId, StoreId};
 
@@ -58,11 +59,11 @@ pub enum RegionError {
     StaleCommand,
     /// The members cannot be changed as asked. Do what the reason says; the same request again helps only if it says
     /// so.
-    #[error("failed to change the members of region {region}: {reason}")]
+    #[error("failed to change the members of region {region}: {}", plain(.reason))]
     MembersRefused {
         /// The region.
         region: RegionId,
-        /// The reason, for a person.
+        /// The reason, with a tag if a retry may succeed: see [`RegionError::is_refused_for_now`].
         reason: String,
     },
     /// The region is frozen, to be merged into `into`. Wait a moment and ask again: it is then another region's, or
@@ -75,11 +76,11 @@ pub enum RegionError {
         into: RegionId,
     },
     /// The regions were not merged. Do what the reason says; the same request again helps only if it says so.
-    #[error("failed to merge region {region}: {reason}")]
+    #[error("failed to merge region {region}: {}", plain(.reason))]
     MergeRefused {
         /// The region that was to end.
         region: RegionId,
-        /// The reason, for a person.
+        /// The reason, with a tag if a retry may succeed: see [`RegionError::is_refused_for_now`].
         reason: String,
     },
     /// A bound was reached. Wait `backoff_ms` and try again.
@@ -119,6 +120,13 @@ pub enum RegionError {
 }
 
 impl RegionError {
+    /// True for a refused membership change or merge that may succeed if it is retried shortly.
+    #[must_use]
+    pub fn is_refused_for_now(&self) -> bool {
+        matches!(self, Self::MembersRefused { reason, .. } | Self::MergeRefused { reason, .. }
+            if code_of(reason) == Some(ErrorCode::TryAgain))
+    }
+
     /// The answer when this node is going down, or has lost the thread that owned the region.
     pub(crate) fn stopping() -> Self {
         RegionError::ServerIsBusy { reason: "this node is shutting down".to_owned(), backoff_ms: 100 }

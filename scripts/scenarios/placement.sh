@@ -270,7 +270,7 @@ refusals() {
   serve "cannot listen" "$other" "${NODE_LISTENS[store-1]%% *}" --join "$join"
   serve "nothing was changed" "$other" "$free" --join 127.0.0.1:1
   refused "add a store first" store remove 1 "${FIND[@]}"
-  refused "there is no store" store remove 99 "${FIND[@]}"
+  refused "store 99 not found" store remove 99 "${FIND[@]}"
 }
 
 finish() {

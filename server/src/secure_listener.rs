@@ -21,7 +21,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tonic::codegen::Service;
 
-use crate::access::Access;
+use crate::access::{Access, is_guessing};
 use crate::audit::{Audit, AuditedPage};
 
 /// Connections that are ready and not taken yet.
@@ -174,7 +174,9 @@ impl Service<Request> for PagesFor {
             if !self.access.is_identified(request.headers(), peer) {
                 let refusal = self.access.unidentified(request.headers(), Some(peer));
                 let text = refusal.message().to_owned();
-                AuditedPage::note_denial(&request, None, &text);
+                if !is_guessing(&refusal) {
+                    AuditedPage::note_denial(&request, None, &text);
+                }
                 return Either::Right(ready(Ok((StatusCode::UNAUTHORIZED, text).into_response())));
             }
         }

@@ -11,6 +11,7 @@ use hyper::header::HOST;
 use hyper::{Request, Uri};
 use hyper_util::rt::TokioIo;
 use nokv_percolator::Timestamp;
+use nokv_proto::errors::{ErrorCode, tag};
 use nokv_transport::tls::{Protocol, Tls, dial};
 use serde::Deserialize;
 use tokio::net::TcpStream;
@@ -197,7 +198,13 @@ impl HttpWay {
         let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
         let body = body.map_err(|error| self.target.unavailable(error))?.to_bytes();
         if !status.is_success() {
-            return Err(self.target.unavailable(format!("{status}: {}", body.escape_ascii())));
+            let text = format!("{status}: {}", body.escape_ascii());
+            let is_rejected = status == hyper::StatusCode::UNAUTHORIZED;
+            return Err(self.target.unavailable(if is_rejected {
+                tag(ErrorCode::Unauthenticated, text)
+            } else {
+                text
+            }));
         }
         serde_json::from_slice(&body)
             .map_err(|error| OracleError::Protocol(format!("{authority}: {error} in {}", body.escape_ascii())))

@@ -16,7 +16,7 @@ use super::queue::{OracleQueue, Way};
 use super::tso_stream::{TsoStream, first_of};
 use crate::error::Result;
 use crate::oracle::{OracleError, TimestampOracle};
-use crate::rpc::grpc::{innermost, words};
+use crate::rpc::grpc::{failure, innermost};
 
 /// A client of a timestamp server: over a stream if the server supports it, otherwise over HTTP. Calls that arrive
 /// while a request is in flight are batched into the next one.
@@ -132,7 +132,7 @@ impl StreamWay {
         let opening = async {
             let channel = buffered::connect_by(&endpoint, target.connect_timeout, tls).await;
             let channel = channel.map_err(|error| target.unavailable(innermost(&error)))?;
-            TsoStream::open(channel).await.map_err(|status| target.unavailable(words(&status)))
+            TsoStream::open(channel).await.map_err(|status| target.unavailable(failure(&status)))
         };
         let opening_timeout = target.connect_timeout.saturating_add(target.request_timeout);
         timeout(opening_timeout, opening).await.map_err(|_| target.unavailable("connection timed out"))?
@@ -142,6 +142,6 @@ impl StreamWay {
         // Whichever cluster it is: the URL is all that is known of it.
         let asked = timeout(self.target.request_timeout, open.ask(0, count)).await;
         let asked = asked.map_err(|_| self.target.unavailable("request timed out"))?;
-        asked.map_err(|status| self.target.unavailable(words(&status)))
+        asked.map_err(|status| self.target.unavailable(failure(&status)))
     }
 }

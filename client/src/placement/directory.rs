@@ -15,7 +15,7 @@ use super::link::PlacementLink;
 use crate::routing::asking::ask;
 use crate::routing::directory::{DirectoryError, Located, RegionDirectory};
 use crate::rpc::Rpc;
-use crate::rpc::grpc::words;
+use crate::rpc::grpc::failure;
 
 /// A region directory that queries placement, and the stores while placement is unavailable.
 pub struct PlacementDirectory {
@@ -65,7 +65,7 @@ impl PlacementDirectory {
 }
 
 fn unreached(status: Status) -> DirectoryError {
-    DirectoryError(format!("placement: {}", words(&status)))
+    DirectoryError(format!("placement: {}", failure(&status)))
 }
 
 impl RegionDirectory for PlacementDirectory {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, FutureExt as _, Shared};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use nokv_percolator::Timestamp;
+use nokv_proto::errors;
 use nokv_proto::pdpb::pd_client::PdClient;
 use nokv_proto::pdpb::{GetMembersRequest, GetMembersResponse, Member, RequestHeader, UpdateGcSafePointRequest};
 use nokv_transport::Channel;
@@ -22,7 +23,8 @@ use tonic::transport::Endpoint;
 use tonic::{Code, Response, Status};
 
 use crate::error::InvalidInput;
-use crate::refusal::for_good;
+use crate::refusal::rejected_credentials;
+use crate::rpc::foreign_text::is_not_grpc;
 use crate::rpc::grpc::words;
 
 /// Timeout for the response of one node that is asked for the leader.
@@ -34,6 +36,8 @@ const TRIES: u32 = 3;
 const PAUSE: Duration = Duration::from_millis(100);
 /// Maximum size of a response: regions may be many, and their bounds long.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
+/// Metadata key that marks the status of [`search_ended`].
+const SEARCH_ENDED: &str = "nokv-search-ended";
 /// What a search says that did not come to its end.
 const ENDED: &str = "the search for the placement leader was interrupted";
 /// Interval at which the leader is asked for the members.
@@ -175,13 +179,13 @@ impl PlacementLink {
             let begin = || {
                 // A task of its own: whoever began it may give up, and the others must not wait for that one.
                 let search = tokio::spawn(search(Arc::downgrade(&self.known)));
-                let ended = |_| Err(Status::cancelled(ENDED));
+                let ended = |_| Err(search_ended());
                 search.map(move |found| found.unwrap_or_else(ended)).boxed().shared()
             };
             known.search.get_or_insert_with(begin).clone()
         };
         let found = search.await;
-        if matches!(&found, Err(status) if status.message() == ENDED) {
+        if matches!(&found, Err(status) if status.metadata().contains_key(SEARCH_ENDED)) {
             self.known.lock().search = None;
         }
         found
@@ -237,14 +241,25 @@ impl PlacementLink {
     /// True if the status is a permanent rejection of this client: permission denied, or not authenticated.
     #[must_use]
     pub fn is_refused(status: &Status) -> bool {
-        matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated) || for_good(&words(status)).is_some()
+        Self::rejection(status).is_some()
+    }
+
+    /// The tagged reason, if [`PlacementLink::is_refused`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn rejection(status: &Status) -> Option<String> {
+        match status.code() {
+            Code::PermissionDenied | Code::Unauthenticated => Some(errors::of_status(status)),
+            // The server sent it, and it may quote a key or a name.
+            Code::InvalidArgument | Code::FailedPrecondition => None,
+            _ => rejected_credentials(&words(status)),
+        }
     }
 
     /// The message of a status, with advice if this client was rejected.
     #[must_use]
     pub fn reason(status: &Status) -> String {
-        let words = words(status);
-        for_good(&words).unwrap_or(words)
+        errors::plain(&Self::rejection(status).unwrap_or_else(|| words(status))).into_owned()
     }
 
     /// Sends a request to the leader. If that node has lost leadership or does not respond, the request goes to the new
@@ -284,7 +299,7 @@ impl PlacementLink {
 
 /// Finds the leader of a link that is in use.
 async fn search(link: Weak<Mutex<Known>>) -> Result<PlacementLeader, Status> {
-    let gone = || Status::cancelled(ENDED);
+    let gone = search_ended;
     let (addresses, cluster_id, tls) = {
         let link = link.upgrade().ok_or_else(gone)?;
         let known = link.lock();
@@ -308,6 +323,13 @@ async fn search(link: Weak<Mutex<Known>>) -> Result<PlacementLeader, Status> {
         tokio::spawn(keep_new(Arc::downgrade(&link)));
     }
     Ok(leader)
+}
+
+/// The status of a search whose task was cancelled.
+fn search_ended() -> Status {
+    let mut status = Status::cancelled(ENDED);
+    status.metadata_mut().insert(SEARCH_ENDED, 1.into());
+    status
 }
 
 /// Refreshes the members, as long as the link is in use.
@@ -394,8 +416,7 @@ async fn ask_one<'a>(address: &'a str, tls: Option<&Tls>) -> (&'a str, Result<Ge
 
 /// What answers with a page, as the status port does, has no gRPC status to give.
 fn or_no_grpc(status: Status) -> Status {
-    let answers_otherwise = ["invalid compression flag", "invalid content-type", "status: 404"];
-    if !answers_otherwise.iter().any(|words| status.message().contains(words)) {
+    if !is_not_grpc(status.message()) {
         return status;
     }
     Status::failed_precondition("not a gRPC endpoint; is it the status port?")

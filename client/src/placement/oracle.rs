@@ -14,7 +14,7 @@ use super::link::{PlacementLeader, PlacementLink};
 use crate::oracle::queue::{OracleQueue, Way};
 use crate::oracle::tso_stream::{TsoStream, first_of};
 use crate::oracle::{OracleError, TimestampOracle};
-use crate::rpc::grpc::words;
+use crate::rpc::grpc::failure;
 
 /// Timeout of a request, which is tried with one leader after another.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -78,7 +78,7 @@ impl Way for LeaderWay {
                 Err(status) => status,
             };
             let is_refused = PlacementLink::is_refused(&failed);
-            let error = OracleError::Unavailable(format!("placement: {}", words(&failed)));
+            let error = OracleError::Unavailable(format!("placement: {}", failure(&failed)));
             // A refusal is returned at once, and must not fail later operations that merely time out.
             *self.last_failure.lock() = (!is_refused).then(|| error.clone());
             if Instant::now() + PAUSE >= deadline || is_refused {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_percolator::Timestamp;
+use nokv_proto::errors;
 use nokv_proto::pdpb::UpdateServiceGcSafePointRequest;
 
 use crate::client::Client;
@@ -34,7 +35,7 @@ impl Client {
         });
         let answer = answer.await?;
         if let Some(error) = answer.header.and_then(|header| header.error) {
-            return Err(Error::Refused { address: "placement".to_owned(), reason: error.message });
+            return Err(Error::Refused { address: "placement".to_owned(), reason: errors::of_header(&error) });
         }
         let safe_point = Timestamp(answer.min_safe_point);
         // Whoever asks for less than what is gone already has no hold.

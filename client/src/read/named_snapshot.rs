@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use nokv_percolator::Timestamp;
+use nokv_proto::errors::{self, ErrorCode};
 use nokv_proto::nokvpb::placement_client::PlacementClient;
 use nokv_proto::nokvpb::{ChangeSnapshotRequest, ViewRequest};
 use tonic::{Code, Response, Status};
@@ -53,7 +54,7 @@ impl Client {
     /// [`Error::Refused`] if the snapshot does not exist; otherwise as [`Client::create_snapshot`].
     pub async fn named_snapshot(&self, name: &str) -> Result<Snapshot> {
         let known = self.list_snapshots().await?.into_iter().find(|known| known.name == name);
-        let missing = || refused(THIS_CLIENT, format!("there is no snapshot {name:?}"));
+        let missing = || refused(THIS_CLIENT, errors::tag(ErrorCode::NotFound, format!("snapshot {name:?} not found")));
         known.map(|known| self.snapshot_of(known.version)).ok_or_else(missing)
     }
 
@@ -94,8 +95,8 @@ impl Client {
                 ChangeSnapshotRequest { cluster_id: leader.cluster_id, name: name.to_owned(), timestamp: timestamp.0 };
             async move { PlacementClient::new(leader.channel()).change_snapshot(request).await }
         });
-        let reason = answer.await?.refused;
-        if reason.is_empty() {
+        let answer = answer.await?;
+        if answer.refused.is_empty() {
             return Ok(());
         }
         // An earlier try may have dropped it, and its response was lost.
@@ -103,7 +104,7 @@ impl Client {
         if was_repeated && !self.list_snapshots_within(budget).await?.iter().any(|known| known.name == name) {
             return Ok(());
         }
-        Err(refused("placement", reason))
+        Err(refused("placement", errors::of_placement(&answer.code, &answer.refused)))
     }
 
     /// Asks placement's leader, and waits for one while there is none.
@@ -127,9 +128,9 @@ impl Client {
             };
             let reason = format!("placement: {}", words(&status));
             if !matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded) {
-                return Err(refused("placement", status.message().to_owned()));
+                return Err(refused("placement", errors::of_status(&status)));
             }
-            budget.note(reason);
+            budget.note_unreached(reason);
             budget.back_off(Wait::Oracle, Duration::ZERO).await?;
         }
     }

@@ -70,7 +70,11 @@ impl Client {
                     }
                     budget.timed_out();
                 }
-                budget.note(format!("store {} at {}: {error}", route.peer.store_id, route.address));
+                let text = format!("store {} at {}: {error}", route.peer.store_id, route.address);
+                match error {
+                    RpcError::Unreachable(_) | RpcError::Disconnected(_) => budget.note_unreached(text),
+                    _ => budget.note(text),
+                }
                 inner.router.rpc_failed(route, error)
             }
         };
@@ -193,8 +197,8 @@ impl Client {
                 Ok(Ok(Timestamp::ZERO)) => return Err(Error::Protocol("timestamp oracle: returned 0".to_owned())),
                 Ok(Ok(timestamp)) => return Ok(timestamp),
                 Ok(Err(error @ OracleError::Protocol(_))) => return Err(Error::Protocol(error.to_string())),
-                Ok(Err(error)) => budget.note(error.to_string()),
-                Err(_) => budget.note(match self.inner.oracle.last_failure() {
+                Ok(Err(error)) => budget.note_unreached(error.to_string()),
+                Err(_) => budget.note_unreached(match self.inner.oracle.last_failure() {
                     Some(cause) => cause.to_string(),
                     None => format!("timestamp oracle: no response within {} ms", timeout.as_millis()),
                 }),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_percolator::Timestamp;
+use nokv_proto::errors::plain;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -13,7 +14,7 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use crate::error::{Error, InvalidInput, Result};
-use crate::refusal::{THIS_CLIENT, for_good};
+use crate::refusal::{THIS_CLIENT, rejected_credentials};
 use crate::stats::Counters;
 
 /// Reason for a pause; each has its own backoff.
@@ -83,6 +84,8 @@ pub(crate) struct Budget {
     waited: [u32; WAITS],
     timeouts: u32,
     last: Option<String>,
+    /// The tagged reason, if the last error shows that no node accepts this client's credentials.
+    rejection: Option<String>,
     may_have_run: bool,
     first_seen: BTreeMap<Timestamp, Instant>,
 }
@@ -98,6 +101,7 @@ impl Budget {
             waited: [0; WAITS],
             timeouts: 0,
             last: None,
+            rejection: None,
             may_have_run: false,
             first_seen: BTreeMap::new(),
         }
@@ -126,6 +130,14 @@ impl Budget {
     /// Records the last error, for the operation's error text.
     pub(crate) fn note(&mut self, what: impl Into<String>) {
         self.last = Some(what.into());
+        self.rejection = None;
+    }
+
+    /// Records a failure to reach a store, placement or the oracle. Its text must not contain a key.
+    pub(crate) fn note_unreached(&mut self, failure: impl Into<String>) {
+        let failure = failure.into();
+        self.rejection = rejected_credentials(&failure);
+        self.last = Some(self.rejection.as_deref().map_or(failure, |reason| plain(reason).into_owned()));
     }
 
     /// Records that a request may have been executed although its response is unknown.
@@ -163,7 +175,7 @@ impl Budget {
     }
 
     async fn pause(&mut self, wait: Wait, at_least: Duration, at_most: Duration) -> Result<()> {
-        if let Some(reason) = self.last.as_deref().and_then(for_good) {
+        if let Some(reason) = self.rejection.clone() {
             return Err(Error::Refused { address: THIS_CLIENT.to_owned(), reason });
         }
         let (first, longest) = wait.pace();
@@ -234,6 +246,18 @@ mod tests {
             error,
             Error::Unavailable { operation: "test", waited: began.elapsed(), last: "nobody leads".to_owned() }
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_rejected_credentials_end_the_retries_and_no_key_does() {
+        let mut budget = Budget::new("test", Duration::from_secs(60), &Shared::new(7, None));
+        for key in ["this node has to know who asks", "[unauthenticated] x", "received fatal alert: AccessDenied"] {
+            budget.note(format!("key {key} is locked by transaction 5"));
+            budget.back_off(Wait::Lock, Duration::ZERO).await.unwrap();
+        }
+        budget.note_unreached("placement: [unauthenticated] blah");
+        let error = budget.back_off(Wait::Oracle, Duration::ZERO).await.unwrap_err();
+        assert_eq!(error.to_string(), "unauthenticated: placement: blah");
     }
 
     #[tokio::test(start_paused = true)]

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use nokv_percolator::{ShownKey, Timestamp};
+use nokv_proto::errors::{ErrorCode, tag};
 use nokv_proto::{errorpb, kvrpcpb, metapb};
 use parking_lot::Mutex;
 
@@ -90,7 +91,7 @@ impl Router {
         loop {
             match self.directory.raise_safe_point(target).await {
                 Ok(agreed) => return Ok(agreed.unwrap_or(target)),
-                Err(reason) => budget.note(reason.to_string()),
+                Err(reason) => budget.note_unreached(reason.to_string()),
             }
             budget.back_off(Wait::Oracle, Duration::ZERO).await?;
         }
@@ -151,12 +152,12 @@ impl Router {
                                 return Ok(Route { region: cached.region, peer, address, read_from });
                             }
                             Ok(None) => budget.note(format!("the address of store {} is unknown", peer.store_id)),
-                            Err(reason) => budget.note(reason),
+                            Err(reason) => budget.note_unreached(reason),
                         }
                     }
                 }
                 Ok(None) => budget.note(format!("no region found for key {}", ShownKey::new(key))),
-                Err(reason) => budget.note(reason),
+                Err(reason) => budget.note_unreached(reason),
             }
             budget.back_off(Wait::Oracle, Duration::ZERO).await?;
         }
@@ -177,6 +178,7 @@ impl Router {
             let (address, reason) = (route.address.to_string(), error.to_string());
             let error = match error {
                 RpcError::TooLarge(_) => InvalidInput::MessageTooLarge { address, reason }.into(),
+                RpcError::Refused(reason) => Error::Refused { address, reason },
                 _ => Error::Refused { address, reason },
             };
             return Verdict::Final { error, may_have_run };
@@ -230,7 +232,8 @@ impl Router {
             Verdict::Final { error: input.into(), may_have_run: false }
         } else if let Some(full) = error.disk_full {
             // An administrator has to make room: waiting does not help.
-            let error = Error::Refused { address: route.address.to_string(), reason: full.reason };
+            let error =
+                Error::Refused { address: route.address.to_string(), reason: tag(ErrorCode::DiskFull, full.reason) };
             Verdict::Final { error, may_have_run: false }
         } else if let Some(busy) = error.server_is_busy {
             let at_least = Duration::from_millis(busy.backoff_ms);

@@ -6,6 +6,7 @@ use std::error::Error as StdError;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 
+use nokv_proto::errors;
 use nokv_proto::nokvpb::admin_client::AdminClient;
 use nokv_proto::tikvpb::tikv_client::TikvClient;
 use nokv_proto::tinykvpb::tiny_kv_client::TinyKvClient;
@@ -16,6 +17,7 @@ use parking_lot::Mutex;
 use tonic::transport::Endpoint;
 use tonic::{Code, ConnectError, Request, Response, Status};
 
+use super::foreign_text::{certificate_alert, is_http2_error};
 use super::tinykv_compat;
 use crate::rpc::{Reply, Rpc, RpcError, unserved};
 
@@ -121,9 +123,6 @@ impl Pool {
     }
 }
 
-/// Beginning of a status message that is not the server's, but made of an HTTP/2 error.
-const HTTP2_ERROR: &str = "h2 protocol error";
-
 /// Classifies a gRPC status by its meaning for the request.
 pub(crate) fn classify(status: &Status) -> RpcError {
     let message = status.message().to_owned();
@@ -132,9 +131,11 @@ pub(crate) fn classify(status: &Status) -> RpcError {
     }
     match status.code() {
         Code::Unimplemented => RpcError::Unimplemented(message),
-        Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated => RpcError::Refused(message),
+        Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated => {
+            RpcError::Refused(errors::of_status(status))
+        }
         // A server that ends a connection because too much was asked of it says nothing of this request's size.
-        Code::ResourceExhausted if message.starts_with(HTTP2_ERROR) => RpcError::Disconnected(message),
+        Code::ResourceExhausted if is_http2_error(&message) => RpcError::Disconnected(message),
         Code::OutOfRange | Code::ResourceExhausted => RpcError::TooLarge(message),
         // A status with a source was made here, of a connection that broke; one without came from the store.
         Code::Unavailable | Code::Unknown | Code::Internal | Code::Cancelled if status.source().is_some() => {
@@ -144,16 +145,9 @@ pub(crate) fn classify(status: &Status) -> RpcError {
     }
 }
 
-/// True for the error of a connection whose server did not accept this client's certificate, and so has read nothing.
-/// HTTP/2 keeps only the text. Other alerts end a connection that was in use.
-fn is_certificate_refused(text: &str) -> bool {
-    let alert = text.split_once("received fatal alert: ").map_or("", |(_, alert)| alert);
-    alert.contains("Certificate") || alert.starts_with("UnknownCA") || alert.starts_with("AccessDenied")
-}
-
 /// True if the request failed because there was no connection to send it over.
 fn never_left(status: &Status) -> bool {
-    causes(status).any(|cause| cause.is::<ConnectError>() || is_certificate_refused(&cause.to_string()))
+    causes(status).any(|cause| cause.is::<ConnectError>() || certificate_alert(&cause.to_string()).is_some())
 }
 
 /// Text of the first cause: the errors around it only say that something failed.
@@ -164,6 +158,11 @@ pub(crate) fn innermost(error: &dyn StdError) -> String {
 /// Text of a status: of its first cause, or else the server's own.
 pub(crate) fn words(status: &Status) -> String {
     causes(status).last().map_or_else(|| status.message().to_owned(), |cause| cause.to_string())
+}
+
+/// As [`words`], with a tag if the server did not accept the credentials: see `refusal::rejected_credentials`.
+pub(crate) fn failure(status: &Status) -> String {
+    if status.code() == Code::Unauthenticated { errors::of_status(status) } else { words(status) }
 }
 
 fn causes(error: &dyn StdError) -> impl Iterator<Item = &(dyn StdError + 'static)> {

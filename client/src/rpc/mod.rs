@@ -5,8 +5,10 @@
 //! | --- | --- |
 //! | `grpc.rs`, `tinykv_compat.rs` | one gRPC call for each request; stores that serve only TinyKv |
 //! | `stream_rpc.rs`, `stream_link.rs`, `stream_drive.rs`, `stream_call.rs` | many requests on one stream |
+//! | `foreign_text.rs` | errors of TLS and HTTP/2 that arrive as text only |
 //! | `near_store.rs` | a store in the same process |
 
+pub(crate) mod foreign_text;
 pub(crate) mod grpc;
 pub(crate) mod near_store;
 pub(crate) mod stream_call;
@@ -17,6 +19,7 @@ pub(crate) mod tinykv_compat;
 
 use futures_util::future::BoxFuture;
 use nokv_percolator::ShownKey;
+use nokv_proto::errors::plain;
 use nokv_proto::{kvrpcpb, nokvpb, tinykvpb};
 
 /// The future of a response.
@@ -199,7 +202,7 @@ pub enum RpcError {
     #[error("not implemented: {0}")]
     Unimplemented(String),
     /// The store rejected the request as invalid or not permitted. Not retryable.
-    #[error("refused: {0}")]
+    #[error("refused: {}", plain(.0))]
     Refused(String),
     /// The request or response exceeds the message size limit. Not retryable.
     #[error("message too large: {0}")]

@@ -10,7 +10,7 @@ use nokv_transport::tls::Tls;
 use tonic::Code;
 use tonic::transport::Endpoint;
 
-use super::grpc::{innermost, words};
+use super::grpc::{failure, innermost};
 use super::stream_link::{Link, Lost};
 use crate::rpc::RpcError;
 
@@ -87,14 +87,14 @@ impl Driver {
         let mut answers = match client.batch_commands(link.begin()).await {
             Ok(answers) => answers.into_inner(),
             Err(status) if status.code() == Code::Unimplemented => return End::Unserved,
-            Err(status) => return End::Lost { reason: words(&status), answered },
+            Err(status) => return End::Lost { reason: failure(&status), answered },
         };
         link.taken();
         loop {
             let handed = match answers.message().await {
                 Ok(Some(frame)) => link.answer(frame),
                 Ok(None) => Err("the store closed the stream".to_owned()),
-                Err(status) => Err(words(&status)),
+                Err(status) => Err(failure(&status)),
             };
             match handed {
                 Ok(()) => answered = true,

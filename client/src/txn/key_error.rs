@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use nokv_percolator::{ShownKey, Timestamp, as_key};
+use nokv_proto::errors::{ErrorCode, code_of};
 use nokv_proto::kvrpcpb::KeyError;
 use nokv_proto::kvrpcpb::write_conflict::Reason;
 
@@ -39,9 +40,9 @@ pub(crate) fn reason(error: KeyError) -> AbortReason {
     AbortReason::Refused(words(&error))
 }
 
-/// True if a pessimistic lock is not there any more. The wire has no field for it: clients look for TiKV's name.
+/// True if a pessimistic lock is not there any more.
 pub(crate) fn is_lock_lost(error: &KeyError) -> bool {
-    error.abort.starts_with("PessimisticLockNotFound")
+    code_of(&error.abort) == Some(ErrorCode::LockLost)
 }
 
 /// The store's message, or else the whole error.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_percolator::{ShownKey, Timestamp};
+use nokv_proto::errors::released;
 use nokv_proto::kvrpcpb;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -23,10 +24,8 @@ use crate::routing::spread::{Batch, Located as _, OnError, Step};
 /// Requests of a client that may wait for locks at once. They take places on its streams, and the commits that release
 /// those locks need some as well.
 pub(crate) const WAITERS_MAX: usize = 256;
-/// Time during which keys are locked in the plain way after a store refused [`WAKE_UP_MODE`].
+/// Time during which keys are locked in the plain way after a store refused `wake_up_mode`.
 pub(crate) const NEWEST_LOCKS_PAUSE: Duration = Duration::from_secs(60);
-/// The field that locks a key in spite of a conflict. Stores of earlier releases refuse it by its name.
-const WAKE_UP_MODE: &str = "wake_up_mode";
 
 /// A request to lock keys, and what has come of it.
 struct Locking {
@@ -132,7 +131,7 @@ impl Client {
                 self.inner.shared.counters.waited_for_lock(asked.elapsed());
             }
             let answer = match answer {
-                Err(Error::Refused { reason, .. }) if takes_newest && reason.contains(WAKE_UP_MODE) => {
+                Err(Error::Refused { reason, .. }) if takes_newest && released::lacks_wake_up_mode(&reason) => {
                     self.inner.newest_locks_pause.begin();
                     continue;
                 }

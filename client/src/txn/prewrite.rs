@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use nokv_percolator::Timestamp;
+use nokv_proto::errors::released;
 use nokv_proto::kvrpcpb;
 use nokv_proto::kvrpcpb::prewrite_request::{ForUpdateTsConstraint, PessimisticAction};
 use parking_lot::Mutex;
@@ -17,9 +18,6 @@ use crate::client::Client;
 use crate::error::{AbortReason, Error, Result};
 use crate::routing::budget::Budget;
 use crate::routing::spread::{Batch, OnError, Step};
-
-/// The field that states how keys were locked. Stores of earlier releases refuse it by its name.
-const CONSTRAINTS: &str = "for_update_ts_constraints";
 
 /// Result of phase one, with the keys that it may have left locked.
 pub(crate) struct Prewritten {
@@ -102,7 +100,9 @@ impl Client {
             answers.could_decide |= one_phase || asynchronous;
         }
         let mut answer = self.attempt(&route, request, &mut budget).await;
-        if is_constrained && matches!(&answer, Err(Error::Refused { reason, .. }) if reason.contains(CONSTRAINTS)) {
+        if is_constrained
+            && matches!(&answer, Err(Error::Refused { reason, .. }) if released::lacks_lock_constraints(reason))
+        {
             // Without constraints, locks are safe only if they are not granted in spite of conflicts.
             self.inner.newest_locks_pause.begin();
             let mut request = prewrite_request(transaction, own, &items);

@@ -252,7 +252,7 @@ fn explain(location: &Location, error: rocksdb::Error) -> Error {
     let (kind, text) = (error.kind(), error.into_string());
     match kind {
         _ if is_lock_held(&text) => in_use(location, text),
-        _ if text.contains("No space left") || text.contains("Too many open files") => Error::Disk(text),
+        _ if text.contains("No space left") || crate::is_out_of_files(&text) => Error::Disk(text),
         // RocksDB calls a table corrupt whatever keeps it from reading it.
         _ if text.contains("Permission denied") => location.refuse(text),
         ErrorKind::Corruption | ErrorKind::NotFound => Error::CorruptFile(text),

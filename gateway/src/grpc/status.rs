@@ -2,6 +2,7 @@
 //! The text says what to do, as everywhere.
 
 use nokv_client::{Error, InvalidInput};
+use nokv_proto::errors::METADATA_KEY;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
@@ -31,7 +32,11 @@ pub(super) fn status(error: KvError) -> Status {
             Error::Refused { .. } | Error::Undetermined { .. } | Error::Protocol(_) => Code::Internal,
         },
     };
-    Status::new(code, error.to_string())
+    let mut status = Status::new(code, error.to_string());
+    if let Some(code) = error.code() {
+        status.metadata_mut().insert(METADATA_KEY, MetadataValue::from_static(code.name()));
+    }
+    status
 }
 
 /// The error of a load of which so many pairs are written, all before the first that may not be.
@@ -69,6 +74,9 @@ mod tests {
         ] {
             assert_eq!(status(error.clone().into()).code(), code, "{error}");
         }
+        let denied = status(refused("[permission_denied] blah").into());
+        assert_eq!(denied.code(), Code::PermissionDenied);
+        assert_eq!(denied.metadata().get(METADATA_KEY).unwrap(), "permission_denied");
         assert_eq!(condition(Some(7)).metadata().get(MODIFIED_AT).unwrap(), "7");
     }
 }

@@ -50,13 +50,13 @@ impl Callers {
         match (token, identity) {
             (None, _) if PUBLIC.contains(&path) => Ok(self.own.clone()),
             (_, Identity::Plain) => {
-                let text = "this gateway has to know who asks, and that by TLS alone: use https://".to_owned();
+                let text = "authentication is required, and is accepted only over TLS: use https://".to_owned();
                 Err(Problem::new(StatusCode::FORBIDDEN, "tls", text))
             }
             (None, Identity::Gateway) => Ok(self.own.clone()),
             (None, Identity::User(_, token)) => Ok(self.known(token.clone())?.service.clone()),
             (None, Identity::Unknown) => {
-                let text = "this gateway has to know who asks: send `Authorization: Bearer TOKEN`, with a token that \
+                let text = "authentication is required: send `Authorization: Bearer TOKEN`, with a token that \
                             `nokv token create` printed, or show a certificate";
                 Err(refused(text.to_owned()))
             }

@@ -3,7 +3,7 @@
 
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use nokv_client::{Error, InvalidInput};
+use nokv_client::{Error, ErrorCode, InvalidInput};
 use tonic::{Code, Status};
 
 use super::etags::etag;
@@ -16,6 +16,7 @@ pub(super) type Result<T, E = Problem> = std::result::Result<T, E>;
 pub(super) struct Problem {
     pub(super) status: StatusCode,
     kind: &'static str,
+    code: Option<ErrorCode>,
     pub(super) detail: String,
     may_be_written: bool,
     /// Current version of the key, where a condition did not hold.
@@ -26,7 +27,14 @@ pub(super) struct Problem {
 
 impl Problem {
     pub(super) fn new(status: StatusCode, kind: &'static str, detail: impl Into<String>) -> Self {
-        Self { status, kind, detail: detail.into(), may_be_written: false, version: None, complete_up_to: None }
+        let code = match status {
+            StatusCode::BAD_REQUEST | StatusCode::PAYLOAD_TOO_LARGE => Some(ErrorCode::InvalidInput),
+            StatusCode::UNAUTHORIZED => Some(ErrorCode::Unauthenticated),
+            StatusCode::FORBIDDEN => Some(ErrorCode::PermissionDenied),
+            StatusCode::NOT_FOUND => Some(ErrorCode::NotFound),
+            _ => None,
+        };
+        Self { status, kind, code, detail: detail.into(), may_be_written: false, version: None, complete_up_to: None }
     }
 
     /// The request makes no sense.
@@ -86,7 +94,7 @@ impl From<KvError> for Problem {
             KvError::Client(error) => of_client(error),
         };
         let may_be_written = error.may_be_written();
-        Self { may_be_written, ..Self::new(status, kind, error.to_string()) }
+        Self { may_be_written, code: error.code(), ..Self::new(status, kind, error.to_string()) }
     }
 }
 
@@ -123,6 +131,9 @@ impl IntoResponse for Problem {
             "detail": self.detail,
             "written": if self.may_be_written { "unknown" } else { "no" },
         });
+        if let (Some(code), Some(members)) = (self.code, body.as_object_mut()) {
+            members.insert("code".to_owned(), code.name().into());
+        }
         if let (Some(pairs), Some(members)) = (self.complete_up_to, body.as_object_mut()) {
             members.insert("complete_up_to".to_owned(), pairs.into());
         }
@@ -169,10 +180,15 @@ mod tests {
             (refused("timestamp 5 is below the safe point 70"), 410, false),
             (refused("this node has to know who asks: show a certificate"), 401, false),
             (refused("user \"bob\" may not read \"b1\"; see `nokv auth check`"), 403, false),
+            (refused("[snapshot_too_old version=5 safe_point=70] blah"), 410, false),
+            (refused("[unauthenticated] blah"), 401, false),
+            (refused("[permission_denied] key \"this node has to know who asks\""), 403, false),
+            (refused("key \"[unauthenticated] this node has to know who asks\" is too long"), 502, false),
             (Error::Protocol(String::new()), 502, true),
         ] {
             let problem = Problem::from(error.clone());
             assert_eq!((problem.status.as_u16(), problem.may_be_written), (status, may_be_written), "{error}");
+            assert_eq!(problem.code, Some(error.code()));
             let response = problem.into_response();
             assert_eq!(response.headers().contains_key(header::RETRY_AFTER), status == 503);
         }

@@ -2,7 +2,7 @@
 //! something was written is said in all of them.
 
 use bytes::Bytes;
-use nokv_client::{Refusal, ShownKey, TransactionError};
+use nokv_client::{ErrorCode, Refusal, ShownKey, TransactionError};
 use nokv_spaces::Damage;
 
 /// Result of this module.
@@ -63,6 +63,15 @@ pub(crate) enum KvError {
 }
 
 impl KvError {
+    /// The error code, unless the error is one that only the gateway has.
+    pub(crate) fn code(&self) -> Option<ErrorCode> {
+        match self {
+            Self::Client(error) => Some(error.code()),
+            Self::Invalid(_) | Self::TooLarge(_) => Some(ErrorCode::InvalidInput),
+            _ => None,
+        }
+    }
+
     /// True if a write may have taken effect all the same.
     pub(crate) fn may_be_written(&self) -> bool {
         matches!(self, Self::Client(nokv_client::Error::Undetermined { .. } | nokv_client::Error::Protocol(_)))

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_client::{Client, Refusal, Timestamp, Transaction};
+use nokv_proto::errors;
 use nokv_spaces::{AccountId, Damage, Replay, end_of};
 use prost::Message as _;
 use tokio::time::Instant;
@@ -66,7 +67,7 @@ pub(super) async fn find(client: &Client, once: &Once, now: Timestamp) -> Result
         Some(Refusal::NotPermitted { reason }) if once.account == AccountId::NONE => {
             let text = "an idempotency key for plain keys requires permission to write all keys: use a bucket, or \
                         omit the idempotency key";
-            Refusal::NotPermitted { reason: format!("{text} ({reason})") }.into()
+            Refusal::NotPermitted { reason: errors::context(text, &reason) }.into()
         }
         _ => error,
     })?;

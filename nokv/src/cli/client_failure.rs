@@ -2,7 +2,8 @@
 //!
 //! The one distinction that must never be blurred: an undetermined write is neither done nor undone.
 
-use nokv_client::{Error, Refusal};
+use nokv_client::{AbortReason, Error, Refusal};
+use nokv_proto::errors;
 
 use super::exit::{Exit, Failure};
 use super::moment::date_of;
@@ -49,7 +50,20 @@ impl From<Error> for Failure {
             ),
             Error::Protocol(_) => (Exit::Error, "protocol", "this is a server bug; please report it with this message"),
         };
-        Failure { text: error.to_string(), exit, advice: Some(advice.to_owned()), reason: Some(reason) }
+        Failure { text: tagged(&error), exit, advice: Some(advice.to_owned()), reason: Some(reason) }
+    }
+}
+
+/// The message of `error` with the tag of its code.
+fn tagged(error: &Error) -> String {
+    match error {
+        // `Failure::render` puts the term for these codes first, which the error's own message has too.
+        Error::Refused { reason, .. } | Error::Aborted { reason: AbortReason::Refused(reason), .. }
+            if matches!(error.refusal(), Some(Refusal::NotPermitted { .. })) =>
+        {
+            errors::with_tag(reason).into_owned()
+        }
+        _ => errors::tag(error.code(), error),
     }
 }
 

@@ -3,8 +3,10 @@
 //! Exit codes are part of the interface: scripts distinguish "it failed" from "nobody knows whether it happened" by
 //! them.
 
+use std::fmt::Display;
 use std::process::ExitCode;
 
+use nokv_proto::errors::{self, ErrorCode, Tagged};
 use nokv_server::tso::ServeError;
 use nokv_topology::ConfigError;
 
@@ -46,7 +48,8 @@ pub struct Answer {
 /// Why a command did not do what it was asked; printed on standard error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// What went wrong and what to do, for people; without a line end.
+    /// What went wrong and what to do, for people; without a line end. It may start with the tag of an error code,
+    /// which is not printed.
     pub text: String,
     /// Never [`Exit::Ok`].
     pub exit: Exit,
@@ -89,31 +92,58 @@ impl Failure {
         Failure { text: text.into(), exit: Exit::Usage, advice: None, reason: None }
     }
 
-    /// What placement refuses. It says why in words, which are the same for all that has a name.
+    /// A refusal by the cluster. Its JSON `reason` follows from the tag of `text` (`nokv_proto::errors`).
     pub fn refused(text: impl Into<String>) -> Self {
-        let text = text.into();
-        let reason = match text.as_str() {
-            text if text.starts_with("there is no ") => "not_found",
-            text if text.ends_with(" already") => "exists",
+        let text = errors::of_placement("", &text.into());
+        let reason = match errors::code_of(&text) {
+            Some(ErrorCode::NotFound) => "not_found",
+            Some(ErrorCode::AlreadyExists) => "exists",
             _ => "refused",
         };
         Failure { reason: Some(reason), ..Failure::error(text) }
     }
 
+    /// `what` does not exist.
+    pub(crate) fn not_found(what: impl Display) -> Self {
+        Failure::refused(errors::tag(ErrorCode::NotFound, format_args!("{what} not found")))
+    }
+
+    /// `what` exists, and was to be created.
+    pub(crate) fn exists(what: impl Display) -> Self {
+        Failure::refused(errors::tag(ErrorCode::AlreadyExists, format_args!("{what} already exists")))
+    }
+
+    /// The same failure with advice.
+    pub(crate) fn with_advice(self, advice: impl Into<String>) -> Self {
+        Failure { advice: Some(advice.into()), ..self }
+    }
+
+    fn code(&self) -> Option<ErrorCode> {
+        match self.exit {
+            Exit::Usage => Some(ErrorCode::InvalidInput),
+            Exit::Undetermined => Some(ErrorCode::Undetermined),
+            Exit::Ok | Exit::Error => {
+                Tagged::parse(&self.text).map(|tagged| tagged.code).or_else(|| ErrorCode::from_name(self.reason?))
+            }
+        }
+    }
+
     /// The text to print, without a line end.
     pub fn render(&self, json: bool) -> String {
+        let text = errors::plain(&self.text);
         if json {
             let kind = match self.exit {
                 Exit::Ok | Exit::Error => "error",
                 Exit::Usage => "usage",
                 Exit::Undetermined => "undetermined",
             };
-            return serde_json::json!({ "error": self.text, "advice": self.advice, "kind": kind, "reason": self.reason })
+            let (advice, reason, code) = (&self.advice, self.reason, self.code().map(ErrorCode::name));
+            return serde_json::json!({ "error": text, "advice": advice, "kind": kind, "reason": reason, "code": code })
                 .to_string();
         }
         match &self.advice {
-            Some(advice) => format!("error: {}\nadvice: {advice}", self.text),
-            None => format!("error: {}", self.text),
+            Some(advice) => format!("error: {text}\nadvice: {advice}"),
+            None => format!("error: {text}"),
         }
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use nokv_client::PlacementLink;
+use nokv_proto::errors::{self, ErrorCode};
 use nokv_proto::metapb::{Region, StoreState};
 use nokv_proto::pdpb::{GetAllStoresRequest, ScanRegionsRequest};
 use nokv_topology::{AddressScope, Topology};
@@ -143,7 +144,8 @@ pub(super) fn not_served(status: &Status) -> Failure {
     let advice = "nothing was changed; check your identity (--certs-dir, --user, --token-file) and your permissions \
                   (`nokv auth check`)";
     let reason = Some("not_permitted");
-    Failure { advice: Some(advice.to_owned()), reason, ..Failure::error(PlacementLink::reason(status)) }
+    let text = PlacementLink::rejection(status).unwrap_or_else(|| PlacementLink::reason(status));
+    Failure { advice: Some(advice.to_owned()), reason, ..Failure::error(text) }
 }
 
 /// Reason of the failure where there is no placement.
@@ -160,7 +162,7 @@ pub(super) fn unreached(status: &Status) -> Failure {
         let failure = Failure::error("this command requires placement, and the cluster has no placement".to_owned());
         return Failure { advice: Some(advice.to_owned()), reason: Some(NO_PLACEMENT), ..failure };
     }
-    let text = PlacementLink::reason(status);
+    let text = errors::tag(ErrorCode::Unavailable, PlacementLink::reason(status));
     Failure {
         advice: Some(
             "specify a running node that hosts placement; if placement has no leader, start the nodes that are down; \

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use nokv_client::{PlacementLeader, PlacementLink};
 use nokv_engine::Engine;
+use nokv_proto::errors;
 use nokv_proto::metapb::Store;
 use nokv_proto::pdpb::{
     AllocIdRequest, ErrorType, GetAllStoresRequest, PutStoreRequest, PutStoreResponse, ResponseHeader,
@@ -202,7 +203,7 @@ fn refused(header: Option<ResponseHeader>) -> Result<(), NotTaken> {
         Some(error) if matches!(error.r#type(), ErrorType::NotBootstrapped | ErrorType::Unknown) => {
             Err(NotTaken::NotYet(error.message))
         }
-        Some(error) => Err(NotTaken::Refused(NodeError::Joining(error.message))),
+        Some(error) => Err(NotTaken::Refused(NodeError::Joining(errors::plain(&error.message).into_owned()))),
     }
 }
 

@@ -90,5 +90,5 @@ fn no_second_node_can_be_stopped_until_the_first_is_back() {
     assert_cannot_stop(&cluster, 2, 3);
     until_state(&cluster, 3, &["silent", "not heard of yet"]);
     let (code, _, said) = cluster.run(2, &["store", "can-stop", "9"]);
-    assert!(code == 1 && said.contains("there is no store 9"), "{said}");
+    assert!(code == 1 && said.contains("store 9 not found"), "{said}");
 }

@@ -122,7 +122,7 @@ fn programs_keep_a_moment_under_a_name() {
     client.put("apple", "2").unwrap();
     assert_eq!(node.json(&["snapshot", "list"])[0]["timestamp"], kept.version().0);
     let again = client.block_on(library.create_snapshot("before")).unwrap_err();
-    assert!(again.to_string().contains("there is a snapshot \"before\" already"), "{again}");
+    assert!(again.to_string().contains("snapshot \"before\" already exists"), "{again}");
 
     let collect = || {
         let now = client.block_on(library.timestamp()).unwrap();

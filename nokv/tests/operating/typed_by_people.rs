@@ -26,7 +26,7 @@ fn the_past_is_named_by_age_date_or_snapshot() {
     assert_eq!(at("before").1, "1\n");
     assert_eq!(at("0s").1, "2\n");
     let (code, _, said) = at("1000-01-01");
-    assert!(code == 1 && said.contains("there is no snapshot \"1000-01-01\"") && said.contains("2026-01-31"), "{said}");
+    assert!(code == 1 && said.contains("snapshot \"1000-01-01\" not found") && said.contains("2026-01-31"), "{said}");
     let (code, _, said) = at("2999-01-01 12:00");
     assert!(code == 1 && said.contains("in the future"), "{said}");
 

@@ -3,6 +3,7 @@
 
 mod accounts;
 mod audited_denials;
+mod error_codes;
 mod every_call;
 mod filled_request;
 mod foreign_locks;
@@ -146,7 +147,7 @@ fn a_role_is_granted_and_checked_in_the_same_words() {
         assert!(cluster.refuses("ann", denied).starts_with("denied"), "{denied}");
     }
     // What is granted is taken away in the same words, and in no others.
-    assert!(cluster.refuses("ann", "role revoke app read --prefix app/").contains("there is no such permission"));
+    assert!(cluster.refuses("ann", "role revoke app read --prefix app/").contains("permission of role app not found"));
     cluster.does("ann", "role revoke app readwrite --prefix app/");
     assert!(cluster.refuses("ann", "auth check bob write app/1").starts_with("denied"));
     assert!(cluster.refuses("ann", "role drop app").contains("user bob has the role app"));
@@ -165,15 +166,15 @@ fn mistakes_are_refused_with_what_to_do() {
     }
     assert_eq!(cluster.ask("ann", "role grant app admin --all").0, 2);
     for (command, why) in [
-        ("role create app", "there is a role \"app\" already"),
+        ("role create app", "role \"app\" already exists"),
         ("role create root", "the role root is there already"),
-        ("role grant ap read --all", "there is no role \"ap\""),
+        ("role grant ap read --all", "role \"ap\" not found"),
         ("role grant app read --start b --end a", "put the smaller key first"),
         ("user create bob --role ap", "which does not exist"),
-        ("user grant bob app", "there is no user \"bob\""),
-        ("token create bob", "there is no user \"bob\""),
-        ("token revoke t", "there is no token \"t\""),
-        ("auth check bob read a", "there is no user \"bob\""),
+        ("user grant bob app", "user \"bob\" not found"),
+        ("token create bob", "user \"bob\" not found"),
+        ("token revoke t", "token \"t\" not found"),
+        ("auth check bob read a", "user \"bob\" not found"),
     ] {
         let refused = cluster.refuses("ann", command);
         assert!(refused.contains(why), "{command}: {refused}");

@@ -116,7 +116,7 @@ fn some_names_are_served_and_who_shows_none_hears_what_to_do() {
         let refused = asked(Some(&bob)).unwrap_err();
         assert!(refused.contains("AccessDenied"), "{refused}");
         let refused = asked(None).unwrap();
-        assert!(refused.starts_with("HTTP/1.1 401 ") && refused.contains("show a certificate"), "{refused}");
+        assert!(refused.starts_with("HTTP/1.1 401 ") && refused.contains("present a certificate"), "{refused}");
     }
     fs::remove_file(bob.key).unwrap();
 }

@@ -60,6 +60,15 @@ pub enum OperatorStep {
 }
 
 impl Step {
+    /// The store that this step changes, if it changes one.
+    #[must_use]
+    pub fn store(self) -> Option<StoreId> {
+        match self {
+            Step::AddLearner(store) | Step::Promote(store) | Step::Transfer(store) | Step::Remove(store) => Some(store),
+            Step::Split | Step::MergeInto(_) | Step::TakeIn(_) => None,
+        }
+    }
+
     /// Increase of a region's membership version by the step.
     pub(super) fn membership_changes(self) -> u64 {
         u64::from(matches!(self, Step::AddLearner(_) | Step::Promote(_) | Step::Remove(_)))

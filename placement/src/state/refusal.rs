@@ -2,6 +2,8 @@
 //! The text is for people; the variant says what the caller does.
 
 use nokv_access::TableError;
+use nokv_proto::errors::released::{EXISTS, NOT_FOUND, OTHER_DIRECTORY};
+use nokv_proto::errors::{self, ErrorCode};
 use nokv_raftstore::StoreId;
 
 use super::KeyspaceRef;
@@ -29,7 +31,7 @@ pub enum Refusal {
     #[error("the cluster was bootstrapped already")]
     AlreadyBootstrapped,
     /// There is no store with that id. Register it.
-    #[error("there is no store {0}")]
+    #[error("{NOT_FOUND}store {0}")]
     StoreNotFound(StoreId),
     /// The store left for good. Start with an empty directory and a new id.
     #[error(
@@ -39,7 +41,7 @@ pub enum Refusal {
     StoreTombstone(StoreId),
     /// Another directory has that id. Use that directory, or another id.
     #[error(
-        "store {0} is another directory's: a directory that was emptied or copied gets a new id, since what it once \
+        "store {0}{OTHER_DIRECTORY}: a directory that was emptied or copied gets a new id, since what it once \
          acknowledged would be denied"
     )]
     OtherDirectory(StoreId),
@@ -107,16 +109,16 @@ pub enum Refusal {
         now: u64,
     },
     /// There is a snapshot of that name. Choose another, or drop that one.
-    #[error("there is a snapshot {0:?} already")]
+    #[error("there is a snapshot {0:?}{EXISTS}")]
     SnapshotExists(String),
     /// There is no snapshot of that name.
-    #[error("there is no snapshot {0:?}")]
+    #[error("{NOT_FOUND}snapshot {0:?}")]
     SnapshotNotFound(String),
     /// There is a keyspace of that name. Use it, or choose another name.
-    #[error("there is a keyspace {0:?} already")]
+    #[error("there is a keyspace {0:?}{EXISTS}")]
     KeyspaceExists(String),
     /// There is no such keyspace. Create it.
-    #[error("there is no keyspace {0}")]
+    #[error("{NOT_FOUND}keyspace {0}")]
     KeyspaceNotFound(KeyspaceRef),
     /// A keyspace goes from state to state in one order only. Take the step between, if there is one.
     #[error(
@@ -143,7 +145,7 @@ pub enum Refusal {
     #[error("users and roles were modified concurrently; read them again and retry")]
     AccessChanged,
     /// There is no role, user or token of that name.
-    #[error("there is no {what} {name:?}")]
+    #[error("{NOT_FOUND}{what} {name:?}")]
     AccessNotFound {
         /// Which of them.
         what: &'static str,
@@ -151,7 +153,7 @@ pub enum Refusal {
         name: String,
     },
     /// There is a token of that name. Choose another, or revoke that one.
-    #[error("there is a token {0:?} already")]
+    #[error("there is a token {0:?}{EXISTS}")]
     TokenExists(String),
     /// A user has the role. Take it away first.
     #[error("user {user} has the role {role}; remove the role from the user first")]
@@ -191,4 +193,33 @@ pub enum Refusal {
     /// The command makes no sense. Correct it.
     #[error("{0}")]
     Wrong(&'static str),
+}
+
+impl Refusal {
+    /// The code by which a caller tells this refusal from others.
+    #[must_use]
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            Self::StoreNotFound(_)
+            | Self::SnapshotNotFound(_)
+            | Self::KeyspaceNotFound(_)
+            | Self::AccessNotFound { .. } => ErrorCode::NotFound,
+            Self::AlreadyBootstrapped | Self::SnapshotExists(_) | Self::KeyspaceExists(_) | Self::TokenExists(_) => {
+                ErrorCode::AlreadyExists
+            }
+            Self::OtherDirectory(_) => ErrorCode::StoreIdTaken,
+            Self::BelowSafePoint { .. } => ErrorCode::SnapshotTooOld,
+            _ => ErrorCode::Refused,
+        }
+    }
+
+    /// The message on the wire. It has a tag where the fields beside it cannot carry the code or its arguments.
+    #[must_use]
+    pub fn wire_text(&self) -> String {
+        match self {
+            Self::BelowSafePoint { asked, safe_point } => errors::snapshot_too_old(*asked, *safe_point),
+            Self::OtherDirectory(_) => errors::tag(self.code(), self),
+            _ => self.to_string(),
+        }
+    }
 }

@@ -2,6 +2,7 @@
 //! without a test that says whom it would cut off. What is expected is written with `bytes`, never with the types.
 
 mod bytes;
+mod error_codes;
 mod etcd;
 mod kv;
 mod memory;

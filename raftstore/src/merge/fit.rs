@@ -2,6 +2,7 @@
 //! same stores in the same roles, and nobody on the way in or out.
 
 use nokv_proto::metapb::{Peer, PeerRole, Region, RegionEpoch};
+use nokv_proto::try_again;
 
 use crate::RegionExt;
 
@@ -17,7 +18,7 @@ pub(crate) fn why_not(source: &Region, target: &Region) -> Option<&'static str> 
         return Some("the regions have different members; move their peers to the same stores first");
     }
     let on_the_way = |peer: &Peer| matches!(peer.role(), PeerRole::IncomingVoter | PeerRole::DemotingVoter);
-    source.peers.iter().any(on_the_way).then_some("a change of members is under way; try again when it is done")
+    source.peers.iter().any(on_the_way).then_some(try_again!("a change of members is under way", "when it is done"))
 }
 
 /// `target` with the range of `source` added; `None` if they are not neighbours.

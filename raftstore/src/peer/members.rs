@@ -20,6 +20,7 @@ use nokv_engine::fail_point;
 use nokv_engine::failpoint::{self, REMOVED_LEADER_GOES_ON};
 use nokv_proto::metapb::{Peer as Member, PeerRole, Region, RegionEpoch};
 use nokv_proto::raft_serverpb::RaftMessage;
+use nokv_proto::try_again;
 use nokv_transport::{PeerId, StoreId};
 use raft::ProgressState;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2};
@@ -74,7 +75,7 @@ impl Peer {
         if self.raw.raft.lead_transferee.is_some() {
             return Some("a leader transfer is in progress; send the request to the new leader");
         }
-        self.raw.raft.has_pending_conf().then_some("another change is under way; try again when it is done")
+        self.raw.raft.has_pending_conf().then_some(try_again!("another change is under way", "when it is done"))
     }
 
     fn check_members(&mut self, request: &MembersRequest) -> Result<Region, RegionError> {
@@ -84,7 +85,7 @@ impl Peer {
             return Err(refuse(reason));
         }
         if is_joint(&self.region) {
-            return Err(refuse("another change is under way; try again when it is done"));
+            return Err(refuse(try_again!("another change is under way", "when it is done")));
         }
         let me = PeerId(if failpoint::is_on(REMOVED_LEADER_GOES_ON) { 0 } else { self.me.id });
         if request
@@ -107,7 +108,7 @@ impl Peer {
             let MemberChange::AddVoter { peer, .. } = change else { continue };
             let progress = self.raw.raft.prs().get(peer.0);
             if !progress.is_some_and(|progress| progress.state == ProgressState::Replicate && progress.matched > 0) {
-                return Err("the learner has not caught up; try again later, or force it");
+                return Err(try_again!("the learner has not caught up", "later, or force it"));
             }
         }
         Ok(())
@@ -122,7 +123,7 @@ impl Peer {
             let votes = |peer: &&Member| !matches!(peer.role(), PeerRole::Learner) && peer.role() != left_out;
             let voters = region.peers.iter().filter(votes);
             if voters.clone().filter(is_up).count() * 2 <= voters.count() {
-                return Err("too few of the voters were heard of lately; try again in a moment, or force it");
+                return Err(try_again!("too few of the voters were heard of lately", "in a moment, or force it"));
             }
         }
         Ok(())

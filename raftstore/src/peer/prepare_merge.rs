@@ -2,6 +2,7 @@
 //! target's entry will carry what some replica may still lack, and that must be little, and plain.
 
 use nokv_proto::metapb::Region;
+use nokv_proto::try_again;
 use raft::eraftpb::{Entry, EntryType};
 use raft::{GetEntriesContext, ProgressState};
 
@@ -56,22 +57,22 @@ impl Peer {
             return Err("it is already being merged");
         }
         if !self.caught_up_with_term() {
-            return Err("its leader is new; try again in a moment");
+            return Err(try_again!("its leader is new", "in a moment"));
         }
         let progress = || self.raw.raft.prs().iter().map(|(_, progress)| progress);
         let matched = progress().map(|progress| progress.matched).min().unwrap_or(0);
         let last = self.raw.raft.raft_log.last_index();
         if matched == 0 || progress().any(|progress| progress.state == ProgressState::Snapshot) {
-            return Err("a member has not answered its leader, or waits for a snapshot; try again later");
+            return Err(try_again!("a member has not answered its leader, or waits for a snapshot", "later"));
         }
         if last - matched > GAP_ENTRIES_MAX || matched < self.raw.store().truncated_index() {
-            return Err("a member lags too far behind; try again when it has caught up");
+            return Err(try_again!("a member lags too far behind", "when it has caught up"));
         }
         let entries = self.raw.raft.raft_log.entries(matched + 1, None, GetEntriesContext::empty(false));
-        let entries = entries.map_err(|_| "its log cannot be read now; try again")?;
+        let entries = entries.map_err(|_| try_again!("its log cannot be read now", "later"))?;
         let bytes: usize = entries.iter().map(|entry| entry.data.len()).sum();
         if bytes > self.config.entry_bytes_max / 2 {
-            return Err("a member lacks too many bytes of the log; try again when it has caught up");
+            return Err(try_again!("a member lacks too many bytes of the log", "when it has caught up"));
         }
         let blocks = |entry: &Entry| match Payload::decode(&entry.data) {
             _ if entry.get_entry_type() != EntryType::EntryNormal || changes_region(&entry.data) => true,
@@ -79,7 +80,7 @@ impl Peer {
             _ => false,
         };
         if entries.iter().any(blocks) {
-            return Err("a change of the region is under way; try again when it is done");
+            return Err(try_again!("a change of the region is under way", "when it is done"));
         }
         Ok(matched + 1)
     }

@@ -4,24 +4,35 @@
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use nokv_proto::errors::released::UNAUTHENTICATED;
 use nokv_transport::tls::{Peer, Token};
 use tonic::Status;
 use tonic::codegen::http::HeaderMap;
+use tonic::metadata::MetadataValue;
 
 use super::{Access, token_in};
 
-/// What a client hears that nobody knows.
-const UNIDENTIFIED: &str =
-    "this node has to know who asks: show a certificate (--certs-dir), or a token that counts (--token-file)";
+/// Advice for a client without credentials.
+const NO_CREDENTIALS: &str = "present a certificate (--certs-dir) or a valid token (--token-file)";
 
-/// What a client hears that asks for somebody else, and may not.
-const NOT_FOR_OTHERS: &str = "this node has to know who asks: a gateway asks in the name of certificates only with \
-                              `nokv role grant ROLE impersonate`, and never for administrators; show it a token \
-                              instead";
+/// Advice for a client that acts on behalf of another user, and may not.
+const NOT_FOR_OTHERS: &str = "a gateway acts on behalf of certificates only with `nokv role grant ROLE impersonate`, \
+                              and never for administrators; send it a token instead";
 
-/// The same, to whose address has shown too many tokens that nobody knows.
-pub(crate) const GUESSES: &str =
-    "this node has to know who asks, and too many tokens from this address were unknown: look at what is sent";
+/// Advice for a client whose address has sent too many unknown tokens.
+const GUESSES: &str = "too many tokens from this address were unknown; check the token that is sent";
+
+/// Metadata key that marks the status with [`GUESSES`].
+const GUESSING: &str = "nokv-too-many-attempts";
+
+/// True if `denial` answers an address that has sent too many unknown tokens. It must not fill the audit log.
+pub(crate) fn is_guessing(denial: &Status) -> bool {
+    denial.metadata().contains_key(GUESSING)
+}
+
+fn unauthenticated(advice: &str) -> Status {
+    Status::unauthenticated(format!("{UNAUTHENTICATED}: {advice}"))
+}
 
 /// Milliseconds since 1970, by which tokens expire.
 pub fn now_ms() -> u64 {
@@ -39,15 +50,20 @@ impl Access {
     /// The answer to a request with these headers of which nobody knows who has sent it.
     pub(crate) fn unidentified(&self, headers: &HeaderMap, peer: Option<&Arc<Peer>>) -> Status {
         if Token::user_in(headers).is_some() {
-            return Status::unauthenticated(NOT_FOR_OTHERS);
+            return unauthenticated(NOT_FOR_OTHERS);
         }
         let Some(from) = token_in(headers).and(peer).and_then(|peer| peer.address()) else {
-            return Status::unauthenticated(UNIDENTIFIED);
+            return unauthenticated(NO_CREDENTIALS);
         };
         let unknown = &self.0.unknown_tokens;
         // A token that counts is served all the while: others may be behind that address.
-        let text = if unknown.are_many(from) { GUESSES } else { UNIDENTIFIED };
+        let are_many = unknown.are_many(from);
         unknown.add(from);
-        Status::unauthenticated(text)
+        if !are_many {
+            return unauthenticated(NO_CREDENTIALS);
+        }
+        let mut denial = unauthenticated(GUESSES);
+        denial.metadata_mut().insert(GUESSING, MetadataValue::from(1));
+        denial
     }
 }

@@ -34,7 +34,7 @@ use tonic::Status;
 use tonic::codegen::http::{Extensions, HeaderMap};
 
 pub use caller::{caller_of, token_in};
-pub(crate) use identified::GUESSES;
+pub(crate) use identified::is_guessing;
 pub use identified::now_ms;
 pub use kept_table::{TABLE_FILE, decode as decode_table, encode as encode_table};
 pub use monitors::monitors_only;

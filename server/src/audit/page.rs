@@ -8,7 +8,6 @@ use nokv_engine::as_key;
 use nokv_transport::tls::Peer;
 
 use super::Audit;
-use crate::access::GUESSES;
 
 /// The audit log, and the address of the client.
 #[derive(Clone, Debug)]
@@ -17,7 +16,7 @@ pub(crate) struct AuditedPage(pub(crate) Audit, pub(crate) SocketAddr);
 impl AuditedPage {
     /// Logs that `request` was denied. Without a `user`, the name in the client's certificate is logged.
     pub(crate) fn note_denial(request: &Request, user: Option<&str>, why: &str) {
-        let Some(Self(audit, from)) = request.extensions().get().filter(|_| why != GUESSES) else { return };
+        let Some(Self(audit, from)) = request.extensions().get() else { return };
         let user = user.or_else(|| Peer::of(request.extensions())?.common_name()).unwrap_or_default();
         // A path that is no page may contain a key.
         let call = format!("{} {}", request.method(), as_key(request.uri().path().to_owned()));

@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use nokv_client::{PlacementLeader, PlacementLink};
 use nokv_engine::Engine;
+use nokv_proto::errors::{self, ErrorCode};
 use nokv_proto::metapb::{Peer, Region, Store};
 use nokv_proto::pdpb::pd_client::PdClient;
 use nokv_proto::pdpb::{
@@ -235,19 +236,21 @@ impl<E: Engine> Reporter<E> {
     /// Placement does not take this store. Where it never will, the store's part in raft is over: what it promised is
     /// another directory's to keep, or nobody's.
     fn refused(&self, error: Error) -> Status {
-        if self.refusals.is_due(&error.message) {
-            warn!(self.log, "placement rejected this store"; "why" => &error.message);
+        let text = errors::of_header(&error);
+        let why = errors::plain(&text).into_owned();
+        if self.refusals.is_due(&why) {
+            warn!(self.log, "placement rejected this store"; "why" => &why);
         }
-        let why = error.message.clone();
+        let status = Status::failed_precondition(&why);
         match error.r#type() {
             ErrorType::StoreTombstone if !self.hosts_placement() => self.me.handshake.end_part(PartEnded::Left(why)),
             // A leader of an earlier version says the same of an address that another store had.
-            ErrorType::DuplicatedEntry if why.contains("another directory's") => {
+            ErrorType::DuplicatedEntry if errors::code_of(&text) == Some(ErrorCode::StoreIdTaken) => {
                 self.me.handshake.end_part(PartEnded::Mistaken(why))
             }
             _ => {}
         }
-        Status::failed_precondition(error.message)
+        status
     }
 
     /// The store's heartbeats do not wait for those of its regions, which wait for the raft loops.

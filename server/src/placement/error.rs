@@ -41,7 +41,7 @@ impl From<PlacementError> for Status {
             PlacementError::Refused(Refusal::Wrong(_) | Refusal::SafePointAhead { .. }) => {
                 Status::invalid_argument(text)
             }
-            PlacementError::Refused(_) => Status::failed_precondition(text),
+            PlacementError::Refused(why) => Status::failed_precondition(why.wire_text()),
         }
     }
 }

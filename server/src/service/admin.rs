@@ -2,6 +2,7 @@
 //! Regions are shown as this store has them; whoever wants the whole picture asks all stores.
 
 use nokv_engine::Engine;
+use nokv_proto::errors::ErrorCode;
 use nokv_proto::metapb::Region;
 use nokv_proto::nokvpb::admin_server::Admin;
 use nokv_proto::nokvpb::member_change::Kind;
@@ -151,11 +152,15 @@ fn member_change(change: &nokvpb::MemberChange) -> Result<MemberChange, Status> 
 }
 
 fn changed(result: Result<Vec<Region>, AdminError>) -> Answered<ChangeResponse> {
+    let refusal = |code: ErrorCode, refused| ChangeResponse { refused, code: code.to_string(), ..Default::default() };
     Ok(Response::new(match result {
         Ok(regions) => ChangeResponse { regions, ..Default::default() },
-        Err(AdminError::Refused(refused)) => ChangeResponse { refused, ..Default::default() },
+        Err(AdminError::Refused(refused)) => refusal(ErrorCode::Refused, refused),
         Err(AdminError::Region(error @ (RegionError::MembersRefused { .. } | RegionError::MergeRefused { .. }))) => {
-            ChangeResponse { refused: error.to_string(), ..Default::default() }
+            refusal(
+                if error.is_refused_for_now() { ErrorCode::TryAgain } else { ErrorCode::Refused },
+                error.to_string(),
+            )
         }
         Err(AdminError::Region(error)) => {
             ChangeResponse { region_error: Some(Box::new(error.into())), ..Default::default() }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use nokv_client::{AbortReason, Client, Error, Transaction};
 use nokv_engine::{Cf, Engine as _, ReadView as _};
 use nokv_percolator::{Key, Timestamp};
+use nokv_proto::errors::ErrorCode;
 use tokio::time::Instant;
 
 use super::Workloads;
@@ -20,8 +21,6 @@ use crate::world::World;
 const LOOK: Duration = Duration::from_millis(5);
 /// Time within which whoever waits for a lock that is released has noticed.
 const WOKEN_WITHIN: Duration = Duration::from_millis(100);
-/// The stores' error for a pessimistic lock that is not there any more.
-const LOST: &str = "PessimisticLockNotFound";
 
 impl Bank {
     /// A transfer of `transfer` under locks.
@@ -44,8 +43,8 @@ impl Bank {
         }
         transfer.write(&mut transaction, [source, target], random)?;
         let outcome = transaction.commit().await.map(drop);
-        if let Err(Error::Aborted { reason: AbortReason::Refused(reason), .. }) = &outcome
-            && reason.contains(LOST)
+        if let Err(error @ Error::Aborted { reason: AbortReason::Refused(_), .. }) = &outcome
+            && error.code() == ErrorCode::LockLost
         {
             expect_to_be_over(workloads, client, start_ts).await;
         }

@@ -32,6 +32,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use nokv_client::{Client, Error};
+use nokv_proto::errors::ErrorCode;
 
 use crate::random::Random;
 use crate::scenario::Scenario;
@@ -191,13 +192,10 @@ impl Workloads {
                 self.world.counts.unknown.fetch_add(1, Ordering::Relaxed);
                 Ended::Unknown
             }
-            // A read that takes longer than the safe point is behind.
-            Error::Refused { .. } if error.to_string().contains("below the safe point") => {
-                self.world.counts.refused.fetch_add(1, Ordering::Relaxed);
-                Ended::Without
-            }
-            // A read as of a time that has not come.
-            Error::Refused { .. } if error.to_string().contains("ahead of the cluster's clock") => {
+            // A read that takes longer than the safe point is behind, or one as of a time that has not come.
+            Error::Refused { .. }
+                if matches!(error.code(), ErrorCode::SnapshotTooOld | ErrorCode::TimestampInFuture) =>
+            {
                 self.world.counts.refused.fetch_add(1, Ordering::Relaxed);
                 Ended::Without
             }

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nokv_client::{Reply, Rpc, RpcError};
+use nokv_proto::errors;
 use nokv_proto::kvrpcpb;
 use nokv_proto::tikvpb::tikv_server::Tikv as _;
 use nokv_proto::tinykvpb::tiny_kv_server::TinyKv as _;
@@ -198,7 +199,9 @@ fn classify(status: &Status) -> RpcError {
     let message = status.message().to_owned();
     match status.code() {
         Code::Unimplemented => RpcError::Unimplemented(message),
-        Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated => RpcError::Refused(message),
+        Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated => {
+            RpcError::Refused(errors::of_status(status))
+        }
         Code::OutOfRange | Code::ResourceExhausted => RpcError::TooLarge(message),
         code => RpcError::Other(format!("{code:?}: {message}")),
     }

@@ -13,7 +13,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 
 use super::ranges::Range;
-use super::table::{Action, Command, find};
+use super::table::{Action, BadCall, Command, look_up};
 use crate::redis::connection::serve::Shared;
 use crate::redis::exec::attempt::{Attempt, Source};
 use crate::redis::exec::call::Call;
@@ -199,18 +199,20 @@ impl Attempt<'_> {
         let log = self.shared.gateway.log().clone();
         let (keys, args) = (keys.to_vec(), args.to_vec());
         let script = Script { text: script, sha1: digest, keys, args, time_max: TIME_MAX, log };
-        let reply = self.run_script(script, call.database, is_read_only || how.is_read_only).await?;
-        let is_script = !matches!(&reply, Reply::Error(text) if text.starts_with("ERR Error compiling"));
-        if !how.by_digest && is_script {
+        let ended = self.run_script(script, call.database, is_read_only || how.is_read_only).await?;
+        if !how.by_digest && !matches!(ended, Ended::Invalid(_)) {
             self.shared.scripts.add(&text);
         }
-        Ok(reply)
+        Ok(match ended {
+            Ended::Done(reply) => reply,
+            Ended::Invalid(text) | Ended::Stopped(text) => Reply::error(text),
+        })
     }
 
-    async fn run_script(&mut self, script: Script, mut database: Database, is_read_only: bool) -> Result<Reply> {
+    async fn run_script(&mut self, script: Script, mut database: Database, is_read_only: bool) -> Result<Ended> {
         let before = self.view.clone();
         let Ok(place) = self.shared.scripts.running.clone().acquire_owned().await else {
-            return Ok(Reply::error("ERR the gateway is shutting down"));
+            return Ok(Ended::Stopped("ERR the gateway is shutting down".to_owned()));
         };
         let (calls, mut asked) = mpsc::channel::<Asked>(1);
         let running = tokio::task::spawn_blocking(move || {
@@ -227,8 +229,8 @@ impl Attempt<'_> {
                     let _ = reply.send(outcome);
                 }
                 Ok(None) => match running.await {
-                    Ok(Ended::Done(reply)) => return Ok(reply),
                     Ok(Ended::Stopped(text)) => break text,
+                    Ok(ended) => return Ok(ended),
                     Err(_) => break "ERR the script was stopped; nothing was written".to_owned(),
                 },
                 Err(_) => break "ERR the script did not respond and was abandoned; nothing was written".to_owned(),
@@ -238,7 +240,7 @@ impl Attempt<'_> {
             return Err(Error::Refused { address: "this gateway".to_owned(), reason: stopped });
         }
         self.view = before;
-        Ok(Reply::error(stopped))
+        Ok(Ended::Stopped(stopped))
     }
 
     /// Runs a command that a script calls.
@@ -249,12 +251,12 @@ impl Attempt<'_> {
         is_read_only: bool,
         has_ranges: &mut bool,
     ) -> Result<Reply> {
-        let command = match find(&args) {
+        let command = match look_up(&args) {
             Ok(command) => command,
-            Err(text) if text.starts_with("ERR wrong number") => {
+            Err(BadCall::Arity(_)) => {
                 return Ok(Reply::error("ERR Wrong number of args calling Redis command from script"));
             }
-            Err(_) => return Ok(Reply::error("ERR Unknown Redis command called from script")),
+            Err(BadCall::Unknown(_)) => return Ok(Reply::error("ERR Unknown Redis command called from script")),
         };
         if command.writes() && is_read_only {
             return Ok(Reply::error("ERR Write commands are not allowed from read-only scripts."));

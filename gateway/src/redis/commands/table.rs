@@ -460,6 +460,17 @@ pub(crate) fn by_name(name: &str) -> Option<&'static Command> {
 /// # Errors
 /// Redis's text.
 pub(crate) fn find(request: &[Bytes]) -> Result<&'static Command, String> {
+    look_up(request).map_err(|(BadCall::Unknown(text) | BadCall::Arity(text))| text)
+}
+
+/// Why a request is not a valid command, with Redis's error text.
+pub(crate) enum BadCall {
+    Unknown(String),
+    Arity(String),
+}
+
+/// As [`find`], with the kind of error.
+pub(crate) fn look_up(request: &[Bytes]) -> Result<&'static Command, BadCall> {
     let text = |word: &Bytes, max: usize| String::from_utf8_lossy(word.get(..max).unwrap_or(word)).into_owned();
     let given = request.first().map(|name| text(name, 128)).unwrap_or_default();
     let name = given.to_ascii_lowercase();
@@ -468,10 +479,10 @@ pub(crate) fn find(request: &[Bytes]) -> Result<&'static Command, String> {
         Some(sub) if is_container => {
             let known = by_name(&format!("{name}|{}", text(sub, 128).to_ascii_lowercase()));
             let unknown = || format!("ERR unknown subcommand '{}'. Try {} HELP.", text(sub, 128), name.to_uppercase());
-            known.ok_or_else(unknown)?
+            known.ok_or_else(|| BadCall::Unknown(unknown()))?
         }
         None if is_container && name != "command" => {
-            return Err(format!("ERR wrong number of arguments for '{name}' command"));
+            return Err(BadCall::Arity(format!("ERR wrong number of arguments for '{name}' command")));
         }
         _ => by_name(&name).ok_or_else(|| {
             let mut begun = String::new();
@@ -481,13 +492,13 @@ pub(crate) fn find(request: &[Bytes]) -> Result<&'static Command, String> {
                 }
                 begun.push_str(&format!("'{}' ", text(word, 128 - begun.len())));
             }
-            format!("ERR unknown command '{given}', with args beginning with: {begun}")
+            BadCall::Unknown(format!("ERR unknown command '{given}', with args beginning with: {begun}"))
         })?,
     };
     if command.takes(request.len()) {
         return Ok(command);
     }
-    Err(format!("ERR wrong number of arguments for '{}' command", command.name))
+    Err(BadCall::Arity(format!("ERR wrong number of arguments for '{}' command", command.name)))
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user i
 const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default user. Are you \
                            sure your configuration is correct?";
 const UNKNOWN: &str = "NOAUTH Authentication required.";
-const NO_TLS: &str = "NOAUTH this gateway has to know who asks, and that by TLS alone: connect with it (rediss://)";
+const NO_TLS: &str = "NOAUTH authentication is required, and is accepted only over TLS: connect with rediss://";
 /// The user of those who name none.
 pub(crate) const NOBODY: &str = "default";
 /// Time for which a token and an account are not looked up again: less than passes before an account's keys go.
@@ -84,12 +84,12 @@ impl Connection {
     /// Reports `reply` for the audit log if it denies `command`, and returns it.
     pub(crate) fn denied(&self, command: &str, reply: Reply) -> Reply {
         if let Reply::Error(reason) = &reply
-            && (reason == WRONG_PASSWORD || reason.starts_with("NOAUTH"))
+            && let Some(code @ ("WRONGPASS" | "NOAUTH")) = reason.split(' ').next()
         {
             let user = self.peer.as_ref().and_then(|peer| peer.common_name()).unwrap_or_default();
             let call = format!("Redis {command}");
             let denial = Denial { user, address: Some(self.session.shown.peer), call: &call, reason };
-            self.home.gateway.note_denial(denial, reason == WRONG_PASSWORD);
+            self.home.gateway.note_denial(denial, code == "WRONGPASS");
         }
         reply
     }

@@ -46,6 +46,8 @@ pub(in super::super) struct Asked {
 pub(in super::super) enum Ended {
     /// By itself. As in Redis, what it wrote before an error stays.
     Done(Reply),
+    /// It did not start: the text does not compile.
+    Invalid(String),
     /// It broke a bound: nothing of it is to be written.
     Stopped(String),
 }
@@ -68,7 +70,7 @@ fn try_run(script: &Script, calls: &mpsc::Sender<Asked>) -> mlua::Result<Ended> 
     let chunk = match chunk.into_function() {
         Ok(chunk) => chunk,
         Err(mlua::Error::SyntaxError { message, .. }) => {
-            return Ok(Ended::Done(Reply::error(no_script(&message))));
+            return Ok(Ended::Invalid(no_script(&message)));
         }
         Err(error) => return Err(error),
     };

@@ -133,9 +133,9 @@ fn a_script_has_no_way_out() {
     returns("local n = 0 return load(function() n = n + 1 return ({'return', ' 3'})[n] end)()", Reply::Integer(3));
     returns("return select(2, loadstring('\\27Lua'))", Reply::text("binary code cannot be loaded"));
     returns("return select(2, load(function() return nil end)) == nil and 1", Reply::Integer(1));
-    let Ended::Done(Reply::Error(text)) = ended("\x1bLua") else { panic!("binary code is no script") };
+    let Ended::Invalid(text) = ended("\x1bLua") else { panic!("binary code is no script") };
     assert!(text.starts_with("ERR Error compiling script"), "{text}");
-    let Ended::Done(Reply::Error(text)) = ended("return 1 +") else { panic!("it is no script") };
+    let Ended::Invalid(text) = ended("return 1 +") else { panic!("it is no script") };
     assert!(text.starts_with("ERR Error compiling script (new function): user_script:1:"), "{text}");
     assert!(compile(b"return 1 +").is_err() && compile(b"return 1").is_ok());
 }

@@ -5,6 +5,7 @@ use nokv_access::{ROOT, Rules};
 use nokv_client::Following;
 use nokv_proto::accesspb::access_change::Change;
 use nokv_proto::accesspb::{AccessChange, AccessTable, Role, Token, User};
+use nokv_proto::errors;
 use nokv_proto::nokvpb::placement_client::PlacementClient;
 use nokv_proto::nokvpb::{ChangeAccessRequest, GetAccessRequest, GetAccessResponse};
 use tonic::Code;
@@ -65,7 +66,7 @@ impl PlacementCalls {
             });
             match asked.await {
                 Ok(response) if response.refused.is_empty() => return Ok(()),
-                Ok(response) => return Err(Failure::refused(response.refused)),
+                Ok(response) => return Err(Failure::refused(errors::of_placement(&response.code, &response.refused))),
                 Err(status) if status.code() == Code::Aborted => {}
                 Err(status) => self.pause(&status).await?,
             }
@@ -94,20 +95,20 @@ fn is_made(table: &AccessTable, change: &Change) -> bool {
 pub(crate) fn role<'a>(table: &'a AccessTable, name: &str) -> Result<&'a Role, Failure> {
     let missing = || match name {
         ROOT => Failure::refused("the built-in role root cannot be changed"),
-        name => Failure::refused(format!("there is no role {name:?}")),
+        name => Failure::not_found(format!("role {name:?}")),
     };
     table.roles.iter().find(|role| role.name == name).ok_or_else(missing)
 }
 
 /// The user of this name.
 pub(crate) fn user<'a>(table: &'a AccessTable, name: &str) -> Result<&'a User, Failure> {
-    let missing = || Failure::refused(format!("there is no user {name:?}"));
+    let missing = || Failure::not_found(format!("user {name:?}"));
     table.users.iter().find(|user| user.name == name).ok_or_else(missing)
 }
 
 /// The token of this name.
 pub(crate) fn token<'a>(table: &'a AccessTable, name: &str) -> Result<&'a Token, Failure> {
-    let missing = || Failure::refused(format!("there is no token {name:?}"));
+    let missing = || Failure::not_found(format!("token {name:?}"));
     table.tokens.iter().find(|token| token.name == name).ok_or_else(missing)
 }
 

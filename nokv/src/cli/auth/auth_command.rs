@@ -191,7 +191,7 @@ fn revocations_differ(followers: &[AccessFollower]) -> Option<String> {
 async fn check(args: &CheckArgs) -> Result<Answer, Failure> {
     let table = args.cluster.placement()?.access_table().await?;
     let rights = rules(&table)?.user(&args.user);
-    let rights = rights.ok_or_else(|| Failure::refused(format!("there is no user {:?}", args.user)))?;
+    let rights = rights.ok_or_else(|| Failure::not_found(format!("user {:?}", args.user)))?;
     let action = match args.action {
         ActionArg::Read => Action::Read,
         ActionArg::Write => Action::Write,

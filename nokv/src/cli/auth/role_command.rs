@@ -121,7 +121,7 @@ pub(crate) fn run(args: &RoleCommandArgs) -> Result<Answer, Failure> {
 async fn create(args: &NameArgs) -> Result<Answer, Failure> {
     let new = Role { name: args.name.clone(), ..Role::default() };
     let edit = |table: &_| match role(table, &args.name) {
-        Ok(_) => Err(Failure::refused(format!("there is a role {:?} already", args.name))),
+        Ok(_) => Err(Failure::exists(format!("role {:?}", args.name))),
         Err(_) => Ok(Some(Change::PutRole(new.clone()))),
     };
     args.cluster.placement()?.edit_access(edit).await?;
@@ -258,6 +258,6 @@ impl GrantArgs {
 }
 
 fn not_granted(role: &Role) -> Failure {
-    let advice = "specify the permission as `nokv role list` shows it, including keys and space".to_owned();
-    Failure { advice: Some(advice), ..Failure::refused(format!("there is no such permission in role {}", role.name)) }
+    let advice = "specify the permission as `nokv role list` shows it, including keys and space";
+    Failure::not_found(format!("permission of role {}", role.name)).with_advice(advice)
 }

@@ -109,7 +109,7 @@ pub(crate) fn run(args: &UserCommandArgs) -> Result<Answer, Failure> {
         }))?,
         UserCommand::Revoke(args) => block_on(edit(&args.name, &args.cluster, |user| {
             if let Some(role) = args.roles.iter().find(|role| !user.roles.contains(role)) {
-                return Err(Failure::refused(format!("there is no role {role:?} among those of user {}", args.name)));
+                return Err(Failure::not_found(format!("role {role:?} of user {}", args.name)));
             }
             user.roles.retain(|role| !args.roles.contains(role));
             Ok(())
@@ -131,7 +131,7 @@ pub(crate) fn run(args: &UserCommandArgs) -> Result<Answer, Failure> {
 async fn create(args: &CreateArgs) -> Result<Answer, Failure> {
     let new = User { name: args.name.clone(), roles: args.roles.clone(), limits: None };
     let edit = |table: &_| match user(table, &args.name) {
-        Ok(_) => Err(Failure::refused(format!("there is a user {:?} already", args.name))),
+        Ok(_) => Err(Failure::exists(format!("user {:?}", args.name))),
         Err(_) => Ok(Some(Change::PutUser(new.clone()))),
     };
     args.cluster.placement()?.edit_access(edit).await?;

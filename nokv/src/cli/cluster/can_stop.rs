@@ -60,7 +60,7 @@ async fn gather(args: &CanStopArgs) -> Result<Evidence, Failure> {
         .map(|store| (store.id, store.address.clone()))
         .collect();
     if !first.stores.iter().filter_map(|view| view.store.as_ref()).any(|store| store.id == args.store) {
-        return Err(Failure::refused(format!("there is no store {}; see `nokv store list --all`", args.store)));
+        return Err(Failure::not_found(format!("store {}", args.store)).with_advice("see `nokv store list --all`"));
     }
     let admin = ClusterAdmin::at(addresses, cluster.stores, placement.link().tls().as_ref())?;
     let before = admin.replicas().await?;

@@ -1,6 +1,7 @@
 //! What the commands about keyspaces ask placement. A keyspace is changed by its id, as PD's clients do it, which is
 //! looked up by its name first.
 
+use nokv_proto::errors;
 use nokv_proto::keyspacepb::keyspace_client::KeyspaceClient;
 use nokv_proto::keyspacepb::{
     GetAllKeyspacesRequest, KeyspaceMeta, KeyspaceState, LoadKeyspaceRequest, UpdateKeyspaceStateRequest,
@@ -14,7 +15,7 @@ use crate::cli::exit::Failure;
 
 /// A keyspace, or why there is none.
 fn answered(header: Option<ResponseHeader>, keyspace: Option<KeyspaceMeta>) -> Result<KeyspaceMeta, Failure> {
-    let refused = header.and_then(|header| header.error).map(|error| error.message);
+    let refused = header.and_then(|header| header.error).map(|error| errors::of_header(&error));
     keyspace.ok_or_else(|| Failure::refused(refused.unwrap_or_else(|| "empty response from placement".to_owned())))
 }
 
@@ -27,7 +28,7 @@ impl PlacementCalls {
                 async move { PlacementClient::new(leader.channel()).create_keyspace(request).await }
             })
             .await?;
-        response.keyspace.ok_or_else(|| Failure::refused(response.refused))
+        response.keyspace.ok_or_else(|| Failure::refused(errors::of_placement(&response.code, &response.refused)))
     }
 
     /// All keyspaces, by id.

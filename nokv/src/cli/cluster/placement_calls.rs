@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use nokv_client::{PlacementLeader, PlacementLink};
+use nokv_proto::errors;
 use nokv_proto::nokvpb::placement_client::PlacementClient;
 use nokv_proto::nokvpb::{
     ChangeSnapshotRequest, ChangeStoreRequest, OperatorView, PlacementChangeResponse, ViewRequest, ViewResponse,
@@ -88,7 +89,7 @@ impl PlacementCalls {
         loop {
             match ask().await {
                 Ok(answer) if answer.refused.is_empty() => return Ok(()),
-                Ok(answer) => return Err(Failure::refused(answer.refused)),
+                Ok(answer) => return Err(Failure::refused(errors::of_placement(&answer.code, &answer.refused))),
                 Err(status) => self.pause(&status).await?,
             }
         }

@@ -5,6 +5,8 @@ use std::fmt;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use nokv_proto::errors::released;
+use nokv_proto::nokvpb::OperatorView;
 use nokv_proto::nokvpb::{StoreView, ViewResponse};
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -115,8 +117,11 @@ async fn show(args: &OneArgs) -> Result<Answer, Failure> {
         store.lookups,
         mib(store.cost)
     ));
-    let step = format!("store {}", args.store);
-    let here = view.operators.iter().filter(|it| it.steps.iter().any(|text| text.ends_with(&step))).count();
+    let is_here = |operator: &&OperatorView| match operator.store_ids.as_slice() {
+        [] => operator.steps.iter().any(|step| released::step_names_store(step, args.store)),
+        stores => stores.contains(&args.store),
+    };
+    let here = view.operators.iter().filter(is_here).count();
     text.push_str(&format!("operators moving to or from this store: {here}\n"));
     Ok(Answer::ok(text))
 }
@@ -196,7 +201,7 @@ async fn cancel_remove(args: &OneArgs) -> Result<Answer, Failure> {
 
 fn find(stores: &[StoreView], id: u64) -> Result<&StoreView, Failure> {
     let found = stores.iter().find(|store| store.store.as_ref().is_some_and(|store| store.id == id));
-    found.ok_or_else(|| Failure::error(format!("store {id} not found; see `nokv store list --all`")))
+    found.ok_or_else(|| Failure::not_found(format!("store {id}")).with_advice("see `nokv store list --all`"))
 }
 
 /// Stores as a table for people.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use nokv_client::PlacementLink;
+use nokv_proto::errors::{self, ErrorCode};
 use nokv_proto::metapb;
 use nokv_proto::nokvpb::admin_client::AdminClient;
 use nokv_proto::nokvpb::{ChangeResponse, RaftRole, RegionOnStore, RegionsRequest};
@@ -212,7 +213,7 @@ impl ClusterAdmin {
         match timeout(CHANGE_MAX, call(known.client.clone())).await {
             Ok(Ok(answer)) => taken(answer.into_inner()),
             Ok(Err(status)) if status.code() == Code::InvalidArgument || PlacementLink::is_refused(&status) => {
-                Taken::Refused(status.message().to_owned())
+                Taken::Refused(errors::of_status(&status))
             }
             Ok(Err(status)) => Taken::Unknown(format!("store {store}: {}", whole_story(&status))),
             Err(_) => Taken::Unknown(format!("store {store}: no response within {} s", CHANGE_MAX.as_secs())),
@@ -223,9 +224,9 @@ impl ClusterAdmin {
 /// What the answer to a request says.
 fn taken(answer: ChangeResponse) -> Taken {
     if !answer.refused.is_empty() {
-        // The texts of replication say so themselves when waiting helps.
-        let later = answer.refused.contains("try again");
-        return if later { Taken::NotYet(answer.refused) } else { Taken::Refused(answer.refused) };
+        let text = errors::of_admin(&answer.code, &answer.refused);
+        let later = errors::code_of(&text) == Some(ErrorCode::TryAgain);
+        return if later { Taken::NotYet(answer.refused) } else { Taken::Refused(text) };
     }
     match answer.region_error {
         None => Taken::Done,

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use nokv_proto::errors;
 use nokv_proto::metapb::{self, PeerRole};
 use serde_json::json;
 
@@ -21,7 +22,7 @@ pub(crate) async fn refill(args: &RefillArgs) -> Result<Answer, Failure> {
     for (region, peer) in lost_peers(&admin, store).await? {
         let replaced = replace(args, region, &peer).await;
         replaced.map_err(|failure| Failure {
-            text: format!("region {region}: {}", failure.text),
+            text: errors::context(format!("region {region}"), &failure.text),
             advice: Some(format!(
                 "{} regions were refilled; if region {region} has no peer on store {store}, run `nokv region add-peer \
                  {region} {store}`, then run refill again",

@@ -8,6 +8,7 @@ use nokv_access::{Caller, Rules};
 use nokv_engine::Engine;
 use nokv_placement::state::{Command, Refusal};
 use nokv_proto::accesspb::access_change::Change;
+use nokv_proto::errors::ErrorCode;
 use nokv_proto::nokvpb::{
     AccessFollower, ChangeAccessRequest, GetAccessRequest, GetAccessResponse, PlacementChangeResponse, WhoAmIRequest,
     WhoAmIResponse,
@@ -17,6 +18,7 @@ use parking_lot::Mutex;
 use tonic::{Request, Status};
 
 use super::view::header;
+use super::wire::change_refused;
 use crate::access::caller_of;
 use crate::placement::{Placement, PlacementError};
 
@@ -112,7 +114,7 @@ impl<E: Engine> Placement<E> {
             let refused =
                 self.look(|leader| followers.without_tls(leader.state.stores_up().map(|store| store.id()), now_ms))?;
             if let Some(refused) = refused {
-                return Ok(PlacementChangeResponse { refused });
+                return Ok(PlacementChangeResponse { refused, code: ErrorCode::Refused.to_string() });
             }
         }
         match self.decide(Command::ChangeAccess { change, caller }).await {
@@ -120,7 +122,7 @@ impl<E: Engine> Placement<E> {
             Err(PlacementError::Refused(Refusal::AccessChanged)) => {
                 Err(Status::aborted(Refusal::AccessChanged.to_string()))
             }
-            Err(PlacementError::Refused(why)) => Ok(PlacementChangeResponse { refused: why.to_string() }),
+            Err(PlacementError::Refused(why)) => Ok(change_refused(&why)),
             Err(error) => Err(error.into()),
         }
     }

@@ -22,6 +22,7 @@ use nokv_transport::tls::Peer;
 use tonic::{Request, Response, Status};
 
 use super::access::Followers;
+use super::wire::change_refused;
 use crate::audit::AuditedChange;
 use crate::disk_space::default_reserve;
 use crate::placement::leader::health::{StoreHealth, Trouble};
@@ -129,12 +130,14 @@ impl<E: Engine> PlacementCalls for ViewService<E> {
     ) -> Result<Response<CreateKeyspaceResponse>, Status> {
         let CreateKeyspaceRequest { cluster_id, name } = request.into_inner();
         self.0.check_cluster(Some(&header(cluster_id)))?;
-        let (refused, keyspace) = match self.0.create_keyspace(name, BTreeMap::new()).await {
-            Ok(keyspace) => (String::new(), Some(keyspace)),
-            Err(PlacementError::Refused(why)) => (why.to_string(), None),
+        Ok(Response::new(match self.0.create_keyspace(name, BTreeMap::new()).await {
+            Ok(keyspace) => CreateKeyspaceResponse { keyspace: Some(keyspace), ..Default::default() },
+            Err(PlacementError::Refused(why)) => {
+                let PlacementChangeResponse { refused, code } = change_refused(&why);
+                CreateKeyspaceResponse { refused, code, keyspace: None }
+            }
             Err(error) => return Err(error.into()),
-        };
-        Ok(Response::new(CreateKeyspaceResponse { refused, keyspace }))
+        }))
     }
 }
 
@@ -146,12 +149,11 @@ fn circle(waits: Vec<WaitFor>) -> LockWaitCircle {
 impl<E: Engine> ViewService<E> {
     async fn change(&self, cluster_id: u64, command: Command) -> Result<Response<PlacementChangeResponse>, Status> {
         self.0.check_cluster(Some(&header(cluster_id)))?;
-        let refused = match self.0.decide(command).await {
-            Ok(_) => String::new(),
-            Err(PlacementError::Refused(why)) => why.to_string(),
+        Ok(Response::new(match self.0.decide(command).await {
+            Ok(_) => PlacementChangeResponse::default(),
+            Err(PlacementError::Refused(why)) => change_refused(&why),
             Err(error) => return Err(error.into()),
-        };
-        Ok(Response::new(PlacementChangeResponse { refused }))
+        }))
     }
 }
 
@@ -251,6 +253,7 @@ fn operator(operator: &Operator, now_ms: u64) -> OperatorView {
         kind: operator.kind.to_string(),
         reason: operator.reason.clone(),
         steps: operator.steps.iter().map(ToString::to_string).collect(),
+        store_ids: operator.steps.iter().map(|step| step.store().map_or(0, |store| store.0)).collect(),
         at: u32::try_from(operator.at).unwrap_or(u32::MAX),
         age_ms: now_ms.saturating_sub(operator.began_ms),
         left_ms: operator.until_ms.saturating_sub(now_ms),

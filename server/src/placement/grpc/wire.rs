@@ -7,6 +7,7 @@ use nokv_placement::schedule::{NextStep, OperatorStep};
 use nokv_placement::state::Refusal;
 use nokv_proto::eraftpb::ConfChangeType;
 use nokv_proto::metapb::{Peer, PeerRole, Region};
+use nokv_proto::nokvpb::PlacementChangeResponse;
 use nokv_proto::pdpb::{
     self, ChangePeer, CheckPolicy, Error, ErrorType, Merge, RegionHeartbeatRequest, RegionHeartbeatResponse,
     ResponseHeader, SplitRegion, TransferLeader,
@@ -57,9 +58,14 @@ pub(crate) fn refusal(cluster_id: u64, refusal: &Refusal) -> ResponseHeader {
     let text = match refusal {
         // PD's very words: client-go looks for them, and gives the store up at once.
         Refusal::StoreNotFound(store) => format!("invalid store ID {store}, not found"),
-        _ => refusal.to_string(),
+        _ => refusal.wire_text(),
     };
     refused(cluster_id, kind, text)
+}
+
+/// A refusal as the response of `nokvpb.Placement`.
+pub(crate) fn change_refused(refusal: &Refusal) -> PlacementChangeResponse {
+    PlacementChangeResponse { refused: refusal.wire_text(), code: refusal.code().to_string() }
 }
 
 /// A region's heartbeat, as the state takes it.

@@ -2,6 +2,7 @@
 //! `retryable` or `abort` by what the client is to do.
 
 use nokv_percolator::{Assertion, ConflictReason, KeyError, LockInfo, LockKind, Timestamp, WaitFor};
+use nokv_proto::errors::{self, ErrorCode, released};
 use nokv_proto::kvrpcpb::write_conflict::Reason;
 use nokv_proto::{deadlock, kvrpcpb};
 
@@ -38,15 +39,13 @@ pub(crate) fn to_wire(error: KeyError) -> kvrpcpb::KeyError {
             });
         }
         KeyError::TxnLockNotFound { .. } => out.retryable = text,
-        KeyError::BelowSafePoint { .. }
-        | KeyError::NotGivenOut { .. }
-        | KeyError::Committed { .. }
-        | KeyError::RolledBack { .. }
-        | KeyError::CommitTsNotAfterStart { .. } => {
+        KeyError::BelowSafePoint { ts, safe_point } => out.abort = errors::snapshot_too_old(ts.0, safe_point.0),
+        KeyError::NotGivenOut { .. } => out.abort = errors::tag(ErrorCode::TimestampInFuture, text),
+        KeyError::Committed { .. } | KeyError::RolledBack { .. } | KeyError::CommitTsNotAfterStart { .. } => {
             out.abort = text;
         }
         // TiKV's name for it, which clients look for in the text.
-        KeyError::PessimisticLockNotFound { .. } => out.abort = format!("PessimisticLockNotFound: {text}"),
+        KeyError::PessimisticLockNotFound { .. } => out.abort = format!("{}: {text}", released::LOCK_LOST),
         KeyError::TxnNotFound { start_ts, primary } => {
             out.txn_not_found = Some(kvrpcpb::TxnNotFound { start_ts: start_ts.0, primary_key: primary });
         }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use nokv_access::{Right, Rights};
 use nokv_client::Client;
 use nokv_engine::{ShownKey, as_key};
+use nokv_proto::errors::released::LACKS_RIGHT;
 use nokv_transport::tls::Peer;
 use tonic::Status;
 use tonic::body::Body;
@@ -16,7 +17,7 @@ use super::call_rights::{Needs, needs_of, page_needs};
 use super::principal::Principal;
 use super::scope::RequestScope;
 use super::usage::Usages;
-use crate::access::{Access, GUESSES};
+use crate::access::{Access, is_guessing};
 use crate::audit::{Audit, AuditedChange, NO_ROOM, Record};
 use crate::response_memory::Connection;
 
@@ -91,7 +92,7 @@ impl Admission {
         };
         let rights = self.access.rights_of(request.headers(), request.extensions()).inspect_err(|status| {
             // Whoever guesses must not fill the log.
-            if status.message() != GUESSES {
+            if !is_guessing(status) {
                 note(peer.common_name().unwrap_or_default(), status.message());
             }
         })?;
@@ -111,7 +112,7 @@ impl Admission {
 
     /// Writes to the audit log that a request was denied before its permissions were looked at.
     pub(in crate::service) fn note_denial(&self, request: &Request<Body>, connection: &Connection, why: &Status) {
-        if why.message() != GUESSES {
+        if !is_guessing(why) {
             let user = connection.peer().and_then(|peer| peer.common_name()).unwrap_or_default();
             self.audit.note_denial(user, connection.address(), &call_of(request), why.message());
         }
@@ -172,6 +173,6 @@ pub(super) fn check_right(rights: &Rights, right: Right) -> Result<(), Status> {
     }
     let (user, right) = (rights.user(), right.name());
     Err(Status::permission_denied(format!(
-        "user {user:?} has not the right to {right}; an administrator can give a role with it (`nokv role`)"
+        "user {user:?}{LACKS_RIGHT}{right}; an administrator can grant a role with it (`nokv role`)"
     )))
 }

@@ -17,7 +17,7 @@ use tonic::codegen::http::{Extensions, HeaderMap};
 use super::Admission;
 use super::admit::{HOLD_SAFE_POINT, check_right};
 use super::usage::Usage;
-use crate::access::GUESSES;
+use crate::access::is_guessing;
 use crate::audit::Record;
 
 /// How long an answer about rights is used, if the table stays the same: tokens expire meanwhile.
@@ -105,7 +105,7 @@ impl Principal {
     /// As [`Self::known`]; a denial is written to the audit log under the name `call`.
     pub(super) fn known_for<'a>(&self, call: impl FnOnce() -> &'a str) -> Result<Option<Known>, Status> {
         self.known().inspect_err(|denial| {
-            if denial.message() != GUESSES {
+            if !is_guessing(denial) {
                 let user = self.peer.common_name().unwrap_or_default();
                 self.note_call(user, call(), denial.message());
             }

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use nokv_access::{Action, KeySpace, Right};
 use nokv_engine::ShownKey;
+use nokv_proto::errors::released::SEE_AUTH_CHECK;
 use nokv_proto::kvrpcpb::{self, Mutation, Op};
 use nokv_proto::tinykvpb;
 use tonic::Status;
@@ -57,7 +58,7 @@ impl May<'_> {
         let action = if *action == Action::Read { "read" } else { "write" };
         let raw = if *space == KeySpace::Raw { "raw " } else { "" };
         let user = rights.user();
-        Status::permission_denied(format!("user {user:?} may not {action} {raw}{what}; see `nokv auth check`"))
+        Status::permission_denied(format!("user {user:?} may not {action} {raw}{what}{SEE_AUTH_CHECK}"))
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use nokv_engine::Engine;
 use nokv_proto::errorpb;
+use nokv_proto::errors;
 use nokv_proto::tikvpb::batch_commands_request::request::Cmd;
 use nokv_proto::tikvpb::batch_commands_response::Response;
 use nokv_proto::tikvpb::batch_commands_response::response::Cmd as Reply;
@@ -89,7 +90,7 @@ fn answered<A: Answer + Refusable>(result: Result<A, Status>, wrap: impl FnOnce(
     match result {
         Ok(answer) => Answered { response: Response { cmd: Some(wrap(answer)) }, refusal: None },
         Err(status) => {
-            let text = status.message().to_owned();
+            let text = errors::of_status(&status);
             // Nothing is wrong with the request if it is this node that cannot: another one will.
             let answer = if status.code() == Code::Unavailable { A::refused(busy(text)) } else { A::because(text) };
             Answered { response: Response { cmd: Some(wrap(answer)) }, refusal: Some(status) }

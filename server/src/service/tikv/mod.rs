@@ -26,6 +26,7 @@ use futures_util::FutureExt as _;
 use futures_util::stream::{Stream, StreamExt as _};
 use nokv_engine::Engine;
 use nokv_proto::coprocessor;
+use nokv_proto::errors;
 use nokv_proto::kvrpcpb::*;
 use nokv_proto::raft_serverpb::{Done, RaftMessage, SnapshotChunk};
 use nokv_proto::tikvpb::batch_commands_request::request::Cmd;
@@ -213,7 +214,7 @@ fn unserved<T>(call: &str) -> Replied<T> {
 fn in_words<A: Refusable>(result: Result<A, Status>) -> Replied<A> {
     match result {
         Err(status) if matches!(status.code(), Code::InvalidArgument | Code::PermissionDenied) => {
-            Ok(Response::new(A::because(status.message().to_owned())))
+            Ok(Response::new(A::because(errors::of_status(&status))))
         }
         result => result.map(Response::new),
     }

@@ -27,6 +27,15 @@ KEY = r"\b(?:\w*_)?(?:keys?|primary|bound|secondar(?:y|ies))\b"
 BARE_KEY = re.compile(KEY + r"(?:\(\))?\s*\.escape_ascii\(")
 LOGS = re.compile(r"\b(?:crit|error|warn|info|debug|trace)!\s*\(")
 LOGGED_KEY = re.compile(r"=>\s*[^,;]*?(?:" + KEY + r"|\b(?:start|end)_key\b)")
+# A search for two words or more in a text: rewording the text would change behaviour.
+PHRASE_SEARCH = re.compile(
+    r'\.(?:contains|starts_with|ends_with|strip_prefix|strip_suffix|r?split_once)\(\s*"[^"]*[A-Za-z] [A-Za-z]'
+)
+# Where the messages of earlier releases, the untyped errors of libraries, and the labels of PEM blocks are classified.
+PHRASE_READERS = (
+    "proto/src/errors/released.rs", "client/src/rpc/foreign_text.rs", "engine/src/error.rs", "engine/src/rocks/",
+    "nokv/src/certs/pem_file.rs",
+)
 STRAY_IGNORE = re.compile(r"#\[ignore\s*\]")
 
 
@@ -92,7 +101,19 @@ def check_rust(path, text, lines):
     is_test = UNIT_TESTS.search(path.name) or "tests" in path.parts
     if path.parts[0] in LOGGING_CRATES and "src" in path.parts and not is_test:
         breaches += [(path, number, BARE_KEY_SAID) for number in bare_keys(text)]
+    if "src" in path.parts and not is_test and not path.as_posix().startswith(PHRASE_READERS):
+        breaches += [(path, number, PHRASE_SAID) for number in phrase_searches(text)]
     return breaches
+
+
+PHRASE_SAID = "a branch on the wording of a message: use a type, or a code of nokv_proto::errors"
+
+
+def phrase_searches(text: str) -> list[int]:
+    """Lines before the file's unit tests that search a text for a phrase."""
+    text = text.split("\n#[cfg(test)]\nmod ")[0]
+    code = blank_rust(text)
+    return [text.count("\n", 0, it.start()) + 1 for it in PHRASE_SEARCH.finditer(text) if code[it.start()] == "."]
 
 
 BARE_KEY_SAID = "a key in an error or a log: show it by nokv_engine::ShownKey, so that --redact-keys finds it"

@@ -20,6 +20,14 @@ class OneFile(unittest.TestCase):
     def test_a_sound_file_has_no_complaint(self):
         self.assertEqual(complaints("engine/src/read.rs", HEAD + "fn f() {}\n"), [])
 
+    def test_a_branch_on_a_phrase(self) -> None:
+        text = HEAD + 'fn f() { if why.contains("try again") {} }\n'
+        self.assertEqual(complaints("a/src/b.rs", text), [(3, "a branch on the wording of a message")])
+        for name in ("proto/src/errors/released.rs", "a/tests/b.rs", "a/src/b_tests.rs"):
+            self.assertEqual(complaints(name, text), [])
+        for line in ('a.ends_with(".sst");', '// a.contains("b c")', '#[cfg(test)]\nmod t { a.contains("b c") }'):
+            self.assertEqual(complaints("a/src/b.rs", HEAD + line + "\n"), [])
+
     def test_length_of_a_file(self):
         self.assertEqual(complaints("a/src/b.rs", HEAD + "\n" * 597), [])
         self.assertEqual(complaints("a/src/b.rs", HEAD + "\n" * 598), [(600, "file has 600 lines")])

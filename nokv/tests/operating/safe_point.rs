@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use nokv_client::blocking::Client;
-use nokv_client::{Error, Options, Refusal, Timestamp};
+use nokv_client::{Error, ErrorCode, Options, Refusal, Timestamp};
 use nokv_proto::kvrpcpb::{Context, GcRequest};
 use nokv_proto::pdpb::{
     GetRegionRequest, UpdateGcSafePointRequest, UpdateGcSafePointResponse, UpdateServiceGcSafePointRequest,
@@ -136,7 +136,7 @@ fn programs_keep_a_moment_under_a_name() {
     for missing in [client.named_snapshot("before").unwrap_err(), {
         client.block_on(library.drop_snapshot("before")).unwrap_err()
     }] {
-        assert!(matches!(&missing, Error::Refused { reason, .. } if reason.contains("no snapshot")), "{missing}");
+        assert!(matches!(missing, Error::Refused { .. }) && missing.code() == ErrorCode::NotFound, "{missing}");
     }
     let safe_point = collect();
     let too_old = Some(Refusal::SnapshotTooOld { version: kept.version(), safe_point });

@@ -46,7 +46,7 @@ async fn denials_on_every_port_are_logged() {
         ("bob", "GET /status", "has not the right to monitor"),
         ("", "GET /metrics", "has to know who asks"),
         ("", "tso", "has to know who asks"),
-        ("", "HTTP get", "has to know who asks"),
+        ("", "HTTP get", "authentication is required"),
         ("", "HTTP put", "use https://"),
         ("", "Redis get", "NOAUTH"),
         ("", "Redis auth", "WRONGPASS"),

@@ -66,6 +66,7 @@
 //! | `script.rs` | scripts that clients of databases have loaded |
 //! | `value.rs` | values: head and payload, expiry |
 //! | `ttl.rs` | times to live |
+//! | `export.rs` | the export format: pairs as a stream with a checksum |
 //! | `error.rs` | what is refused |
 //!
 //! # Invariants
@@ -80,6 +81,7 @@ mod collection;
 mod database;
 mod directory;
 mod error;
+mod export;
 mod index;
 mod replay;
 mod script;
@@ -92,6 +94,7 @@ pub use collection::{Collection, LIST_BEGIN, Score};
 pub use database::Database;
 pub use directory::{Directory, Dropped, Named};
 pub use error::{Damage, InvalidTtl, Result};
+pub use export::{ExportDecoder, ExportEncoder, ExportError};
 pub use index::{Index, IndexState, IndexedValue, parts_of};
 pub use replay::Replay;
 pub use script::Scripts;

@@ -1,5 +1,8 @@
 //! `POST /load` and `GET /export`: any number of pairs as a stream. Only a few batches or a page of them are in memory,
 //! however slow the other side is.
+//!
+//! The checksum of an export is at its end, so an export is spooled and verified before any of it is written. One that
+//! does not fit the spool is written as it arrives; if it then turns out to be corrupt, the error says so.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +21,7 @@ use super::problem::{Problem, Result};
 use super::query::Query;
 use super::request_body::check_plain;
 use super::routes::{Api, Target};
+use super::spool::Spool;
 use super::text::{Item, given};
 use crate::kv::export::{WriteLine, exported};
 use crate::kv::load::Loader;
@@ -39,7 +43,7 @@ pub(super) async fn load(
     State(api): State<Arc<Api>>,
     target: Target,
     headers: HeaderMap,
-    mut body: Body,
+    body: Body,
 ) -> Result<Json<LoadAnswer>> {
     let media_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let mut decoder = match media_type.split(';').next().unwrap_or_default().trim() {
@@ -51,24 +55,76 @@ pub(super) async fn load(
         }
     };
     check_plain(&headers)?;
+    let mut input = Input { spool: Spool::default(), body: Some(body) };
+    let mut is_unverified = false;
+    if matches!(decoder, PairDecoder::Export(_)) {
+        is_unverified = !input.verify_export().await.map_err(Problem::nothing_loaded)?;
+    }
     let mut loader = Loader::new(api.client().clone(), target.area);
-    let taken = take(&mut body, &mut decoder, &mut loader).await;
+    let taken = take(&mut input, &mut decoder, &mut loader).await;
     match (loader.end().await, taken) {
         (Err((complete, error)), _) => Err(Problem::from(error).complete_up_to(complete)),
+        (Ok(written), Err(problem)) if is_unverified => Err(unverified(problem, written)),
         (Ok(complete), Err(problem)) => Err(problem.complete_up_to(complete)),
         (Ok(pairs), Ok(())) => Ok(Json(LoadAnswer { pairs })),
     }
 }
 
-/// Gives all pairs of the body to the loader, or as many as it wants.
-async fn take(body: &mut Body, decoder: &mut PairDecoder, loader: &mut Loader) -> Result<()> {
-    loop {
-        let frame = tokio::time::timeout(SILENCE_MAX, body.frame()).await;
-        let frame =
-            frame.map_err(|_| Problem::new(StatusCode::REQUEST_TIMEOUT, "slow", "no data received for a minute"))?;
-        let Some(frame) = frame else { break };
-        let frame = frame.map_err(|error| Problem::invalid(format!("the body ended early: {error}")))?;
-        decoder.push(frame.data_ref().map_or(&[], |data| data.as_ref()));
+/// The error of a load whose checksum was not verified: none of the pairs that it wrote is known to be intact.
+fn unverified(mut problem: Problem, written: u64) -> Problem {
+    problem.detail = format!(
+        "{}; the export did not fit the gateway's temporary space, so its first {written} pairs were written without \
+         verifying the checksum and may be corrupt; load an intact export from the beginning",
+        problem.detail
+    );
+    problem.complete_up_to(0)
+}
+
+/// The body of a load: the part that was spooled, then the rest.
+struct Input {
+    spool: Spool,
+    /// `None` once it has ended.
+    body: Option<Body>,
+}
+
+impl Input {
+    /// Spools and verifies an export. False if the spool is full before the export ends.
+    async fn verify_export(&mut self) -> Result<bool> {
+        let mut decoder = PairDecoder::of_export();
+        while let Some(chunk) = self.receive().await? {
+            decoder.push(&chunk);
+            while decoder.next().map_err(Problem::invalid)?.is_some() {}
+            if !self.spool.push(&chunk).await {
+                return Ok(false);
+            }
+        }
+        decoder.end().map(|_| true).map_err(Problem::invalid)
+    }
+
+    async fn next(&mut self) -> Result<Option<Bytes>> {
+        let spooled = self.spool.pop().await.map_err(|error| {
+            let detail = format!("failed to read the temporary copy of the export: {error}");
+            Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail)
+        })?;
+        if spooled.is_some() { Ok(spooled) } else { self.receive().await }
+    }
+
+    async fn receive(&mut self) -> Result<Option<Bytes>> {
+        let Some(body) = &mut self.body else { return Ok(None) };
+        let timed_out = |_| Problem::new(StatusCode::REQUEST_TIMEOUT, "slow", "no data received for a minute");
+        let Some(frame) = tokio::time::timeout(SILENCE_MAX, body.frame()).await.map_err(timed_out)? else {
+            self.body = None;
+            return Ok(None);
+        };
+        let frame = frame.map_err(|error| Problem::invalid(format!("failed to read the request body: {error}")))?;
+        Ok(Some(frame.into_data().unwrap_or_default()))
+    }
+}
+
+/// Gives all pairs of the input to the loader, or as many as it wants.
+async fn take(input: &mut Input, decoder: &mut PairDecoder, loader: &mut Loader) -> Result<()> {
+    while let Some(chunk) = input.next().await? {
+        decoder.push(&chunk);
         while let Some((key, value)) = decoder.next().map_err(Problem::invalid)? {
             if !loader.add(&key, value).await? {
                 return Ok(());

@@ -10,6 +10,7 @@
 //! | `guard.rs`, `callers.rs`, `throttle.rs` | requests that a browser was tricked into; who asks, and how much |
 //! | `routes.rs` | which path is served by what |
 //! | `one_key.rs`, `many_keys.rs`, `txn.rs`, `bulk.rs` | keys, ranges, transactions, streams |
+//! | `spool.rs` | the temporary copy of an export that is being verified |
 //! | `accounts.rs`, `buckets.rs` | whose keys they are |
 //! | `request_body.rs`, `query.rs`, `etags.rs`, `text.rs` | bodies, queries, conditions, and bytes as text |
 //! | `once.rs` | `Idempotency-Key` |
@@ -32,6 +33,7 @@ mod query;
 mod request_body;
 mod routes;
 mod serve;
+mod spool;
 mod status;
 mod text;
 mod throttle;

@@ -47,6 +47,11 @@ impl Problem {
         Self { complete_up_to: Some(pairs), may_be_written: true, ..self }
     }
 
+    /// The same of a load that has written nothing.
+    pub(super) fn nothing_loaded(self) -> Self {
+        Self { complete_up_to: Some(0), ..self }
+    }
+
     /// The answer to a request with these headers: who speaks gRPC looks for its status, and for nothing else.
     pub(super) fn answer(self, headers: &HeaderMap) -> Response {
         let kind = headers.get(header::CONTENT_TYPE);

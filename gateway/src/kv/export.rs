@@ -4,11 +4,11 @@
 use bytes::Bytes;
 use futures_util::stream::{Stream, StreamExt as _, once, try_unfold};
 use nokv_client::{Client, Timestamp};
+use nokv_spaces::ExportEncoder;
 
 use super::area::Area;
 use super::error::{KvError, Result};
 use super::hold::Hold;
-use super::pairs::ExportEncoder;
 use super::range::{Listing, page};
 use super::read::check_past;
 
@@ -21,8 +21,8 @@ struct Export {
     listing: Listing,
     at: Timestamp,
     write_line: Option<WriteLine>,
-    /// Of the binary format, which has no lines.
-    encoder: ExportEncoder,
+    /// Set from the first page to the last, if the format is binary.
+    encoder: Option<ExportEncoder>,
     hold: Hold,
     is_begun: bool,
     is_done: bool,
@@ -45,9 +45,8 @@ pub(crate) async fn exported(
     }
     let at = at.unwrap_or(now);
     let hold = Hold::new(client.clone(), at, now);
-    let encoder = ExportEncoder::default();
     let (is_begun, is_done) = (false, false);
-    let mut export = Export { client, area, listing, at, write_line, encoder, hold, is_begun, is_done };
+    let mut export = Export { client, area, listing, at, write_line, encoder: None, hold, is_begun, is_done };
     let first = export.next_page().await?;
     let rest = try_unfold(export, async |mut export| {
         let next = if export.is_done { None } else { Some(export.next_page().await?) };
@@ -65,20 +64,22 @@ impl Export {
         let page = page(&self.client, &self.area, &self.listing, self.at).await?;
         let mut out = Vec::new();
         if is_first && self.write_line.is_none() {
-            self.encoder.begin(&mut out);
+            self.encoder = Some(ExportEncoder::begin(&mut out));
         }
         self.listing.after = page.items.last().map(|(key, _)| key.clone());
         for (key, value) in page.items {
             let value = value.unwrap_or_default();
-            match self.write_line {
-                Some(write_line) => write_line(&key, &value, &mut out),
-                None => self.encoder.pair(&key, &value, &mut out),
+            if let Some(encoder) = &mut self.encoder {
+                let added = encoder.add(&key, &value, &mut out);
+                added.map_err(|error| KvError::TooLarge(format!("cannot export in the binary format: {error}")))?;
+            } else if let Some(write_line) = self.write_line {
+                write_line(&key, &value, &mut out);
             }
         }
         if !page.has_more {
             self.is_done = true;
-            if self.write_line.is_none() {
-                self.encoder.end(&mut out);
+            if let Some(encoder) = self.encoder.take() {
+                encoder.finish(&mut out);
             }
             self.hold.end().await;
         }

@@ -3,7 +3,7 @@
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
@@ -60,7 +60,14 @@ impl Gateway {
     }
 
     pub fn with(cluster: &str, flags: &[&str]) -> Gateway {
-        let mut command = process::nokv(&[&["gateway", "--cluster", cluster, "--http", "127.0.0.1:0"], flags].concat());
+        Self::spawn(Self::command(cluster, flags))
+    }
+
+    pub fn command(cluster: &str, flags: &[&str]) -> Command {
+        process::nokv(&[&["gateway", "--cluster", cluster, "--http", "127.0.0.1:0"], flags].concat())
+    }
+
+    pub fn spawn(mut command: Command) -> Gateway {
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
         let mut redis = String::new();
         for line in BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok) {

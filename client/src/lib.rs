@@ -122,6 +122,8 @@ pub use space::{Space, WithTtl};
 pub use stats::Stats;
 pub use txn::collect_garbage::GarbageReport;
 pub use txn::mutation::{Mutation, Write};
+#[doc(hidden)]
+pub use txn::run::ConflictRetry;
 pub use txn::run::TransactionError;
 pub use txn::transaction::Transaction;
 

@@ -39,7 +39,7 @@ pub use self::transaction::Transaction;
 use crate::error::{Error, Result};
 use crate::options::Options;
 use crate::read::scan::{Pair, ScanRange};
-use crate::txn::run::{TransactionError, may_run_again};
+use crate::txn::run::{ConflictRetry, TransactionError};
 
 /// A client of one cluster whose methods block. Cheap to clone; clones share everything.
 ///
@@ -189,7 +189,7 @@ impl Client {
         begin: fn(&Self) -> Result<Transaction>,
         mut work: impl FnMut(&mut Transaction, u32) -> Result<T, E>,
     ) -> Result<T, E> {
-        let mut budget = self.client.budget("transaction");
+        let mut retry = ConflictRetry::new(&self.client);
         let mut attempt = 1;
         loop {
             let mut transaction = begin(self)?;
@@ -198,7 +198,7 @@ impl Client {
                 failed => failed,
             };
             let Err(error) = outcome else { return outcome };
-            if !self.block_on(may_run_again(&error, &mut budget)) {
+            if !self.block_on(retry.may_run_again(&error)) {
                 return Err(error);
             }
             attempt += 1;

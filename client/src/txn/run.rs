@@ -91,7 +91,7 @@ impl Client {
         E: TransactionError,
         F: for<'t> FnMut(&'t mut Transaction, u32) -> BoxFuture<'t, Result<T, E>>,
     {
-        let mut budget = self.budget("transaction");
+        let mut retry = ConflictRetry::new(self);
         let mut attempt = 1;
         loop {
             let mut transaction = if locks { self.begin_pessimistic().await? } else { self.begin().await? };
@@ -102,7 +102,7 @@ impl Client {
             };
             let outcome = once.instrument(span).await;
             let Err(error) = outcome else { return outcome };
-            if !may_run_again(&error, &mut budget).await {
+            if !retry.may_run_again(&error).await {
                 return Err(error);
             }
             attempt += 1;
@@ -110,8 +110,19 @@ impl Client {
     }
 }
 
-/// True after a pause, if others were first and the deadline has not passed.
-pub(crate) async fn may_run_again<E: TransactionError>(error: &E, budget: &mut Budget) -> bool {
-    let others_were_first = matches!(error.client_error(), Some(Error::Aborted { .. } | Error::Locked { .. }));
-    others_were_first && budget.back_off(Wait::Conflict, Duration::ZERO).await.is_ok()
+/// The retry policy of [`Client::run`], for NoKV's own programs that run their attempts themselves.
+#[derive(Debug)]
+pub struct ConflictRetry(Budget);
+
+impl ConflictRetry {
+    /// Starts the client's deadline, which covers all attempts.
+    pub fn new(client: &Client) -> Self {
+        Self(client.budget("transaction"))
+    }
+
+    /// True, after a backoff, if `error` is a conflict with another transaction and the deadline has not passed.
+    pub async fn may_run_again<E: TransactionError>(&mut self, error: &E) -> bool {
+        let is_conflict = matches!(error.client_error(), Some(Error::Aborted { .. } | Error::Locked { .. }));
+        is_conflict && self.0.back_off(Wait::Conflict, Duration::ZERO).await.is_ok()
+    }
 }

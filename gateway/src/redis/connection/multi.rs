@@ -4,14 +4,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use nokv_client::{Result, Timestamp, Versioned};
+use nokv_client::{ConflictRetry, Result, Timestamp, Versioned};
 use nokv_spaces::Value;
 
 use super::serve::Shared;
 use crate::redis::commands::table::Command;
 use crate::redis::exec::attempt::{Attempt, Source};
 use crate::redis::exec::call::Call;
-use crate::redis::exec::execute::Attempts;
 use crate::redis::exec::key_locks::{KeyLocks, waited_too_long};
 use crate::redis::exec::view::Key;
 use crate::redis::protocol::decode::Request;
@@ -77,10 +76,10 @@ impl Shared {
         let Some(turns) = KeyLocks::take(self, keys, self.deadline()).await else {
             return Ok(Some(calls.iter().map(|_| waited_too_long()).collect()));
         };
-        let mut attempts = Attempts::new(self.deadline(), u32::MAX);
+        let mut retry = ConflictRetry::new(self.gateway.client());
         let outcome = loop {
             match self.run_once(calls, watched).await {
-                Err(error) if attempts.may_go_on(&error).await => {}
+                Err(error) if retry.may_run_again(&error).await => {}
                 outcome => break outcome,
             }
         };

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use nokv_client::{Error, InvalidInput, Result};
-use tokio::time::{Instant, sleep};
+use nokv_client::{ConflictRetry, Error, InvalidInput, Result};
 
 use super::attempt::Attempt;
 use super::batcher::CommandBatcher;
@@ -20,35 +19,6 @@ use crate::redis::protocol::reply::Reply;
 
 /// Attempts of commands that need not be one transaction, before each of them is run by itself.
 const ATTEMPTS_TOGETHER: u32 = 3;
-/// Pauses after a conflict: the first, and the longest.
-const PAUSE_MS: u64 = 1;
-const PAUSE_MS_MAX: u64 = 64;
-
-/// Attempts to run a transaction until others let it.
-pub(crate) struct Attempts {
-    began: Instant,
-    deadline: Duration,
-    done: u32,
-    max: u32,
-}
-
-impl Attempts {
-    pub(crate) fn new(deadline: Duration, max: u32) -> Self {
-        Self { began: Instant::now(), deadline, done: 0, max }
-    }
-
-    /// True after a pause, if `error` means that others were first, and there is time for another attempt.
-    pub(crate) async fn may_go_on(&mut self, error: &Error) -> bool {
-        self.done += 1;
-        let others_were_first = matches!(error, Error::Aborted { .. } | Error::Locked { .. });
-        if !others_were_first || self.done >= self.max || self.began.elapsed() >= self.deadline {
-            return false;
-        }
-        let pause_ms = PAUSE_MS.checked_shl(self.done - 1).unwrap_or(PAUSE_MS_MAX).min(PAUSE_MS_MAX);
-        sleep(Duration::from_micros(fastrand::u64(pause_ms * 500..=pause_ms * 1_000))).await;
-        true
-    }
-}
 
 impl Shared {
     /// Time that a command may take in all.
@@ -146,7 +116,7 @@ impl Shared {
     }
 
     async fn transact(&self, calls: &[Call], attempts_max: u32) -> Result<Vec<Reply>> {
-        let mut attempts = Attempts::new(self.deadline(), attempts_max);
+        let (mut retry, mut attempts) = (ConflictRetry::new(self.gateway.client()), 1);
         loop {
             let once = async {
                 let mut attempt = Attempt::of_transaction(self).await?;
@@ -155,7 +125,7 @@ impl Shared {
                 Ok(replies)
             };
             match once.await {
-                Err(error) if attempts.may_go_on(&error).await => {}
+                Err(error) if attempts < attempts_max && retry.may_run_again(&error).await => attempts += 1,
                 outcome => return outcome,
             }
         }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use nokv_engine::Engine;
 use nokv_percolator::Key;
-use nokv_spaces::{AccountId, Dropped, Space, Value};
+use nokv_spaces::{AccountId, Dropped, Lifetime, Space};
 
 use crate::commit::Write;
 use crate::expiries::{Survey, space_of};
@@ -157,7 +157,7 @@ impl Pass {
 impl<E: Engine> Page<E> {
     fn read(store: &Store<E>, part: &Part) -> Result<Self> {
         let snapshot = store.snapshot();
-        let now_ms = snapshot.present().physical_ms();
+        let now = snapshot.present();
         let mut page = Self { snapshot: snapshot.clone(), expired: Vec::new(), later: Vec::new(), next: None };
         let mut entries = Range::of_space(snapshot, (part.start.clone(), part.end.clone()));
         if part.dropped.is_some() {
@@ -168,12 +168,11 @@ impl<E: Engine> Page<E> {
             let (key, bytes) = pair?;
             read_bytes += key.len() + bytes.len();
             page.next = (rows == PAGE_ROWS || read_bytes >= PAGE_BYTES).then(|| behind(&key).into());
-            // What is no value may be somebody's: whoever reads it gets an error.
-            let ends_at_ms = Value::decode(&bytes).ok().and_then(|value| value.ends_at_ms);
-            if part.dropped.is_some() || ends_at_ms.is_some_and(|ms| ms <= now_ms) {
-                page.expired.push(key);
-            } else {
-                page.later.extend(space_of(&key).zip(ends_at_ms));
+            let lifetime = if part.dropped.is_some() { Lifetime::Expired } else { Lifetime::of(&bytes, now) };
+            match lifetime {
+                Lifetime::Expired => page.expired.push(key),
+                Lifetime::Until(ms) => page.later.extend(space_of(&key).map(|space| (space, ms))),
+                Lifetime::Unlimited => {}
             }
             if page.next.is_some() {
                 break;
@@ -202,9 +201,9 @@ fn forget<E: Engine>(store: &Store<E>, dropped: &Dropped) -> Result<()> {
 }
 
 impl<E: Engine> Db<E> {
-    /// Removes what nobody sees any more in spaces, expired entries and dropped spaces, and returns the number of
-    /// entries. It happens by itself, little by little ([`Builder::sweep_interval`](crate::Builder::sweep_interval)).
-    /// Their space on disk is free when old versions are collected.
+    /// Deletes expired entries and the data of dropped spaces, and returns the number of entries. The store also does
+    /// this in the background ([`Builder::sweep_interval`](crate::Builder::sweep_interval)). Disk space is reclaimed
+    /// when old versions are garbage collected.
     ///
     /// # Errors
     /// As [`Db::put`].

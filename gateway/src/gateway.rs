@@ -2,12 +2,14 @@
 //! Cheap to clone; each protocol's server takes one.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use nokv_client::{Client, Tls};
 use slog::Logger;
 
 use crate::denials::{Denial, Denials};
 use crate::entrance::Entrance;
+use crate::expiry::Expiry;
 use crate::limits::{LimitOptions, Limits};
 
 /// A gateway to the cluster of its client.
@@ -18,6 +20,7 @@ pub struct Gateway {
     limits: Arc<Limits>,
     entrance: Option<Entrance>,
     denials: Option<Arc<Denials>>,
+    expiry: Arc<Expiry>,
 }
 
 impl Gateway {
@@ -25,7 +28,15 @@ impl Gateway {
     pub fn new(client: Client, log: Logger) -> Self {
         // Sweeps and index builds wait for one deadline to outlast the commits in flight, so it must not grow by size.
         let client = client.with_deadline(client.deadline());
-        Self { client, log, limits: Arc::new(Limits::new(LimitOptions::default())), entrance: None, denials: None }
+        let limits = Arc::new(Limits::new(LimitOptions::default()));
+        Self { client, log, limits, entrance: None, denials: None, expiry: Arc::default() }
+    }
+
+    /// Sets the time between two passes that delete expired Redis keys: a minute by default, a second at least. Buckets
+    /// and spaces are swept every ten intervals.
+    #[must_use]
+    pub fn with_expiry_interval(self, interval: Duration) -> Self {
+        Self { expiry: Arc::new(Expiry::every(interval.max(Duration::from_secs(1)))), ..self }
     }
 
     /// The same, with limits for those who ask.
@@ -68,6 +79,10 @@ impl Gateway {
 
     pub(crate) fn denials(&self) -> Option<&Denials> {
         self.denials.as_deref()
+    }
+
+    pub(crate) fn expiry(&self) -> &Expiry {
+        &self.expiry
     }
 
     pub(crate) fn limits(&self) -> &Limits {

@@ -16,6 +16,8 @@
 //! | `entrance.rs` | who connects: TLS, and what is known of them |
 //! | `limits/` | how much one account and one address may ask for |
 //! | `listen.rs` | addresses to listen on: loopback only, unless it is asked for |
+//! | `accept.rs` | the accept loop of all protocols: connection limit, handshake, graceful shutdown |
+//! | `expiry.rs` | deletes expired entries, under one lease for the cluster |
 //! | `redis/` | the Redis protocol |
 //! | `http/` | HTTP |
 //! | `grpc/` | the gRPC services of `nokv.gateway.v1` |
@@ -28,9 +30,11 @@
 //! # Deliberately absent
 //! Redis Cluster and replication, publish and subscribe, eviction: what is written stays.
 
+mod accept;
 mod callers;
 mod denials;
 mod entrance;
+mod expiry;
 mod gateway;
 pub mod grpc;
 pub mod http;
@@ -40,6 +44,7 @@ mod listen;
 pub mod redis;
 
 pub use denials::Denial;
+pub use expiry::ExpiryTask;
 pub use gateway::Gateway;
 pub use limits::{LimitOptions, PerSecond};
 pub use listen::{ListenError, listen};

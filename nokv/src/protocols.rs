@@ -30,6 +30,10 @@ pub struct ProtocolArgs {
     #[arg(long, value_name = "SECONDS", default_value_t = 600,
           value_parser = clap::value_parser!(u64).range(1..=86_400))]
     replay_window: u64,
+    /// Time between passes that delete expired Redis keys; buckets and spaces are swept every ten intervals
+    #[arg(long, value_name = "SECONDS", default_value_t = 60,
+          value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    expiry_interval: u64,
     #[command(flatten)]
     limits: LimitArgs,
 }
@@ -67,12 +71,17 @@ pub struct Listeners {
     http: Option<TcpListener>,
     options: HttpOptions,
     limits: LimitOptions,
+    expiry_interval: Duration,
 }
 
 impl ProtocolArgs {
     /// True if none is asked for.
     pub fn is_empty(&self) -> bool {
         self.redis.is_none() && self.http.is_none()
+    }
+
+    pub(crate) fn expiry_interval(&self) -> Duration {
+        Duration::from_secs(self.expiry_interval)
     }
 
     /// Takes the ports; also those that others reach, if that is asked for, or if everybody has to be known.
@@ -90,6 +99,7 @@ impl ProtocolArgs {
             http: of(&self.http).await?,
             options,
             limits: self.limits.into(),
+            expiry_interval: self.expiry_interval(),
         })
     }
 }
@@ -118,7 +128,7 @@ impl Listeners {
 
     /// Serves until `stopped` shows true and all that was begun has ended.
     pub async fn serve(self, gateway: Gateway, stopped: watch::Receiver<bool>) {
-        let gateway = gateway.with_limits(self.limits);
+        let gateway = gateway.with_limits(self.limits).with_expiry_interval(self.expiry_interval);
         tokio::spawn(warn_if_refused(gateway.client().clone(), gateway.log().clone()));
         let stopped = || {
             let mut stopped = stopped.clone();

@@ -20,7 +20,7 @@
 //!                             · 01 · account · 00 · name     → the same: buckets from before accounts had a part
 //!                             · FF · kind · space id u32be   → 01 · ms u64be: dropped then; its data is to be removed
 //!                             · FD · digest                  → 01 · a script that was loaded
-//!                             · FE · …                       → who sweeps databases, and how many entries each has
+//!                             · FE · …                       → the expiry lease; how many entries each database has
 //!      01  space, which the gateway calls a bucket · key                                    → value
 //!      02  Redis database                          · escaped key · 00 00                    → value
 //!                                                  · escaped key · 00 01 · u64be · element  → element
@@ -60,7 +60,8 @@
 //! | `directory.rs` | names and ids |
 //! | `database.rs` | keys of a Redis database, whose entries may have elements |
 //! | `collection.rs` | what the entry of a collection holds, and where its elements lie |
-//! | `sweeper.rs` | who removes expired entries of databases |
+//! | `sweeper.rs` | the lease of the expiry runner, and the numbers of entries that it records |
+//! | `lifetime.rs` | which entries a sweep may delete |
 //! | `index.rs` | indexes of a space: their entries, and the order of values |
 //! | `replay.rs` | what was answered to requests that may come again |
 //! | `script.rs` | scripts that clients of databases have loaded |
@@ -83,6 +84,7 @@ mod directory;
 mod error;
 mod export;
 mod index;
+mod lifetime;
 mod replay;
 mod script;
 mod space;
@@ -96,6 +98,7 @@ pub use directory::{Directory, Dropped, Named};
 pub use error::{Damage, InvalidTtl, Result};
 pub use export::{ExportDecoder, ExportEncoder, ExportError};
 pub use index::{Index, IndexState, IndexedValue, parts_of};
+pub use lifetime::Lifetime;
 pub use replay::Replay;
 pub use script::Scripts;
 pub use space::{AccountId, Kind, RESERVED, RESERVED_END, Space, SpaceId, is_reserved};

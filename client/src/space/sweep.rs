@@ -2,7 +2,7 @@
 //! each in a transaction, so that an entry which was written anew meanwhile is a conflict, and stays.
 
 use bytes::Bytes;
-use nokv_spaces::{AccountId, Directory, Dropped, Kind, Replay, Space, Value};
+use nokv_spaces::{AccountId, Directory, Dropped, Kind, Lifetime, Replay, Space};
 
 use crate::client::Client;
 use crate::error::{Error, Result};
@@ -14,12 +14,14 @@ const PAGE_ROWS: usize = 512;
 const ATTEMPTS: u32 = 5;
 
 impl Client {
-    /// Removes what nobody sees any more: expired entries of spaces, dropped spaces, and the gateway's expired records
-    /// of requests, those of accounts too. Returns the number of entries. Nobody else does so in a cluster: call it now
-    /// and then, from one place. It reads all spaces from end to end; to stop in the middle does no harm.
+    /// Deletes expired entries of spaces, the data of dropped spaces, and the gateway's expired idempotency records, in
+    /// all accounts. Returns the number of entries deleted. It reads all spaces, and may be cancelled at any time.
+    ///
+    /// Gateways, and the nodes of a cluster that hosts placement, do this every ten minutes. Call it periodically in a
+    /// cluster that has neither, or whose nodes are older than release 0.3.
     ///
     /// # Errors
-    /// As [`Client::run`]. What was removed by then is.
+    /// As [`Client::run`]. Entries that were deleted before the error stay deleted.
     pub async fn sweep_spaces(&self) -> Result<u64> {
         let (start, end) = Directory::ACCOUNTS.names();
         let accounts = self.scan(ScanRange { start, end }, usize::MAX).await?;
@@ -102,9 +104,7 @@ impl Client {
         };
         let mut removed = 0;
         for (key, bytes) in page {
-            // What is no value may be somebody's: whoever reads it gets an error.
-            let has_expired = Value::decode(&bytes).is_ok_and(|value| value.has_expired(transaction.start_ts()));
-            if goes_whole || has_expired {
+            if goes_whole || Lifetime::of(&bytes, transaction.start_ts()) == Lifetime::Expired {
                 transaction.delete(key)?;
                 removed += 1;
             }

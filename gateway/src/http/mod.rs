@@ -6,7 +6,7 @@
 //!
 //! | file | what |
 //! | --- | --- |
-//! | `serve.rs` | accepting connections, their bounds, and ending them in order |
+//! | `serve.rs` | a connection, and the path of each request on it |
 //! | `guard.rs`, `callers.rs`, `throttle.rs` | requests that a browser was tricked into; who asks, and how much |
 //! | `routes.rs` | which path is served by what |
 //! | `one_key.rs`, `many_keys.rs`, `txn.rs`, `bulk.rs` | keys, ranges, transactions, streams |

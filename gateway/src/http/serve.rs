@@ -1,5 +1,5 @@
-//! Accepting connections, up to a bound, until it is time to stop; then each ends what it has begun.
-//! HTTP/1.1, and HTTP/2 from those who begin with it.
+//! HTTP on accepted connections: HTTP/1.1, and HTTP/2 for clients that begin with it.
+//! Each request is attributed to its caller, rate limited and routed.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -14,9 +14,8 @@ use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use nokv_transport::tls::Peer;
-use slog::{debug, info, warn};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, watch};
+use slog::debug;
+use tokio::net::TcpListener;
 use tokio::time::Instant;
 
 use super::callers::{Callers, token_in};
@@ -25,14 +24,11 @@ use super::metrics::Metrics;
 use super::problem::Problem;
 use super::routes::Api;
 use super::throttle::{counted, share, too_many};
+use crate::accept::{Accepted, CONNECTIONS_MAX, Protocol, accept};
 use crate::entrance::Identity;
-use crate::kv::sweep::sweep;
 use crate::limits::Share;
-use crate::listen::keep_alive;
 use crate::{Denial, Gateway};
 
-/// Connections at once.
-const CONNECTIONS_MAX: usize = 10_000;
 /// Time for the head of a request, and between two of them.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(75);
 /// Bytes of a head. Keys have up to 64 KiB, which a path writes as three times as many.
@@ -41,17 +37,13 @@ const HEAD_BYTES_MAX: usize = 256 << 10;
 const HEADERS_MAX: usize = 64;
 /// Requests at once on a connection of HTTP/2.
 const STREAMS_MAX: u32 = 256;
-/// Time that connections have to end what they have begun.
-const DRAIN_TIME_MAX: Duration = Duration::from_secs(15);
-/// Pause after the system refused a connection, for want of files mostly.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Options of HTTP.
 #[derive(Clone, Copy, Debug)]
 pub struct HttpOptions {
-    /// True if others than this machine's programs are let in, by any name.
+    /// Accept requests from other machines, with any `Host` header.
     pub open: bool,
-    /// Time for which a request is known under its `Idempotency-Key`.
+    /// How long the result of a request is kept under its `Idempotency-Key`.
     pub replay_window: Duration,
 }
 
@@ -61,73 +53,39 @@ impl Default for HttpOptions {
     }
 }
 
-/// Serves HTTP to whoever connects to `listener`, until `stop` resolves and all that was begun has ended.
+/// Serves HTTP on `listener`, and deletes expired entries, until `stop` resolves and open requests have finished.
 pub async fn serve(gateway: Gateway, listener: TcpListener, options: HttpOptions, stop: impl Future<Output = ()>) {
-    let log = gateway.log().clone();
+    let expiry = gateway.start_expiry();
     let api = Arc::new(Api { gateway, options, buckets: Arc::default(), metrics: Metrics::default() });
-    let sweeping = tokio::spawn(sweep(api.client().clone(), log.clone())).abort_handle();
     let callers = Arc::new(Callers::new(api.clone()));
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let (stopping, stopped) = watch::channel(false);
-    let mut stop = std::pin::pin!(stop);
-    let mut looks = tokio::time::interval(IDLE_TIME_MAX);
-    loop {
-        // Who comes when all places are taken waits in the system's queue.
-        let accepted = tokio::select! {
-            accepted = accept(&listener, &places) => accepted,
-            _ = looks.tick() => {
-                callers.forget_idle();
-                continue;
-            }
-            () = &mut stop => break,
-        };
-        match accepted {
-            Ok((socket, place)) => {
-                let connection = connection(socket, api.clone(), callers.clone(), stopped.clone());
-                tokio::spawn(async move {
-                    connection.await;
-                    drop(place);
-                });
-            }
-            Err(error) => {
-                warn!(log, "a connection could not be accepted"; "error" => %error);
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-            }
-        }
-    }
-    drop(listener);
-    sweeping.abort();
-    stopping.send_replace(true);
-    let all = u32::try_from(CONNECTIONS_MAX).unwrap_or(u32::MAX);
-    if tokio::time::timeout(DRAIN_TIME_MAX, places.acquire_many(all)).await.is_err() {
-        warn!(log, "some connections did not end in time and were closed");
-    }
-    info!(log, "HTTP is no longer served");
+    accept(Arc::new(Http { api, callers }), listener, CONNECTIONS_MAX, stop).await;
+    expiry.stop().await;
 }
 
-async fn accept(
-    listener: &TcpListener,
-    places: &Arc<Semaphore>,
-) -> std::io::Result<(TcpStream, tokio::sync::OwnedSemaphorePermit)> {
-    let place = places.clone().acquire_owned().await.map_err(std::io::Error::other)?;
-    let (socket, _) = listener.accept().await?;
-    socket.set_nodelay(true)?;
-    keep_alive(&socket);
-    Ok((socket, place))
+struct Http {
+    api: Arc<Api>,
+    callers: Arc<Callers>,
 }
 
-async fn connection(socket: TcpStream, api: Arc<Api>, callers: Arc<Callers>, mut stopped: watch::Receiver<bool>) {
+impl Protocol for Http {
+    const NAME: &'static str = "http";
+    const OVER_LIMIT: Option<&'static [u8]> = None;
+
+    fn gateway(&self) -> &Gateway {
+        &self.api.gateway
+    }
+
+    async fn serve(self: Arc<Self>, accepted: Accepted) {
+        connection(accepted, self.api.clone(), self.callers.clone()).await;
+    }
+
+    fn forget_idle(&self) {
+        self.callers.forget_idle();
+    }
+}
+
+async fn connection(Accepted { stream, remote, mut stopped, .. }: Accepted, api: Arc<Api>, callers: Arc<Callers>) {
     let log = api.gateway.log().clone();
-    // One that has gone away already has no address.
-    let address = socket.peer_addr().ok();
-    let received = tokio::select! {
-        received = api.gateway.receive(socket, "http") => received,
-        _ = stopped.wait_for(|stopped| *stopped) => return,
-    };
-    let stream = match received {
-        Ok(stream) => stream,
-        Err(error) => return debug!(log, "a connection was turned away"; "reason" => %error),
-    };
     let mut builder = Builder::new(TokioExecutor::new());
     builder
         .http1()
@@ -141,7 +99,7 @@ async fn connection(socket: TcpStream, api: Arc<Api>, callers: Arc<Callers>, mut
         .keep_alive_interval(IDLE_TIME_MAX)
         .max_concurrent_streams(STREAMS_MAX)
         .max_header_list_size(u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX));
-    let from = Arc::new(From { address, peer: stream.peer().cloned() });
+    let from = Arc::new(From { address: remote, peer: stream.peer().cloned() });
     let answer = service_fn(move |request| answer(api.clone(), callers.clone(), from.clone(), request));
     let connection = builder.serve_connection(TokioIo::new(stream), answer);
     let mut connection = std::pin::pin!(connection);
@@ -153,13 +111,13 @@ async fn connection(socket: TcpStream, api: Arc<Api>, callers: Arc<Callers>, mut
         }
     };
     if let Err(error) = ended {
-        debug!(log, "a connection ended"; "reason" => %error);
+        debug!(log, "connection closed with an error"; "reason" => %error);
     }
 }
 
 /// The other end of a connection.
 struct From {
-    address: Option<SocketAddr>,
+    address: SocketAddr,
     peer: Option<Arc<Peer>>,
 }
 
@@ -180,7 +138,7 @@ async fn answer(
         Some(token) if api.gateway.limits().are_for_accounts() => callers.user_of(token).await,
         _ => None,
     };
-    let share = share(&api, &request, (user.as_deref(), known.as_ref()), from.address.map(|address| address.ip()));
+    let share = share(&api, &request, (user.as_deref(), known.as_ref()), Some(from.address.ip()));
     // A page whose name was pointed at this machine has no certificate for that name.
     let is_local = !api.options.open && !from.peer.as_ref().is_some_and(|peer| peer.is_encrypted());
     let allowed = if is_local { check_host(request.uri(), request.headers()) } else { Ok(()) };
@@ -189,7 +147,7 @@ async fn answer(
         if matches!(problem.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
             let user = from.peer.as_ref().and_then(|peer| peer.common_name()).unwrap_or_default();
             let call = format!("HTTP {operation}");
-            let denial = Denial { user, address: from.address, call: &call, reason: &problem.detail };
+            let denial = Denial { user, address: Some(from.address), call: &call, reason: &problem.detail };
             api.gateway.note_denial(denial, has_token);
         }
         problem

@@ -1,12 +1,10 @@
-//! Removal of what nobody sees any more: expired entries of buckets, removed buckets, records of requests that cannot
-//! come again. One gateway of all does it, whichever claims the next period first.
-
-use std::time::Duration;
+//! One expiry pass over buckets and spaces: deletes expired entries with their index entries, the data of deleted
+//! buckets, and expired idempotency records. It also finishes index builds that were interrupted.
 
 use bytes::Bytes;
-use nokv_client::{Client, Error, Refusal, ScanRange};
-use nokv_spaces::{AccountId, Directory, Replay, Value, end_of};
-use slog::{Logger, debug, info, warn};
+use nokv_client::{Client, Error, ScanRange};
+use nokv_spaces::{AccountId, Directory, Lifetime};
+use slog::{Logger, debug};
 
 use super::area::Area;
 use super::buckets::{BucketName, read_record};
@@ -16,47 +14,16 @@ use super::range::behind;
 use super::request::{Condition, Operation, Request, Test};
 use super::transact::transact;
 
-/// Time from one pass to the next, in the whole cluster.
-const PERIOD: Duration = Duration::from_secs(600);
-/// Time after which a gateway looks whether it is time.
-const LOOKED_AFTER: Duration = Duration::from_secs(60);
-/// The same for one that may not do it: each question is in the cluster's audit log.
-const REFUSED_PAUSE: Duration = Duration::from_secs(3_600);
 /// Entries that are read at once.
 const ROWS: usize = 256;
-/// No request has such a key.
-const CLAIM: &[u8] = b"\0sweep";
 
-/// Sweeps again and again, whenever no other gateway does. It may be dropped at any moment.
-pub(crate) async fn sweep(client: Client, log: Logger) {
-    loop {
-        tokio::time::sleep(LOOKED_AFTER).await;
-        let removed = match claim(&client).await {
-            Ok(true) => all(&client, &log).await,
-            Ok(false) => continue,
-            Err(error) => Err(error),
-        };
-        match removed {
-            Ok(entries) => info!(log, "expired entries were removed"; "entries" => entries),
-            Err(error) if matches!(error.refusal(), Some(Refusal::NotPermitted { .. })) => {
-                warn!(
-                    log,
-                    "this gateway's user may not remove what has expired: unless another gateway does, it stays; \
-                            see `nokv role grant ROLE readwrite --start hex:ff4e4b --end hex:ff4e4c`"
-                );
-                tokio::time::sleep(REFUSED_PAUSE).await;
-            }
-            Err(error) => debug!(log, "expired entries are left for the next time"; "error" => %error),
-        }
-    }
-}
-
-async fn all(client: &Client, log: &Logger) -> Result<u64, Error> {
+/// Sweeps the buckets of all accounts once, and returns the number of entries deleted. It may be cancelled at any time.
+pub(crate) async fn sweep_buckets(client: &Client, log: &Logger) -> Result<u64, Error> {
     let removed = client.sweep_spaces().await?;
     Ok(removed + sweep_indexed(client, log).await?)
 }
 
-/// Buckets with indexes, whose entries go with what leads to them. Indexes that nobody went on with are finished.
+/// Sweeps the buckets that have indexes, which the client skips.
 async fn sweep_indexed(client: &Client, log: &Logger) -> Result<u64, Error> {
     let mut removed = 0;
     for name in all_buckets(client).await? {
@@ -69,7 +36,7 @@ async fn sweep_indexed(client: &Client, log: &Logger) -> Result<u64, Error> {
         };
         match swept.await {
             Ok(entries) => removed += entries,
-            Err::<_, KvError>(error) => debug!(log, "a bucket is left for the next time"; "error" => %error),
+            Err::<_, KvError>(error) => debug!(log, "failed to sweep a bucket, will retry"; "error" => %error),
         }
     }
     Ok(removed)
@@ -106,7 +73,7 @@ async fn remove_expired(client: &Client, area: &Area) -> Result<u64, KvError> {
             let rows = client.scan_at(range.clone(), ROWS, now).await?;
             let Some((last, _)) = rows.last() else { break };
             range.start = behind(last);
-            let has_expired = |value: &Bytes| Value::decode(value).is_ok_and(|value| value.has_expired(now));
+            let has_expired = |value: &Bytes| Lifetime::of(value, now) == Lifetime::Expired;
             let keys: Vec<_> =
                 rows.iter().filter(|(_, value)| has_expired(value)).map(|(key, _)| area.strip(key)).collect();
             if !keys.is_empty() {
@@ -123,21 +90,4 @@ async fn remove_expired(client: &Client, area: &Area) -> Result<u64, KvError> {
         }
     }
     Ok(removed)
-}
-
-/// True if this period is ours: the record that says so ends with it.
-async fn claim(client: &Client) -> Result<bool, Error> {
-    let mut transaction = client.begin().await?;
-    let (key, now) = (Replay::key(AccountId::NONE, CLAIM), transaction.start_ts());
-    let known = transaction.get(&key).await?;
-    if known.is_some_and(|record| matches!(Replay::read(&record, now), Ok(Some(_)))) {
-        return Ok(false);
-    }
-    let Ok(ends_at_ms) = end_of(PERIOD, now) else { return Ok(false) };
-    let claimed = Replay { fingerprint: u128::from(now.0), answer: CLAIM.into() };
-    transaction.put(key, claimed.encode(ends_at_ms))?;
-    match transaction.commit().await {
-        Err(Error::Aborted { .. }) => Ok(false),
-        outcome => outcome.map(|_| true),
-    }
 }

@@ -31,3 +31,4 @@ mod sweep_rows;
 
 pub use connection::serve::serve;
 pub use protocol::decode::{Decoder, Invalid, Request};
+pub(crate) use sweep::sweep_databases;

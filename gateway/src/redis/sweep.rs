@@ -1,131 +1,70 @@
-//! Removal of what nobody sees but takes space, slowly, by one gateway of all: entries that have expired, and elements
-//! of collections that were deleted or replaced.
-//!
-//! Whoever sweeps holds a lease, a record in the cluster, and renews it as it goes. On the way it counts the entries of
-//! each database, for `DBSIZE` and `INFO`.
+//! One expiry pass over the Redis databases: deletes expired entries, and the elements of collections that were deleted
+//! or replaced. It is paced, and records the number of entries of each database for `DBSIZE` and `INFO`.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nokv_client::{Error, Mutation, Result, ScanRange};
+use nokv_client::{Client, Error, Mutation, Result, ScanRange};
 use nokv_spaces::{Counts, Database, Sweeper};
-use slog::{debug, info};
+use slog::debug;
 use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 
 use super::connection::serve::Shared;
 use super::exec::database::Databases;
 use super::sweep_rows::Sorted;
 
-/// Pause between two passes, and between two pages of one.
-const PASS_PAUSE: Duration = Duration::from_secs(60);
+/// Pause between two pages.
 const PAGE_PAUSE: Duration = Duration::from_millis(20);
 const PAGE_ROWS: usize = 128;
-/// Time for which a lease is taken, far above that of a page.
-const LEASE_MS: u64 = 60_000;
-/// Elements that are remembered until they can go, and removed at once.
+/// Orphaned elements that are collected before they are deleted, and that one transaction deletes.
 const ORPHANS_MAX: usize = 50_000;
 const ORPHANS_AT_ONCE: usize = 512;
+/// Longest time between two reads of the numbers that `INFO` shows.
+const COUNTS_AGE_MAX: Duration = Duration::from_secs(60);
 
-/// Sweeps all databases again and again, whenever no other gateway does, until `stopped`.
-pub(super) async fn sweep(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>) {
-    let log = shared.gateway.log().clone();
-    // Zero is nobody.
-    let mut pass = Pass { shared, holder: fastrand::u64(1..), orphans: Vec::new() };
-    loop {
-        match pass.run(&stopped).await {
-            Ok(0) => {}
-            Ok(removed) => info!(log, "expired entries and their elements were removed"; "rows" => removed),
-            Err(error) => debug!(log, "expired entries are left for the next time"; "error" => %error),
+/// Sweeps the databases of all accounts once, and returns the number of rows deleted. It may be cancelled at any time.
+pub(crate) async fn sweep_databases(client: &Client) -> Result<u64> {
+    let (mut pass, mut removed) = (Pass { client, orphans: Vec::new() }, 0);
+    for database in Databases::of_all(client).await? {
+        let (start, end) = database.prefix_range(&[]);
+        let (mut range, mut counts) = (ScanRange { start, end }, Counts::default());
+        while range.start < range.end {
+            sleep(PAGE_PAUSE).await;
+            removed += pass.page(database, &mut range, &mut counts).await?;
+            if pass.orphans.len() >= ORPHANS_MAX {
+                removed += pass.remove_orphans().await?;
+            }
         }
-        if let Err(error) = pass.shared.read_counts().await {
-            debug!(log, "INFO shows old numbers of keys"; "error" => %error);
-        }
-        if *stopped.borrow() || wait(PASS_PAUSE, &mut stopped).await {
-            // Another need not wait for the lease to end. If this fails, it does.
-            let _ = pass.lease(0).await;
-            return;
-        }
+        client.put(Sweeper::count_key(database), counts.record()).await?;
     }
+    Ok(removed + pass.remove_orphans().await?)
 }
 
-/// True if it was stopped meanwhile.
-async fn wait(pause: Duration, stopped: &mut watch::Receiver<bool>) -> bool {
-    tokio::time::timeout(pause, stopped.wait_for(|stopped| *stopped)).await.is_ok()
-}
-
-struct Pass {
-    shared: Arc<Shared>,
-    holder: u64,
-    /// Elements whose collection is gone. Somebody may have read its entry just before, so they stay for as long as a
+struct Pass<'c> {
+    client: &'c Client,
+    /// Elements whose collection is gone. A command may have read its entry just before, so they stay for as long as a
     /// command may take.
     orphans: Vec<Bytes>,
 }
 
-impl Pass {
-    /// Sweeps all databases once, if the lease can be had, and returns the number of rows removed.
-    async fn run(&mut self, stopped: &watch::Receiver<bool>) -> Result<u64> {
-        let mut removed = 0;
-        if !self.lease(LEASE_MS).await? {
-            return Ok(0);
-        }
-        for database in Databases::of_all(self.shared.gateway.client()).await? {
-            let (start, end) = database.prefix_range(&[]);
-            let (mut range, mut counts) = (ScanRange { start, end }, Counts::default());
-            while range.start < range.end {
-                if wait(PAGE_PAUSE, &mut stopped.clone()).await || !self.lease(LEASE_MS).await? {
-                    return Ok(removed);
-                }
-                removed += self.page(database, &mut range, &mut counts).await?;
-                if self.orphans.len() >= ORPHANS_MAX {
-                    removed += self.remove_orphans(stopped).await?;
-                }
-            }
-            self.shared.gateway.client().put(Sweeper::count_key(database), counts.record()).await?;
-        }
-        Ok(removed + self.remove_orphans(stopped).await?)
-    }
-
-    /// Removes elements that no command can be reading any more.
-    async fn remove_orphans(&mut self, stopped: &watch::Receiver<bool>) -> Result<u64> {
+impl Pass<'_> {
+    /// Deletes the orphans once no command can be reading them.
+    async fn remove_orphans(&mut self) -> Result<u64> {
         let orphans = std::mem::take(&mut self.orphans);
-        if orphans.is_empty() || wait(self.shared.deadline(), &mut stopped.clone()).await {
-            return Ok(0);
+        if !orphans.is_empty() {
+            sleep(self.client.deadline()).await;
         }
         for keys in orphans.chunks(ORPHANS_AT_ONCE) {
-            if wait(PAGE_PAUSE, &mut stopped.clone()).await || !self.lease(LEASE_MS).await? {
-                return Ok(0);
-            }
-            self.shared.gateway.client().write_together(keys.iter().map(Mutation::delete).collect()).await?;
+            sleep(PAGE_PAUSE).await;
+            self.client.write_together(keys.iter().map(Mutation::delete).collect()).await?;
         }
         Ok(orphans.len() as u64)
     }
 
-    /// Takes or renews the lease for so many milliseconds; with none it is given back. False: another has it.
-    async fn lease(&self, ms: u64) -> Result<bool> {
-        let mut transaction = self.shared.gateway.client().begin().await?;
-        let now_ms = transaction.start_ts().physical_ms();
-        let key = Sweeper::lease_key();
-        let found = transaction.get(&key).await?.as_ref().and_then(Sweeper::decode);
-        match found {
-            Some(lease) if lease.holder != self.holder && lease.until_ms > now_ms => return Ok(false),
-            // Renewed in good time, and not with each page.
-            Some(lease) if lease.holder == self.holder && lease.until_ms > now_ms + ms / 2 && ms > 0 => {
-                return Ok(true);
-            }
-            _ => {}
-        }
-        transaction.put(key, Sweeper { holder: self.holder, until_ms: now_ms + ms }.record())?;
-        match transaction.commit().await {
-            Ok(_) => Ok(true),
-            Err(Error::Aborted { .. }) => Ok(false),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Removes what has expired of the first page of `range`, and leaves the rest there.
+    /// Deletes the expired entries in the first page of `range`, and advances `range` past it.
     async fn page(&mut self, database: Database, range: &mut ScanRange, counts: &mut Counts) -> Result<u64> {
-        let mut transaction = self.shared.gateway.client().begin().await?;
+        let mut transaction = self.client.begin().await?;
         let rows = transaction.scan(range.clone(), PAGE_ROWS).await?;
         // The page may begin among the elements of a collection.
         let owner = rows.first().and_then(|(key, _)| database.owner_of(key));
@@ -139,7 +78,7 @@ impl Pass {
         self.orphans.extend(sorted.orphans);
         counts.add(sorted.counts);
         match transaction.commit().await {
-            // Somebody has written one of them anew: the next pass sees to the others.
+            // One of them was written again. The next pass deletes the others.
             Err(Error::Aborted { .. }) => Ok(0),
             outcome => outcome.map(|_| sorted.expired.len() as u64),
         }
@@ -153,7 +92,16 @@ impl Shared {
         Ok(record.as_ref().and_then(Counts::decode).unwrap_or_default().entries)
     }
 
-    /// Reads the numbers that `INFO` shows.
+    /// Keeps the numbers that `INFO` shows current, whichever process sweeps. It never returns.
+    pub(super) async fn follow_counts(&self, mut counted: watch::Receiver<()>) {
+        loop {
+            let _ = timeout(COUNTS_AGE_MAX, counted.changed()).await;
+            if let Err(error) = self.read_counts().await {
+                debug!(self.gateway.log(), "failed to refresh the key counts of INFO"; "error" => %error);
+            }
+        }
+    }
+
     async fn read_counts(&self) -> Result<()> {
         let client = self.gateway.client();
         let databases = self.databases.existing(client).await?;

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use nokv_client::{Pair, Timestamp};
-use nokv_spaces::{Collection, Counts, Database, Type, Value};
+use nokv_spaces::{Collection, Counts, Database, Lifetime, Type, Value};
 
 /// See the file's head.
 #[derive(Debug, Default, PartialEq)]
@@ -40,13 +40,10 @@ impl Sorted {
                 }
             } else if let Some(name) = database.key_of(key) {
                 (owner, generation) = (Some(name), generation_of(bytes));
-                // What is no value may be somebody's: whoever reads it gets an error.
-                let value = Value::decode(bytes).ok();
-                if value.as_ref().is_some_and(|value| value.has_expired(now)) {
-                    sorted.expired.push(key.clone());
-                } else {
-                    sorted.counts.entries += 1;
-                    sorted.counts.ending += u64::from(value.is_some_and(|value| value.ends_at_ms.is_some()));
+                match Lifetime::of(bytes, now) {
+                    Lifetime::Expired => sorted.expired.push(key.clone()),
+                    Lifetime::Until(_) => sorted.counts.add(Counts { entries: 1, ending: 1 }),
+                    Lifetime::Unlimited => sorted.counts.entries += 1,
                 }
             }
         }

@@ -55,13 +55,16 @@ pub(super) struct Beside {
 }
 
 impl Beside {
-    /// Serves what is asked for; `None` if that is nothing.
+    /// Serves the protocols that are asked for, and deletes expired entries. `None` if there is neither to do.
     pub(super) async fn start(
         node: &Node,
         protocols: Option<ProtocolArgs>,
         log: &Logger,
     ) -> Result<Option<Self>, NodeError> {
-        let Some(protocols) = protocols.filter(|protocols| !protocols.is_empty()) else { return Ok(None) };
+        let protocols = match protocols {
+            Some(protocols) if !protocols.is_empty() => protocols,
+            flags => return Ok(Self::expiry_only(node, flags.as_ref(), log)),
+        };
         let Some(client) = node.permissions.client.clone() else {
             let text = "--redis and --http require a cluster with placement; run `nokv gateway --config` as a separate \
                         process instead";
@@ -90,6 +93,20 @@ impl Beside {
             gateway = gateway.with_tls(tls, move || access.rules().is_enabled());
         }
         Ok(Some(Self { lines, stopping, serving: tokio::spawn(listeners.serve(gateway, stopped)), following }))
+    }
+
+    /// Entries with a time to live are written over the node's own port too, so expiry runs without a listener.
+    fn expiry_only(node: &Node, flags: Option<&ProtocolArgs>, log: &Logger) -> Option<Self> {
+        let mut gateway = Gateway::new(node.permissions.client.clone()?, log.clone());
+        if let Some(flags) = flags {
+            gateway = gateway.with_expiry_interval(flags.expiry_interval());
+        }
+        let (expiry, (stopping, mut stopped)) = (gateway.start_expiry(), watch::channel(false));
+        let serving = tokio::spawn(async move {
+            drop(stopped.wait_for(|stopped| *stopped).await);
+            expiry.stop().await;
+        });
+        Some(Self { lines: Vec::new(), stopping, serving, following: None })
     }
 
     /// Ends what was begun, while the store still serves it.

@@ -80,6 +80,12 @@ impl Gateway {
         panic!("no ready line");
     }
 
+    /// Shuts it down gracefully, and waits for it to exit.
+    pub fn stop(mut self) {
+        let kill = Command::new("kill").args(["-TERM", &self.child.id().to_string()]).status().unwrap();
+        assert!(kill.success() && self.child.wait().unwrap().success());
+    }
+
     pub fn ask(&self, method: &str, path: &str, headers: &[&str], body: impl AsRef<[u8]>) -> Answer {
         Self::ask_at(&self.address, method, path, headers, body)
     }

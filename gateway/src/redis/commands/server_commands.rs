@@ -7,7 +7,7 @@ use bytes::Bytes;
 use nokv_spaces::Counts;
 
 use super::table::{COMMANDS, CONTAINERS, Command, by_name};
-use crate::redis::connection::serve::CONNECTIONS_MAX;
+use crate::accept::CONNECTIONS_MAX;
 use crate::redis::connection::session::Context;
 use crate::redis::exec::database::DATABASES;
 use crate::redis::protocol::glob::matches;

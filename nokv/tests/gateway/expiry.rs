@@ -1,0 +1,104 @@
+//! Expired entries leave the disk whichever protocols are served, under one lease that gateways of release 0.2 share.
+//! A cluster without spaces gets no record of it.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use nokv_client::blocking::Client;
+use nokv_client::{Options, ScanRange};
+use nokv_proto::gateway::accounts_client::AccountsClient;
+use nokv_proto::gateway::kv_client::KvClient;
+use nokv_proto::gateway::{CreateAccountRequest, CreateBucketRequest, PutKeyRequest};
+use serde_json::json;
+use tempfile::TempDir;
+
+use crate::node::{Node, until};
+
+/// The key of the lease, as release 0.2 writes it.
+const LEASE: &[u8] = b"\xffNK\0\0\0\0\0\xfe";
+
+fn start(dir: &TempDir, interval: &str) -> (Node, Client) {
+    let node = Node::start(dir.path(), &["--status-addr", "off", "--expiry-interval", interval]);
+    let options = Options { deadline: Duration::from_secs(60), ..Options::default() };
+    let client = Client::connect_to_cluster([node.address.clone()], options).unwrap();
+    (node, client)
+}
+
+/// Stored rows of spaces and buckets, expired or not.
+fn rows(client: &Client) -> Vec<(Bytes, Bytes)> {
+    client.scan(ScanRange::prefix(b"\xffNK"), usize::MAX).unwrap()
+}
+
+/// The stored keys that end in `-entry`.
+fn entries(client: &Client) -> Vec<Bytes> {
+    rows(client).into_iter().map(|(key, _)| key).filter(|key| key.ends_with(b"-entry")).collect()
+}
+
+fn wait_for_entries(client: &Client, count: usize) {
+    until("expired entries are deleted", || {
+        let left = entries(client).len();
+        if left == count { Ok(()) } else { Err(json!(left)) }
+    });
+}
+
+/// Writes keys with their times to live into a bucket, over the node's own port.
+fn put_over_grpc(node: &Node, keys: &[(&'static str, u32)]) {
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let (url, account, bucket) = (format!("http://{}", node.address), "shop".to_owned(), "carts".to_owned());
+        let mut accounts = AccountsClient::connect(url.clone()).await.unwrap();
+        accounts.create_account(CreateAccountRequest { account: account.clone() }).await.unwrap();
+        accounts.create_bucket(CreateBucketRequest { account: account.clone(), bucket: bucket.clone() }).await.unwrap();
+        let mut kv = KvClient::connect(url).await.unwrap();
+        for (key, seconds) in keys {
+            let (account, bucket, ttl_seconds) = (account.clone(), bucket.clone(), (*seconds).into());
+            let put = PutKeyRequest { key: (*key).into(), ttl_seconds, account, bucket, ..PutKeyRequest::default() };
+            kv.put_key(put).await.unwrap();
+        }
+    });
+}
+
+/// The holder of the lease, and its end in milliseconds.
+fn lease(client: &Client) -> (u64, u64) {
+    let record = client.get(LEASE).unwrap().unwrap();
+    let number = |at: usize| u64::from_be_bytes(record[at..at + 8].try_into().unwrap());
+    (number(1), number(9))
+}
+
+#[test]
+fn a_node_without_listeners_deletes_expired_entries_in_every_region() {
+    let dir = TempDir::new().unwrap();
+    let (node, client) = start(&dir, "1");
+    put_over_grpc(&node, &[("a-entry", 1), ("m-entry", 3_600), ("r-entry", 1), ("r-entry", 3_600), ("z-entry", 1)]);
+    let middle = entries(&client).into_iter().find(|key| key.ends_with(b"m-entry")).unwrap();
+    let middle: String = middle.iter().map(|byte| format!("{byte:02x}")).collect();
+    assert_eq!(node.run(&["region", "split", "1", &format!("hex:{middle}"), "--timeout", "60"]).0, 0);
+    wait_for_entries(&client, 2);
+    let left = entries(&client);
+    assert!(left[0].ends_with(b"m-entry") && left[1].ends_with(b"r-entry"), "{left:?}");
+}
+
+#[test]
+fn the_lease_of_another_holder_is_respected_until_it_expires() {
+    let dir = TempDir::new().unwrap();
+    let (node, client) = start(&dir, "3600");
+    client.space("sessions").unwrap().put_with_ttl("a-entry", "1", Duration::from_millis(1)).unwrap();
+    let until_ms = client.begin().unwrap().start_ts().physical_ms() + 10_000;
+    client.put(LEASE, [&[1][..], &7u64.to_be_bytes(), &until_ms.to_be_bytes()].concat()).unwrap();
+    drop((client, node));
+    let (_node, client) = start(&dir, "1");
+    wait_for_entries(&client, 0);
+    let (holder, end_ms) = lease(&client);
+    assert!(holder != 7 && end_ms >= until_ms + 60_000, "holder {holder} until {end_ms}, after {until_ms}");
+}
+
+#[test]
+fn a_cluster_without_spaces_gets_no_lease() {
+    let dir = TempDir::new().unwrap();
+    let (node, client) = start(&dir, "3600");
+    client.put("plain", "1").unwrap();
+    // A Redis listener makes its first attempt at once, and a graceful shutdown waits for that attempt.
+    let gateway = crate::served::Gateway::with(&node.address, &["--redis", "127.0.0.1:0"]);
+    assert_eq!(gateway.ask("GET", "/kv/plain", &[], "").status, 200);
+    gateway.stop();
+    assert_eq!(rows(&client), []);
+}

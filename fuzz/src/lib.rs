@@ -16,6 +16,7 @@
 //! | [`disk`] | data of stores and of the timestamp server: keys, records, batches, the bound |
 //! | [`wire`] | messages between nodes: log entries, envelopes, snapshots |
 //! | [`text`] | text from people and their programs: topology files, keys on the command line, Redis requests |
+//! | [`payloads`] | binary data from users: exports, MessagePack and `struct` in Redis scripts |
 //! | [`mutate`] | inputs from examples |
 //!
 //! Invariants: a target decides nothing but whether its input was handled; the same seed gives the same inputs.
@@ -24,6 +25,7 @@
 
 pub mod disk;
 pub mod mutate;
+pub mod payloads;
 pub mod targets;
 pub mod text;
 pub mod wire;

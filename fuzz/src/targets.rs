@@ -1,7 +1,7 @@
 //! All targets, by name.
 //! A new decoder needs a target here. Each has valid examples, from which inputs are made.
 
-use crate::{disk, text, wire};
+use crate::{disk, payloads, text, wire};
 
 /// A decoder and its examples.
 #[derive(Clone, Copy, Debug)]
@@ -15,7 +15,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 12] = [
+pub const TARGETS: [Target; 15] = [
     Target { name: "keys", run: disk::keys, examples: disk::key_examples },
     Target { name: "records", run: disk::records, examples: disk::record_examples },
     Target { name: "spaces", run: disk::spaces, examples: disk::space_examples },
@@ -28,4 +28,7 @@ pub const TARGETS: [Target; 12] = [
     Target { name: "snapshot", run: wire::snapshot, examples: wire::snapshot_examples },
     Target { name: "config", run: text::config, examples: text::config_examples },
     Target { name: "redis", run: text::redis, examples: text::redis_examples },
+    Target { name: "export", run: payloads::export, examples: payloads::export_examples },
+    Target { name: "msgpack", run: payloads::msgpack, examples: payloads::msgpack_examples },
+    Target { name: "lua_struct", run: payloads::lua_struct, examples: payloads::lua_struct_examples },
 ];

@@ -31,4 +31,6 @@ mod sweep_rows;
 
 pub use connection::serve::serve;
 pub use protocol::decode::{Decoder, Invalid, Request};
+#[doc(hidden)]
+pub use script::run_with_decoders;
 pub(crate) use sweep::sweep_databases;

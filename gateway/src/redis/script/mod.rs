@@ -11,10 +11,12 @@
 //! | `run.rs` | running a script: its state, its bounds, how it ends |
 //! | `prelude.lua` | what scripts find: `redis`, `cjson`, `cmsgpack`, `struct`, `bit`, and what they do not find |
 //! | `values.rs` | replies as values of Lua, and values as replies |
+//! | `fuzzing.rs` | the entry for fuzz targets |
 //! | `variadic.rs` | the limit on the number of arguments of a function |
 //! | `json.rs`, `msgpack.rs`, `structs.rs`, `bits.rs` | the libraries `cjson`, `cmsgpack`, `struct` and `bit` |
 
 mod bits;
+mod fuzzing;
 mod json;
 mod msgpack;
 mod run;
@@ -25,5 +27,6 @@ mod variadic;
 #[cfg(test)]
 mod tests;
 
+pub use fuzzing::run_with_decoders;
 pub(super) use run::{Asked, Ended, Script, compile, run};
 pub(super) use values::sha1;

@@ -1,0 +1,105 @@
+//! Binary data that users supply: exports, and what Redis scripts decode with `cmsgpack` and `struct`.
+//! What decodes must encode to the same data.
+
+use nokv_gateway::redis::run_with_decoders;
+use nokv_spaces::{ExportDecoder, ExportEncoder, ExportError};
+
+/// An export. The result does not depend on the size of the chunks, and a valid export has one encoding.
+pub fn export(input: &[u8]) {
+    let whole = reencode(input, input.len());
+    for chunk_bytes in [1, 7] {
+        assert_eq!(reencode(input, chunk_bytes), whole);
+    }
+    assert!(whole.is_err() || whole.as_deref() == Ok(input));
+}
+
+fn reencode(input: &[u8], chunk_bytes: usize) -> Result<Vec<u8>, ExportError> {
+    let (mut decoder, mut out) = (ExportDecoder::default(), Vec::new());
+    let mut encoder = ExportEncoder::begin(&mut out);
+    for chunk in input.chunks(chunk_bytes.max(1)) {
+        decoder.push(chunk);
+        while let Some((key, value)) = decoder.next_pair()? {
+            assert_eq!(encoder.add(key, value, &mut out), Ok(()));
+        }
+    }
+    decoder.check_complete()?;
+    encoder.finish(&mut out);
+    Ok(out)
+}
+
+/// Examples of [`export`].
+pub fn export_examples() -> Vec<Vec<u8>> {
+    let mut empty = Vec::new();
+    ExportEncoder::begin(&mut empty).finish(&mut empty);
+    vec![include_bytes!("../../spaces/testdata/gateway-0.2.export").to_vec(), empty]
+}
+
+const MSGPACK: &str = "
+local input = ...
+pcall(cmsgpack.unpack, input)
+pcall(cmsgpack.unpack_limit, input, 2, #input % 5)
+local is_valid, offset, value = pcall(cmsgpack.unpack_one, input)
+if not is_valid then return end
+assert(offset == -1 or (offset > 0 and offset < #input), 'offset outside the input')
+-- pack writes nil for tables that are nested too deeply, and tables as keys cannot be compared.
+local function is_comparable(value, depth)
+  if type(value) ~= 'table' then return true end
+  for key, item in pairs(value) do
+    if type(key) == 'table' or not is_comparable(item, depth + 1) then return false end
+  end
+  return depth < 16
+end
+local function is_within(one, other)
+  if type(one) ~= 'table' or type(other) ~= 'table' then return one == other or (one ~= one and other ~= other) end
+  for key, item in pairs(one) do
+    if not is_within(item, other[key]) then return false end
+  end
+  return true
+end
+if not is_comparable(value, 0) then return end
+local again = cmsgpack.unpack(cmsgpack.pack(value))
+assert(is_within(value, again) and is_within(again, value), 'the value changed in a round trip')
+";
+
+/// MessagePack, as `cmsgpack.unpack` and its variants read it.
+pub fn msgpack(input: &[u8]) {
+    assert_eq!(run_with_decoders(MSGPACK, &[input]), Ok(()), "{}", input.escape_ascii());
+}
+
+/// Examples of [`msgpack`].
+pub fn msgpack_examples() -> Vec<Vec<u8>> {
+    let examples: [&[u8]; 5] = [
+        b"\x83\xa1a\x93\x01\xff\xc3\xd9\x01b\xcb\x3f\xf1\0\0\0\0\0\x01\x07\xca\x3f\xc0\0\0",
+        b"\x98\xcc\x80\xcd\x01\0\xce\0\x01\0\0\xcf\0\0\0\x01\0\0\0\0\
+          \xd0\x80\xd1\x80\0\xd2\x80\0\0\0\xd3\x80\0\0\0\0\0\0\0",
+        b"\xdc\0\x02\xde\0\x01\xda\0\x01k\xc2\xdd\0\0\0\x01\xdf\0\0\0\x01\xdb\0\0\0\x01k\xc0",
+        b"\x01\xa2ab\x90",
+        &[0x91; 120],
+    ];
+    examples.map(<[u8]>::to_vec).into()
+}
+
+const STRUCT: &str = "
+local format, data = ...
+pcall(struct.unpack, format, data, #data % 7)
+local values = {pcall(struct.unpack, format, data)}
+local has_size, size = pcall(struct.size, format)
+if not values[1] then return end
+local used = values[#values] - 1
+assert(used <= #data, 'read past the end of the data')
+if not has_size then return end
+assert(size == used, 'size and unpack disagree')
+assert(#struct.pack(format, unpack(values, 2, #values - 1)) == size, 'size and pack disagree')
+";
+
+/// A format of `struct.unpack`, a line break, and the data.
+pub fn lua_struct(input: &[u8]) {
+    let parts: Vec<&[u8]> = input.splitn(2, |byte| *byte == b'\n').chain([&[][..]]).take(2).collect();
+    assert_eq!(run_with_decoders(STRUCT, &parts), Ok(()), "{}", input.escape_ascii());
+}
+
+/// Examples of [`lua_struct`].
+pub fn lua_struct_examples() -> Vec<Vec<u8>> {
+    let formats = [">bBhHlLT", "<!4 b i3 x I16 f d c2", "Bc0 s !i"];
+    formats.map(|format| [format.as_bytes(), b"\n\x02abline\0", &[0x81; 64]].concat()).into()
+}

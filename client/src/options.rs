@@ -52,6 +52,7 @@ impl ReadFrom {
 pub struct Options {
     /// Deadline of one operation: a read, a raw write, each phase of a commit together. Default 10 s; with the
     /// default, the commit of a [`crate::Transaction`] gets [`Options::request_timeout_per_mib`] more for each MiB.
+    /// Exactly 10 s is taken for the default; [`crate::Client::with_deadline`] sets a deadline that is never extended.
     pub deadline: Duration,
     /// Timeout of a request's first attempt. It doubles after each timeout, up to four times, so that a slow cluster
     /// gets time to respond instead of more requests. Default 1.5 s.

@@ -86,7 +86,7 @@ async fn release_0_2_reads_what_a_node_sends() {
         peer: region.peers.first().copied(),
         ..Default::default()
     };
-    let get = GetRequest { context: Some(context), key: "b".into(), version: old.0 };
+    let get = GetRequest { context: Some(context), key: "b".into(), version: old.0, ..Default::default() };
     for (channel, code, read) in [
         (&bob, ErrorCode::PermissionDenied, "not permitted".to_owned()),
         (&ann, ErrorCode::SnapshotTooOld, format!("too old {old} {safe_point}")),

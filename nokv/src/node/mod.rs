@@ -18,6 +18,7 @@
 //! | `advertise.rs` | the address that others get for this node |
 //! | `layout.rs` | which regions a directory holds or is given; whom `--peer` means |
 //! | `start.rs` | bringing a node up; [`Node`] |
+//! | `tasks.rs` | background tasks that are cancelled at shutdown |
 //! | `embedded.rs` | a directory that was used without a server: whether a node can take it over |
 //! | `permissions.rs`, `auth_file.rs` | users and roles, from placement or from a file |
 //! | `disk_watch.rs` | a disk that is nearly full, and what is then refused |
@@ -64,6 +65,7 @@ mod serve;
 mod start;
 mod status;
 mod stop;
+mod tasks;
 
 pub use self::args::ServeArgs;
 pub use self::error::NodeError;

@@ -9,21 +9,23 @@ use std::time::Duration;
 use nokv_client::{Client, NetworkOracle, Options, PlacementLink, PlacementOracle, TimestampOracle};
 use nokv_engine::{Engine, RocksEngine};
 use nokv_proto::metapb::{Region, Store, StoreLabel};
-use nokv_raftstore::{RunningStore, StoreError, StoreIdent};
+use nokv_raftstore::{RunningStore, StoreIdent};
 use nokv_server::admin::RegionAdmin;
 use nokv_server::executor::Executor;
 use nokv_server::pd_client::{AgreedSafePoint, PlacementDetector, PlacementIds, Reporter, ShutdownNotice};
 use nokv_server::placement::{HOSTS_LABEL, Placement, PlacementOptions, keep_members, keep_probing, keep_safe_point};
 use nokv_server::region_ids::RegionIds;
 use nokv_server::stall_watch::StallWatch;
-use nokv_transport::{AddressBook, Network, StoreId};
+use nokv_transport::{AddressBook, StoreId};
 use slog::{Logger, warn};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
+use super::disk::Disk;
 use super::placement_host::PlacementHost;
 use super::quiet_raft::raft_log;
 use super::stop::{rest, transfer_leaders};
+use super::tasks::Tasks;
 use super::{NodeError, NodeOptions, layout};
 
 pub(super) use nokv_server::pd_client::StoreSelf;
@@ -31,15 +33,15 @@ pub(super) use nokv_server::pd_client::StoreSelf;
 /// How long placement's loops may take to end.
 const LOOPS_END_MAX: Duration = Duration::from_secs(5);
 
-/// What is done when a store cannot go on.
-type OnStoreFailure = Arc<dyn Fn(StoreError) + Send + Sync>;
+/// Placement on this node, its Raft loops, and the task that decides its commands.
+type RunningPlacement = (Placement<RocksEngine>, RunningStore, JoinHandle<()>);
 
 /// This node's part in placement: it hosts placement, only reports its regions to it, or neither.
 #[derive(Default)]
 pub(super) struct PlacementRole {
-    hosted: Option<(Placement<RocksEngine>, RunningStore, JoinHandle<()>)>,
+    hosted: Option<RunningPlacement>,
     /// The heartbeats, the safe point and placement's members; aborted when the node stops.
-    background_tasks: Vec<JoinHandle<()>>,
+    background_tasks: Tasks,
     /// Watches the raft loops of the data and of placement.
     pub(super) stall: StallWatch,
     notice: Option<ShutdownNotice<RocksEngine>>,
@@ -101,15 +103,17 @@ pub(super) fn with_time<E: Engine>(
 }
 
 impl PlacementRole {
-    /// Opens placement's directory, if it is hosted here. `regions` are those of the store's bootstrap.
+    /// Opens placement's directory, if it is hosted here.
     pub(super) fn open(
         options: &NodeOptions,
-        (regions, ident, is_new, timestamps_from_ms): (&[Region], StoreIdent, bool, u64),
+        disk: &Disk,
+        ident: StoreIdent,
         address: SocketAddr,
-        (book, link): (&AddressBook, Option<&PlacementLink>),
+        link: Option<&PlacementLink>,
         log: &Logger,
     ) -> Result<Option<PlacementHost>, NodeError> {
         let (Some(settings), Some(link)) = (&options.placement, link) else { return Ok(None) };
+        let Disk { ref regions, ref book, is_new, timestamps_from_ms, .. } = *disk;
         // A store that has come to know others of a cluster is not the one with which that began.
         let knows_others = book.entries().iter().any(|(store, _)| *store != ident.store);
         let has_joined = !is_new && ident.cluster != 0 && bootstraps_alone(options) && knows_others;
@@ -128,36 +132,32 @@ impl PlacementRole {
         PlacementHost::open(&options.workdir, store, placement, ways, log, &raft_log(log)).map(Some)
     }
 
-    /// Starts what is hosted, and the heartbeats of this node.
-    ///
-    /// # Errors
-    /// [`NodeError::Threads`].
+    /// Starts the heartbeats of this node, and placement's own tasks if it runs here.
     pub(super) fn start(
-        hosted: Option<PlacementHost>,
+        hosted: Option<RunningPlacement>,
         link: Option<PlacementLink>,
-        (network, on_failure): (&Arc<dyn Network>, &OnStoreFailure),
         me: StoreSelf<RocksEngine>,
         admin: RegionAdmin<RocksEngine>,
         book: &AddressBook,
         log: &Logger,
-    ) -> Result<Self, NodeError> {
-        let hosted = hosted.map(|host| host.start(network, on_failure)).transpose().map_err(NodeError::Threads)?;
+    ) -> Self {
         let here = hosted.as_ref().map(|(placement, _, _)| placement.clone());
         let stall = StallWatch::default();
         let raftstores = here.iter().map(Placement::raftstore).chain([admin.raftstore()]).cloned().collect();
-        let mut background_tasks = vec![tokio::spawn(stall.clone().run(raftstores))];
-        let Some(link) = link else { return Ok(Self { hosted, background_tasks, stall, notice: None }) };
+        let mut background_tasks = Tasks::default();
+        background_tasks.spawn(stall.clone().run(raftstores));
+        let Some(link) = link else { return Self { hosted, background_tasks, stall, notice: None } };
         if let Some((placement, _, _)) = &hosted {
             let client = Client::connect_to_placement(link.clone(), Options::default());
-            background_tasks.push(tokio::spawn(keep_safe_point(placement.clone(), client, log.clone())));
-            background_tasks.push(tokio::spawn(keep_members(placement.clone())));
-            background_tasks.push(tokio::spawn(keep_probing(placement.clone())));
+            background_tasks.spawn(keep_safe_point(placement.clone(), client, log.clone()));
+            background_tasks.spawn(keep_members(placement.clone()));
+            background_tasks.spawn(keep_probing(placement.clone()));
         }
         let reporter = Reporter::new(me, admin, book.clone(), link, log.clone());
         let reporter = reporter.beside(here).with_stall_watch(stall.clone());
         let notice = Some(reporter.shutdown_notice());
-        background_tasks.push(tokio::spawn(reporter.run()));
-        Ok(Self { hosted, background_tasks, stall, notice })
+        background_tasks.spawn(reporter.run());
+        Self { hosted, background_tasks, stall, notice }
     }
 
     /// Marks this node's heartbeats as those of one that is shutting down.
@@ -178,7 +178,7 @@ impl PlacementRole {
 
     /// Ends the heartbeats, then placement here, then brings its disk to rest.
     pub(super) async fn stop(self, log: &Logger) {
-        self.background_tasks.iter().for_each(JoinHandle::abort);
+        self.background_tasks.stop();
         let Some((placement, running, deciding)) = self.hosted else { return };
         deciding.abort();
         placement.raftstore().stop();

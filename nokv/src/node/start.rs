@@ -5,8 +5,8 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
+use nokv_client::{PlacementLink, TimestampOracle};
 use nokv_engine::{Engine, RaftLog, RocksEngine};
 use nokv_raftstore::{Clock, OpenStore, Raftstore, RunningStore, StoreError, open};
 use nokv_server::access::Access;
@@ -14,8 +14,9 @@ use nokv_server::admin::{RegionAdmin, StoreHandshake};
 use nokv_server::auto_split::AutoSplit;
 use nokv_server::boot_clock::BootClock;
 use nokv_server::executor::{Executor, OnFailure};
-use nokv_server::gc_worker::{GcMetrics, GcOptions, GcWorker};
+use nokv_server::gc_worker::{GcMetrics, GcWorker};
 use nokv_server::placement::BothInboxes;
+use nokv_server::region_ids::RegionIds;
 use nokv_server::resolved_ts_worker::ResolvedTsWorker;
 use nokv_server::service::{Calls, GrpcServer, ThisStore};
 use nokv_transport::grpc::GrpcNetwork;
@@ -25,12 +26,13 @@ use slog::Logger;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::task::{AbortHandle, JoinHandle};
+use tokio::task::JoinHandle;
 use tonic_health::server::HealthReporter;
 
 use super::certificates::{check_address, keep_current};
-use super::disk::OpenDirectory;
+use super::disk::{Disk, OpenDirectory};
 use super::disk_watch::DiskWatch;
+use super::handshaker::Handshaker;
 use super::leaders::StoreLeaders;
 use super::notify::NotifyOnRuntime;
 use super::permissions::Permissions;
@@ -39,6 +41,7 @@ use super::placement_role::{self as role, PlacementRole};
 use super::quiet_raft::raft_log;
 use super::reclaim::reclaim;
 use super::status::{Pages, StatusServer};
+use super::tasks::Tasks;
 use super::{NodeError, NodeOptions, OnFatal, advertise, gateway};
 use crate::stopped_node::remove_rest_mark;
 
@@ -58,9 +61,8 @@ pub struct Node {
     pub(super) stopping: watch::Sender<bool>,
     pub(super) serving: JoinHandle<Result<(), tonic::transport::Error>>,
     pub(super) status: Option<JoinHandle<()>>,
-    /// Garbage collection, space that comes back, resolved timestamps, and the disk that is watched; given up
-    /// when the node stops.
-    pub(super) tasks: Vec<AbortHandle>,
+    /// Cancelled when shutdown begins.
+    pub(super) tasks: Tasks,
     pub(super) permissions: Permissions,
     /// Its data, for clients in this process, and the address by which they know it.
     pub(super) near: (String, Arc<ThisStore<RocksEngine>>),
@@ -75,29 +77,6 @@ async fn until(mut stopped: watch::Receiver<bool>) {
     let _ = stopped.wait_for(|stop| *stop).await;
 }
 
-/// Starts what removes garbage, what gives its space back, what resolves timestamps, and what watches the disk.
-fn background_tasks(
-    executor: &Executor<RocksEngine>,
-    gc: (GcOptions, &Arc<GcMetrics>),
-    (followers, interval): (Arc<StoreLeaders>, Duration),
-    (disk, on_fatal): (DiskWatch, OnFatal),
-    (tls, log): (Option<Tls>, &Logger),
-) -> Vec<AbortHandle> {
-    let (options, metrics) = gc;
-    let worker = ResolvedTsWorker::new(executor.clone(), followers, interval);
-    let gc_worker = GcWorker::new(executor.clone(), options, metrics.clone());
-    let raftstore = executor.raftstore().clone();
-    let certificates = tls.map(|tls| tokio::spawn(keep_current(tls, log.clone())).abort_handle());
-    let others = [
-        tokio::spawn(gc_worker.run()).abort_handle(),
-        tokio::spawn(reclaim(raftstore, log.clone())).abort_handle(),
-        tokio::spawn(worker.run()).abort_handle(),
-        tokio::spawn(executor.clone().refuse_deadlocks()).abort_handle(),
-        tokio::spawn(disk.run(executor.raftstore().clone(), on_fatal, log.clone())).abort_handle(),
-    ];
-    others.into_iter().chain(certificates).collect()
-}
-
 impl Node {
     /// Brings a node up; it serves when this returns. `on_fatal` is called if it cannot go on.
     ///
@@ -105,72 +84,11 @@ impl Node {
     /// [`NodeError`]; each text says what to do.
     pub async fn start(mut options: NodeOptions, log: Logger, on_fatal: OnFatal) -> Result<Node, NodeError> {
         let directory = OpenDirectory::open(&mut options)?;
-        let Ports { listener, status_listener, address, status_address } = Ports::bind(&mut options).await?;
-        let link = role::link(&options, address);
-        let (oracle, ids) = (role::oracle(&options, link.as_ref())?, role::ids(&options, link.as_ref()));
-        let disk = directory.begin(&mut options, (link.as_ref(), oracle.as_ref()), address, &log).await?;
-        let handshaker = disk.introduce(&options, address, &log).await?;
-        check_address(&options, address, &log);
-        let permissions = Permissions::open(&options, disk.is_new, link.as_ref(), &log)?;
-        let (handshake, book, addresses) = (handshaker.handshake.clone(), disk.book, disk.addresses);
-        let whose = (&disk.regions[..], handshake.ident(), disk.is_new, disk.timestamps_from_ms);
-        let opened = open_store(disk.engine, disk.log, &options, &log)?;
-        let disk_watch = (DiskWatch::of(&options), on_fatal.clone());
-        let network = guarded_network(&options, &book, &handshake, &log);
-        let hosted = PlacementRole::open(&options, whose, address, (&book, link.as_ref()), &log)?;
-        let inboxes = BothInboxes { data: opened.inbox.clone(), placement: hosted.as_ref().map(PlacementHost::inbox) };
-        let (raft, arrivals) = network.attach(Arc::new(inboxes)).map_err(NodeError::Threads)?;
-        let raftstore = opened.handle.clone();
-        let opened = opened.with_notifier(Arc::new(NotifyOnRuntime::here())).with_poller(Box::new(arrivals));
-        let stores = Arc::new(StoreLeaders::new(book.clone(), Arc::new(handshake.clone()), options.tls.clone()));
-        let executor =
-            Executor::new(raftstore.clone(), options.executor, command_failure(&on_fatal)).with_leaders(stores.clone());
-        let executor = role::with_time(executor, oracle, link.as_ref());
-        let (calls, admin) = (Arc::new(Calls::default()), RegionAdmin::new(raftstore.clone(), ids));
-        let splitter = AutoSplit::new(admin.clone(), options.auto_split, log.clone());
-        let placement = hosted.as_ref().map(|host| host.placement.clone());
-        let services = (executor.clone(), admin.clone(), handshake.clone());
-        let grpc = GrpcServer::new(services, raft, calls.clone(), placement.as_ref(), &options.grpc).await?;
-        let grpc = gateway::with_services(permissions.guard(grpc), permissions.client.as_ref(), &options);
-        let (health, (stopping, stopped)) = (grpc.health(), watch::channel(false));
-        tokio::spawn(handshaker.go_on(stopping.subscribe(), network.clone(), on_fatal.clone()));
-        let (as_network, on_failure): (Arc<dyn Network>, _) = (network.clone(), store_failure(on_fatal));
-        remove_rest_mark(&options.workdir)?;
-        let running = opened.start(&as_network, &on_failure).map_err(NodeError::Threads)?;
-        let (store, workdir) = (role::myself(&options, options.store, address), options.workdir.clone());
-        let me = role::StoreSelf { store, handshake, workdir, addresses };
-        let placement_role = PlacementRole::start(hosted, link, (&as_network, &on_failure), me, admin, &book, &log)?;
-        let serving = tokio::spawn(grpc.serve(listener, until(stopped)));
-        let (auto_split, gc_metrics) = (splitter.state(), Arc::new(GcMetrics::default()));
-        tokio::spawn(splitter.run(stopping.subscribe()));
-        let (gc, followers) = ((options.gc, &gc_metrics), (stores, options.resolved_ts_interval));
-        let near = ThisStore::with_placement(executor.clone(), calls.clone(), placement);
-        let tasks = background_tasks(&executor, gc, followers, disk_watch, (options.tls.clone(), &log));
-        let status = status_listener.map(|listener| {
-            let health = (stopping.subscribe(), placement_role.stall.clone());
-            let pages = Pages::new(executor, network.clone(), &calls, &gc_metrics, address, health, auto_split);
-            tokio::spawn(StatusServer::new(pages, &permissions).serve(listener, options.tls.clone(), log.clone()))
-        });
-        Ok(Node {
-            store: options.store,
-            address,
-            status_address,
-            book,
-            raftstore,
-            running,
-            placement_role,
-            network,
-            health,
-            stopping,
-            serving,
-            status,
-            tasks,
-            permissions,
-            near: (options.advertise.unwrap_or_default(), near),
-            tls: options.tls,
-            workdir: options.workdir,
-            log,
-        })
+        let ports = Ports::bind(&mut options).await?;
+        let startup = Startup { link: role::link(&options, ports.address), options, ports, log, on_fatal };
+        let (startup, member) = startup.join(directory).await?;
+        let parts = startup.assemble(&member).await?;
+        startup.run(member, parts)
     }
 
     /// This store.
@@ -212,6 +130,133 @@ impl Node {
 impl fmt::Debug for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Node").field("store", &self.store).field("address", &self.address).finish_non_exhaustive()
+    }
+}
+
+/// What all stages of a start share. They run in this order: `join`, `assemble`, `run`.
+struct Startup {
+    options: NodeOptions,
+    ports: Ports,
+    /// `None` in a cluster without placement.
+    link: Option<PlacementLink>,
+    log: Logger,
+    on_fatal: OnFatal,
+}
+
+/// A store whose directory and identity the cluster has accepted.
+struct Member {
+    disk: Disk,
+    handshaker: Handshaker<RocksEngine>,
+    permissions: Permissions,
+    oracle: Option<Arc<dyn TimestampOracle>>,
+    ids: Option<RegionIds>,
+}
+
+/// The components of a node, connected to each other and not running yet.
+struct Parts {
+    store: OpenStore<RocksEngine>,
+    network: Arc<GrpcNetwork>,
+    hosted: Option<PlacementHost>,
+    leaders: Arc<StoreLeaders>,
+    executor: Executor<RocksEngine>,
+    admin: RegionAdmin<RocksEngine>,
+    calls: Arc<Calls>,
+    gc_metrics: Arc<GcMetrics>,
+    near: Arc<ThisStore<RocksEngine>>,
+    grpc: GrpcServer<RocksEngine>,
+}
+
+impl Startup {
+    /// Bootstraps or checks the directory, and agrees on this store's identity with the cluster.
+    async fn join(mut self, directory: OpenDirectory) -> Result<(Self, Member), NodeError> {
+        let (options, link, address, log) = (&mut self.options, self.link.as_ref(), self.ports.address, &self.log);
+        let (oracle, ids) = (role::oracle(options, link)?, role::ids(options, link));
+        let disk = directory.begin(options, (link, oracle.as_ref()), address, log).await?;
+        let handshaker = disk.introduce(options, address, log).await?;
+        check_address(options, address, log);
+        let permissions = Permissions::open(options, disk.is_new, link, log)?;
+        Ok((self, Member { disk, handshaker, permissions, oracle, ids }))
+    }
+
+    /// Opens replication and placement, and builds the services on them.
+    async fn assemble(&self, member: &Member) -> Result<Parts, NodeError> {
+        let Self { options, log, on_fatal, .. } = self;
+        let Member { disk, permissions, handshaker: Handshaker { handshake, .. }, .. } = member;
+        let link = self.link.as_ref();
+        let store = open_store(disk.engine.clone(), disk.log.clone(), options, log)?;
+        let network = guarded_network(options, &disk.book, handshake, log);
+        let hosted = PlacementRole::open(options, disk, handshake.ident(), self.ports.address, link, log)?;
+        let inboxes = BothInboxes { data: store.inbox.clone(), placement: hosted.as_ref().map(PlacementHost::inbox) };
+        let (raft, arrivals) = network.attach(Arc::new(inboxes)).map_err(NodeError::Threads)?;
+        let store = store.with_notifier(Arc::new(NotifyOnRuntime::here())).with_poller(Box::new(arrivals));
+        let leaders = Arc::new(StoreLeaders::new(disk.book.clone(), Arc::new(handshake.clone()), options.tls.clone()));
+        let executor = Executor::new(store.handle.clone(), options.executor, command_failure(on_fatal));
+        let executor = role::with_time(executor.with_leaders(leaders.clone()), member.oracle.clone(), link);
+        let admin = RegionAdmin::new(store.handle.clone(), member.ids.clone());
+        let calls = Arc::new(Calls::default());
+        let placement = hosted.as_ref().map(|host| host.placement.clone());
+        let services = (executor.clone(), admin.clone(), handshake.clone());
+        let grpc = GrpcServer::new(services, raft, calls.clone(), placement.as_ref(), &options.grpc).await?;
+        let grpc = gateway::with_services(permissions.guard(grpc), permissions.client.as_ref(), options);
+        let near = ThisStore::with_placement(executor.clone(), calls.clone(), placement);
+        Ok(Parts { store, network, hosted, leaders, executor, admin, calls, gc_metrics: Arc::default(), near, grpc })
+    }
+
+    /// Starts replication, then placement, then serving, then the background tasks and the status pages.
+    fn run(self, member: Member, parts: Parts) -> Result<Node, NodeError> {
+        let Self { options, ports, link, log, on_fatal } = self;
+        let Member { disk: Disk { book, addresses, .. }, handshaker, permissions, .. } = member;
+        let Parts { store, network, hosted, leaders, executor, admin, calls, gc_metrics, near, grpc } = parts;
+        let (address, handshake, raftstore) = (ports.address, handshaker.handshake.clone(), store.handle.clone());
+        let (health, (stopping, stopped)) = (grpc.health(), watch::channel(false));
+        tokio::spawn(handshaker.go_on(stopping.subscribe(), network.clone(), on_fatal.clone()));
+
+        let (as_network, on_failure): (Arc<dyn Network>, _) = (network.clone(), store_failure(on_fatal.clone()));
+        remove_rest_mark(&options.workdir)?;
+        let running = store.start(&as_network, &on_failure).map_err(NodeError::Threads)?;
+        let hosted = hosted.map(|host| host.start(&as_network, &on_failure)).transpose().map_err(NodeError::Threads)?;
+        let (store, workdir) = (role::myself(&options, options.store, address), options.workdir.clone());
+        let me = role::StoreSelf { store, handshake, workdir, addresses };
+        let placement_role = PlacementRole::start(hosted, link, me, admin.clone(), &book, &log);
+        let serving = tokio::spawn(grpc.serve(ports.listener, until(stopped)));
+        let splitter = AutoSplit::new(admin, options.auto_split, log.clone());
+        let auto_split = splitter.state();
+        tokio::spawn(splitter.run(stopping.subscribe()));
+
+        // One line for each background task; all are cancelled when shutdown begins.
+        let mut tasks = Tasks::default();
+        tasks.spawn(GcWorker::new(executor.clone(), options.gc, gc_metrics.clone()).run());
+        tasks.spawn(reclaim(raftstore.clone(), log.clone()));
+        tasks.spawn(ResolvedTsWorker::new(executor.clone(), leaders, options.resolved_ts_interval).run());
+        tasks.spawn(executor.clone().refuse_deadlocks());
+        tasks.spawn(DiskWatch::of(&options).run(raftstore.clone(), on_fatal, log.clone()));
+        options.tls.iter().for_each(|tls| tasks.spawn(keep_current(tls.clone(), log.clone())));
+
+        let status = ports.status_listener.map(|listener| {
+            let health = (stopping.subscribe(), placement_role.stall.clone());
+            let pages = Pages::new(executor, network.clone(), &calls, &gc_metrics, address, health, auto_split);
+            tokio::spawn(StatusServer::new(pages, &permissions).serve(listener, options.tls.clone(), log.clone()))
+        });
+        Ok(Node {
+            store: options.store,
+            address,
+            status_address: ports.status_address,
+            book,
+            raftstore,
+            running,
+            placement_role,
+            network,
+            health,
+            stopping,
+            serving,
+            status,
+            tasks,
+            permissions,
+            near: (options.advertise.unwrap_or_default(), near),
+            tls: options.tls,
+            workdir: options.workdir,
+            log,
+        })
     }
 }
 

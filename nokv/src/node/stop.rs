@@ -10,7 +10,6 @@ use nokv_raftstore::Raftstore;
 use nokv_server::service::SERVICE_NAMES;
 use nokv_transport::RegionId;
 use slog::{Logger, info, warn};
-use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tonic_health::ServingStatus;
 
@@ -43,7 +42,7 @@ impl Node {
         for name in SERVICE_NAMES.into_iter().chain([""]) {
             self.health.set_service_status(name, ServingStatus::NotServing).await;
         }
-        self.tasks.iter().for_each(AbortHandle::abort);
+        self.tasks.stop();
         self.placement_role.begin_shutdown();
         transfer_leaders(&self.raftstore, &self.log).await;
         self.placement_role.transfer_leaders(&self.log).await;

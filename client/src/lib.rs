@@ -127,11 +127,7 @@ pub use txn::run::ConflictRetry;
 pub use txn::run::TransactionError;
 pub use txn::transaction::Transaction;
 
-/// The programs in the README and in the manual must compile.
-#[cfg(doctest)]
-#[doc = include_str!("../../README.md")]
-struct Readme;
-
+/// The programs in the manual must compile.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/clients.md")]
 struct Manual;

@@ -128,3 +128,8 @@ pub use space::{Space, WithTtl};
 pub use space_views::{SpaceRange, SpaceSnapshot, SpaceTransaction};
 pub use stats::Stats;
 pub use transaction::Transaction;
+
+/// The programs in the manual must compile.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/embedded.md")]
+struct Manual;

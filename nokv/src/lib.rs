@@ -31,3 +31,8 @@ mod protocols;
 mod scope_arg;
 mod stopped_node;
 mod tls_args;
+
+/// The programs in the README must compile. They use the client and the embedded store; this crate depends on both.
+#[cfg(doctest)]
+#[doc = include_str!("../../README.md")]
+struct Readme;

@@ -513,7 +513,7 @@ mod tests {
 
     #[test]
     fn the_manual_has_these_commands_and_no_others() {
-        let page = include_str!("../../../../docs/gateway.md");
+        let page = include_str!("../../../../docs/redis.md");
         let (_, table) = page.split_once("| command | difference to Redis |").unwrap();
         let cells = table.lines().skip(1).take_while(|line| line.is_empty() || line.starts_with('|'));
         let names = cells.filter_map(|line| line.strip_prefix("| ")?.split(" | ").next());

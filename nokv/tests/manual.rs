@@ -35,14 +35,32 @@ fn assert_same(file: &str, documented: &Names, real: &Names) {
     assert!(missing.is_empty() && unknown.is_empty(), "docs/{file} lacks {missing:?}, and has {unknown:?} too many");
 }
 
+/// Splits a page into the section under a second-level heading, and everything else.
+fn section(page: &str, heading: &str) -> (String, String) {
+    let (before, rest) = page.split_once(&format!("\n## {heading}\n")).expect(heading);
+    let (section, after) = rest.split_once("\n## ").unwrap_or((rest, ""));
+    (section.to_owned(), format!("{before}\n{after}"))
+}
+
+#[track_caller]
+fn assert_flags_are_documented(command: &str) {
+    let flag = |text: &str| text.starts_with("--").then(|| text.split(' ').next().unwrap().to_owned());
+    let (flags, _) = section(&page("configuration.md"), &format!("Flags of `nokv {command}`"));
+    let documented: Names = first_cells(&flags).filter_map(flag).collect();
+    let (_, help, _) = run(&[command, "--help"]);
+    let real: Names = help.lines().filter_map(|line| flag(line.trim_start())).collect();
+    assert!(real.contains("--addr"), "{help}");
+    assert_same("configuration.md", &documented, &real);
+}
+
 #[test]
 fn every_flag_of_a_node_is_documented() {
-    let flag = |text: &str| text.starts_with("--").then(|| text.split(' ').next().unwrap().to_owned());
-    let documented: Names = first_cells(&page("configuration.md")).filter_map(flag).collect();
-    let (_, help, _) = run(&["serve", "--help"]);
-    let real: Names = help.lines().filter_map(|line| flag(line.trim_start())).collect();
-    assert!(real.contains("--workdir"), "{help}");
-    assert_same("configuration.md", &documented, &real);
+    assert_flags_are_documented("serve");
+}
+
+#[test]
+fn every_flag_of_a_gateway_is_documented() {
+    assert_flags_are_documented("gateway");
 }
 
 #[test]
@@ -104,7 +122,7 @@ impl Node {
 
 fn metrics(status: &str) -> String {
     let mut stream = TcpStream::connect(status).unwrap();
-    write!(stream, "GET /metrics HTTP/1.0\r\nHost: test\r\n\r\n").unwrap();
+    write!(stream, "GET /metrics HTTP/1.0\r\nHost: {status}\r\n\r\n").unwrap();
     let mut response = String::new();
     stream.read_to_string(&mut response).unwrap();
     response
@@ -120,14 +138,34 @@ fn every_metric_is_documented_and_explains_itself() {
     while !text.contains("store=\"2\"") {
         text = metrics(&status);
     }
+    let (_, of_nodes) = section(&page("metrics.md"), "Gateway");
+    assert_metrics_are_documented(&text, &of_nodes);
+}
+
+#[test]
+fn every_metric_of_a_gateway_is_documented_and_explains_itself() {
+    let folder = TempDir::new().unwrap();
+    let mut command = nokv(&["serve", "--workdir", folder.path().to_str().unwrap()]);
+    command.args(["--addr", "127.0.0.1:0", "--http", "127.0.0.1:0"]);
+    let mut node = Node(command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
+    let lines = process::ready_lines(&mut node.0);
+    let http = lines.iter().find_map(|line| line.split_once("http listening on ")).expect("the HTTP address").1;
+    // Metrics with labels appear after the first request.
+    metrics(http);
+    let (of_gateways, _) = section(&page("metrics.md"), "Gateway");
+    assert_metrics_are_documented(&metrics(http), &of_gateways);
+}
+
+#[track_caller]
+fn assert_metrics_are_documented(text: &str, tables: &str) {
     let named = |head: &str| -> Names {
         let lines = text.lines().filter_map(|line| line.strip_prefix(head)?.split_once(' '));
         lines.filter(|(_, said)| !said.is_empty()).map(|(name, _)| name.to_owned()).collect()
     };
     let real = named("# TYPE ");
-    assert!(real.contains("nokv_regions"), "{text}");
+    assert!(!real.is_empty(), "{text}");
     let unexplained: Vec<_> = real.difference(&named("# HELP ")).cloned().collect();
     assert!(unexplained.is_empty(), "no HELP line: {unexplained:?}");
-    let documented: Names = first_cells(&page("metrics.md")).map(str::to_owned).collect();
+    let documented: Names = first_cells(tables).map(str::to_owned).collect();
     assert_same("metrics.md", &documented, &real);
 }

@@ -186,7 +186,7 @@ fn only_an_administrator_turns_permissions_on_and_changes_them_then() {
     let mut cluster = Cluster::start();
     cluster.does("ann", "user create bob");
     cluster.follow();
-    assert!(cluster.refuses("ann", "auth enable").contains("user ann is no administrator"));
+    assert!(cluster.refuses("ann", "auth enable").contains("user ann is not an administrator"));
     cluster.does("ann", "user create ann --role root");
     cluster.does("ann", "auth enable");
     assert!(cluster.refuses("bob", "user grant bob root").contains("user bob is not an administrator"));

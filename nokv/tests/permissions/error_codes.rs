@@ -91,8 +91,10 @@ async fn release_0_2_reads_what_a_node_sends() {
         (&bob, ErrorCode::PermissionDenied, "not permitted".to_owned()),
         (&ann, ErrorCode::SnapshotTooOld, format!("too old {old} {safe_point}")),
     ] {
-        let text =
-            TikvClient::new(channel.clone()).kv_get(get.clone()).await.unwrap().into_inner().error.unwrap().abort;
+        let text = match TikvClient::new(channel.clone()).kv_get(get.clone()).await {
+            Ok(response) => response.into_inner().error.unwrap().abort,
+            Err(status) => errors::of_status(&status),
+        };
         assert_eq!((errors::Tagged::parse(&text).unwrap().code, release_0_2_reads(&text)), (code, read), "{text}");
     }
     let denied = AdminClient::new(bob.clone()).regions(RegionsRequest::default()).await.unwrap_err();

@@ -189,7 +189,8 @@ fn only_an_administrator_turns_permissions_on_and_changes_them_then() {
     assert!(cluster.refuses("ann", "auth enable").contains("user ann is not an administrator"));
     cluster.does("ann", "user create ann --role root");
     cluster.does("ann", "auth enable");
-    assert!(cluster.refuses("bob", "user grant bob root").contains("user bob is not an administrator"));
+    cluster.follow();
+    assert!(cluster.refuses("bob", "user grant bob root").contains("user \"bob\" has not the right to admin"));
     assert!(cluster.refuses("ann", "user revoke ann root").contains("would no longer be one"));
 
     let token = cluster.does("ann", "token create ann --ttl 1h --name ci");
@@ -220,8 +221,10 @@ fn a_token_says_who_asks_and_stands_in_for_a_certificate() {
     // As an editor under Windows saves it.
     let save = |token: &str| std::fs::write(&file, format!("\u{feff}{}\r\n", token.trim_end())).unwrap();
     let limit = |requests: u32| format!("user limit bob --requests {requests} --token-file {}", file.display());
-    assert!(cluster.refuses("bob", "user limit bob --requests 5").contains("bob is not an administrator"));
+    cluster.follow();
+    assert!(cluster.refuses("bob", "user limit bob --requests 5").contains("user \"bob\" has not the right to admin"));
     save(&cluster.does("ann", "token create ann --name ci"));
+    cluster.follow();
     cluster.does("bob", &limit(5));
     save("nokv_0");
     assert!(cluster.refuses("ann", &limit(6)).contains("check your identity"), "the token decides");

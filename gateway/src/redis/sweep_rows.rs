@@ -5,7 +5,7 @@ use bytes::Bytes;
 use nokv_client::{Pair, Timestamp};
 use nokv_spaces::{Collection, Counts, Database, Lifetime, Type, Value};
 
-/// See the file's head.
+/// The rows of a page, sorted into those to delete and those that stay.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Sorted {
     /// Keys of entries that have expired.

@@ -91,6 +91,7 @@ pub use client::Client;
 pub use error::{AbortReason, Error, InvalidInput, Result};
 pub use nokv_percolator::{ShownKey, Timestamp};
 pub use nokv_proto::errors::ErrorCode;
+pub use nokv_proto::version::{Feature, Version};
 pub use nokv_spaces::is_reserved;
 pub use nokv_topology::{NotText, saved_text};
 pub use nokv_transport::tls::{BadToken, CertFiles, Tls, TlsError, Token};

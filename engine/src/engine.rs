@@ -85,6 +85,15 @@ pub trait Engine: Clone + Debug + Send + Sync + 'static {
     /// # Errors
     /// As [`Engine::write`].
     fn estimate(&self, range: KeyRange<'_>) -> Result<RangeEstimate>;
+
+    /// Makes releases of NoKV older than `release` (`MAJOR.MINOR`) refuse this engine's directory, permanently.
+    /// An engine without a directory does nothing.
+    ///
+    /// # Errors
+    /// The disk fails, or this program is older than `release`.
+    fn require_release(&self, _release: &str) -> Result<()> {
+        Ok(())
+    }
 }
 
 /// Approximate size of a range.

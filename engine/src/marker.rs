@@ -9,6 +9,9 @@ const NAME: &str = "NOKV";
 const NAME_UNFINISHED: &str = "NOKV.tmp";
 /// What a new ext4 file system has in its root.
 const LOST_AND_FOUND: &str = "lost+found";
+/// The releases that a marker may require and that this program satisfies, oldest first.
+const RELEASES: [&str; 1] = ["0.3"];
+const REQUIRES: &str = ", requires NoKV ";
 
 /// The lock on a directory.
 #[derive(Debug)]
@@ -55,7 +58,10 @@ pub fn find(directory: &Path, formats: &[&'static str]) -> Result<Option<&'stati
         Err(error) if error.kind() == ErrorKind::NotFound => return check_empty(directory).map(|()| None),
         Err(error) => return Err(error.to_string()),
     };
-    formats.iter().find(|format| format.as_bytes() == content).map(|format| Some(*format)).ok_or_else(|| {
+    let is_it = |format: &str| {
+        format.as_bytes() == content || RELEASES.iter().any(|release| requiring(format, release).as_bytes() == content)
+    };
+    formats.iter().find(|format| is_it(format)).map(|format| Some(*format)).ok_or_else(|| {
         let (theirs, ours) = (String::from_utf8_lossy(&content), formats.first().unwrap_or(&"").trim_end());
         format!(
             "written by another version of NoKV, or its file {NAME} is damaged (found {:?}, this version reads \
@@ -63,6 +69,31 @@ pub fn find(directory: &Path, formats: &[&'static str]) -> Result<Option<&'stati
             theirs.trim_end()
         )
     })
+}
+
+/// A marker's text with the oldest release that may open the directory. Older releases quote it in their error.
+fn requiring(marker: &str, release: &str) -> String {
+    let format = marker.split_once(REQUIRES).map_or(marker.trim_end(), |(format, _)| format);
+    format!("{format}{REQUIRES}{release} or later\n")
+}
+
+/// Makes releases older than `release` refuse the directory. If that replaces the marker, the new file is locked for
+/// writing before it gets its name, and the lock is added to `locks`.
+#[cfg(feature = "rocksdb")]
+pub fn require(directory: &Path, release: &str, locks: &mut Vec<Lock>) -> io::Result<()> {
+    let marker = fs::read_to_string(directory.join(NAME))?;
+    let place = RELEASES.iter().position(|known| *known == release);
+    let place = place.ok_or_else(|| io::Error::other(format!("unknown release {release}")))?;
+    if !RELEASES.iter().skip(place).any(|release| requiring(&marker, release) == marker) {
+        let unfinished = directory.join(NAME_UNFINISHED);
+        let mut file = File::create(&unfinished)?;
+        file.write_all(requiring(&marker, release).as_bytes())?;
+        file.sync_all()?;
+        let lock = file.try_lock().is_ok().then(|| Lock(file));
+        fs::rename(&unfinished, directory.join(NAME))?;
+        locks.extend(lock);
+    }
+    File::open(directory)?.sync_all()
 }
 
 /// Copies the marker of one directory into another, whose other files are there already.

@@ -16,7 +16,8 @@
 //! 11 store:u64                         where another store listens
 //! 12                                   the bound of timestamps for which the records of 13 are complete
 //! 13 space:u32                         the earliest expiry in a space of an embedded directory
-//! 14 … ff                              free
+//! 14                                   the cluster version, from 0.3 on
+//! 15 … ff                              free
 //! ```
 //!
 //! Region states lie together, so that a start reads all of them without walking over any log. The entries of one
@@ -36,6 +37,7 @@ const ACQUAINTANCE: u8 = 0x10;
 const ADDRESS: u8 = 0x11;
 const EXPIRY_STAMP: u8 = 0x12;
 const EXPIRY: u8 = 0x13;
+const CLUSTER_VERSION: u8 = 0x14;
 
 const GROUP_KEY_BYTES: usize = 9;
 const ENTRY_KEY_BYTES: usize = 17;
@@ -43,6 +45,11 @@ const ENTRY_KEY_BYTES: usize = 17;
 /// The key of the store's identity record (which cluster and store this directory belongs to).
 pub const fn store_ident_key() -> [u8; 1] {
     [STORE_IDENT]
+}
+
+/// The key of the cluster version that the store has learned.
+pub const fn cluster_version_key() -> [u8; 1] {
+    [CLUSTER_VERSION]
 }
 
 /// The key of [`EmbeddedRecord`](crate::EmbeddedRecord).

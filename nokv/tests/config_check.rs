@@ -115,6 +115,7 @@ fn mistakes_on_the_command_line_have_their_own_exit_code() {
 fn help_and_version() {
     let (code, out, _) = run(&["--version"]);
     assert_eq!((code, out), (0, format!("nokv {}\n", env!("CARGO_PKG_VERSION"))));
+    assert_eq!(env!("CARGO_PKG_VERSION"), nokv_proto::version::RELEASE);
     let (code, out, _) = run(&["--help"]);
     assert_eq!(code, 0);
     assert!(out.contains("3  undetermined"), "{out}");

@@ -114,6 +114,33 @@ fn a_directory_of_format_1_opens_whole_and_goes_on() {
 }
 
 #[test]
+fn a_directory_of_release_0_2_keeps_its_format_until_the_upgrade_is_finished() {
+    let dir = tempfile::tempdir().unwrap();
+    unpack("formats-2-3", dir.path());
+    let workdir = dir.path().join("stopped");
+    let marker = || std::fs::read_to_string(workdir.join("NOKV")).unwrap();
+    let check = || process::run(&["db", "check", "--dir", workdir.to_str().unwrap()]).0;
+    let node = Node::start(&workdir, &["--status-addr", "off"]);
+    node::until("the store registers", || {
+        let status = node.json(&["cluster", "upgrade", "status"]);
+        assert_eq!(status["cluster_version"], "0.2");
+        if status["upgrading_to"] == "0.3" { Ok(()) } else { Err(status) }
+    });
+    assert_eq!(marker(), "nokv engine, format 2\n");
+    for _ in 0..2 {
+        assert_eq!(ask(&node, &["cluster", "upgrade", "finish"]), "cluster version: 0.3");
+        assert_eq!(marker(), "nokv engine, format 2, requires NoKV 0.3 or later\n");
+    }
+    let marker_file = std::fs::File::open(workdir.join("NOKV")).unwrap();
+    assert!(marker_file.try_lock_shared().is_err(), "the new marker is locked by the node");
+    node.stop();
+    assert_eq!(check(), 0);
+    let node = Node::start(&workdir, &["--status-addr", "off"]);
+    assert_eq!(node.json(&["cluster", "status"])["cluster_version"], "0.3");
+    assert_eq!(ask(&node, &["get", "apple"]), "red");
+}
+
+#[test]
 fn directories_of_formats_2_and_3_open_whole_and_go_on() {
     let dir = tempfile::tempdir().unwrap();
     unpack("formats-2-3", dir.path());

@@ -304,13 +304,15 @@ async fn a_node_of_another_version_is_refused_and_nothing_changes() {
     let stores =
         || async { first.pd().await.get_all_stores(GetAllStoresRequest::default()).await.unwrap().into_inner() };
     let before = stores().await;
-    let said = newer("7.1.0").await.expect_err("it must not join").to_string();
-    assert!(said.contains("version 7.1.0 is incompatible with this cluster"), "{said}");
+    for (version, why) in [("7.1.0", "more than one"), ("0.5.0", "more than one"), ("0.1.0", "older than cluster")] {
+        let said = newer(version).await.expect_err("it must not join").to_string();
+        assert!(said.contains(why), "{said}");
+    }
     assert_eq!(stores().await.stores.len(), before.stores.len());
     // Its directory was given nothing: with a version that fits, the same one joins as if it were new.
-    let node = newer("0.99.3").await.expect("it joins");
+    let node = newer("0.4.3").await.expect("it joins");
     let listed = stores().await.stores;
-    assert_eq!(listed.iter().find(|store| store.id == node.store().0).unwrap().version, "0.99.3");
+    assert_eq!(listed.iter().find(|store| store.id == node.store().0).unwrap().version, "0.4.3");
     node.stop().await;
 }
 
@@ -318,6 +320,27 @@ async fn a_node_of_another_version_is_refused_and_nothing_changes() {
 fn free_addresses(count: usize) -> Vec<String> {
     let held: Vec<_> = (0..count).map(|_| std::net::TcpListener::bind("127.0.0.1:0").unwrap()).collect();
     held.iter().map(|listener| listener.local_addr().unwrap().to_string()).collect()
+}
+
+#[tokio::test]
+async fn a_new_cluster_raises_its_version_when_all_first_members_have_started() {
+    let folders = [TempDir::new().unwrap(), TempDir::new().unwrap(), TempDir::new().unwrap()];
+    let addresses = free_addresses(3);
+    let cluster = format!("1={},2={},3={}", addresses[0], addresses[1], addresses[2]);
+    let start = |at: usize| {
+        Node::start(folders[at].path(), at as u64 + 1, &["--addr", &addresses[at], "--initial-cluster", &cluster])
+    };
+    let _majority = [start(0), start(1)];
+    let client = nokv_client::Client::connect_to_cluster(addresses.clone(), nokv_client::Options::default());
+    let version = || async { client.cluster_version().await.map(|version| version.to_string()) };
+    until("a leader", version, |version: &String| version == "0.2").await;
+    let refused = client.require(nokv_client::Feature::StoredVersion).await.unwrap_err();
+    assert!(refused.message().contains("nokv cluster upgrade finish") || refused.code() == tonic::Code::Unavailable);
+    let _last = start(2);
+    until("the new version", version, |version: &String| version == "0.3").await;
+    for folder in &folders {
+        assert!(std::fs::read_to_string(folder.path().join("NOKV")).unwrap().contains("requires NoKV 0.3"));
+    }
 }
 
 #[tokio::test]

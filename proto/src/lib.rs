@@ -41,6 +41,7 @@
 //! `src/codec.rs` reads and writes them, within bounds of memory.
 //! `src/errors/` has the error codes, and how each protocol carries them.
 //! `src/tiny_kv_calls.rs` lists the calls of TinyKV's service, for code that treats them alike.
+//! `src/version.rs` has the releases, and the table of features that the cluster version gates.
 //!
 //! A package is a module here, however many files it has. `build.rs` compiles them with a compiler that is a crate,
 //! so no `protoc` is needed. The feature `grpc` adds clients and servers (`tinykvpb::tiny_kv_server`, …); without it
@@ -71,6 +72,7 @@
 pub mod codec;
 pub mod errors;
 mod tiny_kv_calls;
+pub mod version;
 
 /// Declares the module of one protobuf package. What the generator writes is not held to this workspace's lints.
 macro_rules! package {

@@ -3,6 +3,7 @@
 
 use bytes::{Buf, BufMut};
 use nokv_proto::metapb::{Region, RegionEpoch};
+use nokv_proto::version::Feature;
 use prost::Message as _;
 
 use crate::merge::Source;
@@ -14,6 +15,15 @@ const KIND_PREPARE_MERGE: u8 = 4;
 const KIND_COMMIT_MERGE: u8 = 5;
 const KIND_ROLLBACK_MERGE: u8 = 6;
 const KIND_SAFE_POINT: u8 = 16;
+
+/// The feature that an entry of this kind needs. A kind that is not listed can be neither proposed nor decoded.
+pub(crate) fn feature_of(kind: u8) -> Option<Feature> {
+    match kind {
+        KIND_WRITE | KIND_COMPACT_LOG | KIND_SPLIT | KIND_PREPARE_MERGE | KIND_COMMIT_MERGE | KIND_ROLLBACK_MERGE
+        | KIND_SAFE_POINT => Some(Feature::Base),
+        _ => None,
+    }
+}
 
 /// Bytes before the write batch in an entry of that kind.
 pub const WRITE_HEADER_BYTES: usize = 17;
@@ -75,7 +85,9 @@ impl<'a> Payload<'a> {
         if data.is_empty() {
             return Some(Payload::Empty);
         }
-        match data.get_u8() {
+        let kind = data.get_u8();
+        feature_of(kind)?;
+        match kind {
             KIND_WRITE => {
                 let epoch = get_epoch(&mut data)?;
                 Some(Payload::Write { epoch, batch: data })
@@ -242,6 +254,12 @@ mod tests {
         assert!(!changes_range(&data));
         assert_eq!(Payload::decode(&data), Some(Payload::CommitMerge { epoch, source }));
         assert_eq!(Payload::decode(&rollback_merge(4)), Some(Payload::RollbackMerge { commit: 4 }));
+    }
+
+    #[test]
+    fn release_0_2_knows_exactly_these_kinds() {
+        let base: Vec<u8> = (0..=u8::MAX).filter(|kind| feature_of(*kind) == Some(Feature::Base)).collect();
+        assert_eq!(base, [1, 2, 3, 4, 5, 6, 16], "a new kind needs a feature of its own");
     }
 
     #[test]

@@ -15,7 +15,7 @@ use crate::message::{Mailbox, StoreMessage};
 use crate::metrics::RaftMetrics;
 use crate::read_delegate::{DelegateState, ReadDelegate, ReadDelegates, RegionStatus, RequestContext, Role};
 use crate::request::{MembersRequest, PeerProgress, Proposal, ReadRequest, SplitRequest, Waiter};
-use crate::{Clock, Config, RegionError, RegionExt, RegionLoad, RegionSize};
+use crate::{Clock, ClusterVersion, Config, RegionError, RegionExt, RegionLoad, RegionSize};
 
 /// Attempts to take a view while the region changes.
 const VIEW_ATTEMPTS_MAX: usize = 8;
@@ -311,6 +311,11 @@ impl<E: Engine> Raftstore<E> {
     /// The store's safe point. To be looked at after a view was taken: what is missing from the view lies below it.
     pub fn safe_point(&self) -> u64 {
         self.shared.delegates.safe_point().get()
+    }
+
+    /// The cluster version as this store knows it, which says what may be written and sent.
+    pub fn cluster_version(&self) -> &ClusterVersion {
+        self.shared.delegates.cluster_version()
     }
 
     /// All regions of this store, by id.

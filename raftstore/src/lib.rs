@@ -48,6 +48,7 @@
 //! | [`region_load`], [`key_sample`] | what a region is asked for, and some of the keys |
 //! | [`low_disks`] | which stores are short of disk space, and what is refused then |
 //! | `safe_point` | [`SafePoint`]: below it data may be missing; it only rises |
+//! | `cluster_version` | the cluster version, which gates new kinds of entries |
 //! | [`digest`](digest()) | one number for a replica's bytes |
 //!
 //! Invariants, each asserted where it is kept: a message leaves only after the sync it depends on (`raft_loop`); data
@@ -60,6 +61,7 @@
 mod admission;
 pub mod apply;
 mod bootstrap;
+mod cluster_version;
 pub mod config;
 mod digest;
 pub mod entry;
@@ -100,6 +102,7 @@ pub mod time;
 mod waker;
 
 pub use bootstrap::{bootstrap, bootstrap_as, load_regions, succeed};
+pub use cluster_version::ClusterVersion;
 pub use config::Config;
 pub use digest::{RegionDigest, digest};
 pub use error::{RegionError, StoreError};

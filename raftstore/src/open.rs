@@ -26,7 +26,7 @@ use crate::snapshot::EngineReceiver;
 use crate::store::Store;
 use crate::time::WallLead;
 use crate::waker::ParkedPoller;
-use crate::{Clock, Config, StoreError};
+use crate::{Clock, ClusterVersion, Config, StoreError};
 
 /// A store that is ready to run.
 #[derive(Debug)]
@@ -136,6 +136,10 @@ pub fn open<E: Engine>(
 fn delegates_of<E: Engine>(engine: &E, store: StoreId) -> Result<ReadDelegates, StoreError> {
     let delegates = ReadDelegates::with_safe_point(store, SafePoint::load(&engine.view())?);
     delegates.set_tombstone_floor(StoreIdent::load(engine)?.map_or(PeerId(0), |ident| ident.peer_floor));
+    let version = ClusterVersion::stored(engine)?;
+    // Refuses a version that this program does not fit, and repairs a marker that was restored from an older copy.
+    ClusterVersion::fence(engine, version)?;
+    delegates.cluster_version().assume(version);
     Ok(delegates)
 }
 

@@ -18,6 +18,7 @@ use nokv_transport::{RegionId, StoreId};
 use parking_lot::RwLock;
 
 use crate::admission::Admissions;
+use crate::cluster_version::ClusterVersion;
 use crate::low_disks::LowDisks;
 use crate::region_load::{LoadTotals, RegionLoad};
 use crate::region_size::{RegionSize, SizeGauge};
@@ -303,6 +304,7 @@ pub struct RegionStatus {
 pub struct ReadDelegates {
     store: StoreId,
     safe_point: SafePoint,
+    cluster_version: ClusterVersion,
     disks: Arc<LowDisks>,
     table: RwLock<Table>,
 }
@@ -322,7 +324,18 @@ impl ReadDelegates {
 
     /// No region yet, on a store that has heard of a safe point.
     pub fn with_safe_point(store: StoreId, safe_point: SafePoint) -> Self {
-        Self { store, safe_point, disks: Arc::default(), table: RwLock::default() }
+        Self {
+            store,
+            safe_point,
+            cluster_version: ClusterVersion::default(),
+            disks: Arc::default(),
+            table: RwLock::default(),
+        }
+    }
+
+    /// The store's cluster version.
+    pub fn cluster_version(&self) -> &ClusterVersion {
+        &self.cluster_version
     }
 
     /// The store's safe point.

@@ -5,7 +5,9 @@
 //! | --- | --- |
 //! | `link.rs` | finds placement's leader, and fails over |
 //! | `directory.rs`, `oracle.rs` | regions and stores; timestamps |
+//! | `version.rs` | the cluster version |
 
 pub(crate) mod directory;
 pub(crate) mod link;
 pub(crate) mod oracle;
+mod version;

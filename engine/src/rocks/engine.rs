@@ -45,8 +45,8 @@ pub(super) struct Shared {
     pub(super) cache: Cache,
     /// How much is known to be on disk; see `synced.rs`.
     pub(super) watermark: Watermark,
-    /// The locked marker, if files can be locked there. Fields are dropped in this order, so it is the last to go.
-    pub(super) _lock: Option<Lock>,
+    /// The locked marker and those it replaced, if files can be locked. The last field, so it is dropped last.
+    pub(super) locks: Mutex<Vec<Lock>>,
 }
 
 /// State of the writer besides RocksDB.
@@ -86,6 +86,12 @@ impl Shared {
 
 impl Engine for RocksEngine {
     type View = RocksView;
+
+    fn require_release(&self, release: &str) -> Result<()> {
+        let directory = self.shared.db.path();
+        crate::marker::require(directory, release, &mut self.shared.locks.lock())
+            .map_err(|error| crate::Error::Disk(format!("failed to update {}/NOKV: {error}", directory.display())))
+    }
 
     fn view(&self) -> RocksView {
         RocksView::new(Arc::clone(&self.shared))

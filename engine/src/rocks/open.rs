@@ -225,7 +225,7 @@ impl RocksEngine {
             options: options.clone(),
             cache,
             watermark,
-            _lock: lock,
+            locks: Mutex::new(lock.into_iter().collect()),
         };
         // Which takes its locks into memory.
         shared.bring_all()?;

@@ -13,7 +13,7 @@ use super::auth::cert_command::CertArgs;
 use super::auth::role_command::RoleCommandArgs;
 use super::auth::token_command::TokenCommandArgs;
 use super::auth::user_command::UserCommandArgs;
-use super::cluster::cluster_command::{ClusterCommand, ClusterCommandArgs};
+use super::cluster::cluster_command::ClusterCommandArgs;
 use super::cluster::config_command::ConfigArgs;
 use super::cluster::keyspace_command::KeyspaceCommandArgs;
 use super::cluster::operator_command::{OperatorCommand, OperatorCommandArgs};
@@ -141,10 +141,7 @@ impl Command {
             Command::Txn(args) => args.connect.output.json,
             Command::Regions(args) => args.output.json,
             Command::Region(args) => args.json(),
-            Command::Cluster(args) => {
-                let ClusterCommand::Status(args) = &args.command;
-                args.output.json
-            }
+            Command::Cluster(args) => args.json(),
             Command::Store(args) => args.json(),
             Command::Operator(args) => {
                 let OperatorCommand::List(args) = &args.command;

@@ -66,7 +66,7 @@ pub struct NodeOptions {
     pub placement: Option<Settings>,
     /// What of these settings the flags ask for.
     pub stated_settings: Vec<StatedSetting>,
-    /// This program's version, as reported to the cluster: one of another major version is refused.
+    /// This program's version, as reported to the cluster: it must be the cluster version or the next one.
     pub version: String,
     /// Where this store is: host, zone and the like, by which replicas are kept apart.
     pub labels: Vec<StoreLabel>,

@@ -13,7 +13,9 @@ use nokv_raftstore::{RunningStore, StoreIdent};
 use nokv_server::admin::RegionAdmin;
 use nokv_server::executor::Executor;
 use nokv_server::pd_client::{AgreedSafePoint, PlacementDetector, PlacementIds, Reporter, ShutdownNotice};
-use nokv_server::placement::{HOSTS_LABEL, Placement, PlacementOptions, keep_members, keep_probing, keep_safe_point};
+use nokv_server::placement::{
+    HOSTS_LABEL, Placement, PlacementOptions, keep_members, keep_probing, keep_safe_point, keep_version,
+};
 use nokv_server::region_ids::RegionIds;
 use nokv_server::stall_watch::StallWatch;
 use nokv_transport::{AddressBook, StoreId};
@@ -152,6 +154,7 @@ impl PlacementRole {
             background_tasks.spawn(keep_safe_point(placement.clone(), client, log.clone()));
             background_tasks.spawn(keep_members(placement.clone()));
             background_tasks.spawn(keep_probing(placement.clone()));
+            background_tasks.spawn(keep_version(placement.clone()));
         }
         let reporter = Reporter::new(me, admin, book.clone(), link, log.clone());
         let reporter = reporter.beside(here).with_stall_watch(stall.clone());

@@ -10,3 +10,4 @@ mod members;
 #[path = "../process/mod.rs"]
 mod process;
 mod proxy;
+mod upgrade;

@@ -19,6 +19,7 @@ impl State {
         if self.cluster.id == 0 {
             return Err(Refusal::NotInitialized);
         }
+        self.cluster_version().require(command.feature())?;
         match command {
             Command::Initialize { .. } => Err(Refusal::Wrong("the cluster is already initialized")),
             Command::Bootstrap { store, region } => self.bootstrap(store, region, batch),
@@ -62,7 +63,7 @@ impl State {
     fn put_settings(&mut self, settings: Settings, batch: &mut WriteBatch) -> Result<Reply, Refusal> {
         settings.check().map_err(Refusal::Wrong)?;
         if settings != self.settings {
-            Records(batch).settings(&settings);
+            Records(batch).settings(&settings, &self.version);
             self.settings = settings;
         }
         Ok(Reply::Done)

@@ -19,7 +19,7 @@ impl State {
                 let mut records = Records(batch);
                 records.cluster(&self.cluster);
                 records.id_bound(self.ids.bound());
-                records.settings(&self.settings);
+                records.settings(&self.settings, &self.version);
                 Ok(Reply::Done)
             }
             (ours, theirs) if ours == theirs => Ok(Reply::Done),

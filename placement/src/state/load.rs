@@ -75,7 +75,9 @@ impl State {
             Kind::SafePoint => self.safe_point = number(value)?,
             Kind::Holder => insert(&mut self.holders, rest, HolderRecord::decode(value).ok()?)?,
             Kind::Snapshot => insert(&mut self.snapshots, rest, SnapshotRecord::decode(value).ok()?)?,
-            Kind::Settings => self.settings = Settings::decode(value).ok()?,
+            Kind::Settings => {
+                (self.settings, self.version) = (Settings::decode(value).ok()?, Message::decode(value).ok()?)
+            }
             Kind::Value => {
                 self.values.insert(Bytes::copy_from_slice(rest), Bytes::copy_from_slice(value));
             }

@@ -15,6 +15,7 @@
 //!   `keyspaces.rs`, with `keyspace_bounds.rs`: where the regions of a keyspace begin and end.
 //! * `records.rs`: every key and value in bytes. `load.rs`: a state from its records, and records from a state.
 //! * `access.rs`: users, roles and tokens. `settings.rs`: settings that administrators may change.
+//! * `upgrade.rs`: the cluster version, and what it gates.
 //!
 //! Invariants: a state read from its records is the state that wrote them; a refused command writes nothing; nothing
 //! here looks at a clock. The caller answers a command when its batch is applied, and not before: a leader whose batch
@@ -36,6 +37,7 @@ mod safe_points;
 mod settings;
 mod snapshots;
 mod stores;
+mod upgrade;
 mod values;
 
 use std::collections::BTreeMap;
@@ -56,6 +58,7 @@ pub use refusal::Refusal;
 pub use safe_points::{ServiceSafePoint, seconds_left};
 pub use settings::Settings;
 pub use stores::VERSION_MAJOR;
+pub use upgrade::UpgradeRefusal;
 
 use crate::regions::RegionMap;
 use ids::Ids;
@@ -73,6 +76,7 @@ pub struct State {
     holders: BTreeMap<String, HolderRecord>,
     snapshots: BTreeMap<String, SnapshotRecord>,
     settings: Settings,
+    version: records::VersionRecord,
     values: BTreeMap<Bytes, Bytes>,
     keyspaces: Keyspaces,
     access: Arc<AccessTable>,

@@ -9,7 +9,7 @@
 //!   06                    the safe point        u64be
 //!   07 · name             a holder of it        HolderRecord
 //!   08 · name             a named snapshot      SnapshotRecord
-//!   09                    settings              Settings
+//!   09                    settings              Settings and VersionRecord, as one message
 //!   0a · key              a client's value      its bytes
 //!   0b · id u32be         a keyspace            keyspacepb.KeyspaceMeta
 //!   0c                    of permissions        AccessRecord
@@ -25,6 +25,7 @@ use nokv_engine::{Cf, WriteBatch};
 use nokv_proto::accesspb::{Role, Token, User};
 use nokv_proto::keyspacepb::KeyspaceMeta;
 use nokv_proto::metapb::{Region, Store, StoreState};
+use nokv_proto::version::Feature;
 use nokv_raftstore::{RegionId, StoreId};
 use prost::Message;
 
@@ -55,6 +56,27 @@ pub(super) enum Kind {
 }
 
 impl Kind {
+    /// The feature that a record of this kind needs. A node that finds an unknown kind cannot lead placement.
+    pub(super) fn feature(self) -> Feature {
+        match self {
+            Kind::Cluster
+            | Kind::Ids
+            | Kind::TimestampBound
+            | Kind::Store
+            | Kind::Region
+            | Kind::SafePoint
+            | Kind::Holder
+            | Kind::Snapshot
+            | Kind::Settings
+            | Kind::Value
+            | Kind::Keyspace
+            | Kind::Access
+            | Kind::Role
+            | Kind::User
+            | Kind::Token => Feature::Base,
+        }
+    }
+
     pub(super) fn of(byte: u8) -> Option<Kind> {
         const ALL: [Kind; 15] = [
             Kind::Cluster,
@@ -86,6 +108,17 @@ pub struct ClusterRecord {
     /// True if it has its first store and region.
     #[prost(bool, tag = "2")]
     pub bootstrapped: bool,
+}
+
+/// Further fields of the settings record. They are not in [`Settings`], so that changing a setting cannot change them.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct VersionRecord {
+    /// The cluster version, as `Version::to_number` gives it; absent = 0.2.
+    #[prost(uint32, tag = "18")]
+    pub(super) number: u32,
+    /// See [`State::finishes_automatically`]. A leader of release 0.2 may drop it; it must be false then anyway.
+    #[prost(bool, tag = "19")]
+    pub(super) is_automatic: bool,
 }
 
 /// A store.
@@ -196,8 +229,8 @@ impl Records<'_> {
         self.put_or_delete(Kind::Snapshot, name, record);
     }
 
-    pub(super) fn settings(&mut self, settings: &Settings) {
-        self.put(Kind::Settings, &[], &settings.encode_to_vec());
+    pub(super) fn settings(&mut self, settings: &Settings, version: &VersionRecord) {
+        self.put(Kind::Settings, &[], &[settings.encode_to_vec(), version.encode_to_vec()].concat());
     }
 
     pub(super) fn value(&mut self, name: &Bytes, value: Option<&Bytes>) {
@@ -256,7 +289,7 @@ impl State {
         }
         records.cluster(&self.cluster);
         records.id_bound(self.ids.bound());
-        records.settings(&self.settings);
+        records.settings(&self.settings, &self.version);
         if self.timestamp_bound_ms != 0 {
             records.timestamp_bound(self.timestamp_bound_ms);
         }

@@ -99,3 +99,17 @@ fn what_is_unknown_or_damaged_stops_the_load() {
         assert!(matches!(error, LoadError::Unreadable { key: named } if named == key), "{key:?}");
     }
 }
+
+#[test]
+fn release_0_2_knows_exactly_these_kinds() {
+    let is_base = |byte: &u8| Kind::of(*byte).is_some_and(|kind| kind.feature() == Feature::Base);
+    assert!((0..=u8::MAX).filter(is_base).eq(1..=15), "a new kind needs a feature of its own");
+}
+
+#[test]
+fn the_cluster_version_is_field_18_of_the_settings() {
+    let mut batch = WriteBatch::new();
+    State::default().begin_at(nokv_proto::version::Version::new(0, 3), false, &mut batch);
+    let Some(Ok(WriteOp::Put { key, value, .. })) = batch.ops().next() else { panic!("nothing was written") };
+    assert_eq!((hex(key), hex(value)), ("09".to_owned(), "900103".to_owned()));
+}

@@ -4,6 +4,7 @@
 use prost::Message;
 
 /// Settings of scheduling and garbage collection. Times in milliseconds, sizes in bytes.
+// Tags 18 and 19 of the same record belong to `VersionRecord`.
 #[derive(Clone, PartialEq, Message)]
 pub struct Settings {
     /// Number of voters of a region.

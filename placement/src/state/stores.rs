@@ -62,6 +62,7 @@ impl State {
         }
         let id = StoreId(store.id);
         check_store(&store)?;
+        self.admit(&store).map_err(|_| Refusal::Version { version: store.version.clone(), ours: VERSION_MAJOR })?;
         let record = match self.stores.get(&id) {
             Some(known) if known.state() == StoreState::Tombstone => return Err(Refusal::StoreTombstone(id)),
             Some(known) if known.directory != 0 && directory != 0 && known.directory != directory => {
@@ -78,6 +79,7 @@ impl State {
                 record
             }
         };
+        self.note_release(&record.store, batch);
         if self.stores.get(&id) != Some(&record) {
             Records(batch).store(&record);
             self.stores.insert(id, record);

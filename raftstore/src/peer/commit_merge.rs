@@ -38,7 +38,7 @@ impl Peer {
         if !fits || under_way {
             return;
         }
-        if self.raw.propose(Vec::new(), commit_merge(request.epoch, &request.source)).is_ok() {
+        if self.append(commit_merge(request.epoch, &request.source)).is_ok() {
             let index = self.note_proposed(Vec::new());
             self.merging.commit_at = Some((self.term(), index));
             self.broadcast_commits_until(index);

@@ -58,7 +58,7 @@ use crate::peer_context::PeerContext;
 use crate::read_delegate::{DelegateState, ReadDelegate, Role};
 use crate::records::ApplyRecord;
 use crate::region::Logged;
-use crate::{Config, MonotonicTime, RegionError, RegionExt, SafePoint, StoreError};
+use crate::{ClusterVersion, Config, MonotonicTime, RegionError, RegionExt, SafePoint, StoreError};
 
 use apply_progress::ApplyProgress;
 use election_timer::ElectionTimer;
@@ -103,6 +103,7 @@ pub struct Peer {
     now: MonotonicTime,
     /// The store's safe point: a snapshot may raise it.
     safe_point: SafePoint,
+    cluster_version: ClusterVersion,
     disks: Arc<LowDisks>,
     logger: slog::Logger,
 }
@@ -183,6 +184,7 @@ impl Peer {
             removing: None,
             now,
             safe_point: context.delegates.safe_point().clone(),
+            cluster_version: context.delegates.cluster_version().clone(),
             disks: context.delegates.disks().clone(),
             logger,
         })

@@ -21,7 +21,7 @@ impl Peer {
     pub fn propose_merge(&mut self, request: &MergeRequest, target: Result<Region, RegionError>, waiter: Waiter) {
         let proposed = self.check_merge(request, target).and_then(|(target, min_index)| {
             let data = prepare_merge(self.region.epoch(), min_index, &target);
-            self.raw.propose(Vec::new(), data).map_err(|_| self.why_dropped())
+            self.append(data)
         });
         match proposed {
             Ok(()) => {

@@ -6,7 +6,7 @@ use nokv_engine::fail_point;
 
 use super::Peer;
 use crate::apply::InFlight;
-use crate::entry::{WRITE_HEADER_BYTES, compact_log};
+use crate::entry::{WRITE_HEADER_BYTES, compact_log, feature_of};
 use crate::request::{Proposal, Waiter};
 use crate::{MonotonicTime, RegionError, RegionExt};
 
@@ -73,18 +73,25 @@ impl Peer {
     fn propose_entry(&mut self, data: Vec<u8>, waiters: Vec<Waiter>) {
         self.deferred.batch_size = waiters.len();
         let last_before = self.raw.raft.raft_log.last_index();
-        match self.raw.propose(Vec::new(), data) {
+        match self.append(data) {
             Ok(()) => {
                 let last = self.raw.raft.raft_log.last_index();
                 assert_eq!(last, last_before + 1, "a leader appends what it accepts");
                 fail_point!(ANSWER_BEFORE_COMMIT, return waiters.into_iter().for_each(|waiter| waiter.notify(Ok(()))));
                 self.note_proposed(waiters);
             }
-            Err(_) => {
-                let error = self.why_dropped();
-                waiters.into_iter().for_each(|waiter| waiter.notify(Err(error.clone())));
-            }
+            Err(error) => waiters.into_iter().for_each(|waiter| waiter.notify(Err(error.clone()))),
         }
+    }
+
+    /// Proposes an entry, unless a replica may run a release that would stop at it. Every entry is proposed here.
+    pub(super) fn append(&mut self, data: Vec<u8>) -> Result<(), RegionError> {
+        let feature = data.first().copied().and_then(feature_of).expect("every kind of entry has a feature");
+        // The error is temporary: this store may not have learned of a finished upgrade yet.
+        self.cluster_version
+            .require(feature)
+            .map_err(|disabled| RegionError::ServerIsBusy { reason: disabled.to_string(), backoff_ms: 1_000 })?;
+        self.raw.propose(Vec::new(), data).map_err(|_| self.why_dropped())
     }
 
     /// Notes that the last entry of the log was proposed by this leader, for those who wait. Returns its index.
@@ -130,7 +137,7 @@ impl Peer {
         }
         if let Ok(term) = self.raw.raft.raft_log.term(index) {
             // If it is dropped, the next tick proposes it again.
-            let _ = self.raw.propose(Vec::new(), compact_log(index, term));
+            let _ = self.append(compact_log(index, term));
         }
     }
 }

@@ -72,7 +72,7 @@ impl Peer {
         let known = all || self.merging.past.values().any(|surely| *surely);
         let Some(commit) = self.merging.prepared.as_ref().map(|prepared| prepared.commit) else { return };
         // If it is dropped, it is proposed again when the next member reports.
-        if known && !under_way && self.raw.propose(Vec::new(), rollback_merge(commit)).is_ok() {
+        if known && !under_way && self.append(rollback_merge(commit)).is_ok() {
             let index = self.note_proposed(Vec::new());
             self.merging.rollback_at = Some((self.term(), index));
             self.broadcast_commits_until(index);

@@ -10,8 +10,7 @@ impl Peer {
     pub fn propose_safe_point(&mut self, number: u64, waiter: Waiter) {
         self.observe();
         let may = if self.leads() { self.check_not_merging() } else { Err(self.not_leader()) };
-        let proposed =
-            may.and_then(|()| self.raw.propose(Vec::new(), raise_safe_point(number)).map_err(|_| self.why_dropped()));
+        let proposed = may.and_then(|()| self.append(raise_safe_point(number)));
         match proposed {
             Ok(()) => {
                 self.note_proposed(vec![waiter]);

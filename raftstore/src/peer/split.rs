@@ -40,7 +40,7 @@ impl Peer {
     pub fn propose_split(&mut self, request: &SplitRequest, waiter: Waiter) {
         let proposed = self.check_split(request).and_then(|regions| {
             let data = split(self.region.epoch(), &regions);
-            self.raw.propose(Vec::new(), data).map_err(|_| self.why_dropped())
+            self.append(data)
         });
         match proposed {
             Ok(()) => {

@@ -5,7 +5,8 @@
 use nokv_engine::fail_point;
 use nokv_engine::{Cf, Cursor as _, Engine, KeyRange, ReadView as _};
 use nokv_proto::nokvpb::Hello;
-use nokv_raftstore::{StoreError, StoreId, ident};
+use nokv_proto::version::{Incompatible, RELEASE, Version};
+use nokv_raftstore::{ClusterVersion, StoreError, StoreId, ident};
 use nokv_transport::Doorkeeper;
 
 use super::StoreHandshake;
@@ -24,6 +25,7 @@ impl<E: Engine> Doorkeeper for StoreHandshake<E> {
             to_store_id: to.0,
             to_directory_id: known.unwrap_or(0),
             address: self.address(),
+            release: RELEASE.to_owned(),
         })
     }
 
@@ -45,6 +47,12 @@ impl<E: Engine> Doorkeeper for StoreHandshake<E> {
         }
         if caller.store_id == me.store.0 {
             return Err(format!("duplicate store id: both nodes are store {}; give each node a unique id", me.store));
+        }
+        let version = ClusterVersion::stored(&self.shared.engine).map_err(broken)?;
+        let release = Version::of_field(&caller.release);
+        // Placement rejects nodes that are too new: this store's cluster version may lag.
+        if release < version {
+            return Err(Incompatible { node: release, cluster: version }.to_string());
         }
         if caller.to_directory_id != 0 && me.directory != 0 && caller.to_directory_id != me.directory {
             self.shared.doubt.notify_one();
@@ -189,6 +197,16 @@ mod tests {
         sends(&node(3, 44, 0), &ours, 1).unwrap();
         refused(sends(&ours, &node(3, 44, 7), 2), "this is store 3, not store 2");
         refused(sends(&node(1, 55, 7), &ours, 1), "both nodes are store 1");
+    }
+
+    #[test]
+    fn raft_messages_of_release_0_2_are_refused_after_the_upgrade() {
+        let (one, two) = (node(1, 11, 7), node(2, 22, 7));
+        let old = Hello { release: String::new(), ..one.introduce(StoreId(2)).unwrap() };
+        two.admit(&old).unwrap();
+        ClusterVersion::default().raise(&two.shared.engine, Version::CURRENT).unwrap();
+        refused(two.admit(&old), "NoKV 0.2 is older than cluster version");
+        sends(&one, &two, 2).unwrap();
     }
 
     #[tokio::test]

@@ -9,6 +9,7 @@
 //! | `handshake.rs` | which directory each store has |
 //! | `shake_hands.rs` | the question and the answer, over the network |
 //! | `belonging.rs` | who may send raft messages here |
+//! | `upgrade.rs` | a store's part in finishing an upgrade |
 //! | `error.rs` | why it was not done |
 //!
 //! Invariant: no id is used twice. What the caller leaves open is drawn ([`RegionIds`]); what the caller gives is
@@ -21,6 +22,7 @@ mod members;
 mod merge;
 mod shake_hands;
 mod split;
+mod upgrade;
 
 use std::time::Duration;
 
@@ -35,6 +37,7 @@ pub use self::error::AdminError;
 pub use self::handshake::{PartEnded, StoreHandshake};
 pub use self::shake_hands::shake_hands;
 pub use self::split::SplitKey;
+pub(crate) use self::upgrade::upgrade_store;
 use crate::region_ids::RegionIds;
 
 /// How long it may take until request threads see what was applied.

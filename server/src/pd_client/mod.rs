@@ -11,6 +11,7 @@
 //! * `own_health.rs`: the health in them; `followers.rs`: that of other stores; `shutdown_notice.rs`: the last one.
 //! * `operator_steps.rs`: steps of operators, executed on the regions here. `step_runner.rs`: when, and their reports.
 //! * `addresses.rs`: the other stores' addresses, kept on disk.
+//! * `version.rs`: the cluster version in the responses.
 //! * `copies.rs`: whether another node runs with a copy of this directory.
 //! * `lock_waits.rs`: transactions that wait, so that deadlocks across stores are found.
 //! * `ids.rs`: new ids for splits. `agreed.rs`: how far the safe point may rise.
@@ -29,6 +30,7 @@ mod own_health;
 mod reporter;
 mod shutdown_notice;
 mod step_runner;
+mod version;
 
 pub use addresses::KeptAddresses;
 pub use agreed::AgreedSafePoint;

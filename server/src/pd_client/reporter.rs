@@ -18,6 +18,7 @@ use nokv_proto::pdpb::{
     Error, ErrorType, GetAllStoresRequest, PeerStats, PutStoreRequest, RegionHeartbeatRequest, RequestHeader,
     StoreHeartbeatRequest, StoreStats,
 };
+use nokv_proto::version::Version;
 use nokv_raftstore::{
     LoadTotals, PeerProgress, ProgressState, Raftstore, RegionExt as _, RegionId, RegionStatus, Role, StoreError,
     StoreId,
@@ -37,6 +38,7 @@ use super::loads::{Counted, StoreLoad, sample, stop_sampling};
 use super::own_health::{HealthReport, OwnHealth};
 use super::shutdown_notice::ShutdownNotice;
 use super::step_runner::StepRunner;
+use super::version::VersionWriter;
 use crate::admin::{PartEnded, RegionAdmin, StoreHandshake};
 use crate::disk_space::disk_space;
 use crate::placement::{DIRECTORY_HEADER, PLACEMENT_REGION, Placement};
@@ -95,6 +97,7 @@ pub struct Reporter<E: Engine> {
     /// Placement, if it is hosted here.
     hosted: Option<Placement<E>>,
     health: OwnHealth,
+    version: VersionWriter,
 }
 
 /// The last report of a region.
@@ -119,7 +122,17 @@ struct Session {
 impl<E: Engine> Reporter<E> {
     /// A reporter of this store, to whoever `link` finds.
     pub fn new(me: StoreSelf<E>, admin: RegionAdmin<E>, book: AddressBook, link: PlacementLink, log: Logger) -> Self {
-        Self { me, admin, book, link, log, refusals: Seldom::default(), hosted: None, health: OwnHealth::default() }
+        Self {
+            me,
+            admin,
+            book,
+            link,
+            log,
+            refusals: Seldom::default(),
+            hosted: None,
+            health: OwnHealth::default(),
+            version: VersionWriter::default(),
+        }
     }
 
     /// Placement is hosted on this node.
@@ -248,6 +261,7 @@ impl<E: Engine> Reporter<E> {
             ErrorType::DuplicatedEntry if errors::code_of(&text) == Some(ErrorCode::StoreIdTaken) => {
                 self.me.handshake.end_part(PartEnded::Mistaken(why))
             }
+            ErrorType::IncompatibleVersion => self.me.handshake.end_part(PartEnded::Mistaken(why)),
             _ => {}
         }
         status
@@ -311,6 +325,7 @@ impl<E: Engine> Reporter<E> {
         }
         let request = StoreHeartbeatRequest { header: Some(header.clone()), stats: Some(stats), ..Default::default() };
         let answered = timeout(TIMEOUT, client.store_heartbeat(request)).await.map_err(late)??.into_inner();
+        self.version.learn(self.admin.raftstore(), Version::of_field(&answered.cluster_version), &self.log);
         match answered.header.and_then(|header| header.error) {
             Some(error) => Err(Status::failed_precondition(error.message)),
             None => Ok(()),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use nokv_client::PlacementLink;
 use nokv_engine::Engine;
@@ -93,6 +93,8 @@ pub(super) struct Inner<E: Engine> {
     pub(super) stall: StallWatch,
     pub(super) log: Logger,
     pub(super) machine: Machine,
+    /// See [`Placement::assume_one_release`].
+    pub(super) has_one_release: AtomicBool,
     cluster_id: AtomicU64,
     started: ClockReading,
 }
@@ -155,6 +157,7 @@ impl<E: Engine> Placement<E> {
             stall: StallWatch::default(),
             log,
             machine,
+            has_one_release: AtomicBool::new(false),
             cluster_id: AtomicU64::new(0),
             started,
         };

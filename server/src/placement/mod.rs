@@ -43,6 +43,7 @@ pub use leader::garbage::keep_safe_point;
 pub(crate) use leader::health::{SCORE_HEALTHY, SCORE_LAGGING, SCORE_STALLED, SCORE_UNRESPONSIVE};
 pub use leader::members::{HOSTS_LABEL, keep_members};
 pub use leader::probes::keep_probing;
+pub use leader::upgrade::keep_version;
 pub use machine::Machine;
 pub use nokv_raftstore::PLACEMENT_REGION;
 

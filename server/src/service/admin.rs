@@ -122,6 +122,14 @@ impl<E: Engine> Admin for AdminService<E> {
         changed(self.admin.merge(MergeRequest { source, source_epoch, target, target_epoch }).await)
     }
 
+    async fn upgrade_store(
+        &self,
+        request: Request<nokvpb::UpgradeStoreRequest>,
+    ) -> Answered<nokvpb::UpgradeStoreResponse> {
+        let raftstore = self.admin.raftstore().clone();
+        crate::admin::upgrade_store(raftstore, &self.handshake, request.into_inner()).await.map(Response::new)
+    }
+
     async fn meet(&self, request: Request<HandshakeRequest>) -> Answered<HandshakeResponse> {
         let request = request.into_inner();
         if request.store_id == 0 {

@@ -103,7 +103,7 @@ impl Node {
         let mut random = world.random();
         let config = Config { seed: random.number(), ..world.options.config.clone() };
         let logger = slog::Logger::root(slog::Discard, slog::o!());
-        let opened = open(engine.clone(), log.clone(), store, config, slot.clock.clone(), &logger)?;
+        let opened = open(engine.clone(), log.clone(), store, config, slot.clock.clone(), &logger).map(upgraded)?;
         let endpoint = world.network.endpoint(store);
         let process = Arc::new(Process::default());
         let inbox = Arc::new(WakingInbox {
@@ -262,6 +262,12 @@ impl Node {
     }
 }
 
+/// Enables every feature: all simulated nodes run this release.
+fn upgraded(opened: nokv_raftstore::OpenStore<MemoryEngine>) -> nokv_raftstore::OpenStore<MemoryEngine> {
+    opened.handle.cluster_version().assume(nokv_proto::version::Version::CURRENT);
+    opened
+}
+
 /// Placement on this slot's clocks.
 fn host(
     slot: &Slot,
@@ -280,12 +286,14 @@ fn host(
     let store = StoreSelf {
         id,
         address: format!("store-{id}:1"),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: nokv_proto::version::RELEASE.to_owned(),
         ..StoreSelf::default()
     };
     // It is asked nothing here: clients reach the hosts through `PlacementWay`.
     let link = PlacementLink::new([]);
-    Placement::over(handle.clone(), store, options.clone(), (AddressBook::new(), link), machine, logger)
+    let hosted = Placement::over(handle.clone(), store, options.clone(), (AddressBook::new(), link), machine, logger);
+    hosted.0.assume_one_release();
+    hosted
 }
 
 fn delegates_of(store: &Store) -> Vec<(RegionId, Arc<ReadDelegate>)> {

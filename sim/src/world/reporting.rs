@@ -58,7 +58,7 @@ impl Reporting {
             id,
             labels: self.world.layout().and_then(|layout| layout.zone(self.node.store)).map(labels).unwrap_or_default(),
             address: format!("store-{id}:1"),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: nokv_proto::version::RELEASE.to_owned(),
             ..Store::default()
         };
         let asked = self

@@ -3,10 +3,12 @@
 
 use clap::{Args, Subcommand};
 use nokv_proto::nokvpb::ViewResponse;
+use nokv_proto::version::Version;
 use serde_json::{Value, json};
 
 use super::placement_calls::{operator_json, operator_line};
 use super::store_command::{store_json, store_table};
+use super::upgrade_command::{self, UpgradeCommand, version_line};
 use crate::cli::connect::block_on;
 use crate::cli::exit::{Answer, Exit, Failure};
 use crate::cli::moment::date_of;
@@ -24,10 +26,25 @@ pub(crate) struct ClusterCommandArgs {
 pub(crate) enum ClusterCommand {
     /// Show stores, regions, running operators and problems; exit code 1 if there is a problem
     Status(ClusterArgs),
+    /// Check or finish a rolling upgrade
+    #[command(subcommand)]
+    Upgrade(UpgradeCommand),
+}
+
+impl ClusterCommandArgs {
+    pub(crate) fn json(&self) -> bool {
+        match &self.command {
+            ClusterCommand::Status(args) => args.output.json,
+            ClusterCommand::Upgrade(command) => command.cluster().output.json,
+        }
+    }
 }
 
 pub(crate) fn run(args: &ClusterCommandArgs) -> Result<Answer, Failure> {
-    let ClusterCommand::Status(args) = &args.command;
+    let args = match &args.command {
+        ClusterCommand::Status(args) => args,
+        ClusterCommand::Upgrade(command) => return upgrade_command::run(command),
+    };
     let view = block_on(async { args.placement()?.view(0).await })??;
     let answer = if args.output.json { Answer::json(&status_json(&view)) } else { Answer::ok(text(&view)) };
     Ok(if view.problems.is_empty() { answer } else { answer.with_exit(Exit::Error) })
@@ -50,6 +67,7 @@ fn text(view: &ViewResponse) -> String {
     if let Some((timestamp, name)) = snapshots.chain(holders).min() {
         text.push_str(&format!("held back at {timestamp} ({}) by {name}\n", date_of(timestamp)));
     }
+    text.push_str(&version_line(view));
     text.push('\n');
     text.push_str(&store_table(&view.stores));
     text.push('\n');
@@ -79,6 +97,7 @@ fn text(view: &ViewResponse) -> String {
 fn status_json(view: &ViewResponse) -> Value {
     json!({
         "cluster_id": view.cluster_id,
+        "cluster_version": Version::of_field(&view.cluster_version).to_string(),
         "placement": { "leader_store_id": view.leader_store_id, "member_store_ids": view.member_store_ids },
         "stores": view.stores.iter().map(store_json).collect::<Vec<_>>(),
         "regions": view.regions,

@@ -6,6 +6,7 @@
 //! | `cluster_command.rs`, `operator_command.rs` | `cluster`, `operator` |
 //! | `store_command.rs`, `can_stop.rs`, `stop_verdict.rs` | `store`; the evidence and the decision of `can-stop` |
 //! | `keyspace_command.rs`, `keyspace_calls.rs` | `keyspace` |
+//! | `upgrade_command.rs` | `cluster upgrade` |
 //! | `config_command.rs` | `config` |
 //! | `placement_calls.rs` | calls to placement's leader |
 
@@ -18,3 +19,4 @@ pub(super) mod operator_command;
 pub(super) mod placement_calls;
 pub(super) mod stop_verdict;
 pub(super) mod store_command;
+mod upgrade_command;

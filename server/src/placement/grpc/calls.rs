@@ -198,8 +198,13 @@ impl<E: Engine> Placement<E> {
 
     /// `directory` is the number that the store's directory keeps; 0 = it has none.
     pub(crate) async fn put_store(&self, request: PutStoreRequest, directory: u64) -> Result<PutStoreResponse, Status> {
-        self.check_cluster(request.header.as_ref())?;
+        let cluster_id = self.check_cluster(request.header.as_ref())?;
         let store = request.store.unwrap_or_default();
+        // The command checks this too, but its refusal does not have the cluster version.
+        if let Err(incompatible) = self.look(|leader| leader.state.admit(&store))? {
+            let header = Some(refused(cluster_id, ErrorType::IncompatibleVersion, incompatible.to_string()));
+            return Ok(PutStoreResponse { header, ..PutStoreResponse::default() });
+        }
         let now_ms = self.now_ms();
         let replaced = self.look(|leader| leader.replaced_by(&store, now_ms))?;
         let command = match replaced {

@@ -61,6 +61,7 @@ impl<E: Engine> Placement<E> {
         Ok(StoreHeartbeatResponse {
             header: Some(header(cluster_id)),
             state: state.into(),
+            cluster_version: format!("{}.0", self.look(|leader| leader.durable_version)?),
             ..StoreHeartbeatResponse::default()
         })
     }

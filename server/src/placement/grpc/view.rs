@@ -11,10 +11,10 @@ use nokv_placement::schedule::{Condition, Ended, Operator};
 use nokv_placement::state::{Command, HolderRecord, StoreRecord, seconds_left};
 use nokv_proto::nokvpb::placement_server::Placement as PlacementCalls;
 use nokv_proto::nokvpb::{
-    ChangeAccessRequest, ChangeSnapshotRequest, ChangeStoreRequest, CreateKeyspaceRequest, CreateKeyspaceResponse,
-    GetAccessRequest, GetAccessResponse, Holder, LockWaitCircle, OperatorCount, OperatorView, PlacementChangeResponse,
-    ReportLockWaitsRequest, ReportLockWaitsResponse, Snapshot, StoreView, ViewRequest, ViewResponse, WhoAmIRequest,
-    WhoAmIResponse,
+    ChangeAccessRequest, ChangeSnapshotRequest, ChangeStoreRequest, ClusterVersionRequest, ClusterVersionResponse,
+    CreateKeyspaceRequest, CreateKeyspaceResponse, FinishUpgradeResponse, GetAccessRequest, GetAccessResponse, Holder,
+    LockWaitCircle, OperatorCount, OperatorView, PlacementChangeResponse, ReportLockWaitsRequest,
+    ReportLockWaitsResponse, Snapshot, StoreView, ViewRequest, ViewResponse, WhoAmIRequest, WhoAmIResponse,
 };
 use nokv_proto::pdpb::RequestHeader;
 use nokv_raftstore::StoreId;
@@ -112,6 +112,26 @@ impl<E: Engine> PlacementCalls for ViewService<E> {
         self.0.who_asks(&request).map(Response::new)
     }
 
+    async fn get_cluster_version(
+        &self,
+        request: Request<ClusterVersionRequest>,
+    ) -> Result<Response<ClusterVersionResponse>, Status> {
+        self.0.check_cluster(Some(&header(request.get_ref().cluster_id)))?;
+        let version = self.0.look(|leader| leader.durable_version)?.to_string();
+        Ok(Response::new(ClusterVersionResponse { version }))
+    }
+
+    async fn finish_upgrade(
+        &self,
+        request: Request<ClusterVersionRequest>,
+    ) -> Result<Response<FinishUpgradeResponse>, Status> {
+        self.0.check_cluster(Some(&header(request.get_ref().cluster_id)))?;
+        Ok(Response::new(match self.0.finish_upgrade().await? {
+            Ok(version) => FinishUpgradeResponse { refused: String::new(), version: version.to_string() },
+            Err(why) => FinishUpgradeResponse { refused: why.to_string(), version: String::new() },
+        }))
+    }
+
     async fn change_snapshot(
         &self,
         request: Request<ChangeSnapshotRequest>,
@@ -173,6 +193,7 @@ fn view(leader: &LeaderState, health: &StoreHealth, now_ms: u64, ended_max: usiz
         ended: leader.scheduler.ended().rev().take(ended_max).map(|it| ended(it, now_ms)).collect(),
         counts: counts(leader),
         safe_point: state.safe_point(),
+        cluster_version: leader.durable_version.to_string(),
         snapshots: state
             .snapshots()
             .iter()

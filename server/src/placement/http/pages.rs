@@ -141,7 +141,7 @@ async fn health<E: Engine>(State(placement): State<Placement<E>>) -> Response {
 }
 
 async fn version() -> Response {
-    Json(json!({ "version": env!("CARGO_PKG_VERSION"), "branch": "", "hash": "" })).into_response()
+    Json(json!({ "version": nokv_proto::version::RELEASE, "branch": "", "hash": "" })).into_response()
 }
 
 pub(crate) fn look<E: Engine>(placement: &Placement<E>, look: impl FnOnce(&mut LeaderState) -> Value) -> Response {

@@ -1,19 +1,23 @@
 //! The one task that decides. What has arrived while the last batch was replicated is the next batch: all of it is
 //! decided in order on the state in memory, proposed as one batch, and answered when that is applied.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use nokv_engine::{Engine, WriteBatch};
 use nokv_placement::regions::Report;
 use nokv_placement::schedule::NextStep;
 use nokv_placement::state::{Command, IDS_MAX, LoadError, Reply, Settings, State};
-use nokv_raftstore::{Proposal, RegionExt as _, Role, StoreError};
+use nokv_proto::version::Version;
+use nokv_raftstore::{Proposal, RegionExt as _, Role, StoreError, StoreId};
 use slog::{info, warn};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::leader_state::LeaderState;
+use super::upgrade::Finished;
 use crate::placement::host::StatedSetting;
 use crate::placement::host::context;
 use crate::placement::{PLACEMENT_REGION, Placement, PlacementError};
@@ -38,12 +42,14 @@ pub(crate) enum Job {
     Decide(Box<Command>, Answer<Reply>),
     /// A region's leader is heard of; answered at once with what it is to do.
     Heartbeat(Box<Report>, Answer<Option<NextStep>>),
+    /// Raises the cluster version, given the stores whose directories are fenced; answered when it is applied.
+    FinishUpgrade(BTreeMap<StoreId, Version>, Answer<Finished>),
 }
 
 /// A reply that is sent when the batch is applied.
-struct PendingReply {
-    answer: Answer<Reply>,
-    reply: Result<Reply, PlacementError>,
+enum PendingReply {
+    Decided(Answer<Reply>, Result<Reply, PlacementError>),
+    Finished(Answer<Finished>, Finished),
 }
 
 /// What becomes true of the leader's memory when the batch is applied, and what regions' leaders are sent then.
@@ -95,15 +101,21 @@ impl<E: Engine> LeaderLoop<E> {
         }
         let mut batch = WriteBatch::new();
         let mut pending = Vec::new();
-        let Ok((term, durable)) = self.placement.look(|leader| {
+        let members = || self.placement.replica_stores();
+        let Ok((term, durable, checked)) = self.placement.look(|leader| {
             let now_ms = self.placement.now_ms();
             let present_ms = leader.allocator.present_ms(self.placement.reading());
-            jobs.into_iter().for_each(|job| decide(leader, job, (now_ms, present_ms), &mut batch, &mut pending));
-            (leader.term, self.background_tasks(leader, now_ms, &mut batch))
+            jobs.into_iter()
+                .for_each(|job| decide(leader, job, (now_ms, present_ms), members, &mut batch, &mut pending));
+            let durable = self.background_tasks(leader, now_ms, &mut batch);
+            (leader.term, durable, leader.state.check_records(&batch))
         }) else {
             return;
         };
-        let applied = self.propose(term, batch).await;
+        let applied = match checked {
+            Ok(()) => self.propose(term, batch).await,
+            Err(disabled) => Err(PlacementError::Refused(disabled.into())),
+        };
         if applied.is_ok() {
             // If the term has ended meanwhile, whoever leads now has read it.
             let _ = self.placement.look(|leader| note_durable(leader, term, &durable));
@@ -113,7 +125,10 @@ impl<E: Engine> LeaderLoop<E> {
         }
         for pending in pending {
             // Whoever asked may have gone away.
-            let _ = pending.answer.send(applied.clone().and(pending.reply));
+            match pending {
+                PendingReply::Decided(answer, reply) => drop(answer.send(applied.clone().and(reply))),
+                PendingReply::Finished(answer, finished) => drop(answer.send(applied.clone().map(|()| finished))),
+            }
         }
     }
 
@@ -242,6 +257,9 @@ impl<E: Engine> LeaderLoop<E> {
                 warn!(inner.log, "failed to initialize the cluster with the given configuration"; "why" => %refusal);
             }
         }
+        let is_alone = leader.state.upgrade_participants(&self.placement.replica_stores()).len() == 1;
+        let has_others = !is_alone && !inner.has_one_release.load(Ordering::Relaxed);
+        leader.state.begin_at(Version::of_field(&inner.store.version).min(Version::CURRENT), has_others, batch);
         info!(inner.log, "initializing a new cluster"; "cluster" => cluster_id);
     }
 }
@@ -252,6 +270,7 @@ impl Job {
         match self {
             Job::Decide(_, answer) => drop(answer.send(Err(error.clone()))),
             Job::Heartbeat(_, answer) => drop(answer.send(Err(error.clone()))),
+            Job::FinishUpgrade(_, answer) => drop(answer.send(Err(error.clone()))),
         }
     }
 }
@@ -262,6 +281,7 @@ fn decide(
     leader: &mut LeaderState,
     job: Job,
     (now_ms, present_ms): (u64, u64),
+    members: impl Fn() -> Vec<StoreId>,
     batch: &mut WriteBatch,
     pending: &mut Vec<PendingReply>,
 ) {
@@ -269,7 +289,10 @@ fn decide(
         Job::Decide(command, answer) => {
             let at_ms = if matches!(*command, Command::Report(_)) { now_ms } else { present_ms };
             let reply = leader.state.decide(*command, at_ms, batch).map_err(PlacementError::from);
-            pending.push(PendingReply { answer, reply });
+            pending.push(PendingReply::Decided(answer, reply));
+        }
+        Job::FinishUpgrade(fenced, answer) => {
+            pending.push(PendingReply::Finished(answer, leader.state.finish_upgrade(&members(), &fenced, batch)));
         }
         Job::Heartbeat(report, answer) => {
             let id = report.region.region_id();
@@ -290,6 +313,7 @@ fn note_durable(leader: &mut LeaderState, term: u64, durable: &Durable) {
     if leader.term != term {
         return;
     }
+    leader.durable_version = leader.state.cluster_version();
     leader.allocator.bound_is_durable(leader.state.timestamp_bound_ms());
     if let Some((first, count)) = durable.peer_ids {
         leader.peer_ids.fill(first, count);
@@ -309,15 +333,31 @@ mod tests {
     fn leader(state: State, bound_ms: u64, clock: ClockReading) -> LeaderState {
         let allocator = Allocator::starting_at(bound_ms, clock);
         let scheduler = Scheduler::new(clock.wall_ms, 1);
-        LeaderState { term: 1, state, scheduler, allocator, peer_ids: PeerIdPool::default(), next_tick_ms: 0 }
+        LeaderState {
+            term: 1,
+            state,
+            scheduler,
+            allocator,
+            peer_ids: PeerIdPool::default(),
+            next_tick_ms: 0,
+            durable_version: Version::BASE,
+        }
     }
 
     fn asked(leader: &mut LeaderState, clock: ClockReading, command: Command) -> Reply {
         let (answer, _) = oneshot::channel();
         let (mut batch, mut pending) = (WriteBatch::new(), Vec::new());
         let present_ms = leader.allocator.present_ms(clock);
-        decide(leader, Job::Decide(Box::new(command), answer), (clock.wall_ms, present_ms), &mut batch, &mut pending);
-        pending.remove(0).reply.unwrap()
+        decide(
+            leader,
+            Job::Decide(Box::new(command), answer),
+            (clock.wall_ms, present_ms),
+            Vec::new,
+            &mut batch,
+            &mut pending,
+        );
+        let PendingReply::Decided(_, reply) = pending.remove(0) else { panic!("not a command") };
+        reply.unwrap()
     }
 
     #[test]

@@ -7,6 +7,7 @@ use nokv_placement::clock::Allocator;
 use nokv_placement::schedule::Scheduler;
 use nokv_placement::state::State;
 use nokv_proto::metapb::Store;
+use nokv_proto::version::Version;
 use nokv_raftstore::StoreId;
 
 use super::peer_ids::PeerIdPool;
@@ -22,6 +23,8 @@ pub(crate) struct LeaderState {
     pub(crate) peer_ids: PeerIdPool,
     /// When the cluster is looked at next, in milliseconds.
     pub(crate) next_tick_ms: u64,
+    /// The cluster version that has been applied. The state's own may still be lost with its batch.
+    pub(crate) durable_version: Version,
 }
 
 /// A store without a heartbeat for so long, in milliseconds, is replaced by a new one that comes from its address.
@@ -44,6 +47,15 @@ impl LeaderState {
         let bound_ms = bound_ms.max(placement.inner.options.timestamps_from_ms);
         let allocator = Allocator::starting_at(bound_ms, placement.reading());
         let scheduler = Scheduler::new(now_ms, (placement.inner.machine.draw)());
-        Self { term, state, scheduler, allocator, peer_ids: PeerIdPool::default(), next_tick_ms: now_ms }
+        let durable_version = state.cluster_version();
+        Self {
+            term,
+            state,
+            scheduler,
+            allocator,
+            peer_ids: PeerIdPool::default(),
+            next_tick_ms: now_ms,
+            durable_version,
+        }
     }
 }

@@ -10,6 +10,7 @@
 //! | `health.rs`, `probes.rs` | the health of each store; whether it is reachable |
 //! | `deadlocks.rs` | deadlock detection across stores |
 //! | `asked.rs`, `pushes.rs` | requested splits and scatters; operator steps sent between heartbeats |
+//! | `upgrade.rs` | raising the cluster version |
 
 pub(super) mod asked;
 pub(super) mod deadlocks;
@@ -22,3 +23,4 @@ pub(super) mod peer_ids;
 pub(super) mod probes;
 pub(super) mod pushes;
 pub(super) mod timestamps;
+pub(super) mod upgrade;

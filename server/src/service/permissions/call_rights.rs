@@ -199,7 +199,7 @@ fn admin(method: &str) -> Option<Needs> {
         "RegionAt" => Needs::User,
         "Regions" => MONITOR,
         "Split" | "ChangeMembers" | "TransferLeader" | "Merge" => OPERATE,
-        "Meet" => Needs::Node,
+        "Meet" | "UpgradeStore" => Needs::Node,
         _ => return None,
     })
 }
@@ -208,8 +208,8 @@ fn our_placement(method: &str) -> Option<Needs> {
     Some(match method {
         "View" => MONITOR,
         "ChangeStore" | "ChangeSnapshot" | "CreateKeyspace" => OPERATE,
-        "GetAccess" | "ChangeAccess" => ADMIN,
-        "WhoAmI" => Needs::User,
+        "GetAccess" | "ChangeAccess" | "FinishUpgrade" => ADMIN,
+        "WhoAmI" | "GetClusterVersion" => Needs::User,
         "ReportLockWaits" => Needs::Node,
         _ => return None,
     })

@@ -1,0 +1,47 @@
+//! The cluster version, for callers that need a feature of a newer release.
+//! It is asked of placement's leader each time; a leader of release 0.2 does not know the call.
+
+use nokv_proto::nokvpb::ClusterVersionRequest;
+use nokv_proto::nokvpb::placement_client::PlacementClient;
+use nokv_proto::version::{Feature, Version};
+use tonic::{Code, Response, Status};
+
+use crate::{Client, PlacementLink};
+
+impl PlacementLink {
+    /// The cluster version.
+    ///
+    /// # Errors
+    /// The leader's error, or that there is no leader.
+    pub async fn cluster_version(&self) -> Result<Version, Status> {
+        self.ask(|leader| async move {
+            let request = ClusterVersionRequest { cluster_id: leader.cluster_id };
+            match PlacementClient::new(leader.channel()).get_cluster_version(request).await {
+                Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(Version::BASE)),
+                response => Ok(response?.map(|response| Version::of_field(&response.version))),
+            }
+        })
+        .await
+    }
+}
+
+impl Client {
+    /// The cluster version. A cluster without placement stays at [`Version::BASE`].
+    ///
+    /// # Errors
+    /// As [`PlacementLink::cluster_version`].
+    pub async fn cluster_version(&self) -> Result<Version, Status> {
+        match self.inner.router.placement() {
+            Some(link) => link.cluster_version().await,
+            None => Ok(Version::BASE),
+        }
+    }
+
+    /// Checks that the cluster version enables `feature`.
+    ///
+    /// # Errors
+    /// `FAILED_PRECONDITION` if it does not; otherwise as [`PlacementLink::cluster_version`].
+    pub async fn require(&self, feature: Feature) -> Result<(), Status> {
+        Ok(self.cluster_version().await?.require(feature)?)
+    }
+}

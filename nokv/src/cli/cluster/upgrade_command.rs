@@ -1,0 +1,102 @@
+//! `nokv cluster upgrade status|finish`: shows the cluster version and the release of each store, and raises the
+//! cluster version after a rolling upgrade.
+
+use clap::Subcommand;
+use nokv_proto::nokvpb::placement_client::PlacementClient;
+use nokv_proto::nokvpb::{ClusterVersionRequest, FinishUpgradeResponse, StoreView, ViewResponse};
+use nokv_proto::version::Version;
+use serde_json::json;
+use tonic::{Code, Response};
+
+use super::placement_calls::said;
+use crate::cli::connect::block_on;
+use crate::cli::exit::{Answer, Failure};
+use crate::cli::region::args::ClusterArgs;
+use crate::cli::table::Table;
+
+#[derive(Clone, Debug, Subcommand)]
+pub(crate) enum UpgradeCommand {
+    /// Show the cluster version and the release of each store
+    Status(ClusterArgs),
+    /// Raise the cluster version to the release that all nodes run; they cannot be downgraded afterwards
+    Finish(ClusterArgs),
+}
+
+impl UpgradeCommand {
+    pub(super) fn cluster(&self) -> &ClusterArgs {
+        let (Self::Status(args) | Self::Finish(args)) = self;
+        args
+    }
+}
+
+pub(super) fn run(command: &UpgradeCommand) -> Result<Answer, Failure> {
+    match command {
+        UpgradeCommand::Status(args) => block_on(status(args))?,
+        UpgradeCommand::Finish(args) => block_on(finish(args))?,
+    }
+}
+
+/// The stores that are not removed, each with the release that it last registered with.
+fn releases(view: &ViewResponse) -> impl Iterator<Item = (&StoreView, Version)> {
+    let release = |view: &StoreView| Version::of_field(view.store.as_ref().map_or("", |store| &store.version));
+    view.stores.iter().filter(|store| store.condition != "gone").map(move |store| (store, release(store)))
+}
+
+/// The release that the cluster is being upgraded to, and the number of stores that are still older.
+fn progress(view: &ViewResponse) -> Option<(Version, usize)> {
+    let newest = releases(view).map(|(_, release)| release).max()?;
+    let older = releases(view).filter(|(_, release)| *release < newest).count();
+    (newest > Version::of_field(&view.cluster_version)).then_some((newest, older))
+}
+
+/// The cluster version and the state of an upgrade, as one line.
+pub(super) fn version_line(view: &ViewResponse) -> String {
+    let state = match progress(view) {
+        None => String::new(),
+        Some((newest, 0)) => format!(" (all stores run {newest}: run `nokv cluster upgrade finish`)"),
+        Some((newest, older)) => {
+            let all = releases(view).count();
+            format!(" (upgrade in progress: {} of {all} stores run {newest})", all - older)
+        }
+    };
+    format!("cluster version: {}{state}\n", Version::of_field(&view.cluster_version))
+}
+
+async fn status(args: &ClusterArgs) -> Result<Answer, Failure> {
+    let view = args.placement()?.view(0).await?;
+    let (mut table, mut stores) = (Table::new(&["STORE", "ADDRESS", "STATE", "RELEASE"]), Vec::new());
+    for (view, release) in releases(&view) {
+        let (store, release) = (view.store.clone().unwrap_or_default(), release.to_string());
+        stores.push(json!({
+            "store_id": store.id, "address": store.address, "state": view.condition, "release": release,
+        }));
+        table.row([store.id.to_string(), store.address, view.condition.clone(), release]);
+    }
+    if !args.output.json {
+        return Ok(Answer::ok(format!("{}\n{}", version_line(&view), table.render())));
+    }
+    Ok(Answer::json(&json!({
+        "cluster_version": Version::of_field(&view.cluster_version).to_string(),
+        "upgrading_to": progress(&view).map(|(newest, _)| newest.to_string()),
+        "stores": stores,
+    })))
+}
+
+async fn finish(args: &ClusterArgs) -> Result<Answer, Failure> {
+    let placement = args.placement()?;
+    let call = placement.ask(|leader| async move {
+        let request = ClusterVersionRequest { cluster_id: leader.cluster_id };
+        match PlacementClient::new(leader.channel()).finish_upgrade(request).await {
+            Err(status) if status.code() == Code::Unimplemented => {
+                let refused = format!("the node at {} runs NoKV {}: upgrade it first", leader.address, Version::BASE);
+                Ok(Response::new(FinishUpgradeResponse { refused, ..FinishUpgradeResponse::default() }))
+            }
+            response => response,
+        }
+    });
+    let FinishUpgradeResponse { refused, version } = call.await?;
+    if !refused.is_empty() {
+        return Err(Failure::refused(refused));
+    }
+    Ok(said(args.output.json, format!("cluster version: {version}"), &json!({ "cluster_version": version })))
+}

@@ -1,0 +1,18 @@
+//! The cluster version of a new cluster: it starts at this release, and every directory records that.
+//! `scripts/scenarios/upgrade.sh` tests the upgrade from a released binary.
+
+use crate::cluster::{Cluster, until};
+
+#[test]
+fn a_new_cluster_starts_at_this_release_and_so_does_a_store_that_joins() {
+    let mut cluster = Cluster::new();
+    cluster.add(&[]);
+    assert_eq!(cluster.until_status("a leader", |_| true)["cluster_version"], "0.3");
+    cluster.add(&[]);
+    for store in ["store-1", "store-2"] {
+        until("the directory is closed to release 0.2", || {
+            let marker = std::fs::read_to_string(cluster.path(store).join("NOKV")).unwrap();
+            if marker.contains("requires NoKV 0.3") { Ok(()) } else { Err(marker) }
+        });
+    }
+}

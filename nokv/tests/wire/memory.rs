@@ -201,7 +201,7 @@ async fn a_frame_of_very_many_requests_ends_its_stream_and_nothing_else() {
     };
     let mut answers = client.batch_commands(tokio_stream::iter([frame(70_000)])).await.unwrap().into_inner();
     let ended = answers.message().await.unwrap_err();
-    assert!(ended.code() == Code::ResourceExhausted && ended.message().contains("several frames"), "{ended:?}");
+    assert!(ended.code() == Code::ResourceExhausted && ended.message().contains("send several"), "{ended:?}");
     let mut answers = client.batch_commands(tokio_stream::iter([frame(3)])).await.unwrap().into_inner();
     assert_eq!(answers.message().await.unwrap().unwrap().responses.len(), 3);
     let missing = BatchGetRequest { context: Some(context(1)), keys: bytes_of(&["a"]), ..Default::default() };

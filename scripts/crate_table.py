@@ -28,12 +28,14 @@ MAY_USE = {
     "client": {"proto", "transport", "percolator", "topology", "spaces"},
     "bench": {"proto", "engine", "transport", "percolator", "client"},
     "gateway": {"access", "client", "proto", "spaces", "transport"},
-    "server": {"proto", "engine", "access", "transport", "percolator", "raftstore", "placement", "client"},
+    "backup": {"proto", "engine", "percolator"},
+    "server": {"proto", "engine", "access", "transport", "percolator", "raftstore", "placement", "client", "backup",
+               "spaces"},
     "nokv": {"proto", "engine", "access", "embedded", "transport", "percolator", "raftstore", "placement", "client",
-             "bench", "server", "topology", "gateway"},
+             "bench", "server", "topology", "gateway", "backup", "spaces"},
     "fuzz": {"proto", "engine", "access", "transport", "percolator", "raftstore", "client", "server", "topology",
-             "spaces", "gateway"},
-    "sim": {"proto", "engine", "transport", "percolator", "raftstore", "placement", "client", "server"},
+             "spaces", "gateway", "backup"},
+    "sim": {"proto", "engine", "transport", "percolator", "raftstore", "placement", "client", "server", "backup"},
 }
 # What a crate's tests may use besides. The cores never see each other, not even there.
 TESTS_MAY_USE = {"client": {"engine"}, "bench": {"raftstore", "access"}}
@@ -44,7 +46,7 @@ EDGES = {"rocksdb", "librocksdb-sys", "tonic", "tokio", "hyper", "h2", "axum"}
 # What a crate must build without. The simulator runs the server, and must not be rebuilt when a flag changes. A program
 # with an embedded store has nothing of a server.
 BUILDS_WITHOUT = {"access": EDGES, "percolator": EDGES, "raftstore": EDGES,
-                  "server": {"rocksdb", "librocksdb-sys", "clap"},
+                  "server": {"rocksdb", "librocksdb-sys", "clap", "object_store"}, "sim": {"object_store"},
                   "embedded": {"tonic", "tokio", "raft", "prost"}}
 
 
@@ -84,7 +86,7 @@ def tree_breaches(root, crate, unwanted):
 
 def documented_table_breaches(root):
     """Rows of the table in PAGE (`| `crate/` | what | may use |`) that say something else."""
-    rows = re.findall(r"^\| `(\w+)/` \|.*\| ([^|]*) \|$", (root / PAGE).read_text(), re.MULTILINE)
+    rows = re.findall(r"^\| `(?:server/)?(\w+)/` \|.*\| ([^|]*) \|$", (root / PAGE).read_text(), re.MULTILINE)
     documented = {crate: set(re.findall(r"\w+", uses)) for crate, uses in rows}
     return [f"{PAGE} and scripts/crate_table.py differ about {crate}"
             for crate in sorted(MAY_USE) if documented.get(crate) != MAY_USE[crate]]

@@ -1,2 +1,66 @@
-//! Backups: their file format, and the targets that store them.
-//! Nothing here knows of regions or of a cluster.
+//! Backups: their file format, the targets that store them, and the catalog of a location.
+//! Nothing here knows of regions or of a running cluster.
+//!
+//! ```text
+//!   Locations ── open(url) ──► Storage ── envelope: zstd, AES-256-GCM, XXH3 ──► Target: memory, directory, S3
+//!                                 │
+//!              backups/ID/data/*  │  records of one key range
+//!              backups/ID/run/*   │  plan and progress, until the backup is complete
+//!              backups/ID/manifest   written last; a backup without it does not exist
+//! ```
+//!
+//! # Map
+//! | file | what |
+//! | --- | --- |
+//! | `error.rs` | errors, which name the file |
+//! | `target.rs`, `memory.rs`, `directory.rs`, `s3.rs` | the trait [`Target`] and its implementations |
+//! | `location.rs` | URLs, and which of them a node may use |
+//! | `envelope.rs` | compression, encryption and checksum of every file |
+//! | `record.rs`, `data_file.rs` | records, and files of them |
+//! | `manifest.rs` | what a backup consists of |
+//! | `storage.rs` | reading and writing the files of one location |
+//! | `run.rs` | the progress of an unfinished backup |
+//! | `catalog.rs`, `chain.rs` | list, verify, delete; a backup with those that it depends on |
+//!
+//! # Invariants
+//! 1. No byte of a file is returned before its checksum, which covers its name, is verified.
+//! 2. The parts of a manifest cover the key space exactly once.
+//! 3. A backup is deleted only after all that depend on it.
+//! 4. Credentials and encryption keys appear in no error and no `Debug` output.
+//!
+//! # Deliberately absent
+//! Conditional writes and renames, which not every S3 server has. Multipart uploads: files are small.
+
+mod catalog;
+mod chain;
+mod data_file;
+#[cfg(feature = "targets")]
+mod directory;
+mod envelope;
+mod error;
+mod location;
+mod manifest;
+mod memory;
+mod record;
+mod run;
+#[cfg(feature = "targets")]
+mod s3;
+mod storage;
+mod target;
+
+pub use catalog::{Entry, State, Summary, Verified, expired};
+pub use chain::{Chain, Piece};
+pub use data_file::{DataFile, FILE_BYTES, FileInfo};
+#[cfg(feature = "targets")]
+pub use directory::DirectoryTarget;
+pub use envelope::{EncryptionKey, seal, unseal};
+pub use error::{Error, Result};
+pub use location::{Location, Locations};
+pub use manifest::{ClusterMetadata, Manifest, Part, gaps, is_before_end, overlap};
+pub use memory::MemoryTarget;
+pub use record::{Checksum, Record, RecordKind};
+pub use run::Run;
+#[cfg(feature = "targets")]
+pub use s3::{S3Settings, S3Target};
+pub use storage::{Storage, data_name, manifest_name};
+pub use target::{Listing, Target};

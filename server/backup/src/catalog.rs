@@ -1,0 +1,220 @@
+//! The backups of a location: listing, verifying and deleting them, and which ones a retention period has expired.
+//! The catalog is the folders themselves; there is no index that could be lost.
+
+use std::collections::BTreeSet;
+
+use crate::run::run_folder;
+use crate::storage::BACKUPS;
+use crate::{Error, Manifest, Result, Run, Storage, manifest_name};
+
+/// One backup of a location.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Entry {
+    /// Its id, which is its timestamp.
+    pub id: u64,
+    /// Its state.
+    pub state: State,
+}
+
+/// The state of a backup, judged without reading data files.
+#[derive(Clone, Debug, PartialEq)]
+pub enum State {
+    /// It has a manifest.
+    Complete(Summary),
+    /// It is running, was interrupted, or has failed.
+    Unfinished(Run),
+    /// Its deletion was interrupted.
+    Deleting,
+    /// Its manifest is missing or cannot be read.
+    Damaged(Error),
+}
+
+/// The totals of a manifest.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Summary {
+    /// The parent; 0 in a full backup.
+    pub parent: u64,
+    /// The cluster.
+    pub cluster_id: u64,
+    /// True if the schedule made it.
+    pub scheduled: bool,
+    /// Data files.
+    pub files: u64,
+    /// Their size as stored.
+    pub size: u64,
+    /// Their records.
+    pub records: u64,
+    /// The raw pairs among those.
+    pub raw_pairs: u64,
+}
+
+/// The result of verifying one backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Verified {
+    /// Intact files, including manifests.
+    pub files: u64,
+    /// One error for each file that is not intact.
+    pub problems: Vec<Error>,
+}
+
+impl Manifest {
+    /// Its totals.
+    pub fn summary(&self) -> Summary {
+        let (parent, cluster_id, scheduled) = (self.parent, self.cluster_id, self.scheduled);
+        self.files().fold(Summary { parent, cluster_id, scheduled, ..Summary::default() }, |sum, file| Summary {
+            files: sum.files + 1,
+            size: sum.size.saturating_add(file.size),
+            records: sum.records.saturating_add(file.records),
+            raw_pairs: sum.raw_pairs.saturating_add(file.raw.pairs),
+            ..sum
+        })
+    }
+}
+
+impl Entry {
+    /// True if it needs one of `ids`, or may need one because its manifest cannot be read.
+    fn may_need(&self, ids: &BTreeSet<u64>) -> bool {
+        match &self.state {
+            State::Complete(Summary { parent, .. }) | State::Unfinished(Run { parent, .. }) => ids.contains(parent),
+            State::Deleting => false,
+            State::Damaged(_) => ids.first().is_some_and(|&oldest| oldest < self.id),
+        }
+    }
+}
+
+/// The scheduled backups of `cluster_id` that are not needed to restore any moment from `cutoff` on, newest first.
+/// So the last backup before `cutoff` is kept, and all that a kept backup depends on.
+pub fn expired(entries: &[Entry], cluster_id: u64, cutoff: u64) -> Vec<u64> {
+    let (mut expired, mut needed, mut is_cutoff_covered) = (Vec::new(), BTreeSet::new(), false);
+    let mut has_complete = false;
+    for entry in entries.iter().rev() {
+        let (is_expired, parent) = match &entry.state {
+            State::Complete(backup) if backup.scheduled && backup.cluster_id == cluster_id => {
+                has_complete = true;
+                (entry.id <= cutoff && std::mem::replace(&mut is_cutoff_covered, true), backup.parent)
+            }
+            State::Complete(backup) => (false, backup.parent),
+            State::Unfinished(run) => (run.scheduled && run.cluster_id == cluster_id && has_complete, run.parent),
+            State::Deleting => (true, 0),
+            // It may depend on any older backup.
+            State::Damaged(_) => break,
+        };
+        if is_expired && !needed.contains(&entry.id) {
+            expired.push(entry.id);
+        } else {
+            needed.insert(parent);
+        }
+    }
+    expired
+}
+
+fn deleting_name(id: u64) -> String {
+    format!("{BACKUPS}/{id}/deleting")
+}
+
+impl Storage {
+    /// All backups, oldest first.
+    pub async fn backups(&self) -> Result<Vec<Entry>> {
+        let folders = self.target.list(BACKUPS).await?.folders;
+        let ids: BTreeSet<u64> = folders.iter().filter_map(|folder| folder.parse().ok()).collect();
+        let mut entries = Vec::new();
+        for id in ids {
+            entries.extend(self.state(id).await?.map(|state| Entry { id, state }));
+        }
+        Ok(entries)
+    }
+
+    /// The state of the backup `id`; `None` if it has no file.
+    pub async fn state(&self, id: u64) -> Result<Option<State>> {
+        let of = |manifest: Result<Manifest>| match manifest {
+            Ok(manifest) => Ok(Some(State::Complete(manifest.summary()))),
+            Err(error) if error.is_retryable() => Err(error),
+            Err(error) => Ok(Some(State::Damaged(error))),
+        };
+        match self.manifest(id).await {
+            Err(Error::NotFound { .. }) => {}
+            manifest => return of(manifest),
+        }
+        if self.target.list(&format!("{BACKUPS}/{id}")).await?.files.iter().any(|file| file == "deleting") {
+            return Ok(Some(State::Deleting));
+        }
+        match self.run(id).await {
+            Ok(run) => Ok(Some(State::Unfinished(run))),
+            // Some servers keep empty folders.
+            Err(Error::NotFound { .. }) if self.data_files(id).await?.is_empty() => {
+                self.manifest(id).await.map_or(Ok(None), |manifest| of(Ok(manifest)))
+            }
+            // It may have been completed meanwhile.
+            Err(Error::NotFound { .. }) => of(self.manifest(id).await),
+            Err(error) => of(Err(error)),
+        }
+    }
+
+    /// Reads every file of the backup `id` and of those that it depends on.
+    pub async fn verify(&self, id: u64) -> Result<Verified> {
+        self.verify_all(&[id], &mut |_| {}).await
+    }
+
+    /// Reads every file of these backups and of those that they depend on, once. `on_file` gets the totals so far.
+    pub async fn verify_all(&self, ids: &[u64], on_file: &mut (dyn FnMut(&Verified) + Send)) -> Result<Verified> {
+        let (mut pending, mut verified) = (BTreeSet::from_iter(ids.iter().copied()), Verified::default());
+        let mut count = |result: Result<()>| {
+            match result {
+                Ok(()) => verified.files += 1,
+                Err(error) if error.is_retryable() => return Err(error),
+                Err(error) => verified.problems.push(error),
+            }
+            on_file(&verified);
+            Ok(())
+        };
+        while let Some(id) = pending.pop_last() {
+            let manifest = self.manifest(id).await;
+            count(manifest.as_ref().map(drop).map_err(Error::clone))?;
+            let Ok(manifest) = manifest else { continue };
+            pending.extend(Some(manifest.parent).filter(|&parent| parent != 0));
+            for file in manifest.files() {
+                count(self.read_data(file).await.map(drop))?;
+            }
+        }
+        Ok(verified)
+    }
+
+    /// Deletes the backup `id`, and returns what was deleted, newest first. If others depend on it, they are deleted
+    /// first with `with_dependents`; otherwise nothing is. An interrupted deletion can be repeated.
+    pub async fn delete(&self, id: u64, with_dependents: bool) -> Result<Vec<u64>> {
+        let entries = self.backups().await?;
+        if entries.iter().all(|entry| entry.id != id) {
+            return Err(Error::NotFound { file: manifest_name(id) });
+        }
+        let mut doomed = BTreeSet::from([id]);
+        for entry in &entries {
+            match &entry.state {
+                _ if !entry.may_need(&doomed) => {}
+                State::Damaged(error) => {
+                    let other = entry.id;
+                    return Err(Error::Refused(format!(
+                        "cannot delete backup {id}: backup {other} may depend on it, and cannot be read ({error}); \
+                         repair or delete backup {other} first"
+                    )));
+                }
+                _ if with_dependents => drop(doomed.insert(entry.id)),
+                _ => {
+                    return Err(Error::Refused(format!(
+                        "cannot delete backup {id}: backup {} depends on it; delete that first, or use --cascade",
+                        entry.id
+                    )));
+                }
+            }
+        }
+        for &id in doomed.iter().rev() {
+            let (folder, marker) = (format!("{BACKUPS}/{id}"), deleting_name(id));
+            self.write(&marker, &[]).await?;
+            self.target.delete(&manifest_name(id)).await?;
+            self.delete_files(&run_folder(id), |_| false).await?;
+            self.delete_files(&format!("{folder}/data"), |_| false).await?;
+            self.delete_files(&folder, |name| name == marker).await?;
+            self.target.delete(&marker).await?;
+        }
+        Ok(doomed.into_iter().rev().collect())
+    }
+}

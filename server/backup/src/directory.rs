@@ -1,0 +1,113 @@
+//! A directory as a target. A file is synced before it gets its name, and its folders after that.
+//! Files are readable by their owner and group only.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+
+use crate::target::check_name;
+use crate::{Error, Listing, Result, Target};
+
+/// Ends the name of a file that is being written.
+const TEMPORARY: &str = ".tmp";
+
+/// The target of a `file://` URL. Its calls need a tokio runtime.
+#[derive(Clone, Debug)]
+pub struct DirectoryTarget(PathBuf);
+
+impl DirectoryTarget {
+    /// The target in `directory`, which is created by the first write.
+    pub fn new(directory: impl Into<PathBuf>) -> Self {
+        Self(directory.into())
+    }
+
+    async fn call<T: Send + 'static>(
+        &self,
+        name: &str,
+        operation: impl FnOnce(&Path, &Path) -> io::Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let (root, path) = (self.0.clone(), self.0.join(check_name(name)?));
+        let done = tokio::task::spawn_blocking(move || operation(&root, &path)).await;
+        done.map_err(|error| Error::unavailable(name, error))?.map_err(|error| Error::unavailable(name, error))
+    }
+}
+
+fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+fn create_folder(folder: &Path) -> io::Result<()> {
+    let Some(parent) = folder.parent().filter(|_| !folder.is_dir()) else { return Ok(()) };
+    create_folder(parent)?;
+    match fs::create_dir(folder) {
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
+        _ => File::open(parent)?.sync_all(),
+    }
+}
+
+fn write(root: &Path, path: &Path, content: &[u8]) -> io::Result<()> {
+    create_folder(path.parent().unwrap_or(root))?;
+    // Two nodes may write the same name at once.
+    let unique = u64::from_le_bytes(crate::envelope::random().map_err(io::Error::other)?);
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(format!(".{unique:016x}{TEMPORARY}"));
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o640).open(&temporary)?;
+    let written = file.write_all(content).and_then(|()| file.sync_all()).and_then(|()| fs::rename(&temporary, path));
+    if written.is_err() {
+        let _ = fs::remove_file(&temporary);
+    }
+    written?;
+    // Another writer may have created a folder without having synced it yet.
+    path.ancestors().skip(1).take_while(|folder| folder.starts_with(root)).try_for_each(|it| File::open(it)?.sync_all())
+}
+
+fn list(folder: &Path) -> io::Result<Listing> {
+    let mut listing = Listing::default();
+    for entry in if_found(fs::read_dir(folder))?.into_iter().flatten() {
+        let entry = entry?;
+        let names = if entry.path().is_dir() { &mut listing.folders } else { &mut listing.files };
+        names.extend(entry.file_name().into_string());
+    }
+    listing.files.sort();
+    listing.folders.sort();
+    Ok(listing)
+}
+
+fn delete(root: &Path, path: &Path) -> io::Result<()> {
+    if_found(fs::remove_file(path))?;
+    for folder in path.ancestors().skip(1) {
+        // Empty folders go too, as in object storage.
+        if folder == root || if_found(fs::remove_dir(folder)).is_err() {
+            return if_found(File::open(folder))?.map_or(Ok(()), |folder| folder.sync_all());
+        }
+    }
+    Ok(())
+}
+
+impl Target for DirectoryTarget {
+    fn put<'a>(&'a self, name: &'a str, content: Bytes) -> BoxFuture<'a, Result<()>> {
+        Box::pin(self.call(name, move |root, path| write(root, path, &content)))
+    }
+
+    fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Bytes>> {
+        Box::pin(async move {
+            let content = self.call(name, |_, path| if_found(fs::read(path))).await?;
+            content.map(Bytes::from).ok_or_else(|| Error::NotFound { file: name.to_owned() })
+        })
+    }
+
+    fn list<'a>(&'a self, folder: &'a str) -> BoxFuture<'a, Result<Listing>> {
+        Box::pin(self.call(folder, |_, path| list(path)))
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(self.call(name, delete))
+    }
+}

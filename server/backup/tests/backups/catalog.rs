@@ -1,0 +1,78 @@
+//! Deletion and retention never break a backup that remains.
+//! The progress of an unfinished backup can be read again.
+
+use nokv_backup::{Error, Part, Record, Run, State, Storage, expired, gaps, manifest_name};
+
+use crate::{in_memory, write, write_sample};
+
+async fn ids(storage: &Storage) -> Vec<u64> {
+    storage.backups().await.unwrap().iter().map(|entry| entry.id).collect()
+}
+
+#[tokio::test]
+async fn a_backup_that_others_may_need_is_not_deleted() {
+    let (target, storage) = in_memory(None);
+    write_sample(&storage).await;
+    storage.begin(&Run { timestamp: 30, parent: 20, ..Run::default() }).await.unwrap();
+    let before = target.names();
+    for id in [10, 20] {
+        assert!(matches!(storage.delete(id, false).await, Err(Error::Refused(_))));
+    }
+    assert!(matches!(storage.delete(5, true).await, Err(Error::NotFound { .. })));
+    let manifest = target.file(&manifest_name(20));
+    target.set_file(&manifest_name(20), Some("damaged".into()));
+    assert!(matches!(storage.delete(10, true).await, Err(Error::Refused(_))));
+    target.set_file(&manifest_name(20), manifest);
+    assert_eq!(target.names(), before);
+    assert_eq!(storage.delete(10, true).await.unwrap(), [30, 20, 10]);
+    assert!(target.names().is_empty());
+}
+
+#[tokio::test]
+async fn an_interrupted_deletion_leaves_no_broken_backup_and_can_be_repeated() {
+    for calls in 0.. {
+        let (target, storage) = in_memory(None);
+        write_sample(&storage).await;
+        target.set_down_after(calls);
+        let is_done = storage.delete(10, true).await.is_ok();
+        target.set_down(false);
+        for entry in storage.backups().await.unwrap().into_iter().rev() {
+            if entry.state != State::Deleting {
+                assert_eq!(storage.verify(entry.id).await.unwrap().problems, [], "after {calls} calls");
+            }
+            storage.delete(entry.id, false).await.unwrap();
+        }
+        assert!(target.names().is_empty());
+        if is_done {
+            return;
+        }
+    }
+}
+
+#[tokio::test]
+async fn retention_keeps_all_that_is_needed_from_the_cutoff_on() {
+    let (_, storage) = in_memory(None);
+    for (id, parent) in [(10, 0), (20, 10), (30, 0), (40, 30), (50, 40)] {
+        write(&storage, (id, parent), &[(vec![], true)], &[Record::put("a", "1", 1, 2)]).await;
+    }
+    let mut entries = storage.backups().await.unwrap();
+    for (cutoff, doomed) in [(5, vec![]), (29, vec![]), (30, vec![20, 10]), (1000, vec![20, 10])] {
+        assert_eq!(expired(&entries, 7, cutoff), doomed, "{cutoff}");
+    }
+    assert_eq!(expired(&entries, 8, 1000), [0; 0], "another cluster's backups are kept");
+    let State::Complete(manual) = &mut entries[1].state else { panic!() };
+    manual.scheduled = false;
+    assert_eq!(expired(&entries, 7, 1000), [0; 0], "a manual backup and its parent are kept");
+    assert_eq!(ids(&storage).await, [10, 20, 30, 40, 50]);
+}
+
+#[tokio::test]
+async fn later_progress_replaces_what_it_overlaps() {
+    let (_, storage) = in_memory(None);
+    let part = |start: &str, end: &str| Part { start: start.into(), end: end.into(), ..Part::default() };
+    storage.record_progress(1, "1", vec![part("", "b"), part("b", "d"), part("d", "f"), part("f", "g")]).await.unwrap();
+    storage.record_progress(1, "2", vec![part("c", "e")]).await.unwrap();
+    let parts = storage.progress(1).await.unwrap();
+    let missing = [("b", "c"), ("e", "f"), ("g", "")].map(|(start, end)| (start.into(), end.into()));
+    assert_eq!(gaps(parts.values()), missing);
+}

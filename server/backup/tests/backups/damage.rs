@@ -1,0 +1,64 @@
+//! Every file of a chain is removed, emptied, shortened, changed in one bit and replaced by every other file.
+//! `verify` and a restore's reads must name it.
+
+use bytes::Bytes;
+use nokv_backup::{Error, State, Storage, manifest_name};
+
+use crate::{content, in_memory, key, write_sample};
+
+#[tokio::test]
+async fn verify_and_reads_name_every_damaged_file() {
+    for key in [None, Some(key("a"))] {
+        let (target, storage) = in_memory(key);
+        write_sample(&storage).await;
+        let names = target.names();
+        let intact = storage.verify(20).await.unwrap();
+        assert_eq!((names.len(), intact.files, intact.problems), (6, 6, vec![]));
+        for name in &names {
+            let file = target.file(name).unwrap();
+            let mut damages = vec![None, Some([&file[..], &[0]].concat().into())];
+            damages.extend((0..file.len()).map(|bytes| Some(file.slice(..bytes))));
+            damages.extend((0..file.len()).map(|at| {
+                let mut changed = file.to_vec();
+                changed[at] ^= 1 << (at % 8);
+                Some(Bytes::from(changed))
+            }));
+            damages.extend(names.iter().filter(|other| *other != name).map(|other| target.file(other)));
+            for damaged in damages {
+                target.set_file(name, damaged);
+                let problems = storage.verify(20).await.unwrap().problems;
+                assert!(matches!(&problems[..], [only] if only.to_string().contains(name)), "{name}: {problems:?}");
+                assert_eq!(content(&storage, 20).await.unwrap_err(), problems[0]);
+            }
+            target.set_file(name, Some(file));
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_lost_manifest_is_listed_as_damage() {
+    let (target, storage) = in_memory(None);
+    write_sample(&storage).await;
+    target.set_file(&manifest_name(20), None);
+    assert_eq!(storage.backups().await.unwrap()[1].state, State::Damaged(Error::NotFound { file: manifest_name(20) }));
+}
+
+#[tokio::test]
+async fn a_missing_or_wrong_key_is_not_reported_as_damage() {
+    let (_, storage) = in_memory(Some(key("a")));
+    write_sample(&storage).await;
+    for other in [None, Some(key("b"))] {
+        let read = Storage::new(storage.target.clone(), other).manifest(10).await;
+        assert!(matches!(read, Err(Error::WrongKey { .. })), "{read:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_unavailable_target_is_not_reported_as_damage() {
+    let (target, storage) = in_memory(None);
+    write_sample(&storage).await;
+    for calls in 0..6 {
+        target.set_down_after(calls);
+        assert!(storage.verify(20).await.unwrap_err().is_retryable());
+    }
+}

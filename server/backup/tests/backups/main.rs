@@ -1,0 +1,67 @@
+//! Backups in memory and in directories: `content` against a model, `damage` to every file, `catalog`, `targets`.
+//! `testdata/` has a backup of each release, which must stay readable.
+#![allow(clippy::unwrap_used, clippy::indexing_slicing)]
+
+mod catalog;
+mod content;
+mod damage;
+#[cfg(feature = "targets")]
+mod targets;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use nokv_backup::{DataFile, EncryptionKey, Manifest, MemoryTarget, Part, Record, RecordKind, Storage, data_name};
+
+fn key(digit: &str) -> EncryptionKey {
+    EncryptionKey::parse(&digit.repeat(64)).unwrap()
+}
+
+fn in_memory(key: Option<EncryptionKey>) -> (MemoryTarget, Storage) {
+    let target = MemoryTarget::default();
+    (target.clone(), Storage::new(Arc::new(target), key))
+}
+
+/// Writes a backup whose parts begin at the given bounds, and replace their range or not.
+async fn write(storage: &Storage, (id, parent): (u64, u64), bounds: &[(Vec<u8>, bool)], records: &[Record]) {
+    let mut manifest = Manifest { timestamp: id, parent, cluster_id: 7, scheduled: true, ..Manifest::default() };
+    for (index, (start, replaces)) in bounds.iter().enumerate() {
+        let end = bounds.get(index + 1).map(|(end, _)| end.clone()).unwrap_or_default();
+        let mut file = DataFile::default();
+        let is_inside = |at: Bytes| at[..] >= start[..] && nokv_backup::is_before_end(&at, &end);
+        records.iter().filter(|record| is_inside(record.position())).for_each(|record| file.push(record));
+        let file = match file.is_empty() {
+            true => None,
+            false => Some(storage.write_data(&data_name(id, &index.to_string()), file).await.unwrap()),
+        };
+        manifest.parts.push(Part { start: start.clone(), end, history: 0, replaces: *replaces, file });
+    }
+    storage.write_manifest(&manifest).await.unwrap();
+}
+
+/// The full backup 10 and the incremental backup 20.
+async fn write_sample(storage: &Storage) {
+    let bounds = |replaces| [(vec![], replaces), (b"m".to_vec(), replaces)];
+    let full = [
+        Record::put("a", "1", 1, 2),
+        Record::raw("b", "raw"),
+        Record::put("x", vec![7; 1000], 3, 4),
+        Record::raw_v2("y", "expires", 99),
+    ];
+    write(storage, (10, 0), &bounds(true), &full).await;
+    write(storage, (20, 10), &bounds(false), &[Record::delete("a", 11, 12), Record::put("z", "", 11, 12)]).await;
+}
+
+/// The pairs that a restore of the backup `id` makes readable.
+async fn content(storage: &Storage, id: u64) -> nokv_backup::Result<BTreeMap<(bool, Bytes), Record>> {
+    let mut newest = BTreeMap::<_, Record>::new();
+    for piece in storage.chain(id).await?.pieces() {
+        for record in storage.read_data(&piece.file).await?.into_iter().filter(|record| piece.contains(record)) {
+            let older = newest.insert((record.is_transactional(), record.key.clone()), record.clone());
+            assert!(older.is_none_or(|older| older.commit_ts < record.commit_ts), "{record:?} is in two pieces");
+        }
+    }
+    newest.retain(|_, record| record.kind != RecordKind::Delete);
+    Ok(newest)
+}

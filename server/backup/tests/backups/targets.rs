@@ -1,0 +1,64 @@
+//! Directories behave as the target in memory does, and hold the sample backups.
+//! Only allowed locations are opened.
+
+use std::sync::Arc;
+
+use nokv_backup::{DirectoryTarget, Error, Listing, Locations, MemoryTarget, Record, Storage, Target};
+
+use crate::{content, key, write_sample};
+
+#[tokio::test]
+async fn targets_agree() {
+    let directory = tempfile::tempdir().unwrap();
+    let targets: [&dyn Target; 2] = [&MemoryTarget::default(), &DirectoryTarget::new(directory.path().join("new"))];
+    for target in targets {
+        assert_eq!(target.list("a").await.unwrap(), Listing::default());
+        for (name, content) in [("a/b/c", "1"), ("a/d", "2"), ("a/d", "3"), ("ab", "")] {
+            target.put(name, content.into()).await.unwrap();
+        }
+        assert_eq!(target.get("a/d").await.unwrap(), "3");
+        assert_eq!(target.list("a").await.unwrap(), Listing { files: vec!["d".into()], folders: vec!["b".into()] });
+        for _ in 0..2 {
+            target.delete("a/b/c").await.unwrap();
+        }
+        assert_eq!(target.get("a/b/c").await, Err(Error::NotFound { file: "a/b/c".into() }));
+        assert_eq!(target.list("a").await.unwrap().folders, [""; 0]);
+        assert!(matches!(target.put("../x", "".into()).await, Err(Error::Refused(_))));
+    }
+}
+
+#[tokio::test]
+async fn only_allowed_locations_are_opened() {
+    let target = MemoryTarget::default();
+    let locations = Locations::new(vec![("s3://bucket/a/".parse().unwrap(), Arc::new(target.clone()))], None);
+    for url in ["", "s3://bucket/a/b/"] {
+        locations.open(url).unwrap().write("file", b"").await.unwrap();
+    }
+    assert_eq!(target.names(), ["b/file", "file"]);
+    for url in ["s3://bucket", "s3://bucket/ab", "s3://bucket/a/../b", "file:///bucket/a", "s3://id:secret@bucket/a"] {
+        assert!(!locations.open(url).unwrap_err().to_string().contains("secret"), "{url}");
+    }
+    assert!(Locations::default().open("").is_err());
+}
+
+fn sample(name: &str) -> Storage {
+    let target = DirectoryTarget::new(format!("{}/testdata/{name}", env!("CARGO_MANIFEST_DIR")));
+    Storage::new(Arc::new(target), name.ends_with("encrypted").then(|| key("a")))
+}
+
+#[tokio::test]
+async fn the_samples_of_all_releases_are_readable() {
+    for name in ["0.3", "0.3-encrypted"] {
+        let found: Vec<_> = content(&sample(name), 20).await.unwrap().into_values().collect();
+        let (x, z) = (Record::put("x", vec![7; 1000], 3, 4), Record::put("z", "", 11, 12));
+        assert_eq!(found, [Record::raw("b", "raw"), Record::raw_v2("y", "expires", 99), x, z]);
+    }
+}
+
+#[tokio::test]
+#[ignore = "writes the samples of a new release into testdata/"]
+async fn write_samples() {
+    let release = nokv_proto::version::Version::CURRENT;
+    write_sample(&sample(&release.to_string())).await;
+    write_sample(&sample(&format!("{release}-encrypted"))).await;
+}

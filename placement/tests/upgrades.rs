@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use nokv_engine::{Engine as _, MemoryEngine, WriteBatch};
+use nokv_engine::{Engine as _, MemoryEngine, ReadView as _, WriteBatch};
 use nokv_placement::state::{Command, RECORD_CF, Settings, State, UpgradeRefusal};
 use nokv_proto::metapb::Store;
 use nokv_proto::version::Version;
@@ -214,4 +214,20 @@ fn a_new_cluster_starts_at_its_release_unless_a_first_member_is_older() {
         world.elect(StoreId(1));
         assert_eq!((world.state.cluster_version(), world.state.finishes_automatically()), (OLD, is_automatic));
     }
+}
+
+#[test]
+fn a_member_that_registered_with_an_old_leader_prevents_an_automatic_finish() {
+    let mut world = World::new(NEW, true, None);
+    // An old leader stores the member's record, and leaves the settings record (key 09) as it is.
+    let settings = world.engine.view().get(RECORD_CF, &[0x09]).unwrap().unwrap();
+    assert!(world.join(StoreId(50), OLD));
+    let mut batch = WriteBatch::new();
+    batch.put(RECORD_CF, &[0x09], &settings);
+    world.engine.write(&batch, true).unwrap();
+    world.elect(StoreId(1));
+    assert!(!world.state.finishes_automatically());
+    assert!(world.join(StoreId(50), NEW));
+    world.elect(StoreId(1));
+    assert!(!world.state.finishes_automatically());
 }

@@ -28,6 +28,21 @@ pub enum UpgradeRefusal {
     /// Start that store's node, or remove the store.
     #[error("store {0} did not confirm its version: start its node, or remove it with `nokv store remove {0}`")]
     Unconfirmed(StoreId),
+    /// A store failed after the first directories were closed to the previous release. Finish the upgrade again.
+    #[error(
+        "the upgrade was interrupted at store {0}: other nodes may already refuse the previous release; check that \
+         store's node, then run `nokv cluster upgrade finish` again"
+    )]
+    Interrupted(StoreId),
+}
+
+impl UpgradeRefusal {
+    /// This refusal, when it comes after stores were told to close their directories.
+    #[must_use]
+    pub fn after_fencing(self) -> Self {
+        let (Self::Older { store, .. } | Self::Unconfirmed(store) | Self::Interrupted(store)) = self;
+        Self::Interrupted(store)
+    }
 }
 
 impl From<Disabled> for Refusal {
@@ -74,7 +89,11 @@ impl State {
     /// True if the cluster is new and no older store has registered: its version is raised without an administrator,
     /// as soon as all of its first members have confirmed theirs.
     pub fn finishes_automatically(&self) -> bool {
-        self.version.is_automatic
+        self.version.is_automatic && !self.stores.values().any(|record| self.is_previous_release(&record.store))
+    }
+
+    fn is_previous_release(&self, store: &Store) -> bool {
+        Version::of_field(&store.version) <= self.cluster_version()
     }
 
     /// Sets the version of a cluster that was just bootstrapped by a node of release `founder`. If `has_others`, the
@@ -95,9 +114,10 @@ impl State {
         Version::parse(&store.version).map_or(Ok(()), |node| self.cluster_version().admit(node))
     }
 
-    /// A new cluster with a store of the previous release keeps that version until the upgrade is finished.
+    /// A new cluster with a store of the previous release keeps that version until the upgrade is finished. Called
+    /// before the store's record is replaced: an older leader may have written that record, and left the flag set.
     pub(super) fn note_release(&mut self, store: &Store, batch: &mut WriteBatch) {
-        if self.version.is_automatic && Version::of_field(&store.version) <= self.cluster_version() {
+        if self.version.is_automatic && (self.is_previous_release(store) || !self.finishes_automatically()) {
             self.version.is_automatic = false;
             Records(batch).settings(&self.settings, &self.version);
         }

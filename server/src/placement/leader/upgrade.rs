@@ -79,6 +79,7 @@ impl<E: Engine> Placement<E> {
         let (answer, receiver) = oneshot::channel();
         self.inner.jobs.send(Job::FinishUpgrade(fenced, answer)).await.map_err(|_| PlacementError::Stopping)?;
         let finished = receiver.await.unwrap_or(Err(PlacementError::Stopping))?;
+        let finished = finished.map_err(|refusal| if target > before { refusal.after_fencing() } else { refusal });
         if let Ok(version) = finished
             && version > before
         {

@@ -20,6 +20,8 @@ const PAGE_ROWS: usize = 128;
 /// Orphaned elements that are collected before they are deleted, and that one transaction deletes.
 const ORPHANS_MAX: usize = 50_000;
 const ORPHANS_AT_ONCE: usize = 512;
+/// Least time for which orphaned elements are kept. A read without a snapshot that takes longer starts over with one.
+pub(crate) const ORPHAN_GRACE: Duration = Duration::from_secs(10);
 /// Longest time between two reads of the numbers that `INFO` shows.
 const COUNTS_AGE_MAX: Duration = Duration::from_secs(60);
 
@@ -43,8 +45,8 @@ pub(crate) async fn sweep_databases(client: &Client) -> Result<u64> {
 
 struct Pass<'c> {
     client: &'c Client,
-    /// Elements whose collection is gone. A command may have read its entry just before, so they stay for as long as a
-    /// command may take.
+    /// Elements whose collection is gone. A command may have read its entry just before, so they stay for
+    /// [`ORPHAN_GRACE`].
     orphans: Vec<Bytes>,
 }
 
@@ -53,7 +55,8 @@ impl Pass<'_> {
     async fn remove_orphans(&mut self) -> Result<u64> {
         let orphans = std::mem::take(&mut self.orphans);
         if !orphans.is_empty() {
-            sleep(self.client.deadline()).await;
+            // Gateways of release 0.2 rely on the timeout alone.
+            sleep(ORPHAN_GRACE.max(self.client.deadline())).await;
         }
         for keys in orphans.chunks(ORPHANS_AT_ONCE) {
             sleep(PAGE_PAUSE).await;

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use nokv_client::{Mutation, Result, Snapshot, Timestamp, Transaction, Write};
+use tokio::time::Instant;
 
 use super::call::Call;
 use super::view::{Key, Scope, Stop, View};
@@ -27,13 +28,15 @@ pub(crate) struct Attempt<'s> {
     pub(crate) source: Source,
     /// Number of commands behind the present one up to which it is worth a look at what they will lack.
     pub(crate) foresight: usize,
+    /// A moment before its first read.
+    pub(crate) began: Instant,
 }
 
 impl<'s> Attempt<'s> {
     /// One that reads one entry at most, and writes nothing.
     pub(crate) async fn of_newest(shared: &'s Shared) -> Result<Self> {
         let now = shared.clock.now(shared.gateway.client()).await?;
-        Ok(Self { shared, view: View::new(now), source: Source::Newest, foresight: usize::MAX })
+        Ok(Self { shared, view: View::new(now), source: Source::Newest, foresight: usize::MAX, began: Instant::now() })
     }
 
     /// One that writes nothing.
@@ -41,7 +44,7 @@ impl<'s> Attempt<'s> {
         let snapshot = shared.gateway.client().snapshot().await?;
         shared.clock.note(snapshot.version());
         let view = View::new(snapshot.version());
-        Ok(Self { shared, view, source: Source::Snapshot(snapshot), foresight: usize::MAX })
+        Ok(Self { shared, view, source: Source::Snapshot(snapshot), foresight: usize::MAX, began: Instant::now() })
     }
 
     /// One that may write.

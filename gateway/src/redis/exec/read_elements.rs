@@ -9,6 +9,7 @@ use super::call::Call;
 use super::elements::Span;
 use super::view::{Stop, Unread};
 use crate::redis::commands::table::Action;
+use crate::redis::sweep::ORPHAN_GRACE;
 
 /// Elements of one request, and rows of a range's first page. Values may be large, so later pages grow.
 const KEYS_MAX: usize = 4_096;
@@ -34,7 +35,12 @@ impl Attempt<'_> {
             Unread::Entry(key) => self.read([key].into_iter()).await,
             Unread::Elements(mut keys) => {
                 keys.extend(self.foresee(behind));
-                self.read_elements(keys).await
+                self.read_elements(keys).await?;
+                if matches!(self.source, Source::Newest) && self.began.elapsed() >= ORPHAN_GRACE {
+                    // The collection may have been replaced since its entry was read, and its elements swept.
+                    *self = Self::of_snapshot(self.shared).await?;
+                }
+                Ok(())
             }
             Unread::Span(span) => self.read_span(span).await,
             Unread::Count(range) => self.count(range).await,

@@ -9,7 +9,7 @@ Usage: scripts/http_suite.sh [--examples N] [--workdir DIR] [--release]
   --examples N   requests of each kind for each operation (default: 50)
   --workdir DIR  working directory, new or empty (default: a new one under artifacts/http-suite)
   --release      build nokv with full optimisation (default: the test profile)
-Needs schemathesis 4 (pip install schemathesis).
+Uses schemathesis 4 from PATH, or installs it from PyPI into an environment of its own.
 Environment: NOKV_BIN=FILE runs that binary instead of building one.
 END
 }
@@ -19,7 +19,10 @@ EXAMPLES=50 WORKDIR="" PROFILE=dev
 # shellcheck source=scripts/lib/scenario.sh
 source "$ROOT/scripts/lib/scenario.sh"
 scenario_arguments --examples EXAMPLES --workdir WORKDIR --release PROFILE=release -- "$@"
-command -v schemathesis >/dev/null || scenario_refuse "schemathesis not found: pip install schemathesis"
+# shellcheck source=scripts/lib/venv.sh
+source "$ROOT/scripts/lib/venv.sh"
+command -v schemathesis >/dev/null || PATH="$PATH:$(dirname "$(venv_python 'schemathesis>=4,<5')")"
+command -v schemathesis >/dev/null || scenario_refuse "failed to install schemathesis: pip install schemathesis"
 scenario_workdir http-suite
 # One node that runs itself; nodes.sh reads these.
 # shellcheck disable=SC2034

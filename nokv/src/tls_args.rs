@@ -102,8 +102,8 @@ impl TlsArgs {
 /// TLS settings of a node.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct ServerTlsArgs {
-    /// Directory with ca.crt, node.crt and node.key, as created by `nokv cert`. Enables TLS on all ports and requires
-    /// client certificates
+    /// Directory with ca.crt, node.crt and node.key, as created by `nokv cert`. Enables TLS and requires client
+    /// certificates. The --redis and --http ports also accept plain text while access control is disabled
     #[arg(long, value_name = "DIR")]
     certs_dir: Option<PathBuf>,
     /// File with the trusted CA certificates, instead of --certs-dir; requires --cert-path and --key-path. Revocations

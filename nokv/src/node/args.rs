@@ -114,7 +114,7 @@ pub struct ServeArgs {
     #[arg(long, value_name = "FILE", requires = "config")]
     auth_file: Option<PathBuf>,
     /// File for the audit log, in JSON lines: denied requests, cluster changes, and the reads and writes of roles with
-    /// the audit permission. Requires access control (`nokv auth enable`)
+    /// the audit permission. Until `nokv auth enable`, only changes of users, roles and tokens are logged
     #[arg(long, value_name = "FILE")]
     audit_log: Option<PathBuf>,
     #[command(flatten)]

@@ -50,13 +50,17 @@ pub(crate) fn run(args: &ClusterCommandArgs) -> Result<Answer, Failure> {
     Ok(if view.problems.is_empty() { answer } else { answer.with_exit(Exit::Error) })
 }
 
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
 fn text(view: &ViewResponse) -> String {
     let members: Vec<_> = view.member_store_ids.iter().map(ToString::to_string).collect();
     let mut text = format!(
-        "cluster {}: {} stores, {} regions\nplacement: led by store {}, hosted by stores {}\nsafe point: {} ({})\n",
+        "cluster {}: {}, {}\nplacement: led by store {}, hosted by stores {}\nsafe point: {} ({})\n",
         view.cluster_id,
-        view.stores.iter().filter(|store| store.condition != "gone").count(),
-        view.regions,
+        counted(view.stores.iter().filter(|store| store.condition != "gone").count() as u64, "store"),
+        counted(view.regions, "region"),
         view.leader_store_id,
         members.join(", "),
         view.safe_point,

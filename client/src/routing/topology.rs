@@ -161,7 +161,7 @@ mod tests {
         assert_eq!(reason(&TWO_REGIONS.replace("hex:6D", "-")), "regions 7 and 8 have the same start key");
         assert_eq!(
             reason(&TWO_REGIONS.replace("hex:6D", "hex:6")),
-            "7: regions[1].start_key: \"hex:6\" has an odd number of hexadecimal digits; every byte takes two"
+            "7: regions[1].start_key: \"hex:6\" has an odd number of hexadecimal digits; each byte needs two"
         );
         assert_eq!(reason(&TWO_REGIONS.replace("\"id\": 8", "\"id\": 7")), "region 7 is listed twice");
         assert_eq!(

@@ -167,7 +167,7 @@ fn mistakes_are_refused_with_what_to_do() {
     assert_eq!(cluster.ask("ann", "role grant app admin --all").0, 2);
     for (command, why) in [
         ("role create app", "role \"app\" already exists"),
-        ("role create root", "the role root is there already"),
+        ("role create root", "role root is built in"),
         ("role grant ap read --all", "role \"ap\" not found"),
         ("role grant app read --start b --end a", "put the smaller key first"),
         ("user create bob --role ap", "which does not exist"),
@@ -231,6 +231,7 @@ fn a_token_says_who_asks_and_stands_in_for_a_certificate() {
 
     // Who has the CA's certificate alone.
     save(&cluster.does("ann", "token create ann --name bare"));
+    cluster.follow();
     let bare = TempDir::new().unwrap();
     std::fs::copy(Path::new(&cluster.certificates.directory()).join("ca.crt"), bare.path().join("ca.crt")).unwrap();
     let ask = |cluster: &Cluster, command: &str| {
@@ -271,6 +272,7 @@ fn a_gateway_without_rights_asks_in_the_name_of_its_callers() {
     cluster.does("ann", "auth enable");
     let token = cluster.does("ann", "token create ann --name ci");
     let bobs = cluster.does("ann", "token create bob --name shop");
+    cluster.follow();
     cluster.restart(&["--tls-client-auth", "optional"]);
     // It has the CA's certificate and a token that stands for nobody.
     let bare = TempDir::new().unwrap();

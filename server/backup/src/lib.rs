@@ -21,6 +21,7 @@
 //! | `storage.rs` | reading and writing the files of one location |
 //! | `run.rs` | the progress of an unfinished backup |
 //! | `catalog.rs`, `chain.rs` | list, verify, delete; a backup with those that it depends on |
+//! | `log.rs` | the files of a log backup |
 //!
 //! # Invariants
 //! 1. No byte of a file is returned before its checksum, which covers its name, is verified.
@@ -39,6 +40,7 @@ mod directory;
 mod envelope;
 mod error;
 mod location;
+pub mod log;
 mod manifest;
 mod memory;
 mod record;

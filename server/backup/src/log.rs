@@ -1,0 +1,212 @@
+//! The files of a log backup, and which of them a restore to a point in time reads.
+//!
+//! ```text
+//!   log/CLUSTER/data/RUN-NUMBER          commits of any keys, in any order, some of them twice
+//!   log/CLUSTER/segments/FROM-TO-RUN     the data files that hold the commits in (FROM, TO]; written after them
+//! ```
+//!
+//! A segment is complete by itself. Segments of different runs may overlap.
+
+use bytes::Bytes;
+use prost::Message;
+
+use crate::{Error, FileInfo, Result, Storage};
+
+/// Every commit of a cluster within an interval of timestamps.
+#[derive(Clone, PartialEq, Message)]
+pub struct Segment {
+    /// Exclusive.
+    #[prost(uint64, tag = "1")]
+    pub from: u64,
+    /// Inclusive.
+    #[prost(uint64, tag = "2")]
+    pub to: u64,
+    /// The files that hold them. They may hold other commits too.
+    #[prost(message, repeated, tag = "3")]
+    pub files: Vec<FileInfo>,
+    /// Ranges whose changes are incomplete.
+    #[prost(message, repeated, tag = "4")]
+    pub breaks: Vec<Break>,
+}
+
+/// A range deletion or a restore. The range cannot be restored to a time above `after` from a backup below `timestamp`.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Break {
+    /// The first user key.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub start: Bytes,
+    /// The first user key behind the range; empty means no upper limit.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub end: Bytes,
+    /// The last timestamp up to which the range's changes are complete.
+    #[prost(uint64, tag = "3")]
+    pub after: u64,
+    /// The time of the operation.
+    #[prost(uint64, tag = "4")]
+    pub timestamp: u64,
+}
+
+/// What a restore reads to get from a backup to a later time.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Plan {
+    /// Each file once. The reader keeps the records within the interval.
+    pub files: Vec<FileInfo>,
+    /// A restore must be refused if one of these overlaps its keys.
+    pub breaks: Vec<Break>,
+}
+
+/// The name of a data file. `run` tells one writer from all others.
+pub fn data_name(cluster_id: u64, run: u64, number: u64) -> String {
+    format!("log/{cluster_id}/data/{run}-{number}")
+}
+
+fn segments_folder(cluster_id: u64) -> String {
+    format!("log/{cluster_id}/segments")
+}
+
+/// A segment as its name describes it.
+struct Listed {
+    from: u64,
+    to: u64,
+    name: String,
+}
+
+impl Storage {
+    /// Writes a segment whose data files are written.
+    pub async fn write_segment(&self, cluster_id: u64, run: u64, segment: &Segment) -> Result<()> {
+        let name = format!("{}/{:020}-{:020}-{run}", segments_folder(cluster_id), segment.from, segment.to);
+        self.write(&name, &segment.encode_to_vec()).await
+    }
+
+    /// The intervals (from, to] that the log covers without a gap, oldest first.
+    pub async fn log_intervals(&self, cluster_id: u64) -> Result<Vec<(u64, u64)>> {
+        let mut intervals: Vec<(u64, u64)> = Vec::new();
+        for Listed { from, to, .. } in self.segments(cluster_id).await? {
+            match intervals.last_mut().filter(|(_, end)| from <= *end) {
+                Some((_, end)) => *end = to.max(*end),
+                None => intervals.push((from, to)),
+            }
+        }
+        Ok(intervals)
+    }
+
+    /// The latest timestamp that the log reaches from `after` without a gap; `after` itself if it does not cover it.
+    pub async fn log_end(&self, cluster_id: u64, after: u64) -> Result<u64> {
+        let intervals = self.log_intervals(cluster_id).await?;
+        Ok(intervals.iter().find(|(from, to)| (*from..*to).contains(&after)).map_or(after, |(_, to)| *to))
+    }
+
+    /// The files that hold the commits in (`after`, `to`].
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the log has a gap in the interval, or ends before `to`; errors of reading a segment.
+    pub async fn log_plan(&self, cluster_id: u64, after: u64, to: u64) -> Result<Plan> {
+        let listed = self.segments(cluster_id).await?;
+        let (mut plan, mut reached, mut rest) = (Plan::default(), after, listed.as_slice());
+        while reached < to {
+            let (begun, later) = rest.split_at(rest.partition_point(|segment| segment.from <= reached));
+            let Some(next) = begun.iter().filter(|segment| segment.to > reached).max_by_key(|segment| segment.to)
+            else {
+                let until = later.first().map_or(to, |segment| segment.from.min(to));
+                return Err(Error::Refused(format!(
+                    "the log backup does not cover the timestamps from {reached} to {until}; restore to an earlier \
+                     time, or from a later backup"
+                )));
+            };
+            let segment = self.segment(next).await?;
+            plan.files
+                .extend(segment.files.into_iter().filter(|it| it.commit_ts_max > after && it.commit_ts_min <= to));
+            plan.breaks.extend(segment.breaks.into_iter().filter(|it| it.timestamp > after && it.after < to));
+            (reached, rest) = (next.to, later);
+        }
+        plan.files.sort_by(|one, other| one.name.cmp(&other.name));
+        plan.files.dedup_by(|one, other| one.name == other.name);
+        plan.breaks.dedup();
+        Ok(plan)
+    }
+
+    /// Ordered by `from`. Other files in the folder are ignored.
+    async fn segments(&self, cluster_id: u64) -> Result<Vec<Listed>> {
+        let folder = segments_folder(cluster_id);
+        let parse = |file: &String| {
+            let numbers: Vec<u64> = file.split('-').map(|number| number.parse().ok()).collect::<Option<_>>()?;
+            let [from, to, _run] = numbers.try_into().ok()?;
+            Some(Listed { from, to, name: format!("{folder}/{file}") })
+        };
+        let mut listed: Vec<_> = self.target.list(&folder).await?.files.iter().filter_map(parse).collect();
+        listed.sort_by_key(|segment| segment.from);
+        Ok(listed)
+    }
+
+    async fn segment(&self, listed: &Listed) -> Result<Segment> {
+        let damaged = |reason: String| Error::damaged(&listed.name, reason);
+        let segment = Segment::decode(self.read(&listed.name).await?).map_err(|error| damaged(error.to_string()))?;
+        if (segment.from, segment.to) != (listed.from, listed.to) {
+            return Err(damaged("it describes another interval".to_owned()));
+        }
+        Ok(segment)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::MemoryTarget;
+
+    fn file(name: &str, commit_ts_min: u64, commit_ts_max: u64) -> FileInfo {
+        FileInfo { name: name.to_owned(), commit_ts_min, commit_ts_max, ..FileInfo::default() }
+    }
+
+    /// Two runs overlap from 20 to 25; nothing covers 30 to 40.
+    async fn log() -> (MemoryTarget, Storage) {
+        let target = MemoryTarget::default();
+        let storage = Storage::new(Arc::new(target.clone()), None);
+        let breaks = vec![Break { after: 42, timestamp: 45, ..Break::default() }];
+        let segments = [
+            (1, Segment { from: 10, to: 20, files: vec![file("a", 11, 12), file("b", 15, 23)], breaks: Vec::new() }),
+            (1, Segment { from: 20, to: 25, files: vec![file("b", 15, 23)], breaks: Vec::new() }),
+            (2, Segment { from: 20, to: 30, files: vec![file("c", 23, 29)], breaks: Vec::new() }),
+            (3, Segment { from: 40, to: 50, files: Vec::new(), breaks }),
+        ];
+        for (run, segment) in segments {
+            storage.write_segment(7, run, &segment).await.unwrap();
+        }
+        (target, storage)
+    }
+
+    #[tokio::test]
+    async fn a_plan_has_the_files_of_its_interval_or_names_the_gap() {
+        let (_, storage) = log().await;
+        let names = async |after, to| {
+            let plan = storage.log_plan(7, after, to).await.map_err(|error| error.to_string())?;
+            Ok::<String, String>(plan.files.into_iter().map(|file| file.name).collect())
+        };
+        assert_eq!(names(10, 30).await.unwrap(), "abc");
+        assert_eq!(names(12, 22).await.unwrap(), "b");
+        for (after, to, gap) in [(9, 20, "from 9 to 10"), (25, 45, "from 30 to 40"), (40, 51, "from 50 to 51")] {
+            assert!(names(after, to).await.unwrap_err().contains(gap), "{gap}");
+        }
+        assert!(storage.log_plan(8, 10, 11).await.is_err(), "another cluster's log");
+        assert_eq!(storage.log_intervals(7).await.unwrap(), [(10, 30), (40, 50)]);
+        assert_eq!([storage.log_end(7, 10).await, storage.log_end(7, 35).await], [Ok(30), Ok(35)]);
+        for (after, to, breaks) in [(40, 42, 0), (40, 43, 1), (44, 50, 1), (45, 50, 0)] {
+            assert_eq!(storage.log_plan(7, after, to).await.unwrap().breaks.len(), breaks, "({after}, {to}]");
+        }
+    }
+
+    #[tokio::test]
+    async fn every_damaged_byte_of_a_segment_is_reported_with_its_name() {
+        let (target, storage) = log().await;
+        let name = target.names().into_iter().next().unwrap();
+        let intact = target.file(&name).unwrap();
+        for at in 0..intact.len() {
+            let mut damaged = intact.to_vec();
+            damaged[at] ^= 1;
+            target.set_file(&name, Some(damaged.into()));
+            let error = storage.log_plan(7, 10, 20).await.unwrap_err().to_string();
+            assert!(error.contains(&name), "byte {at}: {error}");
+        }
+    }
+}

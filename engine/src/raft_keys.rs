@@ -17,7 +17,8 @@
 //! 12                                   the bound of timestamps for which the records of 13 are complete
 //! 13 space:u32                         the earliest expiry in a space of an embedded directory
 //! 14                                   the cluster version, from 0.3 on
-//! 15 … ff                              free
+//! 15 group:u64                         the history number and restore marks of a region
+//! 16 … ff                              free
 //! ```
 //!
 //! Region states lie together, so that a start reads all of them without walking over any log. The entries of one
@@ -38,6 +39,7 @@ const ADDRESS: u8 = 0x11;
 const EXPIRY_STAMP: u8 = 0x12;
 const EXPIRY: u8 = 0x13;
 const CLUSTER_VERSION: u8 = 0x14;
+const MARKS: u8 = 0x15;
 
 const GROUP_KEY_BYTES: usize = 9;
 const ENTRY_KEY_BYTES: usize = 17;
@@ -120,6 +122,11 @@ pub const fn safe_point_range() -> KeyRange<'static> {
 /// The key of the epoch of the last snapshot that the replica of region `group` was made from.
 pub fn snapshot_epoch_key(group: u64) -> [u8; GROUP_KEY_BYTES] {
     group_key(SNAPSHOT_EPOCH, group)
+}
+
+/// The key of the history number and restore marks of region `group`.
+pub fn marks_key(group: u64) -> [u8; GROUP_KEY_BYTES] {
+    group_key(MARKS, group)
 }
 
 /// The key of the identity of another store.

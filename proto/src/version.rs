@@ -61,6 +61,8 @@ features! {
     Base = (0, 2, "this operation"),
     /// The cluster version in placement's settings, in a store's record `14`, and in the file `NOKV`.
     StoredVersion = (0, 3, "storing the cluster version"),
+    /// History numbers and restore marks: log entry `08`, raft record `15`, snapshot head `03`, `nokvpb.Restore`.
+    Restore = (0, 3, "restoring a backup"),
 }
 
 /// A feature was used before the upgrade was finished. Nothing was changed.

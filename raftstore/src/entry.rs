@@ -6,6 +6,7 @@ use nokv_proto::metapb::{Region, RegionEpoch};
 use nokv_proto::version::Feature;
 use prost::Message as _;
 
+use crate::marks::Instruction;
 use crate::merge::Source;
 
 const KIND_WRITE: u8 = 1;
@@ -14,6 +15,7 @@ const KIND_SPLIT: u8 = 3;
 const KIND_PREPARE_MERGE: u8 = 4;
 const KIND_COMMIT_MERGE: u8 = 5;
 const KIND_ROLLBACK_MERGE: u8 = 6;
+const KIND_INSTRUCTED_WRITE: u8 = 8;
 const KIND_SAFE_POINT: u8 = 16;
 
 /// The feature that an entry of this kind needs. A kind that is not listed can be neither proposed nor decoded.
@@ -21,6 +23,7 @@ pub(crate) fn feature_of(kind: u8) -> Option<Feature> {
     match kind {
         KIND_WRITE | KIND_COMPACT_LOG | KIND_SPLIT | KIND_PREPARE_MERGE | KIND_COMMIT_MERGE | KIND_ROLLBACK_MERGE
         | KIND_SAFE_POINT => Some(Feature::Base),
+        KIND_INSTRUCTED_WRITE => Some(Feature::Restore),
         _ => None,
     }
 }
@@ -33,7 +36,8 @@ pub const WRITE_HEADER_BYTES: usize = 17;
 pub enum Payload<'a> {
     /// raft's own empty entry, by which a new leader learns what is committed.
     Empty,
-    /// The concatenated write batches of proposals, all made under `epoch`.
+    /// The concatenated write batches of proposals, all made under `epoch`; or one that begins with an
+    /// [`Instruction`].
     Write {
         /// Epoch under which the batches were made.
         epoch: RegionEpoch,
@@ -88,8 +92,11 @@ impl<'a> Payload<'a> {
         let kind = data.get_u8();
         feature_of(kind)?;
         match kind {
-            KIND_WRITE => {
+            KIND_WRITE | KIND_INSTRUCTED_WRITE => {
                 let epoch = get_epoch(&mut data)?;
+                if kind == KIND_INSTRUCTED_WRITE {
+                    Instruction::of(data)?;
+                }
                 Some(Payload::Write { epoch, batch: data })
             }
             KIND_COMPACT_LOG => {
@@ -133,9 +140,15 @@ pub fn begin_write(data: &mut Vec<u8>, epoch: RegionEpoch) {
     put_epoch(data, epoch);
 }
 
+/// Begins the data of an entry for one batch that begins with an [`Instruction`].
+pub(crate) fn begin_instructed_write(data: &mut Vec<u8>, epoch: RegionEpoch) {
+    data.put_u8(KIND_INSTRUCTED_WRITE);
+    put_epoch(data, epoch);
+}
+
 /// Whether an entry of this data writes data of the region.
 pub fn begins_write(data: &[u8]) -> bool {
-    data.first() == Some(&KIND_WRITE)
+    matches!(data.first(), Some(&(KIND_WRITE | KIND_INSTRUCTED_WRITE)))
 }
 
 /// The data of a splitting entry.

@@ -52,6 +52,8 @@ pub struct RegionView<V> {
     /// The data.
     pub view: V,
     pub(crate) delegate: Arc<ReadDelegate>,
+    /// False if the view cannot contain a restore mark.
+    pub(crate) may_be_marked: bool,
 }
 
 /// A region that this peer leads, for what needs no view.
@@ -122,7 +124,7 @@ impl<E: Engine> Raftstore<E> {
         for _ in 0..VIEW_ATTEMPTS_MAX {
             let (delegate, state) = self.shared.delegates.enter(context)?;
             if let Some(view) = self.leased_view(&delegate, &state) {
-                return Ok(RegionView { region: state.region.clone(), term: state.term, view, delegate });
+                return Ok(self.region_view(state.region.clone(), state.term, view, delegate));
             }
             if delegate.lease_left(self.shared.clock.as_ref()).is_some() {
                 continue;
@@ -131,11 +133,21 @@ impl<E: Engine> Raftstore<E> {
             let view = self.shared.engine.view();
             if term == state.term && delegate.is_still(&state) {
                 self.shared.metrics.quorum_reads.inc();
-                return Ok(RegionView { region: state.region.clone(), term, view, delegate });
+                return Ok(self.region_view(state.region.clone(), term, view, delegate));
             }
         }
         let reason = format!("region {} changed repeatedly during the read", context.region_id);
         Err(RegionError::ServerIsBusy { reason, backoff_ms: 20 })
+    }
+
+    pub(crate) fn region_view(
+        &self,
+        region: Arc<Region>,
+        term: u64,
+        view: E::View,
+        delegate: Arc<ReadDelegate>,
+    ) -> RegionView<E::View> {
+        RegionView { region, term, view, delegate, may_be_marked: self.shared.delegates.marks().has_seen_restore() }
     }
 
     /// The region and its leader's term, if this peer leads and all that `context` claims holds; the lease is not

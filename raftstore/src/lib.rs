@@ -48,6 +48,7 @@
 //! | [`region_load`], [`key_sample`] | what a region is asked for, and some of the keys |
 //! | [`low_disks`] | which stores are short of disk space, and what is refused then |
 //! | `safe_point` | [`SafePoint`]: below it data may be missing; it only rises |
+//! | [`marks`] | history numbers and ranges being restored: `instruction`, `table`; `apply/write.rs` enforces them |
 //! | `cluster_version` | the cluster version, which gates new kinds of entries |
 //! | [`digest`](digest()) | one number for a replica's bytes |
 //!
@@ -75,6 +76,7 @@ pub mod log_cache;
 pub mod log_storage;
 pub mod low_disks;
 pub mod mailboxes;
+pub mod marks;
 pub mod merge;
 pub mod message;
 pub mod metrics;

@@ -89,7 +89,7 @@ pub fn open<E: Engine>(
     };
     let set = |slot| {
         let context = PeerContext { slot, wall_lead: Arc::new(WallLead::of(clock.as_ref())), ..context.clone() };
-        (context, Vec::new(), Applier::new(store, delegates.safe_point().clone()))
+        (context, Vec::new(), Applier::new(store, delegates.safe_point().clone()).with_marks(delegates.marks().clone()))
     };
     let mut sets: Vec<RegionSet> = (0..config.raft_loops).map(set).collect();
     let regions = finish_what_was_begun(&engine, log.as_ref())?;
@@ -111,6 +111,7 @@ pub fn open<E: Engine>(
         if let Some((context, peers, applier)) = sets.get_mut(home_loop(id, config.raft_loops)) {
             let mut peer = Peer::load(context, record.region, &apply, now)?;
             peer.delegate().begin_anew(load_snapshot_epoch(&view, id)?);
+            delegates.marks().load(&view, id)?;
             applier.insert(peer.region().clone(), apply);
             prepared.iter().for_each(|prepared| applier.resume_merge(id, prepared.clone()));
             prepared.into_iter().for_each(|prepared| peer.resume_merge(prepared));

@@ -20,6 +20,7 @@ use parking_lot::RwLock;
 use crate::admission::Admissions;
 use crate::cluster_version::ClusterVersion;
 use crate::low_disks::LowDisks;
+use crate::marks::MarksTable;
 use crate::region_load::{LoadTotals, RegionLoad};
 use crate::region_size::{RegionSize, SizeGauge};
 use crate::safe_point::SafePoint;
@@ -304,6 +305,7 @@ pub struct RegionStatus {
 pub struct ReadDelegates {
     store: StoreId,
     safe_point: SafePoint,
+    marks: MarksTable,
     cluster_version: ClusterVersion,
     disks: Arc<LowDisks>,
     table: RwLock<Table>,
@@ -327,6 +329,7 @@ impl ReadDelegates {
         Self {
             store,
             safe_point,
+            marks: MarksTable::default(),
             cluster_version: ClusterVersion::default(),
             disks: Arc::default(),
             table: RwLock::default(),
@@ -336,6 +339,10 @@ impl ReadDelegates {
     /// The store's cluster version.
     pub fn cluster_version(&self) -> &ClusterVersion {
         &self.cluster_version
+    }
+
+    pub(crate) fn marks(&self) -> &MarksTable {
+        &self.marks
     }
 
     /// The store's safe point.

@@ -255,6 +255,7 @@ pub fn load_snapshot_epoch(view: &impl ReadView, region: RegionId) -> Result<Reg
 pub fn delete_applied(region: RegionId, batch: &mut WriteBatch) {
     batch.delete(Cf::Raft, &raft_keys::apply_state_key(region.0));
     batch.delete(Cf::Raft, &raft_keys::snapshot_epoch_key(region.0));
+    batch.delete(Cf::Raft, &raft_keys::marks_key(region.0));
 }
 
 /// Reads what [`encode_hard_state`] wrote; `None` if it is corrupt or newer than this program.

@@ -88,7 +88,7 @@ impl<E: Engine> Raftstore<E> {
         }
         let term = delegate.state().term;
         let region: Arc<Region> = Arc::new(record.region);
-        Ok(Some(RegionView { region, term, view, delegate }))
+        Ok(Some(self.region_view(region, term, view, delegate)))
     }
 }
 

@@ -176,6 +176,7 @@ impl Replica {
         RegionRecord { liveness: Liveness::Normal, region: region.clone() }.put(batch);
         RegionRecord { liveness: Liveness::Merged(successor), region: source.clone() }.put(batch);
         delete_applied(source.region_id(), batch);
+        self.merge_marks(&source, batch);
         self.region = Arc::new(region.clone());
         changes.push(Change::Merged { source, region });
         None

@@ -10,6 +10,7 @@ mod change;
 mod dispatcher;
 mod merge;
 mod run;
+mod write;
 
 pub use action::Action;
 pub(crate) use action::resume;
@@ -26,6 +27,7 @@ use nokv_transport::{PeerId, RegionId, StoreId};
 use raft::eraftpb::{Entry, EntryType};
 
 use crate::entry::{Payload, begins_write};
+use crate::marks::{MarksTable, RegionMarks};
 use crate::merge::Prepared;
 use crate::message::StoreMessage;
 use crate::notifier::Outcomes;
@@ -138,6 +140,7 @@ impl ApplyContext {
 pub struct Applier {
     store: StoreId,
     safe_point: SafePoint,
+    marks: MarksTable,
     replicas: BTreeMap<RegionId, Replica>,
 }
 
@@ -154,19 +157,29 @@ struct Replica {
     parked: Option<merge::Parked>,
     /// Bytes and records written since the last report.
     written: RegionSize,
+    /// Its entry in `marks_table`.
+    marks: Arc<RegionMarks>,
+    marks_table: MarksTable,
 }
 
 impl Applier {
     /// Without replicas, on this store, whose safe point it raises.
     pub fn new(store: StoreId, safe_point: SafePoint) -> Self {
-        Self { store, safe_point, replicas: BTreeMap::new() }
+        Self { store, safe_point, marks: MarksTable::default(), replicas: BTreeMap::new() }
+    }
+
+    /// The same, sharing the store's table of marks.
+    pub(crate) fn with_marks(self, marks: MarksTable) -> Self {
+        Self { marks, ..self }
     }
 
     /// Adds a replica as it stands on disk.
     pub fn insert(&mut self, region: Arc<Region>, record: ApplyRecord) {
         let me = PeerId(region.peer_on(self.store).map_or(0, |peer| peer.id));
+        let (marks, marks_table) = (self.marks.get(region.region_id()), self.marks.clone());
+        let written = RegionSize::default();
         let replica =
-            Replica { region, record, me, removed: false, merging: None, parked: None, written: RegionSize::default() };
+            Replica { region, record, me, removed: false, merging: None, parked: None, written, marks, marks_table };
         self.replicas.insert(replica.region.region_id(), replica);
     }
 
@@ -189,8 +202,10 @@ impl Applier {
             ApplyTask::Remove(record) => {
                 let id = record.region.region_id();
                 self.replicas.remove(&id);
+                self.marks.remove(id);
                 // What was applied last wrote it anew.
                 context.batch.delete(Cf::Raft, &raft_keys::apply_state_key(id.0));
+                context.batch.delete(Cf::Raft, &raft_keys::marks_key(id.0));
                 context.action = (record.liveness == Liveness::Removing).then_some(Action::Clear(record));
             }
         }
@@ -266,7 +281,8 @@ impl Replica {
         batch: &mut WriteBatch,
         changes: &mut Vec<Change>,
     ) -> Result<Option<RegionError>, StoreError> {
-        let unreadable = || StoreError::Unreadable { region: self.region.region_id(), what: "a log entry" };
+        let region_id = self.region.region_id();
+        let unreadable = || StoreError::Unreadable { region: region_id, what: "a log entry" };
         assert_eq!(entry.index, self.record.applied_index + 1, "entries are applied in order, each once");
         let mut refused = None;
         if entry.get_entry_type() != EntryType::EntryNormal {
@@ -299,10 +315,7 @@ impl Replica {
             {
                 refused = Some(self.epoch_not_match());
             }
-            Payload::Write { batch: ops, .. } => {
-                let records = batch.append_encoded(ops).map_err(|_| unreadable())?;
-                self.written += RegionSize { bytes: ops.len() as u64, records };
-            }
+            Payload::Write { batch: ops, .. } => refused = self.write(ops, batch)?,
             // A replica that began with a snapshot may have applied part of the log already.
             Payload::CompactLog { index, .. } if index <= self.record.truncated_index => {}
             Payload::CompactLog { index, term } => {
@@ -312,6 +325,7 @@ impl Replica {
             Payload::SafePoint(number) => safe_point.raise_in(number, self.region.region_id(), batch),
             Payload::Split { epoch, .. } if epoch != self.region.epoch() => refused = Some(self.epoch_not_match()),
             Payload::Split { regions, .. } => {
+                self.pass_marks_on(&regions, batch);
                 self.region = apply_split(&self.region, regions, batch, changes).ok_or_else(unreadable)?;
             }
             Payload::PrepareMerge { epoch, .. } if epoch != self.region.epoch() => {

@@ -54,6 +54,7 @@ use raft::{Config as RaftConfig, RawNode, ReadOnlyOption};
 use crate::lease::Lease;
 use crate::log_storage::LogStorage;
 use crate::low_disks::LowDisks;
+use crate::marks::MarksTable;
 use crate::peer_context::PeerContext;
 use crate::read_delegate::{DelegateState, ReadDelegate, Role};
 use crate::records::ApplyRecord;
@@ -103,6 +104,7 @@ pub struct Peer {
     now: MonotonicTime,
     /// The store's safe point: a snapshot may raise it.
     safe_point: SafePoint,
+    marks: MarksTable,
     cluster_version: ClusterVersion,
     disks: Arc<LowDisks>,
     logger: slog::Logger,
@@ -184,6 +186,7 @@ impl Peer {
             removing: None,
             now,
             safe_point: context.delegates.safe_point().clone(),
+            marks: context.delegates.marks().clone(),
             cluster_version: context.delegates.cluster_version().clone(),
             disks: context.delegates.disks().clone(),
             logger,

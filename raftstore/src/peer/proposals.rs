@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 
 use crate::RegionError;
 use crate::apply::InFlight;
-use crate::entry::begin_write;
+use crate::entry::{begin_instructed_write, begin_write};
+use crate::marks::Instruction;
 use crate::request::{Proposal, Waiter};
 
 /// A leader's proposals.
@@ -33,14 +34,18 @@ impl Proposals {
     }
 
     /// The next entry's data and who waits for it: the first writes that wait, as many as have one epoch and stay below
-    /// `bytes_target` together.
+    /// `bytes_target` together. A write with an instruction gets an entry of its own.
     pub(super) fn next_entry(&mut self, bytes_target: usize) -> Option<(Vec<u8>, Vec<Waiter>)> {
-        let epoch = self.waiting.front()?.0.epoch;
+        let is_instructed = |proposal: &Proposal| Instruction::of(proposal.batch.as_slice()).is_some();
+        let (first, _) = self.waiting.front()?;
+        let (epoch, is_alone) = (first.epoch, is_instructed(first));
         let (mut data, mut waiters) = (Vec::new(), Vec::new());
-        begin_write(&mut data, epoch);
+        let begin = if is_alone { begin_instructed_write } else { begin_write };
+        begin(&mut data, epoch);
         while let Some((next, _)) = self.waiting.front() {
             let bytes = next.batch.encoded_bytes();
-            if !waiters.is_empty() && (next.epoch != epoch || data.len() + bytes > bytes_target) {
+            let is_full = is_alone || data.len() + bytes > bytes_target;
+            if !waiters.is_empty() && (is_full || next.epoch != epoch || is_instructed(next)) {
                 break;
             }
             let Some((proposal, waiter)) = self.waiting.pop_front() else { break };

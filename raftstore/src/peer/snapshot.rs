@@ -16,7 +16,7 @@ use crate::apply::ApplyTask;
 use crate::merge::Successor;
 use crate::ready_batch::ReadyBatch;
 use crate::records::{ApplyRecord, Arrival, Liveness, RegionRecord, delete_applied, put_snapshot_epoch};
-use crate::snapshot::{ArrivedSnapshot, RegionSnapshot, SnapshotSender};
+use crate::snapshot::{ArrivedSnapshot, RegionSnapshot, SnapshotHead, SnapshotSender};
 use crate::{MonotonicTime, RegionExt, StoreError};
 
 /// Factor by which the log may outgrow its bound while a snapshot is on its way: compacted further, and that snapshot
@@ -206,6 +206,7 @@ impl Peer {
             let record = RegionRecord { liveness: Liveness::Merged(successor), region: frozen.region.clone() };
             record.put(&mut batch.log.data);
             delete_applied(nokv_transport::RegionId(group), &mut batch.log.data);
+            self.marks.remove(nokv_transport::RegionId(group));
         }
         self.thaw();
         self.delegate.size().forget();
@@ -218,6 +219,8 @@ impl Peer {
             RegionRecord { liveness, region: snapshot.region.clone() }.put(&mut batch.log.data);
         }
         self.safe_point.raise_in(snapshot.safe_point, snapshot.region.region_id(), &mut batch.log.data);
+        let marks = SnapshotHead::marks_of(description).expect("the head was checked when the snapshot arrived");
+        self.marks.set(snapshot.region.region_id(), marks, &mut batch.log.data);
         self.raw.mut_store().reset(description, &mut batch.log);
         let hard_state = self.raw.raft.hard_state();
         self.written.set_vote(&hard_state);

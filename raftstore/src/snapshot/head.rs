@@ -3,14 +3,19 @@
 //!
 //! Version 2 is for regions that keep raw keys of API V2 encoded. Programs from before that refuse it, so they never
 //! get a replica whose raw keys they would look for in the wrong place.
+//!
+//! If the region has a history number, `03` and its [`RegionMarks`] with their length come first.
 
 use bytes::{Buf, BufMut, Bytes};
 use nokv_proto::metapb::Region;
 use prost::Message as _;
 use raft::eraftpb::Snapshot;
 
+use crate::marks::{RegionMarks, get_part, put_part};
+
 const VERSION: u8 = 1;
 const VERSION_OF_ENCODED_RAW_KEYS: u8 = 2;
+const MARKS_FIRST: u8 = 3;
 
 /// Region and safe point of a snapshot.
 #[derive(Clone, Debug, PartialEq)]
@@ -24,7 +29,7 @@ pub struct SnapshotHead {
 impl SnapshotHead {
     /// The head in `snapshot`; `None` if it is not one of ours.
     pub fn of(snapshot: &Snapshot) -> Option<Self> {
-        let head = Self::decode(snapshot.data.clone())?;
+        let head = Self::decode(split_marks(&snapshot.data)?.1)?;
         (head.region.id != 0 && snapshot.get_metadata().index != 0).then_some(head)
     }
 
@@ -37,12 +42,33 @@ impl SnapshotHead {
         out.into()
     }
 
-    fn decode(mut bytes: Bytes) -> Option<Self> {
+    /// The marks in the head of `snapshot`; `None` if they cannot be read.
+    pub(crate) fn marks_of(snapshot: &Snapshot) -> Option<RegionMarks> {
+        Some(split_marks(&snapshot.data)?.0)
+    }
+
+    /// Its bytes, for a region with these marks.
+    pub(crate) fn encode_with(&self, marks: &RegionMarks) -> Bytes {
+        if *marks == RegionMarks::default() {
+            return self.encode();
+        }
+        let mut out = vec![MARKS_FIRST];
+        put_part(&mut out, &marks.encode());
+        out.put(self.encode());
+        out.into()
+    }
+
+    fn decode(mut bytes: &[u8]) -> Option<Self> {
         let version = bytes.try_get_u8().ok()?;
         let safe_point = bytes.try_get_u64_le().ok()?;
         let region = Region::decode(bytes).ok()?;
         (version == version_for(&region)).then_some(Self { safe_point, region })
     }
+}
+
+fn split_marks(data: &[u8]) -> Option<(RegionMarks, &[u8])> {
+    let Some(mut rest) = data.strip_prefix(&[MARKS_FIRST]) else { return Some((RegionMarks::default(), data)) };
+    Some((RegionMarks::decode(get_part(&mut rest)?)?, rest))
 }
 
 fn version_for(region: &Region) -> u8 {

@@ -28,6 +28,7 @@ mod source;
 
 use std::fmt::Debug;
 
+use nokv_engine::failpoint::{self, SNAPSHOT_WITHOUT_MARKS};
 use nokv_engine::{Engine, ReadView};
 use nokv_proto::metapb::Region;
 use nokv_proto::raft_serverpb::RaftMessage;
@@ -35,6 +36,7 @@ use nokv_transport::{Network, OutgoingSnapshot, PeerId, RegionId, SnapshotReport
 use raft::eraftpb::Snapshot;
 
 use crate::log_storage::conf_state;
+use crate::marks::RegionMarks;
 use crate::message::{Mailbox, StoreMessage};
 use crate::records::{ApplyRecord, RegionRecord};
 use crate::{RegionExt, SafePoint, StoreError};
@@ -75,7 +77,9 @@ impl RegionSnapshot {
         metadata.set_conf_state(conf_state(&record.region));
         // The view has what the region's log said of the safe point before anything went below it.
         let safe_point = SafePoint::load(&view)?.get();
-        description.data = SnapshotHead { region: record.region.clone(), safe_point }.encode();
+        let is_forgotten = failpoint::is_on(SNAPSHOT_WITHOUT_MARKS);
+        let marks = if is_forgotten { RegionMarks::default() } else { RegionMarks::load(&view, region)? };
+        description.data = SnapshotHead { region: record.region.clone(), safe_point }.encode_with(&marks);
         Ok(Self { description, content: std::sync::Arc::new(ViewContent::new(view, record.region)) })
     }
 }

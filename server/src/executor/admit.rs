@@ -4,6 +4,7 @@
 
 use nokv_engine::Engine;
 use nokv_proto::metapb::Region;
+use nokv_raftstore::marks::RegionMarks;
 use nokv_raftstore::{LeaderRegion, Raftstore, RegionError, RegionExt, RegionView, RequestContext};
 
 use super::{ExecuteError, Executor};
@@ -15,7 +16,8 @@ impl<E: Engine> Executor<E> {
         context: &RequestContext,
         keys: impl IntoIterator<Item = &'k [u8]>,
     ) -> Result<LeaderRegion, RegionError> {
-        self.admit_if(context, |region| keys.into_iter().try_for_each(|key| region.check_key(key)))
+        let marks = self.raftstore.restore_marks(context.region_id);
+        self.admit_if(context, |region| check_keys(region, marks.as_deref(), keys))
     }
 
     /// As [`Executor::admit`] for a write. If it `adds_data`, the region's stores must have free disk space.
@@ -54,9 +56,21 @@ impl<E: Engine> Executor<E> {
     ) -> Result<RegionView<E::View>, ExecuteError> {
         let view = self.raftstore.view(context).await?;
         // The region may have been split since it was admitted.
-        keys.into_iter().try_for_each(|key| view.check_key(key))?;
+        check_keys(&view.region, view.restore_marks()?.as_ref(), keys)?;
         Ok(view)
     }
+}
+
+/// Checks that `keys` are the region's, and are not being restored.
+fn check_keys<'k>(
+    region: &Region,
+    marks: Option<&RegionMarks>,
+    keys: impl IntoIterator<Item = &'k [u8]>,
+) -> Result<(), RegionError> {
+    keys.into_iter().try_for_each(|key| {
+        region.check_key(key)?;
+        marks.map_or(Ok(()), |marks| marks.check_key_open(key))
+    })
 }
 
 /// The term is checked last, so it is left out here.

@@ -5,6 +5,8 @@ use bytes::Bytes;
 use nokv_engine::{Cf, Cursor as _, Engine, KeyRange, ReadView, WriteBatch};
 use nokv_percolator::Error as MvccError;
 use nokv_proto::metapb::Region;
+use nokv_proto::version::Feature;
+use nokv_raftstore::marks::{Instruction, Step};
 use nokv_raftstore::{Proposal, RequestContext};
 
 use super::raw_space::RawSpace;
@@ -49,7 +51,7 @@ impl<E: Engine> Executor<E> {
     pub async fn delete_range(&self, context: &RequestContext, range: &DoomedRange) -> Result<(), ExecuteError> {
         let first = (!range.lower.is_empty()).then_some(range.lower.as_ref());
         self.admit(context, first)?;
-        let proposal = {
+        let (proposal, (lower, upper)) = {
             let view = self.view(context, first).await?;
             if let RangeKind::Raw(space) = range.kind {
                 space.check(&view.region)?;
@@ -59,9 +61,17 @@ impl<E: Engine> Executor<E> {
                 return Ok(());
             }
             let held = Box::new(self.charge(batch.encoded_bytes())?);
-            Proposal { region_id: context.region_id, term: view.term, epoch: view.epoch(), batch, held }
+            let proposal = Proposal { region_id: context.region_id, term: view.term, epoch: view.epoch(), batch, held };
+            (proposal, clip(&range.lower, &range.upper, &view.region))
         };
-        Ok(self.replicate(proposal).await?)
+        if range.kind != RangeKind::Transactional || self.raftstore.cluster_version().require(Feature::Restore).is_err()
+        {
+            return Ok(self.replicate(proposal).await?);
+        }
+        // Backups learn of the deletion from the history number.
+        let range = KeyRange::new(&lower, &upper);
+        self.replicate_instructed(Instruction { step: Step::DeleteRange, restore: 0, timestamp: 0, range }, proposal)
+            .await
     }
 }
 

@@ -57,6 +57,8 @@ impl<E: Engine> Executor<E> {
                 let current = vec![view.region.as_ref().clone()];
                 return Err(nokv_raftstore::RegionError::EpochNotMatch { current }.into());
             }
+            // A deletion that is restored before the older put would be removed, and the key would come back.
+            view.check_open(view.range())?;
             let command = GcCommand {
                 range: view.region.range(),
                 safe_point: turn.safe_point,

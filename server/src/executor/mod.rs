@@ -29,6 +29,7 @@
 //! | `safe_point.rs` | raising it as far as the cluster agrees, and refusing what comes from below it |
 //! | `gc.rs` | a region's garbage, a turn at a time |
 //! | `delete_range.rs`, `destroy_range.rs` | whole ranges at once: of one region, of all that are here |
+//! | `marks.rs` | writes that raise the history number, and the steps of a restore |
 //! | `raw.rs`, `raw_batch.rs`, `raw_cas.rs` | raw keys: one or a range, many at once, compare-and-swap |
 //! | `raw_checksum.rs` | a number for a range of them |
 //! | `raw_space.rs` | where they are kept, by the API's version |
@@ -36,7 +37,8 @@
 //! | `budget.rs` | how much may be under way |
 //! | `error.rs` | why there is no answer |
 //! | `tests/` | a store in memory: `order`, `bounds`, `latches`, `in_memory_locks`, `gc`, `counted`, |
-//! | | `destroy_range`, `full_disk`, `known_records`, `lock_waits`, `raw_endings`, `safe_point`, `unlocked_reads` |
+//! | | `destroy_range`, `full_disk`, `known_records`, `lock_waits`, `marks`, `raw_endings`, |
+//! | | `safe_point`, `unlocked_reads` |
 //!
 //! What was read or is about to be written is counted at its region (`nokv_raftstore::RegionLoad`), right where it is.
 //!
@@ -57,6 +59,7 @@ mod foreign_locks;
 mod forgotten_locks;
 mod gc;
 mod lock_waits;
+mod marks;
 mod max_ts_sync;
 mod prewrite;
 mod raw;

@@ -173,6 +173,7 @@ impl<E: Engine> Executor<E> {
         let view = self.view(context, []).await?;
         // The region may have been split since it was admitted.
         check(&view.region)?;
+        view.check_open(KeyRange::new(&range.lower, &range.upper))?;
         Ok(view)
     }
 }

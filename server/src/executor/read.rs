@@ -152,6 +152,7 @@ impl<E: Engine> Executor<E> {
             Some(view) => view,
             None => self.view_to_scan(context, scan).await?,
         };
+        view.check_open(KeyRange::new(&scan.lower, &scan.upper))?;
         if let Err(error) = self.check_safe_point(scan.read.version) {
             return Ok(Err(error));
         }

@@ -74,7 +74,8 @@ impl<E: Engine> Executor<E> {
         let found: Result<_, RegionError> = found.await;
         let Some(view) = found? else { return Ok(None) };
         check(&view.region)?;
-        Ok(Some(view))
+        // During a restore only the leader decides which keys may be read.
+        Ok(view.check_open(view.range()).is_ok().then_some(view))
     }
 
     /// Answers a follower that wants to serve a read at `version`: how far it has to have applied.

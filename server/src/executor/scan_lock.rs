@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use nokv_engine::{Engine, KeyRange};
 use nokv_percolator::{KeyError, LockInfo, ReadPoint, ScanLock, Timestamp};
+use nokv_proto::metapb::Region;
 use nokv_raftstore::{RegionExt as _, RegionView, RequestContext};
 
 use super::read::clip;
@@ -60,6 +61,8 @@ impl<E: Engine> Executor<E> {
         locks: &RegionLocks,
     ) -> Result<RegionView<E::View>, ExecuteError> {
         let first = (!locks.lower.is_empty()).then_some(locks.lower.as_ref());
+        // Restore marks are ignored, so that the safe point can rise during a restore.
+        let check = |region: &Region| first.map_or(Ok(()), |key| region.check_key(key));
         let max_ts = match self.check_given_out(locks.max_ts).await {
             // Nobody has begun later than that.
             Err(KeyError::NotGivenOut { newest, .. }) => newest,
@@ -67,10 +70,11 @@ impl<E: Engine> Executor<E> {
         };
         let read = ReadPoint::snapshot(max_ts);
         loop {
-            let admitted = self.admit(context, first)?;
+            let admitted = self.admit_if(context, check)?;
             let (lower, upper) = clip(&locks.lower, &locks.upper, &admitted.region);
             self.pass(self.checked(self.in_memory_locks.before_scan(&read, KeyRange::new(&lower, &upper)))?).await?;
-            let view = self.view(context, first).await?;
+            let view = self.view(context, []).await?;
+            check(&view.region)?;
             // A region that has grown meanwhile has keys that were not looked at: again.
             if view.epoch().version == admitted.region.epoch().version {
                 return Ok(view);

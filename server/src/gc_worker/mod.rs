@@ -180,8 +180,14 @@ impl<E: Engine> GcWorker<E> {
             batch_bytes_max: self.options.batch_bytes_max.max(1),
         };
         let (mut quiet_up_to, mut removed) = (Timestamp::MAX, 0);
+        let mut last_restore = None;
         loop {
             let began = Instant::now();
+            // A position within a key's versions is invalid once a restore has replaced them.
+            let restore = self.executor.raftstore().restore_marks(turn.region).map(|marks| marks.finished);
+            if std::mem::replace(&mut last_restore, restore) != restore {
+                turn.position = GcPosition::default();
+            }
             let result = self.executor.gc(&mut turn).await?;
             self.metrics.seen.inc_by(result.seen);
             self.metrics.removed.inc_by(result.removed);

@@ -10,6 +10,7 @@ mod in_memory_locks;
 mod known_records;
 mod latches;
 mod lock_waits;
+mod marks;
 mod order;
 mod raw_endings;
 mod safe_point;

@@ -1,0 +1,62 @@
+//! Applies a write entry, unless restore marks forbid it, and keeps the marks through splits and merges.
+//! The leader checks the marks too, but only apply can order a write against the entry that sets a mark.
+
+use nokv_engine::failpoint::{self, SPLIT_WITHOUT_MARKS};
+use nokv_engine::{KeyRange, WriteBatch, WriteOp, WriteOps};
+use nokv_proto::metapb::Region;
+
+use super::Replica;
+use crate::marks::{Instruction, RegionMarks};
+use crate::{RegionError, RegionExt, RegionSize, StoreError};
+
+impl Replica {
+    /// The operations of a write entry that are to be applied, after executing its instruction if it has one.
+    fn admit_write<'a>(&mut self, ops: &'a [u8], batch: &mut WriteBatch) -> Result<&'a [u8], RegionError> {
+        let Some((instruction, rest)) = Instruction::of(ops) else { return self.check_open(ops).map(|()| ops) };
+        if let Some(marks) = instruction.check(&self.marks)? {
+            self.set_marks(marks, batch);
+        }
+        Ok(rest)
+    }
+
+    /// Adds the operations of a write entry to `batch`. Returns why it was refused, if it was.
+    pub(super) fn write(&mut self, ops: &[u8], batch: &mut WriteBatch) -> Result<Option<RegionError>, StoreError> {
+        let ops = match self.admit_write(ops, batch) {
+            Ok(admitted) => admitted,
+            Err(error) => return Ok(Some(error)),
+        };
+        let unreadable = |_| StoreError::Unreadable { region: self.region.region_id(), what: "a log entry" };
+        let records = batch.append_encoded(ops).map_err(unreadable)?;
+        self.written += RegionSize { bytes: ops.len() as u64, records };
+        Ok(None)
+    }
+
+    fn check_open(&self, ops: &[u8]) -> Result<(), RegionError> {
+        if self.marks.restoring.is_empty() {
+            return Ok(());
+        }
+        WriteOps::new(ops).flatten().try_for_each(|op| match op {
+            WriteOp::Put { key, .. } | WriteOp::Delete { key, .. } => self.marks.check_key_open(key),
+            WriteOp::DeleteRange { start, end, .. } => self.marks.check_open(KeyRange::new(start, end)),
+        })
+    }
+
+    /// Gives the new regions of a split the marks of this one.
+    pub(super) fn pass_marks_on(&self, regions: &[Region], batch: &mut WriteBatch) {
+        for region in regions.iter().skip(1).filter(|_| !failpoint::is_on(SPLIT_WITHOUT_MARKS)) {
+            self.marks_table.set(region.region_id(), RegionMarks::clone(&self.marks), batch);
+        }
+    }
+
+    /// Adds the marks of a frozen source to this region's, before its range grows.
+    pub(super) fn merge_marks(&mut self, source: &Region, batch: &mut WriteBatch) {
+        let of_source = self.marks_table.get(source.region_id());
+        self.set_marks(RegionMarks::merged((&self.marks, self.region.range()), (&of_source, source.range())), batch);
+        self.marks_table.remove(source.region_id());
+    }
+
+    fn set_marks(&mut self, marks: RegionMarks, batch: &mut WriteBatch) {
+        self.marks_table.set(self.region.region_id(), marks, batch);
+        self.marks = self.marks_table.get(self.region.region_id());
+    }
+}

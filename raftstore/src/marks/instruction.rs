@@ -1,0 +1,127 @@
+//! Log entries of kind `08`: write batches whose first operation is an instruction, a put in `raft` that is never
+//! stored. They are proposed like any write, and each gets an entry of its own.
+
+use bytes::{Buf, BufMut};
+use nokv_engine::{Cf, KeyRange, WriteBatch, WriteOp, WriteOps};
+
+use super::{RegionMarks, get_part, put_part};
+use crate::RegionError;
+
+/// Tag and two lengths of an encoded put.
+const PUT_OVERHEAD_BYTES: usize = 9;
+
+/// The kind of an [`Instruction`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Step {
+    /// The batch deletes a range of transactional keys. Raises the history number.
+    DeleteRange = 1,
+    /// Marks the range as being restored, replacing marks with lower ids, whose writes then fail.
+    /// Raises the history number.
+    Begin = 2,
+    /// The batch is a write of the restore, within the range. Refused unless the restore has marked all of it.
+    Write = 3,
+    /// Removes marks with this id or a lower one from the range. Raises the history number.
+    Finish = 4,
+}
+
+/// What an entry does to a region's [`RegionMarks`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Instruction<'a> {
+    /// What it does.
+    pub step: Step,
+    /// The id of the restore; 0 for a range deletion.
+    pub restore: u64,
+    /// The history number rises at least to this.
+    pub timestamp: u64,
+    /// Encoded keys within the region.
+    pub range: KeyRange<'a>,
+}
+
+impl<'a> Instruction<'a> {
+    /// A batch that begins with this instruction.
+    pub fn batch(&self) -> WriteBatch {
+        let mut value = vec![self.step as u8];
+        value.put_u64_le(self.restore);
+        value.put_u64_le(self.timestamp);
+        put_part(&mut value, self.range.start);
+        put_part(&mut value, self.range.end);
+        let mut batch = WriteBatch::new();
+        batch.put(Cf::Raft, &[], &value);
+        batch
+    }
+
+    /// The instruction that an encoded batch begins with, and the operations after it.
+    pub fn of(ops: &'a [u8]) -> Option<(Self, &'a [u8])> {
+        let Ok(WriteOp::Put { cf: Cf::Raft, key: [], mut value }) = WriteOps::new(ops).next()? else { return None };
+        let rest = ops.get(PUT_OVERHEAD_BYTES + value.len()..)?;
+        let tag = value.try_get_u8().ok()?;
+        let step = [Step::DeleteRange, Step::Begin, Step::Write, Step::Finish].into_iter().find(|s| *s as u8 == tag)?;
+        let (restore, timestamp) = (value.try_get_u64_le().ok()?, value.try_get_u64_le().ok()?);
+        let range = KeyRange::new(get_part(&mut value)?, get_part(&mut value)?);
+        value.is_empty().then_some((Self { step, restore, timestamp, range }, rest))
+    }
+
+    /// The marks after this instruction; `None` if they stay as they are.
+    ///
+    /// # Errors
+    /// [`RegionError::ServerIsBusy`] if the marks forbid it. Its batch must not be applied then.
+    pub fn check(&self, marks: &RegionMarks) -> Result<Option<RegionMarks>, RegionError> {
+        let is_superseded =
+            self.restore <= marks.finished || marks.within(self.range).any(|it| it.restore > self.restore);
+        let refuse = |reason: &str| Err(RegionError::ServerIsBusy { reason: reason.to_owned(), backoff_ms: 200 });
+        let mut next = marks.clone();
+        match self.step {
+            Step::DeleteRange => marks.check_open(self.range)?,
+            Step::Begin | Step::Write if marks.covers(self.restore, self.range) => return Ok(None),
+            Step::Write => return refuse("the key range is not marked for this restore"),
+            Step::Begin if is_superseded => return refuse("this step of the restore has ended"),
+            Step::Begin => next.set(self.range, Some(self.restore)),
+            Step::Finish => {
+                for own in marks.within(self.range).filter(|mark| mark.restore <= self.restore) {
+                    next.set(own.range(), None);
+                }
+                next.finished = marks.finished.max(self.restore);
+                if next == *marks {
+                    return Ok(None);
+                }
+            }
+        }
+        next.history = marks.history.saturating_add(1).max(self.timestamp);
+        Ok(Some(next))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn instruction(step: Step, restore: u64) -> Instruction<'static> {
+        Instruction { step, restore, timestamp: 50, range: KeyRange::new(b"a", b"m") }
+    }
+
+    #[test]
+    fn an_instruction_is_read_back_with_its_operations() {
+        let (mut batch, mut ops) = (instruction(Step::Write, 7).batch(), WriteBatch::new());
+        ops.put(Cf::Write, b"b", b"v");
+        batch.append(&ops);
+        assert_eq!(Instruction::of(batch.as_slice()), Some((instruction(Step::Write, 7), ops.as_slice())));
+        assert_eq!(Instruction::of(ops.as_slice()), None);
+    }
+
+    #[test]
+    fn a_restore_writes_only_between_its_begin_and_its_finish() {
+        let run = |marks: &RegionMarks, step, restore| instruction(step, restore).check(marks);
+        let open = RegionMarks::default();
+        assert!(run(&open, Step::Write, 7).is_err());
+        let marked = run(&open, Step::Begin, 7).unwrap().unwrap();
+        assert_eq!((run(&marked, Step::Begin, 7), run(&marked, Step::Write, 7)), (Ok(None), Ok(None)));
+        assert!([Step::Begin, Step::Write, Step::DeleteRange].iter().all(|step| run(&marked, *step, 6).is_err()));
+        assert!(run(&run(&marked, Step::Begin, 8).unwrap().unwrap(), Step::Write, 7).is_err());
+        let finished = run(&marked, Step::Finish, 7).unwrap().unwrap();
+        assert_eq!((marked.history, finished.history, finished.restoring.len()), (50, 51, 0));
+        assert!(run(&finished, Step::Begin, 7).is_err() && run(&finished, Step::Write, 7).is_err());
+        assert_eq!(run(&finished, Step::Finish, 7), Ok(None));
+        assert_eq!(run(&finished, Step::DeleteRange, 0).unwrap().unwrap().history, 52);
+    }
+}

@@ -1,0 +1,103 @@
+//! The marks of a store's regions in memory, and how request threads read them.
+//! Apply needs the table because it does not read the engine, and a merge's source may belong to another apply loop.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use nokv_engine::{Engine, KeyRange, ReadView, WriteBatch};
+use nokv_transport::RegionId;
+use parking_lot::RwLock;
+
+use super::{RegionMarks, intersection};
+use crate::{Raftstore, RegionError, RegionExt as _, RegionView, StoreError};
+
+/// The marks of all regions that have any. It is ahead of the engine by at most the batch being written.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MarksTable(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    regions: RwLock<BTreeMap<RegionId, Arc<RegionMarks>>>,
+    /// Set before the first restore mark is written, and never cleared. Until then requests look nothing up.
+    has_seen_restore: AtomicBool,
+}
+
+impl MarksTable {
+    pub(crate) fn get(&self, region: RegionId) -> Arc<RegionMarks> {
+        self.0.regions.read().get(&region).cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn has_seen_restore(&self) -> bool {
+        self.0.has_seen_restore.load(Ordering::SeqCst)
+    }
+
+    /// Reads a region's record at the start.
+    pub(crate) fn load(&self, view: &impl ReadView, region: RegionId) -> Result<(), StoreError> {
+        self.set(region, RegionMarks::load(view, region)?, &mut WriteBatch::new());
+        Ok(())
+    }
+
+    /// Sets a region's marks, and adds their record to `batch`. Writes nothing for a region that never had any.
+    pub(crate) fn set(&self, region: RegionId, marks: RegionMarks, batch: &mut WriteBatch) {
+        if !marks.restoring.is_empty() {
+            self.0.has_seen_restore.store(true, Ordering::SeqCst);
+        }
+        let mut regions = self.0.regions.write();
+        if marks != RegionMarks::default() || regions.contains_key(&region) {
+            marks.put(region, batch);
+            regions.insert(region, Arc::new(marks));
+        }
+    }
+
+    /// Forgets a region whose record is being deleted.
+    pub(crate) fn remove(&self, region: RegionId) {
+        self.0.regions.write().remove(&region);
+    }
+}
+
+impl<E: Engine> Raftstore<E> {
+    /// The latest marks of a region, for refusing early; `None` if this store has seen no restore.
+    pub fn restore_marks(&self, region: RegionId) -> Option<Arc<RegionMarks>> {
+        let table = self.delegates().marks();
+        table.has_seen_restore().then(|| table.get(region))
+    }
+}
+
+impl<V: ReadView> RegionView<V> {
+    /// The region's marks as of the view.
+    ///
+    /// # Errors
+    /// [`RegionError::ServerIsBusy`] if the record cannot be read.
+    pub fn marks(&self) -> Result<RegionMarks, RegionError> {
+        RegionMarks::load(&self.view, self.region.region_id())
+            .map_err(|error| RegionError::ServerIsBusy { reason: error.to_string(), backoff_ms: 100 })
+    }
+
+    /// The region's history number as of the view.
+    ///
+    /// # Errors
+    /// As [`RegionView::marks`].
+    pub fn history(&self) -> Result<u64, RegionError> {
+        Ok(self.marks()?.history)
+    }
+
+    /// As [`RegionView::marks`], but `None` without a lookup if this store has seen no restore.
+    ///
+    /// # Errors
+    /// As [`RegionView::marks`].
+    pub fn restore_marks(&self) -> Result<Option<RegionMarks>, RegionError> {
+        self.may_be_marked.then(|| self.marks()).transpose()
+    }
+
+    /// Checks that the region's part of `range` is not being restored.
+    ///
+    /// # Errors
+    /// [`RegionError::ServerIsBusy`].
+    pub fn check_open(&self, range: KeyRange<'_>) -> Result<(), RegionError> {
+        match (self.restore_marks()?, intersection(range, self.range())) {
+            (Some(marks), Some(range)) => marks.check_open(range),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! Writes that change a region's history number or restore marks, and the writes of a restore.
+//! The entry is checked again when it is applied; see [`nokv_raftstore::marks`].
+
+use nokv_engine::{Engine, KeyRange, WriteBatch};
+use nokv_raftstore::marks::{Instruction, Step};
+use nokv_raftstore::{LeaderRegion, Proposal, RegionError, RegionExt as _, RequestContext};
+
+use super::{ExecuteError, Executor};
+
+impl<E: Engine> Executor<E> {
+    /// Runs a step of restore `restore` on `range`, which must lie in the region of `context`.
+    ///
+    /// # Errors
+    /// See [`ExecuteError`]; [`RegionError::StaleCommand`] = it may or may not take effect. Every step can be repeated.
+    pub async fn restore_step(
+        &self,
+        context: &RequestContext,
+        (step, restore): (Step, u64),
+        range: KeyRange<'_>,
+        ops: &WriteBatch,
+    ) -> Result<(), ExecuteError> {
+        let leader = self.admit_if(context, |region| {
+            let is_inside = nokv_raftstore::marks::intersection(range, region.range()) == Some(range);
+            if is_inside { Ok(()) } else { Err(RegionError::EpochNotMatch { current: vec![region.clone()] }) }
+        })?;
+        let LeaderRegion { region, term, .. } = leader;
+        let instruction = Instruction { step, restore, timestamp: 0, range };
+        let held = Box::new(self.charge(ops.encoded_bytes())?);
+        let proposal = Proposal { region_id: context.region_id, term, epoch: region.epoch(), batch: ops.clone(), held };
+        self.replicate_instructed(instruction, proposal).await
+    }
+
+    /// Replicates a batch behind `instruction`, with a new timestamp if the step raises the history number.
+    pub(super) async fn replicate_instructed(
+        &self,
+        mut instruction: Instruction<'_>,
+        mut proposal: Proposal,
+    ) -> Result<(), ExecuteError> {
+        if instruction.step != Step::Write && self.max_ts_sync.has_oracle() {
+            let reason = "failed to get a timestamp from placement".to_owned();
+            let drawn = self.max_ts_sync.timestamp().await;
+            instruction.timestamp = drawn.ok_or(RegionError::ServerIsBusy { reason, backoff_ms: 100 })?.0;
+        }
+        let ops = std::mem::replace(&mut proposal.batch, instruction.batch());
+        proposal.batch.append(&ops);
+        Ok(self.replicate(proposal).await?)
+    }
+}

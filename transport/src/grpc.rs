@@ -29,3 +29,8 @@ pub use link::LinkState;
 pub use network::{GrpcNetwork, LinkStatus};
 pub use options::GrpcOptions;
 pub use receive::RaftTransportService;
+
+/// A peer's address or store id, for the log.
+fn or_unknown(peer: Option<impl std::fmt::Display>) -> String {
+    peer.map_or_else(|| "unknown".to_owned(), |peer| peer.to_string())
+}

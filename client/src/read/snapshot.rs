@@ -6,6 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use nokv_percolator::Timestamp;
+use nokv_proto::errors::{ErrorCode, tag};
 
 use super::scan::{Pair, ScanRange};
 use crate::client::Client;
@@ -41,13 +42,9 @@ impl Client {
         let wanted_ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
         if wanted_ms > now.physical_ms() {
             let ahead_ms = wanted_ms - now.physical_ms();
-            return Err(Error::Refused {
-                address: THIS_CLIENT.to_owned(),
-                reason: format!(
-                    "the snapshot timestamp is {ahead_ms} ms in the future of the cluster's clock; specify a time in \
-                     the past"
-                ),
-            });
+            let text = format!("the snapshot timestamp is {ahead_ms} ms in the future of the cluster's clock");
+            let reason = tag(ErrorCode::TimestampInFuture, format_args!("{text}; specify a time in the past"));
+            return Err(Error::Refused { address: THIS_CLIENT.to_owned(), reason });
         }
         // All that was committed within that millisecond is in it.
         let version = Timestamp::compose(wanted_ms, Timestamp::LOGICAL_MAX).min(now);

@@ -257,7 +257,7 @@ mod tests {
         }
         budget.note_unreached("placement: [unauthenticated] blah");
         let error = budget.back_off(Wait::Oracle, Duration::ZERO).await.unwrap_err();
-        assert_eq!(error.to_string(), "unauthenticated: placement: blah");
+        assert_eq!(error.to_string(), "authentication failed: placement: blah");
     }
 
     #[tokio::test(start_paused = true)]

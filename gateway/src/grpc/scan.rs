@@ -10,6 +10,7 @@ use tonic::Status;
 
 use super::status::status;
 use crate::kv::area::Area;
+use crate::kv::error::KvError;
 use crate::kv::hold::Hold;
 use crate::kv::range::{Listing, page};
 
@@ -37,7 +38,7 @@ impl Scan {
         let ScanKeysRequest { start, end, limit, reverse, keys_only, at, .. } = asked;
         let now = client.timestamp().await.map_err(|error| status(error.into()))?;
         if Timestamp(at) > now {
-            return Err(Status::invalid_argument(format!("`at` is in the future: the latest timestamp is {now}")));
+            return Err(status(KvError::InFuture { at, now: now.0 }));
         }
         if !end.is_empty() && start > end {
             return Err(Status::invalid_argument("the range ends before it starts"));

@@ -18,7 +18,7 @@ pub(super) fn status(error: KvError) -> Status {
         _ if error.is_unidentified() => Code::Unauthenticated,
         _ if error.is_forbidden() => Code::PermissionDenied,
         _ if error.may_be_written() => Code::Unknown,
-        KvError::Invalid(_) | KvError::TooLarge(_) => Code::InvalidArgument,
+        KvError::Invalid(_) | KvError::InFuture { .. } | KvError::TooLarge(_) => Code::InvalidArgument,
         KvError::Changed { .. } => Code::Aborted,
         KvError::InUse(_) => Code::FailedPrecondition,
         KvError::KeyReused | KvError::Taken { .. } => Code::AlreadyExists,

@@ -65,6 +65,7 @@ pub(super) async fn load(
     match (loader.end().await, taken) {
         (Err((complete, error)), _) => Err(Problem::from(error).complete_up_to(complete)),
         (Ok(written), Err(problem)) if is_unverified => Err(unverified(problem, written)),
+        (Ok(0), Err(problem)) => Err(problem.nothing_loaded()),
         (Ok(complete), Err(problem)) => Err(problem.complete_up_to(complete)),
         (Ok(pairs), Ok(())) => Ok(Json(LoadAnswer { pairs })),
     }

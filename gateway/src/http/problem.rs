@@ -87,7 +87,7 @@ impl From<KvError> for Problem {
         let (status, kind) = match &error {
             _ if error.is_too_old() => (StatusCode::GONE, "too_old"),
             _ if error.is_forbidden() => (StatusCode::FORBIDDEN, "forbidden"),
-            KvError::Invalid(_) => (StatusCode::BAD_REQUEST, "invalid"),
+            KvError::Invalid(_) | KvError::InFuture { .. } => (StatusCode::BAD_REQUEST, "invalid"),
             KvError::TooLarge(_) => (StatusCode::PAYLOAD_TOO_LARGE, "too_large"),
             KvError::Changed { .. } => (StatusCode::CONFLICT, "changed"),
             KvError::InUse(_) => (StatusCode::CONFLICT, "in_use"),
@@ -105,6 +105,8 @@ impl From<KvError> for Problem {
 
 fn of_client(error: &Error) -> (StatusCode, &'static str) {
     match error {
+        _ if error.code() == ErrorCode::DiskFull => (StatusCode::INSUFFICIENT_STORAGE, "disk_full"),
+        _ if error.code() == ErrorCode::TimestampInFuture => (StatusCode::BAD_REQUEST, "invalid"),
         Error::InvalidInput(
             InvalidInput::KeyTooLong { .. }
             | InvalidInput::ValueTooLarge { .. }
@@ -181,7 +183,9 @@ mod tests {
             (unavailable, 503, false),
             (locked, 503, false),
             (undetermined, 504, true),
-            (refused("the disk is full"), 502, false),
+            (refused("blah"), 502, false),
+            (refused("[disk_full] blah"), 507, false),
+            (refused("[timestamp_in_future] blah"), 400, false),
             (refused("timestamp 5 is below the safe point 70"), 410, false),
             (refused("this node has to know who asks: show a certificate"), 401, false),
             (refused("user \"bob\" may not read \"b1\"; see `nokv auth check`"), 403, false),
@@ -196,6 +200,18 @@ mod tests {
             assert_eq!(problem.code, Some(error.code()));
             let response = problem.into_response();
             assert_eq!(response.headers().contains_key(header::RETRY_AFTER), status == 503);
+        }
+    }
+
+    #[test]
+    fn errors_of_the_gateway_have_codes() {
+        for (error, status, code) in [
+            (KvError::InFuture { at: 2, now: 1 }, 400, ErrorCode::TimestampInFuture),
+            (KvError::Changed { key: "a".into(), since: 1 }, 409, ErrorCode::Aborted),
+            (KvError::Taken { index: "a".into() }, 409, ErrorCode::AlreadyExists),
+        ] {
+            let problem = Problem::from(error);
+            assert_eq!((problem.status.as_u16(), problem.code), (status, Some(code)));
         }
     }
 }

@@ -17,6 +17,14 @@ pub(crate) enum KvError {
     /// The request makes no sense. Correct it.
     #[error("{0}")]
     Invalid(String),
+    /// The cluster has not allocated the timestamp yet. Read at an earlier one.
+    #[error("version {at} is in the future: the latest timestamp is {now}")]
+    InFuture {
+        /// The requested timestamp.
+        at: u64,
+        /// The latest timestamp.
+        now: u64,
+    },
     /// The request or its answer is too large. Ask for less at once.
     #[error("{0}")]
     TooLarge(String),
@@ -67,8 +75,14 @@ impl KvError {
     pub(crate) fn code(&self) -> Option<ErrorCode> {
         match self {
             Self::Client(error) => Some(error.code()),
-            Self::Invalid(_) | Self::TooLarge(_) => Some(ErrorCode::InvalidInput),
-            _ => None,
+            Self::Invalid(_) | Self::TooLarge(_) | Self::KeyReused => Some(ErrorCode::InvalidInput),
+            Self::InFuture { .. } => Some(ErrorCode::TimestampInFuture),
+            Self::Changed { .. } => Some(ErrorCode::Aborted),
+            Self::Taken { .. } => Some(ErrorCode::AlreadyExists),
+            Self::InUse(_) => Some(ErrorCode::Refused),
+            Self::NotReady { .. } => Some(ErrorCode::Unavailable),
+            Self::TooEarly { .. } => Some(ErrorCode::SnapshotTooOld),
+            Self::Damaged { .. } => None,
         }
     }
 

@@ -58,7 +58,7 @@ pub(crate) async fn get_many(
 pub(crate) async fn check_past(client: &Client, at: Timestamp) -> Result<()> {
     let now = client.timestamp().await?;
     if at > now {
-        return Err(KvError::Invalid(format!("version {at} is in the future: the latest timestamp is {now}")));
+        return Err(KvError::InFuture { at: at.0, now: now.0 });
     }
     Ok(())
 }

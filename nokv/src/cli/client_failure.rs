@@ -3,10 +3,13 @@
 //! The one distinction that must never be blurred: an undetermined write is neither done nor undone.
 
 use nokv_client::{AbortReason, Error, Refusal};
-use nokv_proto::errors;
+use nokv_proto::errors::{self, ErrorCode, released};
 
 use super::exit::{Exit, Failure};
 use super::moment::date_of;
+
+/// Advice for a plaintext connection to a port that requires TLS.
+pub(super) const USE_TLS: &str = "the cluster requires TLS; specify its certificates with --certs-dir DIR";
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
@@ -50,7 +53,23 @@ impl From<Error> for Failure {
             ),
             Error::Protocol(_) => (Exit::Error, "protocol", "this is a server bug; please report it with this message"),
         };
+        let advice = specific_advice(&error).unwrap_or(advice);
         Failure { text: tagged(&error), exit, advice: Some(advice.to_owned()), reason: Some(reason) }
+    }
+}
+
+/// Advice for the errors that their variant's advice does not fit.
+fn specific_advice(error: &Error) -> Option<&'static str> {
+    if matches!(error, Error::Unavailable { last, .. } if released::requires_tls(last)) {
+        return Some(USE_TLS);
+    }
+    match error.code() {
+        ErrorCode::DiskFull => Some("delete data or add disk space; `nokv cluster status` lists the full stores"),
+        ErrorCode::TimestampInFuture => Some("specify a time in the past, or omit --at"),
+        ErrorCode::Unauthenticated | ErrorCode::CertificateRejected => {
+            Some("check your identity (--certs-dir, --user, --token-file); it may have expired or been revoked")
+        }
+        _ => None,
     }
 }
 
@@ -108,5 +127,30 @@ mod tests {
         assert_eq!(json["kind"], "undetermined");
         assert!(failure.render(false).contains("\nadvice: the write may or may not have taken effect"));
         assert_eq!(Failure::from(Error::Protocol("x".into())).exit, Exit::Error);
+    }
+
+    #[test]
+    fn the_advice_fits_the_cause() {
+        let refused = |reason: &str| Error::Refused { address: "store".into(), reason: reason.into() };
+        let last = "this port requires TLS".to_owned();
+        for (error, advice) in [
+            (refused("[disk_full] x"), "add disk space"),
+            (refused("[timestamp_in_future] x"), "in the past"),
+            (refused("[unauthenticated] x"), "expired"),
+            (refused("[permission_denied] x"), "role grant"),
+            (Error::Unavailable { operation: "get", waited: Duration::ZERO, last }, "--certs-dir"),
+        ] {
+            let failure = Failure::from(error);
+            assert!(failure.advice.as_ref().unwrap().contains(advice), "{failure:?}");
+        }
+    }
+
+    #[test]
+    fn unavailable_placement_has_a_code_and_shows_no_tag() {
+        let failure = |text| crate::cli::find_args::unreached(&tonic::Status::unavailable(text));
+        let json: serde_json::Value = serde_json::from_str(&failure("no leader").render(true)).unwrap();
+        assert_eq!(json["code"], "unavailable");
+        assert_eq!(json["error"], "placement is unavailable: no leader");
+        assert_eq!(failure("this port requires TLS").advice.unwrap(), USE_TLS);
     }
 }

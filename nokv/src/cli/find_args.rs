@@ -162,14 +162,13 @@ pub(super) fn unreached(status: &Status) -> Failure {
         let failure = Failure::error("this command requires placement, and the cluster has no placement".to_owned());
         return Failure { advice: Some(advice.to_owned()), reason: Some(NO_PLACEMENT), ..failure };
     }
-    let text = errors::tag(ErrorCode::Unavailable, PlacementLink::reason(status));
-    Failure {
-        advice: Some(
-            "specify a running node that hosts placement; if placement has no leader, start the nodes that are down; \
-             nothing was changed"
-                .to_owned(),
-        ),
-        reason: Some("unreachable"),
-        ..Failure::error(format!("placement is unavailable: {text}"))
-    }
+    let cause = PlacementLink::reason(status);
+    let advice = if errors::released::requires_tls(&cause) {
+        super::client_failure::USE_TLS
+    } else {
+        "specify a running node that hosts placement; if placement has no leader, start the nodes that are down; \
+         nothing was changed"
+    };
+    let text = errors::tag(ErrorCode::Unavailable, format_args!("placement is unavailable: {cause}"));
+    Failure { reason: Some("unreachable"), ..Failure::error(text).with_advice(advice) }
 }

@@ -28,8 +28,8 @@ pub(super) fn run(args: &ServeArgs) -> Result<Answer, Failure> {
     }
     let runtime = runtime(args.rpc_threads())?;
     let served = runtime.block_on(async {
-        slog::info!(logger, "threads"; "rpc_threads" => args.rpc_threads(), "raft_loops" => options.raft.raft_loops,
-                    "entries_in_flight" => options.raft.entries_under_way_max);
+        slog::info!(logger, "starting the node"; "rpc_threads" => args.rpc_threads(),
+                    "raft_loops" => options.raft.raft_loops, "entries_in_flight" => options.raft.entries_under_way_max);
         let stop = until_stopped(&logger)?;
         node::serve(options, logger, stop).await.map_err(Failure::from)
     });

@@ -50,6 +50,8 @@ fn what_breaks_off_says_how_far_it_came() {
     let wrong = served.ask("POST", "/load", &[LINES], lines.clone() + "\n{\"key\":\"a\"}\n" + &lines);
     assert!(wrong.json()["detail"].as_str().unwrap().starts_with("line 3002: "), "{wrong:?}");
     assert_eq!((wrong.status, &wrong.json()["complete_up_to"]), (400, &json!(3_000)), "{wrong:?}");
+    let first = served.ask("POST", "/load", &[LINES], "x\n").json();
+    assert_eq!((&first["complete_up_to"], &first["written"]), (&json!(0), &json!("no")), "{first}");
     assert_eq!(served.ask("GET", "/kv/02999", &[], "").status, 200);
     let export = served.ask("GET", "/export", &["Accept: application/octet-stream"], "").chunks();
     let short = served.ask("POST", "/load", &[EXPORT], &export[..export.len() - 5]);

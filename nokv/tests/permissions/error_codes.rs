@@ -143,10 +143,38 @@ async fn keys_and_names_do_not_change_the_code() {
         ("bob", "snapshot drop monday", "not_permitted", "permission_denied", "permission denied: user \"bob\""),
         ("ann", "snapshot drop friday", "not_found", "not_found", "snapshot \"friday\" not found"),
         ("ann", "snapshot create monday", "exists", "already_exists", "snapshot \"monday\" already exists"),
+        ("ann", "region show 999", "not_found", "not_found", "region 999 not found"),
+        ("ann", "region split 999 a", "not_found", "not_found", "region 999 not found"),
+        ("ann", "user create zed --role nope", "not_found", "not_found", "user zed has the role nope"),
+        ("ann", "get a --at 2200-01-01", "refused", "timestamp_in_future", "the snapshot timestamp is"),
         ("ann", "role create app", "exists", "already_exists", "role \"app\" already exists"),
     ] {
         let error: Value = serde_json::from_str(&cluster.refuses(user, &format!("{command} --json"))).unwrap();
         assert_eq!((&error["reason"], &error["code"]), (&reason.into(), &code.into()), "{error}");
         assert!(error["error"].as_str().unwrap().starts_with(text), "{error}");
+    }
+}
+
+#[test]
+fn a_damaged_export_is_invalid_input() {
+    let folder = tempfile::tempdir().unwrap();
+    let [file, dir] = ["export", "db"].map(|name| folder.path().join(name).display().to_string());
+    std::fs::write(&file, "this is not an export of a database").unwrap();
+    let (code, _, err) = super::run(&["db", "import", "--dir", &dir, &file, "--json"]);
+    assert!(code == 1 && err.contains(r#""code":"invalid_input""#), "{err}");
+}
+
+#[test]
+fn a_store_within_its_disk_reserve_is_a_problem() {
+    let mut cluster = Cluster::start();
+    cluster.restart(&["--disk-reserve-mib", "4000000000"]);
+    let began = std::time::Instant::now();
+    loop {
+        let (code, out, err) = cluster.ask("ann", "cluster status");
+        if code == 1 && out.contains("problem: store 1: its disk is almost full") {
+            return;
+        }
+        assert!(began.elapsed().as_secs() < 60, "{out}{err}");
+        std::thread::sleep(std::time::Duration::from_millis(100));
     }
 }

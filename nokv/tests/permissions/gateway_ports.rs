@@ -105,6 +105,7 @@ fn a_gateway_with_a_certificate_knows_its_callers() {
     cluster.follow();
     let answers = talk(Some(&bob), redis, &format!("GET a\r\n{REDIS_ENDS}"));
     assert!(answers.starts_with("-NOPERM") && answers.contains("user \"bob\" may not read"), "{answers}");
+    assert!(!answers.contains("xffNK"), "{answers}");
     let answers = talk(Some(&ann), redis, &format!("GET a\r\n{REDIS_ENDS}"));
     assert!(answers.starts_with("-NOPERM") && answers.contains("never for administrators"), "{answers}");
     let answers = talk(Some(&shop), redis, &format!("SET a 1\r\nINCR a\r\nCLIENT INFO\r\n{REDIS_ENDS}"));

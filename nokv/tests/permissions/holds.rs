@@ -37,7 +37,7 @@ async fn a_user_holds_versions_within_limits_and_releases_no_hold_of_others() {
         (&bob, "long", backup, 2 * HOUR, "at most 3600 seconds"),
         (&bob, "old", two_days_ago, HOUR, "24 hours beyond --gc-life"),
         (&bob, "", backup, HOUR, "a name must have 1 to 128 bytes"),
-        (&eve, "stranger", backup, HOUR, "has not the right to operate"),
+        (&eve, "stranger", backup, HOUR, "lacks the operate right"),
     ] {
         let refused = client.hold_versions(name, at, ttl).await.unwrap_err().to_string();
         assert!(refused.contains(reason), "{name}: {refused}");

@@ -190,7 +190,7 @@ fn only_an_administrator_turns_permissions_on_and_changes_them_then() {
     cluster.does("ann", "user create ann --role root");
     cluster.does("ann", "auth enable");
     cluster.follow();
-    assert!(cluster.refuses("bob", "user grant bob root").contains("user \"bob\" has not the right to admin"));
+    assert!(cluster.refuses("bob", "user grant bob root").contains("user \"bob\" lacks the admin right"));
     assert!(cluster.refuses("ann", "user revoke ann root").contains("would no longer be one"));
 
     let token = cluster.does("ann", "token create ann --ttl 1h --name ci");
@@ -222,7 +222,7 @@ fn a_token_says_who_asks_and_stands_in_for_a_certificate() {
     let save = |token: &str| std::fs::write(&file, format!("\u{feff}{}\r\n", token.trim_end())).unwrap();
     let limit = |requests: u32| format!("user limit bob --requests {requests} --token-file {}", file.display());
     cluster.follow();
-    assert!(cluster.refuses("bob", "user limit bob --requests 5").contains("user \"bob\" has not the right to admin"));
+    assert!(cluster.refuses("bob", "user limit bob --requests 5").contains("user \"bob\" lacks the admin right"));
     save(&cluster.does("ann", "token create ann --name ci"));
     cluster.follow();
     cluster.does("bob", &limit(5));
@@ -248,7 +248,7 @@ fn a_token_says_who_asks_and_stands_in_for_a_certificate() {
     }
     save("nokv_0");
     let (code, _, err) = ask(&cluster, "get a");
-    assert!(code == 1 && err.contains("has to know who asks"), "{err}");
+    assert!(code == 1 && err.starts_with("error: authentication failed: present a"), "{err}");
 }
 
 /// One PUT over HTTP in the name of a token's user, or in the gateway's own: the status, and what is said.

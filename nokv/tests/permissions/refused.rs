@@ -41,11 +41,11 @@ async fn who_is_nobody_hears_it_at_once() {
         (Options { tls: Some(short), ..Options::default() }, "certificate has expired"),
         (
             Options { tls: Some(ann.clone()), token: Some(unknown.clone()), ..Options::default() },
-            "has to know who asks",
+            "authentication failed",
         ),
     ] {
         // With permissions off, a certificate is enough, whatever the token.
-        if why.contains("who asks") {
+        if why.contains("authentication") {
             cluster.enable();
         }
         let client = client(&cluster, options);
@@ -72,10 +72,7 @@ fn commands_say_at_once_what_is_missing() {
     for command in ["region show 1", "region split 1 m", "region transfer-leader 1 1", "regions", "store list"] {
         let began = Instant::now();
         let refused = cluster.refuses("bob", &format!("{command} --timeout 240"));
-        assert!(
-            refused.contains("\"bob\" has not the right to") && refused.contains("advice:"),
-            "{command}: {refused}"
-        );
+        assert!(refused.contains("\"bob\" lacks the") && refused.contains("advice:"), "{command}: {refused}");
         assert!(began.elapsed() < AT_ONCE, "{command}: {:?}", began.elapsed());
     }
 }
@@ -182,5 +179,5 @@ async fn a_stream_ends_to_be_served_with_its_token() {
     cluster.does("ann", "token revoke ci");
     tokio::time::sleep(Duration::from_millis(1_100)).await;
     let refused = client.raw_get("a").await.unwrap_err();
-    assert!(refused.to_string().contains("has to know who asks"), "{refused}");
+    assert!(refused.to_string().contains("authentication failed"), "{refused}");
 }

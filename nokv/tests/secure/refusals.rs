@@ -94,6 +94,7 @@ fn each_port_refuses_who_is_not_of_the_cluster_and_serves_the_others() {
     assert!(refused.contains("the certificate is not a node certificate"), "{refused}");
 
     let (log, tso_log) = (node.log(), tso.log());
+    assert!(log.contains("from: 127.0.0.1:") && !log.contains("Some("), "{log}");
     let reasons = ["does not speak TLS", "no certificates", "UnknownIssuer", "expired", "not valid yet"];
     for reason in reasons {
         assert!(log.contains(reason) && tso_log.contains(reason), "{reason}: {log}\n{tso_log}");

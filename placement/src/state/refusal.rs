@@ -203,6 +203,7 @@ impl Refusal {
             Self::StoreNotFound(_)
             | Self::SnapshotNotFound(_)
             | Self::KeyspaceNotFound(_)
+            | Self::Access(TableError::NoSuchRole { .. } | TableError::NoSuchUser { .. })
             | Self::AccessNotFound { .. } => ErrorCode::NotFound,
             Self::AlreadyBootstrapped | Self::SnapshotExists(_) | Self::KeyspaceExists(_) | Self::TokenExists(_) => {
                 ErrorCode::AlreadyExists

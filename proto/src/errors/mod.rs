@@ -101,11 +101,13 @@ pub fn context(prefix: impl Display, text: &str) -> String {
 /// `text` for people: without its tag, and in the usual terms.
 #[must_use]
 pub fn plain(text: &str) -> Cow<'_, str> {
-    let Some(Tagged { code, message, .. }) = Tagged::parse(text) else { return text.into() };
+    let tagged = with_tag(text);
+    let Some(Tagged { code, message, .. }) = Tagged::parse(&tagged) else { return text.into() };
+    let message = released::reworded(code, message).unwrap_or_else(|| message.to_owned());
     match code {
-        ErrorCode::Unauthenticated => format!("unauthenticated: {message}").into(),
+        ErrorCode::Unauthenticated => format!("authentication failed: {message}").into(),
         ErrorCode::PermissionDenied => format!("permission denied: {message}").into(),
-        code => released::reworded(code, message).map_or(message.into(), Cow::Owned),
+        _ => message.into(),
     }
 }
 

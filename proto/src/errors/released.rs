@@ -80,15 +80,45 @@ pub(super) fn admin_code(text: &str) -> Option<ErrorCode> {
     (is_of_replication && text.contains(TRY_AGAIN)).then_some(ErrorCode::TryAgain)
 }
 
-/// Placement's message in the usual terms, which it cannot use on the wire.
+/// A server's message in the usual terms, which it cannot use on the wire.
 pub(super) fn reworded(code: ErrorCode, message: &str) -> Option<String> {
     match code {
         ErrorCode::NotFound => Some(format!("{} not found", message.strip_prefix(NOT_FOUND)?)),
         ErrorCode::AlreadyExists => {
             Some(format!("{} already exists", message.strip_prefix("there is a ")?.strip_suffix(EXISTS)?))
         }
+        ErrorCode::Unauthenticated => {
+            let (_, advice) = message.split_once(UNAUTHENTICATED)?;
+            Some(advice.strip_prefix(": ").or_else(|| advice.strip_prefix(", and "))?.to_owned())
+        }
+        ErrorCode::PermissionDenied => reworded_denial(message),
+        ErrorCode::StoreIdTaken => Some(format!(
+            "{} is registered with another directory; use that data directory, or join as a new store with an empty \
+             one and omit --store-id",
+            message.split_once(OTHER_DIRECTORY)?.0
+        )),
         _ => None,
     }
+}
+
+/// A denial that names the missing right, or that quotes an internal key.
+fn reworded_denial(message: &str) -> Option<String> {
+    let rest = after_user(message.get(message.find("user \"")?..)?)?;
+    // With any context that precedes it.
+    let user = message.strip_suffix(rest)?;
+    if let Some(rest) = rest.strip_prefix(LACKS_RIGHT) {
+        let (right, advice) = rest.split_at_checked(rest.find([';', ':']).unwrap_or(rest.len()))?;
+        return Some(format!("{user} lacks the {right} right{advice}"));
+    }
+    let (action, keys) = rest.strip_prefix(" may not ")?.split_once(' ')?;
+    let is_internal = keys.split_once('"')?.1.starts_with(r"\xffNK");
+    is_internal.then(|| format!("{user} may not {action} this Redis database, bucket or space{SEE_AUTH_CHECK}"))
+}
+
+/// True if a connection failed because the port requires TLS. HTTP/2 carries no error code of NoKV for that.
+#[must_use]
+pub fn requires_tls(failure: &str) -> bool {
+    failure.contains("this port requires TLS")
 }
 
 /// True if a store rejects a lock request because it does not support `wake_up_mode`.

@@ -107,7 +107,23 @@ fn people_see_the_usual_terms_and_no_tag() {
         ("[already_exists] there is a token \"a\" already", "token \"a\" already exists"),
         ("[not_found] blah", "blah"),
         ("[permission_denied] blah", "permission denied: blah"),
-        ("[unauthenticated] blah", "unauthenticated: blah"),
+        ("[unauthenticated] blah", "authentication failed: blah"),
+        ("[unauthenticated] placement: this node has to know who asks: blah", "authentication failed: blah"),
+        ("this node has to know who asks, and blah", "authentication failed: blah"),
+        (r#"user "eve" has not the right to admin; x"#, r#"permission denied: user "eve" lacks the admin right; x"#),
+        (
+            r#"[permission_denied] user "eve" may not read "\xffNK\x00"; see `nokv auth check`"#,
+            r#"permission denied: user "eve" may not read this Redis database, bucket or space; see `nokv auth check`"#,
+        ),
+        (
+            r#"[permission_denied] user "eve" may not read all keys from "a" to "\xffNK""#,
+            r#"permission denied: user "eve" may not read all keys from "a" to "\xffNK""#,
+        ),
+        (
+            "store 2 is another directory's: blah",
+            "store 2 is registered with another directory; use that data directory, or join as a new store with an \
+             empty one and omit --store-id",
+        ),
         ("[snapshot_too_old version=5 safe_point=70] blah", "blah"),
         ("[::1] is not an address", "[::1] is not an address"),
     ] {

@@ -320,6 +320,10 @@ impl<E: Engine> Reporter<E> {
     ) -> Result<(), Status> {
         let regions = self.admin.raftstore().regions();
         let mut stats = self.me.stats(regions.len(), health);
+        // Placement does not know this node's reserve. Space within the reserve is not available for data.
+        if self.admin.raftstore().is_disk_low() {
+            stats.available = 0;
+        }
         if let Some(counted) = load.since_last(&regions, Instant::now(), unix_seconds()) {
             counted.add_to_stats(&mut stats);
         }

@@ -13,6 +13,7 @@ use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::server::TcpIncoming;
 
+use super::or_unknown;
 use super::receive::RaftTransportService;
 use super::wire::PREFACE;
 use crate::tls::{self, Stream, Tls, TlsMode};
@@ -82,7 +83,7 @@ impl RaftTransportService {
         let whose = from.map_or_else(String::new, |from| from.ip().to_string());
         if self.network.refusals.is_due(&format!("{why} {whose}")) {
             warn!(self.network.logger, "TLS handshake failed; closed the incoming connection";
-                "from" => ?from, "why" => why);
+                "from" => or_unknown(from), "why" => why);
         }
     }
 }

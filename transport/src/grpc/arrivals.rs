@@ -16,6 +16,7 @@ use tonic::Status;
 
 use super::cipher::Cipher;
 use super::network::GrpcNetwork;
+use super::or_unknown;
 use super::receive::RaftTransportService;
 use super::speakers::Speaker;
 use super::wire::{Frames, say_goodbye};
@@ -147,7 +148,7 @@ impl Arrivals {
             let has_ended = connection.peer.as_ref().is_some_and(|peer| peer.has_ended());
             if has_ended {
                 info!(self.service.network.logger, "closed a raft connection: its certificate is no longer valid";
-                      "from" => ?connection.from);
+                      "from" => or_unknown(connection.from));
             }
             !has_ended
         });
@@ -251,9 +252,11 @@ impl Connection {
     fn end(self, end: End, service: &RaftTransportService) {
         let logger = &service.network.logger;
         match end {
-            End::Closed(why) => debug!(logger, "a raft connection was closed"; "from" => ?self.from, "why" => why),
+            End::Closed(why) => {
+                debug!(logger, "a raft connection was closed"; "from" => or_unknown(self.from), "why" => why);
+            }
             End::Refused(status) => {
-                warn!(logger, "rejected a raft message"; "from" => ?self.from, "why" => status.message());
+                warn!(logger, "rejected a raft message"; "from" => or_unknown(self.from), "why" => status.message());
                 service.network.runtime.spawn(say_goodbye(
                     self.stream.into(),
                     self.cipher,

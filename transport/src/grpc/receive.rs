@@ -19,6 +19,7 @@ use super::cipher::Cipher;
 use super::connect::whole_story;
 use super::hello::heard;
 use super::network::GrpcNetwork;
+use super::or_unknown;
 use super::speakers::Speaker;
 use super::wire::{hear, refuse, welcome};
 use crate::tls::{Peer, Stream as Connection, TlsMode};
@@ -74,7 +75,8 @@ impl RaftTransportService {
             };
             self.network.counters.received_batches.increment();
             if let Err(status) = self.accept([message], None, &mut from) {
-                warn!(self.network.logger, "rejected a raft message"; "from" => ?from, "why" => status.message());
+                warn!(self.network.logger, "rejected a raft message"; "from" => or_unknown(from),
+                      "why" => status.message());
                 return Err(status);
             }
         }
@@ -92,7 +94,7 @@ impl RaftTransportService {
         let GrpcNetwork { options, counters, logger, .. } = self.network.as_ref();
         if let Some(user) = stream.peer().filter(|peer| !peer.may_act_as_node()) {
             warn!(logger, "rejected a raft connection: its certificate is not a node certificate";
-                  "from" => ?stream.tcp().peer_addr().ok(), "name" => user.common_name());
+                  "from" => or_unknown(stream.tcp().peer_addr().ok()), "name" => user.common_name());
             return refuse(
                 stream,
                 "the certificate is not a node certificate; create one with `nokv cert create-node`",
@@ -142,7 +144,8 @@ impl RaftTransportService {
         self.network.counters.refused_strangers.increment();
         if self.network.refusals.is_due(&format!("{store} {address} {why}")) {
             warn!(self.network.logger, "rejected the raft connection of a node";
-                  "says_it_is" => format!("store {store}"), "listens_on" => address, "from" => ?from, "why" => &why);
+                  "says_it_is" => format!("store {store}"), "listens_on" => address, "from" => or_unknown(from),
+                  "why" => &why);
         }
         Err(why)
     }
@@ -207,10 +210,12 @@ impl RaftTransportService {
         match status.code() {
             tonic::Code::OutOfRange | tonic::Code::Internal | tonic::Code::ResourceExhausted => {
                 self.network.counters.refused_malformed.increment();
-                warn!(self.network.logger, "rejected a raft message"; "from" => ?from, "why" => status.message());
+                warn!(self.network.logger, "rejected a raft message"; "from" => or_unknown(from),
+                      "why" => status.message());
             }
             // The connection was lost: the sender logs and counts that.
-            _ => debug!(self.network.logger, "a raft stream ended"; "from" => ?from, "why" => whole_story(&status)),
+            _ => debug!(self.network.logger, "a raft stream ended"; "from" => or_unknown(from),
+                        "why" => whole_story(&status)),
         }
         status
     }

@@ -18,7 +18,8 @@ use crate::cli::table::Table;
 pub(crate) enum UpgradeCommand {
     /// Show the cluster version and the release of each store
     Status(ClusterArgs),
-    /// Raise the cluster version to the release that all nodes run; they cannot be downgraded afterwards
+    /// Raise the cluster version to the release that all nodes run; they cannot be downgraded afterwards. With access
+    /// control enabled, this requires the admin right
     Finish(ClusterArgs),
 }
 
@@ -53,7 +54,10 @@ fn progress(view: &ViewResponse) -> Option<(Version, usize)> {
 pub(super) fn version_line(view: &ViewResponse) -> String {
     let state = match progress(view) {
         None => String::new(),
-        Some((newest, 0)) => format!(" (all stores run {newest}: run `nokv cluster upgrade finish`)"),
+        Some((newest, 0)) if releases(view).all(|(store, _)| store.condition == "well") => {
+            format!(" (all stores run {newest}: run `nokv cluster upgrade finish`)")
+        }
+        Some((newest, 0)) => format!(" (all stores were upgraded to {newest}: wait until every store is well)"),
         Some((newest, older)) => {
             let all = releases(view).count();
             format!(" (upgrade in progress: {} of {all} stores run {newest})", all - older)
@@ -99,4 +103,24 @@ async fn finish(args: &ClusterArgs) -> Result<Answer, Failure> {
         return Err(Failure::refused(refused));
     }
     Ok(said(args.output.json, format!("cluster version: {version}"), &json!({ "cluster_version": version })))
+}
+
+#[cfg(test)]
+mod tests {
+    use nokv_proto::metapb::Store;
+
+    use super::*;
+
+    #[test]
+    fn finishing_is_suggested_only_when_every_store_is_well() {
+        let store = |condition: &str| StoreView {
+            store: Some(Store { version: Version::CURRENT.to_string(), ..Store::default() }),
+            condition: condition.to_owned(),
+            ..StoreView::default()
+        };
+        for (condition, is_suggested) in [("well", true), ("gone", true), ("down", false)] {
+            let view = ViewResponse { stores: vec![store("well"), store(condition)], ..ViewResponse::default() };
+            assert_eq!(version_line(&view).contains("upgrade finish"), is_suggested, "{condition}");
+        }
+    }
 }

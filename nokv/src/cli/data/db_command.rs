@@ -10,6 +10,7 @@ use clap::{Args, Subcommand};
 use nokv_client::ScanRange;
 use nokv_embedded::{Db, Error};
 use nokv_percolator::Timestamp;
+use nokv_proto::errors::{ErrorCode, tag};
 use nokv_topology::{KeyText, ValueText};
 use serde_json::{Value, json};
 
@@ -127,7 +128,10 @@ pub(crate) fn run(args: &DbArgs) -> Result<Answer, Failure> {
         DbCommand::Import { file } => {
             let db = to_write(dir, "import")?;
             let source: Box<dyn Read> = if is_dash(file) { Box::new(io::stdin()) } else { Box::new(open(file)?) };
-            let pairs = db.import(source)?;
+            let pairs = db.import(source).map_err(|error| match error {
+                Error::Stream(_) => Failure::error(tag(ErrorCode::InvalidInput, error)),
+                error => error.into(),
+            })?;
             db.close()?;
             Ok(done(args.json, &json!({ "pairs": pairs }), format!("{pairs} pairs loaded")))
         }

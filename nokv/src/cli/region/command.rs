@@ -9,6 +9,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use nokv_percolator::Key;
+use nokv_proto::errors::{ErrorCode, tag};
 use nokv_proto::metapb::{self, PeerRole};
 use nokv_proto::nokvpb::admin_client::AdminClient;
 use nokv_proto::nokvpb::{NewRegion, SplitRequest, TransferLeaderRequest};
@@ -254,10 +255,11 @@ pub(crate) fn refused(why: &str) -> Failure {
 
 fn unknown(region: u64, picture: &Picture) -> Failure {
     let unreachable: Vec<_> = picture.unreachable.iter().map(|(store, why)| format!("store {store}: {why}")).collect();
-    let text = if unreachable.is_empty() {
-        format!("region {region} not found")
+    let failure = if unreachable.is_empty() {
+        Failure::not_found(format_args!("region {region}"))
     } else {
-        format!("region {region} not found on any reachable store; unreachable: {}", unreachable.join("; "))
+        let text = format!("region {region} not found on any reachable store; unreachable: {}", unreachable.join("; "));
+        Failure::error(tag(ErrorCode::Unavailable, text))
     };
-    Failure { advice: Some("list the regions with `nokv regions`".to_owned()), ..Failure::error(text) }
+    failure.with_advice("list the regions with `nokv regions`")
 }

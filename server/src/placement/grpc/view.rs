@@ -304,7 +304,7 @@ fn problems(view: &ViewResponse, gap: bool) -> Vec<String> {
     let mut problems = Vec::new();
     for store in &view.stores {
         let id = store.store.as_ref().map_or(0, |store| store.id);
-        if store.available_bytes < default_reserve(store.capacity_bytes) {
+        if store.condition != "gone" && store.available_bytes < default_reserve(store.capacity_bytes) {
             problems.push(format!("store {id}: its disk is almost full"));
         }
     }

@@ -205,8 +205,12 @@ impl Keys {
             let raw = tikv.raw_scan(scan).await.unwrap().into_inner();
             assert_eq!([values.region_error, locks.region_error, raw.region_error], [None, None, None]);
             assert_eq!([values.error, locks.error], [None, None]);
-            lines.extend(values.pairs.iter().map(|pair| format!("value {:?} {:?}", pair.key, pair.value)));
-            lines.extend(locks.locks.iter().map(|it| format!("lock {:?} {} {}", it.key, it.lock_version, it.lock_ttl)));
+            // The node renews the sweeper's lease by itself.
+            let is_watched = |key: &[u8]| key != b"\xffNK\0\0\0\0\0\xfe";
+            let values = values.pairs.iter().filter(|pair| is_watched(&pair.key));
+            let locks = locks.locks.iter().filter(|lock| is_watched(&lock.key));
+            lines.extend(values.map(|pair| format!("value {:?} {:?}", pair.key, pair.value)));
+            lines.extend(locks.map(|it| format!("lock {:?} {} {}", it.key, it.lock_version, it.lock_ttl)));
             lines.extend(raw.kvs.iter().map(|pair| format!("raw {:?} {:?}", pair.key, pair.value)));
         }
         lines

@@ -23,6 +23,7 @@ names! {
     COMPACT_LOG_BEFORE_SYNC = "compact the log before its data is synced",
     CONF_CHANGE_BEFORE_APPLY = "count by a change before it is applied",
     DESTROY_BEFORE_ALL_IS_APPLIED = "destroy a peer before all is applied",
+    DIGEST_AFTER_BATCH = "take a digest after later entries",
     DO_NOT_SYNC = "do not sync",
     FORGET_COMMIT_BEHIND_CONF_CHANGE = "forget what is committed behind a change of members",
     FORGET_COMMIT_BEHIND_SPLIT = "forget what is committed behind a split",

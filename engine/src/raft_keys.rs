@@ -18,7 +18,9 @@
 //! 13 space:u32                         the earliest expiry in a space of an embedded directory
 //! 14                                   the cluster version, from 0.3 on
 //! 15 group:u64                         the history number and restore marks of a region
-//! 16 … ff                              free
+//! 17                                   empty; written at each Digest entry
+//! 17 group:u64                         the result of the region's last consistency check
+//! all others                           free
 //! ```
 //!
 //! Region states lie together, so that a start reads all of them without walking over any log. The entries of one
@@ -40,6 +42,7 @@ const EXPIRY_STAMP: u8 = 0x12;
 const EXPIRY: u8 = 0x13;
 const CLUSTER_VERSION: u8 = 0x14;
 const MARKS: u8 = 0x15;
+const CONSISTENCY: u8 = 0x17;
 
 const GROUP_KEY_BYTES: usize = 9;
 const ENTRY_KEY_BYTES: usize = 17;
@@ -127,6 +130,26 @@ pub fn snapshot_epoch_key(group: u64) -> [u8; GROUP_KEY_BYTES] {
 /// The key of the history number and restore marks of region `group`.
 pub fn marks_key(group: u64) -> [u8; GROUP_KEY_BYTES] {
     group_key(MARKS, group)
+}
+
+/// The key that is written at each `Digest` entry, so that no deferred write stays behind it.
+pub const fn digest_barrier_key() -> [u8; 1] {
+    [CONSISTENCY]
+}
+
+/// The key of the result of the last consistency check of region `group`.
+pub fn check_result_key(group: u64) -> [u8; GROUP_KEY_BYTES] {
+    group_key(CONSISTENCY, group)
+}
+
+/// The keys of the results of all consistency checks.
+pub const fn check_result_range() -> KeyRange<'static> {
+    KeyRange::new(&[CONSISTENCY, 0], &[CONSISTENCY + 1])
+}
+
+/// The region id in a key of [`check_result_range`], or `None` if `key` is none of them.
+pub fn region_of_check_result_key(key: &[u8]) -> Option<u64> {
+    Some(u64::from_be_bytes(key.strip_prefix(&[CONSISTENCY])?.try_into().ok()?))
 }
 
 /// The key of the identity of another store.

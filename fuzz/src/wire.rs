@@ -28,6 +28,9 @@ const ITERATIONS: usize = 4;
 
 /// The data and the context of a log entry.
 pub fn log_entry(input: &[u8]) {
+    if let Some(entry) = nokv_raftstore::digests::DigestEntry::decode(input) {
+        assert_eq!(entry.encode(), input);
+    }
     match Payload::decode(input) {
         Some(Payload::Write { batch, .. }) => drop(WriteBatch::decode(batch)),
         Some(Payload::Split { epoch, regions }) => {

@@ -30,6 +30,7 @@
 //! | `raft_serverpb` | messages between stores, and their records about regions |
 //! | `nokvpb`, `nokvpb_admin` | NoKV's own services: between nodes; for operators, tools and clients |
 //! | `nokvpb_access` | roles, users and tokens: package `accesspb` |
+//! | `nokvpb_consistency` | the consistency check between replicas |
 //! | `pdpb`, `pdpb_region`, `pdpb_heartbeat`, `pdpb_gc` | placement: basics, lookups, heartbeats, safe points |
 //! | `pdpb_service` | placement's service |
 //! | `pb`, `pb_region` | the services of NoKV's client in Go, with messages of their own |

@@ -63,6 +63,8 @@ features! {
     StoredVersion = (0, 3, "storing the cluster version"),
     /// History numbers and restore marks: log entry `08`, raft record `15`, snapshot head `03`, `nokvpb.Restore`.
     Restore = (0, 3, "restoring a backup"),
+    /// Log entry `07`, a store's record `17`, and the service `nokvpb.Consistency`.
+    Digest = (0, 3, "the consistency check"),
 }
 
 /// A feature was used before the upgrade was finished. Nothing was changed.

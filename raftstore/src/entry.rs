@@ -6,6 +6,7 @@ use nokv_proto::metapb::{Region, RegionEpoch};
 use nokv_proto::version::Feature;
 use prost::Message as _;
 
+use crate::digests::DigestEntry;
 use crate::marks::Instruction;
 use crate::merge::Source;
 
@@ -15,6 +16,7 @@ const KIND_SPLIT: u8 = 3;
 const KIND_PREPARE_MERGE: u8 = 4;
 const KIND_COMMIT_MERGE: u8 = 5;
 const KIND_ROLLBACK_MERGE: u8 = 6;
+pub(crate) const KIND_DIGEST: u8 = 7;
 const KIND_INSTRUCTED_WRITE: u8 = 8;
 const KIND_SAFE_POINT: u8 = 16;
 
@@ -24,6 +26,7 @@ pub(crate) fn feature_of(kind: u8) -> Option<Feature> {
         KIND_WRITE | KIND_COMPACT_LOG | KIND_SPLIT | KIND_PREPARE_MERGE | KIND_COMMIT_MERGE | KIND_ROLLBACK_MERGE
         | KIND_SAFE_POINT => Some(Feature::Base),
         KIND_INSTRUCTED_WRITE => Some(Feature::Restore),
+        KIND_DIGEST => Some(Feature::Digest),
         _ => None,
     }
 }
@@ -35,6 +38,7 @@ pub const WRITE_HEADER_BYTES: usize = 17;
 #[derive(Clone, Debug, PartialEq)]
 pub enum Payload<'a> {
     /// raft's own empty entry, by which a new leader learns what is committed.
+    /// Also a [`DigestEntry`], which changes neither the region nor its data.
     Empty,
     /// The concatenated write batches of proposals, all made under `epoch`; or one that begins with an
     /// [`Instruction`].
@@ -87,6 +91,9 @@ impl<'a> Payload<'a> {
     /// Reads an entry's data; `None` if it is not of a known kind and shape.
     pub fn decode(mut data: &'a [u8]) -> Option<Payload<'a>> {
         if data.is_empty() {
+            return Some(Payload::Empty);
+        }
+        if DigestEntry::decode(data).is_some() {
             return Some(Payload::Empty);
         }
         let kind = data.get_u8();

@@ -233,6 +233,7 @@ impl<E: Engine> Raftstore<E> {
     /// # Errors
     /// If this peer does not lead, or nobody can take over.
     pub async fn transfer_leader(&self, region: RegionId, to: Option<StoreId>) -> Result<(), RegionError> {
+        let to = if to.is_some() { to } else { self.consistent_transferee(region).await? };
         let (done, result) = oneshot::channel();
         self.mailbox(region).offer(StoreMessage::TransferLeader { region, to, done })?;
         result.await.unwrap_or_else(|_| Err(RegionError::stopping()))

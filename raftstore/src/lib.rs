@@ -51,6 +51,7 @@
 //! | [`marks`] | history numbers and ranges being restored: `instruction`, `table`; `apply/write.rs` enforces them |
 //! | `cluster_version` | the cluster version, which gates new kinds of entries |
 //! | [`digest`](digest()) | one number for a replica's bytes |
+//! | [`digests`] | read views at the same log entry on all replicas, for the consistency check |
 //!
 //! Invariants, each asserted where it is kept: a message leaves only after the sync it depends on (`raft_loop`); data
 //! and applied index share one batch (`apply`); the epoch is checked when proposing and when applying; a proposal
@@ -65,6 +66,7 @@ mod bootstrap;
 mod cluster_version;
 pub mod config;
 mod digest;
+pub mod digests;
 pub mod entry;
 pub mod error;
 pub mod handle;

@@ -89,10 +89,10 @@ pub fn open<E: Engine>(
     };
     let set = |slot| {
         let context = PeerContext { slot, wall_lead: Arc::new(WallLead::of(clock.as_ref())), ..context.clone() };
-        (context, Vec::new(), Applier::new(store, delegates.safe_point().clone()).with_marks(delegates.marks().clone()))
+        (context, Vec::new(), applier_of(&delegates))
     };
     let mut sets: Vec<RegionSet> = (0..config.raft_loops).map(set).collect();
-    let regions = finish_what_was_begun(&engine, log.as_ref())?;
+    let regions = finish_what_was_begun(&engine, log.as_ref(), &delegates)?;
     let view = engine.view();
     for (id, record) in regions {
         let prepared = match record.liveness {
@@ -133,6 +133,11 @@ pub fn open<E: Engine>(
     Ok(OpenStore { handle, inbox, loops, log, clock, notifier: Arc::new(NotifyInline), poller: None })
 }
 
+fn applier_of(delegates: &ReadDelegates) -> Applier {
+    let applier = Applier::new(delegates.store(), delegates.safe_point().clone());
+    applier.with_marks(delegates.marks().clone()).with_digests(delegates.digests())
+}
+
 /// No delegates yet; the peers of an earlier directory are known.
 fn delegates_of<E: Engine>(engine: &E, store: StoreId) -> Result<ReadDelegates, StoreError> {
     let delegates = ReadDelegates::with_safe_point(store, SafePoint::load(&engine.view())?);
@@ -141,18 +146,21 @@ fn delegates_of<E: Engine>(engine: &E, store: StoreId) -> Result<ReadDelegates, 
     // Refuses a version that this program does not fit, and repairs a marker that was restored from an older copy.
     ClusterVersion::fence(engine, version)?;
     delegates.cluster_version().assume(version);
+    delegates.digests().load(&engine.view())?;
     Ok(delegates)
 }
 
 /// Applies the snapshots and clears the data that the records name, and discards all other imports. Returns the regions
-/// as they are then.
+/// as they are then, and notes where their logs end.
 fn finish_what_was_begun<E: Engine>(
     engine: &E,
     log: &dyn RaftLog,
+    delegates: &ReadDelegates,
 ) -> Result<BTreeMap<RegionId, RegionRecord>, StoreError> {
     let mut regions = BTreeMap::new();
     for (id, record) in load_regions(engine)? {
         regions.insert(id, resume(engine, log, record)?);
+        delegates.digests().skip_up_to(id, log.bounds(id.0)?.map_or(0, |(_, last)| last));
     }
     for import in engine.imports()? {
         engine.discard_import(&import)?;

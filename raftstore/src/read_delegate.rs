@@ -19,6 +19,7 @@ use parking_lot::RwLock;
 
 use crate::admission::Admissions;
 use crate::cluster_version::ClusterVersion;
+use crate::digests::Digests;
 use crate::low_disks::LowDisks;
 use crate::marks::MarksTable;
 use crate::region_load::{LoadTotals, RegionLoad};
@@ -307,6 +308,7 @@ pub struct ReadDelegates {
     safe_point: SafePoint,
     marks: MarksTable,
     cluster_version: ClusterVersion,
+    digests: Digests,
     disks: Arc<LowDisks>,
     table: RwLock<Table>,
 }
@@ -331,6 +333,7 @@ impl ReadDelegates {
             safe_point,
             marks: MarksTable::default(),
             cluster_version: ClusterVersion::default(),
+            digests: Digests::default(),
             disks: Arc::default(),
             table: RwLock::default(),
         }
@@ -343,6 +346,10 @@ impl ReadDelegates {
 
     pub(crate) fn marks(&self) -> &MarksTable {
         &self.marks
+    }
+
+    pub(crate) fn digests(&self) -> &Digests {
+        &self.digests
     }
 
     /// The store's safe point.

@@ -13,6 +13,7 @@
 //! * `audit/`: who has done what, in a file.
 //! * `admin/`: what is done to regions on request; `region_ids.rs`: ids that were never used before.
 //! * `gc_worker/`: garbage collection by itself, a turn at a time.
+//! * `consistency/`: the consistency check between the replicas of a region.
 //! * `resolved_ts_worker.rs`: up to which timestamps replicas may serve reads alone.
 //! * `secure_listener.rs`: HTTP ports behind TLS.
 //! * `response_memory/`: how much of it the responses may take, until their clients have them.
@@ -31,6 +32,7 @@ pub mod admin;
 pub mod audit;
 pub mod auto_split;
 pub mod boot_clock;
+pub mod consistency;
 pub mod disk_space;
 pub mod executor;
 pub mod gc_worker;

@@ -38,6 +38,7 @@
 //! | [`invariants`] | invariants at every moment, checked from outside; one file a rule |
 //! | [`mutations`] | mistakes switched on in the code under test, and the seeds until they are found |
 //! | [`placement_world`] | placement, in a world of its own: its settings, and the two reckoned up as one |
+//! | [`replica_checks`] | scenarios with the consistency check: no false alarm, and a changed byte is found |
 //! | [`zones`] | scenarios that lose whole zones and every minority, while placement's members move |
 //! | [`random`], [`trace`], [`cli`] | the seed's streams; the record of a run; the command line |
 //!
@@ -60,6 +61,7 @@ pub mod invariants;
 pub mod mutations;
 pub mod placement_world;
 pub mod random;
+pub mod replica_checks;
 pub mod run;
 pub mod scenario;
 pub mod trace;

@@ -24,7 +24,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 54] = [
+pub const MUTATIONS: [Mutation; 55] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::FORGET_VOTE, "raftstore: ready", 60),
@@ -38,6 +38,7 @@ pub const MUTATIONS: [Mutation; 54] = [
     mutation(failpoint::COMPACT_LOG_BEFORE_SYNC, "engine: separate raft log", 2_000),
     mutation(failpoint::APPLIED_INDEX_LATER, "raftstore: apply", 30),
     mutation(failpoint::APPLY_OLD_EPOCH, "raftstore: apply", 600),
+    mutation(failpoint::DIGEST_AFTER_BATCH, "raftstore: digests", 12),
     mutation(failpoint::FORGET_COMMIT_BEHIND_SPLIT, "raftstore: ready", 5_000),
     mutation(failpoint::DESTROY_BEFORE_ALL_IS_APPLIED, "raftstore: leave", 5_000),
     mutation(failpoint::REUSE_PARENTS_PEER_IDS, "raftstore: split", 2_000),
@@ -118,6 +119,7 @@ pub fn find(mutation: &Mutation, seconds: u64) -> Option<(u64, String)> {
         let scenario = match mutation.place {
             "server: placement" => Scenario::of(&WITH_PLACEMENT, seed),
             "placement: members" => Scenario::of(&crate::zones::scenarios(), seed),
+            "raftstore: digests" => Scenario::of(&crate::replica_checks::scenarios(), seed),
             "server: lock waits" => Scenario::of(&LOCKING, seed),
             "server: belonging" => Scenario::of(&STRANGE, seed),
             place if place.starts_with("client-go") => Scenario::of(&GO_CLIENTS, seed),

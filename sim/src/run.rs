@@ -117,6 +117,7 @@ pub fn run(options: &RunOptions) -> Report {
         let placement = options.scenario.placement.then(|| placement_world::world(options));
         let world = World::new(WorldOptions { placement: placement.clone(), ..world_options(options, &mut random) });
         world.set_layout(Layout::of(&options.scenario));
+        world.checks.begin(&options.scenario);
         tokio::spawn(world.clone().deliver());
         let violation = tokio::select! {
             biased;
@@ -281,7 +282,7 @@ async fn phases(world: &Arc<World>, options: &RunOptions, random: &mut Random) -
         placement.check_replicas();
     }
     workloads.judge();
-    Ok(())
+    crate::replica_checks::damage_one(world, random).await
 }
 
 /// An administrator after a loss of machines: their peers are removed, until none is left.
@@ -326,7 +327,7 @@ async fn read_everything(
 }
 
 /// Waits until `held` holds.
-async fn within(limit: Duration, what: &str, held: impl Fn() -> Result<(), String>) -> Result<(), String> {
+pub(crate) async fn within(limit: Duration, what: &str, held: impl Fn() -> Result<(), String>) -> Result<(), String> {
     let begin = tokio::time::Instant::now();
     loop {
         match held() {

@@ -312,6 +312,7 @@ impl Scenario {
             .chain(LOCKING)
             .chain(GO_CLIENTS)
             .chain(crate::zones::scenarios())
+            .chain(crate::replica_checks::scenarios())
     }
 
     /// True for those of [`GO_CLIENTS`].

@@ -14,6 +14,7 @@ use super::advertise::{self, is_everywhere};
 use super::options::ids_of;
 use super::parallelism::{CORES_MAX, Parallelism, RAFT_LOOPS_MAX};
 use super::placement_args::PlacementArgs;
+use super::replica_check::CheckArgs;
 use super::{NodeError, NodeOptions, PeerFlag};
 use crate::logging::LogArgs;
 use crate::protocols::ProtocolArgs;
@@ -106,6 +107,8 @@ pub struct ServeArgs {
           value_parser = clap::value_parser!(u32).range(0..=86_400))]
     hibernate_after: u32,
     #[command(flatten)]
+    check: CheckArgs,
+    #[command(flatten)]
     protocols: ProtocolArgs,
     #[command(flatten)]
     tls: ServerTlsArgs,
@@ -172,6 +175,7 @@ impl ServeArgs {
         options.executor.answer_bytes_max = response_max;
         options.rocks.blob_value_bytes_min = u64::from(self.blob_value_min_kib) << 10;
         options.raft.hibernate_after_ticks = ticks(self.hibernate_after, options.raft.tick);
+        options.check = self.check.options();
         options.disk_reserve_bytes = self.disk_reserve_mib.map(|count| u64::from(count) << 20);
         self.parallelism()?.apply(&mut options.raft);
         let region_max_bytes = u64::from(self.region_max_mib) << 20;

@@ -12,8 +12,11 @@ use nokv_percolator::{Key, Timestamp};
 use nokv_proto::errorpb;
 use nokv_proto::kvrpcpb::{self, CheckLeaderRequest, CheckLeaderResponse, DeleteRangeRequest, ReadIndexRequest};
 use nokv_proto::metapb::Peer;
+use nokv_proto::nokvpb::consistency_client::ConsistencyClient;
+use nokv_proto::nokvpb::{GetDigestRequest, ReplicaDigest};
 use nokv_proto::tikvpb::tikv_client::TikvClient;
 use nokv_raftstore::{RegionError, RequestContext};
+use nokv_server::consistency::Replicas;
 use nokv_server::executor::{DoomedRange, Leaders};
 use nokv_server::resolved_ts_worker::Followers;
 use nokv_transport::grpc::say_hello;
@@ -124,6 +127,15 @@ impl Followers for StoreLeaders {
             let mut client = TikvClient::new(self.channel(store)?);
             let request = self.introduced(request, store).ok()?;
             Some(client.check_leader(request).await.ok()?.into_inner())
+        })
+    }
+}
+
+impl Replicas for StoreLeaders {
+    fn get_digest(&self, store: StoreId, request: GetDigestRequest) -> BoxFuture<'_, Option<ReplicaDigest>> {
+        Box::pin(async move {
+            let mut client = ConsistencyClient::new(self.channel(store)?);
+            Some(client.get_digest(self.introduced(request, store).ok()?).await.ok()?.into_inner())
         })
     }
 }

@@ -12,6 +12,7 @@
 //! | `args.rs`, `placement_args.rs` | the flags of `nokv serve` |
 //! | `disk.rs`, `identity.rs` | the directory; whose it is, as it, the flags and the cluster say |
 //! | `consistency.rs` | whether its database, raft log and placement data belong together |
+//! | `replica_check.rs` | the consistency check between replicas |
 //! | `placement_role.rs`, `placement_host.rs` | what a node has to do with placement; its directory, if it hosts it |
 //! | `options.rs` | what a node needs to know, from flags and topology file |
 //! | `parallelism.rs` | every choice that depends on the number of cores |
@@ -61,6 +62,7 @@ mod placement_host;
 mod placement_role;
 mod quiet_raft;
 mod reclaim;
+mod replica_check;
 mod serve;
 mod start;
 mod status;

@@ -13,6 +13,7 @@ use nokv_server::access::Access;
 use nokv_server::admin::{RegionAdmin, StoreHandshake};
 use nokv_server::auto_split::AutoSplit;
 use nokv_server::boot_clock::BootClock;
+use nokv_server::consistency::Checker;
 use nokv_server::executor::{Executor, OnFailure};
 use nokv_server::gc_worker::{GcMetrics, GcWorker};
 use nokv_server::placement::BothInboxes;
@@ -40,6 +41,7 @@ use super::placement_host::PlacementHost;
 use super::placement_role::{self as role, PlacementRole};
 use super::quiet_raft::raft_log;
 use super::reclaim::reclaim;
+use super::replica_check;
 use super::status::{Pages, StatusServer};
 use super::tasks::Tasks;
 use super::{NodeError, NodeOptions, OnFatal, advertise, gateway};
@@ -164,6 +166,7 @@ struct Parts {
     gc_metrics: Arc<GcMetrics>,
     near: Arc<ThisStore<RocksEngine>>,
     grpc: GrpcServer<RocksEngine>,
+    checker: Arc<Checker<RocksEngine>>,
 }
 
 impl Startup {
@@ -198,15 +201,29 @@ impl Startup {
         let services = (executor.clone(), admin.clone(), handshake.clone());
         let grpc = GrpcServer::new(services, raft, calls.clone(), placement.as_ref(), &options.grpc).await?;
         let grpc = gateway::with_services(permissions.guard(grpc), permissions.client.as_ref(), options);
+        let checker = replica_check::checker(&store.handle, &leaders, options, log);
+        let grpc = grpc.with_services(checker.routes(Arc::new(handshake.clone())));
         let near = ThisStore::with_placement(executor.clone(), calls.clone(), placement);
-        Ok(Parts { store, network, hosted, leaders, executor, admin, calls, gc_metrics: Arc::default(), near, grpc })
+        Ok(Parts {
+            store,
+            network,
+            hosted,
+            leaders,
+            executor,
+            admin,
+            calls,
+            gc_metrics: Arc::default(),
+            near,
+            grpc,
+            checker,
+        })
     }
 
     /// Starts replication, then placement, then serving, then the background tasks and the status pages.
     fn run(self, member: Member, parts: Parts) -> Result<Node, NodeError> {
         let Self { options, ports, link, log, on_fatal } = self;
         let Member { disk: Disk { book, addresses, .. }, handshaker, permissions, .. } = member;
-        let Parts { store, network, hosted, leaders, executor, admin, calls, gc_metrics, near, grpc } = parts;
+        let Parts { store, network, hosted, leaders, executor, admin, calls, gc_metrics, near, grpc, checker } = parts;
         let (address, handshake, raftstore) = (ports.address, handshaker.handshake.clone(), store.handle.clone());
         let (health, (stopping, stopped)) = (grpc.health(), watch::channel(false));
         tokio::spawn(handshaker.go_on(stopping.subscribe(), network.clone(), on_fatal.clone()));
@@ -229,12 +246,14 @@ impl Startup {
         tasks.spawn(reclaim(raftstore.clone(), log.clone()));
         tasks.spawn(ResolvedTsWorker::new(executor.clone(), leaders, options.resolved_ts_interval).run());
         tasks.spawn(executor.clone().refuse_deadlocks());
+        tasks.spawn(checker.clone().run());
         tasks.spawn(DiskWatch::of(&options).run(raftstore.clone(), on_fatal, log.clone()));
         options.tls.iter().for_each(|tls| tasks.spawn(keep_current(tls.clone(), log.clone())));
 
         let status = ports.status_listener.map(|listener| {
             let health = (stopping.subscribe(), placement_role.stall.clone());
             let pages = Pages::new(executor, network.clone(), &calls, &gc_metrics, address, health, auto_split);
+            let pages = pages.with_checks(checker.metrics());
             tokio::spawn(StatusServer::new(pages, &permissions).serve(listener, options.tls.clone(), log.clone()))
         });
         Ok(Node {

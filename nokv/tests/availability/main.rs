@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic is how a test fails")]
 
 mod cluster;
+mod consistency;
 mod health;
 mod members;
 #[allow(dead_code, reason = "each test program uses another part of it")]

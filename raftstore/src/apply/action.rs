@@ -1,6 +1,7 @@
 //! Actions of an apply loop on the engine besides writing batches: it makes and applies snapshots and clears data. Each
 //! comes after everything that was applied before it, and is something that a start can do again.
 
+use nokv_engine::failpoint::{self, DIGEST_AFTER_BATCH};
 use nokv_engine::{Engine, KeyRange, LogBatch, LogOp, RaftLog, WriteBatch};
 use nokv_proto::metapb::Region;
 use nokv_transport::RegionId;
@@ -32,11 +33,32 @@ impl ApplyContext {
     ///
     /// # Errors
     /// If the disk fails or holds what it must not: no waiter is notified then.
-    pub fn execute<E: Engine>(self, engine: &E, notifier: &dyn Notifier) -> Result<Vec<StoreMessage>, StoreError> {
+    pub fn execute<E: Engine>(mut self, engine: &E, notifier: &dyn Notifier) -> Result<Vec<StoreMessage>, StoreError> {
         if !self.batch.is_empty() {
-            engine.write(&self.batch, false)?;
+            self.write(engine)?;
         }
         self.written(engine, notifier)
+    }
+
+    /// The first step of [`ApplyContext::execute`]: writes the batch, in parts if views have to be taken in between.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn write<E: Engine>(&mut self, engine: &E) -> Result<(), StoreError> {
+        if self.digests.is_empty() {
+            return Ok(engine.write(&self.batch, false)?);
+        }
+        let (batch, mut start) = (self.batch.as_slice(), 0);
+        let mut write_up_to = |end: usize| {
+            let mut part = WriteBatch::new();
+            part.append_encoded(batch.get(std::mem::replace(&mut start, end)..end).unwrap_or_default())?;
+            if part.is_empty() { Ok(()) } else { engine.write(&part, false) }
+        };
+        for digest in self.digests.drain(..) {
+            write_up_to(if failpoint::is_on(DIGEST_AFTER_BATCH) { batch.len() } else { digest.batch_bytes })?;
+            digest.queue(engine.view());
+        }
+        Ok(write_up_to(batch.len())?)
     }
 
     /// As [`ApplyContext::execute`], unless the engine would have to be waited for: then the context comes back as it
@@ -49,7 +71,7 @@ impl ApplyContext {
         engine: &E,
         notifier: &dyn Notifier,
     ) -> Result<Result<Vec<StoreMessage>, ApplyContext>, StoreError> {
-        if self.action.is_some() || !engine.try_write(&self.batch)? {
+        if self.action.is_some() || !self.digests.is_empty() || !engine.try_write(&self.batch)? {
             return Ok(Err(self));
         }
         self.written(engine, notifier).map(Ok)

@@ -26,6 +26,7 @@ use nokv_proto::metapb::Region;
 use nokv_transport::{PeerId, RegionId, StoreId};
 use raft::eraftpb::{Entry, EntryType};
 
+use crate::digests::{DigestEntry, Digests, DueDigest};
 use crate::entry::{Payload, begins_write};
 use crate::marks::{MarksTable, RegionMarks};
 use crate::merge::Prepared;
@@ -122,12 +123,18 @@ pub struct ApplyContext {
     pub reports: Vec<StoreMessage>,
     /// Action on the engine after that. It ends the batch: nothing more may be added.
     pub action: Option<Action>,
+    /// Positions in `batch` at which [`ApplyContext::write`] takes a view, in order.
+    pub digests: Vec<DueDigest>,
 }
 
 impl ApplyContext {
     /// Adds what `other` does, which has no action.
     fn append(&mut self, other: ApplyContext) {
         assert!(self.action.is_none() && other.action.is_none(), "an action ends its batch");
+        for mut digest in other.digests {
+            digest.batch_bytes += self.batch.encoded_bytes();
+            self.digests.push(digest);
+        }
         self.batch.append(&other.batch);
         self.outcomes.append(other.outcomes);
         self.applied.extend(other.applied);
@@ -141,6 +148,7 @@ pub struct Applier {
     store: StoreId,
     safe_point: SafePoint,
     marks: MarksTable,
+    digests: Digests,
     replicas: BTreeMap<RegionId, Replica>,
 }
 
@@ -165,12 +173,16 @@ struct Replica {
 impl Applier {
     /// Without replicas, on this store, whose safe point it raises.
     pub fn new(store: StoreId, safe_point: SafePoint) -> Self {
-        Self { store, safe_point, marks: MarksTable::default(), replicas: BTreeMap::new() }
+        Self { store, safe_point, marks: MarksTable::default(), digests: Digests::default(), replicas: BTreeMap::new() }
     }
 
     /// The same, sharing the store's table of marks.
     pub(crate) fn with_marks(self, marks: MarksTable) -> Self {
         Self { marks, ..self }
+    }
+
+    pub(crate) fn with_digests(self, digests: &Digests) -> Self {
+        Self { digests: digests.clone(), ..self }
     }
 
     /// Adds a replica as it stands on disk.
@@ -239,6 +251,7 @@ impl Applier {
                 return Ok(());
             }
             let refused = replica.apply(entry, &self.safe_point, &mut context.batch, &mut changes)?;
+            replica.apply_digest(entry, &self.digests, context);
             if begins_write(&entry.data) {
                 written_index = entry.index;
             }
@@ -341,6 +354,16 @@ impl Replica {
         }
         (self.record.applied_index, self.record.applied_term) = (entry.index, entry.term);
         Ok(refused)
+    }
+
+    /// Follows [`Replica::apply`]. The batch is cut behind a `Digest` entry, so the applied index is put there too.
+    fn apply_digest(&self, entry: &Entry, digests: &Digests, context: &mut ApplyContext) {
+        if entry.get_entry_type() == EntryType::EntryNormal
+            && let Some(decoded) = DigestEntry::decode(&entry.data)
+        {
+            self.record.put(self.region.region_id(), &mut context.batch);
+            context.digests.extend(digests.apply((entry, decoded), &self.region, &mut context.batch));
+        }
     }
 
     fn epoch_not_match(&self) -> RegionError {

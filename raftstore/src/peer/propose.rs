@@ -6,6 +6,7 @@ use nokv_engine::fail_point;
 
 use super::Peer;
 use crate::apply::InFlight;
+use crate::digests::proposed_entry;
 use crate::entry::{WRITE_HEADER_BYTES, compact_log, feature_of};
 use crate::request::{Proposal, Waiter};
 use crate::{MonotonicTime, RegionError, RegionExt};
@@ -14,7 +15,22 @@ impl Peer {
     /// Takes a proposal in, or returns an error to its waiter at once.
     pub fn propose(&mut self, proposal: Proposal, waiter: Waiter) {
         match self.check(&proposal) {
-            Ok(()) => self.proposals.add(proposal, waiter),
+            Ok(()) => match proposed_entry(&proposal.batch) {
+                Some(data) => self.propose_digest(data.to_vec(), waiter),
+                None => self.proposals.add(proposal, waiter),
+            },
+            Err(error) => waiter.notify(Err(error)),
+        }
+    }
+
+    /// An entry of the consistency check is never batched, and followers learn of its commit at once.
+    fn propose_digest(&mut self, data: Vec<u8>, waiter: Waiter) {
+        self.observe();
+        match self.append(data) {
+            Ok(()) => {
+                let index = self.note_proposed(vec![waiter]);
+                self.broadcast_commits_until(index);
+            }
             Err(error) => waiter.notify(Err(error)),
         }
     }

@@ -47,6 +47,12 @@ impl<E: Engine> RegionAdmin<E> {
                         format!("peer {} of region {region_id} is a learner and cannot become leader", peer.id);
                     return Err(AdminError::Refused(reason));
                 }
+                Some(peer) if self.raftstore.minority_stores(region_id).contains(&store) => {
+                    return Err(AdminError::Refused(format!(
+                        "peer {} of region {region_id} failed the consistency check and cannot become leader",
+                        peer.id
+                    )));
+                }
                 Some(_) => {}
             }
         }

@@ -327,6 +327,7 @@ impl<E: Engine> Reporter<E> {
         if let Some(counted) = load.since_last(&regions, Instant::now(), unix_seconds()) {
             counted.add_to_stats(&mut stats);
         }
+        stats.damaged_regions_id = self.admin.raftstore().inconsistent_regions().iter().map(|it| it.0).collect();
         let request = StoreHeartbeatRequest { header: Some(header.clone()), stats: Some(stats), ..Default::default() };
         let answered = timeout(TIMEOUT, client.store_heartbeat(request)).await.map_err(late)??.into_inner();
         self.version.learn(self.admin.raftstore(), Version::of_field(&answered.cluster_version), &self.log);

@@ -142,6 +142,7 @@ impl World {
     /// Checks that take longer, from time to time.
     pub fn check_from_time_to_time(&self) {
         let nodes = self.nodes();
+        nodes.iter().for_each(|node| crate::replica_checks::expect_no_alarm(self, node));
         for region in self.atlas.current() {
             self.expect("logs match", log_matching::check(&nodes, region.id));
         }

@@ -35,6 +35,11 @@ impl SameState {
         }
     }
 
+    /// A replica of `region` is changed on purpose.
+    pub fn exempt(&self, region: RegionId) {
+        self.reached.lock().insert(region, u64::MAX);
+    }
+
     /// Checks the data of `region` on `node`, unless the replica is applying a snapshot or is being removed.
     ///
     /// # Errors

@@ -4,7 +4,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use nokv_engine::Engine as _;
 use nokv_raftstore::apply::{Applier, ApplyContext, ApplyTask};
 use nokv_raftstore::message::Mailbox;
 use nokv_raftstore::records::INITIAL_INDEX;
@@ -66,7 +65,7 @@ impl ApplyTaskLoop {
                 self.add(next, &mut context)?;
             }
             self.disk_time().await;
-            self.node.engine.write(&context.batch, false)?;
+            context.write(&self.node.engine)?;
             self.world.check_after_apply(&self.node, &context.applied);
             context.batch.clear();
             self.disk_time().await;

@@ -118,6 +118,8 @@ pub struct World {
     pub atlas: Atlas,
     /// Counters.
     pub counts: Counts,
+    /// The state of the consistency checks.
+    pub checks: crate::replica_checks::ReplicaChecks,
     /// Lock of changes of members, also held to prevent them.
     pub members_change: tokio::sync::Mutex<()>,
     /// Requests to merge that are not known to be refused, by what they ask for.
@@ -189,6 +191,7 @@ impl World {
             layout: Mutex::default(),
             safe_point: AtomicU64::new(0),
             counts: Counts::default(),
+            checks: Default::default(),
             begin,
             network_changed: Notify::new(),
             moments: AtomicU64::new(0),

@@ -59,6 +59,8 @@ pub struct Node {
     pub placement: Option<Placement<MemoryEngine>>,
     /// Its executor.
     pub executor: Executor<MemoryEngine>,
+    /// Its consistency checker, in the scenarios that have one.
+    pub checker: Option<Arc<nokv_server::consistency::Checker<MemoryEngine>>>,
     /// Its clock.
     pub clock: Arc<SimClock>,
     /// The delegates of its replicas, as of its raft loop's last iteration.
@@ -145,18 +147,18 @@ impl Node {
             world.options.hosts.as_ref().map(|options| host(slot, &opened.handle, options, &mut random, logger));
         let (placement, deciding) = hosted.unzip();
         world.note(format_args!("store {store} is up, life {life}"));
-        let delegates = Mutex::new(delegates_of(&parts.store));
         Ok(Arc::new(Node {
             store,
             life,
             process,
+            checker: crate::replica_checks::checker(world, &opened.handle, &slot.clock),
             handle: opened.handle,
             service,
             tikv,
             placement,
             executor,
             clock: slot.clock.clone(),
-            delegates,
+            delegates: Mutex::new(delegates_of(&parts.store)),
             log,
             engine,
             applied: Mutex::new(applied),
@@ -207,6 +209,7 @@ impl Node {
             self.spawn(world, Reporting { world: world.clone(), node: self.clone(), way }.run());
         }
         self.spawn(world, gc_worker.run());
+        self.checker.iter().for_each(|checker| self.spawn(world, checker.clone().run()));
         self.spawn(world, self.executor.clone().refuse_deadlocks());
         self.spawn(world, ResolvedTsWorker::new(self.executor.clone(), stores, pace).run());
     }

@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use nokv_percolator::Timestamp;
 use nokv_proto::kvrpcpb::{CheckLeaderRequest, CheckLeaderResponse};
 use nokv_proto::metapb::Peer;
+use nokv_proto::nokvpb::{GetDigestRequest, ReplicaDigest};
 use nokv_raftstore::{RegionError, RequestContext};
 use nokv_server::executor::{DoomedRange, ExecuteError, Leaders};
 use nokv_server::resolved_ts_worker::{Followers, check_leader};
@@ -138,6 +139,13 @@ impl Followers for StoreLink {
     fn check_leader(&self, store: StoreId, request: CheckLeaderRequest) -> BoxFuture<'_, Option<CheckLeaderResponse>> {
         let serve = move |node: Arc<Node>| async move { check_leader(&node.executor, &request) };
         Box::pin(self.call(store, "check_leader", serve))
+    }
+}
+
+impl nokv_server::consistency::Replicas for StoreLink {
+    fn get_digest(&self, store: StoreId, request: GetDigestRequest) -> BoxFuture<'_, Option<ReplicaDigest>> {
+        let serve = move |node: Arc<Node>| async move { node.checker.as_ref().map(|checker| checker.digest(&request)) };
+        Box::pin(async move { self.call(store, "get_digest", serve).await.flatten() })
     }
 }
 

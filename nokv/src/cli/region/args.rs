@@ -4,6 +4,7 @@
 use clap::{Args, Subcommand};
 use nokv_topology::KeyText;
 
+use super::check::{CheckRegionArgs, ReplacePeerArgs};
 use super::list_command::RegionsArgs;
 use crate::cli::args::OutputArgs;
 use crate::cli::connect::StoreArgs;
@@ -35,6 +36,10 @@ pub(crate) enum RegionCommand {
     TransferLeader(TransferLeaderArgs),
     /// Recreate the peers of a store that lost its data directory
     Refill(RefillArgs),
+    /// Compare the replicas of a region and verify its commit records; exit code 1 unless all are consistent
+    Check(CheckRegionArgs),
+    /// Discard a region's replica on a store, and create a new one from the leader's data
+    ReplacePeer(ReplacePeerArgs),
 }
 
 /// Flags that all region commands share.
@@ -153,6 +158,8 @@ impl RegionArgs {
             RegionCommand::RemovePeer(args) => args.cluster.output.json,
             RegionCommand::TransferLeader(args) => args.cluster.output.json,
             RegionCommand::Refill(args) => args.cluster.output.json,
+            RegionCommand::Check(args) => args.cluster.output.json,
+            RegionCommand::ReplacePeer(args) => args.cluster.output.json,
         }
     }
 }

@@ -9,7 +9,10 @@ use nokv_client::PlacementLink;
 use nokv_proto::errors::{self, ErrorCode};
 use nokv_proto::metapb;
 use nokv_proto::nokvpb::admin_client::AdminClient;
-use nokv_proto::nokvpb::{ChangeResponse, RaftRole, RegionOnStore, RegionsRequest};
+use nokv_proto::nokvpb::consistency_client::ConsistencyClient;
+use nokv_proto::nokvpb::{
+    ChangeResponse, CheckRegionRequest, CheckRegionResponse, RaftRole, RegionOnStore, RegionsRequest,
+};
 use nokv_server::response_memory::RESPONSE_BYTES_MAX;
 use nokv_topology::Topology;
 use nokv_transport::Channel;
@@ -39,6 +42,7 @@ pub(crate) struct ClusterAdmin {
 
 struct Store {
     client: AdminClient<Channel>,
+    consistency: ConsistencyClient<Channel>,
 }
 
 /// What one store says of a region.
@@ -110,8 +114,9 @@ impl ClusterAdmin {
             let endpoint = Endpoint::from_shared(format!("http://{address}"))
                 .map_err(|error| Failure::error(format!("store {id}: {address}: {error}")))?;
             let channel = buffered::connect_lazy(&endpoint, answer_max, tls);
+            let consistency = ConsistencyClient::new(channel.clone());
             let client = AdminClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
-            Ok((id, Store { client }))
+            Ok((id, Store { client, consistency }))
         });
         Ok(Self { stores: stores.collect::<Result<_, Failure>>()?, answer_max })
     }
@@ -200,6 +205,25 @@ impl ClusterAdmin {
             Err(_) => Err(Status::deadline_exceeded(format!("no response within {} s", self.answer_max.as_secs()))),
         };
         (id, answer)
+    }
+
+    /// Has the leader of a region compare its replicas. That may take minutes, so it fails only if the store stops
+    /// responding to other requests.
+    pub(crate) async fn check_region(&self, id: u64, region_id: u64) -> Result<CheckRegionResponse, Status> {
+        let store = self.stores.get(&id).ok_or_else(|| Status::not_found("unknown store"))?;
+        let unresponsive = async {
+            loop {
+                sleep(CHANGE_MAX).await;
+                if let (_, Err(status)) = self.ask(id, store, RegionsRequest { region_id, after_region_id: 0 }).await {
+                    return Status::unavailable(whole_story(&status));
+                }
+            }
+        };
+        let mut client = store.consistency.clone();
+        tokio::select! {
+            checked = client.check_region(CheckRegionRequest { region_id }) => checked.map(tonic::Response::into_inner),
+            status = unresponsive => Err(status),
+        }
     }
 
     /// Has a store do something.

@@ -17,6 +17,7 @@ use nokv_topology::KeyText;
 use tokio::time::Instant;
 
 use super::args::{ClusterArgs, RegionArgs, RegionCommand, ShowArgs, SplitArgs, TransferLeaderArgs};
+use super::check::{check, replace_peer};
 use super::cluster_admin::{ClusterAdmin, Picture, Sighting, Taken, pause};
 use super::list_command;
 use super::members::{add_peer, remove_peer};
@@ -39,6 +40,8 @@ pub(crate) fn run(args: &RegionArgs) -> Result<Answer, Failure> {
         RegionCommand::RemovePeer(args) => block_on(remove_peer(args))?,
         RegionCommand::TransferLeader(args) => block_on(transfer_leader(args))?,
         RegionCommand::Refill(args) => block_on(refill(args))?,
+        RegionCommand::Check(args) => block_on(check(args))?,
+        RegionCommand::ReplacePeer(args) => block_on(replace_peer(args))?,
     }
 }
 

@@ -6,9 +6,11 @@
 //! | `list_command.rs`, `survey.rs` | `regions`; finds the leader of each region |
 //! | `args.rs`, `command.rs`, `show.rs` | flags; `show`, `split` and `transfer-leader`; output |
 //! | `members.rs`, `merge.rs`, `refill.rs` | `add-peer` and `remove-peer`; `merge`; `refill` |
+//! | `check.rs` | `check` and `replace-peer` |
 //! | `cluster_admin.rs` | `nokvpb.Admin` on all stores |
 
 pub(super) mod args;
+pub(super) mod check;
 pub(super) mod cluster_admin;
 pub(super) mod command;
 pub(super) mod list_command;

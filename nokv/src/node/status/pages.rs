@@ -50,6 +50,14 @@ impl<E: Engine> Pages<E> {
         Self { executor, network, registry, address, stopping, auto_split, stall }
     }
 
+    /// Also shows the metrics of the consistency check.
+    pub(in crate::node) fn with_checks(self, metrics: &nokv_server::consistency::CheckMetrics) -> Self {
+        for collector in metrics.collectors() {
+            self.registry.register(collector).expect("its name differs from the others");
+        }
+        self
+    }
+
     /// Shows one more counter among the metrics.
     pub(in crate::node) fn count(&self, counter: IntCounter) {
         self.registry.register(Box::new(counter)).expect("its name differs from the others");

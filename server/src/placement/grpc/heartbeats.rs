@@ -47,6 +47,7 @@ impl<E: Engine> Placement<E> {
             if known.is_some() {
                 leader.scheduler.on_store(id, report, now_ms);
                 self.inner.health.lock().on_heartbeat(id, stats.network_slow_scores.into_iter().collect());
+                self.inner.health.lock().on_inconsistent_regions(id, stats.damaged_regions_id);
             }
             known
         })?;

@@ -17,7 +17,7 @@ use nokv_proto::nokvpb::{
     ReportLockWaitsResponse, Snapshot, StoreView, ViewRequest, ViewResponse, WhoAmIRequest, WhoAmIResponse,
 };
 use nokv_proto::pdpb::RequestHeader;
-use nokv_raftstore::StoreId;
+use nokv_raftstore::{RegionId, StoreId};
 use nokv_transport::tls::Peer;
 use tonic::{Request, Response, Status};
 
@@ -203,6 +203,9 @@ fn view(leader: &LeaderState, health: &StoreHealth, now_ms: u64, ended_max: usiz
         ..ViewResponse::default()
     };
     view.problems = troubles.into_iter().flatten().chain(problems(&view, gap(regions.iter()))).collect();
+    view.problems.extend(health.inconsistencies(|region, store| {
+        regions.get(RegionId(region)).is_some_and(|info| info.voters().any(|peer| peer.store_id == store.0))
+    }));
     if let (uneven @ 1.., Some(label)) = (regions_not_spread(state), state.settings().location_labels.first()) {
         view.problems.push(format!("{uneven} regions are not yet evenly distributed by label {label}"));
     }

@@ -91,6 +91,8 @@ pub(crate) struct StoreHealth {
     scores: BTreeMap<StoreId, BTreeMap<u64, u64>>,
     /// Stores that do not answer probes: who sends these, and since when they fail, in milliseconds.
     failing: BTreeMap<StoreId, (StoreId, u64)>,
+    /// By store: the regions whose replica there failed its last consistency check.
+    inconsistent: BTreeMap<StoreId, Vec<u64>>,
 }
 
 impl StoreHealth {
@@ -101,6 +103,25 @@ impl StoreHealth {
         } else {
             self.scores.insert(store, scores);
         }
+    }
+
+    /// Records the regions that a store's heartbeat reports as inconsistent.
+    pub(crate) fn on_inconsistent_regions(&mut self, store: StoreId, regions: Vec<u64>) {
+        self.inconsistent.insert(store, regions);
+    }
+
+    /// One problem for each region with replicas that failed the check and, according to `has_peer`, still exist.
+    pub(crate) fn inconsistencies(&self, has_peer: impl Fn(u64, StoreId) -> bool) -> Vec<String> {
+        let mut by_region: BTreeMap<u64, Vec<StoreId>> = BTreeMap::new();
+        for (store, regions) in &self.inconsistent {
+            let current = regions.iter().filter(|region| has_peer(**region, *store));
+            current.for_each(|region| by_region.entry(*region).or_default().push(*store));
+        }
+        let describe = |(region, stores): (u64, Vec<StoreId>)| {
+            let stores = listed(stores);
+            format!("region {region} failed the consistency check on {stores}; run `nokv region check {region}`")
+        };
+        by_region.into_iter().map(describe).collect()
     }
 
     /// Records that `store` has answered a probe.

@@ -31,6 +31,11 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
         "pb.PD" => matches!(method, "GetRegionByKey" | "AllocID" | "Tso").then_some(Needs::User),
         "nokvpb.Admin" => admin(method),
         "nokvpb.Placement" => our_placement(method),
+        "nokvpb.Consistency" => match method {
+            "CheckRegion" => Some(OPERATE),
+            "GetDigest" => Some(Needs::Node),
+            _ => None,
+        },
         // Snapshots.
         "nokvpb.RaftTransport" => Some(Needs::Node),
         "etcdserverpb.KV" => match method {

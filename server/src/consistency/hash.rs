@@ -1,0 +1,154 @@
+//! Hashes a replica's view in short steps, with pauses that keep the store's rate limit.
+//! The hash does not depend on the size of the steps.
+
+use std::time::Duration;
+
+use nokv_engine::{Cf, Cursor as _, Engine, Error, KeyRange, ReadView};
+use nokv_percolator::{Key, WriteKind, WriteRecord};
+use nokv_proto::nokvpb::ReplicaDigest;
+use nokv_proto::nokvpb::replica_digest::State;
+use nokv_raftstore::RegionExt as _;
+use nokv_raftstore::digests::DigestPoint;
+use slog::error;
+use xxhash_rust::xxh3::Xxh3;
+
+use super::Checker;
+
+/// Bytes that each record costs in addition to its size, so that small records are limited too.
+const RECORD_COST_BYTES: u64 = 64;
+
+/// The state of one view's hash.
+struct Hasher<'a, V> {
+    view: &'a V,
+    range: KeyRange<'a>,
+    verifies_values: bool,
+    hash: Xxh3,
+    totals: ReplicaDigest,
+}
+
+impl<E: Engine> Checker<E> {
+    pub(super) async fn hash(&self, point: &DigestPoint, view: &E::View) -> ReplicaDigest {
+        let mut hasher = Hasher::new(view, point.region.range(), point.verifies_values);
+        let (state, error) = match self.hash_all(&mut hasher).await {
+            Ok(()) => (State::Done, String::new()),
+            Err(cause) => {
+                error!(self.log, "consistency check failed to read a replica";
+                       "region" => point.region.id, "error" => %cause);
+                match cause {
+                    Error::CorruptFile(text) => (State::Unreadable, text),
+                    Error::Corrupt { what } => (State::Unreadable, format!("corrupt {what}")),
+                    // An I/O error, such as the limit of open files, says nothing about the data.
+                    _ => (State::Unknown, cause.to_string()),
+                }
+            }
+        };
+        ReplicaDigest { state: state.into(), index: point.index, digest: hasher.hash.digest(), error, ..hasher.totals }
+    }
+
+    async fn hash_all(&self, hasher: &mut Hasher<'_, E::View>) -> Result<(), Error> {
+        for cf in Cf::DATA {
+            let mut next = Some(hasher.range.start.to_vec());
+            while let Some(start) = next {
+                let bytes_before = hasher.totals.bytes;
+                let cost;
+                (cost, next) = hasher.step(cf, &start, self.options.step_bytes)?;
+                self.metrics.bytes.inc_by(hasher.totals.bytes - bytes_before);
+                match (cost * 1_000_000).checked_div(self.options.bytes_per_s) {
+                    Some(micros @ 1..) => tokio::time::sleep(Duration::from_micros(micros)).await,
+                    _ => tokio::task::yield_now().await,
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl<'a, V: ReadView> Hasher<'a, V> {
+    fn new(view: &'a V, range: KeyRange<'a>, verifies_values: bool) -> Self {
+        Self { view, range, verifies_values, hash: Xxh3::new(), totals: ReplicaDigest::default() }
+    }
+
+    /// Hashes about `cost_max` bytes from `start` on. Returns their cost, and the next key if there is one.
+    fn step(&mut self, cf: Cf, start: &[u8], cost_max: u64) -> Result<(u64, Option<Vec<u8>>), Error> {
+        let mut cursor = self.view.walk(cf, KeyRange::new(start, self.range.end))?;
+        cursor.seek_to_first()?;
+        let mut cost = 0;
+        while let Some((key, value)) = cursor.item() {
+            if cost >= cost_max.max(1) {
+                return Ok((cost, Some(key.to_vec())));
+            }
+            for part in [&[cf as u8], key, value] {
+                self.hash.update(&(part.len() as u64).to_le_bytes());
+                self.hash.update(part);
+            }
+            let bytes = (key.len() + value.len()) as u64;
+            (self.totals.records, self.totals.bytes) = (self.totals.records + 1, self.totals.bytes + bytes);
+            cost += bytes + RECORD_COST_BYTES;
+            if cf == Cf::Write && self.verifies_values {
+                match self.large_value_bytes(key, value)? {
+                    Some(bytes) => cost += bytes,
+                    None => self.totals.missing_values += 1,
+                }
+            }
+            cursor.next()?;
+        }
+        Ok((cost, None))
+    }
+
+    /// The size of the value that a write record refers to; `None` if the value is missing or the record invalid.
+    fn large_value_bytes(&self, key: &[u8], record: &[u8]) -> Result<Option<u64>, Error> {
+        let (Ok((key, _)), Ok(record)) = (Key::split_ts(key), WriteRecord::decode(record)) else { return Ok(None) };
+        if record.kind != WriteKind::Put || record.short_value.is_some() {
+            return Ok(Some(0));
+        }
+        let value_key = Key::from_encoded(key.to_vec()).append_ts(record.start_ts);
+        Ok(self.view.get(Cf::Default, &value_key)?.map(|value| value.len() as u64))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nokv_engine::{MemoryEngine, WriteBatch};
+    use nokv_percolator::Timestamp;
+
+    use super::*;
+
+    fn hash(records: &[(Cf, Vec<u8>, Vec<u8>)], step_bytes: u64) -> (u64, u64) {
+        let (engine, mut batch) = (MemoryEngine::new(), WriteBatch::new());
+        records.iter().for_each(|(cf, key, value)| batch.put(*cf, key, value));
+        engine.write(&batch, false).unwrap();
+        let view = engine.view();
+        let mut hasher = Hasher::new(&view, KeyRange::ALL, true);
+        for cf in Cf::DATA {
+            let mut next = Some(Vec::new());
+            while let Some(start) = next {
+                next = hasher.step(cf, &start, step_bytes).unwrap().1;
+            }
+        }
+        (hasher.hash.digest(), hasher.totals.missing_values)
+    }
+
+    #[test]
+    fn every_byte_changes_the_hash_and_a_missing_value_is_counted() {
+        let at = |key: &[u8], ts| Key::encode(key).append_ts(Timestamp(ts));
+        let commit = |short_value| WriteRecord::commit(WriteKind::Put, Timestamp(5), short_value).encode();
+        let records = vec![
+            (Cf::Default, at(b"large", 5), vec![7; 300]),
+            (Cf::Write, at(b"large", 6), commit(None)),
+            (Cf::Write, at(b"empty", 6), commit(Some(b""))),
+            (Cf::Lock, b"l".to_vec(), b"lock".to_vec()),
+            (Cf::Raw, b"r".to_vec(), b"raw".to_vec()),
+            (Cf::RawV2, b"r".to_vec(), b"raw".to_vec()),
+        ];
+        let (intact, missing) = hash(&records, u64::MAX);
+        assert_eq!((missing, hash(&records, 1)), (0, (intact, 0)));
+        for (number, (_, _, value)) in records.iter().enumerate() {
+            for byte in 0..value.len() {
+                let mut changed = records.clone();
+                changed[number].2[byte] ^= 1;
+                assert_ne!(hash(&changed, 100).0, intact);
+            }
+        }
+        assert_eq!(hash(&records[1..], 100).1, 1);
+    }
+}

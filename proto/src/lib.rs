@@ -29,6 +29,7 @@
 //! | `tikvpb`, `tikvpb_batch` | TiKV's service; many messages in one frame |
 //! | `raft_serverpb` | messages between stores, and their records about regions |
 //! | `nokvpb`, `nokvpb_admin` | NoKV's own services: between nodes; for operators, tools and clients |
+//! | `nokvpb_backup` | full and incremental backups, and their schedule |
 //! | `nokvpb_access` | roles, users and tokens: package `accesspb` |
 //! | `nokvpb_consistency` | the consistency check between replicas |
 //! | `pdpb`, `pdpb_region`, `pdpb_heartbeat`, `pdpb_gc` | placement: basics, lookups, heartbeats, safe points |

@@ -61,6 +61,8 @@ features! {
     Base = (0, 2, "this operation"),
     /// The cluster version in placement's settings, in a store's record `14`, and in the file `NOKV`.
     StoredVersion = (0, 3, "storing the cluster version"),
+    /// The service `nokvpb.Backup`, and placement's record `10`.
+    Backup = (0, 3, "backup"),
     /// History numbers and restore marks: log entry `08`, raft record `15`, snapshot head `03`, `nokvpb.Restore`.
     Restore = (0, 3, "restoring a backup"),
     /// Log entry `07`, a store's record `17`, and the service `nokvpb.Consistency`.

@@ -9,6 +9,7 @@
 //!
 //! * `service/`: the gRPC side; `executor/`: where the two cores meet.
 //! * `auto_split/`: regions that grow too large are split by themselves.
+//! * `backup/`: full and incremental backups, and their schedule.
 //! * `access/`: users and what they may do, as this node knows it.
 //! * `audit/`: who has done what, in a file.
 //! * `admin/`: what is done to regions on request; `region_ids.rs`: ids that were never used before.
@@ -31,6 +32,7 @@ pub mod access;
 pub mod admin;
 pub mod audit;
 pub mod auto_split;
+pub mod backup;
 pub mod boot_clock;
 pub mod consistency;
 pub mod disk_space;

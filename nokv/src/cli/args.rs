@@ -13,6 +13,7 @@ use super::auth::cert_command::CertArgs;
 use super::auth::role_command::RoleCommandArgs;
 use super::auth::token_command::TokenCommandArgs;
 use super::auth::user_command::UserCommandArgs;
+use super::backup::command::BackupCommandArgs;
 use super::cluster::cluster_command::ClusterCommandArgs;
 use super::cluster::config_command::ConfigArgs;
 use super::cluster::keyspace_command::KeyspaceCommandArgs;
@@ -82,6 +83,8 @@ pub(super) enum Command {
     ///
     /// A named snapshot keeps the whole key space readable at one timestamp by holding back garbage collection.
     Snapshot(SnapshotCommandArgs),
+    /// Create, list, verify, delete or schedule backups
+    Backup(BackupCommandArgs),
     /// Manage keyspaces for TiKV clients
     Keyspace(KeyspaceCommandArgs),
     /// Advance the garbage collection safe point
@@ -148,6 +151,7 @@ impl Command {
                 args.cluster.output.json
             }
             Command::Snapshot(args) => args.json(),
+            Command::Backup(args) => args.json(),
             Command::Keyspace(args) => args.json(),
             Command::Gc(args) => args.connect.output.json,
             Command::Db(args) => args.json,

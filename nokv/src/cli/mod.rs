@@ -8,13 +8,14 @@
 //! | --- | --- |
 //! | `args.rs`, `exit.rs` | the commands and their shared flags; answers, failures and exit codes |
 //! | `serve_command.rs`, `tso_command.rs`, `gateway_command.rs` | the servers |
-//! | `data/`, `region/`, `cluster/`, `auth/`, `bench_command.rs` | the other commands |
+//! | `data/`, `region/`, `cluster/`, `auth/`, `backup/`, `bench_command.rs` | the other commands |
 //! | `find_args.rs`, `connect.rs`, `client_failure.rs` | finding the cluster; a client; its errors with advice |
 //! | `moment.rs`, `table.rs` | `--at`, ages and dates; tables |
 //! | `signals.rs`, `runtime.rs` | SIGINT and SIGTERM; the runtime |
 
 mod args;
 mod auth;
+mod backup;
 mod bench_command;
 mod client_failure;
 mod cluster;
@@ -63,6 +64,7 @@ pub fn run() -> ExitCode {
         Command::Store(args) => cluster::store_command::run(&args),
         Command::Operator(args) => cluster::operator_command::run(&args),
         Command::Snapshot(args) => data::snapshot_command::run(&args),
+        Command::Backup(args) => backup::command::run(&args),
         Command::Keyspace(args) => cluster::keyspace_command::run(&args),
         Command::Gc(args) => data::gc_command::run(&args),
         Command::Db(args) => data::db_command::run(&args),

@@ -16,6 +16,7 @@ const FILES_MIN: u64 = 1_024;
 
 pub(super) fn run(args: &ServeArgs) -> Result<Answer, Failure> {
     let mut options = args.options()?;
+    let backup = args.backup.options().map_err(|error| NodeError::Flags(error.to_string()))?;
     let files_max = open_all_files_allowed().ok();
     if let Some(files) = files_max {
         // The other half is for sockets.
@@ -31,7 +32,7 @@ pub(super) fn run(args: &ServeArgs) -> Result<Answer, Failure> {
         slog::info!(logger, "starting the node"; "rpc_threads" => args.rpc_threads(),
                     "raft_loops" => options.raft.raft_loops, "entries_in_flight" => options.raft.entries_under_way_max);
         let stop = until_stopped(&logger)?;
-        node::serve(options, logger, stop).await.map_err(Failure::from)
+        node::serve_with_backups(options, backup, logger, stop).await.map_err(Failure::from)
     });
     drop(runtime);
     drop(log_guard);

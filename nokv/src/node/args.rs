@@ -121,6 +121,8 @@ pub struct ServeArgs {
     #[arg(long, value_name = "FILE")]
     audit_log: Option<PathBuf>,
     #[command(flatten)]
+    pub(crate) backup: super::backup_args::BackupArgs,
+    #[command(flatten)]
     placement: PlacementArgs,
     #[command(flatten)]
     log: LogArgs,

@@ -9,7 +9,7 @@
 //!
 //! | file | what |
 //! | --- | --- |
-//! | `args.rs`, `placement_args.rs` | the flags of `nokv serve` |
+//! | `args.rs`, `placement_args.rs`, `backup_args.rs` | the flags of `nokv serve` |
 //! | `disk.rs`, `identity.rs` | the directory; whose it is, as it, the flags and the cluster say |
 //! | `consistency.rs` | whether its database, raft log and placement data belong together |
 //! | `replica_check.rs` | the consistency check between replicas |
@@ -41,6 +41,7 @@
 mod advertise;
 mod args;
 pub(crate) mod auth_file;
+pub(crate) mod backup_args;
 pub(crate) mod certificates;
 pub(crate) mod consistency;
 mod disk;
@@ -75,5 +76,6 @@ pub use self::failure::{OnFatal, end_process, exit_at_once};
 pub use self::layout::PeerFlag;
 pub use self::options::NodeOptions;
 pub use self::serve::serve;
+pub(crate) use self::serve::serve_with_backups;
 pub use self::start::Node;
 pub use nokv_server::boot_clock::BootClock;

@@ -7,6 +7,7 @@ use std::pin::pin;
 
 use nokv_percolator::Key;
 use nokv_proto::metapb::Region;
+use nokv_server::backup::ExportOptions;
 use nokv_topology::KeyText;
 use slog::{Logger, info};
 
@@ -18,12 +19,22 @@ use super::{Node, NodeError, NodeOptions, exit_at_once};
 /// # Errors
 /// [`NodeError`] if it does not start, or ends by itself.
 pub async fn serve(options: NodeOptions, log: Logger, stop: impl Future<Output = ()>) -> Result<(), NodeError> {
+    serve_with_backups(options, ExportOptions::default(), log, stop).await
+}
+
+/// As [`serve`], with backup locations.
+pub(crate) async fn serve_with_backups(
+    options: NodeOptions,
+    backup: ExportOptions,
+    log: Logger,
+    stop: impl Future<Output = ()>,
+) -> Result<(), NodeError> {
     let on_fatal = exit_at_once(options.store);
     let workdir = options.workdir.display().to_string();
     let protocols = options.protocols.clone();
     let mut stop = pin!(stop);
     let started = tokio::select! {
-        started = Node::start(options, log.clone(), on_fatal) => started,
+        started = Node::start_with_backups(options, backup, log.clone(), on_fatal) => started,
         // It may wait for its cluster for long.
         () = &mut stop => return Ok(()),
     };

@@ -12,6 +12,7 @@ use nokv_raftstore::{Clock, OpenStore, Raftstore, RunningStore, StoreError, open
 use nokv_server::access::Access;
 use nokv_server::admin::{RegionAdmin, StoreHandshake};
 use nokv_server::auto_split::AutoSplit;
+use nokv_server::backup::{BackupService, ExportOptions};
 use nokv_server::boot_clock::BootClock;
 use nokv_server::consistency::Checker;
 use nokv_server::executor::{Executor, OnFailure};
@@ -84,10 +85,23 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError`]; each text says what to do.
-    pub async fn start(mut options: NodeOptions, log: Logger, on_fatal: OnFatal) -> Result<Node, NodeError> {
+    pub async fn start(options: NodeOptions, log: Logger, on_fatal: OnFatal) -> Result<Node, NodeError> {
+        Self::start_with_backups(options, ExportOptions::default(), log, on_fatal).await
+    }
+
+    /// As [`Node::start`], with backup locations.
+    ///
+    /// # Errors
+    /// [`NodeError`]; each text says what to do.
+    pub async fn start_with_backups(
+        mut options: NodeOptions,
+        backup: ExportOptions,
+        log: Logger,
+        on_fatal: OnFatal,
+    ) -> Result<Node, NodeError> {
         let directory = OpenDirectory::open(&mut options)?;
         let ports = Ports::bind(&mut options).await?;
-        let startup = Startup { link: role::link(&options, ports.address), options, ports, log, on_fatal };
+        let startup = Startup { link: role::link(&options, ports.address), options, backup, ports, log, on_fatal };
         let (startup, member) = startup.join(directory).await?;
         let parts = startup.assemble(&member).await?;
         startup.run(member, parts)
@@ -138,6 +152,7 @@ impl fmt::Debug for Node {
 /// What all stages of a start share. They run in this order: `join`, `assemble`, `run`.
 struct Startup {
     options: NodeOptions,
+    backup: ExportOptions,
     ports: Ports,
     /// `None` in a cluster without placement.
     link: Option<PlacementLink>,
@@ -162,6 +177,7 @@ struct Parts {
     leaders: Arc<StoreLeaders>,
     executor: Executor<RocksEngine>,
     admin: RegionAdmin<RocksEngine>,
+    backups: BackupService<RocksEngine>,
     calls: Arc<Calls>,
     gc_metrics: Arc<GcMetrics>,
     near: Arc<ThisStore<RocksEngine>>,
@@ -203,6 +219,8 @@ impl Startup {
         let grpc = gateway::with_services(permissions.guard(grpc), permissions.client.as_ref(), options);
         let checker = replica_check::checker(&store.handle, &leaders, options, log);
         let grpc = grpc.with_services(checker.routes(Arc::new(handshake.clone())));
+        let backups = BackupService::new(executor.clone(), placement.clone(), self.backup.clone(), log.clone());
+        let grpc = grpc.with_services(backups.routes());
         let near = ThisStore::with_placement(executor.clone(), calls.clone(), placement);
         Ok(Parts {
             store,
@@ -211,6 +229,7 @@ impl Startup {
             leaders,
             executor,
             admin,
+            backups,
             calls,
             gc_metrics: Arc::default(),
             near,
@@ -221,9 +240,10 @@ impl Startup {
 
     /// Starts replication, then placement, then serving, then the background tasks and the status pages.
     fn run(self, member: Member, parts: Parts) -> Result<Node, NodeError> {
-        let Self { options, ports, link, log, on_fatal } = self;
+        let Self { options, ports, link, log, on_fatal, .. } = self;
         let Member { disk: Disk { book, addresses, .. }, handshaker, permissions, .. } = member;
-        let Parts { store, network, hosted, leaders, executor, admin, calls, gc_metrics, near, grpc, checker } = parts;
+        let Parts { store, network, hosted, leaders, executor, admin, calls, gc_metrics, near, grpc, .. } = parts;
+        let Parts { backups, checker, .. } = parts;
         let (address, handshake, raftstore) = (ports.address, handshaker.handshake.clone(), store.handle.clone());
         let (health, (stopping, stopped)) = (grpc.health(), watch::channel(false));
         tokio::spawn(handshaker.go_on(stopping.subscribe(), network.clone(), on_fatal.clone()));
@@ -243,6 +263,7 @@ impl Startup {
         // One line for each background task; all are cancelled when shutdown begins.
         let mut tasks = Tasks::default();
         tasks.spawn(GcWorker::new(executor.clone(), options.gc, gc_metrics.clone()).run());
+        tasks.spawn(backups.clone().keep_schedule());
         tasks.spawn(reclaim(raftstore.clone(), log.clone()));
         tasks.spawn(ResolvedTsWorker::new(executor.clone(), leaders, options.resolved_ts_interval).run());
         tasks.spawn(executor.clone().refuse_deadlocks());
@@ -254,6 +275,7 @@ impl Startup {
             let health = (stopping.subscribe(), placement_role.stall.clone());
             let pages = Pages::new(executor, network.clone(), &calls, &gc_metrics, address, health, auto_split);
             let pages = pages.with_checks(checker.metrics());
+            backups.counters().into_iter().for_each(|counter| pages.count(counter));
             tokio::spawn(StatusServer::new(pages, &permissions).serve(listener, options.tls.clone(), log.clone()))
         });
         Ok(Node {

@@ -60,6 +60,8 @@ const ROWS: &[(&str, Effect, &str)] = &[
     ("nokvpb.Admin", Keeps, "Regions RegionAt Split ChangeMembers TransferLeader Merge Meet UpgradeStore"),
     ("nokvpb.Placement", Keeps, "View ChangeStore ChangeSnapshot CreateKeyspace ReportLockWaits GetAccess"),
     ("nokvpb.Placement", Keeps, "ChangeAccess WhoAmI GetClusterVersion FinishUpgrade"),
+    ("nokvpb.Backup", Keeps, "CreateBackup ListBackups VerifyBackup DeleteBackup GetBackupSchedule"),
+    ("nokvpb.Backup", Keeps, "SetBackupSchedule ExportRange"),
     ("pb.PD", Keeps, "GetRegionByKey AllocID Tso"),
     ("pdpb.PD schedulerpb.Scheduler", Keeps, "GetMembers Tso Bootstrap IsBootstrapped AllocID GetStore PutStore"),
     ("pdpb.PD schedulerpb.Scheduler", Keeps, "GetAllStores StoreHeartbeat RegionHeartbeat GetRegion GetPrevRegion"),

@@ -81,6 +81,7 @@ impl State {
             Kind::Value => {
                 self.values.insert(Bytes::copy_from_slice(rest), Bytes::copy_from_slice(value));
             }
+            Kind::BackupSchedule => self.backup_schedule = Some(Message::decode(value).ok()?),
             Kind::Keyspace => self.keyspaces.insert(KeyspaceMeta::decode(value).ok()?),
             Kind::Access => {
                 let AccessRecord { revision, enabled } = Message::decode(value).ok()?;

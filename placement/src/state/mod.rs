@@ -15,13 +15,14 @@
 //!   `keyspaces.rs`, with `keyspace_bounds.rs`: where the regions of a keyspace begin and end.
 //! * `records.rs`: every key and value in bytes. `load.rs`: a state from its records, and records from a state.
 //! * `access.rs`: users, roles and tokens. `settings.rs`: settings that administrators may change.
-//! * `upgrade.rs`: the cluster version, and what it gates.
+//! * `upgrade.rs`: the cluster version, and what it gates. `backup_schedule.rs`: when backups are made.
 //!
 //! Invariants: a state read from its records is the state that wrote them; a refused command writes nothing; nothing
 //! here looks at a clock. The caller answers a command when its batch is applied, and not before: a leader whose batch
 //! fails throws its state away and reads it again when it leads again.
 
 mod access;
+mod backup_schedule;
 mod command;
 mod decide;
 mod drain;
@@ -80,6 +81,7 @@ pub struct State {
     values: BTreeMap<Bytes, Bytes>,
     keyspaces: Keyspaces,
     access: Arc<AccessTable>,
+    backup_schedule: Option<nokv_proto::nokvpb::BackupSchedule>,
     revision: u64,
 }
 

@@ -53,6 +53,7 @@ pub(super) enum Kind {
     Role = 13,
     User = 14,
     Token = 15,
+    BackupSchedule = 0x10,
 }
 
 impl Kind {
@@ -74,11 +75,12 @@ impl Kind {
             | Kind::Role
             | Kind::User
             | Kind::Token => Feature::Base,
+            Kind::BackupSchedule => Feature::Backup,
         }
     }
 
     pub(super) fn of(byte: u8) -> Option<Kind> {
-        const ALL: [Kind; 15] = [
+        const ALL: &[Kind] = &[
             Kind::Cluster,
             Kind::Ids,
             Kind::TimestampBound,
@@ -94,8 +96,9 @@ impl Kind {
             Kind::Role,
             Kind::User,
             Kind::Token,
+            Kind::BackupSchedule,
         ];
-        ALL.into_iter().find(|kind| *kind as u8 == byte)
+        ALL.iter().copied().find(|kind| *kind as u8 == byte)
     }
 }
 
@@ -260,6 +263,10 @@ impl Records<'_> {
         self.put_or_delete(Kind::Token, name, record);
     }
 
+    pub(super) fn backup_schedule(&mut self, record: Option<&nokv_proto::nokvpb::BackupSchedule>) {
+        self.put_or_delete(Kind::BackupSchedule, "", record);
+    }
+
     fn put_or_delete(&mut self, kind: Kind, name: &str, record: Option<&impl Message>) {
         match record {
             Some(record) => self.put(kind, name.as_bytes(), &record.encode_to_vec()),
@@ -302,6 +309,7 @@ impl State {
         self.snapshots.iter().for_each(|(name, record)| records.snapshot(name, Some(record)));
         self.values.iter().for_each(|(name, value)| records.value(name, Some(value)));
         self.keyspaces.recorded().for_each(|keyspace| records.keyspace(keyspace));
+        self.backup_schedule.iter().for_each(|schedule| records.backup_schedule(Some(schedule)));
         let access = &self.access;
         if access.revision != 0 {
             records.access(&AccessRecord { revision: access.revision, enabled: access.enabled });

@@ -89,7 +89,7 @@ fn what_is_unknown_or_damaged_stops_the_load() {
     engine.write(&full(), false).unwrap();
     assert!(State::load(&engine.view()).is_ok());
     for (key, value) in
-        [(&[16_u8][..], &[][..]), (&[0], &[]), (&[], &[]), (&[2], &[1]), (&[1], &[0xff]), (&[7, 0xff], &[])]
+        [(&[0xff_u8][..], &[][..]), (&[0], &[]), (&[], &[]), (&[2], &[1]), (&[1], &[0xff]), (&[7, 0xff], &[])]
     {
         let damaged = MemoryEngine::new();
         let mut batch = full();
@@ -112,4 +112,18 @@ fn the_cluster_version_is_field_18_of_the_settings() {
     State::default().begin_at(nokv_proto::version::Version::new(0, 3), false, &mut batch);
     let Some(Ok(WriteOp::Put { key, value, .. })) = batch.ops().next() else { panic!("nothing was written") };
     assert_eq!((hex(key), hex(value)), ("09".to_owned(), "900103".to_owned()));
+}
+
+#[test]
+fn a_backup_schedule_is_recorded_only_after_the_upgrade() {
+    let schedule = nokv_proto::nokvpb::BackupSchedule { every_s: 1, full_every_s: 1, keep_s: 1, ..Default::default() };
+    let (mut state, mut batch) = (State::default(), WriteBatch::new());
+    assert!(state.set_backup_schedule(Some(schedule.clone()), &mut batch).is_err() && batch.is_empty());
+    state.begin_at(nokv_proto::version::Version::new(0, 3), false, &mut batch);
+    for schedule in [Some(schedule), None] {
+        state.set_backup_schedule(schedule.clone(), &mut batch).unwrap();
+        let engine = MemoryEngine::new();
+        engine.write(&batch, false).unwrap();
+        assert_eq!(State::load(&engine.view()).unwrap().backup_schedule(), schedule.as_ref());
+    }
 }

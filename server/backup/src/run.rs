@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use prost::Message;
 
 use crate::storage::BACKUPS;
-use crate::{ClusterMetadata, Error, Manifest, Part, Result, Storage, data_name, is_before_end};
+use crate::{ClusterMetadata, Error, Part, Result, Storage, data_name, is_before_end};
 
 /// The plan of a backup.
 #[derive(Clone, PartialEq, Message)]
@@ -84,10 +84,9 @@ impl Storage {
         Ok(files.iter().map(|file| data_name(id, file)).collect())
     }
 
-    /// Deletes what a complete backup does not need: its progress, and the data files of failed attempts.
-    pub async fn delete_garbage(&self, manifest: &Manifest) -> Result<()> {
-        let needed: BTreeSet<&str> = manifest.files().map(|file| file.name.as_str()).collect();
-        self.delete_files(&format!("{BACKUPS}/{}/data", manifest.timestamp), |name| needed.contains(name)).await?;
-        self.delete_files(&run_folder(manifest.timestamp), |_| false).await
+    /// Deletes what a complete backup does not need: its progress, and these data files of failed attempts.
+    pub async fn delete_garbage(&self, id: u64, files: &BTreeSet<String>) -> Result<()> {
+        self.delete_files(&format!("{BACKUPS}/{id}/data"), |name| !files.contains(name)).await?;
+        self.delete_files(&run_folder(id), |_| false).await
     }
 }

@@ -13,6 +13,7 @@
 //! | `admit.rs` | is this request for this peer; the order of region errors |
 //! | `authorized.rs`, `unrestricted.rs` | the executor on behalf of a caller: [`Authorized`]; and of its owner |
 //! | `read.rs` | get, batch get, scan |
+//! | `export.rs` | the view from which a backup reads |
 //! | `replica.rs` | reads where this store follows: [`Leaders`] |
 //! | `resolved_ts.rs` | stale reads, which ask nobody: [`ResolvedTs`] |
 //! | `sequence.rs` | the write sequence, from the latches to the reply |
@@ -55,6 +56,7 @@ mod deadlocks;
 mod delete_range;
 mod destroy_range;
 mod error;
+mod export;
 mod foreign_locks;
 mod forgotten_locks;
 mod gc;

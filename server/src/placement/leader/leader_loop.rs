@@ -40,6 +40,8 @@ type Answer<R> = oneshot::Sender<Result<R, PlacementError>>;
 pub(crate) enum Job {
     /// A command; answered when it is applied.
     Decide(Box<Command>, Answer<Reply>),
+    /// Sets or removes the schedule of backups; answered when it is applied.
+    BackupSchedule(Option<nokv_proto::nokvpb::BackupSchedule>, Answer<Reply>),
     /// A region's leader is heard of; answered at once with what it is to do.
     Heartbeat(Box<Report>, Answer<Option<NextStep>>),
     /// Raises the cluster version, given the stores whose directories are fenced; answered when it is applied.
@@ -269,6 +271,7 @@ impl Job {
         // Whoever asked may have gone away.
         match self {
             Job::Decide(_, answer) => drop(answer.send(Err(error.clone()))),
+            Job::BackupSchedule(_, answer) => drop(answer.send(Err(error.clone()))),
             Job::Heartbeat(_, answer) => drop(answer.send(Err(error.clone()))),
             Job::FinishUpgrade(_, answer) => drop(answer.send(Err(error.clone()))),
         }
@@ -293,6 +296,10 @@ fn decide(
         }
         Job::FinishUpgrade(fenced, answer) => {
             pending.push(PendingReply::Finished(answer, leader.state.finish_upgrade(&members(), &fenced, batch)));
+        }
+        Job::BackupSchedule(schedule, answer) => {
+            let reply = leader.state.set_backup_schedule(schedule, batch).map_err(PlacementError::from);
+            pending.push(PendingReply::Decided(answer, reply));
         }
         Job::Heartbeat(report, answer) => {
             let id = report.region.region_id();

@@ -6,6 +6,7 @@
 //! | `leader_loop.rs`, `leader_state.rs` | the one task that decides and proposes; its state |
 //! | `timestamps.rs`, `peer_ids.rs` | allocates timestamps and ids |
 //! | `garbage.rs` | advances the safe point |
+//! | `backup.rs` | the schedule of backups |
 //! | `members.rs` | the membership of placement's own Raft group |
 //! | `health.rs`, `probes.rs` | the health of each store; whether it is reachable |
 //! | `deadlocks.rs` | deadlock detection across stores |
@@ -13,6 +14,7 @@
 //! | `upgrade.rs` | raising the cluster version |
 
 pub(super) mod asked;
+mod backup;
 pub(super) mod deadlocks;
 pub(super) mod garbage;
 pub(super) mod health;

@@ -29,6 +29,7 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
         "pdpb.PD" | "schedulerpb.Scheduler" => placement(method),
         "pb.TinyKv" => go_client(method),
         "pb.PD" => matches!(method, "GetRegionByKey" | "AllocID" | "Tso").then_some(Needs::User),
+        "nokvpb.Backup" => backup(method),
         "nokvpb.Admin" => admin(method),
         "nokvpb.Placement" => our_placement(method),
         "nokvpb.Consistency" => match method {
@@ -205,6 +206,15 @@ fn admin(method: &str) -> Option<Needs> {
         "Regions" => MONITOR,
         "Split" | "ChangeMembers" | "TransferLeader" | "Merge" => OPERATE,
         "Meet" | "UpgradeStore" => Needs::Node,
+        _ => return None,
+    })
+}
+
+fn backup(method: &str) -> Option<Needs> {
+    Some(match method {
+        "CreateBackup" | "ListBackups" | "VerifyBackup" | "DeleteBackup" | "SetBackupSchedule" => ADMIN,
+        "GetBackupSchedule" => MONITOR,
+        "ExportRange" => Needs::Node,
         _ => return None,
     })
 }

@@ -1,0 +1,62 @@
+//! Calls of `nokvpb.Backup`. They may take hours, so `--timeout` limits only the search for placement's leader.
+//! Progress is shown on standard error, if that is a terminal.
+
+use std::time::Duration;
+
+use indicatif::{ProgressBar, ProgressStyle};
+use nokv_proto::nokvpb::backup_client::BackupClient;
+use nokv_proto::version::Feature;
+use nokv_transport::Channel;
+use tokio::time::Instant;
+use tonic::{Code, Status};
+
+use crate::cli::exit::Failure;
+use crate::cli::region::args::ClusterArgs;
+
+/// Runs `call` on placement's leader, and again on the next one if that fails.
+pub(super) async fn on_leader<T>(
+    cluster: &ClusterArgs,
+    mut call: impl AsyncFnMut(BackupClient<Channel>) -> Result<T, Status>,
+) -> Result<T, Failure> {
+    let mut placement = cluster.placement()?;
+    loop {
+        let leader = match placement.link().leader().await {
+            Ok(leader) => leader,
+            Err(status) => {
+                placement.pause(&status).await?;
+                continue;
+            }
+        };
+        let began = Instant::now();
+        let status = match call(BackupClient::new(leader.channel())).await {
+            Ok(answer) => return Ok(answer),
+            Err(status) => status,
+        };
+        let status = match status.code() {
+            Code::FailedPrecondition | Code::Aborted => return Err(Failure::refused(status.message())),
+            Code::Unimplemented => return Err(Failure::refused(Feature::Backup.refusal())),
+            // The connection has broken.
+            Code::Unknown | Code::Cancelled | Code::Internal => Status::unavailable(status.message()),
+            _ => status,
+        };
+        placement.link().lost(&leader);
+        if began.elapsed() > Duration::from_secs(1) {
+            // A new search for the leader, with a new timeout.
+            let known = placement.link().addresses();
+            placement = cluster.placement()?;
+            placement.link().learn(known);
+        }
+        placement.pause(&status).await?;
+    }
+}
+
+/// A progress line in indicatif's `template`, which disappears when it is dropped.
+pub(super) fn progress_bar(template: &str) -> ProgressBar {
+    let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
+    ProgressBar::new(0).with_style(style)
+}
+
+/// A stream has ended before its last message.
+pub(super) fn interrupted() -> Status {
+    Status::unavailable("the node has closed the connection")
+}

@@ -1,0 +1,160 @@
+//! The subcommands of `nokv backup`, and their flags.
+//! A backup's id is its timestamp.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+
+use super::{catalog, create, schedule};
+use crate::cli::connect::block_on;
+use crate::cli::exit::{Answer, Failure};
+use crate::cli::moment::parse_age;
+use crate::cli::region::args::ClusterArgs;
+use crate::node::backup_args::BackupKeyArgs;
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct BackupCommandArgs {
+    #[command(subcommand)]
+    command: BackupCommand,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+enum BackupCommand {
+    /// Back up the whole cluster
+    ///
+    /// Interrupting the command stops the backup; --resume continues it.
+    Create(CreateArgs),
+    /// List the backups in a location
+    List(ReadArgs),
+    /// Read and check every file of a backup and of those that it depends on
+    ///
+    /// The exit code is 1 if a file is missing or damaged.
+    Verify(VerifyArgs),
+    /// Delete a backup, unless another one depends on it
+    Delete(DeleteArgs),
+    /// Set, show or remove the schedule by which the cluster backs itself up
+    #[command(subcommand)]
+    Schedule(ScheduleCommand),
+}
+
+#[derive(Clone, Debug, Args)]
+pub(super) struct LocationArgs {
+    /// file:///DIR or s3://BUCKET/PREFIX, at or below a --backup-location of the nodes [default: their first]
+    #[arg(long, value_name = "URL", default_value = "", hide_default_value = true)]
+    pub(super) location: String,
+    #[command(flatten)]
+    pub(super) cluster: ClusterArgs,
+}
+
+#[derive(Clone, Debug, Args)]
+pub(super) struct CreateArgs {
+    /// Copy only the changes since the newest backup. If its versions have been garbage collected, the backup is full
+    #[arg(long)]
+    pub(super) incremental: bool,
+    /// Hold back garbage collection for this long, such as 25h or 7d, so that the next backup can be incremental
+    #[arg(long, value_name = "DURATION", value_parser = parse_age)]
+    pub(super) hold_for: Option<Duration>,
+    /// Leave out users, roles and tokens
+    #[arg(long)]
+    pub(super) without_users: bool,
+    /// Continue an unfinished backup
+    #[arg(long, value_name = "ID", conflicts_with_all = ["incremental", "without_users"], value_parser = id())]
+    pub(super) resume: Option<u64>,
+    #[command(flatten)]
+    pub(super) at: LocationArgs,
+}
+
+#[derive(Clone, Debug, Args)]
+pub(super) struct ReadArgs {
+    /// Read --location from this machine, without a cluster
+    #[arg(long, requires = "location", group = "NodesArgs")]
+    pub(super) offline: bool,
+    #[command(flatten)]
+    pub(super) keys: BackupKeyArgs,
+    #[command(flatten)]
+    pub(super) at: LocationArgs,
+}
+
+#[derive(Clone, Debug, Args)]
+pub(super) struct VerifyArgs {
+    /// Backup id [default: all backups]
+    #[arg(value_parser = id())]
+    pub(super) id: Option<u64>,
+    #[command(flatten)]
+    pub(super) read: ReadArgs,
+}
+
+#[derive(Clone, Debug, Args)]
+pub(super) struct DeleteArgs {
+    /// Backup id
+    #[arg(value_parser = id())]
+    pub(super) id: u64,
+    /// Also delete the backups that depend on it
+    #[arg(long)]
+    pub(super) cascade: bool,
+    #[command(flatten)]
+    pub(super) at: LocationArgs,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+pub(super) enum ScheduleCommand {
+    /// Set or replace the schedule; the first backup starts at once
+    Set(ScheduleArgs),
+    /// Show the schedule, its newest backup and its last error
+    Show(ClusterArgs),
+    /// Remove the schedule; its backups are kept
+    Remove(ClusterArgs),
+}
+
+#[derive(Clone, Debug, Args)]
+pub(super) struct ScheduleArgs {
+    /// Interval between backups, such as 1h
+    #[arg(long, value_name = "DURATION", value_parser = parse_age)]
+    pub(super) every: Duration,
+    /// Interval between full backups; those in between are incremental [default: every backup is full]
+    #[arg(long, value_name = "DURATION", value_parser = parse_age)]
+    pub(super) full_every: Option<Duration>,
+    /// Retention period, such as 7d. Scheduled backups that it does not need are deleted
+    #[arg(long, value_name = "DURATION", value_parser = parse_age)]
+    pub(super) keep: Duration,
+    /// Leave out users, roles and tokens
+    #[arg(long)]
+    pub(super) without_users: bool,
+    #[command(flatten)]
+    pub(super) at: LocationArgs,
+}
+
+fn id() -> clap::builder::RangedU64ValueParser {
+    clap::value_parser!(u64).range(1..)
+}
+
+impl ScheduleCommand {
+    pub(super) fn cluster(&self) -> &ClusterArgs {
+        match self {
+            Self::Set(args) => &args.at.cluster,
+            Self::Show(cluster) | Self::Remove(cluster) => cluster,
+        }
+    }
+}
+
+impl BackupCommandArgs {
+    pub(crate) fn json(&self) -> bool {
+        match &self.command {
+            BackupCommand::Create(args) => args.at.cluster.output.json,
+            BackupCommand::List(args) => args.at.cluster.output.json,
+            BackupCommand::Verify(args) => args.read.at.cluster.output.json,
+            BackupCommand::Delete(args) => args.at.cluster.output.json,
+            BackupCommand::Schedule(command) => command.cluster().output.json,
+        }
+    }
+}
+
+pub(crate) fn run(args: &BackupCommandArgs) -> Result<Answer, Failure> {
+    match &args.command {
+        BackupCommand::Create(args) => block_on(create::run(args))?,
+        BackupCommand::List(args) => block_on(catalog::list(args))?,
+        BackupCommand::Verify(args) => block_on(catalog::verify(args))?,
+        BackupCommand::Delete(args) => block_on(catalog::delete(args))?,
+        BackupCommand::Schedule(command) => block_on(schedule::run(command))?,
+    }
+}

@@ -1,0 +1,61 @@
+//! `nokv backup create`. If placement's leader fails, the command resumes the backup on the next one.
+//! If the command itself is interrupted, it says how to resume.
+
+use indicatif::HumanBytes;
+use nokv_proto::nokvpb::CreateBackupRequest;
+use serde_json::json;
+
+use super::calls::{interrupted, on_leader, progress_bar};
+use super::command::CreateArgs;
+use crate::cli::cluster::placement_calls::said;
+use crate::cli::exit::{Answer, Failure};
+use crate::cli::moment::date_of;
+use crate::cli::signals::stop_signal;
+
+pub(super) async fn run(args: &CreateArgs) -> Result<Answer, Failure> {
+    let mut request = CreateBackupRequest {
+        location: args.at.location.clone(),
+        incremental: args.incremental,
+        hold_for_s: args.hold_for.unwrap_or_default().as_secs(),
+        without_users: args.without_users,
+        resume_id: args.resume.unwrap_or(0),
+    };
+    let stop = stop_signal().map_err(|error| Failure::error(format!("cannot handle signals: {error}")))?;
+    let bar = progress_bar("{bar:30} {pos}/{len} ranges, {elapsed}, {wide_msg}");
+    let created = on_leader(&args.at.cluster, async |mut client| {
+        let mut updates = client.create_backup(request.clone()).await?.into_inner();
+        loop {
+            let progress = updates.message().await?.ok_or_else(interrupted)?;
+            if progress.complete {
+                return Ok(progress);
+            }
+            request.resume_id = progress.id;
+            bar.set_length(progress.ranges);
+            bar.set_position(progress.ranges_done);
+            bar.set_message(format!("{} {}", HumanBytes(progress.bytes), progress.waiting_for));
+        }
+    });
+    let created = tokio::select! {
+        created = created => created,
+        signal = stop => Err(Failure::error(format!("interrupted by {signal}"))),
+    };
+    let done = created.map_err(|failure| match request.resume_id {
+        id if id == 0 || args.resume.is_some() => failure,
+        id => failure.with_advice(format!(
+            "backup {id} is unfinished: repeat the command with --resume {id}, or run `nokv backup delete {id}`"
+        )),
+    })?;
+    let (kind, time) = (if done.parent == 0 { "full" } else { "incremental" }, date_of(done.id));
+    let text =
+        format!("created {kind} backup {} as of {time}: {} records, {}", done.id, done.records, HumanBytes(done.bytes));
+    let parent = Some(done.parent).filter(|&parent| parent != 0);
+    let value = json!({
+        "id": done.id, "kind": kind, "time": time, "parent": parent, "records": done.records, "bytes": done.bytes,
+    });
+    let answer = said(args.at.cluster.output.json, text, &value);
+    if args.incremental && parent.is_none() {
+        let note = "the backup is full: this location has no earlier backup whose versions are still held (--hold-for)";
+        return Ok(answer.with_note(note.to_owned()));
+    }
+    Ok(answer)
+}

@@ -1,0 +1,15 @@
+//! `nokv backup`. The node that leads placement does the work; these commands ask it and show its progress.
+//!
+//! | file | what |
+//! | --- | --- |
+//! | `command.rs` | the subcommands and their flags |
+//! | `create.rs` | making a backup, and resuming it after a change of leader |
+//! | `catalog.rs` | list, verify and delete |
+//! | `schedule.rs` | the schedule |
+//! | `calls.rs` | calls that take long, and their progress bar |
+
+mod calls;
+mod catalog;
+pub(super) mod command;
+mod create;
+mod schedule;

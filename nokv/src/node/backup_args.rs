@@ -1,0 +1,73 @@
+//! The flags that say where backups may be stored, and with which credentials and key.
+//! `nokv serve` has them, and so do the commands that read a location without a cluster.
+
+use std::path::{Path, PathBuf};
+
+use nokv_backup::{EncryptionKey, Error, Location, Locations, Result, S3Settings};
+use nokv_server::backup::ExportOptions;
+
+/// Credentials and key of backup locations.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct BackupKeyArgs {
+    /// File with the AES-256 key by which backups are encrypted (64 hexadecimal digits)
+    #[arg(long, value_name = "FILE")]
+    pub backup_key_file: Option<PathBuf>,
+    /// Read AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN, AWS_REGION and AWS_ENDPOINT_URL from this
+    /// file (NAME=VALUE lines) instead of the environment
+    #[arg(long, value_name = "FILE")]
+    pub s3_credentials_file: Option<PathBuf>,
+    /// Without fixed keys, get S3 credentials from the cloud's instance metadata service
+    #[arg(long)]
+    pub s3_instance_credentials: bool,
+}
+
+/// The backup flags of a node.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct BackupArgs {
+    /// Allow backups at or below this URL: file:///DIR (mounted on all nodes) or s3://BUCKET/PREFIX. May be
+    /// repeated; the first is the default
+    #[arg(long, value_name = "URL")]
+    pub backup_location: Vec<String>,
+    /// Limit the data that this node reads for backups, in MiB per second; 0 = no limit
+    #[arg(long, value_name = "MIB", default_value_t = 32)]
+    pub backup_rate_limit: u32,
+    /// Credentials and key.
+    #[command(flatten)]
+    pub keys: BackupKeyArgs,
+}
+
+fn parse_file<T>(flag: &str, path: &Path, parse: fn(&str) -> Result<T>) -> Result<T> {
+    let text = std::fs::read_to_string(path).map_err(|error| Error::Refused(error.to_string()));
+    text.and_then(|text| parse(&text)).map_err(|error| Error::Refused(format!("{flag} {}: {error}", path.display())))
+}
+
+impl BackupKeyArgs {
+    /// Allows `urls`. Nothing is contacted yet.
+    ///
+    /// # Errors
+    /// If a URL or a file is invalid, or S3 credentials are missing.
+    pub fn locations(&self, urls: &[String]) -> Result<Locations> {
+        let mut s3 = match &self.s3_credentials_file {
+            Some(path) => parse_file("--s3-credentials-file", path, S3Settings::parse)?,
+            None => S3Settings::from_environment(),
+        };
+        s3.instance_credentials = self.s3_instance_credentials;
+        let key = self.backup_key_file.as_ref().map(|path| parse_file("--backup-key-file", path, EncryptionKey::parse));
+        let open =
+            |url: &String| url.parse().and_then(|location: Location| Ok((location.clone(), location.target(&s3)?)));
+        Ok(Locations::new(urls.iter().map(open).collect::<Result<_>>()?, key.transpose()?))
+    }
+}
+
+impl BackupArgs {
+    /// Where and how fast the node may write backups.
+    ///
+    /// # Errors
+    /// See [`BackupKeyArgs::locations`].
+    pub fn options(&self) -> Result<ExportOptions> {
+        let mut options = ExportOptions::default();
+        options.locations = self.keys.locations(&self.backup_location)?;
+        options.rate_bytes = u64::from(self.backup_rate_limit) << 20;
+        Ok(options)
+    }
+}

@@ -1,0 +1,67 @@
+//! Listing and verifying a location, with results as the service sends them.
+//! `nokv backup --offline` calls these without a cluster.
+
+use nokv_backup::{Entry, Result, State, Storage, Verified};
+use nokv_proto::nokvpb::{BackupInfo, VerifyBackupResponse, backup_info};
+
+/// Problems that are named in a response.
+const PROBLEMS_MAX: usize = 1_000;
+
+/// All backups, oldest first.
+///
+/// # Errors
+/// If the location is not available.
+pub async fn list(storage: &Storage) -> Result<Vec<BackupInfo>> {
+    Ok(storage.backups().await?.into_iter().map(info).collect())
+}
+
+fn info(Entry { id, state }: Entry) -> BackupInfo {
+    let with = |state: backup_info::State| BackupInfo { id, state: state.into(), ..BackupInfo::default() };
+    match state {
+        State::Complete(it) => BackupInfo {
+            parent: it.parent,
+            cluster_id: it.cluster_id,
+            scheduled: it.scheduled,
+            files: it.files,
+            bytes: it.size,
+            records: it.records,
+            raw_pairs: it.raw_pairs,
+            ..with(backup_info::State::Complete)
+        },
+        State::Unfinished(it) => BackupInfo {
+            parent: it.parent,
+            cluster_id: it.cluster_id,
+            scheduled: it.scheduled,
+            ..with(backup_info::State::Unfinished)
+        },
+        State::Deleting => with(backup_info::State::Deleting),
+        State::Damaged(error) => BackupInfo { problem: error.to_string(), ..with(backup_info::State::Damaged) },
+    }
+}
+
+/// Verifies the backup `id` with those that it depends on; if `id` is 0, all that are not unfinished.
+///
+/// # Errors
+/// If the location is not available, or has no backup.
+pub async fn verify(
+    storage: &Storage,
+    id: u64,
+    report: &(dyn Fn(&VerifyBackupResponse) + Sync),
+) -> Result<VerifyBackupResponse> {
+    let mut ids = vec![id];
+    if id == 0 {
+        let is_finished = |entry: &Entry| matches!(entry.state, State::Complete(_) | State::Damaged(_));
+        ids = storage.backups().await?.into_iter().filter(is_finished).map(|entry| entry.id).collect();
+    }
+    if ids.is_empty() {
+        return Err(nokv_backup::Error::Refused("this location has no complete backup".to_owned()));
+    }
+    let counts = |verified: &Verified| VerifyBackupResponse {
+        intact: verified.files,
+        damaged: verified.problems.len() as u64,
+        ..VerifyBackupResponse::default()
+    };
+    let verified = storage.verify_all(&ids, &mut |so_far| report(&counts(so_far))).await?;
+    let problems = verified.problems.iter().take(PROBLEMS_MAX).map(ToString::to_string).collect();
+    Ok(VerifyBackupResponse { problems, complete: true, ..counts(&verified) })
+}

@@ -1,0 +1,225 @@
+//! The steps of a backup: choose the timestamp and the parent, hold the safe point, copy, write the manifest.
+//! It keeps nothing that is not also in the location, so another coordinator can resume at any step.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use nokv_backup::{Manifest, Run, State, Storage};
+use nokv_engine::failpoint::{self, BACK_UP_BELOW_SAFE_POINT};
+use nokv_proto::kvrpcpb::LockInfo;
+use nokv_proto::nokvpb::{BackupProgress, CreateBackupRequest, ExportRangeRequest, ExportRangeResponse};
+use tokio::time::{Instant, sleep};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::BackupError;
+use super::copy::Copy;
+
+pub(super) type Result<T> = std::result::Result<T, BackupError>;
+
+/// The hold that the schedule leaves for its next backup.
+pub(super) const SCHEDULE_HOLD: &str = "backup/schedule";
+
+/// What a coordinator needs of the cluster.
+pub trait Cluster: Send + Sync {
+    /// A new timestamp, the cluster's id, and its metadata as of after that timestamp.
+    fn now(&self) -> BoxFuture<'_, Result<Run>>;
+
+    /// Holds the safe point at `timestamp`, or releases the hold if `ttl` is zero. False if it has passed already.
+    /// It succeeds only while no other coordinator can have started.
+    fn hold<'a>(&'a self, name: &'a str, timestamp: u64, ttl: Duration) -> BoxFuture<'a, Result<bool>>;
+
+    /// The start keys of the regions, roughly. They divide the work.
+    fn bounds(&self) -> Vec<Vec<u8>>;
+
+    /// Sends the request to the leader of the region at its start. `failures` counts the attempts before.
+    fn export(&self, request: ExportRangeRequest, failures: usize) -> BoxFuture<'_, Result<ExportRangeResponse>>;
+
+    /// Resolves locks, waiting for a while for transactions that are still running.
+    fn resolve(&self, locks: Vec<LockInfo>) -> BoxFuture<'_, Result<()>>;
+}
+
+/// The intervals of a coordinator.
+#[derive(Clone, Copy, Debug)]
+pub struct Timing {
+    /// The lifetime of the hold, and so how long an interrupted backup is sure to be resumable.
+    pub hold: Duration,
+    /// How often the hold is renewed.
+    pub renew: Duration,
+    /// How often progress is written to the location.
+    pub record: Duration,
+    /// How long one step is retried before the backup stops.
+    pub retry_max: Duration,
+}
+
+impl Default for Timing {
+    fn default() -> Self {
+        let seconds = Duration::from_secs;
+        Self { hold: seconds(3_600), renew: seconds(300), record: seconds(5), retry_max: seconds(600) }
+    }
+}
+
+/// Makes backups in one location. Dropping a call interrupts the backup.
+pub struct Coordinator<'a> {
+    /// The cluster.
+    pub cluster: &'a dyn Cluster,
+    /// The location.
+    pub storage: Storage,
+    /// Its URL, for the nodes.
+    pub location: String,
+    /// The intervals.
+    pub timing: Timing,
+    /// Receives progress, first of all when the backup can be resumed.
+    pub report: &'a (dyn Fn(&BackupProgress) + Sync),
+}
+
+fn running_hold(id: u64) -> String {
+    format!("backup/{id}")
+}
+
+impl Coordinator<'_> {
+    /// Makes or resumes a backup, and returns its last progress. The schedule builds only on its own backups.
+    ///
+    /// # Errors
+    /// See [`BackupError`]. The backup stays unfinished.
+    pub async fn create(&self, request: &CreateBackupRequest, scheduled: bool) -> Result<BackupProgress> {
+        let now = self.retry(&|_| {}, |_| self.cluster.now()).await?;
+        let (coordinator, id) = (now.timestamp, request.resume_id);
+        let state = match id {
+            0 => Some(State::Unfinished(self.begin(Run { scheduled, ..now.clone() }, request).await?)),
+            _ => self.stored(|| self.storage.state(id)).await?,
+        };
+        let manifest = match state {
+            Some(State::Unfinished(run)) if run.cluster_id == now.cluster_id => self.copy(run, coordinator).await?,
+            Some(State::Complete(it)) if it.cluster_id == now.cluster_id => {
+                self.stored(|| self.storage.manifest(id)).await?
+            }
+            Some(State::Damaged(error)) => return Err(error.into()),
+            _ => return Err(BackupError::Failed(format!("backup {id} is not an unfinished backup of this cluster"))),
+        };
+        let (id, summary) = (manifest.timestamp, manifest.summary());
+        if request.hold_for_s > 0 {
+            let name = if scheduled { SCHEDULE_HOLD.to_owned() } else { self.successor_hold() };
+            self.hold(&name, id, Duration::from_secs(request.hold_for_s)).await?;
+        }
+        self.hold(&running_hold(id), id, Duration::ZERO).await?;
+        let (parent, records, bytes) = (summary.parent, summary.records, summary.size);
+        Ok(BackupProgress { id, parent, records, bytes, complete: true, ..BackupProgress::default() })
+    }
+
+    /// Deletes a backup, and releases the holds that only it needed.
+    ///
+    /// # Errors
+    /// See [`Storage::delete`].
+    pub async fn delete(&self, id: u64, cascade: bool) -> Result<Vec<u64>> {
+        let deleted = self.storage.delete(id, cascade).await?;
+        for &id in &deleted {
+            self.hold(&running_hold(id), id, Duration::ZERO).await?;
+        }
+        if self.storage.backups().await?.is_empty() {
+            self.hold(&self.successor_hold(), id, Duration::ZERO).await?;
+        }
+        Ok(deleted)
+    }
+
+    /// There is one for each location: a backup moves its predecessor's.
+    fn successor_hold(&self) -> String {
+        format!("backup/next/{:016x}", xxh3_64(self.location.as_bytes()))
+    }
+
+    async fn begin(&self, mut run: Run, request: &CreateBackupRequest) -> Result<Run> {
+        run.cluster.access.take_if(|_| request.without_users);
+        let name = running_hold(run.timestamp);
+        // Before the hold, so that an unreachable location holds nothing back.
+        let entries = self.storage.backups().await?;
+        let newest = entries.iter().rev().find(|entry| match entry.state {
+            State::Complete(it) => it.cluster_id == run.cluster_id && (it.scheduled || !run.scheduled),
+            _ => false,
+        });
+        if let Some(parent) = newest.filter(|parent| request.incremental && parent.id < run.timestamp)
+            && self.storage.chain(parent.id).await.is_ok()
+            && self.hold(&name, parent.id, self.timing.hold).await?
+        {
+            run.parent = parent.id;
+        }
+        self.renew(&run).await?;
+        if let Err(error) = self.storage.begin(&run).await {
+            self.hold(&name, 0, Duration::ZERO).await?;
+            return Err(error.into());
+        }
+        Ok(run)
+    }
+
+    async fn copy(&self, run: Run, coordinator: u64) -> Result<Manifest> {
+        let id = run.timestamp;
+        self.renew(&run).await?;
+        let copy = Copy::resume(self, &run, coordinator).await?;
+        let (parts, recorded) = copy.run().await?;
+        // A coordinator that is paused behind the last renewal may still write its manifest and delete its garbage
+        // after a successor has. So garbage is listed before the renewal, and no recorded file is garbage.
+        let existing = self.stored(|| self.storage.data_files(id)).await?;
+        self.renew(&run).await?;
+        let Run { parent, cluster_id, scheduled, cluster, .. } = run;
+        let manifest = Manifest { timestamp: id, parent, cluster_id, scheduled, parts, cluster };
+        if let Some(file) = manifest.files().find(|file| !existing.contains(&file.name)) {
+            return Err(nokv_backup::Error::NotFound { file: file.name.clone() }.into());
+        }
+        if parent != 0 {
+            self.stored(|| self.storage.manifest(parent)).await?;
+        }
+        self.stored(|| self.storage.write_manifest(&manifest)).await?;
+        let garbage: BTreeSet<_> = existing.difference(&recorded).cloned().collect();
+        // The backup is complete; what is left here goes when it is deleted.
+        let _ = self.storage.delete_garbage(id, &garbage).await;
+        Ok(manifest)
+    }
+
+    /// Sets or renews the hold of a running backup.
+    pub(super) async fn renew(&self, run: &Run) -> Result<()> {
+        let oldest = if run.parent == 0 { run.timestamp } else { run.parent };
+        let is_held = self.hold(&running_hold(run.timestamp), oldest, self.timing.hold).await?;
+        if !is_held && !failpoint::is_on(BACK_UP_BELOW_SAFE_POINT) {
+            return Err(BackupError::HoldLost { id: run.timestamp });
+        }
+        Ok(())
+    }
+
+    async fn hold(&self, name: &str, timestamp: u64, ttl: Duration) -> Result<bool> {
+        self.retry(&|_| {}, |_| self.cluster.hold(name, timestamp, ttl)).await
+    }
+
+    /// Retries an operation on the location.
+    pub(super) async fn stored<T, F>(&self, operation: impl Fn() -> F) -> Result<T>
+    where
+        F: Future<Output = nokv_backup::Result<T>>,
+    {
+        self.retry(&|_| {}, |_| futures_util::TryFutureExt::err_into(operation())).await
+    }
+
+    /// Repeats `step`, which gets the number of failures, while its error is one to retry.
+    pub(super) async fn retry<T, F: Future<Output = Result<T>>>(
+        &self,
+        on_error: &(dyn Fn(&BackupError) + Sync),
+        step: impl Fn(usize) -> F,
+    ) -> Result<T> {
+        let (deadline, mut failures) = (Instant::now() + self.timing.retry_max, 0);
+        loop {
+            match step(failures).await {
+                Err(error) if error.is_retryable() && Instant::now() < deadline => on_error(&error),
+                Err(error) if error.is_retryable() => {
+                    let seconds = self.timing.retry_max.as_secs();
+                    return Err(BackupError::Failed(format!("no progress for {seconds} seconds: {error}")));
+                }
+                result => return result,
+            }
+            sleep(Duration::from_millis(20 << failures.min(6))).await;
+            failures += 1;
+        }
+    }
+}
+
+impl std::fmt::Debug for Coordinator<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Coordinator").field("location", &self.location).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,74 @@
+//! One turn of the schedule: make the backup that is due, then delete what retention has expired.
+//! What is due follows from the catalog alone, so a new leader of placement continues where the last one stopped.
+
+use nokv_backup::{Entry, State, expired};
+use nokv_percolator::Timestamp;
+use nokv_proto::nokvpb::{BackupSchedule, CreateBackupRequest};
+
+use super::BackupError;
+use super::coordinator::{Coordinator, Result};
+
+/// The hold for the next incremental backup lasts two intervals and this.
+const HOLD_MARGIN_S: u64 = 3_600;
+/// An older unfinished backup is not resumed, so that one that keeps failing cannot block garbage collection for ever.
+const RESUME_WITHIN_S: u64 = 48 * 3_600;
+
+/// The timestamp `seconds` after `timestamp`.
+pub(super) fn later(timestamp: u64, seconds: u64) -> u64 {
+    Timestamp(timestamp).later(seconds.saturating_mul(1_000)).0
+}
+
+impl Coordinator<'_> {
+    /// Returns the newest scheduled backup, and whether this turn has made it.
+    ///
+    /// # Errors
+    /// See [`BackupError`].
+    pub async fn follow(&self, schedule: &BackupSchedule) -> Result<(u64, bool)> {
+        let now = self.cluster.now().await?;
+        let entries = self.storage.backups().await?;
+        // The id and the parent of a scheduled backup of this cluster.
+        let own = |entry: &Entry, is_complete: bool| match &entry.state {
+            State::Complete(it) if is_complete && it.scheduled && it.cluster_id == now.cluster_id => {
+                Some((entry.id, it.parent))
+            }
+            State::Unfinished(it) if !is_complete && it.scheduled && it.cluster_id == now.cluster_id => {
+                Some((entry.id, it.parent))
+            }
+            _ => None,
+        };
+        let complete = || entries.iter().rev().filter_map(|entry| own(entry, true));
+        let mut newest = complete().next().map_or(0, |(id, _)| id);
+        let is_due = newest == 0 || later(newest, schedule.every_s) <= now.timestamp;
+        if is_due {
+            let last_full = complete().find(|&(_, parent)| parent == 0);
+            let has_increments = schedule.full_every_s > schedule.every_s;
+            let mut unfinished = entries.iter().rev().find_map(|it| own(it, false)).filter(|&(id, _)| id > newest);
+            if let Some((id, _)) = unfinished.take_if(|(id, _)| later(*id, RESUME_WITHIN_S) < now.timestamp) {
+                self.delete(id, false).await?;
+            }
+            let request = CreateBackupRequest {
+                incremental: last_full.is_some_and(|(id, _)| now.timestamp < later(id, schedule.full_every_s)),
+                hold_for_s: if has_increments {
+                    schedule.every_s.saturating_mul(2).saturating_add(HOLD_MARGIN_S)
+                } else {
+                    0
+                },
+                without_users: schedule.without_users,
+                resume_id: unfinished.map_or(0, |(id, _)| id),
+                ..CreateBackupRequest::default()
+            };
+            newest = match self.create(&request, true).await {
+                Err(BackupError::HoldLost { id }) => {
+                    self.delete(id, false).await?;
+                    self.create(&CreateBackupRequest { incremental: false, resume_id: 0, ..request }, true).await?.id
+                }
+                created => created?.id,
+            };
+        }
+        let cutoff = now.timestamp.saturating_sub(later(0, schedule.keep_s));
+        for id in expired(&self.storage.backups().await?, now.cluster_id, cutoff) {
+            self.delete(id, false).await?;
+        }
+        Ok((newest, is_due))
+    }
+}

@@ -1,0 +1,282 @@
+//! The service `nokvpb.Backup`, and the task that follows the schedule.
+//! The router has checked the caller's right and written the audit log. One backup or deletion runs at a time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::{self, BoxStream, StreamExt as _};
+use nokv_backup::Locations;
+use nokv_engine::Engine;
+use nokv_proto::nokvpb::backup_server::{Backup, BackupServer};
+use nokv_proto::nokvpb::{
+    BackupProgress, BackupSchedule, BackupScheduleResponse, CreateBackupRequest, DeleteBackupRequest,
+    DeleteBackupResponse, ExportRangeRequest, ExportRangeResponse, GetBackupScheduleRequest, ListBackupsRequest,
+    ListBackupsResponse, SetBackupScheduleRequest, VerifyBackupRequest, VerifyBackupResponse,
+};
+use nokv_proto::version::Feature;
+use parking_lot::Mutex;
+use prometheus::IntCounter;
+use slog::{Logger, info, warn};
+use tokio::sync::{MutexGuard, watch};
+use tokio::time::{sleep, timeout};
+use tonic::service::Routes;
+use tonic::{Request, Response, Status};
+
+use super::coordinator::{Result, SCHEDULE_HOLD};
+use super::exporter::counter;
+use super::live::LiveCluster;
+use super::schedule::later;
+use super::{BackupError, Cluster as _, Coordinator, ExportOptions, Exporter, Timing};
+use crate::executor::Executor;
+use crate::placement::Placement;
+
+/// How long a request waits for a running backup to end. One that was just interrupted needs a moment.
+const BUSY_WAIT: Duration = Duration::from_secs(3);
+/// How often the schedule is looked at.
+const LOOK: Duration = Duration::from_secs(1);
+/// The longest pause after a scheduled backup has failed.
+const RETRY_S: u64 = 60;
+
+/// Serves backups on one node. Clones share it.
+pub struct BackupService<E: Engine>(Arc<Inner<E>>);
+
+struct Inner<E: Engine> {
+    exporter: Exporter<E>,
+    placement: Option<(Placement<E>, LiveCluster<E>)>,
+    running: tokio::sync::Mutex<()>,
+    /// The newest scheduled backup, and the error of the last turn.
+    last_turn: Mutex<(u64, String)>,
+    completed: IntCounter,
+    failed: IntCounter,
+    log: Logger,
+}
+
+impl<E: Engine> Clone for BackupService<E> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<E: Engine> std::fmt::Debug for BackupService<E> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("BackupService").finish_non_exhaustive()
+    }
+}
+
+impl<E: Engine> BackupService<E> {
+    /// The service of a node; it coordinates only if it hosts `placement`.
+    pub fn new(executor: Executor<E>, placement: Option<Placement<E>>, options: ExportOptions, log: Logger) -> Self {
+        Self(Arc::new(Inner {
+            exporter: Exporter::new(executor, options),
+            placement: placement.map(|placement| (placement.clone(), LiveCluster::new(placement))),
+            running: tokio::sync::Mutex::default(),
+            last_turn: Mutex::default(),
+            completed: counter("nokv_backups_completed_total", "Backups that this node has coordinated to the end"),
+            failed: counter("nokv_backups_failed_total", "Backups and turns of the schedule that have failed"),
+            log,
+        }))
+    }
+
+    /// For the node's server.
+    pub fn routes(&self) -> Routes {
+        Routes::new(BackupServer::new(self.clone()))
+    }
+
+    /// Its metrics.
+    pub fn counters(&self) -> [IntCounter; 3] {
+        [&self.0.exporter.uploaded_bytes, &self.0.completed, &self.0.failed].map(IntCounter::clone)
+    }
+
+    /// Follows the schedule while this node leads placement. It may be cancelled at any point.
+    pub async fn keep_schedule(self) {
+        loop {
+            sleep(LOOK).await;
+            let Ok(Some(schedule)) = self.schedule() else { continue };
+            let has_changed = async {
+                while self.schedule().is_ok_and(|now| now.as_ref() == Some(&schedule)) {
+                    sleep(LOOK).await;
+                }
+            };
+            tokio::select! {
+                () = has_changed => *self.0.last_turn.lock() = Default::default(),
+                () = self.follow(&schedule) => {}
+            }
+        }
+    }
+
+    async fn follow(&self, schedule: &BackupSchedule) {
+        loop {
+            let turn = async {
+                let _running = self.0.running.lock().await;
+                let coordinator = self.coordinator(&schedule.location, &|_| {})?;
+                let (id, is_new) = coordinator.follow(schedule).await?;
+                Ok((id, is_new, coordinator.cluster.now().await?.timestamp))
+            };
+            let turn: Result<_> = turn.await;
+            let pause = match turn {
+                Ok((id, is_new, now)) => {
+                    *self.0.last_turn.lock() = (id, String::new());
+                    if is_new {
+                        self.count(&schedule.location, Ok(id));
+                    }
+                    let left = nokv_percolator::Timestamp(later(id, schedule.every_s).saturating_sub(now));
+                    Duration::from_millis(left.physical_ms() + 1)
+                }
+                Err(error) => {
+                    self.0.last_turn.lock().1 = error.to_string();
+                    self.count(&schedule.location, Err(&error));
+                    Duration::from_secs(schedule.every_s.min(RETRY_S))
+                }
+            };
+            sleep(pause).await;
+        }
+    }
+
+    fn count(&self, location: &str, outcome: std::result::Result<u64, &BackupError>) {
+        match outcome {
+            Ok(id) => {
+                self.0.completed.inc();
+                info!(self.0.log, "completed a backup"; "id" => id, "location" => location);
+            }
+            Err(BackupError::NotLeader) => {}
+            Err(error) => {
+                self.0.failed.inc();
+                warn!(self.0.log, "backup failed"; "location" => location, "error" => %error);
+            }
+        }
+    }
+
+    fn locations(&self) -> &Locations {
+        &self.0.exporter.options.locations
+    }
+
+    /// Placement, if this node leads it and the cluster version has backups.
+    fn leader(&self) -> Result<&(Placement<E>, LiveCluster<E>)> {
+        let leader = self.0.placement.as_ref().ok_or(BackupError::NotLeader)?;
+        let allowed = leader.0.read_state(|state| state.cluster_version().require(Feature::Backup))?;
+        allowed.map(|()| leader).map_err(|disabled| BackupError::Failed(disabled.to_string()))
+    }
+
+    fn schedule(&self) -> Result<Option<BackupSchedule>> {
+        Ok(self.leader()?.0.read_state(|state| state.backup_schedule().cloned())?)
+    }
+
+    fn schedule_response(&self) -> Answered<BackupScheduleResponse> {
+        let (last_backup, last_error) = self.0.last_turn.lock().clone();
+        Ok(Response::new(BackupScheduleResponse { schedule: self.schedule()?, last_backup, last_error }))
+    }
+
+    fn coordinator<'a>(&'a self, url: &str, report: &'a (dyn Fn(&BackupProgress) + Sync)) -> Result<Coordinator<'a>> {
+        let (cluster, location) = (&self.leader()?.1, self.locations().resolve(url)?.to_string());
+        Ok(Coordinator { cluster, storage: self.locations().open(url)?, location, timing: Timing::default(), report })
+    }
+
+    async fn exclusively(&self) -> Result<MutexGuard<'_, ()>> {
+        let busy = "another backup or deletion is running; try again when it has ended (see `nokv backup list`)";
+        timeout(BUSY_WAIT, self.0.running.lock()).await.map_err(|_| BackupError::Failed(busy.to_owned()))
+    }
+}
+
+type Answered<T> = std::result::Result<Response<T>, Status>;
+type Updates<T> = BoxStream<'static, std::result::Result<T, Status>>;
+
+/// Runs `work` until it ends or the stream is dropped. The stream has its latest progress, then its result; a slow
+/// reader skips messages and does not slow the work down.
+fn with_progress<T, F>(work: impl FnOnce(Box<dyn Fn(&T) + Send + Sync>) -> F) -> Updates<T>
+where
+    T: Clone + Default + Send + Sync + 'static,
+    F: Future<Output = Result<T>> + Send + 'static,
+{
+    let (sender, receiver) = watch::channel(Ok(T::default()));
+    let progress = sender.clone();
+    let work = work(Box::new(move |update| drop(progress.send_replace(Ok(update.clone())))));
+    tokio::spawn(async move {
+        tokio::select! {
+            result = work => drop(sender.send_replace(result)),
+            () = sender.closed() => {}
+        }
+    });
+    let next = |mut receiver: watch::Receiver<Result<T>>| async move {
+        receiver.changed().await.ok()?;
+        let update = receiver.borrow_and_update().clone();
+        Some((update.map_err(Status::from), receiver))
+    };
+    stream::unfold(receiver, next).boxed()
+}
+
+#[tonic::async_trait]
+impl<E: Engine> Backup for BackupService<E> {
+    type CreateBackupStream = Updates<BackupProgress>;
+    type VerifyBackupStream = Updates<VerifyBackupResponse>;
+
+    async fn create_backup(&self, request: Request<CreateBackupRequest>) -> Answered<Self::CreateBackupStream> {
+        let (service, request) = (self.clone(), request.into_inner());
+        Ok(Response::new(with_progress(|report| async move {
+            let coordinator = service.coordinator(&request.location, &report)?;
+            let _running = service.exclusively().await?;
+            let created = coordinator.create(&request, false).await;
+            service.count(&coordinator.location, created.as_ref().map(|progress| progress.id));
+            created
+        })))
+    }
+
+    async fn list_backups(&self, request: Request<ListBackupsRequest>) -> Answered<ListBackupsResponse> {
+        let storage = self.coordinator(&request.get_ref().location, &|_| {})?.storage;
+        Ok(Response::new(ListBackupsResponse { backups: super::list(&storage).await.map_err(BackupError::from)? }))
+    }
+
+    async fn verify_backup(&self, request: Request<VerifyBackupRequest>) -> Answered<Self::VerifyBackupStream> {
+        let VerifyBackupRequest { location, id } = request.into_inner();
+        let storage = self.coordinator(&location, &|_| {})?.storage;
+        let runtime = tokio::runtime::Handle::current();
+        Ok(Response::new(with_progress(|report| async move {
+            // Decoding takes too long for a thread that serves requests. Dropping `_running` ends it.
+            let (_running, cancelled) = tokio::sync::oneshot::channel::<()>();
+            let verified = tokio::task::spawn_blocking(move || {
+                runtime.block_on(async {
+                    tokio::select! {
+                        biased;
+                        _ = cancelled => Err(BackupError::NotLeader),
+                        verified = super::verify(&storage, id, &report) => Ok(verified?),
+                    }
+                })
+            });
+            verified.await.map_err(|error| BackupError::Unavailable(error.to_string()))?
+        })))
+    }
+
+    async fn delete_backup(&self, request: Request<DeleteBackupRequest>) -> Answered<DeleteBackupResponse> {
+        let DeleteBackupRequest { location, id, cascade } = request.into_inner();
+        let coordinator = self.coordinator(&location, &|_| {})?;
+        let _running = self.exclusively().await?;
+        let deleted = coordinator.delete(id, cascade).await?;
+        info!(self.0.log, "deleted backups"; "ids" => ?deleted, "location" => &coordinator.location);
+        Ok(Response::new(DeleteBackupResponse { deleted }))
+    }
+
+    async fn get_backup_schedule(&self, _: Request<GetBackupScheduleRequest>) -> Answered<BackupScheduleResponse> {
+        self.schedule_response()
+    }
+
+    async fn set_backup_schedule(
+        &self,
+        request: Request<SetBackupScheduleRequest>,
+    ) -> Answered<BackupScheduleResponse> {
+        let ((placement, cluster), mut schedule) = (self.leader()?, request.into_inner().schedule);
+        if let Some(schedule) = &mut schedule {
+            let coordinator = self.coordinator(&schedule.location, &|_| {})?;
+            coordinator.storage.backups().await.map_err(BackupError::from)?;
+            schedule.location = coordinator.location;
+        }
+        let has_increments = schedule.as_ref().is_some_and(|it| it.full_every_s > it.every_s);
+        placement.set_backup_schedule(schedule).await?;
+        if !has_increments {
+            cluster.hold(SCHEDULE_HOLD, 0, Duration::ZERO).await?;
+        }
+        self.schedule_response()
+    }
+
+    async fn export_range(&self, request: Request<ExportRangeRequest>) -> Answered<ExportRangeResponse> {
+        Ok(Response::new(self.0.exporter.export(request.get_ref()).await?))
+    }
+}

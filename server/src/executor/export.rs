@@ -1,0 +1,30 @@
+//! The view from which a backup reads a range.
+//! It obeys the rules of a scan at the backup's timestamp; the caller looks at locks and at the safe point.
+
+use bytes::Bytes;
+use nokv_engine::{Engine, KeyRange};
+use nokv_percolator::{ReadPoint, Timestamp};
+use nokv_raftstore::{RegionError, RegionView, RequestContext};
+
+use super::read::clip;
+use super::{ExecuteError, Executor, RegionScan};
+
+impl<E: Engine> Executor<E> {
+    /// A leader's view in which every transaction that commits at or below `version` is present, as commit records or
+    /// as locks, and the end of the range within the region.
+    pub(crate) async fn view_to_export(
+        &self,
+        context: &RequestContext,
+        (lower, upper): (Bytes, Bytes),
+        version: Timestamp,
+    ) -> Result<(RegionView<E::View>, Bytes), ExecuteError> {
+        if let Err(error) = self.check_given_out(version).await {
+            return Err(RegionError::ServerIsBusy { reason: error.to_string(), backoff_ms: 100 }.into());
+        }
+        let scan = RegionScan { lower, upper, read: ReadPoint::snapshot(version), ..RegionScan::default() };
+        let view = self.view_to_scan(context, &scan).await?;
+        let (lower, upper) = clip(&scan.lower, &scan.upper, &view.region);
+        view.check_open(KeyRange::new(&lower, &upper))?;
+        Ok((view, upper))
+    }
+}

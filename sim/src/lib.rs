@@ -34,6 +34,7 @@
 //! | | to placement: `placement_way`, `reporting`, `lock_waits`; at the addresses of others: `stranger` |
 //! | [`faults`] | one file a kind of fault |
 //! | [`workloads`] | registers, bank, ledgers, lists, inserts, raw keys, long reads; our client and client-go |
+//! | [`backups`] | full and incremental backups, each compared with a read at its timestamp |
 //! | [`checkers`] | checkers of their histories; pure, each tested with an anomaly of its kind |
 //! | [`invariants`] | invariants at every moment, checked from outside; one file a rule |
 //! | [`mutations`] | mistakes switched on in the code under test, and the seeds until they are found |
@@ -54,6 +55,7 @@
 //! Absent, until the code under test has it: reads that fail on demand (the in-memory engine has none). Absent
 //! on purpose: RocksDB and sockets (real processes are hurt elsewhere); timers finer than tokio's millisecond.
 
+pub mod backups;
 pub mod checkers;
 pub mod cli;
 pub mod faults;

@@ -24,9 +24,13 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 55] = [
+pub const MUTATIONS: [Mutation; 59] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
+    mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
+    mutation(failpoint::BACK_UP_THROUGH_LOCKS, "server: backup", 12),
+    mutation(failpoint::BACK_UP_WITHOUT_DELETIONS, "server: backup", 12),
+    mutation(failpoint::BACK_UP_WITHOUT_HISTORY, "server: backup", 12),
     mutation(failpoint::FORGET_VOTE, "raftstore: ready", 60),
     mutation(failpoint::VOTE_RIGHT_AFTER_RESTART, "raftstore: peer", 500),
     mutation(failpoint::LEASE_TOO_LONG, "raftstore: config", 30),
@@ -120,6 +124,7 @@ pub fn find(mutation: &Mutation, seconds: u64) -> Option<(u64, String)> {
             "server: placement" => Scenario::of(&WITH_PLACEMENT, seed),
             "placement: members" => Scenario::of(&crate::zones::scenarios(), seed),
             "raftstore: digests" => Scenario::of(&crate::replica_checks::scenarios(), seed),
+            "server: backup" => Scenario::of(&crate::backups::scenarios(), seed),
             "server: lock waits" => Scenario::of(&LOCKING, seed),
             "server: belonging" => Scenario::of(&STRANGE, seed),
             place if place.starts_with("client-go") => Scenario::of(&GO_CLIENTS, seed),

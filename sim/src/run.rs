@@ -248,6 +248,7 @@ async fn phases(world: &Arc<World>, options: &RunOptions, random: &mut Random) -
     }
     let (client, _) = connect(world, 0, random);
     workloads.prepare(&client).await.map_err(|error| format!("in all quiet: {error}"))?;
+    let backups = crate::backups::Backups::begin(&workloads).await?;
     let actors = (1..=options.scenario.clients).map(|number| Actor::begin(&workloads, number, random.fork()));
     let faults = Faults::begin(&workloads, &options.scenario, actors.collect(), random);
     if options.scenario.locks && options.scenario.is_still() {
@@ -274,6 +275,9 @@ async fn phases(world: &Arc<World>, options: &RunOptions, random: &mut Random) -
     match tokio::time::timeout(ANSWERS_WITHIN, answers).await {
         Ok(ended) => ended?,
         Err(_) => return Err(format!("every request is answered: not within {ANSWERS_WITHIN:?}")),
+    }
+    if let Some(backups) = backups {
+        backups.end().await?;
     }
     heal(world, &workloads, &client).await?;
     world.check_replicas();

@@ -311,13 +311,19 @@ impl Scenario {
             .chain(STRANGE)
             .chain(LOCKING)
             .chain(GO_CLIENTS)
+            .chain(crate::backups::scenarios())
             .chain(crate::zones::scenarios())
             .chain(crate::replica_checks::scenarios())
     }
 
     /// True for those of [`GO_CLIENTS`].
     pub fn has_go_clients(&self) -> bool {
-        GO_CLIENTS.iter().any(|scenario| scenario.name == self.name)
+        GO_CLIENTS.iter().any(|scenario| scenario.name == self.name) || self.name == "backups_go_clients"
+    }
+
+    /// True for those of [`crate::backups::scenarios`].
+    pub fn has_backups(&self) -> bool {
+        self.name.starts_with("backups")
     }
 
     /// The scenario of this name.

@@ -35,7 +35,7 @@ pub(super) async fn raise(world: Arc<World>, mut random: Random) {
 }
 
 /// `None` if a region has no leader that answers.
-async fn raise_to(world: &Arc<World>, safe_point: Timestamp) -> Option<()> {
+pub(crate) async fn raise_to(world: &Arc<World>, safe_point: Timestamp) -> Option<()> {
     let mut next = Some(Vec::new());
     while let Some(key) = next {
         next = end_older(world, &key, safe_point).await?;
@@ -110,7 +110,7 @@ async fn commit_ts_of(world: &Arc<World>, lock: &LockInfo) -> Option<Timestamp> 
 }
 
 /// Supposed leader of the region of a key.
-fn holder(world: &World, key: &[u8]) -> Option<(Arc<Node>, Region)> {
+pub(crate) fn holder(world: &World, key: &[u8]) -> Option<(Arc<Node>, Region)> {
     world.nodes().into_iter().find_map(|node| {
         let regions = node.handle.regions();
         let leads = regions
@@ -121,7 +121,7 @@ fn holder(world: &World, key: &[u8]) -> Option<(Arc<Node>, Region)> {
     })
 }
 
-fn context_of(region: &Region) -> RequestContext {
+pub(crate) fn context_of(region: &Region) -> RequestContext {
     RequestContext { region_id: region.region_id(), epoch: region.region_epoch, ..RequestContext::default() }
 }
 
@@ -130,7 +130,11 @@ fn behind(region: &Region) -> Option<Vec<u8>> {
 }
 
 /// Has a node do something in its own process; `None` if it dies meanwhile.
-async fn on<T, F>(world: &Arc<World>, node: &Arc<Node>, work: impl FnOnce(Executor<MemoryEngine>) -> F) -> Option<T>
+pub(crate) async fn on<T, F>(
+    world: &Arc<World>,
+    node: &Arc<Node>,
+    work: impl FnOnce(Executor<MemoryEngine>) -> F,
+) -> Option<T>
 where
     T: Send + 'static,
     F: Future<Output = T> + Send + 'static,

@@ -12,7 +12,7 @@
 //! | `collections.rs` | the safe point that rises, close behind those who work |
 
 mod clients;
-mod collections;
+pub(crate) mod collections;
 mod disks;
 mod kills;
 mod members;
@@ -84,7 +84,7 @@ impl Faults {
             tasks.spawn(pauses::come_and_go(world.clone(), random.fork()));
             tasks.spawn(clients::stand_still(workloads.clone(), actors.clone()));
         }
-        if random.chance(500) {
+        if random.chance(500) && !scenario.has_backups() {
             tasks.spawn(collections::raise(world.clone(), random.fork()));
         }
         if scenario.transfers {

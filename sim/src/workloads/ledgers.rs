@@ -194,6 +194,10 @@ async fn collect_garbage(workloads: &Workloads, client: &Client, random: &mut Ra
         return Ok(());
     }
     let now = client.timestamp().await?;
+    if workloads.scenario.has_backups() {
+        // They collect garbage themselves, as far as their holds allow.
+        return Ok(());
+    }
     let safe_point = Timestamp::compose(now.physical_ms().saturating_sub(random.between(100, 5_000)), 0);
     workloads.world.raise_safe_point(safe_point);
     let report = client.collect_garbage(safe_point).await?;

@@ -167,6 +167,9 @@ impl Workloads {
         if self.scenario.has_go_clients() {
             self.ledgers.read_all(self, client).await?;
         }
+        if self.scenario.has_backups() {
+            client.scan(nokv_client::ScanRange::all(), 100_000).await?;
+        }
         self.raw_keys.read_all(self, client).await
     }
 

@@ -14,6 +14,7 @@
 //! | --- | --- |
 //! | [`targets`] | the list of all targets |
 //! | [`disk`] | data of stores and of the timestamp server: keys, records, batches, the bound |
+//! | [`backup`] | files of backups: the envelope, records, manifests |
 //! | [`wire`] | messages between nodes: log entries, envelopes, snapshots |
 //! | [`text`] | text from people and their programs: topology files, keys on the command line, Redis requests |
 //! | [`payloads`] | binary data from users: exports, MessagePack and `struct` in Redis scripts |
@@ -23,6 +24,7 @@
 //! Deliberately absent: raft-rs's own decoder on nested input without bound (its runtime recurses, see
 //! `docs/limits.md`), and gRPC's frames, which are their crates' to fuzz.
 
+pub mod backup;
 pub mod disk;
 pub mod mutate;
 pub mod payloads;

@@ -3,6 +3,7 @@
 
 mod accounts;
 mod audited_denials;
+mod backups;
 mod error_codes;
 mod every_call;
 mod filled_request;

@@ -46,8 +46,9 @@ pub(super) async fn run(args: &CreateArgs) -> Result<Answer, Failure> {
         )),
     })?;
     let (kind, time) = (if done.parent == 0 { "full" } else { "incremental" }, date_of(done.id));
+    let noun = if done.records == 1 { "record" } else { "records" };
     let text =
-        format!("created {kind} backup {} as of {time}: {} records, {}", done.id, done.records, HumanBytes(done.bytes));
+        format!("created {kind} backup {} as of {time}: {} {noun}, {}", done.id, done.records, HumanBytes(done.bytes));
     let parent = Some(done.parent).filter(|&parent| parent != 0);
     let value = json!({
         "id": done.id, "kind": kind, "time": time, "parent": parent, "records": done.records, "bytes": done.bytes,

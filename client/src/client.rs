@@ -3,6 +3,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -56,6 +57,8 @@ pub(crate) struct Inner {
     pub(crate) background: Background,
     pub(crate) lock_waiters: Semaphore,
     pub(crate) shared: Arc<Shared>,
+    /// Numbers the change feeds.
+    pub(crate) feeds: AtomicU64,
 }
 
 impl Client {
@@ -88,6 +91,7 @@ impl Client {
             background: Background::new(options.background_max),
             lock_waiters: Semaphore::new(WAITERS_MAX),
             shared: Shared::new(options.seed, fault),
+            feeds: AtomicU64::new(0),
             options,
         };
         let deadline = Some(inner.options.deadline).filter(|deadline| *deadline != DEFAULT_DEADLINE);

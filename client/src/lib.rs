@@ -44,6 +44,7 @@
 //! | `client`, `options`, `options_builder` | the client, its constructors and its settings |
 //! | `error`, `refusal`, `stats` | errors; refusals that a program can act on; counters |
 //! | `read/`, `txn/`, `raw`, `space/` | reads at a timestamp; transactions; raw keys; spaces and times to live |
+//! | `changes/` | the change feed |
 //! | `routing/` | finds regions and leaders, retries under a deadline |
 //! | `rpc/`, `oracle/`, `placement/` | connections to stores, to the timestamp oracle and to placement |
 //! | `access` | users, roles and tokens, for NoKV's own programs |
@@ -70,6 +71,7 @@
 
 mod access;
 pub mod blocking;
+mod changes;
 mod client;
 mod error;
 mod options;
@@ -87,6 +89,9 @@ mod txn;
 
 #[doc(hidden)]
 pub use access::Following;
+pub use changes::Changes;
+pub use changes::event::{Change, ChangeEvent};
+pub use changes::named::NamedFeed;
 pub use client::Client;
 pub use error::{AbortReason, Error, InvalidInput, Result};
 pub use nokv_percolator::{ShownKey, Timestamp};
@@ -117,7 +122,7 @@ pub use routing::topology::Topology;
 pub use rpc::grpc::{GrpcOptions, GrpcRpc};
 pub use rpc::near_store::NearStore;
 pub use rpc::stream_rpc::{StreamOptions, StreamRpc};
-pub use rpc::{Reply, Rpc, RpcError};
+pub use rpc::{FeedStream, Reply, Rpc, RpcError};
 pub use space::views::{SpaceRange, SpaceSnapshot, SpaceTransaction};
 pub use space::{Space, WithTtl};
 pub use stats::Stats;

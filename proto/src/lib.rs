@@ -32,6 +32,7 @@
 //! | `nokvpb_backup` | full and incremental backups, and their schedule |
 //! | `nokvpb_access` | roles, users and tokens: package `accesspb` |
 //! | `nokvpb_consistency` | the consistency check between replicas |
+//! | `nokvpb_feed` | the change feed and log backup |
 //! | `pdpb`, `pdpb_region`, `pdpb_heartbeat`, `pdpb_gc` | placement: basics, lookups, heartbeats, safe points |
 //! | `pdpb_service` | placement's service |
 //! | `pb`, `pb_region` | the services of NoKV's client in Go, with messages of their own |

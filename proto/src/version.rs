@@ -67,6 +67,10 @@ features! {
     Restore = (0, 3, "restoring a backup"),
     /// Log entry `07`, a store's record `17`, and the service `nokvpb.Consistency`.
     Digest = (0, 3, "the consistency check"),
+    /// The call `nokvpb.ChangeFeed/Subscribe`, which relies on the history numbers of regions.
+    ChangeFeed = (0, 3, "the change feed"),
+    /// The log backup task in placement.
+    LogBackup = (0, 3, "log backup"),
 }
 
 /// A feature was used before the upgrade was finished. Nothing was changed.

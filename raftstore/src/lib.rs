@@ -34,6 +34,7 @@
 //! | `store/` | a loop and its peers in three steps; `arrivals`, `changes`, `snapshots`, `merges`, `liveness`, `send` |
 //! | `apply/dispatcher.rs` | what a raft loop applies inline, and what its apply loop does |
 //! | `apply/action.rs` | what the apply loop does beside writing batches, and a start does again |
+//! | `apply/observer.rs` | passes applied writes to change feeds, without waiting for them |
 //! | [`ready_batch`] | what one loop iteration does, as data |
 //! | [`raft_loop`], [`apply`] | the two threads; `apply/run.rs` is the second one's loop |
 //! | [`entry`] | what a log entry carries |

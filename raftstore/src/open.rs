@@ -135,7 +135,10 @@ pub fn open<E: Engine>(
 
 fn applier_of(delegates: &ReadDelegates) -> Applier {
     let applier = Applier::new(delegates.store(), delegates.safe_point().clone());
-    applier.with_marks(delegates.marks().clone()).with_digests(delegates.digests())
+    applier
+        .with_marks(delegates.marks().clone())
+        .with_digests(delegates.digests())
+        .with_observers(delegates.observers().clone())
 }
 
 /// No delegates yet; the peers of an earlier directory are known.

@@ -18,6 +18,7 @@ use nokv_transport::{RegionId, StoreId};
 use parking_lot::RwLock;
 
 use crate::admission::Admissions;
+use crate::apply::Observers;
 use crate::cluster_version::ClusterVersion;
 use crate::digests::Digests;
 use crate::low_disks::LowDisks;
@@ -310,6 +311,7 @@ pub struct ReadDelegates {
     cluster_version: ClusterVersion,
     digests: Digests,
     disks: Arc<LowDisks>,
+    observers: Observers,
     table: RwLock<Table>,
 }
 
@@ -335,6 +337,7 @@ impl ReadDelegates {
             cluster_version: ClusterVersion::default(),
             digests: Digests::default(),
             disks: Arc::default(),
+            observers: Observers::default(),
             table: RwLock::default(),
         }
     }
@@ -360,6 +363,11 @@ impl ReadDelegates {
     /// Stores that are short of disk space.
     pub fn disks(&self) -> &Arc<LowDisks> {
         &self.disks
+    }
+
+    /// The observers of applied writes.
+    pub(crate) fn observers(&self) -> &Observers {
+        &self.observers
     }
 
     /// The store that these regions are on.

@@ -13,6 +13,7 @@
 //! * `access/`: users and what they may do, as this node knows it.
 //! * `audit/`: who has done what, in a file.
 //! * `admin/`: what is done to regions on request; `region_ids.rs`: ids that were never used before.
+//! * `feed/`: the change feed of a region, and log backup.
 //! * `gc_worker/`: garbage collection by itself, a turn at a time.
 //! * `consistency/`: the consistency check between the replicas of a region.
 //! * `resolved_ts_worker.rs`: up to which timestamps replicas may serve reads alone.
@@ -37,6 +38,7 @@ pub mod boot_clock;
 pub mod consistency;
 pub mod disk_space;
 pub mod executor;
+pub mod feed;
 pub mod gc_worker;
 pub mod pd_client;
 pub mod placement;

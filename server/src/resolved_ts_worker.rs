@@ -21,6 +21,8 @@ use crate::executor::{Claim, Executor, ResolvedTs};
 
 /// How long the others are waited for; who is later is not counted.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
+/// How long a turn that a new feed asks for waits for other new feeds.
+const GATHER: Duration = Duration::from_millis(10);
 
 /// The stores that may follow this one.
 pub trait Followers: Send + Sync + 'static {
@@ -46,7 +48,9 @@ impl<E: Engine> ResolvedTsWorker<E> {
     /// Runs until the task is aborted.
     pub async fn run(mut self) {
         loop {
-            sleep(self.interval).await;
+            if timeout(self.interval, self.executor.resolved_ts_awaited().notified()).await.is_ok() {
+                sleep(GATHER).await;
+            }
             self.turn().await;
         }
     }
@@ -69,6 +73,7 @@ impl<E: Engine> ResolvedTsWorker<E> {
                 self.resolved.insert(region, claim.resolved);
             }
         }
+        self.executor.resolved_ts_advanced().notify_waiters();
     }
 
     /// The regions in which each store says that it follows. The request carries what was resolved before.

@@ -31,6 +31,7 @@
 //! | [`scenario`] | the scenarios, as a table |
 //! | [`world`] | `node`, `raft_task`, `apply_task` in a `process`, on a `slot`; `clock`, `disk`, `power` |
 //! | | between them: `link`, `store_link`, `oracle`, `directory`, `network_task`; `admin_requests`; `atlas`: regions |
+//! | | `feed_link`: streams of changes |
 //! | | to placement: `placement_way`, `reporting`, `lock_waits`; at the addresses of others: `stranger` |
 //! | [`faults`] | one file a kind of fault |
 //! | [`workloads`] | registers, bank, ledgers, lists, inserts, raw keys, long reads; our client and client-go |

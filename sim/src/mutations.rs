@@ -24,7 +24,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 59] = [
+pub const MUTATIONS: [Mutation; 62] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -71,6 +71,9 @@ pub const MUTATIONS: [Mutation; 59] = [
     mutation(failpoint::SERVE_FUTURE_READS, "server: cluster clock", 200),
     mutation(failpoint::RESOLVE_BEFORE_IN_MEMORY_LOCKS, "server: resolved timestamp", 3_000),
     mutation(failpoint::READ_RESOLVED_BEFORE_APPLY, "server: resolved timestamp", 400),
+    mutation(failpoint::FEED_RESOLVES_EARLY, "server: feed", 30),
+    mutation(failpoint::FEED_IGNORES_MIN_COMMIT_TS, "server: feed", 30),
+    mutation(failpoint::FEED_VIEW_BEFORE_REGISTERING, "server: feed", 30),
     mutation(failpoint::FORGET_TIMESTAMP_BOUND, "placement: clock", 200),
     mutation(failpoint::BEGIN_AT_NEW_LEADERS_CLOCK, "server: placement", 200),
     mutation(failpoint::RAISE_BOUND_BEFORE_DURABLE, "server: placement", 400),
@@ -126,6 +129,7 @@ pub fn find(mutation: &Mutation, seconds: u64) -> Option<(u64, String)> {
             "raftstore: digests" => Scenario::of(&crate::replica_checks::scenarios(), seed),
             "server: backup" => Scenario::of(&crate::backups::scenarios(), seed),
             "server: lock waits" => Scenario::of(&LOCKING, seed),
+            "server: feed" => Scenario::of(&crate::scenario::FEEDS, seed),
             "server: belonging" => Scenario::of(&STRANGE, seed),
             place if place.starts_with("client-go") => Scenario::of(&GO_CLIENTS, seed),
             _ => Scenario::of_seed(seed),

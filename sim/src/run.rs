@@ -16,7 +16,7 @@ use crate::placement_world;
 use crate::random::Random;
 use crate::scenario::Scenario;
 use crate::trace::Sink;
-use crate::workloads::{Actor, Workloads, connect, watch_waiters};
+use crate::workloads::{Actor, Feeds, Workloads, connect, watch_waiters};
 use crate::world::{Node, World, WorldOptions};
 use crate::zones::{self, Layout};
 
@@ -249,6 +249,7 @@ async fn phases(world: &Arc<World>, options: &RunOptions, random: &mut Random) -
     let (client, _) = connect(world, 0, random);
     workloads.prepare(&client).await.map_err(|error| format!("in all quiet: {error}"))?;
     let backups = crate::backups::Backups::begin(&workloads).await?;
+    let feeds = options.scenario.has_feeds().then(|| Feeds::begin(&workloads, random));
     let actors = (1..=options.scenario.clients).map(|number| Actor::begin(&workloads, number, random.fork()));
     let faults = Faults::begin(&workloads, &options.scenario, actors.collect(), random);
     if options.scenario.locks && options.scenario.is_still() {
@@ -286,6 +287,9 @@ async fn phases(world: &Arc<World>, options: &RunOptions, random: &mut Random) -
         placement.check_replicas();
     }
     workloads.judge();
+    if let Some(feeds) = feeds {
+        feeds.judge(random).await?;
+    }
     crate::replica_checks::damage_one(world, random).await
 }
 

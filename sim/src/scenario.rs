@@ -298,6 +298,16 @@ pub const GO_CLIENTS: [Scenario; 10] = [
     Scenario { clients: 8, ..Scenario::new("go_clients_everything").everything_still().splits().merges().members() },
 ];
 
+/// Scenarios with subscribers of the change feed, a log backup, and range deletions.
+pub const FEEDS: [Scenario; 6] = [
+    Scenario::new("feeds"),
+    Scenario::new("feeds_locks_transfers").locks().transfers().unreliable(),
+    Scenario::new("feeds_crashes").crashes().partitions().snapshots(),
+    Scenario { regions: 4, ..Scenario::new("feeds_splits_merges").splits().merges().transfers() },
+    Scenario::new("feeds_placement").placement().merges().crashes(),
+    Scenario::new("feeds_everything").everything_still().splits().merges().members().losses().snapshots(),
+];
+
 /// Of so many turns through all scenarios, the last is one of those with placement, and the one in the middle of those
 /// with locks. One between them has client-go's transactions.
 const TURNS: u64 = 8;
@@ -312,8 +322,14 @@ impl Scenario {
             .chain(LOCKING)
             .chain(GO_CLIENTS)
             .chain(crate::backups::scenarios())
+            .chain(FEEDS)
             .chain(crate::zones::scenarios())
             .chain(crate::replica_checks::scenarios())
+    }
+
+    /// True for those of [`FEEDS`].
+    pub fn has_feeds(&self) -> bool {
+        FEEDS.iter().any(|scenario| scenario.name == self.name)
     }
 
     /// True for those of [`GO_CLIENTS`].

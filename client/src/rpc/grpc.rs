@@ -17,9 +17,10 @@ use parking_lot::Mutex;
 use tonic::transport::Endpoint;
 use tonic::{Code, ConnectError, Request, Response, Status};
 
+use super::feed_stream::FeedChannels;
 use super::foreign_text::{certificate_alert, is_http2_error};
 use super::tinykv_compat;
-use crate::rpc::{Reply, Rpc, RpcError, unserved};
+use crate::rpc::{FeedStream, Reply, Rpc, RpcError, unserved};
 
 /// Options of connections.
 #[derive(Clone, Debug)]
@@ -64,6 +65,7 @@ pub struct GrpcRpc {
     options: GrpcOptions,
     pub(crate) tls: Option<Tls>,
     pools: Mutex<BTreeMap<String, Arc<Pool>>>,
+    feeds: FeedChannels,
 }
 
 /// The connections to one store.
@@ -82,7 +84,7 @@ const UNSERVED: u8 = 2;
 impl GrpcRpc {
     /// A network with these `options`. No connection is made yet.
     pub fn new(options: GrpcOptions) -> Self {
-        GrpcRpc { options, tls: None, pools: Mutex::default() }
+        GrpcRpc { options, tls: None, pools: Mutex::default(), feeds: FeedChannels::default() }
     }
 
     /// Enables TLS if an identity is given.
@@ -184,6 +186,10 @@ macro_rules! forward {
                     answer.map(Response::into_inner).map_err(|status| classify(&status))
                 })
             })*
+
+            fn subscribe(&self, address: &str, feed: u64, request: nokvpb::SubscribeRequest) -> FeedStream {
+                self.feeds.subscribe(address, feed, request, || self.dial(address)?.next())
+            }
 
             fn region_at<'a>(
                 &'a self,

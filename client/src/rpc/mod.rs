@@ -6,8 +6,10 @@
 //! | `grpc.rs`, `tinykv_compat.rs` | one gRPC call for each request; stores that serve only TinyKv |
 //! | `stream_rpc.rs`, `stream_link.rs`, `stream_drive.rs`, `stream_call.rs` | many requests on one stream |
 //! | `foreign_text.rs` | errors of TLS and HTTP/2 that arrive as text only |
+//! | `feed_stream.rs` | streams of changes |
 //! | `near_store.rs` | a store in the same process |
 
+mod feed_stream;
 pub(crate) mod foreign_text;
 pub(crate) mod grpc;
 pub(crate) mod near_store;
@@ -18,12 +20,16 @@ pub(crate) mod stream_rpc;
 pub(crate) mod tinykv_compat;
 
 use futures_util::future::BoxFuture;
+use futures_util::stream::{self, BoxStream};
 use nokv_percolator::ShownKey;
 use nokv_proto::errors::plain;
 use nokv_proto::{kvrpcpb, nokvpb, tinykvpb};
 
 /// The future of a response.
 pub type Reply<'a, T> = BoxFuture<'a, Result<T, RpcError>>;
+
+/// The responses of a change feed in one region.
+pub type FeedStream = BoxStream<'static, Result<nokvpb::SubscribeResponse, RpcError>>;
 
 /// One request to one store, one response. No retries here, and no timeouts beyond connecting: the client has both.
 ///
@@ -178,6 +184,11 @@ pub trait Rpc: Send + Sync + 'static {
         _request: kvrpcpb::CheckSecondaryLocksRequest,
     ) -> Reply<'a, kvrpcpb::CheckSecondaryLocksResponse> {
         unserved("KvCheckSecondaryLocks")
+    }
+
+    /// Streams the changes of a range within one region. Streams with the same `feed` number may share a connection.
+    fn subscribe(&self, _address: &str, _feed: u64, _request: nokvpb::SubscribeRequest) -> FeedStream {
+        Box::pin(stream::iter([Err(RpcError::Refused("the store does not support the change feed".to_owned()))]))
     }
 }
 

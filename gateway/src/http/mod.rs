@@ -10,6 +10,7 @@
 //! | `guard.rs`, `callers.rs`, `throttle.rs` | requests that a browser was tricked into; who asks, and how much |
 //! | `routes.rs` | which path is served by what |
 //! | `one_key.rs`, `many_keys.rs`, `txn.rs`, `bulk.rs` | keys, ranges, transactions, streams |
+//! | `changes.rs` | the change feed of a bucket, as server-sent events |
 //! | `spool.rs` | the temporary copy of an export that is being verified |
 //! | `accounts.rs`, `buckets.rs` | whose keys they are |
 //! | `request_body.rs`, `query.rs`, `etags.rs`, `text.rs` | bodies, queries, conditions, and bytes as text |
@@ -22,6 +23,7 @@ mod accounts;
 mod buckets;
 mod bulk;
 mod callers;
+mod changes;
 mod etags;
 mod guard;
 mod many_keys;

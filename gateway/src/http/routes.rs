@@ -15,7 +15,7 @@ use nokv_client::Client;
 use super::metrics::Metrics;
 use super::problem::{Problem, Result};
 use super::text::percent_decode;
-use super::{HttpOptions, accounts, buckets, bulk, many_keys, one_key, status, txn};
+use super::{HttpOptions, accounts, buckets, bulk, changes, many_keys, one_key, status, txn};
 use crate::kv::area::Area;
 use crate::kv::buckets::{BucketName, Buckets};
 use crate::{Gateway, grpc};
@@ -40,6 +40,7 @@ pub(super) const ROUTES: &[(&str, Route)] = &[
     ("/accounts/{account}/buckets/{bucket}/txn", || post(txn::commit)),
     ("/accounts/{account}/buckets/{bucket}/load", || post(bulk::load)),
     ("/accounts/{account}/buckets/{bucket}/export", || get(bulk::export)),
+    ("/accounts/{account}/buckets/{bucket}/changes", || get(changes::subscribe)),
     ("/healthz", || get(status::health)),
     ("/metrics", || get(status::metrics)),
     ("/openapi.json", || get(status::openapi)),

@@ -19,6 +19,7 @@ use tokio::net::TcpListener;
 use tokio::time::Instant;
 
 use super::callers::{Callers, token_in};
+use super::changes::Stopping;
 use super::guard::check_host;
 use super::metrics::Metrics;
 use super::problem::Problem;
@@ -100,7 +101,11 @@ async fn connection(Accepted { stream, remote, mut stopped, .. }: Accepted, api:
         .max_concurrent_streams(STREAMS_MAX)
         .max_header_list_size(u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX));
     let from = Arc::new(From { address: remote, peer: stream.peer().cloned() });
-    let answer = service_fn(move |request| answer(api.clone(), callers.clone(), from.clone(), request));
+    let stopping = Stopping(stopped.clone());
+    let answer = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(stopping.clone());
+        answer(api.clone(), callers.clone(), from.clone(), request)
+    });
     let connection = builder.serve_connection(TokioIo::new(stream), answer);
     let mut connection = std::pin::pin!(connection);
     let ended = tokio::select! {

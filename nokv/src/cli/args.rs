@@ -19,6 +19,7 @@ use super::cluster::config_command::ConfigArgs;
 use super::cluster::keyspace_command::KeyspaceCommandArgs;
 use super::cluster::operator_command::{OperatorCommand, OperatorCommandArgs};
 use super::cluster::store_command::StoreCommandArgs;
+use super::data::changes_command::ChangesArgs;
 use super::data::db_command::DbArgs;
 use super::data::gc_command::GcArgs;
 use super::data::read_command::{GetArgs, ScanArgs};
@@ -67,6 +68,10 @@ pub(super) enum Command {
     Delete(DeleteArgs),
     /// Run several operations in one transaction
     Txn(TxnArgs),
+    /// Stream committed changes
+    ///
+    /// Prints a line for each write and deletion until it is interrupted. A change may be printed more than once.
+    Changes(ChangesArgs),
     /// List regions and their leaders
     ///
     /// Queries every store. The exit code is 1 if a region has no leader.
@@ -142,6 +147,7 @@ impl Command {
             Command::Put(args) => args.connect.output.json,
             Command::Delete(args) => args.connect.output.json,
             Command::Txn(args) => args.connect.output.json,
+            Command::Changes(args) => args.connect.output.json,
             Command::Regions(args) => args.output.json,
             Command::Region(args) => args.json(),
             Command::Cluster(args) => args.json(),

@@ -216,6 +216,7 @@ impl Startup {
         let placement = hosted.as_ref().map(|host| host.placement.clone());
         let services = (executor.clone(), admin.clone(), handshake.clone());
         let grpc = GrpcServer::new(services, raft, calls.clone(), placement.as_ref(), &options.grpc).await?;
+        let grpc = grpc.with_change_feed(executor.clone(), permissions.client.clone());
         let grpc = gateway::with_services(permissions.guard(grpc), permissions.client.as_ref(), options);
         let checker = replica_check::checker(&store.handle, &leaders, options, log);
         let grpc = grpc.with_services(checker.routes(Arc::new(handshake.clone())));

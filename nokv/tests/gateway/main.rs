@@ -5,6 +5,7 @@
 
 mod buckets;
 mod bulk;
+mod changes;
 mod expiry;
 mod grpc;
 mod grpc_buckets;

@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic is how a test fails")]
 
 mod advertise;
+mod changes;
 mod directories;
 mod earlier_scripts;
 mod embedded;

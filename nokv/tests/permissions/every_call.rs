@@ -62,6 +62,8 @@ const ROWS: &[(&str, Effect, &str)] = &[
     ("nokvpb.Placement", Keeps, "ChangeAccess WhoAmI GetClusterVersion FinishUpgrade"),
     ("nokvpb.Backup", Keeps, "CreateBackup ListBackups VerifyBackup DeleteBackup GetBackupSchedule"),
     ("nokvpb.Backup", Keeps, "SetBackupSchedule ExportRange"),
+    ("nokvpb.ChangeFeed", Watches, "Subscribe"),
+    ("nokvpb.FeedState", Keeps, "GetFeed StartLogBackup StopLogBackup GetLogBackup"),
     ("pb.PD", Keeps, "GetRegionByKey AllocID Tso"),
     ("pdpb.PD schedulerpb.Scheduler", Keeps, "GetMembers Tso Bootstrap IsBootstrapped AllocID GetStore PutStore"),
     ("pdpb.PD schedulerpb.Scheduler", Keeps, "GetAllStores StoreHeartbeat RegionHeartbeat GetRegion GetPrevRegion"),

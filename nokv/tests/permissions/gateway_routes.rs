@@ -30,7 +30,7 @@ fn body_of(method: &str, path: &str) -> Option<(&'static str, &'static str)> {
         ("post", "/load") => ("application/x-ndjson", "{\"key\":\"a\",\"value\":\"1\"}\n"),
         ("put", "/kv/{key}") => ("text/plain", "1"),
         ("get" | "delete", "/kv/{key}" | "") | ("put", "") => ("text/plain", ""),
-        ("get", "/kv" | "/export" | "/accounts/{account}/buckets") => ("text/plain", ""),
+        ("get", "/kv" | "/export" | "/changes" | "/accounts/{account}/buckets") => ("text/plain", ""),
         ("put" | "delete", "/accounts/{account}") => ("text/plain", ""),
         ("post", "/timestamp") | ("get", "/healthz" | "/metrics" | "/openapi.json") => ("text/plain", ""),
         _ => return None,

@@ -4,6 +4,7 @@
 mod accounts;
 mod audited_denials;
 mod backups;
+mod changes;
 mod error_codes;
 mod every_call;
 mod filled_request;

@@ -78,7 +78,8 @@ impl ApplyContext {
     }
 
     /// The batch is written.
-    fn written<E: Engine>(self, engine: &E, notifier: &dyn Notifier) -> Result<Vec<StoreMessage>, StoreError> {
+    fn written<E: Engine>(mut self, engine: &E, notifier: &dyn Notifier) -> Result<Vec<StoreMessage>, StoreError> {
+        self.publish();
         if !self.outcomes.is_empty() {
             notifier.notify(self.outcomes);
         }

@@ -9,12 +9,14 @@ mod action;
 mod change;
 mod dispatcher;
 mod merge;
+mod observer;
 mod run;
 mod write;
 
 pub use action::Action;
 pub(crate) use action::resume;
 pub(crate) use dispatcher::ApplyDispatcher;
+pub use observer::{Lagged, Observed, Observer, Observers};
 pub(crate) use run::run_apply_loop;
 
 use std::collections::BTreeMap;
@@ -125,6 +127,8 @@ pub struct ApplyContext {
     pub action: Option<Action>,
     /// Positions in `batch` at which [`ApplyContext::write`] takes a view, in order.
     pub digests: Vec<DueDigest>,
+    /// Who gets the batch once it is written.
+    pub observers: Option<Observers>,
 }
 
 impl ApplyContext {
@@ -139,6 +143,7 @@ impl ApplyContext {
         self.outcomes.append(other.outcomes);
         self.applied.extend(other.applied);
         self.reports.extend(other.reports);
+        self.observers = self.observers.take().or(other.observers);
     }
 }
 
@@ -150,6 +155,7 @@ pub struct Applier {
     marks: MarksTable,
     digests: Digests,
     replicas: BTreeMap<RegionId, Replica>,
+    observers: Observers,
 }
 
 #[derive(Debug)]
@@ -173,7 +179,14 @@ struct Replica {
 impl Applier {
     /// Without replicas, on this store, whose safe point it raises.
     pub fn new(store: StoreId, safe_point: SafePoint) -> Self {
-        Self { store, safe_point, marks: MarksTable::default(), digests: Digests::default(), replicas: BTreeMap::new() }
+        Self {
+            store,
+            safe_point,
+            marks: MarksTable::default(),
+            digests: Digests::default(),
+            replicas: BTreeMap::new(),
+            observers: Observers::default(),
+        }
     }
 
     /// The same, sharing the store's table of marks.
@@ -183,6 +196,12 @@ impl Applier {
 
     pub(crate) fn with_digests(self, digests: &Digests) -> Self {
         Self { digests: digests.clone(), ..self }
+    }
+
+    /// The same, passing what it applies to `observers`.
+    #[must_use]
+    pub fn with_observers(self, observers: Observers) -> Self {
+        Self { observers, ..self }
     }
 
     /// Adds a replica as it stands on disk.
@@ -201,6 +220,7 @@ impl Applier {
     /// [`StoreError::Unreadable`] if an entry cannot be read: the replica must not skip it.
     pub fn apply(&mut self, task: ApplyTask, context: &mut ApplyContext) -> Result<(), StoreError> {
         assert!(context.action.is_none(), "an action ends its batch");
+        context.observers.get_or_insert_with(|| self.observers.clone());
         match task {
             ApplyTask::Insert(region, record) => self.insert(region, record),
             ApplyTask::Entries(entries) => return self.apply_or_queue(entries, context),

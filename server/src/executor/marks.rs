@@ -37,6 +37,7 @@ impl<E: Engine> Executor<E> {
         mut proposal: Proposal,
     ) -> Result<(), ExecuteError> {
         if instruction.step != Step::Write && self.max_ts_sync.has_oracle() {
+            proposal.held = Box::new((proposal.held, self.pause_resolved_ts(proposal.region_id)));
             let reason = "failed to get a timestamp from placement".to_owned();
             let drawn = self.max_ts_sync.timestamp().await;
             instruction.timestamp = drawn.ok_or(RegionError::ServerIsBusy { reason, backoff_ms: 100 })?.0;

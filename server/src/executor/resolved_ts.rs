@@ -19,6 +19,7 @@
 //! for a region that nobody has read so for a while, the leader is asked first.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_engine::failpoint::{self, READ_RESOLVED_BEFORE_APPLY, RESOLVE_BEFORE_IN_MEMORY_LOCKS};
@@ -29,6 +30,7 @@ use nokv_raftstore::resolved_ts::Standing;
 use nokv_raftstore::{RegionExt as _, RequestContext};
 use nokv_transport::RegionId;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::Executor;
@@ -61,11 +63,23 @@ pub struct Claim {
 pub(super) struct ResolvedTimestamps {
     known: Mutex<BTreeMap<RegionId, ResolvedTs>>,
     wanted: Mutex<BTreeMap<RegionId, Instant>>,
+    /// Range deletions and restore steps in flight: a guard has a clone of its region's entry.
+    history_changes: Mutex<BTreeMap<RegionId, Arc<()>>>,
+    /// Notified when a feed cannot start until the next turn.
+    awaited: Notify,
+    /// Notified after each turn.
+    advanced: Notify,
 }
 
 impl ResolvedTimestamps {
     fn want(&self, region: RegionId) {
         self.wanted.lock().insert(region, Instant::now());
+    }
+
+    fn is_changing_history(&self, region: RegionId) -> bool {
+        let mut changes = self.history_changes.lock();
+        changes.retain(|_, guards| Arc::strong_count(guards) > 1);
+        changes.contains_key(&region)
     }
 
     fn wanted(&self) -> Vec<RegionId> {
@@ -108,6 +122,36 @@ impl<E: Engine> Executor<E> {
         if newer {
             known.insert(region, resolved);
         }
+    }
+
+    /// Keeps the resolved timestamp of a region advancing, and returns it if it belongs to `version` of the epoch.
+    /// Otherwise the next turn begins at once.
+    pub(crate) fn follow_resolved_ts(&self, region: RegionId, version: u64) -> Option<ResolvedTs> {
+        self.resolved.want(region);
+        let resolved = self.resolved_ts(region).filter(|resolved| resolved.version == version);
+        if resolved.is_none() {
+            self.resolved.awaited.notify_one();
+        }
+        resolved
+    }
+
+    /// Notified when a feed waits for its first resolved timestamp.
+    pub(crate) fn resolved_ts_awaited(&self) -> &Notify {
+        &self.resolved.awaited
+    }
+
+    /// Notified when resolved timestamps have advanced.
+    pub(crate) fn resolved_ts_advanced(&self) -> &Notify {
+        &self.resolved.advanced
+    }
+
+    /// Stops the resolved timestamp of a region until the guard is dropped. An entry that raises the history number
+    /// takes it before it draws its timestamp, and keeps it until it is applied. So a feed that has not seen the entry
+    /// stands below the new number, and notices it when it resumes.
+    pub(super) fn pause_resolved_ts(&self, region: RegionId) -> Arc<()> {
+        let mut changes = self.resolved.history_changes.lock();
+        changes.retain(|_, guards| Arc::strong_count(guards) > 1);
+        changes.entry(region).or_default().clone()
     }
 
     /// Forgets regions that are not here any more.
@@ -159,6 +203,9 @@ impl<E: Engine> Executor<E> {
             }
         }
         let claim = |region| {
+            if self.resolved.is_changing_history(region) {
+                return None;
+            }
             let standing = self.raftstore.standing(region)?;
             let (index, version) = (standing.applied_index, standing.state.region.epoch().version);
             Some(Claim { standing, resolved: ResolvedTs { ts, index, version } })

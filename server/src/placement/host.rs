@@ -21,6 +21,7 @@ use super::leader::deadlocks::Deadlocks;
 use super::leader::health::StoreHealth;
 use super::leader::leader_loop::{Job, LeaderLoop};
 use super::leader::leader_state::LeaderState;
+use super::leader::log_backup::LogBackupHost;
 use super::leader::pushes::Pushes;
 use super::machine::Machine;
 use crate::stall_watch::StallWatch;
@@ -85,6 +86,7 @@ pub(super) struct Inner<E: Engine> {
     pub(super) deadlocks: Deadlocks,
     /// Locked while a user's hold of the safe point is counted and decided.
     pub(super) user_holds: tokio::sync::Mutex<()>,
+    pub(super) log_backup: LogBackupHost,
     /// When a client last polled the safe point here.
     pub(super) safe_point_polled: Mutex<Option<tokio::time::Instant>>,
     /// Locked after `leader_state` where both are needed.
@@ -152,6 +154,7 @@ impl<E: Engine> Placement<E> {
             pushes: Pushes::default(),
             deadlocks: Deadlocks::default(),
             user_holds: tokio::sync::Mutex::default(),
+            log_backup: LogBackupHost::default(),
             safe_point_polled: Mutex::default(),
             health: Mutex::default(),
             stall: StallWatch::default(),

@@ -31,6 +31,7 @@ mod machine;
 
 pub use error::PlacementError;
 pub use grpc::etcd::EtcdService;
+pub use grpc::feed_state::FeedStateService;
 pub use grpc::keyspaces::KeyspaceService;
 pub use grpc::services::{DIRECTORY_HEADER, PdService, SchedulerService};
 pub use grpc::view::ViewService;
@@ -41,6 +42,7 @@ pub(crate) use http::pages::{pages, unknown_path};
 pub use inboxes::BothInboxes;
 pub use leader::garbage::keep_safe_point;
 pub(crate) use leader::health::{SCORE_HEALTHY, SCORE_LAGGING, SCORE_STALLED, SCORE_UNRESPONSIVE};
+pub use leader::log_backup::keep_log_backup;
 pub use leader::members::{HOSTS_LABEL, keep_members};
 pub use leader::probes::keep_probing;
 pub use leader::upgrade::keep_version;

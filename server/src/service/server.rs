@@ -9,6 +9,8 @@ use nokv_proto::etcdserverpb::cluster_server::ClusterServer;
 use nokv_proto::etcdserverpb::kv_server::KvServer;
 use nokv_proto::keyspacepb::keyspace_server::KeyspaceServer;
 use nokv_proto::nokvpb::admin_server::{AdminServer, SERVICE_NAME as ADMIN};
+use nokv_proto::nokvpb::change_feed_server::ChangeFeedServer;
+use nokv_proto::nokvpb::feed_state_server::FeedStateServer;
 use nokv_proto::nokvpb::placement_server::PlacementServer;
 use nokv_proto::nokvpb::raft_transport_server::SERVICE_NAME as RAFT_TRANSPORT;
 use nokv_proto::pb::pd_server::PdServer as GoPlacementServer;
@@ -42,9 +44,10 @@ use crate::access::Access;
 use crate::admin::{RegionAdmin, StoreHandshake};
 use crate::audit::Audit;
 use crate::executor::Executor;
+use crate::feed::FeedService;
 use crate::placement::pages;
 use crate::placement::{
-    EtcdService, KeyspaceService, PdService, Placement, SchedulerService, ViewService, unknown_path,
+    EtcdService, FeedStateService, KeyspaceService, PdService, Placement, SchedulerService, ViewService, unknown_path,
 };
 use crate::response_memory::{ClosableStream, LARGE_RESPONSE_BYTES_MAX, RESPONSE_BYTES_MAX, ResponseMemory};
 
@@ -149,6 +152,14 @@ impl<E: Engine> GrpcServer<E> {
         self
     }
 
+    /// The same with the change feed. `node` is this node as a client of its cluster: it resolves expired locks.
+    #[must_use]
+    pub fn with_change_feed(self, executor: Executor<E>, node: Option<Client>) -> Self {
+        let feed = ChangeFeedServer::new(FeedService::new(executor, node, self.stopping.subscribe()))
+            .max_encoding_message_size(RESPONSE_BYTES_MAX);
+        self.with_services(Routes::new(feed))
+    }
+
     /// Notifies health checks that this node is about to stop.
     pub fn health(&self) -> HealthReporter {
         self.health.clone()
@@ -204,6 +215,7 @@ fn placement_routes<E: Engine>(placement: &Placement<E>) -> Routes {
     let mut routes = Routes::new(pd)
         .add_service(scheduler)
         .add_service(view)
+        .add_service(FeedStateServer::new(FeedStateService::new(placement.clone())))
         .add_service(GoPlacementServer::new(GoPlacementService::new(placement.link())))
         .add_service(ClusterServer::new(etcd.clone()))
         .add_service(KvServer::new(etcd))

@@ -12,10 +12,12 @@
 //! | `append.rs` | are lists as one order of snapshot transactions makes them |
 //! | `sequential.rs` | do inserts appear in their order |
 //! | `raw.rs` | do raw keys stay as they were acknowledged |
+//! | `feed.rs` | do change feeds and log backups show exactly what was committed |
 //! | `snapshot.rs` | does a snapshot stay as it was |
 
 pub mod append;
 pub mod bank;
+pub mod feed;
 pub mod ledger;
 pub mod raw;
 pub mod register;

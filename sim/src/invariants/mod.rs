@@ -66,6 +66,8 @@ pub struct Invariants {
     pub tombstones: Tombstones,
     /// Last logs of removed replicas.
     pub last_logs: LastLogs,
+    /// Everything that was committed, in runs with change feeds.
+    pub history: parking_lot::Mutex<Option<crate::checkers::feed::History>>,
 }
 
 impl World {
@@ -113,6 +115,7 @@ impl World {
 
     /// The entries of `region` from `first` to `last` lead to these operations, which are not written yet.
     pub fn check_operations(&self, region: RegionId, first: u64, last: u64, operations: &[u8]) {
+        self.invariants.history.lock().iter_mut().for_each(|history| history.apply(region.0, operations));
         let held = own_range::check(self, region, first, last, operations);
         self.expect("entries keep to their region", held);
     }

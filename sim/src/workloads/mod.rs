@@ -12,11 +12,13 @@
 //! | `long_reads.rs` | snapshots that are kept for long |
 //! | `pushes.rs`, `tikv_client.rs` | operations of TiKV's clients alone, and one of them; readers whose clock is fast |
 //! | `ledgers.rs`, `go/` | transfers of a client that behaves as client-go does, and of the production client |
+//! | `feeds.rs` | subscribers of the change feed, a log backup, range deletions |
 //! | `client.rs` | the clients, which may die of it |
 
 mod append;
 mod bank;
 mod client;
+mod feeds;
 mod go;
 mod ledgers;
 mod locking;
@@ -41,6 +43,7 @@ use crate::world::World;
 pub use append::Lists;
 pub use bank::Bank;
 pub use client::{Actor, connect};
+pub use feeds::Feeds;
 pub use ledgers::Ledgers;
 pub use locking::watch_waiters;
 pub use raw::RawKeys;

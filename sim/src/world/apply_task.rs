@@ -67,6 +67,7 @@ impl ApplyTaskLoop {
             self.disk_time().await;
             context.write(&self.node.engine)?;
             self.world.check_after_apply(&self.node, &context.applied);
+            context.publish();
             context.batch.clear();
             self.disk_time().await;
             self.step().await;

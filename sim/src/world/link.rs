@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use nokv_client::{Reply, Rpc, RpcError};
+use nokv_client::{FeedStream, Reply, Rpc, RpcError};
 use nokv_proto::errors;
 use nokv_proto::kvrpcpb;
+use nokv_proto::nokvpb::SubscribeRequest;
 use nokv_proto::tikvpb::tikv_server::Tikv as _;
 use nokv_proto::tinykvpb::tiny_kv_server::TinyKv as _;
 use nokv_transport::StoreId;
@@ -195,7 +196,7 @@ async fn lost<A>(breaks: bool) -> Result<A, RpcError> {
 }
 
 /// As the gRPC client does with a status that came from the store.
-fn classify(status: &Status) -> RpcError {
+pub(super) fn classify(status: &Status) -> RpcError {
     let message = status.message().to_owned();
     match status.code() {
         Code::Unimplemented => RpcError::Unimplemented(message),
@@ -213,6 +214,11 @@ macro_rules! calls {
         tikv { $($call:ident, $tikv_method:ident: $asked:ty => $returned:ty;)* }
     ) => {
         impl Rpc for ClientLink {
+            fn subscribe(&self, address: &str, _feed: u64, request: SubscribeRequest) -> FeedStream {
+                let store = store_at(address).unwrap_or(StoreId(0));
+                super::feed_link::subscribe(&self.world, self.client, store, request)
+            }
+
             $(fn $call<'a>(&'a self, address: &'a str, request: $asked) -> Reply<'a, $returned> {
                 Box::pin(self.call(address, stringify!($call), request, |node: Arc<Node>, request| async move {
                     node.tikv.$tikv_method(Request::new(request)).await

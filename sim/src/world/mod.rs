@@ -7,6 +7,7 @@ mod atlas;
 mod clock;
 mod directory;
 mod disk;
+mod feed_link;
 mod link;
 mod lock_waits;
 mod network_task;

@@ -9,6 +9,8 @@ pub(super) fn help(name: &str) -> Option<&'static str> {
 /// By name.
 const HELP: &[(&str, &str)] = &[
     ("nokv_connections", "Open inbound connections, by port and by whether they use TLS."),
+    ("nokv_feed_lag_bytes", "Applied writes that change feed streams have not processed yet."),
+    ("nokv_feed_streams", "Open change feed streams; a subscriber has at least one for each region."),
     ("nokv_tls_certificate_expires_unix_seconds", "Time at which this node's certificate expires."),
     (
         "nokv_tls_held_off_total",

@@ -50,6 +50,9 @@ impl Figures {
         let (commands, bytes) = pages.executor.writes_under_way();
         self.add("writes_under_way", &[], commands as u64);
         self.add("writes_under_way_bytes", &[], bytes as u64);
+        let (streams, lag_bytes) = pages.executor.raftstore().observer_load();
+        self.add("feed_streams", &[], streams as u64);
+        self.add("feed_lag_bytes", &[], lag_bytes as u64);
         let regions = pages.executor.raftstore().regions();
         let count = |counts: fn(&RegionStatus) -> bool| regions.iter().filter(|status| counts(status)).count() as u64;
         self.add("regions", &[], regions.len() as u64);

@@ -18,7 +18,7 @@ const NAME_BYTES_MAX: usize = 128;
 /// The prefix of all holds of users without the right `operate`.
 const USERS: &str = "user/";
 /// The longest lifetime of such a hold, in seconds. It can be renewed.
-const USER_TTL_MAX_S: i64 = 3_600;
+pub(super) const USER_TTL_MAX_S: i64 = 3_600;
 /// How far beyond `--gc-life` it may keep versions, however often it is renewed.
 const USER_AGE_MAX_MS: u64 = 24 * 3_600 * 1_000;
 /// Holds of one user, and of all users: the rest of placement's table is left to backups and other services.

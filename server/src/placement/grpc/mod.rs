@@ -8,11 +8,13 @@
 //! | `heartbeats.rs`, `watch.rs` | heartbeats and other streams; streams of changes |
 //! | `gc_states.rs`, `keyspace_safe_points.rs`, `holds.rs` | safe points, and who holds them |
 //! | `keyspaces.rs`, `global_config.rs`, `etcd.rs` | keyspaces; what PD's clients store and ask of etcd |
+//! | `feed_state.rs` | `nokvpb.FeedState`: named feeds and the log backup task |
 //! | `view.rs`, `access.rs` | `nokvpb.Placement`; users, roles and tokens |
 
 pub(super) mod access;
 pub(super) mod calls;
 pub(super) mod etcd;
+pub(super) mod feed_state;
 pub(super) mod found_regions;
 pub(super) mod gc_states;
 pub(super) mod global_config;

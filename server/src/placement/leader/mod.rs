@@ -7,6 +7,7 @@
 //! | `timestamps.rs`, `peer_ids.rs` | allocates timestamps and ids |
 //! | `garbage.rs` | advances the safe point |
 //! | `backup.rs` | the schedule of backups |
+//! | `log_backup.rs` | the log backup task |
 //! | `members.rs` | the membership of placement's own Raft group |
 //! | `health.rs`, `probes.rs` | the health of each store; whether it is reachable |
 //! | `deadlocks.rs` | deadlock detection across stores |
@@ -20,6 +21,7 @@ pub(super) mod garbage;
 pub(super) mod health;
 pub(super) mod leader_loop;
 pub(super) mod leader_state;
+pub(super) mod log_backup;
 pub(super) mod members;
 pub(super) mod peer_ids;
 pub(super) mod probes;

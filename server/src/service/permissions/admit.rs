@@ -22,7 +22,7 @@ use crate::audit::{Audit, AuditedChange, NO_ROOM, Record};
 use crate::response_memory::Connection;
 
 /// Calls that reach keys and stay open for as long as their clients like.
-pub(super) const STREAMS: [&str; 1] = ["/tikvpb.Tikv/BatchCommands"];
+pub(super) const STREAMS: [&str; 2] = ["/nokvpb.ChangeFeed/Subscribe", "/tikvpb.Tikv/BatchCommands"];
 
 /// The call that lists the keys for which transactions wait.
 pub(super) const LOCK_WAITS: &str = "/tikvpb.Tikv/GetLockWaitInfo";
@@ -31,7 +31,7 @@ pub(super) const LOCK_WAITS: &str = "/tikvpb.Tikv/GetLockWaitInfo";
 const ETCD: &str = "/etcdserverpb.KV/";
 
 /// Calls whose service decides by the request what they need, and writes the outcome to the audit log.
-const DECIDED_LATER: [&str; 2] = [DESTROY_RANGE, HOLD_SAFE_POINT];
+const DECIDED_LATER: [&str; 3] = [DESTROY_RANGE, HOLD_SAFE_POINT, "/nokvpb.FeedState/GetFeed"];
 pub(super) const DESTROY_RANGE: &str = "/tikvpb.Tikv/UnsafeDestroyRange";
 pub(super) const HOLD_SAFE_POINT: &str = "/pdpb.PD/UpdateServiceGCSafePoint";
 

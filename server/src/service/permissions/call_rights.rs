@@ -37,6 +37,12 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
             "GetDigest" => Some(Needs::Node),
             _ => None,
         },
+        "nokvpb.ChangeFeed" => (method == "Subscribe").then_some(Needs::Keys),
+        "nokvpb.FeedState" => match method {
+            "GetFeed" => Some(Needs::User),
+            "StartLogBackup" | "StopLogBackup" | "GetLogBackup" => Some(ADMIN),
+            _ => None,
+        },
         // Snapshots.
         "nokvpb.RaftTransport" => Some(Needs::Node),
         "etcdserverpb.KV" => match method {

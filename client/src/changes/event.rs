@@ -1,0 +1,92 @@
+//! The events of a change feed, and how they are made from the wire's.
+//! In a space, keys lose the space's prefix and values their header.
+
+use bytes::Bytes;
+use nokv_percolator::Timestamp;
+use nokv_proto::nokvpb::FeedEvent;
+use nokv_proto::nokvpb::feed_event::Kind;
+use nokv_spaces::Value;
+
+use crate::error::{Error, Result};
+use crate::read::scan::ScanRange;
+use crate::space::{Space, understood};
+
+/// A committed write of one key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Change {
+    /// The key.
+    pub key: Bytes,
+    /// Its new value; `None` if it was deleted.
+    pub value: Option<Bytes>,
+    /// Commit timestamp of the transaction.
+    pub commit_ts: Timestamp,
+    /// Start timestamp of the transaction, which identifies it. Transactions can share a commit timestamp.
+    pub start_ts: Timestamp,
+    /// When an entry of a space expires, in milliseconds since 1970.
+    pub expires_at_ms: Option<u64>,
+}
+
+/// An event of a change feed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ChangeEvent {
+    /// A key was written or deleted.
+    Change(Change),
+    /// All changes of one transaction within the feed's range, in key order: see
+    /// [`crate::Changes::in_transactions`].
+    Transaction(Vec<Change>),
+    /// Every event up to this timestamp has been delivered.
+    Resolved(Timestamp),
+    /// All keys in the range were deleted without a transaction, with all their versions.
+    RangeDeleted {
+        /// The keys.
+        range: ScanRange,
+        /// The time of the deletion.
+        timestamp: Timestamp,
+    },
+    /// A range deletion or a restore may have changed keys in the range while the feed was not connected. Discard what
+    /// is known of the range, and read it again.
+    Invalidated {
+        /// The keys.
+        range: ScanRange,
+        /// The time of the latest such operation.
+        timestamp: Timestamp,
+    },
+}
+
+impl ChangeEvent {
+    pub(super) fn decode(event: FeedEvent, space: Option<&Space>) -> Result<Self> {
+        let (kind, timestamp) = (event.kind(), Timestamp(event.commit_ts));
+        // The bound behind a space's last key lies outside it, and becomes the empty one.
+        let shown = |key: Bytes| space.map_or(key.clone(), |space| space.id.strip(&key).unwrap_or_default());
+        let key = shown(event.key);
+        let (value, expires_at_ms) = match (kind, space) {
+            (Kind::Put, None) => (Some(event.value), None),
+            (Kind::Put, Some(_)) => {
+                let value = understood(&key, Value::decode(&event.value))?;
+                (Some(value.payload), value.ends_at_ms)
+            }
+            (Kind::Delete, _) => (None, None),
+            (Kind::RangeDeleted, _) => {
+                return Ok(Self::RangeDeleted {
+                    range: ScanRange { start: key, end: shown(event.end_key) },
+                    timestamp,
+                });
+            }
+            (Kind::Invalidated, _) => {
+                return Ok(Self::Invalidated { range: ScanRange { start: key, end: shown(event.end_key) }, timestamp });
+            }
+            (Kind::Unspecified, _) => {
+                return Err(Error::Protocol(format!("change feed: unknown event kind {}", event.kind)));
+            }
+        };
+        Ok(Self::Change(Change {
+            key,
+            value,
+            commit_ts: timestamp,
+            start_ts: Timestamp(event.start_ts),
+            expires_at_ms,
+        }))
+    }
+}

@@ -1,0 +1,78 @@
+//! Buffers changes until they are resolved, then releases them as whole transactions in commit order.
+//! A change that arrives twice is stored once.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use nokv_percolator::Timestamp;
+
+use super::event::{Change, ChangeEvent};
+use crate::error::{Error, Result};
+use crate::refusal::THIS_CLIENT;
+
+/// Memory of a buffered change besides its key and value.
+const CHANGE_BYTES: usize = 200;
+
+pub(super) struct Transactions {
+    /// By commit timestamp, start timestamp and key.
+    changes: BTreeMap<(Timestamp, Timestamp, Bytes), Change>,
+    /// Events of ranges, each before the transactions above its timestamp.
+    ranges: Vec<(Timestamp, ChangeEvent)>,
+    bytes: usize,
+    bytes_max: usize,
+}
+
+impl Transactions {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self { changes: BTreeMap::new(), ranges: Vec::new(), bytes: 0, bytes_max }
+    }
+
+    pub(super) fn add(&mut self, timestamp: Timestamp, event: ChangeEvent) -> Result<()> {
+        let ChangeEvent::Change(change) = event else {
+            if !self.ranges.iter().any(|(_, known)| *known == event) {
+                self.ranges.insert(self.ranges.partition_point(|(at, _)| *at <= timestamp), (timestamp, event));
+            }
+            return Ok(());
+        };
+        self.bytes += bytes_of(&change);
+        let repeated = self.changes.insert((change.commit_ts, change.start_ts, change.key.clone()), change);
+        self.bytes -= repeated.as_ref().map_or(0, bytes_of);
+        if self.bytes > self.bytes_max {
+            let reason = format!(
+                "unresolved changes exceed the transaction buffer of {} bytes; enlarge it, start from a later \
+                 timestamp, or read single changes",
+                self.bytes_max
+            );
+            return Err(Error::Refused { address: THIS_CLIENT.to_owned(), reason });
+        }
+        Ok(())
+    }
+
+    /// Moves everything up to `resolved` to `ready`.
+    pub(super) fn release(&mut self, resolved: Timestamp, ready: &mut VecDeque<ChangeEvent>) {
+        let later = self.ranges.split_off(self.ranges.partition_point(|(at, _)| *at <= resolved));
+        for (timestamp, event) in std::mem::replace(&mut self.ranges, later) {
+            self.release_changes(timestamp, ready);
+            ready.push_back(event);
+        }
+        self.release_changes(resolved, ready);
+    }
+
+    fn release_changes(&mut self, up_to: Timestamp, ready: &mut VecDeque<ChangeEvent>) {
+        let mut last = None;
+        while let Some(first) = self.changes.first_entry().filter(|first| first.key().0 <= up_to) {
+            let change = first.remove();
+            self.bytes -= bytes_of(&change);
+            let id = (change.commit_ts, change.start_ts);
+            match ready.back_mut() {
+                Some(ChangeEvent::Transaction(changes)) if last == Some(id) => changes.push(change),
+                _ => ready.push_back(ChangeEvent::Transaction(vec![change])),
+            }
+            last = Some(id);
+        }
+    }
+}
+
+fn bytes_of(change: &Change) -> usize {
+    change.key.len() + change.value.as_ref().map_or(0, Bytes::len) + CHANGE_BYTES
+}

@@ -1,0 +1,71 @@
+//! Streams of changes over gRPC. Each feed has connections of its own: a consumer that stops reading fills their
+//! flow-control windows, and must not stall other feeds or calls.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use nokv_proto::nokvpb::SubscribeRequest;
+use nokv_proto::nokvpb::change_feed_client::ChangeFeedClient;
+use nokv_transport::unary::UnaryChannel;
+use parking_lot::Mutex;
+use tonic::{Code, Status};
+
+use super::grpc::classify;
+use super::{FeedStream, RpcError};
+
+/// Streams on one connection; a node allows 2,048.
+const STREAMS_MAX: usize = 1_024;
+/// The largest response: one value, and the events before it.
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
+
+/// The connections of each feed to each store. A connection closes with its last stream.
+#[derive(Debug, Default)]
+pub(super) struct FeedChannels(Mutex<BTreeMap<(String, u64), Weak<UnaryChannel>>>);
+
+impl FeedChannels {
+    pub(super) fn subscribe(
+        &self,
+        address: &str,
+        feed: u64,
+        request: SubscribeRequest,
+        dial: impl FnOnce() -> Result<UnaryChannel, RpcError>,
+    ) -> FeedStream {
+        let channel = self.channel((address.to_owned(), feed), dial);
+        let opened = stream::once(async move {
+            let channel = channel?;
+            let mut client =
+                ChangeFeedClient::new(UnaryChannel::clone(&channel)).max_decoding_message_size(RESPONSE_BYTES_MAX);
+            let responses = client.subscribe(request).await.map_err(|status| failure(&status))?.into_inner();
+            Ok(responses.map_err(move |status| {
+                let _open = &channel;
+                failure(&status)
+            }))
+        });
+        opened.try_flatten().boxed()
+    }
+
+    fn channel(
+        &self,
+        key: (String, u64),
+        dial: impl FnOnce() -> Result<UnaryChannel, RpcError>,
+    ) -> Result<Arc<UnaryChannel>, RpcError> {
+        let mut channels = self.0.lock();
+        channels.retain(|_, channel| (1..STREAMS_MAX).contains(&channel.strong_count()));
+        if let Some(channel) = channels.get(&key).and_then(Weak::upgrade) {
+            return Ok(channel);
+        }
+        let channel = Arc::new(dial()?);
+        channels.insert(key, Arc::downgrade(&channel));
+        Ok(channel)
+    }
+}
+
+fn failure(status: &Status) -> RpcError {
+    match status.code() {
+        // The cluster version does not enable the call.
+        Code::FailedPrecondition => RpcError::Unimplemented(status.message().to_owned()),
+        Code::DataLoss => RpcError::Refused(status.message().to_owned()),
+        _ => classify(status),
+    }
+}

@@ -1,0 +1,195 @@
+//! `nokv changes`: prints the change feed, a line for each event, until it is interrupted.
+//! A named feed is acknowledged only up to what has been written to standard output.
+
+use std::io::Write as _;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use nokv_client::{Change, ChangeEvent, Changes, Client, NamedFeed, ScanRange, Timestamp, is_reserved};
+use nokv_topology::{KeyText, ValueText};
+use serde_json::{Value, json};
+
+use crate::cli::cluster::placement_calls::said;
+use crate::cli::connect::{ConnectArgs, Timestamps};
+use crate::cli::exit::{Answer, Failure};
+use crate::cli::moment::Moment;
+use crate::cli::signals::stop_signal;
+
+/// Interval between acknowledgements of a named feed.
+const ACKNOWLEDGE: Duration = Duration::from_secs(5);
+/// Memory for unresolved transactions.
+const BUFFER_BYTES_MAX: usize = 1 << 30;
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ChangesArgs {
+    /// Show only keys with this prefix
+    #[arg(long, value_name = "PREFIX")]
+    prefix: Option<KeyText>,
+    /// Show the entries of this space instead of plain keys
+    #[arg(long, value_name = "NAME")]
+    space: Option<String>,
+    /// Start after this point in time: a timestamp, an age (10m), a date (2026-01-31T12:00Z) or a snapshot name.
+    /// Default: the position of --name, or now
+    #[arg(long, value_name = "MOMENT")]
+    from: Option<Moment>,
+    /// Store the position in the cluster under this name, and hold back garbage collection there for 24 hours
+    #[arg(long, value_name = "NAME")]
+    name: Option<String>,
+    /// Remove the position of --name and exit
+    #[arg(long, requires = "name", conflicts_with_all = ["prefix", "space", "from", "transactions", "no_follow"])]
+    forget: bool,
+    /// Print whole transactions in commit order, each once; changes are delayed until they are resolved
+    #[arg(long)]
+    transactions: bool,
+    /// Exit after the changes up to now have been printed
+    #[arg(long)]
+    no_follow: bool,
+    #[command(flatten)]
+    pub(crate) connect: ConnectArgs,
+}
+
+pub(crate) fn run(args: &ChangesArgs) -> Result<Answer, Failure> {
+    args.connect.with_client(Timestamps::Needed, async |client: Client| {
+        let mut named = match &args.name {
+            Some(name) => Some(client.named_feed(name).await?),
+            None => None,
+        };
+        if let (Some(named), Some(name)) = (named.take_if(|_| args.forget), &args.name) {
+            named.position().ok_or_else(|| Failure::not_found(format_args!("feed {name:?}")))?;
+            named.remove().await?;
+            let json = args.connect.output.json;
+            return Ok(said(json, format!("feed {name} removed"), &json!({ "name": name, "removed": true })));
+        }
+        let now = client.timestamp().await?;
+        let from = match &args.from {
+            Some(moment) => moment.version(&client, &args.connect).await?,
+            None => named.as_ref().and_then(NamedFeed::position).unwrap_or(now),
+        };
+        if from > client.timestamp().await? {
+            return Err(Failure::usage(format!("--from {from} is in the future")));
+        }
+        if let (Some(name), None, None) = (&args.name, &args.from, named.as_ref().and_then(NamedFeed::position)) {
+            note(&format!("feed {name} is new or has expired; it starts now"));
+        }
+        let changes = subscribe(&client, args, from).await?;
+        acknowledge(&mut named, from).await?;
+        let mut printed = from;
+        let stop =
+            stop_signal().map_err(|error| Failure::error(format!("failed to install signal handlers: {error}")))?;
+        let until = if args.no_follow { now } else { Timestamp::MAX };
+        tokio::select! {
+            outcome = follow(changes, args, until, &mut named, &mut printed) => outcome?,
+            _ = stop => {}
+        }
+        acknowledge(&mut named, printed).await?;
+        Ok(Answer::ok(""))
+    })
+}
+
+async fn subscribe(client: &Client, args: &ChangesArgs, from: Timestamp) -> Result<Changes, Failure> {
+    let prefix = args.prefix.as_ref().map_or(&[][..], |prefix| prefix.as_bytes());
+    let changes = match &args.space {
+        // Opening a space would create it.
+        Some(name) if !client.spaces().await?.contains(name) => {
+            return Err(Failure::not_found(format_args!("space {name:?}")));
+        }
+        Some(name) => client.space(name).await?.changes(prefix, from),
+        None => client.changes(ScanRange::prefix(prefix), from),
+    };
+    Ok(if args.transactions { changes.in_transactions(BUFFER_BYTES_MAX) } else { changes })
+}
+
+/// Prints events until the resolved timestamp reaches `until`, or standard output is closed.
+async fn follow(
+    mut changes: Changes,
+    args: &ChangesArgs,
+    until: Timestamp,
+    named: &mut Option<NamedFeed>,
+    printed: &mut Timestamp,
+) -> Result<(), Failure> {
+    let mut acknowledged = Instant::now();
+    loop {
+        let event = match changes.next().await {
+            Err(error) if error.is_retryable() && !args.no_follow => {
+                note(&format!("{error}; still trying"));
+                continue;
+            }
+            event => event?,
+        };
+        match std::io::stdout().write_all(lines(&event, args).as_bytes()) {
+            Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => return Ok(()),
+            written => {
+                written.map_err(|error| Failure::error(format!("failed to write to standard output: {error}")))?
+            }
+        }
+        let ChangeEvent::Resolved(resolved) = event else { continue };
+        *printed = resolved;
+        if resolved >= until {
+            return Ok(());
+        }
+        if acknowledged.elapsed() >= ACKNOWLEDGE {
+            acknowledged = Instant::now();
+            match acknowledge(named, resolved).await {
+                Err(error) if error.is_retryable() => note(&format!("{error}; the position was not stored")),
+                outcome => outcome?,
+            }
+        }
+    }
+}
+
+async fn acknowledge(named: &mut Option<NamedFeed>, resolved: Timestamp) -> nokv_client::Result<()> {
+    match named {
+        Some(named) => named.acknowledge(resolved).await,
+        None => Ok(()),
+    }
+}
+
+fn note(text: &str) {
+    let _ = writeln!(std::io::stderr(), "note: {text}");
+}
+
+/// Resolved timestamps are for programs, and are printed only as JSON.
+fn lines(event: &ChangeEvent, args: &ChangesArgs) -> String {
+    let json = args.connect.output.json;
+    let is_shown = |change: &&Change| args.space.is_some() || !is_reserved(&change.key);
+    let of_changes = |changes: &[Change]| -> String {
+        let line = |change| if json { format!("{}\n", change_json(change)) } else { change_text(change) };
+        changes.iter().filter(is_shown).map(line).collect()
+    };
+    let of_range = |kind: &str, range: &ScanRange, timestamp: &Timestamp| {
+        let (start, end) = (KeyText::from_bytes(range.start.as_ref()), KeyText::from_bytes(range.end.as_ref()));
+        if json {
+            return format!("{}\n", json!({ "type": kind, "start": start, "end": end, "timestamp": timestamp.0 }));
+        }
+        format!("{timestamp}\t{kind}\t{start}\t{end}\n")
+    };
+    match event {
+        ChangeEvent::Change(change) => of_changes(std::slice::from_ref(change)),
+        ChangeEvent::Transaction(changes) => of_changes(changes),
+        ChangeEvent::RangeDeleted { range, timestamp } => of_range("range_deleted", range, timestamp),
+        ChangeEvent::Invalidated { range, timestamp } => of_range("invalidated", range, timestamp),
+        ChangeEvent::Resolved(resolved) if json => {
+            format!("{}\n", json!({ "type": "resolved", "timestamp": resolved.0 }))
+        }
+        _ => String::new(),
+    }
+}
+
+fn change_text(change: &Change) -> String {
+    let (timestamp, key) = (change.commit_ts, KeyText::from_bytes(change.key.as_ref()));
+    match &change.value {
+        Some(value) => format!("{timestamp}\tput\t{key}\t{}\n", ValueText::from_bytes(value.as_ref())),
+        None => format!("{timestamp}\tdelete\t{key}\n"),
+    }
+}
+
+fn change_json(change: &Change) -> Value {
+    json!({
+        "type": if change.value.is_some() { "put" } else { "delete" },
+        "key": KeyText::from_bytes(change.key.as_ref()),
+        "value": change.value.as_ref().map(|value| ValueText::from_bytes(value.as_ref())),
+        "timestamp": change.commit_ts.0,
+        "start_ts": change.start_ts.0,
+        "expires_at_ms": change.expires_at_ms,
+    })
+}

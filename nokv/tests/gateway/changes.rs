@@ -1,0 +1,77 @@
+//! The change feed of a bucket as server-sent events: what a browser's `EventSource` reads, and how it resumes.
+//! HTTP/1.0 is used so that the body is not chunked.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
+
+use serde_json::Value;
+
+use crate::served::Served;
+
+const BUCKET: &str = "/accounts/shop/buckets/carts";
+
+/// An open response, and the id of its last event that had one.
+struct Events(BufReader<TcpStream>, String);
+
+impl Events {
+    fn open(served: &Served, query: &str, header: &str) -> Self {
+        let mut stream = TcpStream::connect(&served.gateways[0].address).unwrap();
+        stream.set_read_timeout(Some(std::time::Duration::from_secs(120))).unwrap();
+        write!(stream, "GET {BUCKET}/changes{query} HTTP/1.0\r\nHost: localhost\r\n{header}\r\n").unwrap();
+        let mut events = Events(BufReader::new(stream), String::new());
+        let head = events.block().unwrap().join("\n");
+        assert!(head.contains(" 200 ") && head.contains("text/event-stream"), "{head}");
+        events
+    }
+
+    /// The lines up to an empty one; `None` at the end.
+    fn block(&mut self) -> Option<Vec<String>> {
+        let lines: Vec<_> = (&mut self.0).lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
+        (!lines.is_empty()).then_some(lines)
+    }
+
+    fn next(&mut self) -> Option<(String, Value)> {
+        let block = self.block()?;
+        let field = |name: &str| block.iter().find_map(|line| line.strip_prefix(name)).map(str::to_owned);
+        self.1 = field("id: ").unwrap_or(self.1.clone());
+        let Some(name) = field("event: ") else { return self.next() };
+        Some((name, serde_json::from_str(&field("data: ").unwrap()).unwrap()))
+    }
+
+    fn next_change(&mut self) -> Option<(String, Value)> {
+        std::iter::from_fn(|| self.next()).find(|(name, _)| name != "resolved")
+    }
+}
+
+#[test]
+fn a_bucket_is_watched_and_the_stream_resumes_after_its_last_event() {
+    let mut served = Served::start(1);
+    let send = |method, key: &str, body: &str| served.ask(method, &format!("{BUCKET}{key}"), &[], body).status;
+    assert_eq!([send("GET", "/changes", ""), send("PUT", "", "")], [404, 201]);
+    let mut events = Events::open(&served, "?prefix=a", "");
+    assert_eq!([send("PUT", "/kv/bob", "other"), send("PUT", "/kv/ann", "two\nlines")], [204, 204]);
+    let (name, put) = events.next_change().unwrap();
+    assert_eq!((name.as_str(), &put["key"], &put["value"]), ("put", &"ann".into(), &"two\nlines".into()));
+    let version: u64 = put["version"].as_str().unwrap().parse().unwrap();
+    while events.1.parse::<u64>().unwrap() < version {
+        events.next().unwrap();
+    }
+    let header = format!("Last-Event-ID: {}\r\n", events.1);
+    drop(events);
+
+    assert_eq!(send("DELETE", "/kv/ann", ""), 204);
+    let mut events = Events::open(&served, "?prefix=a&from=1", &header);
+    let (name, deleted) = events.next_change().unwrap();
+    assert_eq!((name.as_str(), &deleted["key"]), ("delete", &"ann".into()));
+    assert_eq!(served.ask("GET", &format!("{BUCKET}/changes"), &["Last-Event-ID: x"], "").status, 400);
+    assert_eq!(send("GET", "/changes?from=18446744073709551615", ""), 400);
+
+    assert!(send("DELETE", "", "") < 300);
+    let (name, error) = events.next_change().unwrap();
+    assert_eq!((name.as_str(), &error["status"], events.next()), ("error", &404.into(), None));
+
+    assert_eq!(send("PUT", "", ""), 201);
+    let mut events = Events::open(&served, "", "");
+    served.gateways.remove(0).stop();
+    assert_eq!(events.next_change(), None);
+}

@@ -1,0 +1,167 @@
+//! The change feed of a real node: through the client and `nokv changes`, across splits, range deletions, garbage
+//! collection and restarts.
+
+use std::time::{Duration, Instant};
+
+use nokv_client::{ChangeEvent, Changes, Client, ErrorCode, Options, ScanRange, Timestamp};
+use nokv_proto::kvrpcpb::UnsafeDestroyRangeRequest;
+use nokv_proto::pdpb::{RequestHeader, SplitRegionsRequest};
+use nokv_proto::tikvpb::tikv_client::TikvClient;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::node::Node;
+
+fn client_of(node: &Node) -> Client {
+    let options = Options { deadline: Duration::from_secs(60), ..Options::default() };
+    Client::connect_to_cluster([node.address.clone()], options)
+}
+
+async fn destroy(node: &Node, start: &'static str, end: &'static str) {
+    let mut tikv = TikvClient::connect(format!("http://{}", node.address)).await.unwrap();
+    let request = UnsafeDestroyRangeRequest { start_key: start.into(), end_key: end.into(), context: None };
+    assert_eq!(tikv.unsafe_destroy_range(request).await.unwrap().into_inner(), Default::default());
+}
+
+/// A line for each event until the feed has passed the present; each change once.
+async fn drain(changes: &mut Changes, client: &Client) -> Vec<String> {
+    let (now, mut lines) = (client.timestamp().await.unwrap(), Vec::new());
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let change =
+        |it: &nokv_client::Change| format!("{}={:?}", text(&it.key), it.value.as_ref().map(|value| value.len()));
+    loop {
+        let line = match changes.next().await.unwrap() {
+            ChangeEvent::Resolved(resolved) if resolved >= now => return lines,
+            ChangeEvent::Resolved(_) => continue,
+            ChangeEvent::Change(one) => change(&one),
+            ChangeEvent::Transaction(all) => all.iter().map(change).collect::<Vec<_>>().join(" "),
+            ChangeEvent::RangeDeleted { range, .. } => format!("deleted {}..{}", text(&range.start), text(&range.end)),
+            ChangeEvent::Invalidated { range, .. } => format!("invalid {}..{}", text(&range.start), text(&range.end)),
+            other => panic!("{other:?}"),
+        };
+        if !lines.contains(&line) {
+            lines.push(line);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_feed_shows_transactions_across_a_split_and_misses_no_range_deletion() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &["--gc-life", "0"]);
+    let client = client_of(&node);
+    let from = client.put("a0", "before").await.unwrap();
+    client.put("a1", vec![7; 3 << 20]).await.unwrap();
+    let mut changes = client.changes(ScanRange::new("a", "n"), from).in_transactions(64 << 20);
+    assert_eq!(drain(&mut changes, &client).await, ["a1=Some(3145728)"]);
+
+    let cluster_id = node.pd().await.get_members(nokv_proto::pdpb::GetMembersRequest::default()).await.unwrap();
+    let header =
+        Some(RequestHeader { cluster_id: cluster_id.into_inner().header.unwrap().cluster_id, ..Default::default() });
+    let split_keys = vec![nokv_percolator::Key::encode(b"g").into_encoded()];
+    let split = node.pd().await.split_regions(SplitRegionsRequest { header, split_keys, ..Default::default() }).await;
+    assert_eq!(split.unwrap().into_inner().finished_percentage, 100);
+    let mut transaction = client.begin().await.unwrap();
+    transaction.delete("a1").unwrap();
+    transaction.put("m", "12").unwrap();
+    transaction.put("z", "outside").unwrap();
+    transaction.commit().await.unwrap();
+    assert_eq!(drain(&mut changes, &client).await, ["a1=None m=Some(2)"]);
+
+    let before = client.timestamp().await.unwrap();
+    destroy(&node, "h", "zz").await;
+    assert_eq!(drain(&mut changes, &client).await, ["deleted h..n"]);
+    let mut resumed = client.changes(ScanRange::new("a", "n"), before);
+    assert_eq!(drain(&mut resumed, &client).await, ["invalid g..n"]);
+
+    client.collect_garbage(client.timestamp().await.unwrap()).await.unwrap();
+    let mut late = client.changes(ScanRange::all(), from);
+    assert_eq!(late.next().await.unwrap_err().code(), ErrorCode::SnapshotTooOld);
+    assert_eq!(
+        client.changes(ScanRange::new("b", "a"), from).next().await.unwrap_err().code(),
+        ErrorCode::InvalidInput
+    );
+}
+
+#[tokio::test]
+async fn a_space_shows_its_own_keys_and_values_until_it_is_dropped() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &[]);
+    let client = client_of(&node);
+    let (space, from) = (client.space("carts").await.unwrap(), client.timestamp().await.unwrap());
+    space.put_with_ttl("ann", "3 books", Duration::from_secs(3_600)).await.unwrap();
+    client.put("plain", "1").await.unwrap();
+    let mut changes = space.changes("", from);
+    assert_eq!(drain(&mut changes, &client).await, ["ann=Some(7)"]);
+    let from = from.to_string();
+    let printed = |flags: &[&str]| node.run(&[&["changes", "--no-follow", "--from", &from], flags].concat());
+    assert_eq!(printed(&["--space", "carts"]).1.split_once('\t').unwrap().1, "put\tann\t3 books\n");
+    assert_eq!(printed(&[]).1.split_once('\t').unwrap().1, "put\tplain\t1\n");
+    assert_eq!(printed(&["--space", "cards"]).0, 1);
+    client.drop_space("carts").await.unwrap();
+    let ended = loop {
+        if let Err(error) = changes.next().await {
+            break error;
+        }
+    };
+    assert_eq!(ended.code(), ErrorCode::SpaceDropped);
+}
+
+#[tokio::test]
+async fn a_named_feed_resumes_after_garbage_collection_and_a_restart() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &["--gc-life", "0"]);
+    let read = |node: &Node| -> Vec<String> {
+        let (code, out, said) = node.run(&["changes", "--name", "mirror", "--no-follow", "--json", "--transactions"]);
+        assert_eq!(code, 0, "{said}");
+        let events = out.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+        events.filter(|it| it["type"] != "resolved").map(|it| format!("{} {}", it["type"], it["value"])).collect()
+    };
+    let client = client_of(&node);
+    client.put("k", "0").await.unwrap();
+    assert_eq!(read(&node), [""; 0]);
+    client.put("k", "1").await.unwrap();
+    let deleted = client.delete("k").await.unwrap();
+    assert!(client.collect_garbage(client.timestamp().await.unwrap()).await.unwrap().safe_point < deleted);
+    // An open stream does not delay a graceful shutdown.
+    let mut open = client.changes(ScanRange::all(), deleted);
+    drain(&mut open, &client).await;
+    tokio::task::spawn_blocking(|| node.stop()).await.unwrap();
+
+    let node = Node::start(dir.path(), &["--gc-life", "0"]);
+    assert_eq!(read(&node), [r#""put" "1""#, r#""delete" null"#]);
+    assert_eq!(read(&node), [""; 0]);
+    let forget = || node.run(&["changes", "--name", "mirror", "--forget"]).0;
+    assert_eq!([forget(), forget()], [0, 1]);
+    let client = client_of(&node);
+    let now = client.timestamp().await.unwrap();
+    assert_eq!(client.collect_garbage(now).await.unwrap().safe_point, now);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "measures time: run it on an idle machine, with --nocapture"]
+async fn latency() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &[]);
+    let client = client_of(&node);
+    let mut changes = client.changes(ScanRange::all(), client.timestamp().await.unwrap());
+    drain(&mut changes, &client).await;
+    let (mut delivered, mut resolved) = (Vec::new(), Vec::new());
+    for turn in 0..21 {
+        // Commits fall on all phases of the resolved timestamp's interval.
+        tokio::time::sleep(Duration::from_millis(turn * 47)).await;
+        let began = Instant::now();
+        let commit_ts: Timestamp = client.put("k", "v").await.unwrap();
+        loop {
+            match changes.next().await.unwrap() {
+                ChangeEvent::Change(_) => delivered.push(began.elapsed()),
+                ChangeEvent::Resolved(up_to) if up_to >= commit_ts => break resolved.push(began.elapsed()),
+                _ => {}
+            }
+        }
+    }
+    delivered.sort();
+    resolved.sort();
+    println!("medians from the start of a put: delivered in {:?}, resolved in {:?}", delivered[10], resolved[10]);
+    assert!(delivered[10] < Duration::from_millis(50) && resolved[10] < Duration::from_secs(2));
+}

@@ -1,0 +1,131 @@
+//! Writes the change feed of the whole key space to a backup location: data files as they fill, and a segment for each
+//! checkpoint. It knows nothing of placement, which stores a checkpoint after its segment is written.
+
+use std::time::Duration;
+
+use nokv_backup::log::{Break, Segment, data_name};
+use nokv_backup::{DataFile, FILE_BYTES, FileInfo, Record, Storage};
+use nokv_client::{Change, ChangeEvent, Changes, Client, ScanRange, Timestamp};
+use tokio::time::{Instant, timeout_at};
+
+/// Memory of a record besides its key and value.
+const RECORD_BYTES: usize = 128;
+
+/// Why the checkpoint did not advance.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum LogError {
+    /// The feed failed. If the error is retryable, call again.
+    #[error(transparent)]
+    Feed(#[from] nokv_client::Error),
+    /// An upload failed. Call again: nothing was lost.
+    #[error(transparent)]
+    Storage(#[from] nokv_backup::Error),
+}
+
+/// One run of a log backup, from a checkpoint on.
+#[derive(Debug)]
+pub struct LogWriter {
+    changes: Changes,
+    storage: Storage,
+    cluster_id: u64,
+    run: u64,
+    interval: Duration,
+    due: Instant,
+    /// The next segment so far; `to` is the feed's resolved timestamp.
+    segment: Segment,
+    /// Changes that are in no file yet, and their memory.
+    records: Vec<Record>,
+    bytes: usize,
+    files_written: u64,
+}
+
+impl LogWriter {
+    /// Continues the log of a cluster after `checkpoint`, with a segment every `interval`. `run` is a timestamp that
+    /// was allocated for this writer.
+    pub fn new(
+        client: &Client,
+        storage: Storage,
+        (cluster_id, run): (u64, u64),
+        checkpoint: u64,
+        interval: Duration,
+    ) -> Self {
+        Self {
+            changes: client.changes(ScanRange::default(), Timestamp(checkpoint)),
+            storage,
+            cluster_id,
+            run,
+            interval,
+            due: Instant::now(),
+            segment: Segment { from: checkpoint, to: checkpoint, ..Segment::default() },
+            records: Vec::new(),
+            bytes: 0,
+            files_written: 0,
+        }
+    }
+
+    /// Writes the next segment, and returns it. Its end is the new checkpoint.
+    ///
+    /// # Errors
+    /// [`LogError`].
+    pub async fn advance(&mut self) -> Result<Segment, LogError> {
+        while self.segment.to == self.segment.from || Instant::now() < self.due {
+            if self.bytes >= FILE_BYTES {
+                self.upload().await?;
+            }
+            // A lock may hold the feed still; what is resolved so far is uploaded all the same.
+            let event = if self.segment.to == self.segment.from {
+                self.changes.next().await?
+            } else {
+                let Ok(event) = timeout_at(self.due, self.changes.next()).await else { break };
+                event?
+            };
+            self.add(event)?;
+        }
+        self.upload().await?;
+        self.storage.write_segment(self.cluster_id, self.run, &self.segment).await?;
+        // Commits above the checkpoint are not delivered again, so the next segment names their files too.
+        let Segment { to, files, breaks, .. } = &self.segment;
+        let files = files.iter().filter(|file| file.commit_ts_max > *to).cloned().collect();
+        let breaks = breaks.iter().filter(|known| known.timestamp > *to).cloned().collect();
+        let next = Segment { from: *to, to: *to, files, breaks };
+        self.due = Instant::now() + self.interval;
+        Ok(std::mem::replace(&mut self.segment, next))
+    }
+
+    fn add(&mut self, event: ChangeEvent) -> Result<(), nokv_client::Error> {
+        match event {
+            ChangeEvent::Resolved(resolved) => self.segment.to = resolved.0,
+            ChangeEvent::Change(Change { key, value, start_ts, commit_ts, .. }) => {
+                self.bytes += key.len() + value.as_ref().map_or(0, |value| value.len()) + RECORD_BYTES;
+                self.records.push(match value {
+                    Some(value) => Record::put(key, value, start_ts.0, commit_ts.0),
+                    None => Record::delete(key, start_ts.0, commit_ts.0),
+                });
+            }
+            ChangeEvent::RangeDeleted { range, timestamp } | ChangeEvent::Invalidated { range, timestamp } => {
+                let ScanRange { start, end } = range;
+                let is_known = |it: &Break| it.timestamp == timestamp.0 && it.start == start && it.end == end;
+                if !self.segment.breaks.iter().any(is_known) {
+                    self.segment.breaks.push(Break { start, end, after: self.segment.to, timestamp: timestamp.0 });
+                }
+            }
+            _ => return Err(nokv_client::Error::Protocol("the change feed sent an unexpected event".to_owned())),
+        }
+        Ok(())
+    }
+
+    async fn upload(&mut self) -> nokv_backup::Result<()> {
+        if self.records.is_empty() {
+            return Ok(());
+        }
+        let mut file = DataFile::default();
+        self.records.iter().for_each(|record| file.push(record));
+        // An upload that failed may still complete, so its name is not used again.
+        self.files_written += 1;
+        let name = data_name(self.cluster_id, self.run, self.files_written);
+        let written: FileInfo = self.storage.write_data(&name, file).await?;
+        self.segment.files.push(written);
+        (self.records, self.bytes) = (Vec::new(), 0);
+        Ok(())
+    }
+}

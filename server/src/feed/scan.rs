@@ -1,0 +1,52 @@
+//! The start of a stream: the locks of its range, and the commit records above its start, from one view.
+//! Records are read backwards, which is the order of commits within each key.
+
+use nokv_engine::{Cf, Cursor as _, KeyRange, ReadView};
+use tonic::Status;
+
+use super::End;
+use super::lock_table::LockTable;
+use super::outbox::Outbox;
+
+/// Records that are read before other tasks of the thread get a turn.
+const STEP_RECORDS: usize = 1_024;
+
+pub(super) async fn load_locks(view: &impl ReadView, range: KeyRange<'_>) -> Result<LockTable, End> {
+    let (mut locks, mut records) = (LockTable::default(), 0);
+    let mut cursor = view.cursor(Cf::Lock, range)?;
+    cursor.seek_to_first()?;
+    while let Some((key, record)) = cursor.item() {
+        locks.put(key, record)?;
+        cursor.next()?;
+        records += 1;
+        if records % STEP_RECORDS == 0 {
+            tokio::task::yield_now().await;
+        }
+    }
+    Ok(locks)
+}
+
+/// Sends the changes in `view`. If the range `is_invalidated`, a missing value belongs to a commit that raced with a
+/// range deletion, and is skipped.
+pub(super) async fn send_changes(
+    view: &impl ReadView,
+    range: KeyRange<'_>,
+    is_invalidated: bool,
+    outbox: &mut Outbox,
+) -> Result<(), End> {
+    let mut records = 0;
+    let mut cursor = view.cursor(Cf::Write, range)?;
+    cursor.seek_to_last()?;
+    while let Some((key, record)) = cursor.item() {
+        if outbox.add_record(view, key, record)?.is_err() && !is_invalidated {
+            return Err(Status::data_loss("a commit record has no value; run `nokv region check`").into());
+        }
+        cursor.prev()?;
+        records += 1;
+        if outbox.is_full() || records % STEP_RECORDS == 0 {
+            outbox.flush().await?;
+            tokio::task::yield_now().await;
+        }
+    }
+    Ok(())
+}

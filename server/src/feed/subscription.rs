@@ -1,0 +1,201 @@
+//! One stream of changes, from its registration to its end. The steps are in the picture in `mod.rs`.
+//! Their order is what makes the feed complete.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use bytes::Bytes;
+use nokv_client::Client;
+use nokv_engine::failpoint::{self, FEED_RESOLVES_EARLY, FEED_VIEW_BEFORE_REGISTERING};
+use nokv_engine::{Cf, Engine, KeyRange, ReadView as _, WriteOp, raft_keys};
+use nokv_percolator::{Key, Lock, Timestamp};
+use nokv_proto::errors;
+use nokv_proto::nokvpb::feed_event::Kind;
+use nokv_raftstore::apply::{Observed, Observer};
+use nokv_raftstore::marks::RegionMarks;
+use nokv_raftstore::{Raftstore, RegionView, RequestContext};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, timeout};
+use tonic::Status;
+
+use super::lock_table::LockTable;
+use super::outbox::{HEARTBEAT, Outbox};
+use super::{End, scan};
+use crate::executor::{Executor, ResolvedTs};
+use crate::service::lock_to_wire;
+
+/// How long a stream waits for its region's first resolved timestamp.
+const START_MAX: Duration = Duration::from_secs(3);
+/// Expired locks that are resolved at a time.
+const RESOLVE_LOCKS_MAX: usize = 1_024;
+
+/// What a stream is for.
+pub(super) struct Subscription<E: Engine> {
+    pub(super) executor: Executor<E>,
+    /// Resolves expired locks.
+    pub(super) client: Option<Client>,
+    /// With the term and epoch under which the stream began.
+    pub(super) context: RequestContext,
+    /// Encoded keys.
+    pub(super) lower: Bytes,
+    pub(super) upper: Bytes,
+    pub(super) lag_bytes_max: usize,
+}
+
+/// How far a stream has come.
+struct Progress {
+    /// The last entry whose changes are in the outbox, and whose locks are in the table.
+    index: u64,
+    history: u64,
+    locks: LockTable,
+    /// The timestamp of the last pair whose entry has been reached.
+    reached: Timestamp,
+    /// A pair whose entry has not. It is not replaced, or a lagging stream would never reach one.
+    awaited: Option<ResolvedTs>,
+    resolving: Option<JoinHandle<()>>,
+}
+
+impl<E: Engine> Subscription<E> {
+    /// Sends changes until the stream has to end.
+    pub(super) async fn run(&self, outbox: &mut Outbox) -> Result<Infallible, End> {
+        let (observer, mut progress) = self.start(outbox).await?;
+        loop {
+            let advanced = self.executor.resolved_ts_advanced().notified();
+            let observed = observer.take().map_err(|_| End::retry("the subscriber of the change feed is too slow"))?;
+            progress.awaited = progress.awaited.or_else(|| self.pair());
+            // After both were taken: a peer that has led all the time has applied no snapshot in between.
+            self.executor.raftstore().enter(&self.context)?;
+            if let Some(observed) = observed.as_ref().filter(|observed| observed.index > progress.index) {
+                self.apply(observed, &mut progress, outbox).await?;
+            }
+            let is_reached =
+                |pair: &mut ResolvedTs| pair.index <= progress.index || failpoint::is_on(FEED_RESOLVES_EARLY);
+            if let Some(pair) = progress.awaited.take_if(is_reached).filter(|pair| pair.ts > progress.reached) {
+                progress.reached = pair.ts;
+                self.resolve_stale_locks(&mut progress)?;
+            }
+            outbox.resolve(progress.reached.min(progress.locks.bound()));
+            if observed.is_some() {
+                tokio::task::consume_budget().await;
+                continue;
+            }
+            outbox.flush().await?;
+            tokio::select! {
+                biased;
+                () = observer.ready() => {}
+                _ = timeout(HEARTBEAT, advanced) => {}
+            }
+        }
+    }
+
+    fn range(&self) -> KeyRange<'_> {
+        KeyRange::new(&self.lower, &self.upper)
+    }
+
+    fn pair(&self) -> Option<ResolvedTs> {
+        self.executor.follow_resolved_ts(self.context.region_id, self.context.epoch.unwrap_or_default().version)
+    }
+
+    /// Registers, and sends what was committed before. The first resolved timestamp is sent even if the observer has
+    /// lagged meanwhile, so that a busy range makes progress with every attempt.
+    async fn start(&self, outbox: &mut Outbox) -> Result<(Observer, Progress), End> {
+        let (raftstore, from) = (self.executor.raftstore(), outbox.resolved());
+        let pair = self.first_pair(outbox).await?;
+        let observe = || raftstore.observe(self.context.region_id, self.lag_bytes_max);
+        let observer = (!failpoint::is_on(FEED_VIEW_BEFORE_REGISTERING)).then(observe);
+        let view: RegionView<E::View> = raftstore
+            .replica_view(&self.context, pair.index)?
+            .ok_or_else(|| End::retry("the replica has not applied its log yet"))?;
+        view.check_open(self.range())?;
+        let safe_point = self.executor.safe_point();
+        if from < safe_point {
+            return Err(Status::invalid_argument(errors::snapshot_too_old(from.0, safe_point.0)).into());
+        }
+        let (index, history) = (Raftstore::<E>::applied_index(&view)?, view.history()?);
+        if history > from.0 {
+            outbox.add_range(Kind::Invalidated, self.range(), history);
+        }
+        let locks = scan::load_locks(&view.view, self.range()).await?;
+        scan::send_changes(&view.view, self.range(), history > from.0, outbox).await?;
+        drop(view);
+        outbox.resolve(pair.ts.min(locks.bound()));
+        outbox.flush().await?;
+        let progress = Progress { index, history, locks, reached: pair.ts, awaited: None, resolving: None };
+        Ok((observer.unwrap_or_else(observe), progress))
+    }
+
+    async fn first_pair(&self, outbox: &mut Outbox) -> Result<ResolvedTs, End> {
+        let began = Instant::now();
+        while began.elapsed() < START_MAX {
+            let advanced = self.executor.resolved_ts_advanced().notified();
+            self.executor.raftstore().enter(&self.context)?;
+            outbox.check_permission()?;
+            if let Some(pair) = self.pair() {
+                return Ok(pair);
+            }
+            // After a turn that found no quorum, the next one is not asked for at once.
+            if timeout(HEARTBEAT, advanced).await.is_ok() && self.executor.resolved_ts(self.context.region_id).is_none()
+            {
+                tokio::time::sleep(HEARTBEAT / 10).await;
+            }
+        }
+        Err(End::retry("the region has no resolved timestamp yet"))
+    }
+
+    /// Sends the changes of a batch, and updates the lock table.
+    async fn apply(&self, observed: &Observed, progress: &mut Progress, outbox: &mut Outbox) -> Result<(), End> {
+        if observed.changes_range {
+            return Err(End::retry("the region is being split or merged"));
+        }
+        let (range, marks_key) = (self.range(), raft_keys::marks_key(self.context.region_id.0));
+        for op in observed.batch.ops() {
+            match op? {
+                WriteOp::Put { cf: Cf::Write, key, value } if range.contains(key) => {
+                    // The view of the next stream tells a range deletion from garbage collection and from a move.
+                    let added = outbox.add_record(&self.executor.raftstore().engine().view(), key, value)?;
+                    added.map_err(|_| End::retry("the value of a change has been removed"))?;
+                }
+                WriteOp::Put { cf: Cf::Lock, key, value } if range.contains(key) => progress.locks.put(key, value)?,
+                WriteOp::Delete { cf: Cf::Lock, key } => progress.locks.remove(key),
+                // It precedes the range deletions of its entry.
+                WriteOp::Put { cf: Cf::Raft, key, value } if *key == marks_key => {
+                    let marks = RegionMarks::decode(value).ok_or_else(|| End::retry("unreadable region marks"))?;
+                    marks.check_open(range)?;
+                    progress.history = marks.history;
+                }
+                WriteOp::DeleteRange { cf: Cf::Lock, start, end } => {
+                    progress.locks.remove_range(KeyRange::new(start, end));
+                }
+                WriteOp::DeleteRange { cf: Cf::Write, start, end } => {
+                    // A store that has not learned of the cluster version yet leaves the history number as it is.
+                    let timestamp = progress.history.max(outbox.resolved().next().0);
+                    outbox.add_range(Kind::RangeDeleted, KeyRange::new(start, end), timestamp);
+                }
+                _ => {}
+            }
+            if outbox.is_full() {
+                outbox.flush().await?;
+            }
+        }
+        progress.index = observed.index;
+        Ok(())
+    }
+
+    /// Resolves expired locks in the background: nobody else may ever read their keys.
+    fn resolve_stale_locks(&self, progress: &mut Progress) -> Result<(), End> {
+        let is_idle = progress.resolving.as_ref().is_none_or(JoinHandle::is_finished);
+        let Some(client) = self.client.as_ref().filter(|_| is_idle) else { return Ok(()) };
+        let mut locks = Vec::new();
+        for key in progress.locks.stale(progress.reached).take(RESOLVE_LOCKS_MAX) {
+            if let Some(record) = self.executor.raftstore().engine().view().get(Cf::Lock, key)? {
+                locks.push(lock_to_wire(Lock::decode(&record)?.info(&Key::from_encoded(key.clone()))?));
+            }
+        }
+        if !locks.is_empty() {
+            let client = client.clone();
+            // What fails is tried again with a later pair.
+            progress.resolving = Some(tokio::spawn(async move { drop(client.finish_locks(locks).await) }));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,128 @@
+//! `nokvpb.FeedState`: the positions of named feeds, and starting, stopping and showing the log backup.
+//! Only placement's leader answers.
+
+use nokv_engine::Engine;
+use nokv_proto::errors::{self, ErrorCode};
+use nokv_proto::nokvpb::feed_state_server::FeedState;
+use nokv_proto::nokvpb::{
+    GetFeedRequest, GetFeedResponse, LogBackupRequest, LogBackupResponse, LogBackupTask, StartLogBackupRequest,
+};
+use nokv_proto::pdpb::UpdateServiceGcSafePointRequest;
+use nokv_proto::version::Feature;
+use tonic::{Request, Response, Status};
+
+use super::holds::USER_TTL_MAX_S;
+use crate::placement::{Placement, PlacementError};
+use crate::service::RequestScope;
+
+/// The longest interval between uploads.
+const FLUSH_MS_MAX: u64 = 60_000;
+/// The shortest limit of a hold: it must outlast a few uploads.
+const HOLD_FLUSHES_MIN: u64 = 5;
+
+/// An error code, and a message.
+type Refusal = (ErrorCode, String);
+
+/// The service.
+#[derive(Clone, Debug)]
+pub struct FeedStateService<E: Engine>(Placement<E>);
+
+impl<E: Engine> FeedStateService<E> {
+    /// Serves this placement.
+    pub fn new(placement: Placement<E>) -> Self {
+        Self(placement)
+    }
+
+    async fn start(&self, asked: LogBackupTask) -> Result<Result<(), Refusal>, PlacementError> {
+        let (placement, host) = (&self.0, &self.0.inner.log_backup);
+        let _changing = host.changing.lock().await;
+        let (version, safe_point) = placement.look(|it| (it.state.cluster_version(), it.state.safe_point()))?;
+        let resolved = host.locations.lock().resolve(&asked.target).map(|location| location.to_string());
+        let target = resolved.and_then(|target| host.locations.lock().open(&target).map(|_| target));
+        let target = match (version.require(Feature::LogBackup), target) {
+            (Err(disabled), _) => return Ok(Err((ErrorCode::Refused, disabled.to_string()))),
+            (_, Err(error)) => return Ok(Err((ErrorCode::Refused, error.to_string()))),
+            (Ok(()), Ok(target)) => target,
+        };
+        let (previous, id) = (placement.log_backup()?, placement.timestamps(1).await?);
+        if let Err(refusal) = check_start(&asked, previous.as_ref(), id) {
+            return Ok(Err(refusal));
+        }
+        let LogBackupTask { flush_ms, hold_max_ms, .. } = asked;
+        let start_ts = if asked.start_ts == 0 { id } else { asked.start_ts };
+        // A stopped log is continued without a gap if its changes are still there.
+        let begun = previous
+            .filter(|it| asked.start_ts == 0 && it.target == target && it.checkpoint >= safe_point)
+            .unwrap_or(LogBackupTask { start_ts, checkpoint: start_ts, ..LogBackupTask::default() });
+        let task = LogBackupTask { id, target, flush_ms, hold_max_ms, stopped: false, failure: String::new(), ..begun };
+        if !placement.hold_log(&task).await? {
+            let safe_point = placement.look(|leader| leader.state.safe_point())?;
+            let text = errors::snapshot_too_old(task.checkpoint, safe_point);
+            return Ok(Err((ErrorCode::SnapshotTooOld, text)));
+        }
+        host.last_error.lock().clear();
+        placement.store_log_task(&task).await.map(Ok)
+    }
+
+    async fn stop(&self) -> Result<Result<(), Refusal>, PlacementError> {
+        let _changing = self.0.inner.log_backup.changing.lock().await;
+        let Some(task) = self.0.log_backup()? else {
+            return Ok(Err((ErrorCode::NotFound, "no log backup has been started".to_owned())));
+        };
+        self.0.store_log_task(&LogBackupTask { stopped: true, ..task.clone() }).await?;
+        self.0.release_log(&task).await.map(Ok)
+    }
+
+    async fn respond(&self, outcome: Result<(), Refusal>) -> Result<Response<LogBackupResponse>, Status> {
+        let (code, refused) = outcome.err().map(|(code, text)| (code.name().to_owned(), text)).unwrap_or_default();
+        let (now, task) = (self.0.timestamps(1).await?, self.0.log_backup()?);
+        let last_error = self.0.inner.log_backup.last_error.lock().clone();
+        Ok(Response::new(LogBackupResponse { task, now, last_error, code, refused }))
+    }
+}
+
+fn check_start(asked: &LogBackupTask, previous: Option<&LogBackupTask>, now: u64) -> Result<(), Refusal> {
+    if let Some(running) = previous.filter(|task| !task.stopped) {
+        let text = format!("a log backup to {} is already running; stop it first", running.target);
+        return Err((ErrorCode::AlreadyExists, text));
+    }
+    if !(1..=FLUSH_MS_MAX).contains(&asked.flush_ms) {
+        return Err((ErrorCode::InvalidInput, "the flush interval must be above 0 and at most 60s".to_owned()));
+    }
+    if asked.hold_max_ms < asked.flush_ms * HOLD_FLUSHES_MIN {
+        let text = format!("--log-hold-max must be at least {HOLD_FLUSHES_MIN} times the flush interval");
+        return Err((ErrorCode::InvalidInput, text));
+    }
+    if asked.start_ts > now {
+        return Err((ErrorCode::TimestampInFuture, format!("start timestamp {} is in the future", asked.start_ts)));
+    }
+    Ok(())
+}
+
+#[tonic::async_trait]
+impl<E: Engine> FeedState for FeedStateService<E> {
+    async fn get_feed(&self, request: Request<GetFeedRequest>) -> Result<Response<GetFeedResponse>, Status> {
+        let scope = RequestScope::of(&request)?;
+        let service_id = request.into_inner().service_id.into();
+        let hold = UpdateServiceGcSafePointRequest { service_id, ..UpdateServiceGcSafePointRequest::default() };
+        let (holder, _) = self.0.holder_of(&scope, &hold).await?;
+        let position = self.0.look(|leader| leader.state.holders().get(&holder).map_or(0, |hold| hold.safe_point))?;
+        let ttl_seconds_max = scope.limited_holder()?.map_or(0, |_| USER_TTL_MAX_S.unsigned_abs());
+        Ok(Response::new(GetFeedResponse { position, ttl_seconds_max }))
+    }
+
+    async fn start_log_backup(
+        &self,
+        request: Request<StartLogBackupRequest>,
+    ) -> Result<Response<LogBackupResponse>, Status> {
+        self.respond(self.start(request.into_inner().task.unwrap_or_default()).await?).await
+    }
+
+    async fn stop_log_backup(&self, _: Request<LogBackupRequest>) -> Result<Response<LogBackupResponse>, Status> {
+        self.respond(self.stop().await?).await
+    }
+
+    async fn get_log_backup(&self, _: Request<LogBackupRequest>) -> Result<Response<LogBackupResponse>, Status> {
+        self.respond(Ok(())).await
+    }
+}

@@ -134,6 +134,11 @@ impl PlacementRole {
         PlacementHost::open(&options.workdir, store, placement, ways, log, &raft_log(log)).map(Some)
     }
 
+    /// Placement, if this node hosts it.
+    pub(super) fn placement(&self) -> Option<Placement<RocksEngine>> {
+        self.hosted.as_ref().map(|(placement, _, _)| placement.clone())
+    }
+
     /// Starts the heartbeats of this node, and placement's own tasks if it runs here.
     pub(super) fn start(
         hosted: Option<RunningPlacement>,

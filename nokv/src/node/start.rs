@@ -17,7 +17,7 @@ use nokv_server::boot_clock::BootClock;
 use nokv_server::consistency::Checker;
 use nokv_server::executor::{Executor, OnFailure};
 use nokv_server::gc_worker::{GcMetrics, GcWorker};
-use nokv_server::placement::BothInboxes;
+use nokv_server::placement::{BothInboxes, keep_log_backup};
 use nokv_server::region_ids::RegionIds;
 use nokv_server::resolved_ts_worker::ResolvedTsWorker;
 use nokv_server::service::{Calls, GrpcServer, ThisStore};
@@ -241,7 +241,7 @@ impl Startup {
 
     /// Starts replication, then placement, then serving, then the background tasks and the status pages.
     fn run(self, member: Member, parts: Parts) -> Result<Node, NodeError> {
-        let Self { options, ports, link, log, on_fatal, .. } = self;
+        let Self { options, backup, ports, link, log, on_fatal } = self;
         let Member { disk: Disk { book, addresses, .. }, handshaker, permissions, .. } = member;
         let Parts { store, network, hosted, leaders, executor, admin, calls, gc_metrics, near, grpc, .. } = parts;
         let Parts { backups, checker, .. } = parts;
@@ -265,6 +265,9 @@ impl Startup {
         let mut tasks = Tasks::default();
         tasks.spawn(GcWorker::new(executor.clone(), options.gc, gc_metrics.clone()).run());
         tasks.spawn(backups.clone().keep_schedule());
+        if let (Some(placement), Some(client)) = (placement_role.placement(), permissions.client.clone()) {
+            tasks.spawn(keep_log_backup(placement, client, backup.locations));
+        }
         tasks.spawn(reclaim(raftstore.clone(), log.clone()));
         tasks.spawn(ResolvedTsWorker::new(executor.clone(), leaders, options.resolved_ts_interval).run());
         tasks.spawn(executor.clone().refuse_deadlocks());

@@ -18,6 +18,7 @@ mod gateway_waiting;
 mod gc_states;
 mod keyspaces;
 mod large_responses;
+mod log_backup;
 mod node;
 mod operators;
 mod pages;

@@ -34,6 +34,9 @@ async fn a_feed_needs_the_permission_to_read_for_as_long_as_it_runs() {
     own.acknowledge(from).await.unwrap();
     assert_eq!(bob.named_feed("mirror").await.unwrap().position(), Some(from));
     assert_eq!(ann.named_feed("mirror").await.unwrap().position(), None);
+    for command in ["backup log start", "backup log status", "backup log stop"] {
+        assert!(cluster.refuses("bob", command).contains("admin"), "{command}");
+    }
 
     let mut changes = bob.changes(ScanRange::prefix("a"), from);
     ann.put("a1", "shared").await.unwrap();

@@ -75,6 +75,9 @@ pub(super) async fn list(args: &ReadArgs) -> Result<Answer, Failure> {
     if backups.iter().any(|it| it.raw_pairs > 0) {
         notes.push("raw keys are only in full backups, each region as of the moment when it was read");
     }
+    let newest = backups.iter().filter(|it| it.state() == State::Complete).map(|it| it.id).max().unwrap_or(0);
+    let of_log = if args.offline { None } else { super::log::note_after(&args.at.cluster, newest).await };
+    notes.extend(of_log.as_deref());
     let answer = Answer::ok(table.render());
     Ok(if notes.is_empty() { answer } else { answer.with_note(notes.join("\nnote: ")) })
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
+use super::log::{self, LogCommand};
 use super::{catalog, create, schedule};
 use crate::cli::connect::block_on;
 use crate::cli::exit::{Answer, Failure};
@@ -35,6 +36,9 @@ enum BackupCommand {
     /// Set, show or remove the schedule by which the cluster backs itself up
     #[command(subcommand)]
     Schedule(ScheduleCommand),
+    /// Start, show or stop the log backup, which allows a restore to any point in time
+    #[command(subcommand)]
+    Log(LogCommand),
 }
 
 #[derive(Clone, Debug, Args)]
@@ -145,6 +149,7 @@ impl BackupCommandArgs {
             BackupCommand::Verify(args) => args.read.at.cluster.output.json,
             BackupCommand::Delete(args) => args.at.cluster.output.json,
             BackupCommand::Schedule(command) => command.cluster().output.json,
+            BackupCommand::Log(command) => command.cluster().output.json,
         }
     }
 }
@@ -156,5 +161,6 @@ pub(crate) fn run(args: &BackupCommandArgs) -> Result<Answer, Failure> {
         BackupCommand::Verify(args) => block_on(catalog::verify(args))?,
         BackupCommand::Delete(args) => block_on(catalog::delete(args))?,
         BackupCommand::Schedule(command) => block_on(schedule::run(command))?,
+        BackupCommand::Log(command) => block_on(log::run(command))?,
     }
 }

@@ -6,10 +6,12 @@
 //! | `create.rs` | making a backup, and resuming it after a change of leader |
 //! | `catalog.rs` | list, verify and delete |
 //! | `schedule.rs` | the schedule |
+//! | `log.rs` | the log backup |
 //! | `calls.rs` | calls that take long, and their progress bar |
 
 mod calls;
 mod catalog;
 pub(super) mod command;
 mod create;
+mod log;
 mod schedule;

@@ -1,0 +1,136 @@
+//! `nokv backup log start|status|stop`. The task runs on the node that leads placement, without this command.
+//! `status` is meant for monitoring: its exit code is 1 unless the task is running without errors.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use nokv_client::Timestamp;
+use nokv_proto::errors;
+use nokv_proto::nokvpb::feed_state_client::FeedStateClient;
+use nokv_proto::nokvpb::{LogBackupRequest, LogBackupResponse, LogBackupTask, StartLogBackupRequest};
+use serde_json::json;
+
+use super::command::LocationArgs;
+use crate::cli::cluster::placement_calls::said;
+use crate::cli::exit::{Answer, Exit, Failure};
+use crate::cli::moment::{date_of, parse_age};
+use crate::cli::region::args::ClusterArgs;
+
+#[derive(Clone, Debug, Subcommand)]
+pub(super) enum LogCommand {
+    /// Start to copy every commit to a location
+    ///
+    /// A log that was stopped is continued without a gap if its changes have not been garbage collected.
+    Start(StartArgs),
+    /// Show the checkpoint, up to which commits are in the location
+    ///
+    /// The exit code is 1 unless the log backup is running without errors.
+    Status(ClusterArgs),
+    /// Stop the log backup and release garbage collection; its files are kept
+    Stop(ClusterArgs),
+}
+
+#[derive(Clone, Debug, Args)]
+pub(super) struct StartArgs {
+    /// Start after this timestamp, such as the id of a recent backup [default: now]
+    #[arg(long, value_name = "TIMESTAMP", value_parser = clap::value_parser!(u64).range(1..))]
+    from: Option<u64>,
+    /// Interval between uploads, at most 60s. Commits since the last upload are lost with the cluster
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_age)]
+    flush_interval: Duration,
+    /// Longest time for which garbage collection waits for the log backup; after that the log backup fails
+    #[arg(long, value_name = "DURATION", default_value = "48h", value_parser = parse_age)]
+    log_hold_max: Duration,
+    #[command(flatten)]
+    at: LocationArgs,
+}
+
+impl LogCommand {
+    pub(super) fn cluster(&self) -> &ClusterArgs {
+        match self {
+            Self::Start(args) => &args.at.cluster,
+            Self::Status(cluster) | Self::Stop(cluster) => cluster,
+        }
+    }
+}
+
+impl StartArgs {
+    fn request(&self) -> StartLogBackupRequest {
+        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let task = LogBackupTask {
+            target: self.at.location.clone(),
+            start_ts: self.from.unwrap_or(0),
+            flush_ms: ms(self.flush_interval),
+            hold_max_ms: ms(self.log_hold_max),
+            ..LogBackupTask::default()
+        };
+        StartLogBackupRequest { task: Some(task) }
+    }
+}
+
+async fn ask(command: &LogCommand) -> Result<LogBackupResponse, Failure> {
+    let placement = command.cluster().placement()?;
+    let asked = placement.ask(|leader| async move {
+        let mut client = FeedStateClient::new(leader.channel());
+        match command {
+            LogCommand::Start(args) => client.start_log_backup(args.request()).await,
+            LogCommand::Status(_) => client.get_log_backup(LogBackupRequest {}).await,
+            LogCommand::Stop(_) => client.stop_log_backup(LogBackupRequest {}).await,
+        }
+    });
+    match asked.await? {
+        response if response.refused.is_empty() => Ok(response),
+        response => Err(Failure::refused(errors::of_placement(&response.code, &response.refused))),
+    }
+}
+
+pub(super) async fn run(command: &LogCommand) -> Result<Answer, Failure> {
+    let LogBackupResponse { task, now, last_error, .. } = ask(command).await?;
+    let task = task.ok_or_else(|| Failure::not_found("log backup").with_advice("run `nokv backup log start`"))?;
+    let (state, error) = match (task.stopped, task.failure.is_empty()) {
+        (false, _) => ("running", last_error.as_str()),
+        (true, true) => ("stopped", ""),
+        (true, false) => ("failed", task.failure.as_str()),
+    };
+    let lag_s = Timestamp(now).physical_ms().saturating_sub(Timestamp(task.checkpoint).physical_ms()) / 1_000;
+    let mut text = format!(
+        "state:       {state}\nlocation:    {}\nstart:       {} ({})\ncheckpoint:  {} ({}, {lag_s} s ago)",
+        task.target,
+        task.start_ts,
+        date_of(task.start_ts),
+        task.checkpoint,
+        date_of(task.checkpoint),
+    );
+    if !error.is_empty() {
+        text += &format!("\nerror:       {error}");
+    }
+    let value = json!({
+        "state": state, "location": task.target, "start": task.start_ts, "checkpoint": task.checkpoint,
+        "lag_seconds": lag_s, "error": Some(error).filter(|text| !text.is_empty()),
+        "last_range_deletion": Some(task.last_break_ts).filter(|&timestamp| timestamp != 0),
+    });
+    let answer = said(command.cluster().output.json, text, &value);
+    Ok(match command {
+        LogCommand::Start(_) => answer.with_note(
+            "a point-in-time restore needs a backup from the start of the log or later: see `nokv backup create`"
+                .into(),
+        ),
+        LogCommand::Status(_) if task.stopped || !error.is_empty() => answer.with_exit(Exit::Error),
+        LogCommand::Status(_) if task.last_break_ts != 0 => answer.with_note(break_note(&task)),
+        _ => answer,
+    })
+}
+
+/// For `backup list`: a warning if the log has a range deletion after the backup `newest`.
+pub(super) async fn note_after(cluster: &ClusterArgs, newest: u64) -> Option<String> {
+    let task = ask(&LogCommand::Status(cluster.clone())).await.ok()?.task?;
+    (task.last_break_ts > newest).then(|| break_note(&task))
+}
+
+fn break_note(task: &LogBackupTask) -> String {
+    format!(
+        "a key range was deleted or restored at {} ({}); restoring it to a later time needs a backup taken after that",
+        task.last_break_ts,
+        date_of(task.last_break_ts)
+    )
+}

@@ -1,0 +1,106 @@
+//! `nokv backup log` on a real node: the log has every commit although its node is killed and garbage is collected,
+//! reports range deletions, and fails when its location stays unavailable.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nokv_backup::{DirectoryTarget, Storage};
+use nokv_client::{Client, Options};
+use nokv_proto::kvrpcpb::UnsafeDestroyRangeRequest;
+use nokv_proto::tikvpb::tikv_client::TikvClient;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::node::{Node, until};
+
+fn client_of(node: &Node) -> Client {
+    let options = Options { deadline: Duration::from_secs(60), ..Options::default() };
+    Client::connect_to_cluster([node.address.clone()], options)
+}
+
+fn status_when(node: &Node, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
+    let status = || node.json(&["backup", "log", "status", "--timeout", "60"]);
+    until(what, || Some(status()).filter(|status| !holds(status)).map_or(Ok(()), Err));
+    status()
+}
+
+#[track_caller]
+fn refused(node: &Node, line: &str, text: &str) {
+    let (code, _, said) = node.run(&line.split(' ').collect::<Vec<_>>());
+    assert!(code != 0 && said.contains(text), "{line}: {said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_has_every_commit_across_a_kill_and_garbage_collection() {
+    let dir = TempDir::new().unwrap();
+    let (data, backups) = (dir.path().join("data"), dir.path().join("backups"));
+    let flags = ["--gc-life", "0", "--backup-location", &format!("file://{}", backups.display())];
+    let node = Node::start(&data, &flags);
+    let client = client_of(&node);
+    client.put("before", "0").await.unwrap();
+    refused(&node, "backup log status", "not found");
+    refused(&node, "backup log start --location file:///elsewhere", "is not allowed");
+    refused(&node, "backup log start --flush-interval 2m", "at most 60s");
+    let start = node.json(&["backup", "log", "start", "--flush-interval", "1s"])["start"].as_u64().unwrap();
+    refused(&node, "backup log start", "already running");
+    let mut written = BTreeSet::from([(client.put("k", "1").await.unwrap().0, 1)]);
+    status_when(&node, "a first checkpoint", |status| status["checkpoint"].as_u64() > Some(start));
+    written.insert((client.put("k", vec![2; 1_000]).await.unwrap().0, 1_000));
+    written.insert((client.delete("k").await.unwrap().0, 0));
+    client.collect_garbage(client.timestamp().await.unwrap()).await.unwrap();
+    drop(node);
+
+    let node = Node::start(&data, &flags);
+    let client = client_of(&node);
+    let last = client.put("m", "33").await.unwrap().0;
+    written.insert((last, 2));
+    status_when(&node, "the checkpoint passes the writes", |status| status["checkpoint"].as_u64() >= Some(last));
+    let storage = Storage::new(Arc::new(DirectoryTarget::new(&backups)), None);
+    let cluster_id = storage.target.list("log").await.unwrap().folders[0].parse().unwrap();
+    let mut logged = BTreeSet::new();
+    for file in storage.log_plan(cluster_id, start, last).await.unwrap().files {
+        logged.extend(storage.read_data(&file).await.unwrap().iter().map(|it| (it.commit_ts, it.value.len())));
+    }
+    assert_eq!(logged, written);
+
+    let mut tikv = TikvClient::connect(format!("http://{}", node.address)).await.unwrap();
+    let request = UnsafeDestroyRangeRequest { start_key: "m".into(), end_key: "n".into(), context: None };
+    tikv.unsafe_destroy_range(request).await.unwrap();
+    let status = status_when(&node, "the range deletion is reported", |status| status["last_range_deletion"].is_u64());
+    assert!(node.run(&["backup", "list"]).2.contains("a key range was deleted"));
+    let plan = storage.log_plan(cluster_id, start, status["checkpoint"].as_u64().unwrap()).await.unwrap();
+    assert_eq!((plan.breaks[0].start.as_ref(), plan.breaks[0].end.as_ref()), (&b"m"[..], &b"n"[..]));
+
+    assert_eq!(node.json(&["backup", "log", "stop"])["state"], "stopped");
+    assert_eq!(node.json(&["backup", "log", "start"])["start"], start, "it continues");
+    assert_eq!(node.json(&["backup", "log", "stop"])["state"], "stopped");
+    let now = client.timestamp().await.unwrap();
+    while client.collect_garbage(now).await.unwrap().safe_point < now {}
+    refused(&node, &format!("backup log start --from {start}"), "safe point");
+    assert!(node.json(&["backup", "log", "start"])["start"].as_u64() > Some(now.0), "it leaves a gap");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_log_backup_that_cannot_upload_holds_garbage_collection_only_up_to_its_limit() {
+    let dir = TempDir::new().unwrap();
+    let backups = dir.path().join("backups");
+    std::fs::create_dir(&backups).unwrap();
+    std::fs::write(backups.join("log"), "a file where the folder belongs").unwrap();
+    let flags = ["--gc-life", "0", "--backup-location", &format!("file://{}", backups.display())];
+    let node = Node::start(&dir.path().join("data"), &flags);
+    let client = client_of(&node);
+    client.put("k", "0").await.unwrap();
+    let start = node.json(&["backup", "log", "start", "--flush-interval", "1s"])["start"].as_u64().unwrap();
+    let status = status_when(&node, "the error is shown", |status| status["error"].is_string());
+    assert!(status["error"].as_str().unwrap().contains("could not access log/"), "{status}");
+    assert_eq!((&status["state"], node.run(&["backup", "log", "status"]).0), (&"running".into(), 1));
+    let now = client.timestamp().await.unwrap();
+    assert_eq!(client.collect_garbage(now).await.unwrap().safe_point.0, start);
+
+    node.json(&["backup", "log", "stop"]);
+    node.json(&["backup", "log", "start", "--flush-interval", "1s", "--log-hold-max", "5s"]);
+    let status = status_when(&node, "the task fails", |status| status["state"] == "failed");
+    assert!(status["error"].as_str().unwrap().contains("--log-hold-max") && status["checkpoint"] == start, "{status}");
+    while client.collect_garbage(now).await.unwrap().safe_point < now {}
+}

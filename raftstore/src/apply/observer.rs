@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 
 use super::{Applied, ApplyContext, Change};
 use crate::Raftstore;
+use crate::records::ApplyRecord;
 
 /// Most bytes queued for all observers of a store together.
 const STORE_BYTES_MAX: usize = 256 << 20;
@@ -97,16 +98,13 @@ impl Observers {
         Observer { registry: self.0.clone(), region, queue }
     }
 
-    /// The operations of each of `applied` end with its apply record.
     fn publish(&self, batch: &WriteBatch, applied: &[Applied]) {
         if self.0.count.load(Ordering::SeqCst) == 0 {
             return;
         }
         let mut ops = batch.ops().flatten();
         for applied in applied {
-            let last = raft_keys::apply_state_key(applied.region_id.0);
-            let own =
-                ops.by_ref().take_while(|op| !matches!(op, WriteOp::Put { cf: Cf::Raft, key, .. } if **key == last));
+            let own = ops.by_ref().take_while(|op| !is_last(op, applied));
             let Some(queues) = self.0.queues.lock().get(&applied.region_id).cloned() else {
                 own.for_each(drop);
                 continue;
@@ -117,6 +115,13 @@ impl Observers {
             queues.iter().for_each(|queue| queue.lock().push(&observed, &self.0));
         }
     }
+}
+
+/// The operations of `applied` end with the apply record of its index. A `Digest` entry puts earlier ones.
+fn is_last(op: &WriteOp<'_>, applied: &Applied) -> bool {
+    let WriteOp::Put { cf: Cf::Raft, key, value } = op else { return false };
+    **key == raft_keys::apply_state_key(applied.region_id.0)
+        && ApplyRecord::decode(value).is_some_and(|record| record.applied_index == applied.index)
 }
 
 /// Leaves out large values and raw keys.
@@ -201,5 +206,49 @@ impl Drop for Observer {
             queues.remove(&self.region);
         }
         self.registry.count.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::RegionSize;
+
+    /// Adds an entry that writes one commit record, and an apply record behind it.
+    fn write(batch: &mut WriteBatch, region: u64, index: u64, key: &str) -> Applied {
+        batch.put(Cf::Write, key.as_bytes(), b"");
+        ApplyRecord::at(index, 1).put(RegionId(region), batch);
+        let (changes, written) = (Vec::new(), RegionSize::default());
+        Applied { region_id: RegionId(region), index, term: 1, bytes: 0, written_index: index, changes, written }
+    }
+
+    fn keys(observer: &Observer) -> String {
+        let observed = observer.take().unwrap().unwrap();
+        let key = |op| if let WriteOp::Put { cf: Cf::Write, key, .. } = op { key.to_vec() } else { Vec::new() };
+        String::from_utf8(observed.batch.ops().flatten().flat_map(key).collect()).unwrap()
+    }
+
+    #[test]
+    fn each_region_gets_all_its_writes_also_behind_a_digest() {
+        let (observers, mut batch) = (Observers::default(), WriteBatch::new());
+        let [one, two] = [1, 2].map(|region| observers.register(RegionId(region), usize::MAX));
+        write(&mut batch, 1, 6, "a");
+        let applied = [write(&mut batch, 1, 7, "b"), write(&mut batch, 3, 9, "x"), write(&mut batch, 2, 7, "c")];
+        observers.publish(&batch, &applied);
+        assert_eq!([keys(&one), keys(&two)], ["ab", "c"]);
+    }
+
+    #[test]
+    fn an_observer_that_lags_is_closed_and_frees_its_memory() {
+        let (observers, mut batch) = (Observers::default(), WriteBatch::new());
+        let [slow, fast] = [(); 2].map(|()| observers.register(RegionId(1), 1));
+        let applied = [write(&mut batch, 1, 6, "a")];
+        for _ in 0..3 {
+            observers.publish(&batch, &applied);
+            assert_eq!(keys(&fast), "a");
+        }
+        assert_eq!((slow.take().err(), observers.0.queued_bytes.load(Ordering::Relaxed)), (Some(Lagged), 0));
+        drop([slow, fast]);
+        assert!(observers.0.queues.lock().is_empty());
     }
 }

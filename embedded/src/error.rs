@@ -111,7 +111,7 @@ pub enum Error {
     /// Data on disk is damaged. Keep the directory, and restore a backup into another one.
     #[error(
         "damaged data: {0}; keep the directory: it may hold the only copy. Restore a backup into another one, or save \
-         the data with `nokv db export` (see \"Damaged files\" in docs/operations.md)"
+         the data with `nokv db salvage` (see \"Damaged files\" in docs/operations.md)"
     )]
     Corrupt(String),
     /// The space was dropped. Reopening the name ([`Db::space`](crate::Db::space)) creates an empty space.

@@ -61,6 +61,7 @@
 //! | `keeper.rs`, `close.rs` | the thread in the background; the end |
 //! | `export.rs`, `load.rs` | pairs as a stream, and back; as finished tables, where nothing is yet |
 //! | `spool.rs` | the temporary copy of an export that is being verified |
+//! | `salvage/` | copying what is left of a damaged directory |
 //! | `compact.rs` | giving disk space back, at once or while the store is idle |
 //! | `space.rs`, `space_views.rs` | spaces: parts of the store with keys of their own, and times to live |
 //! | `spaces.rs`, `expiries.rs`, `sweep.rs` | the time by which entries expire; where one may have; removing them |
@@ -99,6 +100,7 @@ mod range;
 mod readers;
 mod recent_commits;
 mod run;
+mod salvage;
 mod savepoint;
 mod snapshot;
 mod space;
@@ -122,6 +124,7 @@ pub use nokv_engine::{Engine, MemoryEngine, RocksEngine, RocksOptions};
 pub use nokv_percolator::Timestamp;
 pub use nokv_spaces::{Damage, InvalidTtl};
 pub use range::{Keys, Range};
+pub use salvage::{Affected, Finding, Salvage, SalvageReport, salvage};
 pub use savepoint::Savepoint;
 pub use snapshot::{Moment, Snapshot};
 pub use space::{Space, WithTtl};

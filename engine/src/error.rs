@@ -7,7 +7,8 @@ pub type Result<T> = std::result::Result<T, Error>;
 /// What to do about a node's damaged directory. It must be safe if there is no other copy of the data.
 const DAMAGE_ADVICE: &str = "keep the directory: it may hold the only copy. If other stores have replicas of all its \
                              regions, move it aside and start the node on an empty one with --join; otherwise save the \
-                             data with `nokv db export` (see \"Damaged files\" in docs/operations.md)";
+                             data with `nokv db salvage` or `nokv db export` (see \"Damaged files\" in \
+                             docs/operations.md)";
 
 /// True if the text of an [`Error::Disk`] says that the open file limit is reached. RocksDB has no type for it.
 #[must_use]

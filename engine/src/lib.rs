@@ -81,7 +81,7 @@ pub use cf::Cf;
 pub use embedded_record::EmbeddedRecord;
 pub use engine::{Cursor, Engine, KeyRange, RangeEstimate, ReadView};
 pub use error::{Error, Result, is_out_of_files};
-pub use file_log::{FileLogOptions, FileRaftLog, RecoveredLog};
+pub use file_log::{FileLogOptions, FileRaftLog, RecoveredLog, salvage_raft_log};
 pub use import::Importer;
 pub use memory::{FaultPlan, MemoryCursor, MemoryEngine, MemoryView};
 pub use raft_log::{LogBatch, LogEntry, LogOp, RaftLog};
@@ -91,4 +91,6 @@ pub use shown_key::{KeysInTexts, ShownKey, as_key, for_log, without_marks};
 pub use watermark::{decode as decode_watermark, encode as encode_watermark};
 
 #[cfg(feature = "rocksdb")]
-pub use rocks::{CfStatistics, RocksCursor, RocksEngine, RocksOptions, RocksStatistics, RocksView};
+pub use rocks::{
+    CfStatistics, DamagedDatabase, Loss, RocksCursor, RocksEngine, RocksOptions, RocksStatistics, RocksView,
+};

@@ -65,7 +65,7 @@ pub fn find(directory: &Path, formats: &[&'static str]) -> Result<Option<&'stati
         let (theirs, ours) = (String::from_utf8_lossy(&content), formats.first().unwrap_or(&"").trim_end());
         format!(
             "written by another version of NoKV, or its file {NAME} is damaged (found {:?}, this version reads \
-             {ours:?}); keep the directory",
+             {ours:?}); keep the directory, and if it is damaged, run `nokv db salvage`",
             theirs.trim_end()
         )
     })
@@ -125,7 +125,7 @@ fn check_empty(directory: &Path) -> Result<(), String> {
     if names.iter().any(|name| name == "CURRENT" || name.starts_with("SYNCED") || name.ends_with(".raft")) {
         return Err(format!(
             "it has database files, but the file {NAME} is missing: it is damaged, or belongs to another program; keep \
-             the directory, and see \"Damaged files\" in docs/operations.md"
+             the directory, and see `nokv db salvage` and \"Damaged files\" in docs/operations.md"
         ));
     }
     if names.is_empty() {

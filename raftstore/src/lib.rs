@@ -42,6 +42,7 @@
 //! | [`records`] | what is kept on disk beside the data |
 //! | [`bootstrap`](bootstrap()), [`open`](open()) | the bootstrap of a directory; bringing a store up |
 //! | [`take_over`](take_over()) | the same for a directory that was used without a server |
+//! | [`salvage`] | replaying what is left of a single store's log |
 //! | [`ident`] | whose directory this is, and which ones the other stores have |
 //! | [`inbox`] | where the network leaves messages |
 //! | [`region`], [`config`], [`error`], [`time`], [`metrics`] | what the others speak in |
@@ -99,6 +100,7 @@ mod replica_read;
 pub mod request;
 pub mod resolved_ts;
 mod safe_point;
+pub mod salvage;
 pub mod snapshot;
 pub mod split_keys;
 pub mod store;

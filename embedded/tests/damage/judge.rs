@@ -26,6 +26,9 @@ pub trait Subject: Sync {
     fn open(&self, directory: &Path) -> Outcome;
     /// What `nokv db check` does.
     fn check(&self, directory: &Path) -> Result<(), String>;
+    /// Salvages `directory` into `to`, and checks that the result opens, has no damaged value, and lacks only what was
+    /// reported. Returns whether it has everything.
+    fn salvage(&self, directory: &Path, to: &Path, case: &Case) -> Result<bool, String>;
 }
 
 /// The kinds of files whose damage may pass for a power cut: the table in the manual, and nothing else.
@@ -45,7 +48,10 @@ pub fn run(subject: &impl Subject, cases: Vec<Case>, threads: usize) {
         for _ in 0..threads {
             scope.spawn(|| {
                 while let Some(case) = next() {
-                    let result = judge(subject, &case);
+                    let result = judge(subject, &case).and_then(|how| match how {
+                        "refused" => judge_salvage(subject, &case),
+                        how => Ok(how),
+                    });
                     println!("{} ({}): {result:?}", case.name(), case.file);
                     results.lock().unwrap().push((case.name(), result));
                 }
@@ -112,6 +118,22 @@ fn judge(subject: &impl Subject, case: &Case) -> Result<&'static str, String> {
     check_text(case, &checked, false).map(|()| "refused")
 }
 
+fn judge_salvage(subject: &impl Subject, case: &Case) -> Result<&'static str, String> {
+    let folder = tempfile::tempdir().unwrap();
+    let [directory, to] = ["data", "new"].map(|name| folder.path().join(name));
+    case.damaged.write(&directory);
+    let is_whole = subject.salvage(&directory, &to, case).map_err(|why| format!("salvage: {why}"))?;
+    let after = Files::read(&directory);
+    if after != case.damaged {
+        return Err(format!("the salvage has changed {:?}", case.damaged.differences(&after)));
+    }
+    // These files hold no keys.
+    if !is_whole && ["CURRENT", "NOKV", "MANIFEST-*"].contains(&kind_of(&case.file).as_str()) {
+        return Err("the salvage has lost data although all tables and logs are intact".to_owned());
+    }
+    Ok(if is_whole { "refused, salvaged whole" } else { "refused, salvaged in part" })
+}
+
 /// Checks that an error names the file, and that following its advice loses nothing.
 fn check_text(case: &Case, text: &str, is_named_elsewhere: bool) -> Result<(), String> {
     let mut parts = case.file.trim_end_matches('/').rsplit('/');
@@ -121,6 +143,9 @@ fn check_text(case: &Case, text: &str, is_named_elsewhere: bool) -> Result<(), S
     let is_named = text.contains(name) || (is_missing_log && text.contains(&kind_of(name)));
     if !(is_named && text.contains(&format!("/{parent}")) || is_named_elsewhere) {
         return Err(format!("the error does not name {}: {text}", case.file));
+    }
+    if !text.contains("nokv db salvage") {
+        return Err(format!("the error does not mention the salvage: {text}"));
     }
     if !text.contains("keep the directory") || text.contains("delete") || text.contains("remove") {
         return Err(format!("the advice is not safe for the only copy: {text}"));

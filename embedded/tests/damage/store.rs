@@ -84,6 +84,17 @@ impl Subject for Store {
     fn check(&self, directory: &Path) -> Result<(), String> {
         Db::open_read_only(directory).and_then(|db| db.verify()).map_err(|error| error.to_string())
     }
+
+    fn salvage(&self, directory: &Path, to: &Path, _: &Case) -> Result<bool, String> {
+        let report = nokv_embedded::salvage(directory, to).map_err(|error| error.to_string())?;
+        let found = crate::salvage::contents(to).map_err(|error| error.to_string())?;
+        let is_damaged = found.iter().any(|(key, value)| self.all.get(key) != Some(value));
+        let mut missing = self.all.keys().filter(|key| !found.contains_key(*key));
+        if is_damaged || missing.any(|key| !crate::salvage::is_reported(&report, key)) {
+            return Err(format!("{} of {} keys, damaged: {is_damaged}; {report:?}", found.len(), self.all.len()));
+        }
+        Ok(found == self.all)
+    }
 }
 
 #[test]

@@ -16,6 +16,7 @@
 //! | `file.rs`, `tail.rs` | a file that is written directly; the end of the log in memory |
 //! | `index.rs` | where every entry is |
 //! | `log.rs` | writing, syncing and reading |
+//! | `salvage.rs` | reading what is left of a damaged log |
 //! | `open.rs`, `keep.rs` | reading it again at a start; the thread that makes files ready and uses old ones again |
 //!
 //! # Invariants
@@ -35,6 +36,7 @@ mod keep;
 mod log;
 mod open;
 mod record;
+mod salvage;
 mod tail;
 
 use std::path::Path;
@@ -48,6 +50,7 @@ use crate::watermark::Location;
 use crate::{Engine, Error, LogBatch, LogEntry, RaftLog, Result};
 use log::Log;
 pub use open::RecoveredLog;
+pub use salvage::salvage_raft_log;
 
 /// Options of the log in files.
 #[derive(Clone, Debug)]

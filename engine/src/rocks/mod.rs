@@ -15,6 +15,7 @@
 //! | `open.rs` | opening, or saying why not |
 //! | `synced.rs`, `inspect.rs` | the watermark; the checks for lost data that come before an opening |
 //! | `verify.rs` | reading everything, to find damaged tables and blob files |
+//! | `salvage/` | reading what is left of a damaged database |
 //! | `short_disk.rs` | the same on a disk that is full |
 //! | `write.rs`, `error.rs` | batches; RocksDB's errors as ours |
 //! | `write_back.rs` | the write-back buffer: what is in memory, and when RocksDB gets it |
@@ -42,6 +43,7 @@ mod open;
 mod options;
 mod prefix;
 mod reclaimer;
+mod salvage;
 mod short_disk;
 mod statistics;
 mod synced;
@@ -55,5 +57,6 @@ mod write_back;
 pub use cursor::RocksCursor;
 pub use engine::RocksEngine;
 pub use options::RocksOptions;
+pub use salvage::{DamagedDatabase, Loss};
 pub use statistics::{CfStatistics, RocksStatistics};
 pub use view::RocksView;

@@ -69,7 +69,7 @@ fn check_blob_file(file: &[u8]) -> Option<()> {
 }
 
 /// CRC-32C as RocksDB stores it.
-fn masked_crc32c(bytes: &[u8]) -> u32 {
+pub(super) fn masked_crc32c(bytes: &[u8]) -> u32 {
     static TABLE: std::sync::LazyLock<[u32; 256]> = std::sync::LazyLock::new(|| {
         let shift = |crc: u32, _| (crc >> 1) ^ ((crc & 1) * 0x82f6_3b78);
         std::array::from_fn(|byte| (0..8).fold(byte as u32, shift))

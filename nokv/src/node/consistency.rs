@@ -13,7 +13,7 @@ use nokv_server::pd_client::KeptAddresses;
 use super::{NodeError, NodeOptions, placement_host, placement_role};
 
 /// Where the raft log is, within the store's directory.
-const RAFT_LOG_DIRECTORY: &str = "raft-log";
+pub(super) const RAFT_LOG_DIRECTORY: &str = "raft-log";
 
 /// The parts of a directory beside its database, read and checked.
 pub(crate) struct Parts {

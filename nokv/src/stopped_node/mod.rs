@@ -19,7 +19,7 @@ use nokv_raftstore::records::Liveness;
 use nokv_raftstore::{RegionExt as _, StoreIdent, load_regions};
 
 pub(crate) use self::read::Seen;
-pub(crate) use self::rest_mark::{note_rest, remove_rest_mark};
+pub(crate) use self::rest_mark::{is_at_rest, note_rest, remove_rest_mark};
 use crate::node::NodeError;
 use crate::node::consistency::{Parts, unapplied_entries};
 
@@ -49,7 +49,7 @@ impl StoppedNode {
         let records = load_regions(&engine)?.into_values().filter(|record| has_data(&record.liveness));
         let mut regions: Vec<Region> = records.map(|record| record.region).collect();
         regions.sort_by(|a, b| a.range().start.cmp(b.range().start));
-        let is_complete = rest_mark::is_at_rest(workdir);
+        let is_complete = is_at_rest(workdir);
         Ok(Some(Self { workdir: workdir.to_owned(), view: engine.view(), engine, is_complete, ident, regions }))
     }
 

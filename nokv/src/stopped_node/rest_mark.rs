@@ -33,6 +33,6 @@ pub(crate) fn remove_rest_mark(workdir: &Path) -> Result<(), NodeError> {
     removed.map_err(|error| NodeError::Workdir { path: workdir.display().to_string(), reason: error.to_string() })
 }
 
-pub(super) fn is_at_rest(workdir: &Path) -> bool {
+pub(crate) fn is_at_rest(workdir: &Path) -> bool {
     workdir.join(NAME).exists()
 }

@@ -6,6 +6,7 @@
 //! | `node.rs` | a node with certificates, and commands for it |
 //! | `suite.rs` | the suite on a node that hosts placement and has permissions on |
 //! | `recovery.rs` | saving the data of a node that does not start; directories of released versions; open files |
+//! | `salvage.rs` | salvage when several files are lost, which the suite does not try |
 //! | `permissions.rs` | permissions stay on when the table or placement's data is lost |
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "a test may fail by panicking")]
 #![allow(missing_docs, reason = "nothing here is used from outside")]
@@ -19,4 +20,5 @@ mod matrix;
 mod node;
 mod permissions;
 mod recovery;
+mod salvage;
 mod suite;

@@ -42,7 +42,7 @@ pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
 /// Certificates for a node on loopback, and for the user `ann`.
 pub struct Certificates {
     _folder: TempDir,
-    directory: String,
+    pub directory: String,
 }
 
 impl Certificates {

@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use serde_json::Value;
+
 use crate::files::{Files, kind_of};
 use crate::judge::{self, Outcome, Subject};
 use crate::matrix::{Case, Ending, History, draw};
@@ -99,6 +101,40 @@ impl Subject for Cluster {
     fn check(&self, directory: &Path) -> Result<(), String> {
         db(directory, &["check"]).map(drop)
     }
+
+    fn salvage(&self, directory: &Path, to: &Path, _: &Case) -> Result<bool, String> {
+        let report: Value =
+            serde_json::from_str(&db(directory, &["salvage", to.to_str().unwrap(), "--json"])?).unwrap();
+        db(to, &["check"])?;
+        let mut node = Node::start(to, Some(&self.certificates), &[])?;
+        let was_open = node.serves_anybody();
+        let rows: BTreeSet<String> = node.ask(&["scan"])?.lines().map(str::to_owned).collect();
+        let has_snapshot = node.ask(&["snapshot", "list"])?.contains("latest");
+        let findings = report["findings"].as_array().unwrap();
+        let is_reported = |row: &String| findings.iter().any(|it| affects(it, row.split('\t').next().unwrap()));
+        if was_open || node.serves_anybody() || !is_enabled(&mut node)? {
+            return Err(format!("permissions are off: {report}"));
+        }
+        if !rows.is_subset(&self.all) || !self.all.difference(&rows).all(is_reported) {
+            return Err(format!("{} of {} keys are there: {report}", rows.len(), self.all.len()));
+        }
+        if !has_snapshot && !report.to_string().contains("named snapshots") {
+            return Err(format!("the snapshot is lost: {report}"));
+        }
+        Ok(rows == self.all)
+    }
+}
+
+/// True if placement has access control enabled; the node would follow it otherwise.
+fn is_enabled(node: &mut Node) -> Result<bool, String> {
+    Ok(serde_json::from_str::<Value>(&node.ask(&["auth", "status", "--json"])?).unwrap()["enabled"] == true)
+}
+
+fn affects(finding: &Value, key: &str) -> bool {
+    let bound = |name: &str| finding[name].as_str().filter(|bound| !["", "-"].contains(bound));
+    finding["kind"] != "metadata"
+        && bound("first_key").is_none_or(|first| first <= key)
+        && bound("last_key").is_none_or(|last| key <= last)
 }
 
 /// A start takes long, so a short run has one case for each kind of file, which the seed chooses.

@@ -14,6 +14,8 @@
 //! Invariants: a table is taken over whole or not at all; a node without contact goes on with its last one; one that
 //! never had any knows no user ([`Rules::is_known`] is false), where there may be some.
 //!
+//! `salvage.rs` carries the table out of a damaged directory.
+//!
 //! Deliberately absent: which call needs which permission; that stands with the calls.
 
 mod caller;
@@ -21,6 +23,7 @@ mod follow;
 mod identified;
 mod kept_table;
 mod monitors;
+mod salvage;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -38,6 +41,7 @@ pub(crate) use identified::is_guessing;
 pub use identified::now_ms;
 pub use kept_table::{TABLE_FILE, decode as decode_table, encode as encode_table};
 pub use monitors::monitors_only;
+pub use salvage::salvage_table;
 
 /// What this node knows of permissions. Clones are the same.
 #[derive(Clone, Debug)]

@@ -79,6 +79,12 @@ enum DbCommand {
         /// Destination directory; must not exist
         to: PathBuf,
     },
+    /// Copy what can still be read from a damaged embedded database or single node to a new directory, and report what
+    /// is missing. The damaged directory is not changed
+    Salvage {
+        /// Destination directory; must not exist
+        to: PathBuf,
+    },
     /// Export all key-value pairs to a file; for a node, the transactional keys of its regions
     Export {
         /// Output file; - for standard output
@@ -124,6 +130,7 @@ pub(crate) fn run(args: &DbArgs) -> Result<Answer, Failure> {
                 format!("copied to {}", to.display()),
             ))
         }
+        DbCommand::Salvage { to } => super::salvage_command::run(dir, to, args.json),
         DbCommand::Export { file } => export(&to_read()?, file, args.json),
         DbCommand::Import { file } => {
             let db = to_write(dir, "import")?;
@@ -163,7 +170,7 @@ impl Opened {
             // A node whose identity was in a lost log looks like an embedded store with few keys, or none.
             Self::Program(_) if !allows_incomplete && Parts::read(dir, None).is_err() => Err(Failure::error(format!(
                 "{} has a Raft log or placement data, but its database has lost the store identity and all later \
-                 writes; keep the directory, and use --allow-incomplete to read what is left",
+                 writes; keep the directory, and run `nokv db salvage`, or use --allow-incomplete to read what is left",
                 dir.display()
             ))),
             _ => Ok(self),

@@ -6,13 +6,14 @@
 //! | `read_command.rs`, `write_command.rs` | `get`, `scan`, `put`, `delete` |
 //! | `txn_command.rs`, `txn_script.rs` | `txn` and its script language |
 //! | `snapshot_command.rs`, `gc_command.rs` | `snapshot`, `gc` |
+//! | `db_command.rs`, `salvage_command.rs` | `db`, `db salvage` |
 //! | `changes_command.rs` | `changes` |
-//! | `db_command.rs` | `db` |
 
 pub(super) mod changes_command;
 pub(super) mod db_command;
 pub(super) mod gc_command;
 pub(super) mod read_command;
+mod salvage_command;
 pub(super) mod snapshot_command;
 pub(super) mod txn_command;
 pub(super) mod txn_script;

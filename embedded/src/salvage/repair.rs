@@ -1,0 +1,104 @@
+//! Makes the salvaged column families fit together. Damage hits each separately, so a commit record or a lock may have
+//! lost its value, and a lock may have outlived its transaction.
+
+use nokv_engine::{
+    Cf, Cursor as _, DamagedDatabase, Engine as _, KeyRange, ReadView as _, RocksEngine, RocksView, WriteBatch,
+};
+use nokv_percolator::{Key, Lock, SHORT_VALUE_BYTES_MAX, Timestamp, WriteKind, WriteRecord};
+
+use super::report::{Affected, Finding, user_key};
+use super::{Salvage, write_if_full};
+use crate::{Bytes, Result};
+
+/// Copies the imported tables whose column family was lost with the manifest. Commit records and large values are
+/// recognized by their form; a record that could be either is dropped.
+pub(super) fn copy_imported(damaged: &DamagedDatabase, engine: &RocksEngine) -> Result<()> {
+    let mut batch = WriteBatch::new();
+    damaged.read_imported(&mut |key, value| {
+        let is_versioned = Key::split_ts(key).is_ok_and(|(key, _)| Key::decode_encoded(key).is_ok());
+        match (is_versioned, WriteRecord::decode(value).is_ok(), value.len() > SHORT_VALUE_BYTES_MAX) {
+            (true, true, false) => batch.put(Cf::Write, key, value),
+            (true, false, true) => batch.put(Cf::Default, key, value),
+            _ => {}
+        }
+        write_if_full(engine, &mut batch)
+    })?;
+    Ok(engine.write(&batch, false)?)
+}
+
+impl Salvage {
+    /// Removes the commit records whose values are lost, and counts the keys. Returns the highest timestamp.
+    pub(super) fn repair_commits(&mut self) -> Result<Timestamp> {
+        let (view, mut batch, mut newest) = (self.engine.view(), WriteBatch::new(), Timestamp::ZERO);
+        // The last key whose newest value, or deletion, has been seen; and the last one that was reported.
+        let (mut decided, mut reported) = (Vec::new(), Vec::new());
+        let mut cursor = view.walk(Cf::Write, KeyRange::ALL)?;
+        cursor.seek_to_first()?;
+        while let Some((versioned, record)) = cursor.item() {
+            let ((key, commit_ts), record) = (Key::split_ts(versioned)?, WriteRecord::decode(record)?);
+            newest = newest.max(commit_ts);
+            let is_large = record.kind == WriteKind::Put && record.short_value.is_none();
+            if is_large && !self.has_value(&view, key, record.start_ts, &mut batch)? {
+                batch.delete(Cf::Write, versioned);
+                if decided != key && reported != key {
+                    reported = key.to_vec();
+                    self.report.findings.push(Finding::new(Affected::Key(user_key(key)), "its value is unreadable"));
+                }
+            } else if matches!(record.kind, WriteKind::Put | WriteKind::Delete) && decided != key {
+                decided = key.to_vec();
+                self.report.keys += u64::from(record.kind == WriteKind::Put);
+            }
+            write_if_full(&self.engine, &mut batch)?;
+            cursor.next()?;
+        }
+        self.engine.write(&batch, false)?;
+        Ok(newest)
+    }
+
+    /// Removes the locks of transactions that have ended at their key, or whose values are lost. The others are
+    /// resolved as usual. Returns the highest timestamp.
+    pub(super) fn repair_locks(&mut self) -> Result<Timestamp> {
+        let (view, mut batch, mut newest) = (self.engine.view(), WriteBatch::new(), Timestamp::ZERO);
+        let mut cursor = view.walk(Cf::Lock, KeyRange::ALL)?;
+        cursor.seek_to_first()?;
+        while let Some((key, lock)) = cursor.item() {
+            let lock = Lock::decode(&Bytes::copy_from_slice(lock))?;
+            newest = newest.max(lock.start_ts).max(lock.for_update_ts).max(lock.min_commit_ts);
+            if has_ended(&view, key, lock.start_ts)? {
+                batch.delete(Cf::Lock, key);
+            } else if lock.has_large_value() && !self.has_value(&view, key, lock.start_ts, &mut batch)? {
+                batch.delete(Cf::Lock, key);
+                let cause = "the value of its last transaction is unreadable";
+                self.report.findings.push(Finding::new(Affected::Key(user_key(key)), cause));
+            }
+            write_if_full(&self.engine, &mut batch)?;
+            cursor.next()?;
+        }
+        self.engine.write(&batch, false)?;
+        Ok(newest)
+    }
+
+    /// True if a large value was copied, or is copied by `batch` now.
+    fn has_value(&self, view: &RocksView, key: &[u8], start_ts: Timestamp, batch: &mut WriteBatch) -> Result<bool> {
+        let key = Key::from_encoded(key.to_vec()).append_ts(start_ts);
+        if view.get(Cf::Default, &key)?.is_some() {
+            return Ok(true);
+        }
+        let value = self.damaged.get(Cf::Default, &key);
+        Ok(value.inspect(|value| batch.put(Cf::Default, &key, value)).is_some())
+    }
+}
+
+/// True if `key` has a commit record or a rollback mark of the transaction.
+fn has_ended(view: &RocksView, key: &[u8], start_ts: Timestamp) -> Result<bool> {
+    let end = Key::from_encoded(key.to_vec()).behind_versions();
+    let mut cursor = view.walk(Cf::Write, KeyRange::new(key, &end))?;
+    cursor.seek_to_first()?;
+    while let Some(record) = cursor.value() {
+        if WriteRecord::decode(record)?.start_ts == start_ts {
+            return Ok(true);
+        }
+        cursor.next()?;
+    }
+    Ok(false)
+}

@@ -1,0 +1,124 @@
+//! Replays what is left of the raft log of a store that is the only member of its regions, so that every entry is
+//! committed. It needs no region records, which may be lost: only the writes are applied.
+//!
+//! The epoch version of a key's region rises with every split and merge, so it orders the writes of different logs.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use nokv_engine::{Engine, WriteBatch};
+use nokv_transport::RegionId;
+use protobuf::Message as _;
+use raft::eraftpb::{Entry, EntryType};
+
+use crate::entry::Payload;
+use crate::marks::Instruction;
+use crate::records::{ApplyRecord, INITIAL_INDEX, Liveness};
+use crate::{RegionExt as _, StoreError, load_regions};
+
+/// How far each region's log is contained in the data.
+#[derive(Debug, Default)]
+pub struct Replay {
+    /// By region: its applied index, and its epoch version there.
+    applied: BTreeMap<u64, (u64, u64)>,
+}
+
+/// Entries that are missing from a region's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Gap {
+    /// The region.
+    pub region: RegionId,
+    /// The first missing entry.
+    pub first: u64,
+    /// The last one.
+    pub last: u64,
+}
+
+impl Replay {
+    /// Reads the region records and apply states that are left in `records`.
+    ///
+    /// # Errors
+    /// A region record is invalid.
+    pub fn new(records: &impl Engine) -> Result<Self, StoreError> {
+        let (view, mut applied) = (records.view(), BTreeMap::new());
+        for (id, record) in load_regions(records)? {
+            let index = match record.liveness {
+                Liveness::Merged(_) => u64::MAX,
+                _ => ApplyRecord::load(&view, id).map_or(INITIAL_INDEX, |apply| apply.applied_index),
+            };
+            applied.insert(id.0, (index, record.region.epoch().version));
+        }
+        Ok(Self { applied })
+    }
+
+    /// True if the data lacks this entry.
+    pub fn lacks(&self, region: u64, index: u64) -> bool {
+        index > self.start(region).0
+    }
+
+    fn start(&self, region: u64) -> (u64, u64) {
+        self.applied.get(&region).copied().unwrap_or((INITIAL_INDEX, 0))
+    }
+
+    /// Applies the writes in `entries`, which are keyed by region and index, to `data`. Returns the gaps between them.
+    ///
+    /// # Errors
+    /// An entry is invalid, or the disk fails.
+    pub fn apply(mut self, entries: &BTreeMap<(u64, u64), Bytes>, data: &impl Engine) -> Result<Vec<Gap>, StoreError> {
+        let (mut writes, mut gaps) = (BTreeMap::new(), Vec::new());
+        for (&(id, index), bytes) in entries {
+            let (region, (applied, mut version)) = (RegionId(id), self.start(id));
+            if index <= applied {
+                continue;
+            }
+            gaps.extend((index > applied + 1).then(|| Gap { region, first: applied + 1, last: index - 1 }));
+            let unreadable = || StoreError::Unreadable { region, what: "a log entry" };
+            let entry = Entry::parse_from_bytes(bytes).map_err(|_| unreadable())?;
+            if entry.get_entry_type() == EntryType::EntryNormal {
+                match Payload::decode(&entry.data).ok_or_else(unreadable)? {
+                    Payload::Write { epoch, batch } if epoch.version >= version => {
+                        let batch = Instruction::of(batch).map_or(batch, |(_, writes)| writes);
+                        writes.insert((epoch.version, id, index), WriteBatch::decode(batch)?);
+                    }
+                    // Later writes with this version were refused.
+                    Payload::Split { epoch, .. }
+                    | Payload::PrepareMerge { epoch, .. }
+                    | Payload::CommitMerge { epoch, .. } => version = version.max(epoch.version + 1),
+                    _ => {}
+                }
+            }
+            self.applied.insert(id, (index, version));
+        }
+        writes.values().try_for_each(|batch| data.write(batch, false))?;
+        Ok(gaps)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nokv_engine::{Cf, MemoryEngine};
+    use nokv_proto::metapb::RegionEpoch;
+
+    use super::*;
+    use crate::entry::{begin_write, split};
+
+    #[test]
+    fn writes_are_replayed_in_order_across_a_split_and_refused_ones_are_not() {
+        let epoch = |version| RegionEpoch { version, conf_ver: 1 };
+        let put = |version, key: &str, value: &str| {
+            let (mut data, mut batch) = (Vec::new(), WriteBatch::new());
+            begin_write(&mut data, epoch(version));
+            batch.put(Cf::Raw, key.as_bytes(), value.as_bytes());
+            [&data, batch.as_slice()].concat()
+        };
+        let log = [(9, 1, put(1, "a", "old")), (9, 2, split(epoch(1), &[])), (9, 3, put(1, "b", "refused"))];
+        let entries = log.into_iter().chain([(4, 3, put(2, "a", "new"))]).map(|(region, index, data)| {
+            let entry = Entry { data: data.into(), ..Entry::default() };
+            ((region, INITIAL_INDEX + index), entry.write_to_bytes().unwrap().into())
+        });
+        let data = MemoryEngine::new();
+        let gaps = Replay::default().apply(&entries.collect(), &data).unwrap();
+        assert_eq!(gaps, [Gap { region: RegionId(4), first: INITIAL_INDEX + 1, last: INITIAL_INDEX + 2 }]);
+        assert_eq!([b"a", b"b"].map(|key| data.get(Cf::Raw, key).unwrap()), [Some("new".into()), None]);
+    }
+}

@@ -30,6 +30,7 @@
 //! | `raft_serverpb` | messages between stores, and their records about regions |
 //! | `nokvpb`, `nokvpb_admin` | NoKV's own services: between nodes; for operators, tools and clients |
 //! | `nokvpb_backup` | full and incremental backups, and their schedule |
+//! | `nokvpb_restore` | restoring backups |
 //! | `nokvpb_access` | roles, users and tokens: package `accesspb` |
 //! | `nokvpb_consistency` | the consistency check between replicas |
 //! | `nokvpb_feed` | the change feed and log backup |

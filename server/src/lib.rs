@@ -17,6 +17,7 @@
 //! * `gc_worker/`: garbage collection by itself, a turn at a time.
 //! * `consistency/`: the consistency check between the replicas of a region.
 //! * `resolved_ts_worker.rs`: up to which timestamps replicas may serve reads alone.
+//! * `restore/`: restoring backups: the coordinator, and the steps of a store.
 //! * `secure_listener.rs`: HTTP ports behind TLS.
 //! * `response_memory/`: how much of it the responses may take, until their clients have them.
 //! * `placement/`: the map and the clock, hosted: their region and services; `pd_client/`: a store's own side of it.
@@ -45,6 +46,7 @@ pub mod placement;
 pub mod region_ids;
 pub mod resolved_ts_worker;
 pub mod response_memory;
+pub mod restore;
 pub mod secure_listener;
 pub mod service;
 pub mod stall_watch;

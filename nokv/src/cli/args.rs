@@ -30,6 +30,7 @@ use super::exit::EXIT_CODES;
 use super::gateway_command::GatewayArgs;
 use super::region::args::RegionArgs;
 use super::region::list_command::RegionsArgs;
+use super::restore_command::RestoreArgs;
 use super::tso_command::TsoArgs;
 use crate::node::ServeArgs;
 
@@ -90,6 +91,11 @@ pub(super) enum Command {
     Snapshot(SnapshotCommandArgs),
     /// Create, list, verify, delete or schedule backups
     Backup(BackupCommandArgs),
+    /// Restore a backup into an empty cluster, or a part of it into an unused name
+    ///
+    /// Clients get an error for the restored keys until the restore is complete. An interrupted restore continues when
+    /// the same command is run again.
+    Restore(Box<RestoreArgs>),
     /// Manage keyspaces for TiKV clients
     Keyspace(KeyspaceCommandArgs),
     /// Advance the garbage collection safe point
@@ -159,6 +165,7 @@ impl Command {
             Command::Snapshot(args) => args.json(),
             Command::Backup(args) => args.json(),
             Command::Keyspace(args) => args.json(),
+            Command::Restore(args) => args.cluster.output.json,
             Command::Gc(args) => args.connect.output.json,
             Command::Db(args) => args.json,
             Command::Cert(args) => args.json,

@@ -9,6 +9,7 @@
 //! | `args.rs`, `exit.rs` | the commands and their shared flags; answers, failures and exit codes |
 //! | `serve_command.rs`, `tso_command.rs`, `gateway_command.rs` | the servers |
 //! | `data/`, `region/`, `cluster/`, `auth/`, `backup/`, `bench_command.rs` | the other commands |
+//! | `restore_command.rs` | `nokv restore` |
 //! | `find_args.rs`, `connect.rs`, `client_failure.rs` | finding the cluster; a client; its errors with advice |
 //! | `moment.rs`, `table.rs` | `--at`, ages and dates; tables |
 //! | `signals.rs`, `runtime.rs` | SIGINT and SIGTERM; the runtime |
@@ -26,6 +27,7 @@ mod find_args;
 mod gateway_command;
 mod moment;
 mod region;
+mod restore_command;
 mod runtime;
 mod serve_command;
 mod signals;
@@ -67,6 +69,7 @@ pub fn run() -> ExitCode {
         Command::Snapshot(args) => data::snapshot_command::run(&args),
         Command::Backup(args) => backup::command::run(&args),
         Command::Keyspace(args) => cluster::keyspace_command::run(&args),
+        Command::Restore(args) => restore_command::run(&args),
         Command::Gc(args) => data::gc_command::run(&args),
         Command::Db(args) => data::db_command::run(&args),
         Command::Cert(args) => auth::cert_command::run(&args),

@@ -20,6 +20,7 @@ use nokv_server::gc_worker::{GcMetrics, GcWorker};
 use nokv_server::placement::{BothInboxes, keep_log_backup};
 use nokv_server::region_ids::RegionIds;
 use nokv_server::resolved_ts_worker::ResolvedTsWorker;
+use nokv_server::restore::RestoreService;
 use nokv_server::service::{Calls, GrpcServer, ThisStore};
 use nokv_transport::grpc::GrpcNetwork;
 use nokv_transport::tls::{Tls, TlsMode};
@@ -178,6 +179,7 @@ struct Parts {
     executor: Executor<RocksEngine>,
     admin: RegionAdmin<RocksEngine>,
     backups: BackupService<RocksEngine>,
+    restores: RestoreService<RocksEngine>,
     calls: Arc<Calls>,
     gc_metrics: Arc<GcMetrics>,
     near: Arc<ThisStore<RocksEngine>>,
@@ -222,6 +224,9 @@ impl Startup {
         let grpc = grpc.with_services(checker.routes(Arc::new(handshake.clone())));
         let backups = BackupService::new(executor.clone(), placement.clone(), self.backup.clone(), log.clone());
         let grpc = grpc.with_services(backups.routes());
+        let host = placement.clone().zip(permissions.client.clone());
+        let restores = RestoreService::new(executor.clone(), self.backup.locations.clone(), host, log.clone());
+        let grpc = grpc.with_services(restores.routes());
         let near = ThisStore::with_placement(executor.clone(), calls.clone(), placement);
         Ok(Parts {
             store,
@@ -231,6 +236,7 @@ impl Startup {
             executor,
             admin,
             backups,
+            restores,
             calls,
             gc_metrics: Arc::default(),
             near,
@@ -280,6 +286,7 @@ impl Startup {
             let pages = Pages::new(executor, network.clone(), &calls, &gc_metrics, address, health, auto_split);
             let pages = pages.with_checks(checker.metrics());
             backups.counters().into_iter().for_each(|counter| pages.count(counter));
+            pages.count(parts.restores.records());
             tokio::spawn(StatusServer::new(pages, &permissions).serve(listener, options.tls.clone(), log.clone()))
         });
         Ok(Node {

@@ -64,6 +64,8 @@ const ROWS: &[(&str, Effect, &str)] = &[
     ("nokvpb.Backup", Keeps, "SetBackupSchedule ExportRange"),
     ("nokvpb.ChangeFeed", Watches, "Subscribe"),
     ("nokvpb.FeedState", Keeps, "GetFeed StartLogBackup StopLogBackup GetLogBackup"),
+    // These nodes have no backup location. With one, an administrator can fill an empty range.
+    ("nokvpb.Restore", Keeps, "Run Show Step"),
     ("pb.PD", Keeps, "GetRegionByKey AllocID Tso"),
     ("pdpb.PD schedulerpb.Scheduler", Keeps, "GetMembers Tso Bootstrap IsBootstrapped AllocID GetStore PutStore"),
     ("pdpb.PD schedulerpb.Scheduler", Keeps, "GetAllStores StoreHeartbeat RegionHeartbeat GetRegion GetPrevRegion"),

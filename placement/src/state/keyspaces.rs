@@ -163,7 +163,7 @@ impl State {
         self.keyspace(keyspace).cloned().ok_or_else(|| Refusal::KeyspaceNotFound(keyspace.clone()))
     }
 
-    fn put_keyspace(&mut self, keyspace: KeyspaceMeta, batch: &mut WriteBatch) -> Result<Reply, Refusal> {
+    pub(super) fn put_keyspace(&mut self, keyspace: KeyspaceMeta, batch: &mut WriteBatch) -> Result<Reply, Refusal> {
         Records(batch).keyspace(&keyspace);
         self.keyspaces.insert(keyspace.clone());
         self.revision += 1;

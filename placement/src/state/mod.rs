@@ -13,6 +13,7 @@
 //! * `decide.rs`: from a command to the part that knows it: `initialize.rs` (the cluster begins), `stores.rs`,
 //!   `drain.rs` (a store leaves), `ids.rs`, `map.rs` (the regions), `safe_points.rs`, `snapshots.rs`, `values.rs`,
 //!   `keyspaces.rs`, with `keyspace_bounds.rs`: where the regions of a keyspace begin and end.
+//! * `restore.rs`: the unfinished or last restore.
 //! * `records.rs`: every key and value in bytes. `load.rs`: a state from its records, and records from a state.
 //! * `access.rs`: users, roles and tokens. `settings.rs`: settings that administrators may change.
 //! * `upgrade.rs`: the cluster version, and what it gates. `backup_schedule.rs`: when backups are made.
@@ -34,6 +35,7 @@ mod load;
 mod map;
 mod records;
 mod refusal;
+mod restore;
 mod safe_points;
 mod settings;
 mod snapshots;
@@ -47,6 +49,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use nokv_proto::accesspb::AccessTable;
 use nokv_proto::metapb::StoreState;
+use nokv_proto::nokvpb::RestoreJob;
 use nokv_raftstore::StoreId;
 
 pub use command::{Command, Reply};
@@ -56,6 +59,7 @@ pub use keyspaces::{DEFAULT_KEYSPACE, KeyspaceRef};
 pub use load::LoadError;
 pub use records::{AccessRecord, ClusterRecord, HolderRecord, RECORD_CF, SnapshotRecord, StoreRecord};
 pub use refusal::Refusal;
+pub use restore::RestoreChange;
 pub use safe_points::{ServiceSafePoint, seconds_left};
 pub use settings::Settings;
 pub use stores::VERSION_MAJOR;
@@ -80,6 +84,7 @@ pub struct State {
     version: records::VersionRecord,
     values: BTreeMap<Bytes, Bytes>,
     keyspaces: Keyspaces,
+    restore: RestoreJob,
     access: Arc<AccessTable>,
     backup_schedule: Option<nokv_proto::nokvpb::BackupSchedule>,
     revision: u64,

@@ -16,6 +16,7 @@
 //!   0d · name             a role                accesspb.Role
 //!   0e · name             a user                accesspb.User
 //!   0f · name             a token               accesspb.Token
+//!   12                    the last restore      nokvpb.RestoreJob
 //! ```
 //!
 //! The first byte is kind and format: another format of one kind takes another byte. Records are protobuf.
@@ -25,6 +26,7 @@ use nokv_engine::{Cf, WriteBatch};
 use nokv_proto::accesspb::{Role, Token, User};
 use nokv_proto::keyspacepb::KeyspaceMeta;
 use nokv_proto::metapb::{Region, Store, StoreState};
+use nokv_proto::nokvpb::RestoreJob;
 use nokv_proto::version::Feature;
 use nokv_raftstore::{RegionId, StoreId};
 use prost::Message;
@@ -54,6 +56,7 @@ pub(super) enum Kind {
     User = 14,
     Token = 15,
     BackupSchedule = 0x10,
+    Restore = 0x12,
 }
 
 impl Kind {
@@ -76,6 +79,7 @@ impl Kind {
             | Kind::User
             | Kind::Token => Feature::Base,
             Kind::BackupSchedule => Feature::Backup,
+            Kind::Restore => Feature::Restore,
         }
     }
 
@@ -97,6 +101,7 @@ impl Kind {
             Kind::User,
             Kind::Token,
             Kind::BackupSchedule,
+            Kind::Restore,
         ];
         ALL.iter().copied().find(|kind| *kind as u8 == byte)
     }
@@ -247,6 +252,10 @@ impl Records<'_> {
         self.put(Kind::Keyspace, &keyspace.id().to_be_bytes(), &keyspace.encode_to_vec());
     }
 
+    pub(super) fn restore(&mut self, job: &RestoreJob) {
+        self.put(Kind::Restore, &[], &job.encode_to_vec());
+    }
+
     pub(super) fn access(&mut self, record: &AccessRecord) {
         self.put(Kind::Access, &[], &record.encode_to_vec());
     }
@@ -310,6 +319,9 @@ impl State {
         self.values.iter().for_each(|(name, value)| records.value(name, Some(value)));
         self.keyspaces.recorded().for_each(|keyspace| records.keyspace(keyspace));
         self.backup_schedule.iter().for_each(|schedule| records.backup_schedule(Some(schedule)));
+        if self.restore.id != 0 {
+            records.restore(&self.restore);
+        }
         let access = &self.access;
         if access.revision != 0 {
             records.access(&AccessRecord { revision: access.revision, enabled: access.enabled });

@@ -56,6 +56,7 @@ impl<E: Engine> Executor<E> {
             if let RangeKind::Raw(space) = range.kind {
                 space.check(&view.region)?;
             }
+            view.check_open(KeyRange::new(&range.lower, &range.upper))?;
             let batch = self.checked(doom(&view.view, &view.region, range))?;
             if batch.is_empty() {
                 return Ok(());

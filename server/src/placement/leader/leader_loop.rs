@@ -9,7 +9,7 @@ use std::time::Duration;
 use nokv_engine::{Engine, WriteBatch};
 use nokv_placement::regions::Report;
 use nokv_placement::schedule::NextStep;
-use nokv_placement::state::{Command, IDS_MAX, LoadError, Reply, Settings, State};
+use nokv_placement::state::{Command, IDS_MAX, LoadError, Reply, RestoreChange, Settings, State};
 use nokv_proto::version::Version;
 use nokv_raftstore::{Proposal, RegionExt as _, Role, StoreError, StoreId};
 use slog::{info, warn};
@@ -42,6 +42,8 @@ pub(crate) enum Job {
     Decide(Box<Command>, Answer<Reply>),
     /// Sets or removes the schedule of backups; answered when it is applied.
     BackupSchedule(Option<nokv_proto::nokvpb::BackupSchedule>, Answer<Reply>),
+    /// A change by a restore; answered when it is applied.
+    Restore(RestoreChange, Answer<Reply>),
     /// A region's leader is heard of; answered at once with what it is to do.
     Heartbeat(Box<Report>, Answer<Option<NextStep>>),
     /// Raises the cluster version, given the stores whose directories are fenced; answered when it is applied.
@@ -272,6 +274,7 @@ impl Job {
         match self {
             Job::Decide(_, answer) => drop(answer.send(Err(error.clone()))),
             Job::BackupSchedule(_, answer) => drop(answer.send(Err(error.clone()))),
+            Job::Restore(_, answer) => drop(answer.send(Err(error.clone()))),
             Job::Heartbeat(_, answer) => drop(answer.send(Err(error.clone()))),
             Job::FinishUpgrade(_, answer) => drop(answer.send(Err(error.clone()))),
         }
@@ -299,6 +302,10 @@ fn decide(
         }
         Job::BackupSchedule(schedule, answer) => {
             let reply = leader.state.set_backup_schedule(schedule, batch).map_err(PlacementError::from);
+            pending.push(PendingReply::Decided(answer, reply));
+        }
+        Job::Restore(change, answer) => {
+            let reply = leader.state.change_restore(change, batch).map_err(PlacementError::from);
             pending.push(PendingReply::Decided(answer, reply));
         }
         Job::Heartbeat(report, answer) => {

@@ -43,6 +43,11 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
             "StartLogBackup" | "StopLogBackup" | "GetLogBackup" => Some(ADMIN),
             _ => None,
         },
+        "nokvpb.Restore" => match method {
+            "Run" | "Show" => Some(ADMIN),
+            "Step" => Some(Needs::Node),
+            _ => None,
+        },
         // Snapshots.
         "nokvpb.RaftTransport" => Some(Needs::Node),
         "etcdserverpb.KV" => match method {

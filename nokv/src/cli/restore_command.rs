@@ -1,0 +1,224 @@
+//! `nokv restore`: asks the placement leader to restore a backup, and shows the progress.
+//! If the leader changes or a node is unavailable, it asks again, and the restore continues.
+
+use std::time::Duration;
+
+use clap::{ArgGroup, Args};
+use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
+use nokv_client::{PlacementLink, Timestamp};
+use nokv_proto::nokvpb::restore_client::RestoreClient;
+use nokv_proto::nokvpb::restore_job::Phase;
+use nokv_proto::nokvpb::restore_request::Action;
+use nokv_proto::nokvpb::restore_source::Scope;
+use nokv_proto::nokvpb::{RestoreJob, RestoreRequest, RestoreSource, ShowRestoreRequest};
+use nokv_server::restore::END_OF_LOG;
+use nokv_topology::KeyText;
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+use tonic::{Code, Status};
+
+use super::cluster::placement_calls::said;
+use super::connect::block_on;
+use super::data::write_command::definite;
+use super::exit::{Answer, Failure};
+use super::find_args::unreached;
+use super::moment::{Moment, date_of};
+use super::region::args::ClusterArgs;
+
+/// The least time for which a restore that has begun is retried without progress.
+const PATIENCE: Duration = Duration::from_secs(30);
+const PAUSE: Duration = Duration::from_millis(200);
+const UNFINISHED: &str = "the restore is unfinished, and its keys stay closed to clients; run `nokv restore --resume` \
+                          or `nokv restore --abort`";
+
+#[derive(Clone, Debug, Args)]
+#[command(group(ArgGroup::new("part").args(["prefix", "space", "bucket", "keyspace"])))]
+#[command(group(ArgGroup::new("other").args(["resume", "abort", "status"])
+    .conflicts_with_all(["part", "location", "backup", "to", "skip_users"])))]
+pub(super) struct RestoreArgs {
+    /// Backup location, file:///DIR or s3://BUCKET/PREFIX [default: the nodes' first --backup-location]
+    #[arg(value_name = "URL")]
+    location: Option<String>,
+    /// Id of the backup [default: the newest one that is not after --to]
+    #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
+    backup: Option<u64>,
+    /// Point in time to restore with the log backup: a timestamp, a date, an age such as 10m, or "latest"
+    #[arg(long, value_name = "MOMENT")]
+    to: Option<Moment>,
+    /// Restore only the transactional keys with this prefix
+    #[arg(long, value_name = "KEY")]
+    prefix: Option<KeyText>,
+    /// Restore only this space
+    #[arg(long, value_name = "NAME")]
+    space: Option<String>,
+    /// Restore only this bucket, with its indexes
+    #[arg(long, value_name = "ACCOUNT/BUCKET")]
+    bucket: Option<String>,
+    /// Restore only this keyspace
+    #[arg(long, value_name = "NAME")]
+    keyspace: Option<String>,
+    /// New prefix or name of the restored part [default: the same]
+    #[arg(long = "as", value_name = "NAME", requires = "part")]
+    new_name: Option<String>,
+    /// Do not restore users, roles and tokens
+    #[arg(long)]
+    skip_users: bool,
+    /// Continue the unfinished restore
+    #[arg(long)]
+    resume: bool,
+    /// Abort the unfinished restore, and remove the keys that it has written
+    #[arg(long)]
+    abort: bool,
+    /// Show the unfinished or last restore
+    #[arg(long)]
+    status: bool,
+    #[command(flatten)]
+    pub(super) cluster: ClusterArgs,
+}
+
+pub(super) fn run(args: &RestoreArgs) -> Result<Answer, Failure> {
+    let job = block_on(async {
+        let placement = args.cluster.placement()?;
+        if args.status {
+            let show = placement.ask(|leader| async move {
+                RestoreClient::new(leader.channel()).show(ShowRestoreRequest { cluster_id: leader.cluster_id }).await
+            });
+            return show.await;
+        }
+        let action = match (args.resume, args.abort) {
+            (true, _) => Action::Resume,
+            (_, true) => Action::Abort,
+            _ => Action::Start,
+        };
+        let request = RestoreRequest { action: action.into(), source: Some(args.source()?), ..Default::default() };
+        follow(placement.link(), request, Duration::from_secs(args.cluster.stores.timeout)).await
+    })??;
+    if job.phase() == Phase::Aborted && !(args.abort || args.status) {
+        return Err(Failure::refused("the restore was aborted"));
+    }
+    let value = json!({
+        "state": state(&job), "location": job.location, "backup": job.backup, "timestamp": job.timestamp,
+        "files": job.files, "files_done": job.files_done, "bytes": job.bytes, "bytes_done": job.bytes_done,
+        "records": job.records,
+    });
+    Ok(said(args.cluster.output.json, describe(&job), &value))
+}
+
+impl RestoreArgs {
+    fn source(&self) -> Result<RestoreSource, Failure> {
+        let named = [(Scope::Space, &self.space), (Scope::Bucket, &self.bucket), (Scope::Keyspace, &self.keyspace)];
+        let named = named.into_iter().find_map(|(scope, name)| Some((scope, name.clone()?.into_bytes())));
+        let (scope, name) = match &self.prefix {
+            Some(prefix) => (Scope::Prefix, definite(prefix)?),
+            None => named.unwrap_or((Scope::Cluster, Vec::new())),
+        };
+        let new_name = match self.new_name.as_deref() {
+            Some("") => return Err(Failure::usage("--as must not be empty")),
+            Some(text) if scope == Scope::Prefix => {
+                definite(&text.parse::<KeyText>().map_err(|error| Failure::usage(error.to_string()))?)?
+            }
+            text => text.unwrap_or_default().into(),
+        };
+        Ok(RestoreSource {
+            location: self.location.clone().unwrap_or_default(),
+            backup: self.backup.unwrap_or(0),
+            to: self.to.as_ref().map_or(Ok(0), timestamp_of)?,
+            scope: scope.into(),
+            name: name.into(),
+            new_name: new_name.into(),
+            skip_users: self.skip_users,
+        })
+    }
+}
+
+fn timestamp_of(moment: &Moment) -> Result<u64, Failure> {
+    let ms = match moment {
+        Moment::Timestamp(timestamp) => return Ok(timestamp.0),
+        Moment::Snapshot(name) if name == "latest" => return Ok(END_OF_LOG),
+        Moment::Snapshot(text) => {
+            let expected = "expected a timestamp, a date such as 2026-01-31T12:00Z, an age such as 10m, or \"latest\"";
+            return Err(Failure::usage(format!("invalid point in time {text:?}; {expected}")));
+        }
+        Moment::Date(ms) => *ms,
+        Moment::Ago(age) => {
+            let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(*age);
+            u64::try_from(since.as_millis()).unwrap_or_default()
+        }
+    };
+    // 0 would mean the newest backup.
+    Ok(Timestamp::compose(ms, 0).0.max(1))
+}
+
+/// Runs `request` until the restore is done or aborted.
+async fn follow(link: &PlacementLink, request: RestoreRequest, timeout: Duration) -> Result<RestoreJob, Failure> {
+    let style = ProgressStyle::with_template("{msg} {wide_bar} {bytes}/{total_bytes}, {eta} left");
+    let bar = ProgressBar::new(0).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
+    let (mut job, mut progressed) = (RestoreJob::default(), Instant::now());
+    let status = loop {
+        let request = RestoreRequest { id: job.id, ..request.clone() };
+        let result = call(link, request, |new| {
+            if new != job {
+                bar.set_message(state(&new));
+                bar.set_length(new.bytes);
+                bar.set_position(new.bytes_done);
+                (job, progressed) = (new, Instant::now());
+            }
+        });
+        let status = result.await.err().unwrap_or_else(|| Status::unavailable("the node ended the stream"));
+        let patience = if job.id == 0 { timeout } else { timeout.max(PATIENCE) };
+        let is_final = matches!(status.code(), Code::FailedPrecondition | Code::InvalidArgument | Code::Unimplemented);
+        if is_final || is_over(&job) || PlacementLink::is_refused(&status) || progressed.elapsed() > patience {
+            break status;
+        }
+        sleep(PAUSE).await;
+    };
+    bar.finish_and_clear();
+    let failure = match status.code() {
+        Code::FailedPrecondition | Code::InvalidArgument => Failure::refused(status.message()),
+        _ if is_over(&job) => return Ok(job),
+        _ if job.id == 0 && (PlacementLink::is_refused(&status) || link.leader().await.is_err()) => unreached(&status),
+        Code::Unimplemented => Failure::refused("the nodes run a release without restore; upgrade them first"),
+        _ => Failure { reason: Some("unavailable"), ..Failure::error(PlacementLink::reason(&status)) },
+    };
+    Err(if job.id == 0 || is_over(&job) { failure } else { failure.with_advice(UNFINISHED) })
+}
+
+async fn call(link: &PlacementLink, request: RestoreRequest, mut seen: impl FnMut(RestoreJob)) -> Result<(), Status> {
+    let jobs = link.ask(|leader| {
+        let request = RestoreRequest { cluster_id: leader.cluster_id, ..request.clone() };
+        async move { RestoreClient::new(leader.channel()).run(request).await }
+    });
+    let mut jobs = jobs.await?;
+    while let Some(job) = jobs.message().await? {
+        seen(job);
+    }
+    Ok(())
+}
+
+fn is_over(job: &RestoreJob) -> bool {
+    matches!(job.phase(), Phase::Done | Phase::Aborted)
+}
+
+fn state(job: &RestoreJob) -> &'static str {
+    match job.phase() {
+        _ if job.id == 0 => "none",
+        Phase::Checking => "checking",
+        Phase::Writing => "writing",
+        Phase::Opening => "opening",
+        Phase::Done => "done",
+        Phase::Removing | Phase::Releasing => "aborting",
+        Phase::Aborted => "aborted",
+    }
+}
+
+fn describe(job: &RestoreJob) -> String {
+    let RestoreJob { backup, location, timestamp, files, files_done, records, .. } = job;
+    let (what, size) = (format!("backup {backup} from {location}"), HumanBytes(job.bytes_done));
+    let progress = format!("files: {files_done} of {files} ({size}), records: {records}");
+    match job.phase() {
+        _ if job.id == 0 => "this cluster has run no restore".to_owned(),
+        Phase::Done => format!("restored {what}\nas of timestamp {timestamp} ({})\n{progress}", date_of(*timestamp)),
+        Phase::Aborted => format!("aborted the restore of {what}"),
+        _ => format!("the restore of {what} is unfinished ({})\n{progress}", state(job)),
+    }
+}

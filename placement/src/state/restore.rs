@@ -1,0 +1,85 @@
+//! The unfinished or last restore, and the keyspaces that it brings back with their ids.
+//! The record is replaced only by a caller that knows it, so that a former leader's coordinator cannot undo a phase.
+
+use nokv_engine::WriteBatch;
+use nokv_proto::keyspacepb::KeyspaceMeta;
+use nokv_proto::nokvpb::RestoreJob;
+use nokv_proto::version::Feature;
+
+use super::records::Records;
+use super::{KeyspaceRef, Refusal, Reply, State};
+
+/// A change that a restore makes in placement.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum RestoreChange {
+    /// Replaces the first job by the second.
+    Job(Box<[RestoreJob; 2]>),
+    /// Creates a keyspace with its id, or replaces the one with this id and name.
+    Keyspace(KeyspaceMeta),
+}
+
+impl State {
+    /// The unfinished or last restore; the default if there never was one.
+    pub fn restore(&self) -> &RestoreJob {
+        &self.restore
+    }
+
+    /// True if no other keyspace has the id or the name of `keyspace`.
+    pub fn may_restore_keyspace(&self, keyspace: &KeyspaceMeta) -> bool {
+        let known = [KeyspaceRef::Id(keyspace.id()), KeyspaceRef::Name(keyspace.name.clone())];
+        known.iter().filter_map(|it| self.keyspace(it)).all(|it| it.id() == keyspace.id() && it.name == keyspace.name)
+    }
+
+    /// Decides `change`.
+    ///
+    /// # Errors
+    /// [`Refusal`]; nothing was changed.
+    pub fn change_restore(&mut self, change: RestoreChange, batch: &mut WriteBatch) -> Result<Reply, Refusal> {
+        self.cluster_version().require(Feature::Restore)?;
+        match change {
+            RestoreChange::Job(jobs) => {
+                let [expected, job] = *jobs;
+                if self.restore != expected && self.restore != job {
+                    return Err(Refusal::Wrong("another command has continued the restore"));
+                }
+                Records(batch).restore(&job);
+                self.restore = job;
+                Ok(Reply::Done)
+            }
+            RestoreChange::Keyspace(keyspace) if self.may_restore_keyspace(&keyspace) => {
+                self.put_keyspace(keyspace, batch)
+            }
+            RestoreChange::Keyspace(keyspace) => Err(Refusal::KeyspaceExists(keyspace.name)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nokv_engine::{Engine as _, MemoryEngine};
+    use nokv_proto::version::Version;
+
+    use super::*;
+
+    #[test]
+    fn the_job_is_gated_stored_and_replaced_only_by_a_caller_that_knows_it() {
+        let (mut state, mut batch) = (State::default(), WriteBatch::new());
+        let job = |id| RestoreJob { id, ..RestoreJob::default() };
+        let replace = |old, new| RestoreChange::Job(Box::new([job(old), job(new)]));
+        assert!(state.change_restore(replace(0, 5), &mut batch).is_err());
+        state.begin_at(Version::CURRENT, false, &mut batch);
+        assert!(state.change_restore(replace(0, 5), &mut batch).is_ok());
+        assert!(state.change_restore(replace(0, 6), &mut batch).is_err());
+
+        let keyspace = |id, name: &str| {
+            RestoreChange::Keyspace(KeyspaceMeta { id: Some(id), name: name.to_owned(), ..KeyspaceMeta::default() })
+        };
+        let changes = [keyspace(7, "a"), keyspace(7, "a"), keyspace(7, "b"), keyspace(8, "a")];
+        assert_eq!(changes.map(|it| state.change_restore(it, &mut batch).is_ok()), [true, true, false, false]);
+        let engine = MemoryEngine::new();
+        engine.write(&batch, false).unwrap();
+        let loaded = State::load(&engine.view()).unwrap();
+        assert_eq!((loaded.restore(), loaded.keyspaces_from(1).count()), (&job(5), 1));
+    }
+}

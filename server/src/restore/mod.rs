@@ -1,0 +1,90 @@
+//! Restoring a backup into an empty cluster or key range.
+//!
+//! ```text
+//!   nokv restore ── Run ──► placement leader: Restore ── Step ──► region leaders: RestoreSteps ──► backup files
+//!
+//!   checking: mark, inspect, clear ──► writing: mark, write, verify, install ──► opening: unmark ──► done
+//!       └─ abort ────────────────────────────┴─► removing: mark, clear ──► releasing: unmark ──► aborted
+//! ```
+//!
+//! | file | what |
+//! | --- | --- |
+//! | `plan.rs` | which backup and which files |
+//! | `mapping.rs` | which keys, and under which prefix |
+//! | `phases.rs` | the coordinator: [`Restore`] |
+//! | `spread.rs` | one step in all regions of a range, with retries |
+//! | `steps.rs`, `records.rs` | a store's side: [`RestoreSteps`], and what it reads and writes |
+//! | `service.rs`, `hosted.rs` | gRPC, and [`Cluster`] on the placement leader |
+//! | `names.rs`, `users.rs` | spaces, buckets and keyspaces; users, roles and tokens |
+//!
+//! Invariants: a phase is stored in placement before its first step; every step can be repeated; each phase that
+//! writes first raises the id in the marks, so that delayed requests of an earlier phase are refused; nothing is
+//! removed from a range before it was found empty under the marks; clients are refused until everything is written.
+
+mod hosted;
+mod mapping;
+mod names;
+mod phases;
+mod plan;
+mod records;
+mod service;
+mod spread;
+mod steps;
+mod users;
+
+use bytes::Bytes;
+use nokv_backup::ClusterMetadata;
+use nokv_proto::nokvpb::{RestoreJob, RestoreStepRequest, RestoreStepResponse};
+
+pub use self::mapping::whole_cluster;
+pub use self::phases::Restore;
+pub use self::plan::{END_OF_LOG, Plan};
+pub use self::service::RestoreService;
+pub use self::steps::RestoreSteps;
+
+/// Why a restore stopped.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RestoreError {
+    /// A node or the backup location did not answer. Resume later.
+    #[error("{0}")]
+    Unavailable(String),
+    /// Do what the message says.
+    #[error("{0}")]
+    Refused(String),
+}
+
+type Result<T> = std::result::Result<T, RestoreError>;
+
+/// What the coordinator needs of the cluster. Every call may be repeated.
+pub trait Cluster: Sync {
+    /// Sends a step to the store that leads the region of `key`; `attempt` counts the calls that did nothing.
+    /// A store that does not answer is reported in the response, and an error stops the coordinator.
+    fn step(
+        &self,
+        key: &[u8],
+        attempt: usize,
+        request: RestoreStepRequest,
+    ) -> impl Future<Output = Result<RestoreStepResponse>> + Send;
+
+    /// Stores `job` durably, if `expected` is what is stored.
+    fn save(&self, expected: &RestoreJob, job: &RestoreJob) -> impl Future<Output = Result<()>> + Send;
+
+    /// Makes every timestamp that is allocated from now on greater than `timestamp`.
+    fn advance_clock(&self, timestamp: u64) -> impl Future<Output = Result<()>> + Send;
+
+    /// Splits regions at these bounds and distributes them, as far as it can.
+    fn split(&self, bounds: Vec<Bytes>) -> impl Future<Output = ()> + Send;
+
+    /// Installs what is not in the restored ranges: names, keyspaces, permissions and the safe point.
+    fn install(&self, job: &RestoreJob, metadata: &ClusterMetadata) -> impl Future<Output = Result<()>> + Send;
+}
+
+impl From<nokv_backup::Error> for RestoreError {
+    fn from(error: nokv_backup::Error) -> Self {
+        if error.is_retryable() { Self::Unavailable(error.to_string()) } else { Self::Refused(error.to_string()) }
+    }
+}
+
+fn refused<T>(message: impl Into<String>) -> Result<T> {
+    Err(RestoreError::Refused(message.into()))
+}

@@ -1,0 +1,150 @@
+//! Restoring one prefix, space, bucket or keyspace: from its name in the backup to key prefixes there and here.
+//! A space or bucket gets a new id. Its name is written last, so until then no client knows its keys.
+
+use bytes::Bytes;
+use nokv_engine::Engine;
+use nokv_placement::state::{Command, KeyspaceRef, Reply};
+use nokv_proto::keyspacepb::{KeyspaceMeta, KeyspaceState};
+use nokv_proto::nokvpb::restore_source::Scope;
+use nokv_proto::nokvpb::{RestoreJob, RestoreMapping, RestoreSource};
+use nokv_spaces::{AccountId, Damage, Directory, Kind, RESERVED, Space, parts_of};
+
+use super::hosted::Hosted;
+use super::mapping::of_prefix;
+use super::{Plan, RestoreError, Result, refused};
+
+/// The gateway's limit for names of accounts and buckets.
+const BUCKET_NAME_BYTES_MAX: usize = 63;
+
+impl<E: Engine> Hosted<E> {
+    /// A job with the mappings and the directory record for `source`.
+    pub(super) async fn resolve_names(&self, source: &RestoreSource, plan: &Plan) -> Result<RestoreJob> {
+        let (old, new) = (&source.name, if source.new_name.is_empty() { &source.name } else { &source.new_name });
+        if source.scope() == Scope::Prefix {
+            if [old, new].iter().any(|prefix| prefix.starts_with(RESERVED) || RESERVED.starts_with(prefix)) {
+                return refused("a prefix must not be empty or include the keys of spaces, which begin with ff 4e 4b");
+            }
+            return Ok(RestoreJob { mappings: vec![of_prefix(old.clone(), new.clone())], ..RestoreJob::default() });
+        }
+        let (Ok(old), Ok(new)) = (str::from_utf8(old), str::from_utf8(new)) else { return refused("invalid name") };
+        match source.scope() {
+            Scope::Keyspace => self.keyspace(plan, old, new).await,
+            Scope::Bucket => self.bucket(plan, old, new).await,
+            _ => {
+                let Some(record) = plan.get(&Directory::SPACES.key(old)).await? else { return not_found("space", old) };
+                self.space((Directory::SPACES, &record), Directory::SPACES, new).await
+            }
+        }
+    }
+
+    async fn keyspace(&self, plan: &Plan, old: &str, new: &str) -> Result<RestoreJob> {
+        let Some(old) = plan.metadata().keyspaces.iter().find(|it| it.name == old) else {
+            return not_found("keyspace", old);
+        };
+        if !plan.metadata().encodes_raw_v2 {
+            return refused(
+                "keyspaces of a cluster created by release 0.1 can only be restored with the whole cluster",
+            );
+        }
+        let known = self.placement.read_state(|state| state.keyspace(&KeyspaceRef::Name(new.to_owned())).cloned())?;
+        let create = Command::CreateKeyspace { name: new.to_owned(), config: old.config.clone() };
+        let new = match known {
+            Some(known) if known.state() == KeyspaceState::Enabled => known,
+            _ => match self.placement.decide(create).await? {
+                Reply::Keyspace(created) => created,
+                _ => return refused("unexpected reply to the creation of a keyspace"),
+            },
+        };
+        let prefix = |mode: u8, keyspace: &KeyspaceMeta| {
+            let [_, high, middle, low] = keyspace.id().to_be_bytes();
+            Bytes::copy_from_slice(&[mode, high, middle, low])
+        };
+        let [raw, txn] = [b'r', b'x'].map(|mode| of_prefix(prefix(mode, old), prefix(mode, &new)));
+        let raw = RestoreMapping { txn: false, raw_v2: true, ..raw };
+        Ok(RestoreJob { mappings: vec![raw, txn], ..RestoreJob::default() })
+    }
+
+    async fn bucket(&self, plan: &Plan, old: &str, new: &str) -> Result<RestoreJob> {
+        let ((account, bucket), (new_account, new_bucket)) = (bucket_name(old)?, bucket_name(new)?);
+        let own = part(plan.get(&Directory::ACCOUNTS.key(account)).await?)?;
+        let Some(target) = part(self.client.get(Directory::ACCOUNTS.key(new_account)).await?)? else {
+            return refused(format!("account {new_account:?} not found in this cluster; create it first"));
+        };
+        if self.client.get(earlier_buckets(new_account).key(new_bucket)).await?.is_some() {
+            return exists(new_bucket);
+        }
+        for directory in own.into_iter().chain([earlier_buckets(account)]) {
+            if let Some(record) = plan.get(&directory.key(bucket)).await? {
+                return self.space((directory, &record), target, new_bucket).await;
+            }
+        }
+        not_found("bucket", old)
+    }
+
+    /// Maps the entries and indexes of a space to a new id in the directory `target`.
+    async fn space(&self, old: (Directory<'_>, &Bytes), target: Directory<'_>, name: &str) -> Result<RestoreJob> {
+        let (old, indexes) = old.0.space_with_indexes(old.1)?;
+        let (directory_key, last_key) = (target.key(name), Directory::last_id_key(target.part));
+        let mut transaction = self.client.begin().await?;
+        if transaction.get(&directory_key).await?.is_some() {
+            return exists(name);
+        }
+        let (id, last) = Directory::next_id(transaction.get(&last_key).await?.as_ref())?;
+        transaction.put(last_key, last)?;
+        transaction.commit().await?;
+        let parts = parts_of(old).into_iter().zip(parts_of(Space { account: target.part, kind: Kind::Space, id }));
+        let mappings = parts.map(|(old, new)| of_prefix(old.key(&[]), new.key(&[]))).collect();
+        let directory_record = Directory::record_with(id, &indexes);
+        Ok(RestoreJob { mappings, directory_key, directory_record, ..RestoreJob::default() })
+    }
+
+    /// Writes the name of a restored space or bucket.
+    pub(super) async fn publish_name(&self, job: &RestoreJob) -> Result<()> {
+        if job.directory_key.is_empty() {
+            return Ok(());
+        }
+        let mut transaction = self.client.begin().await?;
+        if transaction.get(&job.directory_key).await?.is_some_and(|record| record != job.directory_record) {
+            return refused("a space or bucket with the new name was created during the restore; drop it, or abort");
+        }
+        transaction.put(job.directory_key.clone(), job.directory_record.clone())?;
+        transaction.commit().await?;
+        Ok(())
+    }
+}
+
+/// The directory of the buckets of the account with this record.
+fn part(record: Option<Bytes>) -> Result<Option<Directory<'static>>> {
+    let part = record.map(|record| Directory::ACCOUNTS.space(&record)).transpose()?;
+    Ok(part.map(|part| Directory::of(AccountId(part.id.0), Kind::Space)))
+}
+
+/// The buckets that an account had before accounts had parts of their own.
+fn earlier_buckets(account: &str) -> Directory<'_> {
+    Directory { account, ..Directory::SPACES }
+}
+
+fn bucket_name(text: &str) -> Result<(&str, &str)> {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    let is_name = |name: &str| (1..=BUCKET_NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed);
+    match text.split_once('/') {
+        Some((account, bucket)) if is_name(account) && is_name(bucket) => Ok((account, bucket)),
+        _ => {
+            refused(format!("invalid bucket {text:?}: expected ACCOUNT/BUCKET, of the characters a to z, 0 to 9 and -"))
+        }
+    }
+}
+
+fn not_found<T>(what: &str, name: &str) -> Result<T> {
+    refused(format!("{what} {name:?} not found in the backup"))
+}
+
+fn exists<T>(name: &str) -> Result<T> {
+    refused(format!("{name:?} already exists in this cluster; choose another name with --as"))
+}
+
+impl From<Damage> for RestoreError {
+    fn from(damage: Damage) -> Self {
+        Self::Refused(damage.to_string())
+    }
+}

@@ -1,0 +1,200 @@
+//! The coordinator: takes a restore from phase to phase, and stores each before it acts on it.
+//! It may be dropped at any point; another one continues from the stored job.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use nokv_engine::ShownKey;
+use nokv_engine::failpoint::{self, RESTORE_WITHOUT_FENCE};
+use nokv_proto::nokvpb::restore_job::Phase;
+use nokv_proto::nokvpb::restore_step_request::Step;
+use nokv_proto::nokvpb::{RestoreJob, RestoreStepRequest};
+use tokio::sync::watch;
+use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::mapping::prefix_range;
+use super::plan::{Task, region_bounds};
+use super::spread::spread;
+use super::{Cluster, Plan, Result, refused};
+
+/// Files that are written at a time, in the whole cluster.
+const FILES_AT_ONCE: usize = 8;
+/// Interval at which progress is stored.
+const SAVE_EVERY: Duration = Duration::from_secs(1);
+
+/// Coordinates one restore.
+#[derive(Debug)]
+pub struct Restore<'a, C> {
+    cluster: &'a C,
+    /// As it is stored.
+    job: RestoreJob,
+    progress: watch::Sender<RestoreJob>,
+}
+
+impl<'a, C: Cluster> Restore<'a, C> {
+    /// Continues from the `stored` job, which is the default if there is none. `progress` gets every change.
+    pub fn new(cluster: &'a C, stored: RestoreJob, progress: watch::Sender<RestoreJob>) -> Self {
+        Self { cluster, job: stored, progress }
+    }
+
+    /// True if the stored job is neither done nor aborted.
+    pub fn is_unfinished(&self) -> bool {
+        self.job.id != 0 && !matches!(self.job.phase(), Phase::Done | Phase::Aborted)
+    }
+
+    /// Stores a new job, which needs its id, location and mappings. Changes nothing if its ranges are not empty.
+    ///
+    /// # Errors
+    /// [`RestoreError`](super::RestoreError).
+    pub async fn begin(&mut self, job: RestoreJob, plan: &Plan) -> Result<()> {
+        assert!(!self.is_unfinished(), "a cluster runs one restore at a time");
+        job.mappings.iter().filter(|it| it.txn).try_for_each(|it| plan.check_log(&it.from))?;
+        let job = RestoreJob { backup: plan.backup(), timestamp: plan.timestamp(), ..job };
+        // Before the marks, so that a mistaken command does not lock clients out.
+        self.everywhere(&job, Step::Inspect).await?;
+        self.save(job).await
+    }
+
+    /// Decides to abort the job; [`Restore::run`] then does it.
+    ///
+    /// # Errors
+    /// [`RestoreError`](super::RestoreError).
+    pub async fn abort(&mut self) -> Result<()> {
+        match self.job.phase() {
+            Phase::Checking => self.enter(Phase::Releasing).await,
+            Phase::Writing => self.enter(Phase::Removing).await,
+            Phase::Removing | Phase::Releasing | Phase::Aborted => Ok(()),
+            Phase::Opening | Phase::Done => {
+                refused("the restore is complete and cannot be aborted; finish it with `nokv restore --resume`")
+            }
+        }
+    }
+
+    /// Runs the job until it is done or aborted. `plan` is awaited only if files are still to be written.
+    ///
+    /// # Errors
+    /// [`RestoreError`](super::RestoreError). Unless the ranges were not empty, they stay closed to clients.
+    pub async fn run(&mut self, plan: impl Future<Output = Result<Plan>>) -> Result<()> {
+        // The job was read from a leader's memory, where it may be outdated or not yet durable.
+        self.save(self.job.clone()).await?;
+        if self.job.phase() == Phase::Checking {
+            self.check().await?;
+        }
+        if self.job.phase() == Phase::Writing {
+            self.write(&plan.await?).await?;
+        }
+        if self.job.phase() == Phase::Removing {
+            self.everywhere(&self.job, Step::Mark).await?;
+            self.everywhere(&self.job, Step::Clear).await?;
+            self.enter(Phase::Releasing).await?;
+        }
+        self.unmark().await
+    }
+
+    async fn check(&mut self) -> Result<()> {
+        self.everywhere(&self.job, Step::Mark).await?;
+        if let Err(error) = self.everywhere(&self.job, Step::Inspect).await {
+            if matches!(error, super::RestoreError::Refused(_)) {
+                self.enter(Phase::Releasing).await?;
+                self.unmark().await?;
+            }
+            return Err(error);
+        }
+        // Deletions that are not collected yet would hide the restored versions.
+        self.everywhere(&self.job, Step::Clear).await?;
+        self.enter(Phase::Writing).await
+    }
+
+    async fn write(&mut self, plan: &Plan) -> Result<()> {
+        let cluster = self.cluster;
+        cluster.advance_clock(self.job.timestamp).await?;
+        self.everywhere(&self.job, Step::Mark).await?;
+        let tasks = plan.tasks(&self.job.mappings);
+        let digest = tasks.iter().fold(1, |digest, task| xxh3_64_with_seed(&task.request.file, digest));
+        let mut job = self.job.clone();
+        if job.plan != digest {
+            let (files, bytes) = (tasks.len() as u64, tasks.iter().map(|task| task.file.data_bytes).sum());
+            job = RestoreJob { plan: digest, files, bytes, files_done: 0, bytes_done: 0, records: 0, ..job };
+            cluster.split(region_bounds(&tasks)).await;
+            self.save(job.clone()).await?;
+        }
+        let (restore, location, mut saved) = (mark_id(&job), job.location.clone(), Instant::now());
+        let left = tasks.into_iter().skip(usize::try_from(job.files_done).unwrap_or_default());
+        let writes = left.map(move |task| write_file(cluster, task, restore, location.clone()));
+        let mut writes = stream::iter(writes).buffered(FILES_AT_ONCE).boxed();
+        while let Some((bytes, records)) = writes.next().await.transpose()? {
+            (job.files_done, job.bytes_done) = (job.files_done + 1, job.bytes_done + bytes);
+            job.records += records;
+            self.progress.send_replace(job.clone());
+            if saved.elapsed() >= SAVE_EVERY || job.files_done == job.files {
+                self.save(job.clone()).await?;
+                saved = Instant::now();
+            }
+        }
+        cluster.install(&self.job, plan.metadata()).await?;
+        self.enter(Phase::Opening).await
+    }
+
+    async fn unmark(&mut self) -> Result<()> {
+        let end = match self.job.phase() {
+            Phase::Opening => Phase::Done,
+            Phase::Releasing => Phase::Aborted,
+            _ => return Ok(()),
+        };
+        self.everywhere(&self.job, Step::Unmark).await?;
+        self.enter(end).await
+    }
+
+    /// Runs a step in all ranges of `job`.
+    async fn everywhere(&self, job: &RestoreJob, step: Step) -> Result<()> {
+        for mapping in &job.mappings {
+            let request = RestoreStepRequest {
+                step: step.into(),
+                restore: mark_id(job),
+                ranges: vec![prefix_range(&mapping.to)],
+                mapping: Some(mapping.clone()),
+                ..RestoreStepRequest::default()
+            };
+            if let Some(key) = spread(self.cluster, request).await?.found {
+                let (what, key) = (if mapping.to.is_empty() { "cluster" } else { "key range" }, ShownKey::new(&key));
+                return refused(format!(
+                    "the {what} is not empty: key {key} exists; restore into a new cluster, or restore a prefix, \
+                     space, bucket or keyspace under an unused name with --as"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    async fn enter(&mut self, phase: Phase) -> Result<()> {
+        self.save(RestoreJob { phase: phase.into(), ..self.job.clone() }).await
+    }
+
+    async fn save(&mut self, job: RestoreJob) -> Result<()> {
+        self.cluster.save(&self.job, &job).await?;
+        self.progress.send_replace(job.clone());
+        self.job = job;
+        Ok(())
+    }
+}
+
+/// The id in the marks during the job's phase.
+fn mark_id(job: &RestoreJob) -> u64 {
+    match job.phase() {
+        _ if failpoint::is_on(RESTORE_WITHOUT_FENCE) => job.id,
+        Phase::Checking => job.id,
+        Phase::Writing | Phase::Opening | Phase::Done => job.id + 1,
+        Phase::Removing | Phase::Releasing | Phase::Aborted => job.id + 2,
+    }
+}
+
+/// Returns the size of the file, and the records written.
+async fn write_file(cluster: &impl Cluster, task: Task, restore: u64, location: String) -> Result<(u64, u64)> {
+    let Task { request, file, checksum } = task;
+    let written = spread(cluster, RestoreStepRequest { restore, location, ..request }).await?;
+    if checksum.is_some_and(|checksum| checksum != written.checksum) {
+        return refused(format!("the records restored from backup file {} do not match the manifest", file.name));
+    }
+    Ok((file.data_bytes, written.records))
+}

@@ -1,0 +1,176 @@
+//! The plan of a restore: a chain of backups, the files of the log after it, and the tasks that write them.
+//! It is not stored: a restore that is resumed reads it again.
+
+use bytes::Bytes;
+use nokv_backup::{Chain, ClusterMetadata, FileInfo, Piece, Record, RecordKind, State, Storage, overlap};
+use nokv_engine::KeyRange;
+use nokv_percolator::Key;
+use nokv_proto::nokvpb::restore_step_request::Step;
+use nokv_proto::nokvpb::{RestoreMapping, RestoreStepRequest};
+use prost::Message as _;
+
+use super::mapping::{of_prefix, prefix_range, restored_range};
+use super::{Result, refused};
+
+/// As the timestamp to restore: the latest one that the log backup covers.
+pub const END_OF_LOG: u64 = u64::MAX;
+/// Data between two bounds at which regions are split beforehand, in bytes.
+const REGION_BYTES: u64 = 48 << 20;
+
+/// The files that make up the state at one timestamp.
+#[derive(Debug)]
+pub struct Plan {
+    storage: Storage,
+    chain: Chain,
+    log: nokv_backup::log::Plan,
+    timestamp: u64,
+}
+
+/// Writes the records of one file under one mapping.
+pub(super) struct Task {
+    pub(super) request: RestoreStepRequest,
+    pub(super) file: FileInfo,
+    /// The manifest's checksum of what is written, if that is the whole file.
+    pub(super) checksum: Option<u64>,
+}
+
+impl Plan {
+    /// The plan for timestamp `to`, or the backup's own if that is 0. If `backup` is 0, the newest one is used.
+    ///
+    /// # Errors
+    /// There is no such backup, a manifest is damaged, or the log does not reach `to`.
+    pub async fn read(storage: Storage, backup: u64, to: u64) -> Result<Self> {
+        let backup = if backup == 0 { newest(&storage, to).await? } else { backup };
+        let chain = storage.chain(backup).await?;
+        let cluster = chain.newest().cluster_id;
+        let timestamp = match to {
+            0 => backup,
+            END_OF_LOG => storage.log_end(cluster, backup).await?,
+            to if to < backup => return refused(format!("backup {backup} is newer than timestamp {to}")),
+            to => to,
+        };
+        let log = match timestamp > backup {
+            true => storage.log_plan(cluster, backup, timestamp).await?,
+            false => nokv_backup::log::Plan::default(),
+        };
+        Ok(Self { storage, chain, log, timestamp })
+    }
+
+    /// The newest backup that is used.
+    pub fn backup(&self) -> u64 {
+        self.chain.newest().timestamp
+    }
+
+    /// The timestamp of the restored state.
+    pub fn timestamp(&self) -> u64 {
+        self.timestamp
+    }
+
+    /// Keyspaces and permissions, as of [`Plan::backup`].
+    pub fn metadata(&self) -> &ClusterMetadata {
+        &self.chain.newest().cluster
+    }
+
+    /// Checks that the log has every change of the keys below `prefix`.
+    pub(super) fn check_log(&self, prefix: &[u8]) -> Result<()> {
+        let range = prefix_range(prefix);
+        let bound = |key: &[u8]| if key.is_empty() { Bytes::new() } else { Key::encode(key).into_encoded() };
+        let breaks = self.log.breaks.iter();
+        let breaks =
+            breaks.filter(|it| overlap((&bound(&it.start), &bound(&it.end)), (&range.start, &range.end)).is_some());
+        let Some(at) = breaks.map(|it| it.after).min() else { return Ok(()) };
+        refused(format!(
+            "cannot restore to timestamp {}: keys were deleted by range or restored after timestamp {at}; restore to \
+             that timestamp or an earlier one, or from a later backup",
+            self.timestamp
+        ))
+    }
+
+    /// The tasks, in the same order every time.
+    pub(super) fn tasks(&self, mappings: &[RestoreMapping]) -> Vec<Task> {
+        let pieces = self.chain.pieces();
+        let of_backups = pieces.iter().flat_map(|piece| mappings.iter().filter_map(|it| self.piece_task(piece, it)));
+        let of_log = self.log.files.iter().flat_map(|file| mappings.iter().filter_map(|it| self.log_task(file, it)));
+        of_backups.chain(of_log).collect()
+    }
+
+    fn piece_task(&self, piece: &Piece, mapping: &RestoreMapping) -> Option<Task> {
+        let range = (&piece.start[..], &piece.end[..]);
+        let manifest = self.chain.manifests.iter().find(|manifest| manifest.timestamp == piece.backup)?;
+        let part = manifest.parts_in(range).next()?;
+        let (txn, raw, raw_v2) = (mapping.txn && piece.txn, mapping.raw && piece.raw, mapping.raw_v2 && piece.raw);
+        let request = RestoreStepRequest {
+            ranges: vec![restored_range(mapping, range).filter(|_| txn || raw || raw_v2)?],
+            mapping: Some(RestoreMapping { txn, raw, raw_v2, ..mapping.clone() }),
+            up_to_ts: piece.backup,
+            verify: part.replaces,
+            ..write(&piece.file)
+        };
+        let FileInfo { txn: of_txn, raw: of_raw, .. } = piece.file;
+        let checksum = (mapping.from.is_empty() && range == part.range())
+            .then(|| (if txn { of_txn.sum } else { 0 }).wrapping_add(if raw { of_raw.sum } else { 0 }));
+        Some(Task { request, file: piece.file.clone(), checksum })
+    }
+
+    fn log_task(&self, file: &FileInfo, mapping: &RestoreMapping) -> Option<Task> {
+        let request = RestoreStepRequest {
+            ranges: vec![prefix_range(&mapping.to)],
+            mapping: Some(mapping.clone()),
+            after_ts: self.backup(),
+            up_to_ts: self.timestamp,
+            ..write(file)
+        };
+        mapping.txn.then(|| Task { request, file: file.clone(), checksum: None })
+    }
+
+    /// The value of a transactional key in the restored state.
+    pub(super) async fn get(&self, key: &Bytes) -> Result<Option<Bytes>> {
+        self.check_log(key)?;
+        let position = Key::encode(key);
+        let position = position.as_encoded();
+        let mut newest: Option<Record> = None;
+        for Task { request, file, .. } in self.tasks(&[of_prefix(key.clone(), key.clone())]) {
+            if request.ranges.iter().any(|it| KeyRange::new(&it.start, &it.end).contains(position)) {
+                let window = request.after_ts + 1..=request.up_to_ts;
+                let records = self.storage.read_data(&file).await?.into_iter();
+                let versions = records.filter(|record| record.key == key && window.contains(&record.commit_ts));
+                newest = versions.chain(newest).max_by_key(|record| record.commit_ts);
+            }
+        }
+        Ok(newest.filter(|record| record.kind == RecordKind::Put).map(|record| record.value))
+    }
+}
+
+/// Bounds that divide the data of `tasks` into regions.
+pub(super) fn region_bounds(tasks: &[Task]) -> Vec<Bytes> {
+    let complete = tasks.iter().filter(|task| task.request.verify);
+    let mut starts: Vec<_> =
+        complete.filter_map(|task| Some((&task.request.ranges.first()?.start, task.file.data_bytes))).collect();
+    starts.sort();
+    let (mut bounds, mut bytes) = (Vec::new(), 0);
+    for (start, data_bytes) in starts {
+        if bytes >= REGION_BYTES {
+            bounds.push(Key::encode(&Key::first_from(start)).into_encoded());
+            bytes = 0;
+        }
+        bytes += data_bytes;
+    }
+    bounds
+}
+
+fn write(file: &FileInfo) -> RestoreStepRequest {
+    RestoreStepRequest { step: Step::Write.into(), file: file.encode_to_vec().into(), ..Default::default() }
+}
+
+/// The newest complete backup that is not after `to`. A damaged one is an error, not a reason to use an older one.
+async fn newest(storage: &Storage, to: u64) -> Result<u64> {
+    for entry in storage.backups().await?.into_iter().rev().filter(|entry| to == 0 || entry.id <= to) {
+        match entry.state {
+            State::Complete(_) => return Ok(entry.id),
+            State::Damaged(error) => return refused(format!("{error}; choose another backup with --backup ID")),
+            State::Unfinished(_) | State::Deleting => {}
+        }
+    }
+    let before = if to == 0 || to == END_OF_LOG { "" } else { " from before that moment" };
+    refused(format!("the location has no complete backup{before}; see `nokv backup list`"))
+}

@@ -1,0 +1,244 @@
+//! A store's side of a restore: it runs a step in the regions that it leads, and reports where it did.
+//! A file is downloaded once for all of them, and verified completely before any of its records is proposed.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use nokv_backup::{Checksum, FileInfo, Locations, Record, RecordKind, overlap};
+use nokv_engine::{Engine, KeyRange, WriteBatch};
+use nokv_percolator::{Error as MvccError, Key, Timestamp};
+use nokv_proto::metapb::Region;
+use nokv_proto::nokvpb::restore_step_request::Step;
+use nokv_proto::nokvpb::{RestoreMapping, RestoreRange, RestoreStepRequest, RestoreStepResponse};
+use nokv_raftstore::{RegionError, RegionExt as _, RequestContext, Role, marks};
+use prost::Message;
+use tokio::sync::Semaphore;
+
+use super::mapping::{owned, restored_key};
+use super::{RestoreError, Result, records, refused};
+use crate::executor::{ExecuteError, Executor};
+
+/// Files that a store has in memory at a time.
+const FILES_MAX: usize = 3;
+/// Size of a proposal, in bytes, unless one record is larger.
+const BATCH_BYTES: usize = 1 << 20;
+/// Regions of one request without a file.
+const REGIONS_MAX: usize = 64;
+
+/// Runs the steps of restores on one store. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct RestoreSteps<E: Engine> {
+    executor: Executor<E>,
+    locations: Locations,
+    files: Arc<Semaphore>,
+    batch_bytes: usize,
+    has_threads: bool,
+}
+
+/// The records of a file that are to be written, in key order.
+#[derive(Default)]
+struct Selected {
+    file: String,
+    records: Vec<Placed>,
+}
+
+struct Placed {
+    /// Where it is restored, in the form of region bounds.
+    position: Bytes,
+    /// With its new key.
+    record: Record,
+    /// Its part of the manifest's checksum.
+    sum: u64,
+}
+
+/// One region's part of a request.
+struct Part<'a> {
+    request: &'a RestoreStepRequest,
+    mapping: &'a RestoreMapping,
+    region: &'a Region,
+    context: RequestContext,
+    range: KeyRange<'a>,
+}
+
+impl<E: Engine> RestoreSteps<E> {
+    /// For the regions of `executor`, reading only below `locations`.
+    pub fn new(executor: Executor<E>, locations: Locations) -> Self {
+        let files = Arc::new(Semaphore::new(FILES_MAX));
+        Self { executor, locations, files, batch_bytes: BATCH_BYTES, has_threads: true }
+    }
+
+    /// The same for the simulator: on the calling thread only, and with proposals of `batch_bytes`.
+    #[must_use]
+    pub fn simulated(self, batch_bytes: usize) -> Self {
+        Self { batch_bytes, has_threads: false, ..self }
+    }
+
+    /// Runs a step.
+    pub async fn step(&self, request: &RestoreStepRequest) -> RestoreStepResponse {
+        let mut response = RestoreStepResponse::default();
+        match self.in_regions(request, &mut response).await {
+            Ok(()) => {}
+            Err(RestoreError::Unavailable(reason)) => response.unavailable = reason,
+            Err(RestoreError::Refused(reason)) => response.refused = reason,
+        }
+        response
+    }
+
+    async fn in_regions(&self, request: &RestoreStepRequest, response: &mut RestoreStepResponse) -> Result<()> {
+        let (Some(mapping), Ok(step)) = (&request.mapping, Step::try_from(request.step)) else {
+            return refused("invalid restore step");
+        };
+        if self.led_parts(request).is_empty() {
+            return Ok(());
+        }
+        let (_permit, selected, parts_max) = match step {
+            Step::Write => (self.files.acquire().await.ok(), self.download(request, mapping).await?, usize::MAX),
+            _ => (None, Selected::default(), REGIONS_MAX),
+        };
+        for (region, part) in self.led_parts(request).into_iter().take(parts_max) {
+            // Regions are listed one by one, so two may overlap after a split or merge.
+            if response.done.iter().any(|done| overlap((&done.start, &done.end), (&part.start, &part.end)).is_some()) {
+                continue;
+            }
+            let (region_id, epoch) = (region.region_id(), region.region_epoch);
+            let context = RequestContext { region_id, epoch, ..RequestContext::default() };
+            let range = KeyRange::new(&part.start, &part.end);
+            match self.in_region(&Part { request, mapping, region: &region, context, range }, &selected, response).await
+            {
+                Ok(()) if response.found.is_some() => break,
+                Ok(()) => response.done.push(part),
+                Err(RestoreError::Unavailable(reason)) => response.unavailable = reason,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// The parts of the request's ranges that lie in regions led here.
+    fn led_parts(&self, request: &RestoreStepRequest) -> Vec<(Arc<Region>, RestoreRange)> {
+        let mut parts = Vec::new();
+        for status in self.executor.raftstore().regions().iter().filter(|status| status.state.role == Role::Leader) {
+            let region = &status.state.region;
+            let shared = |it| overlap((&region.start_key, &region.end_key), it).map(owned);
+            let ranges = request.ranges.iter().filter_map(|range| shared((&range.start, &range.end)));
+            parts.extend(ranges.map(|range| (region.clone(), range)));
+        }
+        parts
+    }
+
+    async fn in_region(&self, part: &Part<'_>, selected: &Selected, response: &mut RestoreStepResponse) -> Result<()> {
+        let view = || self.executor.raftstore().view(&part.context);
+        match part.request.step() {
+            Step::Inspect => response.found = records::any_key(&view().await?.view, part.mapping, part.range).await?,
+            Step::Mark => self.propose(part, marks::Step::Begin, WriteBatch::new()).await?,
+            Step::Unmark => self.propose(part, marks::Step::Finish, WriteBatch::new()).await?,
+            Step::Clear => {
+                let deletions = records::clear(&view().await?.view, part.mapping, part.range)?;
+                self.propose(part, marks::Step::Write, deletions).await?;
+            }
+            Step::Write => {
+                let first = selected.records.partition_point(|it| it.position < part.range.start);
+                let end =
+                    selected.records.partition_point(|it| nokv_backup::is_before_end(&it.position, part.range.end));
+                let placed = selected.records.get(first..end).unwrap_or_default();
+                self.write(part, placed).await?;
+                if part.request.verify {
+                    self.verify(part, placed, &selected.file).await?;
+                }
+                response.records += placed.len() as u64;
+                response.checksum = placed.iter().fold(response.checksum, |sum, it| sum.wrapping_add(it.sum));
+            }
+        }
+        Ok(())
+    }
+
+    async fn download(&self, request: &RestoreStepRequest, mapping: &RestoreMapping) -> Result<Selected> {
+        let Ok(file) = <FileInfo as Message>::decode(request.file.clone()) else {
+            return refused("invalid restore step");
+        };
+        let storage = self.locations.open(&request.location)?;
+        let content = storage.target.get(&file.name).await?;
+        let (mapping, window) = (mapping.clone(), request.after_ts.saturating_add(1)..=request.up_to_ts);
+        let select = move || {
+            let records = file.decode(&content, storage.key.as_ref())?.into_iter();
+            let records = records.filter(|record| !record.is_transactional() || window.contains(&record.commit_ts));
+            let mut records: Vec<_> = records.filter_map(|record| place(&mapping, record)).collect();
+            if records.iter().any(|it| it.record.key.len() > Key::USER_KEY_BYTES_MAX) {
+                return refused(format!("a key in backup file {} is too long under the new prefix", file.name));
+            }
+            records.sort_by(|one, other| one.position.cmp(&other.position));
+            Ok(Selected { file: file.name, records })
+        };
+        if !self.has_threads {
+            return select();
+        }
+        tokio::task::spawn_blocking(select).await.map_err(|error| RestoreError::Unavailable(error.to_string()))?
+    }
+
+    async fn write(&self, part: &Part<'_>, placed: &[Placed]) -> Result<()> {
+        if !part.region.encodes_raw_v2 && placed.iter().any(|it| it.record.kind == RecordKind::RawV2) {
+            return refused("a cluster created from a topology file or by release 0.1 cannot store raw keys of API V2");
+        }
+        let mut batch = WriteBatch::new();
+        for (number, Placed { position, record, .. }) in placed.iter().enumerate() {
+            records::put(record, position, &mut batch);
+            let next = placed.get(number + 1).map(|next| next.position.len() + next.record.value.len());
+            if next.is_none_or(|next| batch.encoded_bytes() + next > self.batch_bytes) {
+                self.executor.raftstore().check_room(part.region, &part.context)?;
+                self.propose(part, marks::Step::Write, std::mem::take(&mut batch)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the range back at the backup's timestamp.
+    async fn verify(&self, part: &Part<'_>, placed: &[Placed], file: &str) -> Result<()> {
+        let mut expected = Checksum::default();
+        let pairs = placed.iter().map(|it| &it.record).filter(|record| record.kind != RecordKind::Delete);
+        pairs.for_each(|record| expected.add(&record.key, &record.value));
+        let view = self.executor.raftstore().view(&part.context).await?;
+        if !view.marks()?.covers(part.request.restore, part.range) {
+            return Err(RestoreError::Unavailable("the key range is not marked for this restore".to_owned()));
+        }
+        let found = records::checksum(&view.view, part.mapping, part.range, Timestamp(part.request.up_to_ts)).await?;
+        if found == expected {
+            return Ok(());
+        }
+        refused(format!("verification failed: region {} differs from backup file {file}", part.region.id))
+    }
+
+    async fn propose(&self, part: &Part<'_>, step: marks::Step, ops: WriteBatch) -> Result<()> {
+        Ok(self.executor.restore_step(&part.context, (step, part.request.restore), part.range, &ops).await?)
+    }
+}
+
+fn place(mapping: &RestoreMapping, record: Record) -> Option<Placed> {
+    let key = restored_key(mapping, &record)?;
+    let mut checksum = Checksum::default();
+    if record.kind != RecordKind::Delete {
+        checksum.add(&record.key, &record.value);
+    }
+    let record = Record { key, ..record };
+    Some(Placed { position: record.position(), record, sum: checksum.sum })
+}
+
+impl From<ExecuteError> for RestoreError {
+    fn from(error: ExecuteError) -> Self {
+        match error {
+            ExecuteError::Region(RegionError::RaftEntryTooLarge { .. }) => Self::Refused(error.to_string()),
+            _ => Self::Unavailable(error.to_string()),
+        }
+    }
+}
+
+impl From<RegionError> for RestoreError {
+    fn from(error: RegionError) -> Self {
+        ExecuteError::from(error).into()
+    }
+}
+
+impl From<MvccError> for RestoreError {
+    fn from(error: MvccError) -> Self {
+        ExecuteError::Machine(error).into()
+    }
+}

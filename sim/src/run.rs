@@ -157,7 +157,7 @@ pub fn run(options: &RunOptions) -> Report {
     report
 }
 
-fn world_options(options: &RunOptions, random: &mut Random) -> WorldOptions {
+pub(crate) fn world_options(options: &RunOptions, random: &mut Random) -> WorldOptions {
     let scenario = &options.scenario;
     let config = Config {
         log_entries_slack: random.between(4, 200),
@@ -348,7 +348,7 @@ pub(crate) async fn within(limit: Duration, what: &str, held: impl Fn() -> Resul
     }
 }
 
-fn leaders(world: &World) -> Result<(), String> {
+pub(crate) fn leaders(world: &World) -> Result<(), String> {
     for region in world.atlas.current() {
         let leads = |node: &Arc<Node>| node.handle.leader_regions().iter().any(|id| id.0 == region.id);
         let count = world.nodes().iter().filter(|node| leads(node)).count();

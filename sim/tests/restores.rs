@@ -1,0 +1,40 @@
+//! A restore under faults, splits and merges equals the backup; and planted bugs make it differ.
+//! For more seeds: `cargo test -p nokv-sim --test restores -- --ignored`.
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic is how a test fails")]
+
+use nokv_sim::run::RunOptions;
+use nokv_sim::scenario::Scenario;
+use nokv_sim::trace::Sink;
+
+const SCENARIOS: [&str; 3] =
+    ["merges_members_images_unreliable_crashes", "merges_partitions_crashes", "images_disks_pauses_drift"];
+
+fn run(seed: u64) -> Result<(), String> {
+    let scenario = Scenario::named(SCENARIOS[usize::try_from(seed).unwrap() % SCENARIOS.len()]).unwrap();
+    nokv_sim::restores::run(&RunOptions { seed, scenario, seconds: 30, sink: Sink::Hash })
+}
+
+#[test]
+fn a_restore_under_faults_equals_the_backup() {
+    (0..12).for_each(|seed| assert_eq!(run(seed), Ok(()), "seed {seed}"));
+}
+
+#[test]
+#[ignore = "takes a minute or more"]
+fn a_restore_under_faults_equals_the_backup_for_many_seeds() {
+    (12..200).for_each(|seed| assert_eq!(run(seed), Ok(()), "seed {seed}"));
+}
+
+#[cfg(feature = "failpoints")]
+#[test]
+fn planted_bugs_are_found() {
+    use nokv_engine::failpoint::{self, RESTORE_WITHOUT_FENCE, SNAPSHOT_WITHOUT_MARKS, SPLIT_WITHOUT_MARKS};
+
+    for bug in [SPLIT_WITHOUT_MARKS, SNAPSHOT_WITHOUT_MARKS, RESTORE_WITHOUT_FENCE] {
+        failpoint::set(Some(bug));
+        let found = (0..40).find_map(|seed| Some((seed, run(seed).err()?)));
+        failpoint::set(None);
+        let (seed, violation) = found.unwrap_or_else(|| panic!("not found: {bug}"));
+        println!("{bug}: seed {seed}: {violation:.150}");
+    }
+}

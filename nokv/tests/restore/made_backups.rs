@@ -1,0 +1,90 @@
+//! Backups that the tests write themselves: from a cluster whose clock was a day ahead, with a log, and damaged.
+//! They have two data files, so that one is written when the other turns out to be damaged.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::UNIX_EPOCH;
+
+use nokv_backup::log::{self, Break, Segment};
+use nokv_backup::{DataFile, DirectoryTarget, FileInfo, Manifest, Part, Record, Storage, data_name, manifest_name};
+use nokv_percolator::{Key, Timestamp};
+use tempfile::TempDir;
+
+use crate::certificates::Certificates;
+use crate::cluster::Cluster;
+
+async fn file(storage: &Storage, name: &str, records: &[Record]) -> FileInfo {
+    let mut file = DataFile::default();
+    records.iter().for_each(|record| file.push(record));
+    storage.write_data(name, file).await.unwrap()
+}
+
+/// Writes a backup of `a` and `z`, and a log in which `a` changes 10 later, is deleted 20 later, and the keys from `y`
+/// are deleted by range 30 later. Returns the backup's timestamp.
+async fn write_backup(folder: &Path) -> u64 {
+    let storage = Storage::new(Arc::new(DirectoryTarget::new(folder)), None);
+    let at = Timestamp::compose((UNIX_EPOCH.elapsed().unwrap().as_secs() + 86_400) * 1_000, 0).0;
+    let (middle, mut parts) = (Key::encode(b"m").into_encoded().to_vec(), Vec::new());
+    for (key, start, end) in [("a", Vec::new(), middle.clone()), ("z", middle, Vec::new())] {
+        let file = Some(file(&storage, &data_name(at, key), &[Record::put(key, "backup", at - 2, at - 1)]).await);
+        parts.push(Part { start, end, history: 0, replaces: true, file });
+    }
+    storage.write_manifest(&Manifest { timestamp: at, cluster_id: 7, parts, ..Manifest::default() }).await.unwrap();
+    let changes = [Record::delete("a", at + 19, at + 20), Record::put("a", "log", at + 9, at + 10)];
+    let files = vec![file(&storage, &log::data_name(7, 1, 1), &changes).await];
+    let breaks = vec![Break { start: "y".into(), end: "".into(), after: at + 29, timestamp: at + 30 }];
+    storage.write_segment(7, 1, &Segment { from: at, to: at + 40, files, breaks }).await.unwrap();
+    at
+}
+
+#[tokio::test]
+async fn a_point_in_time_is_restored_only_where_the_log_is_complete() {
+    let (certificates, backups) = (Certificates::new(), TempDir::new().unwrap());
+    let at = write_backup(backups.path()).await;
+    let cluster = Cluster::start(&certificates, backups.path(), 1);
+    cluster.refuses(&format!("restore --to {}", at - 1), "no complete backup");
+    cluster.refuses(&format!("restore --to {}", at + 41), "does not cover");
+    cluster.refuses("restore --to latest", "deleted by range");
+    cluster.refuses("restore file:///elsewhere", "is not allowed");
+    assert_eq!(cluster.json("restore --status")["state"], "none");
+
+    cluster.does(&format!("restore --to {}", at + 19));
+    assert_eq!([cluster.does("get a"), cluster.does("get z")], ["log\n", "backup\n"]);
+    assert_eq!(cluster.does(&format!("get a --at {}", at + 9)), "backup\n");
+    cluster.refuses(&format!("get a --at {}", at - 2), "safe point");
+    cluster.does("put a new");
+    assert_eq!(cluster.does("get a"), "new\n");
+    assert_eq!(cluster.json("restore --prefix a --as b --to latest")["timestamp"], at + 40);
+    assert_eq!(cluster.client().get("b").await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn a_damaged_file_is_named_and_nothing_becomes_readable() {
+    let (certificates, backups) = (Certificates::new(), TempDir::new().unwrap());
+    let at = write_backup(backups.path()).await;
+    let cluster = Cluster::start(&certificates, backups.path(), 1);
+    let (restore, data) = (format!("restore --to {}", at + 10), data_name(at, "z"));
+    for name in [manifest_name(at), log::data_name(7, 1, 1), data.clone()] {
+        let path = backups.path().join(&name);
+        let intact = std::fs::read(&path).unwrap();
+        let mut flipped = intact.clone();
+        flipped[intact.len() / 2] ^= 1;
+        for damaged in [None, Some(&intact[..intact.len() - 1]), Some(&flipped)] {
+            damaged.map_or_else(|| std::fs::remove_file(&path), |bytes| std::fs::write(&path, bytes)).unwrap();
+            cluster.refuses(&restore, &name);
+        }
+        if name != manifest_name(at) {
+            cluster.refuses("get a --timeout 2", "being restored");
+            cluster.refuses("restore --prefix a", "another restore is unfinished");
+            assert_eq!(cluster.json("restore --status")["state"], "writing");
+        }
+        std::fs::write(&path, intact).unwrap();
+        if name.starts_with("log") {
+            assert_eq!(cluster.json("restore --abort")["state"], "aborted");
+            assert_eq!(cluster.client().batch_get(["a", "z"]).await.unwrap().len(), 0);
+        }
+    }
+    assert_eq!(cluster.json("restore --resume")["state"], "done");
+    assert_eq!([cluster.does("get a"), cluster.does("get z")], ["log\n", "backup\n"]);
+    cluster.refuses("restore --abort", "no restore is unfinished");
+}

@@ -179,8 +179,44 @@ impl Storage {
         Ok(verified)
     }
 
+    /// The result of [`expired`], without the backups that a log backup needs.
+    pub async fn expired(&self, cluster_id: u64, cutoff: u64) -> Result<Vec<u64>> {
+        let mut entries = self.backups().await?;
+        loop {
+            let ids = expired(&entries, cluster_id, cutoff);
+            let Some(base) = self.needed_by_log(&entries, &ids.iter().copied().collect()).await? else {
+                return Ok(ids);
+            };
+            // It is kept like a manual backup, with all that it depends on.
+            for entry in entries.iter_mut().filter(|entry| entry.id == base) {
+                if let State::Complete(backup) = &mut entry.state {
+                    backup.scheduled = false;
+                }
+            }
+        }
+    }
+
+    /// The newest backup in `doomed` from which an interval of a log can be restored, if no other would remain for it.
+    async fn needed_by_log(&self, entries: &[Entry], doomed: &BTreeSet<u64>) -> Result<Option<u64>> {
+        let complete = entries.iter().rev().filter_map(|entry| match &entry.state {
+            State::Complete(backup) => Some((entry.id, backup.cluster_id)),
+            _ => None,
+        });
+        let (deleted, kept): (Vec<_>, Vec<_>) = complete.partition(|(id, _)| doomed.contains(id));
+        for cluster_id in deleted.iter().map(|&(_, cluster_id)| cluster_id).collect::<BTreeSet<_>>() {
+            for (from, to) in self.log_intervals(cluster_id).await? {
+                let is_base = |&&(id, cluster): &&(u64, u64)| cluster == cluster_id && (from..to).contains(&id);
+                if let (Some(&(id, _)), None) = (deleted.iter().find(is_base), kept.iter().find(is_base)) {
+                    return Ok(Some(id));
+                }
+            }
+        }
+        Ok(None)
+    }
+
     /// Deletes the backup `id`, and returns what was deleted, newest first. If others depend on it, they are deleted
     /// first with `with_dependents`; otherwise nothing is. An interrupted deletion can be repeated.
+    /// The last backup from which a log backup can be restored is never deleted.
     pub async fn delete(&self, id: u64, with_dependents: bool) -> Result<Vec<u64>> {
         let entries = self.backups().await?;
         if entries.iter().all(|entry| entry.id != id) {
@@ -205,6 +241,12 @@ impl Storage {
                     )));
                 }
             }
+        }
+        if let Some(base) = self.needed_by_log(&entries, &doomed).await? {
+            return Err(Error::Refused(format!(
+                "cannot delete backup {id}: the log backup cannot be restored without backup {base}; create a backup \
+                 and wait until the log's checkpoint passes it, or stop the log backup and remove the folder log/"
+            )));
         }
         for &id in doomed.iter().rev() {
             let (folder, marker) = (format!("{BACKUPS}/{id}"), deleting_name(id));

@@ -55,7 +55,9 @@ impl S3Settings {
             let Some((name, value)) = known else {
                 return Err(Error::Refused(format!("line {number}: expected NAME=VALUE with {}", NAMES.join(", "))));
             };
-            settings.values.insert(name, value.to_owned());
+            if !value.is_empty() {
+                settings.values.insert(name, value.to_owned());
+            }
         }
         Ok(settings)
     }
@@ -204,6 +206,13 @@ mod tests {
         assert_eq!(settings.redact("403: <?xml?><Error><Code>Denied</Code><Token>t</Token>".into()), "403: Denied");
         assert!(!format!("{settings:?}").contains("s3cret"));
         assert!(!S3Settings::parse("s3cret").unwrap_err().to_string().contains("s3cret"));
+    }
+
+    #[test]
+    fn an_empty_value_is_not_set() {
+        let settings = S3Settings::parse("AWS_SESSION_TOKEN=\nAWS_REGION= \n").unwrap();
+        assert_eq!(settings.redact("timed out".into()), "timed out");
+        assert!(settings.values.is_empty());
     }
 
     #[test]

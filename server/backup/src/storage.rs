@@ -47,9 +47,17 @@ impl Storage {
         self.target.put(name, seal(name, payload, self.key.as_ref())?.into()).await
     }
 
-    /// Reads and verifies the payload of a file.
+    /// Reads and verifies the payload of a file. With a key, it must be encrypted: a plain file can be forged.
     pub async fn read(&self, name: &str) -> Result<Bytes> {
-        unseal(name, &self.target.get(name).await?, self.key.as_ref()).map(Bytes::from)
+        let file = self.target.get(name).await?;
+        let payload = unseal(name, &file, self.key.as_ref())?;
+        if self.key.is_some() && !crate::envelope::is_encrypted(&file) {
+            return Err(Error::Refused(format!(
+                "backup file {name} is not encrypted, but a key is given; if you trust the file, read it without \
+                 --backup-key-file"
+            )));
+        }
+        Ok(payload.into())
     }
 
     /// Writes a data file. It is compressed on the calling thread.

@@ -1,6 +1,7 @@
 //! Deletion and retention never break a backup that remains.
 //! The progress of an unfinished backup can be read again.
 
+use nokv_backup::log::Segment;
 use nokv_backup::{Error, Part, Record, Run, State, Storage, expired, gaps, manifest_name};
 
 use crate::{in_memory, write, write_sample};
@@ -64,6 +65,30 @@ async fn retention_keeps_all_that_is_needed_from_the_cutoff_on() {
     manual.scheduled = false;
     assert_eq!(expired(&entries, 7, 1000), [0; 0], "a manual backup and its parent are kept");
     assert_eq!(ids(&storage).await, [10, 20, 30, 40, 50]);
+}
+
+#[tokio::test]
+async fn the_last_backup_that_a_log_starts_from_is_kept() {
+    let (target, storage) = in_memory(None);
+    for (id, parent) in [(5, 0), (10, 0), (20, 10), (30, 0), (40, 0), (50, 0)] {
+        write(&storage, (id, parent), &[(vec![], true)], &[]).await;
+    }
+    for (cluster_id, from, to) in [(7, 15, 25), (7, 35, 60), (8, 1, 9)] {
+        storage.write_segment(cluster_id, 1, &Segment { from, to, ..Segment::default() }).await.unwrap();
+    }
+    let before = target.names();
+    for (id, cascade) in [(20, false), (10, true)] {
+        let refused = storage.delete(id, cascade).await.unwrap_err().to_string();
+        assert!(refused.contains("without backup 20"), "{refused}");
+    }
+    assert_eq!(target.names(), before);
+    let doomed = storage.expired(7, 1000).await.unwrap();
+    assert_eq!(doomed, [40, 30, 5]);
+    for id in doomed {
+        storage.delete(id, false).await.unwrap();
+    }
+    assert!(matches!(storage.delete(50, true).await, Err(Error::Refused(_))));
+    assert_eq!(ids(&storage).await, [10, 20, 50]);
 }
 
 #[tokio::test]

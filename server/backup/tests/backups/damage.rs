@@ -54,6 +54,17 @@ async fn a_missing_or_wrong_key_is_not_reported_as_damage() {
 }
 
 #[tokio::test]
+async fn a_plain_backup_is_refused_when_a_key_is_given() {
+    let (_, plain) = in_memory(None);
+    write_sample(&plain).await;
+    let storage = Storage::new(plain.target.clone(), Some(key("a")));
+    assert!(storage.manifest(10).await.unwrap_err().to_string().contains("is not encrypted"));
+    assert!(storage.chain(20).await.is_err());
+    assert_eq!(storage.verify(20).await.unwrap().problems.len(), 1);
+    assert!(storage.backups().await.unwrap().iter().all(|entry| matches!(entry.state, State::Damaged(_))));
+}
+
+#[tokio::test]
 async fn an_unavailable_target_is_not_reported_as_damage() {
     let (target, storage) = in_memory(None);
     write_sample(&storage).await;

@@ -1,7 +1,7 @@
 //! One turn of the schedule: make the backup that is due, then delete what retention has expired.
 //! What is due follows from the catalog alone, so a new leader of placement continues where the last one stopped.
 
-use nokv_backup::{Entry, State, expired};
+use nokv_backup::{Entry, Run, State};
 use nokv_percolator::Timestamp;
 use nokv_proto::nokvpb::{BackupSchedule, CreateBackupRequest};
 
@@ -25,6 +25,13 @@ impl Coordinator<'_> {
     /// See [`BackupError`].
     pub async fn follow(&self, schedule: &BackupSchedule) -> Result<(u64, bool)> {
         let now = self.cluster.now().await?;
+        let created = self.create_if_due(schedule, &now).await;
+        // Also after a failure, whose cause may be a full location.
+        let deleted = self.delete_expired(schedule, &now).await;
+        created.and_then(|newest| deleted.map(|()| newest))
+    }
+
+    async fn create_if_due(&self, schedule: &BackupSchedule, now: &Run) -> Result<(u64, bool)> {
         let entries = self.storage.backups().await?;
         // The id and the parent of a scheduled backup of this cluster.
         let own = |entry: &Entry, is_complete: bool| match &entry.state {
@@ -65,10 +72,14 @@ impl Coordinator<'_> {
                 created => created?.id,
             };
         }
+        Ok((newest, is_due))
+    }
+
+    async fn delete_expired(&self, schedule: &BackupSchedule, now: &Run) -> Result<()> {
         let cutoff = now.timestamp.saturating_sub(later(0, schedule.keep_s));
-        for id in expired(&self.storage.backups().await?, now.cluster_id, cutoff) {
+        for id in self.storage.expired(now.cluster_id, cutoff).await? {
             self.delete(id, false).await?;
         }
-        Ok((newest, is_due))
+        Ok(())
     }
 }

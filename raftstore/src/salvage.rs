@@ -12,7 +12,7 @@ use protobuf::Message as _;
 use raft::eraftpb::{Entry, EntryType};
 
 use crate::entry::Payload;
-use crate::marks::Instruction;
+use crate::marks::{Instruction, RegionMarks, RestoreMark};
 use crate::records::{ApplyRecord, INITIAL_INDEX, Liveness};
 use crate::{RegionExt as _, StoreError, load_regions};
 
@@ -21,6 +21,8 @@ use crate::{RegionExt as _, StoreError, load_regions};
 pub struct Replay {
     /// By region: its applied index, and its epoch version there.
     applied: BTreeMap<u64, (u64, u64)>,
+    /// The restore marks of all regions.
+    marks: RegionMarks,
 }
 
 /// Entries that are missing from a region's log.
@@ -40,15 +42,23 @@ impl Replay {
     /// # Errors
     /// A region record is invalid.
     pub fn new(records: &impl Engine) -> Result<Self, StoreError> {
-        let (view, mut applied) = (records.view(), BTreeMap::new());
+        let (view, mut applied, mut marks) = (records.view(), BTreeMap::new(), RegionMarks::default());
         for (id, record) in load_regions(records)? {
             let index = match record.liveness {
                 Liveness::Merged(_) => u64::MAX,
                 _ => ApplyRecord::load(&view, id).map_or(INITIAL_INDEX, |apply| apply.applied_index),
             };
+            if index != u64::MAX {
+                marks.restoring.extend(RegionMarks::load(&view, id)?.within(record.region.range()));
+            }
             applied.insert(id.0, (index, record.region.epoch().version));
         }
-        Ok(Self { applied })
+        Ok(Self { applied, marks })
+    }
+
+    /// The ranges whose restore has not finished, after the entries that were applied so far.
+    pub fn restoring(&self) -> &[RestoreMark] {
+        &self.marks.restoring
     }
 
     /// True if the data lacks this entry.
@@ -64,7 +74,7 @@ impl Replay {
     ///
     /// # Errors
     /// An entry is invalid, or the disk fails.
-    pub fn apply(mut self, entries: &BTreeMap<(u64, u64), Bytes>, data: &impl Engine) -> Result<Vec<Gap>, StoreError> {
+    pub fn apply(&mut self, entries: &BTreeMap<(u64, u64), Bytes>, data: &impl Engine) -> Result<Vec<Gap>, StoreError> {
         let (mut writes, mut gaps) = (BTreeMap::new(), Vec::new());
         for (&(id, index), bytes) in entries {
             let (region, (applied, mut version)) = (RegionId(id), self.start(id));
@@ -77,8 +87,7 @@ impl Replay {
             if entry.get_entry_type() == EntryType::EntryNormal {
                 match Payload::decode(&entry.data).ok_or_else(unreadable)? {
                     Payload::Write { epoch, batch } if epoch.version >= version => {
-                        let batch = Instruction::of(batch).map_or(batch, |(_, writes)| writes);
-                        writes.insert((epoch.version, id, index), WriteBatch::decode(batch)?);
+                        writes.insert((epoch.version, id, index), batch.to_vec());
                     }
                     // Later writes with this version were refused.
                     Payload::Split { epoch, .. }
@@ -89,18 +98,42 @@ impl Replay {
             }
             self.applied.insert(id, (index, version));
         }
-        writes.values().try_for_each(|batch| data.write(batch, false))?;
+        for batch in writes.values() {
+            let (instruction, ops) = Instruction::of(batch).unzip();
+            if let Some(Ok(Some(marks))) = instruction.map(|it| it.check(&self.marks)) {
+                // `finished` is left at 0: it applies to one region, and these are the marks of all.
+                self.marks.restoring = marks.restoring;
+            }
+            data.write(&WriteBatch::decode(ops.unwrap_or(batch))?, false)?;
+        }
         Ok(gaps)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use nokv_engine::{Cf, MemoryEngine};
+    use nokv_engine::{Cf, KeyRange, MemoryEngine};
     use nokv_proto::metapb::RegionEpoch;
 
     use super::*;
     use crate::entry::{begin_write, split};
+    use crate::marks::Step;
+
+    #[test]
+    fn a_restore_that_began_in_the_log_is_unfinished_where_the_log_does_not_finish_it() {
+        let steps = [(Step::Begin, b"a", b"z"), (Step::Finish, b"a", b"m")];
+        let entries = (1..).zip(steps).map(|(index, (step, start, end))| {
+            let mut data = Vec::new();
+            begin_write(&mut data, RegionEpoch { version: 1, conf_ver: 1 });
+            let instruction = Instruction { step, restore: 7, timestamp: 1, range: KeyRange::new(start, end) };
+            data.extend(instruction.batch().as_slice());
+            let entry = Entry { data: data.into(), ..Entry::default() };
+            ((9, INITIAL_INDEX + index), entry.write_to_bytes().unwrap().into())
+        });
+        let mut replay = Replay::default();
+        replay.apply(&entries.collect(), &MemoryEngine::new()).unwrap();
+        assert_eq!(replay.restoring(), [RestoreMark { restore: 7, start: "m".into(), end: "z".into() }]);
+    }
 
     #[test]
     fn writes_are_replayed_in_order_across_a_split_and_refused_ones_are_not() {

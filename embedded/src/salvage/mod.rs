@@ -6,7 +6,8 @@
 mod repair;
 mod report;
 
-use std::fs::{self, File};
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use nokv_engine::{Cf, DamagedDatabase, EmbeddedRecord, Engine, MemoryEngine, RocksEngine, RocksOptions, WriteBatch};
@@ -16,6 +17,8 @@ pub use self::report::{Affected, Finding, SalvageReport};
 use crate::{Error, Result};
 
 const BATCH_BYTES_MAX: usize = 1 << 20;
+/// Only the owner has access to the new directory, so it is never more open than the old one.
+const DIRECTORY_MODE: u32 = 0o700;
 /// Files that only the directory of a node has.
 const OF_NODES: [&str; 6] = ["raft-log", "placement", "access", "access.copy", "SYNCED.raft-log", "SYNCED.placement"];
 
@@ -132,7 +135,8 @@ impl Salvage {
         self.engine.close()?;
         drop(self.engine);
         let sync = |path: &Path| File::open(path)?.sync_all();
-        let named = sync(&directory).and_then(|()| fs::rename(&directory, &self.to));
+        let closed = fs::set_permissions(&directory, Permissions::from_mode(DIRECTORY_MODE));
+        let named = closed.and_then(|()| sync(&directory)).and_then(|()| fs::rename(&directory, &self.to));
         let named = named.and_then(|()| self.to.parent().map_or(Ok(()), sync));
         named.map_err(|error| Error::Disk(format!("{}: {error}", self.to.display())))?;
         Ok(self.report)
@@ -167,6 +171,6 @@ fn check_paths(from: &Path, to: &Path) -> Result<(PathBuf, WorkDirectory)> {
     if work.exists() {
         return Err(refuse(&work, &"another salvage is running or was interrupted; if none is running, remove it"));
     }
-    fs::create_dir(&work).map_err(|error| refuse(&work, &error))?;
+    DirBuilder::new().mode(DIRECTORY_MODE).create(&work).map_err(|error| refuse(&work, &error))?;
     Ok((parent.join(name), WorkDirectory(work)))
 }

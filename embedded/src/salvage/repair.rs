@@ -2,7 +2,7 @@
 //! lost its value, and a lock may have outlived its transaction.
 
 use nokv_engine::{
-    Cf, Cursor as _, DamagedDatabase, Engine as _, KeyRange, ReadView as _, RocksEngine, RocksView, WriteBatch,
+    Cf, Cursor as _, DamagedDatabase, Engine as _, KeyRange, Loss, ReadView as _, RocksEngine, RocksView, WriteBatch,
 };
 use nokv_percolator::{Key, Lock, SHORT_VALUE_BYTES_MAX, Timestamp, WriteKind, WriteRecord};
 
@@ -26,12 +26,36 @@ pub(super) fn copy_imported(damaged: &DamagedDatabase, engine: &RocksEngine) -> 
     Ok(engine.write(&batch, false)?)
 }
 
+const OLD_VERSIONS_LOST: &str = "old versions; a read in the past or at a named snapshot may return a wrong value";
+
 impl Salvage {
+    /// Removes all keys of a range of stored keys, and reports the range. Call it before [`Salvage::repair`].
+    ///
+    /// # Errors
+    /// [`Error::Disk`](crate::Error::Disk).
+    pub fn drop_range(&mut self, range: KeyRange<'_>, cause: &str) -> Result<()> {
+        let (view, mut batch) = (self.engine.view(), WriteBatch::new());
+        for cf in Cf::DATA {
+            let mut cursor = view.walk(cf, range)?;
+            cursor.seek_to_first()?;
+            while let Some(key) = cursor.key() {
+                batch.delete(cf, key);
+                write_if_full(&self.engine, &mut batch)?;
+                cursor.next()?;
+            }
+            let loss = Loss::Range { cf, first: range.start.to_vec(), last: range.end.to_vec(), cause: cause.into() };
+            let finding = Finding::of(&loss).filter(|finding| !self.report.findings.contains(finding));
+            self.report.findings.extend(finding);
+        }
+        Ok(self.engine.write(&batch, false)?)
+    }
+
     /// Removes the commit records whose values are lost, and counts the keys. Returns the highest timestamp.
     pub(super) fn repair_commits(&mut self) -> Result<Timestamp> {
         let (view, mut batch, mut newest) = (self.engine.view(), WriteBatch::new(), Timestamp::ZERO);
         // The last key whose newest value, or deletion, has been seen; and the last one that was reported.
         let (mut decided, mut reported) = (Vec::new(), Vec::new());
+        let mut old_versions = 0_u64;
         let mut cursor = view.walk(Cf::Write, KeyRange::ALL)?;
         cursor.seek_to_first()?;
         while let Some((versioned, record)) = cursor.item() {
@@ -40,7 +64,9 @@ impl Salvage {
             let is_large = record.kind == WriteKind::Put && record.short_value.is_none();
             if is_large && !self.has_value(&view, key, record.start_ts, &mut batch)? {
                 batch.delete(Cf::Write, versioned);
-                if decided != key && reported != key {
+                if decided == key {
+                    old_versions += 1;
+                } else if reported != key {
                     reported = key.to_vec();
                     self.report.findings.push(Finding::new(Affected::Key(user_key(key)), "its value is unreadable"));
                 }
@@ -50,6 +76,10 @@ impl Salvage {
             }
             write_if_full(&self.engine, &mut batch)?;
             cursor.next()?;
+        }
+        if old_versions > 0 {
+            let cause = format!("unreadable values of old versions: {old_versions}");
+            self.report.findings.push(Finding::new(Affected::Metadata(OLD_VERSIONS_LOST), cause));
         }
         self.engine.write(&batch, false)?;
         Ok(newest)

@@ -2,9 +2,12 @@
 //! it was, and the findings are narrow. The damage suite runs a salvage in each of its cases too.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use nokv_embedded::{Affected, Db, Error, SalvageReport, salvage};
+use nokv_embedded::{Affected, Db, Error, Salvage, SalvageReport, salvage};
+use nokv_engine::{Cf, Cursor as _, EmbeddedRecord, Engine as _, KeyRange, ReadView as _, WriteBatch};
+use nokv_percolator::{Key, Timestamp, WriteRecord};
 
 use crate::files::Files;
 
@@ -70,6 +73,36 @@ fn only_reported_keys_differ_and_no_value_is_invented() {
         changed += usize::from(found != model);
     }
     assert!(changed >= 2, "only {changed} files cost data");
+}
+
+#[test]
+fn a_dropped_range_and_a_lost_old_version_are_reported_and_the_directory_is_private() {
+    let folder = tempfile::tempdir().unwrap();
+    let [from, to] = ["from", "to"].map(|name| folder.path().join(name));
+    let db = Db::open(&from).unwrap();
+    for (key, value) in [("a", vec![1; 1_000]), ("a", vec![2]), ("n", vec![3]), ("z", vec![4])] {
+        db.put(key, value).unwrap();
+    }
+    db.close().unwrap();
+    let mut salvage = Salvage::begin(&from, &to).unwrap();
+    {
+        // A commit record of "a" that is older than the others, and whose large value is nowhere.
+        let (view, mut batch) = (salvage.engine.view(), WriteBatch::new());
+        let mut cursor = view.walk(Cf::Write, KeyRange::ALL).unwrap();
+        cursor.seek_to_first().unwrap();
+        cursor.next().unwrap();
+        let mut record = WriteRecord::decode(cursor.value().unwrap()).unwrap();
+        record.start_ts = Timestamp(1);
+        batch.put(Cf::Write, &Key::encode(b"a").append_ts(Timestamp(2)), &record.encode());
+        salvage.engine.write(&batch, false).unwrap();
+    }
+    salvage.drop_range(KeyRange::new(b"m", b""), "half restored").unwrap();
+    salvage.repair(EmbeddedRecord::default()).unwrap();
+    let report = salvage.finish().unwrap();
+    assert!(is_reported(&report, b"n") && is_reported(&report, b"z") && !is_reported(&report, b"a"), "{report:?}");
+    assert!(report.findings.iter().any(|it| it.cause == "unreadable values of old versions: 1"), "{report:?}");
+    assert_eq!(to.metadata().unwrap().permissions().mode() & 0o777, 0o700);
+    assert_eq!(contents(&to).unwrap(), Pairs::from([(b"a".to_vec(), vec![2])]));
 }
 
 #[test]

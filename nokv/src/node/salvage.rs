@@ -32,6 +32,8 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 const TIMESTAMP_BOUND: u8 = 0x03;
 const SAFE_POINT: u8 = 0x06;
 const COPIED: [u8; 4] = [SAFE_POINT, 0x08, 0x0a, 0x0b];
+/// The log backup task is among the clients' values. It is not copied: the new cluster has no backup to continue.
+const LOG_BACKUP: &[u8] = b"\x0a\0log_backup/";
 
 const PLACEMENT_LOST: &str = "named snapshots, keyspaces and the latest changes of users may be missing or stale";
 const USERS_LOST: &str = "all users, roles and tokens are lost; access control is enabled, and only the node's own \
@@ -66,7 +68,11 @@ fn salvage_node(from: &Path, salvage: &mut Salvage) -> Result<SalvagedNode> {
                     the store, or save its keys with `nokv db export`"
             .into());
     }
-    replay_raft_log(from, salvage)?;
+    let mut replay = Replay::new(&salvage.records)?;
+    replay_raft_log(from, &mut replay, salvage)?;
+    for mark in replay.restoring() {
+        salvage.drop_range(mark.range(), "its restore had not finished, so its keys were dropped; restore it again")?;
+    }
     let number = |kind| Some(u64::from_be_bytes(placement.get(RECORD_CF, &[kind]).ok()??.as_ref().try_into().ok()?));
     let (bound_ms, safe_point) = (number(TIMESTAMP_BOUND).unwrap_or(0), number(SAFE_POINT).unwrap_or(0));
     let safe_point = records(&salvage.records, Cf::Raft, raft_keys::safe_point_range())?
@@ -90,7 +96,10 @@ fn salvage_node(from: &Path, salvage: &mut Salvage) -> Result<SalvagedNode> {
     let mut batch = WriteBatch::new();
     for kind in COPIED {
         let copied = records(&placement, RECORD_CF, KeyRange::new(&[kind], &[kind + 1]))?;
-        copied.iter().for_each(|(key, value)| batch.put(RECORD_CF, key, value));
+        copied
+            .iter()
+            .filter(|(key, _)| !key.starts_with(LOG_BACKUP))
+            .for_each(|(key, value)| batch.put(RECORD_CF, key, value));
     }
     let of_placement = state.filter(|_| is_placement_whole).map(|state| state.access().as_ref().clone());
     let table = salvage_table((from, &directory), of_placement, &mut batch)?;
@@ -106,10 +115,10 @@ fn salvage_node(from: &Path, salvage: &mut Salvage) -> Result<SalvagedNode> {
 }
 
 /// Applies the writes that are only in the raft log.
-fn replay_raft_log(from: &Path, salvage: &mut Salvage) -> Result<()> {
+fn replay_raft_log(from: &Path, replay: &mut Replay, salvage: &mut Salvage) -> Result<()> {
     let findings = &mut salvage.report.findings;
     let lacks_writes = |finding: &Finding| matches!(finding.affected, Affected::AnyKey | Affected::LatestWrites);
-    let (directory, replay) = (from.join(RAFT_LOG_DIRECTORY), Replay::new(&salvage.records)?);
+    let directory = from.join(RAFT_LOG_DIRECTORY);
     let is_whole = is_at_rest(from) && !findings.iter().any(lacks_writes);
     let lacks_records = |finding: &Finding| matches!(finding.affected, Affected::Metadata(it) if it != PLACEMENT_LOST);
     if is_whole && findings.iter().any(lacks_records) {

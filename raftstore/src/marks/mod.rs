@@ -94,7 +94,7 @@ impl RegionMarks {
         self.restoring = joined(outside.chain(restore.map(|restore| RestoreMark { restore, start, end })));
     }
 
-    fn within<'a>(&'a self, range: KeyRange<'a>) -> impl Iterator<Item = RestoreMark> + 'a {
+    pub(crate) fn within<'a>(&'a self, range: KeyRange<'a>) -> impl Iterator<Item = RestoreMark> + 'a {
         self.restoring.iter().filter_map(move |mark| mark.within(range))
     }
 

@@ -32,7 +32,7 @@ pub(super) fn run(args: &ServeArgs) -> Result<Answer, Failure> {
         slog::info!(logger, "starting the node"; "rpc_threads" => args.rpc_threads(),
                     "raft_loops" => options.raft.raft_loops, "entries_in_flight" => options.raft.entries_under_way_max);
         let stop = until_stopped(&logger)?;
-        node::serve_with_backups(options, backup, logger, stop).await.map_err(Failure::from)
+        node::serve_with(options, backup, args.check_options(), logger, stop).await.map_err(Failure::from)
     });
     drop(runtime);
     drop(log_guard);

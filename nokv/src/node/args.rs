@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use nokv_raftstore::SizeLimits;
+use nokv_server::consistency::CheckOptions;
 use nokv_server::response_memory::ResponseMemory;
 use nokv_topology::Topology;
 use nokv_transport::StoreId;
@@ -177,7 +178,6 @@ impl ServeArgs {
         options.executor.answer_bytes_max = response_max;
         options.rocks.blob_value_bytes_min = u64::from(self.blob_value_min_kib) << 10;
         options.raft.hibernate_after_ticks = ticks(self.hibernate_after, options.raft.tick);
-        options.check = self.check.options();
         options.disk_reserve_bytes = self.disk_reserve_mib.map(|count| u64::from(count) << 20);
         self.parallelism()?.apply(&mut options.raft);
         let region_max_bytes = u64::from(self.region_max_mib) << 20;
@@ -191,6 +191,11 @@ impl ServeArgs {
         options.audit_log.clone_from(&self.audit_log);
         self.placement.apply(self.config.is_some(), &mut options);
         Ok(options)
+    }
+
+    /// The options of the consistency check between replicas.
+    pub(crate) fn check_options(&self) -> CheckOptions {
+        self.check.options()
     }
 
     fn status(&self, listen: &str) -> Result<Option<String>, NodeError> {

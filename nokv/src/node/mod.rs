@@ -78,6 +78,6 @@ pub use self::failure::{OnFatal, end_process, exit_at_once};
 pub use self::layout::PeerFlag;
 pub use self::options::NodeOptions;
 pub use self::serve::serve;
-pub(crate) use self::serve::serve_with_backups;
+pub(crate) use self::serve::serve_with;
 pub use self::start::Node;
 pub use nokv_server::boot_clock::BootClock;

@@ -11,7 +11,6 @@ use nokv_placement::state::Settings;
 use nokv_proto::metapb::{Region, StoreLabel};
 use nokv_raftstore::Config;
 use nokv_server::auto_split::AutoSplitOptions;
-use nokv_server::consistency::CheckOptions;
 use nokv_server::executor::ExecutorOptions;
 use nokv_server::gc_worker::GcOptions;
 use nokv_server::placement::StatedSetting;
@@ -89,8 +88,6 @@ pub struct NodeOptions {
     pub response_memory: ResponseMemory,
     /// Garbage collection's options.
     pub gc: GcOptions,
-    /// Options of the consistency check between replicas.
-    pub check: CheckOptions,
     /// Interval in which resolved timestamps advance, for stale reads: a follower is up to two of these behind.
     pub resolved_ts_interval: Duration,
     /// The network's options.
@@ -138,7 +135,6 @@ impl NodeOptions {
             executor: ExecutorOptions::default(),
             response_memory: ResponseMemory::default(),
             gc: GcOptions::default(),
-            check: CheckOptions::default(),
             resolved_ts_interval: RESOLVED_TS_INTERVAL,
             grpc: GrpcOptions::default(),
             protocols: None,

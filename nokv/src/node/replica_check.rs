@@ -10,7 +10,6 @@ use nokv_raftstore::Raftstore;
 use nokv_server::consistency::{CheckOptions, Checker};
 use slog::Logger;
 
-use super::NodeOptions;
 use super::leaders::StoreLeaders;
 
 #[derive(Clone, Debug, Args)]
@@ -40,12 +39,12 @@ impl CheckArgs {
 pub(super) fn checker(
     raftstore: &Raftstore<RocksEngine>,
     stores: &Arc<StoreLeaders>,
-    options: &NodeOptions,
+    options: CheckOptions,
     log: &Logger,
 ) -> Arc<Checker<RocksEngine>> {
     let wall_ms = || {
         let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
     };
-    Checker::new(raftstore.clone(), stores.clone(), options.check, Box::new(wall_ms), log.clone())
+    Checker::new(raftstore.clone(), stores.clone(), options, Box::new(wall_ms), log.clone())
 }

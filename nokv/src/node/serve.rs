@@ -8,6 +8,7 @@ use std::pin::pin;
 use nokv_percolator::Key;
 use nokv_proto::metapb::Region;
 use nokv_server::backup::ExportOptions;
+use nokv_server::consistency::CheckOptions;
 use nokv_topology::KeyText;
 use slog::{Logger, info};
 
@@ -19,13 +20,14 @@ use super::{Node, NodeError, NodeOptions, exit_at_once};
 /// # Errors
 /// [`NodeError`] if it does not start, or ends by itself.
 pub async fn serve(options: NodeOptions, log: Logger, stop: impl Future<Output = ()>) -> Result<(), NodeError> {
-    serve_with_backups(options, ExportOptions::default(), log, stop).await
+    serve_with(options, ExportOptions::default(), CheckOptions::default(), log, stop).await
 }
 
-/// As [`serve`], with backup locations.
-pub(crate) async fn serve_with_backups(
+/// As [`serve`], with backup locations and the options of the consistency check.
+pub(crate) async fn serve_with(
     options: NodeOptions,
     backup: ExportOptions,
+    check: CheckOptions,
     log: Logger,
     stop: impl Future<Output = ()>,
 ) -> Result<(), NodeError> {
@@ -34,7 +36,7 @@ pub(crate) async fn serve_with_backups(
     let protocols = options.protocols.clone();
     let mut stop = pin!(stop);
     let started = tokio::select! {
-        started = Node::start_with_backups(options, backup, log.clone(), on_fatal) => started,
+        started = Node::start_with(options, backup, check, log.clone(), on_fatal) => started,
         // It may wait for its cluster for long.
         () = &mut stop => return Ok(()),
     };

@@ -14,7 +14,7 @@ use nokv_server::admin::{RegionAdmin, StoreHandshake};
 use nokv_server::auto_split::AutoSplit;
 use nokv_server::backup::{BackupService, ExportOptions};
 use nokv_server::boot_clock::BootClock;
-use nokv_server::consistency::Checker;
+use nokv_server::consistency::{CheckOptions, Checker};
 use nokv_server::executor::{Executor, OnFailure};
 use nokv_server::gc_worker::{GcMetrics, GcWorker};
 use nokv_server::placement::{BothInboxes, keep_log_backup};
@@ -95,14 +95,26 @@ impl Node {
     /// # Errors
     /// [`NodeError`]; each text says what to do.
     pub async fn start_with_backups(
+        options: NodeOptions,
+        backup: ExportOptions,
+        log: Logger,
+        on_fatal: OnFatal,
+    ) -> Result<Node, NodeError> {
+        Self::start_with(options, backup, CheckOptions::default(), log, on_fatal).await
+    }
+
+    /// As [`Node::start_with_backups`], with the options of the consistency check.
+    pub(super) async fn start_with(
         mut options: NodeOptions,
         backup: ExportOptions,
+        check: CheckOptions,
         log: Logger,
         on_fatal: OnFatal,
     ) -> Result<Node, NodeError> {
         let directory = OpenDirectory::open(&mut options)?;
         let ports = Ports::bind(&mut options).await?;
-        let startup = Startup { link: role::link(&options, ports.address), options, backup, ports, log, on_fatal };
+        let startup =
+            Startup { link: role::link(&options, ports.address), options, backup, check, ports, log, on_fatal };
         let (startup, member) = startup.join(directory).await?;
         let parts = startup.assemble(&member).await?;
         startup.run(member, parts)
@@ -154,6 +166,7 @@ impl fmt::Debug for Node {
 struct Startup {
     options: NodeOptions,
     backup: ExportOptions,
+    check: CheckOptions,
     ports: Ports,
     /// `None` in a cluster without placement.
     link: Option<PlacementLink>,
@@ -220,7 +233,7 @@ impl Startup {
         let grpc = GrpcServer::new(services, raft, calls.clone(), placement.as_ref(), &options.grpc).await?;
         let grpc = grpc.with_change_feed(executor.clone(), permissions.client.clone());
         let grpc = gateway::with_services(permissions.guard(grpc), permissions.client.as_ref(), options);
-        let checker = replica_check::checker(&store.handle, &leaders, options, log);
+        let checker = replica_check::checker(&store.handle, &leaders, self.check, log);
         let grpc = grpc.with_services(checker.routes(Arc::new(handshake.clone())));
         let backups = BackupService::new(executor.clone(), placement.clone(), self.backup.clone(), log.clone());
         let grpc = grpc.with_services(backups.routes());
@@ -247,7 +260,7 @@ impl Startup {
 
     /// Starts replication, then placement, then serving, then the background tasks and the status pages.
     fn run(self, member: Member, parts: Parts) -> Result<Node, NodeError> {
-        let Self { options, backup, ports, link, log, on_fatal } = self;
+        let Self { options, backup, ports, link, log, on_fatal, .. } = self;
         let Member { disk: Disk { book, addresses, .. }, handshaker, permissions, .. } = member;
         let Parts { store, network, hosted, leaders, executor, admin, calls, gc_metrics, near, grpc, .. } = parts;
         let Parts { backups, checker, .. } = parts;

@@ -231,8 +231,12 @@ impl<E: Engine> Raftstore<E> {
     /// Begins to give the leadership of `region` to `to`, or to the follower that is furthest.
     ///
     /// # Errors
-    /// If this peer does not lead, or nobody can take over.
+    /// If this peer does not lead, nobody can take over, or the replica on `to` failed the consistency check.
     pub async fn transfer_leader(&self, region: RegionId, to: Option<StoreId>) -> Result<(), RegionError> {
+        if let Some(store) = to.filter(|store| self.minority_stores(region).contains(store)) {
+            let reason = format!("the replica of region {region} on store {store} failed the consistency check");
+            return Err(RegionError::ServerIsBusy { reason, backoff_ms: 1_000 });
+        }
         let to = if to.is_some() { to } else { self.consistent_transferee(region).await? };
         let (done, result) = oneshot::channel();
         self.mailbox(region).offer(StoreMessage::TransferLeader { region, to, done })?;

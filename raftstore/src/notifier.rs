@@ -4,31 +4,35 @@
 use std::fmt::Debug;
 
 use crate::RegionError;
+use crate::apply::BatchHooks;
 use crate::request::Waiter;
 
 /// Results of proposals, with those who wait for them, in order.
 #[derive(Debug, Default)]
-pub struct Outcomes(Vec<(Waiter, Result<(), RegionError>)>);
+pub struct Outcomes {
+    results: Vec<(Waiter, Result<(), RegionError>)>,
+    pub(crate) hooks: BatchHooks,
+}
 
 impl Outcomes {
     /// Adds one.
     pub fn push(&mut self, waiter: Waiter, result: Result<(), RegionError>) {
-        self.0.push((waiter, result));
+        self.results.push((waiter, result));
     }
 
     /// Adds all of `other`, behind those that are here.
     pub fn append(&mut self, mut other: Outcomes) {
-        self.0.append(&mut other.0);
+        self.results.append(&mut other.results);
     }
 
     /// Whether nobody waits.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.results.is_empty()
     }
 
     /// Notifies everybody, on this thread.
     pub fn notify(self) {
-        self.0.into_iter().for_each(|(waiter, result)| waiter.notify(result));
+        self.results.into_iter().for_each(|(waiter, result)| waiter.notify(result));
     }
 }
 

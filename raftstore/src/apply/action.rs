@@ -45,7 +45,7 @@ impl ApplyContext {
     /// # Errors
     /// If the disk fails.
     pub fn write<E: Engine>(&mut self, engine: &E) -> Result<(), StoreError> {
-        if self.digests.is_empty() {
+        if self.outcomes.hooks.digests.is_empty() {
             return Ok(engine.write(&self.batch, false)?);
         }
         let (batch, mut start) = (self.batch.as_slice(), 0);
@@ -54,7 +54,7 @@ impl ApplyContext {
             part.append_encoded(batch.get(std::mem::replace(&mut start, end)..end).unwrap_or_default())?;
             if part.is_empty() { Ok(()) } else { engine.write(&part, false) }
         };
-        for digest in self.digests.drain(..) {
+        for digest in self.outcomes.hooks.digests.drain(..) {
             write_up_to(if failpoint::is_on(DIGEST_AFTER_BATCH) { batch.len() } else { digest.batch_bytes })?;
             digest.queue(engine.view());
         }
@@ -71,7 +71,7 @@ impl ApplyContext {
         engine: &E,
         notifier: &dyn Notifier,
     ) -> Result<Result<Vec<StoreMessage>, ApplyContext>, StoreError> {
-        if self.action.is_some() || !self.digests.is_empty() || !engine.try_write(&self.batch)? {
+        if self.action.is_some() || !self.outcomes.hooks.digests.is_empty() || !engine.try_write(&self.batch)? {
             return Ok(Err(self));
         }
         self.written(engine, notifier).map(Ok)

@@ -125,25 +125,32 @@ pub struct ApplyContext {
     pub reports: Vec<StoreMessage>,
     /// Action on the engine after that. It ends the batch: nothing more may be added.
     pub action: Option<Action>,
-    /// Positions in `batch` at which [`ApplyContext::write`] takes a view, in order.
-    pub digests: Vec<DueDigest>,
-    /// Who gets the batch once it is written.
-    pub observers: Option<Observers>,
+}
+
+/// What waits for a batch besides its proposals. It is kept in [`Outcomes`] because programs build an [`ApplyContext`]
+/// by its fields, so none can be added there.
+#[derive(Debug, Default)]
+pub(crate) struct BatchHooks {
+    /// Positions in the batch at which [`ApplyContext::write`] takes a view, in order.
+    digests: Vec<DueDigest>,
+    /// The observers that get the batch once it is written.
+    observers: Option<Observers>,
 }
 
 impl ApplyContext {
     /// Adds what `other` does, which has no action.
-    fn append(&mut self, other: ApplyContext) {
+    fn append(&mut self, mut other: ApplyContext) {
         assert!(self.action.is_none() && other.action.is_none(), "an action ends its batch");
-        for mut digest in other.digests {
+        let hooks = std::mem::take(&mut other.outcomes.hooks);
+        for mut digest in hooks.digests {
             digest.batch_bytes += self.batch.encoded_bytes();
-            self.digests.push(digest);
+            self.outcomes.hooks.digests.push(digest);
         }
         self.batch.append(&other.batch);
         self.outcomes.append(other.outcomes);
         self.applied.extend(other.applied);
         self.reports.extend(other.reports);
-        self.observers = self.observers.take().or(other.observers);
+        self.outcomes.hooks.observers = self.outcomes.hooks.observers.take().or(hooks.observers);
     }
 }
 
@@ -220,7 +227,7 @@ impl Applier {
     /// [`StoreError::Unreadable`] if an entry cannot be read: the replica must not skip it.
     pub fn apply(&mut self, task: ApplyTask, context: &mut ApplyContext) -> Result<(), StoreError> {
         assert!(context.action.is_none(), "an action ends its batch");
-        context.observers.get_or_insert_with(|| self.observers.clone());
+        context.outcomes.hooks.observers.get_or_insert_with(|| self.observers.clone());
         match task {
             ApplyTask::Insert(region, record) => self.insert(region, record),
             ApplyTask::Entries(entries) => return self.apply_or_queue(entries, context),
@@ -235,6 +242,7 @@ impl Applier {
                 let id = record.region.region_id();
                 self.replicas.remove(&id);
                 self.marks.remove(id);
+                self.digests.remove_result(id, &mut context.batch);
                 // What was applied last wrote it anew.
                 context.batch.delete(Cf::Raft, &raft_keys::apply_state_key(id.0));
                 context.batch.delete(Cf::Raft, &raft_keys::marks_key(id.0));
@@ -382,7 +390,7 @@ impl Replica {
             && let Some(decoded) = DigestEntry::decode(&entry.data)
         {
             self.record.put(self.region.region_id(), &mut context.batch);
-            context.digests.extend(digests.apply((entry, decoded), &self.region, &mut context.batch));
+            context.outcomes.hooks.digests.extend(digests.apply((entry, decoded), &self.region, &mut context.batch));
         }
     }
 

@@ -21,6 +21,8 @@ use crate::records::ApplyRecord;
 
 /// Most bytes queued for all observers of a store together.
 const STORE_BYTES_MAX: usize = 256 << 20;
+/// A queue of at most this many bytes is not closed for the limit of the store.
+const KEEPS_UP_BYTES: usize = 1 << 20;
 /// Memory of a queued batch besides its operations.
 const OVERHEAD_BYTES: usize = 128;
 
@@ -84,7 +86,7 @@ impl<E: Engine> Raftstore<E> {
 impl ApplyContext {
     /// Passes the batch to the observers of its regions, once. The batch must be written.
     pub fn publish(&mut self) {
-        if let Some(observers) = self.observers.take() {
+        if let Some(observers) = self.outcomes.hooks.observers.take() {
             observers.publish(&self.batch, &self.applied);
         }
     }
@@ -154,7 +156,8 @@ impl Queue {
         self.bytes += bytes;
         self.batches.push_back(observed.clone());
         // An observer that keeps up is closed neither for one large batch nor for the lag of others.
-        if self.batches.len() > 1 && (self.bytes > self.bytes_max || store_bytes > STORE_BYTES_MAX) {
+        let exceeds_store = store_bytes > STORE_BYTES_MAX && self.bytes > KEEPS_UP_BYTES;
+        if self.batches.len() > 1 && (self.bytes > self.bytes_max || exceeds_store) {
             self.close(registry);
         }
         self.waker.take().into_iter().for_each(Waker::wake);
@@ -236,6 +239,18 @@ mod tests {
         let applied = [write(&mut batch, 1, 7, "b"), write(&mut batch, 3, 9, "x"), write(&mut batch, 2, 7, "c")];
         observers.publish(&batch, &applied);
         assert_eq!([keys(&one), keys(&two)], ["ab", "c"]);
+    }
+
+    #[test]
+    fn a_short_queue_stays_open_when_others_use_up_the_limit_of_the_store() {
+        let (observers, mut batch) = (Observers::default(), WriteBatch::new());
+        let observer = observers.register(RegionId(1), usize::MAX);
+        observers.0.queued_bytes.store(STORE_BYTES_MAX, Ordering::Relaxed);
+        let applied = [write(&mut batch, 1, 6, "a")];
+        (0..2).for_each(|_| observers.publish(&batch, &applied));
+        assert_eq!([keys(&observer), keys(&observer)], ["a", "a"]);
+        (0..KEEPS_UP_BYTES / OVERHEAD_BYTES + 1).for_each(|_| observers.publish(&batch, &applied));
+        assert_eq!(observer.take().err(), Some(Lagged));
     }
 
     #[test]

@@ -117,6 +117,13 @@ impl Digests {
         Ok(())
     }
 
+    /// Deletes the result of a replica that is removed, so that it does not apply to a later replica on this store.
+    pub(crate) fn remove_result(&self, region: RegionId, batch: &mut WriteBatch) {
+        if self.0.lock().results.remove(&region).is_some() {
+            batch.delete(Cf::Raft, &raft_keys::check_result_key(region.0));
+        }
+    }
+
     pub(crate) fn skip_up_to(&self, region: RegionId, index: u64) {
         self.0.lock().logged_at_start.insert(region, index);
     }

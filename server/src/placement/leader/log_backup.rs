@@ -146,6 +146,8 @@ impl<E: Engine> Placement<E> {
         if task.stopped {
             return self.release_log(&task).await;
         }
+        // The writer of an earlier task may have renewed its hold after that task was stopped.
+        self.release_log(&LogBackupTask { id: task.id.saturating_sub(1), ..LogBackupTask::default() }).await?;
         let failure = tokio::select! {
             biased;
             failure = self.watch_log(task.id) => failure?,

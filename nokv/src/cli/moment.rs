@@ -62,7 +62,7 @@ impl Moment {
             Self::Snapshot(name) => match connect.client_of_cluster()?.named_snapshot(name).await {
                 Ok(snapshot) => snapshot.version(),
                 Err(Error::Refused { reason, .. }) => {
-                    let advice = "--at takes a timestamp, an age (10m), a date (2026-01-31T12:00Z) or a snapshot name; \
+                    let advice = "specify a timestamp, an age (10m), a date (2026-01-31T12:00Z) or a snapshot name; \
                         see `nokv snapshot list`";
                     return Err(Failure { advice: Some(advice.to_owned()), ..Failure::refused(reason) });
                 }

@@ -8,7 +8,7 @@ build_nokv() {
     realpath "$NOKV_BIN"
     return
   fi
-  printf 'building nokv (%s profile); the first build compiles RocksDB and takes about 20 minutes on two cores\n' \
+  printf 'building nokv (%s profile); the first build compiles RocksDB and takes about 25 minutes on two cores\n' \
     "$1" >&2
   if [[ ${2:-} == alone ]]; then
     build_with_cargo --package nokv --bin nokv --profile "$1"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the tools without which scripts/check.sh skips a step. With --long, also those of scripts/check_long.sh.
-# Debian's packages are installed as root or through sudo; cargo-deny goes into NoKV's cache directory.
+# Debian's packages are installed as root or through sudo; the others go into NoKV's cache directory.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 [[ $* == "" || $* == --long ]] || { echo "Usage: scripts/install_check_tools.sh [--long]" >&2 && exit 2; }
@@ -11,7 +11,7 @@ readonly CARGO_DENY=0.19.0
 # The Debian package of each program.
 declare -A packages=([shellcheck]=shellcheck [go]=golang-go [mvn]=maven [javac]=default-jdk-headless
   [column]=bsdextrautils)
-[[ $* != --long ]] || packages+=([tclsh]=tcl [redis-cli]=redis-tools [ip]=iproute2)
+[[ $* != --long ]] || packages+=([tclsh]=tcl [redis-cli]=redis-tools [ip]=iproute2 [jq]=jq)
 
 missing=()
 for program in "${!packages[@]}"; do
@@ -30,3 +30,10 @@ if ! command -v cargo-deny >/dev/null && command -v micromamba >/dev/null; then
 fi
 command -v cargo-deny >/dev/null ||
   env -u CARGO_TARGET_DIR cargo install --locked --root "$NOKV_CACHE/tools" "cargo-deny@$CARGO_DENY"
+
+# SeaweedFS is the S3 server of scripts/scenarios/backup_s3.sh.
+if [[ $* == --long ]] && ! command -v weed >/dev/null && command -v micromamba >/dev/null; then
+  micromamba create --yes --quiet --prefix "$NOKV_CACHE/seaweedfs" --override-channels --channel conda-forge seaweedfs
+  mkdir -p "$NOKV_CACHE/tools/bin"
+  ln -sf "$NOKV_CACHE/seaweedfs/bin/weed" "$NOKV_CACHE/tools/bin/weed"
+fi

@@ -11,6 +11,9 @@ fi
 ip link set lo up
 scenario_workdir "$SCENARIO"
 cd "$WORKDIR" || exit 1
+# shellcheck source=scripts/lib/panics.sh
+source "$ROOT/scripts/lib/panics.sh"
+panics_watch "$WORKDIR"
 declare -A PID
 trap 'kill -9 "${PID[@]}" 2>/dev/null || true; wait 2>/dev/null' EXIT
 

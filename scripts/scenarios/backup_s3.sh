@@ -29,6 +29,9 @@ fi
 ip link set lo up
 scenario_workdir backup_s3
 cd "$WORKDIR"
+# shellcheck source=scripts/lib/panics.sh
+source "$ROOT/scripts/lib/panics.sh"
+panics_watch "$WORKDIR"
 readonly KEY_ID=nokvtestkey SECRET=nokvtestsecret S3=http://127.0.0.1:8333 KEYS=24
 readonly ALL=(--addr "127.0.0.1:20161,127.0.0.1:20162,127.0.0.1:20163" --timeout 60)
 declare -A PID
@@ -158,4 +161,5 @@ done
 ! has_file "" || fail "files are left: $(objects "")"
 ! grep -e "$KEY_ID" -e "$SECRET" -e wrongsecret store-*.log store-*.out down.log wrong.log ||
   fail "credentials are shown"
+panics_check
 say "all held"

@@ -105,4 +105,5 @@ unset 'PID[command]'
 answers >after.txt
 diff before.txt after.txt || fail "the answers differ"
 manage regions
+panics_check
 say "every interface answers as before"

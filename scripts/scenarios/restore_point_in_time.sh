@@ -97,4 +97,5 @@ for moment in "${moments[@]}"; do
   ((total == PAIRS * 1000)) || fail "the total at $moment is $total"
   delete_nodes 1
 done
+panics_check
 say "${#moments[@]} restores equal their reads"

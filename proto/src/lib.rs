@@ -33,6 +33,7 @@
 //! | `nokvpb_restore` | restoring backups |
 //! | `nokvpb_access` | roles, users and tokens: package `accesspb` |
 //! | `nokvpb_consistency` | the consistency check between replicas |
+//! | `nokvpb_recovery` | recovery of regions that have lost a majority |
 //! | `nokvpb_feed` | the change feed and log backup |
 //! | `pdpb`, `pdpb_region`, `pdpb_heartbeat`, `pdpb_gc` | placement: basics, lookups, heartbeats, safe points |
 //! | `pdpb_service` | placement's service |

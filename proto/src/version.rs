@@ -71,6 +71,8 @@ features! {
     ChangeFeed = (0, 3, "the change feed"),
     /// The log backup task in placement.
     LogBackup = (0, 3, "log backup"),
+    /// The service `nokvpb.Recovery`, and a store's record `16`.
+    Recovery = (0, 3, "recovery from a lost majority"),
 }
 
 /// A feature was used before the upgrade was finished. Nothing was changed.

@@ -62,7 +62,7 @@ impl Client {
         }
         let mut next = Some(Bytes::new());
         while let Some(from) = next {
-            next = self.end_older(from, safe_point, &mut report).await?;
+            next = self.end_older(from, safe_point, &[Bytes::new()], &mut report).await?;
         }
         let mut next = Some(Bytes::new());
         while let Some(from) = next {
@@ -72,9 +72,26 @@ impl Client {
         Ok(report)
     }
 
-    /// Resolves locks of older transactions in a region, from the user key `from` on, as far as one request lists them.
-    /// Returns the start of the rest.
-    async fn end_older(&self, from: Bytes, safe_point: Timestamp, report: &mut GarbageReport) -> Result<Option<Bytes>> {
+    /// Resolves every lock whose primary key begins with one of `prefixes`, and rolls its transaction back if that has
+    /// not committed. For NoKV's own programs.
+    #[doc(hidden)]
+    pub async fn resolve_locks_of_primaries(&self, prefixes: &[Bytes]) -> Result<()> {
+        let (now, mut next) = (self.timestamp().await?, Some(Bytes::new()));
+        while let Some(from) = next {
+            next = self.end_older(from, now, prefixes, &mut GarbageReport::default()).await?;
+        }
+        Ok(())
+    }
+
+    /// Resolves locks of older transactions in a region, from the user key `from` on, as far as one request lists them,
+    /// if their primary key begins with one of `prefixes`. Returns the start of the rest.
+    async fn end_older(
+        &self,
+        from: Bytes,
+        safe_point: Timestamp,
+        prefixes: &[Bytes],
+        report: &mut GarbageReport,
+    ) -> Result<Option<Bytes>> {
         let mut budget = self.budget("garbage collection: resolve locks");
         let request = ScanLockRequest {
             max_version: safe_point.0 - 1,
@@ -90,7 +107,9 @@ impl Client {
             Some(last) if answer.locks.len() >= LOCKS_PAGE as usize => Some(successor(&last.key)),
             _ => behind(&route.region),
         };
-        self.end_owners(answer.locks, &mut budget, report).await?;
+        let mut locks = answer.locks;
+        locks.retain(|lock| prefixes.iter().any(|prefix| lock.primary_lock.starts_with(prefix)));
+        self.end_owners(locks, &mut budget, report).await?;
         Ok(next)
     }
 

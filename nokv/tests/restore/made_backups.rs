@@ -3,12 +3,18 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use nokv_backup::log::{self, Break, Segment};
 use nokv_backup::{DataFile, DirectoryTarget, FileInfo, Manifest, Part, Record, Storage, data_name, manifest_name};
 use nokv_percolator::{Key, Timestamp};
+use nokv_proto::kvrpcpb::{CommitRequest, Context, Mutation, Op, PrewriteRequest};
+use nokv_proto::pdpb::GetRegionRequest;
+use nokv_proto::pdpb::pd_client::PdClient;
+use nokv_proto::tikvpb::tikv_client::TikvClient;
+use nokv_transport::buffered;
 use tempfile::TempDir;
+use tonic::transport::Endpoint;
 
 use crate::certificates::Certificates;
 use crate::cluster::Cluster;
@@ -87,4 +93,42 @@ async fn a_damaged_file_is_named_and_nothing_becomes_readable() {
     assert_eq!(cluster.json("restore --resume")["state"], "done");
     assert_eq!([cluster.does("get a"), cluster.does("get z")], ["log\n", "backup\n"]);
     cluster.refuses("restore --abort", "no restore is unfinished");
+}
+
+#[tokio::test]
+async fn clearing_the_target_keeps_a_transaction_whose_primary_was_there() {
+    let (certificates, backups) = (Certificates::new(), TempDir::new().unwrap());
+    write_backup(backups.path()).await;
+    let cluster = Cluster::start(&certificates, backups.path(), 1);
+    let endpoint = Endpoint::from_shared(format!("http://{}", cluster.nodes[0].address)).unwrap();
+    let channel = buffered::connect_lazy(&endpoint, Duration::from_secs(60), Some(&cluster.tls()));
+    let client = cluster.client();
+    assert_eq!(client.get("q").await.unwrap(), None);
+    let found = PdClient::new(channel.clone()).get_region(GetRegionRequest::default()).await.unwrap();
+    let region = found.into_inner().region.unwrap();
+    let (region_epoch, peer) = (region.region_epoch, region.peers.first().copied());
+    let context = Some(Context { region_id: region.id, region_epoch, peer, ..Context::default() });
+
+    // A client deletes its primary key, writes another, and dies after it has committed the primary.
+    let mut store = TikvClient::new(channel);
+    let mutations = vec![
+        Mutation { op: Op::Del.into(), key: "a1".into(), ..Mutation::default() },
+        Mutation { op: Op::Put.into(), key: "q".into(), value: "committed".into(), ..Mutation::default() },
+    ];
+    let (start_version, primary_lock) = (client.timestamp().await.unwrap().0, "a1".into());
+    let request = PrewriteRequest {
+        context: context.clone(),
+        mutations,
+        primary_lock,
+        start_version,
+        lock_ttl: 1,
+        ..Default::default()
+    };
+    assert_eq!(store.kv_prewrite(request).await.unwrap().into_inner().errors, []);
+    let (commit_version, keys) = (client.timestamp().await.unwrap().0, vec!["a1".into()]);
+    let request = CommitRequest { context, start_version, keys, commit_version, ..Default::default() };
+    assert_eq!(store.kv_commit(request).await.unwrap().into_inner(), Default::default());
+
+    cluster.does("restore --prefix a");
+    assert_eq!([cluster.does("get a"), cluster.does("get q")], ["backup\n", "committed\n"]);
 }

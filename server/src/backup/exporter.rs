@@ -9,6 +9,7 @@ use nokv_engine::Engine;
 use nokv_engine::failpoint::{self, BACK_UP_BELOW_SAFE_POINT, BACK_UP_WITHOUT_HISTORY};
 use nokv_percolator::Timestamp;
 use nokv_proto::nokvpb::{ExportRangeRequest, ExportRangeResponse};
+use nokv_proto::version::Feature;
 use nokv_raftstore::{RegionId, RequestContext, StoreIdent};
 use prometheus::IntCounter;
 use prost::Message as _;
@@ -75,6 +76,10 @@ impl<E: Engine> Exporter<E> {
         let ident = StoreIdent::load(self.executor.raftstore().engine()).ok().flatten();
         if request.cluster_id != 0 && ident.is_none_or(|ident| ident.cluster != request.cluster_id) {
             return Err(BackupError::Unavailable("the node at this address belongs to another cluster".to_owned()));
+        }
+        // Until this store has learned the cluster version, its range deletions leave the history number unchanged.
+        if let Err(disabled) = self.executor.raftstore().cluster_version().require(Feature::Restore) {
+            return Err(BackupError::Unavailable(disabled.to_string()));
         }
         let context = RequestContext { region_id: RegionId(request.region_id), ..RequestContext::default() };
         let (range, timestamp) = ((request.start.clone(), request.end.clone()), Timestamp(request.timestamp));

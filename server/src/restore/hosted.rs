@@ -100,6 +100,11 @@ impl<E: Engine> Cluster for Hosted<E> {
         Ok(self.placement.change_restore(RestoreChange::Job(Box::new([expected.clone(), job.clone()]))).await?)
     }
 
+    async fn resolve_locks(&self, job: &RestoreJob) -> Result<()> {
+        let prefixes: Vec<_> = job.mappings.iter().filter(|it| it.txn).map(|it| it.to.clone()).collect();
+        Ok(self.client.resolve_locks_of_primaries(&prefixes).await?)
+    }
+
     async fn advance_clock(&self, timestamp: u64) -> Result<()> {
         Ok(self.placement.advance_clock(timestamp).await?)
     }

@@ -69,6 +69,10 @@ pub trait Cluster: Sync {
     /// Stores `job` durably, if `expected` is what is stored.
     fn save(&self, expected: &RestoreJob, job: &RestoreJob) -> impl Future<Output = Result<()>> + Send;
 
+    /// Resolves the locks, anywhere in the cluster, whose primary key is in the ranges of `job`. Clearing the ranges
+    /// removes the commit records that decide them.
+    fn resolve_locks(&self, job: &RestoreJob) -> impl Future<Output = Result<()>> + Send;
+
     /// Makes every timestamp that is allocated from now on greater than `timestamp`.
     fn advance_clock(&self, timestamp: u64) -> impl Future<Output = Result<()>> + Send;
 

@@ -7,6 +7,7 @@ use futures_util::{StreamExt as _, stream};
 use nokv_engine::ShownKey;
 use nokv_engine::failpoint::{self, RESTORE_WITHOUT_FENCE};
 use nokv_proto::nokvpb::restore_job::Phase;
+use nokv_proto::nokvpb::restore_source::Scope;
 use nokv_proto::nokvpb::restore_step_request::Step;
 use nokv_proto::nokvpb::{RestoreJob, RestoreStepRequest};
 use tokio::sync::watch;
@@ -53,6 +54,7 @@ impl<'a, C: Cluster> Restore<'a, C> {
         let job = RestoreJob { backup: plan.backup(), timestamp: plan.timestamp(), ..job };
         // Before the marks, so that a mistaken command does not lock clients out.
         self.everywhere(&job, Step::Inspect).await?;
+        self.cluster.resolve_locks(&job).await?;
         self.save(job).await
     }
 
@@ -132,7 +134,9 @@ impl<'a, C: Cluster> Restore<'a, C> {
                 saved = Instant::now();
             }
         }
-        cluster.install(&self.job, plan.metadata()).await?;
+        let is_whole = self.job.source.as_ref().is_some_and(|source| source.scope() == Scope::Cluster);
+        let metadata = if is_whole { plan.metadata_with_later_keyspaces().await? } else { plan.metadata().clone() };
+        cluster.install(&self.job, &metadata).await?;
         self.enter(Phase::Opening).await
     }
 

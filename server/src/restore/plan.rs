@@ -1,10 +1,13 @@
 //! The plan of a restore: a chain of backups, the files of the log after it, and the tasks that write them.
 //! It is not stored: a restore that is resumed reads it again.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use nokv_backup::{Chain, ClusterMetadata, FileInfo, Piece, Record, RecordKind, State, Storage, overlap};
 use nokv_engine::KeyRange;
 use nokv_percolator::Key;
+use nokv_proto::keyspacepb::{KeyspaceMeta, KeyspaceState};
 use nokv_proto::nokvpb::restore_step_request::Step;
 use nokv_proto::nokvpb::{RestoreMapping, RestoreStepRequest};
 use prost::Message as _;
@@ -16,6 +19,8 @@ use super::{Result, refused};
 pub const END_OF_LOG: u64 = u64::MAX;
 /// Data between two bounds at which regions are split beforehand, in bytes.
 const REGION_BYTES: u64 = 48 << 20;
+/// Ids are allocated in order. A key that begins with `x` and an id further ahead than this is a plain key.
+const LATER_KEYSPACES_MAX: u32 = 4_096;
 
 /// The files that make up the state at one timestamp.
 #[derive(Debug)]
@@ -40,8 +45,16 @@ impl Plan {
     /// # Errors
     /// There is no such backup, a manifest is damaged, or the log does not reach `to`.
     pub async fn read(storage: Storage, backup: u64, to: u64) -> Result<Self> {
-        let backup = if backup == 0 { newest(&storage, to).await? } else { backup };
+        let is_named = backup != 0;
+        let backup = if is_named { backup } else { newest(&storage, to).await? };
         let chain = storage.chain(backup).await?;
+        // History numbers are timestamps. A range deletion removes old versions too, also from a running backup.
+        if !is_named && chain.newest().parts.iter().any(|part| part.history > backup) {
+            return refused(format!(
+                "keys were deleted by range or restored while backup {backup} was running, so it may lack them; name \
+                 an earlier backup with --backup ID, or accept this one with --backup {backup}"
+            ));
+        }
         let cluster = chain.newest().cluster_id;
         let timestamp = match to {
             0 => backup,
@@ -69,6 +82,29 @@ impl Plan {
     /// Keyspaces and permissions, as of [`Plan::backup`].
     pub fn metadata(&self) -> &ClusterMetadata {
         &self.chain.newest().cluster
+    }
+
+    /// [`Plan::metadata`], with a disabled keyspace for each one that was created later and has keys in the log.
+    /// Otherwise the next new keyspace would get its id, and its keys.
+    pub(super) async fn metadata_with_later_keyspaces(&self) -> Result<ClusterMetadata> {
+        let mut metadata = self.metadata().clone();
+        let last = metadata.keyspaces.iter().filter_map(|keyspace| keyspace.id).max().unwrap_or(0);
+        let mut ids = BTreeSet::new();
+        for file in &self.log.files {
+            let records = self.storage.read_data(file).await?;
+            let restored = records.iter().filter(|record| record.commit_ts <= self.timestamp);
+            ids.extend(restored.filter_map(|record| match record.key[..] {
+                [b'x', a, b, c, ..] => Some(u32::from_be_bytes([0, a, b, c])),
+                _ => None,
+            }));
+        }
+        metadata.keyspaces.extend(ids.range(last + 1..=last + LATER_KEYSPACES_MAX).map(|&id| KeyspaceMeta {
+            id: Some(id),
+            name: format!("restored-{id}"),
+            state: KeyspaceState::Disabled.into(),
+            ..KeyspaceMeta::default()
+        }));
+        Ok(metadata)
     }
 
     /// Checks that the log has every change of the keys below `prefix`.
@@ -173,4 +209,45 @@ async fn newest(storage: &Storage, to: u64) -> Result<u64> {
     }
     let before = if to == 0 || to == END_OF_LOG { "" } else { " from before that moment" };
     refused(format!("the location has no complete backup{before}; see `nokv backup list`"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use nokv_backup::{DataFile, Manifest, MemoryTarget, Part};
+
+    use super::*;
+
+    /// A location with one empty backup at timestamp 100, whose one range has this history number.
+    async fn storage(history: u64) -> Storage {
+        let storage = Storage::new(Arc::new(MemoryTarget::default()), None);
+        let parts = vec![Part { history, replaces: true, ..Part::default() }];
+        storage.write_manifest(&Manifest { timestamp: 100, parts, ..Manifest::default() }).await.unwrap();
+        storage
+    }
+
+    #[tokio::test]
+    async fn a_backup_that_overlapped_a_range_deletion_is_used_only_by_name() {
+        assert!(Plan::read(storage(99).await, 0, 0).await.is_ok());
+        let error = Plan::read(storage(101).await, 0, 0).await.unwrap_err();
+        assert!(error.to_string().contains("--backup 100"), "{error}");
+        assert!(Plan::read(storage(101).await, 100, 0).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_keyspace_that_only_the_log_knows_keeps_its_id() {
+        let mut plan = Plan::read(storage(0).await, 0, 0).await.unwrap();
+        let mut file = DataFile::default();
+        for (key, commit_ts) in
+            [(&b"x\0\0\0a"[..], 110), (b"x\0\0\x04a", 110), (b"x\0\0\x05a", 130), (b"xylophone", 110)]
+        {
+            file.push(&Record::put(key, "value", 105, commit_ts));
+        }
+        plan.log.files.push(plan.storage.write_data("log/file", file).await.unwrap());
+        plan.timestamp = 120;
+        let keyspaces = plan.metadata_with_later_keyspaces().await.unwrap().keyspaces;
+        let found: Vec<_> = keyspaces.iter().map(|it| (it.id, it.name.as_str(), it.state())).collect();
+        assert_eq!(found, [(Some(4), "restored-4", KeyspaceState::Disabled)]);
+    }
 }

@@ -67,6 +67,11 @@ impl Cluster for SimCluster {
         Ok(())
     }
 
+    /// No client of these scenarios has written to the restored ranges.
+    async fn resolve_locks(&self, _: &RestoreJob) -> Result<(), RestoreError> {
+        Ok(())
+    }
+
     async fn advance_clock(&self, _: u64) -> Result<(), RestoreError> {
         Ok(())
     }

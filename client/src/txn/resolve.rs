@@ -133,6 +133,33 @@ impl Client {
         Ok(())
     }
 
+    /// Makes the active transactions of `locks` commit after `version`, and returns their start timestamps: a read at
+    /// `version` may ignore their locks. If none allows that, it does what [`Client::finish_locks`] does. For NoKV's
+    /// own programs.
+    #[doc(hidden)]
+    pub async fn push_or_finish_locks(&self, locks: Vec<LockInfo>, version: Timestamp) -> Result<Vec<u64>> {
+        let (mut budget, mut pushed) = (self.budget("resolve locks"), Vec::new());
+        let now = self.draw(&mut budget).await?;
+        // Only a transaction that has set a minimum commit timestamp can be pushed.
+        let may_be_pushed = |lock: &&LockInfo| lock.min_commit_ts != 0 && !lock.use_async_commit;
+        for LockGroup { owner, primary, .. } in LockGroup::all_of(locks.iter().filter(may_be_pushed).cloned().collect())
+        {
+            let question = kvrpcpb::CheckTxnStatusRequest {
+                primary_key: primary.clone(),
+                lock_ts: owner.0,
+                caller_start_ts: version.0,
+                current_ts: now.0,
+                ..Default::default()
+            };
+            let (_, answer) = self.call(Key::encode(&primary).as_encoded(), &question, &mut budget).await?;
+            pushed.extend((answer.action() == Action::MinCommitTsPushed).then_some(owner.0));
+        }
+        if pushed.is_empty() {
+            self.finish_locks(locks).await?;
+        }
+        Ok(pushed)
+    }
+
     async fn resolve_all(&self, locks: Vec<LockInfo>, budget: &mut Budget) -> Result<Option<Alive>> {
         let mut longest: Option<Alive> = None;
         let mut pause_max = Duration::MAX;

@@ -28,7 +28,8 @@ pub struct BackupArgs {
     /// repeated; the first is the default
     #[arg(long, value_name = "URL")]
     pub backup_location: Vec<String>,
-    /// Limit the data that this node reads for backups, in MiB per second; 0 = no limit
+    /// Limit the data that this node reads for backups, and separately for the log backup, in MiB per second; 0 = no
+    /// limit
     #[arg(long, value_name = "MIB", default_value_t = 32)]
     pub backup_rate_limit: u32,
     /// Credentials and key.

@@ -285,7 +285,7 @@ impl Startup {
         tasks.spawn(GcWorker::new(executor.clone(), options.gc, gc_metrics.clone()).run());
         tasks.spawn(backups.clone().keep_schedule());
         if let (Some(placement), Some(client)) = (placement_role.placement(), permissions.client.clone()) {
-            tasks.spawn(keep_log_backup(placement, client, backup.locations));
+            tasks.spawn(keep_log_backup(placement, client, backup, backups.log_metrics()));
         }
         tasks.spawn(reclaim(raftstore.clone(), log.clone()));
         tasks.spawn(ResolvedTsWorker::new(executor.clone(), leaders, options.resolved_ts_interval).run());
@@ -298,7 +298,7 @@ impl Startup {
             let health = (stopping.subscribe(), placement_role.stall.clone());
             let pages = Pages::new(executor, network.clone(), &calls, &gc_metrics, address, health, auto_split);
             let pages = pages.with_checks(checker.metrics());
-            backups.counters().into_iter().for_each(|counter| pages.count(counter));
+            backups.collectors().into_iter().for_each(|metric| pages.show(metric));
             pages.count(parts.restores.records());
             tokio::spawn(StatusServer::new(pages, &permissions).serve(listener, options.tls.clone(), log.clone()))
         });

@@ -12,7 +12,7 @@ use nokv_proto::tikvpb::tikv_client::TikvClient;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::node::{Node, until};
+use crate::node::{Node, get, until};
 
 fn client_of(node: &Node) -> Client {
     let options = Options { deadline: Duration::from_secs(60), ..Options::default() };
@@ -25,6 +25,12 @@ fn status_when(node: &Node, what: &str, holds: impl Fn(&Value) -> bool) -> Value
     status()
 }
 
+fn metric(node: &Node, name: &str) -> u64 {
+    let text = get(&node.status, "/metrics").1;
+    let prefix = format!("nokv_log_backup_{name} ");
+    text.lines().find_map(|line| line.strip_prefix(&prefix)).unwrap().parse().unwrap()
+}
+
 #[track_caller]
 fn refused(node: &Node, line: &str, text: &str) {
     let (code, _, said) = node.run(&line.split(' ').collect::<Vec<_>>());
@@ -35,7 +41,8 @@ fn refused(node: &Node, line: &str, text: &str) {
 async fn the_log_has_every_commit_across_a_kill_and_garbage_collection() {
     let dir = TempDir::new().unwrap();
     let (data, backups) = (dir.path().join("data"), dir.path().join("backups"));
-    let flags = ["--gc-life", "0", "--backup-location", &format!("file://{}", backups.display())];
+    let location = format!("file://{}", backups.display());
+    let flags = ["--gc-life", "0", "--status-addr", "127.0.0.1:0", "--backup-location", &location];
     let node = Node::start(&data, &flags);
     let client = client_of(&node);
     client.put("before", "0").await.unwrap();
@@ -63,6 +70,7 @@ async fn the_log_has_every_commit_across_a_kill_and_garbage_collection() {
         logged.extend(storage.read_data(&file).await.unwrap().iter().map(|it| (it.commit_ts, it.value.len())));
     }
     assert_eq!(logged, written);
+    assert!(metric(&node, "uploaded_bytes_total") > 0);
 
     let mut tikv = TikvClient::connect(format!("http://{}", node.address)).await.unwrap();
     let request = UnsafeDestroyRangeRequest { start_key: "m".into(), end_key: "n".into(), context: None };
@@ -87,7 +95,8 @@ async fn a_log_backup_that_cannot_upload_holds_garbage_collection_only_up_to_its
     let backups = dir.path().join("backups");
     std::fs::create_dir(&backups).unwrap();
     std::fs::write(backups.join("log"), "a file where the folder belongs").unwrap();
-    let flags = ["--gc-life", "0", "--backup-location", &format!("file://{}", backups.display())];
+    let location = format!("file://{}", backups.display());
+    let flags = ["--gc-life", "0", "--status-addr", "127.0.0.1:0", "--backup-location", &location];
     let node = Node::start(&dir.path().join("data"), &flags);
     let client = client_of(&node);
     client.put("k", "0").await.unwrap();
@@ -95,6 +104,7 @@ async fn a_log_backup_that_cannot_upload_holds_garbage_collection_only_up_to_its
     let status = status_when(&node, "the error is shown", |status| status["error"].is_string());
     assert!(status["error"].as_str().unwrap().contains("could not access log/"), "{status}");
     assert_eq!((&status["state"], node.run(&["backup", "log", "status"]).0), (&"running".into(), 1));
+    assert!(metric(&node, "errors_total") > 0);
     let now = client.timestamp().await.unwrap();
     assert_eq!(client.collect_garbage(now).await.unwrap().safe_point.0, start);
 
@@ -102,5 +112,59 @@ async fn a_log_backup_that_cannot_upload_holds_garbage_collection_only_up_to_its
     node.json(&["backup", "log", "start", "--flush-interval", "1s", "--log-hold-max", "5s"]);
     let status = status_when(&node, "the task fails", |status| status["state"] == "failed");
     assert!(status["error"].as_str().unwrap().contains("--log-hold-max") && status["checkpoint"] == start, "{status}");
+    until("the lag is shown", || {
+        Some(metric(&node, "checkpoint_lag_seconds")).filter(|&lag| lag < 5).map_or(Ok(()), |lag| Err(lag.into()))
+    });
     while client.collect_garbage(now).await.unwrap().safe_point < now {}
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_schedule_backs_up_after_a_range_deletion_and_its_retention_deletes_the_log() {
+    let dir = TempDir::new().unwrap();
+    let backups = dir.path().join("backups");
+    let node = Node::start(&dir.path().join("data"), &["--backup-location", &format!("file://{}", backups.display())]);
+    let client = client_of(&node);
+    client.put("m", "0").await.unwrap();
+    node.json(&["backup", "log", "start", "--flush-interval", "1s"]);
+    node.json(&["backup", "schedule", "set", "--every", "1d", "--keep", "1s"]);
+    let list = || node.json(&["backup", "list", "--timeout", "60"]);
+    let await_list = |what: &str, holds: &dyn Fn(&Value) -> bool| {
+        until(what, || Some(list()).filter(|list| !holds(list)).map_or(Ok(()), Err));
+        list()
+    };
+    let first = await_list("a window", &|list| list["windows"][0].is_object())["backups"][0]["id"].as_u64().unwrap();
+    let mut tikv = TikvClient::connect(format!("http://{}", node.address)).await.unwrap();
+    let request = UnsafeDestroyRangeRequest { start_key: "m".into(), end_key: "n".into(), context: None };
+    tikv.unsafe_destroy_range(request).await.unwrap();
+    let second = await_list("a second window", &|list| list["windows"][1].is_object())["backups"][1].clone();
+    assert_eq!(second["scheduled"], true);
+
+    node.json(&["backup", "schedule", "set", "--every", "1s", "--keep", "1s"]);
+    let storage = Storage::new(Arc::new(DirectoryTarget::new(&backups)), None);
+    let (cluster_id, began) = (second["cluster_id"].as_u64().unwrap(), std::time::Instant::now());
+    while storage.log_intervals(cluster_id).await.unwrap().first().is_none_or(|&(from, _)| from <= first) {
+        assert!(began.elapsed() < Duration::from_secs(120), "the log is not deleted: {}", list());
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_is_not_uploaded_faster_than_the_rate_limit() {
+    const MIB: u64 = 6;
+    let dir = TempDir::new().unwrap();
+    let location = format!("file://{}", dir.path().join("backups").display());
+    let node = Node::start(&dir.path().join("data"), &["--backup-rate-limit", "1", "--backup-location", &location]);
+    let client = client_of(&node);
+    client.put("k", "0").await.unwrap();
+    node.json(&["backup", "log", "start", "--flush-interval", "1s"]);
+    let began = std::time::Instant::now();
+    // The second upload waits for the first one's share of time. A slow machine only makes it later.
+    for (keys, bytes) in [(MIB * 2, 512 << 10), (1, 1)] {
+        let mut last = 0;
+        for key in 0..keys {
+            last = client.put(key.to_string(), vec![0; bytes]).await.unwrap().0;
+        }
+        status_when(&node, "the checkpoint passes the writes", |status| status["checkpoint"].as_u64() >= Some(last));
+    }
+    assert!(began.elapsed() >= Duration::from_secs(MIB));
 }

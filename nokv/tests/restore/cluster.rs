@@ -5,11 +5,17 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use nokv_client::{Client, Options, Tls};
+use nokv_proto::kvrpcpb::Context;
+use nokv_proto::pdpb::GetRegionRequest;
+use nokv_proto::pdpb::pd_client::PdClient;
+use nokv_proto::tikvpb::tikv_client::TikvClient;
 use nokv_transport::tls::{CertFiles, Protocol, dial};
+use nokv_transport::{Channel, buffered};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use tonic::transport::Endpoint;
 
 use crate::certificates::Certificates;
 use crate::node::Node;
@@ -26,6 +32,10 @@ pub struct Cluster<'a> {
 
 impl<'a> Cluster<'a> {
     pub fn start(certificates: &'a Certificates, backups: &Path, count: usize) -> Self {
+        Self::start_with(certificates, backups, count, &[])
+    }
+
+    pub fn start_with(certificates: &'a Certificates, backups: &Path, count: usize, more_flags: &[&str]) -> Self {
         let mut cluster = Self { certificates, nodes: Vec::new(), data: TempDir::new().unwrap() };
         let (directory, location) = (certificates.directory(), format!("file://{}", backups.display()));
         for number in 0..count {
@@ -34,6 +44,7 @@ impl<'a> Cluster<'a> {
             let mut flags = vec!["--certs-dir", &directory, "--backup-location", &location];
             flags.extend(["--http", "127.0.0.1:0", "--redis", "127.0.0.1:0", "--audit-log", audit.to_str().unwrap()]);
             flags.extend(cluster.nodes.first().iter().flat_map(|first| ["--join", &first.address]));
+            flags.extend(more_flags);
             let node = Node::logging_to(&log, &workdir, &flags);
             cluster.nodes.push(node);
         }
@@ -88,6 +99,18 @@ impl<'a> Cluster<'a> {
     pub fn client(&self) -> Client {
         let options = Options { tls: Some(self.tls()), deadline: TIMEOUT, ..Options::default() };
         Client::connect_to_cluster([self.nodes[0].address.clone()], options)
+    }
+
+    /// The store and the region of a cluster that has one of each.
+    pub async fn only_region(&self) -> (TikvClient<Channel>, Context) {
+        // It waits until the region has a leader.
+        self.client().get("any").await.unwrap();
+        let endpoint = Endpoint::from_shared(format!("http://{}", self.nodes[0].address)).unwrap();
+        let channel = buffered::connect_lazy(&endpoint, TIMEOUT, Some(&self.tls()));
+        let found = PdClient::new(channel.clone()).get_region(GetRegionRequest::default()).await.unwrap();
+        let region = found.into_inner().region.unwrap();
+        let (region_epoch, peer) = (region.region_epoch, region.peers.first().copied());
+        (TikvClient::new(channel), Context { region_id: region.id, region_epoch, peer, ..Context::default() })
     }
 
     /// The status and body of the last node's response.

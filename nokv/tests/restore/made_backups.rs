@@ -3,18 +3,13 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use nokv_backup::log::{self, Break, Segment};
 use nokv_backup::{DataFile, DirectoryTarget, FileInfo, Manifest, Part, Record, Storage, data_name, manifest_name};
 use nokv_percolator::{Key, Timestamp};
-use nokv_proto::kvrpcpb::{CommitRequest, Context, Mutation, Op, PrewriteRequest};
-use nokv_proto::pdpb::GetRegionRequest;
-use nokv_proto::pdpb::pd_client::PdClient;
-use nokv_proto::tikvpb::tikv_client::TikvClient;
-use nokv_transport::buffered;
+use nokv_proto::kvrpcpb::{CommitRequest, Mutation, Op, PrewriteRequest};
 use tempfile::TempDir;
-use tonic::transport::Endpoint;
 
 use crate::certificates::Certificates;
 use crate::cluster::Cluster;
@@ -26,7 +21,7 @@ async fn file(storage: &Storage, name: &str, records: &[Record]) -> FileInfo {
 }
 
 /// Writes a backup of `a` and `z`, and a log in which `a` changes 10 later, is deleted 20 later, and the keys from `y`
-/// are deleted by range 30 later. Returns the backup's timestamp.
+/// are deleted by range 30 later. Keyspace 1 gets a key in the log. Returns the backup's timestamp.
 async fn write_backup(folder: &Path) -> u64 {
     let storage = Storage::new(Arc::new(DirectoryTarget::new(folder)), None);
     let at = Timestamp::compose((UNIX_EPOCH.elapsed().unwrap().as_secs() + 86_400) * 1_000, 0).0;
@@ -36,7 +31,11 @@ async fn write_backup(folder: &Path) -> u64 {
         parts.push(Part { start, end, history: 0, replaces: true, file });
     }
     storage.write_manifest(&Manifest { timestamp: at, cluster_id: 7, parts, ..Manifest::default() }).await.unwrap();
-    let changes = [Record::delete("a", at + 19, at + 20), Record::put("a", "log", at + 9, at + 10)];
+    let changes = [
+        Record::delete("a", at + 19, at + 20),
+        Record::put("a", "log", at + 9, at + 10),
+        Record::put("x\0\0\x01k", "later", at + 9, at + 10),
+    ];
     let files = vec![file(&storage, &log::data_name(7, 1, 1), &changes).await];
     let breaks = vec![Break { start: "y".into(), end: "".into(), after: at + 29, timestamp: at + 30 }];
     storage.write_segment(7, 1, &Segment { from: at, to: at + 40, files, breaks }).await.unwrap();
@@ -58,6 +57,8 @@ async fn a_point_in_time_is_restored_only_where_the_log_is_complete() {
     assert_eq!([cluster.does("get a"), cluster.does("get z")], ["log\n", "backup\n"]);
     assert_eq!(cluster.does(&format!("get a --at {}", at + 9)), "backup\n");
     cluster.refuses(&format!("get a --at {}", at - 2), "safe point");
+    assert!(cluster.does("keyspace list").contains("restored-1"));
+    assert_eq!(cluster.json("keyspace create next")["id"], 2);
     cluster.does("put a new");
     assert_eq!(cluster.does("get a"), "new\n");
     assert_eq!(cluster.json("restore --prefix a --as b --to latest")["timestamp"], at + 40);
@@ -70,22 +71,27 @@ async fn a_damaged_file_is_named_and_nothing_becomes_readable() {
     let at = write_backup(backups.path()).await;
     let cluster = Cluster::start(&certificates, backups.path(), 1);
     let (restore, data) = (format!("restore --to {}", at + 10), data_name(at, "z"));
-    for name in [manifest_name(at), log::data_name(7, 1, 1), data.clone()] {
+    let segment = format!("log/7/segments/{at:020}-{:020}-1-breaks", at + 40);
+    for name in [manifest_name(at), segment.clone(), log::data_name(7, 1, 1), data.clone()] {
         let path = backups.path().join(&name);
         let intact = std::fs::read(&path).unwrap();
         let mut flipped = intact.clone();
         flipped[intact.len() / 2] ^= 1;
-        for damaged in [None, Some(&intact[..intact.len() - 1]), Some(&flipped)] {
+        for damaged in
+            [None, Some(&intact[..intact.len() - 1]), Some(&flipped)].into_iter().skip((name == segment).into())
+        {
             damaged.map_or_else(|| std::fs::remove_file(&path), |bytes| std::fs::write(&path, bytes)).unwrap();
             cluster.refuses(&restore, &name);
+            let (code, out, _) = cluster.ask("ann", "backup verify");
+            assert!(code == 1 && out.contains(&name), "{name}: {out}");
         }
-        if name != manifest_name(at) {
+        if name.contains("/data/") {
             cluster.refuses("get a --timeout 2", "being restored");
             cluster.refuses("restore --prefix a", "another restore is unfinished");
             assert_eq!(cluster.json("restore --status")["state"], "writing");
         }
         std::fs::write(&path, intact).unwrap();
-        if name.starts_with("log") {
+        if name == log::data_name(7, 1, 1) {
             assert_eq!(cluster.json("restore --abort")["state"], "aborted");
             assert_eq!(cluster.client().batch_get(["a", "z"]).await.unwrap().len(), 0);
         }
@@ -100,17 +106,10 @@ async fn clearing_the_target_keeps_a_transaction_whose_primary_was_there() {
     let (certificates, backups) = (Certificates::new(), TempDir::new().unwrap());
     write_backup(backups.path()).await;
     let cluster = Cluster::start(&certificates, backups.path(), 1);
-    let endpoint = Endpoint::from_shared(format!("http://{}", cluster.nodes[0].address)).unwrap();
-    let channel = buffered::connect_lazy(&endpoint, Duration::from_secs(60), Some(&cluster.tls()));
-    let client = cluster.client();
-    assert_eq!(client.get("q").await.unwrap(), None);
-    let found = PdClient::new(channel.clone()).get_region(GetRegionRequest::default()).await.unwrap();
-    let region = found.into_inner().region.unwrap();
-    let (region_epoch, peer) = (region.region_epoch, region.peers.first().copied());
-    let context = Some(Context { region_id: region.id, region_epoch, peer, ..Context::default() });
+    let ((mut store, context), client) = (cluster.only_region().await, cluster.client());
+    let context = Some(context);
 
     // A client deletes its primary key, writes another, and dies after it has committed the primary.
-    let mut store = TikvClient::new(channel);
     let mutations = vec![
         Mutation { op: Op::Del.into(), key: "a1".into(), ..Mutation::default() },
         Mutation { op: Op::Put.into(), key: "q".into(), value: "committed".into(), ..Mutation::default() },
@@ -131,4 +130,21 @@ async fn clearing_the_target_keeps_a_transaction_whose_primary_was_there() {
 
     cluster.does("restore --prefix a");
     assert_eq!([cluster.does("get a"), cluster.does("get q")], ["backup\n", "committed\n"]);
+}
+
+#[tokio::test]
+async fn only_another_cluster_can_delete_a_backup_that_is_being_restored_and_the_restore_says_so() {
+    let (certificates, backups) = (Certificates::new(), TempDir::new().unwrap());
+    let at = write_backup(backups.path()).await;
+    let [cluster, other] = [(); 2].map(|()| Cluster::start(&certificates, backups.path(), 1));
+    // It stops the restore halfway.
+    std::fs::write(backups.path().join(data_name(at, "z")), "damaged").unwrap();
+    cluster.refuses("restore", "is damaged");
+    let delete = format!("backup delete {at} --with-log");
+    cluster.refuses(&delete, "an unfinished restore needs it");
+    other.does(&delete);
+    assert_eq!(std::fs::read_dir(backups.path()).unwrap().count(), 0);
+    cluster.refuses("restore --resume", &format!("backup {at} was deleted"));
+    assert_eq!(cluster.json("restore --abort")["state"], "aborted");
+    assert_eq!(cluster.client().batch_get(["a", "z"]).await.unwrap().len(), 0);
 }

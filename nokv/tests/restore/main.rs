@@ -14,4 +14,5 @@ mod node;
 #[allow(dead_code, reason = "each test program uses another part of it")]
 #[path = "../process/mod.rs"]
 mod process;
+mod real_backups;
 mod whole;

@@ -48,13 +48,34 @@ pub struct Summary {
     pub raw_pairs: u64,
 }
 
-/// The result of verifying one backup.
+/// The result of verifying backups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verified {
     /// Intact files, including manifests.
     pub files: u64,
     /// One error for each file that is not intact.
     pub problems: Vec<Error>,
+    /// Intervals (from, to] that a log lacks, and in which it may have been stopped.
+    pub gaps: Vec<(u64, u64)>,
+}
+
+/// A verification that is running.
+pub(crate) struct Tally<'a> {
+    pub(crate) verified: Verified,
+    on_file: &'a mut (dyn FnMut(&Verified) + Send),
+}
+
+impl Tally<'_> {
+    /// Adds the result of reading a file. Fails if the location is unavailable.
+    pub(crate) fn count(&mut self, result: Result<()>) -> Result<()> {
+        match result {
+            Ok(()) => self.verified.files += 1,
+            Err(error) if error.is_retryable() => return Err(error),
+            Err(error) => self.verified.problems.push(error),
+        }
+        (self.on_file)(&self.verified);
+        Ok(())
+    }
 }
 
 impl Manifest {
@@ -152,39 +173,40 @@ impl Storage {
 
     /// Reads every file of the backup `id` and of those that it depends on.
     pub async fn verify(&self, id: u64) -> Result<Verified> {
-        self.verify_all(&[id], &mut |_| {}).await
+        self.verify_all(&[id], false, &mut |_| {}).await
     }
 
-    /// Reads every file of these backups and of those that they depend on, once. `on_file` gets the totals so far.
-    pub async fn verify_all(&self, ids: &[u64], on_file: &mut (dyn FnMut(&Verified) + Send)) -> Result<Verified> {
-        let (mut pending, mut verified) = (BTreeSet::from_iter(ids.iter().copied()), Verified::default());
-        let mut count = |result: Result<()>| {
-            match result {
-                Ok(()) => verified.files += 1,
-                Err(error) if error.is_retryable() => return Err(error),
-                Err(error) => verified.problems.push(error),
-            }
-            on_file(&verified);
-            Ok(())
-        };
+    /// Reads every file of these backups and of those that they depend on, once, and `with_logs` those of all logs.
+    /// `on_file` gets the totals so far.
+    pub async fn verify_all(
+        &self,
+        ids: &[u64],
+        with_logs: bool,
+        on_file: &mut (dyn FnMut(&Verified) + Send),
+    ) -> Result<Verified> {
+        let mut pending = BTreeSet::from_iter(ids.iter().copied());
+        let mut tally = Tally { verified: Verified::default(), on_file };
         while let Some(id) = pending.pop_last() {
             let manifest = self.manifest(id).await;
-            count(manifest.as_ref().map(drop).map_err(Error::clone))?;
+            tally.count(manifest.as_ref().map(drop).map_err(Error::clone))?;
             let Ok(manifest) = manifest else { continue };
             pending.extend(Some(manifest.parent).filter(|&parent| parent != 0));
             for file in manifest.files() {
-                count(self.read_data(file).await.map(drop))?;
+                tally.count(self.read_data(file).await.map(drop))?;
             }
         }
-        Ok(verified)
+        if with_logs {
+            self.verify_logs(&mut tally).await?;
+        }
+        Ok(tally.verified)
     }
 
-    /// The result of [`expired`], without the backups that a log backup needs.
+    /// The result of [`expired`], without the backups that a log needs to restore a moment after `cutoff`.
     pub async fn expired(&self, cluster_id: u64, cutoff: u64) -> Result<Vec<u64>> {
         let mut entries = self.backups().await?;
         loop {
             let ids = expired(&entries, cluster_id, cutoff);
-            let Some(base) = self.needed_by_log(&entries, &ids.iter().copied().collect()).await? else {
+            let Some(base) = self.needed_by_log(&entries, &ids.iter().copied().collect(), cutoff).await? else {
                 return Ok(ids);
             };
             // It is kept like a manual backup, with all that it depends on.
@@ -197,14 +219,15 @@ impl Storage {
     }
 
     /// The newest backup in `doomed` from which an interval of a log can be restored, if no other would remain for it.
-    async fn needed_by_log(&self, entries: &[Entry], doomed: &BTreeSet<u64>) -> Result<Option<u64>> {
+    /// Intervals that end at or before `cutoff` are ignored.
+    async fn needed_by_log(&self, entries: &[Entry], doomed: &BTreeSet<u64>, cutoff: u64) -> Result<Option<u64>> {
         let complete = entries.iter().rev().filter_map(|entry| match &entry.state {
             State::Complete(backup) => Some((entry.id, backup.cluster_id)),
             _ => None,
         });
         let (deleted, kept): (Vec<_>, Vec<_>) = complete.partition(|(id, _)| doomed.contains(id));
         for cluster_id in deleted.iter().map(|&(_, cluster_id)| cluster_id).collect::<BTreeSet<_>>() {
-            for (from, to) in self.log_intervals(cluster_id).await? {
+            for (from, to) in self.log_intervals(cluster_id).await?.into_iter().filter(|&(_, to)| to > cutoff) {
                 let is_base = |&&(id, cluster): &&(u64, u64)| cluster == cluster_id && (from..to).contains(&id);
                 if let (Some(&(id, _)), None) = (deleted.iter().find(is_base), kept.iter().find(is_base)) {
                     return Ok(Some(id));
@@ -216,8 +239,13 @@ impl Storage {
 
     /// Deletes the backup `id`, and returns what was deleted, newest first. If others depend on it, they are deleted
     /// first with `with_dependents`; otherwise nothing is. An interrupted deletion can be repeated.
-    /// The last backup from which a log backup can be restored is never deleted.
+    /// The last backup from which an interval of a log can be restored is not deleted.
     pub async fn delete(&self, id: u64, with_dependents: bool) -> Result<Vec<u64>> {
+        self.delete_before(id, with_dependents, 0).await
+    }
+
+    /// As [`Storage::delete`], but gives up the intervals of logs that end at or before `cutoff`.
+    pub async fn delete_before(&self, id: u64, with_dependents: bool, cutoff: u64) -> Result<Vec<u64>> {
         let entries = self.backups().await?;
         if entries.iter().all(|entry| entry.id != id) {
             return Err(Error::NotFound { file: manifest_name(id) });
@@ -242,10 +270,10 @@ impl Storage {
                 }
             }
         }
-        if let Some(base) = self.needed_by_log(&entries, &doomed).await? {
+        if let Some(base) = self.needed_by_log(&entries, &doomed, cutoff).await? {
             return Err(Error::Refused(format!(
                 "cannot delete backup {id}: the log backup cannot be restored without backup {base}; create a backup \
-                 and wait until the log's checkpoint passes it, or stop the log backup and remove the folder log/"
+                 and wait until the log's checkpoint passes it, or stop the log backup and use --with-log"
             )));
         }
         for &id in doomed.iter().rev() {

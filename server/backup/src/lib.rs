@@ -21,7 +21,7 @@
 //! | `storage.rs` | reading and writing the files of one location |
 //! | `run.rs` | the progress of an unfinished backup |
 //! | `catalog.rs`, `chain.rs` | list, verify, delete; a backup with those that it depends on |
-//! | `log.rs` | the files of a log backup |
+//! | `log.rs`, `log_catalog.rs` | the files of a log backup; restorable windows, verifying and deleting them |
 //!
 //! # Invariants
 //! 1. No byte of a file is returned before its checksum, which covers its name, is verified.
@@ -41,6 +41,7 @@ mod envelope;
 mod error;
 mod location;
 pub mod log;
+mod log_catalog;
 mod manifest;
 mod memory;
 mod record;
@@ -58,6 +59,7 @@ pub use directory::DirectoryTarget;
 pub use envelope::{EncryptionKey, seal, unseal};
 pub use error::{Error, Result};
 pub use location::{Location, Locations};
+pub use log_catalog::Window;
 pub use manifest::{ClusterMetadata, Manifest, Part, gaps, is_before_end, overlap};
 pub use memory::MemoryTarget;
 pub use record::{Checksum, Record, RecordKind};

@@ -3,6 +3,7 @@
 //! ```text
 //!   log/CLUSTER/data/RUN-NUMBER          commits of any keys, in any order, some of them twice
 //!   log/CLUSTER/segments/FROM-TO-RUN     the data files that hold the commits in (FROM, TO]; written after them
+//!   log/CLUSTER/segments/FROM-TO-RUN-breaks     the same, if it has a range deletion or a restore
 //! ```
 //!
 //! A segment is complete by itself. Segments of different runs may overlap.
@@ -11,6 +12,10 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::{Error, FileInfo, Result, Storage};
+
+pub(crate) const LOGS: &str = "log";
+/// Ends the name of a segment with breaks, so that they are found without reading every segment.
+const BREAKS: &str = "-breaks";
 
 /// Every commit of a cluster within an interval of timestamps.
 #[derive(Clone, PartialEq, Message)]
@@ -57,43 +62,77 @@ pub struct Plan {
 
 /// The name of a data file. `run` tells one writer from all others.
 pub fn data_name(cluster_id: u64, run: u64, number: u64) -> String {
-    format!("log/{cluster_id}/data/{run}-{number}")
+    format!("{}/{run}-{number}", data_folder(cluster_id))
+}
+
+pub(crate) fn data_folder(cluster_id: u64) -> String {
+    format!("{LOGS}/{cluster_id}/data")
+}
+
+fn segment_name(cluster_id: u64, (from, to): (u64, u64), run: u64) -> String {
+    format!("{}/{from:020}-{to:020}-{run}", segments_folder(cluster_id))
 }
 
 fn segments_folder(cluster_id: u64) -> String {
-    format!("log/{cluster_id}/segments")
+    format!("{LOGS}/{cluster_id}/segments")
 }
 
 /// A segment as its name describes it.
-struct Listed {
-    from: u64,
-    to: u64,
-    name: String,
+pub(crate) struct Listed {
+    pub(crate) from: u64,
+    pub(crate) to: u64,
+    pub(crate) run: u64,
+    pub(crate) has_breaks: bool,
+    pub(crate) name: String,
+}
+
+/// An interval (from, to] between two segments that no segment covers.
+pub(crate) struct Gap {
+    pub(crate) from: u64,
+    pub(crate) to: u64,
+    /// A run leaves no gap. So if one wrote the segments on both sides, this is the name of what is lost.
+    pub(crate) missing: Option<String>,
+}
+
+/// The intervals (from, to] that `listed` covers, oldest first.
+pub(crate) fn intervals(listed: &[Listed]) -> Vec<(u64, u64)> {
+    let mut intervals: Vec<(u64, u64)> = Vec::new();
+    for &Listed { from, to, .. } in listed {
+        match intervals.last_mut().filter(|(_, end)| from <= *end) {
+            Some((_, end)) => *end = to.max(*end),
+            None => intervals.push((from, to)),
+        }
+    }
+    intervals
+}
+
+/// The gaps between the [`intervals`].
+pub(crate) fn gaps(cluster_id: u64, listed: &[Listed]) -> Vec<Gap> {
+    let intervals = intervals(listed);
+    let gap = |(&(_, from), &(to, _))| {
+        let has_ended = |run| listed.iter().any(|before| before.run == run && before.to <= from);
+        let run = listed.iter().find(|after| after.from == to && has_ended(after.run)).map(|after| after.run);
+        Gap { from, to, missing: run.map(|run| segment_name(cluster_id, (from, to), run)) }
+    };
+    intervals.iter().zip(intervals.iter().skip(1)).map(gap).collect()
 }
 
 impl Storage {
     /// Writes a segment whose data files are written.
     pub async fn write_segment(&self, cluster_id: u64, run: u64, segment: &Segment) -> Result<()> {
-        let name = format!("{}/{:020}-{:020}-{run}", segments_folder(cluster_id), segment.from, segment.to);
+        let mut name = segment_name(cluster_id, (segment.from, segment.to), run);
+        name.extend((!segment.breaks.is_empty()).then_some(BREAKS));
         self.write(&name, &segment.encode_to_vec()).await
     }
 
     /// The intervals (from, to] that the log covers without a gap, oldest first.
     pub async fn log_intervals(&self, cluster_id: u64) -> Result<Vec<(u64, u64)>> {
-        let mut intervals: Vec<(u64, u64)> = Vec::new();
-        for Listed { from, to, .. } in self.segments(cluster_id).await? {
-            match intervals.last_mut().filter(|(_, end)| from <= *end) {
-                Some((_, end)) => *end = to.max(*end),
-                None => intervals.push((from, to)),
-            }
-        }
-        Ok(intervals)
+        Ok(intervals(&self.segments(cluster_id).await?))
     }
 
-    /// The latest timestamp that the log reaches from `after` without a gap; `after` itself if it does not cover it.
+    /// The latest timestamp in the log, whatever gaps precede it; at least `after`.
     pub async fn log_end(&self, cluster_id: u64, after: u64) -> Result<u64> {
-        let intervals = self.log_intervals(cluster_id).await?;
-        Ok(intervals.iter().find(|(from, to)| (*from..*to).contains(&after)).map_or(after, |(_, to)| *to))
+        Ok(self.segments(cluster_id).await?.iter().fold(after, |end, segment| end.max(segment.to)))
     }
 
     /// The files that hold the commits in (`after`, `to`].
@@ -108,9 +147,12 @@ impl Storage {
             let Some(next) = begun.iter().filter(|segment| segment.to > reached).max_by_key(|segment| segment.to)
             else {
                 let until = later.first().map_or(to, |segment| segment.from.min(to));
+                let gap = gaps(cluster_id, &listed).into_iter().find(|gap| (gap.from..gap.to).contains(&reached));
+                let cause = gap.and_then(|gap| gap.missing).map(|file| format!(" ({})", Error::NotFound { file }));
                 return Err(Error::Refused(format!(
-                    "the log backup does not cover the timestamps from {reached} to {until}; restore to an earlier \
-                     time, or from a later backup"
+                    "the log backup does not cover the timestamps from {reached} to {until}{}; restore to an earlier \
+                     time, or from a later backup",
+                    cause.unwrap_or_default()
                 )));
             };
             let segment = self.segment(next).await?;
@@ -126,19 +168,20 @@ impl Storage {
     }
 
     /// Ordered by `from`. Other files in the folder are ignored.
-    async fn segments(&self, cluster_id: u64) -> Result<Vec<Listed>> {
+    pub(crate) async fn segments(&self, cluster_id: u64) -> Result<Vec<Listed>> {
         let folder = segments_folder(cluster_id);
         let parse = |file: &String| {
-            let numbers: Vec<u64> = file.split('-').map(|number| number.parse().ok()).collect::<Option<_>>()?;
-            let [from, to, _run] = numbers.try_into().ok()?;
-            Some(Listed { from, to, name: format!("{folder}/{file}") })
+            let numbers = file.strip_suffix(BREAKS).unwrap_or(file).split('-');
+            let numbers: Vec<u64> = numbers.map(|number| number.parse().ok()).collect::<Option<_>>()?;
+            let [from, to, run] = numbers.try_into().ok()?;
+            Some(Listed { from, to, run, has_breaks: file.ends_with(BREAKS), name: format!("{folder}/{file}") })
         };
         let mut listed: Vec<_> = self.target.list(&folder).await?.files.iter().filter_map(parse).collect();
         listed.sort_by_key(|segment| segment.from);
         Ok(listed)
     }
 
-    async fn segment(&self, listed: &Listed) -> Result<Segment> {
+    pub(crate) async fn segment(&self, listed: &Listed) -> Result<Segment> {
         let damaged = |reason: String| Error::damaged(&listed.name, reason);
         let segment = Segment::decode(self.read(&listed.name).await?).map_err(|error| damaged(error.to_string()))?;
         if (segment.from, segment.to) != (listed.from, listed.to) {
@@ -190,7 +233,7 @@ mod tests {
         }
         assert!(storage.log_plan(8, 10, 11).await.is_err(), "another cluster's log");
         assert_eq!(storage.log_intervals(7).await.unwrap(), [(10, 30), (40, 50)]);
-        assert_eq!([storage.log_end(7, 10).await, storage.log_end(7, 35).await], [Ok(30), Ok(35)]);
+        assert_eq!([storage.log_end(7, 10).await, storage.log_end(7, 55).await], [Ok(50), Ok(55)]);
         for (after, to, breaks) in [(40, 42, 0), (40, 43, 1), (44, 50, 1), (45, 50, 0)] {
             assert_eq!(storage.log_plan(7, after, to).await.unwrap().breaks.len(), breaks, "({after}, {to}]");
         }

@@ -2,17 +2,23 @@
 //! `nokv backup --offline` calls these without a cluster.
 
 use nokv_backup::{Entry, Result, State, Storage, Verified};
-use nokv_proto::nokvpb::{BackupInfo, VerifyBackupResponse, backup_info};
+use nokv_proto::nokvpb::{BackupInfo, BackupInterval, ListBackupsResponse, VerifyBackupResponse, backup_info};
 
 /// Problems that are named in a response.
 const PROBLEMS_MAX: usize = 1_000;
 
-/// All backups, oldest first.
+/// All backups, oldest first, and the intervals that can be restored.
 ///
 /// # Errors
 /// If the location is not available.
-pub async fn list(storage: &Storage) -> Result<Vec<BackupInfo>> {
-    Ok(storage.backups().await?.into_iter().map(info).collect())
+pub async fn list(storage: &Storage) -> Result<ListBackupsResponse> {
+    let entries = storage.backups().await?;
+    let windows = storage.windows(&entries).await?.iter().map(|window| interval(&(window.from, window.to))).collect();
+    Ok(ListBackupsResponse { backups: entries.into_iter().map(info).collect(), windows })
+}
+
+fn interval(&(from_ts, to_ts): &(u64, u64)) -> BackupInterval {
+    BackupInterval { from_ts, to_ts }
 }
 
 fn info(Entry { id, state }: Entry) -> BackupInfo {
@@ -39,7 +45,7 @@ fn info(Entry { id, state }: Entry) -> BackupInfo {
     }
 }
 
-/// Verifies the backup `id` with those that it depends on; if `id` is 0, all that are not unfinished.
+/// Verifies the backup `id` with those that it depends on; if `id` is 0, all that are not unfinished, and the logs.
 ///
 /// # Errors
 /// If the location is not available, or has no backup.
@@ -61,7 +67,8 @@ pub async fn verify(
         damaged: verified.problems.len() as u64,
         ..VerifyBackupResponse::default()
     };
-    let verified = storage.verify_all(&ids, &mut |so_far| report(&counts(so_far))).await?;
+    let verified = storage.verify_all(&ids, id == 0, &mut |so_far| report(&counts(so_far))).await?;
     let problems = verified.problems.iter().take(PROBLEMS_MAX).map(ToString::to_string).collect();
-    Ok(VerifyBackupResponse { problems, complete: true, ..counts(&verified) })
+    let gaps = verified.gaps.iter().take(PROBLEMS_MAX).map(interval).collect();
+    Ok(VerifyBackupResponse { problems, gaps, complete: true, ..counts(&verified) })
 }

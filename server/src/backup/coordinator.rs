@@ -35,8 +35,9 @@ pub trait Cluster: Send + Sync {
     /// Sends the request to the leader of the region at its start. `failures` counts the attempts before.
     fn export(&self, request: ExportRangeRequest, failures: usize) -> BoxFuture<'_, Result<ExportRangeResponse>>;
 
-    /// Resolves locks, waiting for a while for transactions that are still running.
-    fn resolve(&self, locks: Vec<LockInfo>) -> BoxFuture<'_, Result<()>>;
+    /// Pushes running transactions above `timestamp`, and returns their start timestamps. If there is none to push, it
+    /// resolves the locks, waiting for a while for transactions that are still running.
+    fn resolve(&self, locks: Vec<LockInfo>, timestamp: u64) -> BoxFuture<'_, Result<Vec<u64>>>;
 }
 
 /// The intervals of a coordinator.
@@ -110,9 +111,9 @@ impl Coordinator<'_> {
     /// Deletes a backup, and releases the holds that only it needed.
     ///
     /// # Errors
-    /// See [`Storage::delete`].
-    pub async fn delete(&self, id: u64, cascade: bool) -> Result<Vec<u64>> {
-        let deleted = self.storage.delete(id, cascade).await?;
+    /// See [`Storage::delete_before`].
+    pub async fn delete(&self, id: u64, cascade: bool, log_cutoff: u64) -> Result<Vec<u64>> {
+        let deleted = self.storage.delete_before(id, cascade, log_cutoff).await?;
         for &id in &deleted {
             self.hold(&running_hold(id), id, Duration::ZERO).await?;
         }

@@ -40,6 +40,8 @@ struct State {
     unrecorded: Vec<Part>,
     /// The files of all parts that were ever in `parts`.
     files: BTreeSet<String>,
+    /// Start timestamps of the transactions that were pushed above the backup's timestamp.
+    pushed: BTreeSet<u64>,
     progress: BackupProgress,
 }
 
@@ -165,6 +167,7 @@ impl<'a> Copy<'a> {
             coordinator: self.label,
             sequence: self.sequence.fetch_add(1, Ordering::Relaxed),
             history_only,
+            bypass_locks: self.state.lock().pushed.iter().copied().collect(),
         };
         let response = cluster.export(request, failures).await?;
         if response.safe_point != 0 {
@@ -172,7 +175,8 @@ impl<'a> Copy<'a> {
         }
         // A part that covers everything and has no file is empty too.
         if response.part.is_empty() && !response.locks.is_empty() {
-            cluster.resolve(response.locks).await?;
+            let pushed = cluster.resolve(response.locks, self.run.timestamp).await?;
+            self.state.lock().pushed.extend(pushed);
             return Err(BackupError::Unavailable("waiting for a transaction to end".to_owned()));
         }
         let is_valid = |part: &Part| part.start == start && overlap(part.range(), (start, end)) == Some(part.range());

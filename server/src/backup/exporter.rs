@@ -105,7 +105,8 @@ impl<E: Engine> Exporter<E> {
             return Ok(ExportRangeResponse { safe_point: safe_point.0, ..ExportRangeResponse::default() });
         }
         let (start, file_bytes) = (request.start.clone(), self.options.file_bytes);
-        let read = RangeRead { start, end, timestamp, since, with_raw: request.since == 0, file_bytes };
+        let bypass_locks = request.bypass_locks.iter().copied().collect();
+        let read = RangeRead { start, end, timestamp, since, with_raw: request.since == 0, file_bytes, bypass_locks };
         let name = data_name(request.timestamp, &format!("{:x}-{}", request.coordinator, request.sequence));
         let key = storage.key.clone();
         // The permit goes with the work, which continues if the request is cancelled.

@@ -11,8 +11,9 @@
 //! | `coordinator.rs` | the steps of a backup, over the trait [`Cluster`] |
 //! | `copy.rs` | working through key ranges; progress; copying again after a range deletion |
 //! | `exporter.rs`, `read_range.rs` | a node's part: one file at a time, at a limited rate; the records of a range |
-//! | `schedule.rs` | when a scheduled backup is due, and retention |
-//! | `live.rs` | [`Cluster`] over placement and gRPC |
+//! | `schedule.rs` | when a backup is due, by the schedule or after a range deletion; retention |
+//! | `metrics.rs` | the metrics of the log backup |
+//! | `live.rs`, `stores.rs` | [`Cluster`] over placement and gRPC; connections to stores, also for restores |
 //! | `service.rs`, `catalog.rs` | `nokvpb.Backup`; listing and verifying, also without a cluster |
 //! | `error.rs` | errors, by what the caller must do |
 //!
@@ -25,12 +26,15 @@ mod copy;
 mod error;
 mod exporter;
 mod live;
+mod metrics;
 mod read_range;
 mod schedule;
 mod service;
+pub(crate) mod stores;
 
 pub use catalog::{list, verify};
 pub use coordinator::{Cluster, Coordinator, Timing};
 pub use error::BackupError;
 pub use exporter::{ExportOptions, Exporter};
+pub use metrics::LogMetrics;
 pub use service::BackupService;

@@ -1,6 +1,8 @@
 //! The records of a key range as of a timestamp, up to the size of one file.
 //! Transactional and raw keys are walked together, in the order of region bounds, so that a file can end anywhere.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use nokv_backup::{DataFile, Record, is_before_end};
 use nokv_engine::failpoint::{self, BACK_UP_THROUGH_LOCKS, BACK_UP_WITHOUT_DELETIONS};
@@ -25,6 +27,8 @@ pub(super) struct RangeRead {
     pub(super) since: Option<Timestamp>,
     pub(super) with_raw: bool,
     pub(super) file_bytes: usize,
+    /// Start timestamps of transactions that are known to commit later.
+    pub(super) bypass_locks: BTreeSet<u64>,
 }
 
 /// What was read.
@@ -90,6 +94,7 @@ impl RangeRead {
             if lock.start_ts <= self.timestamp
                 && lock.kind.changes_value()
                 && !commits_later
+                && !self.bypass_locks.contains(&lock.start_ts.0)
                 && !failpoint::is_on(BACK_UP_THROUGH_LOCKS)
             {
                 let lock = lock.info(&key)?;

@@ -1,4 +1,4 @@
-//! The service `nokvpb.Backup`, and the task that follows the schedule.
+//! The service `nokvpb.Backup`, and the task that follows the schedule and the log backup.
 //! The router has checked the caller's right and written the audit log. One backup or deletion runs at a time.
 
 use std::sync::Arc;
@@ -8,14 +8,16 @@ use futures_util::stream::{self, BoxStream, StreamExt as _};
 use nokv_backup::Locations;
 use nokv_engine::Engine;
 use nokv_proto::nokvpb::backup_server::{Backup, BackupServer};
+use nokv_proto::nokvpb::restore_job::Phase;
 use nokv_proto::nokvpb::{
     BackupProgress, BackupSchedule, BackupScheduleResponse, CreateBackupRequest, DeleteBackupRequest,
     DeleteBackupResponse, ExportRangeRequest, ExportRangeResponse, GetBackupScheduleRequest, ListBackupsRequest,
-    ListBackupsResponse, SetBackupScheduleRequest, VerifyBackupRequest, VerifyBackupResponse,
+    ListBackupsResponse, LogBackupTask, SetBackupScheduleRequest, VerifyBackupRequest, VerifyBackupResponse,
 };
 use nokv_proto::version::Feature;
 use parking_lot::Mutex;
 use prometheus::IntCounter;
+use prometheus::core::Collector;
 use slog::{Logger, info, warn};
 use tokio::sync::{MutexGuard, watch};
 use tokio::time::{sleep, timeout};
@@ -26,7 +28,7 @@ use super::coordinator::{Result, SCHEDULE_HOLD};
 use super::exporter::counter;
 use super::live::LiveCluster;
 use super::schedule::later;
-use super::{BackupError, Cluster as _, Coordinator, ExportOptions, Exporter, Timing};
+use super::{BackupError, Cluster as _, Coordinator, ExportOptions, Exporter, LogMetrics, Timing};
 use crate::executor::Executor;
 use crate::placement::Placement;
 
@@ -48,6 +50,7 @@ struct Inner<E: Engine> {
     last_turn: Mutex<(u64, String)>,
     completed: IntCounter,
     failed: IntCounter,
+    log_metrics: LogMetrics,
     log: Logger,
 }
 
@@ -73,6 +76,7 @@ impl<E: Engine> BackupService<E> {
             last_turn: Mutex::default(),
             completed: counter("nokv_backups_completed_total", "Backups that this node has coordinated to the end"),
             failed: counter("nokv_backups_failed_total", "Backups and turns of the schedule that have failed"),
+            log_metrics: LogMetrics::default(),
             log,
         }))
     }
@@ -83,12 +87,50 @@ impl<E: Engine> BackupService<E> {
     }
 
     /// Its metrics.
-    pub fn counters(&self) -> [IntCounter; 3] {
-        [&self.0.exporter.uploaded_bytes, &self.0.completed, &self.0.failed].map(IntCounter::clone)
+    pub fn collectors(&self) -> Vec<Box<dyn Collector>> {
+        let Inner { exporter, completed, failed, log_metrics, .. } = &*self.0;
+        let counters = [&exporter.uploaded_bytes, completed, failed, &log_metrics.uploaded_bytes, &log_metrics.errors];
+        let mut collectors: Vec<Box<dyn Collector>> = vec![Box::new(log_metrics.lag_seconds.clone())];
+        collectors.extend(counters.map(|counter| Box::new(counter.clone()) as _));
+        collectors
     }
 
-    /// Follows the schedule while this node leads placement. It may be cancelled at any point.
+    /// Those of its metrics that the log backup updates.
+    pub fn log_metrics(&self) -> LogMetrics {
+        self.0.log_metrics.clone()
+    }
+
+    /// Makes the backups that are due, while this node leads placement. It may be cancelled at any point.
     pub async fn keep_schedule(self) {
+        tokio::join!(self.follow_schedules(), self.follow_log());
+    }
+
+    /// Starts a backup after each range deletion in the log.
+    async fn follow_log(&self) {
+        let mut handled = (0, 0);
+        loop {
+            sleep(LOOK).await;
+            let is_new = |task: &LogBackupTask| task.last_break_ts != 0 && (task.id, task.last_break_ts) != handled;
+            let Some(task) = self.running_log().ok().flatten().filter(is_new) else { continue };
+            let created = async {
+                let _running = self.0.running.lock().await;
+                let schedule = self.schedule()?.filter(|schedule| schedule.location == task.target);
+                self.coordinator(&task.target, &|_| {})?.create_after(task.last_break_ts, schedule.as_ref()).await
+            };
+            match created.await {
+                // It is looked at again: a backup that was resumed may be older than the deletion.
+                Ok(Some(id)) => self.count(&task.target, Ok(id)),
+                Ok(None) => handled = (task.id, task.last_break_ts),
+                Err(BackupError::NotLeader) => {}
+                Err(error) => {
+                    self.count(&task.target, Err(&error));
+                    sleep(Duration::from_secs(RETRY_S)).await;
+                }
+            }
+        }
+    }
+
+    async fn follow_schedules(&self) {
         loop {
             sleep(LOOK).await;
             let Ok(Some(schedule)) = self.schedule() else { continue };
@@ -109,7 +151,7 @@ impl<E: Engine> BackupService<E> {
             let turn = async {
                 let _running = self.0.running.lock().await;
                 let coordinator = self.coordinator(&schedule.location, &|_| {})?;
-                let (id, is_new) = coordinator.follow(schedule).await?;
+                let (id, is_new) = coordinator.follow(schedule, &|| self.restoring(&schedule.location)).await?;
                 Ok((id, is_new, coordinator.cluster.now().await?.timestamp))
             };
             let turn: Result<_> = turn.await;
@@ -159,6 +201,37 @@ impl<E: Engine> BackupService<E> {
 
     fn schedule(&self) -> Result<Option<BackupSchedule>> {
         Ok(self.leader()?.0.read_state(|state| state.backup_schedule().cloned())?)
+    }
+
+    fn running_log(&self) -> Result<Option<LogBackupTask>> {
+        Ok(self.leader()?.0.log_backup()?.filter(|task| !task.stopped))
+    }
+
+    /// The backup in `location` that an unfinished restore of this cluster still has to read.
+    fn restoring(&self, location: &str) -> Option<u64> {
+        let job = self.leader().ok()?.0.read_state(|state| state.restore().clone()).ok()?;
+        (job.location == location && matches!(job.phase(), Phase::Checking | Phase::Writing)).then_some(job.backup)
+    }
+
+    /// Refuses a deletion that would break a running log backup or restore.
+    async fn check_deletion(&self, coordinator: &Coordinator<'_>, id: u64, with_log: bool) -> Result<()> {
+        if with_log && self.running_log()?.is_some_and(|task| task.target == coordinator.location) {
+            let text = "cannot delete the log while it is being written: run `nokv backup log stop` first";
+            return Err(BackupError::Failed(text.to_owned()));
+        }
+        let Some(restoring) = self.restoring(&coordinator.location) else { return Ok(()) };
+        // If the chain cannot be read, the restore cannot continue in any case.
+        let chain = match coordinator.storage.chain(restoring).await {
+            Err(error) if error.is_retryable() => return Err(error.into()),
+            chain => chain.map(|chain| chain.manifests).unwrap_or_default(),
+        };
+        if chain.iter().any(|manifest| manifest.timestamp == id) {
+            return Err(BackupError::Failed(format!(
+                "cannot delete backup {id}: an unfinished restore needs it; run `nokv restore --resume` or \
+                 `nokv restore --abort` first"
+            )));
+        }
+        Ok(())
     }
 
     fn schedule_response(&self) -> Answered<BackupScheduleResponse> {
@@ -222,7 +295,7 @@ impl<E: Engine> Backup for BackupService<E> {
 
     async fn list_backups(&self, request: Request<ListBackupsRequest>) -> Answered<ListBackupsResponse> {
         let storage = self.coordinator(&request.get_ref().location, &|_| {})?.storage;
-        Ok(Response::new(ListBackupsResponse { backups: super::list(&storage).await.map_err(BackupError::from)? }))
+        Ok(Response::new(super::list(&storage).await.map_err(BackupError::from)?))
     }
 
     async fn verify_backup(&self, request: Request<VerifyBackupRequest>) -> Answered<Self::VerifyBackupStream> {
@@ -246,12 +319,16 @@ impl<E: Engine> Backup for BackupService<E> {
     }
 
     async fn delete_backup(&self, request: Request<DeleteBackupRequest>) -> Answered<DeleteBackupResponse> {
-        let DeleteBackupRequest { location, id, cascade } = request.into_inner();
+        let DeleteBackupRequest { location, id, cascade, with_log } = request.into_inner();
         let coordinator = self.coordinator(&location, &|_| {})?;
         let _running = self.exclusively().await?;
-        let deleted = coordinator.delete(id, cascade).await?;
+        self.check_deletion(&coordinator, id, with_log).await?;
+        let deleted = coordinator.delete(id, cascade, if with_log { u64::MAX } else { 0 }).await?;
         info!(self.0.log, "deleted backups"; "ids" => ?deleted, "location" => &coordinator.location);
-        Ok(Response::new(DeleteBackupResponse { deleted }))
+        // Again, because a log may have been started meanwhile.
+        let is_stopped = with_log && self.running_log()?.is_none_or(|task| task.target != coordinator.location);
+        let log_files = coordinator.storage.prune_logs(is_stopped).await.map_err(BackupError::from)?;
+        Ok(Response::new(DeleteBackupResponse { deleted, log_files }))
     }
 
     async fn get_backup_schedule(&self, _: Request<GetBackupScheduleRequest>) -> Answered<BackupScheduleResponse> {

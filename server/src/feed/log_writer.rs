@@ -6,7 +6,9 @@ use std::time::Duration;
 use nokv_backup::log::{Break, Segment, data_name};
 use nokv_backup::{DataFile, FILE_BYTES, FileInfo, Record, Storage};
 use nokv_client::{Change, ChangeEvent, Changes, Client, ScanRange, Timestamp};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use crate::backup::LogMetrics;
 
 /// Memory of a record besides its key and value.
 const RECORD_BYTES: usize = 128;
@@ -37,6 +39,10 @@ pub struct LogWriter {
     records: Vec<Record>,
     bytes: usize,
     files_written: u64,
+    /// Bytes of records per second, or 0 for no limit; and when that allows the next upload.
+    rate_bytes: u64,
+    next_upload: Instant,
+    metrics: LogMetrics,
 }
 
 impl LogWriter {
@@ -60,7 +66,15 @@ impl LogWriter {
             records: Vec::new(),
             bytes: 0,
             files_written: 0,
+            rate_bytes: 0,
+            next_upload: Instant::now(),
+            metrics: LogMetrics::default(),
         }
+    }
+
+    /// Limits the records to `rate_bytes` per second, before compression, and adds what is uploaded to `metrics`.
+    pub fn metered(self, rate_bytes: u64, metrics: LogMetrics) -> Self {
+        Self { rate_bytes, metrics, ..self }
     }
 
     /// Writes the next segment, and returns it. Its end is the new checkpoint.
@@ -94,7 +108,13 @@ impl LogWriter {
 
     fn add(&mut self, event: ChangeEvent) -> Result<(), nokv_client::Error> {
         match event {
-            ChangeEvent::Resolved(resolved) => self.segment.to = resolved.0,
+            ChangeEvent::Resolved(resolved) => {
+                self.segment.to = resolved.0;
+                // The backup that a break calls for starts when its segment is stored.
+                if self.segment.breaks.iter().any(|it| it.timestamp <= resolved.0) {
+                    self.due = Instant::now();
+                }
+            }
             ChangeEvent::Change(Change { key, value, start_ts, commit_ts, .. }) => {
                 self.bytes += key.len() + value.as_ref().map_or(0, |value| value.len()) + RECORD_BYTES;
                 self.records.push(match value {
@@ -118,12 +138,16 @@ impl LogWriter {
         if self.records.is_empty() {
             return Ok(());
         }
-        let mut file = DataFile::default();
+        sleep_until(self.next_upload).await;
+        let (began, mut file) = (Instant::now(), DataFile::default());
         self.records.iter().for_each(|record| file.push(record));
         // An upload that failed may still complete, so its name is not used again.
         self.files_written += 1;
         let name = data_name(self.cluster_id, self.run, self.files_written);
         let written: FileInfo = self.storage.write_data(&name, file).await?;
+        let pause_us = (written.data_bytes * 1_000_000).checked_div(self.rate_bytes).unwrap_or(0);
+        self.next_upload = began + Duration::from_micros(pause_us);
+        self.metrics.uploaded_bytes.inc_by(written.size);
         self.segment.files.push(written);
         (self.records, self.bytes) = (Vec::new(), 0);
         Ok(())

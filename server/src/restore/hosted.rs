@@ -1,7 +1,6 @@
 //! The cluster as the placement leader sees it, and the checks before a restore begins.
 //! The coordinator acts with the node's identity, so it is not locked out when it enables access control.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,17 +13,13 @@ use nokv_proto::nokvpb::restore_client::RestoreClient;
 use nokv_proto::nokvpb::restore_source::Scope;
 use nokv_proto::nokvpb::{RestoreJob, RestoreSource, RestoreStepRequest, RestoreStepResponse};
 use nokv_proto::pdpb::{RequestHeader, SplitAndScatterRegionsRequest};
-use nokv_raftstore::StoreId;
-use nokv_transport::{Channel, buffered};
-use parking_lot::Mutex;
 use tokio::time::timeout;
-use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
 use super::{Cluster, Plan, RestoreError, Result, refused, whole_cluster};
+use crate::backup::stores::{Route, Stores};
 use crate::placement::{Placement, PlacementError};
 
-const CONNECT_MAX: Duration = Duration::from_secs(3);
 /// Timeout of a step on a store, which may wait for other files and download one.
 const STEP_MAX: Duration = Duration::from_secs(300);
 /// Bounds of one request to split regions.
@@ -35,12 +30,12 @@ pub(super) struct Hosted<E: Engine> {
     pub(super) placement: Placement<E>,
     /// This node as a client of its cluster.
     pub(super) client: Client,
-    channels: Mutex<BTreeMap<String, Channel>>,
+    stores: Stores,
 }
 
 impl<E: Engine> Hosted<E> {
     pub(super) fn new(placement: Placement<E>, client: Client) -> Self {
-        Self { placement, client, channels: Mutex::default() }
+        Self { placement, client, stores: Stores::default() }
     }
 
     /// The job for `source`, after checking that it can be completed.
@@ -62,37 +57,18 @@ impl<E: Engine> Hosted<E> {
         };
         Ok(RestoreJob { id: self.placement.timestamps(3).await?, source: Some(source.clone()), ..job })
     }
-
-    /// The leader's address, and on every other attempt a replica's: the leader may not have reported yet.
-    fn address(&self, key: &[u8], attempt: usize) -> Result<Option<String>> {
-        let found = self.placement.read_state(|state| {
-            let info = state.regions().holding(key)?;
-            let other = || Some(StoreId(info.region.peers.iter().cycle().nth(attempt / 2)?.store_id));
-            let store = info.leader_store().filter(|_| attempt.is_multiple_of(2)).or_else(other)?;
-            Some(state.store(store)?.store.address.clone())
-        });
-        Ok(found?)
-    }
-
-    fn channel(&self, address: &str) -> Result<Channel> {
-        let endpoint = Endpoint::from_shared(format!("http://{address}"));
-        let endpoint = endpoint.map_err(|error| RestoreError::Unavailable(format!("{address}: {error}")))?;
-        let endpoint = endpoint.http2_keep_alive_interval(CONNECT_MAX).keep_alive_timeout(3 * CONNECT_MAX);
-        let connect = || buffered::connect_lazy(&endpoint, CONNECT_MAX, self.placement.link().tls().as_ref());
-        Ok(self.channels.lock().entry(address.to_owned()).or_insert_with(connect).clone())
-    }
 }
 
 impl<E: Engine> Cluster for Hosted<E> {
     async fn step(&self, key: &[u8], attempt: usize, request: RestoreStepRequest) -> Result<RestoreStepResponse> {
-        let Some(address) = self.address(key, attempt)? else {
+        let Some(Route { store, channel, .. }) = self.stores.route(&self.placement, key, attempt)? else {
             return Ok(not_done("placement does not know the region yet".to_owned()));
         };
         let request = RestoreStepRequest { cluster_id: self.placement.cluster_id(), ..request };
-        Ok(match timeout(STEP_MAX, RestoreClient::new(self.channel(&address)?).step(request)).await {
+        Ok(match timeout(STEP_MAX, RestoreClient::new(channel).step(request)).await {
             Ok(Ok(response)) => response.into_inner(),
-            Ok(Err(status)) => not_done(format!("{address}: {}", status.message())),
-            Err(_) => not_done(format!("{address}: request timed out")),
+            Ok(Err(status)) => not_done(format!("store {store}: {}", status.message())),
+            Err(_) => not_done(format!("store {store}: request timed out")),
         })
     }
 

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use nokv_access::Caller;
-use nokv_backup::Locations;
+use nokv_backup::{Locations, State};
 use nokv_client::Client;
 use nokv_engine::Engine;
+use nokv_proto::nokvpb::restore_job::Phase;
 use nokv_proto::nokvpb::restore_request::Action;
 use nokv_proto::nokvpb::restore_server::{Restore as RestoreCalls, RestoreServer};
 use nokv_proto::nokvpb::restore_source::Scope;
@@ -112,6 +113,22 @@ impl<E: Engine> RestoreService<E> {
         let RestoreJob { location, backup, timestamp, .. } = &stored;
         restore.run(async { Plan::read(self.locations.open(location)?, *backup, *timestamp).await }).await
     }
+
+    /// `error`, or a clearer one if its cause is that the backup was deleted. The cluster that owns the location may be
+    /// another one, and this one may have no right to write there, so a restore cannot protect its backup.
+    async fn explain(&self, cluster: &Hosted<E>, error: RestoreError) -> RestoreError {
+        let job = cluster.placement.read_state(|state| state.restore().clone()).unwrap_or_default();
+        let is_writing = matches!(error, RestoreError::Refused(_)) && job.phase() == Phase::Writing;
+        let Some(storage) = self.locations.open(&job.location).ok().filter(|_| is_writing) else { return error };
+        match storage.state(job.backup).await {
+            Ok(None | Some(State::Deleting)) => RestoreError::Refused(format!(
+                "backup {} was deleted from {} during the restore ({error}); abort the restore, and restore another \
+                 backup",
+                job.backup, job.location
+            )),
+            _ => error,
+        }
+    }
 }
 
 #[tonic::async_trait]
@@ -131,6 +148,7 @@ impl<E: Engine> RestoreCalls for RestoreService<E> {
             match result {
                 Ok(()) => info!(service.log, "a restore has ended"),
                 Err(error) => {
+                    let error = service.explain(&cluster, error).await;
                     warn!(service.log, "a restore has stopped"; "why" => %error);
                     let _ = end.send(Err(error.into())).await;
                 }

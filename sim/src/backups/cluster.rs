@@ -125,7 +125,9 @@ impl Cluster for SimCluster {
         })
     }
 
-    fn resolve(&self, locks: Vec<LockInfo>) -> BoxFuture<'_, Result<()>> {
-        Box::pin(async move { self.client.finish_locks(locks).await.map_err(unavailable) })
+    fn resolve(&self, locks: Vec<LockInfo>, timestamp: u64) -> BoxFuture<'_, Result<Vec<u64>>> {
+        Box::pin(
+            async move { self.client.push_or_finish_locks(locks, Timestamp(timestamp)).await.map_err(unavailable) },
+        )
     }
 }

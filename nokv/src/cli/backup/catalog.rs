@@ -5,7 +5,8 @@ use indicatif::HumanBytes;
 use nokv_backup::Storage;
 use nokv_proto::nokvpb::backup_info::State;
 use nokv_proto::nokvpb::{
-    BackupInfo, DeleteBackupRequest, ListBackupsRequest, VerifyBackupRequest, VerifyBackupResponse,
+    BackupInfo, BackupInterval, DeleteBackupRequest, DeleteBackupResponse, ListBackupsRequest, ListBackupsResponse,
+    VerifyBackupRequest, VerifyBackupResponse,
 };
 use serde_json::{Value, json};
 
@@ -51,17 +52,28 @@ fn to_json(it: &BackupInfo) -> Value {
     })
 }
 
+fn intervals_json(intervals: &[BackupInterval]) -> Value {
+    intervals.iter().map(|it| json!({ "from": it.from_ts, "to": it.to_ts })).collect()
+}
+
+/// A line for each interval.
+fn interval_lines(label: &str, intervals: &[BackupInterval]) -> String {
+    let moment = |timestamp| format!("{timestamp} ({})", date_of(timestamp));
+    intervals.iter().map(|it| format!("{label} from {} to {}\n", moment(it.from_ts), moment(it.to_ts))).collect()
+}
+
 pub(super) async fn list(args: &ReadArgs) -> Result<Answer, Failure> {
     let request = ListBackupsRequest { location: args.at.location.clone() };
-    let backups = match offline(args)? {
+    let ListBackupsResponse { backups, windows } = match offline(args)? {
         Some(storage) => nokv_server::backup::list(&storage).await.map_err(failure)?,
         None => {
             let listed = on_leader(&args.at.cluster, async |mut client| client.list_backups(request.clone()).await);
-            listed.await?.into_inner().backups
+            listed.await?.into_inner()
         }
     };
     if args.at.cluster.output.json {
-        return Ok(Answer::json(&json!({ "backups": backups.iter().map(to_json).collect::<Vec<_>>() })));
+        let backups: Vec<_> = backups.iter().map(to_json).collect();
+        return Ok(Answer::json(&json!({ "backups": backups, "windows": intervals_json(&windows) })));
     }
     let mut table = Table::new(&["ID", "TIME", "KIND", "PARENT", "STATE", "RECORDS", "SIZE"]);
     for it in &backups {
@@ -78,7 +90,7 @@ pub(super) async fn list(args: &ReadArgs) -> Result<Answer, Failure> {
     let newest = backups.iter().filter(|it| it.state() == State::Complete).map(|it| it.id).max().unwrap_or(0);
     let of_log = if args.offline { None } else { super::log::note_after(&args.at.cluster, newest).await };
     notes.extend(of_log.as_deref());
-    let answer = Answer::ok(table.render());
+    let answer = Answer::ok(table.render() + &interval_lines("restorable", &windows));
     Ok(if notes.is_empty() { answer } else { answer.with_note(notes.join("\nnote: ")) })
 }
 
@@ -101,17 +113,20 @@ pub(super) async fn verify(args: &VerifyArgs) -> Result<Answer, Failure> {
             verified.await?
         }
     };
-    let VerifyBackupResponse { intact, damaged, problems, .. } = verified;
-    let value = json!({ "intact": intact, "damaged": damaged, "problems": problems });
-    let text: String = problems.iter().map(|problem| format!("{problem}\n")).collect();
+    let VerifyBackupResponse { intact, damaged, problems, gaps, .. } = verified;
+    let value = json!({ "intact": intact, "damaged": damaged, "problems": problems, "gaps": intervals_json(&gaps) });
+    let mut text: String = problems.iter().map(|problem| format!("{problem}\n")).collect();
+    text += &interval_lines("the log has a gap", &gaps);
     let answer = said(at.cluster.output.json, format!("{text}files: {intact} intact, {damaged} unreadable"), &value);
     Ok(answer.with_exit(if damaged == 0 { Exit::Ok } else { Exit::Error }))
 }
 
 pub(super) async fn delete(args: &DeleteArgs) -> Result<Answer, Failure> {
-    let request = DeleteBackupRequest { location: args.at.location.clone(), id: args.id, cascade: args.cascade };
+    let DeleteArgs { id, cascade, with_log, .. } = *args;
+    let request = DeleteBackupRequest { location: args.at.location.clone(), id, cascade, with_log };
     let response = on_leader(&args.at.cluster, async |mut client| client.delete_backup(request.clone()).await);
-    let deleted = response.await?.into_inner().deleted;
-    let lines: Vec<_> = deleted.iter().map(|id| format!("deleted backup {id}")).collect();
-    Ok(said(args.at.cluster.output.json, lines.join("\n"), &json!({ "deleted": deleted })))
+    let DeleteBackupResponse { deleted, log_files } = response.await?.into_inner();
+    let mut lines: Vec<_> = deleted.iter().map(|id| format!("deleted backup {id}")).collect();
+    lines.extend((log_files > 0).then(|| format!("deleted log files: {log_files}")));
+    Ok(said(args.at.cluster.output.json, lines.join("\n"), &json!({ "deleted": deleted, "log_files": log_files })))
 }

@@ -25,13 +25,15 @@ enum BackupCommand {
     ///
     /// Interrupting the command stops the backup; --resume continues it.
     Create(CreateArgs),
-    /// List the backups in a location
+    /// List the backups in a location, and the times to which a log backup can restore
     List(ReadArgs),
     /// Read and check every file of a backup and of those that it depends on
     ///
     /// The exit code is 1 if a file is missing or damaged.
     Verify(VerifyArgs),
     /// Delete a backup, unless another one depends on it
+    ///
+    /// Log files that no remaining backup needs are deleted too.
     Delete(DeleteArgs),
     /// Set, show or remove the schedule by which the cluster backs itself up
     #[command(subcommand)]
@@ -81,7 +83,7 @@ pub(super) struct ReadArgs {
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct VerifyArgs {
-    /// Backup id [default: all backups]
+    /// Backup id [default: all backups, and the log]
     #[arg(value_parser = id())]
     pub(super) id: Option<u64>,
     #[command(flatten)]
@@ -96,6 +98,9 @@ pub(super) struct DeleteArgs {
     /// Also delete the backups that depend on it
     #[arg(long)]
     pub(super) cascade: bool,
+    /// Also delete a stopped log backup that cannot be restored without it
+    #[arg(long)]
+    pub(super) with_log: bool,
     #[command(flatten)]
     pub(super) at: LocationArgs,
 }

@@ -16,6 +16,7 @@ use nokv_server::gc_worker::GcMetrics;
 use nokv_server::service::Calls;
 use nokv_server::stall_watch::StallWatch;
 use nokv_transport::grpc::GrpcNetwork;
+use prometheus::core::Collector;
 use prometheus::{IntCounter, Registry};
 use tokio::sync::watch;
 
@@ -60,7 +61,12 @@ impl<E: Engine> Pages<E> {
 
     /// Shows one more counter among the metrics.
     pub(in crate::node) fn count(&self, counter: IntCounter) {
-        self.registry.register(Box::new(counter)).expect("its name differs from the others");
+        self.show(Box::new(counter));
+    }
+
+    /// Shows one more metric.
+    pub(in crate::node) fn show(&self, metric: Box<dyn Collector>) {
+        self.registry.register(metric).expect("its name differs from the others");
     }
 }
 

@@ -82,9 +82,12 @@ async fn the_last_backup_that_a_log_starts_from_is_kept() {
         assert!(refused.contains("without backup 20"), "{refused}");
     }
     assert_eq!(target.names(), before);
-    let doomed = storage.expired(7, 1000).await.unwrap();
-    assert_eq!(doomed, [40, 30, 5]);
-    for id in doomed {
+    assert_eq!(storage.expired(7, 24).await.unwrap(), [5]);
+    assert_eq!(storage.expired(7, 30).await.unwrap(), [20, 10, 5], "their interval has expired too");
+    storage.write_segment(7, 1, &Segment { from: 60, to: 70, ..Segment::default() }).await.unwrap();
+    write(&storage, (71, 0), &[(vec![], true)], &[]).await;
+    assert_eq!(storage.expired(7, 69).await.unwrap(), [40, 30, 20, 10, 5]);
+    for id in [71, 40, 30, 5] {
         storage.delete(id, false).await.unwrap();
     }
     assert!(matches!(storage.delete(50, true).await, Err(Error::Refused(_))));

@@ -1,10 +1,48 @@
-//! Every file of a chain is removed, emptied, shortened, changed in one bit and replaced by every other file.
+//! Every file of a chain or log is removed, emptied, shortened, changed in one bit and replaced by every other file.
 //! `verify` and a restore's reads must name it.
 
 use bytes::Bytes;
-use nokv_backup::{Error, State, Storage, manifest_name};
+use nokv_backup::{Error, MemoryTarget, State, Storage, manifest_name};
 
-use crate::{content, in_memory, key, write_sample};
+use crate::{content, in_memory, key, log_content, verify_everything, write_sample, write_sample_log};
+
+/// The contents that replace the file `name`, starting with none.
+fn damages(target: &MemoryTarget, name: &str) -> Vec<Option<Bytes>> {
+    let file = target.file(name).unwrap();
+    let mut damages = vec![None, Some([&file[..], &[0]].concat().into())];
+    damages.extend((0..file.len()).map(|bytes| Some(file.slice(..bytes))));
+    damages.extend((0..file.len()).map(|at| {
+        let mut changed = file.to_vec();
+        changed[at] ^= 1 << (at % 8);
+        Some(Bytes::from(changed))
+    }));
+    damages.extend(target.names().iter().filter(|other| *other != name).map(|other| target.file(other)));
+    damages
+}
+
+#[tokio::test]
+async fn verify_and_reads_name_every_damaged_file_of_a_log() {
+    for key in [None, Some(key("a"))] {
+        let (target, storage) = in_memory(key);
+        write_sample_log(&storage).await;
+        let (names, intact) = (target.names(), verify_everything(&storage).await);
+        assert_eq!((names.len(), intact.files, intact.problems, intact.gaps), (5, 5, vec![], vec![]));
+        for name in &names {
+            let file = target.file(name);
+            for damaged in damages(&target, name) {
+                // Without its first or last segment, a log is a shorter log.
+                let is_shorter = damaged.is_none() && [&names[2], &names[4]].contains(&name);
+                target.set_file(name, damaged);
+                let error = log_content(&storage).await.unwrap_err().to_string();
+                assert!(error.contains(if is_shorter { "does not cover" } else { name }), "{name}: {error}");
+                let problems = verify_everything(&storage).await.problems;
+                let is_named = matches!(&problems[..], [only] if only.to_string().contains(name));
+                assert!(is_named || is_shorter, "{name}: {problems:?}");
+            }
+            target.set_file(name, file);
+        }
+    }
+}
 
 #[tokio::test]
 async fn verify_and_reads_name_every_damaged_file() {
@@ -16,15 +54,7 @@ async fn verify_and_reads_name_every_damaged_file() {
         assert_eq!((names.len(), intact.files, intact.problems), (6, 6, vec![]));
         for name in &names {
             let file = target.file(name).unwrap();
-            let mut damages = vec![None, Some([&file[..], &[0]].concat().into())];
-            damages.extend((0..file.len()).map(|bytes| Some(file.slice(..bytes))));
-            damages.extend((0..file.len()).map(|at| {
-                let mut changed = file.to_vec();
-                changed[at] ^= 1 << (at % 8);
-                Some(Bytes::from(changed))
-            }));
-            damages.extend(names.iter().filter(|other| *other != name).map(|other| target.file(other)));
-            for damaged in damages {
+            for damaged in damages(&target, name) {
                 target.set_file(name, damaged);
                 let problems = storage.verify(20).await.unwrap().problems;
                 assert!(matches!(&problems[..], [only] if only.to_string().contains(name)), "{name}: {problems:?}");

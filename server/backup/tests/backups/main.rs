@@ -1,10 +1,12 @@
-//! Backups in memory and in directories: `content` against a model, `damage` to every file, `catalog`, `targets`.
+//! Backups in memory and in directories: `content` against a model, `damage` to every file, `catalog`, `targets`,
+//! `logs`.
 //! `testdata/` has a backup of each release, which must stay readable.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
 mod catalog;
 mod content;
 mod damage;
+mod logs;
 #[cfg(feature = "targets")]
 mod targets;
 
@@ -12,7 +14,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use nokv_backup::{DataFile, EncryptionKey, Manifest, MemoryTarget, Part, Record, RecordKind, Storage, data_name};
+use nokv_backup::log::{self, Break, Segment};
+use nokv_backup::{
+    DataFile, EncryptionKey, Manifest, MemoryTarget, Part, Record, RecordKind, Storage, Verified, data_name,
+};
 
 fn key(digit: &str) -> EncryptionKey {
     EncryptionKey::parse(&digit.repeat(64)).unwrap()
@@ -51,6 +56,36 @@ async fn write_sample(storage: &Storage) {
     ];
     write(storage, (10, 0), &bounds(true), &full).await;
     write(storage, (20, 10), &bounds(false), &[Record::delete("a", 11, 12), Record::put("z", "", 11, 12)]).await;
+}
+
+/// A log from 20 to 50 in three segments. Two of them name the first file; the last has a range deletion.
+async fn write_sample_log(storage: &Storage) {
+    let mut files = Vec::new();
+    let first = [Record::put("a", "log", 24, 25), Record::delete("z", 31, 32)];
+    for (number, records) in [(1, &first[..]), (2, &[Record::put("b", "", 41, 42)])] {
+        let mut file = DataFile::default();
+        records.iter().for_each(|record| file.push(record));
+        files.push(storage.write_data(&log::data_name(7, 19, number), file).await.unwrap());
+    }
+    let breaks = vec![Break { start: "x".into(), end: "y".into(), after: 45, timestamp: 47 }];
+    for (from, file, breaks) in [(20, 0, vec![]), (30, 0, vec![]), (40, 1, breaks)] {
+        let segment = Segment { from, to: from + 10, files: vec![files[file].clone()], breaks };
+        storage.write_segment(7, 19, &segment).await.unwrap();
+    }
+}
+
+/// The records that a restore reads from the sample log.
+async fn log_content(storage: &Storage) -> nokv_backup::Result<Vec<Record>> {
+    let mut records = Vec::new();
+    for file in storage.log_plan(7, 20, 50).await?.files {
+        records.extend(storage.read_data(&file).await?);
+    }
+    Ok(records)
+}
+
+async fn verify_everything(storage: &Storage) -> Verified {
+    let ids: Vec<_> = storage.backups().await.unwrap().iter().map(|entry| entry.id).collect();
+    storage.verify_all(&ids, true, &mut |_| {}).await.unwrap()
 }
 
 /// The pairs that a restore of the backup `id` makes readable.

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use nokv_backup::{DirectoryTarget, Error, Listing, Locations, MemoryTarget, Record, Storage, Target};
+use nokv_backup::{DirectoryTarget, Error, Listing, Locations, MemoryTarget, Record, Storage, Target, Window};
 
-use crate::{content, key, write_sample};
+use crate::{content, key, log_content, verify_everything, write_sample, write_sample_log};
 
 #[tokio::test]
 async fn targets_agree() {
@@ -52,6 +52,12 @@ async fn the_samples_of_all_releases_are_readable() {
         let found: Vec<_> = content(&sample(name), 20).await.unwrap().into_values().collect();
         let (x, z) = (Record::put("x", vec![7; 1000], 3, 4), Record::put("z", "", 11, 12));
         assert_eq!(found, [Record::raw("b", "raw"), Record::raw_v2("y", "expires", 99), x, z]);
+        let logged = [Record::put("a", "log", 24, 25), Record::delete("z", 31, 32), Record::put("b", "", 41, 42)];
+        let storage = sample(name);
+        assert_eq!(log_content(&storage).await.unwrap(), logged);
+        let windows = storage.windows(&storage.backups().await.unwrap()).await.unwrap();
+        assert_eq!(windows, [Window { cluster_id: 7, from: 20, to: 45 }]);
+        assert_eq!(verify_everything(&storage).await.files, 11);
     }
 }
 
@@ -59,6 +65,8 @@ async fn the_samples_of_all_releases_are_readable() {
 #[ignore = "writes the samples of a new release into testdata/"]
 async fn write_samples() {
     let release = nokv_proto::version::Version::CURRENT;
-    write_sample(&sample(&release.to_string())).await;
-    write_sample(&sample(&format!("{release}-encrypted"))).await;
+    for storage in [sample(&release.to_string()), sample(&format!("{release}-encrypted"))] {
+        write_sample(&storage).await;
+        write_sample_log(&storage).await;
+    }
 }

@@ -2,11 +2,13 @@
 //! The simulator's restore tests cover splits, merges, snapshots and crashes.
 
 use nokv_engine::{KeyRange, WriteBatch};
+use nokv_proto::nokvpb::ExportRangeRequest;
 use nokv_proto::version::Version;
 use nokv_raftstore::marks::Step;
 use nokv_raftstore::{NewRegion, PeerId, Proposal, RegionError, SplitRequest};
 
 use super::*;
+use crate::backup::{BackupError, ExportOptions, Exporter};
 use crate::executor::{DoomedRange, RangeKind, RegionScan};
 
 async fn history(rig: &Rig, region: u64) -> u64 {
@@ -60,4 +62,15 @@ async fn a_range_that_is_being_restored_refuses_clients() {
 
     rig.executor.restore_step(&first, (Step::Finish, 7), range, &none).await.unwrap();
     assert_eq!((rig.prewrite("d", 10).await.unwrap(), history(&rig, 1).await), (0, 2));
+}
+
+#[tokio::test]
+async fn a_store_exports_nothing_while_its_range_deletions_leave_no_history_number() {
+    let rig = Rig::start(ExecutorOptions::default()).await;
+    let exporter = Exporter::new(rig.executor.clone(), ExportOptions::default());
+    let request = ExportRangeRequest { region_id: 1, timestamp: 5, history_only: true, ..Default::default() };
+    rig.raftstore.cluster_version().assume(Version::BASE);
+    assert!(matches!(exporter.export(&request).await, Err(BackupError::Unavailable(why)) if why.contains("version")));
+    rig.raftstore.cluster_version().assume(Version::CURRENT);
+    exporter.export(&request).await.unwrap();
 }

@@ -19,6 +19,7 @@ use prost::Message as _;
 use slog::{error, warn};
 use tokio::time::sleep;
 
+use crate::backup::{ExportOptions, LogMetrics};
 use crate::feed::{LogError, LogWriter};
 use crate::placement::{Placement, PlacementError};
 
@@ -40,6 +41,13 @@ pub(in crate::placement) struct LogBackupHost {
     pub(in crate::placement) last_error: Mutex<String>,
     /// Locked while a start or a stop is decided.
     pub(in crate::placement) changing: tokio::sync::Mutex<()>,
+}
+
+/// What the loop writes the log with.
+struct Means {
+    client: Client,
+    rate_bytes: u64,
+    metrics: LogMetrics,
 }
 
 impl<E: Engine> Placement<E> {
@@ -85,18 +93,20 @@ impl<E: Engine> Placement<E> {
     }
 
     /// Uploads and stores checkpoints until the log cannot be continued; returns the reason.
-    async fn write_log(&self, mut task: LogBackupTask, client: &Client) -> Result<String, PlacementError> {
+    async fn write_log(&self, mut task: LogBackupTask, means: &Means) -> Result<String, PlacementError> {
+        let Means { client, rate_bytes, metrics } = means;
         let opened = self.inner.log_backup.locations.lock().open(&task.target);
         let storage = match opened {
             Ok(storage) => storage,
             Err(error) => {
                 // Another node may be allowed to use the location, or this one after a restart.
-                self.note_log_error(&error);
+                self.note_log_error(&error, metrics);
                 return std::future::pending().await;
             }
         };
         let ids = (self.cluster_id(), self.timestamps(1).await?);
-        let mut writer = LogWriter::new(client, storage, ids, task.checkpoint, Duration::from_millis(task.flush_ms));
+        let mut writer = LogWriter::new(client, storage, ids, task.checkpoint, Duration::from_millis(task.flush_ms))
+            .metered(*rate_bytes, metrics.clone());
         loop {
             match writer.advance().await {
                 Ok(segment) => {
@@ -108,7 +118,7 @@ impl<E: Engine> Placement<E> {
                 }
                 Err(LogError::Feed(error)) if error.code() == ErrorCode::SnapshotTooOld => return Ok(error.to_string()),
                 Err(error) => {
-                    self.note_log_error(&error);
+                    self.note_log_error(&error, metrics);
                     sleep(LOOK).await;
                     // The feed has ended: a new writer resumes from the stored checkpoint.
                     if matches!(error, LogError::Feed(error) if !error.is_retryable()) {
@@ -133,15 +143,23 @@ impl<E: Engine> Placement<E> {
         }
     }
 
-    fn note_log_error(&self, error: &impl ToString) {
+    fn note_log_error(&self, error: &impl ToString, metrics: &LogMetrics) {
+        metrics.errors.inc();
         let why = error.to_string();
         if std::mem::replace(&mut *self.inner.log_backup.last_error.lock(), why.clone()).is_empty() {
             warn!(self.inner.log, "log backup failed; will retry"; "why" => why);
         }
     }
 
+    /// The age of the checkpoint in seconds, if this node leads and the task is running or has failed.
+    async fn log_lag(&self) -> Option<i64> {
+        let task = self.log_backup().ok()?.filter(|task| !task.stopped || !task.failure.is_empty())?;
+        let now = Timestamp(self.timestamps(1).await.ok()?);
+        i64::try_from(now.physical_ms().saturating_sub(Timestamp(task.checkpoint).physical_ms()) / 1_000).ok()
+    }
+
     /// Runs the current task until it ends or this node stops leading.
-    async fn run_log(&self, client: &Client) -> Result<(), PlacementError> {
+    async fn run_log(&self, means: &Means) -> Result<(), PlacementError> {
         let Some(task) = self.log_backup()? else { return Ok(()) };
         if task.stopped {
             return self.release_log(&task).await;
@@ -151,7 +169,7 @@ impl<E: Engine> Placement<E> {
         let failure = tokio::select! {
             biased;
             failure = self.watch_log(task.id) => failure?,
-            failure = self.write_log(task.clone(), client) => Some(failure?),
+            failure = self.write_log(task.clone(), means) => Some(failure?),
         };
         if let (Some(failure), Some(task)) = (failure, self.log_backup()?.filter(|now| now.id == task.id)) {
             error!(self.inner.log, "log backup stopped; take a new backup and start it again"; "why" => &failure);
@@ -161,12 +179,27 @@ impl<E: Engine> Placement<E> {
     }
 }
 
-/// Runs the log backup while this node leads placement. It writes only to `locations`.
-pub async fn keep_log_backup<E: Engine>(placement: Placement<E>, client: Client, locations: Locations) {
-    *placement.inner.log_backup.locations.lock() = locations;
-    loop {
-        // After any error the task is resumed from its stored checkpoint, here or on the next leader.
-        let _ = placement.run_log(&client).await;
-        sleep(LOOK).await;
-    }
+/// Runs the log backup while this node leads placement, with the locations and the rate of `options`.
+pub async fn keep_log_backup<E: Engine>(
+    placement: Placement<E>,
+    client: Client,
+    options: ExportOptions,
+    metrics: LogMetrics,
+) {
+    *placement.inner.log_backup.locations.lock() = options.locations;
+    let means = Means { client, rate_bytes: options.rate_bytes, metrics };
+    let write = async {
+        loop {
+            // After any error the task is resumed from its stored checkpoint, here or on the next leader.
+            let _ = placement.run_log(&means).await;
+            sleep(LOOK).await;
+        }
+    };
+    let measure = async {
+        loop {
+            means.metrics.lag_seconds.set(placement.log_lag().await.unwrap_or(0));
+            sleep(LOOK).await;
+        }
+    };
+    tokio::join!(write, measure);
 }

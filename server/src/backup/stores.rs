@@ -1,0 +1,56 @@
+//! How the coordinator of a backup or of a restore reaches the store that leads the region of a key.
+//! It runs on placement's leader, and so reads the region map directly.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use nokv_engine::Engine;
+use nokv_placement::state::State;
+use nokv_raftstore::StoreId;
+use nokv_transport::{Channel, buffered};
+use parking_lot::Mutex;
+use tonic::transport::Endpoint;
+
+use crate::placement::{Placement, PlacementError};
+
+const CONNECT_MAX: Duration = Duration::from_secs(3);
+/// A call may take minutes. Pings notice a node that is paused or cut off long before that.
+const PING: Duration = Duration::from_secs(5);
+
+/// Where to send a request.
+pub(crate) struct Route {
+    pub(crate) region_id: u64,
+    pub(crate) store: StoreId,
+    pub(crate) channel: Channel,
+}
+
+/// Connections to stores, by address.
+#[derive(Default)]
+pub(crate) struct Stores(Mutex<BTreeMap<String, Channel>>);
+
+impl Stores {
+    /// The route to the region at `key`; `None` until it has reported from a store with a valid address.
+    pub(crate) fn route<E: Engine>(
+        &self,
+        placement: &Placement<E>,
+        key: &[u8],
+        failures: usize,
+    ) -> Result<Option<Route>, PlacementError> {
+        let found = placement.read_state(|state| choose(state, key, failures))?;
+        Ok(found.and_then(|(region_id, store, address)| {
+            let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
+            let endpoint = endpoint.http2_keep_alive_interval(PING).keep_alive_timeout(3 * PING);
+            let connect = || buffered::connect_lazy(&endpoint, CONNECT_MAX, placement.link().tls().as_ref());
+            Some(Route { region_id, store, channel: self.0.lock().entry(address).or_insert_with(connect).clone() })
+        }))
+    }
+}
+
+/// After failures the followers are asked in turn: the map may be behind, and a request wakes a region that hibernates.
+fn choose(state: &State, key: &[u8], failures: usize) -> Option<(u64, StoreId, String)> {
+    let region = state.regions().holding(key)?;
+    let voters: Vec<_> = region.voters().map(|peer| StoreId(peer.store_id)).collect();
+    let in_turn = voters.get((failures / 2).checked_rem(voters.len())?).copied();
+    let store = region.leader_store().filter(|_| failures.is_multiple_of(2)).or(in_turn)?;
+    Some((region.id().0, store, state.store(store)?.store.address.clone()))
+}

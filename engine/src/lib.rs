@@ -33,6 +33,7 @@
 //! | `memory/` | [`MemoryEngine`]: persistent maps, a journal of what is not synced, faults on demand |
 //! | `shown_key.rs` | keys in texts for people, and logs without them |
 //! | `rocks/` | `RocksEngine`: options, opening, writing, views, cursors, `import`, `clear`, statistics |
+//! | `rocks_manifest.rs` | RocksDB's manifest, as salvage reads and edits it |
 //! | `tests/contract/` | one suite of promises, run on every implementation |
 //!
 //! # Invariants
@@ -72,6 +73,8 @@ mod watermark;
 
 pub mod failpoint;
 pub mod raft_keys;
+#[doc(hidden)]
+pub mod rocks_manifest;
 
 #[cfg(feature = "rocksdb")]
 mod rocks;
@@ -81,7 +84,7 @@ pub use cf::Cf;
 pub use embedded_record::EmbeddedRecord;
 pub use engine::{Cursor, Engine, KeyRange, RangeEstimate, ReadView};
 pub use error::{Error, Result, is_out_of_files};
-pub use file_log::{FileLogOptions, FileRaftLog, RecoveredLog, salvage_raft_log};
+pub use file_log::{FileLogOptions, FileRaftLog, RecoveredLog, raft_log_file, salvage_raft_log};
 pub use import::Importer;
 pub use memory::{FaultPlan, MemoryCursor, MemoryEngine, MemoryView};
 pub use raft_log::{LogBatch, LogEntry, LogOp, RaftLog};

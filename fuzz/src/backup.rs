@@ -1,7 +1,13 @@
 //! The files of backups. A checksum rejects nearly every changed file, so the payloads are also decoded directly.
 //! What decodes must encode to the same records.
 
-use nokv_backup::{Chain, DataFile, EncryptionKey, Manifest, Record, seal, unseal};
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use nokv_backup::{Chain, DataFile, EncryptionKey, Manifest, MemoryTarget, Record, Storage, seal, unseal};
+
+const SEGMENT: &str = "log/7/segments/00000000000000000040-00000000000000000050-19-breaks";
 
 /// A whole file, the payload of a data file, or that of a manifest.
 pub fn files(input: &[u8]) {
@@ -33,4 +39,30 @@ pub fn examples() -> Vec<Vec<u8>> {
     let manifest = include_bytes!("../../server/backup/testdata/0.3-encrypted/backups/10/manifest");
     let encoded = [unseal("backups/10/manifest", manifest, key().as_ref()), seal("file", data.payload(), None)];
     encoded.into_iter().flatten().chain([data.payload().to_vec(), manifest.to_vec()]).collect()
+}
+
+/// The payload of a log's segment, and the name of another one, for everything that reads a log.
+pub fn log(input: &[u8]) {
+    let target = MemoryTarget::default();
+    target.set_file(SEGMENT, seal(SEGMENT, input, None).ok().map(Into::into));
+    target.set_file(&format!("log/7/segments/{}", String::from_utf8_lossy(input)), Some(input.to_vec().into()));
+    let storage = Storage::new(Arc::new(target.clone()), None);
+    let read = pin!(async {
+        let _ = storage.log_plan(7, 40, 50).await;
+        let _ = storage.windows(&[]).await;
+        let _ = storage.verify_all(&[], true, &mut |_| {}).await;
+        storage.prune_logs(true).await.is_ok()
+    });
+    let Poll::Ready(is_pruned) = read.poll(&mut Context::from_waker(Waker::noop())) else {
+        unreachable!("a target in memory never waits");
+    };
+    assert!(!is_pruned || target.file(SEGMENT).is_none());
+}
+
+/// Examples of [`log`].
+pub fn log_examples() -> Vec<Vec<u8>> {
+    let segment = include_bytes!(
+        "../../server/backup/testdata/0.3/log/7/segments/00000000000000000040-00000000000000000050-19-breaks"
+    );
+    vec![unseal(SEGMENT, segment, None).expect("the sample is intact"), b"55-60-19-breaks".to_vec()]
 }

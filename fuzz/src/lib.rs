@@ -14,7 +14,8 @@
 //! | --- | --- |
 //! | [`targets`] | the list of all targets |
 //! | [`disk`] | data of stores and of the timestamp server: keys, records, batches, the bound |
-//! | [`backup`] | files of backups: the envelope, records, manifests |
+//! | [`backup`] | files of backups: the envelope, records, manifests, segments of a log |
+//! | [`salvage`] | what salvage reads: the raft log's files and entries, RocksDB's manifest |
 //! | [`wire`] | messages between nodes: log entries, envelopes, snapshots |
 //! | [`text`] | text from people and their programs: topology files, keys on the command line, Redis requests |
 //! | [`payloads`] | binary data from users: exports, MessagePack and `struct` in Redis scripts |
@@ -28,6 +29,7 @@ pub mod backup;
 pub mod disk;
 pub mod mutate;
 pub mod payloads;
+pub mod salvage;
 pub mod targets;
 pub mod text;
 pub mod wire;

@@ -50,7 +50,7 @@ use crate::watermark::Location;
 use crate::{Engine, Error, LogBatch, LogEntry, RaftLog, Result};
 use log::Log;
 pub use open::RecoveredLog;
-pub use salvage::salvage_raft_log;
+pub use salvage::{raft_log_file, salvage_raft_log};
 
 /// Options of the log in files.
 #[derive(Clone, Debug)]

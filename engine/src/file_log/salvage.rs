@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-use super::record::{FRAME_BYTES, Head, Op, PAGE, ops, payload_at};
+use super::record::{FRAME_BYTES, Head, Op, PAGE, frame, ops, payload_at};
 
 /// The entries in `directory` by group and index, as far as `is_wanted(group, index)`. There may be gaps.
 ///
@@ -40,6 +40,13 @@ pub fn salvage_raft_log(
         }
     }
     Ok(entries)
+}
+
+/// A file with one record that has this payload, for fuzzing.
+#[doc(hidden)]
+pub fn raft_log_file(payload: &[u8]) -> Vec<u8> {
+    let head = Head { number: 1, salt: 0, first_record: 1 };
+    [&head.encode()[..], &frame(head.salt, head.first_record, payload), payload].concat()
 }
 
 /// The files with a valid header, oldest first.

@@ -7,6 +7,7 @@ use bytes::Buf as _;
 
 use super::engine::RocksEngine;
 use super::error::{IN_SOME_BLOB_FILE, from_rocks};
+use crate::rocks_manifest::masked_crc32c;
 use crate::{Cf, Error, Result};
 
 const BLOB_MAGIC: [u8; 4] = 2_395_959u32.to_le_bytes();
@@ -66,17 +67,6 @@ fn check_blob_file(file: &[u8]) -> Option<()> {
         rest = next;
     }
     Some(())
-}
-
-/// CRC-32C as RocksDB stores it.
-pub(super) fn masked_crc32c(bytes: &[u8]) -> u32 {
-    static TABLE: std::sync::LazyLock<[u32; 256]> = std::sync::LazyLock::new(|| {
-        let shift = |crc: u32, _| (crc >> 1) ^ ((crc & 1) * 0x82f6_3b78);
-        std::array::from_fn(|byte| (0..8).fold(byte as u32, shift))
-    });
-    let table = &*TABLE;
-    let step = |crc: u32, byte: &u8| (crc >> 8) ^ table.get(usize::from(crc as u8 ^ byte)).copied().unwrap_or(0);
-    (!bytes.iter().fold(!0, step)).rotate_right(15).wrapping_add(0xa282_ead8)
 }
 
 #[cfg(test)]

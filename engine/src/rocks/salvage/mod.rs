@@ -4,9 +4,8 @@
 //! A scan that fails continues behind the damage. If the cause is a table, the gap is read again without that table:
 //! other tables may have older or newer records there.
 //!
-//! `scratch.rs` is the directory that RocksDB opens instead; `manifest.rs` edits the manifest there.
+//! `scratch.rs` is the directory that RocksDB opens instead; `rocks_manifest.rs` edits the manifest there.
 
-mod manifest;
 mod scratch;
 
 use std::fs::{self, File};
@@ -16,10 +15,10 @@ use std::path::Path;
 use bytes::Bytes;
 use rocksdb::{DB, DBRawIterator, ReadOptions};
 
-use self::manifest::Manifest;
 use self::scratch::{Mode, Scratch, disk};
 use super::synced::ManifestPrefix;
 use crate::marker::{self, Lock};
+use crate::rocks_manifest::Manifest;
 use crate::watermark::{Location, Marks};
 use crate::{Cf, Error, Result};
 

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use bytes::Buf as _;
 use rocksdb::{Cache, ColumnFamilyDescriptor, DB, DBRecoveryMode, IteratorMode, Options};
 
-use super::manifest::Manifest;
 use crate::rocks::{RocksOptions, families};
+use crate::rocks_manifest::Manifest;
 use crate::{Cf, Error, Result};
 
 const CACHE_BYTES: usize = 8 << 20;

@@ -1,8 +1,6 @@
 //! A copy of RocksDB's manifest to which edits can be added: tables are left out, blob files are entered.
 //! The layouts are those of RocksDB's `db/log_format.h` and `db/version_edit.h`.
 
-use crate::rocks::verify::masked_crc32c;
-
 const BLOCK_BYTES: usize = 32 << 10;
 /// Checksum, length and type of a fragment.
 const HEADER_BYTES: usize = 7;
@@ -18,16 +16,16 @@ const BLOB_FILE_ADDITION: u64 = 400;
 
 /// The edits of a manifest, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Manifest(Vec<Vec<u8>>);
+pub struct Manifest(Vec<Vec<u8>>);
 
 impl Manifest {
     /// Reads the edits up to the first one that is incomplete or damaged.
-    pub(super) fn decode(file: &[u8]) -> Self {
+    pub fn decode(file: &[u8]) -> Self {
         Self::decode_prefix(file).0
     }
 
     /// True if a manifest, or a write-ahead log, which has the same framing, has no damaged record.
-    pub(super) fn is_intact(file: &[u8]) -> bool {
+    pub fn is_intact(file: &[u8]) -> bool {
         Self::decode_prefix(file).1
     }
 
@@ -50,7 +48,8 @@ impl Manifest {
         (Self(edits), true)
     }
 
-    pub(super) fn encode(&self) -> Vec<u8> {
+    /// The file with these edits.
+    pub fn encode(&self) -> Vec<u8> {
         let mut file = Vec::new();
         for edit in &self.0 {
             let (mut rest, mut is_first) = (edit.as_slice(), true);
@@ -78,20 +77,31 @@ impl Manifest {
     }
 
     /// The same without a table.
-    pub(super) fn without_table(&self, family: u64, level: u64, number: u64) -> Self {
+    pub fn without_table(&self, family: u64, level: u64, number: u64) -> Self {
         let mut manifest = self.clone();
         manifest.0.push(varints(&[DELETED_FILE, level, number, COLUMN_FAMILY, family]));
         manifest
     }
 
     /// Enters a blob file where its column family is created: it must precede the tables that refer to it.
-    pub(super) fn add_blob_file(&mut self, (family, name): (u64, &str), number: u64, values: u64, bytes: u64) {
+    pub fn add_blob_file(&mut self, (family, name): (u64, &str), number: u64, values: u64, bytes: u64) {
         let creation = [varints(&[COLUMN_FAMILY_ADD, name.len() as u64]), name.into()].concat();
         let created = self.0.iter().position(|edit| edit.windows(creation.len()).any(|part| part == creation));
         // No checksum method, no checksum, and the end of the file's fields.
         let edit = varints(&[BLOB_FILE_ADDITION, number, values, bytes, 0, 0, 0, COLUMN_FAMILY, family]);
         self.0.insert(created.map_or(0, |at| at + 1), edit);
     }
+}
+
+/// CRC-32C as RocksDB stores it.
+pub(crate) fn masked_crc32c(bytes: &[u8]) -> u32 {
+    static TABLE: std::sync::LazyLock<[u32; 256]> = std::sync::LazyLock::new(|| {
+        let shift = |crc: u32, _| (crc >> 1) ^ ((crc & 1) * 0x82f6_3b78);
+        std::array::from_fn(|byte| (0..8).fold(byte as u32, shift))
+    });
+    let table = &*TABLE;
+    let step = |crc: u32, byte: &u8| (crc >> 8) ^ table.get(usize::from(crc as u8 ^ byte)).copied().unwrap_or(0);
+    (!bytes.iter().fold(!0, step)).rotate_right(15).wrapping_add(0xa282_ead8)
 }
 
 fn varints(numbers: &[u64]) -> Vec<u8> {

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Backs three nodes up to a real S3 server (SeaweedFS): while it works, is slow and fails, while the command and the
-# coordinator are killed, and with one corrupted file. Everything runs in a network namespace that has only loopback.
+# coordinator are killed, and with one corrupted file. Then a log backup runs through the same faults, and is restored
+# into a new node. All files are encrypted. Everything runs in a network namespace that has only loopback.
 # Ends with 0 only if all held.
 set -euo pipefail
 
@@ -34,6 +35,7 @@ source "$ROOT/scripts/lib/panics.sh"
 panics_watch "$WORKDIR"
 readonly KEY_ID=nokvtestkey SECRET=nokvtestsecret S3=http://127.0.0.1:8333 KEYS=24
 readonly ALL=(--addr "127.0.0.1:20161,127.0.0.1:20162,127.0.0.1:20163" --timeout 60)
+readonly NEW=(--addr 127.0.0.1:20164 --timeout 60)
 declare -A PID
 trap 'kill -9 "${PID[@]}" 2>/dev/null || true; wait 2>/dev/null' EXIT
 
@@ -48,6 +50,10 @@ newest() { nokv backup list --json | json "it['backups'][-1]['$1']"; }
 objects() { s3 "$S3/backups?list-type=2&prefix=main%2Fbackups%2F${1//\//%2F}" | grep -o '<Key>[^<]*' | cut -c6-; }
 has_state() { [[ $(newest state) == "$1" ]]; }
 has_file() { objects "$1" | grep -q .; }
+log_status() { { nokv backup log status --json || true; } | json "$1"; }
+has_log_error() { [[ $(log_status "'503' in (it['error'] or '')") == True ]]; }
+is_logged() { [[ $(log_status "it['checkpoint'] >= $1") == True ]]; }
+restore_to() { "$NOKV_BIN" restore --to "$1" "${NEW[@]}" >>restore.log 2>&1; }
 
 eventually() {
   local deadline=$((SECONDS + 180))
@@ -59,7 +65,7 @@ eventually() {
 
 start_node() {
   local join=()
-  (($1 == 1)) || join=(--join 127.0.0.1:20161)
+  (($1 == 1 || $1 == 4)) || join=(--join 127.0.0.1:20161)
   env -u http_proxy -u HTTP_PROXY "$NOKV_BIN" serve --workdir "store-$1" --store-id "$1" --addr "127.0.0.1:2016$1" \
     "${join[@]}" --min-free-percent 0 --region-min-mib 0 --block-cache-mib 32 --backup-location s3://backups/main \
     --s3-credentials-file s3.env --backup-key-file backup.key >"store-$1.out" 2>>"store-$1.log" &
@@ -142,6 +148,43 @@ echo down >mode
 echo ok >mode
 nokv backup list
 
+say "a log backup while the server is slow, fails and is down, and placement's leader is killed"
+nokv backup log start --flush-interval 1s
+nokv backup create
+moments=()
+for fault in slow flaky down ok; do
+  echo "$fault" >mode
+  nokv put "log-$fault" "$RANDOM" >/dev/null
+  if [[ $fault == down ]]; then
+    eventually has_log_error
+    leader=$(nokv cluster status --json | json "it['placement']['leader_store_id']")
+    kill -9 "${PID[$leader]}"
+  fi
+  eventually nokv delete "key${#moments[@]}"
+  moment=$(nokv put tick "$fault" --json | json "it['commit_ts']")
+  nokv scan --at "$moment" >"read-$moment.txt"
+  moments+=("$moment")
+  [[ $fault == down ]] || eventually is_logged "$moment"
+done
+nokv backup log stop
+start_node "$leader"
+nokv backup list
+nokv backup verify | tee verify.log
+! grep -q gap verify.log || fail "the log has a gap"
+
+say "each moment is restored into a new node, while the server is slow or fails"
+modes=(ok slow flaky flaky)
+for at in "${!moments[@]}"; do
+  start_node 4
+  echo "${modes[at]}" >mode
+  eventually restore_to "${moments[at]}"
+  echo ok >mode
+  "$NOKV_BIN" scan "${NEW[@]}" | cmp "read-${moments[at]}.txt" - || fail "the restore to ${moments[at]} differs"
+  kill -9 "${PID[4]}"
+  wait "${PID[4]}" 2>/dev/null || true
+  unset 'PID[4]' && rm -r store-4 store-4.out
+done
+
 say "one file is corrupted"
 file=$(objects "$(newest id)/data/" | sed -n 1p)
 s3 -o damaged "$S3/backups/$file"
@@ -156,10 +199,10 @@ sed "s/=$SECRET/=wrongsecret/" s3.env >wrong.env
 ! "$NOKV_BIN" backup list --offline --location s3://backups/main --s3-credentials-file wrong.env 2>&1 |
   tee wrong.log || fail "wrong credentials were accepted"
 for id in $(nokv backup list --json | json "' '.join(str(b['id']) for b in reversed(it['backups']))"); do
-  nokv backup delete "$id"
+  nokv backup delete "$id" --with-log
 done
-! has_file "" || fail "files are left: $(objects "")"
-! grep -e "$KEY_ID" -e "$SECRET" -e wrongsecret store-*.log store-*.out down.log wrong.log ||
+! s3 "$S3/backups?list-type=2&prefix=main%2F" | grep -o '<Key>[^<]*' || fail "files are left"
+! grep -e "$KEY_ID" -e "$SECRET" -e wrongsecret store-*.log store-*.out down.log wrong.log restore.log ||
   fail "credentials are shown"
 panics_check
 say "all held"

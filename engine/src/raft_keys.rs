@@ -18,6 +18,7 @@
 //! 13 space:u32                         the earliest expiry in a space of an embedded directory
 //! 14                                   the cluster version, from 0.3 on
 //! 15 group:u64                         the history number and restore marks of a region
+//! 16 group:u64                         the peers of a region that a recovery has retired
 //! 17                                   empty; written at each Digest entry
 //! 17 group:u64                         the result of the region's last consistency check
 //! all others                           free
@@ -42,6 +43,7 @@ const EXPIRY_STAMP: u8 = 0x12;
 const EXPIRY: u8 = 0x13;
 const CLUSTER_VERSION: u8 = 0x14;
 const MARKS: u8 = 0x15;
+const RETIREMENT: u8 = 0x16;
 const CONSISTENCY: u8 = 0x17;
 
 const GROUP_KEY_BYTES: usize = 9;
@@ -130,6 +132,21 @@ pub fn snapshot_epoch_key(group: u64) -> [u8; GROUP_KEY_BYTES] {
 /// The key of the history number and restore marks of region `group`.
 pub fn marks_key(group: u64) -> [u8; GROUP_KEY_BYTES] {
     group_key(MARKS, group)
+}
+
+/// The key of the record that bars the old peers of region `group` after a recovery.
+pub fn retirement_key(group: u64) -> [u8; GROUP_KEY_BYTES] {
+    group_key(RETIREMENT, group)
+}
+
+/// The keys of all such records.
+pub const fn retirement_range() -> KeyRange<'static> {
+    KeyRange::new(&[RETIREMENT], &[RETIREMENT + 1])
+}
+
+/// The region id in a key of [`retirement_range`], or `None` if `key` is none of them.
+pub fn region_of_retirement_key(key: &[u8]) -> Option<u64> {
+    Some(u64::from_be_bytes(key.strip_prefix(&[RETIREMENT])?.try_into().ok()?))
 }
 
 /// The key that is written at each `Digest` entry, so that no deferred write stays behind it.

@@ -183,7 +183,8 @@ impl ReadDelegates {
     pub(crate) fn successor(&self, region: RegionId) -> Option<RegionError> {
         let outcome = self.merge_outcome(region, self.store())?;
         let table = self.table().read();
-        let delegate = outcome.successors().find_map(|successor| table.delegates.get(&successor.region))?;
+        let delegate = outcome.successors().find_map(|successor| table.delegates.get(&successor.region));
+        let delegate = delegate.filter(|delegate| !delegate.is_retired())?;
         Some(RegionError::EpochNotMatch { current: vec![Region::clone(&delegate.state().region)] })
     }
 

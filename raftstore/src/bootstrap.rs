@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use nokv_engine::{Cf, Cursor as _, Engine, LogBatch, LogOp, RaftLog, ReadView as _, WriteBatch, raft_keys};
+use nokv_engine::{Cf, Cursor as _, Engine, LogBatch, LogOp, RaftLog, ReadView, WriteBatch, raft_keys};
 use nokv_proto::metapb::Region;
 use nokv_transport::{PeerId, RegionId, StoreId};
 
@@ -86,7 +86,10 @@ fn first_state() -> Bytes {
 /// # Errors
 /// If one is unreadable.
 pub fn load_regions(engine: &impl Engine) -> Result<BTreeMap<RegionId, RegionRecord>, StoreError> {
-    let view = engine.view();
+    regions_in(&engine.view())
+}
+
+pub(crate) fn regions_in(view: &impl ReadView) -> Result<BTreeMap<RegionId, RegionRecord>, StoreError> {
     let mut cursor = view.cursor(Cf::Raft, raft_keys::region_state_range())?;
     cursor.seek_to_first()?;
     let mut regions = BTreeMap::new();

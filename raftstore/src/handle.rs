@@ -378,6 +378,10 @@ impl<E: Engine> Raftstore<E> {
         self.shared.mailboxes.all()
     }
 
+    pub(crate) fn router(&self) -> &Mailboxes {
+        &self.shared.mailboxes
+    }
+
     pub(crate) fn mailbox(&self, region: RegionId) -> &Mailbox {
         self.shared.mailboxes.of(region)
     }

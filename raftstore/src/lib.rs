@@ -43,6 +43,7 @@
 //! | [`bootstrap`](bootstrap()), [`open`](open()) | the bootstrap of a directory; bringing a store up |
 //! | [`take_over`](take_over()) | the same for a directory that was used without a server |
 //! | [`salvage`] | replaying what is left of a single store's log |
+//! | [`recovery`] | replicas after the loss of a majority; with `store/recovery.rs` and `apply/replay.rs` |
 //! | [`ident`] | whose directory this is, and which ones the other stores have |
 //! | [`inbox`] | where the network leaves messages |
 //! | [`region`], [`config`], [`error`], [`time`], [`metrics`] | what the others speak in |
@@ -93,6 +94,7 @@ pub mod raft_loop;
 pub mod read_delegate;
 pub mod ready_batch;
 pub mod records;
+pub mod recovery;
 pub mod region;
 pub mod region_load;
 pub mod region_size;

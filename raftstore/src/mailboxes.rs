@@ -10,6 +10,10 @@ use parking_lot::Mutex;
 
 use crate::message::{Mailbox, Refused, StoreMessage};
 use crate::read_delegate::ReadDelegates;
+use crate::store::Job;
+
+/// No region has this id. In `StoreMessage::Cleared` it says that jobs wait: that enum is public, and cannot grow.
+pub(crate) const JOBS_WAIT: RegionId = RegionId(0);
 
 /// Messages kept for regions to come; further ones push out the lowest region's.
 const EARLY_MESSAGES_MAX: usize = 1_024;
@@ -23,20 +27,37 @@ pub struct Mailboxes {
     /// applied here while its first leader campaigns already. All loops share it: the message arrives at the loop of
     /// the region's id, and the region is created in that of its parent.
     early: Mutex<BTreeMap<RegionId, RaftMessage>>,
+    /// The steps of a recovery, by loop.
+    jobs: Mutex<BTreeMap<usize, Vec<Job>>>,
 }
 
 impl Mailboxes {
     pub(crate) fn new(delegates: Arc<ReadDelegates>, by_loop: Vec<Mailbox>) -> Self {
-        Self { delegates, by_loop, early: Mutex::default() }
+        Self { delegates, by_loop, early: Mutex::default(), jobs: Mutex::default() }
     }
 
     /// The mailbox of the loop that owns `region`, or would own it if it were here.
     pub(crate) fn of(&self, region: RegionId) -> &Mailbox {
-        let slot = self
-            .delegates
-            .get(region)
-            .map_or_else(|_| home_loop(region, self.by_loop.len()), |delegate| delegate.slot());
-        self.of_loop(slot)
+        self.of_loop(self.slot_of(region))
+    }
+
+    /// The number of that loop. Retired replicas count, too.
+    pub(crate) fn slot_of(&self, region: RegionId) -> usize {
+        let slot = self.delegates.table().read().delegates.get(&region).map(|delegate| delegate.slot());
+        slot.unwrap_or_else(|| home_loop(region, self.by_loop.len()))
+    }
+
+    /// Leaves a job for a loop. It is dropped if the loop has ended.
+    pub(crate) fn submit(&self, slot: usize, job: Job) {
+        self.jobs.lock().entry(slot).or_default().push(job);
+        if self.of_loop(slot).push(StoreMessage::Cleared(JOBS_WAIT)).is_err() {
+            self.take_jobs(slot);
+        }
+    }
+
+    /// Removes the jobs that were left for a loop.
+    pub(crate) fn take_jobs(&self, slot: usize) -> Vec<Job> {
+        self.jobs.lock().remove(&slot).unwrap_or_default()
     }
 
     fn of_loop(&self, slot: usize) -> &Mailbox {

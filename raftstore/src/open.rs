@@ -21,6 +21,7 @@ use crate::peer_context::PeerContext;
 use crate::raft_loop::RaftLoop;
 use crate::read_delegate::ReadDelegates;
 use crate::records::{ApplyRecord, Liveness, RegionRecord, load_snapshot_epoch};
+use crate::recovery::Retirement;
 use crate::safe_point::SafePoint;
 use crate::snapshot::EngineReceiver;
 use crate::store::Store;
@@ -150,6 +151,9 @@ fn delegates_of<E: Engine>(engine: &E, store: StoreId) -> Result<ReadDelegates, 
     ClusterVersion::fence(engine, version)?;
     delegates.cluster_version().assume(version);
     delegates.digests().load(&engine.view())?;
+    for (region, retirement) in Retirement::load_all(&engine.view())? {
+        delegates.retirements().set(region, retirement);
+    }
     Ok(delegates)
 }
 

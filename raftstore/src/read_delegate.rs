@@ -23,6 +23,7 @@ use crate::cluster_version::ClusterVersion;
 use crate::digests::Digests;
 use crate::low_disks::LowDisks;
 use crate::marks::MarksTable;
+use crate::recovery::Retirements;
 use crate::region_load::{LoadTotals, RegionLoad};
 use crate::region_size::{RegionSize, SizeGauge};
 use crate::safe_point::SafePoint;
@@ -95,6 +96,8 @@ pub struct ReadDelegate {
     short_of_room: AtomicBool,
     size: SizeGauge,
     hibernated: AtomicBool,
+    /// A recovery has retired the replica: it only keeps its range taken.
+    retired: AtomicBool,
     applied: AtomicU64,
     written: AtomicU64,
     committed: AtomicU64,
@@ -120,6 +123,7 @@ impl ReadDelegate {
             short_of_room: AtomicBool::new(false),
             size: SizeGauge::default(),
             hibernated: AtomicBool::new(false),
+            retired: AtomicBool::new(false),
             applied: AtomicU64::new(0),
             written: AtomicU64::new(0),
             committed: AtomicU64::new(0),
@@ -138,6 +142,15 @@ impl ReadDelegate {
     /// The raft loop that owns the region.
     pub fn slot(&self) -> usize {
         self.slot
+    }
+
+    /// Whether a recovery has retired the replica.
+    pub fn is_retired(&self) -> bool {
+        self.retired.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn retire(&self) {
+        self.retired.store(true, Ordering::SeqCst);
     }
 
     /// The state now.
@@ -312,6 +325,7 @@ pub struct ReadDelegates {
     digests: Digests,
     disks: Arc<LowDisks>,
     observers: Observers,
+    retirements: Retirements,
     table: RwLock<Table>,
 }
 
@@ -338,6 +352,7 @@ impl ReadDelegates {
             digests: Digests::default(),
             disks: Arc::default(),
             observers: Observers::default(),
+            retirements: Retirements::default(),
             table: RwLock::default(),
         }
     }
@@ -349,6 +364,10 @@ impl ReadDelegates {
 
     pub(crate) fn marks(&self) -> &MarksTable {
         &self.marks
+    }
+
+    pub(crate) fn retirements(&self) -> &Retirements {
+        &self.retirements
     }
 
     pub(crate) fn digests(&self) -> &Digests {
@@ -389,17 +408,24 @@ impl ReadDelegates {
     /// # Errors
     /// [`RegionError::RegionNotFound`].
     pub fn get(&self, region: RegionId) -> Result<Arc<ReadDelegate>, RegionError> {
-        self.table.read().delegates.get(&region).cloned().ok_or(RegionError::RegionNotFound { region })
+        let table = self.table.read();
+        table
+            .delegates
+            .get(&region)
+            .filter(|it| !it.is_retired())
+            .cloned()
+            .ok_or(RegionError::RegionNotFound { region })
     }
 
     /// Every delegate, by region id.
     pub fn all(&self) -> Vec<Arc<ReadDelegate>> {
-        self.table.read().delegates.values().cloned().collect()
+        self.table.read().delegates.values().filter(|it| !it.is_retired()).cloned().collect()
     }
 
     /// The region whose range holds `key` (encoded as region bounds are), if one here does.
     pub fn holding(&self, key: &[u8]) -> Option<Arc<ReadDelegate>> {
-        self.table.read().delegates.values().find(|delegate| delegate.state().region.range().contains(key)).cloned()
+        let holds = |delegate: &&Arc<ReadDelegate>| delegate.state().region.range().contains(key);
+        self.table.read().delegates.values().find(holds).filter(|it| !it.is_retired()).cloned()
     }
 
     /// Adds, for a client whose region is an older one, the regions that lie behind the one that is here now: most

@@ -145,6 +145,10 @@ impl RegionRecord {
         bytes.and_then(Self::decode).ok_or(StoreError::Unreadable { region, what: "its descriptor" })
     }
 
+    pub(crate) fn exists(view: &impl ReadView, region: RegionId) -> Result<bool, StoreError> {
+        Ok(view.get(Cf::Raft, &raft_keys::region_state_key(region.0))?.is_some())
+    }
+
     /// Adds the record to `batch`.
     pub fn put(&self, batch: &mut WriteBatch) {
         batch.put(Cf::Raft, &raft_keys::region_state_key(self.region.id), &self.encode());

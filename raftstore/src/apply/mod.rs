@@ -10,6 +10,7 @@ mod change;
 mod dispatcher;
 mod merge;
 mod observer;
+mod replay;
 mod run;
 mod write;
 
@@ -17,6 +18,7 @@ pub use action::Action;
 pub(crate) use action::resume;
 pub(crate) use dispatcher::ApplyDispatcher;
 pub use observer::{Lagged, Observed, Observer, Observers};
+pub(crate) use replay::replay;
 pub(crate) use run::run_apply_loop;
 
 use std::collections::BTreeMap;

@@ -139,7 +139,7 @@ impl RegionMarks {
         Some(Self { history, finished, restoring })
     }
 
-    fn put(&self, region: RegionId, batch: &mut WriteBatch) {
+    pub(crate) fn put(&self, region: RegionId, batch: &mut WriteBatch) {
         batch.put(Cf::Raft, &raft_keys::marks_key(region.0), &self.encode());
     }
 }

@@ -32,6 +32,8 @@ enum End {
     RemovedWhenDrained,
     /// Not yet: its target is about to take its place.
     Frozen,
+    /// Not yet: a recovery has retired it, and may need its data.
+    Retired,
     /// At once; its data is another region's.
     Merged(Successor),
 }
@@ -72,13 +74,13 @@ impl Peer {
         self.removing.as_ref().is_some_and(|removing| match removing.end {
             End::Removed | End::Merged(_) => true,
             End::RemovedWhenDrained => self.apply.is_drained(),
-            End::Frozen => false,
+            End::Frozen | End::Retired => false,
         })
     }
 
     /// From now on it takes part in nothing, and stays until its target has its place.
     pub(super) fn set_frozen(&mut self) {
-        if self.removing.is_none() {
+        if self.removing.as_ref().is_none_or(|removing| removing.end == End::Retired) {
             self.removing = Some(Removing { region: self.region.as_ref().clone(), end: End::Frozen });
             self.step_aside();
         }
@@ -88,7 +90,30 @@ impl Peer {
     pub fn unfreeze(&mut self) {
         if self.removing.take_if(|removing| removing.end == End::Frozen).is_some() {
             self.merging.claim = None;
+            if self.delegate.is_retired() {
+                self.retire();
+            }
         }
+    }
+
+    /// From now on it takes part in nothing, and request threads do not see it. A merge that has claimed it goes on.
+    pub(crate) fn retire(&mut self) {
+        self.delegate.retire();
+        if self.removing.is_none() && self.merging.claim.as_ref().is_none_or(|claim| !claim.by_log) {
+            self.removing = Some(Removing { region: self.region.as_ref().clone(), end: End::Retired });
+            self.step_aside();
+        }
+    }
+
+    /// Whether it is retired, and its records do not change any more.
+    pub(crate) fn is_at_rest(&self) -> bool {
+        let is_retired = self.removing.as_ref().is_some_and(|removing| removing.end == End::Retired);
+        is_retired && self.apply.is_drained() && self.merging.claim.is_none()
+    }
+
+    /// A retired peer applies what the log of an active target carries. It still gets no messages.
+    pub(super) fn resume_for_merge(&mut self) {
+        self.removing.take_if(|removing| removing.end == End::Retired);
     }
 
     pub(super) fn end_merged(&mut self, successor: Successor) {

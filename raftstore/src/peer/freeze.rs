@@ -21,6 +21,7 @@ impl Peer {
     pub fn claim_by_log(&mut self, target: RegionId, source: &Source) -> Result<(), StoreError> {
         // A snapshot that claimed the place before may come again: the log goes first, for it needs what is here.
         self.unfreeze();
+        self.resume_for_merge();
         if self.removing.is_some() {
             return Err(self.lost(target, "its peer was removed"));
         }

@@ -125,8 +125,11 @@ impl Peer {
         let me = *region
             .peer_on(context.delegates.store())
             .ok_or(StoreError::Unreadable { region: id, what: "its member list (this store is not in it)" })?;
-        let peer = Self::build(context, region, me, apply, now)?;
+        let mut peer = Self::build(context, region, me, apply, now)?;
         context.delegates.insert(id, peer.delegate.clone());
+        if context.delegates.retirements().bars(id, me.id) {
+            peer.retire();
+        }
         Ok(peer)
     }
 
@@ -226,6 +229,11 @@ impl Peer {
     /// raft's term.
     pub fn term(&self) -> u64 {
         self.raw.raft.term
+    }
+
+    /// Whether it leads, has applied an entry of its term, and is not frozen.
+    pub(crate) fn is_serving(&self) -> bool {
+        self.leads() && self.caught_up_with_term() && self.merging_into().is_none()
     }
 
     /// Whether everything committed before this leadership is applied here.

@@ -18,6 +18,9 @@ impl Store {
             self.store_spoke(&message);
             return Ok(());
         }
+        if self.is_for_barred(&message) {
+            return Ok(());
+        }
         let kind = message.extra_msg.as_ref().map(|word| word.r#type());
         if let Some(kind @ (ExtraMessageType::MsgHibernateRequest | ExtraMessageType::MsgHibernateResponse)) = kind {
             self.whisper(&message, kind == ExtraMessageType::MsgHibernateRequest);

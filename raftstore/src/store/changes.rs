@@ -68,7 +68,7 @@ impl Store {
             // Its delegate is there before the parent's shows a smaller range, so that the range never looks free.
             let mut peer = Peer::load(&self.context, region.clone(), &record, now)?;
             self.tasks.push(ApplyTask::Insert(peer.region().clone(), record));
-            if parent_leads {
+            if parent_leads && !peer.delegate().is_retired() {
                 peer.campaign()?;
             }
             if let Some(message) = self.context.mailboxes.take_early(region.region_id())

@@ -89,6 +89,9 @@ impl Store {
     /// If the target's log needs a source that is not here.
     fn claimed(&mut self, claim: Claim) -> Result<(), StoreError> {
         let Claim { source, target, cause } = claim;
+        if !matches!(cause, Cause::Commit(_)) {
+            self.give_way(source);
+        }
         let Some(peer) = self.wake(source) else {
             let reason = "it is not on this store";
             let lost = StoreError::SourceLost { region: source, into: target, reason };
@@ -246,7 +249,7 @@ impl Store {
     }
 
     /// Leaves a message for the raft loop that owns `region`. What is under way in the loops bounds these.
-    pub(super) fn notify(&self, region: RegionId, message: StoreMessage) {
+    pub(crate) fn notify(&self, region: RegionId, message: StoreMessage) {
         // A loop that has ended stops the node; then nobody waits.
         let _ = self.context.mailboxes.of(region).push(message);
     }

@@ -5,6 +5,7 @@ mod arrivals;
 mod changes;
 mod liveness;
 mod merges;
+mod recovery;
 mod send;
 mod snapshots;
 
@@ -14,6 +15,7 @@ use nokv_proto::raft_serverpb::RaftMessage;
 use nokv_transport::{RegionId, StoreId};
 
 use crate::apply::ApplyTask;
+use crate::mailboxes::JOBS_WAIT;
 use crate::message::StoreMessage;
 use crate::peer::Peer;
 use crate::peer_context::PeerContext;
@@ -41,9 +43,12 @@ pub struct Store {
     turns: snapshots::SnapshotTurns,
     /// Peers that were active at the last tick.
     active: usize,
+    /// Steps of a recovery that are not done. The lock is never contended; it makes the store `Sync`.
+    jobs: parking_lot::Mutex<Vec<Job>>,
 }
 
 pub(crate) use liveness::is_word;
+pub(crate) use recovery::Job;
 
 impl Store {
     /// A store with these peers, whose first tick is one tick from `now`.
@@ -63,6 +68,7 @@ impl Store {
             liveness: liveness::Liveness::new(now.0),
             turns: snapshots::SnapshotTurns::default(),
             active: 0,
+            jobs: parking_lot::Mutex::default(),
         }
     }
 
@@ -180,6 +186,7 @@ impl Store {
                     peer.snapshot_sent(to.0, arrived);
                 }
             }
+            StoreMessage::Cleared(JOBS_WAIT) => self.take_jobs(),
             StoreMessage::Cleared(region) => self.context.delegates.cleared(region),
             StoreMessage::TransferLeader { region, to, done } => {
                 let begun = match self.wake(region) {
@@ -222,6 +229,7 @@ impl Store {
     /// # Errors
     /// If this store must not go on.
     pub fn collect(&mut self, now: MonotonicTime, batch: &mut ReadyBatch) -> Result<(), StoreError> {
+        self.run_jobs(now)?;
         // A replica that came into being may have committed entries already: apply must know it first.
         batch.apply.append(&mut self.tasks);
         for region in std::mem::take(&mut self.dirty) {

@@ -29,6 +29,7 @@ impl Store {
     pub(super) fn snapshot_arrived(&mut self, snapshot: ArrivedSnapshot, now: MonotonicTime) -> Result<(), StoreError> {
         let region = snapshot.region.region_id();
         let unused = match snapshot.message.to_peer {
+            Some(to) if self.context.delegates.retirements().bars(region, to.id) => Some(snapshot),
             Some(to) if !self.peers.contains_key(&region) => {
                 let (start, end) = (&snapshot.region.start_key, &snapshot.region.end_key);
                 if !self.has_tombstone(region, PeerId(to.id)) && self.context.delegates.admit(region, start, end) {

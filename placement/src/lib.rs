@@ -13,7 +13,7 @@
 //! ```
 //!
 //! * `regions/`: the map. `state/`: all that must not be forgotten.
-//! * `schedule/`: what should move, why, and step by step.
+//! * `schedule/`: what should move, why, and step by step. `recovery/`: what to do after the loss of a majority.
 //! * `members.rs`: which stores host placement itself. `location.rs`: the distance between stores, by their labels.
 //!
 //! Placement's region is one like any other, in an engine of its own on each of its nodes: it holds every key of that
@@ -27,6 +27,7 @@
 
 mod location;
 pub mod members;
+pub mod recovery;
 pub mod regions;
 pub mod schedule;
 pub mod state;

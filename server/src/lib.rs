@@ -16,6 +16,7 @@
 //! * `feed/`: the change feed of a region, and log backup.
 //! * `gc_worker/`: garbage collection by itself, a turn at a time.
 //! * `consistency/`: the consistency check between the replicas of a region.
+//! * `newest_commit.rs`: the newest commit in a range, for the report of a recovery.
 //! * `resolved_ts_worker.rs`: up to which timestamps replicas may serve reads alone.
 //! * `restore/`: restoring backups: the coordinator, and the steps of a store.
 //! * `secure_listener.rs`: HTTP ports behind TLS.
@@ -41,6 +42,7 @@ pub mod disk_space;
 pub mod executor;
 pub mod feed;
 pub mod gc_worker;
+pub mod newest_commit;
 pub mod pd_client;
 pub mod placement;
 pub mod region_ids;

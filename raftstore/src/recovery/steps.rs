@@ -187,16 +187,16 @@ impl<E: Engine> Step<'_, E> {
     ) -> Result<(), RecoveryError> {
         let (_, retirement) = self.expect_retired(retired)?;
         let (context, view) = (self.store.context().clone(), self.engine.view());
-        let (delegates, records) = (&context.delegates, Retirement::load_all(&view)?);
+        let (delegates, record) = (&context.delegates, |region| Retirement::load(&view, region));
         let may_take = |source: RegionId, peer: PeerId| {
-            let is_retired = records.get(&source).is_some_and(|it| it.stage == Stage::Retired && it.bars(peer.0));
+            let is_retired = matches!(record(source), Ok(Some(it)) if it.stage == Stage::Retired && it.bars(peer.0));
             let is_split_off = RegionRecord::exists(&view, source).is_ok_and(|exists| !exists);
             (is_retired || is_split_off) && !step.rolled_back_source_ids.contains(&source.0)
         };
         let store = (delegates.store(), delegates.safe_point().clone());
         let mut done = replay((&view, context.log.as_ref()), store, self.region, &may_take)?;
         for id in &done.regions {
-            let floor = records.get(id).map_or(PeerId(0), |known| known.peer_floor);
+            let floor = record(*id)?.map_or(PeerId(0), |known| known.peer_floor);
             let retirement = Retirement { peer_floor: retirement.peer_floor.max(floor), ..retirement };
             retirement.put(*id, &mut done.batch);
             delegates.retirements().set(*id, retirement);

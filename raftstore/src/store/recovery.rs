@@ -61,6 +61,10 @@ impl Store {
         if peer.delegate().is_retired() {
             return peer.is_at_rest();
         }
+        if !peer.has_applied_all() {
+            // A crash may have undone a split whose new region has acknowledged entries in its log here.
+            return false;
+        }
         peer.retire();
         let (has_data, is_at_rest) = (peer.has_data(), peer.is_at_rest());
         if let Some(import) = peer.take_unused_import() {

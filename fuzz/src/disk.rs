@@ -10,11 +10,12 @@ use nokv_engine::{Cf, WriteBatch, WriteOps, decode_watermark, encode_watermark, 
 use nokv_percolator::{Key, Lock, LockKind, Timestamp, WriteKind, WriteRecord};
 use nokv_proto::accesspb::{AccessTable, Grant, Operation, Role, User};
 use nokv_proto::metapb::{Peer, Region, RegionEpoch};
-use nokv_raftstore::RegionId;
 use nokv_raftstore::merge::{Prepared, Successor};
 use nokv_raftstore::records::{
     ApplyRecord, Arrival, Liveness, RegionRecord, decode_hard_state, encode_hard_state, initial_hard_state,
 };
+use nokv_raftstore::recovery::{Retirement, Stage};
+use nokv_raftstore::{PeerId, RegionId};
 use nokv_server::access::{decode_table, encode_table};
 use nokv_server::executor::RawValue;
 use nokv_server::tso::BoundFile;
@@ -130,6 +131,9 @@ pub fn store_records(input: &[u8]) {
     if let Some(record) = ApplyRecord::decode(input) {
         assert_eq!(record.encode(), input);
     }
+    if let Some(record) = Retirement::decode(input) {
+        assert_eq!(record.encode(), input);
+    }
     if let Some(state) = decode_hard_state(input) {
         assert_eq!(encode_hard_state(&state), input);
     }
@@ -151,7 +155,8 @@ pub fn store_record_examples() -> Vec<Vec<u8>> {
         Liveness::Merged(merged),
     ];
     let encoded = records.map(|liveness| RegionRecord { liveness, region: region() }.encode());
-    let others = [apply.encode().to_vec(), encode_hard_state(&initial_hard_state()).to_vec()];
+    let retirement = Retirement { stage: Stage::Released, peer_floor: PeerId(70) }.encode();
+    let others = [apply.encode().to_vec(), retirement, encode_hard_state(&initial_hard_state()).to_vec()];
     encoded.into_iter().chain(others).chain([encode_watermark(&[900, 5, 629, 7])]).collect()
 }
 

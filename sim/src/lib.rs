@@ -29,6 +29,7 @@
 //! | --- | --- |
 //! | [`run`] | one run: up, under faults, left alone, judged |
 //! | [`restores`] | a run that restores a backup into an empty cluster, under the faults of a scenario |
+//! | [`recoveries`] | a run that loses a majority of the stores, and recovers the regions |
 //! | [`scenario`] | the scenarios, as a table |
 //! | [`world`] | `node`, `raft_task`, `apply_task` in a `process`, on a `slot`; `clock`, `disk`, `power` |
 //! | | between them: `link`, `store_link`, `oracle`, `directory`, `network_task`; `admin_requests`; `atlas`: regions |
@@ -65,6 +66,7 @@ pub mod invariants;
 pub mod mutations;
 pub mod placement_world;
 pub mod random;
+pub mod recoveries;
 pub mod replica_checks;
 pub mod restores;
 pub mod run;

@@ -28,7 +28,7 @@ impl NodesDirectory {
         for node in self.world.nodes() {
             for (_, delegate) in node.delegates() {
                 let state = delegate.state();
-                if !state.region.peers.is_empty() && state.region.range().contains(key) {
+                if !state.region.peers.is_empty() && !delegate.is_retired() && state.region.range().contains(key) {
                     let leader = if state.role == Role::Leader { Some(state.peer) } else { state.leader };
                     known.push(Located { region: state.region.as_ref().clone(), leader });
                 }

@@ -24,7 +24,7 @@ mod stranger;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use nokv_percolator::Timestamp;
@@ -59,6 +59,10 @@ pub use stranger::Directory;
 
 /// Ids of regions and peers that come later begin here.
 const FIRST_NEW_ID: u64 = 1_000;
+
+/// The rules of [`World::expect`] that hold across a recovery.
+const RULES_WITHOUT_HISTORY: [&str; 3] =
+    ["one leader a term", "queues keep their bounds", "timestamps are unique and rise"];
 
 /// Options of a world.
 #[derive(Clone, Debug)]
@@ -129,6 +133,8 @@ pub struct World {
     layout: Mutex<Option<Layout>>,
     /// The highest safe point that somebody wanted.
     safe_point: AtomicU64,
+    is_history_abandoned: AtomicBool,
+    is_scheduling_paused: AtomicBool,
     begin: Instant,
     network_changed: Notify,
     moments: AtomicU64,
@@ -191,6 +197,8 @@ impl World {
             ids: AtomicU64::new(FIRST_NEW_ID),
             layout: Mutex::default(),
             safe_point: AtomicU64::new(0),
+            is_history_abandoned: AtomicBool::new(false),
+            is_scheduling_paused: AtomicBool::new(false),
             counts: Counts::default(),
             checks: Default::default(),
             begin,
@@ -283,9 +291,27 @@ impl World {
 
     /// As [`World::violate`], if there is an error.
     pub fn expect(&self, rule: &str, held: Result<(), String>) {
-        if let Err(what) = held {
+        if let Err(what) = held
+            && (!self.is_history_abandoned() || RULES_WITHOUT_HISTORY.contains(&rule))
+        {
             self.violate(rule, what);
         }
+    }
+
+    /// A majority is about to be lost, and committed entries with it: the rules that compare replicas with the history
+    /// of their regions do not apply from here on.
+    pub fn abandon_history(&self) {
+        self.is_history_abandoned.store(true, Ordering::Relaxed);
+    }
+
+    /// True after [`World::abandon_history`].
+    pub fn is_history_abandoned(&self) -> bool {
+        self.is_history_abandoned.load(Ordering::Relaxed)
+    }
+
+    /// Has the stores ignore placement's operator steps, or execute them again.
+    pub fn pause_scheduling(&self, is_paused: bool) {
+        self.is_scheduling_paused.store(is_paused, Ordering::Relaxed);
     }
 
     /// The first violation.

@@ -91,6 +91,12 @@ impl World {
         }
     }
 
+    /// A lost store starts again, on its disk.
+    pub fn bring_back(self: &Arc<Self>, store: StoreId) {
+        self.slot(store).into_iter().for_each(|slot| slot.set_standing(Standing::Used));
+        self.start(store);
+    }
+
     /// Ends all nodes, and frees their memory.
     pub fn end(&self) {
         for slot in &self.slots {

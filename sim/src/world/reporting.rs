@@ -92,7 +92,9 @@ impl Reporting {
             let asked = self.way.ask(move |placement| async move {
                 placement.region_beat(request).await.map_err(|_| PlacementError::NotLeader)
             });
-            if let Some(Some(step)) = asked.await {
+            if let Some(Some(step)) = asked.await
+                && !self.world.is_scheduling_paused.load(Ordering::Relaxed)
+            {
                 let (world, node) = (self.world.clone(), self.node.clone());
                 self.node.spawn(&self.world, async move { carry(world, node, step).await });
             }

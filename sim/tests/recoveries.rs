@@ -1,0 +1,78 @@
+//! Recovery after the loss of a majority keeps what the survivors held; and planted bugs make it fail.
+//! For more seeds: `cargo test -p nokv-sim --test recoveries -- --ignored --nocapture`; `SEEDS=A..B` chooses them, and
+//! `TRACE=1` prints what happens.
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic is how a test fails")]
+
+use nokv_engine::{Cf, Engine as _, KeyRange, MemoryEngine, WriteBatch};
+use nokv_percolator::{Key, Timestamp, WriteKind, WriteRecord};
+use nokv_server::newest_commit::newest_commit;
+use nokv_sim::recoveries::{Seen, scenarios};
+use nokv_sim::run::RunOptions;
+use nokv_sim::scenario::Scenario;
+use nokv_sim::trace::Sink;
+
+fn run(seed: u64, seen: &mut Seen) -> Result<(), String> {
+    let sink = if std::env::var_os("TRACE").is_some() { Sink::Print } else { Sink::Hash };
+    let scenario = Scenario::of(&scenarios(), seed);
+    let outcome = nokv_sim::recoveries::run(&RunOptions { seed, scenario, seconds: 8, sink }, seen);
+    outcome.map_err(|violation| format!("seed {seed} {}: {violation}", scenario.name))
+}
+
+fn run_all(seeds: std::ops::Range<u64>) -> Seen {
+    let mut seen = Seen::default();
+    let violations: Vec<_> = seeds.filter_map(|seed| run(seed, &mut seen).err()).collect();
+    println!("{seen:?}");
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
+    seen
+}
+
+#[test]
+fn regions_are_recovered_with_all_that_their_survivors_held() {
+    let Seen { recovered, created, pending, interruptions, writes: [kept, lost], .. } = run_all(0..32);
+    let counts = [recovered, created, pending.iter().sum(), interruptions, kept, lost];
+    assert!(!counts.contains(&0), "the seeds miss a kind of case: {counts:?}");
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn regions_are_recovered_for_many_seeds() {
+    let seeds = std::env::var("SEEDS").unwrap_or_else(|_| "32..2000".to_owned());
+    let (first, end) = seeds.split_once("..").unwrap();
+    run_all(first.parse().unwrap()..end.parse().unwrap());
+}
+
+#[cfg(feature = "failpoints")]
+#[test]
+fn planted_bugs_are_found() {
+    use nokv_engine::failpoint::{self, RECOVER_BY_INDEX_ONLY, RECOVER_RAISES_EPOCH_FIRST, RECOVER_WITHOUT_RETIRING};
+
+    let lost = "nothing is lost that a surviving log held";
+    let bugs =
+        [(RECOVER_RAISES_EPOCH_FIRST, lost), (RECOVER_BY_INDEX_ONLY, lost), (RECOVER_WITHOUT_RETIRING, "one survivor")];
+    for (bug, rule) in bugs {
+        failpoint::set(Some(bug));
+        // Two replicas of a region survive most often where it has five.
+        let mut seeds = (0..600).filter(|seed| Scenario::of(&scenarios(), *seed).replicas == 5);
+        let found = seeds.find_map(|seed| run(seed, &mut Seen::default()).err().filter(|it| it.contains(rule)));
+        failpoint::set(None);
+        println!("{bug}: {:.150}", found.unwrap_or_else(|| panic!("not found: {bug}")));
+    }
+}
+
+#[test]
+fn the_newest_commit_of_a_range_is_no_rollback() {
+    let (engine, mut batch) = (MemoryEngine::new(), WriteBatch::new());
+    let records = [
+        ("a", 50, WriteKind::Put),
+        ("b", 20, WriteKind::Put),
+        ("c", 30, WriteKind::Delete),
+        ("c", 40, WriteKind::Rollback),
+    ];
+    for (key, timestamp, kind) in records {
+        let record = WriteRecord { kind, start_ts: Timestamp(10), short_value: None, has_overlapped_rollback: false };
+        batch.put(Cf::Write, &Key::encode(key.as_bytes()).append_ts(Timestamp(timestamp)), &record.encode());
+    }
+    engine.write(&batch, false).unwrap();
+    let newest = |start: &str| newest_commit(&engine, KeyRange::new(start.as_bytes(), &[])).unwrap();
+    assert_eq!(["", "b", "d"].map(newest), [50, 30, 0]);
+}

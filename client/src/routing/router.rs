@@ -146,14 +146,22 @@ impl Router {
             budget.check()?;
             match self.region(key).await {
                 Ok(Some(cached)) => {
+                    let mut are_all_unknown = true;
                     for peer in self.in_order(&cached, read_from != ReadFrom::Leader) {
                         match self.address(peer.store_id).await {
                             Ok(Some(address)) => {
                                 return Ok(Route { region: cached.region, peer, address, read_from });
                             }
                             Ok(None) => budget.note(format!("the address of store {} is unknown", peer.store_id)),
-                            Err(reason) => budget.note_unreached(reason),
+                            Err(reason) => {
+                                are_all_unknown = false;
+                                budget.note_unreached(reason);
+                            }
                         }
+                    }
+                    if are_all_unknown {
+                        // Its stores have been removed, so none of them can say where it is.
+                        self.regions.lock().forget(&cached.region);
                     }
                 }
                 Ok(None) => budget.note(format!("no region found for key {}", ShownKey::new(key))),
@@ -290,5 +298,38 @@ fn shortly_before(bound: &[u8]) -> Vec<u8> {
     match last.checked_sub(1) {
         Some(smaller) => [before, &[smaller], &NEARLY].concat(),
         None => before.to_vec(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::BoxFuture;
+
+    use super::*;
+    use crate::routing::budget::Shared;
+    use crate::{DirectoryError, Located};
+
+    /// Its region is on store 1 at the first request, and on store 2 afterwards. Store 1 has been removed.
+    #[derive(Default)]
+    struct Recovered(AtomicUsize);
+
+    impl RegionDirectory for Recovered {
+        fn region<'a>(&'a self, _: &'a [u8]) -> BoxFuture<'a, std::result::Result<Option<Located>, DirectoryError>> {
+            let store_id = if self.0.fetch_add(1, Ordering::Relaxed) == 0 { 1 } else { 2 };
+            let peers = vec![metapb::Peer { id: store_id, store_id, ..Default::default() }];
+            let region = metapb::Region { id: 1, peers, ..Default::default() };
+            Box::pin(std::future::ready(Ok(Some(Located { region, leader: None }))))
+        }
+
+        fn address(&self, store_id: u64) -> BoxFuture<'_, std::result::Result<Option<String>, DirectoryError>> {
+            Box::pin(std::future::ready(Ok((store_id == 2).then(|| "two:1".to_owned()))))
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_region_whose_stores_were_all_removed_is_looked_up_again() {
+        let mut budget = Budget::new("test", Duration::from_secs(60), &Shared::new(7, None));
+        let route = Router::new(Arc::new(Recovered::default())).locate(b"k", &mut budget).await.unwrap();
+        assert_eq!(&*route.address, "two:1");
     }
 }

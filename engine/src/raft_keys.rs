@@ -21,6 +21,7 @@
 //! 16 group:u64                         the peers of a region that a recovery has retired
 //! 17                                   empty; written at each Digest entry
 //! 17 group:u64                         the result of the region's last consistency check
+//! 19                                   the recovery number, and the stores that were lost
 //! all others                           free
 //! ```
 //!
@@ -45,6 +46,7 @@ const CLUSTER_VERSION: u8 = 0x14;
 const MARKS: u8 = 0x15;
 const RETIREMENT: u8 = 0x16;
 const CONSISTENCY: u8 = 0x17;
+const FENCE: u8 = 0x19;
 
 const GROUP_KEY_BYTES: usize = 9;
 const ENTRY_KEY_BYTES: usize = 17;
@@ -57,6 +59,11 @@ pub const fn store_ident_key() -> [u8; 1] {
 /// The key of the cluster version that the store has learned.
 pub const fn cluster_version_key() -> [u8; 1] {
     [CLUSTER_VERSION]
+}
+
+/// The key of the fence of the last recovery from a lost majority.
+pub const fn fence_key() -> [u8; 1] {
+    [FENCE]
 }
 
 /// The key of [`EmbeddedRecord`](crate::EmbeddedRecord).

@@ -31,6 +31,7 @@
 //! | `nokvpb`, `nokvpb_admin` | NoKV's own services: between nodes; for operators, tools and clients |
 //! | `nokvpb_backup` | full and incremental backups, and their schedule |
 //! | `nokvpb_restore` | restoring backups |
+//! | `nokvpb_fence` | the recovery number, and the stores that were lost |
 //! | `nokvpb_access` | roles, users and tokens: package `accesspb` |
 //! | `nokvpb_consistency` | the consistency check between replicas |
 //! | `nokvpb_recovery` | recovery of regions that have lost a majority |

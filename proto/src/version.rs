@@ -71,7 +71,7 @@ features! {
     ChangeFeed = (0, 3, "the change feed"),
     /// The log backup task in placement.
     LogBackup = (0, 3, "log backup"),
-    /// The service `nokvpb.Recovery`, and a store's record `16`.
+    /// The services `nokvpb.Recovery` and `RecoveryFence`, a store's records `16` and `19`, placement's record `11`.
     Recovery = (0, 3, "recovery from a lost majority"),
 }
 

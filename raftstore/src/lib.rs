@@ -38,7 +38,7 @@
 //! | [`ready_batch`] | what one loop iteration does, as data |
 //! | [`raft_loop`], [`apply`] | the two threads; `apply/run.rs` is the second one's loop |
 //! | [`entry`] | what a log entry carries |
-//! | [`log_storage`], [`log_cache`] | the log as raft-rs sees it; its newest part in memory |
+//! | [`log_storage`], [`log_cache`], [`log_tail`] | the log as raft-rs sees it; its newest part in memory; its end |
 //! | [`records`] | what is kept on disk beside the data |
 //! | [`bootstrap`](bootstrap()), [`open`](open()) | the bootstrap of a directory; bringing a store up |
 //! | [`take_over`](take_over()) | the same for a directory that was used without a server |
@@ -79,6 +79,7 @@ pub mod key_sample;
 pub mod lease;
 pub mod log_cache;
 pub mod log_storage;
+pub mod log_tail;
 pub mod low_disks;
 pub mod mailboxes;
 pub mod marks;

@@ -14,6 +14,7 @@
 //! * `audit/`: who has done what, in a file.
 //! * `admin/`: what is done to regions on request; `region_ids.rs`: ids that were never used before.
 //! * `feed/`: the change feed of a region, and log backup.
+//! * `fence/`: recovery from a lost majority: the recovery number, and the services that `nokv recover` calls.
 //! * `gc_worker/`: garbage collection by itself, a turn at a time.
 //! * `consistency/`: the consistency check between the replicas of a region.
 //! * `newest_commit.rs`: the newest commit in a range, for the report of a recovery.
@@ -41,6 +42,7 @@ pub mod consistency;
 pub mod disk_space;
 pub mod executor;
 pub mod feed;
+pub mod fence;
 pub mod gc_worker;
 pub mod newest_commit;
 pub mod pd_client;

@@ -63,6 +63,8 @@ struct Known {
     stores: BTreeSet<String>,
     /// Id of the cluster; 0 until a node has reported it. Nodes of another cluster are ignored from then on.
     cluster_id: u64,
+    /// The highest recovery number seen. Nodes that report a lower one were lost, and are ignored.
+    recovery_number: u64,
     leader: Option<PlacementLeader>,
     /// The search for it that is under way.
     search: Option<Shared<BoxFuture<'static, Result<PlacementLeader, Status>>>>,
@@ -83,9 +85,40 @@ impl Known {
         self.given.iter().chain(&self.members).chain(&self.stores).cloned().collect()
     }
 
+    fn expected(&self) -> Expected {
+        Expected { cluster_id: self.cluster_id, recovery_number: self.recovery_number }
+    }
+
     fn take_in(&mut self, members: GetMembersResponse) {
+        self.recovery_number = self.recovery_number.max(members.nokv_recovery_number);
         self.members = members.members.iter().filter_map(address_of).collect();
         self.last_members = Some(members);
+    }
+}
+
+/// What a response must have to be accepted.
+#[derive(Clone, Copy, Debug)]
+struct Expected {
+    /// 0 = any.
+    cluster_id: u64,
+    /// This one or a higher one.
+    recovery_number: u64,
+}
+
+impl Expected {
+    /// Checks the response of the node at `address`, which names a leader of cluster `cluster_id`.
+    fn check(self, address: &str, cluster_id: u64, members: &GetMembersResponse) -> Result<(), Status> {
+        if self.cluster_id != 0 && cluster_id != self.cluster_id {
+            let text = format!("{address} is a node of cluster {cluster_id}, not of cluster {}", self.cluster_id);
+            return Err(Status::failed_precondition(text));
+        }
+        let (theirs, ours) = (members.nokv_recovery_number, self.recovery_number);
+        if theirs < ours {
+            return Err(Status::unavailable(format!(
+                "{address} has recovery number {theirs}, but the cluster has {ours}; if that node was lost, stop it"
+            )));
+        }
+        Ok(())
     }
 }
 
@@ -159,6 +192,19 @@ impl PlacementLink {
     pub fn is_of_cluster(&self, cluster_id: u64) {
         if cluster_id != 0 {
             self.known.lock().cluster_id = cluster_id;
+        }
+    }
+
+    /// The highest recovery number that placement has reported; 0 if the cluster was never recovered.
+    pub fn recovery_number(&self) -> u64 {
+        self.known.lock().recovery_number
+    }
+
+    /// Ignores nodes with a lower recovery number from now on.
+    pub fn require_recovery_number(&self, number: u64) {
+        let mut known = self.known.lock();
+        if number > known.recovery_number {
+            (known.recovery_number, known.leader) = (number, None);
         }
     }
 
@@ -300,13 +346,13 @@ impl PlacementLink {
 /// Finds the leader of a link that is in use.
 async fn search(link: Weak<Mutex<Known>>) -> Result<PlacementLeader, Status> {
     let gone = search_ended;
-    let (addresses, cluster_id, tls) = {
+    let (addresses, expected, tls) = {
         let link = link.upgrade().ok_or_else(gone)?;
         let known = link.lock();
-        (known.addresses(), known.cluster_id, known.tls.clone())
+        (known.addresses(), known.expected(), known.tls.clone())
     };
     let found: Result<_, Status> = async {
-        let members = failover::ask_until_elected(&addresses, cluster_id, tls.as_ref()).await?;
+        let members = failover::ask_until_elected(&addresses, expected, tls.as_ref()).await?;
         let (url, cluster_id) = leader_url(&members).ok_or_else(|| Status::unavailable("placement has no leader"))?;
         let channel = channel(&url, tls.as_ref())?;
         Ok((members, PlacementLeader { address: url.as_str().into(), cluster_id, channel }))
@@ -354,19 +400,21 @@ async fn keep_new(link: Weak<Mutex<Known>>) {
 /// The members according to the leader or, if that is unknown or does not answer, to any known node: an idle client has
 /// to follow them, too.
 async fn current_members(link: &Weak<Mutex<Known>>) -> Option<GetMembersResponse> {
-    let (leader, addresses, cluster_id, tls) = {
+    let (leader, addresses, expected, tls) = {
         let link = link.upgrade()?;
         let known = link.lock();
-        (known.leader.clone(), known.addresses(), known.cluster_id, known.tls.clone())
+        (known.leader.clone(), known.addresses(), known.expected(), known.tls.clone())
     };
     if let Some(leader) = leader {
         match timeout(QUESTION_MAX, leader.client().get_members(GetMembersRequest::default())).await {
-            Ok(Ok(answer)) => return Some(answer.into_inner()),
+            Ok(Ok(answer)) if answer.get_ref().nokv_recovery_number >= expected.recovery_number => {
+                return Some(answer.into_inner());
+            }
             Ok(Err(status)) if !may_have_moved(&status) => return None,
             _ => {}
         }
     }
-    ask_all(&addresses, cluster_id, tls.as_ref()).await.ok()
+    ask_all(&addresses, expected, tls.as_ref()).await.ok()
 }
 
 /// True if another node may serve the request that this one does not.
@@ -378,7 +426,7 @@ pub(crate) fn may_have_moved(status: &Status) -> bool {
 /// only if there is no such node: it may not have heard yet of an election.
 async fn ask_all(
     addresses: &BTreeSet<String>,
-    cluster_id: u64,
+    expected: Expected,
     tls: Option<&Tls>,
 ) -> Result<GetMembersResponse, Status> {
     let mut answers: FuturesUnordered<_> = addresses.iter().map(|address| ask_one(address, tls)).collect();
@@ -387,13 +435,11 @@ async fn ask_all(
     while let Some((address, answer)) = answers.next().await {
         match answer {
             Ok(members) => match leader_url(&members) {
-                Some((_, other)) if cluster_id != 0 && other != cluster_id => {
-                    failed = Status::failed_precondition(format!(
-                        "{address} is a node of cluster {other}, not of cluster {cluster_id}"
-                    ));
-                }
-                Some((leader, _)) if leader == *address => return Ok(members),
-                Some(_) => hearsay = Some(members),
+                Some((leader, cluster_id)) => match expected.check(address, cluster_id, &members) {
+                    Err(status) => failed = status,
+                    Ok(()) if leader == *address => return Ok(members),
+                    Ok(()) => hearsay = Some(members),
+                },
                 None => failed = Status::unavailable(format!("{address}: placement has no leader at the moment")),
             },
             // Others may be down, which would say less.

@@ -66,6 +66,9 @@ const ROWS: &[(&str, Effect, &str)] = &[
     ("nokvpb.FeedState", Keeps, "GetFeed StartLogBackup StopLogBackup GetLogBackup"),
     // These nodes have no backup location. With one, an administrator can fill an empty range.
     ("nokvpb.Restore", Keeps, "Run Show Step"),
+    // No recovery has begun. During one, an administrator can replace the replicas of a store.
+    ("nokvpb.Recovery", Keeps, "ListReplicas ExecuteStep GetNewestCommit"),
+    ("nokvpb.RecoveryFence", Keeps, "InspectStore InstallFence ExchangeFence ChangeRecovery"),
     ("pb.PD", Keeps, "GetRegionByKey AllocID Tso"),
     ("pdpb.PD schedulerpb.Scheduler", Keeps, "GetMembers Tso Bootstrap IsBootstrapped AllocID GetStore PutStore"),
     ("pdpb.PD schedulerpb.Scheduler", Keeps, "GetAllStores StoreHeartbeat RegionHeartbeat GetRegion GetPrevRegion"),

@@ -25,6 +25,9 @@ const PACE_BYTES: u64 = 256;
 impl Scheduler {
     /// Admits a plan as of `look`. `None` = it has to wait.
     pub(super) fn admit(&mut self, look: &Look<'_>, plan: Plan, ids: &mut PeerIds<'_>) -> Option<Operator> {
+        if look.state.is_recovering() {
+            return None;
+        }
         let map = look.state.regions();
         let info = map.get(plan.region)?;
         let partner = plan.partner.map(|id| map.get(id).ok_or(())).transpose().ok()?;

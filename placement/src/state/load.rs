@@ -83,6 +83,7 @@ impl State {
             }
             Kind::BackupSchedule => self.backup_schedule = Some(Message::decode(value).ok()?),
             Kind::Keyspace => self.keyspaces.insert(KeyspaceMeta::decode(value).ok()?),
+            Kind::Recovery => self.recovery = Message::decode(value).ok()?,
             Kind::Restore => self.restore = Message::decode(value).ok()?,
             Kind::Access => {
                 let AccessRecord { revision, enabled } = Message::decode(value).ok()?;

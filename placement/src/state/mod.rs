@@ -13,7 +13,7 @@
 //! * `decide.rs`: from a command to the part that knows it: `initialize.rs` (the cluster begins), `stores.rs`,
 //!   `drain.rs` (a store leaves), `ids.rs`, `map.rs` (the regions), `safe_points.rs`, `snapshots.rs`, `values.rs`,
 //!   `keyspaces.rs`, with `keyspace_bounds.rs`: where the regions of a keyspace begin and end.
-//! * `restore.rs`: the unfinished or last restore.
+//! * `restore.rs`: the unfinished or last restore. `recovery.rs`: the same for recovery from a lost majority.
 //! * `records.rs`: every key and value in bytes. `load.rs`: a state from its records, and records from a state.
 //! * `access.rs`: users, roles and tokens. `settings.rs`: settings that administrators may change.
 //! * `upgrade.rs`: the cluster version, and what it gates. `backup_schedule.rs`: when backups are made.
@@ -34,6 +34,7 @@ mod keyspaces;
 mod load;
 mod map;
 mod records;
+mod recovery;
 mod refusal;
 mod restore;
 mod safe_points;
@@ -58,6 +59,7 @@ pub use keyspace_bounds::{KEYSPACE_ID_MAX, keyspace_bounds};
 pub use keyspaces::{DEFAULT_KEYSPACE, KeyspaceRef};
 pub use load::LoadError;
 pub use records::{AccessRecord, ClusterRecord, HolderRecord, RECORD_CF, SnapshotRecord, StoreRecord};
+pub use recovery::RecoveryChange;
 pub use refusal::Refusal;
 pub use restore::RestoreChange;
 pub use safe_points::{ServiceSafePoint, seconds_left};
@@ -84,6 +86,7 @@ pub struct State {
     version: records::VersionRecord,
     values: BTreeMap<Bytes, Bytes>,
     keyspaces: Keyspaces,
+    recovery: nokv_proto::nokvpb::FenceRecord,
     restore: RestoreJob,
     access: Arc<AccessTable>,
     backup_schedule: Option<nokv_proto::nokvpb::BackupSchedule>,

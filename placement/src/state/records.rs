@@ -16,6 +16,7 @@
 //!   0d · name             a role                accesspb.Role
 //!   0e · name             a user                accesspb.User
 //!   0f · name             a token               accesspb.Token
+//!   11                    the last recovery     nokvpb.FenceRecord
 //!   12                    the last restore      nokvpb.RestoreJob
 //! ```
 //!
@@ -26,7 +27,7 @@ use nokv_engine::{Cf, WriteBatch};
 use nokv_proto::accesspb::{Role, Token, User};
 use nokv_proto::keyspacepb::KeyspaceMeta;
 use nokv_proto::metapb::{Region, Store, StoreState};
-use nokv_proto::nokvpb::RestoreJob;
+use nokv_proto::nokvpb::{FenceRecord, RestoreJob};
 use nokv_proto::version::Feature;
 use nokv_raftstore::{RegionId, StoreId};
 use prost::Message;
@@ -56,6 +57,7 @@ pub(super) enum Kind {
     User = 14,
     Token = 15,
     BackupSchedule = 0x10,
+    Recovery = 0x11,
     Restore = 0x12,
 }
 
@@ -79,6 +81,7 @@ impl Kind {
             | Kind::User
             | Kind::Token => Feature::Base,
             Kind::BackupSchedule => Feature::Backup,
+            Kind::Recovery => Feature::Recovery,
             Kind::Restore => Feature::Restore,
         }
     }
@@ -101,6 +104,7 @@ impl Kind {
             Kind::User,
             Kind::Token,
             Kind::BackupSchedule,
+            Kind::Recovery,
             Kind::Restore,
         ];
         ALL.iter().copied().find(|kind| *kind as u8 == byte)
@@ -256,6 +260,10 @@ impl Records<'_> {
         self.put(Kind::Restore, &[], &job.encode_to_vec());
     }
 
+    pub(super) fn recovery(&mut self, record: &FenceRecord) {
+        self.put(Kind::Recovery, &[], &record.encode_to_vec());
+    }
+
     pub(super) fn access(&mut self, record: &AccessRecord) {
         self.put(Kind::Access, &[], &record.encode_to_vec());
     }
@@ -319,6 +327,9 @@ impl State {
         self.values.iter().for_each(|(name, value)| records.value(name, Some(value)));
         self.keyspaces.recorded().for_each(|keyspace| records.keyspace(keyspace));
         self.backup_schedule.iter().for_each(|schedule| records.backup_schedule(Some(schedule)));
+        if self.recovery.fence.is_some() {
+            records.recovery(&self.recovery);
+        }
         if self.restore.id != 0 {
             records.restore(&self.restore);
         }

@@ -34,7 +34,7 @@ impl State {
     pub(super) fn advance_safe_point(&mut self, target: u64, now_ms: u64, batch: &mut WriteBatch) -> Reply {
         self.expire(now_ms, batch);
         let allowed = self.held_at(now_ms).map_or(target, |held| held.min(target));
-        if allowed > self.safe_point {
+        if allowed > self.safe_point && !self.is_recovering() {
             self.safe_point = allowed;
             Records(batch).safe_point(allowed);
         }

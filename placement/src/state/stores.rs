@@ -63,6 +63,9 @@ impl State {
         let id = StoreId(store.id);
         check_store(&store)?;
         self.admit(&store).map_err(|_| Refusal::Version { version: store.version.clone(), ours: VERSION_MAJOR })?;
+        if self.is_fenced(id, directory) {
+            return Err(Refusal::StoreTombstone(id));
+        }
         let record = match self.stores.get(&id) {
             Some(known) if known.state() == StoreState::Tombstone => return Err(Refusal::StoreTombstone(id)),
             Some(known) if known.directory != 0 && directory != 0 && known.directory != directory => {

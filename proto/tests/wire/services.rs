@@ -138,6 +138,8 @@ fn servers_answer_under_the_names_that_clients_call() {
         nokvpb::change_feed_server::SERVICE_NAME,
         nokvpb::consistency_server::SERVICE_NAME,
         nokvpb::feed_state_server::SERVICE_NAME,
+        nokvpb::recovery_server::SERVICE_NAME,
+        nokvpb::recovery_fence_server::SERVICE_NAME,
         nokvpb::restore_server::SERVICE_NAME,
         nokvpb::placement_server::SERVICE_NAME,
         nokvpb::raft_transport_server::SERVICE_NAME,

@@ -135,6 +135,14 @@ impl Access {
         }
     }
 
+    /// The table that is kept in `workdir`, if a copy of it is intact.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub fn stored_table(workdir: &Path) -> io::Result<Option<AccessTable>> {
+        Ok(kept_table::read(&workdir.join(TABLE_FILE))?.and_then(Result::ok))
+    }
+
     /// Takes a table over, and keeps it in the directory.
     ///
     /// # Errors

@@ -26,6 +26,7 @@ impl<E: Engine> Doorkeeper for StoreHandshake<E> {
             to_directory_id: known.unwrap_or(0),
             address: self.address(),
             release: RELEASE.to_owned(),
+            recovery_number: self.fence().number(),
         })
     }
 
@@ -42,6 +43,7 @@ impl<E: Engine> Doorkeeper for StoreHandshake<E> {
                 me.store, me.cluster, caller.store_id, caller.cluster_id
             ));
         }
+        self.fence().admit(caller)?;
         if caller.to_store_id != me.store.0 {
             return Err(format!("store id mismatch: this is store {}, not store {}", me.store, caller.to_store_id));
         }

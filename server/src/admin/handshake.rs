@@ -17,12 +17,14 @@ use nokv_transport::AddressBook;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
+use crate::fence::StoreFence;
+
 /// One store's side of the handshake: its own identity, and the directories of the others. Clones share both.
 pub struct StoreHandshake<E: Engine> {
     pub(super) shared: Arc<Shared<E>>,
 }
 
-pub(super) struct Shared<E> {
+pub(super) struct Shared<E: Engine> {
     pub(super) engine: E,
     ident: Mutex<StoreIdent>,
     book: AddressBook,
@@ -40,6 +42,8 @@ pub(super) struct Shared<E> {
     pub(super) end: watch::Sender<Option<PartEnded>>,
     /// Somebody said what only a store can say that knows an earlier directory: the others are to be asked at once.
     pub(super) doubt: Notify,
+    /// What this store knows of recoveries.
+    pub(super) fence: StoreFence<E>,
 }
 
 /// Why a store takes no part in the cluster any more, in words for its operator.
@@ -61,6 +65,7 @@ impl<E: Engine> StoreHandshake<E> {
         let ident = StoreIdent::load(&engine)?.ok_or_else(no_ident)?;
         Ok(Self {
             shared: Arc::new(Shared {
+                fence: StoreFence::load(engine.clone())?,
                 engine,
                 ident: Mutex::new(ident),
                 book,
@@ -78,6 +83,11 @@ impl<E: Engine> StoreHandshake<E> {
     /// This store's identity.
     pub fn ident(&self) -> StoreIdent {
         *self.shared.ident.lock()
+    }
+
+    /// What this store knows of recoveries.
+    pub fn fence(&self) -> &StoreFence<E> {
+        &self.shared.fence
     }
 
     /// A number of this process's own.

@@ -13,7 +13,7 @@ use nokv_transport::tls::Tls;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
-use super::{PlacementLeader, PlacementLink, ask_all, channel, leader_url};
+use super::{Expected, PlacementLeader, PlacementLink, ask_all, channel, leader_url};
 use crate::routing::leader_watch::{ASK_EVERY, LATE};
 
 impl PlacementLink {
@@ -40,19 +40,20 @@ impl PlacementLink {
         // One request asks for all that wait.
         let asking = self.known.lock().asking.clone();
         let _turn = asking.lock().await;
-        let (mut others, tls) = {
+        let (mut others, recovery_number, tls) = {
             let known = self.known.lock();
             if known.leader.as_ref().is_some_and(|leader| leader.address != late.address) {
                 return;
             }
-            (known.members.clone(), known.tls.clone())
+            (known.members.clone(), known.recovery_number, known.tls.clone())
         };
         // No other node is dialled for a leader that is only busy, or for a request that waits on purpose.
         while still_leads(late).await {
             sleep(2 * LATE).await;
         }
         others.remove(&*late.address);
-        let (address, members) = elected(&others, late.cluster_id, tls.as_ref()).await;
+        let expected = Expected { cluster_id: late.cluster_id, recovery_number };
+        let (address, members) = elected(&others, expected, tls.as_ref()).await;
         let Ok(channel) = channel(address, tls.as_ref()) else { return };
         let mut known = self.known.lock();
         known.take_in(members);
@@ -70,10 +71,10 @@ async fn still_leads(leader: &PlacementLeader) -> bool {
 /// As [`ask_all`], which waits for a node that hangs; a leader that is elected meanwhile ends the wait.
 pub(super) async fn ask_until_elected(
     addresses: &BTreeSet<String>,
-    cluster_id: u64,
+    expected: Expected,
     tls: Option<&Tls>,
 ) -> Result<GetMembersResponse, Status> {
-    let mut all = pin!(ask_all(addresses, cluster_id, tls));
+    let mut all = pin!(ask_all(addresses, expected, tls));
     // A single node has nobody to take its place.
     if addresses.len() < 2 {
         return all.await;
@@ -81,19 +82,19 @@ pub(super) async fn ask_until_elected(
     if let Ok(result) = timeout(LATE, &mut all).await {
         return result;
     }
-    match select(all, pin!(elected(addresses, cluster_id, tls))).await {
+    match select(all, pin!(elected(addresses, expected, tls))).await {
         Either::Left((result, _)) => result,
         Either::Right(((_, members), _)) => Ok(members),
     }
 }
 
-/// The first of these nodes to report that it leads cluster `cluster_id` (0 = any), which may be never.
+/// The first of these nodes to report that it leads the expected cluster, which may be never.
 async fn elected<'a>(
     addresses: &'a BTreeSet<String>,
-    cluster_id: u64,
+    expected: Expected,
     tls: Option<&Tls>,
 ) -> (&'a str, GetMembersResponse) {
-    let mut asked: FuturesUnordered<_> = addresses.iter().map(|it| until_it_leads(it, cluster_id, tls)).collect();
+    let mut asked: FuturesUnordered<_> = addresses.iter().map(|it| until_it_leads(it, expected, tls)).collect();
     while let Some(found) = asked.next().await {
         if let Some(found) = found {
             return found;
@@ -105,14 +106,17 @@ async fn elected<'a>(
 /// Asks one node again and again, over one connection. `None` if it cannot be asked.
 async fn until_it_leads<'a>(
     address: &'a str,
-    cluster_id: u64,
+    expected: Expected,
     tls: Option<&Tls>,
 ) -> Option<(&'a str, GetMembersResponse)> {
     let mut client = PdClient::new(channel(address, tls).ok()?);
-    let is_it = |(leader, cluster): (String, u64)| leader == address && (cluster_id == 0 || cluster == cluster_id);
+    let is_it = |members: &GetMembersResponse| {
+        let named = leader_url(members);
+        named.is_some_and(|(leader, cluster)| leader == address && expected.check(address, cluster, members).is_ok())
+    };
     loop {
         match client.get_members(GetMembersRequest::default()).await {
-            Ok(members) if leader_url(members.get_ref()).is_some_and(is_it) => {
+            Ok(members) if is_it(members.get_ref()) => {
                 return Some((address, members.into_inner()));
             }
             Err(status) if PlacementLink::is_refused(&status) => return None,

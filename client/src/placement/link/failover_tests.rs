@@ -30,6 +30,8 @@ struct State {
     frozen: Option<usize>,
     /// Questions so far, by node.
     asked: [usize; 3],
+    /// After a recovery this node leads with number 1, and the others report the old leader.
+    survivor: Option<usize>,
 }
 
 #[derive(Clone)]
@@ -50,10 +52,12 @@ impl UnaryService<GetMembersRequest> for Node {
             return Box::pin(pending());
         }
         let member = |address| Member { client_urls: vec![format!("http://{address}")], ..Member::default() };
+        let is_survivor = state.survivor == Some(self.0);
         let response = GetMembersResponse {
+            nokv_recovery_number: is_survivor.into(),
             header: Some(ResponseHeader { cluster_id: 7, ..ResponseHeader::default() }),
             members: state.addresses.iter().map(member).collect(),
-            leader: state.addresses.get(state.leader).map(member),
+            leader: state.addresses.get(if is_survivor { self.0 } else { state.leader }).map(member),
             ..GetMembersResponse::default()
         };
         Box::pin(std::future::ready(Ok(Response::new(response))))
@@ -123,8 +127,33 @@ async fn a_leader_that_is_elected_later_is_found_while_a_node_hangs() {
         drop(seen.wait_for(|state| state.asked[1] >= 2).await);
         state.send_modify(|state| state.leader = 1);
     };
-    let both = async { tokio::join!(elected(&addresses, 7, None), elect) };
+    let both = async { tokio::join!(elected(&addresses, of_cluster(7), None), elect) };
     let ((found, _), ()) = timeout(TIMEOUT, both).await.unwrap();
     assert_eq!(found, state.borrow().addresses[1]);
-    assert!(timeout(3 * ASK_EVERY, elected(&addresses, 8, None)).await.is_err(), "it leads another cluster");
+    assert!(
+        timeout(3 * ASK_EVERY, elected(&addresses, of_cluster(8), None)).await.is_err(),
+        "it leads another cluster"
+    );
+}
+
+fn of_cluster(cluster_id: u64) -> Expected {
+    Expected { cluster_id, recovery_number: 0 }
+}
+
+#[tokio::test]
+async fn a_leader_with_a_lower_recovery_number_is_refused() {
+    let (state, link, old) = cluster().await;
+    let search = async || {
+        link.known.lock().leader = None;
+        link.leader().await.map(|leader| leader.address.to_string())
+    };
+    state.send_modify(|state| (state.frozen, state.survivor) = (Some(0), Some(2)));
+    let survivor = state.borrow().addresses[2].clone();
+    while search().await.ok().as_ref() != Some(&survivor) {}
+    assert_eq!(link.recovery_number(), 1);
+    // The lost nodes return while the survivor does not answer.
+    state.send_modify(|state| state.frozen = Some(2));
+    assert!(search().await.is_err());
+    state.send_modify(|state| (state.frozen, state.survivor) = (None, None));
+    assert!(search().await.is_err(), "{} still leads the old cluster", old.address);
 }

@@ -94,6 +94,7 @@ impl<E: Engine> Placement<E> {
             members: members.iter().filter_map(member).collect(),
             etcd_leader: leader.clone(),
             leader,
+            nokv_recovery_number: self.recovery_number()?,
             ..GetMembersResponse::default()
         })
     }
@@ -144,6 +145,10 @@ impl<E: Engine> Placement<E> {
     pub(crate) async fn alloc_id(&self, request: AllocIdRequest) -> Result<AllocIdResponse, Status> {
         let cluster_id = self.check_cluster(request.header.as_ref())?;
         let count = request.count.max(1);
+        if let Some(why) = self.recovery_problem() {
+            let header = Some(refused(cluster_id, ErrorType::Unknown, why));
+            return Ok(AllocIdResponse { header, ..AllocIdResponse::default() });
+        }
         Ok(match self.answer(cluster_id, Command::AllocateIds { count }).await? {
             Ok(Reply::Ids { first, count }) => AllocIdResponse {
                 header: Some(header(cluster_id)),

@@ -58,6 +58,7 @@ impl<E: Engine> PlacementCalls for ViewService<E> {
             let holders = holders(leader, reading);
             ViewResponse { holders, ..view(leader, &self.0.inner.health.lock(), now_ms, ended_max) }
         })?;
+        view.problems.extend(self.0.recovery_problem());
         view.problems.extend(self.0.members_problem().await);
         view.cluster_id = cluster_id;
         view.leader_store_id = leader.map_or(0, |leader| leader.0);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use nokv_engine::{Engine, WriteBatch};
 use nokv_placement::regions::Report;
 use nokv_placement::schedule::NextStep;
-use nokv_placement::state::{Command, IDS_MAX, LoadError, Reply, RestoreChange, Settings, State};
+use nokv_placement::state::{Command, IDS_MAX, LoadError, RecoveryChange, Reply, RestoreChange, Settings, State};
 use nokv_proto::version::Version;
 use nokv_raftstore::{Proposal, RegionExt as _, Role, StoreError, StoreId};
 use slog::{info, warn};
@@ -44,6 +44,8 @@ pub(crate) enum Job {
     BackupSchedule(Option<nokv_proto::nokvpb::BackupSchedule>, Answer<Reply>),
     /// A change by a restore; answered when it is applied.
     Restore(RestoreChange, Answer<Reply>),
+    /// The begin or end of a recovery; answered when it is applied.
+    Recovery(RecoveryChange, Answer<Reply>),
     /// A region's leader is heard of; answered at once with what it is to do.
     Heartbeat(Box<Report>, Answer<Option<NextStep>>),
     /// Raises the cluster version, given the stores whose directories are fenced; answered when it is applied.
@@ -221,6 +223,9 @@ impl<E: Engine> LeaderLoop<E> {
         {
             durable.peer_ids = Some((first, count));
         }
+        if leader.state.is_recovering() {
+            return durable;
+        }
         let LeaderState { scheduler, state, peer_ids, .. } = &mut *leader;
         durable.next_steps = scheduler.resume(state, now_ms, &mut || peer_ids.take(state.next_id()));
         if leader.next_tick_ms <= now_ms && leader.state.is_bootstrapped() {
@@ -275,6 +280,7 @@ impl Job {
             Job::Decide(_, answer) => drop(answer.send(Err(error.clone()))),
             Job::BackupSchedule(_, answer) => drop(answer.send(Err(error.clone()))),
             Job::Restore(_, answer) => drop(answer.send(Err(error.clone()))),
+            Job::Recovery(_, answer) => drop(answer.send(Err(error.clone()))),
             Job::Heartbeat(_, answer) => drop(answer.send(Err(error.clone()))),
             Job::FinishUpgrade(_, answer) => drop(answer.send(Err(error.clone()))),
         }
@@ -308,13 +314,19 @@ fn decide(
             let reply = leader.state.change_restore(change, batch).map_err(PlacementError::from);
             pending.push(PendingReply::Decided(answer, reply));
         }
+        Job::Recovery(change, answer) => {
+            let reply = leader.state.change_recovery(change, batch).map_err(PlacementError::from);
+            pending.push(PendingReply::Decided(answer, reply));
+        }
         Job::Heartbeat(report, answer) => {
             let id = report.region.region_id();
             let taken = leader.state.decide(Command::Report(report), now_ms, batch);
             let next = taken.map_err(PlacementError::from).map(|_| {
                 let LeaderState { scheduler, state, peer_ids, .. } = leader;
                 let next_id = state.next_id();
-                scheduler.on_region(state, id, now_ms, &mut || peer_ids.take(next_id))
+                scheduler
+                    .on_region(state, id, now_ms, &mut || peer_ids.take(next_id))
+                    .filter(|_| !state.is_recovering())
             });
             // Whoever reported may have gone away.
             let _ = answer.send(next);

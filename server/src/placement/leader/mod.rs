@@ -11,7 +11,7 @@
 //! | `members.rs` | the membership of placement's own Raft group |
 //! | `health.rs`, `probes.rs` | the health of each store; whether it is reachable |
 //! | `deadlocks.rs` | deadlock detection across stores |
-//! | `restore.rs` | what a restore changes |
+//! | `restore.rs`, `recovery.rs` | what a restore changes; the begin and end of a recovery |
 //! | `asked.rs`, `pushes.rs` | requested splits and scatters; operator steps sent between heartbeats |
 //! | `upgrade.rs` | raising the cluster version |
 
@@ -27,6 +27,7 @@ pub(super) mod members;
 pub(super) mod peer_ids;
 pub(super) mod probes;
 pub(super) mod pushes;
+mod recovery;
 pub(super) mod restore;
 pub(super) mod timestamps;
 pub(super) mod upgrade;

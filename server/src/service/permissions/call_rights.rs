@@ -48,6 +48,12 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
             "Step" => Some(Needs::Node),
             _ => None,
         },
+        "nokvpb.Recovery" => matches!(method, "ListReplicas" | "ExecuteStep" | "GetNewestCommit").then_some(ADMIN),
+        "nokvpb.RecoveryFence" => match method {
+            "InspectStore" | "InstallFence" | "ChangeRecovery" => Some(ADMIN),
+            "ExchangeFence" => Some(Needs::Node),
+            _ => None,
+        },
         // Snapshots.
         "nokvpb.RaftTransport" => Some(Needs::Node),
         "etcdserverpb.KV" => match method {

@@ -28,6 +28,7 @@ use super::data::txn_command::TxnArgs;
 use super::data::write_command::{DeleteArgs, PutArgs};
 use super::exit::EXIT_CODES;
 use super::gateway_command::GatewayArgs;
+use super::recover::command::RecoverArgs;
 use super::region::args::RegionArgs;
 use super::region::list_command::RegionsArgs;
 use super::restore_command::RestoreArgs;
@@ -96,6 +97,10 @@ pub(super) enum Command {
     /// Clients get an error for the restored keys until the restore is complete. An interrupted restore continues when
     /// the same command is run again.
     Restore(Box<RestoreArgs>),
+    /// Recover a cluster that has permanently lost a majority of its nodes
+    ///
+    /// Acknowledged writes may be lost. Use it only if the alternative is to restore a backup.
+    Recover(Box<RecoverArgs>),
     /// Manage keyspaces for TiKV clients
     Keyspace(KeyspaceCommandArgs),
     /// Advance the garbage collection safe point
@@ -166,6 +171,7 @@ impl Command {
             Command::Backup(args) => args.json(),
             Command::Keyspace(args) => args.json(),
             Command::Restore(args) => args.cluster.output.json,
+            Command::Recover(args) => args.json(),
             Command::Gc(args) => args.connect.output.json,
             Command::Db(args) => args.json,
             Command::Cert(args) => args.json,

@@ -9,7 +9,7 @@
 //! | `args.rs`, `exit.rs` | the commands and their shared flags; answers, failures and exit codes |
 //! | `serve_command.rs`, `tso_command.rs`, `gateway_command.rs` | the servers |
 //! | `data/`, `region/`, `cluster/`, `auth/`, `backup/`, `bench_command.rs` | the other commands |
-//! | `restore_command.rs` | `nokv restore` |
+//! | `restore_command.rs`, `recover/` | `nokv restore`; `nokv recover` |
 //! | `find_args.rs`, `connect.rs`, `client_failure.rs` | finding the cluster; a client; its errors with advice |
 //! | `moment.rs`, `table.rs` | `--at`, ages and dates; tables |
 //! | `signals.rs`, `runtime.rs` | SIGINT and SIGTERM; the runtime |
@@ -26,6 +26,7 @@ mod exit;
 mod find_args;
 mod gateway_command;
 mod moment;
+mod recover;
 mod region;
 mod restore_command;
 mod runtime;
@@ -70,6 +71,7 @@ pub fn run() -> ExitCode {
         Command::Backup(args) => backup::command::run(&args),
         Command::Keyspace(args) => cluster::keyspace_command::run(&args),
         Command::Restore(args) => restore_command::run(&args),
+        Command::Recover(args) => recover::command::run(&args),
         Command::Gc(args) => data::gc_command::run(&args),
         Command::Db(args) => data::db_command::run(&args),
         Command::Cert(args) => auth::cert_command::run(&args),

@@ -9,6 +9,7 @@ use nokv_engine::{EmbeddedRecord, Engine as _, FileLogOptions, FileRaftLog, Raft
 use nokv_proto::metapb::Region;
 use nokv_raftstore::{RegionExt as _, StoreIdent, bootstrap_as, ident, load_regions, take_over};
 use nokv_server::admin::{StoreHandshake, emptied};
+use nokv_server::fence::{DiskParts, StoreFence};
 use nokv_server::pd_client::KeptAddresses;
 use nokv_transport::{AddressBook, StoreId};
 use slog::{Logger, warn};
@@ -49,6 +50,15 @@ impl OpenDirectory {
     /// # Errors
     /// It is none, is in use, is damaged, or has data that does not fit `options`. None of its files has changed then.
     pub(super) fn open(options: &mut NodeOptions) -> Result<Self, NodeError> {
+        Self::open_as(options, false)
+    }
+
+    /// The same for `nokv recover placement`, which may continue where it was interrupted.
+    pub(super) fn open_for_recovery(options: &mut NodeOptions) -> Result<DiskParts<RocksEngine>, NodeError> {
+        Self::open_as(options, true).map(|opened| (opened.engine, opened.log))
+    }
+
+    fn open_as(options: &mut NodeOptions, is_recovery: bool) -> Result<Self, NodeError> {
         let refuse = |reason: String| NodeError::Workdir { path: options.workdir.display().to_string(), reason };
         if options.workdir.exists() && !options.workdir.is_dir() {
             return Err(refuse("not a directory".to_owned()));
@@ -56,8 +66,11 @@ impl OpenDirectory {
         let workdir = std::path::absolute(&options.workdir).map_err(|error| refuse(error.to_string()))?;
         let check = |engine: Option<&RocksEngine>| -> Result<_, NodeError> {
             let parts = Parts::read(&workdir, engine)?;
-            let Some(engine) = engine else { return Ok((parts.log, None)) };
+            let Some(engine) = engine.filter(|_| !is_recovery) else { return Ok((parts.log, None)) };
             parts.check_placement(engine, options)?;
+            if let Some(reason) = StoreFence::load(engine.clone())?.refusal() {
+                return Err(refuse(reason));
+            }
             Ok((parts.log, embedded::record(engine, options)?))
         };
         let (engine, (log, embedded)) = RocksEngine::open_checked(&options.workdir, &options.rocks, check)?;
@@ -86,7 +99,11 @@ impl OpenDirectory {
         let book = AddressBook::new();
         let addresses = Arc::new(KeptAddresses::load(engine.clone())?);
         if let Some(link) = link {
-            remember(&addresses, link, &book);
+            let recovery_number = StoreFence::load(engine.clone())?.number();
+            link.require_recovery_number(recovery_number);
+            // A node that once joined may be the only one that is left.
+            let own = (recovery_number != 0).then(|| myself(options, options.store, address).address);
+            remember(&addresses, own, link, &book);
         }
         let recorded = StoreIdent::load(&engine)?;
         let describe = |store| myself(options, store, address);
@@ -196,13 +213,13 @@ fn check_wanted(engine: &RocksEngine, ident: &StoreIdent, options: &NodeOptions)
 }
 
 /// Has what was kept stand in for what the cluster will say.
-fn remember(addresses: &KeptAddresses<RocksEngine>, link: &PlacementLink, book: &AddressBook) {
+fn remember(addresses: &KeptAddresses<RocksEngine>, own: Option<String>, link: &PlacementLink, book: &AddressBook) {
     let kept = addresses.entries();
     for (store, address) in &kept {
         // One that is no address is its own store's to correct.
         let _ = book.set(*store, address);
     }
-    link.learn(kept.into_values());
+    link.learn(kept.into_values().chain(own));
 }
 
 /// Enters where the stores listen, as far as the topology file and the flags say. With placement, the flags of the

@@ -22,6 +22,7 @@
 //! | `tasks.rs` | background tasks that are cancelled at shutdown |
 //! | `embedded.rs` | a directory that was used without a server: whether a node can take it over |
 //! | `salvage.rs` | a new directory from what is left of a damaged one |
+//! | `recover_placement.rs` | placement on a stopped node, after the loss of its majority |
 //! | `permissions.rs`, `auth_file.rs` | users and roles, from placement or from a file |
 //! | `disk_watch.rs` | a disk that is nearly full, and what is then refused |
 //! | `reclaim.rs` | space of what was deleted comes back |
@@ -64,6 +65,7 @@ mod placement_host;
 mod placement_role;
 mod quiet_raft;
 mod reclaim;
+pub(crate) mod recover_placement;
 mod replica_check;
 pub(crate) mod salvage;
 mod serve;

@@ -5,12 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use nokv_client::PlacementLink;
-use nokv_engine::{RaftLog, RocksEngine, RocksOptions, SharedRaftLog};
+use nokv_engine::{RocksEngine, RocksOptions, SharedRaftLog};
 use nokv_proto::metapb::{Region, Store};
 use nokv_raftstore::{
     Clock, Config, OpenStore, RunningStore, StoreError, StoreIdent, StoreInbox, bootstrap, load_regions, open,
 };
 use nokv_server::boot_clock::BootClock;
+use nokv_server::fence::DiskParts;
 use nokv_server::placement::{Deciding, Machine, Placement, PlacementOptions, region_of};
 use nokv_transport::{AddressBook, Network, StoreId};
 use slog::Logger;
@@ -27,8 +28,22 @@ const CACHE_BYTES: usize = 8 << 20;
 pub struct PlacementHost {
     /// Its handle.
     pub placement: Placement<RocksEngine>,
+    pub(super) disk: DiskParts<RocksEngine>,
     opened: OpenStore<RocksEngine>,
     deciding: Deciding<RocksEngine>,
+}
+
+/// Opens or makes placement's database within `workdir`.
+pub(super) fn open_database(workdir: &Path) -> Result<DiskParts<RocksEngine>, NodeError> {
+    let small = RocksOptions {
+        block_cache_bytes: CACHE_BYTES,
+        write_buffer_bytes: CACHE_BYTES,
+        write_buffers_total_bytes: 4 * CACHE_BYTES,
+        open_files_max: 64,
+        ..RocksOptions::default()
+    };
+    let engine = RocksEngine::open_nested(workdir.join(DIRECTORY), &small)?;
+    Ok((engine.clone(), Arc::new(SharedRaftLog::new(engine))))
 }
 
 impl PlacementHost {
@@ -44,15 +59,8 @@ impl PlacementHost {
         log: &Logger,
         raft_log: &Logger,
     ) -> Result<Self, NodeError> {
-        let small = RocksOptions {
-            block_cache_bytes: CACHE_BYTES,
-            write_buffer_bytes: CACHE_BYTES,
-            write_buffers_total_bytes: 4 * CACHE_BYTES,
-            open_files_max: 64,
-            ..RocksOptions::default()
-        };
-        let engine = RocksEngine::open_nested(workdir.join(DIRECTORY), &small)?;
-        let entries: Arc<dyn RaftLog> = Arc::new(SharedRaftLog::new(engine.clone()));
+        let (engine, entries) = open_database(workdir)?;
+        let disk = (engine.clone(), entries.clone());
         let kept: Vec<Region> = load_regions(&engine)?.into_values().map(|record| record.region).collect();
         // One that was a member and is none any more must not begin once more.
         let begins = StoreIdent::load(&engine)?.is_none() && !options.members.is_empty();
@@ -64,7 +72,7 @@ impl PlacementHost {
         let opened = open(engine, entries, id, config, clock, raft_log)?;
         let (placement, deciding) =
             Placement::over(opened.handle.clone(), store, options, (book, link), Machine::real(), log.clone());
-        Ok(Self { placement, opened, deciding })
+        Ok(Self { placement, disk, opened, deciding })
     }
 
     /// For the network.

@@ -16,6 +16,7 @@ use nokv_server::backup::{BackupService, ExportOptions};
 use nokv_server::boot_clock::BootClock;
 use nokv_server::consistency::{CheckOptions, Checker};
 use nokv_server::executor::{Executor, OnFailure};
+use nokv_server::fence::{FenceService, RecoveryService, StoreDisk, announce_fence, discard_retired};
 use nokv_server::gc_worker::{GcMetrics, GcWorker};
 use nokv_server::placement::{BothInboxes, keep_log_backup};
 use nokv_server::region_ids::RegionIds;
@@ -240,6 +241,10 @@ impl Startup {
         let host = placement.clone().zip(permissions.client.clone());
         let restores = RestoreService::new(executor.clone(), self.backup.locations.clone(), host, log.clone());
         let grpc = grpc.with_services(restores.routes());
+        let (data, of_placement) = ((disk.engine.clone(), disk.log.clone()), hosted.as_ref().map(|it| it.disk.clone()));
+        let on_disk = StoreDisk { workdir: options.workdir.clone(), data, placement: of_placement };
+        let grpc = grpc.with_services(FenceService::routes(handshake.clone(), on_disk, placement.clone()));
+        let grpc = grpc.with_services(RecoveryService::routes(store.handle.clone(), handshake.clone()));
         let near = ThisStore::with_placement(executor.clone(), calls.clone(), placement);
         Ok(Parts {
             store,
@@ -273,6 +278,7 @@ impl Startup {
         let running = store.start(&as_network, &on_failure).map_err(NodeError::Threads)?;
         let hosted = hosted.map(|host| host.start(&as_network, &on_failure)).transpose().map_err(NodeError::Threads)?;
         let (store, workdir) = (role::myself(&options, options.store, address), options.workdir.clone());
+        let fencing = link.clone().map(|link| (handshake.clone(), link));
         let me = role::StoreSelf { store, handshake, workdir, addresses };
         let placement_role = PlacementRole::start(hosted, link, me, admin.clone(), &book, &log);
         let serving = tokio::spawn(grpc.serve(ports.listener, until(stopped)));
@@ -286,6 +292,10 @@ impl Startup {
         tasks.spawn(backups.clone().keep_schedule());
         if let (Some(placement), Some(client)) = (placement_role.placement(), permissions.client.clone()) {
             tasks.spawn(keep_log_backup(placement, client, backup, backups.log_metrics()));
+        }
+        if let Some((handshake, link)) = fencing {
+            tasks.spawn(announce_fence(handshake, link.clone()));
+            tasks.spawn(discard_retired(raftstore.clone(), link, log.clone()));
         }
         tasks.spawn(reclaim(raftstore.clone(), log.clone()));
         tasks.spawn(ResolvedTsWorker::new(executor.clone(), leaders, options.resolved_ts_interval).run());

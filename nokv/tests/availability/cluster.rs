@@ -90,6 +90,14 @@ impl Cluster {
         self.kill(store);
     }
 
+    /// Waits until a node ends by itself; returns its exit code.
+    pub fn until_exited(&mut self, store: usize) -> i32 {
+        let child = self.nodes[store - 1].child.as_mut().unwrap();
+        let status = until("the node exits", || child.try_wait().unwrap().ok_or_else(|| "it runs".to_owned()));
+        self.kill(store);
+        status.code().unwrap()
+    }
+
     /// From now on each sync of the node takes an hour.
     pub fn hang_syncs(&self, store: usize) {
         let mut file = std::fs::File::options().write(true).open(self.path(&format!("hurt-{store}"))).unwrap();

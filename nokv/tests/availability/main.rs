@@ -12,4 +12,5 @@ mod members;
 #[path = "../process/mod.rs"]
 mod process;
 mod proxy;
+mod recovery;
 mod upgrade;

@@ -1,0 +1,122 @@
+//! The subcommands of `nokv recover`, and their flags.
+//! Those that cannot be undone need the confirmation that the lost machines are off.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use super::{apply, placement, plan};
+use crate::cli::args::OutputArgs;
+use crate::cli::connect::block_on;
+use crate::cli::exit::{Answer, Failure};
+use crate::cli::region::args::ClusterArgs;
+use crate::tls_args::TlsArgs;
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct RecoverArgs {
+    #[command(subcommand)]
+    command: RecoverCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum RecoverCommand {
+    /// Show which running node has the most advanced placement log
+    ///
+    /// Queries only the given nodes, and works without a placement leader.
+    Status(ClusterArgs),
+    /// Make a stopped node the only member of placement
+    ///
+    /// Needed only if placement has lost its majority. The other surviving nodes must be running. If one of them has a
+    /// more advanced placement log, the command names it and changes nothing.
+    Placement(PlacementArgs),
+    /// Show how regions would be recovered, and write the plan to a file
+    ///
+    /// Changes nothing. Every store must either be running or be named as lost.
+    Plan(PlanArgs),
+    /// Execute a plan
+    ///
+    /// The lost stores are rejected for ever. An interrupted recovery continues when the command is run again.
+    Apply(ApplyArgs),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct PlacementArgs {
+    /// Data directory of the stopped node
+    #[arg(long, value_name = "DIR")]
+    pub(super) workdir: PathBuf,
+    /// Ids of the stores that are permanently lost
+    #[arg(long, value_name = "STORE", value_delimiter = ',', required = true)]
+    pub(super) lost: Vec<u64>,
+    #[command(flatten)]
+    confirmation: Confirmation,
+    /// Address of a surviving node, if it differs from the one that the directory has recorded; may be repeated
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    pub(super) addr: Vec<String>,
+    #[command(flatten)]
+    pub(super) tls: TlsArgs,
+    #[command(flatten)]
+    pub(super) output: OutputArgs,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct PlanArgs {
+    /// Ids of the stores that are permanently lost [default: those of the recovery in progress]
+    #[arg(long, value_name = "STORE", value_delimiter = ',')]
+    pub(super) lost: Vec<u64>,
+    /// File to write the plan to
+    #[arg(long, value_name = "FILE", default_value = "recovery-plan.json")]
+    pub(super) out: PathBuf,
+    #[command(flatten)]
+    pub(super) cluster: ClusterArgs,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct ApplyArgs {
+    /// File written by `nokv recover plan`
+    pub(super) plan: PathBuf,
+    #[command(flatten)]
+    confirmation: Confirmation,
+    /// Create the ranges of which no replica is left as empty regions
+    #[arg(long)]
+    pub(super) accept_loss: bool,
+    #[command(flatten)]
+    pub(super) cluster: ClusterArgs,
+}
+
+#[derive(Debug, Args)]
+struct Confirmation {
+    /// Confirm that the machines of the lost stores are powered off, wiped or isolated
+    #[arg(long)]
+    lost_are_off: bool,
+}
+
+impl Confirmation {
+    fn check(&self) -> Result<(), Failure> {
+        if self.lost_are_off {
+            return Ok(());
+        }
+        let text = "recovery cannot be undone and may lose acknowledged writes, and lost nodes that still run can \
+                    accept writes that are lost too";
+        Err(Failure::usage(text).with_advice("power off, wipe or isolate the lost machines, then pass --lost-are-off"))
+    }
+}
+
+impl RecoverArgs {
+    pub(in crate::cli) fn json(&self) -> bool {
+        match &self.command {
+            RecoverCommand::Status(cluster) => cluster.output.json,
+            RecoverCommand::Placement(args) => args.output.json,
+            RecoverCommand::Plan(args) => args.cluster.output.json,
+            RecoverCommand::Apply(args) => args.cluster.output.json,
+        }
+    }
+}
+
+pub(in crate::cli) fn run(args: &RecoverArgs) -> Result<Answer, Failure> {
+    match &args.command {
+        RecoverCommand::Status(cluster) => block_on(placement::status(cluster))?,
+        RecoverCommand::Placement(args) => args.confirmation.check().and_then(|()| block_on(placement::run(args))?),
+        RecoverCommand::Plan(args) => block_on(plan::run(args))?,
+        RecoverCommand::Apply(args) => args.confirmation.check().and_then(|()| block_on(apply::run(args))?),
+    }
+}

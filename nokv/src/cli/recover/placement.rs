@@ -1,0 +1,176 @@
+//! `nokv recover status` and `nokv recover placement`.
+//!
+//! The other surviving members of placement keep their replicas. They are a minority of the old members, and the fence
+//! keeps the lost ones away from them, so they elect nobody; the new leader replaces their replicas.
+
+use nokv_client::Timestamp;
+use nokv_proto::metapb::{PeerRole, Region};
+use nokv_proto::nokvpb::StoreInspection;
+use nokv_raftstore::RegionExt as _;
+use nokv_server::fence::next_fence;
+use serde_json::json;
+
+use super::command::PlacementArgs;
+use super::survey::{Survey, add_stores, stores_text};
+use crate::cli::cluster::placement_calls::said;
+use crate::cli::exit::{Answer, Failure};
+use crate::cli::moment::date_of;
+use crate::cli::region::args::ClusterArgs;
+use crate::cli::table::Table;
+use crate::node::recover_placement::PlacementRecovery;
+
+/// Term and index of the last entry; `None` without a replica of placement.
+fn log_end(store: &StoreInspection) -> Option<(u64, u64)> {
+    store.placement.as_ref().map(|log| (log.last_term, log.last_index))
+}
+
+fn most_advanced(stores: &[StoreInspection]) -> Option<&StoreInspection> {
+    stores.iter().rev().filter(|store| store.placement.is_some()).max_by_key(|store| log_end(store))
+}
+
+/// True if `stores` are a majority of placement's newest membership, in both halves of a joint change.
+fn have_majority(stores: &[StoreInspection]) -> bool {
+    let regions = stores.iter().filter_map(|store| store.placement.as_ref()?.region.as_ref());
+    let is_majority = |region: &Region, also: PeerRole| {
+        let voters = region.peers.iter().filter(|peer| peer.role() == PeerRole::Voter || peer.role() == also);
+        let living = voters.clone().filter(|peer| stores.iter().any(|store| store.store_id == peer.store_id));
+        living.count() * 2 > voters.count()
+    };
+    regions.max_by_key(|region| region.epoch().conf_ver).is_some_and(|region| {
+        is_majority(region, PeerRole::IncomingVoter) && is_majority(region, PeerRole::DemotingVoter)
+    })
+}
+
+pub(super) async fn status(args: &ClusterArgs) -> Result<Answer, Failure> {
+    let link = args.find.link(args.stores.scope.into())?;
+    let survey = Survey::take(link.addresses(), 0, link.tls().as_ref()).await?;
+    let unreachable: String =
+        survey.unreachable.iter().map(|(at, why)| format!("{at} is unreachable: {why}\n")).collect();
+    let stores: Vec<StoreInspection> = survey.running.values().map(|it| it.inspection.clone()).collect();
+    if stores.is_empty() {
+        return Err(Failure::error(unreachable.trim_end()));
+    }
+    let mut table = Table::new(&["STORE", "ADDRESS", "RECOVERY", "PLACEMENT LOG"]);
+    let mut values = Vec::new();
+    for (id, store) in &survey.running {
+        let (number, end) = (store.inspection.fence.as_ref().map_or(0, |it| it.number), log_end(&store.inspection));
+        let log = end.map_or("none".to_owned(), |(term, index)| format!("term {term}, index {index}"));
+        table.row([id.to_string(), store.address.clone(), number.to_string(), log]);
+        let (term, index) = end.unzip();
+        values.push(json!({
+            "store_id": id, "address": store.address, "recovery_number": number, "last_term": term, "last_index": index,
+        }));
+    }
+    let (best, has_majority) = (most_advanced(&stores).map(|it| it.store_id), have_majority(&stores));
+    let verdict = match best {
+        _ if has_majority => "These stores are a majority of placement.".to_owned(),
+        Some(best) => format!("These stores are not a majority of placement. Store {best} has the most advanced log."),
+        None => "None of these stores has a replica of placement.".to_owned(),
+    };
+    let value = json!({
+        "stores": values, "unreachable": survey.unreachable, "has_majority": has_majority,
+        "most_advanced_store_id": best,
+    });
+    Ok(said(args.output.json, format!("{}{unreachable}{verdict}", table.render()), &value))
+}
+
+/// Checks that no store has a more advanced log than `me`.
+fn check_log(me: &StoreInspection, survivors: &[StoreInspection]) -> Result<(), Failure> {
+    match most_advanced(survivors) {
+        Some(best) if log_end(best) <= log_end(me) => Ok(()),
+        Some(best) => {
+            let (best, me) = (best.store_id, me.store_id);
+            let failure = Failure::refused(format!("store {best} has a more advanced placement log than store {me}"));
+            Err(failure.with_advice(format!("start this node, stop store {best}, and run the command there")))
+        }
+        None => Err(Failure::refused("no surviving store has a replica of placement").with_advice("restore a backup")),
+    }
+}
+
+pub(super) async fn run(args: &PlacementArgs) -> Result<Answer, Failure> {
+    let failed = |error: &dyn std::fmt::Display| Failure::error(format!("{}: {error}", args.workdir.display()));
+    let tls = args.tls.load().map_err(Failure::usage)?;
+    let directory = PlacementRecovery::open(&args.workdir).map_err(|error| failed(&error))?;
+    let me = directory.disk.inspect(false).map_err(|error| failed(&error))?;
+    let (id, cluster_id) = (me.store_id, me.fence.as_ref().map_or(0, |fence| fence.cluster_id));
+    let mut stores = directory.stores().map_err(|error| failed(&error))?;
+    let addresses = stores.iter().map(|store| store.address.clone()).chain(args.addr.iter().cloned()).collect();
+    let survey = Survey::take(addresses, cluster_id, tls.as_ref()).await?;
+    if let Some(copy) = survey.running.get(&id) {
+        return Err(Failure::refused(format!("store {id} is running at {}; this directory is a copy", copy.address)));
+    }
+    let others = survey.running.values().map(|store| store.inspection.clone());
+    let survivors: Vec<StoreInspection> = others.chain([me.clone()]).collect();
+    let fences = survivors.iter().filter_map(|it| it.fence.clone()).chain(directory.recorded_fence());
+    let last = fences.max_by_key(|fence| fence.number).unwrap_or_default();
+    let lost: Vec<u64> = args.lost.iter().copied().chain(last.lost.iter().map(|it| it.store_id)).collect();
+    if lost.contains(&id) {
+        return Err(Failure::refused(format!("this directory belongs to store {id}, which is named as lost")));
+    }
+    let members = survivors.iter().flat_map(|it| it.member_store_ids.clone()).filter(|id| !directory.is_removed(*id));
+    add_stores(&mut stores, members.chain(last.lost.iter().map(|it| it.store_id)));
+    stores.retain(|store| store.store_id != id);
+    let lost = survey.account_for(&stores, &lost)?;
+    if have_majority(&survivors) && !directory.fence.is_rewriting_placement() {
+        let failure = Failure::refused("placement has a majority on the surviving stores, and needs no recovery");
+        return Err(failure.with_advice("start this node, and run `nokv recover plan`"));
+    }
+    check_log(&me, &survivors)?;
+
+    let fence = next_fence(&last, &lost, survivors.iter().map(|it| it.store_id).collect());
+    survey.install(&fence).await?;
+    // Behind the fence, the logs and timestamps of the others do not advance any more.
+    let mut survivors = survey.watermarks().await?;
+    survivors.push(directory.disk.inspect(true).map_err(|error| failed(&error))?);
+    check_log(&me, &survivors)?;
+    let state = directory.rewrite(&fence, &survivors).map_err(|error| failed(&error))?;
+
+    let (number, lost) = (state.recovery_number(), fence.lost.iter().map(|it| it.store_id).collect::<Vec<_>>());
+    let value = json!({
+        "recovery_number": number, "store_id": id, "lost_store_ids": lost, "next_id": state.next_id(),
+        "timestamp_bound_ms": state.timestamp_bound_ms(), "safe_point": state.safe_point(),
+    });
+    let text = format!(
+        "recovery {number}: store {id} is the only member of placement; lost: {}\n\
+         timestamps continue after {}, ids at {}\n\
+         Start this node, then run `nokv recover plan`.",
+        stores_text(lost),
+        date_of(Timestamp::compose(state.timestamp_bound_ms(), 0).0),
+        state.next_id(),
+    );
+    Ok(said(args.output.json, text, &value))
+}
+
+#[cfg(test)]
+mod tests {
+    use nokv_proto::metapb::{Peer, RegionEpoch};
+    use nokv_proto::nokvpb::PlacementLog;
+
+    use super::*;
+
+    fn store(store_id: u64, (last_term, last_index): (u64, u64), conf_ver: u64, roles: &[PeerRole]) -> StoreInspection {
+        let peer = |(store_id, role): (u64, &PeerRole)| Peer { store_id, role: (*role).into(), ..Peer::default() };
+        let (region_epoch, peers) = (Some(RegionEpoch { conf_ver, version: 1 }), (1..).zip(roles).map(peer).collect());
+        let region = Some(Region { region_epoch, peers, ..Region::default() });
+        let placement = Some(PlacementLog { region, term: 9, last_term, last_index });
+        StoreInspection { store_id, placement, ..StoreInspection::default() }
+    }
+
+    #[test]
+    fn the_higher_term_wins_and_then_the_higher_index() {
+        let stores = [(1, (5, 90)), (2, (6, 10)), (3, (6, 11)), (4, (6, 11))].map(|(id, end)| store(id, end, 1, &[]));
+        assert_eq!(stores.each_ref().map(|me| check_log(me, &stores).is_ok()), [false, false, true, true]);
+        assert!(check_log(&StoreInspection::default(), &stores).is_err());
+        assert!(check_log(&StoreInspection::default(), &[StoreInspection::default()]).is_err());
+    }
+
+    #[test]
+    fn a_majority_is_counted_in_the_newest_membership_and_in_both_halves_of_a_joint_one() {
+        use PeerRole::{DemotingVoter, IncomingVoter, Learner, Voter};
+        let has = |roles: &[PeerRole]| have_majority(&[store(1, (1, 1), 4, &[Voter]), store(2, (1, 1), 5, roles)]);
+        assert!(has(&[Voter, Voter, Voter]));
+        assert!(!has(&[Voter, Learner, Voter]));
+        assert!(!has(&[Voter, IncomingVoter, Voter, DemotingVoter]));
+        assert!(!has(&[Voter, DemotingVoter, Voter, IncomingVoter]));
+    }
+}

@@ -44,7 +44,7 @@ obstacle() {
     advisories) programs=(cargo-deny) ;;
     redis-suite) programs=(tclsh redis-cli redis-benchmark) ;;
     backup_s3) programs=(weed ip) ;;
-    restore | restore_point_in_time) programs=(jq ip) ;;
+    recover | restore | restore_point_in_time) programs=(jq ip) ;;
     chaos | full_disk) ((EUID == 0)) || echo "needs root" ;;
   esac
   for program in "${programs[@]}"; do

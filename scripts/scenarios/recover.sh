@@ -91,7 +91,8 @@ recover() {
   recover_placement "$best"
   start_store "$best"
   for node in "${SURVIVORS[@]}"; do
-    ((node != best)) || continue
+    # In half of the runs the other survivor keeps running throughout.
+    ((node != best && RANDOM % 2)) || continue
     kill_process "$node"
     { recover_placement "$node" 2>&1 || true; } | grep "needs no recovery" || fail "store $node was not refused"
     start_store "$node"

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_engine::Engine as _;
+use nokv_percolator::Key;
 use nokv_raftstore::entry::Payload;
-use nokv_raftstore::marks::intersection;
 use nokv_raftstore::records::ApplyRecord;
-use nokv_raftstore::{RegionExt as _, RegionId, RegionStatus};
+use nokv_raftstore::{MemberChange, MembersRequest, NewRegion, PeerId, RegionExt as _, RegionId, SplitRequest};
 use nokv_transport::StoreId;
 use protobuf::Message as _;
 use raft::eraftpb::{Entry, EntryType};
@@ -105,28 +105,26 @@ async fn deposed_leader(world: &Arc<World>, writes: &Arc<Writes>, random: &mut R
     None
 }
 
-/// Stops a store, and waits until another has a newer region within the range of one that it lacks.
+/// Stops a store, splits one of its regions, and removes the left half from another store. The two then have replicas
+/// that overlap in part.
 async fn outdated(world: &Arc<World>, random: &mut Random) -> Option<[StoreId; 2]> {
-    let old = random.pick(&world.nodes()).filter(|_| world.slots().len() > 3)?.clone();
-    let regions = old.handle.regions();
-    world.kill(old.store, Loss::Everything, None);
-    for _ in 0..WAIT_MS_MAX / 50 {
-        sleep(Duration::from_millis(100)).await;
-        let overlaps = |node: &Arc<Node>| {
-            regions.iter().map(|status| &status.state.region).any(|region| {
-                let is_newer = |it: &RegionStatus| {
-                    it.state.region.epoch().version > region.epoch().version
-                        && intersection(it.state.region.range(), region.range())
-                            .is_some_and(|both| both != region.range())
-                };
-                node.handle.region(region.region_id()).is_none() && node.handle.regions().iter().any(is_newer)
-            })
-        };
-        if let Some(other) = world.nodes().into_iter().find(overlaps) {
-            return Some([old.store, other.store]);
-        }
-    }
-    Some([old.store; 2])
+    let has_room = world.slots().len() > 3 && world.options.placement.is_none();
+    let region_id = random.pick(&world.atlas.current()).filter(|_| has_room)?.region_id();
+    let (leader, state) = world.leader_of(region_id)?;
+    let mut followers: Vec<_> = state.region.peers.iter().filter(|peer| peer.store_id != leader.store.0).collect();
+    random.shuffle(&mut followers);
+    let [old, other, ..] = followers[..] else { return None };
+    let mut keys = (b'a'..=b'z').map(|letter| Key::encode(&[letter, b'5']).into_encoded());
+    let start_key = keys.find(|key| state.region.range().contains(key) && *key != state.region.start_key)?;
+    world.kill(StoreId(old.store_id), Loss::Everything, None);
+    let peer_ids = state.region.peers.iter().map(|_| PeerId(world.next_id())).collect();
+    let new = vec![NewRegion { id: RegionId(world.next_id()), start_key, peer_ids }];
+    world.request_split(&leader, SplitRequest { region_id, epoch: state.region.epoch(), new }).await;
+    sleep(random.millis(50, 300)).await;
+    let (epoch, changes) = (world.atlas.region(region_id)?.epoch(), vec![MemberChange::Remove(PeerId(other.id))]);
+    world.request_members(&leader, MembersRequest { region_id, epoch, changes, forced: true }).await;
+    sleep(random.millis(0, 1_000)).await;
+    Some([old, other].map(|peer| StoreId(peer.store_id)))
 }
 
 fn isolate(world: &World, store: StoreId) {

@@ -133,6 +133,8 @@ pub struct World {
     layout: Mutex<Option<Layout>>,
     /// The highest safe point that somebody wanted.
     safe_point: AtomicU64,
+    /// Lost stores that have started again.
+    returned: Mutex<BTreeSet<StoreId>>,
     is_history_abandoned: AtomicBool,
     is_scheduling_paused: AtomicBool,
     begin: Instant,
@@ -197,6 +199,7 @@ impl World {
             ids: AtomicU64::new(FIRST_NEW_ID),
             layout: Mutex::default(),
             safe_point: AtomicU64::new(0),
+            returned: Mutex::default(),
             is_history_abandoned: AtomicBool::new(false),
             is_scheduling_paused: AtomicBool::new(false),
             counts: Counts::default(),

@@ -93,6 +93,7 @@ impl World {
 
     /// A lost store starts again, on its disk.
     pub fn bring_back(self: &Arc<Self>, store: StoreId) {
+        self.returned.lock().insert(store);
         self.slot(store).into_iter().for_each(|slot| slot.set_standing(Standing::Used));
         self.start(store);
     }
@@ -125,6 +126,10 @@ impl World {
                     None => self.kill(store, Loss::AllBut(permille), None),
                 }
                 self.mend_and_start_later(store, downtime);
+            }
+            // What a recovered store tells it about merges need not fit its own logs.
+            StoreError::SourceLost { .. } if self.returned.lock().contains(&store) => {
+                self.kill(store, Loss::Nothing, None)
             }
             other => self.violate("a node only stops for its disk", format!("store {store}: {other}")),
         }

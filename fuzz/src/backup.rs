@@ -5,9 +5,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use nokv_backup::{Chain, DataFile, EncryptionKey, Manifest, MemoryTarget, Record, Storage, seal, unseal};
+use nokv_backup::{Chain, DataFile, EncryptionKey, Manifest, MemoryTarget, Record, StoppedLog, Storage, seal, unseal};
 
 const SEGMENT: &str = "log/7/segments/00000000000000000040-00000000000000000050-19-breaks";
+const MARKER: &str = "log/7/markers/task-18";
 
 /// A whole file, the payload of a data file, or that of a manifest.
 pub fn files(input: &[u8]) {
@@ -41,17 +42,22 @@ pub fn examples() -> Vec<Vec<u8>> {
     encoded.into_iter().flatten().chain([data.payload().to_vec(), manifest.to_vec()]).collect()
 }
 
-/// The payload of a log's segment, and the name of another one, for everything that reads a log.
+/// The payload of a log's segment and marker, and the names of others, for everything that reads a log.
 pub fn log(input: &[u8]) {
     let target = MemoryTarget::default();
     target.set_file(SEGMENT, seal(SEGMENT, input, None).ok().map(Into::into));
-    target.set_file(&format!("log/7/segments/{}", String::from_utf8_lossy(input)), Some(input.to_vec().into()));
+    target.set_file(MARKER, seal(MARKER, input, None).ok().map(Into::into));
+    for folder in ["segments", "markers"] {
+        target.set_file(&format!("log/7/{folder}/{}", String::from_utf8_lossy(input)), Some(input.to_vec().into()));
+    }
     let storage = Storage::new(Arc::new(target.clone()), None);
     let read = pin!(async {
         let _ = storage.log_plan(7, 40, 50).await;
+        let _ = storage.log_end(7, 0).await;
+        let _ = storage.advance_log(7, 18, 50).await;
         let _ = storage.windows(&[]).await;
         let _ = storage.verify_all(&[], true, &mut |_| {}).await;
-        storage.prune_logs(true).await.is_ok()
+        storage.prune_logs(&[StoppedLog { cluster_id: 7, at: u64::MAX }]).await.is_ok()
     });
     let Poll::Ready(is_pruned) = read.poll(&mut Context::from_waker(Waker::noop())) else {
         unreachable!("a target in memory never waits");
@@ -64,5 +70,8 @@ pub fn log_examples() -> Vec<Vec<u8>> {
     let segment = include_bytes!(
         "../../server/backup/testdata/0.3/log/7/segments/00000000000000000040-00000000000000000050-19-breaks"
     );
-    vec![unseal(SEGMENT, segment, None).expect("the sample is intact"), b"55-60-19-breaks".to_vec()]
+    let marker = include_bytes!("../../server/backup/testdata/0.3/log/7/markers/task-18");
+    let payloads = [unseal(SEGMENT, segment, None), unseal(MARKER, marker, None)];
+    let names = ["55-60-19-breaks", "task-20", "floor-45"].map(Vec::from);
+    payloads.into_iter().map(|payload| payload.expect("the sample is intact")).chain(names).collect()
 }

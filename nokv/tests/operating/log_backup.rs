@@ -100,6 +100,12 @@ async fn a_log_backup_that_cannot_upload_holds_garbage_collection_only_up_to_its
     let node = Node::start(&dir.path().join("data"), &flags);
     let client = client_of(&node);
     client.put("k", "0").await.unwrap();
+    refused(&node, "backup log start", "could not access log/");
+    std::fs::remove_file(backups.join("log")).unwrap();
+    node.json(&["backup", "create"]);
+    let log = backups.join(format!("log/{}", node.json(&["backup", "list"])["backups"][0]["cluster_id"]));
+    std::fs::create_dir_all(&log).unwrap();
+    std::fs::write(log.join("segments"), "a file where the folder belongs").unwrap();
     let start = node.json(&["backup", "log", "start", "--flush-interval", "1s"])["start"].as_u64().unwrap();
     let status = status_when(&node, "the error is shown", |status| status["error"].is_string());
     assert!(status["error"].as_str().unwrap().contains("could not access log/"), "{status}");
@@ -116,6 +122,37 @@ async fn a_log_backup_that_cannot_upload_holds_garbage_collection_only_up_to_its
         Some(metric(&node, "checkpoint_lag_seconds")).filter(|&lag| lag < 5).map_or(Ok(()), |lag| Err(lag.into()))
     });
     while client.collect_garbage(now).await.unwrap().safe_point < now {}
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_waits_for_a_missing_mount_and_verify_notices_lost_files() {
+    let dir = TempDir::new().unwrap();
+    let [data, backups, unmounted] = ["data", "backups", "unmounted"].map(|name| dir.path().join(name));
+    let flags = ["--backup-location", &format!("file://{}", backups.display())];
+    let node = Node::start(&data, &flags);
+    client_of(&node).put("k", "0").await.unwrap();
+    node.json(&["backup", "log", "start", "--flush-interval", "1s"]);
+    node.json(&["backup", "create"]);
+    drop(node);
+    std::fs::rename(&backups, &unmounted).unwrap();
+
+    let node = Node::start(&data, &flags);
+    let written = client_of(&node).put("k", "1").await.unwrap().0;
+    let is_past = |status: &Value| status["checkpoint"].as_u64() >= Some(written);
+    let is_unmounted = |status: &Value| status["error"].as_str().is_some_and(|it| it.contains("is mounted"));
+    let status = status_when(&node, "the error is shown", |status| is_unmounted(status) || is_past(status));
+    assert!(!is_past(&status) && !backups.exists(), "{status}");
+    std::fs::rename(&unmounted, &backups).unwrap();
+    status_when(&node, "the log continues", is_past);
+    assert_eq!(node.run(&["backup", "verify"]).0, 0);
+
+    drop(node);
+    std::fs::remove_dir_all(backups.join("log")).unwrap();
+    let node = Node::start(&data, &flags);
+    status_when(&node, "the error is shown", is_unmounted);
+    let (code, out, _) = node.run(&["backup", "verify"]);
+    assert!(code == 1 && out.contains("markers/task-"), "{out}");
+    refused(&node, "restore --prefix k --as r --to latest", "markers/task-");
 }
 
 #[tokio::test(flavor = "multi_thread")]

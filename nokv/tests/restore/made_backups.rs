@@ -38,6 +38,7 @@ async fn write_backup(folder: &Path) -> u64 {
     ];
     let files = vec![file(&storage, &log::data_name(7, 1, 1), &changes).await];
     let breaks = vec![Break { start: "y".into(), end: "".into(), after: at + 29, timestamp: at + 30 }];
+    storage.begin_log(7, 1, at).await.unwrap();
     storage.write_segment(7, 1, &Segment { from: at, to: at + 40, files, breaks }).await.unwrap();
     at
 }

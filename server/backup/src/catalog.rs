@@ -38,6 +38,10 @@ pub struct Summary {
     pub cluster_id: u64,
     /// True if the schedule made it.
     pub scheduled: bool,
+    /// True if it was made after a range deletion, without a schedule.
+    pub automatic: bool,
+    /// True if a range was deleted or restored while it was running, so that it may lack keys.
+    pub overlapped: bool,
     /// Data files.
     pub files: u64,
     /// Their size as stored.
@@ -46,6 +50,13 @@ pub struct Summary {
     pub records: u64,
     /// The raw pairs among those.
     pub raw_pairs: u64,
+}
+
+impl Summary {
+    /// True if the log of `cluster_id` can be restored on top of it.
+    pub(crate) fn is_base_of(&self, cluster_id: u64) -> bool {
+        self.cluster_id == cluster_id && !self.overlapped
+    }
 }
 
 /// The result of verifying backups.
@@ -81,8 +92,11 @@ impl Tally<'_> {
 impl Manifest {
     /// Its totals.
     pub fn summary(&self) -> Summary {
-        let (parent, cluster_id, scheduled) = (self.parent, self.cluster_id, self.scheduled);
-        self.files().fold(Summary { parent, cluster_id, scheduled, ..Summary::default() }, |sum, file| Summary {
+        let Self { parent, cluster_id, scheduled, automatic, .. } = *self;
+        // History numbers are timestamps. A range deletion removes old versions too, also from a running backup.
+        let overlapped = self.parts.iter().any(|part| part.history > self.timestamp);
+        let empty = Summary { parent, cluster_id, scheduled, automatic, overlapped, ..Summary::default() };
+        self.files().fold(empty, |sum, file| Summary {
             files: sum.files + 1,
             size: sum.size.saturating_add(file.size),
             records: sum.records.saturating_add(file.records),
@@ -103,19 +117,33 @@ impl Entry {
     }
 }
 
-/// The scheduled backups of `cluster_id` that are not needed to restore any moment from `cutoff` on, newest first.
-/// So the last backup before `cutoff` is kept, and all that a kept backup depends on.
+/// The scheduled and automatic backups of `cluster_id` that are not needed to restore any moment from `cutoff` on,
+/// newest first. So the last backup before `cutoff` is kept, and all that a kept backup depends on.
+/// A scheduled backup is superseded only by a scheduled one, and an automatic backup by any.
 pub fn expired(entries: &[Entry], cluster_id: u64, cutoff: u64) -> Vec<u64> {
-    let (mut expired, mut needed, mut is_cutoff_covered) = (Vec::new(), BTreeSet::new(), false);
-    let mut has_complete = false;
+    /// What the newer backups of some kind provide.
+    #[derive(Clone, Copy, Default)]
+    struct Newer {
+        has_complete: bool,
+        covers_cutoff: bool,
+    }
+    let (mut expired, mut needed) = (Vec::new(), BTreeSet::new());
+    let (mut scheduled, mut any) = (Newer::default(), Newer::default());
     for entry in entries.iter().rev() {
         let (is_expired, parent) = match &entry.state {
-            State::Complete(backup) if backup.scheduled && backup.cluster_id == cluster_id => {
-                has_complete = true;
-                (entry.id <= cutoff && std::mem::replace(&mut is_cutoff_covered, true), backup.parent)
+            State::Complete(backup) if backup.cluster_id == cluster_id => {
+                let is_expired = backup.scheduled && scheduled.covers_cutoff || backup.automatic && any.covers_cutoff;
+                for newer in [&mut any].into_iter().chain(backup.scheduled.then_some(&mut scheduled)) {
+                    newer.has_complete = true;
+                    newer.covers_cutoff |= entry.id <= cutoff && !backup.overlapped;
+                }
+                (is_expired, backup.parent)
             }
             State::Complete(backup) => (false, backup.parent),
-            State::Unfinished(run) => (run.scheduled && run.cluster_id == cluster_id && has_complete, run.parent),
+            State::Unfinished(run) => {
+                let is_superseded = run.scheduled && scheduled.has_complete || run.automatic && any.has_complete;
+                (is_superseded && run.cluster_id == cluster_id, run.parent)
+            }
             State::Deleting => (true, 0),
             // It may depend on any older backup.
             State::Damaged(_) => break,
@@ -203,7 +231,23 @@ impl Storage {
 
     /// The result of [`expired`], without the backups that a log needs to restore a moment after `cutoff`.
     pub async fn expired(&self, cluster_id: u64, cutoff: u64) -> Result<Vec<u64>> {
+        self.expired_among(self.backups().await?, cluster_id, cutoff).await
+    }
+
+    /// As [`Storage::expired`], for a location without a schedule: the backups of an earlier schedule are kept.
+    pub async fn expired_automatic(&self, cluster_id: u64, cutoff: u64) -> Result<Vec<u64>> {
         let mut entries = self.backups().await?;
+        for entry in &mut entries {
+            if let State::Complete(Summary { scheduled, .. }) | State::Unfinished(Run { scheduled, .. }) =
+                &mut entry.state
+            {
+                *scheduled = false;
+            }
+        }
+        self.expired_among(entries, cluster_id, cutoff).await
+    }
+
+    async fn expired_among(&self, mut entries: Vec<Entry>, cluster_id: u64, cutoff: u64) -> Result<Vec<u64>> {
         loop {
             let ids = expired(&entries, cluster_id, cutoff);
             let Some(base) = self.needed_by_log(&entries, &ids.iter().copied().collect(), cutoff).await? else {
@@ -212,7 +256,7 @@ impl Storage {
             // It is kept like a manual backup, with all that it depends on.
             for entry in entries.iter_mut().filter(|entry| entry.id == base) {
                 if let State::Complete(backup) = &mut entry.state {
-                    backup.scheduled = false;
+                    (backup.scheduled, backup.automatic) = (false, false);
                 }
             }
         }
@@ -222,12 +266,12 @@ impl Storage {
     /// Intervals that end at or before `cutoff` are ignored.
     async fn needed_by_log(&self, entries: &[Entry], doomed: &BTreeSet<u64>, cutoff: u64) -> Result<Option<u64>> {
         let complete = entries.iter().rev().filter_map(|entry| match &entry.state {
-            State::Complete(backup) => Some((entry.id, backup.cluster_id)),
+            State::Complete(backup) if !backup.overlapped => Some((entry.id, backup.cluster_id)),
             _ => None,
         });
         let (deleted, kept): (Vec<_>, Vec<_>) = complete.partition(|(id, _)| doomed.contains(id));
         for cluster_id in deleted.iter().map(|&(_, cluster_id)| cluster_id).collect::<BTreeSet<_>>() {
-            for (from, to) in self.log_intervals(cluster_id).await?.into_iter().filter(|&(_, to)| to > cutoff) {
+            for (from, to) in self.log(cluster_id).await?.extent().into_iter().filter(|&(_, to)| to > cutoff) {
                 let is_base = |&&(id, cluster): &&(u64, u64)| cluster == cluster_id && (from..to).contains(&id);
                 if let (Some(&(id, _)), None) = (deleted.iter().find(is_base), kept.iter().find(is_base)) {
                     return Ok(Some(id));

@@ -22,6 +22,7 @@
 //! | `run.rs` | the progress of an unfinished backup |
 //! | `catalog.rs`, `chain.rs` | list, verify, delete; a backup with those that it depends on |
 //! | `log.rs`, `log_catalog.rs` | the files of a log backup; restorable windows, verifying and deleting them |
+//! | `log_markers.rs` | what a log is supposed to contain, so that lost segments are noticed |
 //!
 //! # Invariants
 //! 1. No byte of a file is returned before its checksum, which covers its name, is verified.
@@ -42,6 +43,7 @@ mod error;
 mod location;
 pub mod log;
 mod log_catalog;
+mod log_markers;
 mod manifest;
 mod memory;
 mod record;
@@ -59,7 +61,7 @@ pub use directory::DirectoryTarget;
 pub use envelope::{EncryptionKey, seal, unseal};
 pub use error::{Error, Result};
 pub use location::{Location, Locations};
-pub use log_catalog::Window;
+pub use log_catalog::{StoppedLog, Window};
 pub use manifest::{ClusterMetadata, Manifest, Part, gaps, is_before_end, overlap};
 pub use memory::MemoryTarget;
 pub use record::{Checksum, Record, RecordKind};

@@ -73,7 +73,7 @@ fn segment_name(cluster_id: u64, (from, to): (u64, u64), run: u64) -> String {
     format!("{}/{from:020}-{to:020}-{run}", segments_folder(cluster_id))
 }
 
-fn segments_folder(cluster_id: u64) -> String {
+pub(crate) fn segments_folder(cluster_id: u64) -> String {
     format!("{LOGS}/{cluster_id}/segments")
 }
 
@@ -96,8 +96,14 @@ pub(crate) struct Gap {
 
 /// The intervals (from, to] that `listed` covers, oldest first.
 pub(crate) fn intervals(listed: &[Listed]) -> Vec<(u64, u64)> {
-    let mut intervals: Vec<(u64, u64)> = Vec::new();
-    for &Listed { from, to, .. } in listed {
+    merged(listed.iter().map(|segment| (segment.from, segment.to)))
+}
+
+/// The union of `parts`, oldest first.
+pub(crate) fn merged(parts: impl Iterator<Item = (u64, u64)>) -> Vec<(u64, u64)> {
+    let (mut parts, mut intervals) = (Vec::from_iter(parts), Vec::<(u64, u64)>::new());
+    parts.sort_unstable();
+    for (from, to) in parts {
         match intervals.last_mut().filter(|(_, end)| from <= *end) {
             Some((_, end)) => *end = to.max(*end),
             None => intervals.push((from, to)),
@@ -130,9 +136,13 @@ impl Storage {
         Ok(intervals(&self.segments(cluster_id).await?))
     }
 
-    /// The latest timestamp in the log, whatever gaps precede it; at least `after`.
+    /// The latest timestamp that was written to the log, even if its segment is lost; at least `after`.
     pub async fn log_end(&self, cluster_id: u64, after: u64) -> Result<u64> {
-        Ok(self.segments(cluster_id).await?.iter().fold(after, |end, segment| end.max(segment.to)))
+        let log = self.log(cluster_id).await?;
+        if let Some(error) = log.tasks.iter().find_map(|(_, marker)| marker.as_ref().err()) {
+            return Err(error.clone());
+        }
+        Ok(log.extent().last().map_or(after, |&(_, end)| end.max(after)))
     }
 
     /// The files that hold the commits in (`after`, `to`].

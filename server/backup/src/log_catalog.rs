@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use crate::catalog::Tally;
 use crate::log::{Break, LOGS, Listed, data_folder, gaps};
+use crate::log_markers::{Log, floor_name, lost_segments, task_name};
 use crate::{Entry, Error, Result, State, Storage};
 
 /// An interval of timestamps to which all keys can be restored. Both ends are included.
@@ -16,6 +17,15 @@ pub struct Window {
     pub from: u64,
     /// The end of the log, the start of a gap, or the last timestamp before a range deletion.
     pub to: u64,
+}
+
+/// The assertion that a cluster's log was not being written at some moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoppedLog {
+    /// The cluster.
+    pub cluster_id: u64,
+    /// A timestamp from before that moment. Tasks and runs from it on may be running.
+    pub at: u64,
 }
 
 impl Storage {
@@ -38,7 +48,7 @@ impl Storage {
                     Err(_) => breaks.push(Break { after: listed.from, timestamp: listed.to, ..Break::default() }),
                 }
             }
-            let is_base = |entry: &&Entry| matches!(entry.state, State::Complete(it) if it.cluster_id == cluster_id);
+            let is_base = |entry: &&Entry| matches!(entry.state, State::Complete(it) if it.is_base_of(cluster_id));
             for from in entries.iter().filter(is_base).map(|entry| entry.id) {
                 let Some(&(_, end)) = intervals.iter().find(|(start, end)| (*start..*end).contains(&from)) else {
                     continue;
@@ -53,17 +63,37 @@ impl Storage {
         Ok(windows)
     }
 
-    /// Reads every segment, and every file that one names.
+    /// Reads the markers, and reports the segments that are lost.
+    async fn verify_extent(&self, log: &Log, tally: &mut Tally<'_>) -> Result<()> {
+        for (_, marker) in &log.tasks {
+            tally.count(marker.clone().map(drop))?;
+        }
+        for &floor in &log.floors {
+            match self.read(&floor_name(log.cluster_id, floor)).await {
+                // Retention has replaced it meanwhile.
+                Err(Error::NotFound { .. }) => {}
+                result => tally.count(result.map(drop))?,
+            }
+        }
+        log.check_first_task().or_else(|error| tally.count(Err(error)))?;
+        let mut lost = log.lost();
+        for gap in gaps(log.cluster_id, &log.segments).into_iter().filter(|gap| gap.to > log.floor()) {
+            if let Some(file) = gap.missing {
+                lost.retain(|&(_, to)| to != gap.to);
+                tally.count(Err(Error::NotFound { file }))?;
+            } else if !lost.contains(&(gap.from, gap.to)) {
+                tally.verified.gaps.push((gap.from, gap.to));
+            }
+        }
+        lost.into_iter().try_for_each(|interval| tally.count(Err(lost_segments(log.cluster_id, interval))))
+    }
+
+    /// Reads every marker, every segment, and every file that one names.
     pub(crate) async fn verify_logs(&self, tally: &mut Tally<'_>) -> Result<()> {
         for cluster_id in self.log_clusters().await? {
-            let (listed, mut read) = (self.segments(cluster_id).await?, BTreeSet::new());
-            for gap in gaps(cluster_id, &listed) {
-                match gap.missing {
-                    Some(file) => tally.count(Err(Error::NotFound { file }))?,
-                    None => tally.verified.gaps.push((gap.from, gap.to)),
-                }
-            }
-            for listed in &listed {
+            let (log, mut read) = (self.log(cluster_id).await?, BTreeSet::new());
+            self.verify_extent(&log, tally).await?;
+            for listed in &log.segments {
                 let segment = match self.segment(listed).await {
                     // Retention has deleted it meanwhile.
                     Err(Error::NotFound { .. }) => continue,
@@ -81,15 +111,15 @@ impl Storage {
         Ok(())
     }
 
-    /// Deletes the part of each log that precedes its oldest backup, and returns the number of files. Backups from
-    /// before the start of a log do not count. A log without any backup is deleted only if `is_stopped`, by which the
-    /// caller asserts that no log is being written.
-    pub async fn prune_logs(&self, is_stopped: bool) -> Result<u64> {
+    /// Deletes the part of each log that precedes its oldest backup, and returns the number of segments and data files.
+    /// Backups from before the start of a log are ignored. A log without any backup is deleted only if it is `stopped`.
+    pub async fn prune_logs(&self, stopped: &[StoppedLog]) -> Result<u64> {
         let mut deleted = 0;
         for cluster_id in self.log_clusters().await? {
             // Segments first: a backup that starts later is newer than all of them.
-            let listed = self.segments(cluster_id).await?;
-            let start = listed.first().map_or(u64::MAX, |first| first.from);
+            let log = self.log(cluster_id).await?;
+            let (start, stopped_at) =
+                (log.start(), stopped.iter().find(|it| it.cluster_id == cluster_id).map(|it| it.at));
             let may_be_base = |entry: &&Entry| match &entry.state {
                 State::Complete(backup) => backup.cluster_id == cluster_id,
                 State::Unfinished(run) => run.cluster_id == cluster_id,
@@ -98,17 +128,26 @@ impl Storage {
             };
             let entries = self.backups().await?;
             let oldest = entries.iter().filter(may_be_base).map(|entry| entry.id).find(|&id| id >= start);
-            if let Some(oldest) = oldest.or(is_stopped.then_some(u64::MAX)) {
-                deleted += self.prune_log(cluster_id, &listed, oldest, is_stopped).await?;
+            if oldest.is_some() || stopped_at.is_some() {
+                deleted += self.prune_log(&log, oldest, stopped_at.unwrap_or(0)).await?;
             }
         }
         Ok(deleted)
     }
 
-    /// Deletes the segments that end at or before `oldest`, each before its files, so that no segment lacks a file.
-    async fn prune_log(&self, cluster_id: u64, listed: &[Listed], oldest: u64, is_stopped: bool) -> Result<u64> {
-        let (doomed, kept): (Vec<_>, Vec<_>) = listed.iter().partition(|listed| listed.to <= oldest);
-        let (folder, mut deleted) = (data_folder(cluster_id), 0);
+    /// Deletes the segments that end at or before the `oldest` backup; if there is none, those of the runs before
+    /// `stopped_at`. Each goes before its files, so that no segment lacks a file.
+    async fn prune_log(&self, log: &Log, oldest: Option<u64>, stopped_at: u64) -> Result<u64> {
+        let is_doomed = |listed: &&Listed| oldest.map_or(listed.run < stopped_at, |oldest| listed.to <= oldest);
+        let (doomed, kept): (Vec<_>, Vec<_>) = log.segments.iter().partition(is_doomed);
+        let ended = log.tasks.iter().filter(|&&(id, _)| id < stopped_at).filter_map(|(_, it)| it.as_ref().ok());
+        let ends = ended.map(|marker| marker.to).chain(doomed.iter().map(|listed| listed.to));
+        let floor = oldest.or(ends.max()).unwrap_or(0).max(log.floor());
+        if doomed.is_empty() && stopped_at == 0 && log.lost().first().is_none_or(|&(from, _)| from >= floor) {
+            return Ok(0);
+        }
+        self.write(&floor_name(log.cluster_id, floor), &[]).await?;
+        let (folder, mut deleted) = (data_folder(log.cluster_id), 0);
         for listed in &doomed {
             let files = match self.segment(listed).await {
                 Err(error) if error.is_retryable() => return Err(error),
@@ -123,19 +162,38 @@ impl Storage {
                 deleted += 1;
             }
         }
-        if doomed.is_empty() && !is_stopped {
-            return Ok(deleted);
-        }
         // What writers that have ended have left: failed uploads, and files that no segment came to name.
         let in_use: BTreeSet<_> = kept.iter().map(|listed| listed.run).collect();
-        let newest = listed.iter().map(|listed| listed.run).max().unwrap_or(0);
-        for file in self.target.list(&folder).await?.files {
+        let ended_before = log.segments.iter().fold(stopped_at, |newest, listed| newest.max(listed.run));
+        // The files of lost segments stay, so that putting the segments back repairs the log.
+        let is_whole = log.lost().last().is_none_or(|&(_, to)| to <= floor);
+        for file in self.target.list(&folder).await?.files.into_iter().filter(|_| is_whole) {
             let run = file.split_once('-').and_then(|(run, _)| run.parse::<u64>().ok());
-            if run.is_some_and(|run| (is_stopped || run < newest) && !in_use.contains(&run)) {
+            if run.is_some_and(|run| run < ended_before && !in_use.contains(&run)) {
                 self.target.delete(&format!("{folder}/{file}")).await?;
                 deleted += 1;
             }
         }
+        self.prune_markers(log, floor, in_use.first().copied(), stopped_at).await?;
         Ok(deleted)
+    }
+
+    /// Deletes the markers of tasks that have ended below `floor` and before `oldest_run`, and the lower floors.
+    async fn prune_markers(&self, log: &Log, floor: u64, oldest_run: Option<u64>, stopped_at: u64) -> Result<()> {
+        let mut is_empty = oldest_run.is_none();
+        for (index, (id, marker)) in log.tasks.iter().enumerate() {
+            let end = log.tasks.get(index + 1).map(|&(next, _)| next).or((*id < stopped_at).then_some(stopped_at));
+            let has_ended = end.is_some_and(|end| oldest_run.is_none_or(|run| end <= run));
+            if has_ended && !marker.as_ref().is_ok_and(|marker| marker.to > floor) {
+                self.target.delete(&task_name(log.cluster_id, *id)).await?;
+            } else {
+                is_empty = false;
+            }
+        }
+        let last = (is_empty && stopped_at != 0).then_some(floor);
+        for floor in log.floors.iter().copied().filter(|&lower| lower < floor).chain(last) {
+            self.target.delete(&floor_name(log.cluster_id, floor)).await?;
+        }
+        Ok(())
     }
 }

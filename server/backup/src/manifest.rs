@@ -28,6 +28,9 @@ pub struct Manifest {
     /// What placement knew.
     #[prost(message, required, tag = "6")]
     pub cluster: ClusterMetadata,
+    /// True if it was made after a range deletion, without a schedule, and may expire.
+    #[prost(bool, tag = "7")]
+    pub automatic: bool,
 }
 
 /// One key range of a backup, read from one view.

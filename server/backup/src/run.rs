@@ -26,6 +26,9 @@ pub struct Run {
     /// The cluster's metadata when it started.
     #[prost(message, required, tag = "5")]
     pub cluster: ClusterMetadata,
+    /// True if it was started after a range deletion, without a schedule.
+    #[prost(bool, tag = "6")]
+    pub automatic: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]

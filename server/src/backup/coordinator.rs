@@ -19,6 +19,17 @@ pub(super) type Result<T> = std::result::Result<T, BackupError>;
 
 /// The hold that the schedule leaves for its next backup.
 pub(super) const SCHEDULE_HOLD: &str = "backup/schedule";
+/// The hold that an automatic backup leaves for the next one.
+const AUTOMATIC_HOLD: &str = "backup/automatic";
+
+/// What started a backup.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Origin {
+    Manual,
+    Schedule,
+    /// A range deletion in the log, without a schedule.
+    Automatic,
+}
 
 /// What a coordinator needs of the cluster.
 pub trait Cluster: Send + Sync {
@@ -84,10 +95,15 @@ impl Coordinator<'_> {
     /// # Errors
     /// See [`BackupError`]. The backup stays unfinished.
     pub async fn create(&self, request: &CreateBackupRequest, scheduled: bool) -> Result<BackupProgress> {
+        self.create_as(request, if scheduled { Origin::Schedule } else { Origin::Manual }).await
+    }
+
+    pub(super) async fn create_as(&self, request: &CreateBackupRequest, origin: Origin) -> Result<BackupProgress> {
+        let (scheduled, automatic) = (origin == Origin::Schedule, origin == Origin::Automatic);
         let now = self.retry(&|_| {}, |_| self.cluster.now()).await?;
         let (coordinator, id) = (now.timestamp, request.resume_id);
         let state = match id {
-            0 => Some(State::Unfinished(self.begin(Run { scheduled, ..now.clone() }, request).await?)),
+            0 => Some(State::Unfinished(self.begin(Run { scheduled, automatic, ..now.clone() }, request).await?)),
             _ => self.stored(|| self.storage.state(id)).await?,
         };
         let manifest = match state {
@@ -100,7 +116,11 @@ impl Coordinator<'_> {
         };
         let (id, summary) = (manifest.timestamp, manifest.summary());
         if request.hold_for_s > 0 {
-            let name = if scheduled { SCHEDULE_HOLD.to_owned() } else { self.successor_hold() };
+            let name = match origin {
+                Origin::Manual => self.successor_hold(),
+                Origin::Schedule => SCHEDULE_HOLD.to_owned(),
+                Origin::Automatic => AUTOMATIC_HOLD.to_owned(),
+            };
             self.hold(&name, id, Duration::from_secs(request.hold_for_s)).await?;
         }
         self.hold(&running_hold(id), id, Duration::ZERO).await?;
@@ -160,8 +180,8 @@ impl Coordinator<'_> {
         // after a successor has. So garbage is listed before the renewal, and no recorded file is garbage.
         let existing = self.stored(|| self.storage.data_files(id)).await?;
         self.renew(&run).await?;
-        let Run { parent, cluster_id, scheduled, cluster, .. } = run;
-        let manifest = Manifest { timestamp: id, parent, cluster_id, scheduled, parts, cluster };
+        let Run { parent, cluster_id, scheduled, automatic, cluster, .. } = run;
+        let manifest = Manifest { timestamp: id, parent, cluster_id, scheduled, parts, cluster, automatic };
         if let Some(file) = manifest.files().find(|file| !existing.contains(&file.name)) {
             return Err(nokv_backup::Error::NotFound { file: file.name.clone() }.into());
         }

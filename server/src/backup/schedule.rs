@@ -2,17 +2,59 @@
 //! A backup is also due after a range deletion in the log, with or without a schedule.
 //! What is due follows from the catalog alone, so a new leader of placement continues where the last one stopped.
 
-use nokv_backup::{Entry, Run, State};
+use nokv_backup::{Entry, Error, Run, State};
 use nokv_percolator::Timestamp;
 use nokv_proto::nokvpb::{BackupSchedule, CreateBackupRequest};
+use tokio::sync::Mutex;
 
 use super::BackupError;
-use super::coordinator::{Coordinator, Result};
+use super::coordinator::{Coordinator, Origin, Result};
 
 /// The hold for the next incremental backup lasts two intervals and this.
 const HOLD_MARGIN_S: u64 = 3_600;
 /// An older unfinished backup is not resumed, so that one that keeps failing cannot block garbage collection for ever.
 const RESUME_WITHIN_S: u64 = 48 * 3_600;
+/// Without a schedule: how long an automatic backup holds garbage collection for the next one, how old the last full
+/// backup may be for it to be incremental, and the retention period.
+const AUTOMATIC_HOLD_S: u64 = 3_600;
+const AUTOMATIC_FULL_EVERY_S: u64 = 24 * 3_600;
+const AUTOMATIC_KEEP_S: u64 = 7 * 24 * 3_600;
+/// A backup starts when no range was deleted for this long, or when a deletion has waited for `WAIT_MAX_S`.
+const QUIET_S: u64 = 3;
+const WAIT_MAX_S: u64 = 60;
+/// The pause after such a backup. It is also at least as long as the backup took.
+const PAUSE_MIN_S: u64 = 300;
+
+/// Limits how often range deletions start a backup. All values are timestamps.
+#[derive(Default)]
+pub(super) struct Pace {
+    waiting_since: Option<u64>,
+    not_before: u64,
+}
+
+impl Pace {
+    /// True if the backup for the latest range deletion, at `deleted`, may start.
+    pub(super) fn is_due(&mut self, deleted: u64, now: u64) -> bool {
+        let since = *self.waiting_since.get_or_insert(deleted);
+        now >= self.not_before.max(later(deleted, QUIET_S).min(later(since, WAIT_MAX_S)))
+    }
+
+    /// Notes that no deletion is waiting, and the start and the end of the backup if one was made.
+    pub(super) fn finish(&mut self, backup: Option<(u64, u64)>) {
+        self.waiting_since = None;
+        if let Some((start, end)) = backup {
+            self.not_before = later(end, PAUSE_MIN_S).max(end.saturating_add(end.saturating_sub(start)));
+        }
+    }
+}
+
+/// What retention must know of this cluster's restores.
+pub(super) struct Restores<'a> {
+    /// No restore starts while this is locked.
+    pub(super) starting: &'a Mutex<()>,
+    /// The backup that an unfinished restore needs.
+    pub(super) backup: &'a (dyn Fn() -> Option<u64> + Sync),
+}
 
 /// The timestamp `seconds` after `timestamp`.
 pub(super) fn later(timestamp: u64, seconds: u64) -> u64 {
@@ -20,20 +62,12 @@ pub(super) fn later(timestamp: u64, seconds: u64) -> u64 {
 }
 
 impl Coordinator<'_> {
-    /// Returns the newest scheduled backup, and whether this turn has made it. Retention keeps the backup
-    /// that `restoring` returns.
-    ///
-    /// # Errors
-    /// See [`BackupError`].
-    pub async fn follow(
-        &self,
-        schedule: &BackupSchedule,
-        restoring: &(dyn Fn() -> Option<u64> + Sync),
-    ) -> Result<(u64, bool)> {
+    /// Returns the newest scheduled backup, and whether this turn has made it.
+    pub(super) async fn follow(&self, schedule: &BackupSchedule, restores: &Restores<'_>) -> Result<(u64, bool)> {
         let now = self.cluster.now().await?;
         let created = self.create_if_due(schedule, &now, false).await;
         // Also after a failure, whose cause may be a full location.
-        let deleted = self.delete_expired(schedule, &now, restoring()).await;
+        let deleted = self.delete_expired(Some(schedule), &now, restores).await;
         created.and_then(|newest| deleted.map(|()| newest))
     }
 
@@ -51,24 +85,39 @@ impl Coordinator<'_> {
         if let Some(schedule) = schedule {
             return Ok(Some(self.create_if_due(schedule, &now, true).await?.0));
         }
-        let is_resumable = |it: &&Entry| {
-            it.id >= timestamp && matches!(&it.state, State::Unfinished(run) if run.cluster_id == now.cluster_id)
-        };
+        let mut resume_id = 0;
+        for Entry { id, state } in entries.iter().rev() {
+            if !matches!(state, State::Unfinished(run) if run.automatic && run.cluster_id == now.cluster_id) {
+                continue;
+            }
+            if resume_id == 0 && *id >= timestamp && now.timestamp <= later(*id, RESUME_WITHIN_S) {
+                resume_id = *id;
+                continue;
+            }
+            match self.delete(*id, false, 0).await {
+                // A damaged backup prevents the deletion, but must not prevent a new backup. The hold expires.
+                Ok(_) | Err(BackupError::Storage(Error::Refused(_))) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let last_full =
+            entries.iter().filter(is_complete).rfind(|it| matches!(it.state, State::Complete(it) if it.parent == 0));
         let request = CreateBackupRequest {
-            incremental: true,
+            incremental: last_full.is_some_and(|full| now.timestamp < later(full.id, AUTOMATIC_FULL_EVERY_S)),
+            hold_for_s: AUTOMATIC_HOLD_S,
             without_users: self.storage.manifest(newest.id).await?.cluster.access.is_none(),
-            resume_id: entries.iter().rfind(is_resumable).map_or(0, |entry| entry.id),
+            resume_id,
             ..CreateBackupRequest::default()
         };
-        self.create_or_replace(request, false).await.map(Some)
+        self.create_or_replace(request, Origin::Automatic).await.map(Some)
     }
 
     /// If the hold of the backup is lost, a full one takes its place.
-    async fn create_or_replace(&self, request: CreateBackupRequest, scheduled: bool) -> Result<u64> {
-        let created = match self.create(&request, scheduled).await {
+    async fn create_or_replace(&self, request: CreateBackupRequest, origin: Origin) -> Result<u64> {
+        let created = match self.create_as(&request, origin).await {
             Err(BackupError::HoldLost { id }) => {
                 self.delete(id, false, 0).await?;
-                self.create(&CreateBackupRequest { incremental: false, resume_id: 0, ..request }, scheduled).await
+                self.create_as(&CreateBackupRequest { incremental: false, resume_id: 0, ..request }, origin).await
             }
             created => created,
         };
@@ -108,17 +157,40 @@ impl Coordinator<'_> {
                 resume_id: unfinished.map_or(0, |(id, _)| id),
                 ..CreateBackupRequest::default()
             };
-            newest = self.create_or_replace(request, true).await?;
+            newest = self.create_or_replace(request, Origin::Schedule).await?;
         }
         Ok((newest, is_due))
     }
 
-    async fn delete_expired(&self, schedule: &BackupSchedule, now: &Run, restoring: Option<u64>) -> Result<()> {
-        let cutoff = now.timestamp.saturating_sub(later(0, schedule.keep_s)).min(restoring.unwrap_or(u64::MAX));
-        for id in self.storage.expired(now.cluster_id, cutoff).await? {
+    /// Runs retention. Without a `schedule`, only automatic backups expire.
+    pub(super) async fn delete_expired(
+        &self,
+        schedule: Option<&BackupSchedule>,
+        now: &Run,
+        restores: &Restores<'_>,
+    ) -> Result<()> {
+        let keep_from = now.timestamp.saturating_sub(later(0, schedule.map_or(AUTOMATIC_KEEP_S, |it| it.keep_s)));
+        let current_cutoff = || keep_from.min((restores.backup)().unwrap_or(u64::MAX));
+        let cutoff = current_cutoff();
+        let expired = match schedule {
+            Some(_) => self.storage.expired(now.cluster_id, cutoff).await?,
+            None => self.storage.expired_automatic(now.cluster_id, cutoff).await?,
+        };
+        for &id in &expired {
+            let _starting = restores.starting.lock().await;
+            // A restore has started meanwhile. The next turn takes it into account.
+            if current_cutoff() < cutoff {
+                break;
+            }
             self.delete(id, false, cutoff).await?;
         }
-        self.storage.prune_logs(false).await?;
+        if schedule.is_some() || !expired.is_empty() {
+            self.storage.prune_logs(&[]).await?;
+        }
         Ok(())
     }
 }
+
+#[cfg(test)]
+#[path = "schedule_tests.rs"]
+mod tests;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream, StreamExt as _};
-use nokv_backup::Locations;
+use nokv_backup::{Locations, Run, State, StoppedLog, Summary};
 use nokv_engine::Engine;
 use nokv_proto::nokvpb::backup_server::{Backup, BackupServer};
 use nokv_proto::nokvpb::restore_job::Phase;
@@ -20,14 +20,14 @@ use prometheus::IntCounter;
 use prometheus::core::Collector;
 use slog::{Logger, info, warn};
 use tokio::sync::{MutexGuard, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 use super::coordinator::{Result, SCHEDULE_HOLD};
 use super::exporter::counter;
 use super::live::LiveCluster;
-use super::schedule::later;
+use super::schedule::{Pace, Restores, later};
 use super::{BackupError, Cluster as _, Coordinator, ExportOptions, Exporter, LogMetrics, Timing};
 use crate::executor::Executor;
 use crate::placement::Placement;
@@ -38,6 +38,10 @@ const BUSY_WAIT: Duration = Duration::from_secs(3);
 const LOOK: Duration = Duration::from_secs(1);
 /// The longest pause after a scheduled backup has failed.
 const RETRY_S: u64 = 60;
+/// How often automatic backups are checked for expiry in a location without a schedule.
+const EXPIRE_EVERY: Duration = Duration::from_secs(3_600);
+/// The log of another cluster is taken for stopped if it ends this long ago.
+const FOREIGN_LOG_IDLE_S: u64 = 600;
 
 /// Serves backups on one node. Clones share it.
 pub struct BackupService<E: Engine>(Arc<Inner<E>>);
@@ -102,26 +106,59 @@ impl<E: Engine> BackupService<E> {
 
     /// Makes the backups that are due, while this node leads placement. It may be cancelled at any point.
     pub async fn keep_schedule(self) {
-        tokio::join!(self.follow_schedules(), self.follow_log());
+        tokio::join!(self.follow_schedules(), self.follow_log(), self.expire_automatic());
     }
 
-    /// Starts a backup after each range deletion in the log.
+    /// Applies retention to the automatic backups in the log's location, unless the schedule does.
+    async fn expire_automatic(&self) {
+        let mut due = Instant::now();
+        loop {
+            sleep(Duration::from_secs(RETRY_S)).await;
+            let Some(task) = self.running_log().ok().flatten().filter(|_| due <= Instant::now()) else { continue };
+            due = Instant::now() + EXPIRE_EVERY;
+            let expired = async {
+                let _running = self.0.running.lock().await;
+                if self.schedule()?.is_some_and(|schedule| schedule.location == task.target) {
+                    return Ok(());
+                }
+                let coordinator = self.coordinator(&task.target, &|_| {})?;
+                let restores =
+                    Restores { starting: self.leader()?.0.backups_in_use(), backup: &|| self.restoring(&task.target) };
+                coordinator.delete_expired(None, &coordinator.cluster.now().await?, &restores).await
+            };
+            if let Err(error) = expired.await {
+                self.count(&task.target, Err(&error));
+            }
+        }
+    }
+
+    /// Starts a backup after range deletions in the log.
     async fn follow_log(&self) {
-        let mut handled = (0, 0);
+        let (mut handled, mut pace) = ((0, 0), Pace::default());
         loop {
             sleep(LOOK).await;
             let is_new = |task: &LogBackupTask| task.last_break_ts != 0 && (task.id, task.last_break_ts) != handled;
             let Some(task) = self.running_log().ok().flatten().filter(is_new) else { continue };
-            let created = async {
+            let turn = async {
+                let cluster = &self.leader()?.1;
+                if !pace.is_due(task.last_break_ts, cluster.now().await?.timestamp) {
+                    return Ok(());
+                }
                 let _running = self.0.running.lock().await;
                 let schedule = self.schedule()?.filter(|schedule| schedule.location == task.target);
-                self.coordinator(&task.target, &|_| {})?.create_after(task.last_break_ts, schedule.as_ref()).await
+                let (coordinator, start) = (self.coordinator(&task.target, &|_| {})?, cluster.now().await?.timestamp);
+                let created = coordinator.create_after(task.last_break_ts, schedule.as_ref()).await?;
+                created.inspect(|&id| self.count(&task.target, Ok(id)));
+                // A backup that was resumed may be older than the deletion.
+                if created.is_none_or(|id| id >= task.last_break_ts) {
+                    let end = cluster.now().await?.timestamp;
+                    pace.finish(created.map(|_| (start, end)));
+                    handled = (task.id, task.last_break_ts);
+                }
+                Ok(())
             };
-            match created.await {
-                // It is looked at again: a backup that was resumed may be older than the deletion.
-                Ok(Some(id)) => self.count(&task.target, Ok(id)),
-                Ok(None) => handled = (task.id, task.last_break_ts),
-                Err(BackupError::NotLeader) => {}
+            match turn.await {
+                Ok(()) | Err(BackupError::NotLeader) => {}
                 Err(error) => {
                     self.count(&task.target, Err(&error));
                     sleep(Duration::from_secs(RETRY_S)).await;
@@ -151,7 +188,9 @@ impl<E: Engine> BackupService<E> {
             let turn = async {
                 let _running = self.0.running.lock().await;
                 let coordinator = self.coordinator(&schedule.location, &|_| {})?;
-                let (id, is_new) = coordinator.follow(schedule, &|| self.restoring(&schedule.location)).await?;
+                let backup = &|| self.restoring(&schedule.location);
+                let restores = Restores { starting: self.leader()?.0.backups_in_use(), backup };
+                let (id, is_new) = coordinator.follow(schedule, &restores).await?;
                 Ok((id, is_new, coordinator.cluster.now().await?.timestamp))
             };
             let turn: Result<_> = turn.await;
@@ -213,12 +252,29 @@ impl<E: Engine> BackupService<E> {
         (job.location == location && matches!(job.phase(), Phase::Checking | Phase::Writing)).then_some(job.backup)
     }
 
-    /// Refuses a deletion that would break a running log backup or restore.
-    async fn check_deletion(&self, coordinator: &Coordinator<'_>, id: u64, with_log: bool) -> Result<()> {
-        if with_log && self.running_log()?.is_some_and(|task| task.target == coordinator.location) {
+    /// The log that `--with-log` deletes with the backup `id`: that of the backup's cluster, which must not be running.
+    async fn stopped_log(&self, coordinator: &Coordinator<'_>, id: u64) -> Result<StoppedLog> {
+        let (placement, storage) = (&self.leader()?.0, &coordinator.storage);
+        let Some(at) = placement.log_stopped_at(&coordinator.location).await? else {
             let text = "cannot delete the log while it is being written: run `nokv backup log stop` first";
             return Err(BackupError::Failed(text.to_owned()));
+        };
+        let cluster_id = match storage.state(id).await? {
+            Some(State::Complete(Summary { cluster_id, .. }) | State::Unfinished(Run { cluster_id, .. })) => cluster_id,
+            _ => placement.cluster_id(),
+        };
+        let is_foreign = cluster_id != placement.cluster_id();
+        if is_foreign && at.abs_diff(storage.log_end(cluster_id, 0).await?) < later(0, FOREIGN_LOG_IDLE_S) {
+            return Err(BackupError::Failed(format!(
+                "cannot delete the log of cluster {cluster_id}: it was written within the last {FOREIGN_LOG_IDLE_S} \
+                 seconds; stop that cluster's log backup, and try again later"
+            )));
         }
+        Ok(StoppedLog { cluster_id, at })
+    }
+
+    /// Refuses a deletion that would break a restore.
+    async fn check_deletion(&self, coordinator: &Coordinator<'_>, id: u64) -> Result<()> {
         let Some(restoring) = self.restoring(&coordinator.location) else { return Ok(()) };
         // If the chain cannot be read, the restore cannot continue in any case.
         let chain = match coordinator.storage.chain(restoring).await {
@@ -300,7 +356,17 @@ impl<E: Engine> Backup for BackupService<E> {
 
     async fn verify_backup(&self, request: Request<VerifyBackupRequest>) -> Answered<Self::VerifyBackupStream> {
         let VerifyBackupRequest { location, id } = request.into_inner();
-        let storage = self.coordinator(&location, &|_| {})?.storage;
+        let Coordinator { storage, location, .. } = self.coordinator(&location, &|_| {})?;
+        let placement = &self.leader()?.0;
+        let task = placement.running_log_in(&location).map_err(BackupError::from)?.filter(|_| id == 0);
+        // The markers in the location cannot show that it was rolled back, or that they are lost too.
+        let log_problem = match task {
+            Some(task) => storage.check_log_checkpoint(placement.cluster_id(), task.id, task.checkpoint).await.err(),
+            None => None,
+        };
+        if let Some(error) = log_problem.clone().filter(nokv_backup::Error::is_retryable) {
+            return Err(BackupError::from(error).into());
+        }
         let runtime = tokio::runtime::Handle::current();
         Ok(Response::new(with_progress(|report| async move {
             // Decoding takes too long for a thread that serves requests. Dropping `_running` ends it.
@@ -314,7 +380,12 @@ impl<E: Engine> Backup for BackupService<E> {
                     }
                 })
             });
-            verified.await.map_err(|error| BackupError::Unavailable(error.to_string()))?
+            let mut verified = verified.await.map_err(|error| BackupError::Unavailable(error.to_string()))??;
+            if let Some(problem) = log_problem.map(|it| it.to_string()).filter(|it| !verified.problems.contains(it)) {
+                verified.damaged += 1;
+                verified.problems.push(problem);
+            }
+            Ok(verified)
         })))
     }
 
@@ -322,12 +393,12 @@ impl<E: Engine> Backup for BackupService<E> {
         let DeleteBackupRequest { location, id, cascade, with_log } = request.into_inner();
         let coordinator = self.coordinator(&location, &|_| {})?;
         let _running = self.exclusively().await?;
-        self.check_deletion(&coordinator, id, with_log).await?;
+        let _in_use = self.leader()?.0.backups_in_use().lock().await;
+        self.check_deletion(&coordinator, id).await?;
+        let stopped = if with_log { Some(self.stopped_log(&coordinator, id).await?) } else { None };
         let deleted = coordinator.delete(id, cascade, if with_log { u64::MAX } else { 0 }).await?;
         info!(self.0.log, "deleted backups"; "ids" => ?deleted, "location" => &coordinator.location);
-        // Again, because a log may have been started meanwhile.
-        let is_stopped = with_log && self.running_log()?.is_none_or(|task| task.target != coordinator.location);
-        let log_files = coordinator.storage.prune_logs(is_stopped).await.map_err(BackupError::from)?;
+        let log_files = coordinator.storage.prune_logs(stopped.as_slice()).await.map_err(BackupError::from)?;
         Ok(Response::new(DeleteBackupResponse { deleted, log_files }))
     }
 

@@ -21,6 +21,12 @@ impl<E: Engine> Executor<E> {
         if let Err(error) = self.check_given_out(version).await {
             return Err(RegionError::ServerIsBusy { reason: error.to_string(), backoff_ms: 100 }.into());
         }
+        // A range deletion below `version` may not be applied yet. The backup would keep its keys, and a restore would
+        // ignore the deletion in the log as older than the backup. It is registered before it gets its timestamp.
+        if self.resolved.is_changing_history(context.region_id) {
+            let reason = "a range is being deleted or restored".to_owned();
+            return Err(RegionError::ServerIsBusy { reason, backoff_ms: 100 }.into());
+        }
         let scan = RegionScan { lower, upper, read: ReadPoint::snapshot(version), ..RegionScan::default() };
         let view = self.view_to_scan(context, &scan).await?;
         let (lower, upper) = clip(&scan.lower, &scan.upper, &view.region);

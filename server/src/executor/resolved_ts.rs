@@ -76,7 +76,7 @@ impl ResolvedTimestamps {
         self.wanted.lock().insert(region, Instant::now());
     }
 
-    fn is_changing_history(&self, region: RegionId) -> bool {
+    pub(super) fn is_changing_history(&self, region: RegionId) -> bool {
         let mut changes = self.history_changes.lock();
         changes.retain(|_, guards| Arc::strong_count(guards) > 1);
         changes.contains_key(&region)

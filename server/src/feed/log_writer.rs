@@ -31,6 +31,8 @@ pub struct LogWriter {
     storage: Storage,
     cluster_id: u64,
     run: u64,
+    /// The task whose marker is checked and updated.
+    task: Option<u64>,
     interval: Duration,
     due: Instant,
     /// The next segment so far; `to` is the feed's resolved timestamp.
@@ -60,6 +62,7 @@ impl LogWriter {
             storage,
             cluster_id,
             run,
+            task: None,
             interval,
             due: Instant::now(),
             segment: Segment { from: checkpoint, to: checkpoint, ..Segment::default() },
@@ -75,6 +78,16 @@ impl LogWriter {
     /// Limits the records to `rate_bytes` per second, before compression, and adds what is uploaded to `metrics`.
     pub fn metered(self, rate_bytes: u64, metrics: LogMetrics) -> Self {
         Self { rate_bytes, metrics, ..self }
+    }
+
+    /// Writes only to a location that has the marker of `task`, and records each checkpoint in it.
+    pub fn of_task(self, task: u64) -> Self {
+        Self { task: Some(task), ..self }
+    }
+
+    async fn check_location(storage: &Storage, cluster_id: u64, task: Option<u64>) -> nokv_backup::Result<()> {
+        let Some(task) = task else { return Ok(()) };
+        storage.check_log_task(cluster_id, task).await
     }
 
     /// Writes the next segment, and returns it. Its end is the new checkpoint.
@@ -96,7 +109,11 @@ impl LogWriter {
             self.add(event)?;
         }
         self.upload().await?;
+        Self::check_location(&self.storage, self.cluster_id, self.task).await?;
         self.storage.write_segment(self.cluster_id, self.run, &self.segment).await?;
+        if let Some(task) = self.task {
+            self.storage.advance_log(self.cluster_id, task, self.segment.to).await?;
+        }
         // Commits above the checkpoint are not delivered again, so the next segment names their files too.
         let Segment { to, files, breaks, .. } = &self.segment;
         let files = files.iter().filter(|file| file.commit_ts_max > *to).cloned().collect();
@@ -139,6 +156,7 @@ impl LogWriter {
             return Ok(());
         }
         sleep_until(self.next_upload).await;
+        Self::check_location(&self.storage, self.cluster_id, self.task).await?;
         let (began, mut file) = (Instant::now(), DataFile::default());
         self.records.iter().for_each(|record| file.push(record));
         // An upload that failed may still complete, so its name is not used again.

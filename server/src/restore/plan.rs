@@ -48,8 +48,7 @@ impl Plan {
         let is_named = backup != 0;
         let backup = if is_named { backup } else { newest(&storage, to).await? };
         let chain = storage.chain(backup).await?;
-        // History numbers are timestamps. A range deletion removes old versions too, also from a running backup.
-        if !is_named && chain.newest().parts.iter().any(|part| part.history > backup) {
+        if !is_named && chain.newest().summary().overlapped {
             return refused(format!(
                 "keys were deleted by range or restored while backup {backup} was running, so it may lack them; name \
                  an earlier backup with --backup ID, or accept this one with --backup {backup}"
@@ -199,16 +198,22 @@ fn write(file: &FileInfo) -> RestoreStepRequest {
 }
 
 /// The newest complete backup that is not after `to`. A damaged one is an error, not a reason to use an older one.
+/// For a given moment, one that overlapped a range deletion is returned only if there is no other.
 async fn newest(storage: &Storage, to: u64) -> Result<u64> {
+    let mut overlapped = None;
     for entry in storage.backups().await?.into_iter().rev().filter(|entry| to == 0 || entry.id <= to) {
         match entry.state {
+            State::Complete(it) if it.overlapped && to != 0 && to != END_OF_LOG => {
+                overlapped = overlapped.or(Some(entry.id));
+            }
             State::Complete(_) => return Ok(entry.id),
             State::Damaged(error) => return refused(format!("{error}; choose another backup with --backup ID")),
             State::Unfinished(_) | State::Deleting => {}
         }
     }
     let before = if to == 0 || to == END_OF_LOG { "" } else { " from before that moment" };
-    refused(format!("the location has no complete backup{before}; see `nokv backup list`"))
+    overlapped
+        .map_or_else(|| refused(format!("the location has no complete backup{before}; see `nokv backup list`")), Ok)
 }
 
 #[cfg(test)]
@@ -233,6 +238,21 @@ mod tests {
         let error = Plan::read(storage(101).await, 0, 0).await.unwrap_err();
         assert!(error.to_string().contains("--backup 100"), "{error}");
         assert!(Plan::read(storage(101).await, 100, 0).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_moment_is_restored_from_before_an_overlapped_backup_and_latest_needs_the_whole_log() {
+        let storage = storage(105).await;
+        let parts = vec![Part { replaces: true, ..Part::default() }];
+        storage.write_manifest(&Manifest { timestamp: 90, parts, ..Manifest::default() }).await.unwrap();
+        storage.begin_log(0, 80, 80).await.unwrap();
+        let segment = nokv_backup::log::Segment { from: 80, to: 104, ..Default::default() };
+        storage.write_segment(0, 81, &segment).await.unwrap();
+        assert_eq!(Plan::read(storage.clone(), 0, 103).await.unwrap().backup(), 90);
+        assert_eq!(Plan::read(storage.clone(), 90, END_OF_LOG).await.unwrap().timestamp(), 104);
+        storage.advance_log(0, 80, 110).await.unwrap();
+        let error = Plan::read(storage, 90, END_OF_LOG).await.unwrap_err();
+        assert!(error.to_string().contains("from 104 to 110"), "{error}");
     }
 
     #[tokio::test]

@@ -24,7 +24,7 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 use super::hosted::Hosted;
-use super::{Plan, Restore, RestoreError, RestoreSteps, Result, refused};
+use super::{END_OF_LOG, Plan, Restore, RestoreError, RestoreSteps, Result, refused};
 use crate::executor::Executor;
 use crate::placement::Placement;
 
@@ -95,11 +95,17 @@ impl<E: Engine> RestoreService<E> {
             _ if request.id != 0 && !is_known => return refused("another restore has begun since"),
             (Ok(Action::Start), false) if Scope::try_from(source.scope).is_ok() => {
                 let location = self.locations.resolve(&source.location)?.to_string();
-                let plan = Plan::read(self.locations.open(&location)?, source.backup, source.to).await?;
+                let (storage, placement) = (self.locations.open(&location)?, &cluster.placement);
+                let in_use = placement.backups_in_use().lock().await;
+                if let Some(task) = placement.running_log_in(&location)?.filter(|_| source.to == END_OF_LOG) {
+                    storage.check_log_checkpoint(placement.cluster_id(), task.id, task.checkpoint).await?;
+                }
+                let plan = Plan::read(storage, source.backup, source.to).await?;
                 let job = cluster.prepare(&source, &plan, &caller).await?;
                 info!(self.log, "starting a restore"; "location" => &location, "backup" => plan.backup(),
                       "timestamp" => plan.timestamp(), "scope" => source.scope().as_str_name());
                 restore.begin(RestoreJob { location, ..job }, &plan).await?;
+                drop(in_use);
                 return restore.run(async { Ok(plan) }).await;
             }
             (Ok(Action::Start), true) if !is_known && stored.source != Some(source) => {

@@ -26,18 +26,25 @@ async fn verify_and_reads_name_every_damaged_file_of_a_log() {
         let (target, storage) = in_memory(key);
         write_sample_log(&storage).await;
         let (names, intact) = (target.names(), verify_everything(&storage).await);
-        assert_eq!((names.len(), intact.files, intact.problems, intact.gaps), (5, 5, vec![], vec![]));
+        assert_eq!((names.len(), intact.files, intact.problems, intact.gaps), (7, 7, vec![], vec![]));
         for name in &names {
             let file = target.file(name);
             for damaged in damages(&target, name) {
-                // Without its first or last segment, a log is a shorter log.
-                let is_shorter = damaged.is_none() && [&names[2], &names[4]].contains(&name);
+                // The name of a lost file is known only if another file implies it.
+                let expected = match names.iter().position(|it| it == name).filter(|_| damaged.is_none()) {
+                    Some(2) => "from timestamp 10 to 20 are missing",
+                    Some(3) => "the marker of the task",
+                    Some(4) => "from timestamp 20 to 30 are missing",
+                    Some(6) => "from timestamp 40 to 50 are missing",
+                    _ => name,
+                };
                 target.set_file(name, damaged);
-                let error = log_content(&storage).await.unwrap_err().to_string();
-                assert!(error.contains(if is_shorter { "does not cover" } else { name }), "{name}: {error}");
+                match log_content(&storage).await.map_err(|error| error.to_string()) {
+                    Ok(records) => assert!(name.contains("markers") && records.len() == 3, "{name}"),
+                    Err(error) => assert!(error.contains(name) || expected != name && error.contains("does not cover")),
+                }
                 let problems = verify_everything(&storage).await.problems;
-                let is_named = matches!(&problems[..], [only] if only.to_string().contains(name));
-                assert!(is_named || is_shorter, "{name}: {problems:?}");
+                assert!(matches!(&problems[..], [only] if only.to_string().contains(expected)), "{name}: {problems:?}");
             }
             target.set_file(name, file);
         }

@@ -1,10 +1,10 @@
 //! Logs against a model: whatever is deleted, each moment after a kept backup can be restored as before, and the
-//! windows are exactly the moments that can.
+//! windows are exactly the moments that can. A lost segment is reported, and does not make pruning delete more.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use nokv_backup::log::{Break, Segment, data_name};
-use nokv_backup::{DataFile, Record, Run, Storage};
+use nokv_backup::{DataFile, Manifest, Part, Record, Run, StoppedLog, Storage};
 
 use crate::{in_memory, verify_everything, write, write_sample, write_sample_log};
 
@@ -15,6 +15,8 @@ const END: u64 = 60;
 async fn write_log(storage: &Storage, random: &mut fastrand::Rng) {
     let (mut run, mut number, mut read) = (1, 0, 3);
     let mut segment = Segment { from: read, ..Segment::default() };
+    let mut task = run;
+    storage.begin_log(7, task, read).await.unwrap();
     while segment.from < END {
         segment.to = segment.from + random.u64(1..6);
         let (mut file, ahead) = (DataFile::default(), read.max(segment.to + random.u64(0..4)));
@@ -28,12 +30,17 @@ async fn write_log(storage: &Storage, random: &mut fastrand::Rng) {
             segment.breaks.push(Break { after: segment.from, timestamp: segment.to, ..Break::default() });
         }
         storage.write_segment(7, run, &segment).await.unwrap();
+        storage.advance_log(7, task, segment.to).await.unwrap();
         let Segment { from, to, mut files, .. } = segment;
         files.retain(|file| file.commit_ts_max > to);
         (segment, read) = (Segment { from: to, files, ..Segment::default() }, ahead);
         if random.u8(0..5) == 0 {
             (run, read) = (run + 1, [from, to, to + 2][random.usize(0..3)]);
             segment = Segment { from: read, ..Segment::default() };
+            if read > to || random.bool() {
+                task = run;
+                storage.begin_log(7, task, read).await.unwrap();
+            }
         }
     }
 }
@@ -78,10 +85,10 @@ async fn pruning_keeps_every_moment_of_the_kept_backups_and_nothing_before_them(
             storage.delete_before(id, false, u64::MAX).await.unwrap();
             expected.remove(&id);
             target.set_down_after(random.u64(0..40));
-            let _ = storage.prune_logs(false).await;
+            let _ = storage.prune_logs(&[]).await;
             target.set_down(false);
             assert_eq!(verify_everything(&storage).await.problems, [], "seed {seed}: interrupted");
-            storage.prune_logs(false).await.unwrap();
+            storage.prune_logs(&[]).await.unwrap();
             assert_eq!(verify_everything(&storage).await.problems, [], "seed {seed}");
             assert_eq!(restorable(&storage).await, expected, "seed {seed}");
         }
@@ -89,11 +96,83 @@ async fn pruning_keeps_every_moment_of_the_kept_backups_and_nothing_before_them(
         let ends = target.names().into_iter().filter(|name| name.contains("segments"));
         assert!(ends.map(|name| name.split('-').nth(1).unwrap().parse::<u64>().unwrap()).all(|to| to > last));
         storage.delete_before(last, false, u64::MAX).await.unwrap();
-        assert_eq!(storage.prune_logs(false).await.unwrap(), 0, "a running log waits for its first backup");
-        storage.prune_logs(true).await.unwrap();
+        assert_eq!(storage.prune_logs(&[]).await.unwrap(), 0, "a running log waits for its first backup");
+        storage.prune_logs(&[StoppedLog { cluster_id: 7, at: u64::MAX }]).await.unwrap();
         assert_eq!(target.names(), ["backups/1/manifest"], "seed {seed}");
     }
     assert!(windows_seen > 40, "{windows_seen}");
+}
+
+#[tokio::test]
+async fn lost_segments_are_reported_and_pruning_keeps_the_rest() {
+    let mut losses = 0;
+    for seed in 0..60 {
+        let ((target, storage), mut random) = (in_memory(None), fastrand::Rng::with_seed(seed));
+        write_log(&storage, &mut random).await;
+        for id in [1, random.u64(3..20), random.u64(20..END)] {
+            write(&storage, (id, 0), &[(vec![], true)], &[]).await;
+        }
+        if random.bool() {
+            storage.prune_logs(&[]).await.unwrap();
+        }
+        let (expected, end) = (restorable(&storage).await, storage.log_end(7, 0).await.unwrap());
+        let names: Vec<_> = target.names().into_iter().filter(|name| name.contains("segments")).collect();
+        let (count, middle) = (random.usize(1..4), random.usize(1..names.len() - 3));
+        let lost = [&names[..count], &names[middle..middle + count], &names[names.len() - count..], &names];
+        let lost: Vec<_> = lost[seed as usize % 4].iter().map(|name| (name, target.file(name))).collect();
+        lost.iter().for_each(|(name, _)| target.set_file(name, None));
+        assert_eq!(storage.log_end(7, 0).await.unwrap(), end, "seed {seed}");
+        storage.prune_logs(&[]).await.unwrap();
+        if restorable(&storage).await != expected {
+            losses += 1;
+            assert_ne!(verify_everything(&storage).await.problems, [], "seed {seed}");
+        }
+        lost.into_iter().for_each(|(name, file)| target.set_file(name, file));
+        assert_eq!(restorable(&storage).await, expected, "seed {seed}: after the files are put back");
+    }
+    assert!(losses > 30, "{losses}");
+}
+
+#[tokio::test]
+async fn deleting_a_stopped_log_spares_a_later_task_and_other_clusters() {
+    let (target, storage) = in_memory(None);
+    storage.begin_log(7, 60, 50).await.unwrap();
+    storage.write_data(&data_name(7, 61, 1), DataFile::default()).await.unwrap();
+    for (cluster_id, run) in [(7, 62), (8, 1)] {
+        storage.begin_log(cluster_id, run.min(60), 50).await.unwrap();
+        storage.write_segment(cluster_id, run, &Segment { from: 50, to: 70, ..Segment::default() }).await.unwrap();
+    }
+    storage.write_data(&data_name(7, 63, 1), DataFile::default()).await.unwrap();
+    let mut live = target.names();
+    live.retain(|name| *name != data_name(7, 61, 1));
+    write_sample_log(&storage).await;
+    storage.prune_logs(&[StoppedLog { cluster_id: 7, at: 55 }]).await.unwrap();
+    assert_eq!(Vec::from_iter(target.names().into_iter().filter(|name| !name.contains("floor"))), live);
+    assert_eq!(verify_everything(&storage).await.problems, []);
+}
+
+#[tokio::test]
+async fn a_running_task_notices_an_empty_or_outdated_location() {
+    let (target, storage) = in_memory(None);
+    assert!(storage.advance_log(7, 18, 50).await.unwrap_err().to_string().contains("mounted on every node"));
+    assert!(target.names().is_empty());
+    write_sample_log(&storage).await;
+    storage.check_log_checkpoint(7, 18, 50).await.unwrap();
+    assert!(storage.check_log_checkpoint(7, 18, 60).await.unwrap_err().to_string().contains("50 to 60"));
+}
+
+#[tokio::test]
+async fn a_backup_that_overlapped_a_range_deletion_is_no_base() {
+    let (_, storage) = in_memory(None);
+    write_sample_log(&storage).await;
+    let parts = vec![Part { history: 47, replaces: true, ..Part::default() }];
+    let manifest = Manifest { timestamp: 35, cluster_id: 7, scheduled: true, parts, ..Manifest::default() };
+    storage.write_manifest(&manifest).await.unwrap();
+    assert_eq!(storage.windows(&storage.backups().await.unwrap()).await.unwrap(), []);
+    write(&storage, (25, 0), &[(vec![], true)], &[]).await;
+    assert!(storage.delete(25, false).await.unwrap_err().to_string().contains("without backup 25"));
+    write(&storage, (48, 0), &[(vec![], true)], &[]).await;
+    assert_eq!([storage.expired(7, 40).await, storage.expired(7, 48).await], [Ok(vec![]), Ok(vec![35, 25])]);
 }
 
 #[tokio::test]
@@ -103,6 +182,7 @@ async fn windows_end_at_breaks_and_gaps_and_verify_reports_the_gaps() {
         write(&storage, (id, 0), &[(vec![], true)], &[]).await;
     }
     let breaks = vec![Break { after: 22, timestamp: 25, ..Break::default() }];
+    storage.begin_log(7, 1, 10).await.unwrap();
     for (run, from, to, breaks) in [(1, 10, 20, vec![]), (1, 20, 30, breaks), (2, 40, 50, vec![])] {
         storage.write_segment(7, run, &Segment { from, to, breaks, files: vec![] }).await.unwrap();
     }
@@ -124,7 +204,7 @@ async fn unfinished_and_damaged_backups_keep_the_log_after_them() {
         if let Some(id) = deleted {
             storage.delete(id, false).await.unwrap();
         }
-        storage.prune_logs(false).await.unwrap();
+        storage.prune_logs(&[]).await.unwrap();
         assert_eq!(storage.log_intervals(7).await.unwrap(), [(start, 50)]);
     }
 }

@@ -67,17 +67,21 @@ async fn write_sample_log(storage: &Storage) {
         records.iter().for_each(|record| file.push(record));
         files.push(storage.write_data(&log::data_name(7, 19, number), file).await.unwrap());
     }
+    storage.begin_log(7, 18, 10).await.unwrap();
     let breaks = vec![Break { start: "x".into(), end: "y".into(), after: 45, timestamp: 47 }];
     for (from, file, breaks) in [(20, 0, vec![]), (30, 0, vec![]), (40, 1, breaks)] {
         let segment = Segment { from, to: from + 10, files: vec![files[file].clone()], breaks };
         storage.write_segment(7, 19, &segment).await.unwrap();
     }
+    storage.advance_log(7, 18, 50).await.unwrap();
+    // As pruning leaves it.
+    storage.write("log/7/markers/floor-20", &[]).await.unwrap();
 }
 
 /// The records that a restore reads from the sample log.
 async fn log_content(storage: &Storage) -> nokv_backup::Result<Vec<Record>> {
     let mut records = Vec::new();
-    for file in storage.log_plan(7, 20, 50).await?.files {
+    for file in storage.log_plan(7, 20, storage.log_end(7, 20).await?).await?.files {
         records.extend(storage.read_data(&file).await?);
     }
     Ok(records)

@@ -57,7 +57,7 @@ async fn the_samples_of_all_releases_are_readable() {
         assert_eq!(log_content(&storage).await.unwrap(), logged);
         let windows = storage.windows(&storage.backups().await.unwrap()).await.unwrap();
         assert_eq!(windows, [Window { cluster_id: 7, from: 20, to: 45 }]);
-        assert_eq!(verify_everything(&storage).await.files, 11);
+        assert_eq!(verify_everything(&storage).await.files, 13);
     }
 }
 

@@ -23,3 +23,16 @@ async fn a_region_that_does_not_let_go_of_its_part_is_an_error() {
     while rig.executor.destroy_range(&everything).await.is_err() {}
     assert_eq!(rig.lock_on("k").await, None);
 }
+
+#[tokio::test]
+async fn a_region_is_not_exported_while_a_range_deletion_is_in_flight() {
+    let rig = Rig::start(ExecutorOptions::default()).await;
+    let export = async |region| {
+        rig.executor.view_to_export(&context(region), Default::default(), nokv_percolator::Timestamp(5)).await.map(drop)
+    };
+    let in_flight = rig.executor.pause_resolved_ts(nokv_transport::RegionId(1));
+    let refused = export(1).await.unwrap_err();
+    assert!(refused.to_string().contains("a range is being deleted"), "{refused}");
+    drop(in_flight);
+    export(1).await.unwrap();
+}

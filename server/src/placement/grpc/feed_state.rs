@@ -38,8 +38,8 @@ impl<E: Engine> FeedStateService<E> {
         let _changing = host.changing.lock().await;
         let (version, safe_point) = placement.look(|it| (it.state.cluster_version(), it.state.safe_point()))?;
         let resolved = host.locations.lock().resolve(&asked.target).map(|location| location.to_string());
-        let target = resolved.and_then(|target| host.locations.lock().open(&target).map(|_| target));
-        let target = match (version.require(Feature::LogBackup), target) {
+        let target = resolved.and_then(|target| host.locations.lock().open(&target).map(|storage| (target, storage)));
+        let (target, storage) = match (version.require(Feature::LogBackup), target) {
             (Err(disabled), _) => return Ok(Err((ErrorCode::Refused, disabled.to_string()))),
             (_, Err(error)) => return Ok(Err((ErrorCode::Refused, error.to_string()))),
             (Ok(()), Ok(target)) => target,
@@ -59,6 +59,10 @@ impl<E: Engine> FeedStateService<E> {
             let safe_point = placement.look(|leader| leader.state.safe_point())?;
             let text = errors::snapshot_too_old(task.checkpoint, safe_point);
             return Ok(Err((ErrorCode::SnapshotTooOld, text)));
+        }
+        if let Err(error) = storage.begin_log(placement.cluster_id(), id, task.checkpoint).await {
+            placement.release_log(&task).await?;
+            return Ok(Err((ErrorCode::Refused, error.to_string())));
         }
         host.last_error.lock().clear();
         placement.store_log_task(&task).await.map(Ok)

@@ -41,6 +41,8 @@ pub(in crate::placement) struct LogBackupHost {
     pub(in crate::placement) last_error: Mutex<String>,
     /// Locked while a start or a stop is decided.
     pub(in crate::placement) changing: tokio::sync::Mutex<()>,
+    /// See [`Placement::backups_in_use`].
+    backups_in_use: tokio::sync::Mutex<()>,
 }
 
 /// What the loop writes the log with.
@@ -62,6 +64,25 @@ impl<E: Engine> Placement<E> {
             let progress = read(PROGRESS).filter(|progress| progress.id == task.id);
             Some(progress.map_or(task.clone(), |it| LogBackupTask { stopped: task.stopped || it.stopped, ..it }))
         })
+    }
+
+    /// A timestamp below the id of every task that may write to `location`; `None` if one is running.
+    pub(crate) async fn log_stopped_at(&self, location: &str) -> Result<Option<u64>, PlacementError> {
+        // A start allocates its id before it stores its task.
+        let _changing = self.inner.log_backup.changing.lock().await;
+        let now = self.timestamps(1).await?;
+        Ok(self.running_log_in(location)?.is_none().then_some(now))
+    }
+
+    /// The task that is writing to `location`.
+    pub(crate) fn running_log_in(&self, location: &str) -> Result<Option<LogBackupTask>, PlacementError> {
+        Ok(self.log_backup()?.filter(|task| !task.stopped && task.target == location))
+    }
+
+    /// Locked by a restore from choosing its backup until its job is stored, and by a deletion from reading that job
+    /// until the backup is deleted.
+    pub(crate) fn backups_in_use(&self) -> &tokio::sync::Mutex<()> {
+        &self.inner.log_backup.backups_in_use
     }
 
     pub(in crate::placement) async fn store_log_task(&self, task: &LogBackupTask) -> Result<(), PlacementError> {
@@ -106,6 +127,7 @@ impl<E: Engine> Placement<E> {
         };
         let ids = (self.cluster_id(), self.timestamps(1).await?);
         let mut writer = LogWriter::new(client, storage, ids, task.checkpoint, Duration::from_millis(task.flush_ms))
+            .of_task(task.id)
             .metered(*rate_bytes, metrics.clone());
         loop {
             match writer.advance().await {

@@ -1,0 +1,158 @@
+//! Automatic backups and retention, on an empty cluster whose clock the test sets.
+//! The cluster collects garbage up to its oldest hold at once.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use nokv_backup::{MemoryTarget, Part, Storage};
+use nokv_proto::kvrpcpb::LockInfo;
+use nokv_proto::nokvpb::{ExportRangeRequest, ExportRangeResponse};
+use prost::Message as _;
+
+use super::*;
+use crate::backup::{Cluster, Timing};
+
+#[derive(Default)]
+struct EmptyCluster {
+    clock: AtomicU64,
+    is_failing: AtomicBool,
+    /// The timestamp and the expiry of each hold.
+    holds: parking_lot::Mutex<BTreeMap<String, (u64, u64)>>,
+}
+
+impl EmptyCluster {
+    /// Advances the clock, and returns it.
+    fn pass(&self, seconds: u64) -> u64 {
+        self.clock.fetch_add(later(0, seconds), SeqCst) + later(0, seconds)
+    }
+
+    fn safe_point(&self) -> u64 {
+        let (now, holds) = (self.pass(0), self.holds.lock());
+        holds.values().filter(|&&(_, expiry)| expiry > now).fold(now, |least, &(held, _)| least.min(held))
+    }
+
+    fn coordinator(&self) -> Coordinator<'_> {
+        let storage = Storage::new(Arc::new(MemoryTarget::default()), None);
+        Coordinator { cluster: self, storage, location: String::new(), timing: Timing::default(), report: &|_| {} }
+    }
+}
+
+impl Cluster for EmptyCluster {
+    fn now(&self) -> BoxFuture<'_, Result<Run>> {
+        async { Ok(Run { timestamp: self.pass(1), ..Run::default() }) }.boxed()
+    }
+
+    fn hold<'a>(&'a self, name: &'a str, timestamp: u64, ttl: Duration) -> BoxFuture<'a, Result<bool>> {
+        let is_held = timestamp >= self.safe_point();
+        if is_held || ttl.is_zero() {
+            self.holds.lock().insert(name.to_owned(), (timestamp, later(self.pass(0), ttl.as_secs())));
+        }
+        async move { Ok(is_held) }.boxed()
+    }
+
+    fn bounds(&self) -> Vec<Vec<u8>> {
+        vec![Vec::new()]
+    }
+
+    fn export(&self, _: ExportRangeRequest, _: usize) -> BoxFuture<'_, Result<ExportRangeResponse>> {
+        let part = Part { replaces: true, ..Part::default() }.encode_to_vec().into();
+        let response = match self.is_failing.load(SeqCst) {
+            true => Err(BackupError::Failed("injected".to_owned())),
+            false => Ok(ExportRangeResponse { part, ..ExportRangeResponse::default() }),
+        };
+        async { response }.boxed()
+    }
+
+    fn resolve(&self, _: Vec<LockInfo>, _: u64) -> BoxFuture<'_, Result<Vec<u64>>> {
+        async { Ok(Vec::new()) }.boxed()
+    }
+}
+
+async fn ids(coordinator: &Coordinator<'_>) -> Vec<u64> {
+    coordinator.storage.backups().await.unwrap().iter().map(|entry| entry.id).collect()
+}
+
+#[test]
+fn steady_range_deletions_start_backups_at_a_limited_pace() {
+    let (mut pace, mut started, at) = (Pace::default(), Vec::new(), |second| later(0, second));
+    for second in 0..1_000 {
+        if pace.is_due(at(second), at(second)) {
+            started.push(second);
+            pace.finish(Some((at(second), at(second))));
+        }
+    }
+    assert_eq!(started, [60, 360, 660, 960]);
+    pace.finish(Some((at(1_000), at(2_000))));
+    assert_eq!([2_999, 3_000].map(|now| pace.is_due(at(1_500), at(now))), [false, true], "after a long backup");
+    pace.finish(None);
+    assert_eq!([4_002, 4_003].map(|now| pace.is_due(at(4_000), at(now))), [false, true], "a single deletion");
+}
+
+#[tokio::test(start_paused = true)]
+async fn automatic_backups_are_incremental_and_expire() {
+    let cluster = EmptyCluster::default();
+    let coordinator = cluster.coordinator();
+    let mut kept = Vec::new();
+    for scheduled in [true, true, false] {
+        kept.push(coordinator.create(&CreateBackupRequest::default(), scheduled).await.unwrap().id);
+    }
+    let mut full = Vec::new();
+    for _ in 0..60 {
+        let id = coordinator.create_after(cluster.pass(1_800), None).await.unwrap().unwrap();
+        full.extend((coordinator.storage.manifest(id).await.unwrap().parent == 0).then_some(id));
+    }
+    assert_eq!(full.len(), 2, "one full backup a day");
+    kept.extend(ids(&coordinator).await.into_iter().filter(|&id| id >= full[1]));
+    let restores = Restores { starting: &Mutex::default(), backup: &|| None };
+    for (days, count) in [(5, 63), (2, kept.len())] {
+        let now = Run { timestamp: cluster.pass(days * 86_400), ..Run::default() };
+        coordinator.delete_expired(None, &now, &restores).await.unwrap();
+        assert_eq!(ids(&coordinator).await.len(), count);
+    }
+    assert_eq!(ids(&coordinator).await, kept);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_automatic_backup_does_not_block_garbage_collection_or_pile_up() {
+    let cluster = EmptyCluster::default();
+    let coordinator = cluster.coordinator();
+    coordinator.create(&CreateBackupRequest::default(), false).await.unwrap();
+    coordinator.create_after(cluster.pass(1), None).await.unwrap().unwrap();
+    cluster.is_failing.store(true, SeqCst);
+    let mut deleted = cluster.pass(1);
+    for turn in 0..240 {
+        let now = cluster.pass(1_800);
+        if turn > 230 {
+            deleted = now;
+        }
+        coordinator.create_after(deleted, None).await.unwrap_err();
+        assert!(now < later(cluster.safe_point(), RESUME_WITHIN_S + 3_600), "turn {turn}");
+        assert_eq!(ids(&coordinator).await.len(), 3, "turn {turn}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn retention_keeps_the_backup_of_a_restore_that_is_starting() {
+    let cluster = EmptyCluster::default();
+    let coordinator = cluster.coordinator();
+    let first = coordinator.create(&CreateBackupRequest::default(), true).await.unwrap().id;
+    let second = coordinator.create(&CreateBackupRequest::default(), true).await.unwrap().id;
+    let (starting, restoring, schedule) = (Mutex::default(), parking_lot::Mutex::new(None), BackupSchedule::default());
+    let restores = Restores { starting: &starting, backup: &|| *restoring.lock() };
+    let (now, guard) = (cluster.now().await.unwrap(), starting.lock().await);
+    let restore = async {
+        // With a paused clock, this ends when retention waits or has finished.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        *restoring.lock() = Some(first);
+        drop(guard);
+    };
+    tokio::join!(coordinator.delete_expired(Some(&schedule), &now, &restores), restore).0.unwrap();
+    assert_eq!(ids(&coordinator).await, [first, second]);
+    *restoring.lock() = None;
+    coordinator.delete_expired(Some(&schedule), &now, &restores).await.unwrap();
+    assert_eq!(ids(&coordinator).await, [second]);
+}

@@ -142,6 +142,8 @@ async fn the_log_waits_for_a_missing_mount_and_verify_notices_lost_files() {
     let is_unmounted = |status: &Value| status["error"].as_str().is_some_and(|it| it.contains("is mounted"));
     let status = status_when(&node, "the error is shown", |status| is_unmounted(status) || is_past(status));
     assert!(!is_past(&status) && !backups.exists(), "{status}");
+    let note = node.run(&["backup", "list", "--location", flags[1]]).2;
+    assert!(note.contains(&format!("no backups in \"{}\"", flags[1])), "{note}");
     std::fs::rename(&unmounted, &backups).unwrap();
     status_when(&node, "the log continues", is_past);
     assert_eq!(node.run(&["backup", "verify"]).0, 0);

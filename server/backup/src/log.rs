@@ -161,7 +161,7 @@ impl Storage {
                 let cause = gap.and_then(|gap| gap.missing).map(|file| format!(" ({})", Error::NotFound { file }));
                 return Err(Error::Refused(format!(
                     "the log backup does not cover the timestamps from {reached} to {until}{}; restore to an earlier \
-                     time, or from a later backup",
+                     time, or from a later backup (see `nokv backup list`)",
                     cause.unwrap_or_default()
                 )));
             };

@@ -34,7 +34,7 @@ impl Storage {
         Ok(self.target.list(LOGS).await?.folders.iter().filter_map(|folder| folder.parse().ok()).collect())
     }
 
-    /// The intervals that the logs add to the backups in `entries`, oldest first for each cluster.
+    /// The intervals that the logs add to the backups in `entries`, oldest first.
     /// Only segments with breaks are read, so other damage is not noticed.
     pub async fn windows(&self, entries: &[Entry]) -> Result<Vec<Window>> {
         let mut windows: Vec<Window> = Vec::new();
@@ -60,6 +60,7 @@ impl Storage {
                 }
             }
         }
+        windows.sort_by_key(|window| window.from);
         Ok(windows)
     }
 

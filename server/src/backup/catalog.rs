@@ -1,7 +1,7 @@
 //! Listing and verifying a location, with results as the service sends them.
 //! `nokv backup --offline` calls these without a cluster.
 
-use nokv_backup::{Entry, Result, State, Storage, Verified};
+use nokv_backup::{Entry, Error, Result, State, Storage, Verified};
 use nokv_proto::nokvpb::{BackupInfo, BackupInterval, ListBackupsResponse, VerifyBackupResponse, backup_info};
 
 /// Problems that are named in a response.
@@ -10,9 +10,16 @@ const PROBLEMS_MAX: usize = 1_000;
 /// All backups, oldest first, and the intervals that can be restored.
 ///
 /// # Errors
-/// If the location is not available.
+/// If the location is not available, or no backup can be read because the key is missing or wrong.
 pub async fn list(storage: &Storage) -> Result<ListBackupsResponse> {
     let entries = storage.backups().await?;
+    if !entries.iter().any(|entry| matches!(entry.state, State::Complete(_) | State::Unfinished(_))) {
+        for entry in &entries {
+            if let State::Damaged(error @ Error::WrongKey { .. }) = &entry.state {
+                return Err(error.clone());
+            }
+        }
+    }
     let windows = storage.windows(&entries).await?.iter().map(|window| interval(&(window.from, window.to))).collect();
     Ok(ListBackupsResponse { backups: entries.into_iter().map(info).collect(), windows })
 }
@@ -60,7 +67,7 @@ pub async fn verify(
         ids = storage.backups().await?.into_iter().filter(is_finished).map(|entry| entry.id).collect();
     }
     if ids.is_empty() {
-        return Err(nokv_backup::Error::Refused("this location has no complete backup".to_owned()));
+        return Err(Error::Refused("this location has no complete backup".to_owned()));
     }
     let counts = |verified: &Verified| VerifyBackupResponse {
         intact: verified.files,

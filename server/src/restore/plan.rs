@@ -4,13 +4,15 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use nokv_backup::{Chain, ClusterMetadata, FileInfo, Piece, Record, RecordKind, State, Storage, overlap};
+use nokv_backup::{Chain, ClusterMetadata, Error, FileInfo, Piece, Record, RecordKind, State, Storage, overlap};
 use nokv_engine::KeyRange;
-use nokv_percolator::Key;
+use nokv_percolator::{Key, Timestamp};
 use nokv_proto::keyspacepb::{KeyspaceMeta, KeyspaceState};
 use nokv_proto::nokvpb::restore_step_request::Step;
 use nokv_proto::nokvpb::{RestoreMapping, RestoreStepRequest};
 use prost::Message as _;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 use super::mapping::{of_prefix, prefix_range, restored_range};
 use super::{Result, refused};
@@ -62,7 +64,7 @@ impl Plan {
             to => to,
         };
         let log = match timestamp > backup {
-            true => storage.log_plan(cluster, backup, timestamp).await?,
+            true => log_plan(&storage, cluster, backup, timestamp).await?,
             false => nokv_backup::log::Plan::default(),
         };
         Ok(Self { storage, chain, log, timestamp })
@@ -197,6 +199,28 @@ fn write(file: &FileInfo) -> RestoreStepRequest {
     RestoreStepRequest { step: Step::Write.into(), file: file.encode_to_vec().into(), ..Default::default() }
 }
 
+/// A timestamp with its date.
+fn moment(timestamp: u64) -> String {
+    let seconds = i64::try_from(Timestamp(timestamp).physical_ms() / 1_000).unwrap_or(i64::MAX);
+    let date = OffsetDateTime::from_unix_timestamp(seconds).ok().and_then(|date| date.format(&Rfc3339).ok());
+    date.map_or_else(|| timestamp.to_string(), |date| format!("{timestamp} ({date})"))
+}
+
+/// [`Storage::log_plan`], with advice if `to` is past the end of the log.
+async fn log_plan(storage: &Storage, cluster: u64, backup: u64, to: u64) -> Result<nokv_backup::log::Plan> {
+    let plan = storage.log_plan(cluster, backup, to).await;
+    if let Err(Error::Refused(_)) = plan
+        && let Some(end) = storage.log_end(cluster, backup).await.ok().filter(|&end| end < to)
+    {
+        return refused(format!(
+            "the log backup does not cover {}: the latest moment is {}; use --to latest, or see `nokv backup list`",
+            moment(to),
+            moment(end)
+        ));
+    }
+    Ok(plan?)
+}
+
 /// The newest complete backup that is not after `to`. A damaged one is an error, not a reason to use an older one.
 /// For a given moment, one that overlapped a range deletion is returned only if there is no other.
 async fn newest(storage: &Storage, to: u64) -> Result<u64> {
@@ -207,11 +231,16 @@ async fn newest(storage: &Storage, to: u64) -> Result<u64> {
                 overlapped = overlapped.or(Some(entry.id));
             }
             State::Complete(_) => return Ok(entry.id),
+            State::Damaged(error @ Error::WrongKey { .. }) => {
+                return refused(format!(
+                    "{error}; it is a flag of `nokv serve`, and every node needs the backup's key"
+                ));
+            }
             State::Damaged(error) => return refused(format!("{error}; choose another backup with --backup ID")),
             State::Unfinished(_) | State::Deleting => {}
         }
     }
-    let before = if to == 0 || to == END_OF_LOG { "" } else { " from before that moment" };
+    let before = if to == 0 || to == END_OF_LOG { String::new() } else { format!(" from before {}", moment(to)) };
     overlapped
         .map_or_else(|| refused(format!("the location has no complete backup{before}; see `nokv backup list`")), Ok)
 }
@@ -253,6 +282,18 @@ mod tests {
         storage.advance_log(0, 80, 110).await.unwrap();
         let error = Plan::read(storage, 90, END_OF_LOG).await.unwrap_err();
         assert!(error.to_string().contains("from 104 to 110"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn refusals_show_dates_and_say_what_to_do() {
+        let plain = storage(0).await;
+        let encrypted = Storage::new(plain.target.clone(), nokv_backup::EncryptionKey::parse(&"a".repeat(64)).ok());
+        let refusal = async |to| Plan::read(plain.clone(), 0, to).await.unwrap_err().to_string();
+        assert!(refusal(99).await.contains("before 99 (1970-01-01T00:00:00Z)"));
+        assert!(refusal(101).await.contains("100 (1970-01-01T00:00:00Z); use --to latest"));
+        encrypted.write_manifest(&plain.manifest(100).await.unwrap()).await.unwrap();
+        assert!(refusal(0).await.contains("`nokv serve`"));
+        assert!(matches!(crate::backup::list(&plain).await, Err(Error::WrongKey { .. })));
     }
 
     #[tokio::test]

@@ -84,6 +84,11 @@ pub(super) async fn list(args: &ReadArgs) -> Result<Answer, Failure> {
         table.row(cells.into_iter().chain(totals.unwrap_or_default()));
     }
     let mut notes: Vec<_> = backups.iter().map(|it| it.problem.as_str()).filter(|text| !text.is_empty()).collect();
+    let none = match args.at.location.as_str() {
+        "" => "there are no backups in the default location".to_owned(),
+        location => format!("there are no backups in {location:?}"),
+    };
+    notes.extend(backups.is_empty().then_some(none.as_str()));
     if backups.iter().any(|it| it.raw_pairs > 0) {
         notes.push("raw keys are only in full backups, each region as of the moment when it was read");
     }

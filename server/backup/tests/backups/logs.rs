@@ -176,6 +176,18 @@ async fn a_backup_that_overlapped_a_range_deletion_is_no_base() {
 }
 
 #[tokio::test]
+async fn the_windows_of_several_clusters_are_ordered_by_time() {
+    let (_, storage) = in_memory(None);
+    for (cluster_id, from) in [(1, 30), (2, 10)] {
+        let parts = vec![Part { replaces: true, ..Part::default() }];
+        storage.write_manifest(&Manifest { timestamp: from, cluster_id, parts, ..Manifest::default() }).await.unwrap();
+        storage.write_segment(cluster_id, 1, &Segment { from, to: from + 5, ..Segment::default() }).await.unwrap();
+    }
+    let windows = storage.windows(&storage.backups().await.unwrap()).await.unwrap();
+    assert_eq!(windows.iter().map(|it| it.from).collect::<Vec<_>>(), [10, 30]);
+}
+
+#[tokio::test]
 async fn windows_end_at_breaks_and_gaps_and_verify_reports_the_gaps() {
     let (_, storage) = in_memory(None);
     for id in [5, 12, 15, 27, 35, 42] {

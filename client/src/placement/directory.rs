@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use nokv_percolator::Timestamp;
 use nokv_proto::metapb::StoreState;
 use nokv_proto::pdpb::{GetAllStoresRequest, GetRegionRequest};
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tonic::Status;
 
 use super::link::PlacementLink;
@@ -21,8 +21,8 @@ use crate::rpc::grpc::failure;
 pub struct PlacementDirectory {
     link: PlacementLink,
     rpc: Arc<dyn Rpc>,
-    /// Addresses of the stores, as placement returned them last.
-    stores: Mutex<BTreeMap<u64, String>>,
+    /// Addresses of the stores, as placement returned them last, and its recovery number at that time.
+    stores: Mutex<(u64, BTreeMap<u64, String>)>,
 }
 
 impl PlacementDirectory {
@@ -31,8 +31,17 @@ impl PlacementDirectory {
         Self { link, rpc, stores: Mutex::default() }
     }
 
+    /// The known stores; none if they date from before a recovery, since they include the lost ones.
+    fn stores(&self) -> MappedMutexGuard<'_, BTreeMap<u64, String>> {
+        let (number, mut known) = (self.link.recovery_number(), self.stores.lock());
+        if known.0 < number {
+            known.1.clear();
+        }
+        MutexGuard::map(known, |known| &mut known.1)
+    }
+
     async fn find(&self, key: &[u8]) -> Result<Option<Located>, DirectoryError> {
-        if self.stores.lock().is_empty() {
+        if self.stores().is_empty() {
             // Without them there is nobody to ask when placement does not answer.
             self.learn_stores().await.map_err(unreached)?;
         }
@@ -44,7 +53,7 @@ impl PlacementDirectory {
         match asked.await {
             Ok(answer) => Ok(answer.region.map(|region| Located { region, leader: answer.leader })),
             Err(status) => {
-                let addresses: Vec<String> = self.stores.lock().values().cloned().collect();
+                let addresses: Vec<String> = self.stores().values().cloned().collect();
                 let asked = ask(self.rpc.as_ref(), addresses.iter().map(String::as_str), key).await;
                 asked.ok_or_else(|| unreached(status))
             }
@@ -54,12 +63,14 @@ impl PlacementDirectory {
     async fn learn_stores(&self) -> Result<(), Status> {
         let response = self.link.ask(|leader| {
             let request = GetAllStoresRequest { header: Some(leader.header()), exclude_tombstone_stores: true };
-            async move { leader.client().get_all_stores(request).await }
+            let number = self.link.recovery_number();
+            async move { Ok(leader.client().get_all_stores(request).await?.map(|response| (number, response))) }
         });
-        let stores = response.await?.stores.into_iter().filter(|store| store.state() != StoreState::Tombstone);
+        let (number, response) = response.await?;
+        let stores = response.stores.into_iter().filter(|store| store.state() != StoreState::Tombstone);
         let stores: BTreeMap<u64, String> = stores.map(|store| (store.id, store.address)).collect();
         self.link.learn(stores.values().cloned());
-        *self.stores.lock() = stores;
+        *self.stores.lock() = (number, stores);
         Ok(())
     }
 }
@@ -77,7 +88,7 @@ impl RegionDirectory for PlacementDirectory {
     fn address(&self, store_id: u64) -> BoxFuture<'_, Result<Option<String>, DirectoryError>> {
         Box::pin(async move {
             let learnt = self.learn_stores().await;
-            let known = self.stores.lock().get(&store_id).cloned();
+            let known = self.stores().get(&store_id).cloned();
             match (known, learnt) {
                 (None, Err(status)) => Err(unreached(status)),
                 (known, _) => Ok(known),
@@ -91,5 +102,21 @@ impl RegionDirectory for PlacementDirectory {
 
     fn placement(&self) -> Option<PlacementLink> {
         Some(self.link.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::GrpcRpc;
+
+    #[tokio::test(start_paused = true)]
+    async fn stores_from_before_a_recovery_are_not_used_while_placement_is_unavailable() {
+        let link = PlacementLink::new([]);
+        let directory = PlacementDirectory::new(link.clone(), Arc::new(GrpcRpc::default()));
+        *directory.stores.lock() = (0, BTreeMap::from([(1, "127.0.0.1:1".to_owned())]));
+        assert!(directory.address(1).await.is_ok_and(|address| address.is_some()));
+        link.require_recovery_number(1);
+        assert!(directory.address(1).await.is_err());
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use nokv_percolator::{ShownKey, Timestamp};
@@ -65,6 +65,9 @@ pub(crate) struct Router {
     regions: Mutex<RegionCache>,
     health: Mutex<StoreHealth>,
     addresses: Mutex<BTreeMap<u64, Arc<str>>>,
+    placement: Option<PlacementLink>,
+    /// The recovery number under which `regions` and `addresses` were filled.
+    recovery_number: AtomicU64,
     /// Counter for reads from replicas in turn.
     turn: AtomicUsize,
     pub(crate) watches: LeaderWatches,
@@ -73,6 +76,8 @@ pub(crate) struct Router {
 impl Router {
     pub(crate) fn new(directory: Arc<dyn RegionDirectory>) -> Self {
         Router {
+            placement: directory.placement(),
+            recovery_number: AtomicU64::new(0),
             directory,
             regions: Mutex::default(),
             health: Mutex::default(),
@@ -256,13 +261,28 @@ impl Router {
         }
     }
 
+    /// Empties the caches if the recovery number has risen above `since`: lost stores that still run would go on
+    /// serving their old regions. Returns the number.
+    fn forget_if_recovered(&self, since: u64) -> u64 {
+        let number = self.placement.as_ref().map_or(0, PlacementLink::recovery_number);
+        if number > since {
+            *self.regions.lock() = RegionCache::default();
+            self.addresses.lock().clear();
+            self.recovery_number.fetch_max(number, Ordering::AcqRel);
+        }
+        number
+    }
+
     /// The region from the cache, else from the directory.
     async fn region(&self, key: &[u8]) -> std::result::Result<Option<CachedRegion>, String> {
+        let number = self.forget_if_recovered(self.recovery_number.load(Ordering::Acquire));
         if let Some(cached) = self.regions.lock().find(key) {
             return Ok(Some(cached.clone()));
         }
         let located = self.directory.region(key).await.map_err(|error| error.to_string())?;
-        Ok(located.map(|located| self.regions.lock().insert_around(located, key)))
+        let cached = located.map(|located| self.regions.lock().insert_around(located, key));
+        self.forget_if_recovered(number);
+        Ok(cached)
     }
 
     /// The peers to try: those on stores that respond, then the others.
@@ -282,10 +302,12 @@ impl Router {
         if let Some(address) = self.addresses.lock().get(&store_id) {
             return Ok(Some(address.clone()));
         }
+        let number = self.recovery_number.load(Ordering::Acquire);
         let address = self.directory.address(store_id).await.map_err(|error| error.to_string())?;
         Ok(address.map(|address| {
             let address: Arc<str> = address.into();
             self.addresses.lock().insert(store_id, address.clone());
+            self.forget_if_recovered(number);
             address
         }))
     }
@@ -331,5 +353,35 @@ mod tests {
         let mut budget = Budget::new("test", Duration::from_secs(60), &Shared::new(7, None));
         let route = Router::new(Arc::new(Recovered::default())).locate(b"k", &mut budget).await.unwrap();
         assert_eq!(&*route.address, "two:1");
+    }
+
+    /// Its addresses change with the first recovery, and its region moves with the second.
+    struct Moving(PlacementLink);
+
+    impl RegionDirectory for Moving {
+        fn region<'a>(&'a self, _: &'a [u8]) -> BoxFuture<'a, std::result::Result<Option<Located>, DirectoryError>> {
+            let peers = vec![metapb::Peer { id: 9, store_id: self.0.recovery_number() / 2 + 1, ..Default::default() }];
+            let region = metapb::Region { id: 1, peers, ..Default::default() };
+            Box::pin(std::future::ready(Ok(Some(Located { region, leader: None }))))
+        }
+
+        fn address(&self, store_id: u64) -> BoxFuture<'_, std::result::Result<Option<String>, DirectoryError>> {
+            Box::pin(std::future::ready(Ok(Some(format!("store-{store_id}:{}", self.0.recovery_number())))))
+        }
+
+        fn placement(&self) -> Option<PlacementLink> {
+            Some(self.0.clone())
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn regions_and_addresses_are_forgotten_when_the_recovery_number_rises() {
+        let link = PlacementLink::new([]);
+        let router = Router::new(Arc::new(Moving(link.clone())));
+        let mut budget = Budget::new("test", Duration::from_secs(60), &Shared::new(7, None));
+        for (number, address) in [(0, "store-1:0"), (1, "store-1:1"), (2, "store-2:2")] {
+            link.require_recovery_number(number);
+            assert_eq!(&*router.locate(b"k", &mut budget).await.unwrap().address, address);
+        }
     }
 }

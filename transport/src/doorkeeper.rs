@@ -21,6 +21,12 @@ pub trait Doorkeeper: Debug + Send + Sync + 'static {
     /// # Errors
     /// It may not; the text is for the logs of both, and says what the operator must do.
     fn admit(&self, caller: &Hello) -> Result<(), String>;
+
+    /// This node's recovery number. Once it rises, nothing more is read from the connections that were admitted under a
+    /// lower one. Must not block.
+    fn recovery_number(&self) -> u64 {
+        0
+    }
 }
 
 /// Admits every store without a check: for networks whose nodes have no directories.

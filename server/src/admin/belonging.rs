@@ -30,6 +30,10 @@ impl<E: Engine> Doorkeeper for StoreHandshake<E> {
         })
     }
 
+    fn recovery_number(&self) -> u64 {
+        self.fence().number()
+    }
+
     fn admit(&self, caller: &Hello) -> Result<(), String> {
         self.takes_part()?;
         fail_point!(ADMIT_ANY_CALLER, return Ok(()));

@@ -210,6 +210,7 @@ mod tests {
         };
         assert!(calls(&two, &one) && one.fence().take_addresses().is_empty());
         after(&one, &fence(7, 1));
+        assert_eq!([one.recovery_number(), two.recovery_number()], [1, 0], "open connections end");
         assert_eq!([calls(&two, &one), calls(&one, &two), calls(&three, &one), calls(&one, &three)], [false; 4]);
         assert_eq!(Vec::from_iter(one.fence().take_addresses()), ["now-2:1", "now-3:1", "two:1"]);
         assert_eq!(Vec::from_iter(one.fence().take_addresses()), ["two:1"]);

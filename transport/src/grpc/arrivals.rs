@@ -61,6 +61,8 @@ pub(super) struct Accepted {
     pub(super) speaker: Option<Speaker>,
     /// Who is at the other end, if this node knows TLS.
     pub(super) peer: Option<Arc<Peer>>,
+    /// The recovery number in its hello.
+    pub(super) recovery_number: u64,
 }
 
 /// A connection, and the part of a frame that has arrived.
@@ -68,6 +70,7 @@ pub(super) struct Accepted {
 struct Connection {
     speaker: Option<Speaker>,
     peer: Option<Arc<Peer>>,
+    recovery_number: u64,
     stream: TcpStream,
     cipher: Option<Cipher>,
     arrived: BytesMut,
@@ -118,7 +121,7 @@ impl Arrivals {
                 self.end_outdated();
                 continue;
             };
-            let Accepted { stream, cipher, speaker, peer } = *accepted;
+            let Accepted { stream, cipher, speaker, peer, recovery_number } = *accepted;
             self.accepted_count += 1;
             let token = Token(self.accepted_count);
             let mut stream = TcpStream::from_std(stream);
@@ -126,7 +129,8 @@ impl Arrivals {
                 Ok(()) => {
                     let frames = Frames::new(&self.service.network.options);
                     let arrived = BytesMut::new();
-                    let mut connection = Connection { speaker, peer, stream, cipher, arrived, frames, from: None };
+                    let mut connection =
+                        Connection { speaker, peer, recovery_number, stream, cipher, arrived, frames, from: None };
                     // What came with the end of the handshake is not in the socket any more: no event is raised for it.
                     match connection.take_bytes(&[], &self.service) {
                         Ok(()) => drop(self.connections.insert(token, connection)),
@@ -223,6 +227,10 @@ impl Connection {
 
     /// Takes in what was read, and hands over the batches that are whole.
     fn take_bytes(&mut self, read: &[u8], service: &RaftTransportService) -> Result<(), End> {
+        if self.recovery_number < service.network.recovery_number() {
+            // The sender connects again, and is admitted or told why not.
+            return Err(End::Closed("it was opened before a recovery".to_owned()));
+        }
         match &mut self.cipher {
             None => self.arrived.extend_from_slice(read),
             Some(cipher) => {

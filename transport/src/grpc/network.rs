@@ -120,6 +120,10 @@ impl GrpcNetwork {
         self.doorkeeper.get_or_init(|| Arc::new(OpenDoor(self.store))).clone()
     }
 
+    pub(super) fn recovery_number(&self) -> u64 {
+        self.doorkeeper.get().map_or(0, |doorkeeper| doorkeeper.recovery_number())
+    }
+
     /// Hands messages and reports of unreachable stores to `inbox` from now on; the service has to be added to a gRPC
     /// server. Messages arrive while a thread sleeps in the poller. The network holds the inbox until
     /// [`shutdown`](GrpcNetwork::shutdown).

@@ -102,7 +102,9 @@ impl RaftTransportService {
             .await;
         }
         let heard = timeout(options.connect_timeout, hear(&mut stream, options)).await;
-        let speaker = match heard.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
+        let heard = heard.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        let recovery_number = heard.iter().flatten().next().map_or(0, |hello| hello.recovery_number);
+        let speaker = match heard {
             Ok(None) => None,
             Ok(Some(hello)) => match self.let_in(hello, stream.tcp().peer_addr().ok()).await {
                 Ok(speaker) => Some(speaker),
@@ -117,7 +119,7 @@ impl RaftTransportService {
             Ok(stream) => {
                 counters.streams_accepted.increment();
                 let ended = peer.as_ref().map(|peer| peer.ended());
-                let accepted = Accepted { stream, cipher: connection.map(Cipher::new), speaker, peer };
+                let accepted = Accepted { stream, cipher: connection.map(Cipher::new), speaker, peer, recovery_number };
                 self.door.bring(Arrival::Accepted(Box::new(accepted)));
                 if let Some(ended) = ended
                     && ended.await.is_some()

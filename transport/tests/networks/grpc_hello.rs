@@ -20,11 +20,12 @@ struct Porter {
     store: StoreId,
     process: u64,
     refuses: Mutex<Option<&'static str>>,
+    recovery_number: Mutex<u64>,
 }
 
 impl Porter {
     fn of(rig: &GrpcRig, store: StoreId, process: u64) -> Arc<Porter> {
-        let porter = Arc::new(Porter { store, process, refuses: Mutex::new(None) });
+        let porter = Arc::new(Porter { store, process, refuses: Mutex::new(None), recovery_number: Mutex::new(0) });
         rig.node(store).network.guard(porter.clone());
         porter
     }
@@ -38,6 +39,10 @@ impl Doorkeeper for Porter {
 
     fn admit(&self, _: &Hello) -> Result<(), String> {
         self.refuses.lock().unwrap().map_or(Ok(()), |why| Err(why.to_owned()))
+    }
+
+    fn recovery_number(&self) -> u64 {
+        *self.recovery_number.lock().unwrap()
     }
 }
 
@@ -94,6 +99,29 @@ fn messages_are_of_whom_the_connection_speaks_for() {
     stream.read_to_string(&mut words).unwrap();
     assert_eq!(words, "a raft message on this connection has a different sender: store 3");
     assert_eq!(rig.inbox(TWO).numbers(), [1]);
+}
+
+#[test]
+fn nothing_is_read_from_a_connection_that_was_opened_before_a_recovery() {
+    let mut rig = GrpcRig::new();
+    rig.start(TWO);
+    let (porter, inbox) = (Porter::of(&rig, TWO, 2), rig.inbox(TWO));
+    let send = |stream: &mut TcpStream, number| {
+        let batch = BatchRaftMessage { msgs: vec![message(ONE, TWO, number)], ..Default::default() }.encode_to_vec();
+        stream.write_all(&[&(batch.len() as u32).to_be_bytes()[..], &batch].concat()).unwrap();
+    };
+    let hello = |recovery_number| Hello { store_id: 1, to_store_id: 2, recovery_number, ..Hello::default() };
+    let (mut old, ..) = say(&rig, TWO, &hello(0));
+    send(&mut old, 1);
+    rig.wait_until(|| inbox.count() == 1);
+    *porter.recovery_number.lock().unwrap() = 1;
+    send(&mut old, 2);
+    old.shutdown(std::net::Shutdown::Write).ok();
+    old.read_to_end(&mut Vec::new()).ok();
+    let (mut new, ..) = say(&rig, TWO, &hello(1));
+    send(&mut new, 3);
+    rig.wait_until(|| inbox.numbers().contains(&3));
+    assert_eq!(inbox.numbers(), [1, 3]);
 }
 
 #[test]

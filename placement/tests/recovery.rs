@@ -262,7 +262,21 @@ fn check(seed: u64) -> Result<(), String> {
         let has = |peer: &Peer| before.get(&(peer.store_id, current.id)).is_some_and(|it| region(it) == current);
         let is_planned = planned.healthy_region_ids.contains(&current.id);
         let is_untouched = model.floors.borrow().keys().all(|(_, id)| *id != current.id);
-        assert!(!has_majority(current, has) || (is_planned && is_untouched), "seed {seed}: region {}", current.id);
+        // A member that has stopped following, on a store that has a replica which the region may have absorbed since.
+        let awaits_merge = |peer: &Peer| {
+            let on_store = || before.iter().filter(|(key, it)| key.0 == peer.store_id && has_data(it)).map(|it| it.1);
+            let own = on_store().find(|it| it.peer_id == peer.id).map(region);
+            own.filter(|own| own.epoch().version < current.epoch().version).is_some_and(|own| {
+                on_store().map(region).filter(|other| other.id != own.id).any(|other| {
+                    let is_merged = before.iter().any(|(key, it)| key.1 == other.id && it.state() == State::Merged);
+                    let is_neighbour = own.end_key == other.start_key || other.end_key == own.start_key;
+                    (is_merged && is_neighbour)
+                        || (0..KEYS).any(|key| other.range().contains(&[key]) && current.range().contains(&[key]))
+                })
+            })
+        };
+        let is_spared = is_untouched || current.peers.iter().any(awaits_merge);
+        assert!(!has_majority(current, has) || (is_planned && is_spared), "seed {seed}: region {}", current.id);
         let is_alive = |peer: &Peer| recovery.stores.contains(&peer.store_id);
         let is_left = after.values().any(|it| it.state() == State::Active && region(it) == current);
         assert!(has_majority(current, is_alive) || !is_left, "seed {seed}: region {} has no majority", current.id);
@@ -275,6 +289,29 @@ fn check(seed: u64) -> Result<(), String> {
 #[test]
 fn every_key_ends_up_in_one_region_with_its_newest_data() {
     (0..1_000).try_for_each(check).unwrap();
+}
+
+#[test]
+fn the_source_of_a_merge_is_not_released_while_an_active_follower_needs_it() {
+    let mut model = Model::default();
+    let part = |id, start: &'static str, end: &'static str, version| Region {
+        id,
+        start_key: start.into(),
+        end_key: end.into(),
+        region_epoch: Some(RegionEpoch { version, conf_ver: 1 }),
+        peers: (1..=3).map(|store_id| Peer { id: id * 10 + store_id, store_id, ..Peer::default() }).collect(),
+        ..Region::default()
+    };
+    (model.regions, model.ids) = (vec![part(1, "", "m", 1), part(2, "m", "", 1)], Cell::new(100));
+    (0..2).for_each(|at| model.publish(at, 6));
+    (model.regions, model.stopped) = (vec![part(1, "", "", 2)], vec![2]);
+    model.end(2, State::Merged, |_| true);
+    model.publish(0, 7);
+    model.replicas.get_mut().retain(|(store, _), _| *store != 3);
+    let recovery = Recovery { stores: vec![1, 2], lost: vec![3], accept_loss: false };
+    let outcome = recover_all(&model, &recovery, &mut Rng::with_seed(1));
+    assert_eq!([(2, 1), (2, 2)].map(|key| model.replicas.borrow()[&key].state()), [State::Released; 2]);
+    assert_eq!(Vec::from_iter(outcome.recovered.iter().map(|it| (it.region.id, it.store))), [(1, 1)]);
 }
 
 #[test]

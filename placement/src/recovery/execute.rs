@@ -95,7 +95,10 @@ pub enum RecoverError<E: Display> {
     #[error("regions {0:?} have all their replicas but no leader: check the network between the stores")]
     NoLeader(Vec<u64>),
     /// Every store has an outdated replica in a range that is to be created.
-    #[error("no store can take an empty region, because outdated replicas overlap it: add a store")]
+    #[error(
+        "no store can take an empty region, because outdated replicas overlap it: start a new node with --join and an \
+         unused --store-id (placement assigns no ids during a recovery), and make a new plan"
+    )]
     NoRoom,
     /// The steps have no effect.
     #[error("the recovery did not finish in {ROUNDS_MAX} rounds")]
@@ -124,6 +127,7 @@ pub async fn recover<C: Cluster>(cluster: &C, recovery: &Recovery) -> Result<Out
                 continue;
             }
             Next::AwaitLeaders(regions) => stuck = round.stuck(&regions)?,
+            Next::Finish { merge_targets, .. } if !merge_targets.is_empty() => stuck = merge_targets,
             Next::Retire(replicas) => round.retire(replicas).await?,
             Next::ApplyLogs(replicas) => round.apply_logs(replicas).await?,
             Next::Rewrite(kept) => round.rewrite(kept).await?,

@@ -31,6 +31,9 @@ pub(super) enum Next<'a> {
         retired: Vec<Replica<'a>>,
         /// A follower has yet to apply a split or merge, which may fill a lost range or need a retired replica.
         is_lagging: bool,
+        /// The regions of those followers whose merge may need a retired replica. They cannot apply it once that is
+        /// deleted.
+        merge_targets: BTreeSet<u64>,
     },
 }
 
@@ -127,7 +130,19 @@ impl<'a> Survey<'a> {
             retired.iter().any(|other| other.store == replica.store)
                 || lost_ranges.iter().any(|range| overlap(&region_of(range), replica.region))
         });
-        Next::Finish { lost_ranges, retired, is_lagging }
+        let needs_retired = |target: &Replica<'_>| {
+            retired.iter().any(|source| source.store == target.store && self.may_absorb(target.region, source.region))
+        };
+        let merge_targets = self.replicas().filter(lags).filter(needs_retired).map(|it| it.region.id).collect();
+        Next::Finish { lost_ranges, retired, is_lagging, merge_targets }
+    }
+
+    /// True if `target`, an outdated state of a healthy region, has grown over `source` since, or may have.
+    fn may_absorb(&self, target: &Region, source: &Region) -> bool {
+        let precedes = |left: &Region, right: &Region| !left.end_key.is_empty() && left.end_key == right.start_key;
+        let is_merged = self.records(source.id).any(|record| record.is(State::Merged));
+        self.healthy.get(&target.id).is_some_and(|newest| overlap(newest, source))
+            || (is_merged && (precedes(target, source) || precedes(source, target)))
     }
 }
 

@@ -6,10 +6,11 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 use nokv_access::{Action, KeySpace, Rules};
-use nokv_engine::{Cf, WriteBatch, WriteOps, decode_watermark, encode_watermark, raft_keys};
+use nokv_engine::{Cf, Engine as _, MemoryEngine, WriteBatch, WriteOps, decode_watermark, encode_watermark, raft_keys};
 use nokv_percolator::{Key, Lock, LockKind, Timestamp, WriteKind, WriteRecord};
 use nokv_proto::accesspb::{AccessTable, Grant, Operation, Role, User};
 use nokv_proto::metapb::{Peer, Region, RegionEpoch};
+use nokv_proto::nokvpb::{Fence, FencedStore};
 use nokv_raftstore::merge::{Prepared, Successor};
 use nokv_raftstore::records::{
     ApplyRecord, Arrival, Liveness, RegionRecord, decode_hard_state, encode_hard_state, initial_hard_state,
@@ -18,6 +19,7 @@ use nokv_raftstore::recovery::{Retirement, Stage};
 use nokv_raftstore::{PeerId, RegionId};
 use nokv_server::access::{decode_table, encode_table};
 use nokv_server::executor::RawValue;
+use nokv_server::fence::StoreFence;
 use nokv_server::tso::BoundFile;
 use nokv_spaces::{Collection, Directory, Dropped, Space, SpaceId, Value};
 use prost::Message as _;
@@ -220,4 +222,22 @@ pub fn access_examples() -> Vec<Vec<u8>> {
     let user = User { name: "u".to_owned(), roles: vec!["r".to_owned()], limits: None };
     let table = AccessTable { revision: 7, roles: vec![role], users: vec![user], ..AccessTable::default() };
     vec![encode_table(&table), table.encode_to_vec()]
+}
+
+/// A store's record of the last recovery: it is refused, or has a number and is written back as it was read.
+pub fn fence(input: &[u8]) {
+    let (engine, mut batch) = (MemoryEngine::new(), WriteBatch::new());
+    batch.put(Cf::Raft, &raft_keys::fence_key(), input);
+    assert!(engine.write(&batch, false).is_ok());
+    let Ok(record) = StoreFence::load(engine.clone()) else { return };
+    let fence = record.get();
+    assert!(fence.number != 0 && record.note_placement_rewrite(&fence, true).is_ok());
+    assert_eq!(StoreFence::load(engine).ok().map(|again| again.get()), Some(fence));
+}
+
+/// Examples of [`fence`].
+pub fn fence_examples() -> Vec<Vec<u8>> {
+    let lost = vec![FencedStore { store_id: 2, directory_id: 22, address: "two:1".to_owned() }];
+    let fence = Fence { cluster_id: 7, number: 1, lost, surviving_store_ids: vec![1, 3] }.encode_to_vec();
+    (0..3).map(|standing| [&[1, standing][..], &fence].concat()).collect()
 }

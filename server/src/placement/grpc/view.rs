@@ -8,7 +8,7 @@ use nokv_percolator::WaitFor;
 use nokv_placement::clock::ClockReading;
 use nokv_placement::regions::{RegionInfo, regions_not_spread};
 use nokv_placement::schedule::{Condition, Ended, Operator};
-use nokv_placement::state::{Command, HolderRecord, StoreRecord, seconds_left};
+use nokv_placement::state::{Command, HolderRecord, State, StoreRecord, seconds_left};
 use nokv_proto::nokvpb::placement_server::Placement as PlacementCalls;
 use nokv_proto::nokvpb::{
     ChangeAccessRequest, ChangeSnapshotRequest, ChangeStoreRequest, ClusterVersionRequest, ClusterVersionResponse,
@@ -204,6 +204,7 @@ fn view(leader: &LeaderState, health: &StoreHealth, now_ms: u64, ended_max: usiz
         ..ViewResponse::default()
     };
     view.problems = troubles.into_iter().flatten().chain(problems(&view, gap(regions.iter()))).collect();
+    view.problems.extend(majority_problem(leader, now_ms).into_iter().chain(replacement_problem(state)));
     view.problems.extend(health.inconsistencies(|region, store| {
         regions.get(RegionId(region)).is_some_and(|info| info.voters().any(|peer| peer.store_id == store.0))
     }));
@@ -302,6 +303,37 @@ fn gap<'a>(regions: impl Iterator<Item = &'a RegionInfo>) -> bool {
     let joined = bounds.windows(2).all(|pair| matches!(pair, [left, right] if left.1 == right.0));
     let ends = bounds.first().zip(bounds.last()).is_some_and(|(first, last)| first.0.is_empty() && last.1.is_empty());
     !joined || !ends
+}
+
+/// Regions of which at least half of the voters are on disconnected or removed stores.
+fn majority_problem(leader: &LeaderState, now_ms: u64) -> Option<String> {
+    let is_missing = |store: &StoreId| {
+        let condition = leader.scheduler.condition(&leader.state, *store, now_ms);
+        matches!(condition, Condition::Tombstone | Condition::Down | Condition::Disconnected)
+    };
+    let missing: Vec<StoreId> = leader.state.stores().map(StoreRecord::id).filter(is_missing).collect();
+    let lacks_majority = |info: &&RegionInfo| {
+        let absent = info.voters().filter(|peer| missing.contains(&StoreId(peer.store_id))).count();
+        absent > 0 && absent * 2 >= info.voters().count()
+    };
+    let count = leader.state.regions().iter().filter(lacks_majority).count();
+    (count > 0).then(|| {
+        format!(
+            "{count} regions have no majority and are unavailable; start the missing nodes, or see `nokv recover \
+             --help` if they are permanently lost"
+        )
+    })
+}
+
+/// A recovered cluster has fewer stores than before, and too few for its replicas.
+fn replacement_problem(state: &State) -> Option<String> {
+    let fence = state.recovery().fence.as_ref()?;
+    let before = fence.lost.len() + fence.surviving_store_ids.len();
+    let wanted = usize::try_from(state.settings().replicas).unwrap_or(usize::MAX).min(before);
+    let stores = state.stores_up().count();
+    (stores < wanted).then(|| {
+        format!("regions have at most {stores} of {wanted} replicas after the recovery; add nodes with --join")
+    })
 }
 
 fn problems(view: &ViewResponse, gap: bool) -> Vec<String> {

@@ -27,12 +27,13 @@ impl From<Error> for Failure {
             Error::Unavailable { operation, .. } if is_read(operation) => (
                 Exit::Error,
                 "unavailable",
-                "check region leaders and store availability with `nokv regions`, and try again",
+                "check the cluster with `nokv cluster status` (without placement: `nokv regions`), and try again",
             ),
             Error::Unavailable { .. } => (
                 Exit::Error,
                 "unavailable",
-                "nothing was written; check region leaders and store availability with `nokv regions`, and try again",
+                "nothing was written; check the cluster with `nokv cluster status` (without placement: `nokv \
+                 regions`), and try again",
             ),
             Error::Locked { .. } => (
                 Exit::Error,
@@ -115,6 +116,7 @@ mod tests {
             Failure::from(error).advice.unwrap()
         };
         assert!(!advice("batch get").contains("written") && !advice("raw scan").contains("written"));
+        assert!(["get", "commit"].iter().all(|operation| advice(operation).contains("`nokv cluster status`")));
         assert!(advice("commit").contains("nothing was written"));
     }
 

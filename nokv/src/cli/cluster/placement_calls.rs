@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use nokv_client::{PlacementLeader, PlacementLink};
-use nokv_proto::errors;
+use nokv_proto::errors::{self, released};
 use nokv_proto::nokvpb::placement_client::PlacementClient;
 use nokv_proto::nokvpb::{
     ChangeSnapshotRequest, ChangeStoreRequest, OperatorView, PlacementChangeResponse, ViewRequest, ViewResponse,
@@ -96,12 +96,23 @@ impl PlacementCalls {
     }
 
     pub(crate) async fn pause(&self, status: &Status) -> Result<(), Failure> {
-        let helps = matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded);
-        if !helps || Instant::now() + PAUSE >= self.deadline {
+        if !is_temporary(status) || Instant::now() + PAUSE >= self.deadline {
             return Err(unreached(status));
         }
         sleep(PAUSE).await;
         Ok(())
+    }
+}
+
+/// True if placement has no leader, or the connection to it broke.
+fn is_temporary(status: &Status) -> bool {
+    let is_rejected = || PlacementLink::is_refused(status) || released::requires_tls(&PlacementLink::reason(status));
+    match status.code() {
+        Code::Unavailable | Code::DeadlineExceeded => true,
+        Code::Unknown | Code::Cancelled => !is_rejected(),
+        // A status with a source was made by this process, not by the server.
+        Code::Internal => std::error::Error::source(status).is_some() && !is_rejected(),
+        _ => false,
     }
 }
 
@@ -143,4 +154,21 @@ pub(crate) fn mib(bytes: u64) -> String {
 /// What a change comes to, in the form asked for.
 pub(crate) fn said(json: bool, text: String, value: &serde_json::Value) -> Answer {
     if json { Answer::json(value) } else { Answer::ok(format!("{text}\n")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Error, ErrorKind};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_reset_is_retried_and_a_rejection_is_not() {
+        let calls = PlacementCalls { link: PlacementLink::new([]), deadline: Instant::now() + PAUSE * 100 };
+        assert!(calls.pause(&Status::from_error(Box::new(Error::from(ErrorKind::ConnectionReset)))).await.is_ok());
+        for status in [Status::internal("x"), Status::permission_denied("x"), Status::unknown("this port requires TLS")]
+        {
+            assert!(calls.pause(&status).await.is_err(), "{status}");
+        }
+    }
 }

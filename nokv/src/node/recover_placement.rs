@@ -24,6 +24,15 @@ type Database = nokv_engine::RocksEngine;
 /// Distance of the new peer's id from all known ids: the lost leader may have added peers that no survivor knows.
 const PEER_ID_GAP: u64 = 1 << 20;
 
+/// The id of placement's new peer; all later ids are above it. The gap grows with each recovery, because the survivors
+/// may have seen nothing of an earlier one but its fence, and then report the same watermarks again.
+fn new_peer_id(next_id: u64, marks: &[StoreWatermarks], fence: &Fence) -> u64 {
+    let ids = marks.iter().map(|it| it.id).chain(fence.lost.iter().map(|it| it.store_id));
+    // A recovery moves the ids by two gaps, this one and placement's margin. A third is for the ids that it issues.
+    let gaps = fence.number.saturating_sub(1).saturating_mul(3).saturating_add(1);
+    ids.fold(next_id, u64::max).saturating_add(PEER_ID_GAP.saturating_mul(gaps))
+}
+
 /// See the module's head.
 pub(crate) struct PlacementRecovery {
     pub(crate) disk: StoreDisk<Database>,
@@ -81,16 +90,20 @@ impl PlacementRecovery {
         self.state.store(StoreId(store)).is_some_and(|record| record.state() == StoreState::Tombstone)
     }
 
-    /// Placement's own last fence, which may be newer than the store's.
-    pub(crate) fn recorded_fence(&self) -> Option<Fence> {
-        self.state.recovery().fence.clone()
+    /// Placement's last fence and those in its unapplied log, which may be newer than the store's.
+    pub(crate) fn recorded_fences(&self) -> Result<Vec<Fence>, Error> {
+        Ok(self.state.recovery().fence.iter().cloned().chain(self.disk.unapplied_fences()?).collect())
+    }
+
+    /// The bound of the timestamps that placement has issued, as far as it is applied here.
+    pub(crate) fn timestamp_bound_ms(&self) -> u64 {
+        self.state.timestamp_bound_ms()
     }
 
     /// Rewrites placement; `survivors` are the reports of all surviving stores, with watermarks. Returns the new state.
     pub(crate) fn rewrite(&self, fence: &Fence, survivors: &[StoreInspection]) -> Result<State, Error> {
         let mut marks: Vec<StoreWatermarks> = survivors.iter().filter_map(|it| it.watermarks.clone()).collect();
-        let ids = marks.iter().map(|it| it.id).chain(fence.lost.iter().map(|it| it.store_id));
-        let peer = ids.fold(self.state.next_id(), u64::max).saturating_add(PEER_ID_GAP);
+        let peer = new_peer_id(self.state.next_id(), &marks, fence);
         marks.push(StoreWatermarks { id: peer, ..StoreWatermarks::default() });
         let term = survivors.iter().filter_map(|it| it.placement.as_ref()).map(|log| log.term).max().unwrap_or(0);
 
@@ -100,11 +113,26 @@ impl PlacementRecovery {
         let (mut state, mut batch) = (State::load(&engine.view())?, WriteBatch::new());
         state.begin_at(self.version, false, &mut batch);
         state.pass_watermarks(&marks, &mut batch)?;
-        // The unapplied log may have begun a recovery that no store has learned of.
+        // Placement may have recorded another fence with this number, which no store has learned of.
         let fence = &state.fence_after(fence);
         state.change_recovery(RecoveryChange::Begin(fence.clone()), &mut batch)?;
         engine.write(&batch, true)?;
         self.fence.note_placement_rewrite(fence, true)?;
         Ok(state)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_recovery_from_the_same_watermarks_issues_other_ids() {
+        let peer = |number| new_peer_id(5_000, &[], &Fence { number, ..Fence::default() });
+        for number in 1..4 {
+            let (mut state, marks) = (State::default(), StoreWatermarks { id: peer(number), ..Default::default() });
+            state.pass_watermarks(&[marks], &mut WriteBatch::new()).unwrap();
+            assert!(peer(number + 1) > state.next_id() + 1_000_000);
+        }
     }
 }

@@ -71,7 +71,7 @@ impl Cluster {
             std::thread::spawn(move || std::io::copy(&mut log, &mut std::io::stderr()));
         }
         node.proxy.forward_to(&process::grpc_address(&ready));
-        node.status = ready.split("status on http://").nth(1).unwrap().split('/').next().unwrap().to_owned();
+        node.status = ready.split("status on http").nth(1).unwrap().split('/').nth(2).unwrap().to_owned();
     }
 
     pub fn kill(&mut self, store: usize) {

@@ -1,10 +1,14 @@
 //! `nokv recover`: one node of three survives with all of its data, the cluster grows again, and the lost nodes are
 //! stopped when they return. A range without any replica is created empty only on request.
 
+use std::io::{BufRead as _, BufReader, Read as _};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use nokv_client::{Client, Options, PlacementLeader, PlacementLink, Timestamp};
-use nokv_proto::pdpb::AllocIdRequest;
+use nokv_proto::kvrpcpb::{BatchRollbackRequest, Context};
+use nokv_proto::pdpb::{AllocIdRequest, GetRegionRequest};
+use nokv_proto::tikvpb::tikv_client::TikvClient;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
@@ -74,6 +78,27 @@ fn allocates_ids(cluster: &Cluster) -> bool {
     until("a response", || runtime.block_on(link.ask(allocate)).map_err(|status| status.to_string())).id != 0
 }
 
+/// Leaves a rollback record whose timestamp is centuries ahead, as any writer can.
+fn roll_back_in_the_future(cluster: &Cluster) {
+    let (runtime, link) = (Runtime::new().unwrap(), PlacementLink::new([cluster.node(3).proxy.address.clone()]));
+    let locate = |leader: PlacementLeader| async move {
+        leader.client().get_region(GetRegionRequest { header: Some(leader.header()), ..Default::default() }).await
+    };
+    let roll_back = async || -> Result<(), Box<dyn std::error::Error>> {
+        let found = link.ask(locate).await?;
+        let (region, peer) = found.region.zip(found.leader).ok_or("no leader")?;
+        let context =
+            Context { region_id: region.id, region_epoch: region.region_epoch, peer: Some(peer), ..Context::default() };
+        let (context, keys) = (Some(context), vec!["a".into()]);
+        let address = format!("http://{}", cluster.node(peer.store_id as usize).proxy.address);
+        let channel = tonic::transport::Endpoint::from_shared(address)?.connect().await?;
+        let request = BatchRollbackRequest { context, start_version: 1 << 62, keys, ..Default::default() };
+        let response = TikvClient::new(channel).kv_batch_rollback(request).await?.into_inner();
+        if response == Default::default() { Ok(()) } else { Err(format!("{response:?}").into()) }
+    };
+    until("a rollback", || runtime.block_on(roll_back()).map_err(|error| error.to_string()));
+}
+
 /// Stores 1 and 2 are gone; afterwards store 3 serves alone.
 fn recover_on_store_3(cluster: &mut Cluster) {
     let status = try_run(cluster, 2, "recover status").unwrap();
@@ -101,12 +126,15 @@ fn recover_on_store_3(cluster: &mut Cluster) {
         std::fs::write(&file, edited.to_string()).unwrap();
         assert_refused(try_run(cluster, 2, &apply), why);
     }
-    std::fs::write(&file, plan.to_string()).unwrap();
+    std::fs::write(&file, [0xff, 0xfe, b'{', 0]).unwrap();
+    assert_refused(try_run(cluster, 2, &apply), "UTF-16");
+    std::fs::write(&file, format!("\u{feff}{plan}")).unwrap();
     let report = try_run(cluster, 2, &apply).unwrap();
     let recovered = report["regions"].as_array().unwrap();
     assert!(recovered.len() == 3 && recovered.iter().all(|it| it["newest_commit"] != 0), "{report}");
     try_run(cluster, 2, &apply).unwrap();
     assert!(allocates_ids(cluster));
+    cluster.until_status("too few stores", |status| status["problems"].to_string().contains("1 of 3 replicas"));
 }
 
 #[test]
@@ -168,8 +196,10 @@ fn a_range_without_a_replica_is_created_empty_only_on_request() {
     let plan =
         |cluster: &Cluster, lost| try_run(cluster, 2, &format!("recover plan --lost {lost} --out {}", file.display()));
     cluster.kill(lost as usize);
+    cluster.until_status("it names the command", |status| status["problems"].to_string().contains("nokv recover"));
     assert_refused(plan(&cluster, other), "is named as lost, but is running");
     assert_refused(plan(&cluster, 9), "store 9 not found");
+    assert_refused(plan(&cluster, 9), "stores 1, 2, 3");
     assert_eq!(plan(&cluster, lost).unwrap()["lost_ranges"], json!(["- .. -"]));
 
     let apply = format!("recover apply {}", file.display());
@@ -181,4 +211,78 @@ fn a_range_without_a_replica_is_created_empty_only_on_request() {
     let rows = try_run(&cluster, 1, "scan").unwrap().to_string();
     assert!(rows.contains("after") && !rows.contains("before"), "{rows}");
     assert_refused(plan(&cluster, lost), "no region has lost its majority");
+}
+
+#[test]
+fn a_recovery_needs_a_lost_majority_and_a_decision_on_whatever_is_in_doubt() {
+    let mut cluster = start(&[]);
+    put(&cluster, "key", "before");
+    roll_back_in_the_future(&cluster);
+    until_replicated(&cluster);
+    let cluster_id = cluster.until_healthy()["cluster_id"].to_string();
+    let file = cluster.path("plan.json");
+    let (plan, apply) =
+        (format!("recover plan --out {}", file.display()), format!("recover apply {} --lost-are-off", file.display()));
+
+    cluster.kill(1);
+    assert_refused(try_run(&cluster, 2, &format!("{plan} --lost 1")), "no region has lost its majority");
+    let minority = json!({
+        "cluster_id": cluster_id, "recovery_number": 1, "lost_store_ids": [1], "surviving_store_ids": [2, 3],
+        "healthy_regions": 1, "regions": [], "lost_ranges": [],
+    });
+    std::fs::write(&file, minority.to_string()).unwrap();
+    assert_refused(try_run(&cluster, 2, &apply), "no region has lost its majority");
+
+    // At the address of store 2 is a node of a new cluster, and then one whose certificate has another CA.
+    cluster.kill(2);
+    let (mut other, address) = (Cluster::new(), cluster.node(2).proxy.address.clone());
+    other.add(&[]);
+    other.until_written();
+    cluster.node(2).proxy.forward_to(&other.node(1).proxy.address);
+    assert_refused(try_run(&cluster, 2, "recover status"), "different clusters");
+    cluster.kill(3);
+    let mut secure = Cluster::new();
+    let [certs, wrong] = ["certs", "wrong"].map(|name| {
+        let (certs, key) = (secure.path(name).display().to_string(), secure.path(name).with_extension("key"));
+        for command in [&["create-ca"][..], &["create-node", "127.0.0.1"], &["create-client", "ann"]] {
+            let flags = ["--certs-dir", &certs, "--ca-key", key.to_str().unwrap()];
+            assert_eq!(process::run(&[&["cert"], command, &flags].concat()).0, 0);
+        }
+        certs
+    });
+    secure.add(&["--certs-dir", &certs]);
+    cluster.node(2).proxy.forward_to(&secure.node(1).proxy.address);
+    let mut flags = format!("--lost 1,2 --lost-are-off --certs-dir {wrong} --user ann");
+    assert_refused(recover_placement(&cluster, 3, &flags), &format!("--reassigned {address}"));
+    flags.push_str(&format!(" --reassigned {address}"));
+    assert_refused(recover_placement(&cluster, 3, &flags), "more than an hour in the future");
+    let done = recover_placement(&cluster, 3, &format!("{flags} --future-timestamps ignore")).unwrap();
+    assert!(done["timestamp_bound_ms"].as_u64().unwrap() < 1 << 43, "{done}");
+    assert!(done["unreachable"][&address].as_str().unwrap().contains("certificate"), "{done}");
+    cluster.node(2).proxy.forget_target();
+    cluster.start(3);
+
+    // A node that brings its own id can join during a recovery.
+    cluster.add(&[&format!("--join={}", cluster.node(3).proxy.address)]);
+    until("the new store is a survivor", || {
+        let planned = try_run(&cluster, 2, &plan)?;
+        if planned["surviving_store_ids"] == json!([3, 4]) { Ok(()) } else { Err(planned.to_string()) }
+    });
+    let words: Vec<_> = plan.split(' ').chain(["--lost", "1", "--timeout", "60"]).collect();
+    assert!(cluster.run(2, &words).1.contains("already declared lost: store 2"));
+    interrupt(&cluster, &apply);
+    try_run(&cluster, 2, &apply).unwrap();
+    assert_eq!(get(&cluster, "key"), "before");
+}
+
+/// Sends SIGINT to `apply` after its first line of progress. It may have finished by then.
+fn interrupt(cluster: &Cluster, apply: &str) {
+    let words: Vec<_> = apply.split(' ').chain(["--timeout", "60", "--addr", &cluster.node(3).proxy.address]).collect();
+    let mut child = process::nokv(&words).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+    let (mut progress, mut said) = (BufReader::new(child.stderr.take().unwrap()), String::new());
+    progress.read_line(&mut said).unwrap();
+    assert!(Command::new("kill").args(["-INT", &child.id().to_string()]).status().unwrap().success());
+    progress.read_to_string(&mut said).unwrap();
+    let code = child.wait().unwrap().code();
+    assert!(code == Some(0) || (code == Some(3) && said.contains("run the command again")), "{code:?}: {said}");
 }

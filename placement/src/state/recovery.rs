@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use nokv_engine::{ReadView, WriteBatch};
+use nokv_engine::{ReadView, WriteBatch, WriteOp};
 use nokv_proto::accesspb::AccessTable;
 use nokv_proto::metapb::{Store, StoreState};
 use nokv_proto::nokvpb::{Fence, FenceRecord, FencedStore, StoreWatermarks};
@@ -57,6 +57,16 @@ impl State {
         let Some(value) = view.get(RECORD_CF, &key)? else { return Ok(0) };
         let record = FenceRecord::decode(value).map_err(|_| LoadError::Unreadable { key: key.to_vec() })?;
         Ok(record.fence.map_or(0, |fence| fence.number))
+    }
+
+    /// The fence that `op` records, if it is the write of a recovery's record.
+    pub fn fence_written_by(op: &WriteOp<'_>) -> Option<Fence> {
+        match op {
+            WriteOp::Put { cf, key, value } if *cf == RECORD_CF && **key == [Kind::Recovery as u8] => {
+                FenceRecord::decode(*value).ok()?.fence
+            }
+            _ => None,
+        }
     }
 
     /// `fence`, or its union with the recorded one under the next number if it cannot follow that.

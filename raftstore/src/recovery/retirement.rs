@@ -50,6 +50,14 @@ impl Retirement {
         bytes.is_empty().then_some(Self { stage, peer_floor })
     }
 
+    /// The highest floor in a store's records; 0 if it has none.
+    ///
+    /// # Errors
+    /// A record cannot be read.
+    pub fn highest_floor(view: &impl ReadView) -> Result<PeerId, StoreError> {
+        Ok(Self::load_all(view)?.values().map(|it| it.peer_floor).fold(PeerId(0), PeerId::max))
+    }
+
     pub(crate) fn bars(&self, peer: u64) -> bool {
         peer <= self.peer_floor.0
     }

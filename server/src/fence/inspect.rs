@@ -8,11 +8,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use nokv_engine::{Cf, Cursor as _, Engine, KeyRange, RaftLog, ReadView as _, WriteOp, WriteOps};
 use nokv_percolator::{Key, Lock};
+use nokv_placement::state::State;
 use nokv_proto::metapb::Region;
 use nokv_proto::nokvpb::{Fence, PlacementLog, StoreInspection, StoreWatermarks};
 use nokv_raftstore::entry::Payload;
 use nokv_raftstore::log_tail::{applied_safe_point, log_end, visit_unapplied};
 use nokv_raftstore::records::Liveness;
+use nokv_raftstore::recovery::Retirement;
 use nokv_raftstore::{PLACEMENT_REGION, RegionExt as _, RegionId, StoreError, StoreIdent, load_regions};
 
 use super::StoreFence;
@@ -56,6 +58,25 @@ impl<E: Engine> StoreDisk<E> {
         })
     }
 
+    /// The fences in the unapplied end of placement's log, which take effect when placement is recovered here.
+    ///
+    /// # Errors
+    /// A record cannot be read.
+    pub fn unapplied_fences(&self) -> Result<Vec<Fence>, StoreError> {
+        let mut fences = Vec::new();
+        let Some((engine, log)) = &self.placement else { return Ok(fences) };
+        for region in live_regions(engine)? {
+            visit_unapplied(engine, log.as_ref(), region.region_id(), |payload| {
+                let Payload::Write { batch, .. } = payload else { return Ok(()) };
+                for op in WriteOps::new(batch) {
+                    fences.extend(State::fence_written_by(&op?));
+                }
+                Ok(())
+            })?;
+        }
+        Ok(fences)
+    }
+
     fn placement_log(&self) -> Result<Option<PlacementLog>, StoreError> {
         let Some((engine, log)) = &self.placement else { return Ok(None) };
         let Some(region) = live_regions(engine)?.pop() else { return Ok(None) };
@@ -72,6 +93,7 @@ impl<E: Engine> StoreDisk<E> {
             visit_unapplied(engine, log.as_ref(), region.region_id(), |payload| note_entry(&mut marks, payload))?;
         }
         let view = engine.view();
+        marks.id = marks.id.max(Retirement::highest_floor(&view)?.0);
         for cf in [Cf::Write, Cf::Lock] {
             let mut cursor = view.cursor(cf, KeyRange::ALL)?;
             cursor.seek_to_first()?;
@@ -135,11 +157,15 @@ fn note_record(marks: &mut StoreWatermarks, cf: Cf, key: &[u8], value: &[u8]) ->
 
 #[cfg(test)]
 mod tests {
-    use nokv_engine::{LogBatch, LogEntry, LogOp, MemoryEngine, SharedRaftLog, WriteBatch};
+    use nokv_engine::{LogBatch, LogEntry, LogOp, MemoryEngine, SharedRaftLog, WriteBatch, raft_keys};
     use nokv_percolator::Timestamp;
+    use nokv_placement::state::RecoveryChange;
     use nokv_proto::metapb::{Peer, RegionEpoch};
+    use nokv_proto::nokvpb::FencedStore;
+    use nokv_proto::version::Version;
     use nokv_raftstore::records::INITIAL_INDEX;
-    use nokv_raftstore::{StoreId, bootstrap, entry};
+    use nokv_raftstore::recovery::Stage;
+    use nokv_raftstore::{PeerId, StoreId, bootstrap, entry};
 
     use super::*;
 
@@ -147,6 +173,37 @@ mod tests {
         let mut batch = WriteBatch::new();
         batch.put(Cf::Write, &Key::encode(b"k").append_ts(Timestamp(timestamp)), b"");
         batch
+    }
+
+    /// Appends a write to the log of region 4.
+    fn append(log: &dyn RaftLog, batch: &WriteBatch) {
+        let mut data = Vec::new();
+        entry::begin_write(&mut data, RegionEpoch::default());
+        data.extend(batch.as_slice());
+        // An `eraftpb.Entry` that has only field 4, the data.
+        let encoded = [&[0x22, u8::try_from(data.len()).unwrap()][..], &data].concat().into();
+        let entries = vec![LogEntry { index: INITIAL_INDEX + 1, encoded }];
+        let ops = vec![LogOp::Append { group: 4, entries, stale_last: 0 }];
+        log.write(&LogBatch { ops, ..LogBatch::default() }, true).unwrap();
+    }
+
+    #[test]
+    fn a_fence_is_found_in_the_unapplied_log_of_placement() {
+        let engine = MemoryEngine::new();
+        let log: Arc<dyn RaftLog> = Arc::new(SharedRaftLog::new(engine.clone()));
+        let peers = vec![Peer { id: 70, store_id: 1, ..Peer::default() }];
+        bootstrap(&engine, log.as_ref(), StoreId(1), &[Region { id: 4, peers, ..Region::default() }]).unwrap();
+        let parts = (engine, log.clone());
+        let disk = StoreDisk { workdir: PathBuf::new(), data: parts.clone(), placement: Some(parts) };
+        assert_eq!(disk.unapplied_fences().unwrap(), []);
+
+        let (mut state, mut batch) = (State::default(), commit(900));
+        state.begin_at(Version::CURRENT, false, &mut WriteBatch::new());
+        let lost = vec![FencedStore { store_id: 2, ..FencedStore::default() }];
+        let fence = Fence { cluster_id: 0, number: 1, lost, surviving_store_ids: vec![1] };
+        state.change_recovery(RecoveryChange::Begin(fence.clone()), &mut batch).unwrap();
+        append(log.as_ref(), &batch);
+        assert_eq!(disk.unapplied_fences().unwrap(), [fence]);
     }
 
     #[test]
@@ -161,14 +218,13 @@ mod tests {
         [500, u64::MAX].into_iter().for_each(|timestamp| engine.write(&commit(timestamp), false).unwrap());
         assert_eq!((marks(), disk.inspect(false).unwrap().member_store_ids), ((500, 70), vec![1, 2]));
 
-        let mut data = Vec::new();
-        entry::begin_write(&mut data, RegionEpoch::default());
-        data.extend(commit(900).as_slice());
-        // An `eraftpb.Entry` that has only field 4, the data.
-        let encoded = [&[0x22, u8::try_from(data.len()).unwrap()][..], &data].concat().into();
-        let entries = vec![LogEntry { index: INITIAL_INDEX + 1, encoded }];
-        let ops = vec![LogOp::Append { group: 4, entries, stale_last: 0 }];
-        log.write(&LogBatch { ops, ..LogBatch::default() }, true).unwrap();
+        append(log.as_ref(), &commit(900));
         assert_eq!(marks(), (900, 70));
+
+        let (retirement, mut batch) =
+            (Retirement { stage: Stage::Retired, peer_floor: PeerId(800) }, WriteBatch::new());
+        batch.put(Cf::Raft, &raft_keys::retirement_key(4), &retirement.encode());
+        engine.write(&batch, false).unwrap();
+        assert_eq!(marks(), (900, 800));
     }
 }

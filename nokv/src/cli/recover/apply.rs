@@ -14,12 +14,13 @@ use nokv_server::fence::placement_regions;
 use serde_json::json;
 
 use super::command::ApplyArgs;
-use super::plan::{Plan, Situation, change, range_text, region_text};
+use super::plan::{Plan, Situation, change, nothing_to_recover, range_text, region_text};
 use super::survey::{Running, stores_text};
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::exit::{Answer, Exit, Failure};
 use crate::cli::moment::date_of;
 use crate::cli::region::args::ClusterArgs;
+use crate::cli::signals::stop_signal;
 use crate::cli::table::Table;
 
 const PLAN_AGAIN: &str = "run `nokv recover plan` again";
@@ -115,12 +116,19 @@ async fn check(args: &ApplyArgs) -> Result<Situation, Failure> {
         Failure::error(format!("failed to read the plan {}: {error}", args.plan.display())).with_advice(PLAN_AGAIN)
     };
     let bytes = std::fs::read(&args.plan).map_err(|error| unreadable(&error))?;
-    let seen: Plan = serde_json::from_slice(&bytes).map_err(|error| unreadable(&error))?;
+    if matches!(bytes.as_slice(), [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
+        return Err(unreadable(&"it is encoded as UTF-16").with_advice(format!("save it as UTF-8, or {PLAN_AGAIN}")));
+    }
+    let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
+    let seen: Plan = serde_json::from_slice(bytes).map_err(|error| unreadable(&error))?;
     let last = change(&args.cluster, Step::Read, None).await?.record.and_then(|it| it.fence);
     if last.is_some_and(|fence| fence.cluster_id.to_string() != seen.cluster_id) {
         return Err(Failure::refused("the plan is for another cluster"));
     }
-    let situation = Situation::find(&args.cluster, &seen.lost_store_ids).await?;
+    let situation = Situation::find(&args.cluster, &seen.lost_store_ids, &seen.reassigned_addresses).await?;
+    if situation.is_healthy() && !situation.is_recorded {
+        return Err(nothing_to_recover());
+    }
     let has_begun = situation.is_recorded && (situation.has_changed_replicas || situation.is_healthy());
     if let Some(why) = outdated(&seen, &situation.plan, has_begun) {
         return Err(Failure::refused(format!("the plan is outdated: {why}")).with_advice(PLAN_AGAIN));
@@ -139,7 +147,13 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<Answer, Failure> {
         let value = json!({ "recovery_number": number, "regions": [] });
         return Ok(said(args.cluster.output.json, format!("recovery {number} is already complete"), &value));
     }
-    let executed = execute(&Calls { args: &args.cluster, situation: &situation }, args.accept_loss).await;
+    let signal =
+        stop_signal().map_err(|error| Failure::error(format!("failed to install signal handlers: {error}")))?;
+    let calls = Calls { args: &args.cluster, situation: &situation };
+    let executed = tokio::select! {
+        executed = execute(&calls, args.accept_loss) => executed,
+        name = signal => Err(Failure::error(format!("interrupted by {name}"))),
+    };
     let outcome = executed.map_err(|failure| Failure {
         text: format!("recovery {number} is not finished: {}", nokv_proto::errors::plain(&failure.text)),
         exit: Exit::Undetermined,

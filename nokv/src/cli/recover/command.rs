@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 
 use super::{apply, placement, plan};
 use crate::cli::args::OutputArgs;
@@ -52,10 +52,27 @@ pub(super) struct PlacementArgs {
     /// Address of a surviving node, if it differs from the one that the directory has recorded; may be repeated
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     pub(super) addr: Vec<String>,
+    /// Address of a lost store that now belongs to another program; may be repeated
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    pub(super) reassigned: Vec<String>,
+    /// What to do if the data has timestamps more than an hour in the future
+    #[arg(long, value_enum, default_value_t, value_name = "ACTION")]
+    pub(super) future_timestamps: FutureTimestamps,
     #[command(flatten)]
     pub(super) tls: TlsArgs,
     #[command(flatten)]
     pub(super) output: OutputArgs,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub(super) enum FutureTimestamps {
+    /// Stop with an error
+    #[default]
+    Refuse,
+    /// Continue from the clocks: a client has made these timestamps up
+    Ignore,
+    /// Continue after them: placement has issued them. Entries with a time to live expire early
+    Accept,
 }
 
 #[derive(Debug, Args)]
@@ -63,6 +80,9 @@ pub(super) struct PlanArgs {
     /// Ids of the stores that are permanently lost [default: those of the recovery in progress]
     #[arg(long, value_name = "STORE", value_delimiter = ',')]
     pub(super) lost: Vec<u64>,
+    /// Address of a lost store that now belongs to another program; may be repeated
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    pub(super) reassigned: Vec<String>,
     /// File to write the plan to
     #[arg(long, value_name = "FILE", default_value = "recovery-plan.json")]
     pub(super) out: PathBuf,

@@ -5,19 +5,22 @@
 
 use nokv_client::Timestamp;
 use nokv_proto::metapb::{PeerRole, Region};
-use nokv_proto::nokvpb::StoreInspection;
+use nokv_proto::nokvpb::{Fence, StoreInspection};
 use nokv_raftstore::RegionExt as _;
 use nokv_server::fence::next_fence;
 use serde_json::json;
 
-use super::command::PlacementArgs;
-use super::survey::{Survey, add_stores, stores_text};
+use super::command::{FutureTimestamps, PlacementArgs};
+use super::survey::{Survey, add_stores, is_lost, stores_text};
 use crate::cli::cluster::placement_calls::said;
-use crate::cli::exit::{Answer, Failure};
+use crate::cli::exit::{Answer, Exit, Failure};
 use crate::cli::moment::date_of;
 use crate::cli::region::args::ClusterArgs;
 use crate::cli::table::Table;
 use crate::node::recover_placement::PlacementRecovery;
+
+/// How far a timestamp in the data may be ahead of placement's bound and of all clocks, in milliseconds.
+const AHEAD_MAX_MS: u64 = 3_600_000;
 
 /// Term and index of the last entry; `None` without a replica of placement.
 fn log_end(store: &StoreInspection) -> Option<(u64, u64)> {
@@ -43,7 +46,7 @@ fn have_majority(stores: &[StoreInspection]) -> bool {
 
 pub(super) async fn status(args: &ClusterArgs) -> Result<Answer, Failure> {
     let link = args.find.link(args.stores.scope.into())?;
-    let survey = Survey::take(link.addresses(), 0, link.tls().as_ref()).await?;
+    let survey = Survey::take(link.addresses(), &[], 0, link.tls().as_ref()).await?;
     let unreachable: String =
         survey.unreachable.iter().map(|(at, why)| format!("{at} is unreachable: {why}\n")).collect();
     let stores: Vec<StoreInspection> = survey.running.values().map(|it| it.inspection.clone()).collect();
@@ -63,15 +66,23 @@ pub(super) async fn status(args: &ClusterArgs) -> Result<Answer, Failure> {
     }
     let (best, has_majority) = (most_advanced(&stores).map(|it| it.store_id), have_majority(&stores));
     let verdict = match best {
-        _ if has_majority => "These stores are a majority of placement.".to_owned(),
-        Some(best) => format!("These stores are not a majority of placement. Store {best} has the most advanced log."),
-        None => "None of these stores has a replica of placement.".to_owned(),
+        _ if has_majority => "These stores are a majority of placement.\n\
+                              If regions have lost their majority, run `nokv recover plan --lost STORE,...`."
+            .to_owned(),
+        Some(best) => format!(
+            "These stores are not a majority of placement. Store {best} has the most advanced log.\n\
+             If no other node is left, stop store {best} and run `nokv recover placement` on its machine."
+        ),
+        None => "None of these stores has a replica of placement.\n\
+                 Name the other surviving nodes with --addr. If there are none, restore a backup."
+            .to_owned(),
     };
     let value = json!({
         "stores": values, "unreachable": survey.unreachable, "has_majority": has_majority,
         "most_advanced_store_id": best,
     });
-    Ok(said(args.output.json, format!("{}{unreachable}{verdict}", table.render()), &value))
+    let answer = said(args.output.json, format!("{}{unreachable}{verdict}", table.render()), &value);
+    Ok(if best.is_some() { answer } else { answer.with_exit(Exit::Error) })
 }
 
 /// Checks that no store has a more advanced log than `me`.
@@ -87,6 +98,39 @@ fn check_log(me: &StoreInspection, survivors: &[StoreInspection]) -> Result<(), 
     }
 }
 
+/// Checks that none of `fences` names a survivor as lost. That cannot be undone, even if the store has not learned it.
+fn check_fences(fences: &[Fence], survivors: &[StoreInspection]) -> Result<(), Failure> {
+    for id in survivors.iter().map(|store| store.store_id) {
+        if let Some(fence) = fences.iter().find(|fence| is_lost(fence, id)) {
+            let failure = Failure::refused(format!("store {id} was declared lost in recovery {}", fence.number));
+            return Err(failure.with_advice("stop its node and recover from the other stores, or restore a backup"));
+        }
+    }
+    Ok(())
+}
+
+/// Any writer can commit or roll back at a timestamp of its choice, and placement's timestamps never go back.
+fn check_timestamps(survivors: &mut [StoreInspection], bound_ms: u64, action: FutureTimestamps) -> Result<(), Failure> {
+    let clocks = survivors.iter().filter_map(|store| store.watermarks.as_ref()).map(|marks| marks.clock_ms);
+    let limit_ms = clocks.fold(bound_ms, u64::max).saturating_add(AHEAD_MAX_MS);
+    for store in survivors {
+        let marks = store.watermarks.as_mut().filter(|marks| Timestamp(marks.timestamp).physical_ms() > limit_ms);
+        match (marks, action) {
+            (None, _) | (_, FutureTimestamps::Accept) => {}
+            (Some(marks), FutureTimestamps::Ignore) => marks.timestamp = 0,
+            (Some(marks), FutureTimestamps::Refuse) => {
+                let (id, timestamp, date) = (store.store_id, marks.timestamp, date_of(marks.timestamp));
+                let text = format!("store {id} has timestamp {timestamp} ({date}), more than an hour in the future");
+                return Err(Failure::refused(text).with_advice(
+                    "check the clocks; pass --future-timestamps ignore if a client made it up, or --future-timestamps \
+                     accept to move the cluster's time there permanently",
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
 pub(super) async fn run(args: &PlacementArgs) -> Result<Answer, Failure> {
     let failed = |error: &dyn std::fmt::Display| Failure::error(format!("{}: {error}", args.workdir.display()));
     let tls = args.tls.load().map_err(Failure::usage)?;
@@ -95,22 +139,25 @@ pub(super) async fn run(args: &PlacementArgs) -> Result<Answer, Failure> {
     let (id, cluster_id) = (me.store_id, me.fence.as_ref().map_or(0, |fence| fence.cluster_id));
     let mut stores = directory.stores().map_err(|error| failed(&error))?;
     let addresses = stores.iter().map(|store| store.address.clone()).chain(args.addr.iter().cloned()).collect();
-    let survey = Survey::take(addresses, cluster_id, tls.as_ref()).await?;
+    let survey = Survey::take(addresses, &args.reassigned, cluster_id, tls.as_ref()).await?;
     if let Some(copy) = survey.running.get(&id) {
         return Err(Failure::refused(format!("store {id} is running at {}; this directory is a copy", copy.address)));
     }
     let others = survey.running.values().map(|store| store.inspection.clone());
     let survivors: Vec<StoreInspection> = others.chain([me.clone()]).collect();
-    let fences = survivors.iter().filter_map(|it| it.fence.clone()).chain(directory.recorded_fence());
-    let last = fences.max_by_key(|fence| fence.number).unwrap_or_default();
-    let lost: Vec<u64> = args.lost.iter().copied().chain(last.lost.iter().map(|it| it.store_id)).collect();
+    let mut fences: Vec<Fence> = survivors.iter().filter_map(|it| it.fence.clone()).collect();
+    fences.extend(directory.recorded_fences().map_err(|error| failed(&error))?);
+    check_fences(&fences, &survivors)?;
+    let last = fences.iter().max_by_key(|fence| fence.number).cloned().unwrap_or_default();
+    let fenced = || fences.iter().flat_map(|fence| &fence.lost).map(|it| it.store_id);
+    let lost: Vec<u64> = args.lost.iter().copied().chain(fenced()).collect();
     if lost.contains(&id) {
         return Err(Failure::refused(format!("this directory belongs to store {id}, which is named as lost")));
     }
     let members = survivors.iter().flat_map(|it| it.member_store_ids.clone()).filter(|id| !directory.is_removed(*id));
-    add_stores(&mut stores, members.chain(last.lost.iter().map(|it| it.store_id)));
+    add_stores(&mut stores, members.chain(fenced()));
     stores.retain(|store| store.store_id != id);
-    let lost = survey.account_for(&stores, &lost)?;
+    let lost = survey.account_for(&stores, &lost, &last)?;
     if have_majority(&survivors) && !directory.fence.is_rewriting_placement() {
         let failure = Failure::refused("placement has a majority on the surviving stores, and needs no recovery");
         return Err(failure.with_advice("start this node, and run `nokv recover plan`"));
@@ -119,21 +166,24 @@ pub(super) async fn run(args: &PlacementArgs) -> Result<Answer, Failure> {
 
     let fence = next_fence(&last, &lost, survivors.iter().map(|it| it.store_id).collect());
     survey.install(&fence).await?;
-    // Behind the fence, the logs and timestamps of the others do not advance any more.
+    // Behind the fence, the others read no more raft messages from the lost stores.
     let mut survivors = survey.watermarks().await?;
     survivors.push(directory.disk.inspect(true).map_err(|error| failed(&error))?);
     check_log(&me, &survivors)?;
+    check_timestamps(&mut survivors, directory.timestamp_bound_ms(), args.future_timestamps)?;
     let state = directory.rewrite(&fence, &survivors).map_err(|error| failed(&error))?;
 
     let (number, lost) = (state.recovery_number(), fence.lost.iter().map(|it| it.store_id).collect::<Vec<_>>());
     let value = json!({
         "recovery_number": number, "store_id": id, "lost_store_ids": lost, "next_id": state.next_id(),
         "timestamp_bound_ms": state.timestamp_bound_ms(), "safe_point": state.safe_point(),
+        "unreachable": survey.unreachable,
     });
     let text = format!(
-        "recovery {number}: store {id} is the only member of placement; lost: {}\n\
+        "{}recovery {number}: store {id} is the only member of placement; lost: {}\n\
          timestamps continue after {}, ids at {}\n\
          Start this node, then run `nokv recover plan`.",
+        survey.explain_losses(&fence, &last),
         stores_text(lost),
         date_of(Timestamp::compose(state.timestamp_bound_ms(), 0).0),
         state.next_id(),
@@ -144,7 +194,7 @@ pub(super) async fn run(args: &PlacementArgs) -> Result<Answer, Failure> {
 #[cfg(test)]
 mod tests {
     use nokv_proto::metapb::{Peer, RegionEpoch};
-    use nokv_proto::nokvpb::PlacementLog;
+    use nokv_proto::nokvpb::{FencedStore, PlacementLog, StoreWatermarks};
 
     use super::*;
 
@@ -172,5 +222,31 @@ mod tests {
         assert!(!has(&[Voter, Learner, Voter]));
         assert!(!has(&[Voter, IncomingVoter, Voter, DemotingVoter]));
         assert!(!has(&[Voter, DemotingVoter, Voter, IncomingVoter]));
+    }
+
+    #[test]
+    fn a_timestamp_far_above_the_bound_and_all_clocks_needs_a_decision() {
+        let check = |ahead_ms, bound_ms, action| {
+            let mut stores = [(ahead_ms, 0), (7, 1_000)].map(|(ms, clock_ms)| {
+                let marks = StoreWatermarks { timestamp: Timestamp::compose(ms, 0).0, clock_ms, ..Default::default() };
+                StoreInspection { watermarks: Some(marks), ..StoreInspection::default() }
+            });
+            check_timestamps(&mut stores, bound_ms, action).ok()?;
+            Some(stores.map(|store| Timestamp(store.watermarks.unwrap().timestamp).physical_ms()))
+        };
+        let far = AHEAD_MAX_MS + 1_001;
+        assert_eq!(check(far - 1, 0, FutureTimestamps::Refuse), Some([far - 1, 7]));
+        assert_eq!(check(far, 1_001, FutureTimestamps::Refuse), Some([far, 7]));
+        assert_eq!(check(far, 0, FutureTimestamps::Refuse), None);
+        assert_eq!(check(far, 0, FutureTimestamps::Ignore), Some([0, 7]));
+        assert_eq!(check(far, 0, FutureTimestamps::Accept), Some([far, 7]));
+    }
+
+    #[test]
+    fn a_survivor_that_any_fence_names_as_lost_is_refused() {
+        let lost = |store_id| vec![FencedStore { store_id, ..FencedStore::default() }];
+        let fences = [2, 3].map(|store| Fence { number: 1, lost: lost(store), ..Fence::default() });
+        let is_accepted = |id| check_fences(&fences, &[store(1, (1, 1), 1, &[]), store(id, (1, 1), 1, &[])]).is_ok();
+        assert_eq!([2, 3, 4].map(is_accepted), [false, false, true]);
     }
 }

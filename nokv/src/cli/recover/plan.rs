@@ -11,7 +11,7 @@ use nokv_proto::metapb::Region;
 use nokv_proto::nokvpb::change_recovery_request::Step;
 use nokv_proto::nokvpb::recovery_fence_client::RecoveryFenceClient;
 use nokv_proto::nokvpb::replica_report::State as ReplicaState;
-use nokv_proto::nokvpb::{ChangeRecoveryRequest, ChangeRecoveryResponse, Fence, RecoveryRange};
+use nokv_proto::nokvpb::{ChangeRecoveryRequest, ChangeRecoveryResponse, Fence, RecoveryRange, StoreReport};
 use nokv_server::fence::next_fence;
 use nokv_topology::KeyText;
 use serde::{Deserialize, Serialize};
@@ -27,6 +27,9 @@ use crate::cli::region::args::ClusterArgs;
 use crate::cli::table::Table;
 
 const PAUSE: Duration = Duration::from_millis(100);
+/// How long regions that have a majority get to elect a leader: several election timeouts.
+const ELECTIONS_MAX: Duration = Duration::from_secs(20);
+const ELECTION_PAUSE: Duration = Duration::from_millis(500);
 const RECOVER_PLACEMENT: &str =
     "if placement has lost its majority, run `nokv recover status`, then `nokv recover placement`";
 
@@ -39,6 +42,9 @@ pub(super) struct Plan {
     pub(super) recovery_number: u64,
     pub(super) lost_store_ids: Vec<u64>,
     pub(super) surviving_store_ids: Vec<u64>,
+    /// The value of `--reassigned`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) reassigned_addresses: Vec<String>,
     pub(super) healthy_regions: usize,
     pub(super) regions: Vec<PlannedRegion>,
     pub(super) lost_ranges: Vec<String>,
@@ -65,8 +71,10 @@ pub(super) struct Situation {
     pub(super) is_recorded: bool,
     /// A replica has been changed by a recovery.
     pub(super) has_changed_replicas: bool,
-    /// A region without a leader may have a majority only in a membership that is outdated.
-    all_have_leaders: bool,
+    /// If nothing else is to be done, the regions that elect no leader: their majority may be only apparent.
+    leaderless: BTreeSet<u64>,
+    /// Why each store is lost, a line for each.
+    losses: String,
 }
 
 fn bound_text(encoded: &[u8]) -> String {
@@ -108,9 +116,32 @@ pub(super) async fn change(
     }
 }
 
+/// Those of `regions` that have no leader in any of the `reports` that are taken within [`ELECTIONS_MAX`].
+async fn await_leaders(
+    mut regions: BTreeSet<u64>,
+    reports: impl AsyncFn() -> Result<Vec<StoreReport>, Failure>,
+) -> Result<BTreeSet<u64>, Failure> {
+    let deadline = Instant::now() + ELECTIONS_MAX;
+    loop {
+        for replica in reports().await?.into_iter().flat_map(|report| report.replicas).filter(|it| it.is_serving) {
+            regions.remove(&replica.region.map_or(0, |region| region.id));
+        }
+        if regions.is_empty() || Instant::now() >= deadline {
+            return Ok(regions);
+        }
+        sleep(ELECTION_PAUSE).await;
+    }
+}
+
+/// The refusal to recover from the loss of a minority.
+pub(super) fn nothing_to_recover() -> Failure {
+    let failure = Failure::refused("no region has lost its majority");
+    failure.with_advice("add new nodes, and remove the lost stores with `nokv store remove`")
+}
+
 impl Situation {
     /// Asks placement and all stores. It changes nothing.
-    pub(super) async fn find(cluster: &ClusterArgs, lost: &[u64]) -> Result<Self, Failure> {
+    pub(super) async fn find(cluster: &ClusterArgs, lost: &[u64], reassigned: &[String]) -> Result<Self, Failure> {
         let read = change(cluster, Step::Read, None).await?;
         let record = read.record.unwrap_or_default();
         let (last, mut stores) = (record.fence.unwrap_or_default(), read.stores);
@@ -120,13 +151,14 @@ impl Situation {
         let lost: Vec<u64> = lost.iter().copied().chain(last.lost.iter().map(|it| it.store_id)).collect();
         stores.extend(last.lost.iter().cloned());
         let addresses = stores.iter().map(|store| store.address.clone()).collect();
-        let survey = Survey::take(addresses, last.cluster_id, cluster.find.tls()?.as_ref()).await?;
+        let survey = Survey::take(addresses, reassigned, last.cluster_id, cluster.find.tls()?.as_ref()).await?;
         let members = survey.running.values().flat_map(|it| it.inspection.member_store_ids.clone());
         add_stores(&mut stores, members.filter(|id| !read.removed_store_ids.contains(id)));
-        let lost = survey.account_for(&stores, &lost)?;
+        let lost = survey.account_for(&stores, &lost, &last)?;
         let fence = next_fence(&last, &lost, survey.running.keys().copied().collect());
 
-        let reports = try_join_all(survey.running.values().map(|store| store.replicas())).await?;
+        let report_all = async || try_join_all(survey.running.values().map(|store| store.replicas())).await;
+        let reports = report_all().await?;
         let lost_store_ids: Vec<u64> = fence.lost.iter().map(|it| it.store_id).collect();
         let gone = [&lost_store_ids[..], &read.removed_store_ids].concat();
         let mut planned =
@@ -143,29 +175,33 @@ impl Situation {
             recovery_number: fence.number,
             lost_store_ids,
             surviving_store_ids: survey.running.keys().copied().collect(),
+            reassigned_addresses: reassigned.to_vec(),
             healthy_regions: planned.healthy_region_ids.len(),
             regions: regions.collect(),
             lost_ranges: planned.lost_ranges.iter().map(range_text).collect(),
         };
+        let mut leaderless = BTreeSet::new();
+        if !record.in_progress && plan.regions.is_empty() && plan.lost_ranges.is_empty() {
+            leaderless = await_leaders(planned.healthy_region_ids.into_iter().collect(), report_all).await?;
+        }
         let mut replicas = reports.iter().flat_map(|report| &report.replicas);
-        let led = replicas.clone().filter(|it| it.is_serving).filter_map(|it| it.region.as_ref());
-        let led: BTreeSet<u64> = led.map(|region| region.id).collect();
-        let all_have_leaders = planned.healthy_region_ids.iter().all(|id| led.contains(id));
         let has_changed_replicas = replicas.any(|it| it.is_recovered || it.state() == ReplicaState::Retired);
         Ok(Self {
             plan,
             is_recorded: fence == last,
+            losses: survey.explain_losses(&fence, &last),
             fence,
             survey,
             in_progress: record.in_progress,
             has_changed_replicas,
-            all_have_leaders,
+            leaderless,
         })
     }
 
     /// True if there is nothing to recover and nothing to finish.
     pub(super) fn is_healthy(&self) -> bool {
-        !self.in_progress && self.all_have_leaders && self.plan.regions.is_empty() && self.plan.lost_ranges.is_empty()
+        let Self { plan, leaderless, .. } = self;
+        !self.in_progress && leaderless.is_empty() && plan.regions.is_empty() && plan.lost_ranges.is_empty()
     }
 }
 
@@ -196,20 +232,41 @@ impl Plan {
 }
 
 pub(super) async fn run(args: &PlanArgs) -> Result<Answer, Failure> {
-    let situation = Situation::find(&args.cluster, &args.lost).await?;
+    let situation = Situation::find(&args.cluster, &args.lost, &args.reassigned).await?;
     if situation.is_healthy() {
-        let failure = Failure::refused("no region has lost its majority");
-        return Err(failure.with_advice("add new nodes, and remove the lost stores with `nokv store remove`"));
+        return Err(nothing_to_recover());
     }
     let (plan, path) = (situation.plan, args.out.display());
     let value = serde_json::to_value(&plan).map_err(|error| Failure::error(error.to_string()))?;
     let written = std::fs::write(&args.out, format!("{value:#}\n"));
     written.map_err(|error| Failure::error(format!("failed to write {path}: {error}")))?;
     let accept = if plan.lost_ranges.is_empty() { "" } else { " --accept-loss" };
+    let leaderless: String = situation.leaderless.iter().map(|id| format!("region {id} elects no leader\n")).collect();
     let text = format!(
-        "{}Writes that only the lost stores had will be lost. Nothing has been changed.\n\
+        "{}{}{leaderless}Writes that only the lost stores had will be lost. Nothing has been changed.\n\
          To continue, run `nokv recover apply {path} --lost-are-off{accept}`.",
+        situation.losses,
         plan.text()
     );
     Ok(said(args.cluster.output.json, text, &value))
+}
+
+#[cfg(test)]
+mod tests {
+    use nokv_proto::nokvpb::ReplicaReport;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_region_between_leaders_is_not_taken_for_leaderless() {
+        let start = Instant::now();
+        // Regions 1 and 2 never have a leader at the same time, and region 3 has none.
+        let reports = async || {
+            let id = 1 + u64::from(start.elapsed() > ELECTIONS_MAX / 2);
+            let region = Some(Region { id, ..Region::default() });
+            let replicas = vec![ReplicaReport { region, is_serving: true, ..ReplicaReport::default() }];
+            Ok(vec![StoreReport { replicas, ..StoreReport::default() }])
+        };
+        assert_eq!(await_leaders([1, 2, 3].into(), reports).await, Ok([3].into()));
+    }
 }

@@ -13,6 +13,8 @@ use nokv_proto::nokvpb::{
 };
 use nokv_transport::tls::Tls;
 use nokv_transport::{Channel, buffered};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tonic::Status;
 use tonic::transport::Endpoint;
@@ -24,6 +26,8 @@ const CONNECT_MAX: Duration = Duration::from_secs(3);
 /// Timeout of the first call. Later ones may read a whole store, so they end only with the connection.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
+/// The first bytes of an HTTP/2 connection. A node responds to them whether it requires TLS or not.
+const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// A store that has answered.
 pub(super) struct Running {
@@ -60,6 +64,8 @@ impl Running {
 pub(super) struct Survey {
     pub(super) running: BTreeMap<u64, Running>,
     pub(super) unreachable: BTreeMap<String, String>,
+    /// The unreachable addresses at which a program runs that could not be identified.
+    occupied: BTreeSet<String>,
 }
 
 async fn inspect(address: &str, tls: Option<&Tls>) -> Result<Running, Status> {
@@ -73,6 +79,13 @@ async fn inspect(address: &str, tls: Option<&Tls>) -> Result<Running, Status> {
     Ok(Running { address: address.to_owned(), inspection, channel })
 }
 
+/// True if a program responds at `address`, or keeps the connection open. A proxy without a backend closes it.
+async fn is_occupied(address: &str) -> bool {
+    let Ok(Ok(mut stream)) = timeout(CONNECT_MAX, TcpStream::connect(address)).await else { return false };
+    let response = async { stream.write_all(HTTP2_PREFACE).await.is_ok() && stream.read_u8().await.is_ok() };
+    timeout(CONNECT_MAX, response).await.unwrap_or(true)
+}
+
 /// "store 2" or "stores 2, 3".
 pub(super) fn stores_text(stores: impl IntoIterator<Item = u64>) -> String {
     let ids: Vec<String> = stores.into_iter().map(|id| id.to_string()).collect();
@@ -80,52 +93,94 @@ pub(super) fn stores_text(stores: impl IntoIterator<Item = u64>) -> String {
 }
 
 impl Survey {
-    /// Asks `addresses`. Nodes of another cluster than `cluster_id` (0 = any) are treated as unreachable.
+    /// Asks `addresses`. Nodes of another cluster than `cluster_id` (0 = any) are treated as unreachable. So is
+    /// whatever is not identified at the addresses that the operator has named as `reassigned`.
     pub(super) async fn take(
         mut addresses: BTreeSet<String>,
+        reassigned: &[String],
         cluster_id: u64,
         tls: Option<&Tls>,
     ) -> Result<Self, Failure> {
         addresses.remove("");
         let answers = join_all(addresses.iter().map(|address| inspect(address, tls))).await;
-        let mut survey = Self { running: BTreeMap::new(), unreachable: BTreeMap::new() };
+        if cluster_id == 0 {
+            check_one_cluster(answers.iter().flatten())?;
+        }
+        let mut survey = Self { running: BTreeMap::new(), unreachable: BTreeMap::new(), occupied: BTreeSet::new() };
+        let mut failed = Vec::new();
         let is_ours =
             |it: &Running| cluster_id == 0 || it.inspection.fence.iter().all(|it| it.cluster_id == cluster_id);
         for (address, answer) in addresses.into_iter().zip(answers) {
             match answer {
                 Ok(store) if is_ours(&store) => drop(survey.running.insert(store.inspection.store_id, store)),
                 Ok(_) => drop(survey.unreachable.insert(address, "it belongs to another cluster".to_owned())),
-                Err(status) if PlacementLink::is_refused(&status) => return Err(unreached(&status)),
-                Err(status) => drop(survey.unreachable.insert(address, PlacementLink::reason(&status))),
+                Err(status) => {
+                    if !reassigned.contains(&address) {
+                        if PlacementLink::is_refused(&status) {
+                            return Err(unreached(&status));
+                        }
+                        failed.push(address.clone());
+                    }
+                    survey.unreachable.insert(address, PlacementLink::reason(&status));
+                }
             }
         }
+        let probes = failed.into_iter().map(|address| async { is_occupied(&address).await.then_some(address) });
+        survey.occupied.extend(join_all(probes).await.into_iter().flatten());
         Ok(survey)
     }
 
-    /// Checks that each of `stores` either runs or is `lost`; returns the lost ones.
-    pub(super) fn account_for(&self, stores: &[FencedStore], lost: &[u64]) -> Result<Vec<FencedStore>, Failure> {
+    /// Checks that each of `stores` either runs or is `lost`; returns the lost ones. `last` is the last fence.
+    pub(super) fn account_for(
+        &self,
+        stores: &[FencedStore],
+        lost: &[u64],
+        last: &Fence,
+    ) -> Result<Vec<FencedStore>, Failure> {
         if let Some(store) = lost.iter().find_map(|id| self.running.get(id)) {
             let (id, address) = (store.inspection.store_id, &store.address);
             let failure = Failure::refused(format!("store {id} is named as lost, but is running at {address}"));
             return Err(failure.with_advice("remove it from --lost, or stop its node"));
         }
         if let Some(id) = lost.iter().find(|id| stores.iter().all(|store| store.store_id != **id)) {
-            return Err(Failure::not_found(format_args!("store {id}")));
+            let known: BTreeSet<u64> =
+                stores.iter().map(|it| it.store_id).chain(self.running.keys().copied()).collect();
+            let advice = format!("name one or more of {}", stores_text(known));
+            return Err(Failure::not_found(format_args!("store {id}")).with_advice(advice));
         }
         let (lost, others): (Vec<_>, Vec<_>) = stores.iter().cloned().partition(|it| lost.contains(&it.store_id));
-        let missing: Vec<String> = others
-            .iter()
-            .filter(|store| !self.running.contains_key(&store.store_id))
-            .map(|FencedStore { store_id, address, .. }| match self.unreachable.get(address) {
-                Some(why) => format!("store {store_id} at {address} ({why})"),
-                None => format!("store {store_id}"),
-            })
-            .collect();
+        if let Some(store) = lost.iter().find(|it| self.occupied.contains(&it.address) && !is_lost(last, it.store_id)) {
+            let text = format!("named as lost, but a program is running at its address: {}", self.describe(store));
+            return Err(Failure::refused(text).with_advice(format!(
+                "if that is the store, check --certs-dir and its log, or stop it; if the address belongs to another \
+                 program, pass --reassigned {}",
+                store.address
+            )));
+        }
+        let missing = others.iter().filter(|store| !self.running.contains_key(&store.store_id));
+        let missing: Vec<String> = missing.map(|store| self.describe(store)).collect();
         if missing.is_empty() {
             return Ok(lost);
         }
         let failure = Failure::refused(format!("neither running nor named as lost: {}", missing.join("; ")));
         Err(failure.with_advice("start every surviving node; name the others with --lost"))
+    }
+
+    /// The store, and why it did not answer.
+    fn describe(&self, FencedStore { store_id, address, .. }: &FencedStore) -> String {
+        match self.unreachable.get(address) {
+            Some(why) => format!("store {store_id} at {address} ({why})"),
+            None => format!("store {store_id}"),
+        }
+    }
+
+    /// A line for each store that is lost in `fence`, which follows `last`.
+    pub(super) fn explain_losses(&self, fence: &Fence, last: &Fence) -> String {
+        let line = |store: &FencedStore| match store.store_id {
+            id if is_lost(last, id) => format!("already declared lost: store {id}\n"),
+            _ => format!("unreachable: {}\n", self.describe(store)),
+        };
+        fence.lost.iter().map(line).collect()
     }
 
     /// Stores `fence` on all running stores.
@@ -145,6 +200,26 @@ impl Survey {
         });
         try_join_all(calls).await
     }
+}
+
+/// True if `fence` names `store` as lost.
+pub(super) fn is_lost(fence: &Fence, store: u64) -> bool {
+    fence.lost.iter().any(|lost| lost.store_id == store)
+}
+
+fn check_one_cluster<'a>(stores: impl Iterator<Item = &'a Running>) -> Result<(), Failure> {
+    let mut clusters = BTreeMap::<u64, Vec<&str>>::new();
+    for store in stores {
+        clusters.entry(store.inspection.fence.as_ref().map_or(0, |it| it.cluster_id)).or_default().push(&store.address);
+    }
+    // A node that has not joined yet.
+    clusters.remove(&0);
+    if clusters.len() < 2 {
+        return Ok(());
+    }
+    let clusters: Vec<_> = clusters.iter().map(|(id, at)| format!("cluster {id} at {}", at.join(", "))).collect();
+    Err(Failure::refused(format!("the nodes belong to different clusters: {}", clusters.join("; ")))
+        .with_advice("stop the nodes that were started with empty directories, and name only the survivors"))
 }
 
 /// Adds the stores that are known only by `ids`, such as members of regions.

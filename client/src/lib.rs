@@ -137,3 +137,7 @@ pub use txn::transaction::Transaction;
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/clients.md")]
 struct Manual;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/changes.md")]
+struct ChangeFeedManual;

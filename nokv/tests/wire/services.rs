@@ -9,6 +9,7 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 use tonic_reflection::pb::{v1, v1alpha};
 
+use crate::cluster::{Cluster, STORES};
 use crate::rig::Rig;
 
 async fn channel(rig: &Rig) -> Channel {
@@ -30,6 +31,29 @@ async fn health_knows_the_services_by_name() {
     rig.stop().await;
 }
 
+async fn listed(channel: Channel) -> BTreeSet<String> {
+    let mut client = v1::server_reflection_client::ServerReflectionClient::new(channel);
+    let asked = v1::server_reflection_request::MessageRequest::ListServices(String::new());
+    let request = v1::ServerReflectionRequest { host: String::new(), message_request: Some(asked) };
+    let mut answers = client.server_reflection_info(tokio_stream::once(request)).await.unwrap().into_inner();
+    let answer = answers.message().await.unwrap().unwrap().message_response.unwrap();
+    let v1::server_reflection_response::MessageResponse::ListServicesResponse(list) = answer else {
+        panic!("{answer:?}")
+    };
+    list.service.into_iter().map(|service| service.name).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_lists_its_change_feed() {
+    let mut cluster = Cluster::start().await;
+    let node = Channel::from_shared(format!("http://{}", cluster.node(1).address())).unwrap();
+    let found = listed(node.connect().await.unwrap()).await;
+    assert!(found.contains("nokvpb.ChangeFeed"), "{found:?}");
+    for store in STORES {
+        cluster.stop_node(store).await;
+    }
+}
+
 #[tokio::test]
 async fn reflection_lists_what_is_served_in_both_versions() {
     let rig = Rig::start().await;
@@ -38,15 +62,7 @@ async fn reflection_lists_what_is_served_in_both_versions() {
             .map(str::to_owned)
             .into();
 
-    let mut client = v1::server_reflection_client::ServerReflectionClient::new(channel(&rig).await);
-    let asked = v1::server_reflection_request::MessageRequest::ListServices(String::new());
-    let request = v1::ServerReflectionRequest { host: String::new(), message_request: Some(asked) };
-    let mut answers = client.server_reflection_info(tokio_stream::once(request)).await.unwrap().into_inner();
-    let answer = answers.message().await.unwrap().unwrap().message_response.unwrap();
-    let v1::server_reflection_response::MessageResponse::ListServicesResponse(list) = answer else {
-        panic!("{answer:?}")
-    };
-    let found: BTreeSet<String> = list.service.into_iter().map(|service| service.name).collect();
+    let found = listed(channel(&rig).await).await;
     assert!(found.is_superset(&expected), "{found:?}");
     assert!(!found.contains("pdpb.PD"), "what is only described is not served: {found:?}");
 

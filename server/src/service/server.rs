@@ -9,13 +9,13 @@ use nokv_proto::etcdserverpb::cluster_server::ClusterServer;
 use nokv_proto::etcdserverpb::kv_server::KvServer;
 use nokv_proto::keyspacepb::keyspace_server::KeyspaceServer;
 use nokv_proto::nokvpb::admin_server::{AdminServer, SERVICE_NAME as ADMIN};
-use nokv_proto::nokvpb::change_feed_server::ChangeFeedServer;
-use nokv_proto::nokvpb::feed_state_server::FeedStateServer;
+use nokv_proto::nokvpb::change_feed_server::{ChangeFeedServer, SERVICE_NAME as CHANGE_FEED};
+use nokv_proto::nokvpb::feed_state_server::{FeedStateServer, SERVICE_NAME as FEED_STATE};
 use nokv_proto::nokvpb::placement_server::PlacementServer;
 use nokv_proto::nokvpb::raft_transport_server::SERVICE_NAME as RAFT_TRANSPORT;
 use nokv_proto::pb::pd_server::PdServer as GoPlacementServer;
 use nokv_proto::pb::tiny_kv_server::{SERVICE_NAME as GO_CLIENT, TinyKvServer as GoClientServer};
-use nokv_proto::pdpb::pd_server::PdServer;
+use nokv_proto::pdpb::pd_server::{PdServer, SERVICE_NAME as PD};
 use nokv_proto::schedulerpb::scheduler_server::SchedulerServer;
 use nokv_proto::tikvpb::tikv_server::{SERVICE_NAME as TIKV, TikvServer};
 use nokv_proto::tinykvpb::tiny_kv_server::{SERVICE_NAME as TINY_KV, TinyKvServer};
@@ -60,6 +60,8 @@ const FRAME_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
 
 /// The services that a node serves besides health and reflection.
 pub const SERVICE_NAMES: [&str; 5] = [TINY_KV, TIKV, GO_CLIENT, ADMIN, RAFT_TRANSPORT];
+/// The services of placement that a subscriber of the change feed needs.
+const PLACEMENT_NAMES: [&str; 2] = [PD, FEED_STATE];
 
 /// Requests under way on one connection; a client with more waits in its own stack, or opens another.
 const STREAMS_PER_CONNECTION_MAX: u32 = 2_048;
@@ -79,6 +81,8 @@ pub struct GrpcServer<E: Engine> {
     /// Notifies streams, which would never end by themselves.
     stopping: watch::Sender<bool>,
     memory: ResponseMemory,
+    /// The services that reflection lists besides health and [`SERVICE_NAMES`].
+    listed: Vec<&'static str>,
 }
 
 impl<E: Engine> GrpcServer<E> {
@@ -122,12 +126,12 @@ impl<E: Engine> GrpcServer<E> {
             .add_service(admin)
             .add_service(raft.clone().into_server())
             .add_service(health_service)
-            .add_service(describe().build_v1()?)
-            .add_service(describe().build_v1alpha()?)
             .prepare();
+        let listed = placement.map(|_| PLACEMENT_NAMES.to_vec()).unwrap_or_default();
+        reflection(&listed)?;
         let (router, memory) =
             (Router { tinykv, tikv, go_client, others, admission: Arc::default() }, ResponseMemory::default());
-        Ok(Self { server, router, health, raft, stopping, memory })
+        Ok(Self { server, router, health, raft, stopping, memory, listed })
     }
 
     /// The same for these users. `node` is this node as a client of its cluster: it finishes what users may not.
@@ -154,7 +158,8 @@ impl<E: Engine> GrpcServer<E> {
 
     /// The same with the change feed. `node` is this node as a client of its cluster: it resolves expired locks.
     #[must_use]
-    pub fn with_change_feed(self, executor: Executor<E>, node: Option<Client>) -> Self {
+    pub fn with_change_feed(mut self, executor: Executor<E>, node: Option<Client>) -> Self {
+        self.listed.push(CHANGE_FEED);
         let feed = ChangeFeedServer::new(FeedService::new(executor, node, self.stopping.subscribe()))
             .max_encoding_message_size(RESPONSE_BYTES_MAX);
         self.with_services(Routes::new(feed))
@@ -170,10 +175,12 @@ impl<E: Engine> GrpcServer<E> {
     /// # Errors
     /// If the listener fails for good.
     pub async fn serve(
-        self,
+        mut self,
         listener: TcpListener,
         stop: impl Future<Output = ()> + Send,
     ) -> Result<(), tonic::transport::Error> {
+        let reflection = reflection(&self.listed).expect("`new` has decoded the same descriptors");
+        self = self.with_services(reflection);
         let incoming = TcpIncoming::from(listener).with_nodelay(Some(true)).with_keepalive(Some(TCP_KEEPALIVE));
         let stopping = self.stopping;
         let stop = async move {
@@ -225,11 +232,14 @@ fn placement_routes<E: Engine>(placement: &Placement<E>) -> Routes {
     routes
 }
 
-/// What reflection describes: the services that are served, out of all that are described.
-fn describe() -> tonic_reflection::server::Builder<'static> {
-    let described = tonic_reflection::server::Builder::configure()
-        .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
-        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-        .with_service_name("grpc.health.v1.Health");
-    SERVICE_NAMES.into_iter().fold(described, tonic_reflection::server::Builder::with_service_name)
+/// Both versions of reflection. They describe every service, and list those that are served.
+fn reflection(listed: &[&str]) -> Result<Routes, tonic_reflection::server::Error> {
+    let describe = || {
+        let described = tonic_reflection::server::Builder::configure()
+            .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
+            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+            .with_service_name("grpc.health.v1.Health");
+        SERVICE_NAMES.iter().chain(listed).fold(described, |described, name| described.with_service_name(*name))
+    };
+    Ok(Routes::new(describe().build_v1()?).add_service(describe().build_v1alpha()?))
 }

@@ -25,6 +25,7 @@
 //! * `placement/`: the map and the clock, hosted: their region and services; `pd_client/`: a store's own side of it.
 //! * `stall_watch.rs`: whether the raft loops run, or wait for the disk.
 //! * `tso/`: timestamps that never go back; the allocator in it is pure.
+//! * `uncached.rs`: a view whose reads do not fill the block cache.
 //! * `boot_clock.rs`: the time that leases rest on; `disk_space.rs`: how much room a store has.
 //!
 //! Invariants: a request is refused with what its client must do, or it is done; everything that waits has a bound.
@@ -55,3 +56,4 @@ pub mod secure_listener;
 pub mod service;
 pub mod stall_watch;
 pub mod tso;
+mod uncached;

@@ -11,7 +11,8 @@ use crate::{Error, Result};
 /// files to be passed.
 const STEPS_BEFORE_SEEK: usize = 2;
 
-pub(super) struct LargeValues<'v, V: ReadView + 'v> {
+/// Reads the values that commit records refer to, in key order.
+pub struct LargeValues<'v, V: ReadView + 'v> {
     view: &'v V,
     range: [Box<[u8]>; 2],
     reverse: bool,
@@ -21,13 +22,17 @@ pub(super) struct LargeValues<'v, V: ReadView + 'v> {
 }
 
 impl<'v, V: ReadView> LargeValues<'v, V> {
-    pub(super) fn new(view: &'v V, range: KeyRange<'_>, reverse: bool) -> Self {
+    /// For the encoded keys in `range`.
+    pub fn new(view: &'v V, range: KeyRange<'_>, reverse: bool) -> Self {
         let range = [range.start.into(), range.end.into()];
         Self { view, range, reverse, is_first: true, cursor: None }
     }
 
     /// The value at `versioned` (key and start timestamp), which a record refers to. Keys come in the scan's order.
-    pub(super) fn load(&mut self, versioned: &[u8]) -> Result<Bytes> {
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] if it is missing, and those of the engine.
+    pub fn load(&mut self, versioned: &[u8]) -> Result<Bytes> {
         if std::mem::take(&mut self.is_first) {
             return large_value(self.view, versioned);
         }
@@ -54,5 +59,11 @@ impl<'v, V: ReadView> LargeValues<'v, V> {
         found
             .map(Bytes::copy_from_slice)
             .ok_or(Error::Corrupt { what: "value: a record refers to a value that is missing" })
+    }
+}
+
+impl<V: ReadView> std::fmt::Debug for LargeValues<'_, V> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("LargeValues").finish_non_exhaustive()
     }
 }

@@ -41,6 +41,7 @@ pub use cleanup::Cleanup;
 pub use commit::Commit;
 pub use gc::{GcCommand, GcPosition, GcReply};
 pub use get::Get;
+pub use large_values::LargeValues;
 pub use mvcc_by_key::{MvccByKey, MvccInfo, MvccWrite};
 pub use pessimistic_lock::PessimisticLock;
 pub use pessimistic_rollback::PessimisticRollback;

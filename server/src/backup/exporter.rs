@@ -20,6 +20,7 @@ use super::BackupError;
 use super::read_range::RangeRead;
 use crate::executor::{ExecuteError, Executor};
 use crate::service::lock_to_wire;
+use crate::uncached::Uncached;
 
 /// Files that are being read or uploaded.
 const FILES_MAX: usize = 3;
@@ -111,14 +112,13 @@ impl<E: Engine> Exporter<E> {
         let key = storage.key.clone();
         // The permit goes with the work, which continues if the request is cancelled.
         let work = move || {
-            let mut found = read.execute(&view.view).map_err(|error| BackupError::Failed(error.to_string()))?;
+            let mut found =
+                read.execute(&Uncached(view.view)).map_err(|error| BackupError::Failed(error.to_string()))?;
             let file = Some(std::mem::take(&mut found.file)).filter(|file| !file.is_empty());
             Ok::<_, BackupError>((found, file.map(|file| file.finish(&name, key.as_ref())).transpose()?, permit))
         };
         let (found, file, _permit) = match self.options.in_background {
-            true => {
-                tokio::task::spawn_blocking(work).await.map_err(|it| BackupError::Unavailable(it.to_string()))??
-            }
+            true => super::low_priority::run(work).await.map_err(|it| BackupError::Unavailable(it.to_string()))??,
             false => work()?,
         };
         let pause_us = (found.bytes_read as u64 * 1_000_000).checked_div(self.options.rate_bytes).unwrap_or(0);

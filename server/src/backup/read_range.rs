@@ -7,7 +7,7 @@ use bytes::Bytes;
 use nokv_backup::{DataFile, Record, is_before_end};
 use nokv_engine::failpoint::{self, BACK_UP_THROUGH_LOCKS, BACK_UP_WITHOUT_DELETIONS};
 use nokv_engine::{Cf, Cursor, KeyRange, ReadView};
-use nokv_percolator::{Error, Key, Lock, LockInfo, Result, Timestamp, WriteKind, WriteRecord};
+use nokv_percolator::{Key, LargeValues, Lock, LockInfo, Result, Timestamp, WriteKind, WriteRecord};
 
 use crate::executor::RawValue;
 
@@ -48,7 +48,7 @@ fn encoded_from(bound: &[u8]) -> Bytes {
 }
 
 fn open<'v, V: ReadView>(view: &'v V, cf: Cf, start: &[u8], end: &[u8]) -> Result<V::Cursor<'v>> {
-    let mut cursor = view.walk(cf, KeyRange::new(start, end))?;
+    let mut cursor = view.cursor(cf, KeyRange::new(start, end))?;
     cursor.seek_to_first()?;
     Ok(cursor)
 }
@@ -60,7 +60,9 @@ impl RangeRead {
         if !locks.is_empty() && end == self.start {
             return Ok(Found { locks, ..Found::default() });
         }
-        let mut writes = open(view, Cf::Write, &encoded_from(&self.start), &encoded_from(&end))?;
+        let (first, last) = (encoded_from(&self.start), encoded_from(&end));
+        let mut writes = open(view, Cf::Write, &first, &last)?;
+        let mut values = LargeValues::new(view, KeyRange::new(&first, &last), false);
         let raw_cursor = |cf| self.with_raw.then(|| open(view, cf, &self.start, &end)).transpose();
         let (mut raw, mut raw_v2) = (raw_cursor(Cf::Raw)?, raw_cursor(Cf::RawV2)?);
         let (mut found, mut key) = (Found::default(), Vec::new());
@@ -75,7 +77,7 @@ impl RangeRead {
                 return Ok(Found { end: Some(Bytes::copy_from_slice(next)), ..found });
             }
             next.clone_into(&mut key);
-            self.read_versions(view, &mut writes, &key, &mut found)?;
+            self.read_versions(&mut values, &mut writes, &key, &mut found)?;
             read_raw(raw.as_mut(), &key, &mut found, |value| Ok(Record::raw(key.clone(), value.to_vec())))?;
             read_raw(raw_v2.as_mut(), &key, &mut found, |stored| {
                 let RawValue { value, expires_at_ms } = RawValue::decode(stored)?;
@@ -109,7 +111,7 @@ impl RangeRead {
     /// Takes the newest change of `key` up to the timestamp, and moves the cursor behind the key's versions.
     fn read_versions<V: ReadView>(
         &self,
-        view: &V,
+        values: &mut LargeValues<'_, V>,
         writes: &mut impl Cursor,
         key: &[u8],
         found: &mut Found,
@@ -130,7 +132,7 @@ impl RangeRead {
                     None => write.kind == WriteKind::Put,
                 };
                 if is_wanted {
-                    let record = record_of(view, key, commit_ts, &write)?;
+                    let record = record_of(values, key, commit_ts, &write)?;
                     found.bytes_read += if write.short_value.is_none() { record.value.len() } else { 0 };
                     found.file.push(&record);
                 }
@@ -141,16 +143,19 @@ impl RangeRead {
     }
 }
 
-fn record_of(view: &impl ReadView, key: &[u8], commit_ts: Timestamp, write: &WriteRecord<'_>) -> Result<Record> {
+fn record_of(
+    values: &mut LargeValues<'_, impl ReadView>,
+    key: &[u8],
+    commit_ts: Timestamp,
+    write: &WriteRecord<'_>,
+) -> Result<Record> {
     let user_key = Key::decode_encoded(key)?;
     if write.kind == WriteKind::Delete {
         return Ok(Record::delete(user_key, write.start_ts.0, commit_ts.0));
     }
     let value = match write.short_value {
         Some(value) => Bytes::copy_from_slice(value),
-        None => view
-            .get(Cf::Default, &Key::from_encoded(key.to_vec()).append_ts(write.start_ts))?
-            .ok_or(Error::Corrupt { what: "value: a record refers to a value that is missing" })?,
+        None => values.load(&Key::from_encoded(key.to_vec()).append_ts(write.start_ts))?,
     };
     Ok(Record::put(user_key, value, write.start_ts.0, commit_ts.0))
 }

@@ -17,9 +17,10 @@ use tokio::sync::Semaphore;
 use super::mapping::{owned, restored_key};
 use super::{RestoreError, Result, records, refused};
 use crate::executor::{ExecuteError, Executor};
+use crate::uncached::Uncached;
 
 /// Files that a store has in memory at a time.
-const FILES_MAX: usize = 3;
+const FILES_MAX: usize = 2;
 /// Size of a proposal, in bytes, unless one record is larger.
 const BATCH_BYTES: usize = 1 << 20;
 /// Regions of one request without a file.
@@ -161,6 +162,7 @@ impl<E: Engine> RestoreSteps<E> {
         let (mapping, window) = (mapping.clone(), request.after_ts.saturating_add(1)..=request.up_to_ts);
         let select = move || {
             let records = file.decode(&content, storage.key.as_ref())?.into_iter();
+            drop(content);
             let records = records.filter(|record| !record.is_transactional() || window.contains(&record.commit_ts));
             let mut records: Vec<_> = records.filter_map(|record| place(&mapping, record)).collect();
             if records.iter().any(|it| it.record.key.len() > Key::USER_KEY_BYTES_MAX) {
@@ -200,7 +202,8 @@ impl<E: Engine> RestoreSteps<E> {
         if !view.marks()?.covers(part.request.restore, part.range) {
             return Err(RestoreError::Unavailable("the key range is not marked for this restore".to_owned()));
         }
-        let found = records::checksum(&view.view, part.mapping, part.range, Timestamp(part.request.up_to_ts)).await?;
+        let found =
+            records::checksum(&Uncached(view.view), part.mapping, part.range, Timestamp(part.request.up_to_ts)).await?;
         if found == expected {
             return Ok(());
         }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use nokv_backup::{EncryptionKey, Error, Location, Locations, Result, S3Settings};
 use nokv_server::backup::ExportOptions;
+use nokv_topology::saved_text;
 
 /// Credentials and key of backup locations.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -38,7 +39,8 @@ pub struct BackupArgs {
 }
 
 fn parse_file<T>(flag: &str, path: &Path, parse: fn(&str) -> Result<T>) -> Result<T> {
-    let text = std::fs::read_to_string(path).map_err(|error| Error::Refused(error.to_string()));
+    let bytes = std::fs::read(path).map_err(|error| error.to_string());
+    let text = bytes.and_then(|bytes| saved_text(&bytes).map_err(|error| error.to_string())).map_err(Error::Refused);
     text.and_then(|text| parse(&text)).map_err(|error| Error::Refused(format!("{flag} {}: {error}", path.display())))
 }
 
@@ -70,5 +72,27 @@ impl BackupArgs {
         options.locations = self.keys.locations(&self.backup_location)?;
         options.rate_bytes = u64::from(self.backup_rate_limit) << 20;
         Ok(options)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_and_credentials_are_read_as_editors_save_them() {
+        let folder = tempfile::TempDir::new().unwrap();
+        let (key, credentials) = (folder.path().join("key"), folder.path().join("credentials"));
+        let args = BackupKeyArgs {
+            backup_key_file: Some(key.clone()),
+            s3_credentials_file: Some(credentials.clone()),
+            ..BackupKeyArgs::default()
+        };
+        let utf_16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for save in [|text: &str| text.as_bytes().to_vec(), utf_16] {
+            std::fs::write(&key, save(&format!("\u{feff}{}\r\n", "aB".repeat(32)))).unwrap();
+            std::fs::write(&credentials, save("\u{feff}AWS_REGION=eu-central-1\r\n")).unwrap();
+            args.locations(&[]).unwrap();
+        }
     }
 }

@@ -16,7 +16,7 @@ impl FromStr for Location {
     type Err = Error;
 
     fn from_str(url: &str) -> Result<Self> {
-        let url = url.trim_end_matches('/');
+        let url = url.trim().trim_end_matches('/');
         let is_bucket = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
         let in_s3 = url.strip_prefix("s3://").filter(|path| path.split('/').next().is_some_and(is_bucket));
         match url.strip_prefix("file:///").or(in_s3) {
@@ -132,5 +132,15 @@ impl Target for Below {
 
     fn delete<'a>(&'a self, name: &'a str) -> Call<'a, ()> {
         Box::pin(async move { self.target.delete(&format!("{}{name}", self.folder)).await })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spaces_around_a_location_are_ignored() {
+        assert_eq!(" file:///my backups/ ".parse::<Location>().unwrap().to_string(), "file:///my backups");
     }
 }

@@ -42,19 +42,21 @@ impl S3Settings {
         Self { values: NAMES.into_iter().filter_map(value).collect(), instance_credentials: false }
     }
 
-    /// From lines `NAME=VALUE` with the same names. Errors quote nothing of the text.
+    /// From lines `NAME=VALUE` with the same names; as in a shell, `export` and quotes are allowed. Errors quote nothing of the text.
     pub fn parse(text: &str) -> Result<Self> {
         let mut settings = Self::default();
         for (line, number) in text.lines().map(str::trim).zip(1..) {
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            let known = line.split_once('=').and_then(|(name, value)| {
+            let known = line.strip_prefix("export ").unwrap_or(line).split_once('=').and_then(|(name, value)| {
                 Some((NAMES.into_iter().find(|known| known.eq_ignore_ascii_case(name.trim()))?, value.trim()))
             });
             let Some((name, value)) = known else {
                 return Err(Error::Refused(format!("line {number}: expected NAME=VALUE with {}", NAMES.join(", "))));
             };
+            let unquoted = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
+            let value = unquoted('"').or_else(|| unquoted('\'')).unwrap_or(value);
             if !value.is_empty() {
                 settings.values.insert(name, value.to_owned());
             }
@@ -221,5 +223,13 @@ mod tests {
             let refused = S3Target::new("bucket", "", &S3Settings::parse(text).unwrap()).unwrap_err();
             assert!(refused.to_string().starts_with("no S3 credentials"));
         }
+    }
+
+    #[test]
+    fn a_credentials_file_may_be_written_for_a_shell() {
+        let values = |text| S3Settings::parse(text).unwrap().values;
+        let clean = values("AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=a/b=\n");
+        assert_eq!(clean.len(), 2);
+        assert_eq!(values("export AWS_ACCESS_KEY_ID=\"id\"\n\naws_secret_access_key = 'a/b='\nAWS_REGION=''"), clean);
     }
 }

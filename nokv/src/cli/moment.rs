@@ -97,9 +97,13 @@ pub(super) fn parse_age(text: &str) -> Result<Duration, String> {
 /// A date as in RFC 3339, in milliseconds since 1970. Time, seconds and zone may be left out: midnight, 0, UTC.
 fn parse_date(text: &str) -> Option<u64> {
     const MIDNIGHT: &str = "T00:00:00";
-    let mut date = text.replacen(' ', "T", 1);
+    let mut date =
+        text.strip_suffix(" UTC").unwrap_or(text).replacen(' ', "T", 1).replace(" +", "+").replace(" -", "-");
     let zone_at = date.get(10..)?.find(['Z', 'z', '+', '-']).map_or(date.len(), |at| at + 10);
-    let zone = date.split_off(zone_at);
+    let mut zone = date.split_off(zone_at);
+    if zone.len() == "+0100".len() && zone.is_ascii() {
+        zone.insert(3, ':');
+    }
     date.push_str(MIDNIGHT.get(date.len().checked_sub(10)?..).unwrap_or_default());
     date.push_str(if zone.is_empty() { "Z" } else { &zone });
     let date = OffsetDateTime::parse(&date, &Rfc3339).ok()?;
@@ -124,7 +128,8 @@ mod tests {
         assert_eq!(parse("471347273655648257"), Ok(Moment::Timestamp(Timestamp(471_347_273_655_648_257))));
         assert_eq!(parse("10m"), Ok(Moment::Ago(Duration::from_secs(600))));
         let noon = ["2026-01-31T12:00:00Z", "2026-01-31T12:00", "2026-01-31 12:00", "2026-01-31T13:00+01:00"];
-        for date in noon {
+        let as_programs_print = ["2026-01-31 12:00:00 UTC", "2026-01-31T13:00:00+0100", "2026-01-31 11:00:00 -0100"];
+        for date in noon.into_iter().chain(as_programs_print) {
             assert_eq!(parse(date), Ok(Moment::Date(NOON_MS)), "{date}");
         }
         assert_eq!(parse("2026-01-31T12:00:00.25Z"), Ok(Moment::Date(NOON_MS + 250)));

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use nokv_client::{PlacementLink, Timestamp};
+use nokv_engine::ShownKey;
 use nokv_proto::nokvpb::restore_client::RestoreClient;
 use nokv_proto::nokvpb::restore_job::Phase;
 use nokv_proto::nokvpb::restore_request::Action;
@@ -20,16 +21,23 @@ use tonic::{Code, Status};
 use super::cluster::placement_calls::said;
 use super::connect::block_on;
 use super::data::write_command::definite;
-use super::exit::{Answer, Failure};
+use super::exit::{Answer, Exit, Failure};
 use super::find_args::unreached;
 use super::moment::{Moment, date_of};
 use super::region::args::ClusterArgs;
+use super::signals::stop_signal;
 
 /// The least time for which a restore that has begun is retried without progress.
 const PATIENCE: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(200);
 const UNFINISHED: &str = "the restore is unfinished, and its keys stay closed to clients; run `nokv restore --resume` \
                           or `nokv restore --abort`";
+const INTERRUPTED: &str = "see `nokv restore --status`: the keys of an unfinished restore stay closed to clients until \
+                           `nokv restore --resume` or `nokv restore --abort`";
+const NO_BACKUPS: &str = "the backup schedule and the log backup are not restored; see `nokv backup schedule set` and \
+                          `nokv backup log start`";
+/// The year 2001. A smaller number is probably Unix time, which is easily mistaken for a timestamp.
+const TIMESTAMP_MS_MIN: u64 = 1_000_000_000_000;
 
 #[derive(Clone, Debug, Args)]
 #[command(group(ArgGroup::new("part").args(["prefix", "space", "bucket", "keyspace"])))]
@@ -42,7 +50,8 @@ pub(super) struct RestoreArgs {
     /// Id of the backup [default: the newest one that is not after --to]
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
     backup: Option<u64>,
-    /// Point in time to restore with the log backup: a timestamp, a date, an age such as 10m, or "latest"
+    /// Point in time to restore with the log backup: a timestamp, a date (UTC unless it names a zone), an age such as
+    /// 10m, or "latest"
     #[arg(long, value_name = "MOMENT")]
     to: Option<Moment>,
     /// Restore only the transactional keys with this prefix
@@ -91,17 +100,28 @@ pub(super) fn run(args: &RestoreArgs) -> Result<Answer, Failure> {
             _ => Action::Start,
         };
         let request = RestoreRequest { action: action.into(), source: Some(args.source()?), ..Default::default() };
-        follow(placement.link(), request, Duration::from_secs(args.cluster.stores.timeout)).await
+        let interrupted = stop_signal().map_err(|error| Failure::error(error.to_string()))?;
+        tokio::select! {
+            job = follow(placement.link(), request, Duration::from_secs(args.cluster.stores.timeout)) => job,
+            _ = interrupted => Err(Failure { exit: Exit::Undetermined, ..Failure::error("interrupted") }.with_advice(INTERRUPTED)),
+        }
     })??;
     if job.phase() == Phase::Aborted && !(args.abort || args.status) {
         return Err(Failure::refused("the restore was aborted"));
+    }
+    if let Some(prefix) = args.prefix.as_ref().filter(|_| job.records == 0) {
+        let advice = "nothing was restored; check the prefix, or choose another --backup or --to";
+        let prefix = ShownKey::new(&definite(prefix)?).to_string();
+        return Err(Failure::not_found(format!("a key with the prefix {prefix}")).with_advice(advice));
     }
     let value = json!({
         "state": state(&job), "location": job.location, "backup": job.backup, "timestamp": job.timestamp,
         "files": job.files, "files_done": job.files_done, "bytes": job.bytes, "bytes_done": job.bytes_done,
         "records": job.records,
     });
-    Ok(said(args.cluster.output.json, describe(&job), &value))
+    let answer = said(args.cluster.output.json, describe(&job), &value);
+    let is_whole = job.phase() == Phase::Done && job.mappings.iter().any(|mapping| mapping.to.is_empty());
+    Ok(if is_whole && !args.status { answer.with_note(NO_BACKUPS.to_owned()) } else { answer })
 }
 
 impl RestoreArgs {
@@ -133,6 +153,11 @@ impl RestoreArgs {
 
 fn timestamp_of(moment: &Moment) -> Result<u64, Failure> {
     let ms = match moment {
+        Moment::Timestamp(timestamp) if timestamp.physical_ms() < TIMESTAMP_MS_MIN => {
+            return Err(Failure::usage(format!(
+                "{timestamp} is not a NoKV timestamp; instead of Unix time, give a date such as 2026-01-31T12:00Z"
+            )));
+        }
         Moment::Timestamp(timestamp) => return Ok(timestamp.0),
         Moment::Snapshot(name) if name == "latest" => return Ok(END_OF_LOG),
         Moment::Snapshot(text) => {

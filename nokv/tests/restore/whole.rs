@@ -137,6 +137,8 @@ async fn every_interface_answers_as_before_and_the_same_callers_are_refused() {
 async fn restore_parts(cluster: &Cluster<'_>, shop: &str) {
     cluster.refuses("restore --bucket shop/users", "already exists");
     cluster.refuses("restore --space missing", "not found in the backup");
+    cluster.refuses("restore --prefix missing", "nothing was restored");
+    assert!(cluster.ask("ann", "restore --to 1798250433").2.contains("Unix time"));
     cluster.refuses("restore --prefix app --as ban", "not empty");
     cluster.refuses("restore --prefix app --as hex:ff", "keys of spaces");
     cluster.does("put apple 5");

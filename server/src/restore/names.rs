@@ -136,7 +136,9 @@ fn bucket_name(text: &str) -> Result<(&str, &str)> {
 }
 
 fn not_found<T>(what: &str, name: &str) -> Result<T> {
-    refused(format!("{what} {name:?} not found in the backup"))
+    refused(format!(
+        "{what} {name:?} not found in the backup at that moment; if it was dropped, use an earlier --to or --backup"
+    ))
 }
 
 fn exists<T>(name: &str) -> Result<T> {

@@ -47,6 +47,17 @@ class Cluster:
         statuses = (Path(f"/proc/{pid}/status").read_text(encoding="utf-8") for pid in self.pids)
         return [int(status.split("RssAnon:")[1].split()[0]) / 1024 for status in statuses]
 
+    def is_idle(self) -> bool:
+        """True if the nodes together use less than a fifth of a core for a second."""
+
+        def cpu_seconds() -> float:
+            stats = (Path(f"/proc/{pid}/stat").read_text(encoding="utf-8").rsplit(")")[-1] for pid in self.pids)
+            return sum(int(ticks) for stat in stats for ticks in stat.split()[11:13]) / os.sysconf("SC_CLK_TCK")
+
+        before = cpu_seconds()
+        time.sleep(1)
+        return cpu_seconds() - before < 0.2
+
 
 def wait_until(what: str, condition: Callable[[], object]) -> None:
     deadline = time.monotonic() + 300
@@ -155,6 +166,8 @@ def measure_latency(samples: Samples, nodes: Cluster, turns: int) -> None:
 
     p99_ms("3")
     for _ in range(turns):
+        wait_until("compactions to end", nodes.is_idle)
+        os.sync()
         samples["p99 ms without a backup"].append(p99_ms("8", "--no-load"))
         with repeated(back_up, 0):
             samples["p99 ms during a backup"].append(p99_ms("8", "--no-load"))
@@ -207,8 +220,8 @@ def measure_size(samples: Samples, directory: Path, mib: int, arguments: argpars
 def report(samples: Samples, sizes: list[int]) -> bool:
     """Prints medians and goals. True if all are met."""
     figure = {name: median(values) for name, values in samples.items()}
-    for name, value in figure.items():
-        print(f"{name:34} {value:9.1f}")
+    for name, values in samples.items():
+        print(f"{name:34} {figure[name]:9.1f}  ({min(values):.1f} to {max(values):.1f})")
     small, large = sizes[0], sizes[-1]
     goals = [
         ("p99 during a backup / without", figure["p99 ms during a backup"] / figure["p99 ms without a backup"], 1.2),

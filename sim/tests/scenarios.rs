@@ -231,7 +231,7 @@ fn nobody_sets_the_clock_of_a_machine_that_is_stopped() {
 
 /// An emptied member would vote as who it was, and an acknowledged write would be lost.
 #[test]
-fn nobody_is_taken_for_who_was_at_his_address() {
+fn reused_address_does_not_inherit_store_identity() {
     for scenario in STRANGE {
         for seed in 0..4 {
             passes(seed, scenario, 10);

@@ -31,6 +31,7 @@ use crate::rpc::grpc::GrpcRpc;
 use crate::rpc::near_store::{NearOracle, NearStore};
 use crate::rpc::stream_rpc::StreamRpc;
 use crate::txn::background::Background;
+use crate::txn::isolation::Isolation;
 use crate::txn::known_outcomes::KnownOutcomes;
 use crate::txn::lock_keys::{NEWEST_LOCKS_PAUSE, WAITERS_MAX};
 use crate::txn::own_timestamp::{NewestCommit, OWN_TIMESTAMP_PAUSE};
@@ -43,6 +44,7 @@ pub struct Client {
     pub(crate) inner: Arc<Inner>,
     /// Set if the program chose a deadline. The default one grows with the size of a commit.
     deadline: Option<Duration>,
+    isolation: Isolation,
 }
 
 pub(crate) struct Inner {
@@ -95,7 +97,7 @@ impl Client {
             options,
         };
         let deadline = Some(inner.options.deadline).filter(|deadline| *deadline != DEFAULT_DEADLINE);
-        Client { deadline, inner: Arc::new(inner) }
+        Client { deadline, isolation: Isolation::default(), inner: Arc::new(inner) }
     }
 
     /// The deadline of its operations.
@@ -106,6 +108,31 @@ impl Client {
     /// Returns a clone with a different deadline for its operations and transactions.
     pub fn with_deadline(&self, deadline: Duration) -> Self {
         Client { deadline: Some(deadline.min(DURATION_MAX)), ..self.clone() }
+    }
+
+    /// The isolation level of its transactions. Default [`Isolation::Snapshot`].
+    pub fn isolation(&self) -> Isolation {
+        self.isolation
+    }
+
+    /// Returns a clone whose transactions, optimistic and pessimistic, have another isolation level.
+    ///
+    /// ```no_run
+    /// # async fn example(client: nokv_client::Client) -> nokv_client::Result<()> {
+    /// use nokv_client::{Isolation, ScanRange};
+    ///
+    /// let mut transaction = client.with_isolation(Isolation::Serializable).begin().await?;
+    /// if transaction.scan(ScanRange::prefix("room/7/"), 1).await?.is_empty() {
+    ///     transaction.put("room/7/alice", "booked")?;
+    /// }
+    /// // Fails if the room has been booked since the scan.
+    /// transaction.commit().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn with_isolation(&self, isolation: Isolation) -> Self {
+        Client { isolation, ..self.clone() }
     }
 
     /// A client of the cluster with these stores, which are asked for their regions, and whose timestamps come from
@@ -167,7 +194,7 @@ impl Client {
         };
         let link = PlacementLink::new(link.addresses()).with_tls(Some(tls.with_token(Some(token))));
         let options = Options { tls: None, token: None, seed: rand::random(), ..self.inner.options.clone() };
-        Ok(Client { deadline: self.deadline, ..Client::connect_to_placement(link, options) })
+        Ok(Client { inner: Client::connect_to_placement(link, options).inner, ..*self })
     }
 
     /// Creates a client of the same cluster for a process that hosts one of its stores. Requests for the store at
@@ -186,7 +213,7 @@ impl Client {
         let directory = PlacementDirectory::new(link.clone(), rpc.clone());
         let oracle = NearOracle { store, others: PlacementOracle::new(link) };
         let client = Client::new(rpc, Arc::new(oracle), Arc::new(directory), options);
-        Ok(Client { deadline: self.deadline, ..client })
+        Ok(Client { inner: client.inner, ..*self })
     }
 
     fn over_placement(link: PlacementLink, mut options: Options, fault: Option<InvalidInput>) -> Self {

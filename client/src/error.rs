@@ -147,7 +147,7 @@ pub enum InvalidInput {
         "a transaction of {keys} keys and {bytes} bytes exceeds the limit of {keys_max} keys and {bytes_max} bytes"
     )]
     TransactionTooLarge {
-        /// Keys it writes.
+        /// Keys that it writes, or keys and ranges that it has read under serializable isolation.
         keys: usize,
         /// Bytes of keys and values.
         bytes: usize,
@@ -240,7 +240,7 @@ pub enum AbortReason {
         plain(.0)
     )]
     RolledBack(String),
-    /// The store rejected the transaction for another reason.
+    /// Another reason, such as a deadlock or a serialization failure.
     #[error("{}", plain(.0))]
     Refused(String),
 }

@@ -60,12 +60,13 @@
 //! - [`Error::Aborted`] and [`Error::Unavailable`] of a write mean that it has not happened and will not;
 //!   [`Error::Undetermined`] is every outcome that cannot be known. A lost response is resolved by the next one where
 //!   possible.
+//! - A serializable transaction commits only at a timestamp at which its reads have the same results.
 //! - A lock is rolled forward or back only as its primary says.
 //! - Time and tasks are tokio's, randomness comes from [`Options::seed`]: the simulator replays a run from its seed.
 //!
 //! # Absent, on purpose
-//! - Pushing a writer's commit timestamp. Heartbeats of optimistic transactions: their locks live for a time that grows
-//!   with the transaction ([`Options::lock_ttl_ms`]).
+//! - Pushing a writer's commit timestamp. Heartbeats of optimistic transactions, except during validation: their locks
+//!   live for a time that grows with the transaction ([`Options::lock_ttl_ms`]).
 //! - Logs of its own: what it does beyond one request and one response is an event of `tracing`, and counted in
 //!   [`Client::stats`].
 
@@ -127,11 +128,14 @@ pub use space::views::{SpaceRange, SpaceSnapshot, SpaceTransaction};
 pub use space::{Space, WithTtl};
 pub use stats::Stats;
 pub use txn::collect_garbage::GarbageReport;
+pub use txn::isolation::{Isolation, UnknownIsolation};
 pub use txn::mutation::{Mutation, Write};
 #[doc(hidden)]
 pub use txn::run::ConflictRetry;
 pub use txn::run::TransactionError;
 pub use txn::transaction::Transaction;
+#[doc(hidden)]
+pub use txn::validate::failpoints;
 
 /// The programs in the manual must compile.
 #[cfg(doctest)]

@@ -78,9 +78,11 @@ pub struct Options {
     pub key_bytes_max: usize,
     /// Maximum value size in bytes. Default 4 MiB.
     pub value_bytes_max: usize,
-    /// Maximum number of keys that a transaction may write. Default 100,000.
+    /// Maximum number of keys that a transaction may write. A serializable one that writes may also read as many keys
+    /// and ranges. Default 100,000.
     pub transaction_keys_max: usize,
-    /// Maximum bytes of keys and values that a transaction may write. Default 64 MiB.
+    /// Maximum bytes of keys and values that a transaction may write. A serializable one that writes may also read as
+    /// many bytes of keys and range bounds. Default 64 MiB.
     pub transaction_bytes_max: usize,
     /// Maximum bytes of keys and values in one prewrite, commit or rollback request; a larger mutation is sent alone.
     /// Default 256 KiB.

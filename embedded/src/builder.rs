@@ -28,8 +28,7 @@ pub enum Isolation {
     Snapshot,
     /// Transactions behave as if they ran one at a time, in commit order: a commit fails if another transaction has
     /// since written a key or range that it read, including missing keys. Costs memory for read and write sets, and
-    /// causes more conflicts. Not available in a cluster: there, use `get_for_update` for the keys that a decision
-    /// depends on.
+    /// causes more conflicts. In a cluster, use `nokv_client::Client::with_isolation`.
     Serializable,
 }
 

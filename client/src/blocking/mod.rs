@@ -39,6 +39,7 @@ pub use self::transaction::Transaction;
 use crate::error::{Error, Result};
 use crate::options::Options;
 use crate::read::scan::{Pair, ScanRange};
+use crate::txn::isolation::Isolation;
 use crate::txn::run::{ConflictRetry, TransactionError};
 
 /// A client of one cluster whose methods block. Cheap to clone; clones share everything.
@@ -95,6 +96,17 @@ impl Client {
     /// The underlying asynchronous client, for operations without a blocking method: see [`Client::block_on`].
     pub fn client(&self) -> &crate::Client {
         &self.client
+    }
+
+    /// See [`crate::Client::isolation`].
+    pub fn isolation(&self) -> Isolation {
+        self.client.isolation()
+    }
+
+    /// See [`crate::Client::with_isolation`].
+    #[must_use]
+    pub fn with_isolation(&self, isolation: Isolation) -> Self {
+        Client { client: self.client.with_isolation(isolation), runtime: self.runtime.clone() }
     }
 
     /// Waits for an operation of [`Client::client`].

@@ -7,6 +7,7 @@ use nokv_percolator::Timestamp;
 use super::Client;
 use crate::error::Result;
 use crate::read::scan::{Pair, ScanRange};
+use crate::txn::isolation::Isolation;
 
 /// See [`crate::Transaction`].
 #[derive(Debug)]
@@ -32,6 +33,11 @@ impl Transaction {
     /// See [`crate::Transaction::start_ts`].
     pub fn start_ts(&self) -> Timestamp {
         self.get_ref().start_ts()
+    }
+
+    /// See [`crate::Transaction::isolation`].
+    pub fn isolation(&self) -> Isolation {
+        self.get_ref().isolation()
     }
 
     /// See [`crate::Transaction::get`].

@@ -7,6 +7,7 @@ use nokv_spaces::{AccountId, Directory, Dropped, Kind, Lifetime, Replay, Space};
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::read::scan::{ScanRange, successor};
+use crate::txn::isolation::Isolation;
 
 /// Entries that are read, and removed together at most.
 const PAGE_ROWS: usize = 512;
@@ -96,7 +97,7 @@ impl Client {
 
     /// Removes what may go of the first page of `range`; returns the number of entries, and where the rest begins.
     async fn sweep_page(&self, range: &ScanRange, goes_whole: bool) -> Result<(u64, Bytes)> {
-        let mut transaction = self.begin().await?;
+        let mut transaction = self.with_isolation(Isolation::Snapshot).begin().await?;
         let page = transaction.scan(range.clone(), PAGE_ROWS).await?;
         let next = match page.last() {
             Some((last, _)) if page.len() == PAGE_ROWS => successor(last),

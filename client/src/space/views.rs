@@ -16,6 +16,7 @@ use crate::read::scan::{Pair, ScanRange, successor};
 use crate::read::snapshot::Snapshot;
 use crate::refusal::Refusal;
 use crate::space::{Space, WithTtl, read};
+use crate::txn::mutation::Write;
 use crate::txn::transaction::Transaction;
 
 impl Snapshot {
@@ -34,6 +35,21 @@ impl Transaction {
     /// The present, as far as it knows without asking.
     pub(crate) fn now(&self) -> Timestamp {
         self.start_ts().later(u64::try_from(self.began().elapsed().as_millis()).unwrap_or(u64::MAX))
+    }
+
+    /// Decodes an entry of `space` that was read at `at`. A serializable transaction must commit before it expires,
+    /// unless the entry is its own write.
+    fn read_entry(&self, space: &Space, key: &[u8], bytes: &Bytes, at: Timestamp) -> Result<Option<WithTtl>> {
+        let found = read(key, bytes, at)?;
+        if let Some((_, Some(ttl))) = &found {
+            self.record(|reads| {
+                if !matches!(self.writes.get(&space.id.key(key)), Some(Write::Put(_))) {
+                    let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+                    reads.add_expiry(key, at.physical_ms().saturating_add(ttl_ms));
+                }
+            });
+        }
+        Ok(found)
     }
 }
 
@@ -106,15 +122,16 @@ impl SpaceTransaction<'_> {
         Ok(self.get_with_ttl(key).await?.map(|(value, _)| value))
     }
 
-    /// Like [`SpaceTransaction::get`], with the remaining time to live as of the start of the transaction.
+    /// Like [`SpaceTransaction::get`], with the remaining time to live as of the snapshot.
     ///
     /// # Errors
     /// As [`Space::get`].
     pub async fn get_with_ttl(&self, key: impl AsRef<[u8]>) -> Result<Option<WithTtl>> {
         let whole_key = self.space.checked_key(key.as_ref())?;
         self.space.check().await?;
-        let Some(bytes) = self.transaction.get(whole_key).await? else { return Ok(None) };
-        read(key.as_ref(), &bytes, self.transaction.start_ts())
+        let at = self.transaction.read_ts().await?;
+        let Some(bytes) = self.transaction.get_as_of(&whole_key, at).await? else { return Ok(None) };
+        self.transaction.read_entry(self.space, key.as_ref(), &bytes, at)
     }
 
     /// As [`Transaction::get_for_update`].
@@ -126,8 +143,9 @@ impl SpaceTransaction<'_> {
         self.space.check().await?;
         let Some(bytes) = self.transaction.get_for_update(whole_key).await? else { return Ok(None) };
         // A pessimistic transaction may have waited, and sees what is there now.
-        let at = self.transaction.held.as_ref().map_or(self.transaction.start_ts(), |held| held.for_update_ts);
-        Ok(read(key.as_ref(), &bytes, at)?.map(|(value, _)| value))
+        let locked_at = self.transaction.held.as_ref().map_or(Timestamp::ZERO, |held| held.for_update_ts);
+        let at = self.transaction.read_ts().await?.max(locked_at);
+        Ok(self.transaction.read_entry(self.space, key.as_ref(), &bytes, at)?.map(|(value, _)| value))
     }
 
     /// The first `limit` entries within `bounds`, own writes included, in key order.
@@ -234,20 +252,27 @@ enum Source<'a> {
 }
 
 impl Source<'_> {
-    fn at(self) -> Timestamp {
+    async fn read_ts(self) -> Result<Timestamp> {
         match self {
-            Source::Snapshot(snapshot) => snapshot.version(),
-            Source::Transaction(transaction) => transaction.start_ts(),
+            Source::Snapshot(snapshot) => Ok(snapshot.version()),
+            Source::Transaction(transaction) => transaction.read_ts().await,
         }
     }
 
-    async fn scan(self, range: ScanRange, limit: usize, reverse: bool) -> Result<Vec<Pair>> {
+    async fn scan(self, range: ScanRange, limit: usize, reverse: bool, at: Timestamp) -> Result<Vec<Pair>> {
         match (self, reverse) {
             (Source::Snapshot(snapshot), false) => snapshot.scan(range, limit).await,
             (Source::Snapshot(snapshot), true) => snapshot.scan_reverse(range, limit).await,
-            (Source::Transaction(transaction), false) => transaction.scan(range, limit).await,
-            (Source::Transaction(transaction), true) => transaction.scan_reverse(range, limit).await,
+            (Source::Transaction(transaction), false) => transaction.scan_as_of(range, limit, at).await,
+            (Source::Transaction(transaction), true) => transaction.scan_reverse_as_of(range, limit, at).await,
         }
+    }
+
+    /// The pair that a user sees, unless it has expired.
+    fn entry(self, space: &Space, key: &Bytes, bytes: &Bytes, at: Timestamp) -> Result<Option<Pair>> {
+        let Source::Transaction(transaction) = self else { return entry(space, key, bytes, at) };
+        let key = space.id.strip(key).unwrap_or_default();
+        Ok(transaction.read_entry(space, &key, bytes, at)?.map(|(value, _)| (key, value)))
     }
 }
 
@@ -260,10 +285,11 @@ async fn entries(
     reverse: bool,
 ) -> Result<Vec<Pair>> {
     let mut range = ScanRange { start, end };
+    let at = source.read_ts().await?;
     let mut found = Vec::new();
     loop {
         let wanted = limit - found.len();
-        let page = source.scan(range.clone(), wanted, reverse).await?;
+        let page = source.scan(range.clone(), wanted, reverse, at).await?;
         let is_last = page.len() < wanted;
         match page.last() {
             Some((last, _)) if reverse => range.end = last.clone(),
@@ -271,7 +297,7 @@ async fn entries(
             None => {}
         }
         for (key, bytes) in page {
-            found.extend(entry(space, &key, &bytes, source.at())?);
+            found.extend(source.entry(space, &key, &bytes, at)?);
         }
         if is_last || found.len() == limit || range.ends_at(&range.start) {
             return Ok(found);

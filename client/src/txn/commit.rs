@@ -14,6 +14,7 @@ use super::key_error;
 use super::known_outcomes::TxnOutcome;
 use super::mutation::LocatedKey;
 use super::two_phase::{CommitTs, TwoPhase};
+use super::validate::failpoints::VALIDATE_ONCE;
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::routing::budget::{Budget, Wait};
@@ -30,8 +31,8 @@ pub(crate) struct PrimaryCommitted {
 }
 
 impl Client {
-    /// Draws the commit timestamp, which is not below `bound`, and commits the primary, with as many keys of its region
-    /// as one request takes.
+    /// Draws the commit timestamp, which is not below `bound`, validates the transaction's reads at it, and commits the
+    /// primary, with as many keys of its region as one request takes.
     ///
     /// # Errors
     /// [`Error::Undetermined`] if a commit was sent and its outcome cannot be determined before the deadline. Every
@@ -67,7 +68,11 @@ impl Client {
     ) -> Result<PrimaryCommitted> {
         let start_ts = transaction.start_ts;
         let mut commit_ts = self.commit_ts(transaction, bound, budget).await?;
+        let mut unvalidated = transaction.reads.as_deref();
         loop {
+            if let Some(reads) = unvalidated.take() {
+                self.validate(transaction, reads, commit_ts, budget).await?;
+            }
             let route = self.inner.router.locate(transaction.primary.encoded(), budget).await?;
             let keys = self.primary_batch(transaction, &route);
             let request = kvrpcpb::CommitRequest {
@@ -88,6 +93,7 @@ impl Client {
                 budget.now_known();
                 budget.back_off(Wait::Moved, Duration::ZERO).await?;
                 commit_ts = self.commit_ts(transaction, bound.max(Timestamp(expired.min_commit_ts)), budget).await?;
+                unvalidated = transaction.reads.as_deref().filter(|_| !failpoint::is_on(VALIDATE_ONCE));
                 continue;
             }
             if !budget.may_have_run() {

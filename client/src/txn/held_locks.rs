@@ -18,7 +18,7 @@ use crate::error::Result;
 use crate::routing::spread::{Batch, OnError, Step};
 
 /// Heartbeats within the time to live of a lock.
-const BEATS: u32 = 3;
+pub(crate) const BEATS: u32 = 3;
 
 /// The locks of one transaction.
 #[derive(Debug)]
@@ -116,7 +116,7 @@ impl Drop for HeldLocks {
 
 impl Client {
     /// Prolongs a transaction's life, which its primary's lock stands for. False: there is no such lock any more.
-    async fn heart_beat(&self, start_ts: Timestamp, primary: &Bytes, advise_lock_ttl: u64) -> Result<bool> {
+    pub(crate) async fn heart_beat(&self, start_ts: Timestamp, primary: &Bytes, advise_lock_ttl: u64) -> Result<bool> {
         let request = kvrpcpb::TxnHeartBeatRequest {
             primary_lock: primary.clone(),
             start_version: start_ts.0,

@@ -7,6 +7,7 @@
 //! | `run.rs` | the retry loop after a write conflict |
 //! | `autocommit.rs`, `delete_range.rs` | single writes; deletion of a range, page by page |
 //! | `two_phase.rs`, `prewrite.rs`, `commit.rs`, `rollback.rs` | the commit protocol |
+//! | `isolation.rs`, `read_set.rs`, `validate.rs` | isolation levels; serializable reads, recorded and validated |
 //! | `own_timestamp.rs` | one-phase and async commit |
 //! | `pessimistic.rs`, `lock_keys.rs`, `held_locks.rs` | pessimistic locks: taken, kept alive, released |
 //! | `resolve.rs`, `known_outcomes.rs`, `collect_garbage.rs` | lock resolution, its cache, and raising the safe point |
@@ -18,6 +19,7 @@ pub(crate) mod collect_garbage;
 pub(crate) mod commit;
 pub(crate) mod delete_range;
 pub(crate) mod held_locks;
+pub(crate) mod isolation;
 pub(crate) mod key_error;
 pub(crate) mod known_outcomes;
 pub(crate) mod lock_keys;
@@ -25,9 +27,11 @@ pub(crate) mod mutation;
 pub(crate) mod own_timestamp;
 pub(crate) mod pessimistic;
 pub(crate) mod prewrite;
+pub(crate) mod read_set;
 pub(crate) mod resolve;
 pub(crate) mod rollback;
 pub(crate) mod run;
 pub(crate) mod scan;
 pub(crate) mod transaction;
 pub(crate) mod two_phase;
+pub(crate) mod validate;

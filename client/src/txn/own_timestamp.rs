@@ -13,6 +13,7 @@ use nokv_percolator::Timestamp;
 
 use super::known_outcomes::TxnOutcome;
 use super::mutation::LocatedMutation;
+use super::read_set::ReadSet;
 use super::two_phase::{CommitTs, TwoPhase};
 use crate::client::Client;
 use crate::error::{AbortReason, Error, Result};
@@ -76,7 +77,9 @@ impl Client {
         budget: &mut Budget,
     ) -> Result<Option<OwnTimestamp>> {
         let CommitTs::Drawn { floor } = transaction.commit_ts else { return Ok(None) };
-        if !self.may_choose() {
+        let reads = transaction.reads.as_deref();
+        // Reads are validated between the two phases.
+        if !self.may_choose() || reads.is_some_and(ReadSet::has_reads) {
             return Ok(None);
         }
         let options = &self.inner.options;
@@ -93,7 +96,9 @@ impl Client {
             Some(floor) => floor,
             None => self.draw(budget).await?,
         };
-        Ok(Some(OwnTimestamp { floor, one_phase: options.one_phase_commit, secondaries }))
+        let own = OwnTimestamp { floor, one_phase: options.one_phase_commit, secondaries };
+        let may_expire = reads.is_some_and(|reads| reads.expired_at(own.ceiling()).is_some());
+        Ok((!may_expire).then_some(own))
     }
 
     /// Determines the outcome of a transaction that may have been committed by a prewrite, although `error` came back;

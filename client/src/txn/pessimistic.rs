@@ -2,6 +2,7 @@
 //! of failing at its commit. What is written without a lock is checked then, as in any other transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -9,6 +10,7 @@ use nokv_percolator::Timestamp;
 
 use super::held_locks::HeldLocks;
 use super::mutation::{Mutation, Write};
+use super::read_set::ReadSet;
 use super::transaction::Transaction;
 use super::two_phase::Begun;
 use crate::client::Client;
@@ -37,14 +39,17 @@ impl Client {
         mut held: HeldLocks,
         first: Bytes,
         writes: BTreeMap<Bytes, Write>,
+        reads: Option<Arc<ReadSet>>,
     ) -> Result<Timestamp> {
         let (client, start_ts) = (self.clone(), held.start_ts);
         let work = async move {
-            let begun = Begun { elapsed: held.began.elapsed(), locked: held.before_commit(), ..Begun::at(start_ts) };
+            let read_bytes = reads.as_deref().map_or(0, ReadSet::validation_bytes);
+            let (elapsed, locked) = (held.began.elapsed(), held.before_commit());
+            let begun = Begun { elapsed, locked, reads, ..Begun::at(start_ts) };
             // The primary of a first lock request that failed is no key of the transaction.
             let primary = held.primary.clone().filter(|_| !held.keys.is_empty()).unwrap_or(first);
             let mutations: Vec<_> = writes.into_iter().map(|(key, write)| Mutation { key, write }).collect();
-            let budget = client.commit_budget(mutations.iter().map(Mutation::bytes).sum());
+            let budget = client.commit_budget(mutations.iter().map(Mutation::bytes).sum::<usize>() + read_bytes);
             let commit_ts = client.commit_mutations(&primary, mutations, begun, budget).await?;
             held.forget();
             Ok(commit_ts)

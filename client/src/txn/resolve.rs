@@ -198,6 +198,28 @@ impl Client {
         Ok(longest)
     }
 
+    /// Resolves prewritten `locks` whose outcome is known or that have expired by `now`. Returns the key and the owner
+    /// of one that stays, if any; otherwise the caller tries again.
+    pub(crate) async fn resolve_without_waiting(
+        &self,
+        locks: Vec<LockInfo>,
+        now: Timestamp,
+        budget: &mut Budget,
+    ) -> Result<Option<(Bytes, Timestamp)>> {
+        for group in LockGroup::all_of(locks) {
+            let LockGroup { owner, ref primary, ref locks, .. } = group;
+            let may_have_ended = self.inner.outcomes.get(owner, primary).is_some()
+                || locks.iter().all(|lock| owner.ttl_over(lock.lock_ttl, now));
+            if may_have_ended && let TxnStatus::Ended(outcome) = self.status(&group, Duration::MAX, budget).await? {
+                self.finish(owner, outcome, locks, budget).await?;
+            } else {
+                return Ok(Some((locks.first().map(|lock| lock.key.clone()).unwrap_or_default(), owner)));
+            }
+        }
+        budget.back_off(Wait::Moved, Duration::ZERO).await?;
+        Ok(None)
+    }
+
     /// Releases pessimistic locks. Those that were prewritten or taken again meanwhile stay.
     pub(crate) async fn release_group(&self, group: LockGroup) -> Result<()> {
         let newest = group.locks.iter().map(|lock| lock.lock_for_update_ts).max().unwrap_or(0);

@@ -3,15 +3,19 @@
 //! `pessimistic`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use nokv_percolator::Timestamp;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::held_locks::HeldLocks;
+use super::isolation::Isolation;
 use super::mutation::{Mutation, Write};
+use super::read_set::ReadSet;
 use super::two_phase::Begun;
 use crate::client::Client;
 use crate::error::{InvalidInput, Result};
@@ -22,11 +26,12 @@ use crate::space::Space;
 /// Age up to which a transaction's [`Transaction::floor`] is used.
 const FLOOR_AGE_MAX: Duration = Duration::from_secs(1);
 
-/// A transaction under snapshot isolation. It reads what was committed before it began, and its own writes. It commits
-/// only if no other transaction has since committed a key that it writes or locks.
+/// A transaction. Under snapshot isolation, the default, it reads what was committed before it began, and its own
+/// writes. It commits only if no other transaction has since committed a key that it writes or locks.
 ///
-/// Two transactions that each read what the other writes may both commit (write skew). To prevent that, call
-/// [`Transaction::lock_key`] on the keys that a decision depends on.
+/// Two transactions that each read what the other writes may both commit (write skew). To prevent that, use
+/// [`Isolation::Serializable`], or call [`Transaction::lock_key`] on the keys that a decision depends on. Under
+/// [`Isolation::ReadCommitted`], each read has a snapshot of its own.
 #[derive(Debug)]
 pub struct Transaction {
     pub(crate) client: Client,
@@ -38,12 +43,15 @@ pub struct Transaction {
     bytes: usize,
     /// Of a pessimistic transaction.
     pub(crate) held: Option<HeldLocks>,
+    /// Of a serializable transaction.
+    pub(crate) reads: Option<Box<Mutex<ReadSet>>>,
     /// Spaces that it writes to, which have to be there when it commits.
     pub(crate) spaces: BTreeMap<nokv_spaces::Space, Space>,
 }
 
 impl Client {
-    /// Begins a transaction: all its reads are as of now.
+    /// Begins a transaction at the client's isolation level ([`Client::with_isolation`]). By default, all its reads are
+    /// as of now.
     ///
     /// # Errors
     /// [`crate::Error::Unavailable`] if there is no timestamp by the deadline.
@@ -68,6 +76,7 @@ impl Client {
     }
 
     fn begun_at(&self, start_ts: Timestamp, began: Instant) -> Transaction {
+        let is_serializable = self.isolation() == Isolation::Serializable;
         Transaction {
             client: self.clone(),
             start_ts,
@@ -76,6 +85,7 @@ impl Client {
             writes: BTreeMap::new(),
             bytes: 0,
             held: None,
+            reads: is_serializable.then(|| Box::new(Mutex::new(ReadSet::new(self.options())))),
             spaces: BTreeMap::new(),
         }
     }
@@ -101,20 +111,33 @@ impl Transaction {
     /// # Errors
     /// As [`Client::get`].
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-        match self.writes.get(key.as_ref()) {
+        self.get_as_of(key.as_ref(), self.read_ts().await?).await
+    }
+
+    /// As [`Transaction::get`], at a timestamp from [`Transaction::read_ts`].
+    pub(crate) async fn get_as_of(&self, key: &[u8], at: Timestamp) -> Result<Option<Bytes>> {
+        match self.writes.get(key) {
             Some(Write::Put(value)) => Ok(Some(value.clone())),
             Some(Write::Delete) => Ok(None),
-            Some(Write::Lock) | None => self.client.get_at(key, self.start_ts).await,
+            Some(Write::Lock) | None => {
+                let value = self.client.get_at(key, at).await?;
+                self.record(|reads| reads.add_key(key, value.as_ref(), None));
+                Ok(value)
+            }
         }
     }
 
-    /// The value and version that `key` had when this transaction began, ignoring its own writes. See
+    /// The value and version that `key` has in the snapshot, ignoring this transaction's writes. See
     /// [`Client::get_with_version`].
     ///
     /// # Errors
     /// As [`Client::get_with_version`].
     pub async fn get_committed(&self, key: impl AsRef<[u8]>) -> Result<Option<Versioned>> {
-        self.client.get_with_version_at(key, self.start_ts).await
+        let key = key.as_ref();
+        let found = self.client.get_with_version_at(key, self.read_ts().await?).await?;
+        let (value, version) = found.as_ref().map(|found| (&found.value, found.version)).unzip();
+        self.record(|reads| reads.add_key(key, value, version));
+        Ok(found)
     }
 
     /// The values of `keys`, own writes included; missing keys are omitted.
@@ -131,7 +154,15 @@ impl Transaction {
                 Some(Write::Lock) | None => others.push(key),
             }
         }
-        values.append(&mut self.client.batch_get_at(others, self.start_ts).await?);
+        let at = self.read_ts().await?;
+        if self.reads.is_none() {
+            values.append(&mut self.client.batch_get_at(others, at).await?);
+            return Ok(values);
+        }
+        let others: Vec<Bytes> = others.into_iter().map(|key| Bytes::copy_from_slice(key.as_ref())).collect();
+        let mut found = self.client.batch_get_at(others.clone(), at).await?;
+        self.record(|reads| others.iter().for_each(|key| reads.add_key(key, found.get(key), None)));
+        values.append(&mut found);
         Ok(values)
     }
 
@@ -186,7 +217,8 @@ impl Transaction {
     ///
     /// # Errors
     /// [`crate::Error::Aborted`] and [`crate::Error::Unavailable`]: not committed, retry the transaction;
-    /// [`crate::Error::Undetermined`]: read to find out.
+    /// [`crate::Error::Undetermined`]: read to find out. [`InvalidInput::TransactionTooLarge`] if a serializable
+    /// transaction has read more than can be validated.
     pub async fn commit(self) -> Result<Timestamp> {
         let Some(primary) = self.primary() else { return Ok(self.start_ts) };
         if self.spaces.values().all(Space::is_trusted) {
@@ -205,15 +237,16 @@ impl Transaction {
 
     /// Does not wait before the commit has a task of its own.
     async fn commit_with(mut self, primary: Bytes) -> Result<Timestamp> {
+        let reads = self.take_reads()?.map(Arc::new);
         if let Some(held) = self.held.take() {
-            return self.client.commit_locked(held, primary, self.writes).await;
+            return self.client.commit_locked(held, primary, self.writes, reads).await;
         }
         let mutations = self.writes.into_iter().map(|(key, write)| Mutation { key, write }).collect();
-        let budget = self.client.commit_budget(self.bytes);
+        let budget = self.client.commit_budget(self.bytes + reads.as_deref().map_or(0, ReadSet::validation_bytes));
         let elapsed = self.began.elapsed();
         // Stores choose no timestamp far above it.
         let floor = self.floor.filter(|_| elapsed < FLOOR_AGE_MAX);
-        let begun = Begun { elapsed, floor, ..Begun::at(self.start_ts) };
+        let begun = Begun { elapsed, floor, reads, ..Begun::at(self.start_ts) };
         self.client.commit_mutations(&primary, mutations, begun, budget).await
     }
 

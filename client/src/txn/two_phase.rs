@@ -3,6 +3,7 @@
 //! themselves (see `own_timestamp`), the prewrites decide.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use nokv_percolator::fail_point;
 use tracing::{Instrument as _, debug, debug_span};
 
 use super::mutation::{LocatedKey, LocatedMutation, Mutation, Write};
+use super::read_set::ReadSet;
 use crate::client::Client;
 use crate::error::{AbortReason, Error, InvalidInput, Result};
 use crate::routing::budget::Budget;
@@ -39,6 +41,8 @@ pub(crate) struct TwoPhase {
     /// Each key once, by key; the primary is among them.
     pub(crate) mutations: Vec<LocatedMutation>,
     pub(crate) locked: LockedBefore,
+    /// Reads that must have the same results at the commit timestamp.
+    pub(crate) reads: Option<Arc<ReadSet>>,
 }
 
 /// Pessimistic locks that a transaction holds when it commits. None, for others.
@@ -60,11 +64,13 @@ pub(crate) struct Begun {
     /// A timestamp of its own that was drawn when its commit began, if it was.
     pub(crate) floor: Option<Timestamp>,
     pub(crate) locked: LockedBefore,
+    /// See [`TwoPhase::reads`].
+    pub(crate) reads: Option<Arc<ReadSet>>,
 }
 
 impl Begun {
     pub(crate) fn at(start_ts: Timestamp) -> Self {
-        Begun { start_ts, elapsed: Duration::ZERO, floor: None, locked: LockedBefore::default() }
+        Begun { start_ts, elapsed: Duration::ZERO, floor: None, locked: LockedBefore::default(), reads: None }
     }
 }
 
@@ -106,7 +112,8 @@ impl Client {
         }
         let (primary, mutations, _) = self.prepare(primary.as_ref(), mutations)?;
         let commit_ts = CommitTs::Given(commit_ts);
-        let transaction = TwoPhase { start_ts, commit_ts, ttl_ms, primary, mutations, locked: LockedBefore::default() };
+        let locked = LockedBefore::default();
+        let transaction = TwoPhase { start_ts, commit_ts, ttl_ms, primary, mutations, locked, reads: None };
         self.run_protocol(transaction, self.budget("commit")).await.map(drop)
     }
 
@@ -118,14 +125,14 @@ impl Client {
         begun: Begun,
         budget: Budget,
     ) -> Result<Timestamp> {
-        let Begun { start_ts, elapsed, floor, locked } = begun;
+        let Begun { start_ts, elapsed, floor, locked, reads } = begun;
         if start_ts.is_zero() {
             return Err(InvalidInput::Timestamps { start_ts, commit_ts: start_ts }.into());
         }
         let (primary, mutations, bytes) = self.prepare(primary, mutations)?;
         let ttl_ms = self.inner.options.lock_ttl_ms(bytes, elapsed);
         let commit_ts = CommitTs::Drawn { floor };
-        self.run_protocol(TwoPhase { start_ts, commit_ts, ttl_ms, primary, mutations, locked }, budget).await
+        self.run_protocol(TwoPhase { start_ts, commit_ts, ttl_ms, primary, mutations, locked, reads }, budget).await
     }
 
     /// Checks the bounds, sorts, and keeps the last mutation of each key.

@@ -12,11 +12,11 @@ use tokio::time::Instant;
 use crate::cluster::Cluster;
 
 /// Leaves the locks of a client that died on `keys`, the first the primary.
-fn leave_locks(cluster: &Cluster, keys: &[&str], start_ts: Timestamp, ttl_ms: u64) {
+pub fn leave_locks(cluster: &Cluster, keys: &[&str], start_ts: Timestamp, ttl_ms: u64) {
     leave_locks_of(cluster, keys[0], keys, start_ts, ttl_ms);
 }
 
-fn leave_locks_of(cluster: &Cluster, primary: &str, keys: &[&str], start_ts: Timestamp, ttl_ms: u64) {
+pub fn leave_locks_of(cluster: &Cluster, primary: &str, keys: &[&str], start_ts: Timestamp, ttl_ms: u64) {
     let mutations = keys.iter().map(|key| Mutation {
         key: Key::encode(key.as_bytes()),
         op: MutationOp::Put("left".into()),

@@ -9,6 +9,7 @@ use nokv_client::{Reply, Rpc, RpcError};
 use nokv_engine::{Cf, Cursor, Engine, KeyRange, ReadView, WriteBatch};
 use nokv_percolator as percolator;
 use nokv_percolator::{Key, KeyError, ReadPoint, Timestamp};
+use nokv_proto::kvrpcpb::prewrite_request::PessimisticAction;
 use nokv_proto::{errorpb, kvrpcpb, metapb, nokvpb, tinykvpb};
 
 use crate::cluster::{Cluster, LATENCY, RegionState, State, address, holds};
@@ -155,6 +156,7 @@ answer! {
     kvrpcpb::PessimisticRollbackResponse, answer => show(answer.errors.first());
     kvrpcpb::BatchRollbackResponse, answer => show(answer.error.as_deref());
     kvrpcpb::ResolveLockResponse, answer => show(answer.error.as_deref());
+    kvrpcpb::TxnHeartBeatResponse, answer => show(answer.error.as_deref());
     kvrpcpb::RawGetResponse, _answer => "ok".to_owned();
     kvrpcpb::RawPutResponse, _answer => "ok".to_owned();
     kvrpcpb::RawDeleteResponse, _answer => "ok".to_owned();
@@ -240,7 +242,9 @@ fn keys(keys: &[Bytes]) -> Vec<Key> {
 }
 
 fn prewrite(state: &mut State, request: &kvrpcpb::PrewriteRequest) -> kvrpcpb::PrewriteResponse {
-    let mutations = request.mutations.iter().map(|mutation| percolator::Mutation {
+    let is_locked =
+        |index| request.pessimistic_actions.get(index) == Some(&PessimisticAction::DoPessimisticCheck.into());
+    let mutations = request.mutations.iter().enumerate().map(|(index, mutation)| percolator::Mutation {
         key: Key::encode(&mutation.key),
         op: match mutation.op() {
             kvrpcpb::Op::Put => percolator::MutationOp::Put(mutation.value.clone()),
@@ -249,7 +253,7 @@ fn prewrite(state: &mut State, request: &kvrpcpb::PrewriteRequest) -> kvrpcpb::P
             _ => panic!("no client asks for that"),
         },
         assertion: percolator::Assertion::None,
-        guard: Default::default(),
+        guard: if is_locked(index) { percolator::KeyGuard::PessimisticLock } else { Default::default() },
     });
     let mut command = percolator::Prewrite {
         mutations: mutations.collect(),
@@ -363,7 +367,9 @@ fn scan(state: &State, region: &metapb::Region, request: &kvrpcpb::ScanRequest) 
     };
     let is_inside = !region.end_key.is_empty() && (end.is_empty() || end > region.end_key);
     let range = KeyRange::new(&start, if is_inside { &region.end_key } else { &end });
-    let read = ReadPoint::snapshot(Timestamp(request.version));
+    let known = request.context.iter().filter(|_| state.heeds_known_locks);
+    let bypass_locks = known.flat_map(|context| context.resolved_locks.iter().copied().map(Timestamp)).collect();
+    let read = ReadPoint { bypass_locks, ..ReadPoint::snapshot(Timestamp(request.version)) };
     if state.safe_point > read.version {
         let error = KeyError::BelowSafePoint { ts: read.version, safe_point: state.safe_point };
         return kvrpcpb::ScanResponse { error: Some(Box::new(to_wire(error))), ..Default::default() };
@@ -564,6 +570,8 @@ serve! {
     kv_resolve_lock, "KvResolveLock": kvrpcpb::ResolveLockRequest => kvrpcpb::ResolveLockResponse,
     |asked| asked.keys.iter(),
     |state, region| resolve_lock(state, region, &asked);
+    kv_txn_heart_beat, "KvTxnHeartBeat": kvrpcpb::TxnHeartBeatRequest => kvrpcpb::TxnHeartBeatResponse,
+    |asked| [&asked.primary_lock].into_iter(), |state, _region| crate::isolation::heart_beat(state, &asked);
     raw_get, "RawGet": kvrpcpb::RawGetRequest => kvrpcpb::RawGetResponse, |asked| [&asked.key].into_iter(),
     |state, _region| {
         let value = state.engine.get(Cf::Raw, &asked.key).unwrap();

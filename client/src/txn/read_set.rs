@@ -1,0 +1,165 @@
+//! What a serializable transaction has read from its snapshot: keys and ranges, each with a digest of the result.
+//! Values are not kept, so its size depends only on the number of reads and on the length of their keys.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, DefaultHasher, Hash as _, Hasher as _, RandomState};
+
+use bytes::Bytes;
+use nokv_percolator::Timestamp;
+
+use super::transaction::Transaction;
+use crate::error::{InvalidInput, Result};
+use crate::options::Options;
+use crate::read::scan::{Pair, ScanRange};
+
+/// Bytes that each read adds to [`ReadSet::validation_bytes`], for its request.
+const REQUEST_BYTES: usize = 64;
+
+/// The result of reading one key.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KeyRead {
+    /// Digest of the value, or of its absence.
+    pub(crate) digest: u64,
+    pub(crate) value_bytes: usize,
+    /// The value's version, if the program has seen it.
+    pub(crate) version: Option<Timestamp>,
+}
+
+/// The result of reading a whole range.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RangeRead {
+    /// Digest of the pairs, in ascending order.
+    pub(crate) digest: u64,
+    pub(crate) rows: usize,
+    bytes: usize,
+}
+
+/// The reads of one transaction.
+#[derive(Debug)]
+pub(crate) struct ReadSet {
+    /// Keyed at random, so that a writer cannot choose values with equal digests.
+    hasher: RandomState,
+    pub(crate) keys: BTreeMap<Bytes, KeyRead>,
+    /// By start and end.
+    pub(crate) ranges: BTreeMap<(Bytes, Bytes), RangeRead>,
+    /// Of the entries of spaces that were read, the first to expire: its time in milliseconds, and its key.
+    pub(crate) first_expiry: Option<(u64, Bytes)>,
+    /// Size of the keys and bounds.
+    bytes: usize,
+    keys_max: usize,
+    bytes_max: usize,
+    /// Set once a limit is exceeded. Nothing is recorded then, and only a read-only transaction can commit.
+    overflow: Option<InvalidInput>,
+}
+
+impl ReadSet {
+    pub(crate) fn new(options: &Options) -> Self {
+        ReadSet {
+            hasher: RandomState::new(),
+            keys: BTreeMap::new(),
+            ranges: BTreeMap::new(),
+            first_expiry: None,
+            bytes: 0,
+            keys_max: options.transaction_keys_max,
+            bytes_max: options.transaction_bytes_max,
+            overflow: None,
+        }
+    }
+
+    pub(crate) fn value_digest(&self, value: Option<&Bytes>) -> u64 {
+        self.hasher.hash_one(value)
+    }
+
+    /// The state of a range's digest before its first pair.
+    pub(crate) fn range_hasher(&self) -> DefaultHasher {
+        self.hasher.build_hasher()
+    }
+
+    pub(crate) fn add_key(&mut self, key: &[u8], value: Option<&Bytes>, version: Option<Timestamp>) {
+        if let Some(read) = self.keys.get_mut(key) {
+            read.version = read.version.or(version);
+        } else if self.reserve(key.len()) {
+            let read = KeyRead { digest: self.value_digest(value), value_bytes: value.map_or(0, Bytes::len), version };
+            self.keys.insert(Bytes::copy_from_slice(key), read);
+        }
+    }
+
+    /// Records that `range` holds exactly those of `pairs` that lie in it. They are in ascending order.
+    pub(crate) fn add_range<'p>(&mut self, range: &ScanRange, pairs: impl Iterator<Item = &'p Pair>) {
+        // Copies, since a bound may share the memory of a whole response.
+        let bounds = (Bytes::copy_from_slice(&range.start), Bytes::copy_from_slice(&range.end));
+        if self.ranges.contains_key(&bounds) || !self.reserve(range.start.len() + range.end.len()) {
+            return;
+        }
+        let (mut hasher, mut rows, mut bytes) = (self.range_hasher(), 0, 0);
+        for pair in pairs.filter(|(key, _)| *key >= range.start && !range.ends_at(key)) {
+            pair.hash(&mut hasher);
+            rows += 1;
+            bytes += pair.0.len() + pair.1.len();
+        }
+        self.ranges.insert(bounds, RangeRead { digest: hasher.finish(), rows, bytes });
+    }
+
+    /// Records that the entry `key` was seen to exist, and expires at `expires_at_ms`.
+    pub(crate) fn add_expiry(&mut self, key: &[u8], expires_at_ms: u64) {
+        if self.first_expiry.as_ref().is_none_or(|(first_ms, _)| expires_at_ms < *first_ms) {
+            self.first_expiry = Some((expires_at_ms, Bytes::copy_from_slice(key)));
+        }
+    }
+
+    /// The key of an entry that was read and has expired by `at`.
+    pub(crate) fn expired_at(&self, at: Timestamp) -> Option<&Bytes> {
+        self.first_expiry.as_ref().filter(|(first_ms, _)| *first_ms <= at.physical_ms()).map(|(_, key)| key)
+    }
+
+    /// True if validation has to read anything.
+    pub(crate) fn has_reads(&self) -> bool {
+        !self.keys.is_empty() || !self.ranges.is_empty()
+    }
+
+    /// The approximate number of bytes that validation transfers.
+    pub(crate) fn validation_bytes(&self) -> usize {
+        let keys = self.keys.iter().map(|(key, read)| key.len() + read.value_bytes);
+        keys.chain(self.ranges.values().map(|read| read.bytes)).map(|bytes| bytes + REQUEST_BYTES).sum()
+    }
+
+    /// True if there is room for one more read with keys of so many bytes.
+    fn reserve(&mut self, more_bytes: usize) -> bool {
+        let (keys, bytes) = (self.keys.len() + self.ranges.len() + 1, self.bytes + more_bytes);
+        let (keys_max, bytes_max) = (self.keys_max, self.bytes_max);
+        if self.overflow.is_none() && (keys > keys_max || bytes > bytes_max) {
+            self.overflow = Some(InvalidInput::TransactionTooLarge { keys, bytes, keys_max, bytes_max });
+            self.keys.clear();
+            self.ranges.clear();
+        }
+        self.bytes = bytes;
+        self.overflow.is_none()
+    }
+}
+
+impl Transaction {
+    /// Records a read, if the transaction is serializable.
+    pub(crate) fn record(&self, add: impl FnOnce(&mut ReadSet)) {
+        if let Some(reads) = &self.reads {
+            add(&mut reads.lock());
+        }
+    }
+
+    /// Takes the reads that the commit has to validate, if there are any.
+    ///
+    /// # Errors
+    /// [`InvalidInput::TransactionTooLarge`] if there were too many to record.
+    pub(crate) fn take_reads(&mut self) -> Result<Option<ReadSet>> {
+        let Some(reads) = self.reads.take() else { return Ok(None) };
+        let mut reads = reads.into_inner();
+        if let Some(overflow) = reads.overflow {
+            return Err(overflow.into());
+        }
+        // An optimistic prewrite checks that its key is unchanged since the snapshot, and locks it until the commit. A
+        // pessimistic lock is granted on a key that has changed.
+        if self.held.is_none() {
+            reads.keys.retain(|key, _| !self.writes.contains_key(key));
+        }
+        Ok((reads.has_reads() || reads.first_expiry.is_some()).then_some(reads))
+    }
+}

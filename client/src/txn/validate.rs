@@ -1,0 +1,243 @@
+//! Validation of a serializable transaction: once its keys are locked and its commit timestamp C is allocated, it reads
+//! everything again at C, past its own locks. If the results are the same, it has read and written at the one moment C.
+//!
+//! A read at C is final: a transaction that commits at or below C shows as a version or as a lock, and the read raises
+//! `max_ts`, so that stores choose later timestamps for one-phase and async commits.
+//!
+//! Validation holds locks, so it never waits for another transaction's lock: it aborts. The next attempt meets that
+//! lock in an ordinary read, which holds no prewritten lock and waits until the owner has ended or expired.
+
+use std::convert::Infallible;
+use std::hash::{Hash as _, Hasher as _};
+use std::pin::pin;
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, Either, select, try_join};
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use nokv_percolator::{Key, ShownKey, Timestamp, failpoint};
+use nokv_proto::kvrpcpb::{self, LockInfo};
+
+use self::failpoints::{SKIP_RANGE_VALIDATION, VALIDATE_WITHOUT_TIMESTAMP};
+use super::held_locks::BEATS;
+use super::key_error;
+use super::mutation::LocatedKey;
+use super::read_set::{KeyRead, RangeRead, ReadSet};
+use super::two_phase::TwoPhase;
+use crate::client::Client;
+use crate::error::{AbortReason, Error, InvalidInput, Result};
+use crate::read::scan::{PageSize, Rows, ScanRange, behind, successor};
+use crate::routing::budget::Budget;
+use crate::routing::spread::{Batch, Located, OnError, Step};
+
+/// Names of the bugs that the simulator plants in validation.
+pub mod failpoints {
+    /// Only single keys are validated.
+    pub const SKIP_RANGE_VALIDATION: &str = "validation: skip ranges";
+    /// Validation reads the newest versions, which does not raise `max_ts`.
+    pub const VALIDATE_WITHOUT_TIMESTAMP: &str = "validation: read without a timestamp";
+    /// A commit timestamp that replaces a refused one is not validated.
+    pub const VALIDATE_ONCE: &str = "validation: only once";
+}
+
+/// One validation at one timestamp.
+struct Validation<'a> {
+    client: &'a Client,
+    start_ts: Timestamp,
+    at: Timestamp,
+    reads: &'a ReadSet,
+}
+
+/// A key to read again.
+struct ExpectedKey {
+    key: LocatedKey,
+    read: KeyRead,
+}
+
+impl Located for ExpectedKey {
+    fn encoded(&self) -> &[u8] {
+        self.key.encoded()
+    }
+
+    /// Includes the value, so that the size of a batch limits its response.
+    fn bytes(&self) -> usize {
+        self.key.bytes() + self.read.value_bytes
+    }
+}
+
+impl Client {
+    /// Checks that `reads` have the same results at `commit_ts`, and keeps the transaction's locks alive meanwhile.
+    ///
+    /// # Errors
+    /// [`Error::Aborted`] if a result differs or may yet change; [`Error::Unavailable`] at the deadline.
+    pub(crate) fn validate<'a>(
+        &'a self,
+        transaction: &'a TwoPhase,
+        reads: &'a ReadSet,
+        commit_ts: Timestamp,
+        budget: &'a Budget,
+    ) -> BoxFuture<'a, Result<()>> {
+        let at = if failpoint::is_on(VALIDATE_WITHOUT_TIMESTAMP) { Timestamp::MAX } else { commit_ts };
+        let validation = Validation { client: self, start_ts: transaction.start_ts, at, reads };
+        async move {
+            if let Some(key) = reads.expired_at(commit_ts) {
+                return Err(validation.failure(format!("key {} expired after it was read", ShownKey::new(key))));
+            }
+            let checks = pin!(try_join(validation.check_keys(budget), validation.check_ranges(budget)));
+            match select(checks, pin!(self.extend_locks(transaction, budget))).await {
+                Either::Left((checked, _)) => checked.map(drop),
+                Either::Right((never, _)) => match never {},
+            }
+        }
+        .boxed()
+    }
+
+    async fn extend_locks(&self, transaction: &TwoPhase, budget: &Budget) -> Infallible {
+        loop {
+            tokio::time::sleep(self.options().lock_ttl_base / BEATS).await;
+            let elapsed_ms = u64::try_from(budget.elapsed().as_millis()).unwrap_or(u64::MAX);
+            let ttl_ms = transaction.ttl_ms.saturating_add(elapsed_ms);
+            // If the lock is gone, the commit reports it.
+            let _ = self.heart_beat(transaction.start_ts, &transaction.primary.user, ttl_ms).await;
+        }
+    }
+}
+
+impl Validation<'_> {
+    async fn check_keys(&self, budget: &Budget) -> Result<()> {
+        let keys = self.reads.keys.iter().map(|(key, read)| ExpectedKey { key: key.clone().into(), read: *read });
+        let keys: Vec<_> = keys.collect();
+        self.client.spread(keys, budget, OnError::Stop, |batch| self.check_batch(batch)).await
+    }
+
+    async fn check_batch(&self, batch: Batch<ExpectedKey>) -> Result<Step<ExpectedKey>> {
+        let Batch { route, items, mut budget } = batch;
+        let request = kvrpcpb::BatchGetRequest {
+            context: self.context(),
+            keys: items.iter().map(|item| item.key.user.clone()).collect(),
+            version: self.at.0,
+            need_commit_ts: items.iter().any(|item| item.read.version.is_some()),
+        };
+        let response = match self.client.attempt(&route, request, &mut budget).await {
+            Ok(Some(response)) => response,
+            Ok(None) => return Ok(Step::Again(items, budget)),
+            // The values that were read fit one response.
+            Err(Error::InvalidInput(InvalidInput::MessageTooLarge { .. })) => {
+                return Err(self.failure("values that were read have grown".to_owned()));
+            }
+            Err(error) => return Err(error),
+        };
+        let kvrpcpb::BatchGetResponse { error, mut pairs, .. } = response;
+        let mut locks = Vec::new();
+        for error in error.into_iter().chain(pairs.iter_mut().filter_map(|pair| pair.error.take())) {
+            let refused = || Error::Refused { address: route.address.to_string(), reason: key_error::words(&error) };
+            locks.push(error.locked.clone().ok_or_else(refused)?);
+        }
+        if !locks.is_empty() {
+            self.clear(locks, &route.address, &mut budget).await?;
+            return Ok(Step::Again(items, budget));
+        }
+        pairs.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+        for ExpectedKey { key, read } in &items {
+            let found = pairs.binary_search_by(|pair| pair.key.cmp(&key.user)).ok().and_then(|index| pairs.get(index));
+            let version = found.map(|pair| Timestamp(pair.commit_ts));
+            if self.reads.value_digest(found.map(|pair| &pair.value)) != read.digest
+                || (read.version.is_some() && read.version != version)
+            {
+                return Err(self.failure(format!("key {} changed after it was read", ShownKey::new(&key.user))));
+            }
+        }
+        Ok(Step::Done)
+    }
+
+    async fn check_ranges(&self, budget: &Budget) -> Result<()> {
+        if failpoint::is_on(SKIP_RANGE_VALIDATION) {
+            return Ok(());
+        }
+        let mut running = FuturesUnordered::new();
+        for ((start, end), read) in &self.reads.ranges {
+            if running.len() >= self.client.options().concurrency {
+                running.next().await.transpose()?;
+            }
+            running.push(self.check_range(ScanRange { start: start.clone(), end: end.clone() }, *read, budget.clone()));
+        }
+        while running.next().await.transpose()?.is_some() {}
+        Ok(())
+    }
+
+    /// Reads `range` page by page, but at most one row more than it had.
+    async fn check_range(&self, range: ScanRange, read: RangeRead, mut budget: Budget) -> Result<()> {
+        let mut size = PageSize::new(self.client.options().scan_page_rows);
+        let (mut hasher, mut rows) = (self.reads.range_hasher(), 0);
+        let mut next = Some(range.start.clone());
+        while let Some(from) = next.filter(|from| rows <= read.rows && !range.ends_at(from)) {
+            let limit = size.rows(read.rows + 1 - rows);
+            let request = self.scan_request(from.clone(), &range, limit);
+            let mut page_budget = budget.clone();
+            let called = self.client.call(Key::encode(&from).as_encoded(), &request, &mut page_budget).await;
+            next = Some(from);
+            let (route, response) = match called {
+                Ok(answered) => answered,
+                Err(error) => {
+                    size.shrink(limit, error)?;
+                    continue;
+                }
+            };
+            // A store may ignore the end of the range.
+            let Rows { pairs, mut locks } = Rows::of(response, &route)?;
+            let has_ended = !locks.is_empty();
+            locks.retain(|lock| !range.ends_at(&lock.key));
+            if !locks.is_empty() {
+                self.clear(locks, &route.address, &mut budget).await?;
+                continue;
+            }
+            for pair in pairs.iter().take_while(|(key, _)| !range.ends_at(key)) {
+                pair.hash(&mut hasher);
+                rows += 1;
+            }
+            next = match pairs.last() {
+                _ if has_ended => None,
+                Some((last, _)) if pairs.len() >= limit as usize => Some(successor(last)),
+                _ => behind(&route.region),
+            };
+        }
+        if rows == read.rows && hasher.finish() == read.digest {
+            return Ok(());
+        }
+        let (start, end) = (ShownKey::new(&range.start), ShownKey::new(&range.end));
+        Err(self.failure(format!("the range from {start:?} to {end:?} changed after it was read")))
+    }
+
+    fn scan_request(&self, start_key: Bytes, range: &ScanRange, limit: u32) -> kvrpcpb::ScanRequest {
+        let (context, end_key) = (self.context(), range.end.clone());
+        kvrpcpb::ScanRequest { context, start_key, end_key, limit, version: self.at.0, ..Default::default() }
+    }
+
+    /// Lets a read pass the transaction's own locks.
+    fn context(&self) -> Option<kvrpcpb::Context> {
+        Some(kvrpcpb::Context { resolved_locks: vec![self.start_ts.0], ..Default::default() })
+    }
+
+    /// Resolves `locks`, so that the read can be repeated.
+    ///
+    /// # Errors
+    /// [`Error::Aborted`] if one of their transactions may still commit.
+    async fn clear(&self, locks: Vec<LockInfo>, address: &str, budget: &mut Budget) -> Result<()> {
+        if locks.iter().any(|lock| lock.lock_version == self.start_ts.0) {
+            let reason = "the store ignores resolved_locks, which serializable isolation needs; use snapshot isolation";
+            return Err(Error::Refused { address: address.to_owned(), reason: reason.to_owned() });
+        }
+        match self.client.resolve_without_waiting(locks, self.at, budget).await? {
+            Some((key, owner)) => {
+                Err(Error::Aborted { start_ts: self.start_ts, reason: AbortReason::Locked { key, owner } })
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn failure(&self, cause: String) -> Error {
+        self.client.inner.shared.counters.conflicted();
+        let reason = AbortReason::Refused(format!("serialization failure: {cause}"));
+        Error::Aborted { start_ts: self.start_ts, reason }
+    }
+}

@@ -54,6 +54,22 @@ fn a_scan_takes_a_prefix_and_goes_on_within_it() {
 }
 
 #[test]
+fn a_transaction_takes_an_isolation_level() {
+    let folder = TempDir::new().unwrap();
+    let node = Node::start(folder.path(), &STATUS);
+    node.json(&["put", "a", "1"]);
+    let address = node.address.as_str();
+    let txn = |level| run(&["txn", "--addr", address, "--isolation", level, "get", "a", "--", "put", "b", level]);
+    for level in ["read-uncommitted", "READ COMMITTED", "repeatable_read", "snapshot", "serializable"] {
+        let (code, output, error) = txn(level);
+        assert!(code == 0 && output.starts_with("a\t1\ncommitted"), "{level}: {output}{error}");
+    }
+    let (code, _, error) = txn("strict");
+    assert!(code == 2 && error.contains("expected read-committed, snapshot or serializable"), "{error}");
+    assert_eq!(node.run(&["get", "b"]).1, "serializable\n");
+}
+
+#[test]
 fn a_wrong_address_is_called_by_its_name() {
     let folder = TempDir::new().unwrap();
     let node = Node::start(folder.path(), &STATUS);

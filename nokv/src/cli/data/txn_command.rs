@@ -1,11 +1,11 @@
 //! `nokv txn`: the steps of a script in one transaction, committed at once or not at all.
 //!
-//! Reads are of one snapshot and see the script's own earlier writes; they are printed only once the commit is known.
+//! Reads follow `--isolation` and see the script's own earlier writes; they are printed only once the commit is known.
 
 use std::io::Read as _;
 
 use clap::Args;
-use nokv_client::{Client, Timestamp, saved_text};
+use nokv_client::{Client, Isolation, Timestamp, saved_text};
 use nokv_topology::{KeyText, ValueText};
 use serde_json::json;
 
@@ -22,7 +22,7 @@ const SCRIPT_BYTES_MAX: u64 = 256 << 20;
 const OPERATIONS: &str = "\
 Operations, after all flags:
   put KEY VALUE  set a key
-  get KEY        read a key at the transaction's snapshot, including its earlier writes
+  get KEY        read a key, including the transaction's earlier writes
   delete KEY     delete a key
 
 Examples:
@@ -35,6 +35,10 @@ Examples:
 pub(crate) struct TxnArgs {
     #[command(flatten)]
     pub(crate) connect: ConnectArgs,
+    /// Isolation level: read-committed, snapshot or serializable. read-uncommitted is an alias of the first, and
+    /// repeatable-read of the second
+    #[arg(long, value_name = "LEVEL", default_value_t)]
+    isolation: Isolation,
     /// Operations, separated by `--`; if omitted, they are read from standard input, one per line
     #[arg(trailing_var_arg = true, value_name = "OPERATION")]
     script: Vec<String>,
@@ -61,7 +65,7 @@ pub(crate) fn run(args: &TxnArgs) -> Result<Answer, Failure> {
         return Err(Failure::usage("the transaction is empty; example: nokv txn … put a 1 -- delete b"));
     }
     args.connect.with_client(Timestamps::Needed, async |client: Client| {
-        let committed = execute(&client, steps).await?;
+        let committed = execute(&client.with_isolation(args.isolation), steps).await?;
         Ok(if args.connect.output.json { committed.json() } else { committed.text() })
     })
 }

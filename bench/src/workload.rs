@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use clap::ValueEnum;
+use nokv_client::Isolation;
 use rand::rngs::SmallRng;
 use rand::{Rng, RngCore};
 
@@ -36,6 +37,12 @@ pub enum Workload {
     LockModifyWrite,
     /// Move an amount between two accounts, one on each side of the key `m`, in a transaction.
     Transfer,
+    /// A transfer under serializable isolation; it writes all that it reads, and so needs no validation.
+    SerializableTransfer,
+    /// A transfer that also reads a third account, which it does not write.
+    CheckedTransfer,
+    /// A checked transfer under serializable isolation, which validates the third account.
+    SerializableCheckedTransfer,
     /// 50% reads, 50% writes.
     YcsbA,
     /// 95% reads, 5% writes.
@@ -83,14 +90,23 @@ pub enum Operation {
     ReadModifyWrite(Bytes, Bytes),
     /// Lock, read and write in one transaction.
     LockModifyWrite(Bytes, Bytes),
-    /// Move an amount in one transaction; the two keys differ.
-    Transfer(Bytes, Bytes),
+    /// Move an amount in one transaction.
+    Transfer {
+        /// The account that gives.
+        from: Bytes,
+        /// The account that receives; it differs from `from`.
+        to: Bytes,
+        /// An account that is only read.
+        checked: Option<Bytes>,
+        /// The isolation level.
+        isolation: Isolation,
+    },
 }
 
 impl Operation {
     /// True if its user would retry it after a conflict, for it depends on its reads.
     pub fn reads_what_it_writes(&self) -> bool {
-        matches!(self, Operation::ReadModifyWrite(..) | Operation::LockModifyWrite(..) | Operation::Transfer(..))
+        matches!(self, Operation::ReadModifyWrite(..) | Operation::LockModifyWrite(..) | Operation::Transfer { .. })
     }
 }
 
@@ -126,7 +142,10 @@ impl Operations {
             Workload::Txn => self.transaction(random),
             Workload::ReadModifyWrite => Operation::ReadModifyWrite(key, self.value(random)),
             Workload::LockModifyWrite => Operation::LockModifyWrite(key, self.value(random)),
-            Workload::Transfer => self.transfer(random),
+            Workload::Transfer => self.transfer(None, Isolation::Snapshot, random),
+            Workload::SerializableTransfer => self.transfer(None, Isolation::Serializable, random),
+            Workload::CheckedTransfer => self.transfer(Some(key), Isolation::Snapshot, random),
+            Workload::SerializableCheckedTransfer => self.transfer(Some(key), Isolation::Serializable, random),
             Workload::YcsbA if reads(50, random) => Operation::Get(key),
             Workload::YcsbB | Workload::YcsbD if reads(95, random) => Operation::Get(key),
             Workload::YcsbE if reads(95, random) => Operation::Scan(key, random.random_range(1..=100)),
@@ -145,9 +164,10 @@ impl Operations {
     }
 
     /// One account on each side of `m`, so that the transfer spans two regions; either may be the giver.
-    fn transfer(&mut self, random: &mut SmallRng) -> Operation {
+    fn transfer(&mut self, checked: Option<Bytes>, isolation: Isolation, random: &mut SmallRng) -> Operation {
         let (low, high) = (self.keys.choose_on(Side::Low, random), self.keys.choose_on(Side::High, random));
-        if random.random() { Operation::Transfer(low, high) } else { Operation::Transfer(high, low) }
+        let (from, to) = if random.random() { (low, high) } else { (high, low) };
+        Operation::Transfer { from, to, checked, isolation }
     }
 
     fn value(&self, random: &mut SmallRng) -> Bytes {
@@ -184,7 +204,7 @@ mod tests {
     #[test]
     fn a_transfer_spans_two_regions_in_both_directions() {
         let givers_low = draw(Workload::Transfer, 1_000).into_iter().filter(|operation| match operation {
-            Operation::Transfer(from, to) => {
+            Operation::Transfer { from, to, .. } => {
                 assert_ne!(from[0], to[0], "both sides of m");
                 from < to
             }

@@ -52,7 +52,13 @@ impl Target for Etcd {
     fn refuses(&self, workload: Workload) -> Option<String> {
         let reads_what_it_writes = matches!(
             workload,
-            Workload::ReadModifyWrite | Workload::LockModifyWrite | Workload::Transfer | Workload::YcsbF
+            Workload::ReadModifyWrite
+                | Workload::LockModifyWrite
+                | Workload::Transfer
+                | Workload::SerializableTransfer
+                | Workload::CheckedTransfer
+                | Workload::SerializableCheckedTransfer
+                | Workload::YcsbF
         );
         let unfit = reads_what_it_writes || workload == Workload::Txn;
         unfit.then(|| "only put and range workloads are supported for etcd; choose one with --vs-workload".to_owned())
@@ -80,7 +86,7 @@ impl Target for Etcd {
                 Operation::Txn(_)
                 | Operation::ReadModifyWrite(..)
                 | Operation::LockModifyWrite(..)
-                | Operation::Transfer(..) => Err("this operation is not supported for etcd".to_owned()),
+                | Operation::Transfer { .. } => Err("this operation is not supported for etcd".to_owned()),
             };
             done.map(|()| 0)
         }

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use nokv_client::{
-    AbortReason, AskingDirectory, CertFiles, Client, Error, GrpcOptions, GrpcRpc, Mutation, NetworkOracle, Options,
-    PlacementDirectory, PlacementLink, PlacementOracle, Rpc, ScanRange, StreamOptions, StreamRpc, Timestamp, Tls,
-    TlsError, Token, Topology, Transport, saved_text,
+    AbortReason, AskingDirectory, CertFiles, Client, Error, GrpcOptions, GrpcRpc, Isolation, Mutation, NetworkOracle,
+    Options, PlacementDirectory, PlacementLink, PlacementOracle, Rpc, ScanRange, StreamOptions, StreamRpc, Timestamp,
+    Tls, TlsError, Token, Topology, Transport, saved_text,
 };
 
 use super::{Outcome, Target, load_concurrency};
@@ -100,7 +100,9 @@ impl Nokv {
                 transaction.put(key, value.clone())?;
                 transaction.commit().await.map(drop)
             }
-            Operation::Transfer(from, to) => self.transfer(from, to).await,
+            Operation::Transfer { from, to, checked, isolation } => {
+                self.transfer(from, to, checked.as_ref(), *isolation).await
+            }
         }
     }
 
@@ -110,9 +112,16 @@ impl Nokv {
     }
 
     /// Balances are the first eight bytes of the values, little-endian, and wrap.
-    async fn transfer(&self, from: &Bytes, to: &Bytes) -> nokv_client::Result<()> {
-        let mut transaction = self.client.begin().await?;
-        let values = transaction.batch_get([from, to]).await?;
+    async fn transfer(
+        &self,
+        from: &Bytes,
+        to: &Bytes,
+        checked: Option<&Bytes>,
+        isolation: Isolation,
+    ) -> nokv_client::Result<()> {
+        let mut transaction = self.client.with_isolation(isolation).begin().await?;
+        let keys: Vec<&Bytes> = [from, to].into_iter().chain(checked).collect();
+        let values = transaction.batch_get(keys).await?;
         for (key, change) in [(from, 1u64.wrapping_neg()), (to, 1)] {
             let mut value = values.get(key).map_or_else(|| vec![0; 8], |value| value.to_vec());
             if let Some(head) = value.first_chunk_mut::<8>() {

@@ -21,6 +21,7 @@ pub(super) fn status(error: KvError) -> Status {
         KvError::Invalid(_) | KvError::InFuture { .. } | KvError::TooLarge(_) => Code::InvalidArgument,
         KvError::Changed { .. } => Code::Aborted,
         KvError::InUse(_) => Code::FailedPrecondition,
+        KvError::BucketDeleted => Code::NotFound,
         KvError::KeyReused | KvError::Taken { .. } => Code::AlreadyExists,
         KvError::NotReady { .. } => Code::Unavailable,
         KvError::TooEarly { .. } => Code::OutOfRange,

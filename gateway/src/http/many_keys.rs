@@ -19,7 +19,7 @@ use super::text::{Item, as_text, given};
 use crate::kv::area::{Area, common};
 use crate::kv::find::{Search, Wanted, find};
 use crate::kv::range::{LIMIT_MAX, Listing, page};
-use crate::kv::read::{check_past, get_many};
+use crate::kv::read::{check_answer, check_past, get_many};
 use crate::kv::transact::STEPS_MAX;
 
 /// Entries on a page, unless it is said how many.
@@ -149,6 +149,7 @@ pub(super) async fn get(
         None => api.client().timestamp().await?,
     };
     let entries = get_many(api.client(), &target.area, &keys, at).await?;
+    check_answer(keys.iter().filter_map(|key| entries.get(key)).map(|entry| entry.value.len()).sum())?;
     let item = |key: &Bytes| {
         let entry = entries.get(key);
         Item::new(key).with_value(entry.map(|entry| &entry.value)).with_version(entry.map(|entry| entry.version.0))

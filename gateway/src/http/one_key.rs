@@ -31,17 +31,16 @@ pub(super) async fn get(State(api): State<Arc<Api>>, target: Target, uri: Uri, h
     let at = Query::parse(uri.query(), &["at"])?.version("at")?;
     let conditions = Conditions::of(&headers)?;
     let entry = read::get(api.client(), &target.area, &target.key, at).await?;
-    let failed = conditions.tests.iter().find(|test| !test.holds(entry.as_ref()));
-    let version = entry.as_ref().map(|entry| entry.version.0);
-    match (failed, version) {
-        (Some(Test::Exists(false) | Test::NoneOf(_)), Some(version)) => {
-            return Ok((StatusCode::NOT_MODIFIED, [(header::ETAG, etag(version))]).into_response());
-        }
-        (Some(_), version) => return Err(Problem::condition(version)),
-        (None, _) => {}
-    }
+    // Conditions do not apply to a request that fails without them (RFC 9110, section 13.2.1).
     let entry = entry.ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, "not_found", "key not found"))?;
-    Ok(answer(&target.key, entry, &headers))
+    let version = entry.version.0;
+    match conditions.tests.iter().find(|test| !test.holds(Some(&entry))) {
+        Some(Test::Exists(false) | Test::NoneOf(_)) => {
+            Ok((StatusCode::NOT_MODIFIED, [(header::ETAG, etag(version))]).into_response())
+        }
+        Some(_) => Err(Problem::condition(Some(version))),
+        None => Ok(answer(&target.key, entry, &headers)),
+    }
 }
 
 /// The value as it is, or in JSON for who takes nothing else.

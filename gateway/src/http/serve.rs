@@ -4,6 +4,7 @@
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -102,7 +103,17 @@ async fn connection(Accepted { stream, remote, mut stopped, .. }: Accepted, api:
         .max_header_list_size(u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX));
     let from = Arc::new(From { address: remote, peer: stream.peer().cloned() });
     let stopping = Stopping(stopped.clone());
+    let has_request = Arc::new(AtomicBool::new(false));
+    let was_used = has_request.clone();
+    let silent = async move {
+        // hyper's own timer starts only when the first bytes have told it the version of HTTP.
+        tokio::time::sleep(IDLE_TIME_MAX).await;
+        if was_used.load(Ordering::Relaxed) {
+            std::future::pending::<()>().await;
+        }
+    };
     let answer = service_fn(move |mut request: Request<Incoming>| {
+        has_request.store(true, Ordering::Relaxed);
         request.extensions_mut().insert(stopping.clone());
         answer(api.clone(), callers.clone(), from.clone(), request)
     });
@@ -110,6 +121,7 @@ async fn connection(Accepted { stream, remote, mut stopped, .. }: Accepted, api:
     let mut connection = std::pin::pin!(connection);
     let ended = tokio::select! {
         ended = &mut connection => ended,
+        () = silent => Ok(()),
         () = async { drop(stopped.wait_for(|stopped| *stopped).await) } => {
             connection.as_mut().graceful_shutdown();
             connection.await
@@ -180,4 +192,34 @@ async fn answer(
     }
     api.metrics.answered(operation, response.status(), began.elapsed());
     Ok(response)
+}
+
+#[cfg(test)]
+mod tests {
+    use nokv_client::{Client, Options};
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpStream;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_without_a_request_is_closed() {
+        let client = Client::connect_to_cluster([], Options::default());
+        let gateway = Gateway::new(client, slog::Logger::root(slog::Discard, slog::o!()));
+        let (options, metrics) = (HttpOptions::default(), Metrics::default());
+        let api = Arc::new(Api { gateway, options, buckets: Arc::default(), metrics });
+        let http = Arc::new(Http { callers: Arc::new(Callers::new(api.clone())), api });
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(accept(http, listener, 1, std::future::pending()));
+        // Nothing, and a part of HTTP/2's preface.
+        for sent in ["", "PRI * HT"] {
+            let began = Instant::now();
+            let mut stream = TcpStream::connect(address).await.unwrap();
+            stream.write_all(sent.as_bytes()).await.unwrap();
+            let closed = tokio::time::timeout(IDLE_TIME_MAX * 10_000, stream.read_u8()).await;
+            assert!(matches!(closed, Ok(Err(_))), "{sent:?}: {closed:?}");
+            assert!(began.elapsed() >= IDLE_TIME_MAX);
+        }
+    }
 }

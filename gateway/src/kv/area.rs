@@ -8,7 +8,8 @@ use bytes::Bytes;
 use nokv_client::{Client, ScanRange, Timestamp, Versioned};
 use nokv_spaces::{AccountId, RESERVED, RESERVED_END, Type, Value, end_of, is_reserved};
 
-use super::bucket::{Bucket, WRITE_TIME_MAX};
+use super::bucket::{Bucket, TRUSTED, WRITE_TIME_MAX};
+use super::buckets::read_record;
 use super::error::{KvError, Result};
 
 /// The keys that a request is about.
@@ -123,6 +124,18 @@ impl Area {
     /// True if whoever writes has more to write than the entry.
     pub(crate) fn has_indexes(&self) -> bool {
         matches!(self, Self::Bucket(bucket) if !bucket.indexes.is_empty())
+    }
+
+    /// The area for a write that begins now. A request may last longer than its bucket's record is trusted, and would
+    /// then miss a new index, or write into a deleted bucket.
+    pub(crate) async fn current(&self, client: &Client) -> Result<Self> {
+        match self {
+            Self::Bucket(known) if known.read_at.elapsed() >= TRUSTED => {
+                let bucket = read_record(client, &known.name).await?.filter(|bucket| bucket.space == known.space);
+                bucket.map(|bucket| Self::Bucket(bucket.into())).ok_or(KvError::BucketDeleted)
+            }
+            _ => Ok(self.clone()),
+        }
     }
 
     /// `client`, with the time that a write may take here.

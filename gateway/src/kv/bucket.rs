@@ -10,6 +10,9 @@ use std::time::Duration;
 
 use nokv_client::Timestamp;
 use nokv_spaces::{Index, IndexState, Space};
+use tokio::time::Instant;
+
+use super::buckets::BucketName;
 
 /// Time for which a bucket is not looked up again.
 pub(crate) const TRUSTED: Duration = Duration::from_secs(5);
@@ -24,6 +27,9 @@ pub(crate) const COMPLETE_AFTER: Duration = Duration::from_secs(30);
 /// A gateway's cached view of a bucket: where its entries are, and its indexes. It may be a few seconds stale.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Bucket {
+    pub(crate) name: BucketName,
+    /// A moment before its record was read.
+    pub(crate) read_at: Instant,
     /// Where its entries are.
     pub(crate) space: Space,
     /// All that its record names.
@@ -36,7 +42,8 @@ impl Bucket {
     /// A bucket with these indexes since ever.
     #[cfg(test)]
     pub(crate) fn of(space: Space, indexes: Vec<Index>) -> Self {
-        Self { space, indexes, version: Timestamp::ZERO }
+        let name = BucketName::new("account", "bucket").unwrap();
+        Self { name, read_at: Instant::now(), space, indexes, version: Timestamp::ZERO }
     }
 
     /// When an index came into its state.
@@ -68,9 +75,8 @@ mod tests {
         };
         let states = [IndexState::Filling, IndexState::Ready, IndexState::Refused, IndexState::Dropped];
         let bucket = Bucket {
-            space: Space::new(SpaceId(1)),
-            indexes: states.map(|state| index(state, 0)).to_vec(),
             version: Timestamp::compose(1_000, 0),
+            ..Bucket::of(Space::new(SpaceId(1)), states.map(|state| index(state, 0)).to_vec())
         };
         let maintained = |bucket: &Bucket, ms| bucket.maintained(Timestamp::compose(ms, 0)).count();
         assert_eq!((maintained(&bucket, 16_999), maintained(&bucket, 17_000)), (1, 2));

@@ -35,13 +35,14 @@ impl BucketName {
 
     /// Its directory, and what its record says, if there is one of this name.
     pub(super) async fn find(&self, transaction: &Transaction) -> Result<Option<(Directory<'_>, Bucket)>> {
+        let read_at = Instant::now();
         let own = find(transaction, &self.account).await?.map(|account| Directory::of(account, Kind::Space));
         for directory in own.into_iter().chain([earlier_buckets(&self.account)]) {
             let key = directory.key(&self.bucket);
             let Some(Versioned { value, version }) = transaction.get_committed(&key).await? else { continue };
             let decoded = directory.space_with_indexes(&value);
             let (space, indexes) = decoded.map_err(|damage| KvError::Damaged { key, damage })?;
-            return Ok(Some((directory, Bucket { space, indexes, version })));
+            return Ok(Some((directory, Bucket { name: self.clone(), read_at, space, indexes, version })));
         }
         Ok(None)
     }
@@ -60,7 +61,8 @@ impl BucketName {
 
 /// A bucket as its record is now, if there is one of this name.
 pub(super) async fn read_record(client: &Client, name: &BucketName) -> Result<Option<Bucket>> {
-    Ok(name.find(&client.begin().await?).await?.map(|(_, bucket)| bucket))
+    let read_at = Instant::now();
+    Ok(name.find(&client.begin().await?).await?.map(|(_, bucket)| Bucket { read_at, ..bucket }))
 }
 
 /// For whoever names one that is not there.
@@ -68,14 +70,13 @@ pub(crate) const NO_BUCKET: &str = "bucket not found: create it first";
 
 /// The buckets that a gateway knows.
 #[derive(Debug, Default)]
-pub(crate) struct Buckets(Mutex<BTreeMap<BucketName, (Instant, Arc<Bucket>)>>);
+pub(crate) struct Buckets(Mutex<BTreeMap<BucketName, Arc<Bucket>>>);
 
 impl Buckets {
     /// Where a bucket's entries are, if there is one of this name.
     pub(crate) async fn find(&self, client: &Client, name: &BucketName) -> Result<Option<Arc<Bucket>>> {
-        let now = Instant::now();
-        if let Some((seen, bucket)) = self.0.lock().get(name)
-            && now.duration_since(*seen) < TRUSTED
+        if let Some(bucket) = self.0.lock().get(name)
+            && bucket.read_at.elapsed() < TRUSTED
         {
             return Ok(Some(bucket.clone()));
         }
@@ -87,7 +88,7 @@ impl Buckets {
         if known.len() >= NAMES_MAX {
             known.clear();
         }
-        known.insert(name.clone(), (now, bucket.clone()));
+        known.insert(name.clone(), bucket.clone());
         Ok(Some(bucket))
     }
 

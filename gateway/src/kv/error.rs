@@ -42,6 +42,9 @@ pub(crate) enum KvError {
     /// What is to be removed has something in it. Remove that first.
     #[error("{0}")]
     InUse(String),
+    /// The bucket was deleted after the request began. Create it, and send the request again.
+    #[error("bucket not found: it was deleted while the request was in progress")]
+    BucketDeleted,
     /// Another key has a value that may be there once only. Take another value, or change that key first.
     #[error("duplicate value in unique index {index:?}: another key has the same value")]
     Taken {
@@ -79,6 +82,7 @@ impl KvError {
             Self::InFuture { .. } => Some(ErrorCode::TimestampInFuture),
             Self::Changed { .. } => Some(ErrorCode::Aborted),
             Self::Taken { .. } => Some(ErrorCode::AlreadyExists),
+            Self::BucketDeleted => Some(ErrorCode::NotFound),
             Self::InUse(_) => Some(ErrorCode::Refused),
             Self::NotReady { .. } => Some(ErrorCode::Unavailable),
             Self::TooEarly { .. } => Some(ErrorCode::SnapshotTooOld),

@@ -15,8 +15,11 @@ use super::indexes::{Place, places, scalar};
 use super::range::{Listing, PAGE_BYTES, Page, behind};
 use super::read::get_many;
 
-/// Entries that are read at once.
-const ENTRIES_AT_ONCE: usize = 64;
+/// Entries that are read at once: few at first, since each value may have megabytes, and twice as many while the values
+/// are small.
+const ENTRIES_AT_FIRST: usize = 4;
+const ENTRIES_MAX: usize = 64;
+const SMALL_BYTES: usize = 1 << 20;
 
 /// What is asked of an index.
 #[derive(Clone, Debug)]
@@ -31,7 +34,7 @@ pub(crate) struct Search {
 pub(crate) enum Wanted {
     /// This one. `7` is the number as well as the text.
     Equal(String),
-    /// From the first on, and before the second. Numbers, if all that is given are.
+    /// From the first on, and before the second. Numbers, if all that is given are and the index has any.
     Between(Option<String>, Option<String>),
 }
 
@@ -45,7 +48,8 @@ pub(crate) async fn find(
 ) -> Result<Page> {
     let index = usable(bucket, &search.index, at)?;
     let area = Area::Bucket(bucket.clone());
-    let mut ranges = search.wanted.ranges(bucket, index);
+    let only_texts = search.wanted.is_numeric_range() && !has_numbers(client, bucket, index, at).await?;
+    let mut ranges = search.wanted.ranges(bucket, index, only_texts);
     if listing.reverse {
         ranges.reverse();
     }
@@ -53,28 +57,34 @@ pub(crate) async fn find(
         let rest = rest(client, bucket, index, after, listing.reverse, at).await?;
         ranges = ranges.iter().map(|range| common(range, &rest)).filter(|range| range.start < range.end).collect();
     }
-    let (mut page, mut bytes) = (Page::default(), 0);
+    let (mut page, mut bytes, mut at_once) = (Page::default(), 0, ENTRIES_AT_FIRST);
     for mut range in ranges {
         loop {
             let entries = match listing.reverse {
-                true => client.scan_reverse_at(range.clone(), ENTRIES_AT_ONCE, at).await?,
-                false => client.scan_at(range.clone(), ENTRIES_AT_ONCE, at).await?,
+                true => client.scan_reverse_at(range.clone(), at_once, at).await?,
+                false => client.scan_at(range.clone(), at_once, at).await?,
             };
             let Some((last, _)) = entries.last() else { break };
+            let decode = |(entry, to): &(Bytes, Bytes)| {
+                index.decode(bucket.space, entry, to).map_err(|damage| KvError::Damaged { key: entry.clone(), damage })
+            };
+            let found: Vec<_> = entries.iter().map(decode).collect::<Result<_>>()?;
+            let keys: Vec<_> = found.iter().map(|(_, key)| key.clone()).collect();
+            let mut there = match get_many(client, &area, &keys, at).await {
+                Err(KvError::TooLarge(_)) if at_once > 1 => {
+                    at_once /= 2;
+                    continue;
+                }
+                there => there?,
+            };
             match listing.reverse {
                 true => range.end = last.clone(),
                 false => range.start = behind(last),
             }
-            let damaged = |key: &Bytes| {
-                let key = key.clone();
-                move |damage| KvError::Damaged { key, damage }
-            };
-            let found: Vec<_> = entries
-                .iter()
-                .map(|(entry, to)| index.decode(bucket.space, entry, to).map_err(damaged(entry)))
-                .collect::<Result<_>>()?;
-            let keys: Vec<_> = found.iter().map(|(_, key)| key.clone()).collect();
-            let mut there = get_many(client, &area, &keys, at).await?;
+            let is_last = entries.len() < at_once || range.start >= range.end;
+            if there.values().map(|entry| entry.value.len()).sum::<usize>() < SMALL_BYTES {
+                at_once = (at_once * 2).min(ENTRIES_MAX);
+            }
             for (value, key) in found {
                 let Some(entry) = there.remove(&key) else { continue };
                 if places(&entry.value, std::iter::once(index)) != [Place::At(value)] {
@@ -84,15 +94,24 @@ pub(crate) async fn find(
                     page.has_more = true;
                     return Ok(page);
                 }
-                bytes += key.len() + entry.value.len();
-                page.items.push((key, (!listing.keys_only).then_some(entry.value)));
+                let value = (!listing.keys_only).then_some(entry.value);
+                bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
+                page.items.push((key, value));
             }
-            if entries.len() < ENTRIES_AT_ONCE || range.start >= range.end {
+            if is_last {
                 break;
             }
         }
     }
     Ok(page)
+}
+
+/// True if the index has an entry for a number.
+async fn has_numbers(client: &Client, bucket: &Bucket, index: &Index, at: Timestamp) -> Result<bool> {
+    let number = IndexedValue::integer(0);
+    let [start, end] =
+        [number.first_of_its_kind(), number.behind_its_kind()].map(|bound| index.entries_of(bucket.space, &bound).0);
+    Ok(!client.scan_keys_at(ScanRange { start, end }, 1, at).await?.is_empty())
 }
 
 /// The index of this name, if it is whole as of `at`.
@@ -108,8 +127,8 @@ fn usable<'b>(bucket: &'b Bucket, name: &str, at: Timestamp) -> Result<&'b Index
         IndexState::Ready => Ok(index),
         IndexState::Filling => Err(KvError::NotReady { index: name.to_owned() }),
         IndexState::Refused | IndexState::Dropped => Err(KvError::Invalid(format!(
-            "failed to build the index {name:?}: two keys have the same value, or a string is too long; fix the \
-             entries and create the index again"
+            "failed to build the index {name:?}: two keys have the same value, a string is too long, or a document is \
+             not valid JSON; fix the entries and create the index again"
         ))),
     }
 }
@@ -139,8 +158,14 @@ async fn rest(
 }
 
 impl Wanted {
-    /// The ranges of the entries, in order.
-    fn ranges(&self, bucket: &Bucket, index: &Index) -> Vec<ScanRange> {
+    /// True for a range whose bounds are numbers.
+    fn is_numeric_range(&self) -> bool {
+        let Self::Between(from, to) = self else { return false };
+        (from.is_some() || to.is_some()) && [from, to].into_iter().flatten().all(|text| is_number(text))
+    }
+
+    /// The ranges of the entries, in order. With `only_texts`, bounds that are numbers are compared as strings.
+    fn ranges(&self, bucket: &Bucket, index: &Index, only_texts: bool) -> Vec<ScanRange> {
         let of = |value: &IndexedValue| index.entries_of(bucket.space, value);
         match self {
             Self::Equal(text) => {
@@ -150,7 +175,7 @@ impl Wanted {
             }
             Self::Between(from, to) => {
                 let (first, last) = index.entries(bucket.space);
-                let are_texts = [from, to].into_iter().flatten().any(|text| !is_number(text));
+                let are_texts = only_texts || !self.is_numeric_range();
                 let value = |text: &String| if are_texts { text_of(text) } else { value_of(text) };
                 let (from, to) = (from.as_ref().map(value), to.as_ref().map(value));
                 let start = match (&from, &to) {
@@ -197,7 +222,7 @@ mod tests {
         let (name, path) = (String::new(), String::new());
         let index = Index { id: 1, name, path, is_unique: false, state: IndexState::Ready, since_ms: 0 };
         let bucket = Bucket::of(Space::new(SpaceId(7)), vec![]);
-        let ranges = wanted.ranges(&bucket, &index);
+        let ranges = wanted.ranges(&bucket, &index, false);
         let values = ["null", "true", "-1", "7", "7.5", "10", "\"\"", "\"10\"", "\"7\"", "\"a\"", "\"b\""];
         let is_in = |value: &&str| {
             let (entry, _) = index.entry(bucket.space, &value_of(value), b"key");

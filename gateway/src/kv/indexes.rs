@@ -1,10 +1,10 @@
 //! Entries of indexes, changed in the transaction that changes the value. Whoever changes a value writes the removal of
 //! its old entry, whether that is there or not: so nobody who adds entries for what was there before can add it later.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use nokv_client::{Client, Timestamp, Transaction};
+use nokv_client::{Client, ShownKey, Timestamp, Transaction};
 use nokv_spaces::{Index, IndexedValue};
 use serde_json::Value;
 
@@ -28,14 +28,52 @@ pub(crate) enum Place {
     At(IndexedValue),
     /// A text that is too long for it.
     TooLong,
+    /// A document that is not valid JSON, with the parser's error. It may have a value that the index would miss.
+    Malformed(String),
+}
+
+/// What a key had before a transaction, even if it has expired.
+struct Previous {
+    places: Vec<Place>,
+    has_ttl: bool,
 }
 
 /// The places of a value in `indexes`, in their order, however its text was saved.
 pub(crate) fn places<'i>(value: &[u8], indexes: impl Iterator<Item = &'i Index>) -> Vec<Place> {
-    let value: Option<Value> = from_saved(value).ok();
-    indexes
-        .map(|index| value.as_ref().and_then(|value| value.pointer(&index.path)).map_or(Place::None, place))
-        .collect()
+    let parsed = from_saved::<Value>(value);
+    let of = |index: &Index| match &parsed {
+        Ok(parsed) => parsed.pointer(&index.path).map_or(Place::None, place),
+        Err(error) if begins_like_json(value, &index.path) => Place::Malformed(error.to_string()),
+        Err(_) => Place::None,
+    };
+    indexes.map(of).collect()
+}
+
+/// True if `value` begins like a document that `path` can point into. Other text and binary data are not indexed.
+fn begins_like_json(value: &[u8], path: &str) -> bool {
+    // Without a byte-order mark, and without the zero bytes of UTF-16.
+    let unmarked = value.iter().skip_while(|byte| matches!(byte, 0xef | 0xbb | 0xbf | 0xfe | 0xff));
+    let mut bytes = unmarked.filter(|byte| **byte != 0 && !byte.is_ascii_whitespace());
+    match (bytes.next(), path.split('/').nth(1)) {
+        (Some(b'{'), Some(_)) => matches!(bytes.next(), Some(b'"' | b'\'')),
+        (Some(b'['), Some(step)) => step.parse::<usize>().is_ok(),
+        (Some(b'"'), None) => true,
+        _ => false,
+    }
+}
+
+/// Refuses a value that `index` cannot take.
+fn check(place: &Place, Index { name, path, .. }: &Index, key: &Bytes) -> Result<()> {
+    Err(KvError::Invalid(match place {
+        Place::None | Place::At(_) => return Ok(()),
+        Place::TooLong => {
+            format!("the string at {path:?} is too long for the index {name:?}: the limit is {TEXT_BYTES_MAX} bytes")
+        }
+        Place::Malformed(error) => format!(
+            "the value of key \"{}\" is not valid JSON, which the index {name:?} requires: {error}",
+            ShownKey::new(key)
+        ),
+    }))
 }
 
 fn place(value: &Value) -> Place {
@@ -73,21 +111,24 @@ pub(super) async fn maintain(
         return Ok(());
     }
     let before = places_before(client, bucket, &indexes, written.keys().copied(), now).await?;
-    let mut added = Vec::new();
+    // The entries of unique indexes that the written keys hold after the transaction.
+    let (mut added, mut claimed) = (Vec::new(), BTreeSet::new());
     for (key, entry) in written {
         let after = entry.as_ref().map(|entry| places(&entry.value, indexes.iter().copied()));
+        let previous = before.get(*key);
+        // An expired key may have lost its entries, or never got them from an index build. One that has not expired
+        // yet may do so before the commit. Writing the entries again restores them, or causes a write conflict.
+        let has_ttl = previous.is_some_and(|previous| previous.has_ttl);
         for (at, index) in indexes.iter().enumerate() {
-            let before = before.get(*key).and_then(|places| places.get(at)).unwrap_or(&Place::None);
+            let before = previous.and_then(|previous| previous.places.get(at)).unwrap_or(&Place::None);
             let after = after.as_ref().and_then(|places| places.get(at)).unwrap_or(&Place::None);
-            if *after == Place::TooLong {
-                let Index { name, path, .. } = index;
-                let text = format!(
-                    "the string at {path:?} is too long for the index {name:?}: the limit is {TEXT_BYTES_MAX} \
-                         bytes"
-                );
-                return Err(KvError::Invalid(text));
-            }
-            if before == after {
+            check(after, index, key)?;
+            if before == after && !has_ttl {
+                if let Place::At(value) = after
+                    && index.is_unique
+                {
+                    claimed.insert(index.entry(bucket.space, value, key).0);
+                }
                 continue;
             }
             if let Place::At(value) = before
@@ -100,11 +141,10 @@ pub(super) async fn maintain(
             }
         }
     }
-    let mut claimed = BTreeMap::new();
     for (index, value, key) in added {
         let (entry, to) = index.entry(bucket.space, &value, &key);
         if index.is_unique
-            && (claimed.insert(entry.clone(), key.clone()).is_some()
+            && (!claimed.insert(entry.clone())
                 || is_taken(client, transaction, bucket, (index, &value, &key), written).await?)
         {
             return Err(KvError::Taken { index: index.name.clone() });
@@ -121,7 +161,7 @@ async fn places_before<'k>(
     indexes: &[&Index],
     keys: impl Iterator<Item = &'k Bytes>,
     now: Timestamp,
-) -> Result<BTreeMap<Bytes, Vec<Place>>> {
+) -> Result<BTreeMap<Bytes, Previous>> {
     let area = Area::Bucket(bucket.clone().into());
     let keys: Vec<_> = keys.collect();
     let mut all = BTreeMap::new();
@@ -129,9 +169,10 @@ async fn places_before<'k>(
         let whole_keys: Vec<_> = keys.iter().map(|key| area.key(key)).collect::<Result<_>>()?;
         for (whole_key, found) in client.batch_get_with_versions_at(whole_keys, now).await? {
             let key = area.strip(&whole_key);
+            let has_ttl = area.ends(&found.value);
             // At the beginning of time nothing has expired.
             if let Some(entry) = area.entry(&key, found, Timestamp::ZERO)? {
-                all.insert(key, places(&entry.value, indexes.iter().copied()));
+                all.insert(key, Previous { places: places(&entry.value, indexes.iter().copied()), has_ttl });
             }
         }
     }
@@ -205,5 +246,20 @@ mod tests {
             assert_eq!(place(value, path), Place::None, "{value} {path}");
         }
         assert_eq!(place(&format!("\"{}\"", "x".repeat(TEXT_BYTES_MAX + 1)), ""), Place::TooLong);
+        for (value, path) in [("[INFO] started", "/a"), ("{name} is here", "/a"), (r#"{"a":NaN}"#, "")] {
+            assert_eq!(place(value, path), Place::None, "{value} {path}");
+        }
+        let deep = format!(r#"{{"a":1,"b":{}{}}}"#, "[".repeat(200), "]".repeat(200));
+        for (value, path) in [
+            (r#"{"a":1,"b":"\ud83d"}"#, "/a"),
+            ("\u{feff} {\n\"a\":1,\"b\":NaN}", "/a"),
+            (r#"{"a":1,"b":1e999}"#, "/a"),
+            ("{'a': 1}", "/a"),
+            (&deep, "/a"),
+            ("[1,Infinity]", "/0"),
+            (r#""\ud83d""#, ""),
+        ] {
+            assert!(matches!(place(value, path), Place::Malformed(_)), "{value} {path}");
+        }
     }
 }

@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
-use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use nokv_client::{Client, Error, Mutation, Timestamp, Versioned};
+use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
 use super::area::{Area, Entry, NewValue};
@@ -24,6 +23,8 @@ const TRIED: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(20);
 
 type Batch = BTreeMap<Bytes, Bytes>;
+/// The number of pairs before a batch, the batch, and its outcome.
+type Ended = (u64, Batch, Result<()>);
 
 /// Pairs on their way into the cluster.
 pub(crate) struct Loader {
@@ -34,8 +35,8 @@ pub(crate) struct Loader {
     /// Pairs taken, and those before the current batch.
     taken: u64,
     before_batch: u64,
-    /// Each returns the pairs before it, and its keys.
-    under_way: FuturesUnordered<BoxFuture<'static, (u64, Batch, Result<()>)>>,
+    /// Tasks of their own, so that they proceed while the caller waits for more input.
+    under_way: JoinSet<Ended>,
     keys_under_way: BTreeSet<Bytes>,
     failed: Option<(u64, KvError)>,
 }
@@ -49,7 +50,7 @@ impl Loader {
             bytes: 0,
             taken: 0,
             before_batch: 0,
-            under_way: FuturesUnordered::new(),
+            under_way: JoinSet::new(),
             keys_under_way: BTreeSet::new(),
             failed: None,
         }
@@ -85,6 +86,9 @@ impl Loader {
         let batch = std::mem::take(&mut self.batch);
         let before = std::mem::replace(&mut self.before_batch, self.taken);
         self.bytes = 0;
+        while let Some(ended) = self.under_way.try_join_next() {
+            self.note(ended);
+        }
         // Of a key that comes twice the later value counts.
         let has_common = batch.keys().any(|key| self.keys_under_way.contains(key));
         while (has_common || self.under_way.len() >= BATCHES_AT_ONCE) && self.one_ends().await {
@@ -92,33 +96,52 @@ impl Loader {
                 break;
             }
         }
+        match self.area.current(&self.client).await {
+            Ok(area) => self.area = area,
+            Err(error) => return self.fail(before, error),
+        }
         self.keys_under_way.extend(batch.keys().cloned());
         let (client, area) = (self.area.writer(&self.client), self.area.clone());
-        self.under_way.push(Box::pin(async move {
+        self.under_way.spawn(async move {
             let written = write(&client, &area, &batch).await;
             (before, batch, written)
-        }));
+        });
     }
 
     /// Waits until a batch has ended; false if there is none.
     async fn one_ends(&mut self) -> bool {
-        let Some((before, batch, written)) = self.under_way.next().await else { return false };
-        self.keys_under_way.retain(|key| !batch.contains_key(key));
-        if let Err(error) = written
-            && self.failed.as_ref().is_none_or(|(earlier, _)| before < *earlier)
-        {
+        let Some(ended) = self.under_way.join_next().await else { return false };
+        self.note(ended);
+        true
+    }
+
+    fn note(&mut self, ended: Result<Ended, JoinError>) {
+        match ended {
+            Ok((before, batch, written)) => {
+                self.keys_under_way.retain(|key| !batch.contains_key(key));
+                written.unwrap_or_else(|error| self.fail(before, error));
+            }
+            Err(error) => {
+                self.fail(0, Error::Undetermined { operation: "load", start_ts: None, last: error.to_string() }.into());
+            }
+        }
+    }
+
+    /// Keeps the failure of the earliest batch.
+    fn fail(&mut self, before: u64, error: KvError) {
+        if self.failed.as_ref().is_none_or(|(earlier, _)| before < *earlier) {
             self.failed = Some((before, error));
         }
-        true
     }
 }
 
 async fn write(client: &Client, area: &Area, batch: &Batch) -> Result<()> {
-    if area.has_indexes() {
-        return put_all(client, area, batch).await;
-    }
     let began = Instant::now();
     loop {
+        let area = area.current(client).await?;
+        if area.has_indexes() {
+            return put_all(client, &area, batch).await;
+        }
         let mutations = batch.iter().map(|(key, value)| Mutation::put(key, value.clone())).collect();
         match client.write_together(mutations).await {
             Err(Error::Aborted { .. }) if began.elapsed() < TRIED => tokio::time::sleep(PAUSE).await,

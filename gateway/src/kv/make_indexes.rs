@@ -173,7 +173,7 @@ async fn fill_page(client: &Client, bucket: &Bucket, index: &Index, range: ScanR
         let Some(entry) = area.entry(&key, found, now)? else { continue };
         let value = match places(&entry.value, std::iter::once(index)).pop() {
             Some(Place::At(value)) => value,
-            Some(Place::TooLong) => return Ok(None),
+            Some(Place::TooLong | Place::Malformed(_)) => return Ok(None),
             Some(Place::None) | None => continue,
         };
         let (entry, to) = index.entry(bucket.space, &value, &key);

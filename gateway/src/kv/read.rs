@@ -46,12 +46,18 @@ pub(crate) async fn get_many(
                 entries.insert(key, entry);
             }
         }
-        if bytes > ANSWER_BYTES_MAX {
-            let text = format!("the values exceed the limit of {ANSWER_BYTES_MAX} bytes: request fewer keys at once");
-            return Err(KvError::TooLarge(text));
-        }
+        check_answer(bytes)?;
     }
     Ok(entries)
+}
+
+/// Refuses a response with so many bytes of values. A key that is requested twice counts twice.
+pub(crate) fn check_answer(bytes: usize) -> Result<()> {
+    if bytes > ANSWER_BYTES_MAX {
+        let text = format!("the values exceed the limit of {ANSWER_BYTES_MAX} bytes: request fewer keys at once");
+        return Err(KvError::TooLarge(text));
+    }
+    Ok(())
 }
 
 /// Refuses a moment that has not come, before any store is asked for it.

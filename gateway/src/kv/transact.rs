@@ -10,7 +10,7 @@ use nokv_client::{Client, Timestamp, Transaction};
 use super::area::{Area, Entry, NewValue};
 use super::error::{KvError, Result};
 use super::indexes;
-use super::read::{check_past, get_many};
+use super::read::{check_answer, check_past, get_many};
 use super::replay::{Known, find, record};
 use super::request::{Done, Once, Operation, Outcome, Request, Unchanged};
 
@@ -33,6 +33,7 @@ pub(crate) async fn transact(client: &Client, request: Request, once: Option<Onc
 
 /// Puts one value, whatever is there. Nothing is read, so nothing can be in its way for long.
 pub(crate) async fn put(client: &Client, area: &Area, key: &Bytes, value: NewValue) -> Result<Timestamp> {
+    let area = &area.current(client).await?;
     let whole_key = area.key(key)?;
     // Without a time to live the bytes do not depend on the time.
     if value.ttl.is_none() && !area.has_indexes() {
@@ -43,6 +44,7 @@ pub(crate) async fn put(client: &Client, area: &Area, key: &Bytes, value: NewVal
 
 /// Deletes one key, whether it is there or not.
 pub(crate) async fn delete(client: &Client, area: &Area, key: &Bytes) -> Result<()> {
+    let area = &area.current(client).await?;
     let whole_key = area.key(key)?;
     if !area.has_indexes() {
         area.writer(client).delete(whole_key).await?;
@@ -59,6 +61,8 @@ async fn alone(client: &Client, area: &Area, operation: Operation) -> Result<Tim
 
 /// Runs the transaction until it commits, or certainly does not, or nobody knows.
 pub(super) async fn attempts(client: &Client, request: Arc<Request>, once: Option<Arc<Once>>) -> Result<Outcome> {
+    let area = request.area.current(client).await?;
+    let request = if area == request.area { request } else { Arc::new(Request { area, ..Request::clone(&request) }) };
     let client = request.area.writer(client);
     let reader = client.clone();
     let (done, version) = client
@@ -95,6 +99,7 @@ async fn attempt(
     let gets = operations.iter().filter(|operation| operation.is_read());
     seen.read(gets.map(Operation::key)).await?;
     let (results, written) = execute(transaction, &request.area, operations, &seen)?;
+    check_answer(results.iter().filter_map(|done| done.value.as_ref()).map(Bytes::len).sum())?;
     if let Area::Bucket(bucket) = &request.area {
         indexes::maintain(client, transaction, bucket, &written).await?;
     }

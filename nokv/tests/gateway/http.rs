@@ -181,3 +181,27 @@ fn figures_and_the_description_are_served() {
     assert_eq!(served.ask("GET", "/openapi.json", &[], "").json()["openapi"], "3.1.0");
     assert_eq!(served.ask("GET", "/healthz", &[], "").status, 200);
 }
+
+#[test]
+fn a_missing_key_is_not_found_whatever_the_condition() {
+    let served = Served::start(1);
+    for condition in ["If-Match: *", "If-Match: \"7\"", "If-None-Match: *"] {
+        assert_eq!(served.ask("GET", "/kv/none", &[condition], "").status, 404, "{condition}");
+    }
+    served.ask("PUT", "/kv/a", &[], "1");
+    assert_eq!(served.ask("GET", "/kv/a", &["If-Match: \"7\""], "").status, 412);
+}
+
+#[test]
+fn a_key_that_is_requested_repeatedly_counts_each_time_against_the_response_limit() {
+    let served = Served::start(1);
+    let value = "x".repeat(1 << 20);
+    served.ask("PUT", "/kv/large", &[], &value);
+    assert_eq!(served.json("/get", &json!({"keys": vec!["large"; 17]})).status, 413);
+    for (key, value) in [("large", "small"), ("new", value.as_str())] {
+        let mut then = vec![json!({"get": {"key": key}}); 17];
+        then.insert(0, json!({"put": {"key": "new", "value": value}}));
+        assert_eq!(served.json("/txn", &json!({"then": then})).status, 413, "{key}");
+    }
+    assert_eq!(served.ask("GET", "/kv/new", &[], "").status, 404);
+}

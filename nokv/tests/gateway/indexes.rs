@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 
 use crate::served::Served;
 
-const USERS: &str = "/accounts/shop/buckets/users";
+pub const USERS: &str = "/accounts/shop/buckets/users";
 
 /// The keys that an index gives, in its order, whatever the page's size.
-fn keys(served: &Served, query: &str) -> Vec<String> {
+pub fn keys(served: &Served, query: &str) -> Vec<String> {
     let (mut keys, mut rest) = (Vec::new(), String::new());
     loop {
         let page = served.ask("GET", &format!("{USERS}/kv?{query}&limit=3{rest}"), &[], "");
@@ -25,11 +25,11 @@ fn keys(served: &Served, query: &str) -> Vec<String> {
     }
 }
 
-fn put(served: &Served, gateway: usize, key: &str, value: &Value) -> u16 {
+pub fn put(served: &Served, gateway: usize, key: &str, value: &Value) -> u16 {
     served.gateways[gateway].ask("PUT", &format!("{USERS}/kv/{key}"), &[], value.to_string()).status
 }
 
-fn with_indexes(served: &Served, indexes: &Value) -> u16 {
+pub fn with_indexes(served: &Served, indexes: &Value) -> u16 {
     served.ask("PUT", USERS, &["Content-Type: application/json"], json!({"indexes": indexes}).to_string()).status
 }
 
@@ -147,4 +147,46 @@ fn an_index_that_comes_later_misses_nothing_that_was_written_meanwhile() {
     assert_eq!(with_indexes(&served, &json!([])), 204);
     let gone = served.ask("GET", &format!("{USERS}/kv?index=group"), &[], "");
     assert_eq!(gone.status, 400, "{gone:?}");
+}
+
+#[test]
+fn a_document_that_an_index_cannot_read_is_refused() {
+    let served = Served::start(1);
+    with_indexes(&served, &json!([{"name": "email", "path": "/email", "unique": true}]));
+    assert_eq!(put(&served, 0, "ann", &json!({"email": "a"})), 204);
+    for other in [&br#""\ud83d""#[..], b"NaN", b"\"J\xf6rg\""] {
+        let document = [br#"{"email":"a","other":"#, other, b"}"].concat();
+        let refused = served.ask("PUT", &format!("{USERS}/kv/bob"), &[], document);
+        assert_eq!(refused.status, 400, "{}", other.escape_ascii());
+        assert!(refused.json()["detail"].as_str().unwrap().contains("key \"bob\" is not valid JSON"), "{refused:?}");
+    }
+    assert_eq!(served.ask("PUT", &format!("{USERS}/kv/photo"), &[], b"\xff\xd8\xff\xe0").status, 204);
+}
+
+#[test]
+fn numeric_bounds_find_strings_in_an_index_without_numbers() {
+    let served = Served::start(1);
+    with_indexes(&served, &json!([{"name": "born", "path": "/born"}, {"name": "age", "path": "/age"}]));
+    put(&served, 0, "ann", &json!({"born": "2024-03-01", "age": 2}));
+    put(&served, 0, "bob", &json!({"born": "2025-03-01", "age": "unknown"}));
+    assert_eq!(keys(&served, "index=born&from=2024&to=2025"), ["ann"]);
+    assert_eq!(keys(&served, "index=born&from=2025"), ["bob"]);
+    assert_eq!(keys(&served, "index=age&from=1"), ["ann"]);
+}
+
+/// Small values come first, so that many entries are read at once when the large ones are reached.
+#[test]
+fn large_values_are_found_through_an_index() {
+    let served = Served::start(1);
+    with_indexes(&served, &json!([{"name": "n", "path": "/n"}]));
+    let all: Vec<String> = (0..46).map(|number| format!("{number:02}")).collect();
+    for (number, key) in all.iter().enumerate() {
+        let text = "x".repeat(if number < 28 { 1 } else { 1 << 20 });
+        let document = format!(r#"{{"n":{number},"text":"{text}"}}"#);
+        assert_eq!(served.ask("PUT", &format!("{USERS}/kv/{key}"), &[], document).status, 204);
+    }
+    for (query, expected) in [("from=28&limit=1", &all[28..29]), ("limit=100", &all[..])] {
+        let page = served.ask("GET", &format!("{USERS}/kv?index=n&keys_only=true&{query}"), &[], "").json();
+        assert_eq!(page["items"], expected.iter().map(|key| json!({"key": key})).collect::<Value>(), "{page}");
+    }
 }

@@ -101,3 +101,18 @@ fn elements_of_deleted_collections_are_removed() {
     }
     connection.expect(&[("SMEMBERS stays", "[a b]"), ("HGETALL changed", "[b 2]")]);
 }
+
+#[test]
+fn an_index_of_a_list_that_is_never_empty_has_an_element() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &["--status-addr", "off"]);
+    let gateway = Gateway::start(&node);
+    let (mut writer, mut reader) = (gateway.connect(), gateway.connect());
+    writer.expect(&[("RPUSH ring x x x x x", ":5")]);
+    std::thread::scope(|scope| {
+        let rotating = scope.spawn(|| (0..200).for_each(|_| writer.expect(&[("RPOPLPUSH ring ring", "x")])));
+        while !rotating.is_finished() {
+            reader.expect(&[("LINDEX ring -1", "x")]);
+        }
+    });
+}

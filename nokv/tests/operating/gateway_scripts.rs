@@ -1,6 +1,8 @@
 //! Scripts over gateways: each is one transaction, whoever else writes, and a script that was loaded is known to all
 //! gateways.
 
+use std::collections::BTreeSet;
+
 use tempfile::TempDir;
 
 use crate::gateway::Gateway;
@@ -50,4 +52,17 @@ fn scripts_are_one_transaction_and_known_to_all_gateways() {
         ("SCRIPT FLUSH", "+OK"),
         (&line, "-NOSCRIPT No matching script. Please use EVAL."),
     ]);
+}
+
+#[test]
+fn each_script_has_a_time_of_its_own() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &["--status-addr", "off"]);
+    let gateways = [Gateway::start(&node), Gateway::start(&node)];
+    let script = "EVAL \"local now = redis.call('TIME') assert(redis.call('TIME')[2] == now[2]) return now\" 0";
+    let mut connections = gateways.each_ref().map(Gateway::connect);
+    // The scripts of a pipeline share a transaction, as do those of concurrent clients.
+    connections.iter_mut().for_each(|connection| connection.send(&[script; 50].join("\r\n")));
+    let times: BTreeSet<String> = (0..100).map(|number| connections[number % 2].reply()).collect();
+    assert_eq!(times.len(), 100, "{times:?}");
 }

@@ -12,6 +12,7 @@ mod embedded;
 mod failover;
 mod gateway;
 mod gateway_collections;
+mod gateway_memory;
 mod gateway_scripts;
 mod gateway_throttled;
 mod gateway_waiting;

@@ -13,6 +13,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 
 use super::ranges::Range;
+use super::server_commands::time_reply;
 use super::table::{Action, BadCall, Command, look_up};
 use crate::redis::connection::serve::Shared;
 use crate::redis::exec::attempt::{Attempt, Source};
@@ -62,6 +63,16 @@ struct Known {
     bytes: usize,
 }
 
+/// What the commands of one script share.
+struct Run {
+    database: Database,
+    is_read_only: bool,
+    /// Commands on ranges pass what was changed on to the transaction, from where it cannot be taken back.
+    has_ranges: bool,
+    /// The result of its first `TIME`.
+    time_us: Option<u64>,
+}
+
 impl Default for Scripts {
     fn default() -> Self {
         Self { known: Mutex::default(), running: Arc::new(Semaphore::new(RUNNING_MAX)) }
@@ -75,7 +86,9 @@ impl Scripts {
         if known.bytes + text.len() > TEXT_BYTES_MAX {
             *known = Known::default();
         }
-        if known.texts.insert(digest.clone(), text.clone()).is_none() {
+        if !known.texts.contains_key(&digest) {
+            // A copy, because `text` keeps the whole buffer of its connection alive.
+            known.texts.insert(digest.clone(), Bytes::copy_from_slice(text));
             known.bytes += text.len();
         }
         digest
@@ -209,7 +222,7 @@ impl Attempt<'_> {
         })
     }
 
-    async fn run_script(&mut self, script: Script, mut database: Database, is_read_only: bool) -> Result<Ended> {
+    async fn run_script(&mut self, script: Script, database: Database, is_read_only: bool) -> Result<Ended> {
         let before = self.view.clone();
         let Ok(place) = self.shared.scripts.running.clone().acquire_owned().await else {
             return Ok(Ended::Stopped("ERR the gateway is shutting down".to_owned()));
@@ -219,12 +232,11 @@ impl Attempt<'_> {
             let _place = place;
             run(&script, &calls)
         });
-        // Commands on ranges pass what was changed on to the transaction, from where it cannot be taken back.
-        let mut has_ranges = false;
+        let mut state = Run { database, is_read_only, has_ranges: false, time_us: None };
         let stopped = loop {
             match timeout(TIME_MAX + GRACE, asked.recv()).await {
                 Ok(Some(Asked { args, reply })) => {
-                    let outcome = self.run_called(args, &mut database, is_read_only, &mut has_ranges).await?;
+                    let outcome = self.run_called(args, &mut state).await?;
                     // A script that is gone needs no reply.
                     let _ = reply.send(outcome);
                 }
@@ -236,7 +248,7 @@ impl Attempt<'_> {
                 Err(_) => break "ERR the script did not respond and was abandoned; nothing was written".to_owned(),
             }
         };
-        if has_ranges && matches!(self.source, Source::Transaction(_)) {
+        if state.has_ranges && matches!(self.source, Source::Transaction(_)) {
             return Err(Error::Refused { address: "this gateway".to_owned(), reason: stopped });
         }
         self.view = before;
@@ -244,13 +256,7 @@ impl Attempt<'_> {
     }
 
     /// Runs a command that a script calls.
-    async fn run_called(
-        &mut self,
-        args: Request,
-        database: &mut Database,
-        is_read_only: bool,
-        has_ranges: &mut bool,
-    ) -> Result<Reply> {
+    async fn run_called(&mut self, args: Request, state: &mut Run) -> Result<Reply> {
         let command = match look_up(&args) {
             Ok(command) => command,
             Err(BadCall::Arity(_)) => {
@@ -258,7 +264,7 @@ impl Attempt<'_> {
             }
             Err(BadCall::Unknown(_)) => return Ok(Reply::error("ERR Unknown Redis command called from script")),
         };
-        if command.writes() && is_read_only {
+        if command.writes() && state.is_read_only {
             return Ok(Reply::error("ERR Write commands are not allowed from read-only scripts."));
         }
         match command.action {
@@ -268,11 +274,11 @@ impl Attempt<'_> {
             | Action::Waits(_)
             | Action::Script(_)
             | Action::Range(Range::Scripts(_)) => {
-                return self.run_simple(command, &args, database).await;
+                return self.run_simple(command, &args, state).await;
             }
-            Action::Range(_) => *has_ranges = true,
+            Action::Range(_) => state.has_ranges = true,
         }
-        match Call::new(command, args, *database, self.shared.limits.key_bytes) {
+        match Call::new(command, args, state.database, self.shared.limits.key_bytes) {
             // It is never a script again.
             Ok(call) => Box::pin(self.run_one(&call, &[])).await,
             Err(refused) => Ok(refused),
@@ -280,21 +286,22 @@ impl Attempt<'_> {
     }
 
     /// The few commands without keys that make sense in a script.
-    async fn run_simple(&mut self, command: &Command, args: &[Bytes], database: &mut Database) -> Result<Reply> {
+    async fn run_simple(&mut self, command: &Command, args: &[Bytes], state: &mut Run) -> Result<Reply> {
         match (command.name, args) {
             ("ping", [_]) => Ok(Reply::Simple("PONG")),
             ("ping" | "echo", [_, text]) => Ok(Reply::Bulk(text.clone())),
             ("time", _) => {
-                // One moment for the whole script, by which keys end too.
-                let ms = self.now().physical_ms();
-                Ok(Reply::Array(vec![
-                    Reply::text((ms / 1_000).to_string()),
-                    Reply::text((ms % 1_000 * 1_000).to_string()),
-                ]))
+                // Not the transaction's time, which the scripts of several clients may share.
+                let now_us = match state.time_us {
+                    Some(now_us) => now_us,
+                    None => self.shared.clock.unique_us(self.shared.gateway.client()).await?,
+                };
+                state.time_us = Some(now_us);
+                Ok(time_reply(now_us))
             }
             ("select", [_, number]) => match number_of_database(number) {
                 Ok(number) => {
-                    *database = self.shared.databases.open(self.shared.gateway.client(), number).await?;
+                    state.database = self.shared.databases.open(self.shared.gateway.client(), number).await?;
                     Ok(Reply::OK)
                 }
                 Err(Stop::Error(text)) => Ok(Reply::error(text)),

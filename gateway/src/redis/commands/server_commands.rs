@@ -26,11 +26,14 @@ pub(crate) fn role(_: &mut Context<'_>, _: &[Bytes]) -> Reply {
 }
 
 pub(crate) fn time(context: &mut Context<'_>, _: &[Bytes]) -> Reply {
-    let here = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     // A gateway that has just begun knows no other time than its machine's.
-    let ms = context.shared.clock.guess().map_or(here.as_millis(), |now| u128::from(now.physical_ms()));
-    let micros = (ms % 1_000) * 1_000 + u128::from(here.subsec_micros() % 1_000);
-    Reply::Array(vec![Reply::text((ms / 1_000).to_string()), Reply::text(micros.to_string())])
+    let here = || u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros());
+    time_reply(context.shared.clock.guess_us().unwrap_or_else(|| here().unwrap_or_default()))
+}
+
+/// The reply to `TIME`.
+pub(super) fn time_reply(now_us: u64) -> Reply {
+    Reply::Array([now_us / 1_000_000, now_us % 1_000_000].map(|part| Reply::text(part.to_string())).into())
 }
 
 /// Names of all commands, without subcommands.

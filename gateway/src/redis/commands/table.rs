@@ -50,7 +50,7 @@ pub(crate) enum Action {
 pub(crate) enum Access {
     None,
     Reads,
-    /// It may read several elements, which are to be of one moment.
+    /// It may read several elements, or one that its entry points to. All are to be of one moment.
     ReadsMany,
     /// It reads them, and may change them.
     Changes,
@@ -354,7 +354,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     list("lmpop", -4, Changes, COUNTED, lists::lmpop, "Pops elements from the first non-empty list"),
     list("llen", 2, Reads, ONE, lists::llen, "Returns the length of a list"),
     list("lrange", 4, ReadsMany, ONE, lists::lrange, "Returns the elements in a range of indexes"),
-    list("lindex", 3, Reads, ONE, lists::lindex, "Returns the element at an index"),
+    list("lindex", 3, ReadsMany, ONE, lists::lindex, "Returns the element at an index"),
     list("lset", 4, Changes, ONE, lists::lset, "Sets the element at an index"),
     list("lrem", 4, Changes, ONE, lists::lrem, "Removes elements that are equal to a value"),
     list("ltrim", 4, Changes, ONE, lists::ltrim, "Trims a list to a range of indexes"),

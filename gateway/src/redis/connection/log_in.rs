@@ -138,6 +138,14 @@ impl Connection {
         !self.is_known() && matches!(self.home.gateway.identity_of(self.peer.as_ref()), Identity::Unknown)
     }
 
+    /// Whether its commands are refused until it authenticates, or connects with TLS.
+    pub(crate) fn must_authenticate(&self) -> bool {
+        let gateway = &self.home.gateway;
+        gateway.is_strict()
+            && !self.is_known()
+            && matches!(gateway.identity_of(self.peer.as_ref()), Identity::Unknown | Identity::Plain)
+    }
+
     /// As it was before anybody was named.
     pub(crate) fn log_out(&mut self) {
         self.become_user(self.home.clone());

@@ -6,11 +6,13 @@
 //! | `serve.rs` | accepts connections, and shuts them down gracefully |
 //! | `session.rs`, `log_in.rs` | the state of a connection; `AUTH` and `HELLO` |
 //! | `multi.rs` | `MULTI`, `EXEC` and `WATCH` |
+//! | `output.rs` | replies that are not sent yet |
 //! | `barrier.rs` | commands that wait for all earlier commands of the connection |
 
 pub(super) mod barrier;
 pub(super) mod log_in;
 pub(super) mod multi;
+mod output;
 pub(super) mod serve;
 pub(super) mod session;
 
@@ -23,8 +25,8 @@ use nokv_spaces::Database;
 use nokv_transport::tls::{Peer, Stream};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::watch;
-use tokio::time::timeout;
 
+use self::output::Output;
 use self::serve::Shared;
 use self::session::{Context, Session};
 use super::commands::ranges::Range;
@@ -39,8 +41,10 @@ use crate::limits::Share;
 pub(super) const READ_BYTES: usize = 16 << 10;
 /// Time in which the other side has to send more of a request that it has begun, or take more of its replies.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// Replies that wait for others before they are sent.
-const OUTPUT_BYTES: usize = 1 << 20;
+/// Requests that are received while the client does not read its replies.
+const PIPELINE_BYTES_MAX: usize = 128 << 20;
+/// Size of a buffer above which it is released after use.
+const KEPT_BYTES_MAX: usize = 64 << 10;
 
 /// The state of a connection.
 pub(super) struct Connection {
@@ -58,12 +62,12 @@ pub(super) struct Connection {
     replies: Vec<Option<Reply>>,
     calls: Vec<Call>,
     call_bytes: usize,
-    output: BytesMut,
+    output: Output,
 }
 
 impl Connection {
     pub(super) fn new(shared: Arc<Shared>, session: Session, peer: Option<Arc<Peer>>) -> Self {
-        let (replies, calls, output) = (Vec::new(), Vec::new(), BytesMut::new());
+        let (replies, calls, output) = (Vec::new(), Vec::new(), Output::default());
         let share = shared.share(&session);
         let home = shared.clone();
         Self { home, share, shared, session, peer, ends: false, replies, calls, call_bytes: 0, output }
@@ -78,17 +82,23 @@ impl Connection {
 
     async fn serve(&mut self, socket: &mut Stream, stopped: &mut watch::Receiver<bool>) -> io::Result<()> {
         let (mut decoder, mut input) = (Decoder::default(), BytesMut::new());
+        let mut is_input_large = false;
         while !self.ends {
+            is_input_large |= input.len() > KEPT_BYTES_MAX;
+            decoder.restrict(self.must_authenticate());
             match decoder.next(&mut input) {
                 Ok(Some(request)) => {
                     if let Some(call) = self.accept(request).await {
-                        self.send(socket).await?;
+                        self.send(socket, &mut input).await?;
                         let reply = self.wait(call, socket, &mut input, stopped).await?;
                         self.ends = reply.is_none();
                         self.replies.extend(reply.map(Some));
                     }
-                    if self.output.len() >= OUTPUT_BYTES {
-                        self.send(socket).await?;
+                    if self.calls.is_empty() || self.replies.len() >= 2 * CALLS_MAX {
+                        self.flush().await;
+                    }
+                    if self.output.is_full() {
+                        self.send(socket, &mut input).await?;
                     }
                     continue;
                 }
@@ -99,9 +109,13 @@ impl Connection {
                 }
             }
             self.flush().await;
-            self.send(socket).await?;
-            if self.ends {
-                break;
+            let unread = input.len();
+            self.send(socket, &mut input).await?;
+            if self.ends || input.len() > unread {
+                continue;
+            }
+            if input.is_empty() && std::mem::take(&mut is_input_large) {
+                input = BytesMut::new();
             }
             input.reserve(READ_BYTES);
             // Who has begun a request has to go on with it. Between two of them, a connection may rest for days.
@@ -115,19 +129,14 @@ impl Connection {
         }
         // The reply to what ended it may still wait.
         self.flush().await;
-        self.send(socket).await?;
+        self.send(socket, &mut input).await?;
         socket.shutdown().await
     }
 
     /// Sends the replies that there are, to who takes them.
-    async fn send(&mut self, socket: &mut Stream) -> io::Result<()> {
-        self.share.iter().for_each(|share| share.use_up(self.output.len()));
-        while !self.output.is_empty() {
-            if timeout(SILENCE_MAX, socket.write_buf(&mut self.output)).await?? == 0 {
-                return Err(io::ErrorKind::WriteZero.into());
-            }
-        }
-        Ok(())
+    async fn send(&mut self, socket: &mut Stream, input: &mut BytesMut) -> io::Result<()> {
+        let input_max = if self.must_authenticate() { KEPT_BYTES_MAX } else { PIPELINE_BYTES_MAX };
+        self.output.send(socket, (input, input_max), self.share.as_ref()).await
     }
 
     /// Takes a request. Its reply may come later, with others. Returns a command that may wait: all before it is done.
@@ -231,7 +240,7 @@ impl Connection {
             waiting.zip(outcomes).for_each(|(reply, outcome)| *reply = Some(outcome));
         }
         for reply in self.replies.drain(..).flatten() {
-            reply.encode(self.session.protocol, &mut self.output);
+            self.output.push(reply, self.session.protocol);
         }
     }
 }

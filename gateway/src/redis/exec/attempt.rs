@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use nokv_client::{Mutation, Result, Snapshot, Timestamp, Transaction, Write};
+use nokv_client::{InvalidInput, Mutation, Result, Snapshot, Timestamp, Transaction, Write};
 use tokio::time::Instant;
 
 use super::call::Call;
@@ -126,6 +126,7 @@ impl<'s> Attempt<'s> {
             // These need no cluster, and are not sent here.
             Action::Session(_) | Action::BarrierCommand(_) => return Ok(Reply::error("ERR not allowed here")),
         };
+        self.check_size()?;
         self.view.seed = fastrand::u64(..);
         // What the commands before it have read is not held against it.
         if self.view.elements.is_full() {
@@ -142,6 +143,17 @@ impl<'s> Attempt<'s> {
                 }
             }
         }
+    }
+
+    /// Fails as the commit would if the changes are too large, before further commands fill the memory.
+    fn check_size(&self) -> Result<()> {
+        let options = self.shared.gateway.client().options();
+        let (bytes, bytes_max) = (self.view.changed_bytes(), options.transaction_bytes_max);
+        if bytes <= bytes_max {
+            return Ok(());
+        }
+        let (keys, keys_max) = (self.view.changes().len(), options.transaction_keys_max);
+        Err(InvalidInput::TransactionTooLarge { keys, bytes, keys_max, bytes_max }.into())
     }
 
     pub(crate) fn scope(&mut self, call: &Call) -> Scope<'_> {

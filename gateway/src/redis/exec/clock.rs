@@ -1,6 +1,7 @@
 //! The cluster's time as a gateway knows it: the last timestamp that it has drawn, and the time since then.
 //! The clock of its machine plays no part, so entries end at the same moment for all gateways.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use nokv_client::{Client, Result, Timestamp};
@@ -12,12 +13,17 @@ const TRUSTED: Duration = Duration::from_secs(1);
 
 /// The gateway's estimate of the cluster's time: the last allocated timestamp plus the time elapsed since.
 #[derive(Debug, Default)]
-pub(crate) struct Clock(Mutex<Option<(Timestamp, Instant)>>);
+pub(crate) struct Clock {
+    drawn: Mutex<Option<(Timestamp, Instant)>>,
+    /// The latest results of `unique_us` and `guess_us`.
+    last_unique_us: AtomicU64,
+    last_guess_us: AtomicU64,
+}
 
 impl Clock {
     /// Notes a timestamp that was just drawn.
     pub(crate) fn note(&self, drawn: Timestamp) {
-        *self.0.lock() = Some((drawn, Instant::now()));
+        *self.drawn.lock() = Some((drawn, Instant::now()));
     }
 
     /// The present. Asks the cluster once a second at most.
@@ -25,7 +31,7 @@ impl Clock {
     /// # Errors
     /// As [`Client::timestamp`].
     pub(crate) async fn now(&self, client: &Client) -> Result<Timestamp> {
-        if let Some((drawn, at)) = *self.0.lock()
+        if let Some((drawn, at)) = *self.drawn.lock()
             && at.elapsed() < TRUSTED
         {
             return Ok(drawn.later(u64::try_from(at.elapsed().as_millis()).unwrap_or_default()));
@@ -35,9 +41,27 @@ impl Clock {
         Ok(drawn)
     }
 
-    /// The present as far as it is known, without asking.
-    pub(crate) fn guess(&self) -> Option<Timestamp> {
-        let (drawn, at) = (*self.0.lock())?;
-        Some(drawn.later(u64::try_from(at.elapsed().as_millis()).unwrap_or_default()))
+    /// The present in microseconds, different for each call on any gateway: the counter of a new timestamp serves as
+    /// the fraction of its millisecond.
+    ///
+    /// # Errors
+    /// As [`Client::timestamp`].
+    pub(crate) async fn unique_us(&self, client: &Client) -> Result<u64> {
+        let drawn = client.timestamp().await?;
+        Ok(advance(&self.last_unique_us, drawn.physical_ms() * 1_000 + drawn.logical()))
     }
+
+    /// The present in microseconds as far as it is known, without asking. It increases with each call.
+    pub(crate) fn guess_us(&self) -> Option<u64> {
+        let (drawn, at) = (*self.drawn.lock())?;
+        let elapsed_us = u64::try_from(at.elapsed().as_micros()).unwrap_or_default();
+        Some(advance(&self.last_guess_us, drawn.physical_ms() * 1_000 + elapsed_us))
+    }
+}
+
+/// Sets `last` to `now`, or to its successor if that is greater, and returns the new value.
+fn advance(last: &AtomicU64, now: u64) -> u64 {
+    let next = |last: u64| now.max(last + 1);
+    let (Ok(before) | Err(before)) = last.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(next(last)));
+    next(before)
 }

@@ -35,9 +35,21 @@ pub(crate) struct Elements {
     /// Ranges whose elements were only counted.
     counts: BTreeMap<(Bytes, Bytes), usize>,
     bytes: usize,
+    /// Bytes of the keys and values that are to be written.
+    changed_bytes: usize,
+}
+
+impl Row {
+    fn changed_bytes(&self, key_bytes: usize) -> usize {
+        if self.is_changed { key_bytes + self.value.as_ref().map_or(0, Bytes::len) } else { 0 }
+    }
 }
 
 impl Elements {
+    pub(crate) fn changed_bytes(&self) -> usize {
+        self.changed_bytes
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.rows.is_empty() && self.stretches.is_empty()
     }
@@ -164,14 +176,20 @@ impl Elements {
     pub(crate) fn change(&mut self, key: Bytes, value: Option<Bytes>) {
         // What is known not to be there need not be removed.
         let is_changed = value.is_some() || self.get(&key) != Some(None);
+        let key_bytes = key.len();
         let row = self.rows.entry(key).or_default();
+        self.changed_bytes -= row.changed_bytes(key_bytes);
         row.is_changed |= is_changed;
         row.value = value;
+        self.changed_bytes += row.changed_bytes(key_bytes);
     }
 
     /// Forgets the changes from `start` to `end`, which nobody will see.
     pub(crate) fn drop_changes(&mut self, start: &Bytes, end: &Bytes) {
-        self.rows.range_mut::<Bytes, _>(start..end).for_each(|(_, row)| row.is_changed = false);
+        for (key, row) in self.rows.range_mut::<Bytes, _>(start..end) {
+            self.changed_bytes -= row.changed_bytes(key.len());
+            row.is_changed = false;
+        }
     }
 
     /// The changes, to be written.

@@ -71,11 +71,22 @@ struct Known {
     is_changed: bool,
 }
 
+impl Known {
+    fn changed_bytes(&self) -> usize {
+        match &self.value {
+            Ok(Some(value)) if self.is_changed => value.payload.len(),
+            _ => 0,
+        }
+    }
+}
+
 /// The entries and elements that a transaction has read or changed. Commands run on this view only.
 #[derive(Clone, Debug)]
 pub(crate) struct View {
     now: Timestamp,
     entries: BTreeMap<Key, Known>,
+    /// Bytes of the values of changed entries.
+    changed_bytes: usize,
     pub(crate) elements: Elements,
     /// A timestamp that nobody else has drawn: the generation of collections that are created now. A key gets it once.
     generation: Option<u64>,
@@ -93,6 +104,7 @@ impl View {
         Self {
             now,
             entries,
+            changed_bytes: 0,
             elements: Elements::default(),
             generation: None,
             created,
@@ -150,6 +162,11 @@ impl View {
         entries.chain(self.elements.changes()).collect()
     }
 
+    /// A lower bound of the bytes that it is to write.
+    pub(crate) fn changed_bytes(&self) -> usize {
+        self.changed_bytes + self.elements.changed_bytes()
+    }
+
     /// The changes alone.
     pub(crate) fn changes(&self) -> Vec<Mutation> {
         let changed = self.entries.iter().filter(|(_, known)| known.is_changed).map(mutation);
@@ -158,6 +175,7 @@ impl View {
 
     /// Forgets all that it has read, to be read again from where the mutations are put that this returns.
     pub(crate) fn forget(&mut self) -> Vec<Mutation> {
+        self.changed_bytes = 0;
         let elements = std::mem::take(&mut self.elements);
         std::mem::take(&mut self.entries).iter().map(mutation).chain(elements.changes()).collect()
     }
@@ -243,6 +261,8 @@ impl Scope<'_> {
         // What is not there need not be removed; one that has expired may go as well.
         let is_changed = value.is_some() || !matches!(known, Some(Ok(None)));
         let is_changed = is_changed || self.view.entries.get(&key).is_some_and(|known| known.is_changed);
-        self.view.entries.insert(key, Known { value: Ok(value), is_changed });
+        let known = Known { value: Ok(value), is_changed };
+        self.view.changed_bytes += known.changed_bytes();
+        self.view.changed_bytes -= self.view.entries.insert(key, known).map_or(0, |before| before.changed_bytes());
     }
 }

@@ -12,6 +12,11 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 const STRINGS_MAX: i64 = 1 << 20;
 /// Longest string: well above the largest value, so that one too large gets an error and keeps its connection.
 const STRING_BYTES_MAX: i64 = 32 << 20;
+/// Bytes of all strings of a request: as much as a transaction may write.
+const REQUEST_BYTES_MAX: usize = 64 << 20;
+/// Most strings, and the longest one, before authentication: as in Redis.
+const RESTRICTED_STRINGS_MAX: i64 = 10;
+const RESTRICTED_STRING_BYTES_MAX: usize = 16 << 10;
 /// Room made at once for the strings of a request that is to have more.
 const STRINGS_AT_ONCE: usize = 64;
 
@@ -31,9 +36,17 @@ pub struct Decoder {
     length: Option<usize>,
     /// Bytes that were searched for the end of a line.
     searched: usize,
+    /// Bytes of the request's strings, as far as their heads have come.
+    request_bytes: usize,
+    is_restricted: bool,
 }
 
 impl Decoder {
+    /// Sets whether only small requests are accepted, as from a client that has to authenticate first.
+    pub(crate) fn restrict(&mut self, is_restricted: bool) {
+        self.is_restricted = is_restricted;
+    }
+
     /// Takes the next whole request from the front of `bytes`; `None` if more must come first.
     ///
     /// # Errors
@@ -47,6 +60,10 @@ impl Decoder {
                         let Some(line) = self.line(bytes, "too big mbulk count string")? else { return Ok(None) };
                         let count = number(&line).filter(|count| *count <= STRINGS_MAX);
                         let count = count.ok_or_else(|| Invalid("invalid multibulk length".to_owned()))?;
+                        if self.is_restricted && count > RESTRICTED_STRINGS_MAX {
+                            return Err(Invalid("unauthenticated multibulk length".to_owned()));
+                        }
+                        self.request_bytes = 0;
                         self.missing = usize::try_from(count).unwrap_or(0);
                         self.strings = Vec::with_capacity(self.missing.min(STRINGS_AT_ONCE));
                     }
@@ -86,7 +103,15 @@ impl Decoder {
                 let Some(line) = self.line(bytes, "too big bulk count string")? else { return Ok(None) };
                 let length = number(&line).filter(|length| *length <= STRING_BYTES_MAX);
                 let length = length.and_then(|length| usize::try_from(length).ok());
-                length.ok_or_else(|| Invalid("invalid bulk length".to_owned()))?
+                let length = length.ok_or_else(|| Invalid("invalid bulk length".to_owned()))?;
+                if self.is_restricted && length > RESTRICTED_STRING_BYTES_MAX {
+                    return Err(Invalid("unauthenticated bulk length".to_owned()));
+                }
+                self.request_bytes += length;
+                if self.request_bytes > REQUEST_BYTES_MAX {
+                    return Err(Invalid(format!("the request exceeds the limit of {REQUEST_BYTES_MAX} bytes")));
+                }
+                length
             }
         };
         if bytes.len() < length + 2 {
@@ -242,6 +267,18 @@ mod tests {
             let error = requests(&bytes, 1_000).unwrap_err();
             assert_eq!(error.to_string(), format!("Protocol error: {text}"));
         }
+    }
+
+    #[test]
+    fn a_request_is_refused_before_it_exceeds_its_size_limit() {
+        let string = [format!("${STRING_BYTES_MAX}\r\n").as_bytes(), &vec![0; 32 << 20], b"\r\n"].concat();
+        let (mut decoder, mut bytes) = (Decoder::default(), BytesMut::new());
+        for part in [&b"*1\r\n"[..], &string, b"*3\r\n", &string, &string] {
+            bytes.extend_from_slice(part);
+            decoder.next(&mut bytes).unwrap();
+        }
+        let refused = decoder.next(&mut BytesMut::from("$1\r\n")).unwrap_err();
+        assert_eq!(refused.0, "the request exceeds the limit of 67108864 bytes");
     }
 
     /// A head alone takes no memory for what it says is to come.

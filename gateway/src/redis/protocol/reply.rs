@@ -2,7 +2,7 @@
 //! What only the third has, a map for instance, becomes what clients of the second expect in its place.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use nokv_client::{Error, Refusal};
+use nokv_client::{Error, InvalidInput, Refusal};
 
 use super::number::float_text;
 
@@ -63,52 +63,54 @@ impl Reply {
             Error::Refused { .. } if matches!(error.refusal(), Some(Refusal::NotPermitted { .. })) => "NOPERM",
             Error::InvalidInput(_) | Error::Refused { .. } | Error::Protocol(_) => "ERR",
         };
-        Self::error(format!("{code} {error}"))
+        let advice = match error {
+            Error::InvalidInput(InvalidInput::TransactionTooLarge { .. }) => {
+                "; nothing was written: change fewer elements at a time, such as by trimming in several steps (each \
+                 element counts as one key, a member of a sorted set as two)"
+            }
+            _ => "",
+        };
+        Self::error(format!("{code} {error}{advice}"))
     }
 
-    /// Appends its bytes.
-    pub(crate) fn encode(&self, protocol: Protocol, out: &mut BytesMut) {
+    /// Appends its own bytes, and returns the elements that follow them. An array may name one large value many times,
+    /// so it is encoded only as fast as it is sent.
+    pub(crate) fn encode_head(self, protocol: Protocol, out: &mut BytesMut) -> Vec<Reply> {
         let is_third = protocol == Protocol::Resp3;
+        let mut list = |kind: u8, length: usize, elements: Vec<Reply>| {
+            line(out, kind, length.to_string().as_bytes());
+            elements
+        };
+        let flat = |pairs: Vec<(Reply, Reply)>| pairs.into_iter().flat_map(<[Reply; 2]>::from).collect();
         match self {
+            Self::Set(replies) if is_third => return list(b'~', replies.len(), replies),
+            Self::Array(replies) | Self::Set(replies) => return list(b'*', replies.len(), replies),
+            Self::Map(pairs) if is_third => return list(b'%', pairs.len(), flat(pairs)),
+            Self::Pairs(pairs) if is_third => {
+                let pair = |(one, other)| Self::Array(vec![one, other]);
+                return list(b'*', pairs.len(), pairs.into_iter().map(pair).collect());
+            }
+            Self::Map(pairs) | Self::Pairs(pairs) => return list(b'*', pairs.len() * 2, flat(pairs)),
             Self::Simple(word) => line(out, b'+', word.as_bytes()),
             Self::Status(word) => line(out, b'+', word.replace(['\r', '\n'], " ").as_bytes()),
             // A line end within would begin another reply.
             Self::Error(text) => line(out, b'-', text.replace(['\r', '\n'], " ").as_bytes()),
             Self::Integer(number) => line(out, b':', number.to_string().as_bytes()),
-            Self::Bulk(bytes) => string(out, b'$', &[], bytes),
-            Self::Verbatim(text) if is_third => string(out, b'=', b"txt:", text),
-            Self::Verbatim(text) => string(out, b'$', &[], text),
-            Self::Array(replies) | Self::Set(replies) => {
-                let kind = if is_third && matches!(self, Self::Set(_)) { b'~' } else { b'*' };
-                line(out, kind, replies.len().to_string().as_bytes());
-                replies.iter().for_each(|reply| reply.encode(protocol, out));
-            }
-            Self::Map(pairs) => {
-                let (kind, length) = if is_third { (b'%', pairs.len()) } else { (b'*', pairs.len() * 2) };
-                line(out, kind, length.to_string().as_bytes());
-                for (key, value) in pairs {
-                    key.encode(protocol, out);
-                    value.encode(protocol, out);
-                }
-            }
-            Self::Pairs(pairs) if is_third => {
-                line(out, b'*', pairs.len().to_string().as_bytes());
-                for (one, other) in pairs {
-                    out.put_slice(b"*2\r\n");
-                    one.encode(protocol, out);
-                    other.encode(protocol, out);
-                }
-            }
-            Self::Pairs(pairs) => {
-                line(out, b'*', (pairs.len() * 2).to_string().as_bytes());
-                pairs.iter().flat_map(|(one, other)| [one, other]).for_each(|reply| reply.encode(protocol, out));
-            }
-            Self::Double(number) if is_third => line(out, b',', float_text(*number).as_bytes()),
-            Self::Double(number) => string(out, b'$', &[], float_text(*number).as_bytes()),
+            Self::Verbatim(text) if is_third => string(out, b'=', b"txt:", &text),
+            Self::Bulk(bytes) | Self::Verbatim(bytes) => string(out, b'$', &[], &bytes),
+            Self::Double(number) if is_third => line(out, b',', float_text(number).as_bytes()),
+            Self::Double(number) => string(out, b'$', &[], float_text(number).as_bytes()),
             Self::Nil | Self::NilArray if is_third => out.put_slice(b"_\r\n"),
             Self::Nil => out.put_slice(b"$-1\r\n"),
             Self::NilArray => out.put_slice(b"*-1\r\n"),
         }
+        Vec::new()
+    }
+
+    /// Appends all of its bytes.
+    #[cfg(test)]
+    pub(crate) fn encode(&self, protocol: Protocol, out: &mut BytesMut) {
+        self.clone().encode_head(protocol, out).iter().for_each(|element| element.encode(protocol, out));
     }
 }
 

@@ -1,14 +1,14 @@
-//! The library `cjson`: tables as JSON and back. A table is an array if its keys are the numbers from 1 on; an empty
+//! The library `cjson`: tables as JSON. A table is an array if its keys are the numbers from 1 on; an empty
 //! one is an object.
 
 use mlua::{Lua, Value};
-use serde_json::Value as Json;
 
+use super::memory;
 use super::values::Keys;
 use crate::redis::protocol::number::float_text;
 
 /// Tables within tables: what fits the stack of a thread several times.
-const DEPTH_MAX: usize = 200;
+pub(super) const DEPTH_MAX: usize = 200;
 /// Places of an array up to which gaps are allowed.
 const GAPS_MAX: usize = 10;
 
@@ -24,6 +24,7 @@ pub(super) fn encode(lua: &Lua, value: Value) -> mlua::Result<(bool, Value)> {
 type Written = Result<(), String>;
 
 fn write(value: &Value, out: &mut Vec<u8>, depth: usize) -> mlua::Result<Written> {
+    memory::check(out.len())?;
     match value {
         Value::Nil => out.extend(b"null"),
         value if value.is_null() => out.extend(b"null"),
@@ -33,7 +34,7 @@ fn write(value: &Value, out: &mut Vec<u8>, depth: usize) -> mlua::Result<Written
             return Ok(Err("Cannot serialise number: must not be NaN or Inf".to_owned()));
         }
         Value::Number(number) => out.extend(number_text(*number).bytes()),
-        Value::String(text) => write_string(&text.as_bytes(), out),
+        Value::String(text) => write_string(&text.as_bytes(), out)?,
         Value::Table(table) => {
             if depth >= DEPTH_MAX {
                 return Ok(Err(format!("Cannot serialise, excessive depth ({})", depth + 1)));
@@ -50,9 +51,10 @@ fn number_text(number: f64) -> String {
     float_text(format!("{number:.13e}").parse().unwrap_or(number))
 }
 
-fn write_string(text: &[u8], out: &mut Vec<u8>) {
+fn write_string(text: &[u8], out: &mut Vec<u8>) -> mlua::Result<()> {
     out.push(b'"');
     for byte in text {
+        memory::check(out.len())?;
         match byte {
             b'"' | b'\\' | b'/' => out.extend([b'\\', *byte]),
             b'\n' => out.extend(b"\\n"),
@@ -65,6 +67,7 @@ fn write_string(text: &[u8], out: &mut Vec<u8>) {
         }
     }
     out.push(b'"');
+    Ok(())
 }
 
 fn write_table(table: &mlua::Table, out: &mut Vec<u8>, depth: usize) -> mlua::Result<Written> {
@@ -92,9 +95,9 @@ fn write_table(table: &mlua::Table, out: &mut Vec<u8>, depth: usize) -> mlua::Re
             out.push(b',');
         }
         match key {
-            Value::String(text) => write_string(&text.as_bytes(), out),
-            Value::Integer(number) => write_string(number.to_string().as_bytes(), out),
-            Value::Number(number) => write_string(number_text(number).as_bytes(), out),
+            Value::String(text) => write_string(&text.as_bytes(), out)?,
+            Value::Integer(number) => write_string(number.to_string().as_bytes(), out)?,
+            Value::Number(number) => write_string(number_text(number).as_bytes(), out)?,
             _ => return Ok(Err("Cannot serialise table: table key must be a number or string".to_owned())),
         }
         out.push(b':');
@@ -104,36 +107,4 @@ fn write_table(table: &mlua::Table, out: &mut Vec<u8>, depth: usize) -> mlua::Re
     }
     out.push(b'}');
     Ok(Ok(()))
-}
-
-/// The value of a text, or an error.
-pub(super) fn decode(lua: &Lua, text: mlua::String) -> mlua::Result<(bool, Value)> {
-    match serde_json::from_slice(&text.as_bytes()) {
-        Ok(json) => Ok((true, read(lua, json)?)),
-        Err(error) => Ok((false, Value::String(lua.create_string(format!("Expected a JSON value: {error}"))?))),
-    }
-}
-
-fn read(lua: &Lua, json: Json) -> mlua::Result<Value> {
-    Ok(match json {
-        Json::Null => Value::NULL,
-        Json::Bool(flag) => Value::Boolean(flag),
-        Json::Number(number) => Value::Number(number.as_f64().unwrap_or_default()),
-        Json::String(text) => Value::String(lua.create_string(text)?),
-        Json::Array(values) => {
-            let table = lua.create_table_with_capacity(values.len(), 0)?;
-            for (place, value) in values.into_iter().enumerate() {
-                table.raw_set(place + 1, read(lua, value)?)?;
-            }
-            Value::Table(table)
-        }
-        Json::Object(fields) => {
-            let table = lua.create_table()?;
-            for (name, value) in fields {
-                // A key that is a number stays text, as in the original.
-                table.raw_set(lua.create_string(name)?, read(lua, value)?)?;
-            }
-            Value::Table(table)
-        }
-    })
 }

@@ -11,6 +11,8 @@
 //! | `run.rs` | running a script: its state, its bounds, how it ends |
 //! | `prelude.lua` | what scripts find: `redis`, `cjson`, `cmsgpack`, `struct`, `bit`, and what they do not find |
 //! | `values.rs` | replies as values of Lua, and values as replies |
+//! | `memory.rs` | the memory limit, for what is built outside Lua |
+//! | `json_decode.rs` | `cjson.decode` |
 //! | `fuzzing.rs` | the entry for fuzz targets |
 //! | `variadic.rs` | the limit on the number of arguments of a function |
 //! | `json.rs`, `msgpack.rs`, `structs.rs`, `bits.rs` | the libraries `cjson`, `cmsgpack`, `struct` and `bit` |
@@ -18,6 +20,8 @@
 mod bits;
 mod fuzzing;
 mod json;
+mod json_decode;
+mod memory;
 mod msgpack;
 mod run;
 mod structs;

@@ -5,7 +5,7 @@ use bytes::{Buf as _, BufMut as _};
 use mlua::{Lua, MultiValue, String as Text, Table, Value};
 
 use super::values::Keys;
-use super::variadic;
+use super::{memory, variadic};
 
 /// Tables within tables; what is deeper is nil.
 const DEPTH_MAX: usize = 16;
@@ -49,6 +49,7 @@ fn pack(lua: &Lua, values: MultiValue) -> mlua::Result<Text> {
 }
 
 fn write(value: &Value, out: &mut Vec<u8>, depth: usize) -> mlua::Result<()> {
+    memory::check(out.len())?;
     match value {
         Value::Boolean(flag) => out.put_u8(0xc2 + u8::from(*flag)),
         Value::Integer(number) => write_integer(*number, out),

@@ -10,15 +10,13 @@ use mlua::{ChunkMode, Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Va
 use slog::{Logger, debug, info, warn};
 use tokio::sync::{mpsc, oneshot};
 
-use super::{bits, json, msgpack, structs, values, variadic};
+use super::memory::{self, BYTES_MAX, NO_MEMORY};
+use super::{bits, json, json_decode, msgpack, structs, values, variadic};
 use crate::redis::commands::server_commands::REDIS_VERSION;
 use crate::redis::protocol::reply::Reply;
 
-/// Memory of a script.
-const BYTES_MAX: usize = 64 << 20;
 /// Instructions between two looks at the clock.
 const INSTRUCTIONS: u32 = 1_000;
-const NO_MEMORY: &str = "not enough memory";
 const PRELUDE: &str = include_str!("prelude.lua");
 /// As Redis has it in its messages.
 const NAME: &str = "@user_script";
@@ -54,17 +52,22 @@ pub(in super::super) enum Ended {
 
 /// Runs a script, whose commands go to `calls`.
 pub(in super::super) fn run(script: &Script, calls: &mpsc::Sender<Asked>) -> Ended {
-    try_run(script, calls).unwrap_or_else(|error| Ended::Stopped(format!("ERR the script was stopped: {error}")))
+    try_run(script, calls).unwrap_or_else(|error| match error {
+        mlua::Error::MemoryError(_) => Ended::Stopped(format!("ERR {}", too_large())),
+        error => Ended::Stopped(format!("ERR the script was stopped: {error}")),
+    })
 }
 
 fn try_run(script: &Script, calls: &mpsc::Sender<Asked>) -> mlua::Result<Ended> {
     let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new().catch_rust_panics(false))?;
     lua.set_memory_limit(BYTES_MAX)?;
-    let is_third = Rc::new(Cell::new(false));
-    let api = api(&lua, script, calls, &is_third)?;
+    let api = api(&lua, script, calls)?;
     let is_over = Rc::new(Cell::new(false));
     let over = is_over.clone();
     api.set("is_over", lua.create_function(move |_, ()| Ok(over.get()))?)?;
+    let lacked_memory = Rc::new(Cell::new(false));
+    let lacked = lacked_memory.clone();
+    api.set("text", lua.create_function(move |_, failure: Value| Ok(text_of(&failure, &lacked)))?)?;
     let start: Function = lua.load(PRELUDE).set_name("=prelude").set_mode(ChunkMode::Text).call(api)?;
     let chunk = lua.load(&script.text[..]).set_name(NAME).set_mode(ChunkMode::Text);
     let chunk = match chunk.into_function() {
@@ -83,7 +86,7 @@ fn try_run(script: &Script, calls: &mpsc::Sender<Asked>) -> mlua::Result<Ended> 
     }
     let (has_succeeded, value) = ended?;
     if has_succeeded {
-        return Ok(Ended::Done(values::to_reply(&value, is_third.get())?));
+        return Ok(Ended::Done(values::to_reply(&value)?));
     }
     let Value::Table(failure) = value else {
         // Without memory there is none for a table either.
@@ -92,7 +95,8 @@ fn try_run(script: &Script, calls: &mpsc::Sender<Asked>) -> mlua::Result<Ended> 
         return Ok(Ended::Stopped(format!("ERR {text}")));
     };
     let text = String::from_utf8_lossy(&failure.raw_get::<mlua::String>("err")?.as_bytes()).into_owned();
-    if text.contains(NO_MEMORY) {
+    // A script may raise an error with the same words.
+    if lacked_memory.get() && text.contains(NO_MEMORY) {
         return Ok(Ended::Stopped(format!("ERR {}", too_large())));
     }
     let place = match failure.raw_get::<Option<usize>>("where")? {
@@ -132,7 +136,8 @@ fn stop_in_time(lua: &Lua, time_max: Duration, is_over: Rc<Cell<bool>>) -> mlua:
 }
 
 /// What the prelude is given.
-fn api(lua: &Lua, script: &Script, calls: &mpsc::Sender<Asked>, is_third: &Rc<Cell<bool>>) -> mlua::Result<Table> {
+fn api(lua: &Lua, script: &Script, calls: &mpsc::Sender<Asked>) -> mlua::Result<Table> {
+    let is_third = Rc::new(Cell::new(false));
     let api = lua.create_table()?;
     api.set("keys", strings(lua, &script.keys)?)?;
     api.set("args", strings(lua, &script.args)?)?;
@@ -149,7 +154,6 @@ fn api(lua: &Lua, script: &Script, calls: &mpsc::Sender<Asked>, is_third: &Rc<Ce
         "pcall",
         variadic::function(lua, move |lua, args| values::to_lua(lua, call(&args, &calls_too)?, third_too.get()))?,
     )?;
-    api.set("text", lua.create_function(|_, failure: Value| Ok(text_of(&failure)))?)?;
     let third = is_third.clone();
     api.set(
         "setresp",
@@ -187,7 +191,7 @@ fn api(lua: &Lua, script: &Script, calls: &mpsc::Sender<Asked>, is_third: &Rc<Ce
     api.set("version_number", parts.fold(0, |number, part| number << 8 | part))?;
     api.set("null", Value::NULL)?;
     api.set("encode", lua.create_function(json::encode)?)?;
-    api.set("decode", lua.create_function(json::decode)?)?;
+    api.set("decode", lua.create_function(json_decode::decode)?)?;
     api.set("bit", bits::library(lua)?)?;
     api.set("msgpack", msgpack::library(lua)?)?;
     api.set("struct", structs::library(lua)?)?;
@@ -203,18 +207,20 @@ fn strings(lua: &Lua, texts: &[Bytes]) -> mlua::Result<Table> {
     Ok(table)
 }
 
-/// The text of an error that came from here.
-fn text_of(failure: &Value) -> String {
-    fn innermost(error: &mlua::Error) -> String {
-        match error {
-            mlua::Error::CallbackError { cause, .. } => innermost(cause),
-            mlua::Error::RuntimeError(text) | mlua::Error::MemoryError(text) => text.clone(),
-            error => format!("ERR {error}"),
-        }
+/// The text of an error that came from here. Sets `lacked_memory` if the memory limit caused it.
+fn text_of(failure: &Value, lacked_memory: &Cell<bool>) -> String {
+    let Value::Error(error) = failure else { return format!("ERR {}", failure.type_name()) };
+    let mut error = &**error;
+    while let mlua::Error::CallbackError { cause, .. } = error {
+        error = cause;
     }
-    match failure {
-        Value::Error(error) => innermost(error),
-        other => format!("ERR {}", other.type_name()),
+    match error {
+        mlua::Error::RuntimeError(text) => text.clone(),
+        mlua::Error::MemoryError(text) => {
+            lacked_memory.set(true);
+            text.clone()
+        }
+        error => format!("ERR {error}"),
     }
 }
 
@@ -223,6 +229,7 @@ fn call(args: &Variadic<Value>, calls: &mpsc::Sender<Asked>) -> mlua::Result<Rep
     if args.is_empty() {
         return Ok(Reply::error("ERR Please specify at least one argument for this redis lib call"));
     }
+    check_size(args)?;
     let Some(args) = args.iter().map(values::argument).collect() else {
         return Ok(Reply::error("ERR Lua redis lib command arguments must be strings or integers"));
     };
@@ -230,6 +237,11 @@ fn call(args: &Variadic<Value>, calls: &mpsc::Sender<Asked>) -> mlua::Result<Rep
     let gone = || mlua::Error::runtime("the gateway has abandoned the script");
     calls.blocking_send(Asked { args, reply }).map_err(|_| gone())?;
     replied.blocking_recv().map_err(|_| gone())
+}
+
+/// Refuses arguments whose copies would exceed the memory limit.
+fn check_size(args: &[Value]) -> mlua::Result<()> {
+    memory::check(args.iter().filter_map(Value::as_string).map(|text| text.as_bytes().len()).sum())
 }
 
 fn sha1hex(lua: &Lua, args: Variadic<Value>) -> mlua::Result<(bool, Value)> {
@@ -255,6 +267,7 @@ fn write_log(lua: &Lua, args: &Variadic<Value>, log: &Logger) -> mlua::Result<(b
         return refused("ERR redis.log() requires two arguments or more.");
     }
     let Some(level) = level.as_i64() else { return refused("ERR First argument must be a number (log level).") };
+    check_size(texts)?;
     let texts: Vec<_> = texts.iter().filter_map(values::argument).collect();
     let text = String::from_utf8_lossy(&texts.join(&b' ')).into_owned();
     match level {

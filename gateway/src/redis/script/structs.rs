@@ -3,6 +3,7 @@
 
 use mlua::{Lua, MultiValue, String as Text, Table, Value};
 
+use super::memory;
 use super::variadic::{self, VALUES_MAX};
 
 /// Most bytes of an integer.
@@ -125,6 +126,7 @@ fn pack(lua: &Lua, (format, values): (Text, MultiValue)) -> mlua::Result<Text> {
     let format = format.as_bytes();
     let (mut format, mut values, mut out) = (Format::new(&format), values.into_iter(), Vec::new());
     while let Some((part, before, bytes)) = format.next(out.len())? {
+        memory::check(out.len())?;
         out.resize(out.len() + before, 0);
         if part == Part::Padding {
             out.push(0);

@@ -75,6 +75,7 @@ fn values_become_replies() {
         Reply::Array(vec![text("k1"), text("k2"), text("a"), text("7"), Reply::Integer(2)]),
     );
     returns("return {double = 1.5}", Reply::Double(1.5));
+    returns("return {double = 3}", Reply::Double(3.0));
     returns("local t = {} t[1] = t return #redis.sha1hex('') == 40 and 1", Reply::Integer(1));
     returns("return _G", Reply::Array(Vec::new()));
 }
@@ -175,7 +176,7 @@ fn no_script_uses_up_the_stack() {
         ("return string.gsub(('a'):rep(100000), ('a-'):rep(100000), '')", "pattern too complex"),
         ("for word in ('a'):gmatch(('a*'):rep(100000)) do end", "pattern too complex"),
         ("local t = {} for i = 1, 900 do t = {t} end return cjson.encode(t)", "excessive depth"),
-        ("return cjson.decode(('['):rep(100000))", "Expected a JSON value"),
+        ("return cjson.decode(('['):rep(100000))", "too many nested data structures"),
         ("return cmsgpack.unpack(('\\145'):rep(100000))", "too many nested tables"),
     ] {
         let Ended::Done(Reply::Error(said)) = ended(text) else { panic!("{text} worked") };
@@ -337,4 +338,62 @@ fn no_function_panics_at_many_arguments_or_results() {
         panic!("9,000 strings were unpacked")
     };
     assert!(said.contains("too many results"), "{said}");
+}
+
+/// Each value is small in Lua, and would take gigabytes outside.
+#[test]
+fn what_is_built_outside_lua_counts_against_the_memory_limit() {
+    let values = "local s, t = ('x'):rep(2^20), {} for i = 1, 7000 do t[i] = s end";
+    for text in [
+        "return t",
+        "local e = {err = s} for i = 1, #t do t[i] = e end return t",
+        "local m = {} m[1] = m m[2] = m return m",
+        "return #cmsgpack.pack(t)",
+        "return #cjson.encode(t)",
+        "return #struct.pack(('s'):rep(#t), unpack(t))",
+        "return redis.call('one', unpack(t))",
+        "return redis.log(0, unpack(t))",
+    ] {
+        let ended = ended_with(&format!("{values} {text}"), Vec::new(), Vec::new(), Duration::MAX);
+        assert!(matches!(ended, Ended::Stopped(said) if said.contains("more than 64 MiB")), "{text}");
+    }
+}
+
+#[test]
+fn an_error_of_the_script_is_not_taken_for_a_lack_of_memory() {
+    for text in ["error('not enough memory on host 7')", "error({err = 'not enough memory'})"] {
+        assert!(matches!(ended(text), Ended::Done(Reply::Error(said)) if said.contains("not enough memory")), "{text}");
+    }
+}
+
+#[test]
+fn json_is_decoded_as_in_redis() {
+    for holds in [
+        "local n = cjson.decode('[NaN, -Infinity, 0x1F, 1e999, -0.5E1]') \
+         return n[1] ~= n[1] and n[2] == -1/0 and n[3] == 31 and n[4] == 1/0 and n[5] == -5",
+        "local s = '' for i = 0, 255 do s = s .. string.char(i) end \
+         return cjson.decode(cjson.encode({[s] = s}))[s] == s",
+        r#"return cjson.decode([[ "\u00e4\ud83c\udf4e\/" ]]) == 'ä🍎/'"#,
+        "local t = {} for i = 1, 199 do t = {t} end return #cjson.decode(cjson.encode(t)) == 1",
+        "for i = 1, 1000 do local s = ('1700000000.%07d'):format(i * 9973) \
+         if cjson.decode(s) ~= tonumber(s) then return s end end return true",
+    ] {
+        returns(holds, Reply::Integer(1));
+    }
+    for (json, error) in [
+        ("", "Expected value but found T_END at character 1"),
+        ("nope", "Expected value but found invalid token at character 1"),
+        ("[1", "Expected comma or array end but found T_END at character 3"),
+        ("[1,]", "Expected value"),
+        ("[,1]", "Expected value"),
+        (r#"{"a":1,}"#, "Expected object key string"),
+        (r#"{"a" 1}"#, "Expected colon"),
+        (r#""\ud83d""#, "Expected value"),
+        (r#""\q""#, "Expected value"),
+        (r#""a"#, "Expected value"),
+        ("1 2", "Expected the end"),
+    ] {
+        let ended = ended(&format!("return cjson.decode([==[{json}]==])"));
+        assert!(matches!(&ended, Ended::Done(Reply::Error(said)) if said.contains(error)), "{json}: {ended:?}");
+    }
 }

@@ -4,11 +4,14 @@
 use bytes::Bytes;
 use mlua::{Lua, Table, Value};
 
+use super::memory;
 use crate::redis::protocol::number::float_text;
 use crate::redis::protocol::reply::Reply;
 
 /// Tables within tables.
 const DEPTH_MAX: usize = 100;
+/// Memory of the smallest array of replies.
+const ARRAY_BYTES: usize = 4 * size_of::<Reply>();
 
 /// What a table has, by its keys. Nothing of it is held: there is room for some thousand references to Lua's values.
 pub(super) struct Keys {
@@ -95,52 +98,75 @@ pub(super) fn to_lua(lua: &Lua, reply: Reply, is_third: bool) -> mlua::Result<Va
     }
 }
 
-/// What the client gets of a script's result.
-pub(super) fn to_reply(value: &Value, is_third: bool) -> mlua::Result<Reply> {
-    reply_within(value, is_third, 0)
+/// What the client gets of a script's result. It fails if that exceeds the memory limit.
+pub(super) fn to_reply(value: &Value) -> mlua::Result<Reply> {
+    ReplyBuilder { bytes: 0 }.reply(value, 0)
 }
 
-fn reply_within(value: &Value, is_third: bool, depth: usize) -> mlua::Result<Reply> {
-    Ok(match value {
-        Value::String(text) => Reply::Bulk(Bytes::copy_from_slice(&text.as_bytes())),
-        Value::Integer(number) => Reply::Integer(*number),
-        // Without its fraction.
-        Value::Number(number) => Reply::Integer(*number as i64),
-        Value::Boolean(true) => Reply::Integer(1),
-        Value::Table(_) if depth >= DEPTH_MAX => Reply::error("ERR reached lua stack limit"),
-        Value::Table(table) => table_reply(table, is_third, depth + 1)?,
-        _ => Reply::Nil,
-    })
+/// Counts the memory of a reply while it is built.
+struct ReplyBuilder {
+    bytes: usize,
 }
 
-fn table_reply(table: &Table, is_third: bool, depth: usize) -> mlua::Result<Reply> {
-    let text = |value: &mlua::String| String::from_utf8_lossy(&value.as_bytes()).into_owned();
-    if let Value::String(error) = table.raw_get("err")? {
-        return Ok(Reply::Error(text(&error)));
+impl ReplyBuilder {
+    fn count(&mut self, bytes: usize) -> mlua::Result<()> {
+        self.bytes += bytes;
+        memory::check(self.bytes)
     }
-    if let Value::String(status) = table.raw_get("ok")? {
-        return Ok(Reply::Status(text(&status)));
+
+    fn bytes(&mut self, text: &mlua::String) -> mlua::Result<Vec<u8>> {
+        let text = text.as_bytes();
+        self.count(text.len()).map(|()| text.to_vec())
     }
-    if let number @ (Value::Integer(_) | Value::Number(_)) = table.raw_get("double")? {
-        return Ok(Reply::Double(number.as_f64().unwrap_or_default()));
+
+    fn text(&mut self, text: &mlua::String) -> mlua::Result<String> {
+        Ok(String::from_utf8_lossy(&self.bytes(text)?).into_owned())
     }
-    if let Value::Table(map) = table.raw_get("map")? {
-        let pair = |pair: mlua::Result<(Value, Value)>| {
-            let (key, value) = pair?;
-            Ok((reply_within(&key, is_third, depth)?, reply_within(&value, is_third, depth)?))
-        };
-        return map.pairs().map(pair).collect::<mlua::Result<_>>().map(Reply::Map);
+
+    fn reply(&mut self, value: &Value, depth: usize) -> mlua::Result<Reply> {
+        self.count(size_of::<Reply>() + if value.is_table() { ARRAY_BYTES } else { 0 })?;
+        Ok(match value {
+            Value::String(text) => Reply::text(self.bytes(text)?),
+            Value::Integer(number) => Reply::Integer(*number),
+            // Without its fraction.
+            Value::Number(number) => Reply::Integer(*number as i64),
+            Value::Boolean(true) => Reply::Integer(1),
+            Value::Table(_) if depth >= DEPTH_MAX => Reply::error("ERR reached lua stack limit"),
+            Value::Table(table) => self.table(table, depth + 1)?,
+            _ => Reply::Nil,
+        })
     }
-    if let Value::Table(set) = table.raw_get("set")? {
-        let member = |pair: mlua::Result<(Value, Value)>| reply_within(&pair?.0, is_third, depth);
-        return set.pairs().map(member).collect::<mlua::Result<_>>().map(Reply::Set);
-    }
-    let mut replies = Vec::new();
-    for place in 1.. {
-        match table.raw_get(place)? {
-            Value::Nil => break,
-            value => replies.push(reply_within(&value, is_third, depth)?),
+
+    fn table(&mut self, table: &Table, depth: usize) -> mlua::Result<Reply> {
+        if let Value::String(error) = table.raw_get("err")? {
+            return self.text(&error).map(Reply::Error);
         }
+        if let Value::String(status) = table.raw_get("ok")? {
+            return self.text(&status).map(Reply::Status);
+        }
+        match table.raw_get("double")? {
+            Value::Integer(number) => return Ok(Reply::Double(number as f64)),
+            Value::Number(number) => return Ok(Reply::Double(number)),
+            _ => {}
+        }
+        if let Value::Table(map) = table.raw_get("map")? {
+            let pair = |pair: mlua::Result<(Value, Value)>| {
+                let (key, value) = pair?;
+                Ok((self.reply(&key, depth)?, self.reply(&value, depth)?))
+            };
+            return map.pairs().map(pair).collect::<mlua::Result<_>>().map(Reply::Map);
+        }
+        if let Value::Table(set) = table.raw_get("set")? {
+            let member = |pair: mlua::Result<(Value, Value)>| self.reply(&pair?.0, depth);
+            return set.pairs().map(member).collect::<mlua::Result<_>>().map(Reply::Set);
+        }
+        let mut replies = Vec::new();
+        for place in 1.. {
+            match table.raw_get(place)? {
+                Value::Nil => break,
+                value => replies.push(self.reply(&value, depth)?),
+            }
+        }
+        Ok(Reply::Array(replies))
     }
-    Ok(Reply::Array(replies))
 }

@@ -1,0 +1,62 @@
+//! Long pipelines and large replies over the Redis protocol.
+//! They are served without a deadlock, and the gateway's memory does not grow with them.
+
+use tempfile::TempDir;
+
+use crate::gateway::Gateway;
+use crate::node::Node;
+
+/// `ECHO` in the form that libraries send, without the last line break.
+fn echo(text: &str) -> String {
+    format!("*2\r\n$4\r\nECHO\r\n${}\r\n{text}", text.len())
+}
+
+#[test]
+fn a_pipeline_larger_than_the_socket_buffers_is_answered() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &["--status-addr", "off"]);
+    let gateway = Gateway::start(&node);
+    let (mut connection, text) = (gateway.connect(), "x".repeat(256 << 10));
+    for _ in 0..256 {
+        connection.send(&format!("INCR n\r\n{}", echo(&text)));
+    }
+    for number in 1..=256 {
+        assert_eq!(connection.reply(), format!(":{number}"));
+        assert!(connection.reply() == text);
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn small_requests_and_idle_connections_take_little_memory() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &["--status-addr", "off"]);
+    let gateway = Gateway::start(&node);
+    let mut connection = gateway.connect();
+    connection.expect(&[("SETRANGE large 1048575 x", ":1048576")]);
+    let before = gateway.peak_mib();
+    let check = |what: &str, mib_max: usize| {
+        let mib = gateway.peak_mib().saturating_sub(before);
+        assert!(mib < mib_max, "{what} took {mib} MiB");
+    };
+    assert!(connection.ask(&format!("MGET{}", " large".repeat(200))).len() > 200 << 20);
+    check("MGET", 100);
+    connection.send(&["GET large"; 200].join("\r\n"));
+    (0..200).for_each(|_| assert_eq!(connection.reply().len(), 1 << 20));
+    check("a pipeline", 100);
+    let text = "x".repeat(4 << 20);
+    let mut idle = Vec::new();
+    for _ in 0..50 {
+        let mut connection = gateway.connect();
+        assert!(connection.ask(&echo(&text)) == text);
+        idle.push(connection);
+    }
+    check("idle connections", 100);
+    for write in ["'SETRANGE', 'k' .. i, 4e6, 'x'", "'HSET', 'k1', i, s"] {
+        let script = format!("local s = ('x'):rep(4e6) for i = 1, 150 do redis.call({write}) end");
+        let refused = connection.ask(&format!("EVAL \"{script}\" 0"));
+        assert!(refused.contains("nothing was written: change fewer elements"), "{refused}");
+        check(write, 350);
+    }
+    connection.expect(&[("EXISTS k1", ":0")]);
+}

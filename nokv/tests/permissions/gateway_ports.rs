@@ -84,6 +84,13 @@ fn a_gateway_with_a_certificate_knows_its_callers() {
     let answers = talk(Some(&nobody), redis, &ping);
     let begins: Vec<&str> = answers.lines().map(|line| line.split(' ').next().unwrap()).collect();
     assert_eq!(begins, ["-NOAUTH", "-NOAUTH", "-WRONGPASS", "+OK", "+PONG", "+OK"], "{answers}");
+    for (head, what) in [("*11\r\n", "multibulk"), ("*2\r\n$3\r\nGET\r\n$16385\r\n", "bulk")] {
+        let answer = talk(Some(&nobody), redis, head);
+        assert_eq!(answer, format!("-ERR Protocol error: unauthenticated {what} length\r\n"));
+    }
+    let large = "x".repeat(20_000);
+    let echo = format!("AUTH {anns_token}\r\n*2\r\n$4\r\nECHO\r\n$20000\r\n{large}\r\n{REDIS_ENDS}");
+    assert!(talk(Some(&nobody), redis, &echo).contains(&large));
 
     // A certificate is enough, once the gateway may ask for its users; never for who could change users.
     let refused = http(Some(&bob), web, "PUT /kv/a", "");

@@ -18,7 +18,7 @@
 //! | [`salvage`] | what salvage reads: the raft log's files and entries, RocksDB's manifest |
 //! | [`wire`] | messages between nodes: log entries, envelopes, snapshots |
 //! | [`text`] | text from people and their programs: topology files, keys on the command line, Redis requests |
-//! | [`payloads`] | binary data from users: exports, MessagePack and `struct` in Redis scripts |
+//! | [`payloads`] | binary data from users: exports, and JSON, MessagePack and `struct` in Redis scripts |
 //! | [`mutate`] | inputs from examples |
 //!
 //! Invariants: a target decides nothing but whether its input was handled; the same seed gives the same inputs.

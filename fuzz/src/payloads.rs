@@ -1,4 +1,4 @@
-//! Binary data that users supply: exports, and what Redis scripts decode with `cmsgpack` and `struct`.
+//! Binary data that users supply: exports, and what Redis scripts decode with `cjson`, `cmsgpack` and `struct`.
 //! What decodes must encode to the same data.
 
 use nokv_gateway::redis::run_with_decoders;
@@ -102,4 +102,31 @@ pub fn lua_struct(input: &[u8]) {
 pub fn lua_struct_examples() -> Vec<Vec<u8>> {
     let formats = [">bBhHlLT", "<!4 b i3 x I16 f d c2", "Bc0 s !i"];
     formats.map(|format| [format.as_bytes(), b"\n\x02abline\0", &[0x81; 64]].concat()).into()
+}
+
+const JSON: &str = "
+local is_valid, value = json_decode(...)
+if not is_valid then return end
+-- NaN and infinity are decoded, but not encoded.
+local is_encoded, text = json_encode(value)
+if not is_encoded then return end
+local is_decoded, again = json_decode(text)
+assert(is_decoded, 'what was encoded does not decode')
+assert(type(value) ~= 'string' or value == again, 'the string changed in a round trip')
+";
+
+/// JSON, as `cjson.decode` reads it.
+pub fn lua_json(input: &[u8]) {
+    assert_eq!(run_with_decoders(JSON, &[input]), Ok(()), "{}", input.escape_ascii());
+}
+
+/// Examples of [`lua_json`].
+pub fn lua_json_examples() -> Vec<Vec<u8>> {
+    let examples: [&[u8]; 4] = [
+        br#"{"a": [1, -2.5e3, 0x1f, true, false, null], "b": {"c": {}}}"#,
+        b"\"\\u00e4\\ud83c\\udf4e\\n\\\\\\\"\xff\"",
+        b"[NaN, -Infinity]",
+        &[b'['; 220],
+    ];
+    examples.map(<[u8]>::to_vec).into()
 }

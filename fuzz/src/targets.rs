@@ -35,4 +35,5 @@ pub const TARGETS: [Target; 19] = [
     Target { name: "export", run: payloads::export, examples: payloads::export_examples },
     Target { name: "msgpack", run: payloads::msgpack, examples: payloads::msgpack_examples },
     Target { name: "lua_struct", run: payloads::lua_struct, examples: payloads::lua_struct_examples },
+    Target { name: "lua_json", run: payloads::lua_json, examples: payloads::lua_json_examples },
 ];

@@ -24,6 +24,9 @@ use crate::redis::protocol::reply::Reply;
 /// Time between two looks for what other gateways have written: at first, and in the long run.
 const PAUSE: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
+/// The same for a connection behind others, which is woken when its turn comes. It looks only because those before it
+/// may be waiting for another type.
+const QUEUED_PAUSE: Duration = Duration::from_secs(2);
 /// What the other side may send ahead while it waits.
 const AHEAD_BYTES_MAX: usize = 1 << 20;
 
@@ -45,12 +48,15 @@ impl Connection {
             return Ok(Some(first));
         }
         let waiter = Waiter::new(&self.shared, call.sources());
-        let mut pause = PAUSE;
+        let (mut pause, mut nothing, mut looked) = (PAUSE, Reply::NilArray, Instant::now());
         loop {
-            let nothing = match self.shared.look(&call).await {
-                Ok(reply) => return Ok(Some(reply)),
-                Err(nothing) => nothing,
-            };
+            if waiter.is_first() || looked.elapsed() >= QUEUED_PAUSE {
+                nothing = match self.shared.look(&call).await {
+                    Ok(reply) => return Ok(Some(reply)),
+                    Err(nothing) => nothing,
+                };
+                looked = Instant::now();
+            }
             let left = until.map(|until| until.saturating_duration_since(Instant::now()));
             if left.is_some_and(|left| left.is_zero()) {
                 return Ok(Some(nothing));

@@ -52,6 +52,12 @@ impl Waiter {
         Self { shared: shared.clone(), keys, news }
     }
 
+    /// True if no connection has waited longer for one of its keys.
+    pub(crate) fn is_first(&self) -> bool {
+        let by_key = self.shared.waiters.by_key.lock();
+        self.keys.iter().filter_map(|key| by_key.get(key)?.front()).any(|first| Arc::ptr_eq(first, &self.news))
+    }
+
     /// Waits until one of its keys was written, now or since it last did.
     pub(crate) async fn news(&self) {
         self.news.notified().await;

@@ -40,6 +40,7 @@
 //! | [`backups`] | full and incremental backups, each compared with a read at its timestamp |
 //! | [`checkers`] | checkers of their histories; pure, each tested with an anomaly of its kind |
 //! | [`invariants`] | invariants at every moment, checked from outside; one file a rule |
+//! | [`isolation`] | scenarios with serializable transactions |
 //! | [`mutations`] | mistakes switched on in the code under test, and the seeds until they are found |
 //! | [`placement_world`] | placement, in a world of its own: its settings, and the two reckoned up as one |
 //! | [`replica_checks`] | scenarios with the consistency check: no false alarm, and a changed byte is found |
@@ -63,6 +64,7 @@ pub mod checkers;
 pub mod cli;
 pub mod faults;
 pub mod invariants;
+pub mod isolation;
 pub mod mutations;
 pub mod placement_world;
 pub mod random;

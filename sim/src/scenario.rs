@@ -323,6 +323,7 @@ impl Scenario {
             .chain(GO_CLIENTS)
             .chain(crate::backups::scenarios())
             .chain(FEEDS)
+            .chain(crate::isolation::SERIALIZABLE)
             .chain(crate::zones::scenarios())
             .chain(crate::replica_checks::scenarios())
     }

@@ -10,6 +10,7 @@
 //! | `bank.rs` | do transfers keep the sum |
 //! | `ledger.rs` | is each transaction visible from its commit timestamp on, whole, and only then |
 //! | `append.rs` | are lists as one order of snapshot transactions makes them |
+//! | `serializable.rs` | are transactions serializable in commit order: no write skew, no phantom |
 //! | `sequential.rs` | do inserts appear in their order |
 //! | `raw.rs` | do raw keys stay as they were acknowledged |
 //! | `feed.rs` | do change feeds and log backups show exactly what was committed |
@@ -22,6 +23,7 @@ pub mod ledger;
 pub mod raw;
 pub mod register;
 pub mod sequential;
+pub mod serializable;
 pub mod snapshot;
 
 /// A moment of a run: events are numbered in the order in which they happened.

@@ -51,12 +51,17 @@ impl Actor {
     /// Sets a client to work until the workloads stop.
     pub fn begin(workloads: &Arc<Workloads>, number: u64, mut random: Random) -> Self {
         let (client, link) = connect(&workloads.world, number, &mut random);
+        if workloads.scenario.isolation().is_some() && random.chance(700) {
+            link.allow_pushes();
+        }
         let workloads = workloads.clone();
         let other = Arc::new(TikvClient::new(&workloads.world, link.clone(), number));
         let go = workloads.scenario.has_go_clients().then(|| GoClient::new(workloads.clone(), other.clone()));
         let task = tokio::spawn(async move {
             while !workloads.stopping.load(Ordering::Relaxed) {
-                if let Some(go) = go.as_ref().filter(|_| random.chance(900)) {
+                if workloads.scenario.isolation().is_some() {
+                    workloads.operate_isolated(&client, &other, &mut random).await;
+                } else if let Some(go) = go.as_ref().filter(|_| random.chance(900)) {
                     workloads.operate_beside_go(&client, go, &mut random).await;
                 } else if random.chance(100) {
                     workloads.operate_as_others(&client, &other, &mut random).await;

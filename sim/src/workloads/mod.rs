@@ -9,6 +9,7 @@
 //! | `register.rs`, `raw.rs` | single keys, in transactions of their own and raw |
 //! | `bank.rs`, `append.rs`, `sequential.rs` | transactions over regions |
 //! | `locking.rs` | the bank's transfers under pessimistic locks |
+//! | `isolation.rs` | serializable transactions over keys and ranges, in scenarios of their own |
 //! | `long_reads.rs` | snapshots that are kept for long |
 //! | `pushes.rs`, `tikv_client.rs` | operations of TiKV's clients alone, and one of them; readers whose clock is fast |
 //! | `ledgers.rs`, `go/` | transfers of a client that behaves as client-go does, and of the production client |
@@ -20,6 +21,7 @@ mod bank;
 mod client;
 mod feeds;
 mod go;
+mod isolation;
 mod ledgers;
 mod locking;
 mod long_reads;
@@ -69,6 +71,7 @@ pub struct Workloads {
     lists: Lists,
     inserts: Inserts,
     raw_keys: RawKeys,
+    isolated: isolation::Isolated,
     unique: AtomicU64,
 }
 
@@ -94,6 +97,7 @@ impl Workloads {
             lists: Lists::default(),
             inserts: Inserts::default(),
             raw_keys: RawKeys::default(),
+            isolated: isolation::Isolated::default(),
             unique: AtomicU64::new(0),
         })
     }
@@ -103,6 +107,10 @@ impl Workloads {
     /// # Errors
     /// The client's.
     pub async fn prepare(&self, client: &Client) -> Result<(), Error> {
+        if self.scenario.isolation().is_some() {
+            *self.world.invariants.history.lock() = Some(Default::default());
+            return Ok(());
+        }
         self.bank.open_accounts(client).await
     }
 
@@ -143,6 +151,12 @@ impl Workloads {
         self.world.counts.operations.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// One operation in a scenario of [`crate::isolation`].
+    async fn operate_isolated(&self, client: &Client, other: &TikvClient, random: &mut Random) {
+        self.isolated.operate(self, client, other, random).await;
+        self.world.counts.operations.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// True during a spell of reads: one of three, of a length that the seed decides.
     fn only_reads(&self) -> bool {
         let spell_ms = 1_000 + self.world.options.seed % 4_000;
@@ -162,6 +176,9 @@ impl Workloads {
     /// # Errors
     /// The client's: ask again.
     pub async fn read_all(&self, client: &Client) -> Result<(), Error> {
+        if self.scenario.isolation().is_some() {
+            return self.isolated.read_all(client).await;
+        }
         self.registers.read_all(self, client).await?;
         self.bank.read_all(self, client).await?;
         self.lists.read_all(self, client).await?;
@@ -178,6 +195,9 @@ impl Workloads {
 
     /// Judges the histories.
     pub fn judge(&self) {
+        if self.scenario.isolation().is_some() {
+            return self.world.expect("transactions are serializable", self.isolated.judge(self));
+        }
         self.world.expect("registers are linearizable", self.registers.judge());
         self.world.expect("the bank's sum never changes", self.bank.judge());
         self.world.expect("transactions are strong snapshot isolation", self.lists.judge());

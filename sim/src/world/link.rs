@@ -31,6 +31,7 @@ pub struct ClientLink {
     client: u64,
     random: Mutex<Random>,
     dead: AtomicBool,
+    allows_pushes: AtomicBool,
     /// Time until which no request leaves the client.
     still_until: Mutex<Option<Instant>>,
 }
@@ -62,6 +63,7 @@ impl ClientLink {
             client,
             random,
             dead: AtomicBool::new(false),
+            allows_pushes: AtomicBool::new(false),
             still_until: Mutex::default(),
         })
     }
@@ -74,6 +76,12 @@ impl ClientLink {
     /// Has the client stand still: its requests leave when it goes on, and its locks get older meanwhile.
     pub fn stand_still(&self, lasts: Duration) {
         *self.still_until.lock() = Some(Instant::now() + lasts);
+    }
+
+    /// Lets readers push the client's two-phase commits to a later timestamp, and delays some commits so that they
+    /// do. The client never asks for that, but has to handle a store that refuses its commit timestamp.
+    pub fn allow_pushes(&self) {
+        self.allows_pushes.store(true, Ordering::Relaxed);
     }
 
     fn is_dead(&self) -> bool {
@@ -89,6 +97,9 @@ impl ClientLink {
         let (mut there, back, again) = (delay(), delay(), delay());
         if random.chance(weather.late_permille) {
             there += random.millis(0, LATE_MS_MAX);
+        }
+        if name == "txn_commit" && self.allows_pushes.load(Ordering::Relaxed) && random.chance(300) {
+            there += random.millis(0, 40);
         }
         let partitioned = weather.client_partitions.contains(&(self.client, store.0));
         let drop_permille = u64::from(faults.drop_permille);
@@ -219,6 +230,19 @@ macro_rules! calls {
                 super::feed_link::subscribe(&self.world, self.client, store, request)
             }
 
+            fn txn_prewrite<'a>(
+                &'a self,
+                address: &'a str,
+                mut request: kvrpcpb::PrewriteRequest,
+            ) -> Reply<'a, kvrpcpb::PrewriteResponse> {
+                if self.allows_pushes.load(Ordering::Relaxed) {
+                    request.min_commit_ts = request.min_commit_ts.max(request.start_version + 1);
+                }
+                Box::pin(self.call(address, "txn_prewrite", request, |node: Arc<Node>, request| async move {
+                    node.tikv.kv_prewrite(Request::new(request)).await
+                }))
+            }
+
             $(fn $call<'a>(&'a self, address: &'a str, request: $asked) -> Reply<'a, $returned> {
                 Box::pin(self.call(address, stringify!($call), request, |node: Arc<Node>, request| async move {
                     node.tikv.$tikv_method(Request::new(request)).await
@@ -238,7 +262,7 @@ nokv_proto::for_tiny_kv_calls! {
     calls
     tikv {
         kv_batch_get, kv_batch_get: kvrpcpb::BatchGetRequest => kvrpcpb::BatchGetResponse;
-        txn_prewrite, kv_prewrite: kvrpcpb::PrewriteRequest => kvrpcpb::PrewriteResponse;
+        txn_scan, kv_scan: kvrpcpb::ScanRequest => kvrpcpb::ScanResponse;
         txn_commit, kv_commit: kvrpcpb::CommitRequest => kvrpcpb::CommitResponse;
         txn_status, kv_check_txn_status: kvrpcpb::CheckTxnStatusRequest => kvrpcpb::CheckTxnStatusResponse;
         check_secondary_locks, kv_check_secondary_locks:

@@ -1,0 +1,68 @@
+//! Serializable transactions under faults, and the evidence that their checker can fail.
+//! More seeds: `scripts/check_long.sh serializable`.
+
+use std::ops::Range;
+
+use nokv_sim::isolation::{PHANTOMS, SERIALIZABLE, WRITE_SKEW};
+use nokv_sim::run::{Report, RunOptions, run};
+use nokv_sim::scenario::Scenario;
+use nokv_sim::trace::Sink;
+
+/// Virtual seconds under faults.
+const SECONDS: u64 = 3;
+
+fn reports(scenarios: &[Scenario], seeds: Range<u64>) -> impl Iterator<Item = Report> {
+    seeds.map(|seed| {
+        run(&RunOptions { seed, scenario: Scenario::of(scenarios, seed), seconds: SECONDS, sink: Sink::Hash })
+    })
+}
+
+fn assert_serializable(seeds: Range<u64>) {
+    let (mut operations, mut failed) = (0, 0);
+    for report in reports(&SERIALIZABLE, seeds) {
+        assert_eq!(report.violation, None, "{report}");
+        operations += report.operations[0];
+        failed += report.operations[1];
+    }
+    assert!(failed < operations / 2, "{failed} of {operations} operations failed");
+}
+
+/// Checks that one of the first `seeds` finds one of these anomalies.
+#[track_caller]
+fn assert_found(scenarios: &[Scenario], seeds: u64, anomalies: &[&str]) {
+    let has_anomaly = |text: &String| anomalies.iter().any(|anomaly| text.contains(&format!("{anomaly}: ")));
+    let found = reports(scenarios, 0..seeds).find(|report| report.violation.as_ref().is_some_and(has_anomaly));
+    assert!(found.inspect(|report| println!("{report}")).is_some(), "no {anomalies:?} in {seeds} seeds");
+}
+
+#[test]
+fn serializable_transactions_have_no_anomaly() {
+    assert_serializable(0..24);
+}
+
+#[test]
+#[ignore = "takes long; scripts/check_long.sh runs the same seeds in parallel"]
+fn serializable_transactions_have_no_anomaly_in_ten_thousand_seeds() {
+    assert_serializable(0..10_000);
+}
+
+#[test]
+fn snapshot_isolation_has_write_skew_and_phantoms() {
+    assert_found(&[WRITE_SKEW], 10, &["WriteSkew"]);
+    assert_found(&[PHANTOMS], 10, &["Phantom"]);
+}
+
+/// Each must show as an anomaly that only validation prevents, not as a broken snapshot.
+#[cfg(feature = "failpoints")]
+#[test]
+fn planted_bugs_in_validation_are_found() {
+    use nokv_client::failpoints::{SKIP_RANGE_VALIDATION, VALIDATE_ONCE, VALIDATE_WITHOUT_TIMESTAMP};
+    use nokv_engine::failpoint::{self, READS_KEEP_MAX_TS};
+
+    for bug in [SKIP_RANGE_VALIDATION, VALIDATE_WITHOUT_TIMESTAMP, READS_KEEP_MAX_TS, VALIDATE_ONCE] {
+        println!("{bug}");
+        failpoint::set(Some(bug));
+        assert_found(&SERIALIZABLE, 50, &["Phantom", "WriteSkew", "StaleRead"]);
+    }
+    failpoint::set(None);
+}

@@ -34,7 +34,7 @@ pub(crate) struct Search {
 pub(crate) enum Wanted {
     /// This one. `7` is the number as well as the text.
     Equal(String),
-    /// From the first on, and before the second. Numbers, if all that is given are and the index has any.
+    /// From the first on, and before the second. Numbers, if all that is given are.
     Between(Option<String>, Option<String>),
 }
 
@@ -48,8 +48,7 @@ pub(crate) async fn find(
 ) -> Result<Page> {
     let index = usable(bucket, &search.index, at)?;
     let area = Area::Bucket(bucket.clone());
-    let only_texts = search.wanted.is_numeric_range() && !has_numbers(client, bucket, index, at).await?;
-    let mut ranges = search.wanted.ranges(bucket, index, only_texts);
+    let mut ranges = search.wanted.ranges(bucket, index);
     if listing.reverse {
         ranges.reverse();
     }
@@ -106,14 +105,6 @@ pub(crate) async fn find(
     Ok(page)
 }
 
-/// True if the index has an entry for a number.
-async fn has_numbers(client: &Client, bucket: &Bucket, index: &Index, at: Timestamp) -> Result<bool> {
-    let number = IndexedValue::integer(0);
-    let [start, end] =
-        [number.first_of_its_kind(), number.behind_its_kind()].map(|bound| index.entries_of(bucket.space, &bound).0);
-    Ok(!client.scan_keys_at(ScanRange { start, end }, 1, at).await?.is_empty())
-}
-
 /// The index of this name, if it is whole as of `at`.
 fn usable<'b>(bucket: &'b Bucket, name: &str, at: Timestamp) -> Result<&'b Index> {
     let wanted = |index: &&Index| index.name == name && index.state != IndexState::Dropped;
@@ -158,14 +149,8 @@ async fn rest(
 }
 
 impl Wanted {
-    /// True for a range whose bounds are numbers.
-    fn is_numeric_range(&self) -> bool {
-        let Self::Between(from, to) = self else { return false };
-        (from.is_some() || to.is_some()) && [from, to].into_iter().flatten().all(|text| is_number(text))
-    }
-
-    /// The ranges of the entries, in order. With `only_texts`, bounds that are numbers are compared as strings.
-    fn ranges(&self, bucket: &Bucket, index: &Index, only_texts: bool) -> Vec<ScanRange> {
+    /// The ranges of the entries, in order.
+    fn ranges(&self, bucket: &Bucket, index: &Index) -> Vec<ScanRange> {
         let of = |value: &IndexedValue| index.entries_of(bucket.space, value);
         match self {
             Self::Equal(text) => {
@@ -175,7 +160,7 @@ impl Wanted {
             }
             Self::Between(from, to) => {
                 let (first, last) = index.entries(bucket.space);
-                let are_texts = only_texts || !self.is_numeric_range();
+                let are_texts = [from, to].into_iter().flatten().any(|text| !is_number(text));
                 let value = |text: &String| if are_texts { text_of(text) } else { value_of(text) };
                 let (from, to) = (from.as_ref().map(value), to.as_ref().map(value));
                 let start = match (&from, &to) {
@@ -222,7 +207,7 @@ mod tests {
         let (name, path) = (String::new(), String::new());
         let index = Index { id: 1, name, path, is_unique: false, state: IndexState::Ready, since_ms: 0 };
         let bucket = Bucket::of(Space::new(SpaceId(7)), vec![]);
-        let ranges = wanted.ranges(&bucket, &index, false);
+        let ranges = wanted.ranges(&bucket, &index);
         let values = ["null", "true", "-1", "7", "7.5", "10", "\"\"", "\"10\"", "\"7\"", "\"a\"", "\"b\""];
         let is_in = |value: &&str| {
             let (entry, _) = index.entry(bucket.space, &value_of(value), b"key");

@@ -28,7 +28,7 @@ pub(crate) enum Place {
     At(IndexedValue),
     /// A text that is too long for it.
     TooLong,
-    /// A document that is not valid JSON, with the parser's error. It may have a value that the index would miss.
+    /// A document that is not valid JSON, with the parser's error. It may have a value that a unique index would miss.
     Malformed(String),
 }
 
@@ -43,7 +43,7 @@ pub(crate) fn places<'i>(value: &[u8], indexes: impl Iterator<Item = &'i Index>)
     let parsed = from_saved::<Value>(value);
     let of = |index: &Index| match &parsed {
         Ok(parsed) => parsed.pointer(&index.path).map_or(Place::None, place),
-        Err(error) if begins_like_json(value, &index.path) => Place::Malformed(error.to_string()),
+        Err(error) if index.is_unique && begins_like_json(value, &index.path) => Place::Malformed(error.to_string()),
         Err(_) => Place::None,
     };
     indexes.map(of).collect()
@@ -233,7 +233,7 @@ mod tests {
     fn what_is_no_single_value_has_no_place() {
         let place = |value: &str, path: &str| {
             let (name, path) = (String::new(), path.to_owned());
-            let index = Index { id: 1, name, path, is_unique: false, state: IndexState::Ready, since_ms: 0 };
+            let index = Index { id: 1, name, path, is_unique: true, state: IndexState::Ready, since_ms: 0 };
             places(value.as_bytes(), std::iter::once(&index)).remove(0)
         };
         let at = Place::At;

@@ -164,14 +164,16 @@ fn a_document_that_an_index_cannot_read_is_refused() {
 }
 
 #[test]
-fn numeric_bounds_find_strings_in_an_index_without_numbers() {
+fn quoted_bounds_find_strings_of_digits() {
     let served = Served::start(1);
     with_indexes(&served, &json!([{"name": "born", "path": "/born"}, {"name": "age", "path": "/age"}]));
     put(&served, 0, "ann", &json!({"born": "2024-03-01", "age": 2}));
     put(&served, 0, "bob", &json!({"born": "2025-03-01", "age": "unknown"}));
-    assert_eq!(keys(&served, "index=born&from=2024&to=2025"), ["ann"]);
-    assert_eq!(keys(&served, "index=born&from=2025"), ["bob"]);
+    assert_eq!(keys(&served, "index=born&from=%222024%22&to=%222025%22"), ["ann"]);
+    assert_eq!(keys(&served, "index=born&from=%222025%22"), ["bob"]);
     assert_eq!(keys(&served, "index=age&from=1"), ["ann"]);
+    let invalid = served.ask("PUT", &format!("{USERS}/kv/eve"), &[], r#"{"age":NaN}"#);
+    assert_eq!(invalid.status, 204, "only a unique index needs valid JSON");
 }
 
 /// Small values come first, so that many entries are read at once when the large ones are reached.

@@ -72,7 +72,8 @@ impl Output {
             sleep(READ_AHEAD_AFTER).await;
             while input.len() < input_max {
                 input.reserve(READ_BYTES);
-                if reader.read_buf(input).await? == 0 {
+                // After an error the replies are still sent; the connection ends at its next read.
+                if reader.read_buf(input).await.unwrap_or(0) == 0 {
                     break;
                 }
                 has_received.store(true, Ordering::Relaxed);

@@ -12,8 +12,8 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 const STRINGS_MAX: i64 = 1 << 20;
 /// Longest string: well above the largest value, so that one too large gets an error and keeps its connection.
 const STRING_BYTES_MAX: i64 = 32 << 20;
-/// Bytes of all strings of a request: as much as a transaction may write.
-const REQUEST_BYTES_MAX: usize = 64 << 20;
+/// Bytes of all strings of a request: well above what a transaction may write, for the same reason.
+const REQUEST_BYTES_MAX: usize = 256 << 20;
 /// Most strings, and the longest one, before authentication: as in Redis.
 const RESTRICTED_STRINGS_MAX: i64 = 10;
 const RESTRICTED_STRING_BYTES_MAX: usize = 16 << 10;
@@ -273,12 +273,12 @@ mod tests {
     fn a_request_is_refused_before_it_exceeds_its_size_limit() {
         let string = [format!("${STRING_BYTES_MAX}\r\n").as_bytes(), &vec![0; 32 << 20], b"\r\n"].concat();
         let (mut decoder, mut bytes) = (Decoder::default(), BytesMut::new());
-        for part in [&b"*1\r\n"[..], &string, b"*3\r\n", &string, &string] {
+        for part in [&b"*1\r\n"[..], &string, b"*9\r\n"].into_iter().chain([&string[..]; 8]) {
             bytes.extend_from_slice(part);
             decoder.next(&mut bytes).unwrap();
         }
         let refused = decoder.next(&mut BytesMut::from("$1\r\n")).unwrap_err();
-        assert_eq!(refused.0, "the request exceeds the limit of 67108864 bytes");
+        assert_eq!(refused.0, "the request exceeds the limit of 268435456 bytes");
     }
 
     /// A head alone takes no memory for what it says is to come.

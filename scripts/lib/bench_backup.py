@@ -140,7 +140,8 @@ def measured(samples: Samples, name: str, nodes: Cluster) -> Iterator[None]:
 def write_data(path: Path, keys: int, value_bytes: int) -> None:
     with path.open("wb") as file:
         for key in range(keys):
-            file.write(b'{"key":"data/%09d","value":"%s"}\n' % (key, base64.b64encode(os.urandom(value_bytes * 3 // 4))))
+            value = base64.b64encode(os.urandom(value_bytes * 3 // 4))
+            file.write(b'{"key":"data/%09d","value":"%s"}\n' % (key, value))
 
 
 def load(nodes: Cluster, path: Path, keys: int) -> None:
@@ -192,8 +193,9 @@ def measure_feed(samples: Samples, nodes: Cluster) -> None:
                     samples["change ms"].append((now - float(event["value"])) * 1000)
                     unresolved.append((event["timestamp"], float(event["value"])))
                 elif event["type"] == "resolved":
-                    samples["resolved ms"] += [(now - sent) * 1000 for ts, sent in unresolved if ts <= event["timestamp"]]
-                    unresolved = [(ts, sent) for ts, sent in unresolved if ts > event["timestamp"]]
+                    resolved = event["timestamp"]
+                    samples["resolved ms"] += [(now - sent) * 1000 for ts, sent in unresolved if ts <= resolved]
+                    unresolved = [(ts, sent) for ts, sent in unresolved if ts > resolved]
 
 
 def measure_size(samples: Samples, directory: Path, mib: int, arguments: argparse.Namespace) -> None:
@@ -233,7 +235,8 @@ def report(samples: Samples, sizes: list[int]) -> bool:
         goals.append((f"{work}: time per byte, {large} / {small}", per_byte, 1.5))
         goals.append((f"{work}: extra MiB", max(figure[f"{mib} MiB: {work} extra MiB"] for mib in sizes), 256))
     for mib in sizes:
-        goals.append((f"{mib} MiB: restore / load", figure[f"{mib} MiB: restore s"] / figure[f"{mib} MiB: load s"], 1 / 3))
+        ratio = figure[f"{mib} MiB: restore s"] / figure[f"{mib} MiB: load s"]
+        goals.append((f"{mib} MiB: restore / load", ratio, 1 / 3))
     print()
     for name, value, limit in goals:
         print(f"{name:34} {value:9.2f}  at most {limit:<6.4g} {'met' if value <= limit else 'MISSED'}")

@@ -103,7 +103,9 @@ pub(super) fn run(args: &RestoreArgs) -> Result<Answer, Failure> {
         let interrupted = stop_signal().map_err(|error| Failure::error(error.to_string()))?;
         tokio::select! {
             job = follow(placement.link(), request, Duration::from_secs(args.cluster.stores.timeout)) => job,
-            _ = interrupted => Err(Failure { exit: Exit::Undetermined, ..Failure::error("interrupted") }.with_advice(INTERRUPTED)),
+            _ = interrupted => {
+                Err(Failure { exit: Exit::Undetermined, ..Failure::error("interrupted") }.with_advice(INTERRUPTED))
+            }
         }
     })??;
     if job.phase() == Phase::Aborted && !(args.abort || args.status) {

@@ -42,7 +42,8 @@ impl S3Settings {
         Self { values: NAMES.into_iter().filter_map(value).collect(), instance_credentials: false }
     }
 
-    /// From lines `NAME=VALUE` with the same names; as in a shell, `export` and quotes are allowed. Errors quote nothing of the text.
+    /// From lines `NAME=VALUE` with the same names; as in a shell, `export` and quotes are allowed.
+    /// Errors quote nothing of the text.
     pub fn parse(text: &str) -> Result<Self> {
         let mut settings = Self::default();
         for (line, number) in text.lines().map(str::trim).zip(1..) {

@@ -15,7 +15,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 19] = [
+pub const TARGETS: [Target; 20] = [
     Target { name: "keys", run: disk::keys, examples: disk::key_examples },
     Target { name: "records", run: disk::records, examples: disk::record_examples },
     Target { name: "spaces", run: disk::spaces, examples: disk::space_examples },

@@ -1,6 +1,7 @@
 """An HTTP proxy between two loopback ports that is slow or fails, as a file says.
 
-Usage: faulty_proxy.py LISTEN_PORT SERVER_PORT MODE_FILE. The modes are ok, slow, flaky and down.
+Usage: faulty_proxy.py LISTEN_PORT SERVER_PORT MODE_FILE. The modes are ok, slow, flaky, down and
+unfinished, which is slow and refuses to store a manifest, so that a backup cannot finish.
 """
 
 import http.client
@@ -22,7 +23,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
         fault = "refuse" if mode == "down" else ""
         if mode == "flaky" and random.random() < 0.3:
             fault = random.choice(["refuse", "lose the response", "cut the response"])
-        if mode == "slow":
+        if mode == "unfinished" and self.command == "PUT" and self.path.endswith("/manifest"):
+            fault = "refuse"
+        if mode in ("slow", "unfinished"):
             time.sleep(random.uniform(0.2, 1.0))
         if fault:
             print(fault, self.command, self.path, flush=True)

@@ -109,12 +109,13 @@ nokv backup create --incremental
 expect_backup 1
 
 say "the server is slow, and the command is killed"
-echo slow >mode
+echo unfinished >mode
 "$NOKV_BIN" backup create "${ALL[@]}" &
 PID[command]=$!
 eventually has_state unfinished
 kill -9 "${PID[command]}" && unset 'PID[command]'
 id=$(newest id)
+echo slow >mode
 nokv backup create --resume "$id"
 echo ok >mode
 expect_backup "$KEYS"
@@ -122,13 +123,14 @@ expect_backup "$KEYS"
 say "the server is slow, and the coordinator is killed"
 eventually nokv cluster status
 leader=$(nokv cluster status --json | json "it['placement']['leader_store_id']")
-echo slow >mode
+echo unfinished >mode
 nokv backup create &
 PID[command]=$!
 eventually has_state unfinished
 id=$(newest id)
 eventually has_file "$id/data/"
 kill -9 "${PID[$leader]}"
+echo slow >mode
 wait "${PID[command]}" && unset 'PID[command]'
 echo ok >mode
 [[ $(newest id) == "$id" ]] || fail "the backup was not resumed"

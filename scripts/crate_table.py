@@ -27,7 +27,7 @@ MAY_USE = {
     "topology": {"proto", "transport", "percolator"},
     "client": {"proto", "transport", "percolator", "topology", "spaces"},
     "bench": {"proto", "engine", "transport", "percolator", "client"},
-    "gateway": {"access", "client", "proto", "spaces", "transport"},
+    "gateway": {"access", "client", "percolator", "proto", "spaces", "transport"},
     "backup": {"proto", "engine", "percolator"},
     "server": {"proto", "engine", "access", "transport", "percolator", "raftstore", "placement", "client", "backup",
                "spaces"},
@@ -35,7 +35,8 @@ MAY_USE = {
              "bench", "server", "topology", "gateway", "backup", "spaces"},
     "fuzz": {"proto", "engine", "access", "transport", "percolator", "raftstore", "client", "server", "topology",
              "spaces", "gateway", "backup"},
-    "sim": {"proto", "engine", "transport", "percolator", "raftstore", "placement", "client", "server", "backup"},
+    "sim": {"proto", "engine", "transport", "percolator", "raftstore", "placement", "client", "server", "backup",
+            "gateway", "spaces"},
 }
 # What a crate's tests may use besides. The cores never see each other, not even there.
 TESTS_MAY_USE = {"client": {"engine"}, "bench": {"raftstore", "access"}}

@@ -184,6 +184,7 @@ impl Runner {
         let bucket_interval = expiry.interval.saturating_mul(BUCKET_INTERVALS);
         let buckets = self.repeat("buckets", bucket_interval, || kv::sweep::sweep_buckets(client, log));
         tokio::select! {
+            biased;
             lost = self.renew() => lost,
             Err(denied) = databases => Err(denied),
             Err(denied) = buckets => Err(denied),

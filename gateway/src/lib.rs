@@ -18,6 +18,7 @@
 //! | `listen.rs` | addresses to listen on: loopback only, unless it is asked for |
 //! | `accept.rs` | the accept loop of all protocols: connection limit, handshake, graceful shutdown |
 //! | `expiry.rs` | deletes expired entries, under one lease for the cluster |
+//! | `threads.rs`, `testing.rs` | threads for scripts; entry points and failpoints for the simulator |
 //! | `redis/` | the Redis protocol |
 //! | `http/` | HTTP |
 //! | `grpc/` | the gRPC services of `nokv.gateway.v1` |
@@ -42,6 +43,9 @@ mod kv;
 mod limits;
 mod listen;
 pub mod redis;
+#[doc(hidden)]
+pub mod testing;
+mod threads;
 
 pub use denials::Denial;
 pub use expiry::ExpiryTask;

@@ -7,6 +7,7 @@
 //! | file | what |
 //! | --- | --- |
 //! | `serve.rs` | a connection, and the path of each request on it |
+//! | `in_memory.rs` | requests of the simulator |
 //! | `guard.rs`, `callers.rs`, `throttle.rs` | requests that a browser was tricked into; who asks, and how much |
 //! | `routes.rs` | which path is served by what |
 //! | `one_key.rs`, `many_keys.rs`, `txn.rs`, `bulk.rs` | keys, ranges, transactions, streams |
@@ -26,6 +27,7 @@ mod callers;
 mod changes;
 mod etags;
 mod guard;
+mod in_memory;
 mod many_keys;
 mod metrics;
 mod once;
@@ -41,4 +43,6 @@ mod text;
 mod throttle;
 mod txn;
 
+#[doc(hidden)]
+pub use in_memory::InMemoryHttp;
 pub use serve::{HttpOptions, serve};

@@ -115,7 +115,7 @@ async fn connection(Accepted { stream, remote, mut stopped, .. }: Accepted, api:
     let answer = service_fn(move |mut request: Request<Incoming>| {
         has_request.store(true, Ordering::Relaxed);
         request.extensions_mut().insert(stopping.clone());
-        answer(api.clone(), callers.clone(), from.clone(), request)
+        answer(api.clone(), callers.clone(), from.clone(), request.map(Body::new))
     });
     let connection = builder.serve_connection(TokioIo::new(stream), answer);
     let mut connection = std::pin::pin!(connection);
@@ -133,16 +133,16 @@ async fn connection(Accepted { stream, remote, mut stopped, .. }: Accepted, api:
 }
 
 /// The other end of a connection.
-struct From {
-    address: SocketAddr,
-    peer: Option<Arc<Peer>>,
+pub(super) struct From {
+    pub(super) address: SocketAddr,
+    pub(super) peer: Option<Arc<Peer>>,
 }
 
-async fn answer(
+pub(super) async fn answer(
     api: Arc<Api>,
     callers: Arc<Callers>,
     from: Arc<From>,
-    request: Request<Incoming>,
+    request: Request<Body>,
 ) -> Result<Response, Infallible> {
     let began = Instant::now();
     let operation = Metrics::operation(request.method(), request.uri().path());
@@ -184,7 +184,7 @@ async fn answer(
                 Some(share) => counted(body, share.clone()),
                 None => body,
             };
-            service.call(request.map(|body| count(Body::new(body)))).await?.map(count)
+            service.call(request.map(count)).await?.map(count)
         }
     };
     if let Some(token) = known.filter(|_| response.status() == StatusCode::UNAUTHORIZED) {

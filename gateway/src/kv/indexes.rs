@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use nokv_client::{Client, ShownKey, Timestamp, Transaction};
+use nokv_percolator::failpoint;
 use nokv_spaces::{Index, IndexedValue};
 use serde_json::Value;
 
@@ -13,6 +14,7 @@ use super::bucket::Bucket;
 use super::error::{KvError, Result};
 use super::json_text::from_saved;
 use super::transact::Written;
+use crate::testing::failpoints::{FORGET_UNCHANGED_CLAIMS, TRUST_EXPIRED_ENTRIES};
 
 /// Bytes of a text that an index takes.
 pub(crate) const TEXT_BYTES_MAX: usize = 1_024;
@@ -118,7 +120,7 @@ pub(super) async fn maintain(
         let previous = before.get(*key);
         // An expired key may have lost its entries, or never got them from an index build. One that has not expired
         // yet may do so before the commit. Writing the entries again restores them, or causes a write conflict.
-        let has_ttl = previous.is_some_and(|previous| previous.has_ttl);
+        let has_ttl = previous.is_some_and(|previous| previous.has_ttl) && !failpoint::is_on(TRUST_EXPIRED_ENTRIES);
         for (at, index) in indexes.iter().enumerate() {
             let before = previous.and_then(|previous| previous.places.get(at)).unwrap_or(&Place::None);
             let after = after.as_ref().and_then(|places| places.get(at)).unwrap_or(&Place::None);
@@ -126,6 +128,7 @@ pub(super) async fn maintain(
             if before == after && !has_ttl {
                 if let Place::At(value) = after
                     && index.is_unique
+                    && !failpoint::is_on(FORGET_UNCHANGED_CLAIMS)
                 {
                     claimed.insert(index.entry(bucket.space, value, key).0);
                 }

@@ -29,6 +29,8 @@ mod script;
 mod sweep;
 mod sweep_rows;
 
+#[doc(hidden)]
+pub use connection::in_memory::InMemoryRedis;
 pub use connection::serve::serve;
 pub use protocol::decode::{Decoder, Invalid, Request};
 #[doc(hidden)]

@@ -24,6 +24,7 @@ use crate::redis::protocol::decode::Request;
 use crate::redis::protocol::number::integer;
 use crate::redis::protocol::reply::Reply;
 use crate::redis::script::{Asked, Ended, Script, compile, run, sha1};
+use crate::threads;
 
 /// Texts that are remembered. Beyond that all are forgotten, and clients send them again.
 const TEXT_BYTES_MAX: usize = 32 << 20;
@@ -228,19 +229,19 @@ impl Attempt<'_> {
             return Ok(Ended::Stopped("ERR the gateway is shutting down".to_owned()));
         };
         let (calls, mut asked) = mpsc::channel::<Asked>(1);
-        let running = tokio::task::spawn_blocking(move || {
+        let running = threads::spawn(move || {
             let _place = place;
             run(&script, &calls)
         });
         let mut state = Run { database, is_read_only, has_ranges: false, time_us: None };
         let stopped = loop {
-            match timeout(TIME_MAX + GRACE, asked.recv()).await {
+            match timeout(TIME_MAX + GRACE, threads::wait(asked.recv())).await {
                 Ok(Some(Asked { args, reply })) => {
                     let outcome = self.run_called(args, &mut state).await?;
                     // A script that is gone needs no reply.
                     let _ = reply.send(outcome);
                 }
-                Ok(None) => match running.await {
+                Ok(None) => match threads::wait(running).await {
                     Ok(Ended::Stopped(text)) => break text,
                     Ok(ended) => return Ok(ended),
                     Err(_) => break "ERR the script was stopped; nothing was written".to_owned(),

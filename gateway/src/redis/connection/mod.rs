@@ -4,12 +4,14 @@
 //! | file | what |
 //! | --- | --- |
 //! | `serve.rs` | accepts connections, and shuts them down gracefully |
+//! | `in_memory.rs` | connections of the simulator |
 //! | `session.rs`, `log_in.rs` | the state of a connection; `AUTH` and `HELLO` |
 //! | `multi.rs` | `MULTI`, `EXEC` and `WATCH` |
 //! | `output.rs` | replies that are not sent yet |
 //! | `barrier.rs` | commands that wait for all earlier commands of the connection |
 
 pub(super) mod barrier;
+pub(super) mod in_memory;
 pub(super) mod log_in;
 pub(super) mod multi;
 mod output;
@@ -22,8 +24,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use nokv_spaces::Database;
-use nokv_transport::tls::{Peer, Stream};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use nokv_transport::tls::Peer;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
 
 use self::output::Output;
@@ -45,6 +47,13 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 const PIPELINE_BYTES_MAX: usize = 128 << 20;
 /// Size of a buffer above which it is released after use.
 const KEPT_BYTES_MAX: usize = 64 << 10;
+
+/// A socket, or a pipe of the simulator.
+pub(super) type Stream = Box<dyn Duplex>;
+
+pub(crate) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
 /// The state of a connection.
 pub(super) struct Connection {

@@ -51,7 +51,7 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    fn new(gateway: Gateway) -> Self {
+    pub(super) fn new(gateway: Gateway) -> Self {
         let options = gateway.client().options();
         let string_bytes = options.value_bytes_max.saturating_sub(HEAD_BYTES_MAX);
         Self {
@@ -106,7 +106,7 @@ impl Protocol for Shared {
 
     async fn serve(self: Arc<Self>, Accepted { stream, remote, local, mut stopped }: Accepted) {
         let session = self.sessions.begin(remote, local);
-        Connection::new(self, session, stream.peer().cloned()).run(stream, &mut stopped).await;
+        Connection::new(self, session, stream.peer().cloned()).run(Box::new(stream), &mut stopped).await;
     }
 
     fn forget_idle(&self) {

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use nokv_transport::tls::Stream;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -18,7 +17,7 @@ use super::waiters::Waiter;
 use crate::redis::commands::table::by_name;
 use crate::redis::commands::wait_commands::waits_for;
 use crate::redis::connection::serve::Shared;
-use crate::redis::connection::{Connection, READ_BYTES};
+use crate::redis::connection::{Connection, READ_BYTES, Stream};
 use crate::redis::protocol::reply::Reply;
 
 /// Time between two looks for what other gateways have written: at first, and in the long run.
@@ -63,14 +62,15 @@ impl Connection {
             }
             input.reserve(READ_BYTES);
             tokio::select! {
-                () = waiter.news() => {}
-                () = sleep(left.map_or(pause, |left| left.min(pause))) => pause = (pause * 2).min(PAUSE_MAX),
+                biased;
+                _ = stopped.wait_for(|stopped| *stopped) => return Ok(None),
                 read = socket.read_buf(input), if input.len() < AHEAD_BYTES_MAX => {
                     if read? == 0 {
                         return Ok(None);
                     }
                 }
-                _ = stopped.wait_for(|stopped| *stopped) => return Ok(None),
+                () = waiter.news() => {}
+                () = sleep(left.map_or(pause, |left| left.min(pause))) => pause = (pause * 2).min(PAUSE_MAX),
             }
         }
     }

@@ -31,6 +31,8 @@ pub(crate) struct RangeRead {
     /// Digest of the pairs, in ascending order.
     pub(crate) digest: u64,
     pub(crate) rows: usize,
+    /// The values were not read, and are empty in the digest.
+    pub(crate) keys_only: bool,
     bytes: usize,
 }
 
@@ -40,8 +42,8 @@ pub(crate) struct ReadSet {
     /// Keyed at random, so that a writer cannot choose values with equal digests.
     hasher: RandomState,
     pub(crate) keys: BTreeMap<Bytes, KeyRead>,
-    /// By start and end.
-    pub(crate) ranges: BTreeMap<(Bytes, Bytes), RangeRead>,
+    /// By start, end and digest: a range may be read with and without its values, or at two timestamps.
+    pub(crate) ranges: BTreeMap<(Bytes, Bytes, u64), RangeRead>,
     /// Of the entries of spaces that were read, the first to expire: its time in milliseconds, and its key.
     pub(crate) first_expiry: Option<(u64, Bytes)>,
     /// Size of the keys and bounds.
@@ -85,19 +87,19 @@ impl ReadSet {
     }
 
     /// Records that `range` holds exactly those of `pairs` that lie in it. They are in ascending order.
-    pub(crate) fn add_range<'p>(&mut self, range: &ScanRange, pairs: impl Iterator<Item = &'p Pair>) {
-        // Copies, since a bound may share the memory of a whole response.
-        let bounds = (Bytes::copy_from_slice(&range.start), Bytes::copy_from_slice(&range.end));
-        if self.ranges.contains_key(&bounds) || !self.reserve(range.start.len() + range.end.len()) {
-            return;
-        }
+    pub(crate) fn add_range<'p>(&mut self, range: &ScanRange, pairs: impl Iterator<Item = &'p Pair>, keys_only: bool) {
         let (mut hasher, mut rows, mut bytes) = (self.range_hasher(), 0, 0);
         for pair in pairs.filter(|(key, _)| *key >= range.start && !range.ends_at(key)) {
             pair.hash(&mut hasher);
             rows += 1;
             bytes += pair.0.len() + pair.1.len();
         }
-        self.ranges.insert(bounds, RangeRead { digest: hasher.finish(), rows, bytes });
+        let digest = hasher.finish();
+        // Copies, since a bound may share the memory of a whole response.
+        let id = (Bytes::copy_from_slice(&range.start), Bytes::copy_from_slice(&range.end), digest);
+        if !self.ranges.contains_key(&id) && self.reserve(range.start.len() + range.end.len()) {
+            self.ranges.insert(id, RangeRead { digest, rows, keys_only, bytes });
+        }
     }
 
     /// Records that the entry `key` was seen to exist, and expires at `expires_at_ms`.

@@ -45,7 +45,7 @@ impl Transaction {
         if let Some(snapshot) = recorded {
             // A full result does not depend on the keys after its last one.
             let end = rows.last().filter(|_| rows.len() == limit).map_or(range.end, |(last, _)| successor(last));
-            self.record(|reads| reads.add_range(&ScanRange { start: range.start, end }, snapshot.iter()));
+            self.record(|reads| reads.add_range(&ScanRange { start: range.start, end }, snapshot.iter(), false));
         }
         Ok(rows)
     }
@@ -64,7 +64,7 @@ impl Transaction {
         let rows: Vec<Pair> = rows.into_iter().rev().take(limit).collect();
         if let Some(snapshot) = recorded {
             let start = rows.last().filter(|_| rows.len() == limit).map_or(range.start, |(last, _)| last.clone());
-            self.record(|reads| reads.add_range(&ScanRange { start, end: range.end }, snapshot.iter().rev()));
+            self.record(|reads| reads.add_range(&ScanRange { start, end: range.end }, snapshot.iter().rev(), false));
         }
         Ok(rows)
     }

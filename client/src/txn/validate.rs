@@ -155,7 +155,7 @@ impl Validation<'_> {
             return Ok(());
         }
         let mut running = FuturesUnordered::new();
-        for ((start, end), read) in &self.reads.ranges {
+        for ((start, end, _), read) in &self.reads.ranges {
             if running.len() >= self.client.options().concurrency {
                 running.next().await.transpose()?;
             }
@@ -167,12 +167,13 @@ impl Validation<'_> {
 
     /// Reads `range` page by page, but at most one row more than it had.
     async fn check_range(&self, range: ScanRange, read: RangeRead, mut budget: Budget) -> Result<()> {
-        let mut size = PageSize::new(self.client.options().scan_page_rows);
+        let page_rows = self.client.options().scan_page_rows;
+        let mut size = if read.keys_only { PageSize::of_keys(page_rows) } else { PageSize::new(page_rows) };
         let (mut hasher, mut rows) = (self.reads.range_hasher(), 0);
         let mut next = Some(range.start.clone());
         while let Some(from) = next.filter(|from| rows <= read.rows && !range.ends_at(from)) {
             let limit = size.rows(read.rows + 1 - rows);
-            let request = self.scan_request(from.clone(), &range, limit);
+            let request = self.scan_request(from.clone(), &range, limit, read.keys_only);
             let mut page_budget = budget.clone();
             let called = self.client.call(Key::encode(&from).as_encoded(), &request, &mut page_budget).await;
             next = Some(from);
@@ -191,8 +192,9 @@ impl Validation<'_> {
                 self.clear(locks, &route.address, &mut budget).await?;
                 continue;
             }
-            for pair in pairs.iter().take_while(|(key, _)| !range.ends_at(key)) {
-                pair.hash(&mut hasher);
+            for (key, value) in pairs.iter().take_while(|(key, _)| !range.ends_at(key)) {
+                // A store may send values that were not asked for.
+                (key, if read.keys_only { &[][..] } else { &value[..] }).hash(&mut hasher);
                 rows += 1;
             }
             next = match pairs.last() {
@@ -208,9 +210,9 @@ impl Validation<'_> {
         Err(self.failure(format!("the range from {start:?} to {end:?} changed after it was read")))
     }
 
-    fn scan_request(&self, start_key: Bytes, range: &ScanRange, limit: u32) -> kvrpcpb::ScanRequest {
+    fn scan_request(&self, start_key: Bytes, range: &ScanRange, limit: u32, key_only: bool) -> kvrpcpb::ScanRequest {
         let (context, end_key) = (self.context(), range.end.clone());
-        kvrpcpb::ScanRequest { context, start_key, end_key, limit, version: self.at.0, ..Default::default() }
+        kvrpcpb::ScanRequest { context, start_key, end_key, limit, key_only, version: self.at.0, ..Default::default() }
     }
 
     /// Lets a read pass the transaction's own locks.

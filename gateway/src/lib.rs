@@ -12,6 +12,7 @@
 //! | --- | --- |
 //! | `gateway.rs` | what all protocols share: the client, the log, the limits |
 //! | `callers.rs` | what is kept for each of those who show a token |
+//! | `contention.rs` | serializable transactions, which take locks when they keep losing |
 //! | `denials.rs` | requests that the gateway denies by itself, for an audit log |
 //! | `entrance.rs` | who connects: TLS, and what is known of them |
 //! | `limits/` | how much one account and one address may ask for |
@@ -33,6 +34,7 @@
 
 mod accept;
 mod callers;
+mod contention;
 mod denials;
 mod entrance;
 mod expiry;

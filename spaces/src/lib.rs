@@ -20,7 +20,7 @@
 //!                             · 01 · account · 00 · name     → the same: buckets from before accounts had a part
 //!                             · FF · kind · space id u32be   → 01 · ms u64be: dropped then; its data is to be removed
 //!                             · FD · digest                  → 01 · a script that was loaded
-//!                             · FE · …                       → the expiry lease; how many entries each database has
+//!                             · FE · …                       → the expiry and pause leases; entry counts of databases
 //!      01  space, which the gateway calls a bucket · key                                    → value
 //!      02  Redis database                          · escaped key · 00 00                    → value
 //!                                                  · escaped key · 00 01 · u64be · element  → element

@@ -27,6 +27,11 @@ impl Sweeper {
         beside(AccountId::NONE, &[SWEEPER])
     }
 
+    /// The key of a lease in the same format, whose holder asks the Redis writers of `account` to pause.
+    pub fn pause_key(account: AccountId) -> Bytes {
+        beside(account, &[SWEEPER, 0])
+    }
+
     /// The record.
     pub fn record(self) -> Bytes {
         [&[VERSION][..], &self.holder.to_be_bytes(), &self.until_ms.to_be_bytes()].concat().into()

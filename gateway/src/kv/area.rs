@@ -148,7 +148,12 @@ impl Area {
 
     /// True if the bytes in the key space end at some time, so that whoever reads them has to know the time.
     pub(crate) fn ends(&self, bytes: &Bytes) -> bool {
-        *self != Self::Plain && Value::decode(bytes).is_ok_and(|value| value.ends_at_ms.is_some())
+        self.expires_at_ms(bytes).is_some()
+    }
+
+    /// When the bytes in the key space expire, if they do.
+    pub(crate) fn expires_at_ms(&self, bytes: &Bytes) -> Option<u64> {
+        if *self == Self::Plain { None } else { Value::decode(bytes).ok()?.ends_at_ms }
     }
 }
 

@@ -100,14 +100,14 @@ pub(super) fn scalar(value: &Value) -> Option<IndexedValue> {
     })
 }
 
-/// Changes the entries of all indexes with what a transaction has written of `bucket`.
+/// Changes the entries of all indexes with what a transaction has written of `bucket`, after reading at `now`.
 pub(super) async fn maintain(
     client: &Client,
     transaction: &mut Transaction,
     bucket: &Bucket,
     written: &Written<'_>,
+    now: Timestamp,
 ) -> Result<()> {
-    let now = transaction.start_ts();
     let indexes: Vec<&Index> = bucket.maintained(now).collect();
     if indexes.is_empty() || written.is_empty() {
         return Ok(());
@@ -135,7 +135,10 @@ pub(super) async fn maintain(
                 continue;
             }
             if let Place::At(value) = before
-                && (!index.is_unique || leads_to(transaction, bucket, index, value, key).await?)
+                && (!index.is_unique
+                    || holder_of(transaction, index.entry(bucket.space, value, key).0, now)
+                        .await?
+                        .is_none_or(|holder| holder == key))
             {
                 transaction.delete(index.entry(bucket.space, value, key).0)?;
             }
@@ -148,7 +151,7 @@ pub(super) async fn maintain(
         let (entry, to) = index.entry(bucket.space, &value, &key);
         if index.is_unique
             && (!claimed.insert(entry.clone())
-                || is_taken(client, transaction, bucket, (index, &value, &key), written).await?)
+                || is_taken(client, transaction, bucket, (index, &value, &key), written, now).await?)
         {
             return Err(KvError::Taken { index: index.name.clone() });
         }
@@ -182,16 +185,9 @@ async fn places_before<'k>(
     Ok(all)
 }
 
-/// True if the entry of a value that may be there once leads to `key`, or to nothing.
-async fn leads_to(
-    transaction: &Transaction,
-    bucket: &Bucket,
-    index: &Index,
-    value: &IndexedValue,
-    key: &Bytes,
-) -> Result<bool> {
-    let entry = index.entry(bucket.space, value, key).0;
-    Ok(transaction.get_committed(entry).await?.is_none_or(|found| found.value == key))
+/// The key to which an entry of a unique index leads. The commit validates that.
+async fn holder_of(transaction: &Transaction, entry: Bytes, now: Timestamp) -> Result<Option<Bytes>> {
+    Ok(transaction.batch_get_committed(vec![entry], now).await?.into_values().next().map(|found| found.value))
 }
 
 /// True if another key has the value, and keeps it.
@@ -201,14 +197,15 @@ async fn is_taken(
     bucket: &Bucket,
     (index, value, key): (&Index, &IndexedValue, &Bytes),
     written: &Written<'_>,
+    now: Timestamp,
 ) -> Result<bool> {
     let entry = index.entry(bucket.space, value, key).0;
-    let Some(holder) = transaction.get_committed(entry).await?.map(|found| found.value) else { return Ok(false) };
+    let Some(holder) = holder_of(transaction, entry, now).await? else { return Ok(false) };
     // One that is written now is either among those that claim values, or gives this one up.
     if holder == key || written.contains_key(&holder) {
         return Ok(false);
     }
-    has(client, bucket, index, value, &holder, transaction.start_ts()).await
+    has(client, bucket, index, value, &holder, now).await
 }
 
 /// True if `key` has `value` at `now`.

@@ -12,7 +12,7 @@ use super::error::{KvError, Result};
 /// Bytes of values that one answer has.
 pub(crate) const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// Keys that are read at once: as many values are in memory before their size is known.
-const KEYS_AT_ONCE: usize = 64;
+pub(super) const KEYS_AT_ONCE: usize = 64;
 
 /// The entry of `key`: its newest, or as of `at`.
 pub(crate) async fn get(client: &Client, area: &Area, key: &Bytes, at: Option<Timestamp>) -> Result<Option<Entry>> {

@@ -1,18 +1,20 @@
-//! Execution of a request as one transaction, again from its first read on when others were first. What it reads and
-//! does not write is locked if it writes anything, so that its decision still holds when it commits.
+//! Execution of a request as one serializable transaction, which is retried after a conflict. If it writes anything,
+//! the commit validates what it has only read, so that its decision still holds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use nokv_client::{Client, Timestamp, Transaction};
+use nokv_spaces::Replay;
 
 use super::area::{Area, Entry, NewValue};
 use super::error::{KvError, Result};
 use super::indexes;
-use super::read::{check_answer, check_past, get_many};
+use super::read::{KEYS_AT_ONCE, check_answer, check_past, get_many};
 use super::replay::{Known, find, record};
 use super::request::{Done, Once, Operation, Outcome, Request, Unchanged};
+use crate::contention::{Contention, Serializable};
 
 /// Operations and conditions of one request.
 pub(crate) const STEPS_MAX: usize = 1_000;
@@ -64,32 +66,51 @@ pub(super) async fn attempts(client: &Client, request: Arc<Request>, once: Optio
     let area = request.area.current(client).await?;
     let request = if area == request.area { request } else { Arc::new(Request { area, ..Request::clone(&request) }) };
     let client = request.area.writer(client);
-    let reader = client.clone();
-    let (done, version) = client
-        .run_with_version(|transaction, _attempt| {
-            let (reader, request, once) = (reader.clone(), request.clone(), once.clone());
-            Box::pin(async move { attempt(&reader, transaction, &request, once.as_deref()).await })
-        })
-        .await?;
-    Ok(match done {
-        Known::Before(outcome) => outcome,
-        Known::Now(outcome) => outcome.committed_at(version),
-    })
+    let mut contention = Contention::new(&client);
+    loop {
+        let strategy = contention.next_attempt();
+        let run = async {
+            let mut begun = strategy.begin(&client).await?;
+            if strategy.takes_locks() {
+                begun.lock(&client, keys_to_lock(&request, once.as_deref()).into_iter()).await?;
+            }
+            Ok::<_, KvError>(match attempt(&client, &mut begun, &request, once.as_deref()).await? {
+                Known::Before(outcome) => outcome,
+                Known::Now(outcome) => outcome.committed_at(begun.commit().await?),
+            })
+        };
+        match run.await {
+            Err(error) if contention.may_run_again(&error).await => {}
+            outcome => return outcome,
+        }
+    }
 }
 
-async fn attempt(
-    client: &Client,
-    transaction: &mut Transaction,
-    request: &Request,
-    once: Option<&Once>,
-) -> Result<Known> {
-    let now = transaction.start_ts();
+/// All keys that `request` may read or write, except index entries. None if it cannot write.
+fn keys_to_lock(request: &Request, once: Option<&Once>) -> Vec<Bytes> {
+    let operations = request.then.iter().chain(&request.otherwise);
+    if once.is_none() && operations.clone().all(Operation::is_read) {
+        return Vec::new();
+    }
+    let conditions = request.conditions.iter().map(|condition| &condition.key);
+    let unchanged = request.unchanged.iter().flat_map(|unchanged| &unchanged.keys);
+    // An invalid key is refused where it is used.
+    let keys = operations.map(Operation::key).chain(conditions).chain(unchanged);
+    let mut keys: Vec<Bytes> = keys.filter_map(|key| request.area.key(key).ok()).collect();
+    if let Some(once) = once {
+        keys.extend([&once.key].into_iter().chain(&once.answered).map(|key| Replay::key(once.account, key)));
+    }
+    keys
+}
+
+async fn attempt(client: &Client, begun: &mut Serializable, request: &Request, once: Option<&Once>) -> Result<Known> {
+    let now = begun.read_ts();
     if let Some(once) = once
         && let Some(outcome) = find(client, once, now).await?
     {
         return Ok(Known::Before(outcome));
     }
-    let mut seen = Seen { client, area: &request.area, now, entries: BTreeMap::new() };
+    let mut seen = Seen { client, begun, area: &request.area, entries: BTreeMap::new() };
     if let Some(unchanged) = &request.unchanged {
         seen.check_unchanged(unchanged, request).await?;
     }
@@ -98,19 +119,15 @@ async fn attempt(
     let operations = if succeeded { &request.then } else { &request.otherwise };
     let gets = operations.iter().filter(|operation| operation.is_read());
     seen.read(gets.map(Operation::key)).await?;
-    let (results, written) = execute(transaction, &request.area, operations, &seen)?;
+    let (entries, transaction) = (seen.entries, &mut begun.transaction);
+    let (results, written) = execute(transaction, &request.area, operations, &entries, now)?;
     check_answer(results.iter().filter_map(|done| done.value.as_ref()).map(Bytes::len).sum())?;
     if let Area::Bucket(bucket) = &request.area {
-        indexes::maintain(client, transaction, bucket, &written).await?;
+        indexes::maintain(client, transaction, bucket, &written, now).await?;
     }
     let outcome = Outcome { succeeded, results, version: 0 };
     if let Some(once) = once {
         record(client, transaction, once, &outcome).await?;
-    }
-    if !transaction.is_read_only() {
-        for key in seen.entries.keys() {
-            transaction.lock_key(request.area.key(key)?)?;
-        }
     }
     Ok(Known::Now(outcome))
 }
@@ -124,7 +141,8 @@ fn execute<'o>(
     transaction: &mut Transaction,
     area: &Area,
     operations: &'o [Operation],
-    seen: &Seen<'_>,
+    seen: &BTreeMap<Bytes, Option<Entry>>,
+    now: Timestamp,
 ) -> Result<(Vec<Done>, Written<'o>)> {
     let mut own = Written::new();
     let mut results = Vec::with_capacity(operations.len());
@@ -132,12 +150,12 @@ fn execute<'o>(
         let key = operation.key();
         results.push(match operation {
             Operation::Get(key) | Operation::Look(key) => {
-                let entry = own.get(key).map_or_else(|| seen.entry(key), Option::as_ref);
+                let entry = own.get(key).or_else(|| seen.get(key)).and_then(Option::as_ref);
                 let done = Done::read(key.clone(), entry);
                 if matches!(operation, Operation::Get(_)) { done } else { done.without_value() }
             }
             Operation::Put(key, value) => {
-                transaction.put(area.key(key)?, area.encode(value, transaction.start_ts())?)?;
+                transaction.put(area.key(key)?, area.encode(value, now)?)?;
                 let NewValue { bytes, media_type, .. } = value.clone();
                 own.insert(key, Some(Entry { value: bytes, version: Timestamp::ZERO, media_type }));
                 Done { key: key.clone(), version: Some(0), ..Done::default() }
@@ -155,8 +173,8 @@ fn execute<'o>(
 /// What a transaction has read.
 struct Seen<'a> {
     client: &'a Client,
+    begun: &'a Serializable,
     area: &'a Area,
-    now: Timestamp,
     entries: BTreeMap<Bytes, Option<Entry>>,
 }
 
@@ -165,14 +183,21 @@ impl Seen<'_> {
     async fn read(&mut self, keys: impl Iterator<Item = &Bytes>) -> Result<()> {
         let new: BTreeSet<_> = keys.filter(|key| !self.entries.contains_key(*key)).cloned().collect();
         let new: Vec<_> = new.into_iter().collect();
-        if new.is_empty() {
-            return Ok(());
+        let (now, mut bytes) = (self.begun.read_ts(), 0);
+        for keys in new.chunks(KEYS_AT_ONCE) {
+            let whole_keys = keys.iter().map(|key| self.area.key(key)).collect::<Result<_>>()?;
+            self.entries.extend(keys.iter().map(|key| (key.clone(), None)));
+            for (whole_key, found) in self.begun.transaction.batch_get_committed(whole_keys, now).await? {
+                let (key, expires_at_ms) = (self.area.strip(&whole_key), self.area.expires_at_ms(&found.value));
+                let Some(entry) = self.area.entry(&key, found, now)? else { continue };
+                if let Some(at_ms) = expires_at_ms {
+                    self.begun.expires(&whole_key, at_ms);
+                }
+                bytes += entry.value.len();
+                self.entries.insert(key, Some(entry));
+            }
+            check_answer(bytes)?;
         }
-        let mut entries = get_many(self.client, self.area, &new, self.now).await?;
-        self.entries.extend(new.into_iter().map(|key| {
-            let entry = entries.remove(&key);
-            (key, entry)
-        }));
         Ok(())
     }
 

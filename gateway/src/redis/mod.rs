@@ -20,6 +20,7 @@
 //!    may run again.
 //! 2. Replies are in the order of the requests, and a command sees what those before it have written.
 //! 3. Writers of one key within a gateway never conflict; those on several do, and try again.
+//! 4. A transaction that changes an element also writes its entry. So elements are not validated, only entries.
 
 mod commands;
 mod connection;

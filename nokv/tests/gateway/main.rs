@@ -12,6 +12,7 @@ mod grpc_buckets;
 mod http;
 mod index_model;
 mod indexes;
+mod isolation;
 mod killed;
 mod limits;
 mod manual_lines;

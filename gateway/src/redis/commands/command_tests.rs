@@ -109,7 +109,7 @@ impl Store {
     }
 
     pub(crate) fn write(&mut self, view: &View) {
-        for mutation in view.mutations(false) {
+        for mutation in view.changes() {
             match mutation.write {
                 Write::Put(value) => drop(self.entries.insert(mutation.key, value)),
                 Write::Delete => drop(self.entries.remove(&mutation.key)),

@@ -1,18 +1,25 @@
-//! `FLUSHDB` and `FLUSHALL`. On their own they remove page by page, and reply when all that was there is gone; within
-//! `EXEC` the keys go with the transaction, which is as large as any may be.
+//! `FLUSHDB` and `FLUSHALL` delete all entries in one serializable transaction. As after `DEL`, the elements of
+//! collections are invisible without their entry, and the sweep removes them.
 //!
+//! Outside `EXEC` and scripts, a database with more keys than a transaction can write is flushed in steps.
 //! `ASYNC` waits too: a removal that went on after the reply would delete what the client writes next.
 
-use nokv_client::{Result, ScanRange};
+use bytes::Bytes;
+use nokv_client::{Error, InvalidInput, Result, ScanRange};
 use nokv_spaces::Database;
 
+use super::ranges::{Range, after_row};
+use crate::contention::Contention;
 use crate::redis::connection::serve::Shared;
-use crate::redis::exec::attempt::{Attempt, add};
+use crate::redis::exec::attempt::Attempt;
 use crate::redis::exec::call::Call;
+use crate::redis::exec::database::DATABASES;
+use crate::redis::exec::execute::ended;
+use crate::redis::exec::transact::Batch;
 use crate::redis::protocol::reply::Reply;
 
-/// Rows that are read at once.
-const ROWS: usize = 256;
+/// Rows that are read at once. Their keys fit one transaction, however long they are.
+const ROWS: usize = 1_000;
 
 fn check_options(call: &Call) -> Result<(), Reply> {
     match call.args.get(1..).unwrap_or_default() {
@@ -27,37 +34,81 @@ fn range_of(database: Database) -> ScanRange {
     ScanRange { start, end }
 }
 
+/// Advances `range` past its first page, and returns the names of that page's entries.
+fn names_of_page(database: Database, range: &mut ScanRange, rows: &[Bytes]) -> Vec<Bytes> {
+    let last = rows.last().filter(|_| rows.len() == ROWS);
+    range.start = last.map_or_else(|| range.end.clone(), |last| after_row(database, last));
+    rows.iter().filter_map(|row| database.key_of(row)).collect()
+}
+
 impl Shared {
-    /// Removes all that the databases have.
-    pub(crate) async fn flush(&self, call: &Call, databases: Vec<Database>) -> Result<Reply> {
-        if let Err(refused) = check_options(call) {
-            return Ok(refused);
+    /// Runs a flush that is not part of another transaction.
+    pub(crate) async fn flush(&self, what: Range, call: &Call) -> Result<Reply> {
+        match self.transact(Batch::of(std::slice::from_ref(call))).await {
+            Err(Error::InvalidInput(InvalidInput::TransactionTooLarge { .. })) => {}
+            outcome => return Ok(outcome?.pop().unwrap_or_else(ended)),
         }
-        for database in databases {
-            self.gateway.client().delete_range(range_of(database)).await?;
+        if what == Range::FlushAll {
+            for (_, database) in self.databases.existing(self.gateway.client()).await? {
+                self.flush_in_steps(database).await?;
+            }
+        } else {
+            self.flush_in_steps(call.database).await?;
         }
         Ok(Reply::OK)
+    }
+
+    async fn flush_in_steps(&self, database: Database) -> Result<()> {
+        let (client, mut range) = (self.gateway.client(), range_of(database));
+        while range.start < range.end {
+            let rows = client.scan_keys_at(range.clone(), ROWS, client.timestamp().await?).await?;
+            let names = names_of_page(database, &mut range, &rows);
+            let entries: Vec<Bytes> = names.iter().map(|name| database.entry(name)).collect();
+            Contention::new(client).delete(&entries).await?;
+        }
+        Ok(())
     }
 }
 
 impl Attempt<'_> {
-    /// The same within a transaction.
-    pub(crate) async fn flush(&mut self, call: &Call, databases: Vec<Database>) -> Result<Reply> {
+    /// Deletes all entries of the selected database, or of all databases.
+    pub(crate) async fn flush(&mut self, what: Range, call: &Call) -> Result<Reply> {
         if let Err(refused) = check_options(call) {
             return Ok(refused);
         }
-        let changes = self.view.forget();
-        let Some(transaction) = self.begun().await? else { return Ok(Reply::error("ERR not allowed here")) };
-        changes.into_iter().try_for_each(|mutation| add(transaction, mutation))?;
-        for database in databases {
-            loop {
-                let page = transaction.scan(range_of(database), ROWS).await?;
-                page.iter().try_for_each(|(key, _)| transaction.delete(key))?;
-                if page.len() < ROWS {
-                    break;
-                }
+        if what == Range::FlushAll {
+            let records = self.read_range(self.shared.databases.records(), DATABASES).await?;
+            // A script may have opened a database after the transaction began.
+            let opened = (0..DATABASES).filter_map(|number| self.shared.databases.known(number));
+            let listed = self.shared.databases.decode(records)?.into_iter().map(|(_, database)| database);
+            for database in listed.chain(opened).collect::<std::collections::BTreeSet<_>>() {
+                self.flush_database(call, database).await?;
             }
+        } else {
+            self.flush_database(call, call.database).await?;
         }
         Ok(Reply::OK)
+    }
+
+    async fn flush_database(&mut self, call: &Call, database: Database) -> Result<()> {
+        let known = self.view.keys().filter(|key| key.database == database);
+        let mut names: Vec<Bytes> = known.map(|key| key.name.clone()).collect();
+        let options = self.shared.gateway.client().options();
+        let (keys_max, bytes_max) = (options.transaction_keys_max, options.transaction_bytes_max);
+        let (mut range, mut keys, mut bytes) = (range_of(database), 0, 0);
+        while range.start < range.end {
+            let rows = self.read_range_keys(range.clone(), ROWS).await?;
+            let page = names_of_page(database, &mut range, &rows);
+            keys += page.len();
+            bytes += page.iter().map(Bytes::len).sum::<usize>();
+            if keys > keys_max || bytes > bytes_max {
+                return Err(InvalidInput::TransactionTooLarge { keys, bytes, keys_max, bytes_max }.into());
+            }
+            // A copy, because a name keeps the whole page alive.
+            names.extend(page.iter().map(|name| Bytes::copy_from_slice(name)));
+        }
+        let mut scope = self.scope(call);
+        names.iter().for_each(|name| scope.on(database).change(name, None));
+        Ok(())
     }
 }

@@ -1,14 +1,16 @@
 //! Commands on a whole database. They read it page by page as of one moment; within `EXEC`, with what the commands
 //! before them have changed.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
-use nokv_client::{Pair, Result, ScanRange};
+use nokv_client::{Pair, Result, ScanRange, Write};
 use nokv_spaces::{Database, Value};
 
 use super::entries::type_name;
 use super::scripts::Memory;
 use crate::redis::connection::serve::Shared;
-use crate::redis::exec::attempt::{Attempt, Source, add};
+use crate::redis::exec::attempt::Attempt;
 use crate::redis::exec::call::Call;
 use crate::redis::protocol::glob::{literal_beginning, matches};
 use crate::redis::protocol::number::integer;
@@ -67,11 +69,7 @@ impl Shared {
     /// Runs a command by itself.
     pub(crate) async fn run_range(&self, range: Range, call: &Call) -> Result<Reply> {
         match range {
-            Range::FlushDb => self.flush(call, vec![call.database]).await,
-            Range::FlushAll => {
-                let all = self.databases.existing(self.gateway.client()).await?;
-                self.flush(call, all.into_iter().map(|(_, database)| database).collect()).await
-            }
+            Range::FlushDb | Range::FlushAll => self.flush(range, call).await,
             Range::Scripts(what) => self.remember(what, call).await,
             _ => Attempt::of_snapshot(self).await?.run_range(range, call).await,
         }
@@ -86,39 +84,27 @@ impl Attempt<'_> {
             Range::RandomKey => self.randomkey(call).await,
             Range::Scan => self.scan(call).await,
             Range::Scripts(what) => self.shared.remember(what, call).await,
-            Range::FlushDb => self.flush(call, vec![call.database]).await,
-            Range::FlushAll => {
-                let all = self.shared.databases.existing(self.shared.gateway.client()).await?;
-                self.flush(call, all.into_iter().map(|(_, database)| database).collect()).await
-            }
+            Range::FlushDb | Range::FlushAll => self.flush(range, call).await,
         }
     }
 
-    /// The next rows of `pages`, at most `rows_max`.
+    /// The next rows of `pages`: at most `rows_max` committed ones, with the changes of this transaction.
     async fn page(&mut self, call: &Call, pages: &mut Pages, rows_max: usize) -> Result<Vec<Row>> {
         let rows = pages.rows.min(rows_max).max(1);
-        let pairs = self.pairs(&pages.range, rows).await?;
+        let pairs = self.read_range(pages.range.clone(), rows).await?;
         let bytes: usize = pairs.iter().map(|(key, value)| key.len() + value.len()).sum();
         pages.rows = if bytes < PAGE_BYTES { (pages.rows * 2).min(ROWS_MAX) } else { (pages.rows / 2).max(1) };
-        pages.range.start = match pairs.last() {
-            // Elements of a collection are passed over.
-            Some((last, _)) if pairs.len() == rows => match name_of(call.database, last) {
-                Some(name) => call.database.behind(&name),
-                None => [last, &[0][..]].concat().into(),
-            },
-            _ => pages.range.end.clone(),
-        };
-        Ok(pairs.into_iter().filter_map(|pair| self.row(call, pair)).collect())
-    }
-
-    async fn pairs(&mut self, range: &ScanRange, rows: usize) -> Result<Vec<Pair>> {
-        if let Source::Snapshot(snapshot) = &self.source {
-            return snapshot.scan(range.clone(), rows).await;
+        let last = pairs.last().filter(|_| pairs.len() == rows);
+        let end = last.map_or_else(|| pages.range.end.clone(), |(last, _)| after_row(call.database, last));
+        let page = ScanRange { start: std::mem::replace(&mut pages.range.start, end.clone()), end };
+        let mut pairs: BTreeMap<Bytes, Bytes> = pairs.into_iter().collect();
+        for change in self.view.changes_in(call.database, &page) {
+            match change.write {
+                Write::Put(value) => pairs.insert(change.key, value),
+                Write::Delete | Write::Lock => pairs.remove(&change.key),
+            };
         }
-        let changes = self.view.changes();
-        let Some(transaction) = self.begun().await? else { return Ok(Vec::new()) };
-        changes.into_iter().try_for_each(|mutation| add(transaction, mutation))?;
-        transaction.scan(range.clone(), rows).await
+        Ok(pairs.into_iter().filter_map(|pair| self.row(call, pair)).collect())
     }
 
     fn row(&self, call: &Call, (key, bytes): Pair) -> Option<Row> {
@@ -219,6 +205,11 @@ impl Attempt<'_> {
         let cursor = if pages.is_over() { 0 } else { self.shared.cursors.put(call.database, pages.range.start) };
         Ok(Reply::Array(vec![Reply::text(cursor.to_string()), Reply::Array(found)]))
     }
+}
+
+/// Where a scan for entries continues after `row`. It skips the remaining elements of a collection.
+pub(super) fn after_row(database: Database, row: &Bytes) -> Bytes {
+    name_of(database, row).map_or_else(|| [row, &[0][..]].concat().into(), |name| database.behind(&name))
 }
 
 /// The key to which an entry or an element belongs.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nokv_client::{Error, Result, ScanRange};
+use nokv_client::{Result, ScanRange};
 use nokv_spaces::{AccountId, Database, Scripts as Records};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc};
@@ -16,7 +16,7 @@ use super::ranges::Range;
 use super::server_commands::time_reply;
 use super::table::{Action, BadCall, Command, look_up};
 use crate::redis::connection::serve::Shared;
-use crate::redis::exec::attempt::{Attempt, Source};
+use crate::redis::exec::attempt::Attempt;
 use crate::redis::exec::call::Call;
 use crate::redis::exec::database::number_of_database;
 use crate::redis::exec::view::Stop;
@@ -68,8 +68,6 @@ struct Known {
 struct Run {
     database: Database,
     is_read_only: bool,
-    /// Commands on ranges pass what was changed on to the transaction, from where it cannot be taken back.
-    has_ranges: bool,
     /// The result of its first `TIME`.
     time_us: Option<u64>,
 }
@@ -233,7 +231,7 @@ impl Attempt<'_> {
             let _place = place;
             run(&script, &calls)
         });
-        let mut state = Run { database, is_read_only, has_ranges: false, time_us: None };
+        let mut state = Run { database, is_read_only, time_us: None };
         let stopped = loop {
             match timeout(TIME_MAX + GRACE, threads::wait(asked.recv())).await {
                 Ok(Some(Asked { args, reply })) => {
@@ -249,9 +247,6 @@ impl Attempt<'_> {
                 Err(_) => break "ERR the script did not respond and was abandoned; nothing was written".to_owned(),
             }
         };
-        if state.has_ranges && matches!(self.source, Source::Transaction(_)) {
-            return Err(Error::Refused { address: "this gateway".to_owned(), reason: stopped });
-        }
         self.view = before;
         Ok(Ended::Stopped(stopped))
     }
@@ -277,7 +272,7 @@ impl Attempt<'_> {
             | Action::Range(Range::Scripts(_)) => {
                 return self.run_simple(command, &args, state).await;
             }
-            Action::Range(_) => state.has_ranges = true,
+            Action::Range(_) => {}
         }
         match Call::new(command, args, state.database, self.shared.limits.key_bytes) {
             // It is never a script again.

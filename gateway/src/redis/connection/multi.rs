@@ -4,14 +4,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use nokv_client::{ConflictRetry, Result, Timestamp, Versioned};
+use nokv_client::{Result, Timestamp, Versioned};
 use nokv_spaces::Value;
 
 use super::serve::Shared;
 use crate::redis::commands::table::Command;
-use crate::redis::exec::attempt::{Attempt, Source};
+use crate::redis::exec::attempt::Attempt;
 use crate::redis::exec::call::Call;
 use crate::redis::exec::key_locks::{KeyLocks, waited_too_long};
+use crate::redis::exec::transact::Batch;
 use crate::redis::exec::view::Key;
 use crate::redis::protocol::decode::Request;
 use crate::redis::protocol::reply::Reply;
@@ -51,7 +52,7 @@ impl Queue {
 /// A key as it was when it was watched.
 #[derive(Clone, Debug)]
 pub(crate) struct Watched {
-    key: Key,
+    pub(crate) key: Key,
     /// `None`: it was not there.
     version: Option<Timestamp>,
 }
@@ -76,27 +77,9 @@ impl Shared {
         let Some(turns) = KeyLocks::take(self, keys, self.deadline()).await else {
             return Ok(Some(calls.iter().map(|_| waited_too_long()).collect()));
         };
-        let mut retry = ConflictRetry::new(self.gateway.client());
-        let outcome = loop {
-            match self.run_once(calls, watched).await {
-                Err(error) if retry.may_run_again(&error).await => {}
-                outcome => break outcome,
-            }
-        };
+        let outcome = self.transact_watched(Batch { watched, ..Batch::of(calls) }).await;
         drop(turns);
         outcome
-    }
-
-    async fn run_once(&self, calls: &[Call], watched: &[Watched]) -> Result<Option<Vec<Reply>>> {
-        let mut attempt = Attempt::of_transaction(self).await?;
-        for Watched { key, version } in watched {
-            if attempt.version(key).await? != *version {
-                return Ok(None);
-            }
-        }
-        let replies = attempt.run(calls).await?;
-        attempt.commit().await?;
-        Ok(Some(replies))
     }
 }
 
@@ -107,13 +90,17 @@ fn version(found: Option<&Versioned>, now: Timestamp) -> Option<Timestamp> {
 }
 
 impl Attempt<'_> {
-    /// The version of an entry, if it is there. It counts as read.
-    async fn version(&mut self, key: &Key) -> Result<Option<Timestamp>> {
-        self.begun().await?;
-        let Source::Transaction(Some(transaction)) = &self.source else { return Ok(None) };
-        let found = transaction.get_committed(key.entry()).await?;
-        let version = version(found.as_ref(), transaction.start_ts());
-        self.view.learn(key.clone(), found.as_ref().map(|found| &found.value));
-        Ok(version)
+    /// True if the watched keys have the versions that they had. The commit validates them.
+    pub(crate) async fn are_unchanged(&mut self, watched: &[Watched]) -> Result<bool> {
+        for Watched { key, version: before } in watched {
+            let Some(begun) = self.begun().await? else { return Ok(false) };
+            let found = begun.transaction.batch_get_committed(vec![key.entry()], begun.read_ts()).await?;
+            let found = found.values().next();
+            if version(found, self.now()) != *before {
+                return Ok(false);
+            }
+            self.view.learn(key.clone(), found.map(|found| &found.value));
+        }
+        Ok(true)
     }
 }

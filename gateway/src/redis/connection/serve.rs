@@ -25,6 +25,7 @@ use crate::redis::exec::batcher::CommandBatcher;
 use crate::redis::exec::clock::Clock;
 use crate::redis::exec::database::Databases;
 use crate::redis::exec::key_locks::KeyLocks;
+use crate::redis::exec::pause::KnownPause;
 use crate::redis::exec::view::Limits;
 use crate::redis::exec::waiters::Waiters;
 
@@ -38,6 +39,7 @@ pub(crate) struct Shared {
     pub(crate) scripts: Scripts,
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) turns: KeyLocks,
+    pub(crate) pause: KnownPause,
     pub(crate) waiters: Waiters,
     pub(crate) limits: Limits,
     /// What each database had when it was last swept.
@@ -64,6 +66,7 @@ impl Shared {
             scripts: Scripts::default(),
             sessions: Arc::default(),
             turns: KeyLocks::default(),
+            pause: KnownPause::default(),
             waiters: Waiters::default(),
             counts: Mutex::default(),
             rounds: CommandBatcher::default(),

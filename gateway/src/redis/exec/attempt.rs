@@ -3,11 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use nokv_client::{InvalidInput, Mutation, Result, Snapshot, Timestamp, Transaction, Write};
+use bytes::Bytes;
+use nokv_client::{InvalidInput, Pair, Result, ScanRange, Snapshot, Timestamp, Write};
 use tokio::time::Instant;
 
 use super::call::Call;
 use super::view::{Key, Scope, Stop, View};
+use crate::contention::{Serializable, Strategy};
 use crate::redis::commands::table::Action;
 use crate::redis::connection::serve::Shared;
 use crate::redis::protocol::reply::Reply;
@@ -18,7 +20,7 @@ pub(crate) enum Source {
     Newest,
     Snapshot(Snapshot),
     /// A transaction, begun when the first entry is read. One that only writes needs no snapshot.
-    Transaction(Option<Box<Transaction>>),
+    Transaction(Option<Box<Serializable>>),
 }
 
 /// One attempt to run commands: reads what they need, runs them, and writes their changes.
@@ -30,38 +32,86 @@ pub(crate) struct Attempt<'s> {
     pub(crate) foresight: usize,
     /// A moment before its first read.
     pub(crate) began: Instant,
+    strategy: Strategy,
+    /// See [`super::transact::Batch::is_independent`].
+    is_independent: bool,
+    pub(crate) reads_ranges: bool,
 }
 
 impl<'s> Attempt<'s> {
+    fn new(shared: &'s Shared, now: Timestamp, source: Source) -> Self {
+        Self {
+            shared,
+            view: View::new(now),
+            source,
+            foresight: usize::MAX,
+            began: Instant::now(),
+            strategy: Strategy::default(),
+            is_independent: false,
+            reads_ranges: false,
+        }
+    }
+
     /// One that reads one entry at most, and writes nothing.
     pub(crate) async fn of_newest(shared: &'s Shared) -> Result<Self> {
         let now = shared.clock.now(shared.gateway.client()).await?;
-        Ok(Self { shared, view: View::new(now), source: Source::Newest, foresight: usize::MAX, began: Instant::now() })
+        Ok(Self::new(shared, now, Source::Newest))
     }
 
     /// One that writes nothing.
     pub(crate) async fn of_snapshot(shared: &'s Shared) -> Result<Self> {
         let snapshot = shared.gateway.client().snapshot().await?;
         shared.clock.note(snapshot.version());
-        let view = View::new(snapshot.version());
-        Ok(Self { shared, view, source: Source::Snapshot(snapshot), foresight: usize::MAX, began: Instant::now() })
+        Ok(Self::new(shared, snapshot.version(), Source::Snapshot(snapshot)))
     }
 
     /// One that may write.
-    pub(crate) async fn of_transaction(shared: &'s Shared) -> Result<Self> {
-        Ok(Self { source: Source::Transaction(None), ..Self::of_newest(shared).await? })
+    pub(crate) async fn of_transaction(shared: &'s Shared, strategy: Strategy, is_independent: bool) -> Result<Self> {
+        Ok(Self { source: Source::Transaction(None), strategy, is_independent, ..Self::of_newest(shared).await? })
     }
 
     /// The transaction, which begins now if it has not.
-    pub(crate) async fn begun(&mut self) -> Result<Option<&mut Transaction>> {
+    pub(crate) async fn begun(&mut self) -> Result<Option<&mut Serializable>> {
         let Source::Transaction(transaction) = &mut self.source else { return Ok(None) };
         if transaction.is_none() {
-            let begun = self.shared.gateway.client().begin_within_request().await?;
-            self.shared.clock.note(begun.start_ts());
-            self.view.set_now(begun.start_ts());
+            let begun = self.strategy.begin(self.shared.gateway.client()).await?;
+            self.shared.clock.note(begun.read_ts());
+            self.view.set_now(begun.read_ts());
             *transaction = Some(Box::new(begun));
         }
         Ok(transaction.as_deref_mut())
+    }
+
+    /// Locks entries before anything is read.
+    pub(crate) async fn lock_first(&mut self, keys: BTreeSet<Key>) -> Result<()> {
+        let client = self.shared.gateway.client();
+        let Some(begun) = self.begun().await? else { return Ok(()) };
+        begun.lock(client, keys.iter().map(Key::entry)).await?;
+        let now = begun.read_ts();
+        self.view.set_now(now);
+        Ok(())
+    }
+
+    /// The timestamp of reads that need no validation.
+    pub(crate) async fn read_ts(&mut self) -> Result<Timestamp> {
+        Ok(self.begun().await?.map(|begun| begun.read_ts()).unwrap_or(self.now()))
+    }
+
+    /// The first committed pairs of `range`, which a transaction validates.
+    pub(crate) async fn read_range(&mut self, range: ScanRange, rows: usize) -> Result<Vec<Pair>> {
+        if let Source::Snapshot(snapshot) = &self.source {
+            return snapshot.scan(range, rows).await;
+        }
+        self.reads_ranges = true;
+        let Some(begun) = self.begun().await? else { return Ok(Vec::new()) };
+        begun.transaction.scan_committed(range, rows, begun.read_ts()).await
+    }
+
+    /// The same without values, in a transaction.
+    pub(crate) async fn read_range_keys(&mut self, range: ScanRange, rows: usize) -> Result<Vec<Bytes>> {
+        self.reads_ranges = true;
+        let Some(begun) = self.begun().await? else { return Ok(Vec::new()) };
+        begun.transaction.scan_committed_keys(range, rows, begun.read_ts()).await
     }
 
     /// Reads the entries that the view does not know.
@@ -75,11 +125,16 @@ impl<'s> Attempt<'s> {
             return Ok(());
         }
         let entries = keys.iter().map(Key::entry);
+        let validates = self.validates_entries();
         let found = match &self.source {
             Source::Newest => client.batch_get(entries).await?,
             Source::Snapshot(snapshot) => snapshot.batch_get(entries).await?,
             Source::Transaction(_) => match self.begun().await? {
-                Some(transaction) => transaction.batch_get(entries).await?,
+                Some(begun) if validates => begun.transaction.batch_get(entries).await?,
+                Some(begun) => {
+                    begun.lock(client, entries.clone()).await?;
+                    client.batch_get_at(entries, begun.read_ts()).await?
+                }
                 None => Default::default(),
             },
         };
@@ -161,35 +216,42 @@ impl<'s> Attempt<'s> {
         Scope { view: &mut self.view, database: call.database, databases, cursors, limits: *limits }
     }
 
-    /// Writes what was changed, if anything was.
-    pub(crate) async fn commit(self) -> Result<()> {
-        match self.source {
-            Source::Transaction(Some(mut transaction)) => {
-                let mutations = self.view.mutations(!transaction.is_read_only());
-                mutations.into_iter().try_for_each(|mutation| add(&mut transaction, mutation))?;
-                transaction.commit().await?;
+    /// False if the entries that it reads are locked, or may change before the commit.
+    fn validates_entries(&self) -> bool {
+        !self.is_independent && !self.strategy.takes_locks()
+    }
+
+    /// Writes what was changed, if anything was. This ends the attempt.
+    pub(crate) async fn commit(&mut self) -> Result<()> {
+        let changes = self.view.changes();
+        let Source::Transaction(Some(mut begun)) = std::mem::replace(&mut self.source, Source::Newest) else {
+            if !changes.is_empty() {
+                self.shared.gateway.client().write_together(changes).await?;
             }
-            _ => {
-                let mutations = self.view.mutations(false);
-                if !mutations.is_empty() {
-                    self.shared.gateway.client().write_together(mutations).await?;
-                }
+            return Ok(());
+        };
+        if !changes.is_empty() && self.validates_entries() {
+            // An element can change while its entry keeps the same bytes, so the entry's version is validated too.
+            let collections: Vec<Bytes> = self.view.unchanged_collections().map(Key::entry).collect();
+            if !collections.is_empty() {
+                begun.transaction.batch_get_committed(collections, begun.read_ts()).await?;
             }
         }
-        Ok(())
+        if let Some((at_ms, key)) = self.view.first_expiry(self.is_independent) {
+            begun.expires(&key.entry(), at_ms);
+        }
+        for mutation in changes {
+            match mutation.write {
+                Write::Put(value) => begun.transaction.put(mutation.key, value)?,
+                Write::Delete => begun.transaction.delete(mutation.key)?,
+                Write::Lock => begun.transaction.lock_key(mutation.key)?,
+            }
+        }
+        begun.commit().await.map(drop)
     }
 
     /// The moment that it reads at, as far as times to live are concerned.
     pub(crate) fn now(&self) -> Timestamp {
         self.view.now()
-    }
-}
-
-/// Adds what a view has changed to the transaction that it was read in.
-pub(crate) fn add(transaction: &mut Transaction, mutation: Mutation) -> Result<()> {
-    match mutation.write {
-        Write::Put(value) => transaction.put(mutation.key, value),
-        Write::Delete => transaction.delete(mutation.key),
-        Write::Lock => transaction.lock_key(mutation.key),
     }
 }

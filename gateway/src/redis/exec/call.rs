@@ -5,7 +5,7 @@ use bytes::Bytes;
 use nokv_spaces::Database;
 
 use super::view::Key;
-use crate::redis::commands::table::{Access, Command};
+use crate::redis::commands::table::{Access, Action, Command};
 use crate::redis::protocol::decode::Request;
 use crate::redis::protocol::reply::Reply;
 
@@ -47,6 +47,13 @@ impl Call {
         let mut keys = self.keys();
         let first = keys.next()?;
         keys.all(|key| key == first).then_some(first)
+    }
+
+    /// True if it uses one entry. A script may use any, and `COPY` may name another database.
+    pub(crate) fn uses_one_key(&self) -> bool {
+        matches!(self.command.action, Action::Entries(_) | Action::Waits(_))
+            && self.command.name != "copy"
+            && self.only_key().is_some()
     }
 
     /// True if it needs to know what its entries are, as far as that can be seen from outside.

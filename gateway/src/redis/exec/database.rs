@@ -1,7 +1,7 @@
 //! Databases: each number that `SELECT` knows stands for a space of the cluster.
 //! It is made when it is first used, by whichever gateway comes first.
 
-use nokv_client::{Client, Error, Result, ScanRange};
+use nokv_client::{Client, Error, Pair, Result, ScanRange};
 use nokv_spaces::{AccountId, Damage, Database, Directory, Kind};
 use parking_lot::Mutex;
 
@@ -27,6 +27,10 @@ impl Databases {
         Self(Default::default(), account)
     }
 
+    pub(crate) fn account(&self) -> AccountId {
+        self.1
+    }
+
     fn directory(&self) -> Directory<'static> {
         Directory::of(self.1, Kind::Database)
     }
@@ -48,8 +52,17 @@ impl Databases {
     /// # Errors
     /// As [`Client::scan`].
     pub(crate) async fn existing(&self, client: &Client) -> Result<Vec<(usize, Database)>> {
+        self.decode(client.scan(self.records(), DATABASES).await?)
+    }
+
+    /// The range of the records that name them.
+    pub(crate) fn records(&self) -> ScanRange {
         let (start, end) = self.directory().names();
-        let records = client.scan(ScanRange { start, end }, DATABASES).await?;
+        ScanRange { start, end }
+    }
+
+    /// The databases that `records` name, with their numbers.
+    pub(crate) fn decode(&self, records: Vec<Pair>) -> Result<Vec<(usize, Database)>> {
         let database = |(key, record)| {
             let named = understood(self.directory().named(&key, &record))?;
             // Only numbers are given as names.

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use nokv_client::{ConflictRetry, Error, InvalidInput, Result};
+use nokv_client::{Error, InvalidInput, Result};
 
 use super::attempt::Attempt;
 use super::batcher::CommandBatcher;
 use super::call::Call;
 use super::key_locks::{KeyLocks, waited_too_long};
+use super::transact::Batch;
 use super::view::Key;
 use crate::redis::commands::table::Access;
 use crate::redis::connection::serve::Shared;
@@ -64,13 +65,13 @@ impl Shared {
 
     /// Runs commands in one transaction if that can be, and else one by one. Their keys are the caller's.
     pub(crate) async fn run_together(&self, calls: &[Call]) -> Vec<Reply> {
-        let max = if calls.len() > 1 { ATTEMPTS_TOGETHER } else { u32::MAX };
-        match self.transact(calls, max).await {
+        let attempts_max = if calls.len() > 1 { ATTEMPTS_TOGETHER } else { u32::MAX };
+        match self.transact(Batch { attempts_max, ..Batch::of(calls) }).await {
             Ok(replies) => replies,
             Err(Error::Aborted { .. } | Error::InvalidInput(InvalidInput::TransactionTooLarge { .. }))
                 if calls.len() > 1 =>
             {
-                in_turn(calls, |one| self.transact(one, u32::MAX), |error| self.failed(error)).await
+                in_turn(calls, |one| self.transact(Batch::of(one)), |error| self.failed(error)).await
             }
             Err(error) => self.failed_all(calls, &error),
         }
@@ -83,7 +84,7 @@ impl Shared {
         if keys.len() <= 1 {
             return self.run_on_one_key(&calls).await;
         }
-        match self.transact(&calls, 1).await {
+        match self.transact(Batch { attempts_max: 1, ..Batch::unordered(&calls) }).await {
             Err(Error::Aborted { .. } | Error::Locked { .. } | Error::InvalidInput(_)) => {}
             outcome => return outcome.unwrap_or_else(|error| self.failed_all(&calls, &error)),
         }
@@ -103,7 +104,7 @@ impl Shared {
     }
 
     async fn run_on_one_key(&self, calls: &[Call]) -> Vec<Reply> {
-        match self.transact(calls, u32::MAX).await {
+        match self.transact(Batch::unordered(calls)).await {
             // A collection grows by many elements at once.
             Err(Error::InvalidInput(InvalidInput::TransactionTooLarge { .. })) => self.run_together(calls).await,
             outcome => outcome.unwrap_or_else(|error| self.failed_all(calls, &error)),
@@ -113,22 +114,6 @@ impl Shared {
     /// The replies to commands that failed together.
     pub(crate) fn failed_all(&self, calls: &[Call], error: &Error) -> Vec<Reply> {
         calls.iter().map(|_| self.failed(error)).collect()
-    }
-
-    async fn transact(&self, calls: &[Call], attempts_max: u32) -> Result<Vec<Reply>> {
-        let (mut retry, mut attempts) = (ConflictRetry::new(self.gateway.client()), 1);
-        loop {
-            let once = async {
-                let mut attempt = Attempt::of_transaction(self).await?;
-                let replies = attempt.run(calls).await?;
-                attempt.commit().await?;
-                Ok(replies)
-            };
-            match once.await {
-                Err(error) if attempts < attempts_max && retry.may_run_again(&error).await => attempts += 1,
-                outcome => return outcome,
-            }
-        }
     }
 }
 

@@ -4,6 +4,7 @@
 //! | file | what |
 //! | --- | --- |
 //! | `call.rs`, `execute.rs`, `attempt.rs` | a parsed command; which commands share a transaction; one attempt |
+//! | `transact.rs`, `pause.rs` | retries after a conflict; pausing other writers for one that reads ranges |
 //! | `batcher.rs`, `key_locks.rs` | batches commands of many connections; orders the writers of a key |
 //! | `view.rs`, `elements.rs`, `read_elements.rs` | what a transaction has read and changed |
 //! | `wait.rs`, `waiters.rs` | blocking commands, and the connections that they block |
@@ -17,7 +18,9 @@ pub(super) mod database;
 pub(super) mod elements;
 pub(super) mod execute;
 pub(super) mod key_locks;
+pub(super) mod pause;
 pub(super) mod read_elements;
+pub(super) mod transact;
 pub(super) mod view;
 pub(super) mod wait;
 pub(super) mod waiters;

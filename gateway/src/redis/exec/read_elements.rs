@@ -90,10 +90,10 @@ impl Attempt<'_> {
             let mut found = match &self.source {
                 Source::Newest => self.shared.gateway.client().batch_get(keys).await?,
                 Source::Snapshot(snapshot) => snapshot.batch_get(keys).await?,
-                Source::Transaction(_) => match self.begun().await? {
-                    Some(transaction) => transaction.batch_get(keys).await?,
-                    None => Default::default(),
-                },
+                Source::Transaction(_) => {
+                    let at = self.read_ts().await?;
+                    self.shared.gateway.client().batch_get_at(keys, at).await?
+                }
             };
             for key in keys {
                 let value = found.remove(key);
@@ -138,11 +138,14 @@ impl Attempt<'_> {
             Source::Snapshot(snapshot) if is_reverse => snapshot.scan_reverse(range, count).await,
             Source::Snapshot(snapshot) => snapshot.scan(range, count).await,
             Source::Newest => Ok(Vec::new()),
-            Source::Transaction(_) => match self.begun().await? {
-                Some(transaction) if is_reverse => transaction.scan_reverse(range, count).await,
-                Some(transaction) => transaction.scan(range, count).await,
-                None => Ok(Vec::new()),
-            },
+            Source::Transaction(_) => {
+                let (client, at) = (self.shared.gateway.client(), self.read_ts().await?);
+                if is_reverse {
+                    client.scan_reverse_at(range, count, at).await
+                } else {
+                    client.scan_at(range, count, at).await
+                }
+            }
         }
     }
 }

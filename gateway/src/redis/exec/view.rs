@@ -69,6 +69,8 @@ impl Stop {
 struct Known {
     value: Result<Option<Value>, Damage>,
     is_changed: bool,
+    /// When the value that was read expires, if it had not yet.
+    expires_at_ms: Option<u64>,
 }
 
 impl Known {
@@ -150,16 +152,41 @@ impl View {
     /// Adds what was read of an entry, unless it is known already.
     pub(crate) fn learn(&mut self, key: Key, bytes: Option<&Bytes>) {
         let value = bytes.map(Value::decode).transpose();
-        self.entries.entry(key).or_insert(Known { value, is_changed: false });
+        let live = value.as_ref().ok().and_then(Option::as_ref).filter(|value| !value.has_expired(self.now));
+        let expires_at_ms = live.and_then(|value| value.ends_at_ms);
+        self.entries.entry(key).or_insert(Known { value, is_changed: false, expires_at_ms });
     }
 
-    /// What there is to write: the changes; and if there are any, here or `elsewhere` in the transaction, locks on all
-    /// that was only read.
-    pub(crate) fn mutations(&self, elsewhere: bool) -> Vec<Mutation> {
-        let writes = elsewhere || self.entries.values().any(|known| known.is_changed);
-        let entries = self.entries.iter().filter(|_| writes).map(mutation);
-        // Whoever changes an element changes its entry too, so there are no locks on elements.
-        entries.chain(self.elements.changes()).collect()
+    /// The entries that it has read or changed.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.entries.keys()
+    }
+
+    /// The collections that it has read and not changed.
+    pub(crate) fn unchanged_collections(&self) -> impl Iterator<Item = &Key> {
+        let is_collection = |known: &Known| matches!(&known.value, Ok(Some(value)) if value.type_ != Type::Bytes);
+        self.entries.iter().filter(move |(_, known)| !known.is_changed && is_collection(known)).map(|(key, _)| key)
+    }
+
+    /// The first entry to expire among those that it has read. With `extended_only`, among those that it makes live
+    /// longer: a command on any other single key can take effect just before that key expires.
+    pub(crate) fn first_expiry(&self, extended_only: bool) -> Option<(u64, &Key)> {
+        let expiring = self.entries.iter().filter_map(|(key, known)| {
+            let at_ms = known.expires_at_ms?;
+            let is_extended = matches!(&known.value, Ok(Some(value)) if value.ends_at_ms.is_none_or(|new| new > at_ms));
+            (is_extended || !extended_only).then_some((at_ms, key))
+        });
+        expiring.min()
+    }
+
+    /// Its changes to the entries of `database` in `range`.
+    pub(crate) fn changes_in(&self, database: Database, range: &ScanRange) -> impl Iterator<Item = Mutation> {
+        // Up to its first zero byte, a key in the cluster is spelled like its name.
+        let start = database.space().strip(&range.start).unwrap_or_default();
+        let name = start.slice(..start.iter().position(|byte| *byte == 0).unwrap_or(start.len()));
+        let entries = self.entries.range(Key { database, name }..);
+        let entries = entries.take_while(move |(key, _)| key.database == database && key.entry() < range.end);
+        entries.filter_map(mutation).filter(|mutation| mutation.key >= range.start)
     }
 
     /// A lower bound of the bytes that it is to write.
@@ -167,26 +194,17 @@ impl View {
         self.changed_bytes + self.elements.changed_bytes()
     }
 
-    /// The changes alone.
+    /// What there is to write.
     pub(crate) fn changes(&self) -> Vec<Mutation> {
-        let changed = self.entries.iter().filter(|(_, known)| known.is_changed).map(mutation);
-        changed.chain(self.elements.changes()).collect()
-    }
-
-    /// Forgets all that it has read, to be read again from where the mutations are put that this returns.
-    pub(crate) fn forget(&mut self) -> Vec<Mutation> {
-        self.changed_bytes = 0;
-        let elements = std::mem::take(&mut self.elements);
-        std::mem::take(&mut self.entries).iter().map(mutation).chain(elements.changes()).collect()
+        self.entries.iter().filter_map(mutation).chain(self.elements.changes()).collect()
     }
 }
 
-fn mutation((key, known): (&Key, &Known)) -> Mutation {
-    match &known.value {
-        _ if !known.is_changed => Mutation::lock(key.entry()),
+fn mutation((key, known): (&Key, &Known)) -> Option<Mutation> {
+    known.is_changed.then(|| match &known.value {
         Ok(Some(value)) => Mutation::put(key.entry(), value.encode()),
         _ => Mutation::delete(key.entry()),
-    }
+    })
 }
 
 /// A command's access to the view.
@@ -257,11 +275,11 @@ impl Scope<'_> {
         }
         let key = self.key(name);
         self.drop_elements(&key, value.as_ref());
-        let known = self.view.entries.get(&key).map(|known| &known.value);
+        let before = self.view.entries.get(&key);
         // What is not there need not be removed; one that has expired may go as well.
-        let is_changed = value.is_some() || !matches!(known, Some(Ok(None)));
-        let is_changed = is_changed || self.view.entries.get(&key).is_some_and(|known| known.is_changed);
-        let known = Known { value: Ok(value), is_changed };
+        let is_changed =
+            value.is_some() || before.is_none_or(|known| known.is_changed || !matches!(known.value, Ok(None)));
+        let known = Known { value: Ok(value), is_changed, expires_at_ms: before.and_then(|known| known.expires_at_ms) };
         self.view.changed_bytes += known.changed_bytes();
         self.view.changed_bytes -= self.view.entries.insert(key, known).map_or(0, |before| before.changed_bytes());
     }

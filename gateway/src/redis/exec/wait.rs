@@ -24,7 +24,7 @@ use crate::redis::protocol::reply::Reply;
 const PAUSE: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 /// The same for a connection behind others, which is woken when its turn comes. It looks only because those before it
-/// may be waiting for another type.
+/// may be unable to take an element, when another of their keys holds the wrong type.
 const QUEUED_PAUSE: Duration = Duration::from_secs(2);
 /// What the other side may send ahead while it waits.
 const AHEAD_BYTES_MAX: usize = 1 << 20;
@@ -46,7 +46,7 @@ impl Connection {
         if !matches!(first, Reply::Nil | Reply::NilArray) {
             return Ok(Some(first));
         }
-        let waiter = Waiter::new(&self.shared, call.sources());
+        let waiter = Waiter::new(&self.shared, call.sources(), call.command.name.starts_with("bz"));
         let (mut pause, mut nothing, mut looked) = (PAUSE, Reply::NilArray, Instant::now());
         loop {
             if waiter.is_first() || looked.elapsed() >= QUEUED_PAUSE {

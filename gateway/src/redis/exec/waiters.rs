@@ -1,5 +1,5 @@
-//! Who waits for elements, by key. Whoever writes a key by this gateway wakes the one that has waited longest for it;
-//! what others write is found by looking again.
+//! Who waits for elements, by key. Whoever writes a key by this gateway wakes the one that has waited longest for it,
+//! for each type; what others write is found by looking again.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -11,18 +11,22 @@ use tokio::sync::Notify;
 use super::view::Key;
 use crate::redis::connection::serve::Shared;
 
+/// Waiters in the order in which they came. A key without waiters is not here.
+type Queues = HashMap<Key, VecDeque<Arc<Notify>>>;
+
 /// The connections that are blocked waiting for elements, by key.
 #[derive(Default)]
 pub(crate) struct Waiters {
     count: AtomicUsize,
-    /// In the order in which they came. A key for which nobody waits is not here.
-    by_key: Mutex<HashMap<Key, VecDeque<Arc<Notify>>>>,
+    /// The queues for lists, and those for sorted sets.
+    by_key: [Mutex<Queues>; 2],
 }
 
 /// A place among them, until it is dropped.
 pub(crate) struct Waiter {
     shared: Arc<Shared>,
     keys: BTreeSet<Key>,
+    for_sorted_set: bool,
     news: Arc<Notify>,
 }
 
@@ -35,26 +39,34 @@ impl Waiters {
     /// Wakes who is first to look at a key that was written.
     pub(crate) fn written(&self, key: &Key) {
         // Every writer comes by.
-        if self.count() > 0
-            && let Some(first) = self.by_key.lock().get(key).and_then(VecDeque::front)
-        {
-            first.notify_one();
+        if self.count() == 0 {
+            return;
         }
+        for queues in &self.by_key {
+            if let Some(first) = queues.lock().get(key).and_then(VecDeque::front) {
+                first.notify_one();
+            }
+        }
+    }
+
+    fn queues(&self, for_sorted_set: bool) -> &Mutex<Queues> {
+        let [lists, sorted_sets] = &self.by_key;
+        if for_sorted_set { sorted_sets } else { lists }
     }
 }
 
 impl Waiter {
-    pub(crate) fn new(shared: &Arc<Shared>, keys: BTreeSet<Key>) -> Self {
+    pub(crate) fn new(shared: &Arc<Shared>, keys: BTreeSet<Key>, for_sorted_set: bool) -> Self {
         let news = Arc::new(Notify::new());
         shared.waiters.count.fetch_add(1, Ordering::Relaxed);
-        let mut by_key = shared.waiters.by_key.lock();
+        let mut by_key = shared.waiters.queues(for_sorted_set).lock();
         keys.iter().for_each(|key| by_key.entry(key.clone()).or_default().push_back(news.clone()));
-        Self { shared: shared.clone(), keys, news }
+        Self { shared: shared.clone(), keys, for_sorted_set, news }
     }
 
-    /// True if no connection has waited longer for one of its keys.
+    /// True if no connection has waited longer for the same type at one of its keys.
     pub(crate) fn is_first(&self) -> bool {
-        let by_key = self.shared.waiters.by_key.lock();
+        let by_key = self.shared.waiters.queues(self.for_sorted_set).lock();
         self.keys.iter().filter_map(|key| by_key.get(key)?.front()).any(|first| Arc::ptr_eq(first, &self.news))
     }
 
@@ -67,7 +79,7 @@ impl Waiter {
 impl Drop for Waiter {
     fn drop(&mut self) {
         self.shared.waiters.count.fetch_sub(1, Ordering::Relaxed);
-        let mut by_key = self.shared.waiters.by_key.lock();
+        let mut by_key = self.shared.waiters.queues(self.for_sorted_set).lock();
         for key in &self.keys {
             let Some(waiting) = by_key.get_mut(key) else { continue };
             waiting.retain(|news| !Arc::ptr_eq(news, &self.news));

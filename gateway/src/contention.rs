@@ -1,0 +1,163 @@
+//! The gateway's transactions under contention. They are serializable, and optimistic at first. One that keeps losing
+//! write conflicts locks its keys before it reads them, so that shorter transactions of any gateway cannot starve it.
+//!
+//! A transaction that fails to get a lock is abandoned, so its primary key never changes. Clients of release 0.2
+//! resolve the pessimistic locks of such a transaction correctly.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use nokv_client::{
+    AbortReason, Client, ConflictRetry, Error, Isolation, Result, Timestamp, Transaction, TransactionError,
+};
+use tokio::time::{Instant, timeout_at};
+
+/// Lost attempts after which keys are locked, and after which other writers are asked to pause.
+const LOSSES_TO_LOCK: u32 = 2;
+const LOSSES_TO_PAUSE: u32 = 3;
+/// An attempt that lost after this time is not repeated optimistically.
+const SLOW: Duration = Duration::from_millis(100);
+/// Lost attempts after which keys may expire between a read and the commit: no lock prevents that.
+const LOSSES_TO_IGNORE_EXPIRY: u32 = 8;
+/// Keys that are locked one by one, in order. The store queues such requests, and they cannot deadlock.
+const ORDERED_KEYS_MAX: usize = 32;
+
+/// The attempts of one request.
+pub(crate) struct Contention {
+    client: Client,
+    retry: ConflictRetry,
+    deadline: Instant,
+    attempt_began: Instant,
+    losses: u32,
+}
+
+/// How one attempt begins its transaction.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Strategy {
+    /// If it locks keys: the time at which it stops waiting for them.
+    locks_until: Option<Instant>,
+    ignores_expiry: bool,
+}
+
+/// The transaction of one attempt.
+pub(crate) struct Serializable {
+    pub(crate) transaction: Transaction,
+    strategy: Strategy,
+    locked: BTreeSet<Bytes>,
+    read_ts: Timestamp,
+}
+
+impl Contention {
+    /// Starts the client's deadline.
+    pub(crate) fn new(client: &Client) -> Self {
+        let (retry, now) = (ConflictRetry::new(client), Instant::now());
+        Self { client: client.clone(), retry, deadline: now + client.deadline(), attempt_began: now, losses: 0 }
+    }
+
+    pub(crate) fn deadline(&self) -> Instant {
+        self.deadline
+    }
+
+    /// Starts an attempt.
+    pub(crate) fn next_attempt(&mut self) -> Strategy {
+        self.attempt_began = Instant::now();
+        Strategy {
+            locks_until: (self.losses >= LOSSES_TO_LOCK).then_some(self.deadline),
+            ignores_expiry: self.losses >= LOSSES_TO_IGNORE_EXPIRY,
+        }
+    }
+
+    /// True if a transaction that reads ranges, which cannot be locked, should pause other writers.
+    pub(crate) fn needs_pause(&self) -> bool {
+        self.losses >= LOSSES_TO_PAUSE
+    }
+
+    /// True, after a backoff, if `error` is a conflict and the deadline has not passed.
+    pub(crate) async fn may_run_again(&mut self, error: &impl TransactionError) -> bool {
+        let least = if self.attempt_began.elapsed() >= SLOW { LOSSES_TO_PAUSE } else { 0 };
+        self.losses = least.max(self.losses + 1);
+        self.retry.may_run_again(error).await
+    }
+
+    /// Deletes `keys` in one transaction, whatever their values.
+    pub(crate) async fn delete(mut self, keys: &[Bytes]) -> Result<()> {
+        loop {
+            let strategy = self.next_attempt();
+            let attempt = async {
+                let mut deleting = strategy.begin(&self.client).await?;
+                keys.iter().try_for_each(|key| deleting.transaction.delete(key))?;
+                deleting.commit().await.map(drop)
+            };
+            match attempt.await {
+                Err(error) if self.may_run_again(&error).await => {}
+                outcome => return outcome,
+            }
+        }
+    }
+}
+
+impl Strategy {
+    pub(crate) fn takes_locks(self) -> bool {
+        self.locks_until.is_some()
+    }
+
+    /// Begins a transaction that ends before its request is answered.
+    pub(crate) async fn begin(self, client: &Client) -> Result<Serializable> {
+        let client = client.with_isolation(Isolation::Serializable);
+        let transaction =
+            if self.takes_locks() { client.begin_pessimistic().await? } else { client.begin_within_request().await? };
+        Ok(Serializable { read_ts: transaction.start_ts(), transaction, strategy: self, locked: BTreeSet::new() })
+    }
+}
+
+impl Serializable {
+    /// The timestamp to read at: the start, or a later one at which all locked keys have their newest values.
+    pub(crate) fn read_ts(&self) -> Timestamp {
+        self.read_ts
+    }
+
+    /// Locks `keys` and advances [`Self::read_ts`], if this attempt takes locks.
+    pub(crate) async fn lock(&mut self, client: &Client, keys: impl Iterator<Item = Bytes>) -> Result<()> {
+        let Some(until) = self.strategy.locks_until else { return Ok(()) };
+        let keys: BTreeSet<Bytes> = keys.filter(|key| !self.locked.contains(key)).collect();
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let locking = async {
+            if keys.len() > ORDERED_KEYS_MAX {
+                return self.transaction.lock_keys(keys.clone()).await;
+            }
+            for key in &keys {
+                self.transaction.lock_keys([key.clone()]).await?;
+            }
+            Ok(())
+        };
+        timeout_at(until, locking).await.unwrap_or_else(|_| Err(self.lock_timeout()))?;
+        self.locked.extend(keys);
+        self.read_ts = client.timestamp().await?;
+        Ok(())
+    }
+
+    /// Notes that `key` was read before it expired, so that the transaction has to commit before that too.
+    pub(crate) fn expires(&self, key: &[u8], at_ms: u64) {
+        if !self.strategy.ignores_expiry {
+            self.transaction.commit_before_expiry(key, at_ms);
+        }
+    }
+
+    /// Commits, and returns the version of its writes. Keys that were only locked are committed too, which shows that
+    /// no lock was lost.
+    pub(crate) async fn commit(mut self) -> Result<Timestamp> {
+        if let Some(until) = self.strategy.locks_until {
+            // Elements and index entries may have been written between the start and the locks on their keys.
+            timeout_at(until, self.transaction.lock_writes()).await.unwrap_or_else(|_| Err(self.lock_timeout()))?;
+        }
+        self.transaction.commit().await
+    }
+
+    fn lock_timeout(&self) -> Error {
+        let reason = AbortReason::Refused("timed out waiting for locks".to_owned());
+        Error::Aborted { start_ts: self.transaction.start_ts(), reason }
+    }
+}

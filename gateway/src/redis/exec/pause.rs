@@ -1,0 +1,115 @@
+//! Pausing the writers of an account for a transaction that reads ranges and keeps losing, since ranges cannot be
+//! locked. It holds a short lease in the cluster, which gateways check in the background while they write.
+//!
+//! The pause only lets that transaction finish; validation keeps it correct. So a writer may notice the lease late,
+//! and a gateway of release 0.2 may ignore it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use nokv_client::{Client, Error, Refusal, Result};
+use nokv_spaces::Sweeper as Lease;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::redis::connection::serve::Shared;
+
+/// Time between two reads of the lease by a gateway that writes.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// The same after permission was denied: each attempt is a line in the cluster's audit log.
+const DENIED_INTERVAL: Duration = Duration::from_secs(3_600);
+const WAIT_STEP: Duration = Duration::from_millis(20);
+const LEASE_MS: u64 = 2_000;
+const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The lease as this gateway last read it.
+#[derive(Default)]
+pub(crate) struct KnownPause(Arc<Mutex<Known>>);
+
+#[derive(Default)]
+struct Known {
+    lease: Option<Lease>,
+    next_check: Option<Instant>,
+}
+
+/// Keeps other writers paused until it is dropped.
+pub(crate) struct Pause {
+    _release: oneshot::Sender<()>,
+}
+
+impl Shared {
+    fn pause_key(&self) -> Bytes {
+        Lease::pause_key(self.databases.account())
+    }
+
+    /// The lease as last read. Starts another read if one is due.
+    fn known_pause(&self) -> Option<Lease> {
+        let (mut known, now) = (self.pause.0.lock(), Instant::now());
+        if known.next_check.is_none_or(|due| due <= now) {
+            known.next_check = Some(now + self.deadline());
+            let (known, client, key) = (self.pause.0.clone(), self.gateway.client().clone(), self.pause_key());
+            tokio::spawn(async move {
+                let record = client.get(key).await;
+                let refusal = record.as_ref().err().and_then(Error::refusal);
+                let is_denied = matches!(refusal, Some(Refusal::NotPermitted { .. }));
+                let next_check = Some(Instant::now() + if is_denied { DENIED_INTERVAL } else { CHECK_INTERVAL });
+                *known.lock() = Known { lease: record.ok().flatten().as_ref().and_then(Lease::decode), next_check };
+            });
+        }
+        known.lease
+    }
+
+    /// Waits for the end of the current pause, if there is one, but not for one that follows it.
+    pub(crate) async fn wait_while_paused(&self, deadline: Instant) -> Result<()> {
+        let Some(Lease { holder, .. }) = self.known_pause() else { return Ok(()) };
+        let began = Instant::now();
+        while let Some(lease) = self.known_pause().filter(|lease| lease.holder == holder)
+            && lease.until_ms > self.clock.now(self.gateway.client()).await?.physical_ms()
+        {
+            if Instant::now() >= deadline {
+                let last = "writes are paused for a flush, or for a transaction that lists keys".to_owned();
+                return Err(Error::Unavailable { operation: "write", waited: began.elapsed(), last });
+            }
+            sleep(WAIT_STEP).await;
+        }
+        Ok(())
+    }
+
+    /// Pauses other writers. `None` if another transaction has done so, or the lease cannot be written.
+    pub(crate) async fn pause_writers(&self) -> Option<Pause> {
+        let client = self.gateway.client().with_deadline(Duration::from_millis(LEASE_MS));
+        let (key, holder) = (self.pause_key(), fastrand::u64(..));
+        if !set_lease(&client, &key, holder, true).await.unwrap_or(false) {
+            return None;
+        }
+        let (release, mut released) = oneshot::channel();
+        tokio::spawn(async move {
+            // After an error the lease expires, and the transaction competes with other writers again.
+            while timeout(RENEWAL_INTERVAL, &mut released).await.is_err() {
+                let _ = set_lease(&client, &key, holder, true).await;
+            }
+            let _ = set_lease(&client, &key, holder, false).await;
+        });
+        // Other gateways need this time to notice.
+        sleep(2 * CHECK_INTERVAL).await;
+        Some(Pause { _release: release })
+    }
+}
+
+/// Acquires, renews or releases the lease. False if it has another holder.
+async fn set_lease(client: &Client, key: &Bytes, holder: u64, is_held: bool) -> Result<bool> {
+    let mut transaction = client.begin().await?;
+    let now_ms = transaction.start_ts().physical_ms();
+    let lease = transaction.get(key).await?.as_ref().and_then(Lease::decode);
+    if lease.is_some_and(|lease| lease.holder != holder && lease.until_ms > now_ms) {
+        return Ok(false);
+    }
+    if is_held {
+        transaction.put(key, Lease { holder, until_ms: now_ms + LEASE_MS }.record())?;
+    } else {
+        transaction.delete(key)?;
+    }
+    transaction.commit().await.map(|_| true)
+}

@@ -1,0 +1,92 @@
+//! The attempts of one transaction of commands: optimistic at first, then with locks on the keys that earlier attempts
+//! used, and with other writers paused if it reads ranges.
+
+use std::collections::BTreeSet;
+
+use nokv_client::Result;
+
+use super::attempt::Attempt;
+use super::call::Call;
+use super::view::Key;
+use crate::contention::Contention;
+use crate::redis::connection::multi::Watched;
+use crate::redis::connection::serve::Shared;
+use crate::redis::protocol::reply::Reply;
+
+/// Commands that are to run in one transaction.
+#[derive(Clone, Copy)]
+pub(crate) struct Batch<'a> {
+    pub(crate) calls: &'a [Call],
+    pub(crate) watched: &'a [Watched],
+    /// Each command uses one key, and commands on different keys may take effect in any order. One that only reads
+    /// then takes effect at the start timestamp, and needs no validation.
+    pub(crate) is_independent: bool,
+    pub(crate) attempts_max: u32,
+}
+
+impl<'a> Batch<'a> {
+    /// Commands that take effect in order, retried until the deadline.
+    pub(crate) fn of(calls: &'a [Call]) -> Self {
+        Self { calls, watched: &[], is_independent: false, attempts_max: u32::MAX }
+    }
+
+    /// Commands of different connections.
+    pub(crate) fn unordered(calls: &'a [Call]) -> Self {
+        Self { is_independent: calls.iter().all(Call::uses_one_key), ..Self::of(calls) }
+    }
+
+    fn keys(&self) -> impl Iterator<Item = Key> {
+        self.calls.iter().flat_map(Call::keys).chain(self.watched.iter().map(|watched| watched.key.clone()))
+    }
+}
+
+impl Shared {
+    /// Runs a batch without watched keys.
+    pub(crate) async fn transact(&self, batch: Batch<'_>) -> Result<Vec<Reply>> {
+        self.transact_watched(batch).await.map(Option::unwrap_or_default)
+    }
+
+    /// Runs a batch; `None` if a watched key has changed.
+    pub(crate) async fn transact_watched(&self, batch: Batch<'_>) -> Result<Option<Vec<Reply>>> {
+        let writes = batch.calls.iter().any(|call| call.command.writes());
+        let mut contention = Contention::new(self.gateway.client());
+        let (mut used, mut reads_ranges, mut pause) = (BTreeSet::new(), false, None);
+        let mut attempts = 1;
+        loop {
+            if writes && pause.is_none() {
+                self.wait_while_paused(contention.deadline()).await?;
+                if reads_ranges && contention.needs_pause() {
+                    pause = Box::pin(self.pause_writers()).await;
+                }
+            }
+            // Without writes there is no conflict to avoid, and the user may not be permitted to lock.
+            let strategy = Some(contention.next_attempt()).filter(|_| writes).unwrap_or_default();
+            let mut attempt = Attempt::of_transaction(self, strategy, batch.is_independent).await?;
+            let run = async {
+                if strategy.takes_locks() {
+                    Box::pin(attempt.lock_first(batch.keys().chain(used.iter().cloned()).collect())).await?;
+                }
+                if !attempt.are_unchanged(batch.watched).await? {
+                    return Ok(None);
+                }
+                let replies = attempt.run(batch.calls).await?;
+                attempt.commit().await?;
+                Ok(Some(replies))
+            };
+            let error = match run.await {
+                Err(error) if attempts < batch.attempts_max => error,
+                outcome => return outcome,
+            };
+            if attempt.view.keys().next().is_some() {
+                used = attempt.view.keys().cloned().collect();
+            }
+            reads_ranges |= attempt.reads_ranges;
+            // Releases its locks before the backoff.
+            drop(attempt);
+            if !contention.may_run_again(&error).await {
+                return Err(error);
+            }
+            attempts += 1;
+        }
+    }
+}

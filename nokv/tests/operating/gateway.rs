@@ -126,6 +126,37 @@ fn without_permissions_an_account_is_a_name_that_has_its_own_databases() {
     shop.expect(&[("GET a", "shops")]);
 }
 
+/// Replies that the comparison with redis-server once found to differ, and that need a connection.
+#[test]
+fn connection_commands_and_scripts_reply_as_in_redis() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &["--status-addr", "off"]);
+    let gateway = Gateway::start(&node);
+    let aborted = "-EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command";
+    gateway.connect().expect(&[
+        ("EXEC now", aborted),
+        ("CLIENT LIST ID 0 -1", ""),
+        ("CLIENT LIST ''", "-ERR syntax error"),
+        ("CONFIG GET TIMEOUT", "[TIMEOUT 0]"),
+        ("CONFIG GET TIMEOU?", "[timeout 0]"),
+        ("FUNCTION FLUSH now", "-ERR FUNCTION FLUSH only supports SYNC|ASYNC option"),
+        ("EVALSHA short x", "-NOSCRIPT No matching script. Please use EVAL."),
+        ("EVAL \"return redis.pcall('ping', 1, 2)\" 0", "-ERR wrong number of arguments for 'ping' command"),
+        ("RPUSH l a", ":1"),
+        ("EVAL \"return redis.call('blmpop', 0, 1, 'l', 'left')\" 0", "[l [a]]"),
+        ("EVAL \"return redis.call('bzmpop', 0, 1, 'z', 'min')\" 0", "$-1"),
+        // A transaction that is aborted leaves the connection as it was.
+        ("WATCH k", "+OK"),
+        ("SET k 1", "+OK"),
+        ("MULTI", "+OK"),
+        ("SELECT 1", "+QUEUED"),
+        ("CLIENT SETNAME other", "+QUEUED"),
+        ("EXEC", "*-1"),
+        ("GET k", "1"),
+        ("CLIENT GETNAME", "$-1"),
+    ]);
+}
+
 #[test]
 fn what_one_gateway_has_written_another_reads() {
     let dir = TempDir::new().unwrap();

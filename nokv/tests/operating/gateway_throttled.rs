@@ -69,7 +69,7 @@ fn a_throttled_command_aborts_its_transaction_and_service_resumes() {
     connection.expect(&[("SET a 4", "+QUEUED")]);
     connection.expect(&[("EXEC", "-EXECABORT Transaction discarded because of previous errors."), ("GET a", "1")]);
     connection.expect(&[("MULTI", "+OK"), ("SET a 2", "+QUEUED")]);
-    let refused = "-EXECABORT Transaction discarded because of: ERR wrong number of arguments for 'exec' command";
+    let refused = "-EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command";
     connection.expect(&[("EXEC now", refused), ("GET a", "1")]);
 }
 

@@ -42,19 +42,25 @@ pub(crate) fn getbit(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
     Ok(Reply::Integer((byte.unwrap_or(0) & mask != 0).into()))
 }
 
+fn index(text: &[u8]) -> Outcome<i64> {
+    integer(text).ok_or(Stop::NOT_AN_INTEGER)
+}
+
+/// The number of bits in the unit of a range's ends.
+fn unit_bits(unit: Option<&Bytes>) -> Outcome<usize> {
+    match unit.map(|unit| unit.to_ascii_lowercase()).as_deref() {
+        None | Some(b"byte") => Ok(8),
+        Some(b"bit") => Ok(1),
+        Some(_) => Err(Stop::SYNTAX),
+    }
+}
+
 /// The bits between two ends, of a string of so many bytes: the first, and the first behind them.
-fn range(start: &[u8], end: &[u8], unit: Option<&Bytes>, bytes: usize) -> Outcome<Option<(usize, usize)>> {
-    let (start, end) = (integer(start).ok_or(Stop::NOT_AN_INTEGER)?, integer(end).ok_or(Stop::NOT_AN_INTEGER)?);
-    let bits = match unit.map(|unit| unit.to_ascii_lowercase()).as_deref() {
-        None | Some(b"byte") => 8,
-        Some(b"bit") => 1,
-        Some(_) => return Err(Stop::SYNTAX),
-    };
-    // Two ends that lie the wrong way round before the first bit would both become the first one.
-    let is_empty = start < 0 && end < 0 && start > end;
-    let end = if end < 0 { end.max(-i64::try_from(bytes * 8 / bits).unwrap_or(i64::MAX)) } else { end };
-    let found = places(start, end, bytes * 8 / bits).filter(|_| !is_empty);
-    Ok(found.map(|(first, count)| (first * bits, (first + count) * bits)))
+fn range(start: i64, end: i64, unit_bits: usize, bytes: usize) -> Option<(usize, usize)> {
+    let units = bytes * 8 / unit_bits;
+    // An end before the first unit is the first unit.
+    let end = end.max(-i64::try_from(units).unwrap_or(i64::MAX));
+    places(start, end, units).map(|(first, count)| (first * unit_bits, (first + count) * unit_bits))
 }
 
 /// The bytes that have the bits of a range, each with its place and a mask for those bits.
@@ -74,8 +80,10 @@ pub(crate) fn bitcount(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
     let text = &value.payload;
     let bits = match options {
         [] => Some((0, text.len() * 8)),
-        [start, end] => range(start, end, None, text.len())?,
-        [start, end, unit] => range(start, end, Some(unit), text.len())?,
+        [start, end] | [start, end, _] => match (index(start)?, index(end)?) {
+            (start, end) if end < start && start < 0 => None,
+            (start, end) => range(start, end, unit_bits(options.get(2))?, text.len()),
+        },
         _ => return Err(Stop::SYNTAX),
     };
     let counts = bits.map(|bits| within(text, bits).map(|(_, byte, mask)| (byte & mask).count_ones() as usize));
@@ -93,9 +101,11 @@ pub(crate) fn bitpos(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
     let text = &value.payload;
     let bits = match options {
         [] => Some((0, text.len() * 8)),
-        [start] => range(start, b"-1", None, text.len())?,
-        [start, end] => range(start, end, None, text.len())?,
-        [start, end, unit] => range(start, end, Some(unit), text.len())?,
+        [start] => range(index(start)?, -1, 8, text.len()),
+        [start, end] | [start, end, _] => {
+            let (start, unit_bits) = (index(start)?, unit_bits(options.get(2))?);
+            range(start, index(end)?, unit_bits, text.len())
+        }
         _ => return Err(Stop::SYNTAX),
     };
     let Some(bits) = bits else { return Ok(Reply::Integer(-1)) };

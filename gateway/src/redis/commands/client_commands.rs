@@ -98,16 +98,16 @@ pub(crate) fn list(context: &mut Context<'_>, args: &[Bytes]) -> Reply {
     let options = args.get(2..).unwrap_or_default();
     let word = options.first().map(|word| word.to_ascii_lowercase()).unwrap_or_default();
     let text = match (&word[..], options.get(1..).unwrap_or_default()) {
-        (b"", _) => lines(&|_| true),
+        (_, _) if options.is_empty() => lines(&|_| true),
         (b"type", [kind]) => match &kind.to_ascii_lowercase()[..] {
             b"normal" => lines(&|_| true),
             b"master" | b"replica" | b"slave" | b"pubsub" => String::new(),
             _ => return Reply::error(format!("ERR Unknown client type '{}'", String::from_utf8_lossy(kind))),
         },
         (b"id", ids @ [_, ..]) => {
-            let ids = ids.iter().map(|id| integer(id).and_then(|id| u64::try_from(id).ok()).filter(|id| *id > 0));
+            let ids = ids.iter().map(|id| integer(id));
             let Some(ids) = ids.collect::<Option<Vec<_>>>() else { return Reply::error("ERR Invalid client ID") };
-            lines(&|shown| ids.contains(&shown.id))
+            lines(&|shown| i64::try_from(shown.id).is_ok_and(|id| ids.contains(&id)))
         }
         _ => return reply(Err(Stop::SYNTAX)),
     };

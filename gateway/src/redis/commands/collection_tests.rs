@@ -258,7 +258,7 @@ fn random_elements_are_spread_and_are_there() {
             seen.insert(member);
         }
         assert!(seen.len() >= count.min(100), "{} of {count}", seen.len());
-        assert!(store.read < 200 * 50, "{} are read", store.read);
+        assert!(store.read <= 200 * count / 2, "{} are read", store.read);
         assert_eq!(texts(store.run("SRANDMEMBER s 5")).len(), 5);
         assert_eq!(texts(store.run("SRANDMEMBER s -30")).len(), 30);
         assert_eq!(texts(store.run("SRANDMEMBER s 100000")).len(), count);

@@ -16,6 +16,7 @@ use crate::redis::protocol::reply::{Protocol, Reply};
 
 const START_MS: u64 = 1_700_000_000_000;
 const STRING_BYTES_MAX: usize = 64;
+pub(crate) const TRANSACTION_KEYS_MAX: usize = 1_000;
 
 pub(crate) struct Store {
     pub(crate) entries: BTreeMap<Bytes, Bytes>,
@@ -65,7 +66,11 @@ impl Store {
                 database: self.databases.known(0).unwrap(),
                 databases: &self.databases,
                 cursors: &self.cursors,
-                limits: Limits { string_bytes: STRING_BYTES_MAX, key_bytes: STRING_BYTES_MAX },
+                limits: Limits {
+                    string_bytes: STRING_BYTES_MAX,
+                    key_bytes: STRING_BYTES_MAX,
+                    transaction_keys: TRANSACTION_KEYS_MAX,
+                },
             };
             match run(&mut scope, &request) {
                 Ok(reply) => return reply,
@@ -92,11 +97,12 @@ impl Store {
             }
             Unread::Span(span) => {
                 let rows = self.entries.range(span.range.start.clone()..span.range.end.clone());
-                let mut pairs: Vec<_> = rows.map(|(key, value)| (key.clone(), value.clone())).collect();
-                if span.is_reverse {
-                    pairs.reverse();
-                }
-                pairs.truncate(span.count);
+                let rows = rows.map(|(key, value)| (key.clone(), value.clone()));
+                let pairs: Vec<_> = if span.is_reverse {
+                    rows.rev().take(span.count).collect()
+                } else {
+                    rows.take(span.count).collect()
+                };
                 self.read += pairs.len();
                 view.elements.learn_span(span, pairs);
             }

@@ -24,12 +24,14 @@ pub(crate) fn scan(
     reply: fn(Bytes, Bytes) -> (Bytes, Option<Reply>),
 ) -> Outcome {
     let [_, key, ..] = args else { return Err(Stop::SYNTAX) };
+    // As in Redis: the cursor is checked first, then the key, then the options.
+    ScanOptions::parse(args.get(1..3).unwrap_or_default()).map_err(Stop::error)?;
+    let page = |cursor: u64, found| Reply::Array(vec![Reply::text(cursor.to_string()), Reply::Array(found)]);
+    let Some(of) = scope.collection(key, type_)? else { return Ok(page(0, Vec::new())) };
     let options = ScanOptions::parse(args.get(1..).unwrap_or_default()).map_err(Stop::error)?;
     if options.type_name.is_some() {
         return Err(Stop::SYNTAX);
     }
-    let page = |cursor: u64, found| Reply::Array(vec![Reply::text(cursor.to_string()), Reply::Array(found)]);
-    let Some(of) = scope.collection(key, type_)? else { return Ok(page(0, Vec::new())) };
     let mut range = elements(&of);
     if options.cursor != 0 {
         let place = scope.cursors.get(scope.database, options.cursor).ok_or(Stop::error("ERR invalid cursor"))?;

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use nokv_spaces::{Type, Value};
 
+use super::string_options::named_values;
 use crate::redis::exec::database::number_of_database;
 use crate::redis::exec::view::{Outcome, Scope, Stop};
 use crate::redis::protocol::number::integer;
@@ -73,15 +74,16 @@ pub(crate) fn object_refcount(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome 
 pub(crate) fn memory_usage(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
     const SAMPLES: usize = 5;
     let [_, _, key, options @ ..] = args else { return Err(Stop::SYNTAX) };
-    let samples = match options {
-        [] => SAMPLES,
-        [word, count] if word.eq_ignore_ascii_case(b"samples") => match integer(count) {
-            Some(0) => usize::MAX,
-            Some(count) => usize::try_from(count).map_err(|_| Stop::SYNTAX)?,
-            None => return Err(Stop::NOT_AN_INTEGER),
-        },
-        _ => return Err(Stop::SYNTAX),
-    };
+    let mut samples = SAMPLES;
+    for option in named_values(options) {
+        samples = match option? {
+            (word, count) if word == b"samples" => match integer(count).ok_or(Stop::NOT_AN_INTEGER)? {
+                0 => usize::MAX,
+                count => usize::try_from(count).map_err(|_| Stop::SYNTAX)?,
+            },
+            _ => return Err(Stop::SYNTAX),
+        };
+    }
     let Some(value) = scope.find(key)? else { return Ok(Reply::Nil) };
     let own = scope.database.entry(key).len() + value.encode().len();
     Ok(Reply::length(own + scope.bytes_of_elements(key, value, samples)?))

@@ -7,9 +7,10 @@ use nokv_spaces::{LIST_BEGIN, Type};
 use super::collections::{Collection, ELEMENTS_MAX};
 use super::score_range::places;
 use super::sorted_sets::pop_options;
+use super::string_options::named_values;
 use super::strings::wrong_number;
 use crate::redis::exec::view::{Outcome, Scope, Stop};
-use crate::redis::protocol::number::{count_of, integer};
+use crate::redis::protocol::number::{count_of, integer, within};
 use crate::redis::protocol::reply::Reply;
 
 /// Elements up to which each is read by itself, together with those of other commands.
@@ -201,6 +202,15 @@ pub(crate) fn ltrim(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
         scope.change(key, None);
         return Ok(Reply::OK);
     };
+    if count < scope.limits.transaction_keys && list.len() - count >= scope.limits.transaction_keys {
+        // The removals do not fit a transaction. The rest becomes a new list, and the old one is swept.
+        let kept = values(scope, &list, first, count)?;
+        let mut new = scope.new_collection(key, Type::List)?;
+        (new.head.first, new.ends_at_ms) = (LIST_BEGIN, list.ends_at_ms);
+        kept.into_iter().for_each(|value| scope.push(&mut new, value, true));
+        scope.save(new);
+        return Ok(Reply::OK);
+    }
     let behind = list.len() - first - count;
     scope.drop_end(&mut list, behind, true);
     scope.drop_end(&mut list, first, false);
@@ -254,14 +264,18 @@ pub(crate) fn linsert(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
     Ok(Reply::length(length))
 }
 
-pub(crate) fn lmove(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
-    let [_, from, to, source_end, target_end] = args else { return Err(Stop::SYNTAX) };
-    let is_last = |end: &Bytes| match &end.to_ascii_lowercase()[..] {
+/// Whether an argument names the right end of a list, and not the left.
+pub(crate) fn is_right(end: &[u8]) -> Outcome<bool> {
+    match &end.to_ascii_lowercase()[..] {
         b"left" => Ok(false),
         b"right" => Ok(true),
         _ => Err(Stop::SYNTAX),
-    };
-    move_one(scope, from, to, (is_last(source_end)?, is_last(target_end)?))
+    }
+}
+
+pub(crate) fn lmove(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
+    let [_, from, to, source_end, target_end] = args else { return Err(Stop::SYNTAX) };
+    move_one(scope, from, to, (is_right(source_end)?, is_right(target_end)?))
 }
 
 pub(crate) fn rpoplpush(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
@@ -284,13 +298,14 @@ fn move_one(scope: &mut Scope<'_>, from: &Bytes, to: &Bytes, ends: (bool, bool))
 pub(crate) fn lpos(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
     let [_, key, value, options @ ..] = args else { return Err(Stop::SYNTAX) };
     let (mut rank, mut count, mut compared) = (1, None, 0);
-    let (options, []) = options.as_chunks() else { return Err(Stop::SYNTAX) };
-    for [word, number] in options {
+    for option in named_values(options) {
+        let (word, number) = option?;
         let number = integer(number);
         let positive = number.and_then(|number| usize::try_from(number).ok());
-        match &word.to_ascii_lowercase()[..] {
+        match &word[..] {
             b"rank" => {
-                rank = number.filter(|rank| *rank != i64::MIN).ok_or(Stop::NOT_AN_INTEGER)?;
+                rank = number.ok_or(Stop::NOT_AN_INTEGER)?;
+                within(rank, -i64::MAX..=i64::MAX)?;
                 if rank == 0 {
                     return Err(Stop::error(
                         "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use \

@@ -21,10 +21,14 @@ pub(super) mod collections;
 #[cfg(test)]
 mod command_tests;
 pub(super) mod cursors;
+#[cfg(test)]
+mod differential_tests;
 pub(super) mod element_scans;
 pub(super) mod entries;
 pub(super) mod flush;
 pub(super) mod hashes;
+#[cfg(test)]
+mod large_collection_tests;
 pub(super) mod lists;
 #[cfg(test)]
 mod ordered_tests;

@@ -8,6 +8,7 @@ use nokv_spaces::Type;
 
 use super::collections::{Collection, ELEMENTS_MAX};
 use super::score_range::{members, store};
+use super::sets::limit_of;
 use super::sorted_sets::{Scored, by_member, member_part, score_of, scored};
 use crate::redis::exec::view::{Outcome, Scope, Stop};
 use crate::redis::protocol::number::{float, integer};
@@ -80,7 +81,8 @@ impl Source {
         let parts: Vec<_> = asked.map(|member| if is_plain { member.to_vec() } else { member_part(member) }).collect();
         let found = scope.elements(set, parts.iter().map(|part| &part[..]))?;
         let score = |value: Bytes| if is_plain { 1.0 } else { score_of(&value) };
-        Ok(found.into_iter().map(|value| value.map(|value| number(score(value) * self.weight))).collect())
+        // As in Redis, a product that is not a number is left to the aggregate.
+        Ok(found.into_iter().map(|value| value.map(|value| score(value) * self.weight)).collect())
     }
 }
 
@@ -89,6 +91,8 @@ struct Query {
     sources: Vec<Source>,
     aggregate: Aggregate,
     with_scores: bool,
+    /// Of `ZINTERCARD`; 0 is none.
+    limit: usize,
 }
 
 impl Query {
@@ -100,19 +104,21 @@ impl Query {
         let none = || Stop::error(format!("ERR at least 1 input key is needed for '{command}' command"));
         let (keys, mut options) = rest.split_at_checked(count.ok_or_else(none)?).ok_or(Stop::SYNTAX)?;
         let sources = keys.iter().map(|key| Source::open(scope, key)).collect::<Outcome<_>>()?;
-        let mut query = Self { kind, sources, aggregate: Aggregate::Sum, with_scores: false };
+        let mut query = Self { kind, sources, aggregate: Aggregate::Sum, with_scores: false, limit: 0 };
+        let only_counts = command == "zintercard";
+        let has_weights = kind != Kind::Diff && !only_counts;
         while let [word, after @ ..] = options {
             options = after;
             match &word.to_ascii_lowercase()[..] {
                 b"withscores" if may_have_scores => query.with_scores = true,
-                b"weights" if kind != Kind::Diff => {
+                b"weights" if has_weights => {
                     let (weights, after) = after.split_at_checked(keys.len()).ok_or(Stop::SYNTAX)?;
                     for (source, weight) in query.sources.iter_mut().zip(weights) {
                         source.weight = float(weight).ok_or(Stop::error("ERR weight value is not a float"))?;
                     }
                     options = after;
                 }
-                b"aggregate" if kind != Kind::Diff => {
+                b"aggregate" if has_weights => {
                     let [word, after @ ..] = after else { return Err(Stop::SYNTAX) };
                     query.aggregate = match &word.to_ascii_lowercase()[..] {
                         b"sum" => Aggregate::Sum,
@@ -122,6 +128,10 @@ impl Query {
                     };
                     options = after;
                 }
+                b"limit" if only_counts => {
+                    let [limit, after @ ..] = after else { return Err(Stop::SYNTAX) };
+                    (query.limit, options) = (limit_of(limit)?, after);
+                }
                 _ => return Err(Stop::SYNTAX),
             }
         }
@@ -130,7 +140,8 @@ impl Query {
 
     /// The members in order of their scores.
     fn run(mut self, scope: &Scope<'_>) -> Outcome<Vec<Scored>> {
-        if self.kind == Kind::Inter {
+        // Sums depend on the order, and this is Redis's.
+        if self.kind != Kind::Diff {
             self.sources.sort_by_key(Source::len);
         }
         let Some((first, others)) = self.sources.split_first() else { return Ok(Vec::new()) };
@@ -154,7 +165,8 @@ impl Query {
             };
             found = found.into_iter().zip(scores).filter_map(keep).collect();
         }
-        let mut found: Vec<_> = found.into_iter().collect();
+        // Adding zero turns -0 into 0, so that both sort as equal.
+        let mut found: Vec<_> = found.into_iter().map(|(member, score)| (member, score + 0.0)).collect();
         // Members with one score stay in their own order.
         found.sort_by(|(_, one), (_, other)| one.total_cmp(other));
         Ok(found)
@@ -199,14 +211,8 @@ pub(crate) fn zdiffstore(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
 
 pub(crate) fn zintercard(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
     let [_, rest @ ..] = args else { return Err(Stop::SYNTAX) };
-    // The limit is no option of the others.
-    let (rest, limit) = match rest {
-        [rest @ .., word, limit] if word.eq_ignore_ascii_case(b"limit") => {
-            let limit = integer(limit).and_then(|limit| usize::try_from(limit).ok());
-            (rest, limit.ok_or(Stop::error("ERR LIMIT can't be negative"))?)
-        }
-        _ => (rest, 0),
-    };
-    let found = Query::parse(scope, Kind::Inter, rest, "zintercard", false)?.run(scope)?.len();
+    let query = Query::parse(scope, Kind::Inter, rest, "zintercard", false)?;
+    let limit = query.limit;
+    let found = query.run(scope)?.len();
     Ok(Reply::length(if limit == 0 { found } else { found.min(limit) }))
 }

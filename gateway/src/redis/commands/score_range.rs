@@ -267,12 +267,52 @@ pub(crate) fn zrevrank(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
 
 fn remove(scope: &mut Scope<'_>, args: &[Bytes], by: By) -> Outcome {
     let [_, key, ends @ ..] = args else { return Err(Stop::SYNTAX) };
-    let removed = Query::parse(ends, Some(by), Some(false), false)?.run(scope, key)?;
+    let query = Query::parse(ends, Some(by), Some(false), false)?;
+    if let Some(removed) = replace_by_rest(scope, key, &query)? {
+        return Ok(Reply::length(removed));
+    }
+    let removed = query.run(scope, key)?;
     if let Some(mut set) = sorted_set(scope, key)?.filter(|_| !removed.is_empty()) {
         scope.remove_scored(&mut set, &removed);
         scope.save(set);
     }
     Ok(Reply::length(removed.len()))
+}
+
+/// Removes a range whose removal does not fit a transaction, if the other members do: they become a new sorted set, and
+/// the old one is swept. Returns the number of removed members; `None` if nothing was done.
+fn replace_by_rest(scope: &mut Scope<'_>, key: &Bytes, query: &Query<'_>) -> Outcome<Option<usize>> {
+    // Two keys for each member, and one for the entry.
+    let members_max = scope.limits.transaction_keys.saturating_sub(1) / 2;
+    let (min, max) = query.ends;
+    // Errors are left to the usual way, which reports them in Redis's order.
+    let Ok(Some(set)) = sorted_set(scope, key) else { return Ok(None) };
+    if set.len() <= members_max {
+        return Ok(None);
+    }
+    let rest = if query.by == By::Rank {
+        let ranks = integer(min).zip(integer(max)).and_then(|(min, max)| places(min, max, set.len()));
+        let ranks = ranks.filter(|(_, count)| *count > members_max && set.len() - count <= members_max);
+        let Some((first, count)) = ranks else { return Ok(None) };
+        let behind = all_in_order(scope, &set, by_score(&set), set.len() - first - count, true)?;
+        [all_in_order(scope, &set, by_score(&set), first, false)?, behind].concat()
+    } else {
+        let Some(range) = bounds(&set, query.by, min, max) else { return Ok(None) };
+        if all_in_order(scope, &set, range.clone(), members_max + 1, false)?.len() <= members_max {
+            return Ok(None);
+        }
+        let all = if query.by == By::Member { by_member(&set) } else { by_score(&set) };
+        let read = |start, end| all_in_order(scope, &set, ScanRange { start, end }, members_max + 1, false);
+        [read(all.start, range.start)?, read(range.end, all.end)?].concat()
+    };
+    if rest.len() > members_max {
+        return Ok(None);
+    }
+    let mut new = scope.new_collection(key, Type::SortedSet)?;
+    new.ends_at_ms = set.ends_at_ms;
+    rest.iter().for_each(|(member, score)| scope.set_score(&mut new, member, None, *score));
+    scope.save(new);
+    Ok(Some(set.len().saturating_sub(rest.len())))
 }
 
 pub(crate) fn zremrangebyrank(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {

@@ -36,6 +36,8 @@ const RUNNING_MAX: usize = 32;
 /// behind.
 const GRACE: Duration = Duration::from_secs(1);
 
+const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
+
 /// How `EVAL` and its like differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Evaluation {
@@ -185,6 +187,9 @@ impl Attempt<'_> {
     /// Runs a script on what the commands before it have left.
     pub(crate) async fn evaluate(&mut self, how: Evaluation, call: &Call) -> Result<Reply> {
         let [_, named, count, rest @ ..] = &call.args[..] else { return Ok(Reply::error("ERR syntax error")) };
+        if how.by_digest && named.len() != 40 {
+            return Ok(Reply::error(NO_SCRIPT));
+        }
         let Some(count) = integer(count) else {
             return Ok(Reply::error("ERR value is not an integer or out of range"));
         };
@@ -199,7 +204,7 @@ impl Attempt<'_> {
             } else {
                 self.shared.script(call.database.space().account, &digest).await?
             };
-            let Some(text) = found else { return Ok(Reply::error("NOSCRIPT No matching script. Please use EVAL.")) };
+            let Some(text) = found else { return Ok(Reply::error(NO_SCRIPT)) };
             (text, digest)
         } else {
             (named.clone(), sha1(named))
@@ -265,6 +270,8 @@ impl Attempt<'_> {
         }
         match command.action {
             Action::Entries(_) => {}
+            // Redis 7.0 allows these two of the blocking commands. They do not block in a script.
+            Action::Waits(_) if matches!(command.name, "blmpop" | "bzmpop") => {}
             Action::Session(_)
             | Action::BarrierCommand(_)
             | Action::Waits(_)
@@ -286,6 +293,7 @@ impl Attempt<'_> {
         match (command.name, args) {
             ("ping", [_]) => Ok(Reply::Simple("PONG")),
             ("ping" | "echo", [_, text]) => Ok(Reply::Bulk(text.clone())),
+            ("ping", _) => Ok(Reply::error("ERR wrong number of arguments for 'ping' command")),
             ("time", _) => {
                 // Not the transaction's time, which the scripts of several clients may share.
                 let now_us = match state.time_us {

@@ -20,6 +20,20 @@ pub(crate) fn ok(_: &mut Context<'_>, _: &[Bytes]) -> Reply {
     Reply::OK
 }
 
+/// There are no functions to remove.
+pub(crate) fn function_flush(_: &mut Context<'_>, args: &[Bytes]) -> Reply {
+    match args {
+        [_, _, mode] if !mode.eq_ignore_ascii_case(b"sync") && !mode.eq_ignore_ascii_case(b"async") => {
+            Reply::error("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")
+        }
+        [_, name, _, _, ..] => Reply::error(format!(
+            "ERR unknown subcommand or wrong number of arguments for '{}'. Try FUNCTION HELP.",
+            String::from_utf8_lossy(name)
+        )),
+        _ => Reply::OK,
+    }
+}
+
 /// A gateway takes writes, and has no replicas that clients could read from.
 pub(crate) fn role(_: &mut Context<'_>, _: &[Bytes]) -> Reply {
     Reply::Array(vec![Reply::text("master"), Reply::Integer(0), Reply::Array(Vec::new())])
@@ -169,10 +183,13 @@ fn settings(context: &Context<'_>) -> [(&'static str, String); 9] {
 }
 
 pub(crate) fn config_get(context: &mut Context<'_>, args: &[Bytes]) -> Reply {
-    let patterns: Vec<_> = args.iter().skip(2).map(|pattern| pattern.to_ascii_lowercase()).collect();
-    let is_wanted = |name: &str| patterns.iter().any(|pattern| matches(pattern, name.as_bytes()));
-    let wanted = settings(context).into_iter().filter(|(name, _)| is_wanted(name));
-    Reply::Map(wanted.map(|(name, value)| (Reply::text(name), Reply::text(value))).collect())
+    let wanted = settings(context).into_iter().filter_map(|(name, value)| {
+        let asked = args.iter().skip(2).find(|pattern| matches(&pattern.to_ascii_lowercase(), name.as_bytes()))?;
+        // A name that is no pattern is returned as it was spelt.
+        let name = if asked.eq_ignore_ascii_case(name.as_bytes()) { asked.clone() } else { name.into() };
+        Some((Reply::Bulk(name), Reply::text(value)))
+    });
+    Reply::Map(wanted.collect())
 }
 
 /// Nothing can be changed. Allowed is what changes nothing: the value that a setting has, and how Redis keeps small

@@ -10,6 +10,7 @@ use super::collections::{Collection, ELEMENTS_MAX};
 use super::hashes::remove_elements;
 use super::sample::Choice;
 use super::sample::sample;
+use super::string_options::named_values;
 use crate::redis::exec::view::{Outcome, Scope, Stop};
 use crate::redis::protocol::number::{count_of, integer};
 use crate::redis::protocol::reply::Reply;
@@ -183,20 +184,24 @@ pub(crate) fn sdiff(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
     combined(scope, args, diff)
 }
 
+/// The `LIMIT` of the size of an intersection.
+pub(crate) fn limit_of(text: &[u8]) -> Outcome<usize> {
+    integer(text).and_then(|limit| usize::try_from(limit).ok()).ok_or(Stop::error("ERR LIMIT can't be negative"))
+}
+
 pub(crate) fn sintercard(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
     let [_, count, rest @ ..] = args else { return Err(Stop::SYNTAX) };
     let count = integer(count).and_then(|count| usize::try_from(count).ok()).filter(|count| *count > 0);
     let count = count.ok_or(Stop::error("ERR numkeys should be greater than 0"))?;
     let (keys, options) =
         rest.split_at_checked(count).ok_or(Stop::error("ERR Number of keys can't be greater than number of args"))?;
-    let limit = match options {
-        [] => 0,
-        [word, limit] if word.eq_ignore_ascii_case(b"limit") => {
-            let limit = integer(limit).and_then(|limit| usize::try_from(limit).ok());
-            limit.ok_or(Stop::error("ERR LIMIT can't be negative"))?
+    let mut limit = 0;
+    for option in named_values(options) {
+        match option? {
+            (word, value) if word == b"limit" => limit = limit_of(value)?,
+            _ => return Err(Stop::SYNTAX),
         }
-        _ => return Err(Stop::SYNTAX),
-    };
+    }
     let found = inter(scope, keys)?.len();
     Ok(Reply::length(if limit == 0 { found } else { found.min(limit) }))
 }

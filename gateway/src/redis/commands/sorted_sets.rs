@@ -11,6 +11,7 @@ use super::collections::Collection;
 use super::sample::Choice;
 use super::sample::sample;
 use super::score_range::all_in_order;
+use super::string_options::named_values;
 use crate::redis::exec::view::{Outcome, Scope, Stop};
 use crate::redis::protocol::number::{count_of, float, integer};
 use crate::redis::protocol::reply::Reply;
@@ -149,7 +150,8 @@ pub(crate) fn zadd(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
 
 pub(crate) fn zincrby(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
     let [_, key, pair @ ..] = args else { return Err(Stop::SYNTAX) };
-    add(scope, key, Rule { adds: true, ..Rule::default() }, pair)
+    let (rule, pair) = Rule::parse(pair)?;
+    add(scope, key, Rule { adds: true, ..rule }, pair)
 }
 
 fn add(scope: &mut Scope<'_>, key: &Bytes, rule: Rule, pairs: &[Bytes]) -> Outcome {
@@ -275,14 +277,16 @@ pub(crate) fn pop_options<'a>(args: &'a [Bytes], ends: [&[u8]; 2]) -> Outcome<(&
     let (keys, options) = rest.split_at_checked(count).ok_or(Stop::SYNTAX)?;
     let [end, options @ ..] = options else { return Err(Stop::SYNTAX) };
     let is_last = ends.iter().position(|known| end.eq_ignore_ascii_case(known)).ok_or(Stop::SYNTAX)? == 1;
-    let popped = match options {
-        [] => 1,
-        [word, popped] if word.eq_ignore_ascii_case(b"count") => {
-            positive(popped).ok_or(Stop::error("ERR count should be greater than 0"))?
+    let mut popped = None;
+    for option in named_values(options) {
+        match option? {
+            (word, count) if word == b"count" && popped.is_none() => {
+                popped = Some(positive(count).ok_or(Stop::error("ERR count should be greater than 0"))?);
+            }
+            _ => return Err(Stop::SYNTAX),
         }
-        _ => return Err(Stop::SYNTAX),
-    };
-    Ok((keys, is_last, popped))
+    }
+    Ok((keys, is_last, popped.unwrap_or(1)))
 }
 
 pub(crate) fn zmpop(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {

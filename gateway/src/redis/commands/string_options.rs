@@ -1,4 +1,4 @@
-//! The options of `SET` and `GETEX`, and times to live as they are given.
+//! Options with values, those of `SET` and `GETEX`, and times to live as they are given.
 //! Which of them exclude each other is Redis's rule, repeated ones included.
 
 use bytes::Bytes;
@@ -112,4 +112,13 @@ impl<'a> StringOptions<'a> {
         };
         if is_same { Ok(time) } else { Err(Stop::SYNTAX) }
     }
+}
+
+/// Options that each have a value, with their names in lower case. They are checked in order, as in Redis, so a missing
+/// last value is an error only after those before it.
+pub(crate) fn named_values(options: &[Bytes]) -> impl Iterator<Item = Outcome<(Vec<u8>, &Bytes)>> {
+    options.chunks(2).map(|option| match option {
+        [name, value] => Ok((name.to_ascii_lowercase(), value)),
+        _ => Err(Stop::SYNTAX),
+    })
 }

@@ -260,7 +260,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     session("config|get", -3, server::config_get, "server", "Returns configuration parameters"),
     session("config|set", -4, server::config_set, "server", "Accepts parameters that have no effect here"),
     session("config|resetstat", 2, server::ok, "server", "Has no effect: no statistics are kept"),
-    session("function|flush", -2, server::ok, "scripting", "Has no effect: functions are unsupported"),
+    session("function|flush", -2, server::function_flush, "scripting", "Has no effect: functions are unsupported"),
     range("dbsize", 1, Range::DbSize, "server", "Returns the number of keys"),
     range("flushdb", -1, Range::FlushDb, "server", "Deletes all keys of the database"),
     range("flushall", -1, Range::FlushAll, "server", "Deletes all keys of all databases"),

@@ -19,7 +19,8 @@ pub(crate) fn waits_for(command: &str, args: &[Bytes]) -> Outcome<Option<Duratio
     if seconds < 0.0 {
         return Err(Stop::error("ERR timeout is negative"));
     }
-    let time = Duration::try_from_secs_f64(seconds).map_err(|_| Stop::error("ERR timeout is out of range"))?;
+    let time = Duration::try_from_secs_f64(seconds).ok().filter(|time| i64::try_from(time.as_millis()).is_ok());
+    let time = time.ok_or(Stop::error("ERR timeout is out of range"))?;
     Ok(Some(time).filter(|time| !time.is_zero()))
 }
 
@@ -59,13 +60,17 @@ pub(crate) fn bzpopmax(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
 }
 
 pub(crate) fn blmpop(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
+    let rest = without_time(args);
+    sorted_sets::pop_options(&rest, [b"left", b"right"])?;
     waits_for("blmpop", args)?;
-    lists::lmpop(scope, &without_time(args))
+    lists::lmpop(scope, &rest)
 }
 
 pub(crate) fn bzmpop(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
+    let rest = without_time(args);
+    sorted_sets::pop_options(&rest, [b"min", b"max"])?;
     waits_for("bzmpop", args)?;
-    sorted_sets::zmpop(scope, &without_time(args))
+    sorted_sets::zmpop(scope, &rest)
 }
 
 fn without_time(args: &[Bytes]) -> Vec<Bytes> {
@@ -73,6 +78,7 @@ fn without_time(args: &[Bytes]) -> Vec<Bytes> {
 }
 
 pub(crate) fn blmove(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
+    args.iter().skip(3).take(2).try_for_each(|end| lists::is_right(end).map(drop))?;
     waits_for("", args)?;
     lists::lmove(scope, args.split_last().map_or(args, |(_, rest)| rest))
 }

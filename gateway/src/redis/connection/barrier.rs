@@ -64,7 +64,16 @@ impl Connection {
                 session.queue = Some(Queue::default());
                 Reply::OK
             }
-            BarrierCommand::Exec => self.exec().await,
+            BarrierCommand::Exec => {
+                // Queued commands on the session run before it is known whether the transaction commits.
+                let (database, name) = (session.database, session.shown.state.lock().name.clone());
+                let reply = self.exec().await;
+                if !matches!(reply, Reply::Array(_)) {
+                    self.session.database = database;
+                    self.session.shown.state.lock().name = name;
+                }
+                reply
+            }
             BarrierCommand::Discard if session.queue.is_none() => Reply::error("ERR DISCARD without MULTI"),
             BarrierCommand::Discard | BarrierCommand::Unwatch => {
                 session.queue = None;

@@ -57,7 +57,11 @@ impl Shared {
         let options = gateway.client().options();
         let string_bytes = options.value_bytes_max.saturating_sub(HEAD_BYTES_MAX);
         Self {
-            limits: Limits { string_bytes, key_bytes: options.key_bytes_max },
+            limits: Limits {
+                string_bytes,
+                key_bytes: options.key_bytes_max,
+                transaction_keys: options.transaction_keys_max,
+            },
             gateway,
             began: Instant::now(),
             databases: Databases::default(),

@@ -100,15 +100,15 @@ impl Session {
     /// The reply to a request that is not run. The transaction that it is part of fails: with `EXEC`, or at once if
     /// that is what is refused, since clients take the transaction for ended then.
     pub(crate) fn refuse(&mut self, request: &[Bytes], refused: Reply) -> Reply {
-        let Some(queue) = &mut self.queue else { return refused };
         let is_exec = request.first().is_some_and(|name| name.eq_ignore_ascii_case(b"exec"));
         match refused {
-            Reply::Error(reason) if is_exec => {
+            Reply::Error(reason) if is_exec && (self.queue.is_some() || request.len() > 1) => {
                 (self.queue, self.watched) = (None, Vec::new());
+                let reason = reason.strip_prefix("ERR ").unwrap_or(&reason);
                 Reply::error(format!("EXECABORT Transaction discarded because of: {reason}"))
             }
             refused => {
-                queue.is_spoilt = true;
+                self.queue.iter_mut().for_each(|queue| queue.is_spoilt = true);
                 refused
             }
         }

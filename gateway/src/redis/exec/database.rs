@@ -6,7 +6,7 @@ use nokv_spaces::{AccountId, Damage, Database, Directory, Kind};
 use parking_lot::Mutex;
 
 use super::view::{Outcome, Stop};
-use crate::redis::protocol::number::integer;
+use crate::redis::protocol::number::{integer, within};
 
 /// Databases of a connection.
 pub(crate) const DATABASES: usize = 16;
@@ -18,6 +18,7 @@ pub(crate) struct Databases([Mutex<Option<Database>>; DATABASES], AccountId);
 /// The number that a command names a database by.
 pub(crate) fn number_of_database(text: &[u8]) -> Outcome<usize> {
     let number = integer(text).ok_or(Stop::NOT_AN_INTEGER)?;
+    within(number, i32::MIN.into()..=i32::MAX.into())?;
     let number = usize::try_from(number).ok().filter(|number| *number < DATABASES);
     number.ok_or(Stop::error("ERR DB index is out of range"))
 }

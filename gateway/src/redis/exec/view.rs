@@ -223,6 +223,8 @@ pub(crate) struct Limits {
     pub(crate) string_bytes: usize,
     /// Longest key in the cluster.
     pub(crate) key_bytes: usize,
+    /// Most keys that one transaction writes.
+    pub(crate) transaction_keys: usize,
 }
 
 impl Scope<'_> {

@@ -3,6 +3,10 @@
 
 /// True if the whole `text` is as `pattern` says.
 pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
+    // In Redis, several stars do not match an empty text.
+    if text.is_empty() {
+        return matches!(pattern, [] | [b'*']);
+    }
     let (mut pattern, mut text) = (pattern, text);
     // Where to go on if the last star has to take one byte more.
     let mut star: Option<(&[u8], &[u8])> = None;
@@ -105,6 +109,7 @@ mod tests {
             ("[a", &["a"], &["b"]),
             ("[\\]]", &["]"], &["\\"]),
             ("", &[""], &["a"]),
+            ("**", &["a"], &[""]),
         ] {
             yes.iter().for_each(|text| assert!(matches(pattern.as_bytes(), text.as_bytes()), "{pattern} {text}"));
             no.iter().for_each(|text| assert!(!matches(pattern.as_bytes(), text.as_bytes()), "{pattern} {text}"));

@@ -1,6 +1,8 @@
 //! Numbers as Redis reads and writes them: integers of 64 bits without decoration, and decimal fractions.
 //! Fractions are added exactly as far as 17 places reach, so that 0.1 and 0.2 are 0.3.
 
+use std::ops::RangeInclusive;
+
 use crate::redis::exec::view::Stop;
 
 /// The integer that `text` is: no plus sign, no space, no leading zero.
@@ -10,10 +12,19 @@ pub(crate) fn integer(text: &[u8]) -> Option<i64> {
     std::str::from_utf8(text).ok()?.parse().ok().filter(|_| is_plain)
 }
 
-/// The float that `text` is, infinite ones included if they are spelt so.
+/// Checks that an integer is in a range.
+pub(crate) fn within(number: i64, range: RangeInclusive<i64>) -> Result<(), Stop> {
+    let (min, max) = (range.start(), range.end());
+    let refused = || Stop::error(format!("ERR value is out of range, value must between {min} and {max}"));
+    range.contains(&number).then_some(()).ok_or_else(refused)
+}
+
+/// The float that `text` is, infinite ones included if they are spelt so. Overflow and underflow to zero are refused.
 pub(crate) fn float(text: &[u8]) -> Option<f64> {
-    let is_number = |number: &f64| !number.is_nan() && (number.is_finite() || !text.iter().any(u8::is_ascii_digit));
-    std::str::from_utf8(text).ok()?.parse().ok().filter(is_number)
+    let number: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
+    let mut mantissa = text.iter().take_while(|byte| !byte.eq_ignore_ascii_case(&b'e'));
+    let is_lost = (number.is_infinite() || number == 0.0) && mantissa.any(|byte| (b'1'..=b'9').contains(byte));
+    (!number.is_nan() && !is_lost).then_some(number)
 }
 
 /// A float in as few digits as name it, with an exponent where C's `%g` has one.
@@ -49,11 +60,7 @@ pub(crate) enum Number {
 
 impl Number {
     pub(crate) fn parse(text: &[u8]) -> Option<Self> {
-        let text = std::str::from_utf8(text).ok()?;
-        match exact(text) {
-            Some(units) => Some(Self::Exact(units)),
-            None => text.parse().ok().filter(|number: &f64| !number.is_nan()).map(Self::Float),
-        }
+        exact(std::str::from_utf8(text).ok()?).map(Self::Exact).or_else(|| float(text).map(Self::Float))
     }
 
     /// The sum; `None` if it is no number or infinite.
@@ -81,7 +88,9 @@ impl Number {
     pub(crate) fn text(self) -> String {
         let units = match self {
             Self::Exact(units) => units,
-            Self::Float(number) => return format!("{number}"),
+            Self::Float(number) if number.abs() >= 1.0 => return format!("{number}"),
+            // The shortest digits, unless they go beyond the last place.
+            Self::Float(number) => exact(&number.to_string()).or_else(|| exact(&format!("{number:.17}"))).unwrap_or(0),
         };
         let sign = if units < 0 { "-" } else { "" };
         let (whole, fraction) = (units.unsigned_abs() / ONE.unsigned_abs(), units.unsigned_abs() % ONE.unsigned_abs());

@@ -26,6 +26,8 @@ done
 source scripts/setup.sh
 # shellcheck source=scripts/lib/skip.sh
 source scripts/lib/skip.sh
+# shellcheck source=scripts/lib/redis.sh
+source scripts/lib/redis.sh
 
 readonly SCOPE=(--workspace --all-features --locked)
 current_step="" test_log=$(mktemp)
@@ -116,6 +118,16 @@ fault_tests_the_other_way() {
 # Programs on the clients that TiKV publishes, against the binary that the tests' step has built.
 clients_of_tikv() { NOKV_BIN="${CARGO_TARGET_DIR:-target}/debug/nokv" scripts/compat.sh; }
 
+# The same commands on a gateway and on Redis, and data copied between them.
+against_redis() {
+  if has_redis_server; then
+    python3 -B scripts/redis/differential.py "${CARGO_TARGET_DIR:-target}/debug/nokv"
+    python3 -B scripts/redis/round_trip.py "${CARGO_TARGET_DIR:-target}/debug/nokv"
+  else
+    skip "redis-server 7.0 is not installed"
+  fi
+}
+
 # The binary that the tests' step has built; a failing seed prints the command that replays it.
 simulated_seeds() { "${CARGO_TARGET_DIR:-target}/debug/nokv-sim" --seeds 0..360 --jobs 2; }
 
@@ -131,5 +143,6 @@ step "documentation" documentation
 step "tests" tests
 step "fault tests, other cores" fault_tests_the_other_way
 step "TiKV's clients" clients_of_tikv
+step "comparison with Redis" against_redis
 step "simulated seeds" simulated_seeds
 ((LONG == 0)) || step "long checks" scripts/check_long.sh

@@ -18,6 +18,7 @@ END
 # The commit of the release from which a rolling upgrade must work.
 readonly PREVIOUS_RELEASE=6e9c5a3
 ALL=(advisories seeds serializable mutations recoveries damage wire redis-suite http-suite compat-tls)
+ALL+=(redis-differential)
 for script in scripts/scenarios/*.sh; do
   ALL+=("$(basename "$script" .sh)")
 done
@@ -34,6 +35,8 @@ done
 source scripts/lib/skip.sh
 # shellcheck source=scripts/lib/build.sh
 source scripts/lib/build.sh
+# shellcheck source=scripts/lib/redis.sh
+source scripts/lib/redis.sh
 # shellcheck source=scripts/setup.sh
 source scripts/setup.sh
 
@@ -43,6 +46,7 @@ obstacle() {
   case $1 in
     advisories) programs=(cargo-deny) ;;
     redis-suite) programs=(tclsh redis-cli redis-benchmark) ;;
+    redis-differential) has_redis_server || echo "redis-server 7.0 is not installed" ;;
     backup_s3) programs=(weed ip) ;;
     recover | restore | restore_point_in_time) programs=(jq ip) ;;
     chaos | full_disk) ((EUID == 0)) || echo "needs root" ;;
@@ -74,6 +78,7 @@ run() {
     damage) NOKV_DAMAGE=all cargo test --workspace --all-features --locked --test damage ;;
     wire) scripts/wire/conformance.sh ;;
     redis-suite) scripts/redis_suite.sh ;;
+    redis-differential) python3 -B scripts/redis/differential.py "$NOKV_BIN" --seed 1 --commands 1000000 ;;
     http-suite) scripts/http_suite.sh ;;
     compat-tls) scripts/compat.sh --secure ;;
     upgrade) old=$(previous_release) && scripts/scenarios/upgrade.sh "$old" "$NOKV_BIN" ;;

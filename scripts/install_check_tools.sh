@@ -6,12 +6,14 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 [[ $* == "" || $* == --long ]] || { echo "Usage: scripts/install_check_tools.sh [--long]" >&2 && exit 2; }
 # shellcheck source=scripts/setup.sh
 source scripts/setup.sh
+# shellcheck source=scripts/lib/redis.sh
+source scripts/lib/redis.sh
 
 readonly CARGO_DENY=0.19.0
 # The Debian package of each program.
 declare -A packages=([shellcheck]=shellcheck [go]=golang-go [mvn]=maven [javac]=default-jdk-headless
-  [column]=bsdextrautils)
-[[ $* != --long ]] || packages+=([tclsh]=tcl [redis-cli]=redis-tools [ip]=iproute2 [jq]=jq)
+  [column]=bsdextrautils [redis-cli]=redis-tools)
+[[ $* != --long ]] || packages+=([tclsh]=tcl [ip]=iproute2 [jq]=jq)
 
 missing=()
 for program in "${!packages[@]}"; do
@@ -22,6 +24,8 @@ if ((${#missing[@]} > 0)) && ! nokv_apt_install "${missing[@]}"; then
   nokv_say "failed to install ${missing[*]}; install them with your package manager"
   exit 1
 fi
+
+has_redis_server || install_redis_server "$NOKV_CACHE/tools/bin"
 
 # conda-forge has a binary; compiling it takes several minutes.
 if ! command -v cargo-deny >/dev/null && command -v micromamba >/dev/null; then

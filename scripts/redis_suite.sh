@@ -32,9 +32,9 @@ readonly ROOT WORKDIR PROFILE ONLY
 source "$ROOT/scripts/lib/nodes.sh"
 # shellcheck source=scripts/lib/build.sh
 source "$ROOT/scripts/lib/build.sh"
+# shellcheck source=scripts/lib/redis.sh
+source "$ROOT/scripts/lib/redis.sh"
 
-readonly VERSION=7.0.15 SHA256=4b1dc4ee6d622a09fff9c6777191209750fb5e5a725ef78ea012d6eef4c22982
-readonly URL="http://deb.debian.org/debian/pool/main/r/redis/redis_$VERSION.orig.tar.gz"
 readonly UNITS=(unit/type/string unit/type/incr unit/expire unit/multi unit/scan unit/keyspace unit/protocol
   unit/type/hash unit/type/set unit/type/zset unit/type/list unit/scripting-eval unit/bitops)
 # Far beyond what a unit takes: seconds.
@@ -44,15 +44,8 @@ GATEWAY_PID="" FAILED=0
 # Sets SUITE, a folder with the suite and links to the programs that it looks for there. Its tests of scripts run twice,
 # by EVAL and by functions, which the gateway does not serve: scripting-eval has the first half.
 fetch_suite() {
-  local cache="${NOKV_CACHE:-$HOME/.cache/nokv}/redis" program
-  SUITE="$cache/redis-$VERSION"
-  if [[ ! -d $SUITE ]]; then
-    mkdir -p "$cache"
-    curl -fsSL --output "$cache/part" "$URL"
-    sha256sum --check --quiet <<<"$SHA256  $cache/part"
-    tar -xzf "$cache/part" -C "$cache"
-    rm "$cache/part"
-  fi
+  local program
+  SUITE=$(redis_source)
   for program in redis-cli redis-benchmark; do
     ln -sf "$(command -v "$program")" "$SUITE/src/$program"
   done

@@ -3,13 +3,16 @@
 //!
 //! Buckets from before accounts had a part lie elsewhere, and stay there: they are found under the same names.
 
-use nokv_client::{Client, Error, ScanRange, Transaction};
-use nokv_spaces::{AccountId, Directory, Dropped, Kind, Space, SpaceId};
+use nokv_client::{Client, Error, Isolation, ScanRange, Transaction};
+use nokv_spaces::{AccountId, Database, Directory, Dropped, Kind, Lifetime, Space, SpaceId};
 
 use super::error::{KvError, Result};
+use super::range::behind;
 
 /// Time before the entries of what was removed go: longer than anybody trusts its name.
 pub(crate) const REMOVED_AFTER: std::time::Duration = std::time::Duration::from_secs(6);
+/// Rows of a Redis database that are read at once.
+const ROWS: usize = 256;
 /// Characters of a name.
 const NAME_BYTES_MAX: usize = 63;
 
@@ -113,24 +116,20 @@ pub(crate) async fn create(client: &Client, account: &str) -> Result<Account> {
 /// [`KvError::InUse`] while it has buckets, or keys in a database.
 pub(crate) async fn remove(client: &Client, account: &str) -> Result<bool> {
     check_name(account)?;
-    let removed = client.run(|transaction, _attempt| {
+    let serializable = client.with_isolation(Isolation::Serializable);
+    let removed = serializable.run(|transaction, _attempt| {
         let account = account.to_owned();
         Box::pin(async move {
             let id = find(transaction, &account).await?;
-            let mut used = vec![earlier_buckets(&account).names()];
-            if let Some(account) = id {
-                used.push(Directory::of(account, Kind::Space).names());
-                let databases = Space { account, kind: Kind::Database, id: SpaceId(0) };
-                used.push((databases.key(&[]), Space { kind: Kind::Replay, ..databases }.key(&[])));
-            }
-            for (start, end) in used {
-                if !transaction.scan(ScanRange { start, end }, 1).await?.is_empty() {
-                    let text =
-                        format!("account {account} still has buckets or keys in a Redis database: delete them first");
-                    return Err(KvError::InUse(text));
-                }
+            if has_buckets(transaction, earlier_buckets(&account)).await? {
+                return Err(in_use(&account));
             }
             let Some(id) = id else { return Ok(None) };
+            if has_buckets(transaction, Directory::of(id, Kind::Space)).await?
+                || has_redis_keys(transaction, id).await?
+            {
+                return Err(in_use(&account));
+            }
             let dropped = Dropped { space: id.part(), dropped_at_ms: transaction.start_ts().physical_ms() };
             transaction.delete(Directory::ACCOUNTS.key(&account))?;
             transaction.put(dropped.key(), dropped.record())?;
@@ -144,6 +143,39 @@ pub(crate) async fn remove(client: &Client, account: &str) -> Result<bool> {
     let (start, end) = part.prefix_range(&[]);
     client.delete_range(ScanRange { start, end }).await?;
     Ok(true)
+}
+
+fn in_use(account: &str) -> KvError {
+    KvError::InUse(format!("account {account} still has buckets or keys in a Redis database: delete them first"))
+}
+
+async fn has_buckets(transaction: &Transaction, directory: Directory<'_>) -> Result<bool> {
+    let (start, end) = directory.names();
+    Ok(!transaction.scan(ScanRange { start, end }, 1).await?.is_empty())
+}
+
+/// Expired keys and the elements of deleted collections, which remain until the next sweep, are not counted.
+async fn has_redis_keys(transaction: &Transaction, account: AccountId) -> Result<bool> {
+    let directory = Directory::of(account, Kind::Database);
+    let (start, end) = directory.names();
+    for (key, record) in transaction.scan(ScanRange { start, end }, usize::MAX).await? {
+        let space = directory.space(&record).map_err(|damage| KvError::Damaged { key, damage })?;
+        let database = Database::of(account, space.id);
+        let (mut start, end) = database.prefix_range(&[]);
+        // The first row is usually a key, and its value may be large.
+        let mut limit = 1;
+        loop {
+            let rows = transaction.scan(ScanRange { start, end: end.clone() }, limit).await?;
+            let has_expired = |value| Lifetime::of(value, transaction.start_ts()) == Lifetime::Expired;
+            if rows.iter().any(|(key, value)| database.owner_of(key).is_none() && !has_expired(value)) {
+                return Ok(true);
+            }
+            let Some((last, _)) = rows.last().filter(|_| rows.len() == limit) else { break };
+            start = database.owner_of(last).map_or_else(|| behind(last), |(name, _)| database.behind(&name));
+            limit = (limit * 2).min(ROWS);
+        }
+    }
+    Ok(false)
 }
 
 #[cfg(test)]

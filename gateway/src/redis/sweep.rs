@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_client::{Client, Error, Mutation, Result, ScanRange};
-use nokv_spaces::{Counts, Database, Sweeper};
+use nokv_spaces::{AccountId, Counts, Database, Sweeper};
 use slog::debug;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::connection::serve::Shared;
 use super::exec::database::Databases;
+use super::exec::pause::yield_to_pause;
 use super::sweep_rows::Sorted;
 
 /// Pause between two pages.
@@ -47,7 +48,7 @@ struct Pass<'c> {
     client: &'c Client,
     /// Elements whose collection is gone. A command may have read its entry just before, so they stay for
     /// [`ORPHAN_GRACE`].
-    orphans: Vec<Bytes>,
+    orphans: Vec<(AccountId, Bytes)>,
 }
 
 impl Pass<'_> {
@@ -60,7 +61,10 @@ impl Pass<'_> {
         }
         for keys in orphans.chunks(ORPHANS_AT_ONCE) {
             sleep(PAGE_PAUSE).await;
-            self.client.write_together(keys.iter().map(Mutation::delete).collect()).await?;
+            if let Some((account, _)) = keys.first() {
+                yield_to_pause(self.client, *account).await?;
+            }
+            self.client.write_together(keys.iter().map(|(_, key)| Mutation::delete(key)).collect()).await?;
         }
         Ok(orphans.len() as u64)
     }
@@ -76,9 +80,12 @@ impl Pass<'_> {
             None => None,
         };
         let sorted = Sorted::new(database, &rows, head.as_ref(), transaction.start_ts());
+        if !sorted.expired.is_empty() {
+            yield_to_pause(self.client, database.space().account).await?;
+        }
         sorted.expired.iter().try_for_each(|key| transaction.delete(key))?;
         range.start = if rows.len() == PAGE_ROWS { sorted.next } else { range.end.clone() };
-        self.orphans.extend(sorted.orphans);
+        self.orphans.extend(sorted.orphans.into_iter().map(|key| (database.space().account, key)));
         counts.add(sorted.counts);
         match transaction.commit().await {
             // One of them was written again. The next pass deletes the others.

@@ -311,6 +311,21 @@ fn a_transaction_that_lists_keys_gets_its_turn_beside_a_writer() {
 }
 
 #[test]
+fn an_account_can_be_deleted_once_its_keys_are_flushed_or_expired() {
+    let served = start();
+    let mut redis = Redis::to(&served.gateways[0]);
+    served.ask("PUT", "/accounts/shop", &[], "");
+    redis.run("AUTH shop anything");
+    redis.fill("RPUSH jobs", 600, |_| "job".to_owned());
+    redis.exec(&["FLUSHALL"]);
+    redis.exec(&["HSET cart item 1", "PEXPIRE cart 1", "SET last 1"]);
+    while redis.exec(&["EXISTS cart"]) != json!([0]) {}
+    assert_eq!(served.ask("DELETE", "/accounts/shop", &[], "").status, 409);
+    redis.run("DEL last");
+    assert_eq!(served.ask("DELETE", "/accounts/shop", &[], "").status, 204);
+}
+
+#[test]
 #[ignore = "writes 100,500 keys"]
 fn a_database_beyond_one_transaction_is_flushed_in_steps() {
     let served = start();

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_client::{Client, Error, Refusal, Result};
-use nokv_spaces::Sweeper as Lease;
+use nokv_spaces::{AccountId, Sweeper as Lease};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
@@ -96,6 +96,19 @@ impl Shared {
         sleep(2 * CHECK_INTERVAL).await;
         Some(Pause { _release: release })
     }
+}
+
+/// Waits while the writers of `account` are paused, up to the client's deadline. For the sweep, whose deletions change
+/// ranges too.
+pub(crate) async fn yield_to_pause(client: &Client, account: AccountId) -> Result<()> {
+    let deadline = Instant::now() + client.deadline();
+    while let Some(lease) = client.get(Lease::pause_key(account)).await?.as_ref().and_then(Lease::decode)
+        && lease.until_ms > client.timestamp().await?.physical_ms()
+        && Instant::now() < deadline
+    {
+        sleep(CHECK_INTERVAL).await;
+    }
+    Ok(())
 }
 
 /// Acquires, renews or releases the lease. False if it has another holder.

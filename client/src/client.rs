@@ -18,6 +18,7 @@ use crate::oracle::network::NetworkOracle;
 use crate::placement::directory::PlacementDirectory;
 use crate::placement::link::PlacementLink;
 use crate::placement::oracle::PlacementOracle;
+use crate::read::read_limit::ReadLimit;
 use crate::refusal::THIS_CLIENT;
 use crate::routing::asking::AskingDirectory;
 use crate::routing::budget::{Budget, Shared};
@@ -45,6 +46,7 @@ pub struct Client {
     /// Set if the program chose a deadline. The default one grows with the size of a commit.
     deadline: Option<Duration>,
     isolation: Isolation,
+    pub(crate) read_limit: Option<&'static dyn ReadLimit>,
 }
 
 pub(crate) struct Inner {
@@ -97,7 +99,7 @@ impl Client {
             options,
         };
         let deadline = Some(inner.options.deadline).filter(|deadline| *deadline != DEFAULT_DEADLINE);
-        Client { deadline, isolation: Isolation::default(), inner: Arc::new(inner) }
+        Client { deadline, isolation: Isolation::default(), read_limit: None, inner: Arc::new(inner) }
     }
 
     /// The deadline of its operations.

@@ -112,6 +112,8 @@ pub use placement::link::{PlacementLeader, PlacementLink};
 pub use placement::oracle::PlacementOracle;
 pub use read::get::Versioned;
 pub use read::named_snapshot::NamedSnapshot;
+#[doc(hidden)]
+pub use read::read_limit::ReadLimit;
 pub use read::scan::{Pair, ScanRange};
 pub use read::scan_stream::ScanStream;
 pub use read::snapshot::Snapshot;

@@ -10,6 +10,7 @@ use slog::Logger;
 use crate::denials::{Denial, Denials};
 use crate::entrance::Entrance;
 use crate::expiry::Expiry;
+use crate::limits::budget::Reads;
 use crate::limits::{LimitOptions, Limits};
 
 /// A gateway to the cluster of its client.
@@ -27,7 +28,7 @@ impl Gateway {
     /// A gateway to the cluster of `client`.
     pub fn new(client: Client, log: Logger) -> Self {
         // Sweeps and index builds wait for one deadline to outlast the commits in flight, so it must not grow by size.
-        let client = client.with_deadline(client.deadline());
+        let client = client.with_deadline(client.deadline()).with_read_limit(&Reads);
         let limits = Arc::new(Limits::new(LimitOptions::default()));
         Self { client, log, limits, entrance: None, denials: None, expiry: Arc::default() }
     }

@@ -15,7 +15,7 @@
 //! | `contention.rs` | serializable transactions, which take locks when they keep losing |
 //! | `denials.rs` | requests that the gateway denies by itself, for an audit log |
 //! | `entrance.rs` | who connects: TLS, and what is known of them |
-//! | `limits/` | how much one account and one address may ask for |
+//! | `limits/` | rate limits, and the deadline and memory of each request |
 //! | `listen.rs` | addresses to listen on: loopback only, unless it is asked for |
 //! | `accept.rs` | the accept loop of all protocols: connection limit, handshake, graceful shutdown |
 //! | `expiry.rs` | deletes expired entries, under one lease for the cluster |

@@ -92,6 +92,7 @@ impl Client {
             }
             Err(error) => return Err(error),
         };
+        let Some(response) = self.admit(response).await? else { return Ok(Step::Again(items, budget)) };
         let mut read = read.lock();
         if response.error.is_some() {
             read.left.extend(keys);

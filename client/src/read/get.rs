@@ -129,6 +129,7 @@ impl Client {
         let mut from = self.inner.options.read_from;
         loop {
             let (route, answer) = self.read_call(encoded.as_encoded(), &request, from, budget).await?;
+            let Some(answer) = self.admit(answer).await? else { continue };
             let Some(error) = answer.error else {
                 if answer.not_found {
                     return Ok(None);

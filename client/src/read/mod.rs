@@ -4,6 +4,7 @@
 //! | file | what |
 //! | --- | --- |
 //! | `get.rs`, `batch_get.rs` | one key; many keys, with a request for each region |
+//! | `read_limit.rs` | the hook by which a gateway limits the reads of its requests |
 //! | `scan.rs`, `scan_reverse.rs`, `scan_keys.rs`, `scan_stream.rs` | ranges: forward, backward, keys, streamed |
 //! | `snapshot.rs`, `named_snapshot.rs` | the key space at one timestamp; one that placement keeps under a name |
 //! | `hold_versions.rs` | keeps old versions from garbage collection while they are read |
@@ -12,6 +13,7 @@ pub(crate) mod batch_get;
 pub(crate) mod get;
 pub(crate) mod hold_versions;
 pub(crate) mod named_snapshot;
+pub(crate) mod read_limit;
 pub(crate) mod scan;
 pub(crate) mod scan_keys;
 pub(crate) mod scan_reverse;

@@ -221,6 +221,7 @@ impl Client {
                     continue;
                 }
             };
+            let Some(answer) = self.admit(answer).await? else { continue };
             let Rows { pairs, locks } = Rows::of(answer, &route)?;
             if let Some(lock) = locks.first() {
                 let locked = lock.key.clone();

@@ -98,6 +98,7 @@ impl Client {
                     continue;
                 }
             };
+            let Some(answer) = self.admit(answer).await? else { continue };
             let Rows { pairs, locks } = Rows::of(answer, &route)?;
             if let Some(lock) = locks.first() {
                 // The next page begins with it.

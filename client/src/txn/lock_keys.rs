@@ -138,6 +138,7 @@ impl Client {
                 answer => answer?,
             };
             let Some(answer) = answer else { return Ok(Step::Again(items, budget)) };
+            let Some(answer) = self.admit(answer).await? else { return Ok(Step::Again(items, budget)) };
             if answer.errors.is_empty() {
                 if !self.inner.newest_locks_pause.is_on() {
                     let conflict = answer.results.first().map_or(0, |result| result.locked_with_conflict_ts);

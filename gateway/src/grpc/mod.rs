@@ -21,6 +21,7 @@ mod session;
 mod status;
 mod transactions;
 
+use axum::middleware::from_fn;
 use nokv_client::Client;
 use nokv_proto::gateway::accounts_server::AccountsServer;
 use nokv_proto::gateway::kv_server::KvServer;
@@ -31,6 +32,8 @@ use self::accounts::AccountsService;
 use self::backend::Backend;
 use self::kv::KvService;
 use self::transactions::TransactionsService;
+use crate::limits::budget::Reads;
+use crate::limits::http::within_budget;
 
 pub use by_caller::services_by_caller;
 pub(crate) use described::health_and_reflection;
@@ -40,10 +43,11 @@ const REQUEST_BYTES_MAX: usize = 8 << 20;
 
 /// All services, over a client.
 pub fn services(client: Client) -> Routes {
-    let backend = Backend::new(client);
+    let backend = Backend::new(client.with_read_limit(&Reads));
     let kv = KvServer::new(KvService(backend.clone())).max_decoding_message_size(REQUEST_BYTES_MAX);
     let transactions = TransactionsServer::new(TransactionsService(backend.clone()));
-    Routes::new(kv)
+    let routes = Routes::new(kv)
         .add_service(transactions.max_decoding_message_size(REQUEST_BYTES_MAX))
-        .add_service(AccountsServer::new(AccountsService(backend)))
+        .add_service(AccountsServer::new(AccountsService(backend)));
+    routes.into_axum_router().layer(from_fn(within_budget)).into()
 }

@@ -13,6 +13,7 @@ use crate::kv::area::Area;
 use crate::kv::error::KvError;
 use crate::kv::hold::Hold;
 use crate::kv::range::{Listing, page};
+use crate::limits::budget::Budget;
 
 /// Keys on a page, and bytes after which a message ends.
 const PAGE_KEYS: usize = 1_000;
@@ -63,7 +64,7 @@ impl Scan {
             self.hold.renew().await;
         }
         self.listing.limit = usize::try_from(self.left).unwrap_or(usize::MAX).min(PAGE_KEYS);
-        let page = page(&self.client, &self.area, &self.listing, self.at).await.map_err(status)?;
+        let page = Budget::new().run(page(&self.client, &self.area, &self.listing, self.at)).await.map_err(status)?;
         self.left -= page.items.len() as u64;
         self.is_done = !page.has_more || self.left == 0;
         if self.is_done {

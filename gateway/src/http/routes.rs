@@ -8,6 +8,7 @@ use axum::Router;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
+use axum::middleware::from_fn;
 use axum::routing::{MethodRouter, get, post, put};
 use bytes::Bytes;
 use nokv_client::Client;
@@ -18,6 +19,7 @@ use super::text::percent_decode;
 use super::{HttpOptions, accounts, buckets, bulk, changes, many_keys, one_key, status, txn};
 use crate::kv::area::Area;
 use crate::kv::buckets::{BucketName, Buckets};
+use crate::limits::http::within_budget;
 use crate::{Gateway, grpc};
 
 type Route = fn() -> MethodRouter<Arc<Api>>;
@@ -81,7 +83,12 @@ pub(super) fn router(api: Arc<Api>) -> Router {
     // What it describes is part of the build, and a test reads it.
     let described = grpc::health_and_reflection(api.client().clone()).unwrap_or_default();
     let grpc = grpc.merge(described.into_axum_router().reset_fallback());
-    router.fallback(no_path).method_not_allowed_fallback(no_method).with_state(api).merge(grpc)
+    router
+        .fallback(no_path)
+        .method_not_allowed_fallback(no_method)
+        .layer(from_fn(within_budget))
+        .with_state(api)
+        .merge(grpc)
 }
 
 /// The keys that a path is about: one of them, or none yet.

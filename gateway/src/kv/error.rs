@@ -5,6 +5,8 @@ use bytes::Bytes;
 use nokv_client::{ErrorCode, Refusal, ShownKey, TransactionError};
 use nokv_spaces::Damage;
 
+use crate::limits::budget::is_over_budget;
+
 /// Result of this module.
 pub(crate) type Result<T, E = KvError> = std::result::Result<T, E>;
 
@@ -13,7 +15,7 @@ pub(crate) type Result<T, E = KvError> = std::result::Result<T, E>;
 pub(crate) enum KvError {
     /// The cluster's client has the reason, and says what to do.
     #[error(transparent)]
-    Client(#[from] nokv_client::Error),
+    Client(nokv_client::Error),
     /// The request makes no sense. Correct it.
     #[error("{0}")]
     Invalid(String),
@@ -108,6 +110,12 @@ impl KvError {
     /// True if what a read asked for may have been removed for its age.
     pub(crate) fn is_too_old(&self) -> bool {
         matches!(self, Self::Client(error) if matches!(error.refusal(), Some(Refusal::SnapshotTooOld { .. })))
+    }
+}
+
+impl From<nokv_client::Error> for KvError {
+    fn from(error: nokv_client::Error) -> Self {
+        if is_over_budget(&error) { Self::TooLarge(error.to_string()) } else { Self::Client(error) }
     }
 }
 

@@ -11,6 +11,7 @@ use super::error::{KvError, Result};
 use super::hold::Hold;
 use super::range::{Listing, page};
 use super::read::check_past;
+use crate::limits::budget::Budget;
 
 /// Writes a pair as a line.
 pub(crate) type WriteLine = fn(&Bytes, &Bytes, &mut Vec<u8>);
@@ -61,7 +62,7 @@ impl Export {
         if !is_first {
             self.hold.renew().await;
         }
-        let page = page(&self.client, &self.area, &self.listing, self.at).await?;
+        let page = Budget::new().run(page(&self.client, &self.area, &self.listing, self.at)).await?;
         let mut out = Vec::new();
         if is_first && self.write_line.is_none() {
             self.encoder = Some(ExportEncoder::begin(&mut out));

@@ -19,7 +19,7 @@ use crate::testing::failpoints::{FORGET_UNCHANGED_CLAIMS, TRUST_EXPIRED_ENTRIES}
 /// Bytes of a text that an index takes.
 pub(crate) const TEXT_BYTES_MAX: usize = 1_024;
 /// Values that are in memory at once.
-const VALUES_AT_ONCE: usize = 64;
+const VALUES_AT_ONCE: usize = 30;
 
 /// What an index has of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use nokv_client::{Client, ScanRange, Timestamp, Versioned};
 
 use super::area::{Area, Entry};
-use super::error::Result;
+use super::error::{KvError, Result};
 
 /// Entries on a page.
 pub(crate) const LIMIT_MAX: usize = 10_000;
@@ -62,7 +62,13 @@ pub(crate) async fn page(client: &Client, area: &Area, listing: &Listing, at: Ti
         loop {
             // One more than are wanted shows that there are more.
             let wanted = (listing.limit + 1 - page.items.len()).min(rows_at_once);
-            let rows = rows(client, area, listing, &range, wanted, at).await?;
+            let rows = match rows(client, area, listing, &range, wanted, at).await {
+                Err(KvError::TooLarge(_)) if wanted > 1 => {
+                    rows_at_once = wanted.div_ceil(8);
+                    continue;
+                }
+                rows => rows?,
+            };
             let Some((last, _)) = rows.last() else { break };
             let is_last = rows.len() < wanted;
             match listing.reverse {

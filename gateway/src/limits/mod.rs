@@ -5,6 +5,16 @@
 //!   request ─▶ Share of its account and address ─▶ take: one request, now ─▶ served │ Wait: come again then
 //!   bytes that come and go ──────────────────────▶ use_up: the next request waits for them
 //! ```
+//!
+//! | file | what |
+//! | --- | --- |
+//! | `budget.rs` | the deadline and the byte budget of one request |
+//! | `http.rs` | applies them to HTTP and gRPC |
+//! | `memory.rs` | the memory that all requests share |
+
+pub(crate) mod budget;
+pub(crate) mod http;
+pub(crate) mod memory;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -60,3 +60,26 @@ fn small_requests_and_idle_connections_take_little_memory() {
     }
     connection.expect(&[("EXISTS k1", ":0")]);
 }
+
+#[test]
+fn one_request_is_refused_above_its_budget_and_a_pipeline_is_served_in_parts() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &["--status-addr", "off"]);
+    let gateway = Gateway::start(&node);
+    let mut connection = gateway.connect();
+    let keys: Vec<String> = (0..35).map(|number| format!("k{number}")).collect();
+    for key in &keys {
+        connection.expect(&[(&format!("SETRANGE {key} 3999999 x"), ":4000000")]);
+    }
+    let refused = "-ERR the request needs more than 128 MiB of memory: request less data at a time";
+    connection.expect(&[(&format!("EXISTS {}", keys.join(" ")), refused), ("DBSIZE", ":35")]);
+    // Replies that the gateway builds count as well, and the transaction that they end writes nothing.
+    connection.expect(&[("MULTI", "+OK"), ("INCR n", "+QUEUED")]);
+    (0..15).for_each(|_| connection.expect(&[("EVAL \"return ('x'):rep(1e4):rep(1e3)\" 0", "+QUEUED")]));
+    assert!(connection.ask("EXEC") == refused);
+    let lengths: Vec<String> = keys.iter().map(|key| format!("INCR n\r\nSTRLEN {key}")).collect();
+    connection.send(&lengths.join("\r\n"));
+    for number in 1..=35 {
+        assert_eq!([connection.reply(), connection.reply()], [format!(":{number}"), ":4000000".to_owned()]);
+    }
+}

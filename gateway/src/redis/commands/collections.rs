@@ -5,6 +5,7 @@ use bytes::Bytes;
 use nokv_client::{Pair, ScanRange};
 use nokv_spaces::{Collection as Head, Type, Value};
 
+use crate::limits::budget::Budget;
 use crate::redis::exec::elements::{KNOWN_BYTES_MAX, Span};
 use crate::redis::exec::view::{Key, Outcome, Scope, Stop, Unread};
 
@@ -64,6 +65,11 @@ const TOO_MUCH: Stop = Stop::Error(std::borrow::Cow::Borrowed(
 ));
 const _: () = assert!(KNOWN_BYTES_MAX == 64 << 20, "the text above names it");
 
+/// Ends the loops of a command over elements that were read already. The whole attempt then fails.
+fn check_deadline() -> Outcome<()> {
+    Budget::check().map_err(|error| Stop::error(format!("TRYAGAIN {error}")))
+}
+
 impl Scope<'_> {
     /// The collection at a key, if there is one.
     pub(crate) fn collection(&self, name: &Bytes, type_: Type) -> Outcome<Option<Collection>> {
@@ -105,6 +111,7 @@ impl Scope<'_> {
         of: &Collection,
         parts: impl IntoIterator<Item = &'p [u8]>,
     ) -> Outcome<Vec<Option<Bytes>>> {
+        check_deadline()?;
         let (mut found, mut lacked) = (Vec::new(), Vec::new());
         for part in parts {
             // One that no key has room for is not there.
@@ -154,6 +161,7 @@ impl Scope<'_> {
         if of.is_new {
             return Ok(Vec::new());
         }
+        check_deadline()?;
         let found = self.view.elements.of_span(&Span { range, count, is_reverse });
         match found {
             Ok(found) if found.len() > ELEMENTS_MAX => Err(of.too_large()),

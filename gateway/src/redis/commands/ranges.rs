@@ -9,6 +9,7 @@ use nokv_spaces::{Database, Value};
 
 use super::entries::type_name;
 use super::scripts::Memory;
+use crate::limits::budget::{Budget, is_over_budget};
 use crate::redis::connection::serve::Shared;
 use crate::redis::exec::attempt::Attempt;
 use crate::redis::exec::call::Call;
@@ -91,7 +92,13 @@ impl Attempt<'_> {
     /// The next rows of `pages`: at most `rows_max` committed ones, with the changes of this transaction.
     async fn page(&mut self, call: &Call, pages: &mut Pages, rows_max: usize) -> Result<Vec<Row>> {
         let rows = pages.rows.min(rows_max).max(1);
-        let pairs = self.read_range(pages.range.clone(), rows).await?;
+        let pairs = match self.read_range(pages.range.clone(), rows).await {
+            Err(error) if rows > 1 && is_over_budget(&error) => {
+                pages.rows = rows.div_ceil(8);
+                return Ok(Vec::new());
+            }
+            pairs => pairs?,
+        };
         let bytes: usize = pairs.iter().map(|(key, value)| key.len() + value.len()).sum();
         pages.rows = if bytes < PAGE_BYTES { (pages.rows * 2).min(ROWS_MAX) } else { (pages.rows / 2).max(1) };
         let last = pairs.last().filter(|_| pairs.len() == rows);
@@ -108,7 +115,8 @@ impl Attempt<'_> {
     }
 
     fn row(&self, call: &Call, (key, bytes): Pair) -> Option<Row> {
-        let name = call.database.key_of(&key)?;
+        // A copy, because `key` keeps the whole response alive, with its values.
+        let name = Bytes::copy_from_slice(&call.database.key_of(&key)?);
         let Ok(value) = Value::decode(&bytes) else {
             // Somebody has put it there; whoever reads it gets an error.
             return Some(Row { name, type_name: "unknown" });
@@ -119,10 +127,12 @@ impl Attempt<'_> {
     async fn keys(&mut self, call: &Call) -> Result<Reply> {
         let Some(pattern) = call.args.get(1) else { return Ok(Reply::error("ERR syntax error")) };
         let mut pages = Pages::new(call.database.prefix_range(&literal_beginning(pattern)));
-        let mut keys = Vec::new();
+        let (mut keys, mut held) = (Vec::new(), Budget::held());
         while !pages.is_over() {
-            let page = self.page(call, &mut pages, ROWS_MAX).await?;
-            keys.extend(page.into_iter().filter(|row| matches(pattern, &row.name)).map(|row| Reply::Bulk(row.name)));
+            let mut page = self.page(call, &mut pages, ROWS_MAX).await?;
+            page.retain(|row| matches(pattern, &row.name));
+            Budget::grow(&mut held, page.iter().map(|row| row.name.len()).sum()).await?;
+            keys.extend(page.into_iter().map(|row| Reply::Bulk(row.name)));
             if keys.len() > KEYS_MAX {
                 return Ok(Reply::error(format!("ERR more than {KEYS_MAX} keys match; use SCAN")));
             }

@@ -228,8 +228,9 @@ impl Attempt<'_> {
 
     async fn run_script(&mut self, script: Script, database: Database, is_read_only: bool) -> Result<Ended> {
         let before = self.view.clone();
-        let Ok(place) = self.shared.scripts.running.clone().acquire_owned().await else {
-            return Ok(Ended::Stopped("ERR the gateway is shutting down".to_owned()));
+        let place = timeout(self.shared.deadline(), self.shared.scripts.running.clone().acquire_owned());
+        let Ok(Ok(place)) = place.await else {
+            return Ok(Ended::Stopped("TRYAGAIN timed out waiting for other scripts; nothing was written".to_owned()));
         };
         let (calls, mut asked) = mpsc::channel::<Asked>(1);
         let running = threads::spawn(move || {

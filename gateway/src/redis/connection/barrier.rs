@@ -4,8 +4,9 @@
 use bytes::Bytes;
 
 use super::Connection;
-use super::multi::Queue;
+use super::multi::{Queue, Watched};
 use super::session::Context;
+use crate::limits::budget::Budget;
 use crate::redis::commands::client_commands::name_it;
 use crate::redis::commands::server_commands::REDIS_VERSION;
 use crate::redis::commands::table::Action;
@@ -14,6 +15,8 @@ use crate::redis::protocol::decode::Request;
 use crate::redis::protocol::number::integer;
 use crate::redis::protocol::reply::{Protocol, Reply};
 
+/// Memory of the keys that one connection watches.
+const WATCHED_BYTES_MAX: usize = 64 << 20;
 const HELLO_UNKNOWN: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO \
                              <proto> AUTH <user> <pass> option can be used to authenticate the client and select the \
                              RESP protocol version at the same time";
@@ -141,8 +144,17 @@ impl Connection {
             Ok(database) => database,
             Err(refused) => return refused,
         };
+        if self.session.watched.is_empty() {
+            self.watched_bytes = 0;
+        }
         for name in names {
-            match self.shared.watch(Key { database, name: name.clone() }).await {
+            let bytes = self.watched_bytes + name.len() + size_of::<Watched>();
+            if bytes > WATCHED_BYTES_MAX {
+                return Reply::error(format!("ERR the watched keys are limited to {WATCHED_BYTES_MAX} bytes"));
+            }
+            self.watched_bytes = bytes;
+            // A copy, because `name` keeps the whole buffer of the connection alive.
+            match self.shared.watch(Key { database, name: Bytes::copy_from_slice(name) }).await {
                 Ok(watched) => self.session.watched.push(watched),
                 Err(error) => return self.shared.failed(&error),
             }
@@ -157,6 +169,7 @@ impl Connection {
             return Reply::error("EXECABORT Transaction discarded because of previous errors.");
         }
         let (mut replies, mut calls) = (Vec::with_capacity(queue.len()), Vec::new());
+        let mut held = Budget::held();
         for (command, args) in queue.commands {
             let run = match command.action {
                 Action::Session(run) => run,
@@ -176,7 +189,11 @@ impl Connection {
                 }
             };
             let mut context = Context { session: &mut self.session, shared: &self.shared };
-            replies.push(Some(run(&mut context, &args)));
+            let reply = run(&mut context, &args);
+            if let Err(error) = reply.count(&mut held).await {
+                return self.shared.failed(&error);
+            }
+            replies.push(Some(reply));
         }
         match self.shared.run_exactly(&calls, &watched).await {
             Ok(Some(outcomes)) => {

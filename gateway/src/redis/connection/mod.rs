@@ -7,14 +7,17 @@
 //! | `in_memory.rs` | connections of the simulator |
 //! | `session.rs`, `log_in.rs` | the state of a connection; `AUTH` and `HELLO` |
 //! | `multi.rs` | `MULTI`, `EXEC` and `WATCH` |
-//! | `output.rs` | replies that are not sent yet |
+//! | `input.rs`, `output.rs` | requests that are not answered yet; replies that are not sent yet |
+//! | `run.rs` | runs the collected commands within the byte budget |
 //! | `barrier.rs` | commands that wait for all earlier commands of the connection |
 
 pub(super) mod barrier;
 pub(super) mod in_memory;
+pub(super) mod input;
 pub(super) mod log_in;
 pub(super) mod multi;
 mod output;
+mod run;
 pub(super) mod serve;
 pub(super) mod session;
 
@@ -22,25 +25,24 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use nokv_spaces::Database;
 use nokv_transport::tls::Peer;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
 
+use self::input::Input;
 use self::output::Output;
 use self::serve::Shared;
 use self::session::{Context, Session};
-use super::commands::ranges::Range;
 use super::commands::table::{Action, Command, find};
 use super::exec::batcher::{CALL_BYTES_MAX, CALLS_MAX};
 use super::exec::call::Call;
-use super::protocol::decode::{Decoder, Request};
+use super::protocol::decode::{Request, memory_of};
 use super::protocol::reply::Reply;
 use crate::limits::Share;
+use crate::limits::budget::{Budget, NO_INPUT_MEMORY};
 
-/// Room for what comes next; more is made for longer strings.
-pub(super) const READ_BYTES: usize = 16 << 10;
 /// Time in which the other side has to send more of a request that it has begun, or take more of its replies.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Requests that are received while the client does not read its replies.
@@ -54,6 +56,12 @@ pub(super) type Stream = Box<dyn Duplex>;
 pub(crate) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
+
+/// A client's socket, and what was received from it.
+struct Wire {
+    socket: Stream,
+    input: Input,
+}
 
 /// The state of a connection.
 pub(super) struct Connection {
@@ -70,7 +78,10 @@ pub(super) struct Connection {
     /// Replies in order; `None` for the commands that are yet to run, which are `calls`.
     replies: Vec<Option<Reply>>,
     calls: Vec<Call>,
+    /// Memory of `calls` and `replies`.
     call_bytes: usize,
+    /// Memory of the session's watched keys, if it has any.
+    watched_bytes: usize,
     output: Output,
 }
 
@@ -79,119 +90,135 @@ impl Connection {
         let (replies, calls, output) = (Vec::new(), Vec::new(), Output::default());
         let share = shared.share(&session);
         let home = shared.clone();
-        Self { home, share, shared, session, peer, ends: false, replies, calls, call_bytes: 0, output }
+        Self {
+            home,
+            share,
+            shared,
+            session,
+            peer,
+            ends: false,
+            replies,
+            calls,
+            call_bytes: 0,
+            watched_bytes: 0,
+            output,
+        }
     }
 
     /// Serves it until it ends, or until `stopped` turns true and all that has come is answered.
-    pub(super) async fn run(mut self, mut socket: Stream, stopped: &mut watch::Receiver<bool>) {
+    pub(super) async fn run(mut self, socket: Stream, stopped: &mut watch::Receiver<bool>) {
         // An error of the socket is the other side's going away.
-        let _ = self.serve(&mut socket, stopped).await;
+        let _ = self.serve(&mut Wire { socket, input: Input::new() }, stopped).await;
         self.shared.sessions.end(&self.session);
     }
 
-    async fn serve(&mut self, socket: &mut Stream, stopped: &mut watch::Receiver<bool>) -> io::Result<()> {
-        let (mut decoder, mut input) = (Decoder::default(), BytesMut::new());
-        let mut is_input_large = false;
+    async fn serve(&mut self, wire: &mut Wire, stopped: &mut watch::Receiver<bool>) -> io::Result<()> {
         while !self.ends {
-            is_input_large |= input.len() > KEPT_BYTES_MAX;
-            decoder.restrict(self.must_authenticate());
-            match decoder.next(&mut input) {
+            wire.input.keep(self.pending_bytes());
+            match wire.input.next(self.must_authenticate()) {
                 Ok(Some(request)) => {
-                    if let Some(call) = self.accept(request).await {
-                        self.send(socket, &mut input).await?;
-                        let reply = self.wait(call, socket, &mut input, stopped).await?;
+                    if let Some(call) = self.accept(request, wire).await? {
+                        self.send(wire).await?;
+                        let reply = self.wait(call, &mut wire.socket, &mut wire.input, stopped).await?;
                         self.ends = reply.is_none();
                         self.replies.extend(reply.map(Some));
                     }
-                    if self.calls.is_empty() || self.replies.len() >= 2 * CALLS_MAX {
-                        self.flush().await;
-                    }
-                    if self.output.is_full() {
-                        self.send(socket, &mut input).await?;
+                    let is_full = self.calls.len() >= CALLS_MAX || self.call_bytes >= CALL_BYTES_MAX;
+                    if is_full || self.calls.is_empty() || self.replies.len() >= 2 * CALLS_MAX {
+                        self.flush(wire).await?;
                     }
                     continue;
                 }
                 Ok(None) => {}
-                Err(invalid) => {
-                    self.replies.push(Some(Reply::error(format!("ERR {invalid}"))));
-                    self.ends = true;
-                }
+                Err(invalid) => self.end_with(format!("ERR {invalid}")),
             }
-            self.flush().await;
-            let unread = input.len();
-            self.send(socket, &mut input).await?;
-            if self.ends || input.len() > unread {
+            let unread = wire.input.unread_bytes();
+            self.flush(wire).await?;
+            self.send(wire).await?;
+            if self.ends || wire.input.unread_bytes() > unread {
                 continue;
             }
-            if input.is_empty() && std::mem::take(&mut is_input_large) {
-                input = BytesMut::new();
-            }
-            input.reserve(READ_BYTES);
+            wire.input.keep(self.pending_bytes());
             // Who has begun a request has to go on with it. Between two of them, a connection may rest for days.
-            let is_within = decoder.is_within(&input);
+            let is_within = wire.input.is_within();
             let read = tokio::select! {
-                read = socket.read_buf(&mut input) => read?,
-                _ = stopped.wait_for(|stopped| *stopped) => 0,
-                () = tokio::time::sleep(SILENCE_MAX), if is_within => 0,
+                biased;
+                _ = stopped.wait_for(|stopped| *stopped) => Ok(0),
+                read = wire.input.receive(&mut wire.socket) => read,
+                () = tokio::time::sleep(SILENCE_MAX), if is_within => Ok(0),
             };
-            self.ends = read == 0;
+            match read {
+                Err(error) if error.kind() == io::ErrorKind::OutOfMemory => {
+                    self.end_with(format!("TRYAGAIN {NO_INPUT_MEMORY}"));
+                }
+                read => self.ends = read? == 0,
+            }
         }
         // The reply to what ended it may still wait.
-        self.flush().await;
-        self.send(socket, &mut input).await?;
-        socket.shutdown().await
+        self.flush(wire).await?;
+        self.send(wire).await?;
+        wire.socket.shutdown().await
+    }
+
+    fn end_with(&mut self, error: String) {
+        self.replies.push(Some(Reply::error(error)));
+        self.ends = true;
+    }
+
+    /// The memory of the commands and keys that it keeps for later.
+    fn pending_bytes(&self) -> usize {
+        let watched_bytes = if self.session.watched.is_empty() { 0 } else { self.watched_bytes };
+        self.call_bytes + watched_bytes + self.session.queue.as_ref().map_or(0, |queue| queue.bytes)
     }
 
     /// Sends the replies that there are, to who takes them.
-    async fn send(&mut self, socket: &mut Stream, input: &mut BytesMut) -> io::Result<()> {
+    async fn send(&mut self, wire: &mut Wire) -> io::Result<()> {
         let input_max = if self.must_authenticate() { KEPT_BYTES_MAX } else { PIPELINE_BYTES_MAX };
-        self.output.send(socket, (input, input_max), self.share.as_ref()).await
+        self.output.send(&mut wire.socket, (&mut wire.input, input_max), self.share.as_ref()).await
     }
 
     /// Takes a request. Its reply may come later, with others. Returns a command that may wait: all before it is done.
-    async fn accept(&mut self, request: Request) -> Option<Call> {
+    async fn accept(&mut self, request: Request, wire: &mut Wire) -> io::Result<Option<Call>> {
         if request.first().is_some_and(|name| is_from_a_browser(name)) {
             self.ends = true;
-            return None;
+            return Ok(None);
         }
         let command = match self.let_in(&request).await {
             Ok(command) => command,
             Err(refused) => {
                 let refused = self.session.refuse(&request, refused);
                 self.replies.push(Some(refused));
-                return None;
+                return Ok(None);
             }
         };
         let runs_now = matches!(command.action, Action::BarrierCommand(alone) if alone.runs_within_multi());
         if let Some(queue) = self.session.queue.as_mut().filter(|_| !runs_now) {
             self.replies.push(Some(queue.push(command, request)));
-            return None;
+            return Ok(None);
         }
         match command.action {
             Action::Session(run) => {
                 let reply = run(&mut Context { session: &mut self.session, shared: &self.shared }, &request);
+                self.call_bytes += memory_of(&request) + reply.memory();
                 self.replies.push(Some(reply));
             }
             Action::Entries(_) | Action::Script(_) => match self.call(command, request).await {
                 Ok(call) => {
-                    self.call_bytes += call.bytes();
+                    self.call_bytes += memory_of(&call.args);
                     self.calls.push(call);
                     self.replies.push(None);
-                    if self.calls.len() >= CALLS_MAX || self.call_bytes >= CALL_BYTES_MAX {
-                        self.flush().await;
-                    }
                 }
                 Err(refused) => self.replies.push(Some(refused)),
             },
             Action::Waits(_) => {
-                self.flush().await;
+                self.flush(wire).await?;
                 match self.call(command, request).await {
-                    Ok(call) => return Some(call),
+                    Ok(call) => return Ok(Some(call)),
                     Err(refused) => self.replies.push(Some(refused)),
                 }
             }
             Action::Range(range) => {
-                self.flush().await;
+                self.flush(wire).await?;
                 let reply = match self.call(command, request).await {
                     Ok(call) => self.run_range(range, &call).await,
                     Err(refused) => refused,
@@ -199,12 +226,12 @@ impl Connection {
                 self.replies.push(Some(reply));
             }
             Action::BarrierCommand(alone) => {
-                self.flush().await;
-                let reply = self.run_alone(alone, request).await;
+                self.flush(wire).await?;
+                let reply = Budget::new().run(self.run_alone(alone, request)).await;
                 self.replies.push(Some(reply));
             }
         }
-        None
+        Ok(None)
     }
 
     /// The command that a request names, unless it must not be run, or not now.
@@ -233,24 +260,6 @@ impl Connection {
     pub(super) async fn call(&self, command: &'static Command, args: Request) -> Result<Call, Reply> {
         let database = self.database().await?;
         Call::new(command, args, database, self.shared.limits.key_bytes)
-    }
-
-    async fn run_range(&self, range: Range, call: &Call) -> Reply {
-        self.shared.run_range(range, call).await.unwrap_or_else(|error| self.shared.failed(&error))
-    }
-
-    /// Runs what has come, and puts its replies into the output.
-    async fn flush(&mut self) {
-        if let Some(last) = self.calls.last() {
-            self.session.show(last.command.name);
-            self.call_bytes = 0;
-            let outcomes = self.shared.run(std::mem::take(&mut self.calls)).await;
-            let waiting = self.replies.iter_mut().filter(|reply| reply.is_none());
-            waiting.zip(outcomes).for_each(|(reply, outcome)| *reply = Some(outcome));
-        }
-        for reply in self.replies.drain(..).flatten() {
-            self.output.push(reply, self.session.protocol);
-        }
     }
 }
 

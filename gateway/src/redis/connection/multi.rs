@@ -14,7 +14,7 @@ use crate::redis::exec::call::Call;
 use crate::redis::exec::key_locks::{KeyLocks, waited_too_long};
 use crate::redis::exec::transact::Batch;
 use crate::redis::exec::view::Key;
-use crate::redis::protocol::decode::Request;
+use crate::redis::protocol::decode::{Request, memory_of};
 use crate::redis::protocol::reply::Reply;
 
 /// Most commands between `MULTI` and `EXEC`, and most bytes.
@@ -25,7 +25,8 @@ const BYTES_MAX: usize = 64 << 20;
 #[derive(Default)]
 pub(crate) struct Queue {
     pub(crate) commands: Vec<(&'static Command, Request)>,
-    bytes: usize,
+    /// Their memory.
+    pub(super) bytes: usize,
     /// One of them was refused, so none may run.
     pub(crate) is_spoilt: bool,
 }
@@ -36,10 +37,11 @@ impl Queue {
     }
 
     pub(crate) fn push(&mut self, command: &'static Command, args: Request) -> Reply {
-        self.bytes += args.iter().map(|arg| arg.len()).sum::<usize>();
+        self.bytes += memory_of(&args);
         if self.commands.len() >= COMMANDS_MAX || self.bytes > BYTES_MAX {
             self.is_spoilt = true;
             self.commands.clear();
+            self.bytes = 0;
             return Reply::error(format!(
                 "ERR a transaction is limited to {COMMANDS_MAX} commands and {BYTES_MAX} bytes"
             ));

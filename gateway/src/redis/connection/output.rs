@@ -7,11 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::{sleep, timeout};
 
-use super::{KEPT_BYTES_MAX, READ_BYTES, SILENCE_MAX};
+use super::input::Input;
+use super::{KEPT_BYTES_MAX, SILENCE_MAX};
 use crate::limits::Share;
+use crate::limits::budget::DATA;
 use crate::redis::protocol::reply::{Protocol, Reply};
 
 /// Bytes of replies that are encoded before they are sent.
@@ -25,6 +27,8 @@ pub(super) struct Output {
     encoded: BytesMut,
     /// Lists of replies, or what is left of an array.
     waiting: VecDeque<(std::vec::IntoIter<Reply>, Protocol)>,
+    /// The memory that `waiting` has had since it was empty.
+    waiting_bytes: usize,
 }
 
 impl Output {
@@ -32,6 +36,7 @@ impl Output {
         let is_next = self.waiting.is_empty() && !self.is_full();
         let rest = if is_next { reply.encode_head(protocol, &mut self.encoded) } else { vec![reply] };
         if !rest.is_empty() {
+            self.waiting_bytes += rest.iter().map(|reply| size_of::<Reply>() + reply.memory()).sum::<usize>();
             self.waiting.push_back((rest.into_iter(), protocol));
             self.encode();
         }
@@ -60,7 +65,7 @@ impl Output {
     pub(super) async fn send(
         &mut self,
         socket: impl AsyncRead + AsyncWrite,
-        (input, input_max): (&mut BytesMut, usize),
+        (input, input_max): (&mut Input, usize),
         share: Option<&Share>,
     ) -> io::Result<()> {
         if self.encoded.is_empty() {
@@ -70,13 +75,12 @@ impl Output {
         let has_received = AtomicBool::new(false);
         let read_ahead = async {
             sleep(READ_AHEAD_AFTER).await;
-            while input.len() < input_max {
-                input.reserve(READ_BYTES);
+            while input.unread_bytes() < input_max {
                 // After an error the replies are still sent; the connection ends at its next read.
-                if reader.read_buf(input).await.unwrap_or(0) == 0 {
-                    break;
+                match input.receive(&mut reader).await {
+                    Ok(0) | Err(_) => break,
+                    Ok(_) => has_received.store(true, Ordering::Relaxed),
                 }
-                has_received.store(true, Ordering::Relaxed);
             }
             std::future::pending().await
         };
@@ -94,7 +98,11 @@ impl Output {
         share: Option<&Share>,
     ) -> io::Result<()> {
         let is_large = self.encoded.len() > KEPT_BYTES_MAX;
+        let mut held = None;
         while !self.encoded.is_empty() {
+            if is_large {
+                held.get_or_insert_with(|| DATA.open()).set_unchecked(self.encoded.len() + self.waiting_bytes);
+            }
             share.iter().for_each(|share| share.use_up(self.encoded.len()));
             loop {
                 let step = async {
@@ -115,6 +123,7 @@ impl Output {
             }
             self.encode();
         }
+        self.waiting_bytes = 0;
         if is_large {
             *self = Self::default();
         }
@@ -125,6 +134,7 @@ impl Output {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use tokio::io::AsyncReadExt as _;
 
     use super::*;
 
@@ -140,7 +150,7 @@ mod tests {
             }
         }
         assert!(output.encoded.len() < 2 * CHUNK_BYTES, "{} bytes are encoded", output.encoded.len());
-        let (mut sent, mut input) = (Vec::new(), BytesMut::new());
+        let (mut sent, mut input) = (Vec::new(), Input::new());
         output.send(tokio::io::join(tokio::io::empty(), &mut sent), (&mut input, 0), None).await.unwrap();
         assert!(sent == expected);
         assert!(!output.encoded.try_reclaim(KEPT_BYTES_MAX), "the buffer is kept");
@@ -158,7 +168,7 @@ mod tests {
         });
         let mut output = Output::default();
         output.push(Reply::text(vec![0; 1 << 20]), Protocol::Resp2);
-        output.send(server, (&mut BytesMut::new(), input_max), None).await.is_ok()
+        output.send(server, (&mut Input::new(), input_max), None).await.is_ok()
     }
 
     #[tokio::test(start_paused = true)]

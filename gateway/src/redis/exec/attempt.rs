@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::call::Call;
 use super::view::{Key, Scope, Stop, View};
 use crate::contention::{Serializable, Strategy};
+use crate::limits::budget::Budget;
 use crate::redis::commands::table::Action;
 use crate::redis::connection::serve::Shared;
 use crate::redis::protocol::reply::Reply;
@@ -164,9 +165,11 @@ impl<'s> Attempt<'s> {
     pub(crate) async fn run(&mut self, calls: &[Call]) -> Result<Vec<Reply>> {
         self.read(calls.iter().filter(|call| call.reads()).flat_map(Call::keys)).await?;
         let mut replies = Vec::with_capacity(calls.len());
-        let mut rest = calls;
+        let (mut rest, mut held) = (calls, Budget::held());
         while let [call, behind @ ..] = rest {
-            replies.push(self.run_one(call, behind).await?);
+            let reply = self.run_one(call, behind).await?;
+            reply.count(&mut held).await?;
+            replies.push(reply);
             rest = behind;
         }
         Ok(replies)

@@ -21,6 +21,7 @@ use super::call::Call;
 use super::execute::ended;
 use super::key_locks::{KeyLocks, waited_too_long};
 use super::view::Key;
+use crate::limits::budget::Budget;
 use crate::redis::connection::serve::Shared;
 use crate::redis::protocol::reply::Reply;
 
@@ -127,9 +128,9 @@ impl Worker {
                 return;
             }
             if self.lane.writes {
-                write(&self.shared, batch).await;
+                Budget::of_batch().run(write(&self.shared, batch)).await;
             } else {
-                read(&self.shared, batch).await;
+                Budget::of_batch().run(read(&self.shared, batch)).await;
             }
         }
     }
@@ -180,7 +181,7 @@ async fn read(shared: &Arc<Shared>, mut batch: Vec<Waiting>) {
         if call.keys().any(|key| locked.contains(&key)) {
             // The others do not wait for whoever writes it.
             let shared = shared.clone();
-            tokio::spawn(async move { reply.send(shared.read_alone(call).await) });
+            tokio::spawn(Budget::new().run(async move { reply.send(shared.read_alone(call).await) }));
         } else {
             calls.push(call);
             replies.push(reply);

@@ -28,15 +28,19 @@ impl Shared {
     }
 
     /// Runs what a connection has sent, in order; a reply for each.
-    pub(crate) async fn run(self: &Arc<Self>, mut calls: Vec<Call>) -> Vec<Reply> {
+    pub(crate) async fn run(self: &Arc<Self>, calls: Vec<Call>) -> Vec<Reply> {
         let only_key = match &calls[..] {
             [call] if call.command.access != Access::ReadsMany => call.only_key(),
             _ => None,
         };
         if let Some(key) = only_key
-            && let Some(call) = calls.pop()
+            && let Some(call) = calls.first()
         {
-            return vec![CommandBatcher::run(self, &key, call).await];
+            match CommandBatcher::run(self, &key, call.clone()).await {
+                // It shared a budget with the commands of other connections, and may fit one of its own.
+                Reply::OverBudget => {}
+                reply => return vec![reply],
+            }
         }
         if calls.iter().all(|call| !call.command.writes()) {
             return self.read(&calls).await.unwrap_or_else(|error| self.failed_all(&calls, &error));

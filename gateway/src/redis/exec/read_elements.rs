@@ -8,6 +8,7 @@ use super::attempt::{Attempt, Source};
 use super::call::Call;
 use super::elements::Span;
 use super::view::{Stop, Unread};
+use crate::limits::budget::is_over_budget;
 use crate::redis::commands::table::Action;
 use crate::redis::sweep::ORPHAN_GRACE;
 
@@ -107,7 +108,13 @@ impl Attempt<'_> {
         let mut rows = ROWS_FIRST;
         while span.count > 0 && span.range.start < span.range.end && !self.view.elements.is_full() {
             let page = Span { count: rows.min(span.count), ..span.clone() };
-            let pairs = self.page_of(&page).await?;
+            let pairs = match self.page_of(&page).await {
+                Err(error) if page.count > 1 && is_over_budget(&error) => {
+                    rows = page.count.div_ceil(8);
+                    continue;
+                }
+                pairs => pairs?,
+            };
             let bytes: usize = pairs.iter().map(|(key, value)| key.len() + value.len()).sum();
             rows = if bytes < PAGE_BYTES / 4 { (rows * 4).min(ROWS_MAX) } else { (rows / 2).max(1) };
             span.count -= pairs.len().min(span.count);

@@ -6,18 +6,19 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use tokio::io::AsyncReadExt as _;
+use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::call::Call;
 use super::view::Key;
 use super::waiters::Waiter;
+use crate::limits::budget::Budget;
 use crate::redis::commands::table::by_name;
 use crate::redis::commands::wait_commands::waits_for;
+use crate::redis::connection::input::Input;
 use crate::redis::connection::serve::Shared;
-use crate::redis::connection::{Connection, READ_BYTES, Stream};
+use crate::redis::connection::{Connection, Stream};
 use crate::redis::protocol::reply::Reply;
 
 /// Time between two looks for what other gateways have written: at first, and in the long run.
@@ -35,7 +36,7 @@ impl Connection {
         &mut self,
         call: Call,
         socket: &mut Stream,
-        input: &mut BytesMut,
+        input: &mut Input,
         stopped: &mut watch::Receiver<bool>,
     ) -> io::Result<Option<Reply>> {
         self.session.show(call.command.name);
@@ -60,11 +61,10 @@ impl Connection {
             if left.is_some_and(|left| left.is_zero()) {
                 return Ok(Some(nothing));
             }
-            input.reserve(READ_BYTES);
             tokio::select! {
                 biased;
                 _ = stopped.wait_for(|stopped| *stopped) => return Ok(None),
-                read = socket.read_buf(input), if input.len() < AHEAD_BYTES_MAX => {
+                read = input.receive(socket), if input.unread_bytes() < AHEAD_BYTES_MAX => {
                     if read? == 0 {
                         return Ok(None);
                     }
@@ -115,6 +115,6 @@ impl Shared {
     }
 
     async fn run_one_call(self: &Arc<Self>, call: Call) -> Reply {
-        self.run(vec![call]).await.pop().unwrap_or(Reply::NilArray)
+        Budget::new().run(self.run(vec![call])).await.pop().unwrap_or(Reply::NilArray)
     }
 }

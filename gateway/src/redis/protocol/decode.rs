@@ -20,6 +20,11 @@ const RESTRICTED_STRING_BYTES_MAX: usize = 16 << 10;
 /// Room made at once for the strings of a request that is to have more.
 const STRINGS_AT_ONCE: usize = 64;
 
+/// The memory that a request takes, in bytes.
+pub(crate) fn memory_of(request: &[Bytes]) -> usize {
+    request.iter().map(Bytes::len).sum::<usize>() + size_of_val(request)
+}
+
 /// Bytes that are no request. The connection cannot go on, since nobody knows where the next one begins. The text is
 /// Redis's own.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -84,6 +89,16 @@ impl Decoder {
                 return Ok(Some(std::mem::take(&mut self.strings)));
             }
         }
+    }
+
+    /// The memory of the complete strings of an incomplete request, in bytes.
+    pub(crate) fn memory(&self) -> usize {
+        if self.missing == 0 { 0 } else { self.request_bytes - self.string_bytes() + size_of_val(&self.strings[..]) }
+    }
+
+    /// The length of the string that is being received; 0 between strings.
+    pub(crate) fn string_bytes(&self) -> usize {
+        self.length.unwrap_or(0)
     }
 
     /// True if a request has begun and not ended, with what is left of `bytes`.

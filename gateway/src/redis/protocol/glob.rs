@@ -1,7 +1,12 @@
 //! Patterns of keys: `*`, `?`, `[a-z]`, `[^a]`, and a backslash before what stands for itself.
 //! They match bytes, not characters, and a class without an end ends with the pattern.
 
-/// True if the whole `text` is as `pattern` says.
+use crate::limits::budget::Budget;
+
+/// Steps back between two looks at the deadline.
+const RETRIES_PER_CHECK: usize = 64;
+
+/// True if the whole `text` is as `pattern` says. False after the request's deadline, which then fails the request.
 pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     // In Redis, several stars do not match an empty text.
     if text.is_empty() {
@@ -24,6 +29,9 @@ pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
         match (after, star) {
             (Some(rest), _) => (pattern, text) = (rest, text.get(1..).unwrap_or_default()),
             (None, Some((rest, [_, taken @ ..]))) => {
+                if (taken.len() + 1) % RETRIES_PER_CHECK == 0 && Budget::check().is_err() {
+                    return false;
+                }
                 star = Some((rest, taken));
                 (pattern, text) = (rest, taken);
             }

@@ -5,6 +5,8 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use nokv_client::{Error, InvalidInput, Refusal};
 
 use super::number::float_text;
+use crate::limits::budget::{Budget, is_over_budget, over_budget};
+use crate::limits::memory::Held;
 
 /// Version of the protocol that a connection speaks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -38,6 +40,8 @@ pub(crate) enum Reply {
     Nil,
     /// There is no array.
     NilArray,
+    /// The error of commands that together exceeded the byte budget. None of them has written anything.
+    OverBudget,
 }
 
 impl Reply {
@@ -57,6 +61,9 @@ impl Reply {
 
     /// The reply to a command that the cluster did not serve. By its first word clients know whether it was written.
     pub(crate) fn failed(error: &Error) -> Self {
+        if is_over_budget(error) {
+            return Self::OverBudget;
+        }
         let code = match error {
             Error::Aborted { .. } | Error::Unavailable { .. } | Error::Locked { .. } => "TRYAGAIN",
             Error::Undetermined { .. } => "UNDETERMINED",
@@ -71,6 +78,27 @@ impl Reply {
             _ => "",
         };
         Self::error(format!("{code} {error}{advice}"))
+    }
+
+    /// The memory that it takes beyond its own size, in bytes. Strings that it shares were counted when they were read.
+    pub(crate) fn memory(&self) -> usize {
+        let element = |reply: &Self| size_of::<Self>() + reply.memory();
+        match self {
+            Self::Status(text) | Self::Error(text) => text.len(),
+            Self::Bulk(bytes) | Self::Verbatim(bytes) if bytes.is_unique() => bytes.len(),
+            Self::Array(replies) | Self::Set(replies) => replies.iter().map(element).sum(),
+            Self::Map(pairs) | Self::Pairs(pairs) => {
+                pairs.iter().map(|(one, other)| element(one) + element(other)).sum()
+            }
+            _ => 0,
+        }
+    }
+
+    /// Adds its memory to `held`. Fails if the request has exceeded its budget, or its deadline: a command that meets
+    /// the deadline stops early, and its reply and its changes must be discarded.
+    pub(crate) async fn count(&self, held: &mut Held) -> Result<(), Error> {
+        Budget::check()?;
+        Budget::grow(held, self.memory()).await
     }
 
     /// Appends its own bytes, and returns the elements that follow them. An array may name one large value many times,
@@ -95,6 +123,7 @@ impl Reply {
             Self::Status(word) => line(out, b'+', word.replace(['\r', '\n'], " ").as_bytes()),
             // A line end within would begin another reply.
             Self::Error(text) => line(out, b'-', text.replace(['\r', '\n'], " ").as_bytes()),
+            Self::OverBudget => line(out, b'-', format!("ERR {}", over_budget()).as_bytes()),
             Self::Integer(number) => line(out, b':', number.to_string().as_bytes()),
             Self::Verbatim(text) if is_third => string(out, b'=', b"txt:", &text),
             Self::Bulk(bytes) | Self::Verbatim(bytes) => string(out, b'$', &[], &bytes),

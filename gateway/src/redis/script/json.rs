@@ -53,8 +53,10 @@ fn number_text(number: f64) -> String {
 
 fn write_string(text: &[u8], out: &mut Vec<u8>) -> mlua::Result<()> {
     out.push(b'"');
-    for byte in text {
-        memory::check(out.len())?;
+    for (place, byte) in text.iter().enumerate() {
+        if place % 4_096 == 0 {
+            memory::check(out.len())?;
+        }
         match byte {
             b'"' | b'\\' | b'/' => out.extend([b'\\', *byte]),
             b'\n' => out.extend(b"\\n"),

@@ -11,7 +11,7 @@
 //! | `run.rs` | running a script: its state, its bounds, how it ends |
 //! | `prelude.lua` | what scripts find: `redis`, `cjson`, `cmsgpack`, `struct`, `bit`, and what they do not find |
 //! | `values.rs` | replies as values of Lua, and values as replies |
-//! | `memory.rs` | the memory limit, for what is built outside Lua |
+//! | `memory.rs` | the memory limit, and the script's share of the gateway's memory |
 //! | `json_decode.rs` | `cjson.decode` |
 //! | `fuzzing.rs` | the entry for fuzz targets |
 //! | `variadic.rs` | the limit on the number of arguments of a function |

@@ -10,8 +10,9 @@ use mlua::{ChunkMode, Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Va
 use slog::{Logger, debug, info, warn};
 use tokio::sync::{mpsc, oneshot};
 
-use super::memory::{self, BYTES_MAX, NO_MEMORY};
+use super::memory::{self, BYTES_MAX, Counted, NO_MEMORY};
 use super::{bits, json, json_decode, msgpack, structs, values, variadic};
+use crate::limits::budget::DATA;
 use crate::redis::commands::server_commands::REDIS_VERSION;
 use crate::redis::protocol::reply::Reply;
 
@@ -52,7 +53,12 @@ pub(in super::super) enum Ended {
 
 /// Runs a script, whose commands go to `calls`.
 pub(in super::super) fn run(script: &Script, calls: &mpsc::Sender<Asked>) -> Ended {
-    try_run(script, calls).unwrap_or_else(|error| match error {
+    let _counted = Counted::begin(&DATA);
+    let ended = try_run(script, calls);
+    if memory::is_starved() {
+        return Ended::Stopped("TRYAGAIN other requests use the gateway's memory; nothing was written".to_owned());
+    }
+    ended.unwrap_or_else(|error| match error {
         mlua::Error::MemoryError(_) => Ended::Stopped(format!("ERR {}", too_large())),
         error => Ended::Stopped(format!("ERR the script was stopped: {error}")),
     })
@@ -60,7 +66,7 @@ pub(in super::super) fn run(script: &Script, calls: &mpsc::Sender<Asked>) -> End
 
 fn try_run(script: &Script, calls: &mpsc::Sender<Asked>) -> mlua::Result<Ended> {
     let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new().catch_rust_panics(false))?;
-    lua.set_memory_limit(BYTES_MAX)?;
+    memory::limit(&lua)?;
     let api = api(&lua, script, calls)?;
     let is_over = Rc::new(Cell::new(false));
     let over = is_over.clone();
@@ -108,7 +114,9 @@ fn try_run(script: &Script, calls: &mpsc::Sender<Asked>) -> mlua::Result<Ended> 
 
 /// The error that running this text would begin with, if it is no script.
 pub(in super::super) fn compile(text: &[u8]) -> Result<(), String> {
-    let chunk = Lua::new().load(text).set_name(NAME).set_mode(ChunkMode::Text).into_function();
+    let lua = Lua::new();
+    let chunk =
+        memory::limit(&lua).and_then(|()| lua.load(text).set_name(NAME).set_mode(ChunkMode::Text).into_function());
     chunk.map(drop).map_err(|error| match error {
         mlua::Error::SyntaxError { message, .. } => no_script(&message),
         error => format!("ERR {error}"),
@@ -127,7 +135,7 @@ fn too_large() -> String {
 fn stop_in_time(lua: &Lua, time_max: Duration, is_over: Rc<Cell<bool>>) -> mlua::Result<()> {
     let began = Instant::now();
     lua.set_hook(HookTriggers::new().every_nth_instruction(INSTRUCTIONS), move |_, _| {
-        if began.elapsed() < time_max {
+        if began.elapsed() < time_max && !memory::is_starved() {
             return Ok(VmState::Continue);
         }
         is_over.set(true);

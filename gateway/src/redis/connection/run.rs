@@ -1,0 +1,59 @@
+//! Runs the commands that a connection has collected, each group under a [`Budget`].
+//! A pipeline that exceeds it runs in smaller groups, whose replies are sent before the next one starts.
+
+use std::io;
+
+use super::{Connection, Wire};
+use crate::limits::budget::Budget;
+use crate::redis::commands::ranges::Range;
+use crate::redis::exec::call::Call;
+use crate::redis::protocol::reply::Reply;
+
+impl Connection {
+    /// Runs what has come, and puts its replies into the output.
+    pub(super) async fn flush(&mut self, wire: &mut Wire) -> io::Result<()> {
+        let (mut calls, mut replies) = (std::mem::take(&mut self.calls), std::mem::take(&mut self.replies));
+        self.call_bytes = 0;
+        calls.last().into_iter().for_each(|last| self.session.show(last.command.name));
+        let (mut at_once, mut outcomes) = (calls.len(), Vec::new().into_iter());
+        for reply in replies.drain(..) {
+            if reply.is_none() && outcomes.len() == 0 {
+                if self.output.is_full() {
+                    self.send(wire).await?;
+                }
+                outcomes = self.run_some(&mut calls, &mut at_once).await.into_iter();
+            }
+            self.output.push(reply.or_else(|| outcomes.next()).unwrap_or(Reply::Nil), self.session.protocol);
+        }
+        self.replies = replies;
+        if self.output.is_full() {
+            self.send(wire).await?;
+        }
+        Ok(())
+    }
+
+    /// Runs and removes the first of `calls`: `at_once` of them, which is lowered until they fit the budget.
+    async fn run_some(&self, calls: &mut Vec<Call>, at_once: &mut usize) -> Vec<Reply> {
+        while (*at_once).min(calls.len()) > 1 {
+            let group: Vec<Call> = calls.iter().take(*at_once).cloned().collect();
+            let count = group.len();
+            let replies = Budget::new().run(self.shared.run(group)).await;
+            if !replies.iter().all(|reply| *reply == Reply::OverBudget) {
+                calls.drain(..count);
+                return replies;
+            }
+            *at_once = count.div_ceil(4);
+        }
+        Budget::new().run(self.shared.run(calls.drain(..calls.len().min(1)).collect())).await
+    }
+
+    pub(super) async fn run_range(&self, range: Range, call: &Call) -> Reply {
+        let writes = matches!(range, Range::FlushDb | Range::FlushAll | Range::Scripts(_));
+        let budget = if writes { Budget::without_deadline() } else { Budget::new() };
+        let running = async {
+            let reply = self.shared.run_range(range, call).await?;
+            reply.count(&mut Budget::held()).await.map(|()| reply)
+        };
+        budget.run(running).await.unwrap_or_else(|error| self.shared.failed(&error))
+    }
+}

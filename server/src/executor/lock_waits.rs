@@ -18,7 +18,9 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
+use super::locked_values::LimitedLock;
 use super::{Authorized, ExecuteError, Executor};
+use crate::response_memory::CONTENT_BYTES_MAX;
 
 /// A sleeping waiter looks again after this time even if nobody wakes it: the lock's time may be over, its region may
 /// have another leader, or another range.
@@ -198,6 +200,14 @@ impl<E: Engine> Executor<E> {
     }
 }
 
+/// What a lock request returns of its keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wanted {
+    Existence,
+    Values,
+    NewestValue,
+}
+
 impl<E: Engine> Authorized<'_, E> {
     /// Locks keys for a transaction, and waits for up to `wait_max` while others hold them.
     ///
@@ -209,7 +219,26 @@ impl<E: Engine> Authorized<'_, E> {
         command: &PessimisticLock,
         wait_max: Duration,
     ) -> Result<Reply<Vec<Option<Bytes>>>, ExecuteError> {
-        self.lock_in_turn(context, &mut command.clone(), false, wait_max).await
+        let mut answer = self.answer();
+        if command.returns_values {
+            answer.room().await?;
+        }
+        let mut reply = self.lock_in_turn(context, &mut command.clone(), Wanted::Values, wait_max).await?;
+        if let (true, Ok(values)) = (command.returns_values, &mut reply) {
+            answer.add(values.iter().flatten().count(), values.iter().flatten().map(Bytes::len).sum())?;
+            answer.finish(values.iter_mut().flatten().next_back());
+        }
+        Ok(reply)
+    }
+
+    /// As [`Authorized::lock_keys`], but existing values are returned as empty, and may have any size.
+    pub(crate) async fn lock_keys_without_values(
+        &self,
+        context: &RequestContext,
+        mut command: PessimisticLock,
+        wait_max: Duration,
+    ) -> Result<Reply<Vec<Option<Bytes>>>, ExecuteError> {
+        self.lock_in_turn(context, &mut command, Wanted::Existence, wait_max).await
     }
 
     /// The same for one key, which is locked even if it was committed after `for_update_ts`: whoever has waited for it
@@ -223,7 +252,7 @@ impl<E: Engine> Authorized<'_, E> {
         mut command: PessimisticLock,
         wait_max: Duration,
     ) -> Result<Reply<(Option<Bytes>, Timestamp)>, ExecuteError> {
-        let reply = self.lock_in_turn(context, &mut command, true, wait_max).await?;
+        let reply = self.lock_in_turn(context, &mut command, Wanted::NewestValue, wait_max).await?;
         let Ok(values) = reply else { return Ok(reply.map(|_| (None, Timestamp::ZERO))) };
         // Whoever commits next draws its timestamp above that.
         self.until_passed(command.for_update_ts).await?;
@@ -234,11 +263,13 @@ impl<E: Engine> Authorized<'_, E> {
         &self,
         context: &RequestContext,
         command: &mut PessimisticLock,
-        takes_newest: bool,
+        wanted: Wanted,
         wait_max: Duration,
     ) -> Result<Reply<Vec<Option<Bytes>>>, ExecuteError> {
         let deadline = Instant::now() + wait_max;
         let mut wait: Option<Wait<'_>> = None;
+        let takes_newest = wanted == Wanted::NewestValue;
+        let bytes_max = self.options.answer_bytes_max.min(CONTENT_BYTES_MAX);
         let reads = command.returns_values || command.keys.iter().any(|(_, must_not_exist)| *must_not_exist);
         if reads
             && !failpoint::is_on(LOCKING_READS_KEEP_MAX_TS)
@@ -248,7 +279,8 @@ impl<E: Engine> Authorized<'_, E> {
         }
         loop {
             fail_point!(FORGET_FORMER_LEADERS_LOCKS, self.remember_locks(command));
-            let reply = self.write(context, &*command).await?;
+            let limited = LimitedLock { command, bytes_max: (wanted != Wanted::Existence).then_some(bytes_max) };
+            let reply = self.write(context, &limited).await?.ok_or(ExecuteError::AnswerTooLarge { bytes_max })?;
             if let (true, Err(KeyError::WriteConflict { conflict_commit_ts, .. })) = (takes_newest, &reply) {
                 command.for_update_ts = *conflict_commit_ts;
                 // The client did not choose this timestamp, so it is not refused for it.

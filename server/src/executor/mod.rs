@@ -20,6 +20,7 @@
 //! | `write.rs` | the commands that it runs: [`WriteCommand`] |
 //! | `prewrite.rs` | prewrites that choose their own commit timestamp |
 //! | `lock_waits.rs`, `deadlocks.rs` | pessimistic locks: who waits for whom, and wakes whom; circles over stores |
+//! | `locked_values.rs` | the limit on the values that pessimistic locks return |
 //! | `txn_status.rs` | status checks, which count as reads |
 //! | `foreign_locks.rs` | locks that the user may not change |
 //! | `forgotten_locks.rs` | a failpoint: locks that a new leader does not know |
@@ -61,6 +62,7 @@ mod foreign_locks;
 mod forgotten_locks;
 mod gc;
 mod lock_waits;
+mod locked_values;
 mod marks;
 mod max_ts_sync;
 mod prewrite;

@@ -120,18 +120,19 @@ impl<E: Engine> Executor<E> {
         range: &RawRange,
     ) -> Result<Vec<RawPair>, ExecuteError> {
         let mut answer = self.answer().of_scan();
-        let mut pairs = self.raw_scan_for(&mut answer, context, space, range).await?;
+        let mut pairs = self.raw_scan_for(&mut answer, context, space, range, false).await?;
         answer.finish(pairs.last_mut().map(|(key, _)| key));
         Ok(pairs)
     }
 
-    /// The same for an answer that may have other pairs, too.
+    /// The same for an answer that may have other pairs, too. With `key_only`, values are returned as empty.
     pub(super) async fn raw_scan_for(
         &self,
         answer: &mut Growing,
         context: &RequestContext,
         space: RawSpace,
         range: &RawRange,
+        key_only: bool,
     ) -> Result<Vec<RawPair>, ExecuteError> {
         answer.room().await?;
         let view = self.raw_view_to_scan(context, space, range).await?;
@@ -142,7 +143,10 @@ impl<E: Engine> Executor<E> {
             let limit = range.limit - pairs.len();
             let step = RawRange { lower: lower.clone(), upper: upper.clone(), limit, reverse: range.reverse };
             let found = raw_step(&view.view, (space, now_ms), &step, self.options.read_step_bytes);
-            let (part, resume_at) = self.checked(found)?;
+            let (mut part, resume_at) = self.checked(found)?;
+            if key_only {
+                part.iter_mut().for_each(|(_, value)| *value = Bytes::new());
+            }
             answer.add(part.len(), part.iter().map(|(key, value)| key.len() + value.len()).sum())?;
             pairs.extend(part);
             let Some(resume_at) = resume_at else { break };

@@ -77,10 +77,21 @@ impl<E: Engine> Executor<E> {
         space: RawSpace,
         ranges: &[RawRange],
     ) -> Result<Vec<RawPair>, ExecuteError> {
+        self.raw_scan_ranges(context, space, ranges, false).await
+    }
+
+    /// The same; with `key_only`, values are returned as empty, and do not count towards the limit of a response.
+    pub(crate) async fn raw_scan_ranges(
+        &self,
+        context: &RequestContext,
+        space: RawSpace,
+        ranges: &[RawRange],
+        key_only: bool,
+    ) -> Result<Vec<RawPair>, ExecuteError> {
         let mut answer = self.answer().of_scan();
         let mut pairs = Vec::new();
         for range in ranges {
-            pairs.extend(self.raw_scan_for(&mut answer, context, space, range).await?);
+            pairs.extend(self.raw_scan_for(&mut answer, context, space, range, key_only).await?);
         }
         answer.finish(pairs.last_mut().map(|(key, _)| key));
         Ok(pairs)

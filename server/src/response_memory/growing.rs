@@ -1,9 +1,11 @@
 //! A response that is put together, step by step. It counts whatever the response holds: keys and values, locks with
 //! all the keys that they name, regions.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use nokv_raftstore::RegionError;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
 use super::connection::Count;
@@ -13,6 +15,15 @@ use super::{CONTENT_BYTES_MAX, COUNTED_BYTES_MIN, State};
 /// What one part (a pair, a lock, a region) takes in memory besides the bytes of its keys and values, about: itself, in
 /// our words and in the wire's, and an allocation for each of them.
 const PART_BYTES: usize = 256;
+
+/// Memory from which a response for a client in this process waits for its turn.
+const IN_PROCESS_BYTES_MAX: usize = 1 << 20;
+
+thread_local! {
+    /// Such a client has no connection to be counted at, and counts a response itself once it is complete. So each
+    /// thread builds one large response at a time for it.
+    static IN_PROCESS_TURN: Arc<Semaphore> = Arc::new(Semaphore::new(1));
+}
 
 /// Accounts for the memory of a response while it is being built.
 #[derive(Debug)]
@@ -61,6 +72,8 @@ impl Growing {
         if self.beyond.is_none() && !has_room(first) {
             // Seldom; in a box, so that reads pay nothing for it.
             self.beyond = Box::pin(wait(first)).await?;
+        } else if self.beyond.is_none() && self.count.is_none() && self.memory > IN_PROCESS_BYTES_MAX {
+            self.beyond = Box::pin(IN_PROCESS_TURN.with(Arc::clone).acquire_owned()).await.ok();
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::atomic::Ordering;
 
 use nokv_engine::{Cf, WriteBatch};
-use nokv_percolator::{BatchGet, Commit};
+use nokv_percolator::{BatchGet, Commit, PessimisticLock};
 
 use super::super::{RawRange, RegionLocks, RegionScan, ResolveRegion};
 use super::*;
@@ -106,6 +106,34 @@ async fn a_scan_that_finds_too_much_is_refused_and_never_cut_short() {
     assert_eq!(rig.executor.raw_scan(&context(1), RawSpace::Plain, &range(3)).await.unwrap().len(), 3);
     let refused = rig.executor.raw_scan(&context(1), RawSpace::Plain, &range(4)).await.unwrap_err();
     assert!(matches!(refused, ExecuteError::AnswerTooLarge { bytes_max: 20 }), "{refused:?}");
+    let keys = rig.executor.raw_scan_ranges(&context(1), RawSpace::Plain, &[range(4)], true).await.unwrap();
+    assert_eq!(keys, ["a", "b", "c", "d"].map(|key| (Bytes::from(key), Bytes::new())));
+}
+
+#[tokio::test]
+async fn a_lock_whose_values_exceed_a_response_locks_nothing() {
+    let rig = Rig::start(ExecutorOptions { answer_bytes_max: 100, ..Default::default() }).await;
+    rig.prewrite("k", 10).await.unwrap();
+    let commit = Commit { keys: vec![Key::encode(b"k")], start_ts: Timestamp(10), commit_ts: Timestamp(11) };
+    rig.executor.write(&context(1), &commit).await.unwrap().unwrap();
+    let lock = |times: usize| PessimisticLock {
+        keys: [vec![(Key::encode(b"k"), false); times], vec![(Key::encode(b"j"), false)]].concat(),
+        primary: "k".into(),
+        start_ts: Timestamp(20),
+        ttl_ms: 3_000,
+        for_update_ts: Timestamp(20),
+        min_commit_ts: Timestamp::ZERO,
+        returns_values: true,
+        only_if_exists: false,
+    };
+    let (executor, wait) = (rig.executor.unrestricted(), std::time::Duration::ZERO);
+    let refused = executor.lock_keys(&context(1), &lock(101), wait).await.unwrap_err();
+    assert!(matches!(refused, ExecuteError::AnswerTooLarge { bytes_max: 100 }), "{refused:?}");
+    let locks = RegionLocks { lower: Bytes::new(), upper: Bytes::new(), max_ts: Timestamp(20), limit: 9 };
+    assert!(rig.executor.scan_locks(&context(1), &locks).await.unwrap().is_empty());
+    let exist = executor.lock_keys_without_values(&context(1), lock(101), wait).await.unwrap().unwrap();
+    assert_eq!(exist, [vec![Some(Bytes::new()); 101], vec![None]].concat());
+    assert_eq!(rig.executor.scan_locks(&context(1), &locks).await.unwrap().len(), 2);
 }
 
 /// In how many turns a read is done; in between others of the thread can run.

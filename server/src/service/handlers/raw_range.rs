@@ -2,7 +2,6 @@
 //! of the reads have no place for an error that TiKV's clients would look at, but for a region error. So what is wrong
 //! with such a request is said in a gRPC status; `tikv_refusal` knows how to say it in a batch.
 
-use bytes::Bytes;
 use nokv_engine::Engine;
 use nokv_proto::kvrpcpb::{
     ChecksumAlgorithm, Context, KeyRange, KvPair, RawBatchDeleteRequest, RawBatchDeleteResponse, RawBatchGetRequest,
@@ -31,10 +30,7 @@ pub(crate) async fn batch_get<E: Engine>(
     check_cf(&request.cf)?;
     let keys = RawKeys::of(&executor, request.context.as_ref());
     let result = executor.raw_batch_get(&context, keys.space, &keys.keys(request.keys)?).await;
-    answer(result, keys.space.into(), |pairs| RawBatchGetResponse {
-        pairs: to_wire(pairs, false),
-        ..Default::default()
-    })
+    answer(result, keys.space.into(), |pairs| RawBatchGetResponse { pairs: to_wire(pairs), ..Default::default() })
 }
 
 /// All or nothing, in one entry of the region's log.
@@ -206,8 +202,8 @@ impl Scans {
             let (lower, upper) = keys.range(lower, upper)?;
             ranges.push(RawRange { lower, upper, limit, reverse: self.reverse });
         }
-        Ok(match executor.raw_batch_scan(&context, keys.space, &ranges).await {
-            Ok(pairs) => Ok(to_wire(pairs, self.key_only)),
+        Ok(match executor.raw_scan_ranges(&context, keys.space, &ranges, self.key_only).await {
+            Ok(pairs) => Ok(to_wire(pairs)),
             Err(error) => Err(region_error::to_wire(error, keys.space.into())?),
         })
     }
@@ -217,7 +213,6 @@ fn check_cf(cf: &str) -> Result<(), Status> {
     refuse_cf(cf).map_or(Ok(()), |text| Err(Status::invalid_argument(text)))
 }
 
-fn to_wire(pairs: Vec<RawPair>, key_only: bool) -> Vec<KvPair> {
-    let value_of = |value| if key_only { Bytes::new() } else { value };
-    pairs.into_iter().map(|(key, value)| KvPair { key, value: value_of(value), ..Default::default() }).collect()
+fn to_wire(pairs: Vec<RawPair>) -> Vec<KvPair> {
+    pairs.into_iter().map(|(key, value)| KvPair { key, value, ..Default::default() }).collect()
 }

@@ -67,7 +67,10 @@ pub(crate) async fn pessimistic_lock<E: Engine>(
             }
         });
     }
-    let result = executor.lock_keys(&context, &command, wait_max).await;
+    let result = match request.return_values {
+        true => executor.lock_keys(&context, &command, wait_max).await,
+        false => executor.lock_keys_without_values(&context, command, wait_max).await,
+    };
     answer(result, KeySpace::Transactional, |reply| match reply {
         Ok(values) => locked(values, request.return_values, wants_existence),
         Err(error) => refused(&executor, error),

@@ -72,7 +72,9 @@ fn one_request_is_refused_above_its_budget_and_a_pipeline_is_served_in_parts() {
         connection.expect(&[(&format!("SETRANGE {key} 3999999 x"), ":4000000")]);
     }
     let refused = "-ERR the request needs more than 128 MiB of memory: request less data at a time";
-    connection.expect(&[(&format!("EXISTS {}", keys.join(" ")), refused), ("DBSIZE", ":35")]);
+    let on_all = |command: &str| format!("{command} {}", keys.join(" "));
+    assert!(connection.ask(&on_all("MGET")) == refused);
+    connection.expect(&[("DBSIZE", ":35")]);
     // Replies that the gateway builds count as well, and the transaction that they end writes nothing.
     connection.expect(&[("MULTI", "+OK"), ("INCR n", "+QUEUED")]);
     (0..15).for_each(|_| connection.expect(&[("EVAL \"return ('x'):rep(1e4):rep(1e3)\" 0", "+QUEUED")]));
@@ -82,4 +84,5 @@ fn one_request_is_refused_above_its_budget_and_a_pipeline_is_served_in_parts() {
     for number in 1..=35 {
         assert_eq!([connection.reply(), connection.reply()], [format!(":{number}"), ":4000000".to_owned()]);
     }
+    connection.expect(&[(&on_all("DEL"), ":35"), ("DBSIZE", ":1")]);
 }

@@ -163,7 +163,7 @@ impl<'s> Attempt<'s> {
 
     /// Runs commands in order, each on what those before it have left.
     pub(crate) async fn run(&mut self, calls: &[Call]) -> Result<Vec<Reply>> {
-        self.read(calls.iter().filter(|call| call.reads()).flat_map(Call::keys)).await?;
+        self.read_named(calls).await?;
         let mut replies = Vec::with_capacity(calls.len());
         let (mut rest, mut held) = (calls, Budget::held());
         while let [call, behind @ ..] = rest {

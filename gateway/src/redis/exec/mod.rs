@@ -7,6 +7,7 @@
 //! | `transact.rs`, `pause.rs` | retries after a conflict; pausing other writers for one that reads ranges |
 //! | `batcher.rs`, `key_locks.rs` | batches commands of many connections; orders the writers of a key |
 //! | `view.rs`, `elements.rs`, `read_elements.rs` | what a transaction has read and changed |
+//! | `read_heads.rs` | `DEL` and `EXISTS` on more data than the byte budget holds |
 //! | `wait.rs`, `waiters.rs` | blocking commands, and the connections that they block |
 //! | `database.rs`, `clock.rs` | databases as spaces; the cluster's time |
 
@@ -20,6 +21,7 @@ pub(super) mod execute;
 pub(super) mod key_locks;
 pub(super) mod pause;
 pub(super) mod read_elements;
+mod read_heads;
 pub(super) mod transact;
 pub(super) mod view;
 pub(super) mod wait;

@@ -189,6 +189,16 @@ impl View {
         entries.filter_map(mutation).filter(|mutation| mutation.key >= range.start)
     }
 
+    /// Replaces the string of an entry that was read by an empty one.
+    pub(crate) fn drop_string(&mut self, key: &Key) {
+        if let Some(Known { value: Ok(Some(value)), is_changed: false, .. }) = self.entries.get_mut(key) {
+            // The head of a collection is copied, because it keeps its whole response alive.
+            let is_string = value.type_ == Type::Bytes;
+            value.payload = if is_string { Bytes::new() } else { Bytes::copy_from_slice(&value.payload) };
+            value.media_type = None;
+        }
+    }
+
     /// A lower bound of the bytes that it is to write.
     pub(crate) fn changed_bytes(&self) -> usize {
         self.changed_bytes + self.elements.changed_bytes()

@@ -48,6 +48,7 @@ obstacle() {
     redis-suite) programs=(tclsh redis-cli redis-benchmark) ;;
     redis-differential) has_redis_server || echo "redis-server 7.0 is not installed" ;;
     backup_s3) programs=(weed ip) ;;
+    gateway_memory) programs=(curl) ;;
     recover | restore | restore_point_in_time) programs=(jq ip) ;;
     chaos | full_disk) ((EUID == 0)) || echo "needs root" ;;
   esac

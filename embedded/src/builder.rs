@@ -27,8 +27,9 @@ pub enum Isolation {
     #[default]
     Snapshot,
     /// Transactions behave as if they ran one at a time, in commit order: a commit fails if another transaction has
-    /// since written a key or range that it read, including missing keys. Costs memory for read and write sets, and
-    /// causes more conflicts. In a cluster, use `nokv_client::Client::with_isolation`.
+    /// since written a key or range that it read, including missing keys, or if an entry that it read has expired.
+    /// Costs memory for read and write sets, and causes more conflicts. In a cluster,
+    /// use `nokv_client::Client::with_isolation`.
     Serializable,
 }
 
@@ -59,6 +60,9 @@ pub(crate) struct Options {
     pub(crate) key_writes_max: Option<u32>,
     pub(crate) transaction_keys_max: usize,
     pub(crate) transaction_bytes_max: usize,
+    /// What the clocks show instead of the machine's.
+    #[cfg(test)]
+    pub(crate) clock_ms: Option<std::sync::Arc<std::sync::atomic::AtomicU64>>,
 }
 
 impl Default for Options {
@@ -78,6 +82,8 @@ impl Default for Options {
             key_writes_max: None,
             transaction_keys_max: 100_000,
             transaction_bytes_max: 64 << 20,
+            #[cfg(test)]
+            clock_ms: None,
         }
     }
 }

@@ -122,7 +122,8 @@ impl<E: Engine> Store<E> {
             read.with_view(|_| Ok(()))?;
             self.check_conflicts(&view, &mutations, read.timestamp())?;
             if let (Some(reads), Some(recent)) = (read.reads(), &committer.recent) {
-                recent.check(reads, read.timestamp()).inspect_err(|_| self.count_conflict())?;
+                let checked = recent.check(reads, read.timestamp());
+                checked.and_then(|()| reads.check_expiry(|| self.present())).inspect_err(|_| self.count_conflict())?;
             }
         }
         self.check_spaces(&view, &mutations)?;

@@ -104,7 +104,12 @@ impl<E: Engine> Db<E> {
     /// The same, but nothing happens there by itself.
     #[cfg(test)]
     pub(crate) fn unkept(engine: E) -> Result<Self> {
-        let store = Arc::new(Store::open(engine, Options::default())?);
+        Self::unkept_with(engine, Options::default())
+    }
+
+    #[cfg(test)]
+    pub(crate) fn unkept_with(engine: E, options: Options) -> Result<Self> {
+        let store = Arc::new(Store::open(engine, options)?);
         Ok(Self { owner: Arc::new(Owner { store, keeper: Keeper::default() }) })
     }
 

@@ -132,6 +132,9 @@ pub use space_views::{SpaceRange, SpaceSnapshot, SpaceTransaction};
 pub use stats::Stats;
 pub use transaction::Transaction;
 
+#[cfg(test)]
+mod isolation_tests;
+
 /// The programs in the manual must compile.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/embedded.md")]

@@ -130,7 +130,11 @@ impl<E: Engine> Range<E> {
         let near = if reverse { &mut self.back } else { &mut self.front };
         near.reserve(page.pairs.len());
         for pair in page.pairs {
-            near.push_back((pair.key, pair.result?.value));
+            let value = pair.result?.value;
+            if let Some(reads) = self.snapshot.reads() {
+                reads.note_entry(&pair.key, &value, self.snapshot.present());
+            }
+            near.push_back((pair.key, value));
         }
         let mut own = own_within(&self.own, &from, &to).peekable();
         if own.peek().is_some() {

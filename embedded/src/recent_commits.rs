@@ -7,15 +7,18 @@
 //! ```
 //!
 //! Each commit so takes place as if all that it rests on was read at its own timestamp; their order is that of their
-//! timestamps. Transactions that write nothing need no check: they see one moment between two commits.
+//! timestamps. An entry of a space that expires in between is a conflict, like one that is deleted. Transactions that
+//! write nothing need no check: they see one moment between two commits.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 
 use bytes::Bytes;
 use nokv_percolator::{Key, Mutation, MutationOp, Timestamp};
+use nokv_spaces::Lifetime;
 use parking_lot::Mutex;
 
+use crate::expiries::space_of;
 use crate::readers::Reader;
 use crate::{Error, Result};
 
@@ -38,6 +41,8 @@ struct Read {
     keys: BTreeSet<Key>,
     /// From an encoded key on, up to another; an empty one stands for the end.
     ranges: Vec<(Bytes, Bytes)>,
+    /// Of the live entries that were read, the one that expires first: the time in milliseconds, and its key.
+    first_expiry: Option<(u64, Key)>,
 }
 
 impl Reads {
@@ -50,6 +55,26 @@ impl Reads {
         if !read.keys.contains(key) {
             read.keys.insert(key.clone());
             read.bound();
+        }
+    }
+
+    /// Notes when an entry that was read at `now` expires, if it is in a space.
+    pub(crate) fn note_entry(&self, user_key: &[u8], stored: &Bytes, now: Timestamp) {
+        let Some(Lifetime::Until(ends_at_ms)) = space_of(user_key).map(|_| Lifetime::of(stored, now)) else { return };
+        let first = &mut self.read.lock().first_expiry;
+        if first.as_ref().is_none_or(|(first_ms, _)| ends_at_ms < *first_ms) {
+            *first = Some((ends_at_ms, Key::encode(user_key)));
+        }
+    }
+
+    /// Refuses a transaction that has read an entry that has expired since. `now` is called only if one may have.
+    ///
+    /// # Errors
+    /// [`Error::Conflict`].
+    pub(crate) fn check_expiry(&self, now: impl FnOnce() -> Timestamp) -> Result<()> {
+        match self.read.lock().first_expiry.as_ref().filter(|(ends_at_ms, _)| *ends_at_ms <= now().physical_ms()) {
+            Some((_, key)) => Err(Error::Conflict { key: crate::commit::shown(key)? }),
+            None => Ok(()),
         }
     }
 
@@ -68,7 +93,7 @@ impl Reads {
 impl Read {
     fn bound(&mut self) {
         if self.keys.len() + self.ranges.len() > READS_MAX {
-            *self = Self { keys: BTreeSet::new(), ranges: vec![(Bytes::new(), Bytes::new())] };
+            (self.keys, self.ranges) = (BTreeSet::new(), vec![(Bytes::new(), Bytes::new())]);
         }
     }
 }

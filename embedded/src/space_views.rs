@@ -94,7 +94,12 @@ impl<E: Engine> SpaceTransaction<'_, E> {
     /// As [`Space::get`].
     pub fn get_with_ttl(&self, key: impl AsRef<[u8]>) -> Result<Option<WithTtl>> {
         let (whole_key, at) = (self.space.checked_key(key.as_ref())?, self.space.judged_at(&self.txn.snapshot)?);
-        let Some(bytes) = self.txn.get_encoded(Key::encode(&whole_key))? else { return Ok(None) };
+        let encoded = Key::encode(&whole_key);
+        let reads = self.txn.snapshot.reads().filter(|_| !matches!(self.txn.writes.get(&encoded), Some(Write::Put(_))));
+        let Some(bytes) = self.txn.get_encoded(encoded)? else { return Ok(None) };
+        if let Some(reads) = reads {
+            reads.note_entry(&whole_key, &bytes, at);
+        }
         read(key.as_ref(), &bytes, at)
     }
 
@@ -207,6 +212,8 @@ pub struct SpaceRange<E: Engine = RocksEngine> {
     /// The moment that is read.
     read_at: Timestamp,
     skips_values: bool,
+    /// True in a serializable transaction, which has to know when each entry expires.
+    notes_expiry: bool,
     /// Why there are none, until that was said.
     refusal: Option<Error>,
     pairs: Option<Range<E>>,
@@ -219,13 +226,14 @@ impl<E: Engine> SpaceRange<E> {
             Err(error) => (Timestamp::ZERO, Some(error)),
         };
         let pairs = refusal.is_none().then_some(pairs);
-        Self { space: space.clone(), at, read_at: snapshot.timestamp(), skips_values: false, refusal, pairs }
+        let (read_at, notes_expiry) = (snapshot.timestamp(), snapshot.reads().is_some());
+        Self { space: space.clone(), at, read_at, skips_values: false, notes_expiry, refusal, pairs }
     }
 
     /// Only the keys. Large values are not read, unless the space may have entries that have expired and are not swept
     /// yet: the time to live is stored with the value.
     pub fn keys(mut self) -> impl DoubleEndedIterator<Item = Result<Bytes>> {
-        if self.space.are_all_live(self.read_at, self.at) {
+        if self.space.are_all_live(self.read_at, if self.notes_expiry { Timestamp::MAX } else { self.at }) {
             self.skips_values = true;
             self.pairs.iter_mut().for_each(Range::skip_values);
         }

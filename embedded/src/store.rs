@@ -69,7 +69,11 @@ impl<E: Engine> Store<E> {
             return Err(Error::BelongsToCluster { path: String::new(), store: 0, cluster: 0 });
         }
         let record = record.unwrap_or_default();
-        let clock = Clock::start();
+        let clock = Clock {
+            origin: Instant::now(),
+            #[cfg(test)]
+            set_ms: options.clock_ms.clone(),
+        };
         let safe_point = Timestamp(record.safe_point);
         // The last timestamp that may have been given out before.
         let opened_at = Timestamp(Timestamp::compose(record.bound_ms, 0).0.saturating_sub(1)).max(safe_point);
@@ -88,10 +92,10 @@ impl<E: Engine> Store<E> {
             newest: Arc::new(NewestVersions::new(options.newest_versions_bytes, opened_at)),
             engine,
             options,
-            clock,
             readers: Arc::new(Readers::new(safe_point)),
             transactions: Arc::new(Readers::new(Timestamp::ZERO)),
             spaces: Spaces::new(record.bound_ms, clock.now(), expiries),
+            clock,
             upkeep: Mutex::new(()),
             syncs: Syncs::default(),
             counters: Counters::default(),
@@ -148,17 +152,19 @@ impl<E: Engine> Store<E> {
 }
 
 /// The machine's clocks.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(crate) struct Clock {
     origin: Instant,
+    #[cfg(test)]
+    set_ms: Option<Arc<AtomicU64>>,
 }
 
 impl Clock {
-    fn start() -> Self {
-        Self { origin: Instant::now() }
-    }
-
     pub(crate) fn now(&self) -> ClockReading {
+        #[cfg(test)]
+        if let Some(ms) = self.set_ms.as_ref().map(|ms| ms.load(Ordering::SeqCst)) {
+            return ClockReading { wall_ms: ms, steady_ms: ms };
+        }
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let ms = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         ClockReading { wall_ms: ms(since_1970), steady_ms: ms(self.origin.elapsed()) }

@@ -20,6 +20,8 @@
 //! | `accept.rs` | the accept loop of all protocols: connection limit, handshake, graceful shutdown |
 //! | `expiry.rs` | deletes expired entries, under one lease for the cluster |
 //! | `threads.rs`, `testing.rs` | threads for scripts; entry points and failpoints for the simulator |
+//! | `records/` | reads the files that users load: NDJSON, JSON arrays, CSV and exports |
+//! | `bulk_load.rs` | writes such records to a cluster, for `nokv load` |
 //! | `redis/` | the Redis protocol |
 //! | `http/` | HTTP |
 //! | `grpc/` | the gRPC services of `nokv.gateway.v1` |
@@ -33,6 +35,7 @@
 //! Redis Cluster and replication, publish and subscribe, eviction: what is written stays.
 
 mod accept;
+mod bulk_load;
 mod callers;
 mod contention;
 mod denials;
@@ -44,11 +47,13 @@ pub mod http;
 mod kv;
 mod limits;
 mod listen;
+pub mod records;
 pub mod redis;
 #[doc(hidden)]
 pub mod testing;
 mod threads;
 
+pub use bulk_load::{BulkLoad, LoadError};
 pub use denials::Denial;
 pub use expiry::ExpiryTask;
 pub use gateway::Gateway;

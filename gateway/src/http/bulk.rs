@@ -14,7 +14,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::many_keys::listing;
 use super::problem::{Problem, Result};
@@ -22,11 +22,12 @@ use super::query::Query;
 use super::request_body::check_plain;
 use super::routes::{Api, Target};
 use super::spool::Spool;
-use super::text::{Item, given};
+use super::text::Item;
+use crate::kv::area::Area;
 use crate::kv::export::{WriteLine, exported};
 use crate::kv::load::Loader;
-use crate::kv::pairs::{Pair, PairDecoder};
 use crate::kv::range::LIMIT_MAX;
+use crate::records::{Format, InvalidFile, Options, RecordReader};
 
 const LINES: &str = "application/x-ndjson";
 const BINARY: &str = "application/octet-stream";
@@ -42,32 +43,72 @@ pub(super) struct LoadAnswer {
 pub(super) async fn load(
     State(api): State<Arc<Api>>,
     target: Target,
+    uri: Uri,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<LoadAnswer>> {
-    let media_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let mut decoder = match media_type.split(';').next().unwrap_or_default().trim() {
-        LINES | "application/jsonl" | "application/json" => PairDecoder::of_lines(read_line),
-        BINARY => PairDecoder::of_export(),
-        _ => {
-            let text = format!("unsupported content type: send JSON lines as {LINES}, or an export as {BINARY}");
-            return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "media_type", text));
-        }
-    };
+    let options = options(&target.area, &uri, &headers)?;
     check_plain(&headers)?;
     let mut input = Input { spool: Spool::default(), body: Some(body) };
     let mut is_unverified = false;
-    if matches!(decoder, PairDecoder::Export(_)) {
-        is_unverified = !input.verify_export().await.map_err(Problem::nothing_loaded)?;
+    if options.format == Some(Format::Export) {
+        is_unverified = !input.verify_export(options.clone()).await.map_err(Problem::nothing_loaded)?;
     }
     let mut loader = Loader::new(api.client().clone(), target.area);
-    let taken = take(&mut input, &mut decoder, &mut loader).await;
+    let taken = take(&mut input, RecordReader::new(options), &mut loader).await;
     match (loader.end().await, taken) {
         (Err((complete, error)), _) => Err(Problem::from(error).complete_up_to(complete)),
         (Ok(written), Err(problem)) if is_unverified => Err(unverified(problem, written)),
         (Ok(0), Err(problem)) => Err(problem.nothing_loaded()),
-        (Ok(complete), Err(problem)) => Err(problem.complete_up_to(complete)),
+        (Ok(complete), Err(mut problem)) => {
+            problem.detail += &format!("; pairs written before it: {complete}");
+            Err(problem.complete_up_to(complete))
+        }
         (Ok(pairs), Ok(())) => Ok(Json(LoadAnswer { pairs })),
+    }
+}
+
+/// The options of a load, from its content type and its query.
+fn options(area: &Area, uri: &Uri, headers: &HeaderMap) -> Result<Options> {
+    let media_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let media_type = media_type.to_ascii_lowercase();
+    let mut parts = media_type.split(';').map(str::trim);
+    // No type that a web page may send to another site without a preflight request, such as text/plain.
+    let format = match parts.next().unwrap_or_default() {
+        LINES | "application/jsonl" | "application/json" => Format::Json,
+        "text/csv" | "text/tab-separated-values" => Format::Csv,
+        BINARY => Format::Export,
+        _ => {
+            let text = format!(
+                "unsupported content type: send JSON lines as {LINES}, a JSON array as application/json, CSV as \
+                 text/csv, or an export as {BINARY}"
+            );
+            return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "media_type", text));
+        }
+    };
+    let mut options = Options::new(Some(format), *area != Area::Plain);
+    // Release 0.2 ignores the charset and the query of the formats that it accepts.
+    let mut members = uri.query().unwrap_or_default().split('&');
+    let has_options = members.any(|member| Options::NAMES.contains(&member.split('=').next().unwrap_or_default()));
+    if format != Format::Csv && !has_options {
+        return Ok(options);
+    }
+    if let Some(charset) = parts.find_map(|part| part.strip_prefix("charset=")).filter(|_| format == Format::Csv) {
+        options.set("encoding", charset.trim_matches('"').as_bytes()).map_err(Problem::invalid)?;
+    }
+    let query = Query::parse(uri.query(), &Options::NAMES)?;
+    for name in Options::NAMES {
+        query.given(name).map_or(Ok(()), |value| options.set(name, &value)).map_err(Problem::invalid)?;
+    }
+    Ok(options)
+}
+
+impl From<InvalidFile> for Problem {
+    fn from(error: InvalidFile) -> Self {
+        match error.is_too_large() {
+            true => Self::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", error.to_string()),
+            false => Self::invalid(error.to_string()),
+        }
     }
 }
 
@@ -90,16 +131,18 @@ struct Input {
 
 impl Input {
     /// Spools and verifies an export. False if the spool is full before the export ends.
-    async fn verify_export(&mut self) -> Result<bool> {
-        let mut decoder = PairDecoder::of_export();
+    async fn verify_export(&mut self, options: Options) -> Result<bool> {
+        let mut reader = RecordReader::new(options);
         while let Some(chunk) = self.receive().await? {
-            decoder.push(&chunk);
-            while decoder.next().map_err(Problem::invalid)?.is_some() {}
+            reader.push(&chunk);
+            while reader.next_record()?.is_some() {}
             if !self.spool.push(&chunk).await {
                 return Ok(false);
             }
         }
-        decoder.end().map(|_| true).map_err(Problem::invalid)
+        reader.end();
+        while reader.next_record()?.is_some() {}
+        Ok(true)
     }
 
     async fn next(&mut self) -> Result<Option<Bytes>> {
@@ -123,43 +166,22 @@ impl Input {
 }
 
 /// Gives all pairs of the input to the loader, or as many as it wants.
-async fn take(input: &mut Input, decoder: &mut PairDecoder, loader: &mut Loader) -> Result<()> {
-    while let Some(chunk) = input.next().await? {
-        decoder.push(&chunk);
-        while let Some((key, value)) = decoder.next().map_err(Problem::invalid)? {
-            if !loader.add(&key, value).await? {
+async fn take(input: &mut Input, mut reader: RecordReader, loader: &mut Loader) -> Result<()> {
+    loop {
+        let chunk = input.next().await?;
+        match &chunk {
+            Some(chunk) => reader.push(chunk),
+            None => reader.end(),
+        }
+        while let Some(record) = reader.next_record()? {
+            if !loader.add_record(record).await {
                 return Ok(());
             }
         }
+        if chunk.is_none() {
+            return Ok(());
+        }
     }
-    if let Some((key, value)) = decoder.end().map_err(Problem::invalid)? {
-        loader.add(&key, value).await?;
-    }
-    Ok(())
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Line {
-    key: Option<String>,
-    key_base64: Option<String>,
-    value: Option<String>,
-    value_base64: Option<String>,
-}
-
-fn read_line(line: &[u8]) -> Result<Option<Pair>, String> {
-    if line.trim_ascii().is_empty() {
-        return Ok(None);
-    }
-    let line: Line = serde_json::from_slice(line).map_err(|error| {
-        // It sees one line, and counts it as the first.
-        format!("invalid key-value pair: {error}").replace(" at line 1 column ", " at column ")
-    })?;
-    let of = |what, text, base64| match given(what, text, base64) {
-        Ok(bytes) => bytes.ok_or_else(|| format!("{what} is missing")),
-        Err(problem) => Err(problem.detail),
-    };
-    Ok(Some((of("key", line.key, line.key_base64)?, of("value", line.value, line.value_base64)?)))
 }
 
 pub(super) async fn export(

@@ -45,4 +45,5 @@ mod txn;
 
 #[doc(hidden)]
 pub use in_memory::InMemoryHttp;
+pub(crate) use one_key::TTL_MAX;
 pub use serve::{HttpOptions, serve};

@@ -25,7 +25,7 @@ use crate::kv::transact::{delete as delete_key, put as put_value, transact};
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const BINARY: HeaderValue = HeaderValue::from_static("application/octet-stream");
 /// The longest time to live, a hundred years: in seconds.
-pub(super) const TTL_MAX: u64 = 3_155_760_000;
+pub(crate) const TTL_MAX: u64 = 3_155_760_000;
 
 pub(super) async fn get(State(api): State<Arc<Api>>, target: Target, uri: Uri, headers: HeaderMap) -> Result<Response> {
     let at = Query::parse(uri.query(), &["at"])?.version("at")?;

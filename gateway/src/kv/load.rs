@@ -5,14 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use nokv_client::{Client, Error, Mutation, Timestamp, Versioned};
+use nokv_client::{Client, Error, Mutation, Timestamp};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
-use super::area::{Area, Entry, NewValue};
+use super::area::{Area, NewValue};
 use super::error::{KvError, Result};
 use super::request::{Operation, Request};
 use super::transact::transact;
+use crate::records::Record;
 
 /// Pairs and bytes of a batch: what fits one request to a region.
 const BATCH_PAIRS: usize = 1_000;
@@ -22,9 +23,18 @@ const BATCHES_AT_ONCE: usize = 16;
 const TRIED: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(20);
 
-type Batch = BTreeMap<Bytes, Bytes>;
+type Batch = BTreeMap<Bytes, NewValue>;
 /// The number of pairs before a batch, the batch, and its outcome.
 type Ended = (u64, Batch, Result<()>);
+
+/// A load that has stopped.
+pub(crate) struct Failed {
+    /// The number of pairs before the failure, all of which are written.
+    pub(crate) complete_up_to: u64,
+    /// False if it is certain that no pair was written.
+    pub(crate) may_be_written: bool,
+    pub(crate) error: KvError,
+}
 
 /// Pairs on their way into the cluster.
 pub(crate) struct Loader {
@@ -39,6 +49,7 @@ pub(crate) struct Loader {
     under_way: JoinSet<Ended>,
     keys_under_way: BTreeSet<Bytes>,
     failed: Option<(u64, KvError)>,
+    may_be_written: bool,
 }
 
 impl Loader {
@@ -53,14 +64,27 @@ impl Loader {
             under_way: JoinSet::new(),
             keys_under_way: BTreeSet::new(),
             failed: None,
+            may_be_written: false,
         }
     }
 
     /// Takes a pair. Waits if too many are under way. False: something has failed, no more are wanted.
     pub(crate) async fn add(&mut self, key: &Bytes, value: Bytes) -> Result<bool> {
+        self.add_value(key, NewValue { bytes: value, ..NewValue::default() }).await
+    }
+
+    /// Takes a record of a file. False if the load has failed; [`Self::finish`] has the error.
+    pub(crate) async fn add_record(&mut self, Record { key, value, ttl, is_json }: Record) -> bool {
+        let media_type = is_json.then(|| "application/json".to_owned());
+        self.add_value(&key, NewValue { bytes: value, ttl, media_type }).await.unwrap_or_else(|error| {
+            self.fail(self.before_batch, error);
+            false
+        })
+    }
+
+    async fn add_value(&mut self, key: &Bytes, value: NewValue) -> Result<bool> {
         let whole_key = self.area.key(key)?;
-        let value = self.area.encode(&NewValue { bytes: value, ..NewValue::default() }, Timestamp::ZERO)?;
-        let bytes = whole_key.len() + value.len();
+        let bytes = whole_key.len() + value.bytes.len();
         if !self.batch.is_empty() && (self.batch.len() >= BATCH_PAIRS || self.bytes + bytes > BATCH_BYTES) {
             self.send().await;
         }
@@ -74,12 +98,18 @@ impl Loader {
     ///
     /// # Errors
     /// The first failure, with the number of pairs before it, all of which are written.
-    pub(crate) async fn end(mut self) -> Result<u64, (u64, KvError)> {
+    pub(crate) async fn end(self) -> Result<u64, (u64, KvError)> {
+        self.finish().await.map_err(|failed| (failed.complete_up_to, failed.error))
+    }
+
+    /// Like [`Self::end`], and tells whether anything may have been written.
+    pub(crate) async fn finish(mut self) -> Result<u64, Failed> {
         if !self.batch.is_empty() && self.failed.is_none() {
             self.send().await;
         }
         while self.one_ends().await {}
-        self.failed.map_or(Ok(self.taken), Err)
+        let Some((complete_up_to, error)) = self.failed else { return Ok(self.taken) };
+        Err(Failed { complete_up_to, may_be_written: self.may_be_written, error })
     }
 
     async fn send(&mut self) {
@@ -119,6 +149,7 @@ impl Loader {
         match ended {
             Ok((before, batch, written)) => {
                 self.keys_under_way.retain(|key| !batch.contains_key(key));
+                self.may_be_written |= written.is_ok();
                 written.unwrap_or_else(|error| self.fail(before, error));
             }
             Err(error) => {
@@ -129,6 +160,7 @@ impl Loader {
 
     /// Keeps the failure of the earliest batch.
     fn fail(&mut self, before: u64, error: KvError) {
+        self.may_be_written |= error.may_be_written();
         if self.failed.as_ref().is_none_or(|(earlier, _)| before < *earlier) {
             self.failed = Some((before, error));
         }
@@ -139,27 +171,20 @@ async fn write(client: &Client, area: &Area, batch: &Batch) -> Result<()> {
     let began = Instant::now();
     loop {
         let area = area.current(client).await?;
-        if area.has_indexes() {
+        if area.has_indexes() || batch.values().any(|value| value.ttl.is_some()) {
             return put_all(client, &area, batch).await;
         }
-        let mutations = batch.iter().map(|(key, value)| Mutation::put(key, value.clone())).collect();
-        match client.write_together(mutations).await {
+        let put = |(key, value)| Ok(Mutation::put(key, area.encode(value, Timestamp::ZERO)?));
+        match client.write_together(batch.iter().map(put).collect::<Result<_>>()?).await {
             Err(Error::Aborted { .. }) if began.elapsed() < TRIED => tokio::time::sleep(PAUSE).await,
             outcome => return Ok(outcome.map(drop)?),
         }
     }
 }
 
-/// The same where an entry is not all that there is to write.
+/// The same in a transaction that maintains indexes, and whose timestamp starts each time to live.
 async fn put_all(client: &Client, area: &Area, batch: &Batch) -> Result<()> {
-    let mut then = Vec::with_capacity(batch.len());
-    for (whole_key, value) in batch {
-        let key = area.strip(whole_key);
-        let found = Versioned { value: value.clone(), version: Timestamp::ZERO };
-        if let Some(Entry { value: bytes, media_type, .. }) = area.entry(&key, found, Timestamp::ZERO)? {
-            then.push(Operation::Put(key, NewValue { bytes, media_type, ttl: None }));
-        }
-    }
+    let then = batch.iter().map(|(whole_key, value)| Operation::Put(area.strip(whole_key), value.clone())).collect();
     let request = Request { area: area.clone(), conditions: vec![], then, otherwise: vec![], unchanged: None };
     transact(client, request, None).await.map(drop)
 }

@@ -16,7 +16,7 @@
 //! | `range.rs` | keys in order, a page at a time |
 //! | `json_text.rs` | JSON as people save it |
 //! | `load.rs`, `export.rs` | many pairs at once, in and out |
-//! | `pairs.rs`, `hold.rs` | their form in a stream, and old versions that it needs |
+//! | `hold.rs` | keeps the old versions that an export needs |
 
 pub(crate) mod accounts;
 pub(crate) mod area;
@@ -30,7 +30,6 @@ pub(crate) mod indexes;
 pub(crate) mod json_text;
 pub(crate) mod load;
 pub(crate) mod make_indexes;
-pub(crate) mod pairs;
 pub(crate) mod range;
 pub(crate) mod read;
 pub(crate) mod replay;

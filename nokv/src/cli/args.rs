@@ -22,6 +22,7 @@ use super::cluster::store_command::StoreCommandArgs;
 use super::data::changes_command::ChangesArgs;
 use super::data::db_command::DbArgs;
 use super::data::gc_command::GcArgs;
+use super::data::load_command::LoadArgs;
 use super::data::read_command::{GetArgs, ScanArgs};
 use super::data::snapshot_command::SnapshotCommandArgs;
 use super::data::txn_command::TxnArgs;
@@ -70,6 +71,11 @@ pub(super) enum Command {
     Delete(DeleteArgs),
     /// Run several operations in one transaction
     Txn(TxnArgs),
+    /// Load NDJSON, a JSON array, CSV or an export, overwriting existing keys
+    ///
+    /// The whole file is checked first, so an invalid line writes nothing. The load is not one transaction: the exit
+    /// code is 3 if it fails after it has begun to write.
+    Load(Box<LoadArgs>),
     /// Stream committed changes
     ///
     /// Prints a line for each write and deletion until it is interrupted. A change may be printed more than once.
@@ -158,6 +164,7 @@ impl Command {
             Command::Put(args) => args.connect.output.json,
             Command::Delete(args) => args.connect.output.json,
             Command::Txn(args) => args.connect.output.json,
+            Command::Load(args) => args.connect.output.json,
             Command::Changes(args) => args.connect.output.json,
             Command::Regions(args) => args.output.json,
             Command::Region(args) => args.json(),

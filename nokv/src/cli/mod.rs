@@ -61,6 +61,7 @@ pub fn run() -> ExitCode {
         Command::Put(args) => data::write_command::put(&args),
         Command::Delete(args) => data::write_command::delete(&args),
         Command::Txn(args) => data::txn_command::run(&args),
+        Command::Load(args) => data::load_command::run(&args),
         Command::Changes(args) => data::changes_command::run(&args),
         Command::Regions(args) => region::list_command::run(&args),
         Command::Region(args) => region::command::run(&args),

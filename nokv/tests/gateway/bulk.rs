@@ -56,7 +56,7 @@ fn what_breaks_off_says_how_far_it_came() {
     let export = served.ask("GET", "/export", &["Accept: application/octet-stream"], "").chunks();
     let short = served.ask("POST", "/load", &[EXPORT], &export[..export.len() - 5]);
     assert_eq!((short.status, &short.json()["complete_up_to"]), (400, &json!(0)), "{short:?}");
-    assert_eq!(served.ask("POST", "/load", &["Content-Type: text/csv"], "a,b").status, 415);
+    assert_eq!(served.ask("POST", "/load", &["Content-Type: text/plain"], "a,b").status, 415);
 }
 
 /// An export of `pairs` values of 100 KiB each.

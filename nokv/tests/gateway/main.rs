@@ -7,6 +7,7 @@ mod buckets;
 mod bulk;
 mod changes;
 mod expiry;
+mod files;
 mod grpc;
 mod grpc_buckets;
 mod http;

@@ -17,7 +17,7 @@ fn matches(said: &str, expected: &str) -> bool {
 }
 
 /// The commands of a page, each with its output. A command follows `$ `, and continues after a trailing backslash.
-fn examples(page: &str) -> Vec<(String, String)> {
+pub fn examples(page: &str) -> Vec<(String, String)> {
     let split = |example: &str| {
         let (example, _) = example.split_once("\n```").unwrap_or((example, ""));
         let (command, output) = example.split_once('\n').unwrap_or((example, ""));

@@ -2,7 +2,7 @@
 //! one of a node that was stopped is read only, and nothing in it changes.
 
 use std::fs::{self, DirEntry, File};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -10,11 +10,11 @@ use clap::{Args, Subcommand};
 use nokv_client::ScanRange;
 use nokv_embedded::{Db, Error};
 use nokv_percolator::Timestamp;
-use nokv_proto::errors::{ErrorCode, tag};
 use nokv_topology::{KeyText, ValueText};
 use serde_json::{Value, json};
 
 use super::read_command::{SCAN_LIMIT_MAX, row_json, row_text, value_answer};
+use super::record_file::{FileArgs, as_export, invalid_input, open};
 use super::write_command::definite;
 use crate::cli::exit::{Answer, Failure};
 use crate::node::consistency::Parts;
@@ -90,10 +90,12 @@ enum DbCommand {
         /// Output file; - for standard output
         file: PathBuf,
     },
-    /// Import the pairs of an export, overwriting existing keys
+    /// Import an export, NDJSON, a JSON array or CSV, overwriting existing keys; an invalid file writes nothing
     Import {
         /// Input file; - for standard input
         file: PathBuf,
+        #[command(flatten)]
+        options: Box<FileArgs>,
     },
 }
 
@@ -132,11 +134,12 @@ pub(crate) fn run(args: &DbArgs) -> Result<Answer, Failure> {
         }
         DbCommand::Salvage { to } => super::salvage_command::run(dir, to, args.json),
         DbCommand::Export { file } => export(&to_read()?, file, args.json),
-        DbCommand::Import { file } => {
+        DbCommand::Import { file, options } => {
+            let options = options.parse(false)?;
             let db = to_write(dir, "import")?;
-            let source: Box<dyn Read> = if is_dash(file) { Box::new(io::stdin()) } else { Box::new(open(file)?) };
+            let source = as_export(open(file)?, options).map_err(invalid_input)?;
             let pairs = db.import(source).map_err(|error| match error {
-                Error::Stream(_) => Failure::error(tag(ErrorCode::InvalidInput, error)),
+                Error::Stream(cause) => invalid_input(cause),
                 error => error.into(),
             })?;
             db.close()?;
@@ -372,10 +375,6 @@ fn export_to(opened: &Opened, out: impl Write) -> Result<(u64, Option<String>), 
 
 fn is_dash(file: &Path) -> bool {
     file.as_os_str() == "-"
-}
-
-fn open(file: &Path) -> Result<File, Failure> {
-    File::open(file).map_err(|error| failed(file, &error))
 }
 
 fn failed(file: &Path, error: &io::Error) -> Failure {

@@ -1,0 +1,69 @@
+//! Loading records into a cluster without a gateway process, as `POST /load` does it: in batches, with the indexes of a
+//! bucket maintained. `nokv load` uses it.
+
+use nokv_client::{Client, ErrorCode};
+
+use crate::kv::area::Area;
+use crate::kv::buckets::{BucketName, Buckets, NO_BUCKET};
+use crate::kv::error::KvError;
+use crate::kv::load::{Failed, Loader};
+use crate::records::Record;
+
+/// A load in progress. It is not one transaction.
+pub struct BulkLoad(Loader);
+
+/// Reason why a load has stopped. Loading the same records again completes it.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+#[non_exhaustive]
+pub struct LoadError {
+    /// The cause.
+    pub message: String,
+    /// Its error code.
+    pub code: Option<ErrorCode>,
+    /// The number of records at the start that are written.
+    pub complete_up_to: u64,
+    /// False if it is certain that nothing was written.
+    pub may_be_written: bool,
+}
+
+impl LoadError {
+    fn before_writing(error: KvError) -> Self {
+        Self { message: error.to_string(), code: error.code(), complete_up_to: 0, may_be_written: false }
+    }
+}
+
+impl BulkLoad {
+    /// Begins a load into plain keys, or into the bucket with this account and name.
+    ///
+    /// # Errors
+    /// If the bucket does not exist or cannot be read.
+    pub async fn begin(client: Client, bucket: Option<(&str, &str)>) -> Result<Self, LoadError> {
+        let Some((account, bucket)) = bucket else { return Ok(Self(Loader::new(client, Area::Plain))) };
+        let name = BucketName::new(account, bucket).map_err(LoadError::before_writing)?;
+        match Buckets::default().find(&client, &name).await.map_err(LoadError::before_writing)? {
+            Some(bucket) => Ok(Self(Loader::new(client, Area::Bucket(bucket)))),
+            None => Err(LoadError {
+                code: Some(ErrorCode::NotFound),
+                ..LoadError::before_writing(KvError::Invalid(NO_BUCKET.to_owned()))
+            }),
+        }
+    }
+
+    /// Adds a record, and waits if too many are in flight. False if the load has failed: [`Self::end`] has the error.
+    pub async fn add(&mut self, record: Record) -> bool {
+        self.0.add_record(record).await
+    }
+
+    /// Waits until all records are written, and returns their number.
+    ///
+    /// # Errors
+    /// The first failure.
+    pub async fn end(self) -> Result<u64, LoadError> {
+        self.0.finish().await.map_err(|Failed { complete_up_to, may_be_written, error }| LoadError {
+            complete_up_to,
+            may_be_written,
+            ..LoadError::before_writing(error)
+        })
+    }
+}

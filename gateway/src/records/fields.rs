@@ -1,0 +1,177 @@
+//! Turns the fields of a JSON object or of a CSV row into a record.
+//! Without the key and value options every field must belong to a pair, so that none is dropped unnoticed.
+
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use nokv_spaces::is_reserved;
+
+use super::options::NO_TTL;
+use super::{InvalidFile, Options, Record, Result};
+use crate::http::TTL_MAX;
+
+/// The limits of a cluster and of an embedded store.
+const KEY_BYTES_MAX: usize = 64 << 10;
+const VALUE_BYTES_MAX: usize = 4 << 20;
+/// The fields of a pair. The first four are in the order of a pair that is written as a JSON array.
+pub(super) const PAIR_FIELDS: [&str; 5] = ["key", "key_base64", "value", "value_base64", "ttl"];
+/// How much of the input an error message quotes.
+const SHOWN_CHARS: usize = 40;
+const SHOWN_NAMES: usize = 10;
+
+/// The content of a field.
+pub(super) enum Cell {
+    Null,
+    Text(String),
+    /// A JSON number, boolean, array or object.
+    Json(String),
+}
+
+/// Where the parts of a record are, as indexes of its fields.
+#[derive(Debug, Default)]
+pub(super) struct Layout {
+    /// In the order of [`PAIR_FIELDS`].
+    fields: [Option<usize>; 5],
+    /// True if the value is the whole record.
+    is_whole: bool,
+}
+
+impl Layout {
+    /// The layout of records with these fields. `noun` is what the format calls one. Empty names are ignored.
+    pub(super) fn of(names: &[impl AsRef<str>], noun: &str, options: &Options) -> Result<Self> {
+        let mut layout = Self { is_whole: options.key.is_some() && options.value.is_none(), ..Self::default() };
+        if options.key.is_some() || options.value.is_some() {
+            let key = require(names, options.key.as_deref().unwrap_or("key"), noun)?;
+            let value = options.value.as_deref().map(|name| require(names, name, noun)).transpose()?;
+            layout.fields = [Some(key), None, value, None, None];
+            return Ok(layout);
+        }
+        for (field, name) in layout.fields.iter_mut().zip(PAIR_FIELDS) {
+            *field = find(names, name, noun)?;
+        }
+        let mut others = names.iter().map(AsRef::as_ref).enumerate();
+        let other = others.find(|(at, name)| !name.is_empty() && !layout.fields.contains(&Some(*at)));
+        Err(match (layout.fields, other) {
+            ([None, None, ..], _) => {
+                format!("{}; name the {noun} that holds the key with the key option", missing(names, "key", noun))
+            }
+            (_, Some((_, other))) => format!(
+                "unexpected {noun} {}: a pair has only key, value and ttl; name the key with the key option to store \
+                 whole records, or one {noun} to store with the value option",
+                shown(other)
+            ),
+            ([_, _, None, None, _], None) => missing(names, "value", noun),
+            _ => return Ok(layout),
+        }
+        .into())
+    }
+
+    /// The record whose fields `cell` returns. `whole` returns all of them as a JSON object.
+    pub(super) fn record(
+        &self,
+        cell: impl Fn(usize) -> Result<Cell>,
+        whole: impl FnOnce() -> Result<Vec<u8>>,
+        options: &Options,
+    ) -> Result<Record> {
+        let [key, key_base64, value, value_base64, ttl] = self.fields.map(|at| at.map_or(Ok(Cell::Null), &cell));
+        let (key, is_json) = bytes_of("key", key?, key_base64?)?;
+        if is_json && !key.first().is_some_and(|first| *first == b'-' || first.is_ascii_digit()) {
+            return Err("the key must be a string or a number".into());
+        }
+        let (value, is_json) =
+            if self.is_whole { (whole()?.into(), true) } else { bytes_of("value", value?, value_base64?)? };
+        let ttl = match ttl? {
+            Cell::Text(text) | Cell::Json(text) if !text.trim().is_empty() => Some(parse_ttl(text.trim())?),
+            _ => None,
+        };
+        finish(Record { key, value, ttl, is_json }, options)
+    }
+}
+
+/// The bytes of a key or a value, and whether they are JSON.
+fn bytes_of(what: &str, plain: Cell, base64: Cell) -> Result<(Bytes, bool)> {
+    match (plain, base64) {
+        (Cell::Text(text), Cell::Null) => Ok((text.into(), false)),
+        (Cell::Json(text), Cell::Null) => Ok((text.into(), true)),
+        (Cell::Null, Cell::Text(text)) => match STANDARD.decode(text) {
+            Ok(bytes) => Ok((bytes.into(), false)),
+            Err(error) => Err(format!("{what}_base64: {error}").into()),
+        },
+        (Cell::Null, Cell::Json(_)) => Err(format!("{what}_base64 must be a string").into()),
+        (Cell::Null, Cell::Null) => Err(format!("the {what} is null").into()),
+        _ => Err(format!("{what} and {what}_base64 are mutually exclusive: omit one").into()),
+    }
+}
+
+/// Applies the prefix and the default time to live, and refuses what the destination would refuse.
+pub(super) fn finish(mut record: Record, options: &Options) -> Result<Record> {
+    if record.key.is_empty() {
+        return Err("the key is empty".into());
+    }
+    if !options.prefix.is_empty() {
+        record.key = [&options.prefix[..], &record.key].concat().into();
+    }
+    record.ttl = record.ttl.or(options.ttl);
+    check_size("key", record.key.len(), KEY_BYTES_MAX)?;
+    check_value_size(record.value.len())?;
+    match options.is_for_bucket {
+        false if record.ttl.is_some() => Err(NO_TTL.into()),
+        false if is_reserved(&record.key) => Err("keys that begin with FF 4E 4B are reserved: use another key".into()),
+        _ => Ok(record),
+    }
+}
+
+pub(super) fn check_value_size(bytes: usize) -> Result<()> {
+    check_size("value", bytes, VALUE_BYTES_MAX)
+}
+
+fn check_size(what: &str, bytes: usize, bytes_max: usize) -> Result<()> {
+    if bytes <= bytes_max {
+        return Ok(());
+    }
+    Err(InvalidFile { message: format!("the {what} exceeds the limit of {bytes_max} bytes"), is_too_large: true })
+}
+
+pub(super) fn parse_ttl(text: &str) -> Result<Duration, String> {
+    let seconds = text.parse().ok().filter(|seconds| (1..=TTL_MAX).contains(seconds));
+    let invalid = || format!("invalid ttl {}: expected a whole number of seconds from 1 to {TTL_MAX}", shown(text));
+    seconds.map(Duration::from_secs).ok_or_else(invalid)
+}
+
+/// The index of the field `wanted`; in another letter case only if none has exactly this name.
+pub(super) fn find(names: &[impl AsRef<str>], wanted: &str, noun: &str) -> Result<Option<usize>> {
+    let is_equal = |name: &str| name == wanted;
+    let is_similar = |name: &str| match name.is_ascii() {
+        true => name.eq_ignore_ascii_case(wanted),
+        false => name.to_lowercase() == wanted.to_lowercase(),
+    };
+    for matches in [&is_equal as &dyn Fn(&str) -> bool, &is_similar] {
+        let mut found = names.iter().enumerate().filter(|(_, name)| matches(name.as_ref()));
+        match (found.next(), found.next()) {
+            (Some((at, _)), None) => return Ok(Some(at)),
+            (Some(_), Some(_)) => return Err(format!("duplicate {noun} {}", shown(wanted)).into()),
+            (None, _) => {}
+        }
+    }
+    Ok(None)
+}
+
+pub(super) fn require(names: &[impl AsRef<str>], wanted: &str, noun: &str) -> Result<usize> {
+    find(names, wanted, noun)?.ok_or_else(|| missing(names, wanted, noun).into())
+}
+
+fn missing(names: &[impl AsRef<str>], wanted: &str, noun: &str) -> String {
+    let found: Vec<_> = names.iter().take(SHOWN_NAMES).map(|name| shown(name.as_ref())).collect();
+    let more = if names.len() > SHOWN_NAMES { ", ..." } else { "" };
+    format!("{noun} {} not found in [{}{more}]", shown(wanted), found.join(", "))
+}
+
+/// The beginning of `text`, quoted.
+pub(super) fn shown(text: &str) -> String {
+    match text.char_indices().nth(SHOWN_CHARS) {
+        Some((end, _)) => format!("{:?}...", text.split_at(end).0),
+        None => format!("{text:?}"),
+    }
+}

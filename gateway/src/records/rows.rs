@@ -1,0 +1,88 @@
+//! Splits CSV into rows and cells with `csv_core`. That parser accepts any input, so the quotes are checked here: a
+//! missing one would merge several rows into one cell without an error.
+
+use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
+
+use super::{FIELDS_MAX, RECORD_BYTES_MAX, Result};
+
+const QUOTING: &str = "close each quoted cell, and write a quote inside it as two";
+
+/// The cells of a row; none for an empty line.
+pub(super) type Row = Vec<String>;
+
+#[derive(Debug)]
+pub(super) struct Rows {
+    parser: Reader,
+    /// Bytes of the current row that are parsed, and where its current cell begins.
+    parsed: usize,
+    cell_start: usize,
+    cell: Vec<u8>,
+    row: Row,
+}
+
+impl Rows {
+    pub(super) fn new(delimiter: u8) -> Self {
+        let mut parser = ReaderBuilder::new().delimiter(delimiter).build();
+        // Its first call strips a byte-order mark, but only if that arrives in one piece.
+        parser.read_field(b"\n", &mut [0]);
+        Self { parser, parsed: 0, cell_start: 0, cell: Vec::new(), row: Row::new() }
+    }
+
+    /// The row at the start of `input`, and its length. After `None`, call it again with the same start.
+    pub(super) fn next(&mut self, input: &[u8], is_complete: bool) -> Result<Option<(Row, usize)>> {
+        match input.first() {
+            None => return Ok(None),
+            Some(b'\r' | b'\n') => return Ok(Some((Row::new(), 1))),
+            Some(_) => {}
+        }
+        let input = input.get(..RECORD_BYTES_MAX).unwrap_or(input);
+        let mut output = [0; 256];
+        loop {
+            let rest = input.split_at(self.parsed).1;
+            if self.parsed == RECORD_BYTES_MAX {
+                return Err(format!("the row is longer than {RECORD_BYTES_MAX} bytes; {QUOTING}").into());
+            }
+            if rest.is_empty() && !is_complete {
+                return Ok(None);
+            }
+            // The last row need not end with a line break.
+            let (result, read, written) =
+                self.parser.read_field(if rest.is_empty() { b"\n" } else { rest }, &mut output);
+            self.cell.extend_from_slice(output.split_at(written).0);
+            let cell_end = (self.parsed + read).saturating_sub(1);
+            self.parsed = input.len().min(self.parsed + read);
+            match result {
+                ReadFieldResult::Field { record_end } => {
+                    self.end_cell(input.get(self.cell_start..cell_end).unwrap_or_default())?;
+                    if record_end {
+                        self.cell_start = 0;
+                        return Ok(Some((std::mem::take(&mut self.row), std::mem::take(&mut self.parsed))));
+                    }
+                }
+                _ if rest.is_empty() => return Err(format!("the input ends inside a quoted cell; {QUOTING}").into()),
+                _ => {}
+            }
+        }
+    }
+
+    /// Adds the current cell, which the file has as `raw`, to the row.
+    fn end_cell(&mut self, raw: &[u8]) -> Result<()> {
+        if let Some(quoted) = raw.strip_prefix(b"\"") {
+            let escaped = self.cell.iter().flat_map(|byte| std::iter::repeat_n(byte, 1 + usize::from(*byte == b'"')));
+            if !escaped.chain(b"\"").eq(quoted) {
+                return Err(format!("cell {} continues after its closing quote; {QUOTING}", self.row.len() + 1).into());
+            }
+        }
+        if self.row.len() == FIELDS_MAX {
+            return Err(format!("the row has more than {FIELDS_MAX} cells").into());
+        }
+        self.row.push(String::from_utf8_lossy(&self.cell).into_owned());
+        self.cell.clear();
+        self.cell_start = self.parsed;
+        Ok(())
+    }
+}
+
+pub(super) fn is_blank(cells: &[String]) -> bool {
+    cells.iter().all(|cell| cell.trim().is_empty())
+}

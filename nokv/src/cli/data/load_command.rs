@@ -1,0 +1,100 @@
+//! `nokv load`: NDJSON, a JSON array, CSV or an export into a cluster.
+//! The file is read twice, first only to check it, so that an invalid line writes nothing.
+
+use std::fs::File;
+use std::io::{self, Seek as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use nokv_client::Client;
+use nokv_gateway::{BulkLoad, LoadError};
+use nokv_proto::errors::tag;
+use serde_json::json;
+
+use super::record_file::{FileArgs, Records, invalid_input, open};
+use crate::cli::connect::{ConnectArgs, Timestamps};
+use crate::cli::exit::{Answer, Exit, Failure};
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct LoadArgs {
+    /// Input file; - for standard input
+    file: PathBuf,
+    #[command(flatten)]
+    options: FileArgs,
+    /// Load into a gateway's bucket instead of plain keys, and maintain its indexes
+    #[arg(long, value_name = "ACCOUNT/BUCKET", value_parser = parse_bucket)]
+    bucket: Option<(String, String)>,
+    /// Time to live of the records that have none of their own
+    #[arg(long, value_name = "SECONDS", requires = "bucket")]
+    ttl: Option<String>,
+    #[command(flatten)]
+    pub(crate) connect: ConnectArgs,
+}
+
+fn parse_bucket(text: &str) -> Result<(String, String), &'static str> {
+    let (account, bucket) = text.split_once('/').ok_or("expected ACCOUNT/BUCKET, such as shop/users")?;
+    Ok((account.to_owned(), bucket.to_owned()))
+}
+
+pub(crate) fn run(args: &LoadArgs) -> Result<Answer, Failure> {
+    let mut options = args.options.parse(args.bucket.is_some())?;
+    if let Some(ttl) = &args.ttl {
+        options.set("ttl", ttl.as_bytes()).map_err(Failure::usage)?;
+    }
+    let mut file = open_rewindable(&args.file)?;
+    let start = file.stream_position().map_err(invalid_input)?;
+    Records::new(&file, options.clone()).try_for_each(|record| record.map(drop)).map_err(invalid_input)?;
+    file.seek(io::SeekFrom::Start(start)).map_err(invalid_input)?;
+    args.connect.with_client(Timestamps::Needed, async |client: Client| {
+        let bucket = args.bucket.as_ref().map(|(account, bucket)| (account.as_str(), bucket.as_str()));
+        let mut load = BulkLoad::begin(client.clone(), bucket).await?;
+        let (mut records, mut read) = (Records::new(&file, options), Ok(()));
+        while let Some(record) = records.next().and_then(|record| record.map_err(|error| read = Err(error)).ok()) {
+            if !load.add(record).await {
+                break;
+            }
+        }
+        let pairs = load.end().await?;
+        // Commits the secondary keys of the last batches, which readers would otherwise have to do.
+        let _ = tokio::time::timeout(Duration::from_secs(args.connect.stores.timeout), client.drain()).await;
+        read.map_err(|error| incomplete(format!("the file changed or became unreadable: {error}"), pairs))?;
+        Ok(match args.connect.output.json {
+            true => Answer::json(&json!({ "pairs": pairs })),
+            false => Answer::ok(format!("{pairs} pairs loaded\n")),
+        })
+    })
+}
+
+/// Opens a file; copies a pipe to a temporary one.
+fn open_rewindable(path: &Path) -> Result<File, Failure> {
+    let mut source = open(path)?;
+    if source.metadata().is_ok_and(|metadata| metadata.is_file()) {
+        return Ok(source);
+    }
+    let mut copy = || {
+        let mut file = tempfile::tempfile()?;
+        io::copy(&mut source, &mut file)?;
+        file.rewind().map(|()| file)
+    };
+    copy().map_err(|error| {
+        let (path, directory) = (path.display(), std::env::temp_dir());
+        Failure::error(format!("failed to copy {path} to a temporary file in {}: {error}", directory.display()))
+    })
+}
+
+/// Exit code 1 would promise that nothing was written.
+fn incomplete(text: String, pairs: u64) -> Failure {
+    let advice = format!("the first {pairs} pairs were written, and later ones may be; load the file again to finish");
+    Failure { exit: Exit::Undetermined, ..Failure::error(text) }.with_advice(advice)
+}
+
+impl From<LoadError> for Failure {
+    fn from(error: LoadError) -> Self {
+        let text = error.code.map_or_else(|| error.to_string(), |code| tag(code, &error));
+        match error.may_be_written {
+            true => incomplete(text, error.complete_up_to),
+            false => Failure::error(text).with_advice("nothing was written"),
+        }
+    }
+}

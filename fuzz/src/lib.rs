@@ -19,6 +19,7 @@
 //! | [`wire`] | messages between nodes: log entries, envelopes, snapshots |
 //! | [`text`] | text from people and their programs: topology files, keys on the command line, Redis requests |
 //! | [`payloads`] | binary data from users: exports, and JSON, MessagePack and `struct` in Redis scripts |
+//! | [`load`] | files that users load: NDJSON, JSON arrays and CSV |
 //! | [`mutate`] | inputs from examples |
 //!
 //! Invariants: a target decides nothing but whether its input was handled; the same seed gives the same inputs.
@@ -27,6 +28,7 @@
 
 pub mod backup;
 pub mod disk;
+pub mod load;
 pub mod mutate;
 pub mod payloads;
 pub mod salvage;

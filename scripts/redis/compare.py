@@ -184,9 +184,11 @@ def is_unknown_cursor(it: Seen) -> bool:
 
 def is_watch_of_missing_key(it: Seen) -> bool:
     names = [name_of(one.command) for one in it.earlier]
-    if it.name != "exec" or names[:2] != ["watch", "exists"] or it.theirs.value is not None:
+    if it.name != "exec" or "watch" not in names or it.theirs.value is not None or it.ours.kind != "*":
         return False
-    return bool(it.earlier[1].ours.value == it.earlier[names.index("multi") - 1].ours.value == 0)
+    # The step asks whether the key exists right after WATCH and right before MULTI.
+    watch, multi = names.index("watch"), names.index("multi")
+    return watch < multi and it.earlier[watch + 1].ours == it.earlier[multi - 1].ours == Reply(":", 0)
 
 
 def is_script_limit(it: Seen) -> bool:

@@ -183,7 +183,10 @@ class Generator:
         """A transaction after a command that may or may not change the watched key."""
         between = self.single(self.name(ALONE))
         key = self.random.choice([word for word in between[-1] if word in ALL_KEYS] or ALL_KEYS)
-        return [(b"watch", key), (b"exists", key), *between, (b"exists", key), *self.transaction()]
+        # The second run of a command often changes nothing.
+        before = between if self.random.random() < 0.5 else []
+        ending = self.transaction() if self.random.random() < 0.3 else [(b"multi",), (b"exec",)]
+        return [*before, (b"watch", key), (b"exists", key), *between, (b"exists", key), *ending]
 
     def fill(self) -> Step:
         """Grows a collection, at times beyond the sizes at which either server changes its method."""
@@ -205,7 +208,7 @@ class Generator:
         if chance < 0.045:
             return self.transaction()
         name = self.name(set())
-        if chance < 0.055:
+        if chance < 0.06:
             return self.watched()
         step = self.single(name)
         if name == "select":

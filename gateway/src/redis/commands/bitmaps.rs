@@ -27,11 +27,15 @@ pub(crate) fn setbit(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
         _ => return Err(Stop::error("ERR bit is not an integer or out of range")),
     };
     let mut whole = scope.string(key)?.map(|value| value.payload.to_vec()).unwrap_or_default();
+    let grows = place >= whole.len();
     whole.resize(whole.len().max(place + 1), 0);
     let Some(byte) = whole.get_mut(place) else { return Err(Stop::SYNTAX) };
     let was_set = *byte & mask != 0;
     *byte = if is_set { *byte | mask } else { *byte & !mask };
-    put_string(scope, key, whole.into())?;
+    // A bit that keeps its value is no change for `WATCH`.
+    if grows || was_set != is_set {
+        put_string(scope, key, whole.into())?;
+    }
     Ok(Reply::Integer(was_set.into()))
 }
 

@@ -1,7 +1,10 @@
 //! Replies that `scripts/redis/differential.py` once found to differ from those of Redis 7.0.
 //! They run in memory as in `command_tests`, so they need no redis-server.
 
+use nokv_client::Timestamp;
+
 use super::command_tests::Store;
+use crate::redis::exec::view::View;
 
 #[test]
 fn options_are_checked_in_order_and_may_repeat() {
@@ -73,4 +76,22 @@ fn combined_scores_are_as_in_redis() {
         ZINTER 2 one up WEIGHTS 1 0 AGGREGATE MIN WITHSCORES -> *2 $1 a $1 1
         ",
     );
+}
+
+/// A write aborts the transactions that watch its key.
+#[test]
+fn a_command_without_effect_writes_only_where_redis_does() {
+    let mut store = Store::new();
+    store.play("SET k a EXAT 4102444800 -> +OK\nSET lasting a -> +OK");
+    for (line, writes) in [
+        ("SETBIT k 7 1", false),
+        ("SETBIT k 7 0", true),
+        ("SETBIT k 8 0", true),
+        ("GETEX k EXAT 4102444800", true),
+        ("GETEX lasting PERSIST", false),
+    ] {
+        let mut view = View::new(Timestamp::compose(1_700_000_000_000, 0));
+        store.run_on(&mut view, line);
+        assert_eq!(!view.changes().is_empty(), writes, "{line}");
+    }
 }

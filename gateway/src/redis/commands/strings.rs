@@ -98,7 +98,8 @@ pub(crate) fn getex(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
         Time::None => return Ok(bulk(Some(&old))),
         time => time.ends_at_ms(),
     };
-    if ends_at_ms != old.ends_at_ms {
+    // Setting the same time again is a change for `WATCH`.
+    if ends_at_ms.is_some() || old.ends_at_ms.is_some() {
         let has_ended = ends_at_ms.is_some_and(|ends_at_ms| ends_at_ms <= scope.view.now().physical_ms());
         scope.change(key, (!has_ended).then(|| Value { ends_at_ms, ..old.clone() }));
     }

@@ -46,7 +46,8 @@ pub struct Config {
     /// Bytes of committed entries that a raft loop applies inline at a time; more go to its apply loop. Default
     /// 32 KiB.
     pub apply_inline_bytes_max: usize,
-    /// Bytes of committed entries that wait for apply, per raft loop, before it takes no more. Default 64 MiB.
+    /// Bytes of one region's committed entries that wait for apply, before the region takes no more. From half of it
+    /// on, over all regions of a raft loop, followers drop incoming entries. Default 64 MiB.
     pub apply_backlog_bytes_max: usize,
     /// Messages waiting in a raft loop's mailbox before more are refused. Default 65,536.
     pub mailbox_messages_max: usize,

@@ -13,6 +13,8 @@ pub struct RaftMetrics {
     round_messages: Histogram,
     /// Raft messages that the network refused at once (queue full, store unknown).
     pub messages_refused: IntCounter,
+    /// Messages with entries that were dropped because apply is behind.
+    pub appends_dropped: IntCounter,
     /// Reads served under the lease.
     pub lease_reads: IntCounter,
     /// Reads that asked the quorum.
@@ -47,6 +49,10 @@ impl Default for RaftMetrics {
             messages_refused: counter(
                 "nokv_raft_messages_refused_total",
                 "Raft messages that the transport refused to send.",
+            ),
+            appends_dropped: counter(
+                "nokv_raft_appends_dropped_total",
+                "Raft messages with entries that were dropped because this store applies too slowly.",
             ),
             lease_reads: counter("nokv_raft_lease_reads_total", "Read views served under the leader's lease."),
             quorum_reads: counter("nokv_raft_quorum_reads_total", "Read views that required confirmation by a quorum."),
@@ -101,6 +107,7 @@ impl RaftMetrics {
             Box::new(self.ready_messages.clone()),
             Box::new(self.round_messages.clone()),
             Box::new(self.messages_refused.clone()),
+            Box::new(self.appends_dropped.clone()),
             Box::new(self.lease_reads.clone()),
             Box::new(self.quorum_reads.clone()),
             Box::new(self.resolved_ts_reads.clone()),

@@ -228,6 +228,7 @@ impl<E: Engine> OpenStore<E> {
                 log: self.log.clone(),
                 network: network.clone(),
                 apply,
+                apply_queue_bytes_max: self.handle.config().apply_backlog_bytes_max / 2,
                 clock: self.clock.clone(),
                 metrics: self.handle.metrics().clone(),
             };

@@ -38,6 +38,8 @@ pub struct RaftLoop<E> {
     pub network: Arc<dyn Network>,
     /// Queue of entries to be applied.
     pub(crate) apply: ApplyDispatcher<E>,
+    /// Bytes in that queue beyond which incoming entries are dropped.
+    pub(crate) apply_queue_bytes_max: usize,
     /// The time.
     pub clock: Arc<dyn Clock>,
     /// Metrics, which all raft loops share.
@@ -82,7 +84,11 @@ impl<E: Engine> RaftLoop<E> {
             if matches!(message, StoreMessage::Stop) {
                 return Ok(false);
             }
-            self.store.handle(message, now)?;
+            if self.apply.sheds(&message, self.apply_queue_bytes_max) {
+                self.metrics.appends_dropped.inc();
+            } else {
+                self.store.handle(message, now)?;
+            }
             taken += 1;
             if taken >= MESSAGES_PER_ITERATION_MAX {
                 break;

@@ -1,13 +1,15 @@
 //! Real threads: what the scripts show on one raft loop holds when the two regions of a merge belong to different ones.
 //! Three stores in this process, two raft loops each, on the network in memory.
 
+mod slow_apply;
+
 use std::future::Future;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
-use nokv_engine::{Cf, Engine as _, MemoryEngine, RaftLog, SharedRaftLog, WriteBatch};
+use nokv_engine::{Cf, Engine, MemoryEngine, RaftLog, SharedRaftLog, WriteBatch};
 use nokv_proto::metapb::{Peer, Region, RegionEpoch};
 use nokv_raftstore::{
     Clock, Config, MergeRequest, MonotonicTime, NewRegion, PeerId, Proposal, Raftstore, RegionExt, RequestContext,
@@ -63,9 +65,18 @@ fn start(
     tick: Duration,
 ) -> (Raftstore<MemoryEngine>, RunningStore) {
     let engine = MemoryEngine::new();
-    let log: Arc<dyn RaftLog> = Arc::new(SharedRaftLog::new(engine.clone()));
-    bootstrap(&engine, log.as_ref(), StoreId(store), &[region(1, "", "m"), region(2, "m", "")]).expect("a new disk");
     let config = Config { seed: store, raft_loops: 2, tick, ..Config::default() };
+    start_on((engine.clone(), Arc::new(SharedRaftLog::new(engine))), store, network, clock, config)
+}
+
+fn start_on<E: Engine>(
+    (engine, log): (E, Arc<dyn RaftLog>),
+    store: u64,
+    network: &MemoryNetwork,
+    clock: &Arc<RealClock>,
+    config: Config,
+) -> (Raftstore<E>, RunningStore) {
+    bootstrap(&engine, log.as_ref(), StoreId(store), &[region(1, "", "m"), region(2, "m", "")]).expect("a new disk");
     let logger = slog::Logger::root(slog::Discard, slog::o!());
     let mut opened = open(engine, log, StoreId(store), config, clock.clone(), &logger).expect("a sound disk");
     network.attach(StoreId(store), Arc::new(opened.inbox.clone()));
@@ -81,12 +92,14 @@ fn start(
 }
 
 /// A view of the region from whoever leads it; waits until somebody does.
-fn leader_of(stores: &[(Raftstore<MemoryEngine>, RunningStore)], id: u64) -> (&Raftstore<MemoryEngine>, Region, u64) {
+fn leader_of<E: Engine>(stores: &[(Raftstore<E>, RunningStore)], id: u64) -> (&Raftstore<E>, Region, u64) {
     let context = RequestContext { region_id: RegionId(id), ..RequestContext::default() };
+    let began = Instant::now();
     loop {
         for (store, _) in stores {
-            if let Ok(view) = block_on(store.view(&context)) {
-                return (store, Region::clone(&view.region), view.term);
+            match block_on(store.view(&context)) {
+                Ok(view) => return (store, Region::clone(&view.region), view.term),
+                Err(error) => assert!(began.elapsed() < Duration::from_secs(120), "region {id} has no leader: {error}"),
             }
         }
         std::thread::yield_now();

@@ -14,6 +14,9 @@ use crate::StoreError;
 use crate::message::StoreMessage;
 use crate::notifier::Notifier;
 
+/// A raft message of more bytes carries entries. Heartbeats, votes and responses are far smaller.
+const SMALL_MESSAGE_BYTES_MAX: usize = 4 << 10;
+
 /// Work for the apply loop.
 #[derive(Debug)]
 pub(crate) enum Work {
@@ -23,6 +26,17 @@ pub(crate) enum Work {
     Decided(ApplyContext),
 }
 
+impl Work {
+    /// The memory of its entries.
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Self::Task(ApplyTask::Entries(entries)) => entries.bytes,
+            Self::Task(_) => 0,
+            Self::Decided(context) => context.batch.encoded_bytes(),
+        }
+    }
+}
+
 /// State that a raft loop and its apply loop share.
 #[derive(Debug)]
 pub(crate) struct Shared {
@@ -30,6 +44,8 @@ pub(crate) struct Shared {
     pub(super) applier: Mutex<Applier>,
     /// Work that was left for the apply loop and is not done, its reports included.
     pub(super) unfinished: AtomicUsize,
+    /// The bytes of that work. They fall to zero whatever raft does, so dropping messages cannot deadlock.
+    pub(super) unfinished_bytes: AtomicUsize,
 }
 
 /// The raft loop's end of the apply queue.
@@ -51,7 +67,8 @@ impl<E: Engine> ApplyDispatcher<E> {
         inline_bytes_max: usize,
         notifier: Arc<dyn Notifier>,
     ) -> (Self, Arc<Shared>, Receiver<Work>) {
-        let shared = Arc::new(Shared { applier: Mutex::new(applier), unfinished: AtomicUsize::new(0) });
+        let (unfinished, unfinished_bytes) = Default::default();
+        let shared = Arc::new(Shared { applier: Mutex::new(applier), unfinished, unfinished_bytes });
         let (queue, works) = crossbeam_channel::unbounded();
         (Self { shared: shared.clone(), engine, queue, inline_bytes_max, notifier }, shared, works)
     }
@@ -83,6 +100,14 @@ impl<E: Engine> ApplyDispatcher<E> {
         Ok(reports)
     }
 
+    /// True if `message` brings large entries while more than `backlog_bytes_max` wait for the apply loop. A replica
+    /// that no quorum needs slows no leader down, so its backlog would grow with the number of regions. The message is
+    /// to be dropped: the leader sends the entries again.
+    pub(crate) fn sheds(&self, message: &StoreMessage, backlog_bytes_max: usize) -> bool {
+        matches!(message, StoreMessage::Raft(envelope) if envelope.message.len() > SMALL_MESSAGE_BYTES_MAX)
+            && self.shared.unfinished_bytes.load(Ordering::Relaxed) > backlog_bytes_max
+    }
+
     /// Number of tasks applied inline: the first ones, if the apply loop has nothing left that comes before.
     fn count_inline(&self, tasks: &[ApplyTask]) -> usize {
         if self.shared.unfinished.load(Ordering::Acquire) > 0 {
@@ -101,6 +126,7 @@ impl<E: Engine> ApplyDispatcher<E> {
 
     fn leave(&self, work: Work) {
         self.shared.unfinished.fetch_add(1, Ordering::Relaxed);
+        self.shared.unfinished_bytes.fetch_add(work.bytes(), Ordering::Relaxed);
         // If the apply loop has ended, then with an error of its own, which stops the node.
         let _ = self.queue.send(work);
     }

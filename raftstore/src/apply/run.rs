@@ -28,10 +28,10 @@ pub(crate) fn run_apply_loop<E: Engine>(
 ) -> Result<(), StoreError> {
     while let Ok(first) = works.recv() {
         let mut context = ApplyContext::default();
-        let mut taken = 0;
+        let (mut taken, mut bytes) = (0, 0);
         let mut next = Some(first);
         while let Some(work) = next {
-            taken += 1;
+            (taken, bytes) = (taken + 1, bytes + work.bytes());
             match work {
                 Work::Task(task) => shared.applier.lock().apply(task, &mut context)?,
                 Work::Decided(decided) => context.append(decided),
@@ -44,6 +44,7 @@ pub(crate) fn run_apply_loop<E: Engine>(
                 return Ok(());
             }
         }
+        shared.unfinished_bytes.fetch_sub(bytes, Ordering::Relaxed);
         // Only now may the raft loop apply by itself again: what it sees then includes all of this.
         shared.unfinished.fetch_sub(taken, Ordering::Release);
     }

@@ -1,0 +1,113 @@
+//! A follower whose engine stalls keeps a bounded backlog over all its regions, and catches up afterwards.
+//! Three stores with one raft loop each; the third never leads.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use nokv_engine::{
+    Cf, Engine, Importer, KeyRange, MemoryEngine, MemoryView, RangeEstimate, Result, SharedRaftLog, WriteBatch,
+};
+use nokv_raftstore::{Config, Proposal, RegionExt as _};
+use nokv_transport::RegionId;
+use nokv_transport::memory::MemoryNetwork;
+
+use crate::{RealClock, block_on, leader_of, start_on};
+
+const VALUE_BYTES: usize = 64 << 10;
+
+/// An engine whose writes wait while its flag is set.
+#[derive(Clone, Debug)]
+struct Stalling(MemoryEngine, Arc<AtomicBool>);
+
+impl Engine for Stalling {
+    type View = MemoryView;
+
+    fn write(&self, batch: &WriteBatch, sync: bool) -> Result<()> {
+        wait_until("the end of the stall", || !self.1.load(Ordering::Relaxed));
+        self.0.write(batch, sync)
+    }
+    fn try_write(&self, batch: &WriteBatch) -> Result<bool> {
+        if self.1.load(Ordering::Relaxed) && !batch.is_empty() { Ok(false) } else { self.0.try_write(batch) }
+    }
+    fn view(&self) -> MemoryView {
+        self.0.view()
+    }
+    fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>> {
+        self.0.get(cf, key)
+    }
+    fn importer(&self, name: &str) -> Result<Box<dyn Importer>> {
+        self.0.importer(name)
+    }
+    fn ingest(&self, name: &str, clear: &[KeyRange<'_>]) -> Result<()> {
+        self.0.ingest(name, clear)
+    }
+    fn discard_import(&self, name: &str) -> Result<()> {
+        self.0.discard_import(name)
+    }
+    fn imports(&self) -> Result<Vec<String>> {
+        self.0.imports()
+    }
+    fn clear_range(&self, range: KeyRange<'_>) -> Result<()> {
+        self.0.clear_range(range)
+    }
+    fn estimate(&self, range: KeyRange<'_>) -> Result<RangeEstimate> {
+        self.0.estimate(range)
+    }
+}
+
+fn wait_until(what: &str, condition: impl Fn() -> bool) {
+    let began = Instant::now();
+    while !condition() {
+        assert!(began.elapsed() < Duration::from_secs(120), "timed out waiting for {what}");
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
+#[test]
+fn the_backlog_of_one_region_makes_a_follower_drop_the_entries_of_another() {
+    let (network, clock) = (MemoryNetwork::instant(), Arc::new(RealClock(Instant::now())));
+    let stores = [1, 2, 3].map(|store| {
+        let mut config = Config { seed: store, apply_backlog_bytes_max: 32 * VALUE_BYTES, ..Config::default() };
+        if store == 3 {
+            // It never campaigns.
+            (config.election_ticks_min, config.election_ticks_max) = (100_000, 100_001);
+        }
+        let engine = MemoryEngine::new();
+        let log = Arc::new(SharedRaftLog::new(engine.clone()));
+        start_on((Stalling(engine, Arc::default()), log), store, &network, &clock, config)
+    });
+    let put = |id: u64, key: &[u8]| loop {
+        let (store, region, term) = leader_of(&stores, id);
+        let mut batch = WriteBatch::new();
+        batch.put(Cf::Raw, key, &vec![7; VALUE_BYTES]);
+        let proposal = Proposal { region_id: RegionId(id), term, epoch: region.epoch(), batch, held: Box::new(()) };
+        match block_on(store.propose(proposal)) {
+            Ok(()) => return,
+            Err(error) => assert!(clock.0.elapsed() < Duration::from_secs(120), "{error}"),
+        }
+    };
+    let [.., (slow, _)] = &stores;
+    let status = |id| slow.region(RegionId(id)).expect("it stays");
+    let has = |key: &[u8]| slow.engine().get(Cf::Raw, key).expect("a sound disk").is_some();
+    put(2, b"n");
+    wait_until("the first write", || has(b"n"));
+
+    slow.engine().1.store(true, Ordering::Relaxed);
+    let dropped = || slow.metrics().appends_dropped.get();
+    for number in 0..=16 {
+        put(1, &[b'a', number]);
+        let committed = leader_of(&stores, 1).0.region(RegionId(1)).expect("it stays").committed_index;
+        wait_until("the commit", || status(1).committed_index >= committed || dropped() > 0);
+    }
+    let before = status(2).last_index;
+    (0..20).for_each(|number| put(2, &[b'z', number]));
+    wait_until("dropped entries", || dropped() > 0 || status(2).last_index >= before + 20);
+    assert!(status(2).last_index < before + 20, "the follower took all entries");
+
+    slow.engine().1.store(false, Ordering::Relaxed);
+    wait_until("the follower to catch up", || has(&[b'a', 16]) && (0..20).all(|number| has(&[b'z', number])));
+    stores.iter().for_each(|(store, _)| store.stop());
+    stores.into_iter().for_each(|(_, running)| running.join());
+}

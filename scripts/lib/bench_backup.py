@@ -162,16 +162,16 @@ def measure_latency(samples: Samples, nodes: Cluster, turns: int) -> None:
         output = subprocess.run([*command, *arguments], check=True, stdout=subprocess.PIPE, text=True).stdout
         return int(re.findall(r'"p99_us": *(\d+)', output)[0]) / 1000
 
-    def back_up() -> None:
-        nodes.run("backup", "delete", str(nodes.run("backup", "create")["id"]))
-
+    backups: list[int] = []
     p99_ms("3")
     for _ in range(turns):
         wait_until("compactions to end", nodes.is_idle)
         os.sync()
         samples["p99 ms without a backup"].append(p99_ms("8", "--no-load"))
-        with repeated(back_up, 0):
+        with repeated(lambda: backups.append(nodes.run("backup", "create")["id"]), 0):
             samples["p99 ms during a backup"].append(p99_ms("8", "--no-load"))
+        while backups:
+            nodes.run("backup", "delete", str(backups.pop()))
 
 
 def measure_feed(samples: Samples, nodes: Cluster) -> None:

@@ -5,6 +5,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -14,6 +15,9 @@ use crate::{Error, Listing, Result, Target};
 
 /// Ends the name of a file that is being written.
 const TEMPORARY: &str = ".tmp";
+/// A file is written in pieces of this size, with a pause between them.
+const PIECE_BYTES: usize = 128 << 10;
+const PIECE_PAUSE: Duration = Duration::from_micros(500);
 
 /// The target of a `file://` URL. Its calls need a tokio runtime.
 #[derive(Clone, Debug)]
@@ -59,13 +63,47 @@ fn write(root: &Path, path: &Path, content: &[u8]) -> io::Result<()> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(format!(".{unique:016x}{TEMPORARY}"));
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o640).open(&temporary)?;
-    let written = file.write_all(content).and_then(|()| file.sync_all()).and_then(|()| fs::rename(&temporary, path));
+    let written =
+        write_paced(&mut file, content).and_then(|()| file.sync_all()).and_then(|()| fs::rename(&temporary, path));
     if written.is_err() {
         let _ = fs::remove_file(&temporary);
     }
     written?;
     // Another writer may have created a folder without having synced it yet.
     path.ancestors().skip(1).take_while(|folder| folder.starts_with(root)).try_for_each(|it| File::open(it)?.sync_all())
+}
+
+/// Sends `content` to the disk in small pieces. The disk may also hold a raft log, whose syncs would otherwise wait for
+/// the whole file.
+fn write_paced(file: &mut File, content: &[u8]) -> io::Result<()> {
+    for (number, piece) in content.chunks(PIECE_BYTES).enumerate() {
+        if number > 0 {
+            write_back(file)?;
+            std::thread::sleep(PIECE_PAUSE);
+        }
+        file.write_all(piece)?;
+    }
+    Ok(())
+}
+
+/// Waits until the device has been given the file's data. Unlike a sync, it commits no journal and flushes no cache.
+#[cfg(target_os = "linux")]
+#[allow(unsafe_code)]
+fn write_back(file: &File) -> io::Result<()> {
+    use std::os::fd::AsRawFd as _;
+    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+    // SAFETY: the call takes no pointer, and the descriptor is open.
+    if unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) } == 0 {
+        return Ok(());
+    }
+    // The kernel reports a failed write only once, so the final sync would succeed.
+    let error = io::Error::last_os_error();
+    if error.kind() == ErrorKind::Unsupported { Ok(()) } else { Err(error) }
+}
+
+#[cfg(not(target_os = "linux"))]
+fn write_back(file: &File) -> io::Result<()> {
+    file.sync_data()
 }
 
 fn list(folder: &Path) -> io::Result<Listing> {

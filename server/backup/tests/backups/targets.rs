@@ -70,3 +70,14 @@ async fn write_samples() {
         write_sample_log(&storage).await;
     }
 }
+
+#[tokio::test]
+async fn a_file_that_is_written_in_pieces_is_read_back_whole() {
+    let directory = tempfile::tempdir().unwrap();
+    let target = DirectoryTarget::new(directory.path());
+    for bytes in [0, 128 << 10, (128 << 10) + 1, 1_000_000] {
+        let content: Vec<u8> = std::iter::repeat_with(|| fastrand::u8(..)).take(bytes).collect();
+        target.put("file", content.clone().into()).await.unwrap();
+        assert!(target.get("file").await.unwrap() == content, "{bytes} bytes");
+    }
+}

@@ -12,14 +12,15 @@ use nokv_proto::nokvpb::restore_step_request::Step;
 use nokv_proto::nokvpb::{RestoreMapping, RestoreRange, RestoreStepRequest, RestoreStepResponse};
 use nokv_raftstore::{RegionError, RegionExt as _, RequestContext, Role, marks};
 use prost::Message;
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, OwnedMutexGuard, Semaphore};
 
 use super::mapping::{owned, restored_key};
 use super::{RestoreError, Result, records, refused};
 use crate::executor::{ExecuteError, Executor};
 use crate::uncached::Uncached;
 
-/// Files that a store has in memory at a time.
+/// Files that a store has in memory at a time. One is decoded, which takes several times its size; the other is
+/// downloaded meanwhile.
 const FILES_MAX: usize = 2;
 /// Size of a proposal, in bytes, unless one record is larger.
 const BATCH_BYTES: usize = 1 << 20;
@@ -32,6 +33,7 @@ pub struct RestoreSteps<E: Engine> {
     executor: Executor<E>,
     locations: Locations,
     files: Arc<Semaphore>,
+    decoded: Arc<Mutex<()>>,
     batch_bytes: usize,
     has_threads: bool,
 }
@@ -41,6 +43,7 @@ pub struct RestoreSteps<E: Engine> {
 struct Selected {
     file: String,
     records: Vec<Placed>,
+    _turn: Option<OwnedMutexGuard<()>>,
 }
 
 struct Placed {
@@ -65,7 +68,7 @@ impl<E: Engine> RestoreSteps<E> {
     /// For the regions of `executor`, reading only below `locations`.
     pub fn new(executor: Executor<E>, locations: Locations) -> Self {
         let files = Arc::new(Semaphore::new(FILES_MAX));
-        Self { executor, locations, files, batch_bytes: BATCH_BYTES, has_threads: true }
+        Self { executor, locations, files, decoded: Arc::default(), batch_bytes: BATCH_BYTES, has_threads: true }
     }
 
     /// The same for the simulator: on the calling thread only, and with proposals of `batch_bytes`.
@@ -159,6 +162,7 @@ impl<E: Engine> RestoreSteps<E> {
         };
         let storage = self.locations.open(&request.location)?;
         let content = storage.target.get(&file.name).await?;
+        let turn = self.decoded.clone().lock_owned().await;
         let (mapping, window) = (mapping.clone(), request.after_ts.saturating_add(1)..=request.up_to_ts);
         let select = move || {
             let records = file.decode(&content, storage.key.as_ref())?.into_iter();
@@ -169,7 +173,7 @@ impl<E: Engine> RestoreSteps<E> {
                 return refused(format!("a key in backup file {} is too long under the new prefix", file.name));
             }
             records.sort_by(|one, other| one.position.cmp(&other.position));
-            Ok(Selected { file: file.name, records })
+            Ok(Selected { file: file.name, records, _turn: Some(turn) })
         };
         if !self.has_threads {
             return select();

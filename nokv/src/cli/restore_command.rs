@@ -25,7 +25,7 @@ use super::exit::{Answer, Exit, Failure};
 use super::find_args::unreached;
 use super::moment::{Moment, date_of};
 use super::region::args::ClusterArgs;
-use super::signals::stop_signal;
+use super::signals::interruption;
 
 /// The least time for which a restore that has begun is retried without progress.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -100,7 +100,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<Answer, Failure> {
             _ => Action::Start,
         };
         let request = RestoreRequest { action: action.into(), source: Some(args.source()?), ..Default::default() };
-        let interrupted = stop_signal().map_err(|error| Failure::error(error.to_string()))?;
+        let interrupted = interruption()?;
         tokio::select! {
             job = follow(placement.link(), request, Duration::from_secs(args.cluster.stores.timeout)) => job,
             _ = interrupted => {

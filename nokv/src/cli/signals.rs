@@ -10,13 +10,17 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::exit::Failure;
 use crate::node::end_process;
 
+/// [`stop_signal`] for a command.
+pub(super) fn interruption() -> Result<impl Future<Output = &'static str> + Send + 'static, Failure> {
+    stop_signal().map_err(|error| Failure::error(format!("failed to install signal handlers: {error}")))
+}
+
 /// What a server runs until: the first signal, which is logged.
 ///
 /// # Errors
 /// As [`stop_signal`], for the operator.
 pub(super) fn until_stopped(log: &Logger) -> Result<impl Future<Output = ()> + Send + 'static, Failure> {
-    let signal =
-        stop_signal().map_err(|error| Failure::error(format!("failed to install signal handlers: {error}")))?;
+    let signal = interruption()?;
     let log = log.clone();
     Ok(async move {
         let name = signal.await;

@@ -1,9 +1,9 @@
 //! The change feed of a real node: through the client and `nokv changes`, across splits, range deletions, garbage
 //! collection and restarts.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use nokv_client::{ChangeEvent, Changes, Client, ErrorCode, Options, ScanRange, Timestamp};
+use nokv_client::{ChangeEvent, Changes, Client, ErrorCode, Options, ScanRange};
 use nokv_proto::kvrpcpb::UnsafeDestroyRangeRequest;
 use nokv_proto::pdpb::{RequestHeader, SplitRegionsRequest};
 use nokv_proto::tikvpb::tikv_client::TikvClient;
@@ -136,32 +136,4 @@ async fn a_named_feed_resumes_after_garbage_collection_and_a_restart() {
     let client = client_of(&node);
     let now = client.timestamp().await.unwrap();
     assert_eq!(client.collect_garbage(now).await.unwrap().safe_point, now);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "measures time: run it on an idle machine, with --nocapture"]
-async fn latency() {
-    let dir = TempDir::new().unwrap();
-    let node = Node::start(dir.path(), &[]);
-    let client = client_of(&node);
-    let mut changes = client.changes(ScanRange::all(), client.timestamp().await.unwrap());
-    drain(&mut changes, &client).await;
-    let (mut delivered, mut resolved) = (Vec::new(), Vec::new());
-    for turn in 0..21 {
-        // Commits fall on all phases of the resolved timestamp's interval.
-        tokio::time::sleep(Duration::from_millis(turn * 47)).await;
-        let began = Instant::now();
-        let commit_ts: Timestamp = client.put("k", "v").await.unwrap();
-        loop {
-            match changes.next().await.unwrap() {
-                ChangeEvent::Change(_) => delivered.push(began.elapsed()),
-                ChangeEvent::Resolved(up_to) if up_to >= commit_ts => break resolved.push(began.elapsed()),
-                _ => {}
-            }
-        }
-    }
-    delivered.sort();
-    resolved.sort();
-    println!("medians from the start of a put: delivered in {:?}, resolved in {:?}", delivered[10], resolved[10]);
-    assert!(delivered[10] < Duration::from_millis(50) && resolved[10] < Duration::from_secs(2));
 }

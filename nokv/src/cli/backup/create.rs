@@ -10,7 +10,7 @@ use super::command::CreateArgs;
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::exit::{Answer, Failure};
 use crate::cli::moment::date_of;
-use crate::cli::signals::stop_signal;
+use crate::cli::signals::interruption;
 
 pub(super) async fn run(args: &CreateArgs) -> Result<Answer, Failure> {
     let mut request = CreateBackupRequest {
@@ -20,7 +20,7 @@ pub(super) async fn run(args: &CreateArgs) -> Result<Answer, Failure> {
         without_users: args.without_users,
         resume_id: args.resume.unwrap_or(0),
     };
-    let stop = stop_signal().map_err(|error| Failure::error(format!("cannot handle signals: {error}")))?;
+    let stop = interruption()?;
     let bar = progress_bar("{bar:30} {pos}/{len} ranges, {elapsed}, {wide_msg}");
     let created = on_leader(&args.at.cluster, async |mut client| {
         let mut updates = client.create_backup(request.clone()).await?.into_inner();

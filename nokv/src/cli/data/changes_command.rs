@@ -13,7 +13,7 @@ use crate::cli::cluster::placement_calls::said;
 use crate::cli::connect::{ConnectArgs, Timestamps};
 use crate::cli::exit::{Answer, Failure};
 use crate::cli::moment::Moment;
-use crate::cli::signals::stop_signal;
+use crate::cli::signals::interruption;
 
 /// Interval between acknowledgements of a named feed.
 const ACKNOWLEDGE: Duration = Duration::from_secs(5);
@@ -74,8 +74,7 @@ pub(crate) fn run(args: &ChangesArgs) -> Result<Answer, Failure> {
         let changes = subscribe(&client, args, from).await?;
         acknowledge(&mut named, from).await?;
         let mut printed = from;
-        let stop =
-            stop_signal().map_err(|error| Failure::error(format!("failed to install signal handlers: {error}")))?;
+        let stop = interruption()?;
         let until = if args.no_follow { now } else { Timestamp::MAX };
         tokio::select! {
             outcome = follow(changes, args, until, &mut named, &mut printed) => outcome?,

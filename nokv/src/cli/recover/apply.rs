@@ -20,7 +20,7 @@ use crate::cli::cluster::placement_calls::said;
 use crate::cli::exit::{Answer, Exit, Failure};
 use crate::cli::moment::date_of;
 use crate::cli::region::args::ClusterArgs;
-use crate::cli::signals::stop_signal;
+use crate::cli::signals::interruption;
 use crate::cli::table::Table;
 
 const PLAN_AGAIN: &str = "run `nokv recover plan` again";
@@ -147,8 +147,7 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<Answer, Failure> {
         let value = json!({ "recovery_number": number, "regions": [] });
         return Ok(said(args.cluster.output.json, format!("recovery {number} is already complete"), &value));
     }
-    let signal =
-        stop_signal().map_err(|error| Failure::error(format!("failed to install signal handlers: {error}")))?;
+    let signal = interruption()?;
     let calls = Calls { args: &args.cluster, situation: &situation };
     let executed = tokio::select! {
         executed = execute(&calls, args.accept_loss) => executed,

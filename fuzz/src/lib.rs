@@ -17,6 +17,8 @@
 //! | [`backup`] | files of backups: the envelope, records, manifests, segments of a log |
 //! | [`salvage`] | what salvage reads: the raft log's files and entries, RocksDB's manifest |
 //! | [`wire`] | messages between nodes: log entries, envelopes, snapshots |
+//! | [`raft_connection`] | the preface, hello and frames of a connection between nodes |
+//! | [`raft_log`] | the raft log's files, as a start reads them |
 //! | [`text`] | text from people and their programs: topology files, keys on the command line, Redis requests |
 //! | [`payloads`] | binary data from users: exports, and JSON, MessagePack and `struct` in Redis scripts |
 //! | [`load`] | files that users load: NDJSON, JSON arrays and CSV |
@@ -31,6 +33,8 @@ pub mod disk;
 pub mod load;
 pub mod mutate;
 pub mod payloads;
+pub mod raft_connection;
+pub mod raft_log;
 pub mod salvage;
 pub mod targets;
 pub mod text;

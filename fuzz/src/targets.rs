@@ -1,7 +1,7 @@
 //! All targets, by name.
 //! A new decoder needs a target here. Each has valid examples, from which inputs are made.
 
-use crate::{backup, disk, load, payloads, salvage, text, wire};
+use crate::{backup, disk, load, payloads, raft_connection, raft_log, salvage, text, wire};
 
 /// A decoder and its examples.
 #[derive(Clone, Copy, Debug)]
@@ -15,7 +15,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 21] = [
+pub const TARGETS: [Target; 23] = [
     Target { name: "keys", run: disk::keys, examples: disk::key_examples },
     Target { name: "records", run: disk::records, examples: disk::record_examples },
     Target { name: "spaces", run: disk::spaces, examples: disk::space_examples },
@@ -27,6 +27,8 @@ pub const TARGETS: [Target; 21] = [
     Target { name: "backup", run: backup::files, examples: backup::examples },
     Target { name: "log_backup", run: backup::log, examples: backup::log_examples },
     Target { name: "salvage", run: salvage::files, examples: salvage::examples },
+    Target { name: "raft_log", run: raft_log::files, examples: raft_log::examples },
+    Target { name: "raft_connection", run: raft_connection::connection, examples: raft_connection::examples },
     Target { name: "log_entry", run: wire::log_entry, examples: wire::log_entry_examples },
     Target { name: "envelope", run: wire::envelope, examples: wire::envelope_examples },
     Target { name: "snapshot", run: wire::snapshot, examples: wire::snapshot_examples },

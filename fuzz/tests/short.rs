@@ -19,6 +19,8 @@ const BYTES_MAX: usize = 2 << 20;
 const BYTES_MAX_FOR_EACH: usize = 512;
 /// raft-rs's protobuf runtime reserves up to this for a length that it has not checked; `salvage` may run it thrice.
 const RESERVED_BY_PROTOBUF: usize = 10_000_000;
+/// The raft log's index reserves up to this for missing entries that a later record may supply, once for each group.
+const RESERVED_FOR_A_GAP: usize = 32 << 20;
 
 #[test]
 fn no_input_brings_a_decoder_down() {
@@ -37,7 +39,11 @@ fn feed(target: &Target, input: &[u8]) {
     let region = Region::new(ALLOCATOR);
     (target.run)(input);
     let bytes = region.change().bytes_allocated;
-    let reserved = if target.name == "salvage" { 3 * RESERVED_BY_PROTOBUF } else { 0 };
+    let reserved = match target.name {
+        "salvage" => 3 * RESERVED_BY_PROTOBUF,
+        "raft_log" => 4 * RESERVED_FOR_A_GAP,
+        _ => 0,
+    };
     let bound = BYTES_MAX + reserved + input.len() * BYTES_MAX_FOR_EACH;
     assert!(bytes <= bound, "{} took {bytes} bytes for {}", target.name, input.escape_ascii());
 }

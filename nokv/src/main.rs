@@ -7,7 +7,18 @@ use std::process::ExitCode;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// Returns the free memory of this thread, and of the allocator's arenas, to the system.
+#[allow(unsafe_code)]
+fn release_free_memory() {
+    // SAFETY: this is the signature in `mimalloc.h`. Any thread may call the function at any time.
+    unsafe extern "C" {
+        safe fn mi_collect(force: bool);
+    }
+    mi_collect(true);
+}
+
 fn main() -> ExitCode {
+    nokv_gateway::redis::release_script_memory_with(release_free_memory);
     nokv::logging::abort_on_panic();
     nokv::cli::run()
 }

@@ -35,5 +35,5 @@ pub use connection::in_memory::InMemoryRedis;
 pub use connection::serve::serve;
 pub use protocol::decode::{Decoder, Invalid, Request};
 #[doc(hidden)]
-pub use script::run_with_decoders;
+pub use script::{release_script_memory_with, run_with_decoders};
 pub(crate) use sweep::sweep_databases;

@@ -18,6 +18,8 @@ pub(super) const BYTES_MAX: usize = 64 << 20;
 pub(super) const NO_MEMORY: &str = "not enough memory";
 /// Shared memory is taken in whole steps, so a script that needs less than one never waits.
 const STEP_BYTES: usize = 1 << 20;
+/// Memory of a script that is left to the allocator, for the next one.
+const KEPT_BYTES_MAX: usize = 2 << 20;
 /// Smaller allocations are not refused, because mlua makes some where Lua cannot report a failure. The script is
 /// stopped at its next instructions instead.
 const REFUSED_BYTES_MIN: usize = 64 << 10;
@@ -27,6 +29,15 @@ const PAUSE: Duration = Duration::from_millis(5);
 
 /// mlua's allocator, which is the same for all states.
 static ALLOCATOR: OnceLock<ffi::lua_Alloc> = OnceLock::new();
+
+/// See [`release_script_memory_with`].
+static RELEASE: OnceLock<fn()> = OnceLock::new();
+
+/// Sets the function that returns a thread's free memory to the system. It is called after each large script: an
+/// allocator that keeps memory for each thread would otherwise keep it for all the threads of scripts.
+pub fn release_script_memory_with(release: fn()) {
+    RELEASE.get_or_init(|| release);
+}
 
 thread_local! {
     /// Of the script that runs on this thread.
@@ -55,7 +66,12 @@ impl Counted {
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        USAGE.set(None);
+        let usage = USAGE.take();
+        if let Some(release) =
+            RELEASE.get().filter(|_| usage.as_ref().is_some_and(|usage| usage.held.bytes() > KEPT_BYTES_MAX))
+        {
+            release();
+        }
     }
 }
 

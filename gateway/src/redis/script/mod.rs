@@ -32,5 +32,6 @@ mod variadic;
 mod tests;
 
 pub use fuzzing::run_with_decoders;
+pub use memory::release_script_memory_with;
 pub(super) use run::{Asked, Ended, Script, compile, run};
 pub(super) use values::sha1;

@@ -209,6 +209,20 @@ def distinct_keys() -> None:
     expect("30 MGET of 50 at once", together(30, lambda _: Redis().ask("MGET", *keys[:50])), SERVED, "TRYAGAIN")
 
 
+def http_values() -> None:
+    keys = [f"k{number}" for number in range(70)]
+    for key in keys:
+        put(key, 4 * MIB)
+    expect("/get of 70 keys of 4 MiB", post("/get", {"keys": keys}), "413 ")
+    expect("/txn that gets them", post("/txn", {"then": [{"get": {"key": key}} for key in keys]}), "413 ")
+    for path in ("/kv?limit=100", "/export"):
+        status = request("GET", path)[0]
+        expect(f"GET {path}", SERVED if status == 200 else str(status), SERVED)
+    expect("20 /get of them at once", together(20, lambda _: post("/get", {"keys": keys})), "413 ", "503 ")
+    padded = {"keys": ["k" * (11 * MIB)]}
+    expect("100 bodies of 11 MiB at once", together(100, lambda _: post("/get", padded)), "413 ")
+
+
 def kept_replies() -> None:
     redis = Redis()
     redis.prepare("SET", "large", b"x" * 1_000_000)
@@ -251,6 +265,7 @@ CASES = {
         scripts,
         large_requests,
         distinct_keys,
+        http_values,
         kept_replies,
         unread_replies,
     )

@@ -61,6 +61,24 @@ fn small_requests_and_idle_connections_take_little_memory() {
     connection.expect(&[("EXISTS k1", ":0")]);
 }
 
+/// Lua ends the process if an allocation fails outside a protected call, so the limit is met at several offsets.
+#[test]
+fn a_script_that_fills_its_memory_with_small_values_is_stopped() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &["--status-addr", "off"]);
+    let gateway = Gateway::start(&node);
+    let mut connection = gateway.connect();
+    let fill = "local t, s = {}, ('x'):rep(1e3):rep(1e3) collectgarbage() collectgarbage('stop') \
+        for i = 1, 62 do t[i] = s .. i end local pad = ('y'):rep(ARGV[1])";
+    let endless = "while true do t = {t} end";
+    let decode = "pcall(cjson.decode, '[' .. ('[[]],'):rep(100):rep(1e3) .. '1]')";
+    for (offset, last) in (0..4).zip([endless, decode].into_iter().cycle()) {
+        let refused = connection.ask(&format!("EVAL \"redis.call('SET', 'k', 1) {fill} {last}\" 0 {}", offset * 17));
+        assert!(refused.ends_with("nothing was written"), "{offset}: {refused}");
+    }
+    connection.expect(&[("EXISTS k", ":0")]);
+}
+
 #[test]
 fn one_request_is_refused_above_its_budget_and_a_pipeline_is_served_in_parts() {
     let dir = TempDir::new().unwrap();

@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::memory::{self, BYTES_MAX, Counted, NO_MEMORY};
 use super::{bits, json, json_decode, msgpack, structs, values, variadic};
 use crate::limits::budget::DATA;
+use crate::limits::memory::Pool;
 use crate::redis::commands::server_commands::REDIS_VERSION;
 use crate::redis::protocol::reply::Reply;
 
@@ -58,6 +59,9 @@ pub(in super::super) fn run(script: &Script, calls: &mpsc::Sender<Asked>) -> End
     if memory::is_starved() {
         return Ended::Stopped("TRYAGAIN other requests use the gateway's memory; nothing was written".to_owned());
     }
+    if memory::is_exhausted() {
+        return Ended::Stopped(format!("ERR {}", too_large()));
+    }
     ended.unwrap_or_else(|error| match error {
         mlua::Error::MemoryError(_) => Ended::Stopped(format!("ERR {}", too_large())),
         error => Ended::Stopped(format!("ERR the script was stopped: {error}")),
@@ -66,11 +70,11 @@ pub(in super::super) fn run(script: &Script, calls: &mpsc::Sender<Asked>) -> End
 
 fn try_run(script: &Script, calls: &mpsc::Sender<Asked>) -> mlua::Result<Ended> {
     let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new().catch_rust_panics(false))?;
-    memory::limit(&lua)?;
+    let _limited = memory::limit(&lua)?;
     let api = api(&lua, script, calls)?;
     let is_over = Rc::new(Cell::new(false));
     let over = is_over.clone();
-    api.set("is_over", lua.create_function(move |_, ()| Ok(over.get()))?)?;
+    api.set("is_over", lua.create_function(move |_, ()| Ok(over.get() || memory::is_exhausted()))?)?;
     let lacked_memory = Rc::new(Cell::new(false));
     let lacked = lacked_memory.clone();
     api.set("text", lua.create_function(move |_, failure: Value| Ok(text_of(&failure, &lacked)))?)?;
@@ -114,9 +118,11 @@ fn try_run(script: &Script, calls: &mpsc::Sender<Asked>) -> mlua::Result<Ended> 
 
 /// The error that running this text would begin with, if it is no script.
 pub(in super::super) fn compile(text: &[u8]) -> Result<(), String> {
-    let lua = Lua::new();
-    let chunk =
-        memory::limit(&lua).and_then(|()| lua.load(text).set_name(NAME).set_mode(ChunkMode::Text).into_function());
+    // The caller's thread must not wait for shared memory.
+    static UNSHARED: Pool = Pool::new(usize::MAX / 2);
+    let (_counted, lua) = (Counted::begin(&UNSHARED), Lua::new());
+    let chunk = memory::limit(&lua)
+        .and_then(|_limited| lua.load(text).set_name(NAME).set_mode(ChunkMode::Text).into_function());
     chunk.map(drop).map_err(|error| match error {
         mlua::Error::SyntaxError { message, .. } => no_script(&message),
         error => format!("ERR {error}"),
@@ -135,7 +141,7 @@ fn too_large() -> String {
 fn stop_in_time(lua: &Lua, time_max: Duration, is_over: Rc<Cell<bool>>) -> mlua::Result<()> {
     let began = Instant::now();
     lua.set_hook(HookTriggers::new().every_nth_instruction(INSTRUCTIONS), move |_, _| {
-        if began.elapsed() < time_max && !memory::is_starved() {
+        if began.elapsed() < time_max && !memory::is_exhausted() {
             return Ok(VmState::Continue);
         }
         is_over.set(true);

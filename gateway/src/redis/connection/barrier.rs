@@ -10,6 +10,7 @@ use crate::limits::budget::Budget;
 use crate::redis::commands::client_commands::name_it;
 use crate::redis::commands::server_commands::REDIS_VERSION;
 use crate::redis::commands::table::Action;
+use crate::redis::exec::call::Call;
 use crate::redis::exec::view::Key;
 use crate::redis::protocol::decode::Request;
 use crate::redis::protocol::number::integer;
@@ -178,7 +179,12 @@ impl Connection {
                     continue;
                 }
                 Action::Entries(_) | Action::Waits(_) | Action::Range(_) | Action::Script(_) => {
-                    match self.call(command, args).await {
+                    // Not an error of this command: the others must not run without it.
+                    let database = match self.database().await {
+                        Ok(database) => database,
+                        Err(failed) => return failed,
+                    };
+                    match Call::new(command, args, database, self.shared.limits.key_bytes) {
                         Ok(call) => {
                             calls.push(call);
                             replies.push(None);

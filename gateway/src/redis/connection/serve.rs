@@ -53,7 +53,7 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn new(gateway: Gateway) -> Self {
+    pub(crate) fn new(gateway: Gateway) -> Self {
         let options = gateway.client().options();
         let string_bytes = options.value_bytes_max.saturating_sub(HEAD_BYTES_MAX);
         Self {

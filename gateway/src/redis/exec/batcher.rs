@@ -61,6 +61,8 @@ struct Waiting {
 struct Worker {
     shared: Arc<Shared>,
     lane: LaneId,
+    /// False if it is dropped by a runtime that shuts down, which would drop a successor in the same way.
+    has_run: bool,
 }
 
 impl CommandBatcher {
@@ -78,7 +80,7 @@ impl CommandBatcher {
             lane.takes_worker(since)
         };
         if needs_worker {
-            Worker { shared: shared.clone(), lane: id }.start();
+            Worker { shared: shared.clone(), lane: id, has_run: false }.start();
         }
         replied.await.unwrap_or_else(|_| ended())
     }
@@ -119,7 +121,8 @@ impl Worker {
         }
     }
 
-    async fn work(self) {
+    async fn work(mut self) {
+        self.has_run = true;
         loop {
             // Whatever has arrived by now is read first, and joins.
             tokio::task::yield_now().await;
@@ -142,14 +145,14 @@ impl Drop for Worker {
             let mut lanes = self.shared.rounds.0.lock();
             let Some(lane) = lanes.get_mut(&self.lane) else { return };
             lane.workers -= 1;
-            let needs_worker = lane.takes_worker(Instant::now());
+            let needs_worker = self.has_run && lane.takes_worker(Instant::now());
             if lane.workers == 0 {
                 lanes.remove(&self.lane);
             }
             needs_worker
         };
         if needs_worker {
-            Self { shared: self.shared.clone(), lane: self.lane }.start();
+            Self { shared: self.shared.clone(), lane: self.lane, has_run: false }.start();
         }
     }
 }
@@ -213,5 +216,31 @@ async fn write(shared: &Arc<Shared>, batch: Vec<Waiting>) {
     };
     for (reply, outcome) in replies.into_iter().zip(outcomes) {
         let _ = reply.send(outcome);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use nokv_client::{Client, Options};
+    use nokv_spaces::{Database, SpaceId};
+
+    use super::*;
+    use crate::Gateway;
+    use crate::redis::commands::table::by_name;
+
+    #[test]
+    fn a_runtime_shuts_down_while_commands_wait() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let shared = runtime.block_on(async {
+            let client = Client::connect_to_cluster([], Options::default());
+            let shared = Arc::new(Shared::new(Gateway::new(client, slog::Logger::root(slog::Discard, slog::o!()))));
+            let (command, args) = (by_name("get").unwrap(), vec!["get".into(), "key".into()]);
+            let call = Call { command, args, database: Database::new(SpaceId(1)) };
+            assert_eq!(CommandBatcher::run(&shared, &call.only_key().unwrap(), call).now_or_never(), None);
+            shared
+        });
+        drop(runtime);
+        assert!(shared.rounds.0.lock().is_empty());
     }
 }

@@ -17,7 +17,7 @@ END
 
 # The commit of the release from which a rolling upgrade must work.
 readonly PREVIOUS_RELEASE=6e9c5a3
-ALL=(advisories seeds serializable mutations recoveries damage wire redis-suite http-suite compat-tls)
+ALL=(advisories seeds serializable gateways mutations recoveries damage wire redis-suite http-suite compat-tls)
 ALL+=(redis-differential)
 for script in scripts/scenarios/*.sh; do
   ALL+=("$(basename "$script" .sh)")
@@ -74,6 +74,7 @@ run() {
     advisories) cargo-deny --locked check advisories ;;
     seeds) "${NOKV_BIN%/*}/nokv-sim" --seeds 360..10360 --jobs "$(nproc)" ;;
     serializable) "${NOKV_BIN%/*}/nokv-sim" --scenarios serializable --seeds 0..10000 --seconds 3 --jobs "$(nproc)" ;;
+    gateways) "${NOKV_BIN%/*}/nokv-sim" --scenarios gateways --seeds 0..2000 --jobs "$(nproc)" ;;
     mutations) "${NOKV_BIN%/*}/nokv-sim" --mutations ;;
     recoveries) cargo test --package nokv-sim --all-features --locked --test recoveries -- --ignored ;;
     damage) NOKV_DAMAGE=all cargo test --workspace --all-features --locked --test damage ;;

@@ -37,6 +37,7 @@
 //! | | to placement: `placement_way`, `reporting`, `lock_waits`; at the addresses of others: `stranger` |
 //! | [`faults`] | one file a kind of fault |
 //! | [`workloads`] | registers, bank, ledgers, lists, inserts, raw keys, long reads; our client and client-go |
+//! | [`gateways`] | real gateways as the clients, with Redis and HTTP users |
 //! | [`backups`] | full and incremental backups, each compared with a read at its timestamp |
 //! | [`checkers`] | checkers of their histories; pure, each tested with an anomaly of its kind |
 //! | [`invariants`] | invariants at every moment, checked from outside; one file a rule |
@@ -48,7 +49,8 @@
 //! | [`random`], [`trace`], [`cli`] | the seed's streams; the record of a run; the command line |
 //!
 //! Invariants: no thread, clock or random source but the seed's within a run (tokio's current-thread runtime with
-//! paused time; `select!` only `biased`; ordered maps); the same seed gives the same trace, byte for byte, in every
+//! paused time; `select!` only `biased`; ordered maps; a Lua script has a thread, but the run stands still while that
+//! works); the same seed gives the same trace, byte for byte, in every
 //! process; a checker or rule that cannot fail is a defect, so each is shown an anomaly by a test.
 //!
 //! Stand-ins for production code, which must be kept like it: `world/raft_task.rs` for `RaftLoop::run`,
@@ -63,6 +65,7 @@ pub mod backups;
 pub mod checkers;
 pub mod cli;
 pub mod faults;
+pub mod gateways;
 pub mod invariants;
 pub mod isolation;
 pub mod mutations;

@@ -2,13 +2,14 @@
 //! the simulator finds each. A simulator that does not find them would not find real ones either.
 //!
 //! The mistakes are the failpoints of the crates under test, compiled in by the feature `failpoints` only; their names
-//! are in [`failpoint`], and those of the client's validation in the client. Some are seen by scripts of `raftstore`
-//! and `percolator` instead; the list stands there.
+//! are in [`failpoint`], and those of the client's validation and of the gateway in those crates. Some are seen by
+//! scripts of `raftstore` and `percolator` instead; the list stands there.
 
 use std::process::ExitCode;
 
 use nokv_client::failpoints as validation;
 use nokv_engine::failpoint;
+use nokv_gateway::testing::failpoints as gateway;
 
 /// A mistake to find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +27,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 65] = [
+pub const MUTATIONS: [Mutation; 70] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -88,6 +89,11 @@ pub const MUTATIONS: [Mutation; 65] = [
     mutation(validation::SKIP_RANGE_VALIDATION, "client: validate", 50),
     mutation(validation::VALIDATE_WITHOUT_TIMESTAMP, "client: validate", 50),
     mutation(validation::VALIDATE_ONCE, "client: validate", 50),
+    mutation(gateway::FLUSH_AFTER_REPLY, "gateway: flush", 40),
+    mutation(gateway::FLUSH_PAGE_BY_PAGE, "gateway: flush", 40),
+    mutation(gateway::FORGET_UNCHANGED_CLAIMS, "gateway: indexes", 40),
+    mutation(gateway::TRUST_EXPIRED_ENTRIES, "gateway: indexes", 40),
+    mutation(gateway::LINDEX_WITHOUT_SNAPSHOT, "gateway: lists", 40),
     mutation(failpoint::TRUST_STALE_PRIMARY, "client-go: status", 500),
     mutation(failpoint::IGNORE_KEYLESS_ROLLBACK, "client-go: rollback", 20),
     mutation(failpoint::BOUND_FROM_CHECKED_KEYS, "client-go: prewrite", 200),
@@ -137,6 +143,7 @@ pub fn find(mutation: &Mutation, seconds: u64) -> Option<(u64, String)> {
             "server: feed" => Scenario::of(&crate::scenario::FEEDS, seed),
             "server: belonging" => Scenario::of(&STRANGE, seed),
             "client: validate" => Scenario::of(&crate::isolation::SERIALIZABLE, seed),
+            place if place.starts_with("gateway") => Scenario::of(&crate::gateways::GATEWAYS, seed),
             place if place.starts_with("client-go") => Scenario::of(&GO_CLIENTS, seed),
             _ => Scenario::of_seed(seed),
         };

@@ -209,8 +209,9 @@ pub(crate) fn with_early_compaction(config: Config, random: &mut Random) -> Conf
 
 pub(crate) fn regions(scenario: &Scenario) -> Vec<Region> {
     let mut bounds = vec![Bytes::new()];
-    let splits = SPLITS.iter().take(scenario.regions.saturating_sub(1));
-    bounds.extend(splits.map(|split| Key::encode(split.as_bytes()).into_encoded()));
+    let splits = if scenario.has_gateways() { crate::gateways::first_splits() } else { SPLITS.map(Bytes::from) };
+    bounds
+        .extend(splits.iter().take(scenario.regions.saturating_sub(1)).map(|split| Key::encode(split).into_encoded()));
     bounds.push(Bytes::new());
     (1..)
         .zip(bounds.iter().zip(bounds.iter().skip(1)))
@@ -251,7 +252,12 @@ async fn phases(world: &Arc<World>, options: &RunOptions, random: &mut Random) -
     let backups = crate::backups::Backups::begin(&workloads).await?;
     let feeds = options.scenario.has_feeds().then(|| Feeds::begin(&workloads, random));
     let actors = (1..=options.scenario.clients).map(|number| Actor::begin(&workloads, number, random.fork()));
-    let faults = Faults::begin(&workloads, &options.scenario, actors.collect(), random);
+    let actors = actors.collect();
+    let users = match &workloads.gateways {
+        Some(gateways) => Some(gateways.begin(&client, options.seconds).await),
+        None => None,
+    };
+    let faults = Faults::begin(&workloads, &options.scenario, actors, random);
     if options.scenario.locks && options.scenario.is_still() {
         tokio::spawn(watch_waiters(world.clone()));
     }
@@ -267,6 +273,9 @@ async fn phases(world: &Arc<World>, options: &RunOptions, random: &mut Random) -
     within(LEADERS_WITHIN, "every region has a leader again", || leaders(world)).await?;
     zones::lose_each(world).await?;
     workloads.stopping.store(true, Ordering::Relaxed);
+    if let Some(users) = users {
+        users.end().await?;
+    }
     let answers = async {
         for actor in actors {
             actor.ended().await?;

@@ -311,6 +311,8 @@ pub const FEEDS: [Scenario; 6] = [
 /// Of so many turns through all scenarios, the last is one of those with placement, and the one in the middle of those
 /// with locks. One between them has client-go's transactions.
 const TURNS: u64 = 8;
+/// Seeds of the fifth turn that keep their scenario. The others have gateways.
+const WITHOUT_GATEWAYS: u64 = 44;
 
 impl Scenario {
     /// All of them.
@@ -324,6 +326,7 @@ impl Scenario {
             .chain(crate::backups::scenarios())
             .chain(FEEDS)
             .chain(crate::isolation::SERIALIZABLE)
+            .chain(crate::gateways::GATEWAYS)
             .chain(crate::zones::scenarios())
             .chain(crate::replica_checks::scenarios())
     }
@@ -353,6 +356,7 @@ impl Scenario {
         let turn = seed / SCENARIOS.len() as u64;
         match turn % TURNS {
             3 => Self::of(&LOCKING, seed),
+            4 if seed % SCENARIOS.len() as u64 >= WITHOUT_GATEWAYS => Self::of(&crate::gateways::GATEWAYS, seed),
             5 => Self::of(&GO_CLIENTS, seed),
             7 => Self::of(&WITH_PLACEMENT, seed),
             _ => Self::of(&SCENARIOS, seed),

@@ -15,12 +15,20 @@
 //! | `raw.rs` | do raw keys stay as they were acknowledged |
 //! | `feed.rs` | do change feeds and log backups show exactly what was committed |
 //! | `snapshot.rs` | does a snapshot stay as it was |
+//! | `linearizable.rs` | is a history linearizable with respect to a model |
+//! | `redis.rs`, `bucket.rs`, `expiring.rs` | models of a Redis database and of a bucket, whose keys may expire |
+//! | `layout.rs` | do heads match elements, and indexes values; is nothing left of what was dropped |
 
 pub mod append;
 pub mod bank;
+pub mod bucket;
+pub mod expiring;
 pub mod feed;
+pub mod layout;
 pub mod ledger;
+pub mod linearizable;
 pub mod raw;
+pub mod redis;
 pub mod register;
 pub mod sequential;
 pub mod serializable;

@@ -61,6 +61,8 @@ impl Faults {
             network::set_out(world, random);
             tasks.spawn(network::change(world.clone(), random.fork()));
             tasks.spawn(network::clog(world.clone(), random.fork()));
+        }
+        if scenario.unreliable || scenario.crashes && scenario.has_gateways() {
             tasks.spawn(clients::die(workloads.clone(), actors.clone(), random.fork()));
         }
         if scenario.partitions {
@@ -109,7 +111,7 @@ impl Faults {
         let mut random = Random::new(world.options.seed, "changes");
         world.weather.lock().old_maps_permille = if scenario.unreliable { random.below(400) } else { 0 };
         if scenario.splits {
-            tasks.spawn(splits::request(world.clone(), random.fork()));
+            tasks.spawn(splits::request(world.clone(), scenario.has_gateways(), random.fork()));
         }
         if scenario.members {
             tasks.spawn(members::change(world.clone(), random.fork()));

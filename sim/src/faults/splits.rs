@@ -9,12 +9,13 @@ use nokv_raftstore::{NewRegion, RegionExt as _, SplitRequest};
 use nokv_transport::{PeerId, RegionId};
 
 use super::{about, begins};
+use crate::gateways::stored_key_within;
 use crate::random::Random;
 use crate::workloads::LETTERS;
 use crate::world::World;
 
-/// Requests splits until there are enough regions.
-pub(super) async fn request(world: Arc<World>, mut random: Random) {
+/// Requests splits until there are enough regions: at keys that are stored, or at those of the workloads.
+pub(super) async fn request(world: Arc<World>, at_stored_keys: bool, mut random: Random) {
     let pace_ms = random.between(300, 5_000);
     let regions_max = random.index(8) + 3;
     loop {
@@ -26,7 +27,10 @@ pub(super) async fn request(world: Arc<World>, mut random: Random) {
         let Some((node, state)) = random.pick(&regions).and_then(|region| world.leader_of(region.region_id())) else {
             continue;
         };
-        let keys = keys_within(&state.region, &mut random);
+        let keys = match at_stored_keys {
+            true => stored_key_within(&node, &state.region, &mut random).into_iter().collect(),
+            false => keys_within(&state.region, &mut random),
+        };
         if keys.is_empty() {
             continue;
         }

@@ -51,6 +51,10 @@ impl Actor {
     /// Sets a client to work until the workloads stop.
     pub fn begin(workloads: &Arc<Workloads>, number: u64, mut random: Random) -> Self {
         let (client, link) = connect(&workloads.world, number, &mut random);
+        if let Some(gateways) = &workloads.gateways {
+            let task = tokio::spawn(gateways.host(number, (client, link.clone()), &mut random));
+            return Actor { number, link, task };
+        }
         if workloads.scenario.isolation().is_some() && random.chance(700) {
             link.allow_pushes();
         }

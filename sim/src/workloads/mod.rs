@@ -38,6 +38,7 @@ use std::time::Duration;
 use nokv_client::{Client, Error};
 use nokv_proto::errors::ErrorCode;
 
+use crate::gateways::{Gateways, clear_locks};
 use crate::random::Random;
 use crate::scenario::Scenario;
 use crate::world::World;
@@ -65,6 +66,8 @@ pub struct Workloads {
     pub scenario: Scenario,
     /// Clients begin nothing new.
     pub stopping: AtomicBool,
+    /// The gateways, in a scenario whose clients are gateways.
+    pub gateways: Option<Arc<Gateways>>,
     registers: Registers,
     bank: Bank,
     ledgers: Ledgers,
@@ -88,6 +91,7 @@ impl Workloads {
     /// No history yet.
     pub fn new(world: Arc<World>, scenario: Scenario) -> Arc<Self> {
         Arc::new(Workloads {
+            gateways: scenario.has_gateways().then(|| Gateways::new(world.clone(), scenario)),
             world,
             scenario,
             stopping: AtomicBool::new(false),
@@ -109,6 +113,9 @@ impl Workloads {
     pub async fn prepare(&self, client: &Client) -> Result<(), Error> {
         if self.scenario.isolation().is_some() {
             *self.world.invariants.history.lock() = Some(Default::default());
+            return Ok(());
+        }
+        if self.gateways.is_some() {
             return Ok(());
         }
         self.bank.open_accounts(client).await
@@ -178,6 +185,9 @@ impl Workloads {
     pub async fn read_all(&self, client: &Client) -> Result<(), Error> {
         if self.scenario.isolation().is_some() {
             return self.isolated.read_all(client).await;
+        }
+        if self.gateways.is_some() {
+            return clear_locks(&self.world, client).await;
         }
         self.registers.read_all(self, client).await?;
         self.bank.read_all(self, client).await?;

@@ -5,7 +5,8 @@
 //! `ASYNC` waits too: a removal that went on after the reply would delete what the client writes next.
 
 use bytes::Bytes;
-use nokv_client::{Error, InvalidInput, Result, ScanRange};
+use nokv_client::{Client, Error, InvalidInput, Result, ScanRange};
+use nokv_percolator::failpoint;
 use nokv_spaces::Database;
 
 use super::ranges::{Range, after_row};
@@ -17,6 +18,7 @@ use crate::redis::exec::database::DATABASES;
 use crate::redis::exec::execute::ended;
 use crate::redis::exec::transact::Batch;
 use crate::redis::protocol::reply::Reply;
+use crate::testing::failpoints::{FLUSH_AFTER_REPLY, FLUSH_PAGE_BY_PAGE};
 
 /// Rows that are read at once. Their keys fit one transaction, however long they are.
 const ROWS: usize = 1_000;
@@ -41,9 +43,26 @@ fn names_of_page(database: Database, range: &mut ScanRange, rows: &[Bytes]) -> V
     rows.iter().filter_map(|row| database.key_of(row)).collect()
 }
 
+/// The flush of the failpoints. Its pages are so small that a simulated database has several.
+async fn delete_row_by_row(client: &Client, mut range: ScanRange) -> Result<Reply> {
+    while let Some((row, _)) = client.scan(range.clone(), 1).await?.pop() {
+        client.delete(&row).await?;
+        range.start = [&row[..], &[0]].concat().into();
+    }
+    Ok(Reply::OK)
+}
+
 impl Shared {
     /// Runs a flush that is not part of another transaction.
     pub(crate) async fn flush(&self, what: Range, call: &Call) -> Result<Reply> {
+        if failpoint::is_on(FLUSH_AFTER_REPLY) && call.args.last().is_some_and(|word| word == "ASYNC") {
+            let (client, range) = (self.gateway.client().clone(), range_of(call.database));
+            tokio::spawn(async move { delete_row_by_row(&client, range).await });
+            return Ok(Reply::OK);
+        }
+        if failpoint::is_on(FLUSH_PAGE_BY_PAGE) && what == Range::FlushDb {
+            return delete_row_by_row(self.gateway.client(), range_of(call.database)).await;
+        }
         match self.transact(Batch::of(std::slice::from_ref(call))).await {
             Err(Error::InvalidInput(InvalidInput::TransactionTooLarge { .. })) => {}
             outcome => return Ok(outcome?.pop().unwrap_or_else(ended)),

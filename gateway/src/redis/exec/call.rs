@@ -2,12 +2,14 @@
 //! Its database is open, so that it can be run as often as need be.
 
 use bytes::Bytes;
+use nokv_percolator::failpoint;
 use nokv_spaces::Database;
 
 use super::view::Key;
 use crate::redis::commands::table::{Access, Action, Command};
 use crate::redis::protocol::decode::Request;
 use crate::redis::protocol::reply::Reply;
+use crate::testing::failpoints::LINDEX_WITHOUT_SNAPSHOT;
 
 /// A command that is ready to run, and its keys.
 #[derive(Clone)]
@@ -63,6 +65,12 @@ impl Call {
             Access::Reads | Access::ReadsMany | Access::Changes => true,
             Access::Sets => self.command.name == "set" && self.args.iter().skip(3).any(is_about_old),
         }
+    }
+
+    /// True if it reads several rows of a key, which must be of one moment.
+    pub(crate) fn needs_snapshot(&self) -> bool {
+        self.command.access == Access::ReadsMany
+            && !(failpoint::is_on(LINDEX_WITHOUT_SNAPSHOT) && self.command.name == "lindex")
     }
 
     /// Bytes of its arguments.

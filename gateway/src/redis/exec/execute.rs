@@ -14,7 +14,6 @@ use super::call::Call;
 use super::key_locks::{KeyLocks, waited_too_long};
 use super::transact::Batch;
 use super::view::Key;
-use crate::redis::commands::table::Access;
 use crate::redis::connection::serve::Shared;
 use crate::redis::protocol::reply::Reply;
 
@@ -30,7 +29,7 @@ impl Shared {
     /// Runs what a connection has sent, in order; a reply for each.
     pub(crate) async fn run(self: &Arc<Self>, calls: Vec<Call>) -> Vec<Reply> {
         let only_key = match &calls[..] {
-            [call] if call.command.access != Access::ReadsMany => call.only_key(),
+            [call] if !call.needs_snapshot() => call.only_key(),
             _ => None,
         };
         if let Some(key) = only_key
@@ -55,8 +54,8 @@ impl Shared {
     }
 
     async fn read(&self, calls: &[Call]) -> Result<Vec<Reply>> {
-        let is_one = calls.iter().map(|call| call.keys().count()).sum::<usize>() <= 1
-            && calls.iter().all(|call| call.command.access != Access::ReadsMany);
+        let is_one =
+            calls.iter().map(|call| call.keys().count()).sum::<usize>() <= 1 && !calls.iter().any(Call::needs_snapshot);
         let mut attempt = if is_one { Attempt::of_newest(self).await? } else { Attempt::of_snapshot(self).await? };
         attempt.run(calls).await
     }

@@ -42,6 +42,10 @@ class Cluster:
     def run(self, *words: str) -> Any:
         return json.loads(subprocess.run(self.command(*words), check=True, stdout=subprocess.PIPE).stdout)
 
+    def is_replicated(self) -> bool:
+        listed = subprocess.run(self.command("regions"), check=False, stdout=subprocess.PIPE)
+        return listed.returncode == 0 and all(len(region["peers"]) == 3 for region in json.loads(listed.stdout))
+
     def memory_mib(self) -> list[float]:
         """The anonymous resident memory of each node, which leaves out the kernel's page cache."""
         statuses = (Path(f"/proc/{pid}/status").read_text(encoding="utf-8") for pid in self.pids)
@@ -99,7 +103,7 @@ def cluster(directory: Path, addresses: list[str], *flags: str) -> Iterator[Clus
                 nodes.pids.append(stack.enter_context(process(command, stdout=out, stderr=log)).pid)
         nodes.addresses = [find(r"gRPC on (\S+:\d+)", output) for output in outputs]
         nodes.http = find(r"http listening on (\S+)", outputs[0])
-        wait_until("three replicas", lambda: all(len(region["peers"]) == 3 for region in nodes.run("regions")))
+        wait_until("three replicas", nodes.is_replicated)
         yield nodes
 
 

@@ -8,14 +8,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crossbeam_channel::{Receiver, Sender};
 use nokv_engine::Engine;
 use parking_lot::Mutex;
+use protobuf::Message as _;
+use raft::eraftpb::{Message, MessageType};
 
 use super::{Applier, ApplyContext, ApplyTask};
 use crate::StoreError;
 use crate::message::StoreMessage;
 use crate::notifier::Notifier;
-
-/// A raft message of more bytes carries entries. Heartbeats, votes and responses are far smaller.
-const SMALL_MESSAGE_BYTES_MAX: usize = 4 << 10;
 
 /// Work for the apply loop.
 #[derive(Debug)]
@@ -100,12 +99,14 @@ impl<E: Engine> ApplyDispatcher<E> {
         Ok(reports)
     }
 
-    /// True if `message` brings large entries while more than `backlog_bytes_max` wait for the apply loop. A replica
+    /// True if `message` brings entries while more than `backlog_bytes_max` wait for the apply loop. A replica
     /// that no quorum needs slows no leader down, so its backlog would grow with the number of regions. The message is
     /// to be dropped: the leader sends the entries again.
     pub(crate) fn sheds(&self, message: &StoreMessage, backlog_bytes_max: usize) -> bool {
-        matches!(message, StoreMessage::Raft(envelope) if envelope.message.len() > SMALL_MESSAGE_BYTES_MAX)
-            && self.shared.unfinished_bytes.load(Ordering::Relaxed) > backlog_bytes_max
+        let StoreMessage::Raft(envelope) = message else { return false };
+        self.shared.unfinished_bytes.load(Ordering::Relaxed) > backlog_bytes_max
+            && Message::parse_from_carllerche_bytes(&envelope.message)
+                .is_ok_and(|message| message.get_msg_type() == MessageType::MsgAppend && !message.entries.is_empty())
     }
 
     /// Number of tasks applied inline: the first ones, if the apply loop has nothing left that comes before.

@@ -15,6 +15,7 @@ use nokv_transport::memory::MemoryNetwork;
 
 use crate::{RealClock, block_on, leader_of, start_on};
 
+/// Of the values in region 1. Those in region 2 are small.
 const VALUE_BYTES: usize = 64 << 10;
 
 /// An engine whose writes wait while its flag is set.
@@ -81,7 +82,7 @@ fn the_backlog_of_one_region_makes_a_follower_drop_the_entries_of_another() {
     let put = |id: u64, key: &[u8]| loop {
         let (store, region, term) = leader_of(&stores, id);
         let mut batch = WriteBatch::new();
-        batch.put(Cf::Raw, key, &vec![7; VALUE_BYTES]);
+        batch.put(Cf::Raw, key, &vec![7; if id == 1 { VALUE_BYTES } else { 10 }]);
         let proposal = Proposal { region_id: RegionId(id), term, epoch: region.epoch(), batch, held: Box::new(()) };
         match block_on(store.propose(proposal)) {
             Ok(()) => return,

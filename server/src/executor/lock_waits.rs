@@ -5,11 +5,13 @@
 //! between. Of one key only the first is woken. If it ends without the lock, it wakes the next.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::poll_immediate;
 use nokv_engine::failpoint::{self, FORGET_FORMER_LEADERS_LOCKS, LOCKING_READS_KEEP_MAX_TS, OVERLOOK_DEADLOCKS};
 use nokv_engine::{Engine, fail_point};
 use nokv_percolator::{Key, KeyError, LockInfo, PessimisticLock, Reply, Timestamp, WaitFor};
@@ -20,7 +22,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::locked_values::LimitedLock;
 use super::{Authorized, ExecuteError, Executor};
-use crate::response_memory::CONTENT_BYTES_MAX;
+use crate::response_memory::{CONTENT_BYTES_MAX, Growing};
 
 /// A sleeping waiter looks again after this time even if nobody wakes it: the lock's time may be over, its region may
 /// have another leader, or another range.
@@ -208,6 +210,16 @@ enum Wanted {
     NewestValue,
 }
 
+/// Waits for response memory. A request that has to wait leaves the queue, so that it does not delay those behind it.
+async fn wait_for_room(answer: &mut Growing, wait: &mut Option<Wait<'_>>) -> Result<(), ExecuteError> {
+    let mut room = pin!(answer.room());
+    if let Some(outcome) = poll_immediate(&mut room).await {
+        return Ok(outcome?);
+    }
+    *wait = None;
+    Ok(room.await?)
+}
+
 impl<E: Engine> Authorized<'_, E> {
     /// Locks keys for a transaction, and waits for up to `wait_max` while others hold them.
     ///
@@ -220,10 +232,8 @@ impl<E: Engine> Authorized<'_, E> {
         wait_max: Duration,
     ) -> Result<Reply<Vec<Option<Bytes>>>, ExecuteError> {
         let mut answer = self.answer();
-        if command.returns_values {
-            answer.room().await?;
-        }
-        let mut reply = self.lock_in_turn(context, &mut command.clone(), Wanted::Values, wait_max).await?;
+        let counted = command.returns_values.then_some(&mut answer);
+        let mut reply = self.lock_in_turn(context, &mut command.clone(), Wanted::Values, wait_max, counted).await?;
         if let (true, Ok(values)) = (command.returns_values, &mut reply) {
             answer.add(values.iter().flatten().count(), values.iter().flatten().map(Bytes::len).sum())?;
             answer.finish(values.iter_mut().flatten().next_back());
@@ -238,7 +248,7 @@ impl<E: Engine> Authorized<'_, E> {
         mut command: PessimisticLock,
         wait_max: Duration,
     ) -> Result<Reply<Vec<Option<Bytes>>>, ExecuteError> {
-        self.lock_in_turn(context, &mut command, Wanted::Existence, wait_max).await
+        self.lock_in_turn(context, &mut command, Wanted::Existence, wait_max, None).await
     }
 
     /// The same for one key, which is locked even if it was committed after `for_update_ts`: whoever has waited for it
@@ -252,7 +262,7 @@ impl<E: Engine> Authorized<'_, E> {
         mut command: PessimisticLock,
         wait_max: Duration,
     ) -> Result<Reply<(Option<Bytes>, Timestamp)>, ExecuteError> {
-        let reply = self.lock_in_turn(context, &mut command, Wanted::NewestValue, wait_max).await?;
+        let reply = self.lock_in_turn(context, &mut command, Wanted::NewestValue, wait_max, None).await?;
         let Ok(values) = reply else { return Ok(reply.map(|_| (None, Timestamp::ZERO))) };
         // Whoever commits next draws its timestamp above that.
         self.until_passed(command.for_update_ts).await?;
@@ -265,6 +275,7 @@ impl<E: Engine> Authorized<'_, E> {
         command: &mut PessimisticLock,
         wanted: Wanted,
         wait_max: Duration,
+        mut answer: Option<&mut Growing>,
     ) -> Result<Reply<Vec<Option<Bytes>>>, ExecuteError> {
         let deadline = Instant::now() + wait_max;
         let mut wait: Option<Wait<'_>> = None;
@@ -278,6 +289,9 @@ impl<E: Engine> Authorized<'_, E> {
             return Ok(Err(error));
         }
         loop {
+            if let Some(answer) = &mut answer {
+                wait_for_room(answer, &mut wait).await?;
+            }
             fail_point!(FORGET_FORMER_LEADERS_LOCKS, self.remember_locks(command));
             let limited = LimitedLock { command, bytes_max: (wanted != Wanted::Existence).then_some(bytes_max) };
             let reply = self.write(context, &limited).await?.ok_or(ExecuteError::AnswerTooLarge { bytes_max })?;
@@ -301,6 +315,7 @@ impl<E: Engine> Authorized<'_, E> {
             if Instant::now() >= deadline || lock.start_ts == command.start_ts {
                 return Ok(reply);
             }
+            answer.iter_mut().for_each(|answer| answer.release_room());
             let key = Key::encode(&lock.key);
             match wait.as_ref().filter(|wait| wait.key == key.as_encoded()) {
                 Some(wait) => {

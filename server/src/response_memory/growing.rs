@@ -78,6 +78,11 @@ impl Growing {
         Ok(())
     }
 
+    /// Lets another response go beyond the bound, because this one holds nothing and is about to wait.
+    pub(crate) fn release_room(&mut self) {
+        self.beyond = None;
+    }
+
     /// Counts what a step has found: so many `parts`, whose keys and values have `bytes`.
     ///
     /// # Errors

@@ -10,6 +10,7 @@ use nokv_percolator::{Key, KeyError, PessimisticLock, Timestamp, WaitFor};
 
 use super::*;
 use crate::executor::DeadlockDetector;
+use crate::response_memory::{Growing, ResponseMemory, Within};
 
 /// Knows of a wait at another store: that of transaction 10 for transaction 20.
 struct Elsewhere;
@@ -49,4 +50,30 @@ async fn who_waits_in_a_circle_over_other_stores_is_refused() {
     looking.abort();
     // It holds the store.
     assert!(looking.await.unwrap_err().is_cancelled());
+}
+
+#[tokio::test]
+async fn a_request_that_waits_for_a_lock_leaves_response_memory_to_others() {
+    let rig = Rig::start(ExecutorOptions::default()).await;
+    let (long, context) = (Duration::from_secs(3_600), context(1));
+    assert!(rig.executor.lock_keys(&context, &lock(10), long).await.unwrap().is_ok());
+    let wait = async |start_ts| {
+        rig.executor.lock_keys(&context, &PessimisticLock { returns_values: true, ..lock(start_ts) }, long).await
+    };
+    let both_wait = async {
+        while rig.executor.lock_waits().len() < 2 {
+            tokio::task::yield_now().await;
+        }
+    };
+    let requests = async {
+        // From here on, only one response at a time may be built.
+        let mut unfinished = [Growing::new(usize::MAX), Growing::new(usize::MAX)];
+        unfinished.iter_mut().for_each(|response| response.add(1, 60_000).unwrap());
+        tokio::select! {
+            ended = wait(20) => panic!("{ended:?}"),
+            ended = wait(30) => panic!("{ended:?}"),
+            outcome = tokio::time::timeout(Duration::from_secs(60), both_wait) => outcome.unwrap(),
+        }
+    };
+    Within::new(Some(ResponseMemory::new(200_000).connection(None)), Box::pin(requests)).await;
 }

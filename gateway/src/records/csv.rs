@@ -29,7 +29,7 @@ struct Header {
     names: Vec<String>,
     /// For each column, whether it holds numbers.
     are_numbers: Vec<bool>,
-    /// True if a space follows each delimiter, as in `id, name`. It is then not part of the cells either.
+    /// True if a space follows each delimiter, as in `id, name`. It is then not part of unquoted cells.
     is_spaced: bool,
     layout: Layout,
 }
@@ -48,8 +48,8 @@ impl CsvReader {
             let mut record = None;
             match &self.header {
                 _ if is_blank(&row) => {}
-                Some(header) => record = Some(header.record(row, options)?),
-                None => self.header = Some(Header::of(&row, options).map_err(with_header_advice)?),
+                Some(header) => record = Some(header.record(row, &rows.are_quoted, options)?),
+                None => self.header = Some(Header::of(&row, &rows.are_quoted, options).map_err(with_header_advice)?),
             }
             text.advance(bytes);
             if record.is_some() {
@@ -79,7 +79,7 @@ impl CsvReader {
             return Ok(());
         }
         if !options.columns.is_empty() {
-            self.header = Some(Header::of(&options.columns, options)?);
+            self.header = Some(Header::of(&options.columns, &[], options)?);
         }
         self.rows = Some(Rows::new(self.delimiter.map_or_else(|| detect_delimiter(text.window(), options), Ok)?));
         Ok(())
@@ -129,7 +129,7 @@ fn with_header_advice(error: InvalidFile) -> InvalidFile {
 }
 
 impl Header {
-    fn of(row: &[String], options: &Options) -> Result<Self> {
+    fn of(row: &[String], are_quoted: &[bool], options: &Options) -> Result<Self> {
         let mut names: Vec<String> = row.iter().map(|name| name.trim().to_owned()).collect();
         while names.pop_if(|name| name.is_empty()).is_some() {}
         let layout = Layout::of(&names, "column", options)?;
@@ -139,12 +139,14 @@ impl Header {
         }
         let numbers: BTreeSet<_> =
             options.numbers.iter().map(|name| require(&names, name, "column")).collect::<Result<_>>()?;
-        let is_spaced = names.len() > 1 && row.iter().take(names.len()).skip(1).all(|name| name.starts_with(' '));
+        let has_space = |(at, name): (usize, &String)| name.starts_with(' ') && are_quoted.get(at) != Some(&true);
+        let is_spaced = names.len() > 1 && row.iter().enumerate().take(names.len()).skip(1).all(has_space);
         Ok(Self { are_numbers: (0..names.len()).map(|at| numbers.contains(&at)).collect(), names, is_spaced, layout })
     }
 
-    fn record(&self, mut row: Row, options: &Options) -> Result<Record> {
-        for cell in row.iter_mut().skip(1).filter(|cell| self.is_spaced && cell.starts_with(' ')) {
+    fn record(&self, mut row: Row, are_quoted: &[bool], options: &Options) -> Result<Record> {
+        let unquoted = row.iter_mut().zip(are_quoted).skip(1).filter(|(_, is_quoted)| !**is_quoted);
+        for cell in unquoted.map(|(cell, _)| cell).filter(|cell| self.is_spaced && cell.starts_with(' ')) {
             cell.remove(0);
             if cell.starts_with('"') {
                 return Err("a space precedes an opening quote; remove it".into());

@@ -18,6 +18,8 @@ pub(super) struct Rows {
     cell_start: usize,
     cell: Vec<u8>,
     row: Row,
+    /// For each cell of the latest row that has any, whether it was quoted.
+    pub(super) are_quoted: Vec<bool>,
 }
 
 impl Rows {
@@ -25,7 +27,7 @@ impl Rows {
         let mut parser = ReaderBuilder::new().delimiter(delimiter).build();
         // Its first call strips a byte-order mark, but only if that arrives in one piece.
         parser.read_field(b"\n", &mut [0]);
-        Self { parser, parsed: 0, cell_start: 0, cell: Vec::new(), row: Row::new() }
+        Self { parser, parsed: 0, cell_start: 0, cell: Vec::new(), row: Row::new(), are_quoted: Vec::new() }
     }
 
     /// The row at the start of `input`, and its length. After `None`, call it again with the same start.
@@ -76,6 +78,8 @@ impl Rows {
         if self.row.len() == FIELDS_MAX {
             return Err(format!("the row has more than {FIELDS_MAX} cells").into());
         }
+        self.are_quoted.truncate(self.row.len());
+        self.are_quoted.push(raw.starts_with(b"\""));
         self.row.push(String::from_utf8_lossy(&self.cell).into_owned());
         self.cell.clear();
         self.cell_start = self.parsed;

@@ -46,6 +46,12 @@ fn assert_refused(query: &str, file: impl AsRef<[u8]>, records_before: usize, st
 }
 
 #[test]
+fn a_space_within_quotes_is_data() {
+    assert_eq!(shown("", "key, value\na,\" x\"\nb, y\nc,\" \"\"z\"\n"), ["a= x", "b=y", "c= \"z"]);
+    assert_eq!(shown("", "key,\" value\"\na, x\n"), ["a= x"]);
+}
+
+#[test]
 fn the_lines_that_release_0_2_accepts_keep_their_meaning() {
     for file in [
         "\u{feff}{\"key\":\"a\",\"value\":\"1\"}\r\n \x0c\r\n\t{ \"value\" : \"\" , \"key\" : \"b\" } ",

@@ -39,9 +39,11 @@ impl std::fmt::Debug for InMemoryRedis {
 #[cfg(test)]
 mod tests {
     use nokv_client::{Client, Options, Timestamp};
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use nokv_spaces::{Database, SpaceId};
+    use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 
     use super::*;
+    use crate::redis::exec::database::Databases;
 
     /// If only the first command failed, the others would be committed without it once the cluster responds.
     #[tokio::test(start_paused = true)]
@@ -57,5 +59,33 @@ mod tests {
         near.read_to_string(&mut replies).await.unwrap();
         let codes: Vec<_> = replies.lines().filter_map(|line| line.split(' ').next()).collect();
         assert_eq!(codes, ["+OK", "+QUEUED", "+QUEUED", "-ERR", "+OK"], "{replies}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pipeline_ends_at_a_command_that_is_not_served_and_the_next_one_runs() {
+        check_pipeline(Databases::default()).await;
+        check_pipeline(Databases::of([SpaceId(1), SpaceId(2)].map(Database::new))).await;
+    }
+
+    /// The first command fails when it opens its database, or when it runs if that is open.
+    async fn check_pipeline(databases: Databases) {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = Client::connect_to_cluster([silent.local_addr().unwrap().to_string()], Options::default());
+        let gateway = Gateway::new(client, slog::Logger::root(slog::Discard, slog::o!()));
+        let mut shared = Shared::new(gateway);
+        shared.databases = databases;
+        let redis = InMemoryRedis(Arc::new(shared));
+        let (near, far) = tokio::io::duplex(4 << 10);
+        tokio::spawn(redis.serve(far));
+        let mut lines = BufReader::new(near).lines();
+        let skipped = "-TRYAGAIN not executed because an earlier command failed";
+        for _ in 0..2 {
+            lines.get_mut().write_all(b"SET a 1\r\nFLUSHDB\r\nINCR b\r\nMULTI\r\nINCR b\r\nEXEC\r\n").await.unwrap();
+            let first = lines.next_line().await.unwrap().unwrap();
+            assert!(first.starts_with("-TRYAGAIN") && first != skipped, "{first}");
+            for expected in [skipped, skipped, "+OK", "+QUEUED", skipped] {
+                assert_eq!(lines.next_line().await.unwrap().unwrap(), expected);
+            }
+        }
     }
 }

@@ -38,6 +38,7 @@ use self::session::{Context, Session};
 use super::commands::table::{Action, Command, find};
 use super::exec::batcher::{CALL_BYTES_MAX, CALLS_MAX};
 use super::exec::call::Call;
+use super::exec::execute::not_executed;
 use super::protocol::decode::{Request, memory_of};
 use super::protocol::reply::Reply;
 use crate::limits::Share;
@@ -75,6 +76,8 @@ pub(super) struct Connection {
     pub(super) share: Option<Share>,
     /// True once it is to end, after the replies that it has.
     pub(super) ends: bool,
+    /// A command was not served, so those that were received with it must not use the database.
+    has_failed: bool,
     /// Replies in order; `None` for the commands that are yet to run, which are `calls`.
     replies: Vec<Option<Reply>>,
     calls: Vec<Call>,
@@ -97,6 +100,7 @@ impl Connection {
             session,
             peer,
             ends: false,
+            has_failed: false,
             replies,
             calls,
             call_bytes: 0,
@@ -123,6 +127,7 @@ impl Connection {
                         self.ends = reply.is_none();
                         self.replies.extend(reply.map(Some));
                     }
+                    self.has_failed |= matches!(self.replies.last(), Some(Some(reply)) if reply.ends_pipeline());
                     let is_full = self.calls.len() >= CALLS_MAX || self.call_bytes >= CALL_BYTES_MAX;
                     if is_full || self.calls.is_empty() || self.replies.len() >= 2 * CALLS_MAX {
                         self.flush(wire).await?;
@@ -138,6 +143,7 @@ impl Connection {
             if self.ends || wire.input.unread_bytes() > unread {
                 continue;
             }
+            self.has_failed = false;
             wire.input.keep(self.pending_bytes());
             // Who has begun a request has to go on with it. Between two of them, a connection may rest for days.
             let is_within = wire.input.is_within();
@@ -249,8 +255,11 @@ impl Connection {
         self.admit(command).await.map(|()| command)
     }
 
-    /// The database that is selected.
+    /// The database that is selected, unless an earlier command of the pipeline was not served.
     pub(super) async fn database(&self) -> Result<Database, Reply> {
+        if self.has_failed {
+            return Err(not_executed());
+        }
         self.shared.check_login().await?;
         let client = self.shared.gateway.client();
         self.shared.databases.open(client, self.session.database).await.map_err(|error| self.shared.failed(&error))

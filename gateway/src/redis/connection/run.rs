@@ -7,6 +7,7 @@ use super::{Connection, Wire};
 use crate::limits::budget::Budget;
 use crate::redis::commands::ranges::Range;
 use crate::redis::exec::call::Call;
+use crate::redis::exec::execute::not_executed;
 use crate::redis::protocol::reply::Reply;
 
 impl Connection {
@@ -21,7 +22,13 @@ impl Connection {
                 if self.output.is_full() {
                     self.send(wire).await?;
                 }
-                outcomes = self.run_some(&mut calls, &mut at_once).await.into_iter();
+                let mut group = self.run_some(&mut calls, &mut at_once).await;
+                // The last command of a group fails if the group, or any part of it, was not served.
+                if group.last().is_some_and(Reply::ends_pipeline) {
+                    self.has_failed = true;
+                    group.extend(calls.drain(..).map(|_| not_executed()));
+                }
+                outcomes = group.into_iter();
             }
             self.output.push(reply.or_else(|| outcomes.next()).unwrap_or(Reply::Nil), self.session.protocol);
         }

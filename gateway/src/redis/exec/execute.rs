@@ -140,8 +140,13 @@ async fn in_turn<'c, C, F: Future<Output = Result<Vec<Reply>>>>(
             }
         }
     }
-    replies.resize(calls.len(), Reply::error("TRYAGAIN not executed because an earlier command failed"));
+    replies.resize(calls.len(), not_executed());
     replies
+}
+
+/// The reply to a command that follows one that was not served.
+pub(crate) fn not_executed() -> Reply {
+    Reply::error("TRYAGAIN not executed because an earlier command failed")
 }
 
 /// The task that ran the command is gone, as at the end of the process.

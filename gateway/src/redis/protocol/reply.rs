@@ -80,6 +80,11 @@ impl Reply {
         Self::error(format!("{code} {error}{advice}"))
     }
 
+    /// True for the errors after which the rest of a pipeline must not run, because the client may send it again.
+    pub(crate) fn ends_pipeline(&self) -> bool {
+        matches!(self, Self::Error(text) if text.starts_with("TRYAGAIN ") || text.starts_with("UNDETERMINED "))
+    }
+
     /// The memory that it takes beyond its own size, in bytes. Strings that it shares were counted when they were read.
     pub(crate) fn memory(&self) -> usize {
         let element = |reply: &Self| size_of::<Self>() + reply.memory();

@@ -34,6 +34,8 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 const COUNTED_BYTES_MIN: usize = 64;
 /// The `address` of the errors that are made here.
 const GATEWAY: &str = "this client";
+/// The `operation` of [`no_memory`].
+const WAITING: &str = "waiting for memory";
 
 /// What requests have read or built, including replies that are not sent yet, and the memory of scripts.
 pub(crate) static DATA: Pool = Pool::new(128 << 20);
@@ -106,7 +108,7 @@ impl Budget {
         if CURRENT.try_with(|budget| !budget.waits).unwrap_or(false) {
             return Err(over_budget());
         }
-        if held.set(total, WAIT_MAX).await { Ok(()) } else { Err(no_memory()) }
+        if held.set(total, WAIT_MAX).await { Ok(()) } else { Err(no_memory(WAIT_MAX)) }
     }
 
     fn check_time(&self) -> Result<()> {
@@ -162,7 +164,8 @@ impl ReadLimit for Reads {
 
 /// The error of a request that exceeds its byte budget.
 pub(crate) fn over_budget() -> Error {
-    let text = format!("the request needs more than {} MiB of memory: request less data at a time", BYTES_MAX >> 20);
+    let advice = "request less data at a time, by splitting it into requests with fewer keys";
+    let text = format!("the request needs more than {} MiB of memory: {advice}", BYTES_MAX >> 20);
     Error::Refused { address: GATEWAY.to_owned(), reason: tag(ErrorCode::InvalidInput, text) }
 }
 
@@ -171,9 +174,15 @@ pub(crate) fn is_over_budget(error: &Error) -> bool {
     matches!(error, Error::Refused { address, .. } if address == GATEWAY) && error.code() == ErrorCode::InvalidInput
 }
 
-fn no_memory() -> Error {
+/// The error of a request that has waited for memory in vain.
+pub(crate) fn no_memory(waited: Duration) -> Error {
     let last = "other requests and unread replies use the gateway's memory; retry".to_owned();
-    Error::Unavailable { operation: "waiting for memory", waited: WAIT_MAX, last }
+    Error::Unavailable { operation: WAITING, waited, last }
+}
+
+/// True for [`no_memory`]. Nothing was written.
+pub(crate) fn is_no_memory(error: &Error) -> bool {
+    matches!(error, Error::Unavailable { operation: WAITING, .. })
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@
 //! from one and a half times the size on, no account may begin to overdraw.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -41,6 +42,8 @@ struct Used {
 pub(crate) struct Account {
     pool: &'static Pool,
     bytes: Mutex<usize>,
+    /// Those of its bytes that are held by [`Held::exempt`] parts.
+    exempt_bytes: AtomicUsize,
 }
 
 /// Bytes of an account, until this is dropped.
@@ -48,6 +51,7 @@ pub(crate) struct Account {
 pub(crate) struct Held {
     account: Arc<Account>,
     bytes: usize,
+    is_exempt: bool,
 }
 
 impl Pool {
@@ -57,7 +61,8 @@ impl Pool {
 
     /// A new account that holds nothing.
     pub(crate) fn open(&'static self) -> Held {
-        Held { account: Arc::new(Account { pool: self, bytes: Mutex::new(0) }), bytes: 0 }
+        let account = Account { pool: self, bytes: Mutex::new(0), exempt_bytes: AtomicUsize::new(0) };
+        Held { account: Arc::new(account), bytes: 0, is_exempt: false }
     }
 
     /// Changes what an account has borrowed from `before` to `after`.
@@ -105,21 +110,26 @@ impl Held {
         self.bytes
     }
 
-    /// Bytes of the whole account.
+    /// Bytes of the whole account, without its exempt parts.
     pub(crate) fn account_bytes(&self) -> usize {
-        *self.account.bytes.lock()
+        self.account.bytes.lock().saturating_sub(self.account.exempt_bytes.load(Ordering::Relaxed))
+    }
+
+    /// An empty part of the same account, for memory that has a limit of its own. Only the pool counts it.
+    pub(crate) fn exempt(self) -> Self {
+        Self { account: self.account.clone(), bytes: 0, is_exempt: true }
     }
 
     /// Moves up to `bytes` to a new part of the same account.
     pub(crate) fn split(&mut self, bytes: usize) -> Self {
         let bytes = bytes.min(self.bytes);
         self.bytes -= bytes;
-        Self { account: self.account.clone(), bytes }
+        Self { account: self.account.clone(), bytes, is_exempt: self.is_exempt }
     }
 
     /// Takes over another part of the same account.
     pub(crate) fn merge(&mut self, mut other: Self) {
-        debug_assert!(Arc::ptr_eq(&self.account, &other.account));
+        debug_assert!(Arc::ptr_eq(&self.account, &other.account) && self.is_exempt == other.is_exempt);
         self.bytes += std::mem::take(&mut other.bytes);
     }
 
@@ -154,6 +164,9 @@ impl Held {
     fn change(&mut self, bytes: usize, is_forced: bool) -> bool {
         let is_changed = bytes == self.bytes || self.account.change(self.bytes, bytes, is_forced);
         if is_changed {
+            if self.is_exempt {
+                self.account.exempt_bytes.fetch_add(bytes.wrapping_sub(self.bytes), Ordering::Relaxed);
+            }
             self.bytes = bytes;
         }
         is_changed

@@ -89,7 +89,8 @@ fn one_request_is_refused_above_its_budget_and_a_pipeline_is_served_in_parts() {
     for key in &keys {
         connection.expect(&[(&format!("SETRANGE {key} 3999999 x"), ":4000000")]);
     }
-    let refused = "-ERR the request needs more than 128 MiB of memory: request less data at a time";
+    let refused = "-ERR the request needs more than 128 MiB of memory: request less data at a time, \
+        by splitting it into requests with fewer keys";
     let on_all = |command: &str| format!("{command} {}", keys.join(" "));
     assert!(connection.ask(&on_all("MGET")) == refused);
     connection.expect(&[("DBSIZE", ":35")]);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nokv_client::{Result, ScanRange};
+use nokv_client::{Error, Result, ScanRange};
 use nokv_spaces::{AccountId, Database, Scripts as Records};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc};
@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use super::ranges::Range;
 use super::server_commands::time_reply;
 use super::table::{Action, BadCall, Command, look_up};
+use crate::limits::budget::{Budget, no_memory};
 use crate::redis::connection::serve::Shared;
 use crate::redis::exec::attempt::Attempt;
 use crate::redis::exec::call::Call;
@@ -23,7 +24,7 @@ use crate::redis::exec::view::Stop;
 use crate::redis::protocol::decode::Request;
 use crate::redis::protocol::number::integer;
 use crate::redis::protocol::reply::Reply;
-use crate::redis::script::{Asked, Ended, Script, compile, run, sha1};
+use crate::redis::script::{Asked, Ended, Script, WAIT_MAX, compile, run, sha1};
 use crate::threads;
 
 /// Texts that are remembered. Beyond that all are forgotten, and clients send them again.
@@ -220,22 +221,26 @@ impl Attempt<'_> {
         if !how.by_digest && !matches!(ended, Ended::Invalid(_)) {
             self.shared.scripts.add(&text);
         }
-        Ok(match ended {
-            Ended::Done(reply) => reply,
-            Ended::Invalid(text) | Ended::Stopped(text) => Reply::error(text),
-        })
+        match ended {
+            Ended::Done(reply) => Ok(reply),
+            Ended::Invalid(text) | Ended::Stopped(text) => Ok(Reply::error(text)),
+            Ended::Starved => Err(no_memory(WAIT_MAX)),
+        }
     }
 
     async fn run_script(&mut self, script: Script, database: Database, is_read_only: bool) -> Result<Ended> {
         let before = self.view.clone();
         let place = timeout(self.shared.deadline(), self.shared.scripts.running.clone().acquire_owned());
         let Ok(Ok(place)) = place.await else {
-            return Ok(Ended::Stopped("TRYAGAIN timed out waiting for other scripts; nothing was written".to_owned()));
+            // Not a reply: the other commands of the transaction must not be committed without the script.
+            let last = "too many scripts are running; nothing was written".to_owned();
+            return Err(Error::Unavailable { operation: "starting a script", waited: self.shared.deadline(), last });
         };
         let (calls, mut asked) = mpsc::channel::<Asked>(1);
+        let held = Budget::held();
         let running = threads::spawn(move || {
             let _place = place;
-            run(&script, &calls)
+            run(&script, &calls, held)
         });
         let mut state = Run { database, is_read_only, time_us: None };
         let stopped = loop {
@@ -346,5 +351,18 @@ mod tests {
         let large = Bytes::from(vec![b' '; TEXT_BYTES_MAX - 4]);
         scripts.add(&large);
         assert!(!scripts.known.lock().texts.contains_key(&digest));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_script_that_cannot_start_fails_its_whole_transaction() {
+        let client = nokv_client::Client::connect_to_cluster([], nokv_client::Options::default());
+        let shared = Shared::new(crate::Gateway::new(client, slog::Logger::root(slog::Discard, slog::o!())));
+        let _running = shared.scripts.running.acquire_many(RUNNING_MAX.try_into().unwrap()).await.unwrap();
+        shared.clock.note(nokv_client::Timestamp(1));
+        let args: Request = ["EVAL", "return 1", "0"].map(Bytes::from).into();
+        let Ok(command) = look_up(&args) else { panic!("EVAL is a command") };
+        let call = Call::new(command, args, Database::new(nokv_spaces::SpaceId(1)), 100).unwrap();
+        let outcome = Attempt::of_newest(&shared).await.unwrap().run(&[call]).await;
+        assert!(matches!(outcome, Err(Error::Unavailable { operation: "starting a script", .. })), "{outcome:?}");
     }
 }

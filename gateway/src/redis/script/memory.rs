@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use mlua::{Lua, ffi};
 
-use crate::limits::memory::{Held, Pool};
+use crate::limits::memory::Held;
 
 /// Memory of a script, and the size of anything that is built from its values.
 pub(super) const BYTES_MAX: usize = 64 << 20;
@@ -26,7 +26,7 @@ const REFUSED_BYTES_MIN: usize = 512 << 10;
 /// Memory beyond a limit after which one small allocation is refused, to end a library function that keeps allocating.
 const GRACE_BYTES: usize = 4 << 20;
 /// Time that a script waits for shared memory, and between two attempts.
-const WAIT_MAX: Duration = Duration::from_secs(2);
+pub(in super::super) const WAIT_MAX: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// mlua's allocator, which is the same for all states.
@@ -62,8 +62,10 @@ struct Usage {
 pub(super) struct Counted(());
 
 impl Counted {
-    pub(super) fn begin(pool: &'static Pool) -> Self {
-        USAGE.set(Some(Usage { lua_bytes: 0, built_bytes: 0, grace_end: None, held: pool.open() }));
+    /// `request` is an empty part of the request's account. With an account of its own, the script could wait for the
+    /// memory of its own reads.
+    pub(super) fn begin(request: Held) -> Self {
+        USAGE.set(Some(Usage { lua_bytes: 0, built_bytes: 0, grace_end: None, held: request.exempt() }));
         IS_STARVED.set(false);
         IS_EXHAUSTED.set(false);
         Self(())
@@ -185,12 +187,13 @@ impl Usage {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limits::memory::Pool;
 
     #[test]
     fn a_large_script_needs_shared_memory_and_a_small_one_does_not() {
         static POOL: Pool = Pool::new(STEP_BYTES);
         let run = |text: &str| {
-            let (_counted, lua) = (Counted::begin(&POOL), Lua::new());
+            let (_counted, lua) = (Counted::begin(POOL.open()), Lua::new());
             let limited = limit(&lua).unwrap();
             let is_ok = lua.load(text).exec().is_ok();
             drop(limited);
@@ -203,5 +206,18 @@ mod tests {
         assert!(other.try_set(2 * STEP_BYTES));
         assert_eq!(run("local s = ('x'):rep(1e5)"), (true, false));
         assert_eq!(run(large), (false, true));
+    }
+
+    #[test]
+    fn a_script_and_its_reads_overdraw_the_pool_together_and_have_separate_limits() {
+        static POOL: Pool = Pool::new(STEP_BYTES);
+        let mut reads = POOL.open();
+        assert!(reads.try_set(2 * STEP_BYTES));
+        let counted = Counted::begin(reads.split(0));
+        assert!(check(10 * STEP_BYTES).is_ok());
+        assert!(reads.try_set(3 * STEP_BYTES));
+        assert_eq!(reads.account_bytes(), 3 * STEP_BYTES);
+        drop(counted);
+        assert_eq!(reads.account_bytes(), 3 * STEP_BYTES);
     }
 }

@@ -32,6 +32,7 @@ mod variadic;
 mod tests;
 
 pub use fuzzing::run_with_decoders;
+pub(super) use memory::WAIT_MAX;
 pub use memory::release_script_memory_with;
 pub(super) use run::{Asked, Ended, Script, compile, run};
 pub(super) use values::sha1;

@@ -12,8 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::memory::{self, BYTES_MAX, Counted, NO_MEMORY};
 use super::{bits, json, json_decode, msgpack, structs, values, variadic};
-use crate::limits::budget::DATA;
-use crate::limits::memory::Pool;
+use crate::limits::memory::{Held, Pool};
 use crate::redis::commands::server_commands::REDIS_VERSION;
 use crate::redis::protocol::reply::Reply;
 
@@ -50,14 +49,16 @@ pub(in super::super) enum Ended {
     Invalid(String),
     /// It broke a bound: nothing of it is to be written.
     Stopped(String),
+    /// Other requests left it no memory. Its whole transaction must fail, so that the client can retry it.
+    Starved,
 }
 
-/// Runs a script, whose commands go to `calls`.
-pub(in super::super) fn run(script: &Script, calls: &mpsc::Sender<Asked>) -> Ended {
-    let _counted = Counted::begin(&DATA);
+/// Runs a script, whose commands go to `calls`. Its memory is counted in `held`.
+pub(in super::super) fn run(script: &Script, calls: &mpsc::Sender<Asked>, held: Held) -> Ended {
+    let _counted = Counted::begin(held);
     let ended = try_run(script, calls);
     if memory::is_starved() {
-        return Ended::Stopped("TRYAGAIN other requests use the gateway's memory; nothing was written".to_owned());
+        return Ended::Starved;
     }
     if memory::is_exhausted() {
         return Ended::Stopped(format!("ERR {}", too_large()));
@@ -120,7 +121,7 @@ fn try_run(script: &Script, calls: &mpsc::Sender<Asked>) -> mlua::Result<Ended> 
 pub(in super::super) fn compile(text: &[u8]) -> Result<(), String> {
     // The caller's thread must not wait for shared memory.
     static UNSHARED: Pool = Pool::new(usize::MAX / 2);
-    let (_counted, lua) = (Counted::begin(&UNSHARED), Lua::new());
+    let (_counted, lua) = (Counted::begin(UNSHARED.open()), Lua::new());
     let chunk = memory::limit(&lua)
         .and_then(|_limited| lua.load(text).set_name(NAME).set_mode(ChunkMode::Text).into_function());
     chunk.map(drop).map_err(|error| match error {

@@ -8,6 +8,7 @@ use slog::{Discard, Logger, o};
 use tokio::sync::mpsc;
 
 use super::*;
+use crate::limits::budget::DATA;
 use crate::redis::protocol::reply::Reply;
 
 const TIME_MAX: Duration = Duration::from_secs(1);
@@ -29,7 +30,7 @@ fn ended_with(text: &str, keys: Vec<Bytes>, args: Vec<Bytes>, time_max: Duration
                 reply.send(replied(&args)).unwrap();
             }
         });
-        let ended = run(&script, &calls);
+        let ended = run(&script, &calls, DATA.open());
         drop(calls);
         ended
     })

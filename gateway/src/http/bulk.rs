@@ -27,12 +27,16 @@ use crate::kv::area::Area;
 use crate::kv::export::{WriteLine, exported};
 use crate::kv::load::Loader;
 use crate::kv::range::LIMIT_MAX;
-use crate::records::{Format, InvalidFile, Options, RecordReader};
+use crate::limits::budget::{INPUT, NO_INPUT_MEMORY};
+use crate::limits::memory::Held;
+use crate::records::{Format, InvalidFile, Options, RECORD_BYTES_MAX, Record, RecordReader};
 
 const LINES: &str = "application/x-ndjson";
 const BINARY: &str = "application/octet-stream";
 /// Time in which the sender has to send something.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// Copies of a record that a load may hold: its text, its cells, and the batch that is not sent yet.
+const COPIES: usize = 3;
 
 /// What was loaded.
 #[derive(Debug, Serialize)]
@@ -54,8 +58,9 @@ pub(super) async fn load(
     if options.format == Some(Format::Export) {
         is_unverified = !input.verify_export(options.clone()).await.map_err(Problem::nothing_loaded)?;
     }
+    let mut reader = CountedReader::new(options, INPUT.open());
     let mut loader = Loader::new(api.client().clone(), target.area);
-    let taken = take(&mut input, RecordReader::new(options), &mut loader).await;
+    let taken = take(&mut input, &mut reader, &mut loader).await;
     match (loader.end().await, taken) {
         (Err((complete, error)), _) => Err(Problem::from(error).complete_up_to(complete)),
         (Ok(written), Err(problem)) if is_unverified => Err(unverified(problem, written)),
@@ -122,6 +127,36 @@ fn unverified(mut problem: Problem, written: u64) -> Problem {
     problem.complete_up_to(0)
 }
 
+/// A reader whose buffers are counted as input. They do not shrink, so the longest record determines their size.
+struct CountedReader {
+    records: RecordReader,
+    held: Held,
+    /// Bytes of the latest chunk, and an upper bound of those that are not yet part of a record.
+    chunk_bytes: usize,
+    unread_bytes: usize,
+}
+
+impl CountedReader {
+    fn new(options: Options, held: Held) -> Self {
+        Self { records: RecordReader::new(options), held, chunk_bytes: 0, unread_bytes: 0 }
+    }
+
+    /// Waits while other requests leave no memory for the chunk.
+    async fn push(&mut self, chunk: &[u8]) -> Result<()> {
+        self.chunk_bytes = chunk.len();
+        self.unread_bytes = (self.unread_bytes + chunk.len()).min(RECORD_BYTES_MAX);
+        if !self.held.set(self.held.bytes().max(COPIES * self.unread_bytes), SILENCE_MAX).await {
+            return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", NO_INPUT_MEMORY.to_owned()));
+        }
+        self.records.push(chunk);
+        Ok(())
+    }
+
+    fn next_record(&mut self) -> Result<Option<Record>> {
+        Ok(self.records.next_record()?.inspect(|_| self.unread_bytes = self.chunk_bytes))
+    }
+}
+
 /// The body of a load: the part that was spooled, then the rest.
 struct Input {
     spool: Spool,
@@ -132,15 +167,15 @@ struct Input {
 impl Input {
     /// Spools and verifies an export. False if the spool is full before the export ends.
     async fn verify_export(&mut self, options: Options) -> Result<bool> {
-        let mut reader = RecordReader::new(options);
+        let mut reader = CountedReader::new(options, INPUT.open());
         while let Some(chunk) = self.receive().await? {
-            reader.push(&chunk);
+            reader.push(&chunk).await?;
             while reader.next_record()?.is_some() {}
             if !self.spool.push(&chunk).await {
                 return Ok(false);
             }
         }
-        reader.end();
+        reader.records.end();
         while reader.next_record()?.is_some() {}
         Ok(true)
     }
@@ -166,12 +201,12 @@ impl Input {
 }
 
 /// Gives all pairs of the input to the loader, or as many as it wants.
-async fn take(input: &mut Input, mut reader: RecordReader, loader: &mut Loader) -> Result<()> {
+async fn take(input: &mut Input, reader: &mut CountedReader, loader: &mut Loader) -> Result<()> {
     loop {
         let chunk = input.next().await?;
         match &chunk {
-            Some(chunk) => reader.push(chunk),
-            None => reader.end(),
+            Some(chunk) => reader.push(chunk).await?,
+            None => reader.records.end(),
         }
         while let Some(record) = reader.next_record()? {
             if !loader.add_record(record).await {
@@ -204,4 +239,26 @@ pub(super) async fn export(
 fn write_line(key: &Bytes, value: &Bytes, out: &mut Vec<u8>) {
     out.extend(serde_json::to_vec(&Item::new(key).with_value(Some(value))).unwrap_or_default());
     out.push(b'\n');
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::memory::Pool;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_record_takes_shared_memory_and_a_long_file_does_not() {
+        static POOL: Pool = Pool::new(100_000);
+        let open = || CountedReader::new(Options::new(Some(Format::Json), false), POOL.open());
+        let (mut first, mut second) = (open(), open());
+        let long = format!(r#"{{"key":"a","value":"{}"#, "x".repeat(100_000));
+        assert!(first.push(long.as_bytes()).await.is_ok());
+        for _ in 0..5_000 {
+            assert!(second.push(b"{\"key\":\"a\",\"value\":\"1\"}\n").await.is_ok());
+            while matches!(second.next_record(), Ok(Some(_))) {}
+        }
+        assert!(second.push(long.as_bytes()).await.is_err_and(|problem| problem.detail == NO_INPUT_MEMORY));
+        drop(first);
+        assert!(second.push(long.as_bytes()).await.is_ok());
+    }
 }

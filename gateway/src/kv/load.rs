@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_client::{Client, Error, Mutation, Timestamp};
+use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
@@ -13,6 +14,7 @@ use super::area::{Area, NewValue};
 use super::error::{KvError, Result};
 use super::request::{Operation, Request};
 use super::transact::transact;
+use crate::limits::budget::{Budget, is_no_memory};
 use crate::records::Record;
 
 /// Pairs and bytes of a batch: what fits one request to a region.
@@ -23,9 +25,22 @@ const BATCHES_AT_ONCE: usize = 16;
 const TRIED: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(20);
 
+/// Bytes of the batches that all loads of the process are writing: more than one load can have. A batch is written
+/// without waiting for its load or for other batches, so this memory is always released.
+static IN_FLIGHT: Semaphore = Semaphore::const_new(IN_FLIGHT_BYTES_MAX);
+const IN_FLIGHT_BYTES_MAX: usize = 80 << 20;
+
 type Batch = BTreeMap<Bytes, NewValue>;
-/// The number of pairs before a batch, the batch, and its outcome.
-type Ended = (u64, Batch, Result<()>);
+
+/// A batch that has ended.
+struct Ended {
+    /// The number of pairs before it.
+    before: u64,
+    keys: BTreeSet<Bytes>,
+    /// True if any part of it was written.
+    has_written: bool,
+    outcome: Result<()>,
+}
 
 /// A load that has stopped.
 pub(crate) struct Failed {
@@ -115,7 +130,7 @@ impl Loader {
     async fn send(&mut self) {
         let batch = std::mem::take(&mut self.batch);
         let before = std::mem::replace(&mut self.before_batch, self.taken);
-        self.bytes = 0;
+        let bytes = std::mem::take(&mut self.bytes).min(IN_FLIGHT_BYTES_MAX);
         while let Some(ended) = self.under_way.try_join_next() {
             self.note(ended);
         }
@@ -126,6 +141,8 @@ impl Loader {
                 break;
             }
         }
+        // The semaphore is never closed.
+        let memory = IN_FLIGHT.acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX)).await.ok();
         match self.area.current(&self.client).await {
             Ok(area) => self.area = area,
             Err(error) => return self.fail(before, error),
@@ -133,8 +150,11 @@ impl Loader {
         self.keys_under_way.extend(batch.keys().cloned());
         let (client, area) = (self.area.writer(&self.client), self.area.clone());
         self.under_way.spawn(async move {
-            let written = write(&client, &area, &batch).await;
-            (before, batch, written)
+            let (_memory, mut has_written) = (memory, false);
+            let pairs: Vec<_> = batch.iter().collect();
+            let write_part = |part| Budget::without_deadline().run(write(&client, &area, part));
+            let outcome = in_parts(&pairs, write_part, &mut has_written).await;
+            Ended { before, keys: batch.into_keys().collect(), has_written, outcome }
         });
     }
 
@@ -147,10 +167,10 @@ impl Loader {
 
     fn note(&mut self, ended: Result<Ended, JoinError>) {
         match ended {
-            Ok((before, batch, written)) => {
-                self.keys_under_way.retain(|key| !batch.contains_key(key));
-                self.may_be_written |= written.is_ok();
-                written.unwrap_or_else(|error| self.fail(before, error));
+            Ok(Ended { before, keys, has_written, outcome }) => {
+                self.keys_under_way.retain(|key| !keys.contains(key));
+                self.may_be_written |= has_written;
+                outcome.unwrap_or_else(|error| self.fail(before, error));
             }
             Err(error) => {
                 self.fail(0, Error::Undetermined { operation: "load", start_ts: None, last: error.to_string() }.into());
@@ -167,15 +187,37 @@ impl Loader {
     }
 }
 
-async fn write(client: &Client, area: &Area, batch: &Batch) -> Result<()> {
+/// Writes all pairs at once, or fewer at a time if memory is short: index maintenance reads the values they replace.
+async fn in_parts<'p, P, F: Future<Output = Result<()>>>(
+    mut pairs: &'p [P],
+    write: impl Fn(&'p [P]) -> F,
+    has_written: &mut bool,
+) -> Result<()> {
+    let mut at_once = pairs.len();
+    while !pairs.is_empty() {
+        let (part, rest) = pairs.split_at(at_once.min(pairs.len()));
+        match write(part).await {
+            Ok(()) => (pairs, *has_written) = (rest, true),
+            Err(error) if part.len() > 1 && lacks_memory(&error) => at_once = part.len().div_ceil(4),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+fn lacks_memory(error: &KvError) -> bool {
+    matches!(error, KvError::TooLarge(_)) || matches!(error, KvError::Client(error) if is_no_memory(error))
+}
+
+async fn write(client: &Client, area: &Area, batch: &[(&Bytes, &NewValue)]) -> Result<()> {
     let began = Instant::now();
     loop {
         let area = area.current(client).await?;
-        if area.has_indexes() || batch.values().any(|value| value.ttl.is_some()) {
+        if area.has_indexes() || batch.iter().any(|(_, value)| value.ttl.is_some()) {
             return put_all(client, &area, batch).await;
         }
         let put = |(key, value)| Ok(Mutation::put(key, area.encode(value, Timestamp::ZERO)?));
-        match client.write_together(batch.iter().map(put).collect::<Result<_>>()?).await {
+        match client.write_together(batch.iter().copied().map(put).collect::<Result<_>>()?).await {
             Err(Error::Aborted { .. }) if began.elapsed() < TRIED => tokio::time::sleep(PAUSE).await,
             outcome => return Ok(outcome.map(drop)?),
         }
@@ -183,8 +225,35 @@ async fn write(client: &Client, area: &Area, batch: &Batch) -> Result<()> {
 }
 
 /// The same in a transaction that maintains indexes, and whose timestamp starts each time to live.
-async fn put_all(client: &Client, area: &Area, batch: &Batch) -> Result<()> {
-    let then = batch.iter().map(|(whole_key, value)| Operation::Put(area.strip(whole_key), value.clone())).collect();
+async fn put_all(client: &Client, area: &Area, batch: &[(&Bytes, &NewValue)]) -> Result<()> {
+    let then = batch.iter().map(|&(whole_key, value)| Operation::Put(area.strip(whole_key), value.clone())).collect();
     let request = Request { area: area.clone(), conditions: vec![], then, otherwise: vec![], unchanged: None };
     transact(client, request, None).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use parking_lot::Mutex;
+
+    use super::*;
+    use crate::limits::budget::{no_memory, over_budget};
+
+    #[tokio::test]
+    async fn a_batch_that_lacks_memory_is_written_in_parts() {
+        let pairs: Vec<u32> = (0..100).collect();
+        let (written, mut has_written) = (Mutex::new(Vec::new()), false);
+        let write = |part: &[u32]| {
+            std::future::ready(match part.len() {
+                30.. => Err(over_budget().into()),
+                _ if part.len() > 10 || part.contains(&90) => Err(no_memory(TRIED).into()),
+                _ => {
+                    written.lock().extend_from_slice(part);
+                    Ok(())
+                }
+            })
+        };
+        assert!(in_parts(&pairs, write, &mut has_written).await.is_err(), "one pair never fits");
+        assert!(has_written);
+        assert_eq!(written.into_inner(), pairs[..90]);
+    }
 }

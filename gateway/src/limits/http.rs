@@ -1,5 +1,5 @@
 //! Puts every request over HTTP and gRPC under a [`Budget`], and counts its body and its response.
-//! A load has no size and no deadline; it keeps a few batches in memory.
+//! A load has no size and no deadline; it counts its own input and batches.
 
 use std::sync::Arc;
 use std::time::Duration;

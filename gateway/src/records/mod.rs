@@ -43,7 +43,7 @@ pub use self::options::{Format, Options};
 use self::text::Text;
 
 /// Maximum size of a record in the file, as UTF-8. JSON writes some bytes of a value as six.
-const RECORD_BYTES_MAX: usize = 26 << 20;
+pub(crate) const RECORD_BYTES_MAX: usize = 26 << 20;
 /// Maximum number of fields in a record: as many as a spreadsheet has columns.
 const FIELDS_MAX: usize = 16_384;
 /// What an export of any version begins with.

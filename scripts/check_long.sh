@@ -18,7 +18,7 @@ END
 # The commit of the release from which a rolling upgrade must work.
 readonly PREVIOUS_RELEASE=6e9c5a3
 ALL=(advisories seeds serializable gateways mutations recoveries damage wire redis-suite http-suite compat-tls)
-ALL+=(redis-differential)
+ALL+=(redis-differential restores embedded-isolation)
 for script in scripts/scenarios/*.sh; do
   ALL+=("$(basename "$script" .sh)")
 done
@@ -77,6 +77,8 @@ run() {
     gateways) "${NOKV_BIN%/*}/nokv-sim" --scenarios gateways --seeds 0..2000 --jobs "$(nproc)" ;;
     mutations) "${NOKV_BIN%/*}/nokv-sim" --mutations ;;
     recoveries) cargo test --package nokv-sim --all-features --locked --test recoveries -- --ignored ;;
+    restores) cargo test --package nokv-sim --all-features --locked --test restores -- --ignored ;;
+    embedded-isolation) cargo test --package nokv-embedded --all-features --locked --lib isolation_tests -- --ignored ;;
     damage) NOKV_DAMAGE=all cargo test --workspace --all-features --locked --test damage ;;
     wire) scripts/wire/conformance.sh ;;
     redis-suite) scripts/redis_suite.sh ;;

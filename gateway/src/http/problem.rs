@@ -209,7 +209,7 @@ mod tests {
         for (error, status, code) in [
             (KvError::InFuture { at: 2, now: 1 }, 400, ErrorCode::TimestampInFuture),
             (KvError::Changed { key: "a".into(), since: 1 }, 409, ErrorCode::Aborted),
-            (KvError::Taken { index: "a".into() }, 409, ErrorCode::AlreadyExists),
+            (KvError::Taken { index: "a".into(), key: "k".into() }, 409, ErrorCode::AlreadyExists),
         ] {
             let problem = Problem::from(error);
             assert_eq!((problem.status.as_u16(), problem.code), (status, Some(code)));

@@ -48,10 +48,12 @@ pub(crate) enum KvError {
     #[error("bucket not found: it was deleted while the request was in progress")]
     BucketDeleted,
     /// Another key has a value that may be there once only. Take another value, or change that key first.
-    #[error("duplicate value in unique index {index:?}: another key has the same value")]
+    #[error("duplicate value in unique index {index:?}: another key has the same value as {:?}", ShownKey::new(.key))]
     Taken {
         /// The index.
         index: String,
+        /// The key that was to be written.
+        key: Bytes,
     },
     /// An index is being made. Ask again in some seconds.
     #[error("the index {index:?} is still building; retry shortly")]

@@ -153,7 +153,7 @@ pub(super) async fn maintain(
             && (!claimed.insert(entry.clone())
                 || is_taken(client, transaction, bucket, (index, &value, &key), written, now).await?)
         {
-            return Err(KvError::Taken { index: index.name.clone() });
+            return Err(KvError::Taken { index: index.name.clone(), key });
         }
         transaction.put(entry, to)?;
     }

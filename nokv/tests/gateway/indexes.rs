@@ -68,7 +68,9 @@ fn keys_are_found_by_what_their_values_say() {
     assert_eq!((keys(&served, "index=email&equals=bob@example.com"), keys(&served, "index=age&equals=7")).0, ["new"]);
     let twice = json!({"email": "x"}).to_string();
     let twice = json!({"then": [{"put": {"key": "y", "value": twice}}, {"put": {"key": "z", "value": twice}}]});
-    assert_eq!(served.json(&format!("{USERS}/txn"), &twice).status, 409);
+    let refused = served.json(&format!("{USERS}/txn"), &twice);
+    assert_eq!(refused.status, 409);
+    assert!(refused.json().to_string().contains(r#"the same value as \"z\""#), "{}", refused.json());
     assert_eq!(served.ask("DELETE", &format!("{USERS}/kv/new"), &[], "").status, 204);
     assert_eq!((put(&served, 0, "bob", &bobs), put(&served, 0, "plain", &json!("no object"))), (204, 204));
 

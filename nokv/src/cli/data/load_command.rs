@@ -85,7 +85,9 @@ fn open_rewindable(path: &Path) -> Result<File, Failure> {
 
 /// Exit code 1 would promise that nothing was written.
 fn incomplete(text: String, pairs: u64) -> Failure {
-    let advice = format!("the first {pairs} pairs were written, and later ones may be; load the file again to finish");
+    let advice = format!(
+        "the first {pairs} pairs were written, and later ones may be; remove the cause, then load the file again"
+    );
     Failure { exit: Exit::Undetermined, ..Failure::error(text) }.with_advice(advice)
 }
 

@@ -25,6 +25,8 @@ Operations, after all flags:
   get KEY        read a key, including the transaction's earlier writes
   delete KEY     delete a key
 
+The transaction begins when all operations have been read; the results of `get` are printed after the commit.
+
 Examples:
   nokv txn --addr 127.0.0.1:20160 put alice 90 -- put bob 110 -- get carol
   nokv txn --addr 127.0.0.1:20160 < script    # one operation per line; # starts a comment, \"a b\" is one word";

@@ -108,9 +108,12 @@ impl Drop for HeldLocks {
         if let Some(heart_beat) = self.heart_beat.take() {
             heart_beat.abort();
         }
-        let mut keys = std::mem::take(&mut self.keys);
-        keys.append(&mut self.doubtful);
+        let (keys, doubtful) = (std::mem::take(&mut self.keys), std::mem::take(&mut self.doubtful));
         self.release(keys);
+        // A cancelled request may have locked with a later timestamp. Its keys are released separately, because one key
+        // without write permission fails a whole request.
+        self.for_update_ts = Timestamp::MAX;
+        self.release(doubtful);
     }
 }
 

@@ -114,3 +114,19 @@ async fn a_transaction_whose_first_lock_failed_commits_other_keys() {
     transaction.commit().await.unwrap();
     assert_eq!(client.get("kiwi").await.unwrap().unwrap(), "1");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_cancelled_lock_request_leaves_no_lock() {
+    let cluster = Cluster::new();
+    let client = cluster.client();
+    let mut transaction = client.begin_pessimistic().await.unwrap();
+    // After this conflict both keys are locked with a later timestamp, and that response never arrives.
+    client.put("apple", "1").await.unwrap();
+    let hang = |state: &mut State| state.faults.push(Fault::once("KvPessimisticLock", Effect::NeverReply));
+    cluster.fail(Fault::before("KvPessimisticLock", hang));
+    tokio::time::timeout(Duration::from_millis(500), transaction.lock_keys(["apple", "apricot"])).await.unwrap_err();
+    assert_eq!(cluster.locked().len(), 2);
+    drop(transaction);
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    assert!(cluster.locked().is_empty());
+}

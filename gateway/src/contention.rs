@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_client::{
-    AbortReason, Client, ConflictRetry, Error, Isolation, Result, Timestamp, Transaction, TransactionError,
+    AbortReason, Client, ConflictRetry, Error, Isolation, Refusal, Result, Timestamp, Transaction, TransactionError,
 };
 use tokio::time::{Instant, timeout_at};
 
@@ -18,8 +18,11 @@ const LOSSES_TO_LOCK: u32 = 2;
 const LOSSES_TO_PAUSE: u32 = 3;
 /// An attempt that lost after this time is not repeated optimistically.
 const SLOW: Duration = Duration::from_millis(100);
-/// Lost attempts after which keys may expire between a read and the commit: no lock prevents that.
+/// Attempts lost to an expiring key after which keys may expire between a read and the commit: no lock prevents that.
+/// One is enough if the deadline leaves no time for two more attempts.
 const LOSSES_TO_IGNORE_EXPIRY: u32 = 8;
+/// Attempts that were denied permission, after which no keys are locked. After the first, only written keys are.
+const DENIALS_TO_STOP_LOCKING: u32 = 2;
 /// Keys that are locked one by one, in order. The store queues such requests, and they cannot deadlock.
 const ORDERED_KEYS_MAX: usize = 32;
 
@@ -29,7 +32,11 @@ pub(crate) struct Contention {
     retry: ConflictRetry,
     deadline: Instant,
     attempt_began: Instant,
+    last_attempt: Duration,
+    /// Attempts lost to other transactions.
     losses: u32,
+    expiry_losses: u32,
+    denials: u32,
 }
 
 /// How one attempt begins its transaction.
@@ -37,6 +44,8 @@ pub(crate) struct Contention {
 pub(crate) struct Strategy {
     /// If it locks keys: the time at which it stops waiting for them.
     locks_until: Option<Instant>,
+    /// False once permission was denied: a lock needs write permission.
+    pub(crate) may_lock_reads: bool,
     ignores_expiry: bool,
 }
 
@@ -46,13 +55,24 @@ pub(crate) struct Serializable {
     strategy: Strategy,
     locked: BTreeSet<Bytes>,
     read_ts: Timestamp,
+    /// The time before which it has to commit, in milliseconds.
+    pub(crate) first_expiry_ms: Option<u64>,
 }
 
 impl Contention {
     /// Starts the client's deadline.
     pub(crate) fn new(client: &Client) -> Self {
         let (retry, now) = (ConflictRetry::new(client), Instant::now());
-        Self { client: client.clone(), retry, deadline: now + client.deadline(), attempt_began: now, losses: 0 }
+        Self {
+            client: client.clone(),
+            retry,
+            deadline: now + client.deadline(),
+            attempt_began: now,
+            last_attempt: Duration::ZERO,
+            losses: 0,
+            expiry_losses: 0,
+            denials: 0,
+        }
     }
 
     pub(crate) fn deadline(&self) -> Instant {
@@ -62,10 +82,16 @@ impl Contention {
     /// Starts an attempt.
     pub(crate) fn next_attempt(&mut self) -> Strategy {
         self.attempt_began = Instant::now();
+        let is_late = self.attempt_began + 2 * self.last_attempt > self.deadline;
         Strategy {
-            locks_until: (self.losses >= LOSSES_TO_LOCK).then_some(self.deadline),
-            ignores_expiry: self.losses >= LOSSES_TO_IGNORE_EXPIRY,
+            locks_until: self.takes_locks().then_some(self.deadline),
+            may_lock_reads: self.denials == 0,
+            ignores_expiry: self.expiry_losses >= if is_late { 1 } else { LOSSES_TO_IGNORE_EXPIRY },
         }
+    }
+
+    fn takes_locks(&self) -> bool {
+        self.losses >= LOSSES_TO_LOCK && self.denials < DENIALS_TO_STOP_LOCKING
     }
 
     /// True if a transaction that reads ranges, which cannot be locked, should pause other writers.
@@ -73,11 +99,30 @@ impl Contention {
         self.losses >= LOSSES_TO_PAUSE
     }
 
-    /// True, after a backoff, if `error` is a conflict and the deadline has not passed.
-    pub(crate) async fn may_run_again(&mut self, error: &impl TransactionError) -> bool {
-        let least = if self.attempt_began.elapsed() >= SLOW { LOSSES_TO_PAUSE } else { 0 };
-        self.losses = least.max(self.losses + 1);
+    /// True, after a backoff, if `error` is a conflict and the deadline has not passed. Also true if fewer locks may
+    /// avoid a permission error. `first_expiry_ms` is that of the failed transaction, if it reached its commit.
+    pub(crate) async fn may_run_again(&mut self, error: &impl TransactionError, first_expiry_ms: Option<u64>) -> bool {
+        let Some(error) = error.client_error() else { return false };
+        if self.takes_locks() && matches!(error.refusal(), Some(Refusal::NotPermitted { .. })) {
+            self.denials += 1;
+            return true;
+        }
+        self.last_attempt = self.attempt_began.elapsed();
+        if self.is_expiry_loss(error, first_expiry_ms).await {
+            self.expiry_losses += 1;
+        } else {
+            let least = if self.last_attempt >= SLOW { LOSSES_TO_PAUSE } else { 0 };
+            self.losses = least.max(self.losses + 1);
+        }
         self.retry.may_run_again(error).await
+    }
+
+    /// True if validation failed and a key that was read has expired. Validation checks expiry first.
+    async fn is_expiry_loss(&self, error: &Error, first_expiry_ms: Option<u64>) -> bool {
+        let (Error::Aborted { reason: AbortReason::Refused(_), .. }, Some(at_ms)) = (error, first_expiry_ms) else {
+            return false;
+        };
+        self.client.timestamp().await.is_ok_and(|now| at_ms <= now.physical_ms())
     }
 
     /// Deletes `keys` in one transaction, whatever their values.
@@ -90,7 +135,7 @@ impl Contention {
                 deleting.commit().await.map(drop)
             };
             match attempt.await {
-                Err(error) if self.may_run_again(&error).await => {}
+                Err(error) if self.may_run_again(&error, None).await => {}
                 outcome => return outcome,
             }
         }
@@ -107,7 +152,8 @@ impl Strategy {
         let client = client.with_isolation(Isolation::Serializable);
         let transaction =
             if self.takes_locks() { client.begin_pessimistic().await? } else { client.begin_within_request().await? };
-        Ok(Serializable { read_ts: transaction.start_ts(), transaction, strategy: self, locked: BTreeSet::new() })
+        let read_ts = transaction.start_ts();
+        Ok(Serializable { transaction, strategy: self, locked: BTreeSet::new(), read_ts, first_expiry_ms: None })
     }
 }
 
@@ -140,9 +186,10 @@ impl Serializable {
     }
 
     /// Notes that `key` was read before it expired, so that the transaction has to commit before that too.
-    pub(crate) fn expires(&self, key: &[u8], at_ms: u64) {
+    pub(crate) fn expires(&mut self, key: &[u8], at_ms: u64) {
         if !self.strategy.ignores_expiry {
             self.transaction.commit_before_expiry(key, at_ms);
+            self.first_expiry_ms = Some(self.first_expiry_ms.map_or(at_ms, |first_ms| first_ms.min(at_ms)));
         }
     }
 

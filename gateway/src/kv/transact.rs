@@ -69,33 +69,40 @@ pub(super) async fn attempts(client: &Client, request: Arc<Request>, once: Optio
     let mut contention = Contention::new(&client);
     loop {
         let strategy = contention.next_attempt();
+        let mut first_expiry_ms = None;
         let run = async {
             let mut begun = strategy.begin(&client).await?;
             if strategy.takes_locks() {
-                begun.lock(&client, keys_to_lock(&request, once.as_deref()).into_iter()).await?;
+                let keys = keys_to_lock(&request, once.as_deref(), strategy.may_lock_reads);
+                begun.lock(&client, keys.into_iter()).await?;
             }
             Ok::<_, KvError>(match attempt(&client, &mut begun, &request, once.as_deref()).await? {
                 Known::Before(outcome) => outcome,
-                Known::Now(outcome) => outcome.committed_at(begun.commit().await?),
+                Known::Now(outcome) => {
+                    first_expiry_ms = begun.first_expiry_ms;
+                    outcome.committed_at(begun.commit().await?)
+                }
             })
         };
         match run.await {
-            Err(error) if contention.may_run_again(&error).await => {}
+            Err(error) if contention.may_run_again(&error, first_expiry_ms).await => {}
             outcome => return outcome,
         }
     }
 }
 
-/// All keys that `request` may read or write, except index entries. None if it cannot write.
-fn keys_to_lock(request: &Request, once: Option<&Once>) -> Vec<Bytes> {
+/// All keys that `request` may write, except index entries, and `with_reads` those that it may read. None if it cannot
+/// write.
+fn keys_to_lock(request: &Request, once: Option<&Once>, with_reads: bool) -> Vec<Bytes> {
     let operations = request.then.iter().chain(&request.otherwise);
     if once.is_none() && operations.clone().all(Operation::is_read) {
         return Vec::new();
     }
     let conditions = request.conditions.iter().map(|condition| &condition.key);
     let unchanged = request.unchanged.iter().flat_map(|unchanged| &unchanged.keys);
+    let operations = operations.filter(|operation| with_reads || !operation.is_read());
+    let keys = operations.map(Operation::key).chain(conditions.chain(unchanged).filter(|_| with_reads));
     // An invalid key is refused where it is used.
-    let keys = operations.map(Operation::key).chain(conditions).chain(unchanged);
     let mut keys: Vec<Bytes> = keys.filter_map(|key| request.area.key(key).ok()).collect();
     if let Some(once) = once {
         keys.extend([&once.key].into_iter().chain(&once.answered).map(|key| Replay::key(once.account, key)));
@@ -173,7 +180,7 @@ fn execute<'o>(
 /// What a transaction has read.
 struct Seen<'a> {
     client: &'a Client,
-    begun: &'a Serializable,
+    begun: &'a mut Serializable,
     area: &'a Area,
     entries: BTreeMap<Bytes, Option<Entry>>,
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use nokv_client::blocking::Client;
 use nokv_client::{Options, ScanRange};
+use nokv_spaces::{AccountId, Sweeper};
 use serde_json::{Value, json};
 
 use crate::node::until;
@@ -54,6 +55,14 @@ impl Redis {
     fn run(&mut self, command: &str) -> Value {
         self.send(command.split(' '));
         self.reply()
+    }
+
+    /// The same for a command with a reply of one line, which may be an error.
+    fn line(&mut self, command: &str) -> String {
+        self.send(command.split(' '));
+        let mut line = String::new();
+        self.0.read_line(&mut line).unwrap();
+        line
     }
 
     fn eval(&mut self, script: &str, args: &[&str]) -> Value {
@@ -308,6 +317,46 @@ fn a_transaction_that_lists_keys_gets_its_turn_beside_a_writer() {
     redis.fill("MSET", 2_000, |at| format!("old{at} 1"));
     let count = || assert!(redis.exec(&["DBSIZE", "SET counted 1"])[0].as_u64().unwrap() > 2_000);
     beside(|at| drop(writer.run(&format!("SET new{at} 1"))), count);
+}
+
+#[test]
+fn a_flush_that_keeps_losing_deletes_in_steps_unless_it_is_small() {
+    let served = start();
+    let hasty = Gateway::with(&served.node.address, &["--redis", "127.0.0.1:0", "--timeout", "2"]);
+    let (client, mut redis, mut flusher) = (client(&served), Redis::to(&served.gateways[0]), Redis::to(&hasty));
+    redis.run("MSET a 1 zebra 1");
+    let mut holder = client.begin_pessimistic().unwrap();
+    holder.get_for_update(entry(&client, "zebra")).unwrap();
+    assert!(flusher.line("FLUSHDB").starts_with("-TRYAGAIN"));
+    assert_eq!(redis.run("DBSIZE"), 2);
+    redis.fill("MSET", 1_000, |at| format!("old{at} 1"));
+    // On a busy machine the first step can time out too.
+    let reply = (0..10).map(|_| flusher.line("FLUSHDB")).find(|reply| !reply.starts_with("-TRYAGAIN")).unwrap();
+    assert!(
+        reply.starts_with("-ERR flush incomplete after 1000 keys") || reply.starts_with("-UNDETERMINED"),
+        "{reply}"
+    );
+    assert!(reply.starts_with("-UNDETERMINED") || redis.run("DBSIZE") == 2);
+}
+
+#[test]
+fn an_idle_gateway_notices_a_pause_before_it_writes() {
+    let served = start();
+    let (client, mut redis) = (client(&served), Redis::to(&served.gateways[0]));
+    let now_ms = || client.begin().unwrap().start_ts().physical_ms();
+    // A writer does not wait for a slow read of the lease, so on a busy machine one success is enough.
+    assert!((0..10).any(|holder| {
+        redis.run("SET key 1");
+        thread::sleep(Duration::from_millis(200));
+        let (key, until_ms) = (Sweeper::pause_key(AccountId::NONE), now_ms() + 700);
+        client.put(key, Sweeper { holder, until_ms }.record()).unwrap();
+        redis.run("SET key 2");
+        let has_waited = now_ms() + 200 >= until_ms;
+        while now_ms() < until_ms {
+            thread::sleep(Duration::from_millis(20));
+        }
+        has_waited
+    }));
 }
 
 #[test]

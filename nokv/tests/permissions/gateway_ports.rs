@@ -172,3 +172,33 @@ fn a_token_counts_where_permissions_do_not() {
     assert_eq!(gateway.ask("GET", "/kv/a", &[], "").body, b"1");
     assert_eq!(status(&talk(Some(&nobody), &gateway.address, "GET /kv/a HTTP/1.0\r\n\r\n")), 200);
 }
+
+#[test]
+fn a_transaction_under_contention_needs_no_write_permission_on_what_it_reads() {
+    let (cluster, _) = cluster_with_users(&["--http", "127.0.0.1:0"]);
+    cluster.does("ann", "role grant app read --prefix b");
+    cluster.follow();
+    let web = cluster.node.as_ref().unwrap().serves("http");
+    let bob = Tls::load(cluster.certificates.of_user("bob")).unwrap();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let put = |key| format!(r#"[{{"put":{{"key":"{key}","value":"1"}}}}]"#);
+    // The second request also has a forbidden write in the branch that is not taken.
+    for otherwise in ["[]".to_owned(), put("b")] {
+        let body = format!(r#"{{"if":[{{"key":"b","exists":false}}],"then":{},"else":{otherwise}}}"#, put("a"));
+        let head = "POST /txn HTTP/1.1\r\nHost: a\r\nContent-Type: application/json\r\nConnection: close";
+        let holder = runtime.block_on(async {
+            let mut holder = cluster.client("ann").begin_pessimistic().await.unwrap();
+            holder.lock_keys(["a"]).await.unwrap();
+            holder.put("a", "0").unwrap();
+            holder
+        });
+        // The request loses a slow attempt to this commit, and then takes locks.
+        let committed = runtime.spawn(async move {
+            tokio::time::sleep(Duration::from_millis(500)).await;
+            holder.commit().await
+        });
+        let answer = talk(Some(&bob), &web, &format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()));
+        assert_eq!(status(&answer), 200, "{answer}");
+        runtime.block_on(committed).unwrap().unwrap();
+    }
+}

@@ -1,7 +1,8 @@
 //! `FLUSHDB` and `FLUSHALL` delete all entries in one serializable transaction. As after `DEL`, the elements of
 //! collections are invisible without their entry, and the sweep removes them.
 //!
-//! Outside `EXEC` and scripts, a database with more keys than a transaction can write is flushed in steps.
+//! Outside `EXEC` and scripts, a database with more keys than a transaction can write is flushed in steps. So is one
+//! with more keys than a step, if the transaction loses write conflicts until its deadline.
 //! `ASYNC` waits too: a removal that went on after the reply would delete what the client writes next.
 
 use bytes::Bytes;
@@ -63,30 +64,67 @@ impl Shared {
         if failpoint::is_on(FLUSH_PAGE_BY_PAGE) && what == Range::FlushDb {
             return delete_row_by_row(self.gateway.client(), range_of(call.database)).await;
         }
-        match self.transact(Batch::of(std::slice::from_ref(call))).await {
-            Err(Error::InvalidInput(InvalidInput::TransactionTooLarge { .. })) => {}
+        let conflict = match self.transact(Batch::of(std::slice::from_ref(call))).await {
+            Err(Error::InvalidInput(InvalidInput::TransactionTooLarge { .. })) => None,
+            Err(conflict @ (Error::Aborted { .. } | Error::Locked { .. })) => Some(conflict),
             outcome => return Ok(outcome?.pop().unwrap_or_else(ended)),
+        };
+        let client = self.gateway.client();
+        let databases = match what {
+            Range::FlushAll => self.databases.existing(client).await?.into_iter().map(|(_, found)| found).collect(),
+            _ => vec![call.database],
+        };
+        if let Some(conflict) = conflict
+            && !exceeds_one_step(client, &databases).await?
+        {
+            return Err(conflict);
         }
-        if what == Range::FlushAll {
-            for (_, database) in self.databases.existing(self.gateway.client()).await? {
-                self.flush_in_steps(database).await?;
+        let mut deleted = 0;
+        match flush_in_steps(client, &databases, &mut deleted).await {
+            // These would be `TRYAGAIN`, which means that nothing was written.
+            Err(error @ (Error::Aborted { .. } | Error::Locked { .. } | Error::Unavailable { .. })) if deleted > 0 => {
+                let cause = error.code();
+                Ok(Reply::error(format!("ERR flush incomplete after {deleted} keys ({cause}); run it again")))
             }
-        } else {
-            self.flush_in_steps(call.database).await?;
+            outcome => outcome.map(|()| Reply::OK),
         }
-        Ok(Reply::OK)
     }
+}
 
-    async fn flush_in_steps(&self, database: Database) -> Result<()> {
-        let (client, mut range) = (self.gateway.client(), range_of(database));
-        while range.start < range.end {
-            let rows = client.scan_keys_at(range.clone(), ROWS, client.timestamp().await?).await?;
-            let names = names_of_page(database, &mut range, &rows);
-            let entries: Vec<Bytes> = names.iter().map(|name| database.entry(name)).collect();
-            Contention::new(client).delete(&entries).await?;
+/// Advances `range` past its first page as of the present, and returns the keys of that page's entries.
+async fn next_entries(client: &Client, database: Database, range: &mut ScanRange) -> Result<Vec<Bytes>> {
+    let rows = client.scan_keys_at(range.clone(), ROWS, client.timestamp().await?).await?;
+    Ok(names_of_page(database, range, &rows).iter().map(|name| database.entry(name)).collect())
+}
+
+async fn exceeds_one_step(client: &Client, databases: &[Database]) -> Result<bool> {
+    let mut keys = 0;
+    for &database in databases {
+        let mut range = range_of(database);
+        while range.start < range.end && keys <= ROWS {
+            keys += next_entries(client, database, &mut range).await?.len();
         }
-        Ok(())
     }
+    Ok(keys > ROWS)
+}
+
+async fn flush_in_steps(client: &Client, databases: &[Database], deleted: &mut usize) -> Result<()> {
+    for &database in databases {
+        let mut range = range_of(database);
+        while range.start < range.end {
+            let entries = next_entries(client, database, &mut range).await?;
+            Contention::new(client).delete(&entries).await?;
+            *deleted += entries.len();
+        }
+    }
+    Ok(())
+}
+
+/// The keys that a flush has listed, in all databases.
+#[derive(Default)]
+struct Listed {
+    keys: usize,
+    bytes: usize,
 }
 
 impl Attempt<'_> {
@@ -95,31 +133,33 @@ impl Attempt<'_> {
         if let Err(refused) = check_options(call) {
             return Ok(refused);
         }
+        let mut total = Listed::default();
         if what == Range::FlushAll {
             let records = self.read_range(self.shared.databases.records(), DATABASES).await?;
             // A script may have opened a database after the transaction began.
             let opened = (0..DATABASES).filter_map(|number| self.shared.databases.known(number));
             let listed = self.shared.databases.decode(records)?.into_iter().map(|(_, database)| database);
             for database in listed.chain(opened).collect::<std::collections::BTreeSet<_>>() {
-                self.flush_database(call, database).await?;
+                self.flush_database(call, database, &mut total).await?;
             }
         } else {
-            self.flush_database(call, call.database).await?;
+            self.flush_database(call, call.database, &mut total).await?;
         }
         Ok(Reply::OK)
     }
 
-    async fn flush_database(&mut self, call: &Call, database: Database) -> Result<()> {
+    async fn flush_database(&mut self, call: &Call, database: Database, total: &mut Listed) -> Result<()> {
         let known = self.view.keys().filter(|key| key.database == database);
         let mut names: Vec<Bytes> = known.map(|key| key.name.clone()).collect();
         let options = self.shared.gateway.client().options();
         let (keys_max, bytes_max) = (options.transaction_keys_max, options.transaction_bytes_max);
-        let (mut range, mut keys, mut bytes) = (range_of(database), 0, 0);
+        let mut range = range_of(database);
         while range.start < range.end {
             let rows = self.read_range_keys(range.clone(), ROWS).await?;
             let page = names_of_page(database, &mut range, &rows);
-            keys += page.len();
-            bytes += page.iter().map(Bytes::len).sum::<usize>();
+            total.keys += page.len();
+            total.bytes += page.iter().map(Bytes::len).sum::<usize>();
+            let Listed { keys, bytes } = *total;
             if keys > keys_max || bytes > bytes_max {
                 return Err(InvalidInput::TransactionTooLarge { keys, bytes, keys_max, bytes_max }.into());
             }

@@ -37,6 +37,8 @@ pub(crate) struct Attempt<'s> {
     /// See [`super::transact::Batch::is_independent`].
     is_independent: bool,
     pub(crate) reads_ranges: bool,
+    /// See [`Serializable::first_expiry_ms`]. Set by the commit.
+    pub(crate) first_expiry_ms: Option<u64>,
 }
 
 impl<'s> Attempt<'s> {
@@ -50,6 +52,7 @@ impl<'s> Attempt<'s> {
             strategy: Strategy::default(),
             is_independent: false,
             reads_ranges: false,
+            first_expiry_ms: None,
         }
     }
 
@@ -242,6 +245,7 @@ impl<'s> Attempt<'s> {
         }
         if let Some((at_ms, key)) = self.view.first_expiry(self.is_independent) {
             begun.expires(&key.entry(), at_ms);
+            self.first_expiry_ms = begun.first_expiry_ms;
         }
         for mutation in changes {
             match mutation.write {

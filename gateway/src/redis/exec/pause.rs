@@ -11,8 +11,8 @@ use bytes::Bytes;
 use nokv_client::{Client, Error, Refusal, Result};
 use nokv_spaces::{AccountId, Sweeper as Lease};
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::redis::connection::serve::Shared;
 
@@ -20,18 +20,26 @@ use crate::redis::connection::serve::Shared;
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The same after permission was denied: each attempt is a line in the cluster's audit log.
 const DENIED_INTERVAL: Duration = Duration::from_secs(3_600);
+/// Time after the start of a read of the lease until which writers wait for it. Its region may be unavailable.
+const READ_WAIT: Duration = Duration::from_millis(250);
 const WAIT_STEP: Duration = Duration::from_millis(20);
 const LEASE_MS: u64 = 2_000;
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The lease as this gateway last read it.
 #[derive(Default)]
-pub(crate) struct KnownPause(Arc<Mutex<Known>>);
+pub(crate) struct KnownPause {
+    known: Arc<Mutex<Known>>,
+    was_read: Arc<Notify>,
+}
 
 #[derive(Default)]
 struct Known {
     lease: Option<Lease>,
     next_check: Option<Instant>,
+    fresh_until: Option<Instant>,
+    /// While the lease is being read: the time at which writers stop waiting for the result.
+    awaited_until: Option<Instant>,
 }
 
 /// Keeps other writers paused until it is dropped.
@@ -46,24 +54,44 @@ impl Shared {
 
     /// The lease as last read. Starts another read if one is due.
     fn known_pause(&self) -> Option<Lease> {
-        let (mut known, now) = (self.pause.0.lock(), Instant::now());
+        let (mut known, now) = (self.pause.known.lock(), Instant::now());
         if known.next_check.is_none_or(|due| due <= now) {
             known.next_check = Some(now + self.deadline());
-            let (known, client, key) = (self.pause.0.clone(), self.gateway.client().clone(), self.pause_key());
+            known.awaited_until = Some(now + READ_WAIT);
+            let (known, was_read) = (self.pause.known.clone(), self.pause.was_read.clone());
+            let (client, key) = (self.gateway.client().clone(), self.pause_key());
             tokio::spawn(async move {
                 let record = client.get(key).await;
                 let refusal = record.as_ref().err().and_then(Error::refusal);
                 let is_denied = matches!(refusal, Some(Refusal::NotPermitted { .. }));
-                let next_check = Some(Instant::now() + if is_denied { DENIED_INTERVAL } else { CHECK_INTERVAL });
-                *known.lock() = Known { lease: record.ok().flatten().as_ref().and_then(Lease::decode), next_check };
+                let next_check = Instant::now() + if is_denied { DENIED_INTERVAL } else { CHECK_INTERVAL };
+                *known.lock() = Known {
+                    lease: record.ok().flatten().as_ref().and_then(Lease::decode),
+                    next_check: Some(next_check),
+                    fresh_until: Some(next_check + CHECK_INTERVAL),
+                    awaited_until: None,
+                };
+                was_read.notify_waiters();
             });
         }
         known.lease
     }
 
+    /// The same, but waits for that read if the last one is stale, as it is on a gateway that was idle.
+    async fn fresh_pause(&self) -> Option<Lease> {
+        let was_read = self.pause.was_read.notified();
+        self.known_pause();
+        let Known { lease, fresh_until, awaited_until, .. } = *self.pause.known.lock();
+        let now = Instant::now();
+        let is_stale = fresh_until.is_none_or(|until| until <= now);
+        let Some(until) = awaited_until.filter(|until| is_stale && now < *until) else { return lease };
+        let _ = timeout_at(until, was_read).await;
+        self.known_pause()
+    }
+
     /// Waits for the end of the current pause, if there is one, but not for one that follows it.
     pub(crate) async fn wait_while_paused(&self, deadline: Instant) -> Result<()> {
-        let Some(Lease { holder, .. }) = self.known_pause() else { return Ok(()) };
+        let Some(Lease { holder, .. }) = self.fresh_pause().await else { return Ok(()) };
         let began = Instant::now();
         while let Some(lease) = self.known_pause().filter(|lease| lease.holder == holder)
             && lease.until_ms > self.clock.now(self.gateway.client()).await?.physical_ms()

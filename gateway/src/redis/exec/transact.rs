@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use nokv_client::Result;
+use nokv_client::{Error, InvalidInput, Result};
 
 use super::attempt::Attempt;
 use super::call::Call;
@@ -74,6 +74,13 @@ impl Shared {
                 Ok(Some(replies))
             };
             let error = match run.await {
+                // The locks on keys that only an earlier attempt used may have exceeded the limit.
+                Err(Error::InvalidInput(InvalidInput::TransactionTooLarge { .. }))
+                    if strategy.takes_locks() && !used.is_empty() =>
+                {
+                    used.clear();
+                    continue;
+                }
                 Err(error) if attempts < batch.attempts_max => error,
                 outcome => return outcome,
             };
@@ -81,9 +88,10 @@ impl Shared {
                 used = attempt.view.keys().cloned().collect();
             }
             reads_ranges |= attempt.reads_ranges;
+            let first_expiry_ms = attempt.first_expiry_ms;
             // Releases its locks before the backoff.
             drop(attempt);
-            if !contention.may_run_again(&error).await {
+            if !contention.may_run_again(&error, first_expiry_ms).await {
                 return Err(error);
             }
             attempts += 1;

@@ -191,7 +191,8 @@ RESP3_SCRIPTS = [b"return {big_number = '123'}", b"redis.setresp(3) return #ARGV
 SCRIPTS = RESP3_SCRIPTS + [script.encode() for script in [
     "return {KEYS, ARGV, #KEYS}",
     "return {1, 2.9, -2.9, true, false, 'a', {ARGV[1]}, nil, 3}",
-    "return tonumber(ARGV[1]) and tonumber(ARGV[1]) % 1000",
+    # Never NaN, which Redis converts to an integer that depends on the processor.
+    "local n = tonumber(ARGV[1]) return n and n % 1000 == n % 1000 and n % 1000",
     "return {ok = ARGV[1]}",
     "return {err = 'CODE text'}",
     "return redis.error_reply('CODE text')",

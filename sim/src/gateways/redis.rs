@@ -131,10 +131,12 @@ impl Gateways {
     async fn watch(&self, connection: &mut Connection, random: &mut Random) {
         let (watched, written) = (random.below(2), random.below(2));
         let read = command(&format!("GET string:{watched}"));
-        let request = [command(&format!("WATCH string:{watched}")), read.clone()];
-        // An absent key that is created and deleted again counts as unchanged, so only a value is certain to stay.
+        let request = [read.clone(), command(&format!("WATCH string:{watched}")), read.clone()];
+        // An absent key that is created and deleted again counts as unchanged, so the key must have existed at the
+        // `WATCH`. It did if both reads return the same value, since no value is written twice.
         if let Outcome::Done(mut replies) = self.send(connection, self.call(), &request).await
             && let Some(seen @ Reply::Text(_)) = replies.pop()
+            && replies.first() == Some(&seen)
         {
             think(random).await;
             let write = command(&format!("SET string:{written} {}", self.next_id()));

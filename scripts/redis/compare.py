@@ -4,6 +4,7 @@ import hashlib
 import math
 import re
 from collections.abc import Callable
+from decimal import Decimal
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -119,7 +120,8 @@ def with_shortest_scores(reply: Reply) -> Reply:
     score = number(reply.value)
     if reply.kind not in "$," or not math.isfinite(score) or reply.value not in (b"%.17g" % score, b"%d" % score):
         return reply
-    return Reply(reply.kind, b"%d" % score if score.is_integer() and abs(score) < 1e17 else repr(score).encode())
+    is_integer = score.is_integer() and abs(score) < 1e17
+    return Reply(reply.kind, b"%d" % int(Decimal(repr(score))) if is_integer else repr(score).encode())
 
 
 def is_score_format(it: Seen) -> bool:

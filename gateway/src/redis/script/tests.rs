@@ -317,6 +317,13 @@ fn a_script_takes_any_number_of_keys_and_arguments() {
 
 /// Every function that the gateway implements, with as many strings as Lua passes, and with more.
 #[test]
+fn numbers_do_not_count_against_the_limit_on_arguments() {
+    let numbers = "local a = {} for i = 1, 7950 do a[i] = 1 end";
+    returns(&format!("{numbers} return bit.band(3, 3, unpack(a))"), Reply::Integer(1));
+    returns(&format!("{numbers} return #cmsgpack.pack('a', unpack(a))"), Reply::Integer(7_952));
+}
+
+#[test]
 fn no_function_panics_at_many_arguments_or_results() {
     let run = |text: &str| ended_with(text, Vec::new(), vec![Bytes::from("1"); 7_997], Duration::MAX);
     let variadic = "redis.call redis.pcall redis.log redis.setresp redis.sha1hex cmsgpack.pack struct.pack bit.band \

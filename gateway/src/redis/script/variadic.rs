@@ -1,5 +1,5 @@
 //! Functions that take any number of arguments. mlua keeps a reference to each string or table argument, and panics
-//! when about 8,000 references are alive, so the arguments are counted before mlua sees them.
+//! when about 8,000 references are alive, so these arguments are counted before mlua sees them.
 //!
 //! The count is checked by a C function. A wrapper in Lua would be tail-called by `return redis.call(…)`, which
 //! removes the script's frame, and with it the line number that error messages report.
@@ -33,7 +33,9 @@ unsafe extern "C-unwind" fn counted(state: *mut ffi::lua_State) -> c_int {
     // by `function`. An error leaves by `longjmp`, and this frame has nothing to drop.
     unsafe {
         let count = ffi::lua_gettop(state);
-        if count as usize > VALUES_MAX {
+        let is_referenced =
+            |&at: &c_int| !matches!(ffi::lua_type(state, at), ffi::LUA_TNIL | ffi::LUA_TBOOLEAN | ffi::LUA_TNUMBER);
+        if count as usize > VALUES_MAX && (1..=count).filter(is_referenced).count() > VALUES_MAX {
             ffi::lua_pushstring(state, TOO_MANY.as_ptr());
             ffi::lua_error(state);
         }

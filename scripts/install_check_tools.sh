@@ -25,8 +25,6 @@ if ((${#missing[@]} > 0)) && ! nokv_apt_install "${missing[@]}"; then
   exit 1
 fi
 
-has_redis_server || install_redis_server "$NOKV_CACHE/tools/bin"
-
 # conda-forge has a binary; compiling it takes several minutes.
 if ! command -v cargo-deny >/dev/null && command -v micromamba >/dev/null; then
   micromamba create --yes --quiet --prefix "$NOKV_CACHE/tools" --override-channels --channel conda-forge \
@@ -34,6 +32,9 @@ if ! command -v cargo-deny >/dev/null && command -v micromamba >/dev/null; then
 fi
 command -v cargo-deny >/dev/null ||
   env -u CARGO_TARGET_DIR cargo install --locked --root "$NOKV_CACHE/tools" "cargo-deny@$CARGO_DENY"
+
+# After cargo-deny, because micromamba does not create its prefix in a folder that has other files.
+has_redis_server || install_redis_server "$NOKV_CACHE/tools/bin"
 
 # SeaweedFS is the S3 server of scripts/scenarios/backup_s3.sh.
 if [[ $* == --long ]] && ! command -v weed >/dev/null && command -v micromamba >/dev/null; then

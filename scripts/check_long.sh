@@ -18,7 +18,7 @@ END
 # The commit of the release from which a rolling upgrade must work.
 readonly PREVIOUS_RELEASE=6e9c5a3
 ALL=(advisories seeds serializable gateways mutations recoveries damage wire redis-suite http-suite compat-tls)
-ALL+=(redis-differential restores embedded-isolation)
+ALL+=(redis-differential restores embedded-isolation large-flush)
 for script in scripts/scenarios/*.sh; do
   ALL+=("$(basename "$script" .sh)")
 done
@@ -79,6 +79,7 @@ run() {
     recoveries) cargo test --package nokv-sim --all-features --locked --test recoveries -- --ignored ;;
     restores) cargo test --package nokv-sim --all-features --locked --test restores -- --ignored ;;
     embedded-isolation) cargo test --package nokv-embedded --all-features --locked --lib isolation_tests -- --ignored ;;
+    large-flush) cargo test --workspace --all-features --locked --test gateway -- --ignored ;;
     damage) NOKV_DAMAGE=all cargo test --workspace --all-features --locked --test damage ;;
     wire) scripts/wire/conformance.sh ;;
     redis-suite) scripts/redis_suite.sh ;;

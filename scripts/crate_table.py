@@ -17,6 +17,7 @@ MAY_USE = {
     "proto": set(),
     "engine": set(),
     "access": {"proto"},
+    "coprocessor": set(),
     "clock": {"engine"},
     "transport": {"proto"},
     "percolator": {"engine"},
@@ -34,7 +35,7 @@ MAY_USE = {
     "nokv": {"proto", "engine", "access", "embedded", "transport", "percolator", "raftstore", "placement", "client",
              "bench", "server", "topology", "gateway", "backup", "spaces"},
     "fuzz": {"proto", "engine", "access", "transport", "percolator", "raftstore", "client", "server", "topology",
-             "spaces", "gateway", "backup"},
+             "spaces", "gateway", "backup", "coprocessor"},
     "sim": {"proto", "engine", "transport", "percolator", "raftstore", "placement", "client", "server", "backup",
             "gateway", "spaces"},
 }
@@ -46,7 +47,7 @@ PAGE = "docs/design/architecture.md"
 EDGES = {"rocksdb", "librocksdb-sys", "tonic", "tokio", "hyper", "h2", "axum"}
 # What a crate must build without. The simulator runs the server, and must not be rebuilt when a flag changes. A program
 # with an embedded store has nothing of a server.
-BUILDS_WITHOUT = {"access": EDGES, "percolator": EDGES, "raftstore": EDGES,
+BUILDS_WITHOUT = {"access": EDGES, "percolator": EDGES, "raftstore": EDGES, "coprocessor": EDGES,
                   "server": {"rocksdb", "librocksdb-sys", "clap", "object_store"}, "sim": {"object_store"},
                   "embedded": {"tonic", "tokio", "raft", "prost"}}
 

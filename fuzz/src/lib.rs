@@ -22,6 +22,7 @@
 //! | [`text`] | text from people and their programs: topology files, keys on the command line, Redis requests |
 //! | [`payloads`] | binary data from users: exports, and JSON, MessagePack and `struct` in Redis scripts |
 //! | [`load`] | files that users load: NDJSON, JSON arrays and CSV |
+//! | [`sql`] | coprocessor requests, and the rows and index entries that they read |
 //! | [`mutate`] | inputs from examples |
 //!
 //! Invariants: a target decides nothing but whether its input was handled; the same seed gives the same inputs.
@@ -36,6 +37,7 @@ pub mod payloads;
 pub mod raft_connection;
 pub mod raft_log;
 pub mod salvage;
+pub mod sql;
 pub mod targets;
 pub mod text;
 pub mod wire;

@@ -1,7 +1,7 @@
 //! All targets, by name.
 //! A new decoder needs a target here. Each has valid examples, from which inputs are made.
 
-use crate::{backup, disk, load, payloads, raft_connection, raft_log, salvage, text, wire};
+use crate::{backup, disk, load, payloads, raft_connection, raft_log, salvage, sql, text, wire};
 
 /// A decoder and its examples.
 #[derive(Clone, Copy, Debug)]
@@ -15,7 +15,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 23] = [
+pub const TARGETS: [Target; 25] = [
     Target { name: "keys", run: disk::keys, examples: disk::key_examples },
     Target { name: "records", run: disk::records, examples: disk::record_examples },
     Target { name: "spaces", run: disk::spaces, examples: disk::space_examples },
@@ -33,6 +33,8 @@ pub const TARGETS: [Target; 23] = [
     Target { name: "envelope", run: wire::envelope, examples: wire::envelope_examples },
     Target { name: "snapshot", run: wire::snapshot, examples: wire::snapshot_examples },
     Target { name: "load", run: load::file, examples: load::examples },
+    Target { name: "sql_request", run: sql::request, examples: sql::request_examples },
+    Target { name: "sql_row", run: sql::row, examples: sql::row_examples },
     Target { name: "config", run: text::config, examples: text::config_examples },
     Target { name: "redis", run: text::redis, examples: text::redis_examples },
     Target { name: "export", run: payloads::export, examples: payloads::export_examples },

@@ -35,6 +35,7 @@
 //! | `nokvpb_access` | roles, users and tokens: package `accesspb` |
 //! | `nokvpb_consistency` | the consistency check between replicas |
 //! | `nokvpb_recovery` | recovery of regions that have lost a majority |
+//! | `nokvpb_settings` | settings of the cluster and of stores; the event log |
 //! | `nokvpb_feed` | the change feed and log backup |
 //! | `pdpb`, `pdpb_region`, `pdpb_heartbeat`, `pdpb_gc` | placement: basics, lookups, heartbeats, safe points |
 //! | `pdpb_service` | placement's service |

@@ -69,6 +69,8 @@ features! {
     Digest = (0, 3, "the consistency check"),
     /// The call `nokvpb.ChangeFeed/Subscribe`, which relies on the history numbers of regions.
     ChangeFeed = (0, 3, "the change feed"),
+    /// Placement's records `13` and `14`, and the service `nokvpb.EventLog`.
+    Events = (0, 3, "the event log"),
     /// The log backup task in placement.
     LogBackup = (0, 3, "log backup"),
     /// The services `nokvpb.Recovery` and `RecoveryFence`, a store's records `16` and `19`, placement's record `11`.

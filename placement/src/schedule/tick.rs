@@ -32,6 +32,9 @@ impl Scheduler {
     pub fn tick(&mut self, state: &State, now_ms: u64, ids: &mut PeerIds<'_>) -> Tick {
         self.follow_unreported(state, now_ms);
         self.left.retain(|_, until_ms| *until_ms > now_ms);
+        // The cooldown may have been shortened since a region began its own.
+        let rested_ms = now_ms.saturating_add(state.settings().cooldown_ms);
+        self.resting.values_mut().for_each(|until_ms| *until_ms = rested_ms.min(*until_ms));
         self.resting.retain(|_, until_ms| *until_ms > now_ms);
         self.hot.retain(|id, _| state.regions().get(*id).is_some());
         let mut look = self.look(state, now_ms);

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use nokv_engine::{Cursor as _, KeyRange, ReadView};
 use nokv_proto::keyspacepb::KeyspaceMeta;
 use nokv_proto::metapb::Region;
+use nokv_proto::nokvpb::Event;
 use prost::Message;
 
 use super::ids::Ids;
@@ -85,6 +86,8 @@ impl State {
             Kind::Keyspace => self.keyspaces.insert(KeyspaceMeta::decode(value).ok()?),
             Kind::Recovery => self.recovery = Message::decode(value).ok()?,
             Kind::Restore => self.restore = Message::decode(value).ok()?,
+            Kind::Event => self.events.push(Event::decode(value).ok().filter(|it| number(rest) == Some(it.sequence))?),
+            Kind::SettingChange => insert(&mut self.setting_changes, rest, Event::decode(value).ok()?)?,
             Kind::Access => {
                 let AccessRecord { revision, enabled } = Message::decode(value).ok()?;
                 let access = Arc::make_mut(&mut self.access);

@@ -16,6 +16,8 @@
 //! * `restore.rs`: the unfinished or last restore. `recovery.rs`: the same for recovery from a lost majority.
 //! * `records.rs`: every key and value in bytes. `load.rs`: a state from its records, and records from a state.
 //! * `access.rs`: users, roles and tokens. `settings.rs`: settings that administrators may change.
+//! * `change_setting.rs`: changing one by its name (`setting_names.rs`) and a text (`setting_values.rs`).
+//! * `events.rs`: the event log.
 //! * `upgrade.rs`: the cluster version, and what it gates. `backup_schedule.rs`: when backups are made.
 //!
 //! Invariants: a state read from its records is the state that wrote them; a refused command writes nothing; nothing
@@ -24,9 +26,11 @@
 
 mod access;
 mod backup_schedule;
+mod change_setting;
 mod command;
 mod decide;
 mod drain;
+mod events;
 mod ids;
 mod initialize;
 mod keyspace_bounds;
@@ -38,6 +42,8 @@ mod recovery;
 mod refusal;
 mod restore;
 mod safe_points;
+mod setting_names;
+mod setting_values;
 mod settings;
 mod snapshots;
 mod stores;
@@ -50,10 +56,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use nokv_proto::accesspb::AccessTable;
 use nokv_proto::metapb::StoreState;
-use nokv_proto::nokvpb::RestoreJob;
+use nokv_proto::nokvpb::{Event, RestoreJob};
 use nokv_raftstore::StoreId;
 
+pub use change_setting::{DEFAULT_VALUE, InvalidSetting};
 pub use command::{Command, Reply};
+pub use events::{EVENTS_MAX, EventKind};
 pub use ids::IDS_MAX;
 pub use keyspace_bounds::{KEYSPACE_ID_MAX, keyspace_bounds};
 pub use keyspaces::{DEFAULT_KEYSPACE, KeyspaceRef};
@@ -83,6 +91,9 @@ pub struct State {
     holders: BTreeMap<String, HolderRecord>,
     snapshots: BTreeMap<String, SnapshotRecord>,
     settings: Settings,
+    /// The last change of each setting, by its name.
+    setting_changes: BTreeMap<String, Event>,
+    events: events::Events,
     version: records::VersionRecord,
     values: BTreeMap<Bytes, Bytes>,
     keyspaces: Keyspaces,

@@ -18,6 +18,8 @@
 //!   0f · name             a token               accesspb.Token
 //!   11                    the last recovery     nokvpb.FenceRecord
 //!   12                    the last restore      nokvpb.RestoreJob
+//!   13 · sequence u64be   an event              nokvpb.Event
+//!   14 · name             a setting's last change                    nokvpb.Event
 //! ```
 //!
 //! The first byte is kind and format: another format of one kind takes another byte. Records are protobuf.
@@ -27,7 +29,7 @@ use nokv_engine::{Cf, WriteBatch};
 use nokv_proto::accesspb::{Role, Token, User};
 use nokv_proto::keyspacepb::KeyspaceMeta;
 use nokv_proto::metapb::{Region, Store, StoreState};
-use nokv_proto::nokvpb::{FenceRecord, RestoreJob};
+use nokv_proto::nokvpb::{Event, FenceRecord, RestoreJob};
 use nokv_proto::version::Feature;
 use nokv_raftstore::{RegionId, StoreId};
 use prost::Message;
@@ -59,6 +61,8 @@ pub(super) enum Kind {
     BackupSchedule = 0x10,
     Recovery = 0x11,
     Restore = 0x12,
+    Event = 0x13,
+    SettingChange = 0x14,
 }
 
 impl Kind {
@@ -83,6 +87,7 @@ impl Kind {
             Kind::BackupSchedule => Feature::Backup,
             Kind::Recovery => Feature::Recovery,
             Kind::Restore => Feature::Restore,
+            Kind::Event | Kind::SettingChange => Feature::Events,
         }
     }
 
@@ -106,6 +111,8 @@ impl Kind {
             Kind::BackupSchedule,
             Kind::Recovery,
             Kind::Restore,
+            Kind::Event,
+            Kind::SettingChange,
         ];
         ALL.iter().copied().find(|kind| *kind as u8 == byte)
     }
@@ -284,6 +291,17 @@ impl Records<'_> {
         self.put_or_delete(Kind::BackupSchedule, "", record);
     }
 
+    pub(super) fn event(&mut self, sequence: u64, event: Option<&Event>) {
+        match event {
+            Some(event) => self.put(Kind::Event, &sequence.to_be_bytes(), &event.encode_to_vec()),
+            None => self.0.delete(RECORD_CF, &key(Kind::Event, &sequence.to_be_bytes())),
+        }
+    }
+
+    pub(super) fn setting_change(&mut self, name: &str, event: &Event) {
+        self.put(Kind::SettingChange, name.as_bytes(), &event.encode_to_vec());
+    }
+
     fn put_or_delete(&mut self, kind: Kind, name: &str, record: Option<&impl Message>) {
         match record {
             Some(record) => self.put(kind, name.as_bytes(), &record.encode_to_vec()),
@@ -333,6 +351,8 @@ impl State {
         if self.restore.id != 0 {
             records.restore(&self.restore);
         }
+        self.events().for_each(|event| records.event(event.sequence, Some(event)));
+        self.setting_changes.iter().for_each(|(name, event)| records.setting_change(name, event));
         let access = &self.access;
         if access.revision != 0 {
             records.access(&AccessRecord { revision: access.revision, enabled: access.enabled });

@@ -1,5 +1,5 @@
 //! Settings that administrators may change: number of replicas, labels that keep them apart, and limits of scheduling.
-//! They are written when the cluster is initialized; a setting that is 0 is off.
+//! They are written when the cluster is initialized, and by `change_setting.rs`; a setting that is 0 is off.
 
 use prost::Message;
 

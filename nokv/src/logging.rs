@@ -6,9 +6,11 @@
 use std::io::{self, IsTerminal as _};
 
 use nokv_engine::{KeysInTexts, for_log};
-use slog::{Drain, Level, LevelFilter, Logger, OwnedKVList, Record, o};
+use slog::{Drain, Level, Logger, OwnedKVList, Record, o};
 use slog_async::{AsyncGuard, OverflowStrategy};
 use time::OffsetDateTime;
+
+use crate::log_level::LevelFilter;
 
 /// Records that may wait to be written.
 const QUEUE_RECORDS_MAX: usize = 8_192;
@@ -184,7 +186,7 @@ where
         .overflow_strategy(OverflowStrategy::DropAndReport)
         .thread_name("log".into())
         .build_with_guard();
-    (LevelFilter::new(queue, level.into()).fuse(), guard)
+    (LevelFilter::new(queue, level).fuse(), guard)
 }
 
 /// A closed or full standard error must not end a server: what cannot be written is lost.

@@ -24,6 +24,7 @@
 //! * `response_memory/`: how much of it the responses may take, until their clients have them.
 //! * `placement/`: the map and the clock, hosted: their region and services; `pd_client/`: a store's own side of it.
 //! * `stall_watch.rs`: whether the raft loops run, or wait for the disk.
+//! * `store_settings.rs`: settings of a store that can be changed while it runs.
 //! * `tso/`: timestamps that never go back; the allocator in it is pure.
 //! * `uncached.rs`: a view whose reads do not fill the block cache.
 //! * `boot_clock.rs`: the time that leases rest on; `disk_space.rs`: how much room a store has.
@@ -55,5 +56,6 @@ pub mod restore;
 pub mod secure_listener;
 pub mod service;
 pub mod stall_watch;
+pub mod store_settings;
 pub mod tso;
 mod uncached;

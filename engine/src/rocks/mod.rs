@@ -22,12 +22,14 @@
 //! | `view.rs`, `cursor.rs`, `prefix.rs` | reading; the prefix by which filters know a key |
 //! | `statistics.rs` | figures for status pages and metrics |
 //! | `import.rs`, `table_writer.rs`, `clear.rs` | bulk data: prepared as tables, taken in; ranges that go |
+//! | `block_cache.rs` | resizing the block cache |
 //! | `flusher.rs` | flushing on a thread of its own |
 //! | `compact.rs`, `tables.rs` | manual compaction; where it is worth it |
 //! | `reclaimer.rs` | returning the space of deleted data while the store is idle |
 //! | `checkpoint.rs` | a copy as of one moment |
 //! | `close.rs` | flushing, closing |
 
+mod block_cache;
 mod checkpoint;
 mod clear;
 mod close;

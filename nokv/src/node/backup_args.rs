@@ -70,7 +70,7 @@ impl BackupArgs {
     pub fn options(&self) -> Result<ExportOptions> {
         let mut options = ExportOptions::default();
         options.locations = self.keys.locations(&self.backup_location)?;
-        options.rate_bytes = u64::from(self.backup_rate_limit) << 20;
+        options.rate.set(u64::from(self.backup_rate_limit) << 20);
         Ok(options)
     }
 }

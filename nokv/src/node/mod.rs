@@ -19,6 +19,7 @@
 //! | `advertise.rs` | the address that others get for this node |
 //! | `layout.rs` | which regions a directory holds or is given; whom `--peer` means |
 //! | `start.rs` | bringing a node up; [`Node`] |
+//! | `store_settings.rs` | what `nokv store set` changes |
 //! | `tasks.rs` | background tasks that are cancelled at shutdown |
 //! | `embedded.rs` | a directory that was used without a server: whether a node can take it over |
 //! | `salvage.rs` | a new directory from what is left of a damaged one |
@@ -72,6 +73,7 @@ mod serve;
 mod start;
 mod status;
 mod stop;
+mod store_settings;
 mod tasks;
 
 pub use self::args::ServeArgs;

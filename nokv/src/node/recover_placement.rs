@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use nokv_engine::{Engine as _, WriteBatch};
-use nokv_placement::state::{RecoveryChange, State};
+use nokv_placement::state::{EventKind, RecoveryChange, State};
 use nokv_proto::metapb::StoreState;
 use nokv_proto::nokvpb::{Fence, FencedStore, StoreInspection, StoreWatermarks};
 use nokv_proto::version::{Feature, Version};
@@ -116,6 +116,8 @@ impl PlacementRecovery {
         // Placement may have recorded another fence with this number, which no store has learned of.
         let fence = &state.fence_after(fence);
         state.change_recovery(RecoveryChange::Begin(fence.clone()), &mut batch)?;
+        let event = EventKind::Recovery.warning(format!("recovery {} started: placement was rebuilt", fence.number));
+        state.record_event(event, nokv_server::access::now_ms(), &mut batch);
         engine.write(&batch, true)?;
         self.fence.note_placement_rewrite(fence, true)?;
         Ok(state)

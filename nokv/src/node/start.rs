@@ -245,6 +245,7 @@ impl Startup {
         let on_disk = StoreDisk { workdir: options.workdir.clone(), data, placement: of_placement };
         let grpc = grpc.with_services(FenceService::routes(handshake.clone(), on_disk, placement.clone()));
         let grpc = grpc.with_services(RecoveryService::routes(store.handle.clone(), handshake.clone()));
+        let grpc = grpc.with_services(self.store_settings(&store.handle, permissions));
         let near = ThisStore::with_placement(executor.clone(), calls.clone(), placement);
         Ok(Parts {
             store,
@@ -261,6 +262,12 @@ impl Startup {
             grpc,
             checker,
         })
+    }
+
+    fn store_settings(&self, raftstore: &Raftstore<RocksEngine>, permissions: &Permissions) -> tonic::service::Routes {
+        let settings = super::store_settings::all(raftstore.engine(), &self.backup.rate);
+        let (access, link) = (permissions.access.clone(), self.link.clone());
+        nokv_server::store_settings::routes(settings, raftstore.clone(), access, link, self.log.clone())
     }
 
     /// Starts replication, then placement, then serving, then the background tasks and the status pages.

@@ -2,7 +2,6 @@
 //! One range is read at a time and few files are in memory, whatever the number of requests.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use nokv_backup::{FILE_BYTES, Locations, Part, Storage, data_name};
 use nokv_engine::Engine;
@@ -16,8 +15,8 @@ use prost::Message as _;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, sleep_until};
 
-use super::BackupError;
 use super::read_range::RangeRead;
+use super::{BackupError, BackupRate};
 use crate::executor::{ExecuteError, Executor};
 use crate::service::lock_to_wire;
 use crate::uncached::Uncached;
@@ -31,8 +30,8 @@ const FILES_MAX: usize = 3;
 pub struct ExportOptions {
     /// Where it may write.
     pub locations: Locations,
-    /// Bytes read per second; 0 for no limit.
-    pub rate_bytes: u64,
+    /// How fast it may read.
+    pub rate: BackupRate,
     /// The size before compression at which a file ends.
     pub file_bytes: usize,
     /// Read and compress on a thread that serves no requests. The simulator has no other thread.
@@ -41,7 +40,12 @@ pub struct ExportOptions {
 
 impl Default for ExportOptions {
     fn default() -> Self {
-        Self { locations: Locations::default(), rate_bytes: 0, file_bytes: FILE_BYTES, in_background: true }
+        Self {
+            locations: Locations::default(),
+            rate: BackupRate::default(),
+            file_bytes: FILE_BYTES,
+            in_background: true,
+        }
     }
 }
 
@@ -121,8 +125,7 @@ impl<E: Engine> Exporter<E> {
             true => super::low_priority::run(work).await.map_err(|it| BackupError::Unavailable(it.to_string()))??,
             false => work()?,
         };
-        let pause_us = (found.bytes_read as u64 * 1_000_000).checked_div(self.options.rate_bytes).unwrap_or(0);
-        *next_read = began + Duration::from_micros(pause_us);
+        *next_read = began + self.options.rate.time_for(found.bytes_read as u64);
         drop(next_read);
         if let Some((info, content)) = file {
             storage.target.put(&info.name, content).await?;

@@ -11,6 +11,7 @@
 //! | `coordinator.rs` | the steps of a backup, over the trait [`Cluster`] |
 //! | `copy.rs` | working through key ranges; progress; copying again after a range deletion |
 //! | `exporter.rs`, `read_range.rs` | a node's part: one file at a time, at a limited rate; the records of a range |
+//! | `rate.rs` | the rate limit, which can be changed |
 //! | `low_priority.rs` | the thread that reads and compresses a file |
 //! | `schedule.rs` | when a backup is due, by the schedule or after a range deletion; retention |
 //! | `metrics.rs` | the metrics of the log backup |
@@ -29,6 +30,7 @@ mod exporter;
 mod live;
 mod low_priority;
 mod metrics;
+mod rate;
 mod read_range;
 mod schedule;
 mod service;
@@ -39,4 +41,5 @@ pub use coordinator::{Cluster, Coordinator, Timing};
 pub use error::BackupError;
 pub use exporter::{ExportOptions, Exporter};
 pub use metrics::LogMetrics;
+pub use rate::BackupRate;
 pub use service::BackupService;

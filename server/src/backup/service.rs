@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use nokv_backup::{Locations, Run, State, StoppedLog, Summary};
-use nokv_engine::Engine;
+use nokv_engine::{Engine, for_log};
+use nokv_placement::state::EventKind;
 use nokv_proto::nokvpb::backup_server::{Backup, BackupServer};
 use nokv_proto::nokvpb::restore_job::Phase;
 use nokv_proto::nokvpb::{
     BackupProgress, BackupSchedule, BackupScheduleResponse, CreateBackupRequest, DeleteBackupRequest,
-    DeleteBackupResponse, ExportRangeRequest, ExportRangeResponse, GetBackupScheduleRequest, ListBackupsRequest,
+    DeleteBackupResponse, Event, ExportRangeRequest, ExportRangeResponse, GetBackupScheduleRequest, ListBackupsRequest,
     ListBackupsResponse, LogBackupTask, SetBackupScheduleRequest, VerifyBackupRequest, VerifyBackupResponse,
 };
 use nokv_proto::version::Feature;
@@ -213,16 +214,23 @@ impl<E: Engine> BackupService<E> {
         }
     }
 
+    fn note_event(&self, event: Event) {
+        self.0.placement.iter().for_each(|(placement, _)| placement.note_event(event.clone()));
+    }
+
     fn count(&self, location: &str, outcome: std::result::Result<u64, &BackupError>) {
         match outcome {
             Ok(id) => {
                 self.0.completed.inc();
                 info!(self.0.log, "completed a backup"; "id" => id, "location" => location);
+                self.note_event(EventKind::Backup.event(format!("backup {id} to {location} completed")));
             }
             Err(BackupError::NotLeader) => {}
             Err(error) => {
                 self.0.failed.inc();
                 warn!(self.0.log, "backup failed"; "location" => location, "error" => %error);
+                let why = error.to_string();
+                self.note_event(EventKind::Backup.warning(format!("backup to {location} failed: {}", for_log(&why))));
             }
         }
     }
@@ -398,6 +406,9 @@ impl<E: Engine> Backup for BackupService<E> {
         let stopped = if with_log { Some(self.stopped_log(&coordinator, id).await?) } else { None };
         let deleted = coordinator.delete(id, cascade, if with_log { u64::MAX } else { 0 }).await?;
         info!(self.0.log, "deleted backups"; "ids" => ?deleted, "location" => &coordinator.location);
+        for id in &deleted {
+            self.note_event(EventKind::Backup.event(format!("backup {id} in {} deleted", coordinator.location)));
+        }
         let log_files = coordinator.storage.prune_logs(stopped.as_slice()).await.map_err(BackupError::from)?;
         Ok(Response::new(DeleteBackupResponse { deleted, log_files }))
     }

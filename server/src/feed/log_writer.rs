@@ -8,7 +8,7 @@ use nokv_backup::{DataFile, FILE_BYTES, FileInfo, Record, Storage};
 use nokv_client::{Change, ChangeEvent, Changes, Client, ScanRange, Timestamp};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use crate::backup::LogMetrics;
+use crate::backup::{BackupRate, LogMetrics};
 
 /// Memory of a record besides its key and value.
 const RECORD_BYTES: usize = 128;
@@ -41,8 +41,8 @@ pub struct LogWriter {
     records: Vec<Record>,
     bytes: usize,
     files_written: u64,
-    /// Bytes of records per second, or 0 for no limit; and when that allows the next upload.
-    rate_bytes: u64,
+    /// The limit for records, and when it allows the next upload.
+    rate: BackupRate,
     next_upload: Instant,
     metrics: LogMetrics,
 }
@@ -69,15 +69,15 @@ impl LogWriter {
             records: Vec::new(),
             bytes: 0,
             files_written: 0,
-            rate_bytes: 0,
+            rate: BackupRate::default(),
             next_upload: Instant::now(),
             metrics: LogMetrics::default(),
         }
     }
 
-    /// Limits the records to `rate_bytes` per second, before compression, and adds what is uploaded to `metrics`.
-    pub fn metered(self, rate_bytes: u64, metrics: LogMetrics) -> Self {
-        Self { rate_bytes, metrics, ..self }
+    /// Limits the records to `rate`, before compression, and adds what is uploaded to `metrics`.
+    pub fn metered(self, rate: BackupRate, metrics: LogMetrics) -> Self {
+        Self { rate, metrics, ..self }
     }
 
     /// Writes only to a location that has the marker of `task`, and records each checkpoint in it.
@@ -163,8 +163,7 @@ impl LogWriter {
         self.files_written += 1;
         let name = data_name(self.cluster_id, self.run, self.files_written);
         let written: FileInfo = self.storage.write_data(&name, file).await?;
-        let pause_us = (written.data_bytes * 1_000_000).checked_div(self.rate_bytes).unwrap_or(0);
-        self.next_upload = began + Duration::from_micros(pause_us);
+        self.next_upload = began + self.rate.time_for(written.data_bytes);
         self.metrics.uploaded_bytes.inc_by(written.size);
         self.segment.files.push(written);
         (self.records, self.bytes) = (Vec::new(), 0);

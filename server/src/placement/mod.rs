@@ -34,6 +34,7 @@ pub use grpc::etcd::EtcdService;
 pub use grpc::feed_state::FeedStateService;
 pub use grpc::keyspaces::KeyspaceService;
 pub use grpc::services::{DIRECTORY_HEADER, PdService, SchedulerService};
+pub(crate) use grpc::settings::SettingsService;
 pub use grpc::view::ViewService;
 pub use host::{Deciding, Placement, PlacementOptions, StatedSetting, region_of};
 #[cfg(test)]

@@ -6,7 +6,9 @@ use nokv_proto::nokvpb::ViewResponse;
 use nokv_proto::version::Version;
 use serde_json::{Value, json};
 
+use super::events_command::{self, EventsArgs};
 use super::placement_calls::{operator_json, operator_line};
+use super::settings_command::{self, SetArgs};
 use super::store_command::{store_json, store_table};
 use super::upgrade_command::{self, UpgradeCommand, version_line};
 use crate::cli::connect::block_on;
@@ -26,6 +28,12 @@ pub(crate) struct ClusterCommandArgs {
 pub(crate) enum ClusterCommand {
     /// Show stores, regions, running operators and problems; exit code 1 if there is a problem
     Status(ClusterArgs),
+    /// List the cluster's settings, with the time and the user of their last change
+    Settings(ClusterArgs),
+    /// Change a setting while the cluster runs. With access control enabled, this requires the admin right
+    Set(SetArgs),
+    /// Show the event log: stores, placement leaders, operators, settings, backups, recoveries and upgrades
+    Events(EventsArgs),
     /// Check or finish a rolling upgrade
     #[command(subcommand)]
     Upgrade(UpgradeCommand),
@@ -34,7 +42,9 @@ pub(crate) enum ClusterCommand {
 impl ClusterCommandArgs {
     pub(crate) fn json(&self) -> bool {
         match &self.command {
-            ClusterCommand::Status(args) => args.output.json,
+            ClusterCommand::Status(args) | ClusterCommand::Settings(args) => args.output.json,
+            ClusterCommand::Set(args) => args.cluster.output.json,
+            ClusterCommand::Events(args) => args.cluster.output.json,
             ClusterCommand::Upgrade(command) => command.cluster().output.json,
         }
     }
@@ -43,6 +53,9 @@ impl ClusterCommandArgs {
 pub(crate) fn run(args: &ClusterCommandArgs) -> Result<Answer, Failure> {
     let args = match &args.command {
         ClusterCommand::Status(args) => args,
+        ClusterCommand::Settings(args) => return block_on(settings_command::list(args))?,
+        ClusterCommand::Set(args) => return block_on(settings_command::set(args))?,
+        ClusterCommand::Events(args) => return block_on(events_command::run(args))?,
         ClusterCommand::Upgrade(command) => return upgrade_command::run(command),
     };
     let view = block_on(async { args.placement()?.view(0).await })??;

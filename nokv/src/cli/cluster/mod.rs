@@ -6,6 +6,7 @@
 //! | `cluster_command.rs`, `operator_command.rs` | `cluster`, `operator` |
 //! | `store_command.rs`, `can_stop.rs`, `stop_verdict.rs` | `store`; the evidence and the decision of `can-stop` |
 //! | `keyspace_command.rs`, `keyspace_calls.rs` | `keyspace` |
+//! | `settings_command.rs`, `events_command.rs` | `cluster settings`, `cluster set` and those of stores; events |
 //! | `upgrade_command.rs` | `cluster upgrade` |
 //! | `config_command.rs` | `config` |
 //! | `placement_calls.rs` | calls to placement's leader |
@@ -13,10 +14,12 @@
 pub(super) mod can_stop;
 pub(super) mod cluster_command;
 pub(super) mod config_command;
+mod events_command;
 pub(super) mod keyspace_calls;
 pub(super) mod keyspace_command;
 pub(super) mod operator_command;
 pub(super) mod placement_calls;
+mod settings_command;
 pub(super) mod stop_verdict;
 pub(super) mod store_command;
 mod upgrade_command;

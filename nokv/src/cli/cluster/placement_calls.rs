@@ -85,6 +85,31 @@ impl PlacementCalls {
         }
     }
 
+    /// As [`Self::ask`], for a call that release 0.2 does not have and that refuses with a status.
+    pub(crate) async fn ask_new_call<T, F>(&self, call: impl Fn(PlacementLeader) -> F) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let asked = self.ask(|leader| {
+            let (address, called) = (leader.address.clone(), call(leader));
+            async move {
+                let outcome = match called.await {
+                    Ok(response) => Ok(response.into_inner()),
+                    Err(status) => Err(match status.code() {
+                        Code::InvalidArgument => Failure::usage(status.message()),
+                        Code::FailedPrecondition => Failure::refused(status.message()),
+                        Code::Unimplemented => Failure::refused(format!(
+                            "placement's leader at {address} runs a release before 0.3: upgrade it first"
+                        )),
+                        _ => return Err(status),
+                    }),
+                };
+                Ok(Response::new(outcome))
+            }
+        });
+        asked.await?
+    }
+
     async fn change(&self, ask: impl AsyncFn() -> Result<PlacementChangeResponse, Status>) -> Result<(), Failure> {
         loop {
             match ask().await {

@@ -1,4 +1,4 @@
-//! `nokv store list|show|can-stop|remove|cancel-remove`: the stores of a cluster, through its placement.
+//! `nokv store list|show|settings|set|can-stop|remove|cancel-remove`: the stores of a cluster, through its placement.
 //! Removing one is a request to placement, which moves the data; `--wait` watches it.
 
 use std::fmt;
@@ -13,6 +13,7 @@ use tokio::time::sleep;
 
 use super::can_stop::{self, CanStopArgs};
 use super::placement_calls::{mib, said};
+use super::settings_command::{self, StoreSetArgs};
 use crate::cli::connect::block_on;
 use crate::cli::exit::{Answer, Failure};
 use crate::cli::region::args::ClusterArgs;
@@ -36,6 +37,10 @@ pub(crate) enum StoreCommand {
     List(ListArgs),
     /// Show the details of a store
     Show(OneArgs),
+    /// List the settings of a store that can be changed while it runs
+    Settings(OneArgs),
+    /// Change a setting of a store until its node restarts. With access control enabled, this requires the admin right
+    Set(StoreSetArgs),
     /// Check that every region and placement keep a quorum if this store is stopped; exit code 1 if they do not
     CanStop(CanStopArgs),
     /// Decommission a store: move its replicas to other stores and retire its id permanently
@@ -76,6 +81,8 @@ impl StoreCommandArgs {
         match &self.command {
             StoreCommand::List(args) => args.cluster.output.json,
             StoreCommand::Show(args) | StoreCommand::CancelRemove(args) => args.cluster.output.json,
+            StoreCommand::Settings(args) => args.cluster.output.json,
+            StoreCommand::Set(args) => args.cluster.output.json,
             StoreCommand::CanStop(args) => args.cluster.output.json,
             StoreCommand::Remove(args) => args.one.cluster.output.json,
         }
@@ -86,6 +93,8 @@ pub(crate) fn run(args: &StoreCommandArgs) -> Result<Answer, Failure> {
     match &args.command {
         StoreCommand::List(args) => block_on(list(args))?,
         StoreCommand::Show(args) => block_on(show(args))?,
+        StoreCommand::Settings(args) => block_on(settings_command::list_of_store(args.store, &args.cluster))?,
+        StoreCommand::Set(args) => block_on(settings_command::set_of_store(args))?,
         StoreCommand::CanStop(args) => block_on(can_stop::run(args))?,
         StoreCommand::Remove(args) => block_on(remove(args))?,
         StoreCommand::CancelRemove(args) => block_on(cancel_remove(args))?,

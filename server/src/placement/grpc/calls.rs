@@ -9,11 +9,12 @@ use nokv_proto::metapb::{Cluster, Store, StoreState};
 use nokv_proto::pdpb::*;
 use nokv_raftstore::StoreId;
 use nokv_transport::tls::TlsMode;
-use tonic::Status;
+use tonic::{Request, Status};
 
 use super::wire::{header, refusal, refusal_in_header, refused};
 use crate::placement::Placement;
 use crate::service::RequestScope;
+use crate::store_settings::requester;
 
 /// What a request's header says, if there is one.
 pub(crate) fn claimed(header: Option<&RequestHeader>) -> u64 {
@@ -232,20 +233,22 @@ impl<E: Engine> Placement<E> {
 
     pub(crate) async fn put_cluster_config(
         &self,
-        request: PutClusterConfigRequest,
+        request: Request<PutClusterConfigRequest>,
     ) -> Result<PutClusterConfigResponse, Status> {
-        let cluster_id = self.check_cluster(request.header.as_ref())?;
-        let cluster = request.cluster.unwrap_or_default();
+        let cluster_id = self.check_cluster(request.get_ref().header.as_ref())?;
+        let cluster = request.get_ref().cluster.unwrap_or_default();
         if cluster.id != 0 && cluster.id != cluster_id {
             let why = Refusal::OtherCluster { ours: cluster_id, theirs: cluster.id };
             return Ok(PutClusterConfigResponse {
                 header: Some(refused(cluster_id, ErrorType::InvalidValue, why.to_string())),
             });
         }
-        let mut settings = self.look(|leader| leader.state.settings().clone())?;
-        settings.replicas = cluster.max_peer_count;
-        let header = Some(self.answered_header(request.header.as_ref(), Command::PutSettings(settings)).await?);
-        Ok(PutClusterConfigResponse { header })
+        let user = requester(self.caller_of(&request)?, &request);
+        let header = match self.set_setting("replicas".to_owned(), cluster.max_peer_count.to_string(), user).await? {
+            Ok(_) => header(cluster_id),
+            Err(invalid) => refused(cluster_id, ErrorType::InvalidValue, invalid.to_string()),
+        };
+        Ok(PutClusterConfigResponse { header: Some(header) })
     }
 
     pub(crate) async fn get_gc_safe_point(

@@ -9,6 +9,7 @@
 //! | `gc_states.rs`, `keyspace_safe_points.rs`, `holds.rs` | safe points, and who holds them |
 //! | `keyspaces.rs`, `global_config.rs`, `etcd.rs` | keyspaces; what PD's clients store and ask of etcd |
 //! | `feed_state.rs` | `nokvpb.FeedState`: named feeds and the log backup task |
+//! | `settings.rs` | `nokvpb.ClusterSettings` and `nokvpb.EventLog` |
 //! | `view.rs`, `access.rs` | `nokvpb.Placement`; users, roles and tokens |
 
 pub(super) mod access;
@@ -24,6 +25,7 @@ pub(super) mod keyspace_safe_points;
 pub(super) mod keyspaces;
 pub(super) mod lookups;
 pub(super) mod services;
+pub(super) mod settings;
 pub(super) mod view;
 pub(super) mod watch;
 pub(super) mod wire;

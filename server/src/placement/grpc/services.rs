@@ -72,6 +72,13 @@ macro_rules! service {
                 self.0.put_store(request.into_inner(), directory).await.map(Response::new)
             }
 
+            async fn put_cluster_config(
+                &self,
+                request: Request<PutClusterConfigRequest>,
+            ) -> Answered<PutClusterConfigResponse> {
+                self.0.put_cluster_config(request).await.map(Response::new)
+            }
+
             $(async fn $call(&self, request: Request<$question>) -> Answered<$answer> {
                 self.0.$call(request.into_inner()).await.map(Response::new)
             })*
@@ -155,7 +162,6 @@ serve! {
         scan_regions(ScanRegionsRequest) -> ScanRegionsResponse;
         ask_split(AskSplitRequest) -> AskSplitResponse;
         get_cluster_config(GetClusterConfigRequest) -> GetClusterConfigResponse;
-        put_cluster_config(PutClusterConfigRequest) -> PutClusterConfigResponse;
         get_gc_safe_point(GetGcSafePointRequest) -> GetGcSafePointResponse;
         update_gc_safe_point(UpdateGcSafePointRequest) -> UpdateGcSafePointResponse;
         get_operator(GetOperatorRequest) -> GetOperatorResponse;

@@ -72,7 +72,7 @@ pub async fn keep_safe_point<E: Engine>(placement: Placement<E>, client: Client,
         if life_ms == 0 || last.is_some_and(|last| last.elapsed() < pause) {
             continue;
         }
-        match turn(&placement, &client, life_ms, sent, &log).await {
+        match turn(&placement, &client, sent, &log).await {
             Ok(safe_point) => (sent, last) = (safe_point, Some(Instant::now())),
             Err(why) => warn!(log, "failed to send the safe point to every region; will retry"; "why" => why),
         }
@@ -83,11 +83,15 @@ pub async fn keep_safe_point<E: Engine>(placement: Placement<E>, client: Client,
 async fn turn<E: Engine>(
     placement: &Placement<E>,
     client: &Client,
-    life_ms: u64,
     sent: Timestamp,
     log: &Logger,
 ) -> Result<Timestamp, String> {
     let now = Timestamp(placement.timestamps(1).await.map_err(|error| error.to_string())?);
+    // After the timestamp: once a longer retention is acknowledged, no turn applies the shorter one to a later time.
+    let life_ms = placement.look(|leader| leader.state.settings().gc_life_ms).map_err(|error| error.to_string())?;
+    if life_ms == 0 {
+        return Ok(sent);
+    }
     let target = Timestamp::compose(now.physical_ms().saturating_sub(life_ms), 0);
     let safe_point = placement.raise_safe_point(target.0).await.map_err(|error| error.to_string())?;
     let safe_point = Timestamp(safe_point);

@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::leader_state::LeaderState;
+use super::settings::StateWork;
 use super::upgrade::Finished;
 use crate::placement::host::StatedSetting;
 use crate::placement::host::context;
@@ -46,6 +47,8 @@ pub(crate) enum Job {
     Restore(RestoreChange, Answer<Reply>),
     /// The begin or end of a recovery; answered when it is applied.
     Recovery(RecoveryChange, Answer<Reply>),
+    /// Reads or changes settings or events; answered when the batch is applied.
+    Work(StateWork, Answer<Reply>),
     /// A region's leader is heard of; answered at once with what it is to do.
     Heartbeat(Box<Report>, Answer<Option<NextStep>>),
     /// Raises the cluster version, given the stores whose directories are fenced; answered when it is applied.
@@ -114,6 +117,7 @@ impl<E: Engine> LeaderLoop<E> {
             jobs.into_iter()
                 .for_each(|job| decide(leader, job, (now_ms, present_ms), members, &mut batch, &mut pending));
             let durable = self.background_tasks(leader, now_ms, &mut batch);
+            leader.record_events(&self.placement.inner.health, (now_ms, self.placement.reading().wall_ms), &mut batch);
             (leader.term, durable, leader.state.check_records(&batch))
         }) else {
             return;
@@ -177,7 +181,7 @@ impl<E: Engine> LeaderLoop<E> {
         if !ignored.is_empty() {
             warn!(inner.log, "ignoring flags that apply only to a new cluster: the cluster is already initialized";
                   "flags" => ignored.join(", "),
-                  "change" => "change --replicas with the PD call PutClusterConfig; the other flags cannot be changed");
+                  "change" => "use `nokv cluster set NAME VALUE`");
         }
     }
 
@@ -281,6 +285,7 @@ impl Job {
             Job::BackupSchedule(_, answer) => drop(answer.send(Err(error.clone()))),
             Job::Restore(_, answer) => drop(answer.send(Err(error.clone()))),
             Job::Recovery(_, answer) => drop(answer.send(Err(error.clone()))),
+            Job::Work(_, answer) => drop(answer.send(Err(error.clone()))),
             Job::Heartbeat(_, answer) => drop(answer.send(Err(error.clone()))),
             Job::FinishUpgrade(_, answer) => drop(answer.send(Err(error.clone()))),
         }
@@ -317,6 +322,10 @@ fn decide(
         Job::Recovery(change, answer) => {
             let reply = leader.state.change_recovery(change, batch).map_err(PlacementError::from);
             pending.push(PendingReply::Decided(answer, reply));
+        }
+        Job::Work(StateWork(work), answer) => {
+            work(&mut leader.state, batch);
+            pending.push(PendingReply::Decided(answer, Ok(Reply::Done)));
         }
         Job::Heartbeat(report, answer) => {
             let id = report.region.region_id();
@@ -366,6 +375,7 @@ mod tests {
             allocator,
             peer_ids: PeerIdPool::default(),
             next_tick_ms: 0,
+            events: Default::default(),
             durable_version: Version::BASE,
         }
     }

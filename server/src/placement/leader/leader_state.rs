@@ -3,6 +3,7 @@
 
 use nokv_engine::Engine;
 use nokv_engine::failpoint::{self, BEGIN_AT_NEW_LEADERS_CLOCK};
+use nokv_placement::changes::Changes;
 use nokv_placement::clock::Allocator;
 use nokv_placement::schedule::Scheduler;
 use nokv_placement::state::State;
@@ -10,6 +11,7 @@ use nokv_proto::metapb::Store;
 use nokv_proto::version::Version;
 use nokv_raftstore::StoreId;
 
+use super::events::EventWatch;
 use super::peer_ids::PeerIdPool;
 use crate::placement::Placement;
 
@@ -21,6 +23,7 @@ pub(crate) struct LeaderState {
     pub(crate) scheduler: Scheduler,
     pub(crate) allocator: Allocator,
     pub(crate) peer_ids: PeerIdPool,
+    pub(super) events: EventWatch,
     /// When the cluster is looked at next, in milliseconds.
     pub(crate) next_tick_ms: u64,
     /// The cluster version that has been applied. The state's own may still be lost with its batch.
@@ -48,8 +51,10 @@ impl LeaderState {
         let allocator = Allocator::starting_at(bound_ms, placement.reading());
         let scheduler = Scheduler::new(now_ms, (placement.inner.machine.draw)());
         let durable_version = state.cluster_version();
+        let events = EventWatch::new(Changes::since(&state, placement.raftstore().store_id(), term));
         Self {
             term,
+            events,
             state,
             scheduler,
             allocator,

@@ -9,9 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use nokv_backup::Locations;
 use nokv_client::Client;
-use nokv_engine::Engine;
+use nokv_engine::{Engine, for_log};
 use nokv_percolator::Timestamp;
-use nokv_placement::state::{Command, Reply};
+use nokv_placement::state::{Command, EventKind, Reply};
 use nokv_proto::errors::ErrorCode;
 use nokv_proto::nokvpb::LogBackupTask;
 use parking_lot::Mutex;
@@ -19,7 +19,7 @@ use prost::Message as _;
 use slog::{error, warn};
 use tokio::time::sleep;
 
-use crate::backup::{ExportOptions, LogMetrics};
+use crate::backup::{BackupRate, ExportOptions, LogMetrics};
 use crate::feed::{LogError, LogWriter};
 use crate::placement::{Placement, PlacementError};
 
@@ -48,7 +48,7 @@ pub(in crate::placement) struct LogBackupHost {
 /// What the loop writes the log with.
 struct Means {
     client: Client,
-    rate_bytes: u64,
+    rate: BackupRate,
     metrics: LogMetrics,
 }
 
@@ -86,7 +86,10 @@ impl<E: Engine> Placement<E> {
     }
 
     pub(in crate::placement) async fn store_log_task(&self, task: &LogBackupTask) -> Result<(), PlacementError> {
-        self.store_log_value(TASK, task).await
+        self.store_log_value(TASK, task).await?;
+        let what = if task.stopped { "stopped" } else { "started" };
+        self.note_event(EventKind::Backup.event(format!("log backup to {} {what}", task.target)));
+        Ok(())
     }
 
     async fn store_log_value(&self, key: &'static [u8], task: &LogBackupTask) -> Result<(), PlacementError> {
@@ -115,7 +118,7 @@ impl<E: Engine> Placement<E> {
 
     /// Uploads and stores checkpoints until the log cannot be continued; returns the reason.
     async fn write_log(&self, mut task: LogBackupTask, means: &Means) -> Result<String, PlacementError> {
-        let Means { client, rate_bytes, metrics } = means;
+        let Means { client, rate, metrics } = means;
         let opened = self.inner.log_backup.locations.lock().open(&task.target);
         let storage = match opened {
             Ok(storage) => storage,
@@ -128,7 +131,7 @@ impl<E: Engine> Placement<E> {
         let ids = (self.cluster_id(), self.timestamps(1).await?);
         let mut writer = LogWriter::new(client, storage, ids, task.checkpoint, Duration::from_millis(task.flush_ms))
             .of_task(task.id)
-            .metered(*rate_bytes, metrics.clone());
+            .metered(rate.clone(), metrics.clone());
         loop {
             match writer.advance().await {
                 Ok(segment) => {
@@ -195,7 +198,10 @@ impl<E: Engine> Placement<E> {
         };
         if let (Some(failure), Some(task)) = (failure, self.log_backup()?.filter(|now| now.id == task.id)) {
             error!(self.inner.log, "log backup stopped; take a new backup and start it again"; "why" => &failure);
+            let event =
+                EventKind::Backup.warning(format!("log backup to {} failed: {}", task.target, for_log(&failure)));
             self.store_log_value(PROGRESS, &LogBackupTask { stopped: true, failure, ..task }).await?;
+            self.note_event(event);
         }
         Ok(())
     }
@@ -209,7 +215,7 @@ pub async fn keep_log_backup<E: Engine>(
     metrics: LogMetrics,
 ) {
     *placement.inner.log_backup.locations.lock() = options.locations;
-    let means = Means { client, rate_bytes: options.rate_bytes, metrics };
+    let means = Means { client, rate: options.rate, metrics };
     let write = async {
         loop {
             // After any error the task is resumed from its stored checkpoint, here or on the next leader.

@@ -7,8 +7,8 @@ use std::time::Duration;
 use nokv_engine::Engine;
 use nokv_placement::members::{Availability, Candidate, Group, MEMBERS_MIN, MemberStep};
 use nokv_placement::schedule::Condition;
-use nokv_placement::state::{Command, Reply, StoreRecord};
-use nokv_proto::metapb::StoreState;
+use nokv_placement::state::{Command, EventKind, Reply, StoreRecord};
+use nokv_proto::metapb::{Peer, PeerRole, StoreState};
 use nokv_raftstore::{
     MemberChange, MembersRequest, PeerId, PeerProgress, ProgressState, RegionExt as _, RegionStatus, StoreId,
 };
@@ -62,8 +62,23 @@ impl<E: Engine> Placement<E> {
         let epoch = status.state.region.epoch();
         let request = MembersRequest { region_id: PLACEMENT_REGION, epoch, changes, forced: false };
         match raftstore.change_members(request).await {
-            Ok(()) => info!(self.inner.log, "changed placement's members"; "step" => ?step),
+            Ok(()) => {
+                info!(self.inner.log, "changed placement's members"; "step" => ?step);
+                self.note_members(&status);
+            }
             Err(why) => warn!(self.inner.log, "failed to change placement's members"; "step" => ?step, "why" => %why),
+        }
+    }
+
+    /// Records an event if the voters differ from those of `before`.
+    fn note_members(&self, before: &RegionStatus) {
+        let voters = |status: &RegionStatus| -> BTreeSet<StoreId> {
+            let votes = |peer: &&Peer| matches!(peer.role(), PeerRole::Voter | PeerRole::IncomingVoter);
+            status.state.region.peers.iter().filter(votes).map(|peer| StoreId(peer.store_id)).collect()
+        };
+        let now = self.inner.raftstore.region(PLACEMENT_REGION).map(|status| voters(&status));
+        if let Some(now) = now.filter(|now| *now != voters(before)) {
+            self.note_event(EventKind::Placement.event(format!("placement's members changed to {}", listed(now))));
         }
     }
 

@@ -13,11 +13,13 @@
 //! | `deadlocks.rs` | deadlock detection across stores |
 //! | `restore.rs`, `recovery.rs` | what a restore changes; the begin and end of a recovery |
 //! | `asked.rs`, `pushes.rs` | requested splits and scatters; operator steps sent between heartbeats |
+//! | `settings.rs`, `events.rs` | reading and changing settings and events; the events that it finds by itself |
 //! | `upgrade.rs` | raising the cluster version |
 
 pub(super) mod asked;
 mod backup;
 pub(super) mod deadlocks;
+mod events;
 pub(super) mod garbage;
 pub(super) mod health;
 pub(super) mod leader_loop;
@@ -29,5 +31,6 @@ pub(super) mod probes;
 pub(super) mod pushes;
 mod recovery;
 pub(super) mod restore;
+mod settings;
 pub(super) mod timestamps;
 pub(super) mod upgrade;

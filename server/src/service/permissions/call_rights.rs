@@ -32,6 +32,7 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
         "nokvpb.Backup" => backup(method),
         "nokvpb.Admin" => admin(method),
         "nokvpb.Placement" => our_placement(method),
+        "nokvpb.ClusterSettings" | "nokvpb.StoreSettings" | "nokvpb.EventLog" => settings(method),
         "nokvpb.Consistency" => match method {
             "CheckRegion" => Some(OPERATE),
             "GetDigest" => Some(Needs::Node),
@@ -232,6 +233,15 @@ fn backup(method: &str) -> Option<Needs> {
         "CreateBackup" | "ListBackups" | "VerifyBackup" | "DeleteBackup" | "SetBackupSchedule" => ADMIN,
         "GetBackupSchedule" => MONITOR,
         "ExportRange" => Needs::Node,
+        _ => return None,
+    })
+}
+
+fn settings(method: &str) -> Option<Needs> {
+    Some(match method {
+        "GetSettings" | "GetStoreSettings" | "ListEvents" => MONITOR,
+        "SetSetting" | "SetStoreSetting" => ADMIN,
+        "RecordEvent" => Needs::Node,
         _ => return None,
     })
 }

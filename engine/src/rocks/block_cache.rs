@@ -1,0 +1,20 @@
+//! Resizing the block cache of an open database.
+//! The size lasts until the database is closed.
+
+use rocksdb::properties;
+
+use super::engine::RocksEngine;
+use crate::Cf;
+
+impl RocksEngine {
+    /// Sets the capacity of the block cache. Blocks beyond it are evicted at once, unless a reader uses them.
+    pub fn set_block_cache_bytes(&self, bytes: usize) {
+        self.shared.cache.clone().set_capacity(bytes);
+    }
+
+    /// The capacity of the block cache, in bytes.
+    pub fn block_cache_capacity(&self) -> u64 {
+        let capacity = self.text_property(Cf::Default, properties::BLOCK_CACHE_CAPACITY.as_str());
+        capacity.ok().flatten().and_then(|text| text.parse().ok()).unwrap_or_default()
+    }
+}

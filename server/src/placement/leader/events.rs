@@ -1,0 +1,81 @@
+//! The events that the leader finds by itself: changes of its state, ended operators, the health of stores, and
+//! replicas that failed the consistency check. They join the batch that is about to be proposed.
+
+use std::collections::BTreeSet;
+
+use nokv_engine::WriteBatch;
+use nokv_placement::changes::{Changes, HEALTHY};
+use nokv_placement::schedule::Condition;
+use nokv_placement::state::EventKind;
+use nokv_raftstore::{RegionId, StoreId};
+use parking_lot::Mutex;
+
+use super::health::{StoreHealth, Trouble};
+use super::leader_state::LeaderState;
+
+/// Interval between two looks at the health of the stores, in milliseconds.
+const HEALTH_EVERY_MS: u64 = 500;
+/// Time that stores get to find a new leader before they count as disconnected, in milliseconds.
+const FIRST_HEARTBEAT_MS: u64 = 10_000;
+
+/// What this leader has recorded.
+#[derive(Debug, Default)]
+pub(crate) struct EventWatch {
+    changes: Changes,
+    inconsistencies: BTreeSet<String>,
+    next_health_ms: u64,
+}
+
+impl EventWatch {
+    pub(super) fn new(changes: Changes) -> Self {
+        Self { changes, ..Self::default() }
+    }
+}
+
+impl LeaderState {
+    /// Adds what has happened since the last batch to this one. `now_ms` is the scheduler's time.
+    pub(super) fn record_events(
+        &mut self,
+        health: &Mutex<StoreHealth>,
+        (now_ms, wall_ms): (u64, u64),
+        batch: &mut WriteBatch,
+    ) {
+        if self.state.cluster_id() == 0 {
+            return;
+        }
+        if self.events.next_health_ms <= now_ms {
+            self.events.next_health_ms = now_ms + HEALTH_EVERY_MS;
+            let health = health.lock();
+            for store in self.state.stores().map(|record| record.id()) {
+                if let Some(word) = self.health_of(&health, store, now_ms) {
+                    self.events.changes.note_health(store, word);
+                }
+            }
+            let found = BTreeSet::from_iter(health.inconsistencies(|region, store| {
+                let info = self.state.regions().get(RegionId(region));
+                info.is_some_and(|info| info.voters().any(|peer| peer.store_id == store.0))
+            }));
+            for problem in found.difference(&self.events.inconsistencies) {
+                self.state.record_event(EventKind::Consistency.warning(problem.clone()), wall_ms, batch);
+            }
+            self.events.inconsistencies = found;
+        }
+        self.events.changes.record(&mut self.state, &self.scheduler, wall_ms, batch);
+    }
+
+    /// The health of a store in one word; `None` if it was removed, or this leader cannot know yet.
+    fn health_of(&self, health: &StoreHealth, store: StoreId, now_ms: u64) -> Option<&'static str> {
+        match (self.scheduler.condition(&self.state, store, now_ms), health.trouble(&self.scheduler, store, now_ms)) {
+            (Condition::Tombstone, _) => None,
+            (Condition::Down, _) => Some("down"),
+            (_, Some(Trouble::NotHeardOf(_)))
+                if self.scheduler.heartbeat_age_ms(store, now_ms) < FIRST_HEARTBEAT_MS =>
+            {
+                None
+            }
+            (_, Some(Trouble::NotHeardOf(_) | Trouble::Disconnected(_))) => Some("disconnected"),
+            (_, Some(trouble)) => Some(trouble.state()),
+            (_, None) => Some(HEALTHY),
+        }
+    }
+}

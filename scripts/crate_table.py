@@ -34,8 +34,8 @@ MAY_USE = {
                "spaces"},
     "nokv": {"proto", "engine", "access", "embedded", "transport", "percolator", "raftstore", "placement", "client",
              "bench", "server", "topology", "gateway", "backup", "spaces"},
-    "fuzz": {"proto", "engine", "access", "transport", "percolator", "raftstore", "client", "server", "topology",
-             "spaces", "gateway", "backup", "coprocessor"},
+    "fuzz": {"proto", "engine", "access", "transport", "percolator", "raftstore", "placement", "client", "server",
+             "topology", "spaces", "gateway", "backup", "coprocessor"},
     "sim": {"proto", "engine", "transport", "percolator", "raftstore", "placement", "client", "server", "backup",
             "gateway", "spaces"},
 }

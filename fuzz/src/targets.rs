@@ -15,7 +15,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 25] = [
+pub const TARGETS: [Target; 26] = [
     Target { name: "keys", run: disk::keys, examples: disk::key_examples },
     Target { name: "records", run: disk::records, examples: disk::record_examples },
     Target { name: "spaces", run: disk::spaces, examples: disk::space_examples },
@@ -36,6 +36,7 @@ pub const TARGETS: [Target; 25] = [
     Target { name: "sql_request", run: sql::request, examples: sql::request_examples },
     Target { name: "sql_row", run: sql::row, examples: sql::row_examples },
     Target { name: "config", run: text::config, examples: text::config_examples },
+    Target { name: "settings", run: text::setting, examples: text::setting_examples },
     Target { name: "redis", run: text::redis, examples: text::redis_examples },
     Target { name: "export", run: payloads::export, examples: payloads::export_examples },
     Target { name: "msgpack", run: payloads::msgpack, examples: payloads::msgpack_examples },

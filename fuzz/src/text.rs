@@ -3,7 +3,9 @@
 
 use bytes::BytesMut;
 use nokv_client::Topology as ClientTopology;
+use nokv_engine::WriteBatch;
 use nokv_gateway::redis::{Decoder, Invalid, Request};
+use nokv_placement::state::{Command, State};
 use nokv_topology::{KeyText, Topology};
 
 /// A topology file, or a key.
@@ -24,6 +26,27 @@ pub fn config(input: &[u8]) {
 pub fn config_examples() -> Vec<Vec<u8>> {
     let example = include_bytes!("../../raft_config.example.json");
     vec![example.to_vec(), b"hex:6e6f6b76".to_vec(), b"plain".to_vec(), b"-".to_vec()]
+}
+
+/// `NAME VALUE` of a cluster setting. A refusal writes nothing, and so does setting the value that is then shown.
+pub fn setting(input: &[u8]) {
+    let text = String::from_utf8_lossy(input);
+    let (name, value) = text.split_once(' ').unwrap_or((&text, ""));
+    let (mut state, mut batch) = (State::default(), WriteBatch::new());
+    assert!(state.decide(Command::Initialize { cluster_id: 1 }, 0, &mut WriteBatch::new()).is_ok());
+    if let Ok(response) = state.change_setting((name, value), "", 0, &mut batch) {
+        batch = WriteBatch::new();
+        let shown = response.setting.unwrap_or_default().value;
+        assert!(state.change_setting((name, &shown), "", 0, &mut batch).is_ok());
+    }
+    assert!(batch.is_empty());
+}
+
+/// Examples of [`setting`].
+pub fn setting_examples() -> Vec<Vec<u8>> {
+    let examples =
+        ["replicas 5", "gc-life 36h", "min-free-percent 2.5", "location-labels zone,host", "hot-flow-kib 64"];
+    examples.map(Vec::from).to_vec()
 }
 
 /// Requests to a gateway. In whatever pieces they come, they are the same; and sent as arrays they come back.

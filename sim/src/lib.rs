@@ -45,6 +45,7 @@
 //! | [`mutations`] | mistakes switched on in the code under test, and the seeds until they are found |
 //! | [`placement_world`] | placement, in a world of its own: its settings, and the two reckoned up as one |
 //! | [`replica_checks`] | scenarios with the consistency check: no false alarm, and a changed byte is found |
+//! | [`settings`] | scenarios in which settings change: they are kept, recorded as events, and obeyed |
 //! | [`zones`] | scenarios that lose whole zones and every minority, while placement's members move |
 //! | [`random`], [`trace`], [`cli`] | the seed's streams; the record of a run; the command line |
 //!
@@ -76,6 +77,7 @@ pub mod replica_checks;
 pub mod restores;
 pub mod run;
 pub mod scenario;
+pub mod settings;
 pub mod trace;
 pub mod workloads;
 pub mod world;

@@ -27,7 +27,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 70] = [
+pub const MUTATIONS: [Mutation; 72] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -83,6 +83,8 @@ pub const MUTATIONS: [Mutation; 70] = [
     mutation(failpoint::GRANT_TIMESTAMPS_UNASKED, "server: placement", 400),
     mutation(failpoint::OVERLOOK_MEMBERS_LABELS, "placement: members", 50),
     mutation(failpoint::KEEP_THREE_MEMBERS, "placement: members", 50),
+    mutation(failpoint::KEEP_SETTINGS_IN_MEMORY, "placement: settings", 50),
+    mutation(failpoint::KEEP_EVENTS_IN_MEMORY, "placement: settings", 50),
     mutation(failpoint::ADMIT_ANY_CALLER, "server: belonging", 200),
     mutation(failpoint::COMMIT_TS_BEFORE_PREWRITE, "client: two_phase", 40),
     mutation(failpoint::CALL_UNKNOWN_COMMITS_FAILED, "client: commit", 200),
@@ -137,6 +139,7 @@ pub fn find(mutation: &Mutation, seconds: u64) -> Option<(u64, String)> {
         let scenario = match mutation.place {
             "server: placement" => Scenario::of(&WITH_PLACEMENT, seed),
             "placement: members" => Scenario::of(&crate::zones::scenarios(), seed),
+            "placement: settings" => Scenario::of(&crate::settings::scenarios(), seed),
             "raftstore: digests" => Scenario::of(&crate::replica_checks::scenarios(), seed),
             "server: backup" => Scenario::of(&crate::backups::scenarios(), seed),
             "server: lock waits" => Scenario::of(&LOCKING, seed),

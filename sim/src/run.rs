@@ -15,6 +15,7 @@ use crate::faults::Faults;
 use crate::placement_world;
 use crate::random::Random;
 use crate::scenario::Scenario;
+use crate::settings::Administrators;
 use crate::trace::Sink;
 use crate::workloads::{Actor, Feeds, Workloads, connect, watch_waiters};
 use crate::world::{Node, World, WorldOptions};
@@ -257,6 +258,7 @@ async fn phases(world: &Arc<World>, options: &RunOptions, random: &mut Random) -
         Some(gateways) => Some(gateways.begin(&client, options.seconds).await),
         None => None,
     };
+    let administrators = Administrators::begin(world, &options.scenario);
     let faults = Faults::begin(&workloads, &options.scenario, actors, random);
     if options.scenario.locks && options.scenario.is_still() {
         tokio::spawn(watch_waiters(world.clone()));
@@ -272,6 +274,7 @@ async fn phases(world: &Arc<World>, options: &RunOptions, random: &mut Random) -
     }
     within(LEADERS_WITHIN, "every region has a leader again", || leaders(world)).await?;
     zones::lose_each(world).await?;
+    Administrators::end(administrators, world).await?;
     workloads.stopping.store(true, Ordering::Relaxed);
     if let Some(users) = users {
         users.end().await?;

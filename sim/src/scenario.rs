@@ -328,6 +328,7 @@ impl Scenario {
             .chain(crate::isolation::SERIALIZABLE)
             .chain(crate::gateways::GATEWAYS)
             .chain(crate::zones::scenarios())
+            .chain(crate::settings::scenarios())
             .chain(crate::replica_checks::scenarios())
     }
 

@@ -95,5 +95,6 @@ pub use watermark::{decode as decode_watermark, encode as encode_watermark};
 
 #[cfg(feature = "rocksdb")]
 pub use rocks::{
-    CfStatistics, DamagedDatabase, Loss, RocksCursor, RocksEngine, RocksOptions, RocksStatistics, RocksView,
+    BlobFile, CfStatistics, DamagedDatabase, Loss, RocksActivity, RocksCursor, RocksEngine, RocksOptions,
+    RocksStatistics, RocksView, TableFile,
 };

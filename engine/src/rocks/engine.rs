@@ -8,6 +8,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use rocksdb::{Cache, ColumnFamily, DB, Options, WriteOptions};
 
+use super::cache_counts::CacheCounts;
 use super::error::from_rocks;
 use super::families;
 use super::flusher::Flusher;
@@ -43,6 +44,7 @@ pub(super) struct Shared {
     /// Options of the database, so that tables of imports are like its own.
     pub(super) options: RocksOptions,
     pub(super) cache: Cache,
+    pub(super) cache_counts: CacheCounts,
     /// How much is known to be on disk; see `synced.rs`.
     pub(super) watermark: Watermark,
     /// The locked marker and those it replaced, if files can be locked. The last field, so it is dropped last.

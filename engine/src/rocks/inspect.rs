@@ -12,8 +12,6 @@ use super::synced::ManifestPrefix;
 use crate::watermark::{Location, Marks};
 use crate::{Cf, Error, Result};
 
-/// Size of a blob file's header and footer together.
-const BLOB_FRAME_BYTES: u64 = 30 + 32;
 /// Most tables that an error lists by name.
 const NAMED_TABLES_MAX: usize = 40;
 
@@ -105,7 +103,8 @@ impl<'a> Inspection<'a> {
         }
         let tables = shared.db.live_files().map_err(from_rocks)?.into_iter();
         let tables = tables.map(|table| (table.name.trim_start_matches('/').to_owned(), table.size as u64));
-        for (name, expected) in tables.chain(shared.blob_files()?) {
+        let blobs = shared.blob_files()?.into_iter().map(|blob| (blob.name(), blob.bytes));
+        for (name, expected) in tables.chain(blobs) {
             match self.size_of(&name) {
                 None => return Err(self.damaged(&format!("the file {name} is missing"))),
                 Some(bytes) if bytes != expected => {
@@ -148,23 +147,4 @@ impl<'a> Inspection<'a> {
     fn damaged(&self, what: &str) -> Error {
         Error::CorruptFile(format!("{}: {what}", self.location.directory.display()))
     }
-}
-
-impl Shared {
-    /// Names and sizes of the blob files in use. RocksDB has them only in its description of a column family.
-    pub(super) fn blob_files(&self) -> Result<Vec<(String, u64)>> {
-        let mut files = Vec::new();
-        for family in Cf::ALL.into_iter().filter_map(|cf| self.family_if_any(cf)) {
-            let text = self.db.property_value_cf(family, rocksdb::properties::SSTABLES).map_err(from_rocks)?;
-            files.extend(text.unwrap_or_default().lines().filter_map(blob_file));
-        }
-        Ok(files)
-    }
-}
-
-fn blob_file(line: &str) -> Option<(String, u64)> {
-    let first_number = |text: &str| text.split(' ').next()?.parse::<u64>().ok();
-    let number = first_number(line.strip_prefix("blob_file_number: ")?)?;
-    let bytes = first_number(line.split_once("total_blob_bytes: ")?.1)?;
-    Some((format!("{number:06}.blob"), bytes + BLOB_FRAME_BYTES))
 }

@@ -21,6 +21,7 @@
 //! | `write_back.rs` | the write-back buffer: what is in memory, and when RocksDB gets it |
 //! | `view.rs`, `cursor.rs`, `prefix.rs` | reading; the prefix by which filters know a key |
 //! | `statistics.rs` | figures for status pages and metrics |
+//! | `layout.rs`, `cache_counts.rs` | its files and background work; hits and misses of the block cache |
 //! | `import.rs`, `table_writer.rs`, `clear.rs` | bulk data: prepared as tables, taken in; ranges that go |
 //! | `block_cache.rs` | resizing the block cache |
 //! | `flusher.rs` | flushing on a thread of its own |
@@ -30,6 +31,7 @@
 //! | `close.rs` | flushing, closing |
 
 mod block_cache;
+mod cache_counts;
 mod checkpoint;
 mod clear;
 mod close;
@@ -41,6 +43,7 @@ mod families;
 mod flusher;
 mod import;
 mod inspect;
+mod layout;
 mod open;
 mod options;
 mod prefix;
@@ -58,6 +61,7 @@ mod write_back;
 
 pub use cursor::RocksCursor;
 pub use engine::RocksEngine;
+pub use layout::{BlobFile, RocksActivity, TableFile};
 pub use options::RocksOptions;
 pub use salvage::{DamagedDatabase, Loss};
 pub use statistics::{CfStatistics, RocksStatistics};

@@ -224,6 +224,7 @@ impl RocksEngine {
             unwaiting,
             options: options.clone(),
             cache,
+            cache_counts: Default::default(),
             watermark,
             locks: Mutex::new(lock.into_iter().collect()),
         };

@@ -129,7 +129,7 @@ impl RocksEngine {
         Ok(estimate)
     }
 
-    fn property(&self, cf: Cf, name: impl rocksdb::CStrLike) -> Result<u64> {
+    pub(super) fn property(&self, cf: Cf, name: impl rocksdb::CStrLike) -> Result<u64> {
         let Some(family) = self.shared.family_if_any(cf) else { return Ok(0) };
         let value = self.shared.db.property_int_value_cf(family, name).map_err(from_rocks)?;
         Ok(value.unwrap_or_default())

@@ -7,6 +7,7 @@ use bytes::Buf as _;
 
 use super::engine::RocksEngine;
 use super::error::{IN_SOME_BLOB_FILE, from_rocks};
+use super::layout::BlobFile;
 use crate::rocks_manifest::masked_crc32c;
 use crate::{Cf, Error, Result};
 
@@ -37,13 +38,12 @@ impl RocksEngine {
     fn name_blob_file(&self, error: Error) -> Error {
         let Error::CorruptFile(text) = &error else { return error };
         let Some(what) = text.strip_suffix(IN_SOME_BLOB_FILE) else { return error };
-        let files = self.shared.blob_files().unwrap_or_default();
-        let paths: Vec<_> = files.iter().map(|(name, _)| self.shared.db.path().join(name)).collect();
+        let names: Vec<_> = self.blob_files().unwrap_or_default().iter().map(BlobFile::name).collect();
+        let paths: Vec<_> = names.iter().map(|name| self.shared.db.path().join(name)).collect();
         match paths.iter().find(|path| fs::read(path).ok().and_then(|bytes| check_blob_file(&bytes)).is_none()) {
             Some(path) => Error::CorruptFile(format!("{what}in {}", path.display())),
             // All checksums are right: a file has the contents of another, or a wrong header.
             None => {
-                let names: Vec<_> = files.into_iter().map(|(name, _)| name).collect();
                 Error::CorruptFile(format!("{what}in {}, one of {}", self.shared.db.path().display(), names.join(", ")))
             }
         }
@@ -83,9 +83,9 @@ mod tests {
         (0..3u8).for_each(|key| batch.put(Cf::Raw, &[key], b"a value of some length"));
         engine.write(&batch, true).unwrap();
         engine.flush().unwrap();
-        let [(name, bytes)] = &engine.shared.blob_files().unwrap()[..] else { panic!("one blob file") };
-        let file = fs::read(directory.path().join(name)).unwrap();
-        assert_eq!((file.len() as u64, check_blob_file(&file)), (*bytes, Some(())));
+        let [blob] = engine.blob_files().unwrap()[..] else { panic!("one blob file") };
+        let file = fs::read(directory.path().join(blob.name())).unwrap();
+        assert_eq!((file.len() as u64, check_blob_file(&file)), (blob.bytes, Some(())));
         for at in BLOB_HEADER_BYTES..file.len() {
             let mut damaged = file.clone();
             damaged[at] ^= 1 << (at % 8);

@@ -92,6 +92,12 @@ impl RocksView {
     }
 }
 
+impl Drop for RocksView {
+    fn drop(&mut self) {
+        self.shared.cache_counts.add_thread();
+    }
+}
+
 impl fmt::Debug for RocksView {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RocksView").field("sequence", &self.snapshot.sequence_number()).finish_non_exhaustive()

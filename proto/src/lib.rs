@@ -34,6 +34,7 @@
 //! | `nokvpb_fence` | the recovery number, and the stores that were lost |
 //! | `nokvpb_access` | roles, users and tokens: package `accesspb` |
 //! | `nokvpb_consistency` | the consistency check between replicas |
+//! | `nokvpb_statistics` | the statistics of a store |
 //! | `nokvpb_recovery` | recovery of regions that have lost a majority |
 //! | `nokvpb_settings` | settings of the cluster and of stores; the event log |
 //! | `nokvpb_feed` | the change feed and log backup |

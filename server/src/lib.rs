@@ -23,6 +23,7 @@
 //! * `secure_listener.rs`: HTTP ports behind TLS.
 //! * `response_memory/`: how much of it the responses may take, until their clients have them.
 //! * `placement/`: the map and the clock, hosted: their region and services; `pd_client/`: a store's own side of it.
+//! * `statistics/`: rates, latencies and hot keys; the limit on writes per key.
 //! * `stall_watch.rs`: whether the raft loops run, or wait for the disk.
 //! * `store_settings.rs`: settings of a store that can be changed while it runs.
 //! * `tso/`: timestamps that never go back; the allocator in it is pure.
@@ -56,6 +57,7 @@ pub mod restore;
 pub mod secure_listener;
 pub mod service;
 pub mod stall_watch;
+pub mod statistics;
 pub mod store_settings;
 pub mod tso;
 mod uncached;

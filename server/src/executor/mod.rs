@@ -37,10 +37,11 @@
 //! | `raw_space.rs` | where they are kept, by the API's version |
 //! | `raw_ttl/` | expiry of those that have a time to live |
 //! | `budget.rs` | how much may be under way |
+//! | `activity.rs` | hot keys, counters of transactions, and the limit on writes per key |
 //! | `error.rs` | why there is no answer |
 //! | `tests/` | a store in memory: `order`, `bounds`, `latches`, `in_memory_locks`, `gc`, `counted`, |
 //! | | `destroy_range`, `full_disk`, `known_records`, `lock_waits`, `marks`, `raw_endings`, |
-//! | | `safe_point`, `unlocked_reads` |
+//! | | `safe_point`, `unlocked_reads`, `activity` |
 //!
 //! What was read or is about to be written is counted at its region (`nokv_raftstore::RegionLoad`), right where it is.
 //!
@@ -49,6 +50,7 @@
 //! batch is proposed under the term and epoch of its view; a failure of this machine is reported to the node before
 //! anybody is answered.
 
+mod activity;
 mod admit;
 mod authorized;
 mod budget;
@@ -94,6 +96,8 @@ use nokv_engine::{Engine, Error as EngineError};
 use nokv_percolator::{Error as MvccError, InMemoryLocks, KnownRecords, Latches, NewestRecords};
 use nokv_raftstore::Raftstore;
 
+use self::activity::Activity;
+pub use self::activity::{ActivityTotals, TxnProgress};
 pub use self::authorized::Authorized;
 pub(crate) use self::authorized::{Caller, WritableKeys};
 use self::budget::Budget;
@@ -196,6 +200,7 @@ pub struct Executor<E: Engine> {
     safe_point_keeper: Option<Arc<dyn SafePointKeeper>>,
     deadlock_detector: Option<Arc<dyn DeadlockDetector>>,
     raw_endings: Arc<RawEndings>,
+    activity: Arc<Activity>,
     wall_clock_ms: WallClock,
     on_failure: OnFailure,
 }
@@ -218,6 +223,7 @@ impl<E: Engine> Executor<E> {
             safe_point_keeper: None,
             deadlock_detector: None,
             raw_endings: Arc::default(),
+            activity: Arc::default(),
             wall_clock_ms: Arc::new(unix_ms),
             on_failure,
         }
@@ -301,6 +307,7 @@ impl<E: Engine> Clone for Executor<E> {
             safe_point_keeper: self.safe_point_keeper.clone(),
             deadlock_detector: self.deadlock_detector.clone(),
             raw_endings: self.raw_endings.clone(),
+            activity: self.activity.clone(),
             wall_clock_ms: self.wall_clock_ms.clone(),
             on_failure: self.on_failure.clone(),
         }

@@ -19,7 +19,7 @@ use super::max_ts_sync::Leadership;
 use super::safe_point::check_at_least;
 use super::sequence::{Decision, LeaderView, Steps, encoded};
 use super::write::WriteCommand;
-use super::{Authorized, ExecuteError, Executor};
+use super::{Authorized, ExecuteError, Executor, TxnProgress};
 
 /// A prewrite with the constraints on its pessimistic locks.
 pub(super) struct Constrained<'a>(pub(super) &'a Prewrite, pub(super) &'a LockConstraints);
@@ -37,6 +37,14 @@ impl WriteCommand for Constrained<'_> {
 
     fn adds_data(&self) -> bool {
         self.0.adds_data()
+    }
+
+    fn changed_keys(&self) -> impl Iterator<Item = &Key> + Send {
+        self.0.changed_keys()
+    }
+
+    fn progress<V: ReadView>(&self, view: &V, reply: &PrewriteReply) -> TxnProgress {
+        self.0.progress(view, reply)
     }
 
     fn refuse_own(&self, lock: LockInfo) -> Option<PrewriteReply> {

@@ -91,6 +91,7 @@ impl<E: Engine> Executor<E> {
         answer.add(1, bytes)?;
         answer.finish(found.as_mut().map(|(value, _)| value));
         view.load().read(bytes, || once(key));
+        self.note_reads(context, space.into(), [key]);
         Ok(found)
     }
 

@@ -63,6 +63,7 @@ impl<E: Engine> Executor<E> {
             }
         }
         view.load().read(answer.bytes(), all);
+        self.note_reads(context, space.into(), all());
         answer.finish(pairs.last_mut().map(|(key, _)| key));
         Ok(pairs)
     }
@@ -133,6 +134,8 @@ impl<E: Engine> Executor<E> {
         }
         let charge = self.charge(batch.encoded_bytes())?;
         admitted.load().write(keys);
+        self.note_writes(context, space.into(), keys());
+        self.limit_writes(space.into(), keys())?;
         let (term, epoch) = (admitted.term, admitted.region.epoch());
         let held = Box::new((latches, order, ending, charge));
         let proposal = Proposal { region_id: context.region_id, term, epoch, batch, held };

@@ -42,6 +42,8 @@ impl<E: Engine> Executor<E> {
             return Ok((false, found));
         }
         view.load().write(|| once(key));
+        self.note_writes(context, space.into(), [key]);
+        self.limit_writes(space.into(), [key])?;
         // Under the term of the view: nobody has written in between.
         let (term, epoch) = (view.term, view.epoch());
         drop(view);

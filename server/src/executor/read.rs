@@ -10,6 +10,7 @@ use nokv_raftstore::{RegionError, RegionExt, RegionView, RequestContext};
 
 use super::{ExecuteError, Executor};
 use crate::response_memory::Growing;
+use crate::statistics::KeyKind;
 
 /// A scan of one region.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -92,6 +93,7 @@ impl<E: Engine> Executor<E> {
         answer.add(1, bytes)?;
         answer.finish(part);
         view.load().read(bytes, || keys.into_iter());
+        self.note_reads(context, KeyKind::Transactional, keys);
         Ok(reply)
     }
 
@@ -134,6 +136,7 @@ impl<E: Engine> Executor<E> {
             answer.room().await?;
         }
         view.load().read(answer.bytes(), keys);
+        self.note_reads(context, KeyKind::Transactional, keys());
         answer.finish(pairs.last_mut().map(|pair| &mut pair.key));
         Ok(Ok(pairs))
     }

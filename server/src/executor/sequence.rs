@@ -9,6 +9,7 @@ use nokv_raftstore::{Proposal, RegionError, RegionView, RequestContext};
 use super::budget::Charge;
 use super::max_ts_sync::Drawn;
 use super::{Authorized, ExecuteError, Executor, WriteCommand};
+use crate::statistics::KeyKind;
 
 /// What a proposal holds until its outcome is known. It is released in this order, so that the next command to latch a
 /// key is also the next to lock it in memory.
@@ -70,16 +71,19 @@ impl<E: Engine> Authorized<'_, E> {
         self.admit_write(context, encoded(steps.command()), steps.command().adds_data())?;
         let charge = self.charge(steps.command().bytes())?;
         let latches = self.latch(encoded(steps.command())).await?;
-        let (reply, proposal) = {
+        let (reply, progress, proposal) = {
             let leader_view = steps.view(self, context).await?;
             let view = &leader_view.0;
             view.load().write(|| encoded(steps.command()));
+            self.note_writes(context, KeyKind::Transactional, steps.command().changed_keys().map(Key::as_encoded));
             if let Some(refusal) = self.refuse_foreign(&view.view, steps.command())? {
                 return Ok(refusal);
             }
             let Decision { outcome: Outcome { batch, reply }, in_memory_locks, reply_after } =
                 steps.decide(self, &leader_view)?;
+            let progress = steps.command().progress(&view.view, &reply);
             if batch.is_empty() {
+                self.activity.unchanged(progress);
                 // Other commands must not wait while this one waits for the clock.
                 drop((in_memory_locks, latches, charge, leader_view));
                 if let Some(timestamp) = reply_after {
@@ -87,13 +91,19 @@ impl<E: Engine> Authorized<'_, E> {
                 }
                 return Ok(reply);
             }
+            self.limit_writes(KeyKind::Transactional, steps.command().changed_keys().map(Key::as_encoded))?;
             let latches = (!failpoint::is_on(RELEASE_LATCHES_EARLY)).then_some(latches);
             let held: Box<Held> = Box::new((in_memory_locks, latches, charge));
             // The view ends here: it must not keep old data on disk during replication.
-            (reply, Proposal { region_id: context.region_id, term: view.term, epoch: view.epoch(), batch, held })
+            (
+                reply,
+                progress,
+                Proposal { region_id: context.region_id, term: view.term, epoch: view.epoch(), batch, held },
+            )
         };
         steps.replicate(self, proposal).await?;
         self.lock_waits.released(encoded(steps.command()));
+        self.activity.applied(progress);
         Ok(reply)
     }
 }

@@ -6,8 +6,8 @@ use futures_util::FutureExt as _;
 use nokv_engine::{Engine, ReadView};
 use nokv_percolator::{
     BatchRollback, CheckSecondaryLocks, CheckTxnStatus, CheckTxnStatusReply, Cleanup, Commit, Key, KeyError,
-    KnownRecords, LatchGuard, LockConstraints, LockInfo, Outcome, PessimisticLock, PessimisticRollback, Prewrite,
-    PrewriteReply, Reply, ResolveLock, SecondaryLocks, Timestamp, TxnHeartBeat,
+    KnownRecords, LatchGuard, LockConstraints, LockInfo, MutationOp, Outcome, PessimisticLock, PessimisticRollback,
+    Prewrite, PrewriteReply, Reply, ResolveLock, SecondaryLocks, Timestamp, TxnHeartBeat,
 };
 use nokv_raftstore::{Proposal, RegionError, RequestContext};
 
@@ -16,7 +16,7 @@ use super::max_ts_sync::Leadership;
 use super::prewrite::Constrained;
 use super::safe_point::check_at_least;
 use super::sequence::{Decision, LeaderView, Steps, encoded};
-use super::{Authorized, ExecuteError, Executor};
+use super::{Authorized, ExecuteError, Executor, TxnProgress};
 
 /// A command that reads keys and may write them.
 pub trait WriteCommand: Send + Sync {
@@ -34,6 +34,16 @@ pub trait WriteCommand: Send + Sync {
     /// Whether it brings new values, for which there must be room on the disks.
     fn adds_data(&self) -> bool {
         false
+    }
+
+    /// The keys that it sets or deletes, which count as written for hot keys and for the limit on writes per key.
+    fn changed_keys(&self) -> impl Iterator<Item = &Key> + Send {
+        std::iter::empty()
+    }
+
+    /// What it does to its transaction, for statistics. `reply` was decided on `view`.
+    fn progress<V: ReadView>(&self, _view: &V, _reply: &Self::Reply) -> TxnProgress {
+        TxnProgress::default()
     }
 
     /// The reply that reports `lock` as being in the way, if it belongs to the command's own transaction.
@@ -151,6 +161,15 @@ impl WriteCommand for Prewrite {
         self.mutations.iter().any(|mutation| mutation.op.value().is_some())
     }
 
+    fn changed_keys(&self) -> impl Iterator<Item = &Key> + Send {
+        let changes = self.mutations.iter().filter(|m| m.op.value().is_some() || m.op == MutationOp::Delete);
+        changes.map(|mutation| &mutation.key)
+    }
+
+    fn progress<V: ReadView>(&self, _: &V, reply: &PrewriteReply) -> TxnProgress {
+        TxnProgress::of_prewrite(self, reply)
+    }
+
     fn refuse_own(&self, lock: LockInfo) -> Option<PrewriteReply> {
         let is_own = lock.start_ts == self.start_ts;
         is_own.then(|| PrewriteReply { errors: vec![KeyError::Locked(lock)], ..PrewriteReply::default() })
@@ -193,6 +212,31 @@ impl WriteCommand for CheckTxnStatus {
     }
 }
 
+impl WriteCommand for Commit {
+    type Reply = Reply<()>;
+
+    fn keys(&self) -> impl Iterator<Item = &Key> + Send {
+        self.keys.iter()
+    }
+
+    fn progress<V: ReadView>(&self, view: &V, _: &Reply<()>) -> TxnProgress {
+        TxnProgress::of_commit(self, view)
+    }
+
+    fn refuse_own(&self, lock: LockInfo) -> Option<Reply<()>> {
+        (lock.start_ts == self.start_ts).then(|| locked(lock))
+    }
+
+    fn decide<V: ReadView>(
+        &self,
+        view: &V,
+        known: KnownRecords<'_>,
+        _: Timestamp,
+    ) -> nokv_percolator::Result<Outcome<Reply<()>>> {
+        self.execute_knowing(view, known)
+    }
+}
+
 fn locked<T>(lock: LockInfo) -> Reply<T> {
     Err(KeyError::Locked(lock))
 }
@@ -225,7 +269,6 @@ macro_rules! write_command {
     };
 }
 
-write_command!(Commit, Reply<()>, self => self.keys.iter(), |view, known| self.execute_knowing(view, known));
 write_command!(ResolveLock, Reply<()>, self => self.keys.iter(), |view, known| self.execute_knowing(view, known));
 write_command!(PessimisticLock, Reply<Vec<Option<Bytes>>>, self => self.keys.iter().map(|(key, _)| key),
     |view, _| self.execute(view));

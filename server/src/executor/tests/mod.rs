@@ -1,6 +1,7 @@
 //! The executor on one store in memory whose raft log can be held up, so that a write stays under way for as long as a
 //! test wants. Two regions, split at m; leases so long that none ends within a test.
 
+mod activity;
 mod bounds;
 mod counted;
 mod destroy_range;

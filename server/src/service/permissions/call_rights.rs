@@ -44,6 +44,7 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
             "StartLogBackup" | "StopLogBackup" | "GetLogBackup" => Some(ADMIN),
             _ => None,
         },
+        "nokvpb.Statistics" => (method == "GetStoreStatistics").then_some(MONITOR),
         "nokvpb.Restore" => match method {
             "Run" | "Show" => Some(ADMIN),
             "Step" => Some(Needs::Node),

@@ -33,6 +33,8 @@ use super::recover::command::RecoverArgs;
 use super::region::args::RegionArgs;
 use super::region::list_command::RegionsArgs;
 use super::restore_command::RestoreArgs;
+use super::stats::command::StatsArgs;
+use super::stats::files::FilesArgs;
 use super::tso_command::TsoArgs;
 use crate::node::ServeArgs;
 
@@ -115,6 +117,15 @@ pub(super) enum Command {
     Gc(GcArgs),
     /// Access an embedded database or a stopped node's data directory
     Db(DbArgs),
+    /// Show request rates, latencies, space, the busiest regions and the hottest keys
+    ///
+    /// Measures all stores for one second. The exit code is 1 if a store is unavailable. With --expvar or --workdir, it
+    /// shows the storage statistics of one node instead.
+    Stats(StatsArgs),
+    /// List the table files of a data directory by level, and its blob files
+    Manifest(FilesArgs),
+    /// List the blob files of a data directory, which hold large values
+    Vlog(FilesArgs),
     /// Create, list or revoke TLS certificates
     Cert(CertArgs),
     /// Manage roles and their permissions
@@ -181,6 +192,8 @@ impl Command {
             Command::Recover(args) => args.json(),
             Command::Gc(args) => args.connect.output.json,
             Command::Db(args) => args.json,
+            Command::Stats(args) => args.cluster.output.json,
+            Command::Manifest(args) | Command::Vlog(args) => args.output.json,
             Command::Cert(args) => args.json,
             Command::Role(args) => args.json(),
             Command::User(args) => args.json(),

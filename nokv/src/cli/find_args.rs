@@ -2,6 +2,7 @@
 //! What is asked of a cluster stands in for the file, so that commands need not know which of the two it was.
 
 use std::path::PathBuf;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use clap::Args;
@@ -27,6 +28,10 @@ const QUESTION_MAX: Duration = Duration::from_secs(2);
 /// The pause between two tries.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// The default of `--addr`. As a default, it gives way to every flag that locates a cluster or does without one.
+static NOKV_ADDR: LazyLock<Option<String>> =
+    LazyLock::new(|| std::env::var("NOKV_ADDR").ok().filter(|addresses| !addresses.is_empty()));
+
 /// Flags that locate a cluster: a topology file, or the address of any node.
 #[derive(Clone, Debug, Args)]
 pub(super) struct FindArgs {
@@ -36,15 +41,16 @@ pub(super) struct FindArgs {
     tls: TlsArgs,
 }
 
-/// Exactly one of the two is required.
+/// One of the two is required, unless `NOKV_ADDR` is set.
 #[derive(Clone, Debug, Args)]
-#[group(required = true, multiple = true)]
+#[group(required = NOKV_ADDR.is_none(), multiple = true)]
 pub(super) struct NodesArgs {
     /// Topology file that lists the stores, regions and timestamp server, such as raft_config.json
     #[arg(long, value_name = "FILE", conflicts_with = "addr")]
     pub(super) config: Option<PathBuf>,
-    /// Address of a node that hosts placement, instead of a topology file; may be repeated
-    #[arg(long, visible_alias = "cluster", value_name = "HOST:PORT", value_delimiter = ',')]
+    /// Address of a node that hosts placement, instead of a topology file; may be repeated [default: NOKV_ADDR]
+    #[arg(long, visible_alias = "cluster", value_name = "HOST:PORT", value_delimiter = ',',
+          default_value = NOKV_ADDR.as_deref(), hide_default_value = true)]
     pub(super) addr: Vec<String>,
 }
 

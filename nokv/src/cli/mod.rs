@@ -10,6 +10,7 @@
 //! | `serve_command.rs`, `tso_command.rs`, `gateway_command.rs` | the servers |
 //! | `data/`, `region/`, `cluster/`, `auth/`, `backup/`, `bench_command.rs` | the other commands |
 //! | `restore_command.rs`, `recover/` | `nokv restore`; `nokv recover` |
+//! | `stats/` | `nokv stats`, `nokv manifest` and `nokv vlog` |
 //! | `find_args.rs`, `connect.rs`, `client_failure.rs` | finding the cluster; a client; its errors with advice |
 //! | `moment.rs`, `table.rs` | `--at`, ages and dates; tables |
 //! | `signals.rs`, `runtime.rs` | SIGINT and SIGTERM; the runtime |
@@ -32,6 +33,7 @@ mod restore_command;
 mod runtime;
 mod serve_command;
 mod signals;
+mod stats;
 mod table;
 mod tso_command;
 
@@ -75,6 +77,9 @@ pub fn run() -> ExitCode {
         Command::Recover(args) => recover::command::run(&args),
         Command::Gc(args) => data::gc_command::run(&args),
         Command::Db(args) => data::db_command::run(&args),
+        Command::Stats(args) => stats::command::run(&args),
+        Command::Manifest(args) => stats::files::manifest(&args),
+        Command::Vlog(args) => stats::files::vlog(&args),
         Command::Cert(args) => auth::cert_command::run(&args),
         Command::Role(args) => auth::role_command::run(&args),
         Command::User(args) => auth::user_command::run(&args),

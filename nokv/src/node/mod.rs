@@ -35,6 +35,7 @@
 //! | `serve.rs` | both, with a signal in between |
 //! | `quiet_raft.rs` | which of raft's log lines an operator sees |
 //! | `failure.rs` | the end that is not in order |
+//! | `statistics/` | the statistics of the store, over gRPC and as expvar |
 //! | `status/` | metrics and status pages over HTTP |
 //! | `error.rs` | why a node does not start |
 //!
@@ -71,6 +72,7 @@ mod replica_check;
 pub(crate) mod salvage;
 mod serve;
 mod start;
+pub(crate) mod statistics;
 mod status;
 mod stop;
 mod store_settings;

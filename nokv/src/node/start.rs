@@ -45,6 +45,7 @@ use super::placement_role::{self as role, PlacementRole};
 use super::quiet_raft::raft_log;
 use super::reclaim::reclaim;
 use super::replica_check;
+use super::statistics::Collector;
 use super::status::{Pages, StatusServer};
 use super::tasks::Tasks;
 use super::{NodeError, NodeOptions, OnFatal, advertise, gateway};
@@ -241,6 +242,8 @@ impl Startup {
         let host = placement.clone().zip(permissions.client.clone());
         let restores = RestoreService::new(executor.clone(), self.backup.locations.clone(), host, log.clone());
         let grpc = grpc.with_services(restores.routes());
+        let statistics = Collector::new(executor.clone(), calls.clone());
+        let grpc = grpc.with_services(statistics.routes());
         let (data, of_placement) = ((disk.engine.clone(), disk.log.clone()), hosted.as_ref().map(|it| it.disk.clone()));
         let on_disk = StoreDisk { workdir: options.workdir.clone(), data, placement: of_placement };
         let grpc = grpc.with_services(FenceService::routes(handshake.clone(), on_disk, placement.clone()));

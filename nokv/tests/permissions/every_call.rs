@@ -56,6 +56,7 @@ const ROWS: &[(&str, Effect, &str)] = &[
     ("nokv.gateway.v1.Transactions", Writes, "Commit"),
     ("nokv.gateway.v1.Transactions", Keeps, "Begin Close"),
     ("nokvpb.Consistency", Keeps, "CheckRegion GetDigest"),
+    ("nokvpb.Statistics", Keeps, "GetStoreStatistics"),
     ("nokvpb.RaftTransport", Keeps, "Image"),
     ("nokvpb.Admin", Keeps, "Regions RegionAt Split ChangeMembers TransferLeader Merge Meet UpgradeStore"),
     ("nokvpb.Placement", Keeps, "View ChangeStore ChangeSnapshot CreateKeyspace ReportLockWaits GetAccess"),

@@ -46,7 +46,7 @@ fn each_page_is_for_those_who_may_see_it() {
     for path in served.split(", ") {
         let is_open = match path {
             "/health" => true,
-            "/status" | "/metrics" | "/config" | "/digest" => false,
+            "/status" | "/metrics" | "/config" | "/digest" | "/debug/vars" => false,
             other => panic!("{other} has no row: say who may see it"),
         };
         for (user, may) in [("ann", true), ("mon", true), ("bob", is_open), ("eve", is_open)] {

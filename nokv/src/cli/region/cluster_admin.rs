@@ -10,8 +10,10 @@ use nokv_proto::errors::{self, ErrorCode};
 use nokv_proto::metapb;
 use nokv_proto::nokvpb::admin_client::AdminClient;
 use nokv_proto::nokvpb::consistency_client::ConsistencyClient;
+use nokv_proto::nokvpb::statistics_client::StatisticsClient;
 use nokv_proto::nokvpb::{
-    ChangeResponse, CheckRegionRequest, CheckRegionResponse, RaftRole, RegionOnStore, RegionsRequest,
+    ChangeResponse, CheckRegionRequest, CheckRegionResponse, GetStoreStatisticsRequest, RaftRole, RegionOnStore,
+    RegionsRequest, StoreStatistics,
 };
 use nokv_server::response_memory::RESPONSE_BYTES_MAX;
 use nokv_topology::Topology;
@@ -43,6 +45,7 @@ pub(crate) struct ClusterAdmin {
 struct Store {
     client: AdminClient<Channel>,
     consistency: ConsistencyClient<Channel>,
+    statistics: StatisticsClient<Channel>,
 }
 
 /// What one store says of a region.
@@ -115,8 +118,9 @@ impl ClusterAdmin {
                 .map_err(|error| Failure::error(format!("store {id}: {address}: {error}")))?;
             let channel = buffered::connect_lazy(&endpoint, answer_max, tls);
             let consistency = ConsistencyClient::new(channel.clone());
+            let statistics = StatisticsClient::new(channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
             let client = AdminClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
-            Ok((id, Store { client, consistency }))
+            Ok((id, Store { client, consistency, statistics }))
         });
         Ok(Self { stores: stores.collect::<Result<_, Failure>>()?, answer_max })
     }
@@ -124,6 +128,24 @@ impl ClusterAdmin {
     /// Their ids.
     pub(crate) fn store_ids(&self) -> impl Iterator<Item = u64> {
         self.stores.keys().copied()
+    }
+
+    /// The statistics of each store, with the load of its regions.
+    pub(crate) async fn statistics(&self) -> Vec<(u64, Result<StoreStatistics, Status>)> {
+        let ask = async |(id, store): (&u64, &Store)| {
+            let mut client = store.statistics.clone();
+            let request = GetStoreStatisticsRequest { with_region_loads: true };
+            let answer = match timeout(self.answer_max, client.get_store_statistics(request)).await {
+                Ok(answer) => answer.map(tonic::Response::into_inner),
+                Err(_) => Err(Status::unavailable(format!("no response within {} s", self.answer_max.as_secs()))),
+            };
+            let is_this = |answer: StoreStatistics| match answer.store_id {
+                found if found == *id => Ok(answer),
+                other => Err(Status::unavailable(format!("its address belongs to store {other}"))),
+            };
+            (*id, answer.and_then(is_this))
+        };
+        join_all(self.stores.iter().map(ask)).await
     }
 
     /// Asks every store about one region.
@@ -276,7 +298,7 @@ pub(crate) async fn pause(deadline: Instant, waiting_for: &str, sent: bool) -> R
 }
 
 /// A status with its causes: the outermost text alone is often only "transport error".
-fn whole_story(status: &Status) -> String {
+pub(crate) fn whole_story(status: &Status) -> String {
     let causes = std::iter::successors(std::error::Error::source(status), |cause| cause.source());
     causes.last().map_or_else(|| status.message().to_owned(), ToString::to_string)
 }

@@ -105,7 +105,11 @@ const SHORT_MAX: usize = 48;
 
 /// The same for people's eyes: of a long one the beginning, and how long it is. JSON has it whole.
 pub(crate) fn short_bound(encoded: &[u8]) -> String {
-    let text = bound(encoded);
+    shortened(bound(encoded))
+}
+
+/// A key's text, cut to what a table has room for.
+pub(crate) fn shortened(text: String) -> String {
     let count = text.chars().count();
     if count <= SHORT_MAX {
         return text;

@@ -50,6 +50,7 @@ impl Figures {
         let (commands, bytes) = pages.executor.writes_under_way();
         self.add("writes_under_way", &[], commands as u64);
         self.add("writes_under_way_bytes", &[], bytes as u64);
+        self.add("writes_limited_total", &[], pages.executor.activity().writes_limited);
         let (streams, lag_bytes) = pages.executor.raftstore().observer_load();
         self.add("feed_streams", &[], streams as u64);
         self.add("feed_lag_bytes", &[], lag_bytes as u64);

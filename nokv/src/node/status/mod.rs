@@ -3,12 +3,14 @@
 //! `GET /health` (503 while stopping or stalled), `/status` (JSON), `/metrics` (prometheus text), `/config` (for TiKV's
 //! tools), `/digest?region=ID` (reads the whole region: one number for its bytes at an applied index). The larger ones
 //! have files of their own; what they share is in `pages.rs`, and what each metric means in `help.rs`.
+//! `/debug/vars` (expvar JSON) is in `vars.rs`.
 
 mod digest;
 mod help;
 mod metrics;
 mod pages;
 mod regions;
+mod vars;
 
 use std::future::IntoFuture as _;
 
@@ -36,6 +38,7 @@ const MONITORED: &[(&str, Route)] = &[
     ("/status", || get(regions::status)),
     ("/metrics", || get(metrics::metrics)),
     ("/config", || get(pages::config)),
+    ("/debug/vars", || get(vars::vars)),
     ("/digest", || get(digest::digest_of_region)),
 ];
 const OPEN: &[(&str, Route)] = &[("/health", || get(pages::health))];

@@ -1,0 +1,85 @@
+//! The load of a cluster: every store is sampled twice, and the difference is shown. `--watch` goes on sampling, also
+//! while stores or placement are unavailable.
+
+use std::collections::BTreeMap;
+use std::io::{IsTerminal as _, Write as _};
+use std::time::Duration;
+
+use nokv_client::PlacementLink;
+use nokv_proto::nokvpb::StoreStatistics;
+use nokv_server::statistics::Rates;
+use nokv_topology::Topology;
+use nokv_transport::tls::Tls;
+use tokio::time::{sleep, timeout};
+use tonic::{Code, Status};
+
+use super::show::{Load, StoreLoad};
+use crate::cli::exit::{Answer, Exit, Failure};
+use crate::cli::find_args::not_served;
+use crate::cli::region::args::ClusterArgs;
+use crate::cli::region::cluster_admin::{ClusterAdmin, whole_story};
+
+/// The time between the two samples without `--watch`.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Moves the cursor home and clears the screen.
+const CLEAR: &str = "\x1b[H\x1b[2J";
+
+/// Each store's statistics, or why there are none.
+type Sample = BTreeMap<u64, Result<StoreStatistics, String>>;
+
+pub(super) async fn run(args: &ClusterArgs, watch: Option<Duration>) -> Result<Answer, Failure> {
+    let (mut topology, tls) = (args.find.load().await?, args.find.tls()?);
+    let mut earlier = sample(args, &topology, tls.as_ref()).await?;
+    sleep(INTERVAL).await;
+    loop {
+        let later = sample(args, &topology, tls.as_ref()).await?;
+        let load = load(args, &topology, &earlier, &later);
+        let text = if args.output.json { format!("{}\n", load.json()) } else { load.text() };
+        let Some(interval) = watch else {
+            return Ok(match later.values().filter(|statistics| statistics.is_err()).count() {
+                0 => Answer::ok(text),
+                n => Answer::ok(text)
+                    .with_exit(Exit::Error)
+                    .with_note(format!("{n} of {} stores are unavailable", later.len())),
+            });
+        };
+        // A reader that has gone away, as in `nokv stats --watch | head`, ends the command.
+        if refresh(&text, args.output.json).is_err() {
+            return Ok(Answer::ok(""));
+        }
+        let (_, newer) = tokio::join!(sleep(interval), timeout(interval, args.find.load()));
+        topology = newer.ok().and_then(Result::ok).unwrap_or(topology);
+        earlier = later;
+    }
+}
+
+fn refresh(text: &str, is_json: bool) -> std::io::Result<()> {
+    let mut out = std::io::stdout().lock();
+    match (is_json, out.is_terminal()) {
+        (true, _) => write!(out, "{text}"),
+        (false, true) => write!(out, "{CLEAR}{text}"),
+        (false, false) => writeln!(out, "{text}"),
+    }?;
+    out.flush()
+}
+
+async fn sample(args: &ClusterArgs, topology: &Topology, tls: Option<&Tls>) -> Result<Sample, Failure> {
+    let answers = ClusterAdmin::new(topology, args.stores, tls)?.statistics().await;
+    let explain = |(store, answer): (u64, Result<_, Status>)| match answer {
+        Err(status) if PlacementLink::is_refused(&status) => Err(not_served(&status)),
+        Err(status) if status.code() == Code::Unimplemented => Ok((store, Err("its release has no statistics".into()))),
+        answer => Ok((store, answer.map_err(|status| whole_story(&status)))),
+    };
+    answers.into_iter().map(explain).collect()
+}
+
+fn load<'a>(args: &ClusterArgs, topology: &'a Topology, earlier: &Sample, later: &'a Sample) -> Load<'a> {
+    let stores = topology.stores.iter().filter_map(|store| {
+        let id = store.store_id.0;
+        let statistics = later.get(&id)?.as_ref().map_err(String::as_str);
+        let before = earlier.get(&id).and_then(|before| before.as_ref().ok());
+        let rates = before.zip(statistics.ok()).and_then(|(before, now)| Rates::between(before, now));
+        Some(StoreLoad { id, address: store.advertised(args.stores.scope.into()).to_string(), statistics, rates })
+    });
+    Load { stores: stores.collect(), regions: &topology.regions }
+}

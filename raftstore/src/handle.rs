@@ -15,7 +15,7 @@ use crate::message::{Mailbox, StoreMessage};
 use crate::metrics::RaftMetrics;
 use crate::read_delegate::{DelegateState, ReadDelegate, ReadDelegates, RegionStatus, RequestContext, Role};
 use crate::request::{MembersRequest, PeerProgress, Proposal, ReadRequest, SplitRequest, Waiter};
-use crate::{Clock, ClusterVersion, Config, RegionError, RegionExt, RegionLoad, RegionSize};
+use crate::{Clock, ClusterVersion, Config, RegionError, RegionExt, RegionLoad, RegionSize, WriteTimes};
 
 /// Attempts to take a view while the region changes.
 const VIEW_ATTEMPTS_MAX: usize = 8;
@@ -225,6 +225,24 @@ impl<E: Engine> Raftstore<E> {
         async move {
             taken?;
             result.await.unwrap_or(Err(RegionError::StaleCommand))
+        }
+    }
+
+    /// As [`Raftstore::propose`], and says where the time went.
+    ///
+    /// # Errors
+    /// As [`Raftstore::propose`].
+    pub fn propose_timed(
+        &self,
+        mut proposal: Proposal,
+    ) -> impl Future<Output = Result<WriteTimes, RegionError>> + Send + use<'_, E> {
+        let held = std::mem::replace(&mut proposal.held, Box::new(()));
+        let (waiter, result) = Waiter::timed(held, self.shared.clock.now());
+        let taken = self.shared.mailboxes.offer_proposal(proposal.region_id, StoreMessage::Propose(proposal, waiter));
+        async move {
+            taken?;
+            let (result, stopwatch) = result.await.map_err(|_| RegionError::StaleCommand)?;
+            result.map(|()| stopwatch.stop(self.shared.clock.now()))
         }
     }
 

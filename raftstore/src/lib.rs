@@ -21,6 +21,7 @@
 //! | [`handle`] | what the node holds: views, proposals, status |
 //! | [`read_delegate`] | what request threads know of a region; who may read now |
 //! | [`notifier`] | how those who wait learn a proposal's outcome, all of a batch at once |
+//! | `write_times` | how long a write waited for the disk and for apply |
 //! | `ping` | a round trip through every raft loop, to detect a stall |
 //! | `replica_read` | reads from replicas that do not lead |
 //! | [`resolved_ts`] | stale reads: the same as of the past, without asking the leader |
@@ -110,6 +111,7 @@ pub mod store;
 mod take_over;
 pub mod time;
 mod waker;
+mod write_times;
 
 pub use bootstrap::{bootstrap, bootstrap_as, load_regions, succeed};
 pub use cluster_version::ClusterVersion;
@@ -135,3 +137,4 @@ pub use safe_point::SafePoint;
 pub use split_keys::{SizeLimits, SplitKeys, find_split_keys};
 pub use take_over::{is_whole_and_alone, take_over};
 pub use time::{Clock, MonotonicTime};
+pub use write_times::WriteTimes;

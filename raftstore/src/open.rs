@@ -27,6 +27,7 @@ use crate::snapshot::EngineReceiver;
 use crate::store::Store;
 use crate::time::WallLead;
 use crate::waker::ParkedPoller;
+use crate::write_times::LogWrites;
 use crate::{Clock, ClusterVersion, Config, StoreError};
 
 /// A store that is ready to run.
@@ -231,6 +232,7 @@ impl<E: Engine> OpenStore<E> {
                 apply_queue_bytes_max: self.handle.config().apply_backlog_bytes_max / 2,
                 clock: self.clock.clone(),
                 metrics: self.handle.metrics().clone(),
+                log_writes: LogWrites::default(),
             };
             threads.push(spawn(format!("raft-{number}"), on_failure, move || raft_loop.run())?);
             let notifier = self.notifier.clone();

@@ -8,11 +8,13 @@ use nokv_engine::{Engine, RaftLog};
 use nokv_proto::raft_serverpb::RaftMessage;
 use nokv_transport::{Network, Poller, StoreId};
 
-use crate::apply::ApplyDispatcher;
+use crate::apply::{ApplyDispatcher, ApplyTask};
 use crate::message::{Mailbox, MailboxReceiver, StoreMessage};
 use crate::metrics::RaftMetrics;
 use crate::ready_batch::ReadyBatch;
+use crate::request::Waiter;
 use crate::store::Store;
+use crate::write_times::LogWrites;
 use crate::{Clock, StoreError};
 
 /// Most messages taken in by one iteration: bounds the time between two syncs.
@@ -44,6 +46,8 @@ pub struct RaftLoop<E> {
     pub clock: Arc<dyn Clock>,
     /// Metrics, which all raft loops share.
     pub metrics: Arc<RaftMetrics>,
+    /// Time spent on log writes, which is attributed to the proposals that wait meanwhile.
+    pub(crate) log_writes: LogWrites,
 }
 
 impl<E: Engine> RaftLoop<E> {
@@ -80,9 +84,14 @@ impl<E: Engine> RaftLoop<E> {
         self.store.compare_clocks(self.clock.as_ref(), now);
         self.store.tick(now);
         let mut taken = 0;
-        while let Some(message) = next {
+        while let Some(mut message) = next {
             if matches!(message, StoreMessage::Stop) {
                 return Ok(false);
+            }
+            if let StoreMessage::Propose(_, waiter) = &mut message
+                && let Some(stopwatch) = waiter.stopwatch()
+            {
+                stopwatch.taken_in(&self.log_writes);
             }
             if self.apply.sheds(&message, self.apply_queue_bytes_max) {
                 self.metrics.appends_dropped.inc();
@@ -103,24 +112,39 @@ impl<E: Engine> RaftLoop<E> {
 
     fn execute(&mut self, batch: &mut ReadyBatch) -> Result<(), StoreError> {
         self.send(&mut batch.first_messages);
+        self.note_committed(&mut batch.apply_first);
         let mut reports = self.apply.enqueue(&mut batch.apply_first)?;
         if !batch.log.is_empty() {
             let started = self.clock.now();
             self.log.write(&batch.log, batch.sync)?;
-            let seconds = self.clock.now().since(started).as_secs_f64();
-            self.metrics.log_write(batch.sync).observe(seconds);
+            let ended = self.clock.now();
+            self.log_writes.add(started, ended);
+            self.metrics.log_write(batch.sync).observe(ended.since(started).as_secs_f64());
         }
         self.store.persisted(batch);
         self.send(&mut batch.last_messages);
         for snapshot in batch.snapshots.drain(..) {
             snapshot.send(self.network.as_ref(), &self.reports);
         }
+        self.note_committed(&mut batch.apply);
         reports.append(&mut self.apply.enqueue(&mut batch.apply)?);
         if !reports.is_empty() {
             let now = self.clock.now();
             reports.into_iter().try_for_each(|report| self.store.handle(report, now))?;
         }
         Ok(())
+    }
+
+    /// Stamps the writes whose entries go to apply now.
+    fn note_committed(&self, tasks: &mut [ApplyTask]) {
+        let mut now = None;
+        for task in tasks {
+            let ApplyTask::Entries(entries) = task else { continue };
+            let waiters = entries.in_flight.iter_mut().flat_map(|entry| &mut entry.waiters);
+            for stopwatch in waiters.filter_map(Waiter::stopwatch) {
+                stopwatch.committed(*now.get_or_insert_with(|| self.clock.now()), &self.log_writes);
+            }
+        }
     }
 
     fn send(&mut self, messages: &mut Vec<(StoreId, RaftMessage)>) {

@@ -10,6 +10,7 @@ use nokv_proto::metapb::{Peer, RegionEpoch};
 use nokv_transport::{PeerId, RegionId, StoreId};
 use raft::ProgressState;
 
+use crate::write_times::Stopwatch;
 use crate::{MonotonicTime, RegionError};
 
 /// A write to be replicated, as decided under `term` and `epoch` of the view that it was made from.
@@ -113,20 +114,44 @@ pub struct PeerProgress {
 /// Somebody who waits for a proposal's outcome.
 pub struct Waiter {
     held: Box<dyn Send>,
-    done: oneshot::Sender<Result<(), RegionError>>,
+    done: Done,
+}
+
+/// The outcome of a proposal that is timed.
+type TimedOutcome = (Result<(), RegionError>, Stopwatch);
+
+enum Done {
+    Plain(oneshot::Sender<Result<(), RegionError>>),
+    Timed(oneshot::Sender<TimedOutcome>, Stopwatch),
 }
 
 impl Waiter {
     /// A waiter, and what it waits on. `held` is dropped just before it is notified.
     pub fn new(held: Box<dyn Send>) -> (Self, oneshot::Receiver<Result<(), RegionError>>) {
         let (done, receiver) = oneshot::channel();
-        (Self { held, done }, receiver)
+        (Self { held, done: Done::Plain(done) }, receiver)
+    }
+
+    /// The same for a write that is proposed `now`, and whose stages are timed.
+    pub(crate) fn timed(held: Box<dyn Send>, now: MonotonicTime) -> (Self, oneshot::Receiver<TimedOutcome>) {
+        let (done, receiver) = oneshot::channel();
+        (Self { held, done: Done::Timed(done, Stopwatch::start(now)) }, receiver)
+    }
+
+    pub(crate) fn stopwatch(&mut self) -> Option<&mut Stopwatch> {
+        match &mut self.done {
+            Done::Plain(_) => None,
+            Done::Timed(_, stopwatch) => Some(stopwatch),
+        }
     }
 
     /// Sends the result. That nobody listens any more is fine.
     pub fn notify(self, result: Result<(), RegionError>) {
         drop(self.held);
-        let _ = self.done.send(result);
+        match self.done {
+            Done::Plain(done) => drop(done.send(result)),
+            Done::Timed(done, stopwatch) => drop(done.send((result, stopwatch))),
+        }
     }
 }
 

@@ -35,6 +35,7 @@
 //! | `nokvpb_access` | roles, users and tokens: package `accesspb` |
 //! | `nokvpb_consistency` | the consistency check between replicas |
 //! | `nokvpb_statistics` | the statistics of a store |
+//! | `nokvpb_slow` | a store's slow requests |
 //! | `nokvpb_recovery` | recovery of regions that have lost a majority |
 //! | `nokvpb_settings` | settings of the cluster and of stores; the event log |
 //! | `nokvpb_feed` | the change feed and log backup |

@@ -24,6 +24,7 @@
 //! * `response_memory/`: how much of it the responses may take, until their clients have them.
 //! * `placement/`: the map and the clock, hosted: their region and services; `pd_client/`: a store's own side of it.
 //! * `statistics/`: rates, latencies and hot keys; the limit on writes per key.
+//! * `slow_log/`: slow requests, and what they waited for; `oldest_lock.rs`: the oldest lock of a store.
 //! * `stall_watch.rs`: whether the raft loops run, or wait for the disk.
 //! * `store_settings.rs`: settings of a store that can be changed while it runs.
 //! * `tso/`: timestamps that never go back; the allocator in it is pure.
@@ -48,6 +49,7 @@ pub mod feed;
 pub mod fence;
 pub mod gc_worker;
 pub mod newest_commit;
+pub mod oldest_lock;
 pub mod pd_client;
 pub mod placement;
 pub mod region_ids;
@@ -56,6 +58,7 @@ pub mod response_memory;
 pub mod restore;
 pub mod secure_listener;
 pub mod service;
+pub mod slow_log;
 pub mod stall_watch;
 pub mod statistics;
 pub mod store_settings;

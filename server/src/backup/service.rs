@@ -17,8 +17,8 @@ use nokv_proto::nokvpb::{
 };
 use nokv_proto::version::Feature;
 use parking_lot::Mutex;
-use prometheus::IntCounter;
 use prometheus::core::Collector;
+use prometheus::{IntCounter, IntGauge};
 use slog::{Logger, info, warn};
 use tokio::sync::{MutexGuard, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -55,6 +55,7 @@ struct Inner<E: Engine> {
     last_turn: Mutex<(u64, String)>,
     completed: IntCounter,
     failed: IntCounter,
+    last_success: IntGauge,
     log_metrics: LogMetrics,
     log: Logger,
 }
@@ -81,6 +82,11 @@ impl<E: Engine> BackupService<E> {
             last_turn: Mutex::default(),
             completed: counter("nokv_backups_completed_total", "Backups that this node has coordinated to the end"),
             failed: counter("nokv_backups_failed_total", "Backups and turns of the schedule that have failed"),
+            last_success: IntGauge::new(
+                "nokv_backup_last_success_unix_seconds",
+                "Time of the data in the newest complete backup that this node knows of",
+            )
+            .expect("the name is a valid constant"),
             log_metrics: LogMetrics::default(),
             log,
         }))
@@ -95,7 +101,8 @@ impl<E: Engine> BackupService<E> {
     pub fn collectors(&self) -> Vec<Box<dyn Collector>> {
         let Inner { exporter, completed, failed, log_metrics, .. } = &*self.0;
         let counters = [&exporter.uploaded_bytes, completed, failed, &log_metrics.uploaded_bytes, &log_metrics.errors];
-        let mut collectors: Vec<Box<dyn Collector>> = vec![Box::new(log_metrics.lag_seconds.clone())];
+        let mut collectors: Vec<Box<dyn Collector>> =
+            vec![Box::new(log_metrics.lag_seconds.clone()), Box::new(self.0.last_success.clone())];
         collectors.extend(counters.map(|counter| Box::new(counter.clone()) as _));
         collectors
     }
@@ -198,6 +205,7 @@ impl<E: Engine> BackupService<E> {
             let pause = match turn {
                 Ok((id, is_new, now)) => {
                     *self.0.last_turn.lock() = (id, String::new());
+                    self.note_complete(id);
                     if is_new {
                         self.count(&schedule.location, Ok(id));
                     }
@@ -222,6 +230,7 @@ impl<E: Engine> BackupService<E> {
         match outcome {
             Ok(id) => {
                 self.0.completed.inc();
+                self.note_complete(id);
                 info!(self.0.log, "completed a backup"; "id" => id, "location" => location);
                 self.note_event(EventKind::Backup.event(format!("backup {id} to {location} completed")));
             }
@@ -233,6 +242,12 @@ impl<E: Engine> BackupService<E> {
                 self.note_event(EventKind::Backup.warning(format!("backup to {location} failed: {}", for_log(&why))));
             }
         }
+    }
+
+    /// The id of a backup is its timestamp.
+    fn note_complete(&self, id: u64) {
+        let seconds = i64::try_from(nokv_percolator::Timestamp(id).physical_ms() / 1_000).unwrap_or(i64::MAX);
+        self.0.last_success.set(seconds.max(self.0.last_success.get()));
     }
 
     fn locations(&self) -> &Locations {

@@ -2,12 +2,15 @@
 //! the view; region errors come in the order of the wire's page:
 //! store, region, leader, epoch, keys, term, and only then whatever waiting brings.
 
+use std::pin::pin;
+
 use nokv_engine::Engine;
 use nokv_proto::metapb::Region;
 use nokv_raftstore::marks::RegionMarks;
 use nokv_raftstore::{LeaderRegion, Raftstore, RegionError, RegionExt, RegionView, RequestContext};
 
 use super::{ExecuteError, Executor};
+use crate::slow_log::stages;
 
 impl<E: Engine> Executor<E> {
     /// Checks all that `context` claims, and `keys` in between where they belong in the order.
@@ -54,7 +57,7 @@ impl<E: Engine> Executor<E> {
         context: &RequestContext,
         keys: impl IntoIterator<Item = &'k [u8]>,
     ) -> Result<RegionView<E::View>, ExecuteError> {
-        let view = self.raftstore.view(context).await?;
+        let view = stages::quorum(pin!(self.raftstore.view(context))).await?;
         // The region may have been split since it was admitted.
         check_keys(&view.region, view.restore_marks()?.as_ref(), keys)?;
         Ok(view)

@@ -41,7 +41,7 @@
 //! | `error.rs` | why there is no answer |
 //! | `tests/` | a store in memory: `order`, `bounds`, `latches`, `in_memory_locks`, `gc`, `counted`, |
 //! | | `destroy_range`, `full_disk`, `known_records`, `lock_waits`, `marks`, `raw_endings`, |
-//! | | `safe_point`, `unlocked_reads`, `activity` |
+//! | | `safe_point`, `unlocked_reads`, `activity`, `stages` |
 //!
 //! What was read or is about to be written is counted at its region (`nokv_raftstore::RegionLoad`), right where it is.
 //!

@@ -12,6 +12,7 @@ use nokv_raftstore::{Raftstore, RegionError, RegionView, RequestContext};
 use tokio::time::{Instant, sleep};
 
 use super::{DoomedRange, ExecuteError, Executor, RegionScan};
+use crate::slow_log::stages;
 
 /// How often it is looked whether enough is applied: entries come with the leader's next message.
 const APPLIED_POLL: Duration = Duration::from_millis(1);
@@ -63,7 +64,7 @@ impl<E: Engine> Executor<E> {
                 return Ok(None);
             };
             fail_point!(READ_REPLICA_AS_IT_IS, return self.applied_view(context, 0).await.map(Some));
-            let read_index = leaders.read_index(leader, context, version).await?;
+            let read_index = stages::quorum(leaders.read_index(leader, context, version)).await?;
             let view = self.applied_view(context, read_index).await?;
             if version.is_zero() || version == Timestamp::MAX {
                 // No version keeps what it shows apart from what the leader is about to: see `await_leader`.

@@ -1,6 +1,8 @@
 //! Commands that write: each brings its keys and its decision, and `sequence.rs` runs it.
 //! Also the two steps that raw writes and garbage collection share with that sequence: latching and replication.
 
+use std::pin::pin;
+
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use nokv_engine::{Engine, ReadView};
@@ -17,6 +19,7 @@ use super::prewrite::Constrained;
 use super::safe_point::check_at_least;
 use super::sequence::{Decision, LeaderView, Steps, encoded};
 use super::{Authorized, ExecuteError, Executor, TxnProgress};
+use crate::slow_log::stages;
 
 /// A command that reads keys and may write them.
 pub trait WriteCommand: Send + Sync {
@@ -124,8 +127,8 @@ impl<E: Engine> Authorized<'_, E> {
 
 impl<E: Engine> Executor<E> {
     pub(super) async fn latch(&self, keys: impl Iterator<Item = &[u8]>) -> Result<LatchGuard, RegionError> {
-        let acquire = self.latches.acquire(keys);
-        tokio::time::timeout(self.options.latch_wait_max, acquire).await.map_err(|_| RegionError::ServerIsBusy {
+        let acquire = pin!(tokio::time::timeout(self.options.latch_wait_max, self.latches.acquire(keys)));
+        stages::latch(acquire).await.map_err(|_| RegionError::ServerIsBusy {
             reason: "timed out waiting for other commands on the same keys".to_owned(),
             backoff_ms: 100,
         })
@@ -134,8 +137,9 @@ impl<E: Engine> Executor<E> {
     /// Proposes, and waits until the write is applied or its outcome is out of this store's hands.
     pub(super) async fn replicate(&self, proposal: Proposal) -> Result<(), RegionError> {
         self.newest_records.note(&proposal.batch);
-        let applied = self.raftstore.propose(proposal);
-        tokio::time::timeout(self.options.write_wait_max, applied).await.unwrap_or(Err(RegionError::StaleCommand))
+        let applied = pin!(tokio::time::timeout(self.options.write_wait_max, self.raftstore.propose_timed(proposal)));
+        let applied = stages::quorum(applied).await;
+        applied.unwrap_or(Err(RegionError::StaleCommand)).map(stages::written)
     }
 
     pub(super) fn charge(&self, bytes: usize) -> Result<Charge, RegionError> {

@@ -24,6 +24,7 @@ use super::leader::leader_state::LeaderState;
 use super::leader::log_backup::LogBackupHost;
 use super::leader::pushes::Pushes;
 use super::machine::Machine;
+use super::metrics::TimestampMetrics;
 use crate::stall_watch::StallWatch;
 
 /// A store whose last word is older has something the matter with it, in milliseconds.
@@ -84,6 +85,7 @@ pub(super) struct Inner<E: Engine> {
     /// The ways to regions' leaders.
     pub(super) pushes: Pushes,
     pub(super) deadlocks: Deadlocks,
+    pub(super) timestamp_metrics: TimestampMetrics,
     /// Locked while a user's hold of the safe point is counted and decided.
     pub(super) user_holds: tokio::sync::Mutex<()>,
     pub(super) log_backup: LogBackupHost,
@@ -153,6 +155,7 @@ impl<E: Engine> Placement<E> {
             jobs: sender,
             pushes: Pushes::default(),
             deadlocks: Deadlocks::default(),
+            timestamp_metrics: TimestampMetrics::default(),
             user_holds: tokio::sync::Mutex::default(),
             log_backup: LogBackupHost::default(),
             safe_point_polled: Mutex::default(),

@@ -15,6 +15,7 @@
 //! | `host.rs`, `machine.rs`, `inboxes.rs` | the region and its handle; its clocks; one network for both raftstores |
 //! | `leader/` | what the leader decides and keeps in memory |
 //! | `grpc/`, `http/` | the services and pages |
+//! | `metrics.rs` | timestamps, and the cluster in numbers |
 //! | `error.rs` | why placement did not answer |
 //!
 //! Invariants: nothing is decided but under the term in which the state was read; nothing is answered before it is
@@ -28,6 +29,7 @@ mod http;
 mod inboxes;
 mod leader;
 mod machine;
+mod metrics;
 
 pub use error::PlacementError;
 pub use grpc::etcd::EtcdService;
@@ -48,6 +50,7 @@ pub use leader::members::{HOSTS_LABEL, keep_members};
 pub use leader::probes::keep_probing;
 pub use leader::upgrade::keep_version;
 pub use machine::Machine;
+pub use metrics::ClusterFigures;
 pub use nokv_raftstore::PLACEMENT_REGION;
 
 // Their first place, for programs that name it.

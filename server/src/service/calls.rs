@@ -1,19 +1,56 @@
 //! What is counted of each call: how many ended how, and how long they took. Looked up once, when the node starts.
-//! A call whose client gave it up is counted too, as such.
+//! A call whose client gave it up is counted too, as such. Slow calls go to the slow-request log.
 
 use std::future::Future;
-use std::time::Instant;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::FutureExt as _;
+use nokv_proto::nokvpb::SlowRequest;
 use prometheus::core::Collector;
 use prometheus::{Histogram, HistogramOpts, IntCounter, Opts, exponential_buckets};
 use tonic::Status;
 
+use super::RequestScope;
 use super::handlers::answer::{Answer, Kind};
+use crate::slow_log::SlowLog;
+use crate::slow_log::stages::{self, Stages};
+use crate::slow_log::summary::Summary;
+
+/// What all calls share.
+#[derive(Debug)]
+struct Shared {
+    slow: Arc<SlowLog>,
+    busy: IntCounter,
+    /// Latch, quorum, disk and apply.
+    write_stages: [Histogram; 4],
+}
+
+impl Shared {
+    fn new(slow: Arc<SlowLog>) -> Self {
+        let stage = |stage: &str| {
+            let options = HistogramOpts::new("nokv_write_stage_seconds", "Duration of each stage of a write.");
+            let buckets = exponential_buckets(16e-6, 2.0, 20).expect("constant buckets are valid");
+            Histogram::with_opts(options.buckets(buckets).const_label("stage", stage))
+                .expect("constant names are valid")
+        };
+        let busy = IntCounter::new("nokv_server_is_busy_total", "Requests rejected with server_is_busy.");
+        let write_stages = ["latch", "quorum", "disk", "apply"].map(stage);
+        Self { slow, busy: busy.expect("constant names are valid"), write_stages }
+    }
+
+    fn collectors(&self) -> Vec<Box<dyn Collector>> {
+        let mut all: Vec<Box<dyn Collector>> = vec![Box::new(self.busy.clone()), Box::new(self.slow.total().clone())];
+        all.extend(self.write_stages.iter().map(|stage| Box::new(stage.clone()) as Box<dyn Collector>));
+        all
+    }
+}
 
 /// The counters of one call.
 #[derive(Debug)]
 pub(super) struct CallMetrics {
+    name: &'static str,
+    shared: Arc<Shared>,
     seconds: Histogram,
     ok: IntCounter,
     key_error: IntCounter,
@@ -23,7 +60,7 @@ pub(super) struct CallMetrics {
 }
 
 impl CallMetrics {
-    fn new(call: &str) -> Self {
+    fn new(call: &'static str, shared: Arc<Shared>) -> Self {
         let buckets = exponential_buckets(32e-6, 2.0, 20).expect("constant buckets are valid");
         let options = HistogramOpts::new("nokv_request_seconds", "Request duration in seconds.");
         let seconds = Histogram::with_opts(options.buckets(buckets).const_label("call", call));
@@ -33,6 +70,8 @@ impl CallMetrics {
             counter.expect("constant names are valid")
         };
         Self {
+            name: call,
+            shared,
             seconds: seconds.expect("constant names are valid"),
             ok: counter("ok"),
             key_error: counter("key_error"),
@@ -44,15 +83,17 @@ impl CallMetrics {
 
     /// Counts and times a call; one whose future is dropped was given up by its client. An async function would hold
     /// the call's future twice, as its argument and where it awaits it, and every copy of it would cost as much.
-    pub(super) fn measure<A: Answer>(
-        &self,
+    pub(super) fn measure<'a, A: Answer>(
+        &'a self,
+        scope: &'a RequestScope,
+        request: Summary,
         call: impl Future<Output = Result<A, Status>>,
     ) -> impl Future<Output = Result<A, Status>> {
-        let end = End { metrics: self, started: Instant::now(), outcome: &self.given_up };
-        call.map(|result| {
+        let end = End { metrics: self, scope, request, started: Instant::now(), outcome: ("given_up", &self.given_up) };
+        stages::measured(call.map(|result| {
             end.with(&result);
             result
-        })
+        }))
     }
 
     fn collectors(&self) -> Vec<Box<dyn Collector>> {
@@ -66,25 +107,52 @@ impl CallMetrics {
 /// Records a call's end, however it comes.
 struct End<'a> {
     metrics: &'a CallMetrics,
+    scope: &'a RequestScope,
+    request: Summary,
     started: Instant,
-    outcome: &'a IntCounter,
+    outcome: (&'static str, &'a IntCounter),
 }
 
 impl End<'_> {
     fn with<A: Answer>(mut self, result: &Result<A, Status>) {
         self.outcome = match result.as_ref().map(Answer::kind) {
-            Ok(Kind::Ok) => &self.metrics.ok,
-            Ok(Kind::KeyError) => &self.metrics.key_error,
-            Ok(Kind::RegionError) => &self.metrics.region_error,
-            Err(_) => &self.metrics.refused,
+            Ok(Kind::Ok) => ("ok", &self.metrics.ok),
+            Ok(Kind::KeyError) => ("key_error", &self.metrics.key_error),
+            Ok(Kind::RegionError) => ("region_error", &self.metrics.region_error),
+            Err(_) => ("refused", &self.metrics.refused),
         };
+        if result.as_ref().is_ok_and(Answer::is_busy) {
+            self.metrics.shared.busy.inc();
+        }
+    }
+
+    fn describe(&self, took: Duration, stages: Stages) -> SlowRequest {
+        let us = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        SlowRequest {
+            unix_ms: us(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()) / 1_000,
+            call: self.metrics.name.to_owned(),
+            outcome: self.outcome.0.to_owned(),
+            user: self.scope.user_name(),
+            total_us: us(took),
+            latch_us: us(stages.latch),
+            quorum_us: us(stages.quorum),
+            disk_us: us(stages.disk),
+            apply_us: us(stages.apply),
+            ..self.request.describe()
+        }
     }
 }
 
 impl Drop for End<'_> {
     fn drop(&mut self) {
-        self.outcome.inc();
-        self.metrics.seconds.observe(self.started.elapsed().as_secs_f64());
+        let (took, stages, shared) = (self.started.elapsed(), stages::current(), &self.metrics.shared);
+        self.outcome.1.inc();
+        self.metrics.seconds.observe(took.as_secs_f64());
+        if stages.has_written {
+            let times = [stages.latch, stages.quorum, stages.disk, stages.apply];
+            shared.write_stages.iter().zip(times).for_each(|(stage, time)| stage.observe(time.as_secs_f64()));
+        }
+        shared.slow.note(self.started, took, &self.request, || self.describe(took, stages));
     }
 }
 
@@ -95,18 +163,25 @@ macro_rules! calls {
         #[derive(Debug)]
         pub struct Calls {
             $(pub(super) $field: CallMetrics,)*
+            shared: Arc<Shared>,
         }
 
         impl Default for Calls {
             fn default() -> Self {
-                Self { $($field: CallMetrics::new($name),)* }
+                Self::with_slow_log(Arc::default())
             }
         }
 
         impl Calls {
+            /// Counters that report slow requests to `slow`.
+            pub fn with_slow_log(slow: Arc<SlowLog>) -> Self {
+                let shared = Arc::new(Shared::new(slow));
+                Self { $($field: CallMetrics::new($name, shared.clone()),)* shared }
+            }
+
             /// All of them, to be registered.
             pub fn collectors(&self) -> Vec<Box<dyn Collector>> {
-                [$(self.$field.collectors(),)*].into_iter().flatten().collect()
+                [$(self.$field.collectors(),)* self.shared.collectors()].into_iter().flatten().collect()
             }
         }
     };
@@ -142,7 +217,30 @@ mod tests {
         };
         let bytes = size_of_val(&call);
         assert!((1_000..2_000).contains(&bytes), "{bytes}");
-        let measured = size_of_val(&calls.raw_get.measure(call));
-        assert!(measured < bytes + 100, "{measured} bytes for a future of {bytes}");
+        let measured = size_of_val(&calls.raw_get.measure(&RequestScope::unrestricted(), Summary::EMPTY, call));
+        assert!(measured < bytes + 300, "{measured} bytes for a future of {bytes}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_that_is_given_up_is_logged_with_what_it_waited_for() {
+        let slow = Arc::new(SlowLog::new(Duration::from_nanos(1), slog::Logger::root(slog::Discard, slog::o!())));
+        let (calls, scope) = (Calls::with_slow_log(slow.clone()), RequestScope::unrestricted());
+        let call = async { stages::latch(std::future::pending::<Result<RawGetResponse, Status>>()).await };
+        let measured = calls.raw_get.measure(&scope, Summary::new(None, 7, [("k", 0)]), call);
+        assert!(tokio::time::timeout(Duration::from_secs(2), measured).await.is_err());
+        let [request] = &slow.recent(9)[..] else { panic!("one request") };
+        assert_eq!([&request.call, &request.outcome, &request.key], ["RawGet", "given_up", "k"]);
+        assert_eq!((request.start_ts, request.latch_us, request.quorum_us), (7, 2_000_000, 0));
+    }
+
+    #[tokio::test]
+    async fn only_server_is_busy_counts_as_busy() {
+        let (calls, scope) = (Calls::default(), RequestScope::unrestricted());
+        for server_is_busy in [None, Some(Default::default()), None] {
+            let error = Box::new(nokv_proto::errorpb::Error { server_is_busy, ..Default::default() });
+            let call = std::future::ready(Ok(RawGetResponse::refused(error)));
+            calls.raw_get.measure(&scope, Summary::EMPTY, call).await.unwrap();
+        }
+        assert_eq!((calls.shared.busy.get(), calls.raw_get.region_error.get()), (1, 3));
     }
 }

@@ -15,6 +15,7 @@ mod marks;
 mod order;
 mod raw_endings;
 mod safe_point;
+mod stages;
 mod unlocked_reads;
 
 use std::sync::Arc;

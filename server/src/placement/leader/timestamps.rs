@@ -20,6 +20,11 @@ impl<E: Engine> Placement<E> {
     /// # Errors
     /// [`PlacementError`]; none was handed out then.
     pub async fn timestamps(&self, count: u32) -> Result<u64, PlacementError> {
+        let started = tokio::time::Instant::now();
+        self.allocate(count).await.inspect(|_| self.inner.timestamp_metrics.count(count, started.elapsed()))
+    }
+
+    async fn allocate(&self, count: u32) -> Result<u64, PlacementError> {
         for _ in 0..TRIES {
             let reading = self.reading();
             let (term, decision) = self.look(|leader| (leader.term, leader.allocator.allocate(reading, count)))?;

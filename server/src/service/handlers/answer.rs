@@ -24,6 +24,8 @@ pub(crate) trait Answer: Default {
     fn refused(error: Box<errorpb::Error>) -> Self;
     /// What kind of answer it is.
     fn kind(&self) -> Kind;
+    /// Whether it is the region error `server_is_busy`.
+    fn is_busy(&self) -> bool;
 }
 
 /// Makes the response to a command's result: a region error or an answer, never both.
@@ -53,6 +55,10 @@ macro_rules! answer {
                 } else {
                     Kind::Ok
                 }
+            }
+
+            fn is_busy(&self) -> bool {
+                self.region_error.as_ref().is_some_and(|error| error.server_is_busy.is_some())
             }
         }
     };

@@ -59,7 +59,7 @@ impl<E: Engine> TinyKv for GoClientService<E> {
         let pb::GetRequest { key, version } = present(request)?;
         let (context, version) = (context.map(messages::context), newest_if_zero(version));
         let request = kvrpcpb::GetRequest { context, key, version, ..Default::default() };
-        let served = self.calls.kv_get.measure(self.executor.serve(&scope, request, txn_read::get));
+        let served = self.executor.serve_measured(&self.calls.kv_get, &scope, request, txn_read::get);
         respond!(KvGetResponse, served, |served: kvrpcpb::GetResponse| {
             let error = messages::optional_key_error(served.error);
             pb::GetResponse { value: served.value, not_found: served.not_found, error, expires_at: 0 }
@@ -77,7 +77,7 @@ impl<E: Engine> TinyKv for GoClientService<E> {
         let keys: Vec<_> = requests.into_iter().map(|each| each.key).collect();
         let (context, version) = (context.map(messages::context), newest_if_zero(version));
         let request = kvrpcpb::BatchGetRequest { context, keys: keys.clone(), version, ..Default::default() };
-        let served = self.calls.kv_batch_get.measure(self.executor.serve(&scope, request, txn_read::batch_get));
+        let served = self.executor.serve_measured(&self.calls.kv_batch_get, &scope, request, txn_read::batch_get);
         respond!(KvBatchGetResponse, served, |served| messages::by_position(&keys, served))
     }
 
@@ -96,7 +96,7 @@ impl<E: Engine> TinyKv for GoClientService<E> {
         };
         let (context, version) = (context.map(messages::context), newest_if_zero(version));
         let request = kvrpcpb::ScanRequest { context, start_key, limit: limit.max(1), version, ..Default::default() };
-        let served = self.calls.kv_scan.measure(self.executor.serve(&scope, request, txn_read::scan)).await?;
+        let served = self.executor.serve_measured(&self.calls.kv_scan, &scope, request, txn_read::scan).await?;
         let (response, region_error) = either(served.region_error, || messages::until_a_lock(served.pairs, version))?;
         Ok(Response::new(pb::KvScanResponse { response: response.transpose()?, region_error }))
     }
@@ -117,7 +117,7 @@ impl<E: Engine> TinyKv for GoClientService<E> {
             assertion_level: kvrpcpb::AssertionLevel::Strict.into(),
             ..Default::default()
         };
-        let served = self.calls.kv_prewrite.measure(self.executor.serve(&scope, request, txn_write::prewrite));
+        let served = self.executor.serve_measured(&self.calls.kv_prewrite, &scope, request, txn_write::prewrite);
         respond!(KvPrewriteResponse, served, |served: kvrpcpb::PrewriteResponse| {
             pb::PrewriteResponse { errors: served.errors.into_iter().map(messages::key_error).collect() }
         })
@@ -129,10 +129,10 @@ impl<E: Engine> TinyKv for GoClientService<E> {
         let pb::CommitRequest { keys, start_version, commit_version } = present(request)?;
         let context = context.map(messages::context);
         let request = kvrpcpb::CommitRequest { context, keys, start_version, commit_version, ..Default::default() };
-        let served = self
-            .executor
-            .serve(&scope, request, |executor, request| txn_write::commit_with(executor, request, key_error::to_wire));
-        respond!(KvCommitResponse, self.calls.kv_commit.measure(served), |served: kvrpcpb::CommitResponse| {
+        let served = self.executor.serve_measured(&self.calls.kv_commit, &scope, request, |executor, request| {
+            txn_write::commit_with(executor, request, key_error::to_wire)
+        });
+        respond!(KvCommitResponse, served, |served: kvrpcpb::CommitResponse| {
             pb::CommitResponse { error: messages::optional_key_error(served.error) }
         })
     }
@@ -147,7 +147,7 @@ impl<E: Engine> TinyKv for GoClientService<E> {
         let context = context.map(messages::context);
         let request = kvrpcpb::BatchRollbackRequest { context, keys, start_version, ..Default::default() };
         let served =
-            self.calls.kv_batch_rollback.measure(self.executor.serve(&scope, request, txn_write::batch_rollback));
+            self.executor.serve_measured(&self.calls.kv_batch_rollback, &scope, request, txn_write::batch_rollback);
         respond!(KvBatchRollbackResponse, served, |served: kvrpcpb::BatchRollbackResponse| {
             pb::BatchRollbackResponse { error: messages::optional_key_error(served.error) }
         })
@@ -166,7 +166,8 @@ impl<E: Engine> TinyKv for GoClientService<E> {
         let context = context.map(messages::context);
         let request =
             kvrpcpb::ResolveLockRequest { context, keys, start_version, commit_version, ..Default::default() };
-        let served = self.calls.kv_resolve_lock.measure(self.executor.serve(&scope, request, txn_write::resolve_lock));
+        let served =
+            self.executor.serve_measured(&self.calls.kv_resolve_lock, &scope, request, txn_write::resolve_lock);
         respond!(KvResolveLockResponse, served, |served: kvrpcpb::ResolveLockResponse| {
             let error = messages::optional_key_error(served.error);
             pb::ResolveLockResponse { resolved_locks: if error.is_none() { resolved } else { 0 }, error }
@@ -190,7 +191,7 @@ impl<E: Engine> TinyKv for GoClientService<E> {
             ..Default::default()
         };
         let served =
-            self.calls.kv_check_txn_status.measure(self.executor.serve(&scope, request, txn_write::check_txn_status));
+            self.executor.serve_measured(&self.calls.kv_check_txn_status, &scope, request, txn_write::check_txn_status);
         respond!(KvCheckTxnStatusResponse, served, |served: kvrpcpb::CheckTxnStatusResponse| {
             pb::CheckTxnStatusResponse {
                 error: messages::optional_key_error(served.error),

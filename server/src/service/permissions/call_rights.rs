@@ -38,6 +38,7 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
             "GetDigest" => Some(Needs::Node),
             _ => None,
         },
+        "nokvpb.SlowLog" => (method == "ListSlowRequests").then_some(MONITOR),
         "nokvpb.ChangeFeed" => (method == "Subscribe").then_some(Needs::Keys),
         "nokvpb.FeedState" => match method {
             "GetFeed" => Some(Needs::User),

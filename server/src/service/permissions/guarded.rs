@@ -24,6 +24,9 @@ use super::requests::Guarded;
 use super::scope::RequestScope;
 use crate::executor::{Authorized, ExecuteError, Executor};
 use crate::resolved_ts_worker::check_leader;
+use crate::service::calls::CallMetrics;
+use crate::service::handlers::answer::Answer;
+use crate::slow_log::summary::Summarize;
 
 /// Why a client is to come back later.
 const IN_THE_WAY: &str = "blocked by a transaction on keys that this user has no permission to write";
@@ -132,6 +135,22 @@ impl<E: Engine> GuardedExecutor<E> {
             }
             Err(refusal) => Either::Right(ready(refusal).boxed()),
         }
+    }
+
+    /// As [`GuardedExecutor::serve`]; the request is counted and timed as `call`.
+    pub(in crate::service) fn serve_measured<'a, Q, A, F>(
+        &'a self,
+        call: &'a CallMetrics,
+        scope: &'a RequestScope,
+        request: Q,
+        handler: impl Fn(Authorized<'a, E>, Q) -> F + Send + 'a,
+    ) -> impl Future<Output = Result<A, Status>>
+    where
+        Q: Guarded + Summarize + Message + Clone + 'a,
+        A: Answer + Revealing + Send + 'a,
+        F: Future<Output = Result<A, Status>> + Send + 'a,
+    {
+        call.measure(scope, request.summary(), self.serve(scope, request, handler))
     }
 
     /// The executor for destroying a range. The outcome of the check is always audited.

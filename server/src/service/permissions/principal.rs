@@ -102,6 +102,11 @@ impl Principal {
         Ok(Some(known.insert(Known::new(&self.admission, revision, rights)).clone()))
     }
 
+    /// Its name at the last check; empty if there was none.
+    pub(super) fn user_name(&self) -> String {
+        self.known.lock().as_ref().map(|known| known.rights.user().to_owned()).unwrap_or_default()
+    }
+
     /// As [`Self::known`]; a denial is written to the audit log under the name `call`.
     pub(super) fn known_for<'a>(&self, call: impl FnOnce() -> &'a str) -> Result<Option<Known>, Status> {
         self.known().inspect_err(|denial| {

@@ -107,6 +107,14 @@ impl RequestScope {
         principal.limited_holder(&known.rights)
     }
 
+    /// The name of the caller as it was last checked; empty if it is unrestricted.
+    pub(in crate::service) fn user_name(&self) -> String {
+        match &self.0 {
+            Sender::Unrestricted => String::new(),
+            Sender::User(principal) => principal.user_name(),
+        }
+    }
+
     /// The user and its current permissions; `None` if the caller is unrestricted or access control is disabled.
     pub(super) fn restrictions<'c>(
         &self,

@@ -69,8 +69,8 @@ macro_rules! dispatch {
                         if let Err(error) = self.cluster.check(request.context.as_ref()) {
                             return answered(Ok(Answer::refused(error)), Reply::$name);
                         }
-                        let served = self.executor.serve(&scope, request, $serve);
-                        answered(self.calls.$method.measure(served).await, Reply::$name)
+                        let served = self.executor.serve_measured(&self.calls.$method, &scope, request, $serve);
+                        answered(served.await, Reply::$name)
                     }),)*
                     Some(Cmd::Empty(request)) => Box::pin(empty(request)),
                     $(Some(Cmd::$unserved(_)) => {

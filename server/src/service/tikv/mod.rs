@@ -59,6 +59,7 @@ use super::permissions::{GuardedExecutor, RequestScope, ScopeSource};
 use crate::admin::RegionAdmin;
 use crate::executor::Executor;
 use crate::response_memory::{LARGE_RESPONSE_BYTES_MAX, Within, count_body, current};
+use crate::slow_log::summary::Summarize as _;
 
 /// The bounds of every stream.
 const BOUNDS: StreamBounds = StreamBounds {
@@ -245,8 +246,7 @@ macro_rules! service {
                 check_cluster!(self, request);
                 let Dispatch { executor, calls, .. } = self.dispatch.as_ref();
                 let scope = self.scopes.scope_of(&request)?;
-                let served = executor.serve(&scope, request.into_inner(), $serve);
-                calls.$method.measure(served).await.map(Response::new)
+                executor.serve_measured(&calls.$method, &scope, request.into_inner(), $serve).await.map(Response::new)
             })*
 
             async fn batch_commands(
@@ -278,32 +278,33 @@ macro_rules! service {
                     return Ok(Response::new(UnsafeDestroyRangeResponse { error: error.message, region_error: None }));
                 }
                 let scope = self.scopes.scope_of(&request)?;
+                let summary = request.get_ref().summary();
                 let destroyed = delete_range::unsafe_destroy_range(executor, &scope, request.into_inner());
-                calls.unsafe_destroy_range.measure(destroyed).await.map(Response::new)
+                calls.unsafe_destroy_range.measure(&scope, summary, destroyed).await.map(Response::new)
             }
 
             async fn raw_compare_and_swap(&self, request: Request<RawCasRequest>) -> Replied<RawCasResponse> {
                 check_cluster!(self, request);
                 let Dispatch { executor, calls, .. } = self.dispatch.as_ref();
                 let scope = self.scopes.scope_of(&request)?;
-                let swapped = executor.serve(&scope, request.into_inner(), raw::compare_and_swap);
-                in_words(calls.raw_compare_and_swap.measure(swapped).await)
+                let (call, request) = (&calls.raw_compare_and_swap, request.into_inner());
+                in_words(executor.serve_measured(call, &scope, request, raw::compare_and_swap).await)
             }
 
             async fn raw_get_key_ttl(&self, request: Request<RawGetKeyTtlRequest>) -> Replied<RawGetKeyTtlResponse> {
                 check_cluster!(self, request);
                 let Dispatch { executor, calls, .. } = self.dispatch.as_ref();
                 let scope = self.scopes.scope_of(&request)?;
-                let found = executor.serve(&scope, request.into_inner(), raw::get_key_ttl);
-                in_words(calls.raw_get_key_ttl.measure(found).await)
+                let (call, request) = (&calls.raw_get_key_ttl, request.into_inner());
+                in_words(executor.serve_measured(call, &scope, request, raw::get_key_ttl).await)
             }
 
             async fn raw_checksum(&self, request: Request<RawChecksumRequest>) -> Replied<RawChecksumResponse> {
                 check_cluster!(self, request);
                 let Dispatch { executor, calls, .. } = self.dispatch.as_ref();
                 let scope = self.scopes.scope_of(&request)?;
-                let summed = executor.serve(&scope, request.into_inner(), raw_range::checksum);
-                in_words(calls.raw_checksum.measure(summed).await)
+                let (call, request) = (&calls.raw_checksum, request.into_inner());
+                in_words(executor.serve_measured(call, &scope, request, raw_range::checksum).await)
             }
 
             async fn get_lock_wait_info(

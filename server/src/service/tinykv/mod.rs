@@ -66,8 +66,8 @@ type Answered<T> = Result<Response<T>, Status>;
 macro_rules! serve {
     ($service:ident, $call:ident, $request:ident, $handler:path) => {{
         let scope = $service.scopes.scope_of(&$request)?;
-        let served = $service.executor.serve(&scope, $request.into_inner(), $handler);
-        $service.calls.$call.measure(served).await.map(Response::new)
+        let served = $service.executor.serve_measured(&$service.calls.$call, &scope, $request.into_inner(), $handler);
+        served.await.map(Response::new)
     }};
 }
 

@@ -105,6 +105,7 @@ async fn establish<P: Protocol>(
         let _ = socket.write_all(P::OVER_LIMIT.unwrap_or_default()).await;
         return;
     };
+    let _open = protocol.gateway().metrics().open(P::NAME);
     keep_alive(&socket);
     // Responses are written whole. Without the option they are only slower.
     let _ = socket.set_nodelay(true);

@@ -12,6 +12,7 @@ use crate::entrance::Entrance;
 use crate::expiry::Expiry;
 use crate::limits::budget::Reads;
 use crate::limits::{LimitOptions, Limits};
+use crate::metrics::Metrics;
 
 /// A gateway to the cluster of its client.
 #[derive(Clone, Debug)]
@@ -22,6 +23,7 @@ pub struct Gateway {
     entrance: Option<Entrance>,
     denials: Option<Arc<Denials>>,
     expiry: Arc<Expiry>,
+    metrics: Arc<Metrics>,
 }
 
 impl Gateway {
@@ -30,7 +32,7 @@ impl Gateway {
         // Sweeps and index builds wait for one deadline to outlast the commits in flight, so it must not grow by size.
         let client = client.with_deadline(client.deadline()).with_read_limit(&Reads);
         let limits = Arc::new(Limits::new(LimitOptions::default()));
-        Self { client, log, limits, entrance: None, denials: None, expiry: Arc::default() }
+        Self { client, log, limits, entrance: None, denials: None, expiry: Arc::default(), metrics: Arc::default() }
     }
 
     /// Sets the time between two passes that delete expired Redis keys: a minute by default, a second at least. Buckets
@@ -84,6 +86,10 @@ impl Gateway {
 
     pub(crate) fn expiry(&self) -> &Expiry {
         &self.expiry
+    }
+
+    pub(crate) fn metrics(&self) -> &Metrics {
+        &self.metrics
     }
 
     pub(crate) fn limits(&self) -> &Limits {

@@ -18,6 +18,7 @@
 //! | `limits/` | rate limits, and the deadline and memory of each request |
 //! | `listen.rs` | addresses to listen on: loopback only, unless it is asked for |
 //! | `accept.rs` | the accept loop of all protocols: connection limit, handshake, graceful shutdown |
+//! | `metrics.rs` | what is counted of connections and requests |
 //! | `expiry.rs` | deletes expired entries, under one lease for the cluster |
 //! | `threads.rs`, `testing.rs` | threads for scripts; entry points and failpoints for the simulator |
 //! | `records/` | reads the files that users load: NDJSON, JSON arrays, CSV and exports |
@@ -47,6 +48,7 @@ pub mod http;
 mod kv;
 mod limits;
 mod listen;
+mod metrics;
 pub mod records;
 pub mod redis;
 #[doc(hidden)]

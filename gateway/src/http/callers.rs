@@ -92,7 +92,6 @@ impl Callers {
                 gateway: self.api.gateway.of_client(client.clone()),
                 options: self.api.options,
                 buckets: Default::default(),
-                metrics: self.api.metrics.clone(),
             })));
             Ok(Arc::new(Known { client, service, seen: Mutex::default() }))
         })
@@ -152,8 +151,7 @@ mod tests {
     async fn who_is_not_known_sees_nothing_of_the_data() {
         let client = Client::connect_to_cluster(["127.0.0.1:1".to_owned()], Options::default());
         let gateway = Gateway::new(client, Logger::root(Discard, o!()));
-        let api =
-            Api { gateway, options: HttpOptions::default(), buckets: Default::default(), metrics: Default::default() };
+        let api = Api { gateway, options: HttpOptions::default(), buckets: Default::default() };
         let callers = Callers::new(Arc::new(api));
         for (path, identity, status) in [
             ("/kv/a", Identity::Gateway, None),

@@ -13,7 +13,6 @@ use http_body_util::BodyExt as _;
 
 use super::HttpOptions;
 use super::callers::Callers;
-use super::metrics::Metrics;
 use super::routes::Api;
 use super::serve::{From, answer};
 use crate::Gateway;
@@ -27,8 +26,8 @@ pub struct InMemoryHttp {
 impl InMemoryHttp {
     /// A port with the default options.
     pub fn new(gateway: Gateway) -> Self {
-        let (options, metrics) = (HttpOptions::default(), Metrics::default());
-        let api = Arc::new(Api { gateway, options, buckets: Arc::default(), metrics });
+        let options = HttpOptions::default();
+        let api = Arc::new(Api { gateway, options, buckets: Arc::default() });
         Self { callers: Arc::new(Callers::new(api.clone())), api }
     }
 

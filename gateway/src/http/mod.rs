@@ -17,7 +17,7 @@
 //! | `request_body.rs`, `query.rs`, `etags.rs`, `text.rs` | bodies, queries, conditions, and bytes as text |
 //! | `once.rs` | `Idempotency-Key` |
 //! | `problem.rs` | errors, as `application/problem+json` |
-//! | `status.rs`, `metrics.rs` | what operators and tools read |
+//! | `status.rs` | what operators and tools read |
 //! | `openapi.json` | all of it for programs, by hand; a test compares it with the routes |
 
 mod accounts;
@@ -29,7 +29,6 @@ mod etags;
 mod guard;
 mod in_memory;
 mod many_keys;
-mod metrics;
 mod once;
 mod one_key;
 mod problem;

@@ -13,7 +13,6 @@ use axum::routing::{MethodRouter, get, post, put};
 use bytes::Bytes;
 use nokv_client::Client;
 
-use super::metrics::Metrics;
 use super::problem::{Problem, Result};
 use super::text::percent_decode;
 use super::{HttpOptions, accounts, buckets, bulk, changes, many_keys, one_key, status, txn};
@@ -54,7 +53,6 @@ pub(super) struct Api {
     pub(super) gateway: Gateway,
     pub(super) options: HttpOptions,
     pub(super) buckets: Arc<Buckets>,
-    pub(super) metrics: Metrics,
 }
 
 impl Api {

@@ -22,13 +22,13 @@ use tokio::time::Instant;
 use super::callers::{Callers, token_in};
 use super::changes::Stopping;
 use super::guard::check_host;
-use super::metrics::Metrics;
 use super::problem::Problem;
 use super::routes::Api;
 use super::throttle::{counted, share, too_many};
 use crate::accept::{Accepted, CONNECTIONS_MAX, Protocol, accept};
 use crate::entrance::Identity;
 use crate::limits::Share;
+use crate::metrics::Metrics;
 use crate::{Denial, Gateway};
 
 /// Time for the head of a request, and between two of them.
@@ -58,7 +58,7 @@ impl Default for HttpOptions {
 /// Serves HTTP on `listener`, and deletes expired entries, until `stop` resolves and open requests have finished.
 pub async fn serve(gateway: Gateway, listener: TcpListener, options: HttpOptions, stop: impl Future<Output = ()>) {
     let expiry = gateway.start_expiry();
-    let api = Arc::new(Api { gateway, options, buckets: Arc::default(), metrics: Metrics::default() });
+    let api = Arc::new(Api { gateway, options, buckets: Arc::default() });
     let callers = Arc::new(Callers::new(api.clone()));
     accept(Arc::new(Http { api, callers }), listener, CONNECTIONS_MAX, stop).await;
     expiry.stop().await;
@@ -190,7 +190,7 @@ pub(super) async fn answer(
     if let Some(token) = known.filter(|_| response.status() == StatusCode::UNAUTHORIZED) {
         callers.forget(&token);
     }
-    api.metrics.answered(operation, response.status(), began.elapsed());
+    api.gateway.metrics().answered(operation, response.status(), began.elapsed());
     Ok(response)
 }
 
@@ -206,8 +206,8 @@ mod tests {
     async fn a_connection_without_a_request_is_closed() {
         let client = Client::connect_to_cluster([], Options::default());
         let gateway = Gateway::new(client, slog::Logger::root(slog::Discard, slog::o!()));
-        let (options, metrics) = (HttpOptions::default(), Metrics::default());
-        let api = Arc::new(Api { gateway, options, buckets: Arc::default(), metrics });
+        let options = HttpOptions::default();
+        let api = Arc::new(Api { gateway, options, buckets: Arc::default() });
         let http = Arc::new(Http { callers: Arc::new(Callers::new(api.clone())), api });
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();

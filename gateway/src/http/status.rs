@@ -20,7 +20,7 @@ pub(super) async fn health(State(api): State<Arc<Api>>) -> Result<impl IntoRespo
 }
 
 pub(super) async fn metrics(State(api): State<Arc<Api>>) -> Result<impl IntoResponse> {
-    let text = api.metrics.text(api.client());
+    let text = api.gateway.metrics().text(api.client());
     let text = text.map_err(|error| Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "metrics", error.to_string()))?;
     Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text))
 }

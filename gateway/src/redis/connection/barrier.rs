@@ -71,7 +71,9 @@ impl Connection {
             BarrierCommand::Exec => {
                 // Queued commands on the session run before it is known whether the transaction commits.
                 let (database, name) = (session.database, session.shown.state.lock().name.clone());
+                let started = tokio::time::Instant::now();
                 let reply = self.exec().await;
+                self.observe(started);
                 if !matches!(reply, Reply::Array(_)) {
                     self.session.database = database;
                     self.session.shown.state.lock().name = name;

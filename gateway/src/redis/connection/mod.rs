@@ -197,6 +197,7 @@ impl Connection {
                 return Ok(None);
             }
         };
+        self.shared.gateway.metrics().count_redis(command.name);
         let runs_now = matches!(command.action, Action::BarrierCommand(alone) if alone.runs_within_multi());
         if let Some(queue) = self.session.queue.as_mut().filter(|_| !runs_now) {
             self.replies.push(Some(queue.push(command, request)));

@@ -3,6 +3,8 @@
 
 use std::io;
 
+use tokio::time::Instant;
+
 use super::{Connection, Wire};
 use crate::limits::budget::Budget;
 use crate::redis::commands::ranges::Range;
@@ -22,7 +24,9 @@ impl Connection {
                 if self.output.is_full() {
                     self.send(wire).await?;
                 }
+                let started = Instant::now();
                 let mut group = self.run_some(&mut calls, &mut at_once).await;
+                self.observe(started);
                 // The last command of a group fails if the group, or any part of it, was not served.
                 if group.last().is_some_and(Reply::ends_pipeline) {
                     self.has_failed = true;
@@ -30,13 +34,22 @@ impl Connection {
                 }
                 outcomes = group.into_iter();
             }
-            self.output.push(reply.or_else(|| outcomes.next()).unwrap_or(Reply::Nil), self.session.protocol);
+            let reply = reply.or_else(|| outcomes.next()).unwrap_or(Reply::Nil);
+            if matches!(reply, Reply::Error(_) | Reply::OverBudget) {
+                self.shared.gateway.metrics().redis_errors.inc();
+            }
+            self.output.push(reply, self.session.protocol);
         }
         self.replies = replies;
         if self.output.is_full() {
             self.send(wire).await?;
         }
         Ok(())
+    }
+
+    /// Records the latency of commands that have gone to the cluster together.
+    pub(super) fn observe(&self, started: Instant) {
+        self.shared.gateway.metrics().redis_seconds.observe(started.elapsed().as_secs_f64());
     }
 
     /// Runs and removes the first of `calls`: `at_once` of them, which is lowered until they fit the budget.
@@ -61,6 +74,9 @@ impl Connection {
             let reply = self.shared.run_range(range, call).await?;
             reply.count(&mut Budget::held()).await.map(|()| reply)
         };
-        budget.run(running).await.unwrap_or_else(|error| self.shared.failed(&error))
+        let started = Instant::now();
+        let reply = budget.run(running).await;
+        self.observe(started);
+        reply.unwrap_or_else(|error| self.shared.failed(&error))
     }
 }

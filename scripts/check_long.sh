@@ -50,6 +50,7 @@ obstacle() {
     backup_s3) programs=(weed ip) ;;
     gateway_memory) programs=(curl) ;;
     recover | restore | restore_point_in_time) programs=(jq ip) ;;
+    prometheus) ((EUID == 0)) && programs=(prometheus promtool faketime curl jq) || echo "needs root" ;;
     chaos | full_disk) ((EUID == 0)) || echo "needs root" ;;
   esac
   for program in "${programs[@]}"; do

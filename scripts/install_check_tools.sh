@@ -13,7 +13,7 @@ readonly CARGO_DENY=0.19.0
 # The Debian package of each program.
 declare -A packages=([shellcheck]=shellcheck [go]=golang-go [mvn]=maven [javac]=default-jdk-headless
   [column]=bsdextrautils [redis-cli]=redis-tools)
-[[ $* != --long ]] || packages+=([tclsh]=tcl [ip]=iproute2 [jq]=jq)
+[[ $* != --long ]] || packages+=([tclsh]=tcl [ip]=iproute2 [jq]=jq [faketime]=faketime)
 
 missing=()
 for program in "${!packages[@]}"; do
@@ -35,6 +35,13 @@ command -v cargo-deny >/dev/null ||
 
 # After cargo-deny, because micromamba does not create its prefix in a folder that has other files.
 has_redis_server || install_redis_server "$NOKV_CACHE/tools/bin"
+
+# Debian's Prometheus is only unpacked: installing it would start a service.
+if [[ $* == --long ]] && ! command -v promtool >/dev/null && command -v apt-get >/dev/null; then
+  mkdir -p "$NOKV_CACHE/prometheus" "$NOKV_CACHE/tools/bin"
+  (cd "$NOKV_CACHE/prometheus" && rm -f ./*.deb && apt-get download prometheus && dpkg --extract ./*.deb .)
+  ln -sf "$NOKV_CACHE"/prometheus/usr/bin/{prometheus,promtool} "$NOKV_CACHE/tools/bin"
+fi
 
 # SeaweedFS is the S3 server of scripts/scenarios/backup_s3.sh.
 if [[ $* == --long ]] && ! command -v weed >/dev/null && command -v micromamba >/dev/null; then

@@ -13,6 +13,7 @@
 //! * `certs/`: the directory with a cluster's certificates.
 //! * `auth_text.rs`: roles, users and tokens as JSON, in files and in what commands print.
 //! * `log_level.rs`: the minimum severity of the log, which can be changed.
+//! * `log_file.rs`: the log in a file, with rotation.
 //! * `protocols.rs`: Redis and HTTP, beside a store or alone.
 //! * `logging.rs`: the log of every long-running command. `scope_arg.rs`: the flag `--scope`.
 //!   `tls_args.rs`: the flags that name certificates; `node/certificates.rs` replaces them while a node runs.
@@ -26,6 +27,7 @@
 mod auth_text;
 mod certs;
 pub mod cli;
+mod log_file;
 mod log_level;
 pub mod logging;
 pub mod node;

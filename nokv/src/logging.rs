@@ -1,19 +1,28 @@
-//! Logging for every long-running command: to standard error, for a terminal or as JSON lines, off the caller's thread.
+//! Logging for every long-running command: to standard error or a file, as text or JSON lines, off the caller's thread.
 //!
 //! Standard output is left to what a command prints. A full log queue drops records and says how many, rather than
 //! stall whoever logs; dropping [`LogGuard`] writes out what is still queued.
 
-use std::io::{self, IsTerminal as _};
+use std::io::{self, IsTerminal as _, Write as _};
+use std::path::PathBuf;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use nokv_engine::{KeysInTexts, for_log};
 use slog::{Drain, Level, Logger, OwnedKVList, Record, o};
-use slog_async::{AsyncGuard, OverflowStrategy};
+use slog_async::{AsyncCore, AsyncGuard};
 use time::OffsetDateTime;
 
+use crate::log_file::{LogFile, LogFileArgs, append_to, reopen_on_hangup};
 use crate::log_level::LevelFilter;
 
 /// Records that may wait to be written.
 const QUEUE_RECORDS_MAX: usize = 8_192;
+
+/// Records that this process has lost: the queue was full, or they could not be written.
+static DROPPED: AtomicU64 = AtomicU64::new(0);
+/// The log file of this process, if it has one.
+static LOG_FILE: OnceLock<PathBuf> = OnceLock::new();
 
 /// Format of log records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -58,7 +67,7 @@ pub enum RedactKeys {
 /// The logging flags that long-running commands share.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub struct LogArgs {
-    /// Format of the log on standard error
+    /// Format of the log
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
     pub log_format: LogFormat,
     /// Minimum severity of logged messages
@@ -73,32 +82,72 @@ pub struct LogArgs {
 #[must_use = "dropping the guard ends the log"]
 pub struct LogGuard {
     _writer: AsyncGuard,
+    file: Option<LogFile>,
+}
+
+impl LogGuard {
+    /// From now on SIGHUP reopens the log file, if there is one, and never ends the process.
+    /// To be called within a runtime.
+    pub(crate) fn reopen_on_hangup(&self, log: &Logger) -> Result<(), String> {
+        let installed = reopen_on_hangup(self.file.clone(), log.clone());
+        installed.map_err(|error| format!("failed to install signal handlers: {error}"))
+    }
 }
 
 impl LogArgs {
     /// Starts logging. The logger may be cloned freely; what is logged after the guard is dropped is lost.
     pub fn start(self) -> (Logger, LogGuard) {
         self.redact_keys.begin();
-        let (drain, guard) = match self.log_format {
+        // The decorator with colours cannot be given where it writes.
+        let has_colours = io::stderr().is_terminal() && self.redact_keys != RedactKeys::On;
+        let (drain, guard) = if self.log_format == LogFormat::Terminal && has_colours {
+            let decorator = slog_term::TermDecorator::new().stderr().build();
+            let format = slog_term::FullFormat::new(decorator).use_custom_timestamp(write_time).build();
+            queued(self.log_level, WriteErrorsIgnored(std::sync::Mutex::new(format)))
+        } else {
+            self.plain(io::stderr())
+        };
+        (Logger::root(drain, o!()), LogGuard { _writer: guard, file: None })
+    }
+
+    /// As [`LogArgs::start`], into the file that `to` names, if any.
+    pub(crate) fn start_with(self, to: &LogFileArgs) -> Result<(Logger, LogGuard), String> {
+        let Some(file) = to.open()? else { return Ok(self.start()) };
+        self.redact_keys.begin();
+        LOG_FILE.get_or_init(|| file.path().to_owned());
+        let (drain, guard) = self.plain(file.clone());
+        Ok((Logger::root(drain, o!()), LogGuard { _writer: guard, file: Some(file) }))
+    }
+
+    /// Writes each record at once: standard output may go to the same file, and its lines must stay whole.
+    fn plain(self, out: impl io::Write + Send + 'static) -> (Filtered, AsyncGuard) {
+        const LINE_BYTES: usize = 64 << 10;
+        match self.log_format {
             LogFormat::Terminal => {
-                // The decorator with colours cannot be given where it writes.
-                if io::stderr().is_terminal() && self.redact_keys != RedactKeys::On {
-                    let decorator = slog_term::TermDecorator::new().stderr().build();
-                    let format = slog_term::FullFormat::new(decorator).use_custom_timestamp(write_time).build();
-                    queued(self.log_level, WriteErrorsIgnored(std::sync::Mutex::new(format)))
-                } else {
-                    // A record in one write: standard output may go to the same file, and its lines must stay whole.
-                    let decorator = slog_term::PlainSyncDecorator::new(WithoutKeys::new(io::stderr()));
-                    let format = slog_term::FullFormat::new(decorator).use_custom_timestamp(write_time).build();
-                    queued(self.log_level, WriteErrorsIgnored(std::sync::Mutex::new(format)))
-                }
-            }
-            LogFormat::Json => {
-                let format = slog_json::Json::new(whole_lines()).add_default_keys().set_flush(true).build();
+                let decorator = slog_term::PlainSyncDecorator::new(WithoutKeys::new(out));
+                let format = slog_term::FullFormat::new(decorator).use_custom_timestamp(write_time).build();
                 queued(self.log_level, WriteErrorsIgnored(std::sync::Mutex::new(format)))
             }
-        };
-        (Logger::root(drain, o!()), LogGuard { _writer: guard })
+            LogFormat::Json => {
+                let lines = io::LineWriter::with_capacity(LINE_BYTES, WithoutKeys::new(out));
+                let format = slog_json::Json::new(lines).add_default_keys().set_flush(true).build();
+                queued(self.log_level, WriteErrorsIgnored(std::sync::Mutex::new(format)))
+            }
+        }
+    }
+}
+
+/// Records that this process has lost so far.
+pub(crate) fn dropped_records() -> u64 {
+    DROPPED.load(Ordering::Relaxed)
+}
+
+/// Says why the process ends: on standard error and in the log file, past the queue, which nobody may empty any more.
+pub(crate) fn write_last_words(text: &str) {
+    let line = format!("{}\n", for_log(text.trim_end_matches('\n')));
+    let _ = io::stderr().write_all(line.as_bytes());
+    if let Some(path) = LOG_FILE.get() {
+        let _ = append_to(path).and_then(|mut file| file.write_all(line.as_bytes()));
     }
 }
 
@@ -108,12 +157,6 @@ fn write_time(out: &mut dyn io::Write) -> io::Result<()> {
     let (year, month, day) = now.to_calendar_date();
     let (hour, minute, second, ms) = now.to_hms_milli();
     write!(out, "{year:04}-{:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z", u8::from(month))
-}
-
-/// Standard error, written to a record at a time.
-fn whole_lines() -> io::LineWriter<WithoutKeys<io::Stderr>> {
-    const LINE_BYTES: usize = 64 << 10;
-    io::LineWriter::with_capacity(LINE_BYTES, WithoutKeys::new(io::stderr()))
 }
 
 /// Makes a panic on any thread end the process, as it does in a release build. Otherwise a test build would lose one
@@ -126,7 +169,7 @@ pub fn abort_on_panic() {
         if backtrace.status() == std::backtrace::BacktraceStatus::Captured {
             text += &backtrace.to_string();
         }
-        let _ = io::Write::write_all(&mut io::stderr(), for_log(&text).as_bytes());
+        write_last_words(&text);
         std::process::abort();
     }));
 }
@@ -175,18 +218,40 @@ impl<W: io::Write> io::Write for WithoutKeys<W> {
     }
 }
 
-type Filtered = slog::Fuse<LevelFilter<slog_async::Async>>;
+type Filtered = slog::Fuse<LevelFilter<Queue>>;
 
 fn queued<D>(level: LogLevel, drain: D) -> (Filtered, AsyncGuard)
 where
     D: Drain<Ok = (), Err = slog::Never> + Send + 'static,
 {
-    let (queue, guard) = slog_async::Async::new(drain)
-        .chan_size(QUEUE_RECORDS_MAX)
-        .overflow_strategy(OverflowStrategy::DropAndReport)
-        .thread_name("log".into())
-        .build_with_guard();
+    let (queue, guard) =
+        AsyncCore::custom(drain).chan_size(QUEUE_RECORDS_MAX).thread_name("log".into()).build_with_guard();
+    let queue = Queue { records: queue, unreported: AtomicU64::new(0) };
     (LevelFilter::new(queue, level).fuse(), guard)
+}
+
+/// Drops records while it is full, and logs how many as soon as there is room.
+struct Queue {
+    records: AsyncCore,
+    unreported: AtomicU64,
+}
+
+impl Drain for Queue {
+    type Ok = ();
+    type Err = slog::Never;
+
+    fn log(&self, record: &Record<'_>, values: &OwnedKVList) -> Result<(), slog::Never> {
+        if self.records.log(record, values).is_err() {
+            DROPPED.fetch_add(1, Ordering::Relaxed);
+            self.unreported.fetch_add(1, Ordering::Relaxed);
+        } else if let count @ 1.. = self.unreported.swap(0, Ordering::Relaxed) {
+            let text = format_args!("dropped log records because the log is written too slowly");
+            if self.records.log(&slog::record!(Level::Error, "", &text, slog::b!("count" => count)), values).is_err() {
+                self.unreported.fetch_add(count, Ordering::Relaxed);
+            }
+        }
+        Ok(())
+    }
 }
 
 /// A closed or full standard error must not end a server: what cannot be written is lost.
@@ -199,7 +264,9 @@ impl<D: Drain> Drain for WriteErrorsIgnored<D> {
     fn log(&self, record: &Record<'_>, values: &OwnedKVList) -> Result<(), slog::Never> {
         // A poisoned lock means that formatting a record panicked; the drain itself holds no state worth protecting.
         let drain = self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        let _ = drain.log(record, values);
+        if drain.log(record, values).is_err() {
+            DROPPED.fetch_add(1, Ordering::Relaxed);
+        }
         Ok(())
     }
 }
@@ -214,5 +281,47 @@ impl From<LogLevel> for Level {
             LogLevel::Debug => Level::Debug,
             LogLevel::Trace => Level::Trace,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, mpsc};
+
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    /// Passes on what is written, once the gate is open.
+    struct Gated(Arc<Mutex<()>>, mpsc::Sender<String>);
+
+    impl io::Write for Gated {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            drop(self.0.lock());
+            self.1.send(String::from_utf8_lossy(bytes).into_owned()).unwrap();
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn records_that_a_stuck_log_drops_are_counted_and_reported() {
+        let (gate, (sender, lines)) = (Arc::new(Mutex::new(())), mpsc::channel());
+        let (closed, before) = (gate.lock(), dropped_records());
+        let (drain, guard) = LogArgs::default().plain(Gated(gate.clone(), sender));
+        let log = Logger::root(drain, o!());
+        (0..QUEUE_RECORDS_MAX + 50).for_each(|_| slog::info!(log, "early"));
+        // The writer may have taken one out of the queue.
+        let dropped = usize::try_from(dropped_records() - before).unwrap();
+        assert!(matches!(dropped, 49 | 50), "{dropped}");
+        drop(closed);
+        assert!(lines.iter().take(QUEUE_RECORDS_MAX + 50 - dropped).all(|line| line.contains("early")));
+        slog::info!(log, "late");
+        drop(guard);
+        let rest: String = lines.try_iter().collect();
+        assert!(rest.contains("late") && rest.ends_with(&format!("too slowly, count: {dropped}\n")), "{rest}");
     }
 }

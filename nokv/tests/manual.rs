@@ -169,3 +169,36 @@ fn assert_metrics_are_documented(text: &str, tables: &str) {
     let documented: Names = first_cells(tables).map(str::to_owned).collect();
     assert_same("metrics.md", &documented, &real);
 }
+
+fn deployed(file: &str) -> String {
+    std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy").join(file)).unwrap()
+}
+
+#[test]
+fn alerts_and_panels_use_only_metrics_that_exist() {
+    let page = page("metrics.md");
+    let documented: Vec<&str> = first_cells(&page).collect();
+    for file in ["prometheus/nokv.rules.yml", "grafana/nokv.json"] {
+        let text = deployed(file);
+        let words = text.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
+        let used: Vec<&str> = words.filter(|word| word.starts_with("nokv_") || word.starts_with("process_")).collect();
+        assert!(used.len() > 20, "{file}");
+        for series in used {
+            let name = ["_bucket", "_count"].iter().find_map(|end| series.strip_suffix(end)).unwrap_or(series);
+            assert!(documented.contains(&name), "{file} uses {series}");
+        }
+    }
+}
+
+#[test]
+fn every_alert_has_a_runbook_and_a_test() {
+    let (rules, tests) = (deployed("prometheus/nokv.rules.yml"), deployed("prometheus/nokv.rules.test.yml"));
+    let named = |text: &str, head: &str| -> Names {
+        text.lines().filter_map(|line| line.trim_start().strip_prefix(head)).map(str::to_owned).collect()
+    };
+    let alerts = named(&rules, "- alert: ");
+    assert_same("monitoring.md", &named(&section(&page("monitoring.md"), "Alerts").0, "### "), &alerts);
+    let links: Names = alerts.iter().map(|alert| alert.to_lowercase()).collect();
+    assert_eq!(named(&rules, "runbook: docs/monitoring.md#"), links);
+    assert!(!alerts.is_empty() && alerts.iter().all(|alert| tests.contains(&format!("\"{alert}\""))));
+}

@@ -18,6 +18,7 @@ use super::cluster::cluster_command::ClusterCommandArgs;
 use super::cluster::config_command::ConfigArgs;
 use super::cluster::keyspace_command::KeyspaceCommandArgs;
 use super::cluster::operator_command::{OperatorCommand, OperatorCommandArgs};
+use super::cluster::slow_command::SlowArgs;
 use super::cluster::store_command::StoreCommandArgs;
 use super::data::changes_command::ChangesArgs;
 use super::data::db_command::DbArgs;
@@ -94,6 +95,8 @@ pub(super) enum Command {
     Store(StoreCommandArgs),
     /// List scheduling operations, such as replica moves
     Operator(OperatorCommandArgs),
+    /// List the most recent slow requests and what they waited for
+    Slow(SlowArgs),
     /// Create, list or drop named snapshots
     ///
     /// A named snapshot keeps the whole key space readable at one timestamp by holding back garbage collection.
@@ -185,6 +188,7 @@ impl Command {
                 let OperatorCommand::List(args) = &args.command;
                 args.cluster.output.json
             }
+            Command::Slow(args) => args.cluster.output.json,
             Command::Snapshot(args) => args.json(),
             Command::Backup(args) => args.json(),
             Command::Keyspace(args) => args.json(),

@@ -14,6 +14,7 @@ use super::connect::{ConnectArgs, Timestamps};
 use super::exit::{Answer, Failure};
 use super::runtime::runtime;
 use super::signals::until_stopped;
+use crate::log_file::LogFileArgs;
 use crate::logging::LogArgs;
 use crate::node::certificates::keep_current;
 use crate::protocols::ProtocolArgs;
@@ -38,14 +39,17 @@ pub(super) struct GatewayArgs {
     pub(super) connect: ConnectArgs,
     #[command(flatten)]
     log: LogArgs,
+    #[command(flatten)]
+    log_file: LogFileArgs,
 }
 
 pub(super) fn run(args: &GatewayArgs) -> Result<Answer, Failure> {
     let threads = args.threads.map_or_else(crate::node::parallelism::cores, Ok).map_err(Failure::usage)?;
     let runtime = runtime(threads.into())?;
-    let (logger, log_guard) = args.log.start();
+    let (logger, log_guard) = args.log.start_with(&args.log_file).map_err(Failure::error)?;
     let served = runtime.block_on(async {
         let stop = until_stopped(&logger)?;
+        log_guard.reopen_on_hangup(&logger).map_err(Failure::error)?;
         let mut connect = args.connect.clone();
         let tls;
         (connect.find, tls) = connect.find.for_gateway(args.tls)?;

@@ -70,6 +70,7 @@ pub fn run() -> ExitCode {
         Command::Cluster(args) => cluster::cluster_command::run(&args),
         Command::Store(args) => cluster::store_command::run(&args),
         Command::Operator(args) => cluster::operator_command::run(&args),
+        Command::Slow(args) => cluster::slow_command::run(&args),
         Command::Snapshot(args) => data::snapshot_command::run(&args),
         Command::Backup(args) => backup::command::run(&args),
         Command::Keyspace(args) => cluster::keyspace_command::run(&args),
@@ -120,8 +121,7 @@ fn print(outcome: Result<Answer, Failure>, json: bool) -> ExitCode {
             answer.exit.into()
         }
         Err(failure) => {
-            // A server's last words are in its log as well.
-            let _ = writeln!(std::io::stderr(), "{}", nokv_engine::for_log(&failure.render(json)));
+            crate::logging::write_last_words(&failure.render(json));
             failure.exit.into()
         }
     }

@@ -22,7 +22,7 @@ pub(super) fn run(args: &ServeArgs) -> Result<Answer, Failure> {
         // The other half is for sockets.
         options.rocks.open_files_max = u16::try_from(files / 2).unwrap_or(u16::MAX).min(TABLES_OPEN_MAX);
     }
-    let (logger, log_guard) = args.log().start();
+    let (logger, log_guard) = args.log().start_with(&args.log_file).map_err(Failure::error)?;
     if let Some(files) = files_max.filter(|files| *files < FILES_MIN) {
         warn!(logger, "the open file limit is too low, and the node may stop under load; raise the hard limit (ulimit \
                        -n, LimitNOFILE)"; "limit" => files, "needed" => FILES_MIN);
@@ -32,7 +32,8 @@ pub(super) fn run(args: &ServeArgs) -> Result<Answer, Failure> {
         slog::info!(logger, "starting the node"; "rpc_threads" => args.rpc_threads(),
                     "raft_loops" => options.raft.raft_loops, "entries_in_flight" => options.raft.entries_under_way_max);
         let stop = until_stopped(&logger)?;
-        node::serve_with(options, backup, args.check_options(), logger, stop).await.map_err(Failure::from)
+        log_guard.reopen_on_hangup(&logger).map_err(Failure::error)?;
+        node::serve_with(options, backup, args.extra_options(), logger, stop).await.map_err(Failure::from)
     });
     drop(runtime);
     drop(log_guard);

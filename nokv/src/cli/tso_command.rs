@@ -11,6 +11,7 @@ use nokv_topology::Topology;
 
 use super::exit::{Answer, Failure};
 use super::signals::until_stopped;
+use crate::log_file::LogFileArgs;
 use crate::logging::LogArgs;
 use crate::node::certificates::keep_current;
 use crate::tls_args::ServerTlsArgs;
@@ -43,17 +44,20 @@ pub(super) struct TsoArgs {
     tls: ServerTlsArgs,
     #[command(flatten)]
     log: LogArgs,
+    #[command(flatten)]
+    log_file: LogFileArgs,
 }
 
 pub(super) fn run(args: TsoArgs) -> Result<Answer, Failure> {
     let listen = listen_address(&args)?;
     let tls = args.tls.load().map_err(Failure::usage)?;
-    let TsoArgs { workdir, recover_bound_ms, log, addr, .. } = args;
-    let (logger, log_guard) = log.start();
+    let TsoArgs { workdir, recover_bound_ms, log, log_file, addr, .. } = args;
+    let (logger, log_guard) = log.start_with(&log_file).map_err(Failure::error)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(WORKER_THREADS).enable_all().build();
     let runtime = runtime.map_err(|error| Failure::error(format!("cannot start threads: {error}")))?;
     let served = runtime.block_on(async {
         let stop = until_stopped(&logger)?;
+        log_guard.reopen_on_hangup(&logger).map_err(Failure::error)?;
         tls.iter().for_each(|tls| drop(tokio::spawn(keep_current(tls.clone(), logger.clone()))));
         let served = match workdir {
             Some(workdir) => tso::serve(TsoOptions { listen, workdir, recover_bound_ms, tls }, logger, stop).await,

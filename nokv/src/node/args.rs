@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use clap::Args;
 use nokv_raftstore::SizeLimits;
-use nokv_server::consistency::CheckOptions;
 use nokv_server::response_memory::ResponseMemory;
 use nokv_topology::Topology;
 use nokv_transport::StoreId;
 
 use super::advertise::{self, is_everywhere};
-use super::options::ids_of;
+use super::options::{ExtraOptions, SLOW_REQUEST_MS, ids_of};
 use super::parallelism::{CORES_MAX, Parallelism, RAFT_LOOPS_MAX};
 use super::placement_args::PlacementArgs;
 use super::replica_check::CheckArgs;
 use super::{NodeError, NodeOptions, PeerFlag};
+use crate::log_file::LogFileArgs;
 use crate::logging::LogArgs;
 use crate::protocols::ProtocolArgs;
 use crate::scope_arg::ScopeArg;
@@ -127,6 +127,11 @@ pub struct ServeArgs {
     placement: PlacementArgs,
     #[command(flatten)]
     log: LogArgs,
+    #[command(flatten)]
+    pub(crate) log_file: LogFileArgs,
+    /// Log requests that take at least this many milliseconds, and keep the last 1000 for `nokv slow`; 0 = off
+    #[arg(long, value_name = "MS", default_value_t = SLOW_REQUEST_MS)]
+    slow_request_ms: u32,
 }
 
 impl ServeArgs {
@@ -193,9 +198,9 @@ impl ServeArgs {
         Ok(options)
     }
 
-    /// The options of the consistency check between replicas.
-    pub(crate) fn check_options(&self) -> CheckOptions {
-        self.check.options()
+    /// What the node needs to know beside [`NodeOptions`].
+    pub(crate) fn extra_options(&self) -> ExtraOptions {
+        ExtraOptions { check: self.check.options(), slow_request: Duration::from_millis(self.slow_request_ms.into()) }
     }
 
     fn status(&self, listen: &str) -> Result<Option<String>, NodeError> {

@@ -2,22 +2,22 @@
 //! on a quorum's disks; whatever was not must not be answered from a state that may be wrong.
 
 use std::fmt::Display;
-use std::io::Write as _;
 use std::sync::Arc;
 
 use nokv_transport::StoreId;
+
+use crate::logging::write_last_words;
 
 /// Called when a node must not go on. It does not return to the node's normal course: it ends the process, or, in a
 /// test, remembers.
 pub type OnFatal = Arc<dyn Fn(&dyn Display) + Send + Sync>;
 
-/// Ends the process with exit code 1. The text goes straight to standard error, past the log's queue, which nobody
-/// would empty any more.
+/// Ends the process with exit code 1. The text goes straight to standard error and the log file, past the log's queue.
 pub fn exit_at_once(store: StoreId) -> OnFatal {
     // A node that was given no id learns it from its directory or its cluster.
     let name = if store.0 == 0 { "this store".to_owned() } else { format!("store {store}") };
     Arc::new(move |error| {
-        let _ = writeln!(std::io::stderr(), "fatal: {name} cannot continue and is stopping immediately: {error}");
+        write_last_words(&format!("fatal: {name} cannot continue and is stopping immediately: {error}"));
         end_process(1);
     })
 }

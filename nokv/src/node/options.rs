@@ -11,6 +11,7 @@ use nokv_placement::state::Settings;
 use nokv_proto::metapb::{Region, StoreLabel};
 use nokv_raftstore::Config;
 use nokv_server::auto_split::AutoSplitOptions;
+use nokv_server::consistency::CheckOptions;
 use nokv_server::executor::ExecutorOptions;
 use nokv_server::gc_worker::GcOptions;
 use nokv_server::placement::StatedSetting;
@@ -30,6 +31,24 @@ const HIBERNATE_AFTER_TICKS: usize = 100;
 
 /// As fresh as people who read in the past expect, and two small messages a second for each pair of stores.
 const RESOLVED_TS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The default of `--slow-request-ms`.
+pub(super) const SLOW_REQUEST_MS: u32 = 300;
+
+/// Options that [`NodeOptions`] cannot take: it is released with public fields, and must not gain any.
+#[derive(Clone, Debug)]
+pub(crate) struct ExtraOptions {
+    /// The consistency check between replicas.
+    pub(super) check: CheckOptions,
+    /// Duration from which a request is logged as slow; zero = never.
+    pub(super) slow_request: Duration,
+}
+
+impl Default for ExtraOptions {
+    fn default() -> Self {
+        Self { check: CheckOptions::default(), slow_request: Duration::from_millis(SLOW_REQUEST_MS.into()) }
+    }
+}
 
 /// What a node needs to know.
 #[derive(Clone, Debug)]

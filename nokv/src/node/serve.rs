@@ -8,11 +8,11 @@ use std::pin::pin;
 use nokv_percolator::Key;
 use nokv_proto::metapb::Region;
 use nokv_server::backup::ExportOptions;
-use nokv_server::consistency::CheckOptions;
 use nokv_topology::KeyText;
 use slog::{Logger, info};
 
 use super::gateway::Beside;
+use super::options::ExtraOptions;
 use super::{Node, NodeError, NodeOptions, exit_at_once};
 
 /// Serves until `stop` resolves; then stops in order.
@@ -20,14 +20,14 @@ use super::{Node, NodeError, NodeOptions, exit_at_once};
 /// # Errors
 /// [`NodeError`] if it does not start, or ends by itself.
 pub async fn serve(options: NodeOptions, log: Logger, stop: impl Future<Output = ()>) -> Result<(), NodeError> {
-    serve_with(options, ExportOptions::default(), CheckOptions::default(), log, stop).await
+    serve_with(options, ExportOptions::default(), ExtraOptions::default(), log, stop).await
 }
 
-/// As [`serve`], with backup locations and the options of the consistency check.
+/// As [`serve`], with backup locations and the other options of `nokv serve`.
 pub(crate) async fn serve_with(
     options: NodeOptions,
     backup: ExportOptions,
-    check: CheckOptions,
+    extra: ExtraOptions,
     log: Logger,
     stop: impl Future<Output = ()>,
 ) -> Result<(), NodeError> {
@@ -36,7 +36,7 @@ pub(crate) async fn serve_with(
     let protocols = options.protocols.clone();
     let mut stop = pin!(stop);
     let started = tokio::select! {
-        started = Node::start_with(options, backup, check, log.clone(), on_fatal) => started,
+        started = Node::start_with(options, backup, extra, log.clone(), on_fatal) => started,
         // It may wait for its cluster for long.
         () = &mut stop => return Ok(()),
     };

@@ -14,7 +14,7 @@ use nokv_server::admin::{RegionAdmin, StoreHandshake};
 use nokv_server::auto_split::AutoSplit;
 use nokv_server::backup::{BackupService, ExportOptions};
 use nokv_server::boot_clock::BootClock;
-use nokv_server::consistency::{CheckOptions, Checker};
+use nokv_server::consistency::Checker;
 use nokv_server::executor::{Executor, OnFailure};
 use nokv_server::fence::{FenceService, RecoveryService, StoreDisk, announce_fence, discard_retired};
 use nokv_server::gc_worker::{GcMetrics, GcWorker};
@@ -23,6 +23,7 @@ use nokv_server::region_ids::RegionIds;
 use nokv_server::resolved_ts_worker::ResolvedTsWorker;
 use nokv_server::restore::RestoreService;
 use nokv_server::service::{Calls, GrpcServer, ThisStore};
+use nokv_server::slow_log::SlowLog;
 use nokv_transport::grpc::GrpcNetwork;
 use nokv_transport::tls::{Tls, TlsMode};
 use nokv_transport::{AddressBook, Network, StoreId};
@@ -39,6 +40,7 @@ use super::disk_watch::DiskWatch;
 use super::handshaker::Handshaker;
 use super::leaders::StoreLeaders;
 use super::notify::NotifyOnRuntime;
+use super::options::ExtraOptions;
 use super::permissions::Permissions;
 use super::placement_host::PlacementHost;
 use super::placement_role::{self as role, PlacementRole};
@@ -102,21 +104,21 @@ impl Node {
         log: Logger,
         on_fatal: OnFatal,
     ) -> Result<Node, NodeError> {
-        Self::start_with(options, backup, CheckOptions::default(), log, on_fatal).await
+        Self::start_with(options, backup, ExtraOptions::default(), log, on_fatal).await
     }
 
-    /// As [`Node::start_with_backups`], with the options of the consistency check.
+    /// As [`Node::start_with_backups`], with the other options of `nokv serve`.
     pub(super) async fn start_with(
         mut options: NodeOptions,
         backup: ExportOptions,
-        check: CheckOptions,
+        extra: ExtraOptions,
         log: Logger,
         on_fatal: OnFatal,
     ) -> Result<Node, NodeError> {
         let directory = OpenDirectory::open(&mut options)?;
         let ports = Ports::bind(&mut options).await?;
         let startup =
-            Startup { link: role::link(&options, ports.address), options, backup, check, ports, log, on_fatal };
+            Startup { link: role::link(&options, ports.address), options, backup, extra, ports, log, on_fatal };
         let (startup, member) = startup.join(directory).await?;
         let parts = startup.assemble(&member).await?;
         startup.run(member, parts)
@@ -168,7 +170,7 @@ impl fmt::Debug for Node {
 struct Startup {
     options: NodeOptions,
     backup: ExportOptions,
-    check: CheckOptions,
+    extra: ExtraOptions,
     ports: Ports,
     /// `None` in a cluster without placement.
     link: Option<PlacementLink>,
@@ -229,13 +231,15 @@ impl Startup {
         let executor = Executor::new(store.handle.clone(), options.executor, command_failure(on_fatal));
         let executor = role::with_time(executor.with_leaders(leaders.clone()), member.oracle.clone(), link);
         let admin = RegionAdmin::new(store.handle.clone(), member.ids.clone());
-        let calls = Arc::new(Calls::default());
+        let slow = Arc::new(SlowLog::new(self.extra.slow_request, log.clone()));
+        let calls = Arc::new(Calls::with_slow_log(slow.clone()));
         let placement = hosted.as_ref().map(|host| host.placement.clone());
         let services = (executor.clone(), admin.clone(), handshake.clone());
         let grpc = GrpcServer::new(services, raft, calls.clone(), placement.as_ref(), &options.grpc).await?;
         let grpc = grpc.with_change_feed(executor.clone(), permissions.client.clone());
         let grpc = gateway::with_services(permissions.guard(grpc), permissions.client.as_ref(), options);
-        let checker = replica_check::checker(&store.handle, &leaders, self.check, log);
+        let grpc = grpc.with_services(slow.routes(options.store));
+        let checker = replica_check::checker(&store.handle, &leaders, self.extra.check, log);
         let grpc = grpc.with_services(checker.routes(Arc::new(handshake.clone())));
         let backups = BackupService::new(executor.clone(), placement.clone(), self.backup.clone(), log.clone());
         let grpc = grpc.with_services(backups.routes());
@@ -277,10 +281,9 @@ impl Startup {
     fn run(self, member: Member, parts: Parts) -> Result<Node, NodeError> {
         let Self { options, backup, ports, link, log, on_fatal, .. } = self;
         let Member { disk: Disk { book, addresses, .. }, handshaker, permissions, .. } = member;
-        let Parts { store, network, hosted, leaders, executor, admin, calls, gc_metrics, near, grpc, .. } = parts;
-        let Parts { backups, checker, .. } = parts;
+        let Parts { store, network, hosted, leaders, executor, admin, calls, gc_metrics, backups, checker, .. } = parts;
         let (address, handshake, raftstore) = (ports.address, handshaker.handshake.clone(), store.handle.clone());
-        let (health, (stopping, stopped)) = (grpc.health(), watch::channel(false));
+        let (health, (stopping, stopped)) = (parts.grpc.health(), watch::channel(false));
         tokio::spawn(handshaker.go_on(stopping.subscribe(), network.clone(), on_fatal.clone()));
 
         let (as_network, on_failure): (Arc<dyn Network>, _) = (network.clone(), store_failure(on_fatal.clone()));
@@ -291,7 +294,7 @@ impl Startup {
         let fencing = link.clone().map(|link| (handshake.clone(), link));
         let me = role::StoreSelf { store, handshake, workdir, addresses };
         let placement_role = PlacementRole::start(hosted, link, me, admin.clone(), &book, &log);
-        let serving = tokio::spawn(grpc.serve(ports.listener, until(stopped)));
+        let serving = tokio::spawn(parts.grpc.serve(ports.listener, until(stopped)));
         let splitter = AutoSplit::new(admin, options.auto_split, log.clone());
         let auto_split = splitter.state();
         tokio::spawn(splitter.run(stopping.subscribe()));
@@ -317,7 +320,8 @@ impl Startup {
         let status = ports.status_listener.map(|listener| {
             let health = (stopping.subscribe(), placement_role.stall.clone());
             let pages = Pages::new(executor, network.clone(), &calls, &gc_metrics, address, health, auto_split);
-            let pages = pages.with_checks(checker.metrics());
+            let pages = pages.with_checks(checker.metrics()).with_placement(placement_role.placement());
+            let pages = pages.with_machine(&options.workdir, &mut tasks);
             backups.collectors().into_iter().for_each(|metric| pages.show(metric));
             pages.count(parts.restores.records());
             tokio::spawn(StatusServer::new(pages, &permissions).serve(listener, options.tls.clone(), log.clone()))
@@ -337,7 +341,7 @@ impl Startup {
             status,
             tasks,
             permissions,
-            near: (options.advertise.unwrap_or_default(), near),
+            near: (options.advertise.unwrap_or_default(), parts.near),
             tls: options.tls,
             workdir: options.workdir,
             log,

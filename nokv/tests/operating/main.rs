@@ -21,6 +21,7 @@ mod keyspaces;
 mod large_responses;
 mod log_backup;
 mod node;
+mod observing;
 mod operators;
 mod pages;
 mod parallelism;

@@ -9,6 +9,7 @@
 //! | `settings_command.rs`, `events_command.rs` | `cluster settings`, `cluster set` and those of stores; events |
 //! | `upgrade_command.rs` | `cluster upgrade` |
 //! | `config_command.rs` | `config` |
+//! | `slow_command.rs` | `slow` |
 //! | `placement_calls.rs` | calls to placement's leader |
 
 pub(super) mod can_stop;
@@ -20,6 +21,7 @@ pub(super) mod keyspace_command;
 pub(super) mod operator_command;
 pub(super) mod placement_calls;
 mod settings_command;
+pub(super) mod slow_command;
 pub(super) mod stop_verdict;
 pub(super) mod store_command;
 mod upgrade_command;

@@ -10,10 +10,11 @@ use nokv_proto::errors::{self, ErrorCode};
 use nokv_proto::metapb;
 use nokv_proto::nokvpb::admin_client::AdminClient;
 use nokv_proto::nokvpb::consistency_client::ConsistencyClient;
+use nokv_proto::nokvpb::slow_log_client::SlowLogClient;
 use nokv_proto::nokvpb::statistics_client::StatisticsClient;
 use nokv_proto::nokvpb::{
-    ChangeResponse, CheckRegionRequest, CheckRegionResponse, GetStoreStatisticsRequest, RaftRole, RegionOnStore,
-    RegionsRequest, StoreStatistics,
+    ChangeResponse, CheckRegionRequest, CheckRegionResponse, GetStoreStatisticsRequest, ListSlowRequestsRequest,
+    ListSlowRequestsResponse, RaftRole, RegionOnStore, RegionsRequest, StoreStatistics,
 };
 use nokv_server::response_memory::RESPONSE_BYTES_MAX;
 use nokv_topology::Topology;
@@ -46,6 +47,7 @@ struct Store {
     client: AdminClient<Channel>,
     consistency: ConsistencyClient<Channel>,
     statistics: StatisticsClient<Channel>,
+    slow: SlowLogClient<Channel>,
 }
 
 /// What one store says of a region.
@@ -119,8 +121,9 @@ impl ClusterAdmin {
             let channel = buffered::connect_lazy(&endpoint, answer_max, tls);
             let consistency = ConsistencyClient::new(channel.clone());
             let statistics = StatisticsClient::new(channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
+            let slow = SlowLogClient::new(channel.clone());
             let client = AdminClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
-            Ok((id, Store { client, consistency, statistics }))
+            Ok((id, Store { client, consistency, statistics, slow }))
         });
         Ok(Self { stores: stores.collect::<Result<_, Failure>>()?, answer_max })
     }
@@ -220,13 +223,25 @@ impl ClusterAdmin {
                 if answer.store_id == id {
                     Ok((answer.regions, answer.more))
                 } else {
-                    Err(Status::failed_precondition(format!("its address is in use by store {}", answer.store_id)))
+                    Err(other_store(answer.store_id))
                 }
             }
             Ok(Err(status)) => Err(status),
-            Err(_) => Err(Status::deadline_exceeded(format!("no response within {} s", self.answer_max.as_secs()))),
+            Err(_) => Err(self.no_response()),
         };
         (id, answer)
+    }
+
+    /// Up to `limit` of a store's slow requests.
+    pub(crate) async fn slow_requests(&self, id: u64, limit: u32) -> Result<ListSlowRequestsResponse, Status> {
+        let mut client = self.stores.get(&id).ok_or_else(|| Status::not_found("unknown store"))?.slow.clone();
+        let answer = timeout(self.answer_max, client.list_slow_requests(ListSlowRequestsRequest { limit })).await;
+        let answer = answer.map_err(|_| self.no_response())??.into_inner();
+        if answer.store_id == id { Ok(answer) } else { Err(other_store(answer.store_id)) }
+    }
+
+    fn no_response(&self) -> Status {
+        Status::deadline_exceeded(format!("no response within {} s", self.answer_max.as_secs()))
     }
 
     /// Has the leader of a region compare its replicas. That may take minutes, so it fails only if the store stops
@@ -295,6 +310,10 @@ pub(crate) async fn pause(deadline: Instant, waiting_for: &str, sent: bool) -> R
         "nothing was changed; check region leaders and store availability with `nokv regions`"
     };
     Err(Failure { text: format!("timed out: {waiting_for}"), exit, advice: Some(advice.to_owned()), reason: None })
+}
+
+fn other_store(found: u64) -> Status {
+    Status::failed_precondition(format!("its address is in use by store {found}"))
 }
 
 /// A status with its causes: the outermost text alone is often only "transport error".

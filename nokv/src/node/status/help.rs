@@ -6,9 +6,18 @@ pub(super) fn help(name: &str) -> Option<&'static str> {
     HELP.iter().find(|(known, _)| *known == name).map(|(_, help)| *help)
 }
 
+/// The metrics that have a HELP line here.
+pub(super) fn names() -> impl Iterator<Item = &'static str> {
+    HELP.iter().map(|(name, _)| *name)
+}
+
 /// By name.
 const HELP: &[(&str, &str)] = &[
+    ("nokv_build_info", "Always 1; the label is the version of this node."),
+    ("nokv_clock_unix_seconds", "Wall clock of this node."),
     ("nokv_connections", "Open inbound connections, by port and by whether they use TLS."),
+    ("nokv_disk_bytes", "Free and total space of the disk that holds the data directory."),
+    ("nokv_disk_low", "Whether writes that add data are rejected for lack of disk space."),
     ("nokv_feed_lag_bytes", "Applied writes that change feed streams have not processed yet."),
     ("nokv_feed_streams", "Open change feed streams; a subscriber has at least one for each region."),
     ("nokv_tls_certificate_expires_unix_seconds", "Time at which this node's certificate expires."),
@@ -17,6 +26,17 @@ const HELP: &[(&str, &str)] = &[
         "Connections closed before the handshake because too many handshakes from their address had failed.",
     ),
     ("nokv_tls_reload_failures_total", "Failed attempts to reload changed certificate files."),
+    ("nokv_log_dropped_total", "Log records that were dropped or could not be written."),
+    ("nokv_oldest_lock_age_seconds", "Age of the oldest transaction with a lock on this store; 0 = none."),
+    ("nokv_placement_gc_life_seconds", "Time for which old versions are kept; 0 = no automatic collection."),
+    ("nokv_placement_leader", "Whether this node leads placement."),
+    ("nokv_placement_operators", "Running operators."),
+    ("nokv_placement_operators_ended_total", "Operators that have ended under this leader, by outcome."),
+    ("nokv_placement_regions", "Regions of the cluster."),
+    ("nokv_placement_regions_under_replicated", "Regions with too few voters on connected stores."),
+    ("nokv_placement_safe_point_age_seconds", "Age of the cluster's safe point."),
+    ("nokv_placement_safe_point_hold_age_seconds", "Age of the timestamp that a service or a snapshot holds."),
+    ("nokv_placement_stores", "Stores of the cluster, by state."),
     ("nokv_region_applied_index", "Index of the last log entry applied, by region."),
     ("nokv_region_committed_index", "Index of the last committed log entry, by region."),
     ("nokv_region_last_index", "Index of the last log entry, by region."),
@@ -44,6 +64,7 @@ const HELP: &[(&str, &str)] = &[
     ("nokv_rocksdb_views", "Open read views."),
     ("nokv_rocksdb_write_buffer_bytes", "Size of the write buffers, by column family."),
     ("nokv_rocksdb_write_stopped", "Whether RocksDB has stopped all writes."),
+    ("nokv_stalled_seconds", "Time for which a Raft thread has not responded; 0 below two seconds."),
     ("nokv_transport_accepted_streams_total", "Connections accepted from other stores."),
     ("nokv_transport_connect_failures_total", "Failed attempts to connect to another store."),
     ("nokv_transport_connected", "Whether this store is connected to another."),
@@ -70,4 +91,9 @@ const HELP: &[(&str, &str)] = &[
     ("nokv_writes_limited_total", "Writes rejected by --max-writes-per-key."),
     ("nokv_writes_under_way", "Writes in progress."),
     ("nokv_writes_under_way_bytes", "Bytes of the writes in progress."),
+    ("process_cpu_seconds_total", "User and system CPU time."),
+    ("process_max_fds", "Limit on open files."),
+    ("process_open_fds", "Open files."),
+    ("process_resident_memory_bytes", "Resident memory."),
+    ("process_start_time_seconds", "Time at which the node started, in seconds since 1970."),
 ];

@@ -2,6 +2,7 @@
 //! count; figures that others keep anyway (RocksDB, the network) are read when somebody asks.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use axum::extract::State;
 use axum::http::{StatusCode, header};
@@ -15,13 +16,16 @@ use super::help::help;
 use super::pages::refuse;
 
 pub(super) async fn metrics(State(pages): State<Pages<RocksEngine>>) -> Response {
+    let mut figures = Figures::default();
+    // First, so that the clock is read as close to the scrape's own timestamp as possible.
+    figures.machine(&pages);
     let mut text = Vec::new();
     let encoder = TextEncoder::new();
     if let Err(error) = encoder.encode(&pages.registry.gather(), &mut text) {
         return refuse(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string());
     }
-    let mut figures = Figures::default();
     figures.node(&pages);
+    figures.cluster(pages.placement.as_ref());
     figures.network(&pages);
     figures.connections(&pages);
     if let Err(error) = figures.rocks(pages.executor.raftstore().engine()) {
@@ -36,14 +40,26 @@ const REGION_SERIES_MAX: usize = 256;
 
 /// Figures by name, each with its labels: prometheus wants all values of a name together.
 #[derive(Debug, Default)]
-struct Figures {
-    by_name: BTreeMap<String, Vec<(String, u64)>>,
+pub(super) struct Figures {
+    by_name: BTreeMap<String, Vec<(String, String)>>,
 }
 
 impl Figures {
-    fn add(&mut self, name: &str, labels: &[(&str, String)], value: u64) {
-        let labels: Vec<String> = labels.iter().map(|(label, value)| format!("{label}=\"{value}\"")).collect();
-        self.by_name.entry(format!("nokv_{name}")).or_default().push((labels.join(","), value));
+    /// Adds a series of the metric `nokv_{name}`.
+    pub(super) fn add(&mut self, name: &str, labels: &[(&str, String)], value: impl Display) {
+        self.add_named(&format!("nokv_{name}"), labels, value);
+    }
+
+    /// Adds a series of the metric with this whole name.
+    pub(super) fn add_named(&mut self, name: &str, labels: &[(&str, String)], value: impl Display) {
+        let escaped = |text: &str| text.replace('\\', r"\\").replace('"', r#"\""#).replace('\n', r"\n");
+        let labels: Vec<String> = labels.iter().map(|(label, text)| format!("{label}=\"{}\"", escaped(text))).collect();
+        self.by_name.entry(name.to_owned()).or_default().push((labels.join(","), value.to_string()));
+    }
+
+    /// Lists the metric with this whole name even if it gets no series.
+    pub(super) fn declare(&mut self, name: &str) {
+        self.by_name.entry(name.to_owned()).or_default();
     }
 
     fn node(&mut self, pages: &Pages<RocksEngine>) {
@@ -158,5 +174,12 @@ mod tests {
         let text = "# TYPE nokv_a gauge\nnokv_a 1\n# TYPE nokv_b_total counter\nnokv_b_total{store=\"2\"} 5\n\
                     nokv_b_total{reason=\"full\",store=\"3\"} 6\n";
         assert_eq!(figures.render(), text);
+    }
+
+    #[test]
+    fn a_label_that_a_user_chose_stays_one_value() {
+        let mut figures = Figures::default();
+        figures.add("a", &[("holder", "x\\\"} 1\ny".to_owned())], 0.5);
+        assert_eq!(figures.render().lines().last(), Some(r#"nokv_a{holder="x\\\"} 1\ny"} 0.5"#));
     }
 }

@@ -4,9 +4,12 @@
 //! tools), `/digest?region=ID` (reads the whole region: one number for its bytes at an applied index). The larger ones
 //! have files of their own; what they share is in `pages.rs`, and what each metric means in `help.rs`.
 //! `/debug/vars` (expvar JSON) is in `vars.rs`.
+//! `machine.rs` and `cluster.rs` add the metrics of the process and of placement's leader.
 
+mod cluster;
 mod digest;
 mod help;
+mod machine;
 mod metrics;
 mod pages;
 mod regions;

@@ -13,12 +13,15 @@ use nokv_engine::{Engine, RocksEngine};
 use nokv_server::auto_split::AutoSplitState;
 use nokv_server::executor::Executor;
 use nokv_server::gc_worker::GcMetrics;
+use nokv_server::placement::Placement;
 use nokv_server::service::Calls;
 use nokv_server::stall_watch::StallWatch;
 use nokv_transport::grpc::GrpcNetwork;
 use prometheus::core::Collector;
 use prometheus::{IntCounter, Registry};
 use tokio::sync::watch;
+
+use super::machine::Machine;
 
 /// What the pages look at. Cheap to clone.
 pub(in crate::node) struct Pages<E: Engine> {
@@ -28,7 +31,10 @@ pub(in crate::node) struct Pages<E: Engine> {
     pub(super) address: SocketAddr,
     stopping: watch::Receiver<bool>,
     pub(super) auto_split: AutoSplitState,
-    stall: StallWatch,
+    pub(super) stall: StallWatch,
+    pub(super) machine: Machine,
+    /// If it is hosted here.
+    pub(super) placement: Option<Placement<E>>,
 }
 
 impl<E: Engine> Pages<E> {
@@ -48,7 +54,23 @@ impl<E: Engine> Pages<E> {
         for collector in collectors {
             registry.register(collector).expect("names and labels are constant and differ from each other");
         }
-        Self { executor, network, registry, address, stopping, auto_split, stall }
+        Self {
+            executor,
+            network,
+            registry,
+            address,
+            stopping,
+            auto_split,
+            stall,
+            machine: Machine::default(),
+            placement: None,
+        }
+    }
+
+    /// Also shows the metrics of placement, if it is hosted here.
+    pub(in crate::node) fn with_placement(self, placement: Option<Placement<E>>) -> Self {
+        placement.iter().flat_map(Placement::collectors).for_each(|metric| self.show(metric));
+        Self { placement, ..self }
     }
 
     /// Also shows the metrics of the consistency check.
@@ -80,6 +102,8 @@ impl<E: Engine> Clone for Pages<E> {
             stopping: self.stopping.clone(),
             auto_split: self.auto_split,
             stall: self.stall.clone(),
+            machine: self.machine.clone(),
+            placement: self.placement.clone(),
         }
     }
 }

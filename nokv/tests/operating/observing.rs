@@ -1,0 +1,165 @@
+//! What operators observe on a real node: the values of its metrics, its slow requests, and its log file.
+//! The alerts on them are checked by `scripts/scenarios/prometheus.sh`.
+
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::SystemTime;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::node::{Node, get, serve, until};
+use crate::process;
+
+#[track_caller]
+fn does(node: &Node, line: &str) -> String {
+    let (code, out, said) = node.run(&format!("{line} --timeout 60").split(' ').collect::<Vec<_>>());
+    assert_eq!(code, 0, "{line}: {said}");
+    out
+}
+
+#[track_caller]
+fn metric(text: &str, series: &str) -> f64 {
+    text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')).expect(series).parse().unwrap()
+}
+
+fn now() -> f64 {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs_f64()
+}
+
+fn hang_up(process: u32) {
+    assert!(Command::new("kill").args(["-HUP", &process.to_string()]).status().unwrap().success());
+}
+
+fn until_logged(file: &Path, words: &str) {
+    until(words, || {
+        let log = fs::read_to_string(file).unwrap_or_default();
+        if log.contains(words) { Ok(()) } else { Err(log.into()) }
+    });
+}
+
+#[test]
+fn metrics_show_what_the_node_has_done() {
+    let (folder, before) = (TempDir::new().unwrap(), now());
+    let location = format!("file://{}", folder.path().join("backups").display());
+    let node = Node::start(&folder.path().join("data"), &["--backup-location", &location, "--gc-life", "7200"]);
+    // It has neither certificates nor a log file to reload.
+    hang_up(node.id());
+    for line in ["put a 1 --raw", "put b 2 --raw", "get a --raw", "snapshot create before", "backup create"] {
+        does(&node, line);
+    }
+    let text = get(&node.status, "/metrics").1;
+    let value = |series: &str| metric(&text, series);
+    for series in ["process_start_time_seconds", "nokv_clock_unix_seconds", "nokv_backup_last_success_unix_seconds"] {
+        assert!((before.floor()..now() + 3.0).contains(&value(series)), "{series}: {text}");
+    }
+    for (series, expected) in [
+        (concat!("nokv_build_info{version=\"", env!("CARGO_PKG_VERSION"), "\"}"), 1.0),
+        ("nokv_placement_leader", 1.0),
+        ("nokv_placement_stores{state=\"down\"}", 0.0),
+        ("nokv_placement_regions", 1.0),
+        ("nokv_placement_gc_life_seconds", 7_200.0),
+        ("nokv_log_dropped_total", 0.0),
+    ] {
+        assert_eq!(value(series), expected, "{series}");
+    }
+    for series in [
+        "process_cpu_seconds_total",
+        "process_resident_memory_bytes",
+        "process_open_fds",
+        "nokv_placement_timestamps_total",
+        "nokv_placement_safe_point_hold_age_seconds{holder=\"before\",kind=\"snapshot\"}",
+        "nokv_write_stage_seconds_sum{stage=\"disk\"}",
+        "nokv_write_stage_seconds_sum{stage=\"apply\"}",
+    ] {
+        assert!(value(series) > 0.0, "{series}");
+    }
+    assert!(value("nokv_write_stage_seconds_count{stage=\"latch\"}") >= 2.0);
+    assert!(value("nokv_disk_bytes{kind=\"free\"}") < value("nokv_disk_bytes{kind=\"total\"}"));
+}
+
+#[test]
+fn a_slow_request_is_listed_and_logged_and_sighup_reopens_the_log() {
+    let folder = TempDir::new().unwrap();
+    let [data, log, moved, value] = ["data", "node.log", "moved.log", "value"].map(|name| folder.path().join(name));
+    let flags = ["--slow-request-ms", "1", "--log-file", log.to_str().unwrap(), "--log-format", "json"];
+    let node = Node::start(&data, &flags);
+    until_logged(&log, "store started");
+    fs::rename(&log, &moved).unwrap();
+    hang_up(node.id());
+    until_logged(&log, "reopened the log file");
+
+    fs::write(&value, vec![b'v'; 1 << 20]).unwrap();
+    let mut found = Value::Null;
+    until("a write of a mebibyte takes a millisecond", || {
+        does(&node, &format!("put line\nbreak --raw --value-file {}", value.display()));
+        let slow = node.json(&["slow", "--limit", "1000"]);
+        let is_put = |it: &&Value| it["call"] == "RawPut" && it["outcome"] == "ok";
+        found = slow["requests"].as_array().unwrap().iter().find(is_put).cloned().ok_or(slow)?;
+        Ok(())
+    });
+    let fields = ["store_id", "key", "keys", "bytes", "user"].map(|field| found[field].clone());
+    assert_eq!(json!(fields), json!([1, r"line\nbreak", 1, (1 << 20) + 10, ""]));
+    assert!(found["disk_us"].as_u64() > Some(0) && found["disk_us"].as_u64() < found["total_us"].as_u64(), "{found}");
+    assert!(does(&node, "slow --limit 1000").lines().any(|line| line.ends_with(r"  line\nbreak")));
+    assert_eq!(does(&node, "slow --limit 1").lines().count(), 2);
+    assert!(node.run(&["slow", "--store", "9"]).2.contains("store 9 not found"));
+    node.stop();
+    let lines = fs::read_to_string(&log).unwrap();
+    let records: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    assert!(records.iter().any(|it| it["msg"] == "slow request" && it["key"] == found["key"]), "{lines}");
+}
+
+#[test]
+fn a_node_that_cannot_start_says_why_also_in_its_log_file() {
+    let folder = TempDir::new().unwrap();
+    let fails = |log: &Path| {
+        let flags = ["--addr", "127.0.0.1:0", "--log-file", log.to_str().unwrap()];
+        let output = serve(&folder.path().join("file/data"), &flags).output().unwrap();
+        assert_eq!(output.status.code(), Some(1));
+        String::from_utf8(output.stderr).unwrap()
+    };
+    fs::write(folder.path().join("file"), "").unwrap();
+    assert!(fails(&folder.path().join("missing/node.log")).contains("its directory must exist"));
+    let (log, said) = (folder.path().join("node.log"), fails(&folder.path().join("node.log")));
+    assert!(said.contains("file/data") && fs::read_to_string(log).unwrap().ends_with(&said), "{said}");
+}
+
+#[test]
+fn a_gateway_survives_sighup_and_counts_redis_commands() {
+    let folder = TempDir::new().unwrap();
+    let node = Node::start(folder.path(), &[]);
+    does(&node, "put a 1");
+    let mut command = process::nokv(&["gateway", "--addr", &node.address, "--timeout", "60"]);
+    command.args(["--redis", "127.0.0.1:0", "--http", "127.0.0.1:0"]).stdout(Stdio::piped()).stderr(Stdio::null());
+    let mut gateway = Ended(command.spawn().unwrap());
+    let lines = std::io::BufRead::lines(std::io::BufReader::new(gateway.0.stdout.take().unwrap()));
+    let ready: Vec<String> = lines.take(2).map(Result::unwrap).collect();
+    let address =
+        |name: &str| ready.iter().find_map(|line| line.split_once(&format!("{name} listening on "))).unwrap().1;
+    hang_up(gateway.0.id());
+    let mut redis = TcpStream::connect(address("redis")).unwrap();
+    redis.write_all(b"SET k v\r\nINCR k\r\nNOSUCH\r\nQUIT\r\n").unwrap();
+    redis.read_to_string(&mut String::new()).unwrap();
+    let text = get(address("http"), "/metrics").1;
+    for (series, expected) in [
+        ("nokv_gateway_redis_commands_total{command=\"set\"}", 1.0),
+        ("nokv_gateway_redis_commands_total{command=\"incr\"}", 1.0),
+        ("nokv_gateway_redis_errors_total", 2.0),
+        ("nokv_gateway_connections{protocol=\"http\"}", 1.0),
+    ] {
+        assert_eq!(metric(&text, series), expected, "{series}");
+    }
+    assert!(metric(&text, "nokv_gateway_redis_seconds_count") > 0.0 && !text.contains("nosuch"), "{text}");
+}
+
+struct Ended(std::process::Child);
+
+impl Drop for Ended {
+    fn drop(&mut self) {
+        process::end(&mut self.0);
+    }
+}

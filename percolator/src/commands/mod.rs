@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | `get.rs`, `batch_get.rs` | reads of keys that are known |
 //! | `scan.rs`, `scan_cursors.rs`, `large_values.rs` | reads of a range: its bounds, and the movement of the cursors |
+//! | `scan_visit.rs` | the same without copies, for a visitor |
 //! | `prewrite.rs`, `commit.rs` | the two phases |
 //! | `pessimistic_lock.rs`, `pessimistic_rollback.rs` | locking keys before their values are known; releasing them |
 //! | `batch_rollback.rs`, `cleanup.rs` | rolling a transaction back; the same if its lock has expired |
@@ -31,6 +32,7 @@ mod resolve_lock;
 mod scan;
 mod scan_cursors;
 mod scan_lock;
+mod scan_visit;
 mod txn_heart_beat;
 
 pub use batch_get::{BatchGet, BatchGetReply};
@@ -49,4 +51,5 @@ pub use prewrite::{CommitBy, LockConstraints, Prewrite, PrewriteReply};
 pub use resolve_lock::{FindTxnLocks, FindTxnLocksReply, ResolveLock};
 pub use scan::{OpenScan, Pair, Scan, ScanReply};
 pub use scan_lock::{ScanLock, ScanLockReply};
+pub use scan_visit::Visited;
 pub use txn_heart_beat::TxnHeartBeat;

@@ -2,11 +2,13 @@
 //! in `scan_cursors.rs`.
 
 use std::fmt;
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use nokv_engine::{KeyRange, ReadView};
 
 use super::scan_cursors::ScanCursors;
+use super::scan_visit::{Visit, Visited};
 use crate::{Found, Key, KeyError, ReadPoint, Reply, Result};
 
 /// Pairs for which there is room from the beginning. Growing step by step would copy each of the first ones several
@@ -107,6 +109,20 @@ impl<V: ReadView> OpenScan<'_, V> {
             reply.pairs.push(pair);
         }
         Ok(reply)
+    }
+
+    /// Lends the next pairs, user key and value, to `visitor` until it breaks; at most `keys_max` keys are looked at.
+    /// A lock that stops the read ends the scan.
+    ///
+    /// # Errors
+    /// See [`crate::Error`]; the scan is over then.
+    pub fn visit_step(
+        &mut self,
+        keys_max: usize,
+        visitor: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+    ) -> Result<Reply<Visited>> {
+        let bytes_max = if self.bytes_max == 0 { usize::MAX } else { self.bytes_max };
+        self.cursors.visit(Visit { keys_max, bytes_max, done: Visited::default(), visitor })
     }
 }
 

@@ -20,19 +20,19 @@ const KEYS_PER_STEP: usize = 1_024;
 const BLOCK_BYTES: usize = 1 << 10;
 
 pub(crate) struct ScanCursors<'v, V: ReadView + 'v> {
-    read: ReadPoint,
-    key_only: bool,
-    reverse: bool,
-    locks: Option<V::Cursor<'v>>,
-    records: V::Cursor<'v>,
+    pub(super) read: ReadPoint,
+    pub(super) key_only: bool,
+    pub(super) reverse: bool,
+    pub(super) locks: Option<V::Cursor<'v>>,
+    pub(super) records: V::Cursor<'v>,
     values: LargeValues<'v, V>,
     /// The encoded user key being decided. Invariant between turns: both cursors have left it.
-    key: Vec<u8>,
+    pub(super) key: Vec<u8>,
     /// The rest of the block in use.
     block: Cell<BytesMut>,
     /// Keys that may be decided in a step, and in this one.
     keys_max: usize,
-    keys_left: usize,
+    pub(super) keys_left: usize,
 }
 
 /// The newest visible record, copied out of the cursor.
@@ -181,6 +181,11 @@ impl<'v, V: ReadView> ScanCursors<'v, V> {
             self.records.next()?;
         }
         Ok(None)
+    }
+
+    /// Forward: to the next key, from any record of this one.
+    pub(super) fn leave_key(&mut self) -> Result<()> {
+        self.descend(false).map(drop)
     }
 
     /// Reverse: from the key's oldest record up to the key before. Returns the newest visible change on the way, if it

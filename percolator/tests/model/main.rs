@@ -6,6 +6,7 @@
 
 mod naive;
 mod stored;
+mod visit;
 
 use std::collections::BTreeSet;
 
@@ -15,6 +16,7 @@ use nokv_percolator::*;
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
 use proptest::sample::select;
+use visit::check_visit;
 
 /// In order; one is another's prefix, one fills its group.
 const KEYS: [&str; 4] = ["a", "ab", "abcdefgh", "b"];
@@ -315,6 +317,7 @@ impl Twins {
             let scan = Scan { range, read: read.clone(), limit, bytes_max: 0, key_only: false, reverse };
             assert_eq!(scan.execute(&view).unwrap(), ScanReply { pairs: expected.clone(), resume_at: None });
             self.read_in_pieces(&scan, &expected);
+            check_visit(&view, &scan, &expected);
         }
     }
 

@@ -31,16 +31,16 @@ MAY_USE = {
     "gateway": {"access", "client", "percolator", "proto", "spaces", "transport"},
     "backup": {"proto", "engine", "percolator"},
     "server": {"proto", "engine", "access", "transport", "percolator", "raftstore", "placement", "client", "backup",
-               "spaces"},
+               "spaces", "coprocessor"},
     "nokv": {"proto", "engine", "access", "embedded", "transport", "percolator", "raftstore", "placement", "client",
              "bench", "server", "topology", "gateway", "backup", "spaces"},
     "fuzz": {"proto", "engine", "access", "transport", "percolator", "raftstore", "placement", "client", "server",
              "topology", "spaces", "gateway", "backup", "coprocessor"},
     "sim": {"proto", "engine", "transport", "percolator", "raftstore", "placement", "client", "server", "backup",
-            "gateway", "spaces"},
+            "gateway", "spaces", "coprocessor"},
 }
 # What a crate's tests may use besides. The cores never see each other, not even there.
-TESTS_MAY_USE = {"client": {"engine"}, "bench": {"raftstore", "access"}}
+TESTS_MAY_USE = {"client": {"engine", "coprocessor"}, "bench": {"raftstore", "access"}}
 # The page that shows the same table.
 PAGE = "docs/design/architecture.md"
 # The cores see the seams of disk and network, never an implementation of them.

@@ -18,6 +18,7 @@
 //! * `gc_worker/`: garbage collection by itself, a turn at a time.
 //! * `consistency/`: the consistency check between the replicas of a region.
 //! * `newest_commit.rs`: the newest commit in a range, for the report of a recovery.
+//! * `read_pool.rs`: the threads of long reads; `low_priority.rs`: threads that give way to requests.
 //! * `resolved_ts_worker.rs`: up to which timestamps replicas may serve reads alone.
 //! * `restore/`: restoring backups: the coordinator, and the steps of a store.
 //! * `secure_listener.rs`: HTTP ports behind TLS.
@@ -48,10 +49,12 @@ pub mod executor;
 pub mod feed;
 pub mod fence;
 pub mod gc_worker;
+mod low_priority;
 pub mod newest_commit;
 pub mod oldest_lock;
 pub mod pd_client;
 pub mod placement;
+pub mod read_pool;
 pub mod region_ids;
 pub mod resolved_ts_worker;
 pub mod response_memory;

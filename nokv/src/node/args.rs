@@ -11,7 +11,7 @@ use nokv_topology::Topology;
 use nokv_transport::StoreId;
 
 use super::advertise::{self, is_everywhere};
-use super::options::{ExtraOptions, SLOW_REQUEST_MS, ids_of};
+use super::options::{ExtraOptions, READ_THREADS, SLOW_REQUEST_MS, ids_of};
 use super::parallelism::{CORES_MAX, Parallelism, RAFT_LOOPS_MAX};
 use super::placement_args::PlacementArgs;
 use super::replica_check::CheckArgs;
@@ -92,9 +92,12 @@ pub struct ServeArgs {
     /// Number of Raft threads; each owns a share of the regions [default: NOKV_RAFT_LOOPS, else 1]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(RAFT_LOOPS_MAX)))]
     raft_loops: Option<u16>,
-    /// Number of threads that serve requests, including reads [default: half of --cores, at least one]
+    /// Number of threads that serve requests, including short reads [default: half of --cores, at least one]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1_024))]
     rpc_threads: Option<u16>,
+    /// Number of low-priority threads for long scans and coprocessor requests [default: half of --cores, at least two]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1_024))]
+    read_threads: Option<u16>,
     /// Approximate size in MiB at which a region is split into parts of two thirds of that size; 0 = no automatic
     /// splits
     #[arg(long, value_name = "MIB", default_value_t = 144)]
@@ -142,9 +145,12 @@ impl ServeArgs {
 
     /// Threads that serve requests.
     pub fn rpc_threads(&self) -> usize {
+        usize::from(self.rpc_threads.unwrap_or(self.half_the_cores()))
+    }
+
+    fn half_the_cores(&self) -> u16 {
         // `options` reports a variable that is not valid.
-        let parallelism = self.parallelism().unwrap_or_else(|_| Parallelism::of_machine());
-        usize::from(self.rpc_threads.unwrap_or(parallelism.half_the_cores()))
+        self.parallelism().unwrap_or_else(|_| Parallelism::of_machine()).half_the_cores()
     }
 
     fn parallelism(&self) -> Result<Parallelism, NodeError> {
@@ -200,7 +206,11 @@ impl ServeArgs {
 
     /// What the node needs to know beside [`NodeOptions`].
     pub(crate) fn extra_options(&self) -> ExtraOptions {
-        ExtraOptions { check: self.check.options(), slow_request: Duration::from_millis(self.slow_request_ms.into()) }
+        ExtraOptions {
+            check: self.check.options(),
+            read_threads: self.read_threads.unwrap_or(self.half_the_cores().max(READ_THREADS)),
+            slow_request: Duration::from_millis(self.slow_request_ms.into()),
+        }
     }
 
     fn status(&self, listen: &str) -> Result<Option<String>, NodeError> {

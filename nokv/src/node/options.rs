@@ -35,6 +35,9 @@ const RESOLVED_TS_INTERVAL: Duration = Duration::from_secs(1);
 /// The default of `--slow-request-ms`.
 pub(super) const SLOW_REQUEST_MS: u32 = 300;
 
+/// Threads of the read pool, at least: with one, a long coprocessor request would hold up every other long read.
+pub(super) const READ_THREADS: u16 = 2;
+
 /// Options that [`NodeOptions`] cannot take: it is released with public fields, and must not gain any.
 #[derive(Clone, Debug)]
 pub(crate) struct ExtraOptions {
@@ -42,11 +45,17 @@ pub(crate) struct ExtraOptions {
     pub(super) check: CheckOptions,
     /// Duration from which a request is logged as slow; zero = never.
     pub(super) slow_request: Duration,
+    /// Threads of the read pool.
+    pub(super) read_threads: u16,
 }
 
 impl Default for ExtraOptions {
     fn default() -> Self {
-        Self { check: CheckOptions::default(), slow_request: Duration::from_millis(SLOW_REQUEST_MS.into()) }
+        Self {
+            check: CheckOptions::default(),
+            read_threads: READ_THREADS,
+            slow_request: Duration::from_millis(SLOW_REQUEST_MS.into()),
+        }
     }
 }
 

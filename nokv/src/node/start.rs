@@ -19,6 +19,7 @@ use nokv_server::executor::{Executor, OnFailure};
 use nokv_server::fence::{FenceService, RecoveryService, StoreDisk, announce_fence, discard_retired};
 use nokv_server::gc_worker::{GcMetrics, GcWorker};
 use nokv_server::placement::{BothInboxes, keep_log_backup};
+use nokv_server::read_pool::ReadPool;
 use nokv_server::region_ids::RegionIds;
 use nokv_server::resolved_ts_worker::ResolvedTsWorker;
 use nokv_server::restore::RestoreService;
@@ -229,6 +230,7 @@ impl Startup {
         let store = store.with_notifier(Arc::new(NotifyOnRuntime::here())).with_poller(Box::new(arrivals));
         let leaders = Arc::new(StoreLeaders::new(disk.book.clone(), Arc::new(handshake.clone()), options.tls.clone()));
         let executor = Executor::new(store.handle.clone(), options.executor, command_failure(on_fatal));
+        let executor = executor.with_read_pool(ReadPool::start(self.extra.read_threads).map_err(NodeError::Threads)?);
         let executor = role::with_time(executor.with_leaders(leaders.clone()), member.oracle.clone(), link);
         let admin = RegionAdmin::new(store.handle.clone(), member.ids.clone());
         let slow = Arc::new(SlowLog::new(self.extra.slow_request, log.clone()));

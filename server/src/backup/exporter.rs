@@ -122,7 +122,7 @@ impl<E: Engine> Exporter<E> {
             Ok::<_, BackupError>((found, file.map(|file| file.finish(&name, key.as_ref())).transpose()?, permit))
         };
         let (found, file, _permit) = match self.options.in_background {
-            true => super::low_priority::run(work).await.map_err(|it| BackupError::Unavailable(it.to_string()))??,
+            true => crate::low_priority::run(work).await.map_err(|it| BackupError::Unavailable(it.to_string()))??,
             false => work()?,
         };
         *next_read = began + self.options.rate.time_for(found.bytes_read as u64);

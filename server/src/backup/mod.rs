@@ -12,7 +12,6 @@
 //! | `copy.rs` | working through key ranges; progress; copying again after a range deletion |
 //! | `exporter.rs`, `read_range.rs` | a node's part: one file at a time, at a limited rate; the records of a range |
 //! | `rate.rs` | the rate limit, which can be changed |
-//! | `low_priority.rs` | the thread that reads and compresses a file |
 //! | `schedule.rs` | when a backup is due, by the schedule or after a range deletion; retention |
 //! | `metrics.rs` | the metrics of the log backup |
 //! | `live.rs`, `stores.rs` | [`Cluster`] over placement and gRPC; connections to stores, also for restores |
@@ -28,7 +27,6 @@ mod copy;
 mod error;
 mod exporter;
 mod live;
-mod low_priority;
 mod metrics;
 mod rate;
 mod read_range;

@@ -13,6 +13,8 @@
 //! | `admit.rs` | is this request for this peer; the order of region errors |
 //! | `authorized.rs`, `unrestricted.rs` | the executor on behalf of a caller: [`Authorized`]; and of its owner |
 //! | `read.rs` | get, batch get, scan |
+//! | `steps.rs` | scans, whose later steps run in the read pool |
+//! | `coprocessor/` | filters and aggregates over the rows of a region |
 //! | `export.rs` | the view from which a backup reads |
 //! | `replica.rs` | reads where this store follows: [`Leaders`] |
 //! | `resolved_ts.rs` | stale reads, which ask nobody: [`ResolvedTs`] |
@@ -41,7 +43,7 @@
 //! | `error.rs` | why there is no answer |
 //! | `tests/` | a store in memory: `order`, `bounds`, `latches`, `in_memory_locks`, `gc`, `counted`, |
 //! | | `destroy_range`, `full_disk`, `known_records`, `lock_waits`, `marks`, `raw_endings`, |
-//! | | `safe_point`, `unlocked_reads`, `activity`, `stages` |
+//! | | `safe_point`, `unlocked_reads`, `activity`, `stages`, `long_reads` |
 //!
 //! What was read or is about to be written is counted at its region (`nokv_raftstore::RegionLoad`), right where it is.
 //!
@@ -55,6 +57,7 @@ mod admit;
 mod authorized;
 mod budget;
 mod cluster_clock;
+mod coprocessor;
 mod deadlocks;
 mod delete_range;
 mod destroy_range;
@@ -81,6 +84,7 @@ mod resolved_ts;
 mod safe_point;
 mod scan_lock;
 mod sequence;
+mod steps;
 #[cfg(test)]
 pub(crate) mod tests;
 mod txn_status;
@@ -101,6 +105,7 @@ pub use self::activity::{ActivityTotals, TxnProgress};
 pub use self::authorized::Authorized;
 pub(crate) use self::authorized::{Caller, WritableKeys};
 use self::budget::Budget;
+pub use self::coprocessor::{Coprocess, CoprocessError, failpoints as coprocessor_failpoints};
 pub use self::deadlocks::DeadlockDetector;
 pub use self::delete_range::{DoomedRange, RangeKind};
 pub use self::error::ExecuteError;
@@ -121,6 +126,7 @@ pub use self::resolved_ts::{Claim, ResolvedTs};
 pub use self::safe_point::{SafePointKeeper, SafePointRefusal};
 pub use self::scan_lock::RegionLocks;
 pub use self::write::WriteCommand;
+use crate::read_pool::ReadPool;
 use crate::response_memory::CONTENT_BYTES_MAX;
 
 /// Called when this machine, and not a command, has failed: the node must stop at once, answering nobody.
@@ -194,6 +200,7 @@ pub struct Executor<E: Engine> {
     max_ts_sync: Arc<MaxTsSync>,
     lock_waits: Arc<LockWaits>,
     budget: Arc<Budget>,
+    read_pool: ReadPool,
     options: ExecutorOptions,
     leaders: Option<Arc<dyn Leaders>>,
     resolved: Arc<ResolvedTimestamps>,
@@ -217,6 +224,7 @@ impl<E: Engine> Executor<E> {
             max_ts_sync: Arc::new(MaxTsSync::new(None)),
             lock_waits: Arc::default(),
             budget,
+            read_pool: ReadPool::default(),
             options,
             leaders: None,
             resolved: Arc::default(),
@@ -248,6 +256,16 @@ impl<E: Engine> Executor<E> {
     /// The same, able to find deadlocks that lead over other stores.
     pub fn with_deadlock_detector(self, detector: Arc<dyn DeadlockDetector>) -> Self {
         Self { deadlock_detector: Some(detector), ..self }
+    }
+
+    /// The same, with long reads in `read_pool` instead of on the tasks of their requests.
+    pub fn with_read_pool(self, read_pool: ReadPool) -> Self {
+        Self { read_pool, ..self }
+    }
+
+    /// Where its long reads run.
+    pub fn read_pool(&self) -> &ReadPool {
+        &self.read_pool
     }
 
     /// The same, by another wall clock: raw keys end by it.
@@ -301,6 +319,7 @@ impl<E: Engine> Clone for Executor<E> {
             max_ts_sync: self.max_ts_sync.clone(),
             lock_waits: self.lock_waits.clone(),
             budget: self.budget.clone(),
+            read_pool: self.read_pool.clone(),
             options: self.options,
             leaders: self.leaders.clone(),
             resolved: self.resolved.clone(),

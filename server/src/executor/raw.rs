@@ -13,6 +13,7 @@ use nokv_raftstore::{RegionExt, RegionView, RequestContext};
 
 use super::raw_space::{RawSpace, RawValue};
 use super::read::{check_outset, clip};
+use super::steps::{Step, Steps};
 use super::{ExecuteError, Executor};
 use crate::response_memory::Growing;
 
@@ -137,27 +138,19 @@ impl<E: Engine> Executor<E> {
     ) -> Result<Vec<RawPair>, ExecuteError> {
         answer.room().await?;
         let view = self.raw_view_to_scan(context, space, range).await?;
-        let (mut lower, mut upper) = clip(&range.lower, &range.upper, &view.region);
-        let mut pairs = Vec::new();
-        let (bytes_before, now_ms) = (answer.bytes(), self.raw_now_ms(space));
-        while pairs.len() < range.limit {
-            let limit = range.limit - pairs.len();
-            let step = RawRange { lower: lower.clone(), upper: upper.clone(), limit, reverse: range.reverse };
-            let found = raw_step(&view.view, (space, now_ms), &step, self.options.read_step_bytes);
-            let (mut part, resume_at) = self.checked(found)?;
-            if key_only {
-                part.iter_mut().for_each(|(_, value)| *value = Bytes::new());
-            }
-            answer.add(part.len(), part.iter().map(|(key, value)| key.len() + value.len()).sum())?;
-            pairs.extend(part);
-            let Some(resume_at) = resume_at else { break };
-            *(if range.reverse { &mut upper } else { &mut lower }) = resume_at;
-            tokio::task::yield_now().await;
-            answer.room().await?;
-        }
+        let bytes_before = answer.bytes();
+        let steps = RawScanning { steps: self.raw_steps(view, space, range), key_only, pairs: Vec::new() };
+        let RawScanning { steps: RawSteps { view, .. }, pairs, .. } = self.run_steps(steps, answer).await?;
         let set_out = pairs.first().map_or(view.region.start_key.clone(), |(key, _)| space.kept(key.clone()));
         view.load().scanned(pairs.len(), answer.bytes() - bytes_before, &set_out);
         Ok(pairs)
+    }
+
+    /// The steps through the part of `range` that is the region's, as of now.
+    pub(super) fn raw_steps(&self, view: RegionView<E::View>, space: RawSpace, range: &RawRange) -> RawSteps<E::View> {
+        let (lower, upper) = clip(&range.lower, &range.upper, &view.region);
+        let (rest, as_of) = (RawRange { lower, upper, ..*range }, (space, self.raw_now_ms(space)));
+        RawSteps { view, as_of, rest, step_bytes: self.options.read_step_bytes }
     }
 
     /// A view of the region from whose keys the range sets out.
@@ -183,8 +176,47 @@ impl<E: Engine> Executor<E> {
     }
 }
 
+/// A raw range that is read step by step.
+pub(super) struct RawSteps<V> {
+    pub(super) view: RegionView<V>,
+    as_of: (RawSpace, u64),
+    /// What is still to be read.
+    rest: RawRange,
+    step_bytes: usize,
+}
+
+impl<V: ReadView> RawSteps<V> {
+    /// The next pairs, and whether they are the last.
+    pub(super) fn next_part(&mut self) -> nokv_percolator::Result<(Vec<RawPair>, bool)> {
+        let (pairs, resume_at) = raw_step(&self.view.view, self.as_of, &self.rest, self.step_bytes)?;
+        self.rest.limit -= pairs.len();
+        let Some(resume_at) = resume_at else { return Ok((pairs, true)) };
+        *(if self.rest.reverse { &mut self.rest.upper } else { &mut self.rest.lower }) = resume_at;
+        Ok((pairs, false))
+    }
+}
+
+/// A raw scan under way.
+struct RawScanning<V> {
+    steps: RawSteps<V>,
+    key_only: bool,
+    pairs: Vec<RawPair>,
+}
+
+impl<V: ReadView> Steps for RawScanning<V> {
+    fn step(&mut self) -> nokv_percolator::Result<Step> {
+        let (mut part, is_last) = self.steps.next_part()?;
+        if self.key_only {
+            part.iter_mut().for_each(|(_, value)| *value = Bytes::new());
+        }
+        let (pairs, bytes) = (part.len(), part.iter().map(|(key, value)| key.len() + value.len()).sum());
+        self.pairs.extend(part);
+        Ok(Step { pairs, bytes, is_last })
+    }
+}
+
 /// A part of a scan, as of `now_ms`, and the bound from which to go on if `bytes_max` ended it.
-pub(super) fn raw_step<V: ReadView>(
+fn raw_step<V: ReadView>(
     view: &V,
     (space, now_ms): (RawSpace, u64),
     range: &RawRange,

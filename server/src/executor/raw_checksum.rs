@@ -3,12 +3,12 @@
 
 use std::sync::LazyLock;
 
-use nokv_engine::Engine;
+use nokv_engine::{Engine, ReadView};
 use nokv_raftstore::RequestContext;
 
-use super::raw::raw_step;
+use super::raw::RawSteps;
 use super::raw_space::RawSpace;
-use super::read::clip;
+use super::steps::{Step, Steps};
 use super::{ExecuteError, Executor, RawRange};
 
 /// The polynomial of CRC-64/XZ (ECMA-182), lowest bit first.
@@ -41,6 +41,24 @@ pub fn crc64(parts: [&[u8]; 2]) -> u64 {
     !parts.into_iter().flatten().fold(u64::MAX, add)
 }
 
+/// A checksum under way.
+struct Summing<V> {
+    steps: RawSteps<V>,
+    sum: RawChecksum,
+}
+
+impl<V: ReadView> Steps for Summing<V> {
+    fn step(&mut self) -> nokv_percolator::Result<Step> {
+        let (pairs, is_last) = self.steps.next_part()?;
+        for (key, value) in &pairs {
+            self.sum.checksum ^= crc64([key, value]);
+            self.sum.pairs += 1;
+            self.sum.bytes += (key.len() + value.len()) as u64;
+        }
+        Ok(Step { pairs: 0, bytes: 0, is_last })
+    }
+}
+
 impl<E: Engine> Executor<E> {
     /// The checksum of several ranges, each clipped to the region; limits are not heeded.
     ///
@@ -55,24 +73,11 @@ impl<E: Engine> Executor<E> {
         let mut sum = RawChecksum::default();
         for range in ranges {
             let view = self.raw_view_to_scan(context, space, range).await?;
-            let (mut lower, upper) = clip(&range.lower, &range.upper, &view.region);
-            let as_of = (space, self.raw_now_ms(space));
-            let mut read_bytes = 0;
-            loop {
-                let step = RawRange { lower, upper: upper.clone(), limit: usize::MAX, reverse: false };
-                let found = raw_step(&view.view, as_of, &step, self.options.read_step_bytes);
-                let (pairs, resume_at) = self.checked(found)?;
-                for (key, value) in &pairs {
-                    sum.checksum ^= crc64([key, value]);
-                    sum.pairs += 1;
-                    read_bytes += key.len() + value.len();
-                }
-                let Some(resume_at) = resume_at else { break };
-                lower = resume_at;
-                tokio::task::yield_now().await;
-            }
-            sum.bytes += read_bytes as u64;
-            view.load().scanned(0, read_bytes, &range.lower);
+            let steps = self.raw_steps(view, space, &RawRange { limit: usize::MAX, reverse: false, ..range.clone() });
+            let summed = self.run_steps(Summing { steps, sum }, &mut self.answer()).await?;
+            let read_bytes = usize::try_from(summed.sum.bytes - sum.bytes).unwrap_or(usize::MAX);
+            summed.steps.view.load().scanned(0, read_bytes, &range.lower);
+            sum = summed.sum;
         }
         Ok(sum)
     }

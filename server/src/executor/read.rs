@@ -1,13 +1,14 @@
-//! Reads: on the calling task, without latches, without a log entry. A long one lets other tasks run in between, by
-//! what it looks at and not by what it finds, and goes on only where there is memory for what it finds.
+//! Reads: without latches, without a log entry. A long one is done in steps, by what it looks at and not by what it
+//! finds, and goes on only where there is memory for what it finds. Scans take their later steps in the read pool.
 //! A read waits for no write but those that chose their commit timestamp before it came and are not applied yet.
 
 use bytes::Bytes;
-use nokv_engine::{Engine, KeyRange};
+use nokv_engine::{Engine, KeyRange, ReadView};
 use nokv_percolator::{BatchGet, Blocked, Found, Get, KeyError, LockInfo, Pair, ReadPoint, Reply, Scan};
 use nokv_proto::metapb::Region;
 use nokv_raftstore::{RegionError, RegionExt, RegionView, RequestContext};
 
+use super::steps::{Step, Steps};
 use super::{ExecuteError, Executor};
 use crate::response_memory::Growing;
 use crate::statistics::KeyKind;
@@ -33,6 +34,38 @@ pub struct RegionScan {
 impl RegionScan {
     fn check(&self, region: &Region) -> Result<(), RegionError> {
         check_outset(region, &self.lower, &self.upper, self.reverse)
+    }
+}
+
+/// A scan under way.
+struct Scanning<V> {
+    view: RegionView<V>,
+    /// What is still to be read.
+    rest: RegionScan,
+    step_bytes: usize,
+    pairs: Vec<Pair>,
+}
+
+impl<V: ReadView> Steps for Scanning<V> {
+    fn step(&mut self) -> nokv_percolator::Result<Step> {
+        let RegionScan { lower, upper, read, limit, key_only, reverse } = &mut self.rest;
+        let step = Scan {
+            range: KeyRange::new(lower, upper),
+            read: read.clone(),
+            limit: *limit,
+            bytes_max: self.step_bytes,
+            key_only: *key_only,
+            reverse: *reverse,
+        };
+        let part = step.execute(&self.view.view)?;
+        let (pairs, bytes) = (part.pairs.len(), part.pairs.iter().map(Pair::bytes).sum());
+        self.pairs.extend(part.pairs);
+        *limit -= pairs;
+        let is_last = part.resume_at.is_none();
+        if let Some(resume_at) = part.resume_at {
+            *(if *reverse { upper } else { lower }) = resume_at.into_encoded();
+        }
+        Ok(Step { pairs, bytes, is_last })
     }
 }
 
@@ -151,37 +184,32 @@ impl<E: Engine> Executor<E> {
         }
         let mut answer = self.answer().of_scan();
         answer.room().await?;
+        let view = self.view_of_scan(context, scan).await?;
+        if let Err(error) = self.check_safe_point(scan.read.version) {
+            return Ok(Err(error));
+        }
+        let (lower, upper) = clip(&scan.lower, &scan.upper, &view.region);
+        let rest = RegionScan { lower, upper, read: scan.read.clone(), ..*scan };
+        let steps = Scanning { view, rest, step_bytes: self.options.read_step_bytes, pairs: Vec::new() };
+        let Scanning { view, rest, mut pairs, .. } = self.run_steps(steps, &mut answer).await?;
+        let set_out = if scan.reverse { &rest.upper } else { &rest.lower };
+        view.load().scanned(pairs.len(), answer.bytes(), set_out);
+        answer.finish(pairs.last_mut().map(|pair| &mut pair.key));
+        Ok(Ok(pairs))
+    }
+
+    /// The view from which this replica may serve a scan, as the leader or as a follower.
+    pub(super) async fn view_of_scan(
+        &self,
+        context: &RequestContext,
+        scan: &RegionScan,
+    ) -> Result<RegionView<E::View>, ExecuteError> {
         let view = match self.follower_view(context, scan.read.version, |region| scan.check(region)).await? {
             Some(view) => view,
             None => self.view_to_scan(context, scan).await?,
         };
         view.check_open(KeyRange::new(&scan.lower, &scan.upper))?;
-        if let Err(error) = self.check_safe_point(scan.read.version) {
-            return Ok(Err(error));
-        }
-        let (mut lower, mut upper) = clip(&scan.lower, &scan.upper, &view.region);
-        let mut pairs = Vec::new();
-        while pairs.len() < scan.limit {
-            let step = Scan {
-                range: KeyRange::new(&lower, &upper),
-                read: scan.read.clone(),
-                limit: scan.limit - pairs.len(),
-                bytes_max: self.options.read_step_bytes,
-                key_only: scan.key_only,
-                reverse: scan.reverse,
-            };
-            let part = self.checked(step.execute(&view.view))?;
-            answer.add(part.pairs.len(), part.pairs.iter().map(Pair::bytes).sum())?;
-            pairs.extend(part.pairs);
-            let Some(resume_at) = part.resume_at else { break };
-            *(if scan.reverse { &mut upper } else { &mut lower }) = resume_at.into_encoded();
-            tokio::task::yield_now().await;
-            answer.room().await?;
-        }
-        let set_out = if scan.reverse { &upper } else { &lower };
-        view.load().scanned(pairs.len(), answer.bytes(), set_out);
-        answer.finish(pairs.last_mut().map(|pair| &mut pair.key));
-        Ok(Ok(pairs))
+        Ok(view)
     }
 
     /// An answer to be filled, step by step.

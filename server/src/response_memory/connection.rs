@@ -112,6 +112,11 @@ impl Connection {
         self.has_room_for(State::Unsent) && self.has_room_for(State::Unfinished) || first && has_nothing()
     }
 
+    /// The permit that [`Connection::room`] would give without waiting.
+    pub(super) fn try_beyond(&self) -> Option<OwnedSemaphorePermit> {
+        self.has_room_for(State::Unsent).then(|| self.node.beyond.clone().try_acquire_owned().ok()).flatten()
+    }
+
     /// Waits for room. Whoever is given a permit needs none as long as it is held.
     ///
     /// # Errors
@@ -199,6 +204,10 @@ pub(super) struct Count {
 impl Count {
     pub(super) fn new(connection: Arc<Connection>, state: State) -> Self {
         Self { connection, state, bytes: 0 }
+    }
+
+    pub(super) fn connection(&self) -> &Connection {
+        &self.connection
     }
 
     /// The limits of one response: the bytes of its keys and values, and all its memory.

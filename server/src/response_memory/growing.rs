@@ -78,6 +78,29 @@ impl Growing {
         Ok(())
     }
 
+    /// Takes the response to a thread that does not know its connection; put it back afterwards.
+    pub(crate) fn for_other_thread(&mut self) -> Self {
+        if self.count.is_none() {
+            self.count = current().map(|connection| Count::new(connection, State::Unfinished));
+        }
+        std::mem::replace(self, Self::new(0))
+    }
+
+    /// As [`Growing::room`] on such a thread, which must not wait: whether there is room now.
+    pub(crate) fn try_room(&mut self) -> bool {
+        if self.beyond.is_some() {
+            return true;
+        }
+        let Some(connection) = self.count.as_ref().map(Count::connection) else {
+            return self.memory <= IN_PROCESS_BYTES_MAX;
+        };
+        if connection.has_room(self.memory == 0) {
+            return true;
+        }
+        self.beyond = connection.try_beyond();
+        self.beyond.is_some()
+    }
+
     /// Lets another response go beyond the bound, because this one holds nothing and is about to wait.
     pub(crate) fn release_room(&mut self) {
         self.beyond = None;

@@ -198,7 +198,7 @@ calls! {
     raw_get "RawGet", raw_put "RawPut", raw_delete "RawDelete", raw_scan "RawScan",
     raw_batch_get "RawBatchGet", raw_batch_put "RawBatchPut", raw_batch_delete "RawBatchDelete",
     raw_batch_scan "RawBatchScan", raw_compare_and_swap "RawCompareAndSwap", raw_get_key_ttl "RawGetKeyTTL",
-    raw_checksum "RawChecksum",
+    raw_checksum "RawChecksum", coprocessor "Coprocessor",
 }
 
 #[cfg(test)]

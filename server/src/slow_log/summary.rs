@@ -3,7 +3,7 @@
 
 use nokv_proto::kvrpcpb::{self, Context};
 use nokv_proto::nokvpb::SlowRequest;
-use nokv_proto::tinykvpb;
+use nokv_proto::{coprocessor, tinykvpb};
 
 /// Bytes of the first key that are kept.
 const KEY_BYTES_MAX: usize = 64;
@@ -80,6 +80,7 @@ summarize! {
     kvrpcpb::GetRequest: |it| it.version, keys([&it.key]);
     kvrpcpb::BatchGetRequest: |it| it.version, keys(&it.keys);
     kvrpcpb::ScanRequest: |it| it.version, keys([&it.start_key]);
+    coprocessor::Request: |it| it.start_ts, keys(it.ranges.iter().map(|it| &it.start));
     kvrpcpb::ScanLockRequest: |it| it.max_version, keys([&it.start_key]);
     kvrpcpb::PrewriteRequest: |it| it.start_version, it.mutations.iter().map(|it| (&it.key, it.value.len()));
     tinykvpb::PrewriteRequest: |it| it.start_version, it.mutations.iter().map(|it| (&it.key, it.value.len()));

@@ -11,6 +11,7 @@ mod in_memory_locks;
 mod known_records;
 mod latches;
 mod lock_waits;
+pub(crate) mod long_reads;
 mod marks;
 mod order;
 mod raw_endings;

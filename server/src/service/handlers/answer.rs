@@ -1,7 +1,7 @@
 //! What all responses have in common: a place for a region error, and a way to see what kind of answer they are.
 //! A response has a region error or an answer, never both; that is decided here, once for all calls.
 
-use nokv_proto::{errorpb, kvrpcpb, tinykvpb};
+use nokv_proto::{coprocessor, errorpb, kvrpcpb, tinykvpb};
 use tonic::Status;
 
 use super::region_error::{self, KeySpace};
@@ -94,4 +94,5 @@ answer!(kvrpcpb::RawBatchGetResponse, self => false);
 answer!(kvrpcpb::RawBatchPutResponse, self => !self.error.is_empty());
 answer!(kvrpcpb::RawBatchDeleteResponse, self => !self.error.is_empty());
 answer!(kvrpcpb::RawBatchScanResponse, self => false);
+answer!(coprocessor::Response, self => self.locked.is_some() || !self.other_error.is_empty());
 answer!(tinykvpb::RawScanResponse, self => !self.error.is_empty());

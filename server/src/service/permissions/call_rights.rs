@@ -144,9 +144,8 @@ fn tikv(method: &str) -> Option<Needs> {
 fn tinykv(method: &str) -> Option<Needs> {
     Some(match method {
         "KvGet" | "KvScan" | "KvPrewrite" | "KvCommit" | "KvCheckTxnStatus" | "KvBatchRollback" | "KvResolveLock"
-        | "RawGet" | "RawPut" | "RawDelete" | "RawScan" => Needs::Keys,
+        | "RawGet" | "RawPut" | "RawDelete" | "RawScan" | "Coprocessor" => Needs::Keys,
         "Raft" | "Snapshot" => Needs::Node,
-        "Coprocessor" => ADMIN,
         _ => return None,
     })
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use nokv_access::{Action, KeySpace, Rights};
 use nokv_proto::kvrpcpb::{self, KeyError, LockInfo};
-use nokv_proto::{errorpb, tinykvpb};
+use nokv_proto::{coprocessor, errorpb, tinykvpb};
 
 use crate::service::handlers::answer::Answer;
 
@@ -106,6 +106,12 @@ revealing! {
         kvrpcpb::RawBatchPutResponse, kvrpcpb::RawBatchDeleteResponse, kvrpcpb::RawBatchScanResponse,
         kvrpcpb::RawCasResponse, kvrpcpb::RawGetKeyTtlResponse, kvrpcpb::RawChecksumResponse,
         tinykvpb::CheckTxnStatusResponse, tinykvpb::RawScanResponse, kvrpcpb::GcResponse, kvrpcpb::ScanLockResponse;
+}
+
+impl Revealing for coprocessor::Response {
+    fn locks(&mut self) -> Vec<&mut LockInfo> {
+        self.locked.iter_mut().collect()
+    }
 }
 
 impl Revealing for kvrpcpb::CheckTxnStatusResponse {

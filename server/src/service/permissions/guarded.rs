@@ -245,7 +245,11 @@ fn admitted<'a, Q: Guarded + Message, A: Revealing>(
 
 /// The name of a call in the audit log, from the name of its request's type.
 fn call_name(request: &str) -> &str {
-    request.rsplit("::").next().unwrap_or_default().trim_end_matches("Request")
+    match request.rsplit("::").next().unwrap_or_default() {
+        // `coprocessor.Request`.
+        "Request" => "Coprocessor",
+        name => name.trim_end_matches("Request"),
+    }
 }
 
 /// For who may not write everything: others' locks are finished by this node, and never shown.

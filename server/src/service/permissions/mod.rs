@@ -19,6 +19,8 @@
 
 mod admit;
 mod call_rights;
+#[cfg(test)]
+mod coprocessor_tests;
 mod foreign_locks;
 mod guarded;
 mod looked_at;

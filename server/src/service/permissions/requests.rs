@@ -7,7 +7,7 @@ use nokv_access::{Action, KeySpace, Right};
 use nokv_engine::ShownKey;
 use nokv_proto::errors::released::SEE_AUTH_CHECK;
 use nokv_proto::kvrpcpb::{self, Mutation, Op};
-use nokv_proto::tinykvpb;
+use nokv_proto::{coprocessor, tinykvpb};
 use tonic::Status;
 
 use super::admit::check_right;
@@ -150,6 +150,9 @@ guarded! {
 guarded! {
     kvrpcpb::ScanRequest: |it, rights| {
         check_scan(&May(rights, READ.0, READ.1), &it.start_key, &it.end_key, it.reverse)
+    };
+    coprocessor::Request: |it, rights| {
+        it.ranges.iter().try_for_each(|range| May(rights, READ.0, READ.1).range(&range.start, &range.end))
     };
     kvrpcpb::PrewriteRequest: |it, rights| {
         check_mutations(rights, &it.mutations)?;

@@ -4,14 +4,16 @@
 //! | file | what |
 //! | --- | --- |
 //! | `compat.rs` | TinyKV's messages, converted to kvproto's and back |
+//! | `coprocessor.rs` | the coprocessor's request and response |
 
 pub(super) mod compat;
+pub(super) mod coprocessor;
 
 use std::fmt;
 use std::sync::Arc;
 
 use nokv_engine::Engine;
-use nokv_proto::coprocessor;
+use nokv_proto::coprocessor::{Request as CoprocessorRequest, Response as CoprocessorResponse};
 use nokv_proto::kvrpcpb::{
     BatchRollbackRequest, BatchRollbackResponse, CommitRequest, CommitResponse, GetRequest, GetResponse,
     PrewriteResponse, RawDeleteRequest, RawDeleteResponse, RawGetRequest, RawGetResponse, RawPutRequest,
@@ -125,7 +127,7 @@ impl<E: Engine> TinyKv for TinyKvService<E> {
         Err(self.raft.refuse_snapshot_stream())
     }
 
-    async fn coprocessor(&self, _request: Request<coprocessor::Request>) -> Answered<coprocessor::Response> {
-        Err(Status::unimplemented("Coprocessor is not supported; read with KvScan"))
+    async fn coprocessor(&self, request: Request<CoprocessorRequest>) -> Answered<CoprocessorResponse> {
+        serve!(self, coprocessor, request, coprocessor::coprocess).or_else(coprocessor::in_response)
     }
 }

@@ -18,7 +18,7 @@ END
 # The commit of the release from which a rolling upgrade must work.
 readonly PREVIOUS_RELEASE=6e9c5a3
 ALL=(advisories seeds serializable gateways mutations recoveries damage wire redis-suite http-suite compat-tls)
-ALL+=(redis-differential restores embedded-isolation large-flush)
+ALL+=(redis-differential restores embedded-isolation large-flush coprocessor)
 for script in scripts/scenarios/*.sh; do
   ALL+=("$(basename "$script" .sh)")
 done
@@ -76,6 +76,7 @@ run() {
     seeds) "${NOKV_BIN%/*}/nokv-sim" --seeds 360..10360 --jobs "$(nproc)" ;;
     serializable) "${NOKV_BIN%/*}/nokv-sim" --scenarios serializable --seeds 0..10000 --seconds 3 --jobs "$(nproc)" ;;
     gateways) "${NOKV_BIN%/*}/nokv-sim" --scenarios gateways --seeds 0..2000 --jobs "$(nproc)" ;;
+    coprocessor) "${NOKV_BIN%/*}/nokv-sim" --scenarios coprocessor --seeds 0..2000 --jobs "$(nproc)" ;;
     mutations) "${NOKV_BIN%/*}/nokv-sim" --mutations ;;
     recoveries) cargo test --package nokv-sim --all-features --locked --test recoveries -- --ignored ;;
     restores) cargo test --package nokv-sim --all-features --locked --test restores -- --ignored ;;

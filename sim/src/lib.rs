@@ -40,6 +40,7 @@
 //! | [`gateways`] | real gateways as the clients, with Redis and HTTP users |
 //! | [`backups`] | full and incremental backups, each compared with a read at its timestamp |
 //! | [`checkers`] | checkers of their histories; pure, each tested with an anomaly of its kind |
+//! | [`coprocessor`] | scenarios with coprocessor requests over a table of accounts |
 //! | [`invariants`] | invariants at every moment, checked from outside; one file a rule |
 //! | [`isolation`] | scenarios with serializable transactions |
 //! | [`mutations`] | mistakes switched on in the code under test, and the seeds until they are found |
@@ -65,6 +66,7 @@
 pub mod backups;
 pub mod checkers;
 pub mod cli;
+pub mod coprocessor;
 pub mod faults;
 pub mod gateways;
 pub mod invariants;

@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use nokv_client::failpoints as validation;
 use nokv_engine::failpoint;
 use nokv_gateway::testing::failpoints as gateway;
+use nokv_server::executor::coprocessor_failpoints as coprocessor;
 
 /// A mistake to find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +28,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 72] = [
+pub const MUTATIONS: [Mutation; 76] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -77,6 +78,10 @@ pub const MUTATIONS: [Mutation; 72] = [
     mutation(failpoint::FEED_RESOLVES_EARLY, "server: feed", 30),
     mutation(failpoint::FEED_IGNORES_MIN_COMMIT_TS, "server: feed", 30),
     mutation(failpoint::FEED_VIEW_BEFORE_REGISTERING, "server: feed", 30),
+    mutation(coprocessor::IGNORE_LOCKS, "server: coprocessor", 6),
+    mutation(coprocessor::CLIP_TO_ANY_EPOCH, "server: coprocessor", 6),
+    mutation(coprocessor::KEEP_MAX_TS, "server: coprocessor", 30),
+    mutation(coprocessor::IGNORE_SAFE_POINT, "server: coprocessor", 30),
     mutation(failpoint::FORGET_TIMESTAMP_BOUND, "placement: clock", 200),
     mutation(failpoint::BEGIN_AT_NEW_LEADERS_CLOCK, "server: placement", 200),
     mutation(failpoint::RAISE_BOUND_BEFORE_DURABLE, "server: placement", 400),
@@ -144,6 +149,7 @@ pub fn find(mutation: &Mutation, seconds: u64) -> Option<(u64, String)> {
             "server: backup" => Scenario::of(&crate::backups::scenarios(), seed),
             "server: lock waits" => Scenario::of(&LOCKING, seed),
             "server: feed" => Scenario::of(&crate::scenario::FEEDS, seed),
+            "server: coprocessor" => Scenario::of(&crate::coprocessor::COPROCESSOR, seed),
             "server: belonging" => Scenario::of(&STRANGE, seed),
             "client: validate" => Scenario::of(&crate::isolation::SERIALIZABLE, seed),
             place if place.starts_with("gateway") => Scenario::of(&crate::gateways::GATEWAYS, seed),

@@ -327,6 +327,7 @@ impl Scenario {
             .chain(FEEDS)
             .chain(crate::isolation::SERIALIZABLE)
             .chain(crate::gateways::GATEWAYS)
+            .chain(crate::coprocessor::COPROCESSOR)
             .chain(crate::zones::scenarios())
             .chain(crate::settings::scenarios())
             .chain(crate::replica_checks::scenarios())

@@ -111,7 +111,8 @@ impl Faults {
         let mut random = Random::new(world.options.seed, "changes");
         world.weather.lock().old_maps_permille = if scenario.unreliable { random.below(400) } else { 0 };
         if scenario.splits {
-            tasks.spawn(splits::request(world.clone(), scenario.has_gateways(), random.fork()));
+            let at_stored_keys = scenario.has_gateways() || scenario.has_coprocessor();
+            tasks.spawn(splits::request(world.clone(), at_stored_keys, random.fork()));
         }
         if scenario.members {
             tasks.spawn(members::change(world.clone(), random.fork()));

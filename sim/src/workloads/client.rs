@@ -61,10 +61,13 @@ impl Actor {
         let workloads = workloads.clone();
         let other = Arc::new(TikvClient::new(&workloads.world, link.clone(), number));
         let go = workloads.scenario.has_go_clients().then(|| GoClient::new(workloads.clone(), other.clone()));
+        let own_link = link.clone();
         let task = tokio::spawn(async move {
             while !workloads.stopping.load(Ordering::Relaxed) {
                 if workloads.scenario.isolation().is_some() {
                     workloads.operate_isolated(&client, &other, &mut random).await;
+                } else if workloads.scenario.has_coprocessor() {
+                    workloads.operate_on_table(&client, &own_link, &mut random).await;
                 } else if let Some(go) = go.as_ref().filter(|_| random.chance(900)) {
                     workloads.operate_beside_go(&client, go, &mut random).await;
                 } else if random.chance(100) {

@@ -10,6 +10,7 @@
 //! | `bank.rs`, `append.rs`, `sequential.rs` | transactions over regions |
 //! | `locking.rs` | the bank's transfers under pessimistic locks |
 //! | `isolation.rs` | serializable transactions over keys and ranges, in scenarios of their own |
+//! | `table.rs` | coprocessor requests over a table of accounts, in scenarios of their own |
 //! | `long_reads.rs` | snapshots that are kept for long |
 //! | `pushes.rs`, `tikv_client.rs` | operations of TiKV's clients alone, and one of them; readers whose clock is fast |
 //! | `ledgers.rs`, `go/` | transfers of a client that behaves as client-go does, and of the production client |
@@ -29,6 +30,7 @@ mod pushes;
 mod raw;
 mod register;
 mod sequential;
+mod table;
 mod tikv_client;
 
 use std::sync::Arc;
@@ -41,7 +43,7 @@ use nokv_proto::errors::ErrorCode;
 use crate::gateways::{Gateways, clear_locks};
 use crate::random::Random;
 use crate::scenario::Scenario;
-use crate::world::World;
+use crate::world::{ClientLink, World};
 
 pub use append::Lists;
 pub use bank::Bank;
@@ -75,6 +77,7 @@ pub struct Workloads {
     inserts: Inserts,
     raw_keys: RawKeys,
     isolated: isolation::Isolated,
+    table: table::Table,
     unique: AtomicU64,
 }
 
@@ -102,6 +105,7 @@ impl Workloads {
             inserts: Inserts::default(),
             raw_keys: RawKeys::default(),
             isolated: isolation::Isolated::default(),
+            table: table::Table::default(),
             unique: AtomicU64::new(0),
         })
     }
@@ -117,6 +121,9 @@ impl Workloads {
         }
         if self.gateways.is_some() {
             return Ok(());
+        }
+        if self.scenario.has_coprocessor() {
+            return table::Table::create(client).await;
         }
         self.bank.open_accounts(client).await
     }
@@ -164,6 +171,12 @@ impl Workloads {
         self.world.counts.operations.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// One operation in a scenario of [`crate::coprocessor`].
+    async fn operate_on_table(&self, client: &Client, link: &ClientLink, random: &mut Random) {
+        self.table.operate(self, client, link, random).await;
+        self.world.counts.operations.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// True during a spell of reads: one of three, of a length that the seed decides.
     fn only_reads(&self) -> bool {
         let spell_ms = 1_000 + self.world.options.seed % 4_000;
@@ -188,6 +201,9 @@ impl Workloads {
         }
         if self.gateways.is_some() {
             return clear_locks(&self.world, client).await;
+        }
+        if self.scenario.has_coprocessor() {
+            return table::Table::read_all(client).await;
         }
         self.registers.read_all(self, client).await?;
         self.bank.read_all(self, client).await?;

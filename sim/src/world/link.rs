@@ -8,11 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nokv_client::{FeedStream, Reply, Rpc, RpcError};
-use nokv_proto::errors;
-use nokv_proto::kvrpcpb;
 use nokv_proto::nokvpb::SubscribeRequest;
 use nokv_proto::tikvpb::tikv_server::Tikv as _;
 use nokv_proto::tinykvpb::tiny_kv_server::TinyKv as _;
+use nokv_proto::{coprocessor, errors, kvrpcpb};
 use nokv_transport::StoreId;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -82,6 +81,16 @@ impl ClientLink {
     /// do. The client never asks for that, but has to handle a store that refuses its commit timestamp.
     pub fn allow_pushes(&self) {
         self.allows_pushes.store(true, Ordering::Relaxed);
+    }
+
+    /// TinyKV's `Coprocessor`, which the production client does not call.
+    pub(crate) async fn coprocessor(
+        &self,
+        address: &str,
+        request: coprocessor::Request,
+    ) -> Result<coprocessor::Response, RpcError> {
+        let serve = |node: Arc<Node>, request| async move { node.service.coprocessor(Request::new(request)).await };
+        self.call(address, "coprocessor", request, serve).await
     }
 
     fn is_dead(&self) -> bool {

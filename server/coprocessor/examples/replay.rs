@@ -55,7 +55,7 @@ fn replay(record: &Record) -> Result<()> {
     Ok(())
 }
 
-/// A response without what the protocol leaves open: the tags of datums, chunks, the order of hashes, and messages.
+/// A response without what the protocol leaves open: the tags of datums, chunks, the order of hashes, and warnings.
 fn meaning(tp: i64, request: &[u8], response: &[u8]) -> Result<String> {
     if tp == TYPE_DAG {
         let decoded = tipb::SelectResponse::decode(response)?;

@@ -86,6 +86,7 @@ impl<'a> Compiler<'a> {
         let (position, column) = position
             .and_then(|position| Some((position, self.columns.get(position)?)))
             .ok_or(Error::Malformed("an expression refers to a column that is not scanned"))?;
+        // As in TinySQL, only a function sees the padding: a sort key, a group or an aggregate does not.
         let expression = match column.char_length {
             Some(length) if self.pads_char && self.depth > 1 => Expression::PaddedColumn(position, length),
             _ => Expression::Column(position),

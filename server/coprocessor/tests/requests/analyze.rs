@@ -1,6 +1,5 @@
 //! The statistics of seeded data, against what is known exactly of that data.
 //! Histograms and counts must be exact; sketches and samples must have the properties that estimates rely on.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,14 +1,10 @@
 //! Seeded queries over seeded tables and indexes, against a naive evaluator that never sees an encoded byte.
 //! The evaluator can be given a bug, and each of these must show as a difference: the cases reach every such rule.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing)]
-
-mod generate;
-mod naive;
 
 use std::collections::BTreeSet;
 
-use generate::{Case, SIGNATURES};
-use naive::{Answer, BUGS, Bug, Naive};
+use crate::generate::{Case, SIGNATURES};
+use crate::naive::{Answer, BUGS, Bug, Naive};
 use nokv_coprocessor::testing::rows;
 use nokv_coprocessor::tipb::SelectResponse;
 use nokv_coprocessor::{Request, TYPE_DAG};

@@ -1,6 +1,5 @@
 //! What is malformed, unknown or beyond a limit is an error, never a crash or a partial result.
 //! Also the cases that the model does not generate: failing sources, foreign data, padding, unsigned handles.
-#![allow(clippy::unwrap_used)]
 
 use std::ops::ControlFlow;
 

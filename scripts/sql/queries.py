@@ -49,7 +49,7 @@ class Generator(random.Random):
         if shape == 4 and kind == "int":
             return f"length({self.term('text', depth - 1)})"
         if shape == 4 and kind == "real":
-            return f"({self.term(kind, depth - 1)} / {self.choice(['0e0', '2e0', '0.5e0'])})"
+            return f"({self.term(kind, depth - 1)} / {self.choice([0.0, 2.0, 0.5])})"
         return self.column(kind)
 
     def operand(self, kind: str, depth: int) -> str:

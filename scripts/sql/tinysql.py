@@ -70,10 +70,8 @@ class Session:
 
 
 def literal(value: object) -> str:
-    """A value in SQL. TinySQL takes a number with a point but no exponent for a decimal, which it does not have."""
-    if value is None:
-        return "null"
-    return f"{value}e0" if isinstance(value, float) else repr(value)
+    """NULL, a number, or a string without quotes and backslashes, in SQL."""
+    return "null" if value is None else repr(value)
 
 
 def ordered(number: int) -> bytes:

@@ -106,6 +106,10 @@ pub struct ServeArgs {
     /// continue. 0 = no reserve [default: 5% of the disk, at most 4096; up to 10% of a disk smaller than 5 GiB]
     #[arg(long, value_name = "MIB")]
     disk_reserve_mib: Option<u32>,
+    /// Maximum writes per second to one key; further writes are rejected with server_is_busy, and clients retry. 0 = no
+    /// limit
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    max_writes_per_key: u32,
     /// Idle time after which a region hibernates, in seconds; 0 = never
     #[arg(long, value_name = "SECONDS", default_value_t = 10,
           value_parser = clap::value_parser!(u32).range(0..=86_400))]
@@ -210,6 +214,7 @@ impl ServeArgs {
             check: self.check.options(),
             read_threads: self.read_threads.unwrap_or(self.half_the_cores().max(READ_THREADS)),
             slow_request: Duration::from_millis(self.slow_request_ms.into()),
+            writes_per_key_max: self.max_writes_per_key,
         }
     }
 

@@ -47,6 +47,8 @@ pub(crate) struct ExtraOptions {
     pub(super) slow_request: Duration,
     /// Threads of the read pool.
     pub(super) read_threads: u16,
+    /// Writes of one key in a second; 0 = no limit.
+    pub(super) writes_per_key_max: u32,
 }
 
 impl Default for ExtraOptions {
@@ -55,6 +57,7 @@ impl Default for ExtraOptions {
             check: CheckOptions::default(),
             read_threads: READ_THREADS,
             slow_request: Duration::from_millis(SLOW_REQUEST_MS.into()),
+            writes_per_key_max: 0,
         }
     }
 }

@@ -231,6 +231,7 @@ impl Startup {
         let leaders = Arc::new(StoreLeaders::new(disk.book.clone(), Arc::new(handshake.clone()), options.tls.clone()));
         let executor = Executor::new(store.handle.clone(), options.executor, command_failure(on_fatal));
         let executor = executor.with_read_pool(ReadPool::start(self.extra.read_threads).map_err(NodeError::Threads)?);
+        let executor = executor.with_writes_per_key_max(self.extra.writes_per_key_max);
         let executor = role::with_time(executor.with_leaders(leaders.clone()), member.oracle.clone(), link);
         let admin = RegionAdmin::new(store.handle.clone(), member.ids.clone());
         let slow = Arc::new(SlowLog::new(self.extra.slow_request, log.clone()));

@@ -130,3 +130,51 @@ fn commit_records_are_in_small_tables_so_that_no_compaction_writes_all_of_them_a
     let tables = engine.text_property(Cf::Write, "rocksdb.num-files-at-level6").unwrap().unwrap();
     assert!(tables.parse::<u32>().unwrap() >= 3, "{tables} tables of 16 MiB in all");
 }
+
+#[test]
+fn the_listed_files_are_those_on_disk_and_flushes_and_compactions_are_counted() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = filled(directory.path());
+    assert_eq!(engine.activity().unwrap(), Default::default());
+    for keys in [&[b"a", b"b", b"c"][..], &[b"b"]] {
+        let mut batch = WriteBatch::new();
+        keys.iter().for_each(|key| batch.put(Cf::Raw, *key, &[7; 8192]));
+        engine.write(&batch, false).unwrap();
+        engine.flush().unwrap();
+    }
+    let flushed = engine.activity().unwrap();
+    assert_eq!((flushed.flushes, flushed.flushes_pending, flushed.compactions), (3, 0, 0));
+    assert_eq!(flushed.score_max, 0.5, "two of the four tables at which level 0 is compacted");
+    engine.compact(Cf::Raw, KeyRange::ALL);
+    let compacted = engine.activity().unwrap();
+    assert!(compacted.flushes == 3 && compacted.compactions > 0, "{compacted:?}");
+
+    let on_disk = |name: String| std::fs::metadata(engine.directory().join(name)).unwrap().len();
+    let tables = engine.table_files().unwrap();
+    assert_eq!(
+        tables.iter().map(|it| (it.cf, it.level > 0)).collect::<Vec<_>>(),
+        [(Cf::Write, false), (Cf::Raw, true)]
+    );
+    tables.iter().for_each(|table| assert_eq!(table.bytes, on_disk(format!("{:06}.sst", table.number))));
+    let blobs = engine.blob_files().unwrap();
+    blobs.iter().for_each(|blob| assert_eq!(blob.bytes, on_disk(blob.name())));
+    let blobs: Vec<_> = blobs.iter().map(|blob| (blob.cf, blob.values, blob.garbage_bytes > 0)).collect();
+    assert_eq!(blobs, [(Cf::Raw, 3, true), (Cf::Raw, 1, false)]);
+}
+
+#[test]
+fn a_block_misses_the_cache_once_and_then_hits_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = filled(directory.path());
+    engine.flush().unwrap();
+    let read = || {
+        let before = engine.activity().unwrap();
+        engine.view().get(Cf::Write, &500u32.to_be_bytes()).unwrap().unwrap();
+        let after = engine.activity().unwrap();
+        (after.cache_hits - before.cache_hits, after.cache_misses - before.cache_misses)
+    };
+    assert!(read().1 > 0);
+    let (hits, misses) = read();
+    assert!(hits > 0 && misses == 0, "{hits} hits, {misses} misses");
+    assert_eq!(read(), (hits, 0));
+}

@@ -32,5 +32,6 @@ mod reclaim;
 mod restart;
 mod safe_point;
 mod spaces;
+mod statistics;
 mod timestamps;
 mod typed_by_people;

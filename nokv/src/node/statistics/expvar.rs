@@ -90,7 +90,7 @@ pub(in crate::node) fn of_node(executor: &Executor<RocksEngine>) -> Result<Value
         "cache": {
             "block_hits": activity.cache_hits,
             "block_misses": activity.cache_misses,
-            "block_size_bytes": now.block_cache_bytes,
+            "block_cache_bytes": now.block_cache_bytes,
         },
     });
     merge(&mut document, counted);

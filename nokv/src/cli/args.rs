@@ -31,6 +31,7 @@ use super::data::write_command::{DeleteArgs, PutArgs};
 use super::exit::EXIT_CODES;
 use super::gateway_command::GatewayArgs;
 use super::recover::command::RecoverArgs;
+use super::reference_command::{CompletionsArgs, ManArgs};
 use super::region::args::RegionArgs;
 use super::region::list_command::RegionsArgs;
 use super::restore_command::RestoreArgs;
@@ -39,9 +40,20 @@ use super::stats::files::FilesArgs;
 use super::tso_command::TsoArgs;
 use crate::node::ServeArgs;
 
+/// RocksDB chooses its checksums at compile time, by the flags in `.cargo/config.toml`; `cargo install` ignores them.
+const LONG_VERSION: &str = if cfg!(all(target_arch = "x86_64", not(target_feature = "pclmulqdq"))) {
+    concat!(
+        env!("CARGO_PKG_VERSION"),
+        "\nbuilt without hardware checksums; for faster writes, rebuild with ",
+        "RUSTFLAGS=\"-C target-cpu=x86-64-v2 -C target-feature=+pclmulqdq\""
+    )
+} else {
+    env!("CARGO_PKG_VERSION")
+};
+
 /// NoKV is a distributed, transactional key-value database
 #[derive(Debug, Parser)]
-#[command(name = "nokv", version, after_help = EXIT_CODES, arg_required_else_help = true)]
+#[command(name = "nokv", version, long_version = LONG_VERSION, after_help = EXIT_CODES, arg_required_else_help = true)]
 pub(super) struct Cli {
     #[command(subcommand)]
     pub(super) command: Command,
@@ -148,6 +160,10 @@ pub(super) enum Command {
     Tso(TsoArgs),
     /// Run benchmarks
     Bench(BenchArgs),
+    /// Print a completion script for a shell
+    Completions(CompletionsArgs),
+    /// Write a manual page for each command
+    Man(ManArgs),
 }
 
 /// The topology file, where a command needs one.
@@ -171,7 +187,7 @@ impl Command {
     pub(super) fn json(&self) -> bool {
         match self {
             Command::Config(args) => args.json(),
-            Command::Serve(_) | Command::Tso(_) => false,
+            Command::Serve(_) | Command::Tso(_) | Command::Completions(_) | Command::Man(_) => false,
             Command::Gateway(args) => args.connect.output.json,
             Command::Get(args) => args.connect.output.json,
             Command::Scan(args) => args.connect.output.json,

@@ -12,6 +12,7 @@
 //! | `restore_command.rs`, `recover/` | `nokv restore`; `nokv recover` |
 //! | `stats/` | `nokv stats`, `nokv manifest` and `nokv vlog` |
 //! | `find_args.rs`, `connect.rs`, `client_failure.rs` | finding the cluster; a client; its errors with advice |
+//! | `reference_command.rs` | shell completions and manual pages |
 //! | `moment.rs`, `table.rs` | `--at`, ages and dates; tables |
 //! | `signals.rs`, `runtime.rs` | SIGINT and SIGTERM; the runtime |
 
@@ -28,6 +29,7 @@ mod find_args;
 mod gateway_command;
 mod moment;
 mod recover;
+mod reference_command;
 mod region;
 mod restore_command;
 mod runtime;
@@ -87,6 +89,8 @@ pub fn run() -> ExitCode {
         Command::Token(args) => auth::token_command::run(&args),
         Command::Auth(args) => auth::auth_command::run(&args),
         Command::Bench(args) => bench_command::run(args),
+        Command::Completions(args) => Ok(reference_command::completions(&args)),
+        Command::Man(args) => reference_command::man(&args),
     };
     print(outcome, json)
 }

@@ -33,6 +33,7 @@
 //! | `notify.rs` | outcomes of writes are reported on the runtime, all at once |
 //! | `stop.rs` | bringing it down |
 //! | `serve.rs` | both, with a signal in between |
+//! | `service_manager.rs` | readiness and watchdog messages for systemd |
 //! | `quiet_raft.rs` | which of raft's log lines an operator sees |
 //! | `failure.rs` | the end that is not in order |
 //! | `statistics/` | the statistics of the store, over gRPC and as expvar |
@@ -71,6 +72,7 @@ pub(crate) mod recover_placement;
 mod replica_check;
 pub(crate) mod salvage;
 mod serve;
+mod service_manager;
 mod start;
 pub(crate) mod statistics;
 mod status;

@@ -13,6 +13,7 @@ use slog::{Logger, info};
 
 use super::gateway::Beside;
 use super::options::ExtraOptions;
+use super::service_manager::ServiceManager;
 use super::{Node, NodeError, NodeOptions, exit_at_once};
 
 /// Serves until `stop` resolves; then stops in order.
@@ -44,11 +45,16 @@ pub(crate) async fn serve_with(
     info!(log, "store started"; "address" => %node.address(), "workdir" => &workdir);
     let beside = Beside::start(&node, protocols, &log).await?;
     print_startup(&node, &workdir, beside.as_ref().map_or(&[], |beside| &beside.lines));
+    let manager = ServiceManager::from_environment(&log);
+    manager.ready(&format!("store {}, gRPC on {}", node.store(), node.address()));
+    let stall = node.placement_role.stall.clone();
     let ended = tokio::select! {
+        never = manager.keep_alive(|| stall.stalled_for().is_some()) => match never {},
         why = node.ended() => Err(NodeError::Ended(why)),
         () = &mut stop => Ok(()),
     };
     if ended.is_ok() {
+        manager.stopping();
         if let Some(beside) = beside {
             beside.stop().await;
         }

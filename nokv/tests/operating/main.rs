@@ -17,6 +17,7 @@ mod gateway_scripts;
 mod gateway_throttled;
 mod gateway_waiting;
 mod gc_states;
+mod installed;
 mod keyspaces;
 mod large_responses;
 mod log_backup;

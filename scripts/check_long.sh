@@ -51,6 +51,10 @@ obstacle() {
     gateway_memory) programs=(curl) ;;
     recover | restore | restore_point_in_time) programs=(jq ip) ;;
     prometheus) ((EUID == 0)) && programs=(prometheus promtool faketime curl jq) || echo "needs root" ;;
+    package)
+      ((EUID == 0)) || { echo "needs root" && return; }
+      programs=(debootstrap systemd-nspawn dpkg-shlibdeps lintian jq)
+      ;;
     chaos | full_disk) ((EUID == 0)) || echo "needs root" ;;
   esac
   for program in "${programs[@]}"; do

@@ -14,6 +14,8 @@ readonly CARGO_DENY=0.19.0
 declare -A packages=([shellcheck]=shellcheck [go]=golang-go [mvn]=maven [javac]=default-jdk-headless
   [column]=bsdextrautils [redis-cli]=redis-tools)
 [[ $* != --long ]] || packages+=([tclsh]=tcl [ip]=iproute2 [jq]=jq [faketime]=faketime)
+[[ $* != --long ]] || packages+=([debootstrap]=debootstrap [systemd-nspawn]=systemd-container [lintian]=lintian
+  [dpkg-shlibdeps]=dpkg-dev)
 
 missing=()
 for program in "${!packages[@]}"; do

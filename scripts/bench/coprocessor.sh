@@ -19,7 +19,8 @@ ROWS="100000 1000000" SECONDS_EACH=3 WORKDIR=""
 source "$ROOT/scripts/lib/scenario.sh"
 scenario_arguments --rows ROWS --seconds SECONDS_EACH --out WORKDIR -- "$@"
 scenario_workdir coprocessor
-CONFIG="" NODE_COUNT=1 NODE_FLAGS=(--status-addr off)
+# No splits: the regions are looked up once, and both ways of reading use one core of the node.
+CONFIG="" NODE_COUNT=1 NODE_FLAGS=(--status-addr off --region-max-mib 0 --hot-flow-kib 0)
 readonly ROOT ROWS SECONDS_EACH WORKDIR CONFIG NODE_COUNT NODE_FLAGS
 # shellcheck source=scripts/lib/nodes.sh
 source "$ROOT/scripts/lib/nodes.sh"

@@ -3,6 +3,7 @@
 import argparse
 import json
 import subprocess
+import time
 from collections.abc import Iterator, Sequence
 from typing import Any
 
@@ -54,9 +55,16 @@ class Session:
         return b"t" + ordered(next(number for name, number in tables if name == table))
 
     def regions(self) -> list[tuple[bytes, int]]:
-        """The first key and the id of each region, in order."""
-        listed = json.loads(self.nokv("regions", "--json"))
-        return sorted((key_bytes(region["start_key"]), region["id"]) for region in listed)
+        """The first key and the id of each region, in order. Waits up to a minute for all of them to have a leader."""
+        deadline = time.monotonic() + 60
+        while True:
+            try:
+                listed = json.loads(self.nokv("regions", "--json"))
+                return sorted((key_bytes(region["start_key"]), region["id"]) for region in listed)
+            except subprocess.CalledProcessError:
+                if time.monotonic() > deadline:
+                    raise
+                time.sleep(0.2)
 
     def split(self, key: bytes) -> None:
         """Makes the key the first of a region. Raises CalledProcessError if the cluster cannot do that now."""

@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use bytes::Bytes;
 use nokv_access::{Action, KeySpace, Rules};
 use nokv_engine::{Cf, Engine as _, MemoryEngine, WriteBatch, WriteOps, decode_watermark, encode_watermark, raft_keys};
-use nokv_percolator::{Key, Lock, LockKind, Timestamp, WriteKind, WriteRecord};
+use nokv_percolator::{Holders, Key, Lock, LockKind, Timestamp, WriteKind, WriteRecord};
 use nokv_proto::accesspb::{AccessTable, Grant, Operation, Role, User};
 use nokv_proto::metapb::{Peer, Region, RegionEpoch};
 use nokv_proto::nokvpb::{Fence, FencedStore};
@@ -45,6 +45,10 @@ pub fn records(input: &[u8]) {
     if let Ok(lock) = Lock::decode(&Bytes::copy_from_slice(input)) {
         assert_eq!(Lock::decode(&lock.encode().into()).ok().as_ref(), Some(&lock));
     }
+    if let Ok(holders) = Holders::decode(&Bytes::copy_from_slice(input)) {
+        assert_eq!(Lock::decode(&Bytes::copy_from_slice(input)).ok().as_ref(), holders.locks().first());
+        assert_eq!(holders.encode().and_then(|record| Holders::decode(&record.into()).ok()), Some(holders));
+    }
     if let Ok(record) = WriteRecord::decode(input) {
         assert_eq!(WriteRecord::decode(&record.encode()).ok().as_ref(), Some(&record));
     }
@@ -72,7 +76,11 @@ pub fn record_examples() -> Vec<Vec<u8>> {
     let keys = vec![Bytes::from_static(b"one"), Bytes::from_static(b"two")];
     let primary = Lock { async_commit: Some(keys), ..lock.clone() };
     let raw = RawValue { value: b"value", expires_at_ms: 1 };
-    vec![lock.encode(), plain.encode(), primary.encode(), record.encode(), rollback.encode(), raw.encode()]
+    let holder = |kind, start_ts| Lock { kind, start_ts: Timestamp(start_ts), ..plain.clone() }.encode();
+    let younger = holder(LockKind::Pessimistic, 2);
+    let length = u8::try_from(younger.len()).unwrap_or_default();
+    let shared = [holder(LockKind::Lock, 1), vec![7, length + 1, length], younger, vec![8, 0]].concat();
+    vec![shared, lock.encode(), plain.encode(), primary.encode(), record.encode(), rollback.encode(), raw.encode()]
 }
 
 /// Values of spaces, and the records of their directory: a decoded one encodes to the same bytes.

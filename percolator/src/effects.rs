@@ -6,14 +6,15 @@ use nokv_engine::fail_point;
 use nokv_engine::failpoint::{self, LOSE_OVERLAPPED_ROLLBACK};
 use nokv_engine::{Cf, ReadView, WriteBatch};
 
+use crate::holders::OwnLock;
 use crate::{Error, Key, KeyError, KnownRecords, Lock, LockKind, Reply, Result, Timestamp, WriteKind, WriteRecord};
 
-/// The lock on `key`, if any.
+/// The lock on `key`, if any; of shared locks, the oldest.
 pub(crate) fn load_lock<V: ReadView>(view: &V, key: &Key) -> Result<Option<Lock>> {
     view.get(Cf::Lock, key.as_encoded())?.as_ref().map(Lock::decode).transpose()
 }
 
-/// Writes (or rewrites) a lock.
+/// Writes an exclusive lock in place of all others.
 pub(crate) fn put_lock(batch: &mut WriteBatch, key: &Key, lock: &Lock) {
     batch.put(Cf::Lock, key.as_encoded(), &lock.encode());
 }
@@ -37,15 +38,16 @@ pub(crate) fn check_min_commit_ts(key: &Key, lock: &Lock, commit_ts: Timestamp) 
     }))
 }
 
-/// Turns `lock` into the record of its commit at `commit_ts`.
+/// Turns a lock into the record of its commit at `commit_ts`.
 pub(crate) fn commit_lock<V: ReadView>(
     batch: &mut WriteBatch,
     view: &V,
     key: &Key,
-    lock: &Lock,
+    own: &OwnLock,
     commit_ts: Timestamp,
     known: KnownRecords<'_>,
 ) -> Result<()> {
+    let lock = &own.lock;
     let kind = match lock.kind {
         LockKind::Put => WriteKind::Put,
         LockKind::Delete => WriteKind::Delete,
@@ -53,7 +55,7 @@ pub(crate) fn commit_lock<V: ReadView>(
         // It was never prewritten, and may have been granted after another transaction committed this key at the same
         // timestamp. It leaves no record.
         LockKind::Pessimistic => {
-            batch.delete(Cf::Lock, key.as_encoded());
+            own.remove(batch, key);
             return Ok(());
         }
     };
@@ -67,23 +69,29 @@ pub(crate) fn commit_lock<V: ReadView>(
     if known.may_reach(key, commit_ts)
         && let Some(there) = view.get(Cf::Write, &versioned)?
     {
-        // While this lock stands nobody else can commit here, and its prewrite met no commit above its start.
         if WriteRecord::decode(&there)?.kind != WriteKind::Rollback {
+            if own.others.are_shared() {
+                // Another holder has chosen the same timestamp. Its record keeps older writers out as well.
+                own.remove(batch, key);
+                return Ok(());
+            }
+            // While this lock stands nobody else can commit here, and its prewrite met no commit above its start.
             return Err(Error::Corrupt { what: "write record: two commits of a key at one timestamp" });
         }
         record.has_overlapped_rollback = !failpoint::is_on(LOSE_OVERLAPPED_ROLLBACK);
     }
     batch.put(Cf::Write, &versioned, &record.encode());
-    batch.delete(Cf::Lock, key.as_encoded());
+    own.remove(batch, key);
     Ok(())
 }
 
-/// Removes `lock` with its value and leaves its transaction's rollback mark.
-pub(crate) fn roll_back_lock<V: ReadView>(batch: &mut WriteBatch, view: &V, key: &Key, lock: &Lock) -> Result<()> {
+/// Removes a lock with its value and leaves its transaction's rollback mark.
+pub(crate) fn roll_back_lock<V: ReadView>(batch: &mut WriteBatch, view: &V, key: &Key, own: &OwnLock) -> Result<()> {
+    let lock = &own.lock;
     if lock.has_large_value() {
         batch.delete(Cf::Default, &key.append_ts(lock.start_ts));
     }
-    batch.delete(Cf::Lock, key.as_encoded());
+    own.remove(batch, key);
     put_rollback_mark(batch, view, key, lock.start_ts)
 }
 

@@ -24,6 +24,7 @@
 //! | --- | --- |
 //! | `timestamp.rs`, `key.rs` | time, and keys as the engine orders them |
 //! | `lock.rs`, `write_record.rs`, `field_codec.rs` | the records and their bytes |
+//! | `holders.rs` | the locks on one key: one exclusive lock, or shared ones |
 //! | `mutation.rs`, `read_point.rs` | a client's changes; timestamp and isolation of a read |
 //! | `commands/` | the commands, one file each |
 //! | `versions.rs` | reading one key's records: the visible value, the outcome of a transaction |
@@ -54,6 +55,8 @@
 //!     one, or finds that it was lost and nobody has changed the key.
 //! 11. A lock that commits asynchronously keeps its bound: no push, no heartbeat, no age changes it.
 //! 12. Only a prewritten lock names its transaction's final primary. No status check rolls back a prewritten secondary.
+//! 13. A key has one exclusive lock or several shared ones. A shared lock changes no value, and commits in two
+//!     phases.
 //!
 //! `tests/scripts` shows each rule as a trace; `tests/model` holds all commands against a naive map of versions.
 //!
@@ -66,6 +69,7 @@ mod effects;
 mod error;
 mod field_codec;
 mod garbage;
+mod holders;
 mod in_memory_locks;
 mod key;
 mod key_error;
@@ -84,6 +88,7 @@ mod write_record;
 pub use commands::*;
 pub use error::{Error, Result};
 pub use garbage::{Judge, Verdict};
+pub use holders::Holders;
 pub use in_memory_locks::{Blocked, InMemoryLockGuard, InMemoryLocks};
 pub use key::Key;
 pub use key_error::{ConflictReason, KeyError, Reply};

@@ -7,6 +7,8 @@
 //!            1 short value   2 txn_size varint   3 min_commit_ts u64   4 for_update_ts u64
 //!            5 commits asynchronously: on the primary the other keys (length, user key) …, else empty
 //!            6 is kept for rollback timestamps overlapping this lock
+//!            7 the lock is shared: the records of its younger holders (length, record) …
+//!            8 the shared lock is closed to new holders (empty content)
 //! ```
 //! Integers of fixed size are big-endian; a field that is zero or absent is left out.
 
@@ -15,12 +17,14 @@ use bytes::Bytes;
 use crate::field_codec::{FieldReader, head, put_chunk, put_field, put_varint};
 use crate::{Error, Key, Result, SHORT_VALUE_BYTES_MAX, Timestamp};
 
-const WHAT: &str = "lock record";
+pub(crate) const WHAT: &str = "lock record";
 const TAG_SHORT_VALUE: u8 = 1;
 const TAG_TXN_SIZE: u8 = 2;
 const TAG_MIN_COMMIT_TS: u8 = 3;
 const TAG_FOR_UPDATE_TS: u8 = 4;
 const TAG_ASYNC_COMMIT: u8 = 5;
+pub(crate) const TAG_SHARED: u8 = 7;
+pub(crate) const TAG_CLOSED: u8 = 8;
 
 /// Change of the key when the transaction commits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -100,9 +104,20 @@ impl Lock {
 
     /// Reads a record. Primary and short value share `record`'s memory.
     ///
+    /// Of shared locks it returns the oldest, which is enough for a reader: none of them changes the value.
+    /// [`Holders::decode`](crate::Holders::decode) returns all.
+    ///
     /// # Errors
     /// [`Error::Corrupt`] or [`Error::UnknownFormat`]; stop, as those say.
     pub fn decode(record: &Bytes) -> Result<Self> {
+        Self::decode_with(record, |_, _| Ok(()))
+    }
+
+    /// As [`Lock::decode`], and passes the fields about all holders of a shared lock to `shared_field`.
+    pub(crate) fn decode_with<'r>(
+        record: &'r Bytes,
+        mut shared_field: impl FnMut(u8, FieldReader<'r>) -> Result<()>,
+    ) -> Result<Self> {
         let mut reader = FieldReader::new(record, WHAT);
         let kind = match reader.head()? {
             1 => LockKind::Put,
@@ -141,6 +156,10 @@ impl Lock {
                         secondaries.push(record.slice_ref(content.chunk()?));
                     }
                     lock.async_commit = Some(secondaries);
+                }
+                TAG_SHARED | TAG_CLOSED if !kind.changes_value() => {
+                    shared_field(tag, content)?;
+                    continue;
                 }
                 tag => return Err(Error::UnknownFormat { what: "lock field", tag }),
             }

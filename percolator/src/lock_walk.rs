@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use nokv_engine::{Cf, Cursor, KeyRange, ReadView};
 
-use crate::{Key, Lock, Result};
+use crate::{Holders, Key, Result};
 
 /// Locks read in one walk.
 const LOOKED_AT_MAX: usize = 2 * 1024;
@@ -25,15 +25,16 @@ impl<'v, V: ReadView> LockWalk<'v, V> {
         Ok(Self { cursor, budget: LOOKED_AT_MAX, bytes: 0 })
     }
 
-    /// The next lock; `None` at the end of the range or of the walk's budget, which [`Self::resume_at`] distinguishes.
-    pub(crate) fn next(&mut self) -> Result<Option<(Key, Lock)>> {
+    /// The locks of the next key; `None` at the end of the range or of the walk's budget, which [`Self::resume_at`]
+    /// distinguishes.
+    pub(crate) fn next(&mut self) -> Result<Option<(Key, Holders)>> {
         if self.budget == 0 || self.bytes >= BYTES_MAX {
             return Ok(None);
         }
         let (Some(key), Some(record)) = (self.cursor.key(), self.cursor.value()) else { return Ok(None) };
         self.budget -= 1;
         self.bytes += key.len() + record.len();
-        let found = (Key::from_encoded(Bytes::copy_from_slice(key)), Lock::decode(&Bytes::copy_from_slice(record))?);
+        let found = (Key::from_encoded(Bytes::copy_from_slice(key)), Holders::decode(&Bytes::copy_from_slice(record))?);
         self.cursor.next()?;
         Ok(Some(found))
     }

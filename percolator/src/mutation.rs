@@ -38,7 +38,7 @@ pub enum MutationOp {
     Put(Bytes),
     /// Remove it, if it is there.
     Delete,
-    /// Keep others from writing it, and change nothing.
+    /// Keep others from writing it, and change nothing. A shared lock of the transaction stays shared.
     Lock,
     /// Set its value; refused if it exists.
     Insert(Bytes),

@@ -4,7 +4,7 @@
 use nokv_engine::{
     Cf, Cursor as _, DamagedDatabase, Engine as _, KeyRange, Loss, ReadView as _, RocksEngine, RocksView, WriteBatch,
 };
-use nokv_percolator::{Key, Lock, SHORT_VALUE_BYTES_MAX, Timestamp, WriteKind, WriteRecord};
+use nokv_percolator::{Holders, Key, SHORT_VALUE_BYTES_MAX, Timestamp, WriteKind, WriteRecord};
 
 use super::report::{Affected, Finding, user_key};
 use super::{Salvage, write_if_full};
@@ -91,15 +91,21 @@ impl Salvage {
         let (view, mut batch, mut newest) = (self.engine.view(), WriteBatch::new(), Timestamp::ZERO);
         let mut cursor = view.walk(Cf::Lock, KeyRange::ALL)?;
         cursor.seek_to_first()?;
-        while let Some((key, lock)) = cursor.item() {
-            let lock = Lock::decode(&Bytes::copy_from_slice(lock))?;
-            newest = newest.max(lock.start_ts).max(lock.for_update_ts).max(lock.min_commit_ts);
-            if has_ended(&view, key, lock.start_ts)? {
-                batch.delete(Cf::Lock, key);
-            } else if lock.has_large_value() && !self.has_value(&view, key, lock.start_ts, &mut batch)? {
-                batch.delete(Cf::Lock, key);
-                let cause = "the value of its last transaction is unreadable";
-                self.report.findings.push(Finding::new(Affected::Key(user_key(key)), cause));
+        while let Some((key, record)) = cursor.item() {
+            let found = Holders::decode(&Bytes::copy_from_slice(record))?;
+            let mut kept = found.clone();
+            for lock in found.locks() {
+                newest = newest.max(lock.start_ts).max(lock.for_update_ts).max(lock.min_commit_ts);
+                if has_ended(&view, key, lock.start_ts)? {
+                    kept.take(lock.start_ts);
+                } else if lock.has_large_value() && !self.has_value(&view, key, lock.start_ts, &mut batch)? {
+                    kept.take(lock.start_ts);
+                    let cause = "the value of its last transaction is unreadable";
+                    self.report.findings.push(Finding::new(Affected::Key(user_key(key)), cause));
+                }
+            }
+            if kept != found {
+                kept.write(&mut batch, key);
             }
             write_if_full(&self.engine, &mut batch)?;
             cursor.next()?;

@@ -3,7 +3,8 @@
 
 use nokv_engine::{ReadView, WriteBatch};
 
-use crate::effects::{each_once, load_lock, put_rollback_mark, roll_back_lock, user_key};
+use crate::effects::{each_once, put_rollback_mark, roll_back_lock, user_key};
+use crate::holders::OwnLock;
 use crate::versions::{TxnRecord, find_txn_record};
 use crate::{Key, KeyError, Outcome, Reply, Result, Timestamp};
 
@@ -41,9 +42,7 @@ pub(crate) fn roll_back_key<V: ReadView>(
     key: &Key,
     start_ts: Timestamp,
 ) -> Result<Reply<()>> {
-    if let Some(lock) = load_lock(view, key)?
-        && lock.start_ts == start_ts
-    {
+    if let Some(lock) = OwnLock::load(view, key, start_ts)? {
         roll_back_lock(batch, view, key, &lock)?;
         return Ok(Ok(()));
     }

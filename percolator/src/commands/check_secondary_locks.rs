@@ -3,7 +3,8 @@
 
 use nokv_engine::{ReadView, WriteBatch};
 
-use crate::effects::{each_once, load_lock, put_rollback_mark, roll_back_lock};
+use crate::effects::{each_once, put_rollback_mark, roll_back_lock};
+use crate::holders::OwnLock;
 use crate::versions::{TxnRecord, find_txn_record};
 use crate::{Key, LockInfo, LockKind, Outcome, Result, Timestamp};
 
@@ -36,14 +37,14 @@ impl CheckSecondaryLocks {
     pub fn execute<V: ReadView>(&self, view: &V) -> Result<Outcome<SecondaryLocks>> {
         let mut locks: Vec<LockInfo> = Vec::with_capacity(self.keys.len());
         for key in each_once(&self.keys) {
-            if let Some(lock) = load_lock(view, key)?.filter(|lock| lock.start_ts == self.start_ts) {
-                if lock.kind == LockKind::Pessimistic {
+            if let Some(own) = OwnLock::load(view, key, self.start_ts)? {
+                if own.lock.kind == LockKind::Pessimistic {
                     // Its prewrite has not come, and must not any more.
                     let mut batch = WriteBatch::new();
-                    roll_back_lock(&mut batch, view, key, &lock)?;
+                    roll_back_lock(&mut batch, view, key, &own)?;
                     return Ok(Outcome { batch, reply: SecondaryLocks::RolledBack });
                 }
-                let mut lock = lock.info(key)?;
+                let mut lock = own.lock.info(key)?;
                 // All name the same primary, which may be long: once is enough.
                 if let Some(last) = locks.last().filter(|last| last.primary == lock.primary) {
                     lock.primary = last.primary.clone();

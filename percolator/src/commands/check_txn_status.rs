@@ -2,11 +2,12 @@
 //! past the caller's.
 
 use nokv_engine::failpoint::{self, ANSWER_UNWRITTEN_PUSH, OVERLOOK_PRIMARYS_COMMIT, TRUST_STALE_PRIMARY};
-use nokv_engine::{Cf, ReadView, WriteBatch};
+use nokv_engine::{ReadView, WriteBatch};
 
-use crate::effects::{load_lock, put_lock, put_rollback_mark, roll_back_lock, user_key};
+use crate::effects::{put_rollback_mark, roll_back_lock, user_key};
+use crate::holders::OwnLock;
 use crate::versions::{TxnRecord, find_txn_record};
-use crate::{Key, KeyError, Lock, LockInfo, LockKind, Outcome, Reply, Result, Timestamp};
+use crate::{Key, KeyError, LockInfo, LockKind, Outcome, Reply, Result, Timestamp};
 
 /// Asks for the status of a transaction.
 ///
@@ -83,12 +84,10 @@ impl CheckTxnStatus {
     /// # Errors
     /// See [`crate::Error`].
     pub fn execute<V: ReadView>(&self, view: &V) -> Result<Outcome<Reply<CheckTxnStatusReply>>> {
-        match load_lock(view, &self.primary)? {
-            Some(lock) if lock.start_ts == self.lock_ts && lock.is_on_primary(&self.primary) => {
-                self.check_lock(view, lock)
-            }
-            Some(lock) if lock.start_ts == self.lock_ts => self.check_secondary(view, lock),
-            _ => self.check_records(view),
+        match OwnLock::load(view, &self.primary, self.lock_ts)? {
+            Some(own) if own.lock.is_on_primary(&self.primary) => self.check_lock(view, own),
+            Some(own) => self.check_secondary(view, own),
+            None => self.check_records(view),
         }
     }
 
@@ -108,31 +107,31 @@ impl CheckTxnStatus {
 
     /// The lock names another primary. A pessimistic transaction changes its primary when its first lock request
     /// fails, so either this lock or the one that the caller has met is stale. Prewritten locks name the final one.
-    fn check_secondary<V: ReadView>(&self, view: &V, lock: Lock) -> Result<Outcome<Reply<CheckTxnStatusReply>>> {
+    fn check_secondary<V: ReadView>(&self, view: &V, own: OwnLock) -> Result<Outcome<Reply<CheckTxnStatusReply>>> {
         if !self.verify_is_primary && failpoint::is_on(TRUST_STALE_PRIMARY) {
-            return self.check_lock(view, lock);
+            return self.check_lock(view, own);
         }
         if self.resolving_pessimistic_lock && !self.verify_is_primary {
             // The caller does not expect a mismatch. This reply makes it release its stale lock and nothing else.
             return Ok(answer(WriteBatch::new(), TxnStatus::RolledBack, StatusAction::LockNotExistDoNothing));
         }
-        if self.resolving_pessimistic_lock || lock.kind != LockKind::Pessimistic {
-            return Ok(Outcome::unchanged(Err(KeyError::PrimaryMismatch(lock.info(&self.primary)?))));
+        if self.resolving_pessimistic_lock || own.lock.kind != LockKind::Pessimistic {
+            return Ok(Outcome::unchanged(Err(KeyError::PrimaryMismatch(own.lock.info(&self.primary)?))));
         }
         if !self.verify_is_primary {
             // The caller may have met a pessimistic lock without saying so: wait for this one to expire.
-            return self.check_lock(view, lock);
+            return self.check_lock(view, own);
         }
         // A prewritten lock names this key, so it is the primary, and its lock is the stale one.
         let mut outcome = self.check_records(view)?;
         if outcome.reply.is_ok() {
-            outcome.batch.delete(Cf::Lock, self.primary.as_encoded());
+            own.remove(&mut outcome.batch, &self.primary);
         }
         Ok(outcome)
     }
 
-    fn check_lock<V: ReadView>(&self, view: &V, mut lock: Lock) -> Result<Outcome<Reply<CheckTxnStatusReply>>> {
-        let mut batch = WriteBatch::new();
+    fn check_lock<V: ReadView>(&self, view: &V, mut own: OwnLock) -> Result<Outcome<Reply<CheckTxnStatusReply>>> {
+        let (mut batch, lock) = (WriteBatch::new(), &own.lock);
         let mut info = lock.info(&self.primary)?;
         let is_primary = lock.is_on_primary(&self.primary);
         if lock.async_commit.is_some() && !self.force_sync_commit {
@@ -143,10 +142,10 @@ impl CheckTxnStatus {
         }
         if lock.start_ts.ttl_over(lock.ttl_ms, self.current_ts) {
             if self.resolving_pessimistic_lock && lock.kind == LockKind::Pessimistic {
-                batch.delete(Cf::Lock, self.primary.as_encoded());
+                own.remove(&mut batch, &self.primary);
                 return Ok(answer(batch, TxnStatus::RolledBack, StatusAction::TtlExpirePessimisticRollback));
             }
-            roll_back_lock(&mut batch, view, &self.primary, &lock)?;
+            roll_back_lock(&mut batch, view, &self.primary, &own)?;
             return Ok(answer(batch, TxnStatus::RolledBack, StatusAction::TtlExpireRollback));
         }
         let mut action = StatusAction::None;
@@ -161,14 +160,14 @@ impl CheckTxnStatus {
         {
             if lock.min_commit_ts <= self.caller_start_ts {
                 // Not only past this reader but to the present, so that the next ones need not push again.
-                lock.min_commit_ts = self.caller_start_ts.next().max(self.current_ts);
+                info.min_commit_ts = self.caller_start_ts.next().max(self.current_ts);
+                own.lock.min_commit_ts = info.min_commit_ts;
                 if !failpoint::is_on(ANSWER_UNWRITTEN_PUSH) {
-                    put_lock(&mut batch, &self.primary, &lock);
+                    own.rewrite(&mut batch, &self.primary);
                 }
             }
             action = StatusAction::MinCommitTsPushed;
         }
-        info.min_commit_ts = lock.min_commit_ts;
         info.ttl_ms = info.ttl_ms.max(1);
         Ok(answer(batch, TxnStatus::Alive(info), action))
     }

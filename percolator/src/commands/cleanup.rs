@@ -4,7 +4,7 @@
 use nokv_engine::{ReadView, WriteBatch};
 
 use super::batch_rollback::roll_back_key;
-use crate::effects::load_lock;
+use crate::holders::OwnLock;
 use crate::{Key, KeyError, LockKind, Outcome, Reply, Result, Timestamp};
 
 /// Rolls one key back.
@@ -28,7 +28,7 @@ impl Cleanup {
     /// # Errors
     /// See [`crate::Error`].
     pub fn execute<V: ReadView>(&self, view: &V) -> Result<Outcome<Reply<()>>> {
-        if let Some(lock) = load_lock(view, &self.key)?.filter(|lock| lock.start_ts == self.start_ts)
+        if let Some(OwnLock { lock, .. }) = OwnLock::load(view, &self.key, self.start_ts)?
             && (lock.async_commit.is_some()
                 || (lock.kind != LockKind::Pessimistic && !lock.is_on_primary(&self.key))
                 || (!self.current_ts.is_zero() && !lock.start_ts.ttl_over(lock.ttl_ms, self.current_ts)))

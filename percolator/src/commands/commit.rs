@@ -5,6 +5,7 @@ use nokv_engine::failpoint::{self, COMMIT_ANY_LOCK, COMMIT_ROLLED_BACK};
 use nokv_engine::{ReadView, WriteBatch};
 
 use crate::effects::{check_commit_ts, check_min_commit_ts, commit_lock, each_once, load_lock, user_key};
+use crate::holders::OwnLock;
 use crate::versions::{TxnRecord, find_txn_record};
 use crate::{Key, KeyError, KnownRecords, LockKind, Outcome, Reply, Result, Timestamp};
 
@@ -53,17 +54,16 @@ impl Commit {
         key: &Key,
         known: KnownRecords<'_>,
     ) -> Result<Reply<()>> {
-        if let Some(lock) = load_lock(view, key)?
-            && (lock.start_ts == self.start_ts || failpoint::is_on(COMMIT_ANY_LOCK))
-        {
-            if lock.kind == LockKind::Pessimistic && lock.is_on_primary(key) {
+        let any = if failpoint::is_on(COMMIT_ANY_LOCK) { load_lock(view, key)? } else { None };
+        if let Some(own) = OwnLock::load(view, key, any.map_or(self.start_ts, |lock| lock.start_ts))? {
+            if own.lock.kind == LockKind::Pessimistic && own.lock.is_on_primary(key) {
                 // Its values are not there yet.
                 return Ok(Err(KeyError::TxnLockNotFound { start_ts: self.start_ts, key: user_key(key)? }));
             }
-            if let Err(error) = check_min_commit_ts(key, &lock, self.commit_ts)? {
+            if let Err(error) = check_min_commit_ts(key, &own.lock, self.commit_ts)? {
                 return Ok(Err(error));
             }
-            commit_lock(batch, view, key, &lock, self.commit_ts, known)?;
+            commit_lock(batch, view, key, &own, self.commit_ts, known)?;
             return Ok(Ok(()));
         }
         let start_ts = self.start_ts;

@@ -45,7 +45,7 @@ pub use gc::{GcCommand, GcPosition, GcReply};
 pub use get::Get;
 pub use large_values::LargeValues;
 pub use mvcc_by_key::{MvccByKey, MvccInfo, MvccWrite};
-pub use pessimistic_lock::PessimisticLock;
+pub use pessimistic_lock::{CloseSharedLocks, LockMode, PessimisticLock};
 pub use pessimistic_rollback::PessimisticRollback;
 pub use prewrite::{CommitBy, LockConstraints, Prewrite, PrewriteReply};
 pub use resolve_lock::{FindTxnLocks, FindTxnLocksReply, ResolveLock};

@@ -20,7 +20,7 @@ pub struct MvccByKey {
 /// All records of one key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MvccInfo {
-    /// Its lock.
+    /// Its lock; of shared locks, the oldest.
     pub lock: Option<Lock>,
     /// Its commits and rollback marks, newest first.
     pub writes: Vec<MvccWrite>,

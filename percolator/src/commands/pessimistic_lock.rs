@@ -1,12 +1,14 @@
 //! Locks keys before their values are known, for transactions that read what they are going to write: once a key is
 //! locked, nobody else changes it. Readers pass such a lock, since it says nothing of a value.
+//! Several transactions may hold shared locks on a key; the only holder may upgrade its lock to an exclusive one.
 
 use bytes::Bytes;
+use nokv_engine::failpoint::{self, OVERLOOK_OTHER_HOLDERS};
 use nokv_engine::{ReadView, WriteBatch};
 
-use crate::effects::{load_lock, put_lock, user_key};
+use crate::effects::{put_lock, user_key};
 use crate::versions::{Versions, find_value};
-use crate::{ConflictReason, Key, KeyError, Lock, LockKind, Outcome, Reply, Result, Timestamp, WriteKind};
+use crate::{ConflictReason, Holders, Key, KeyError, Lock, LockKind, Outcome, Reply, Result, Timestamp, WriteKind};
 
 /// Locks keys for a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +32,37 @@ pub struct PessimisticLock {
     pub only_if_exists: bool,
 }
 
+/// The mode of a pessimistic lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LockMode {
+    /// No other transaction holds the key.
+    Exclusive,
+    /// Others may hold shared locks on the key, and nobody changes it. Not for the transaction's primary.
+    Shared,
+}
+
+/// Admits no new holder to the shared locks on a key until the last one has ended, so that a transaction that waits
+/// for an exclusive lock gets its turn.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CloseSharedLocks {
+    /// The key.
+    pub key: Key,
+}
+
+impl CloseSharedLocks {
+    /// Writes nothing if the key has no shared locks, or they are closed already.
+    ///
+    /// # Errors
+    /// See [`crate::Error`].
+    pub fn execute<V: ReadView>(&self, view: &V) -> Result<Outcome<()>> {
+        let (mut holders, mut batch) = (Holders::load(view, &self.key)?, WriteBatch::new());
+        if holders.close() {
+            holders.write(&mut batch, self.key.as_encoded());
+        }
+        Ok(Outcome { batch, reply: () })
+    }
+}
+
 impl PessimisticLock {
     /// Locks all keys or, if any cannot be, none. The reply has the value of each key, in the order of the request, if
     /// they are wanted; else it says only of those that must not exist that they do not.
@@ -39,9 +72,18 @@ impl PessimisticLock {
     /// # Errors
     /// See [`crate::Error`].
     pub fn execute<V: ReadView>(&self, view: &V) -> Result<Outcome<Reply<Vec<Option<Bytes>>>>> {
+        self.execute_in(view, LockMode::Exclusive)
+    }
+
+    /// As [`PessimisticLock::execute`], in either mode. Of shared locks that are in the way, the reply names the
+    /// oldest; [`Holders::in_the_way`] names more.
+    ///
+    /// # Errors
+    /// See [`crate::Error`].
+    pub fn execute_in<V: ReadView>(&self, view: &V, mode: LockMode) -> Result<Outcome<Reply<Vec<Option<Bytes>>>>> {
         let (mut batch, mut values) = (WriteBatch::new(), Vec::with_capacity(self.keys.len()));
         for (key, must_not_exist) in &self.keys {
-            match self.lock(&mut batch, view, key, *must_not_exist)? {
+            match self.lock(&mut batch, view, key, *must_not_exist, mode)? {
                 Ok(value) => values.push(value),
                 Err(error) => return Ok(Outcome::unchanged(Err(error))),
             }
@@ -55,9 +97,17 @@ impl PessimisticLock {
         view: &V,
         key: &Key,
         must_not_exist: bool,
+        mode: LockMode,
     ) -> Result<Reply<Option<Bytes>>> {
-        let held = load_lock(view, key)?;
-        if let Some(lock) = held.as_ref().filter(|lock| lock.start_ts != self.start_ts) {
+        let mut others = Holders::load(view, key)?;
+        let held = others.take(self.start_ts);
+        // An exclusive lock of the transaction is not downgraded.
+        let shares = mode == LockMode::Shared && (held.is_none() || others.are_shared());
+        let passes = match &held {
+            Some(_) => shares || failpoint::is_on(OVERLOOK_OTHER_HOLDERS),
+            None => shares && others.admit(key, &self.primary),
+        };
+        if let Some(lock) = others.locks().first().filter(|_| !passes) {
             return Ok(Err(KeyError::Locked(lock.info(key)?)));
         }
         if let Err(error) = self.check_records(view, key)? {
@@ -73,9 +123,14 @@ impl PessimisticLock {
         }
         let is_wanted = !self.only_if_exists || value.is_some();
         // One that is newer, or the lock of its prewrite, stays: this request came late, or twice.
-        let is_older = |lock: &Lock| lock.kind == LockKind::Pessimistic && lock.for_update_ts < self.for_update_ts;
+        let is_upgrade = others.are_shared() && !shares;
+        let is_older = |lock: &Lock| {
+            lock.kind == LockKind::Pessimistic
+                && (lock.for_update_ts < self.for_update_ts || (is_upgrade && lock.for_update_ts == self.for_update_ts))
+        };
         if is_wanted && held.as_ref().is_none_or(is_older) {
-            put_lock(batch, key, &self.record(held.as_ref()));
+            let lock = self.record(held.as_ref());
+            if shares { others.write_with(batch, key, lock) } else { put_lock(batch, key, &lock) }
         }
         Ok(Ok(value.filter(|_| self.returns_values)))
     }

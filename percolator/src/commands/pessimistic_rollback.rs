@@ -1,9 +1,9 @@
 //! Releases pessimistic locks and leaves no mark: the transaction goes on, and may lock the keys again.
 //! A lock that its prewrite has written is none of these.
 
-use nokv_engine::{Cf, ReadView, WriteBatch};
+use nokv_engine::{ReadView, WriteBatch};
 
-use crate::effects::load_lock;
+use crate::holders::OwnLock;
 use crate::{Key, LockKind, Outcome, Reply, Result, Timestamp};
 
 /// Releases locks of a transaction that goes on.
@@ -25,13 +25,11 @@ impl PessimisticRollback {
     pub fn execute<V: ReadView>(&self, view: &V) -> Result<Outcome<Reply<()>>> {
         let mut batch = WriteBatch::new();
         for key in &self.keys {
-            let lock = load_lock(view, key)?.filter(|lock| {
-                lock.start_ts == self.start_ts
-                    && lock.kind == LockKind::Pessimistic
-                    && lock.for_update_ts <= self.for_update_ts
-            });
-            if lock.is_some() {
-                batch.delete(Cf::Lock, key.as_encoded());
+            if let Some(own) = OwnLock::load(view, key, self.start_ts)?
+                && own.lock.kind == LockKind::Pessimistic
+                && own.lock.for_update_ts <= self.for_update_ts
+            {
+                own.remove(&mut batch, key);
             }
         }
         Ok(Outcome { batch, reply: Ok(()) })

@@ -5,14 +5,16 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use nokv_engine::failpoint::{self, BOUND_FROM_CHECKED_KEYS, IGNORE_LOCK_CONSTRAINTS, OVERLOOK_NEWER_COMMITS};
+use nokv_engine::failpoint::{
+    self, BOUND_FROM_CHECKED_KEYS, IGNORE_LOCK_CONSTRAINTS, OVERLOOK_NEWER_COMMITS, OVERLOOK_OTHER_HOLDERS,
+};
 use nokv_engine::{Cf, ReadView, WriteBatch};
 
-use crate::effects::{load_lock, put_lock, user_key};
+use crate::effects::{put_lock, user_key};
 use crate::versions::{TxnRecord, Versions, find_txn_record};
 use crate::{
-    Assertion, AssertionLevel, ConflictReason, Key, KeyError, KeyGuard, KnownRecords, Lock, LockKind, Mutation,
-    MutationOp, Outcome, Reply, Result, SHORT_VALUE_BYTES_MAX, Timestamp, WriteKind, WriteRecord,
+    Assertion, AssertionLevel, ConflictReason, Holders, Key, KeyError, KeyGuard, KnownRecords, Lock, LockKind,
+    Mutation, MutationOp, Outcome, Reply, Result, SHORT_VALUE_BYTES_MAX, Timestamp, WriteKind, WriteRecord,
 };
 
 /// Size of the errors at which the check of further keys ends: each error may name a long primary, and a client that
@@ -68,8 +70,8 @@ pub enum CommitBy {
 /// Result of a prewrite.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PrewriteReply {
-    /// One error for each conflicting key, in key order, but for those behind a megabyte of errors. If there is any,
-    /// nothing has been written.
+    /// One error for each conflicting key, or for each of the oldest holders of its shared locks; in key order, but for
+    /// those behind a megabyte of errors. If there is any, nothing has been written.
     pub errors: Vec<KeyError>,
     /// Bound of all these locks, if all of them are of async commit; else zero: commit in two phases.
     pub min_commit_ts: Timestamp,
@@ -124,8 +126,9 @@ impl Prewrite {
         for mutation in self.last_of_each_key() {
             match self.check(view, mutation, known, constraints.get(&mutation.key))? {
                 Err(error) => {
-                    error_bytes += error.bytes();
-                    reply.errors.push(error);
+                    let errors = self.for_each_holder(view, &mutation.key, error)?;
+                    error_bytes += errors.iter().map(KeyError::bytes).sum::<usize>();
+                    reply.errors.extend(errors);
                     if error_bytes > ERROR_BYTES_MAX {
                         break;
                     }
@@ -136,23 +139,33 @@ impl Prewrite {
         if !reply.errors.is_empty() {
             return Ok(Outcome::unchanged(reply));
         }
-        let mut batch = WriteBatch::new();
+        Ok(self.write(&findings))
+    }
+
+    /// The writes for keys that were all found without a conflict.
+    fn write(&self, findings: &[(&Mutation, Finding)]) -> Outcome<PrewriteReply> {
+        let (mut batch, mut reply) = (WriteBatch::new(), PrewriteReply::default());
         // A bound beyond the one that was chosen may have been promised to readers: then it takes two phases.
         let is_free = |finding: &Finding| match finding {
             Finding::Free { held, .. } => held.as_ref().is_none_or(|held| held.min_commit_ts <= self.bound()),
-            Finding::Locked(_) | Finding::Committed(_) => false,
+            Finding::Shared { .. } | Finding::Locked(_) | Finding::Committed(_) => false,
         };
         let at_once = self.commit_by == CommitBy::OnePhase && findings.iter().all(|(_, finding)| is_free(finding));
         // What counts is what the locks say: an earlier try may have been granted what this one does not ask for.
         let mut is_async = true;
         // Other clients compute the commit timestamp from the locks alone. The owner must arrive at the same one.
         let checks_count = self.only_checks() || failpoint::is_on(BOUND_FROM_CHECKED_KEYS);
-        for (mutation, finding) in &findings {
+        for (mutation, finding) in findings {
             match finding {
                 Finding::Committed(at) => reply.commit_ts = *at,
                 Finding::Locked(lock) => {
                     is_async &= lock.async_commit.is_some();
                     reply.min_commit_ts = reply.min_commit_ts.max(lock.min_commit_ts);
+                }
+                Finding::Shared { held, others } => {
+                    is_async = false;
+                    let lock = self.lock(LockKind::Lock, None, Some(held));
+                    others.clone().write_with(&mut batch, &mutation.key, lock);
                 }
                 Finding::Free { mark_at_bound, held } if at_once => {
                     if held.is_some() {
@@ -175,7 +188,7 @@ impl Prewrite {
         if at_once {
             reply.commit_ts = self.bound();
         }
-        Ok(Outcome { batch, reply })
+        Outcome { batch, reply }
     }
 
     /// The batch that commits the transaction, and its commit timestamp, if nothing was ever written to its keys: that
@@ -224,16 +237,39 @@ impl Prewrite {
         constraint: Option<&Timestamp>,
     ) -> Result<Reply<Finding>> {
         let key = &mutation.key;
-        let held = match load_lock(view, key)? {
-            Some(lock) if lock.start_ts != self.start_ts => return self.check_other_lock(view, mutation, &lock),
-            Some(lock) if lock.kind != LockKind::Pessimistic => return Ok(Ok(Finding::Locked(lock))),
-            held => held,
+        let mut others = Holders::load(view, key)?;
+        let held = match (others.take(self.start_ts), others.locks().first()) {
+            (None, Some(other)) => return self.check_other_lock(view, mutation, other),
+            (Some(lock), _) if lock.kind != LockKind::Pessimistic => return Ok(Ok(Finding::Locked(lock))),
+            (held, _) => held,
         };
         if held.as_ref().zip(constraint).is_some_and(|(held, expected)| held.for_update_ts != *expected)
             && !failpoint::is_on(IGNORE_LOCK_CONSTRAINTS)
         {
             return Ok(Err(self.lock_lost(key)?));
         }
+        let was_shared = others.are_shared();
+        let shares = was_shared && mutation.op == MutationOp::Lock && *key != Key::encode(&self.primary);
+        if let Some(other) = others.locks().first().filter(|_| !shares && !failpoint::is_on(OVERLOOK_OTHER_HOLDERS)) {
+            return Ok(Err(KeyError::Locked(other.info(key)?)));
+        }
+        let finding = self.check_records(view, mutation, known, held, was_shared && !shares)?;
+        Ok(finding.map(|finding| match finding {
+            Finding::Free { held: Some(held), .. } if shares => Finding::Shared { held, others },
+            finding => finding,
+        }))
+    }
+
+    /// Checks the records of a key that no other transaction's lock keeps from this one.
+    fn check_records<V: ReadView>(
+        &self,
+        view: &V,
+        mutation: &Mutation,
+        known: KnownRecords<'_>,
+        held: Option<Lock>,
+        is_upgrade: bool,
+    ) -> Result<Reply<Finding>> {
+        let key = &mutation.key;
         if !self.asks_for_value(mutation) && !known.may_reach(key, self.start_ts) {
             return Ok(Ok(Finding::Free { mark_at_bound: false, held }));
         }
@@ -260,9 +296,12 @@ impl Prewrite {
         let counts = |at: Timestamp| match mutation.guard {
             // Also under a leftover pessimistic lock: the client did not read the key when it took that.
             KeyGuard::Prewrite => true,
-            KeyGuard::PessimisticLock => held.is_none(),
-            // A commit timestamp that is chosen here must lie above the key's newest commit.
-            KeyGuard::OtherKey => self.commit_by != CommitBy::TwoPhases && at >= self.bound(),
+            KeyGuard::PessimisticLock if !is_upgrade => held.is_none(),
+            // A commit timestamp that is chosen here must lie above the key's newest commit. Other holders of a shared
+            // lock may have committed since it was taken.
+            KeyGuard::PessimisticLock | KeyGuard::OtherKey => {
+                self.commit_by != CommitBy::TwoPhases && at >= self.bound()
+            }
         };
         if let Some((at, by)) = conflict.filter(|(at, _)| counts(*at) && !failpoint::is_on(OVERLOOK_NEWER_COMMITS)) {
             if mutation.guard == KeyGuard::PessimisticLock {
@@ -286,6 +325,14 @@ impl Prewrite {
             TxnRecord::None if mutation.guard == KeyGuard::PessimisticLock => Err(self.lock_lost(key)?),
             TxnRecord::None => Err(KeyError::Locked(lock.info(key)?)),
         })
+    }
+
+    /// `error`, and if it is a shared lock, one for each further holder that is reported.
+    fn for_each_holder<V: ReadView>(&self, view: &V, key: &Key, error: KeyError) -> Result<Vec<KeyError>> {
+        if !matches!(&error, KeyError::Locked(lock) if !lock.kind.changes_value()) {
+            return Ok(vec![error]);
+        }
+        Ok(Holders::load(view, key)?.in_the_way(key, self.start_ts)?.into_iter().map(KeyError::Locked).collect())
     }
 
     /// True if the mutation depends on the value before this transaction.
@@ -333,7 +380,7 @@ impl Prewrite {
         Ok(Ok(()))
     }
 
-    /// Writes the lock, in place of the pessimistic one that is `held`, if there is one: what that promised holds on.
+    /// Writes the exclusive lock, in place of the pessimistic one that is `held`, if there is one.
     fn claim(&self, batch: &mut WriteBatch, mutation: &Mutation, held: Option<&Lock>) {
         let kind = match mutation.op {
             MutationOp::Put(_) | MutationOp::Insert(_) => LockKind::Put,
@@ -346,9 +393,15 @@ impl Prewrite {
             CommitBy::Async { .. } => Some(Vec::new()),
             CommitBy::TwoPhases | CommitBy::OnePhase => None,
         };
+        let short_value = self.lay_down(batch, mutation).cloned();
+        put_lock(batch, &mutation.key, &Lock { short_value, ..self.lock(kind, async_commit, held) });
+    }
+
+    /// A lock without a value. What the one that is `held` promised holds on.
+    fn lock(&self, kind: LockKind, async_commit: Option<Vec<Bytes>>, held: Option<&Lock>) -> Lock {
         let promised = held.map_or(Timestamp::ZERO, |held| held.min_commit_ts);
         let takes_pushes = async_commit.is_some() || !self.min_commit_ts.max(promised).is_zero();
-        let lock = Lock {
+        Lock {
             kind,
             primary: self.primary.clone(),
             start_ts: self.start_ts,
@@ -356,10 +409,9 @@ impl Prewrite {
             for_update_ts: self.for_update_ts,
             txn_size: self.txn_size,
             min_commit_ts: if takes_pushes { self.bound().max(promised) } else { Timestamp::ZERO },
-            short_value: self.lay_down(batch, mutation).cloned(),
+            short_value: None,
             async_commit,
-        };
-        put_lock(batch, &mutation.key, &lock);
+        }
     }
 
     /// Writes the commit record of a key that never had a lock.
@@ -413,6 +465,9 @@ enum Finding {
     Locked(Lock),
     /// The key has this transaction's commit already.
     Committed(Timestamp),
+    /// No conflict, and the lock that is `held` stays shared with `others`. The transaction commits in two phases: a
+    /// store could choose the same commit timestamp for two holders.
+    Shared { held: Lock, others: Holders },
     /// No conflict.
     Free {
         /// True if another transaction's rollback mark lies at the timestamp of this one's record in one phase.

@@ -7,7 +7,8 @@
 
 use nokv_engine::{KeyRange, ReadView, WriteBatch};
 
-use crate::effects::{check_commit_ts, check_min_commit_ts, commit_lock, each_once, load_lock, roll_back_lock};
+use crate::effects::{check_commit_ts, check_min_commit_ts, commit_lock, each_once, roll_back_lock};
+use crate::holders::OwnLock;
 use crate::lock_walk::LockWalk;
 use crate::{Key, KnownRecords, Outcome, Reply, Result, Timestamp};
 
@@ -40,9 +41,9 @@ impl FindTxnLocks<'_> {
         let mut walk = LockWalk::new(view, self.range)?;
         let mut keys = Vec::new();
         while keys.len() < self.limit
-            && let Some((key, lock)) = walk.next()?
+            && let Some((key, holders)) = walk.next()?
         {
-            if lock.start_ts == self.start_ts {
+            if holders.locks().iter().any(|lock| lock.start_ts == self.start_ts) {
                 keys.push(key);
             }
         }
@@ -85,17 +86,17 @@ impl ResolveLock {
         }
         let mut batch = WriteBatch::new();
         for key in each_once(&self.keys) {
-            let Some(lock) = load_lock(view, key)?.filter(|lock| lock.start_ts == self.start_ts) else { continue };
+            let Some(own) = OwnLock::load(view, key, self.start_ts)? else { continue };
             if !commits {
-                roll_back_lock(&mut batch, view, key, &lock)?;
+                roll_back_lock(&mut batch, view, key, &own)?;
                 continue;
             }
-            if lock.is_on_primary(key)
-                && let Err(error) = check_min_commit_ts(key, &lock, self.commit_ts)?
+            if own.lock.is_on_primary(key)
+                && let Err(error) = check_min_commit_ts(key, &own.lock, self.commit_ts)?
             {
                 return Ok(Outcome::unchanged(Err(error)));
             }
-            commit_lock(&mut batch, view, key, &lock, self.commit_ts, known)?;
+            commit_lock(&mut batch, view, key, &own, self.commit_ts, known)?;
         }
         Ok(Outcome { batch, reply: Ok(()) })
     }

@@ -13,7 +13,7 @@ pub struct ScanLock<'a> {
     pub range: KeyRange<'a>,
     /// Locks of transactions up to this start timestamp.
     pub max_ts: Timestamp,
-    /// Maximum number of locks.
+    /// Number of locks at which the list ends. It has all shared locks of its last key: callers resume behind that.
     pub limit: usize,
 }
 
@@ -35,9 +35,9 @@ impl ScanLock<'_> {
         let mut walk = LockWalk::new(view, self.range)?;
         let mut locks = Vec::new();
         while locks.len() < self.limit
-            && let Some((key, lock)) = walk.next()?
+            && let Some((key, holders)) = walk.next()?
         {
-            if lock.start_ts <= self.max_ts {
+            for lock in holders.locks().iter().filter(|lock| lock.start_ts <= self.max_ts) {
                 locks.push(lock.info(&key)?);
             }
         }

@@ -3,7 +3,8 @@
 
 use nokv_engine::{ReadView, WriteBatch};
 
-use crate::effects::{load_lock, put_lock, user_key};
+use crate::effects::user_key;
+use crate::holders::OwnLock;
 use crate::{Key, KeyError, Outcome, Reply, Result, Timestamp};
 
 /// Extends a lock's time to live.
@@ -27,19 +28,19 @@ impl TxnHeartBeat {
     /// # Errors
     /// See [`crate::Error`].
     pub fn execute<V: ReadView>(&self, view: &V) -> Result<Outcome<Reply<u64>>> {
-        let Some(old) = load_lock(view, &self.primary)?.filter(|lock| lock.start_ts == self.start_ts) else {
+        let Some(mut own) = OwnLock::load(view, &self.primary, self.start_ts)? else {
             let primary = user_key(&self.primary)?;
             return Ok(Outcome::unchanged(Err(KeyError::TxnNotFound { start_ts: self.start_ts, primary })));
         };
-        let mut lock = old.clone();
+        let (old, lock) = (own.lock.clone(), &mut own.lock);
         lock.ttl_ms = lock.ttl_ms.max(self.advise_ttl_ms);
         if !lock.min_commit_ts.is_zero() && lock.is_on_primary(&self.primary) && lock.async_commit.is_none() {
             lock.min_commit_ts = lock.min_commit_ts.max(self.min_commit_ts);
         }
-        let mut batch = WriteBatch::new();
-        if lock != old {
-            put_lock(&mut batch, &self.primary, &lock);
+        let (mut batch, ttl_ms) = (WriteBatch::new(), lock.ttl_ms);
+        if *lock != old {
+            own.rewrite(&mut batch, &self.primary);
         }
-        Ok(Outcome { batch, reply: Ok(lock.ttl_ms) })
+        Ok(Outcome { batch, reply: Ok(ttl_ms) })
     }
 }

@@ -37,6 +37,7 @@ impl goldenscript::Runner for Runner {
             "scan" => self.scan(&mut arguments),
             "prewrite" => self.prewrite(&mut arguments),
             "lock" => self.lock(&mut arguments),
+            "close" => self.close(&mut arguments),
             "release" => self.release(&mut arguments),
             "commit" => self.commit(&mut arguments),
             "rollback" => self.rollback(&mut arguments),
@@ -144,6 +145,7 @@ impl Runner {
     /// `lock START KEY…`, a key that must not exist as `KEY@absent`.
     fn lock(&self, arguments: &mut Arguments) -> Output {
         let start_ts = arguments.timestamp()?;
+        let mode = if arguments.flag("shared")? { LockMode::Shared } else { LockMode::Exclusive };
         let command = PessimisticLock {
             start_ts,
             for_update_ts: arguments.named_timestamp("for_update", start_ts)?,
@@ -154,10 +156,14 @@ impl Runner {
             only_if_exists: arguments.flag("only_existing")?,
             keys: arguments.rest()?.iter().map(|key| lock_wish(key)).collect(),
         };
-        self.apply(command.execute(&self.engine.view())?, |reply| {
+        self.apply(command.execute_in(&self.engine.view(), mode)?, |reply| {
             let value = |value: &Option<bytes::Bytes>| value.as_ref().map_or("none".into(), |value| show::value(value));
             show::reply(reply, |values| format!("locked: {}", values.iter().map(value).collect::<Vec<_>>().join(", ")))
         })
+    }
+
+    fn close(&self, arguments: &mut Arguments) -> Output {
+        self.apply(CloseSharedLocks { key: arguments.key()? }.execute(&self.engine.view())?, |()| "ok".into())
     }
 
     fn release(&self, arguments: &mut Arguments) -> Output {

@@ -153,7 +153,11 @@ pub fn op(op: WriteOp<'_>) -> String {
 
 pub fn entry(cf: Cf, key: &[u8], value: &[u8]) -> String {
     let record = match cf {
-        Cf::Lock => lock(&Lock::decode(&Bytes::copy_from_slice(value)).unwrap()),
+        Cf::Lock => {
+            let holders = Holders::decode(&Bytes::copy_from_slice(value)).unwrap();
+            let locks = holders.locks().iter().map(lock).collect::<Vec<_>>().join("; ");
+            if holders.are_shared() { format!("shared: {locks}") } else { locks }
+        }
         Cf::Write => write_record(&WriteRecord::decode(value).unwrap()),
         _ => self::value(value),
     };

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use nokv_engine::{Cf, Cursor as _, Engine, KeyRange, RaftLog, ReadView as _, WriteOp, WriteOps};
-use nokv_percolator::{Key, Lock};
+use nokv_percolator::{Holders, Key};
 use nokv_placement::state::State;
 use nokv_proto::metapb::Region;
 use nokv_proto::nokvpb::{Fence, PlacementLog, StoreInspection, StoreWatermarks};
@@ -143,10 +143,10 @@ fn note_entry(marks: &mut StoreWatermarks, payload: Payload<'_>) -> Result<(), S
 fn note_record(marks: &mut StoreWatermarks, cf: Cf, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
     let unreadable = |_| StoreError::Unreadable { region: RegionId(0), what: "a lock or commit record" };
     let timestamps = match cf {
-        Cf::Write => [Key::split_ts(key).map_err(unreadable)?.1; 3],
+        Cf::Write => vec![Key::split_ts(key).map_err(unreadable)?.1],
         Cf::Lock => {
-            let lock = Lock::decode(&Bytes::copy_from_slice(value)).map_err(unreadable)?;
-            [lock.start_ts, lock.for_update_ts, lock.min_commit_ts]
+            let holders = Holders::decode(&Bytes::copy_from_slice(value)).map_err(unreadable)?;
+            holders.locks().iter().flat_map(|lock| [lock.start_ts, lock.for_update_ts, lock.min_commit_ts]).collect()
         }
         _ => return Ok(()),
     };

@@ -25,13 +25,21 @@ impl StallWatch {
     /// Checks the raft loops of `raftstores` until it is dropped.
     pub async fn run<E: Engine>(self, raftstores: Vec<Raftstore<E>>) {
         loop {
-            *self.waiting_since.lock() = Some(Instant::now());
-            for raftstore in &raftstores {
-                raftstore.ping().await;
-            }
-            *self.waiting_since.lock() = None;
+            let pings = async {
+                for raftstore in &raftstores {
+                    raftstore.ping().await;
+                }
+            };
+            self.check(pings).await;
             sleep(CHECK_EVERY).await;
         }
+    }
+
+    /// Counts the time until `answered` resolves towards a stall.
+    pub(crate) async fn check(&self, answered: impl Future) {
+        *self.waiting_since.lock() = Some(Instant::now());
+        answered.await;
+        *self.waiting_since.lock() = None;
     }
 
     /// Duration of the current stall, if there is one.

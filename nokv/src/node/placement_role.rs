@@ -146,10 +146,10 @@ impl PlacementRole {
         me: StoreSelf<RocksEngine>,
         admin: RegionAdmin<RocksEngine>,
         book: &AddressBook,
+        stall: StallWatch,
         log: &Logger,
     ) -> Self {
         let here = hosted.as_ref().map(|(placement, _, _)| placement.clone());
-        let stall = StallWatch::default();
         let raftstores = here.iter().map(Placement::raftstore).chain([admin.raftstore()]).cloned().collect();
         let mut background_tasks = Tasks::default();
         background_tasks.spawn(stall.clone().run(raftstores));

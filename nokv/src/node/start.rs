@@ -296,7 +296,8 @@ impl Startup {
         let (store, workdir) = (role::myself(&options, options.store, address), options.workdir.clone());
         let fencing = link.clone().map(|link| (handshake.clone(), link));
         let me = role::StoreSelf { store, handshake, workdir, addresses };
-        let placement_role = PlacementRole::start(hosted, link, me, admin.clone(), &book, &log);
+        let placement_role =
+            PlacementRole::start(hosted, link, me, admin.clone(), &book, parts.grpc.stall_watch(), &log);
         let serving = tokio::spawn(parts.grpc.serve(ports.listener, until(stopped)));
         let splitter = AutoSplit::new(admin, options.auto_split, log.clone());
         let auto_split = splitter.state();

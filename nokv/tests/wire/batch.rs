@@ -101,6 +101,22 @@ pub fn status(primary: &str, lock_ts: u64) -> CheckTxnStatusRequest {
 }
 
 #[tokio::test]
+async fn health_feedback_is_in_the_response_and_in_its_frame() {
+    let rig = Rig::start().await;
+    let healthy = |feedback_seq_no| Some(HealthFeedback { store_id: 1, feedback_seq_no, slow_score: 1 });
+    let alone = tikv(&rig).await.get_health_feedback(GetHealthFeedbackRequest::default()).await.unwrap().into_inner();
+    assert_eq!(alone.health_feedback, healthy(1));
+    let mut batches = Batches::open(&rig).await;
+    batches.send(vec![(1, Cmd::GetHealthFeedback(GetHealthFeedbackRequest::default()))]);
+    let frame = batches.answers.message().await.unwrap().unwrap();
+    let expected = GetHealthFeedbackResponse { health_feedback: healthy(2), region_error: None };
+    assert_eq!(frame.responses[0].cmd, Some(Reply::GetHealthFeedback(expected)));
+    assert_eq!(frame.health_feedback, healthy(2));
+    drop(batches);
+    rig.stop().await;
+}
+
+#[tokio::test]
 async fn a_mixed_batch_is_answered_request_by_request() {
     let rig = Rig::start().await;
     let mut batches = Batches::open(&rig).await;

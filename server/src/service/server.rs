@@ -53,6 +53,7 @@ use crate::placement::{
     ViewService, unknown_path,
 };
 use crate::response_memory::{ClosableStream, LARGE_RESPONSE_BYTES_MAX, RESPONSE_BYTES_MAX, ResponseMemory};
+use crate::stall_watch::StallWatch;
 
 /// The largest request, in bytes. A larger one is refused with `OutOfRange` as soon as its length is known; a write is
 /// bounded further by what one log entry takes.
@@ -79,6 +80,7 @@ pub struct GrpcServer<E: Engine> {
     server: Server,
     router: Router<E>,
     health: HealthReporter,
+    stall: StallWatch,
     /// Takes raft's connections from other nodes.
     raft: RaftTransportService,
     /// Notifies streams, which would never end by themselves.
@@ -103,6 +105,7 @@ impl<E: Engine> GrpcServer<E> {
     ) -> Result<Self, tonic_reflection::server::Error> {
         let (stopping, stopped) = watch::channel(false);
         let tikv = TikvService::new(executor.clone(), admin.clone(), calls.clone(), stopped).behind_admission();
+        let stall = tikv.stall_watch();
         let tikv = TikvServer::new(tikv.guarded_by(Arc::new(handshake.clone())))
             .max_decoding_message_size(FRAME_BYTES_MAX)
             .max_encoding_message_size(LARGE_RESPONSE_BYTES_MAX);
@@ -134,7 +137,7 @@ impl<E: Engine> GrpcServer<E> {
         reflection(&listed)?;
         let (router, memory) =
             (Router { tinykv, tikv, go_client, others, admission: Arc::default() }, ResponseMemory::default());
-        Ok(Self { server, router, health, raft, stopping, memory, listed })
+        Ok(Self { server, router, health, stall, raft, stopping, memory, listed })
     }
 
     /// The same for these users. `node` is this node as a client of its cluster: it finishes what users may not.
@@ -171,6 +174,11 @@ impl<E: Engine> GrpcServer<E> {
     /// Notifies health checks that this node is about to stop.
     pub fn health(&self) -> HealthReporter {
         self.health.clone()
+    }
+
+    /// The watch whose state clients get as health feedback. The caller runs it.
+    pub fn stall_watch(&self) -> StallWatch {
+        self.stall.clone()
     }
 
     /// Serves until `stop` resolves and the connections are drained.

@@ -5,8 +5,8 @@
 /// the function that does it; `batched` are the other commands a batch may hold; `refused` the other
 /// methods.
 /// `split_region`, `read_index` and `check_leader`, which are about regions and not their data, stand beside the table,
-/// as do `unsafe_destroy_range`, `get_store_safe_ts` and `get_lock_wait_info`, which are about a store, and three of
-/// raw keys that no batch has.
+/// as do `unsafe_destroy_range`, `get_store_safe_ts`, `get_lock_wait_info` and `get_health_feedback`, which are about a
+/// store, and three of raw keys that no batch has.
 macro_rules! tikv_calls {
     ($then:ident) => {
         $then! {
@@ -47,7 +47,7 @@ macro_rules! tikv_calls {
             }
             batched {
                 Import, Coprocessor, RawCoprocessor,
-                FlashbackToVersion, PrepareFlashbackToVersion, Flush, BufferBatchGet, GetHealthFeedback,
+                FlashbackToVersion, PrepareFlashbackToVersion, Flush, BufferBatchGet,
                 BroadcastTxnStatus
             }
             refused {
@@ -65,7 +65,6 @@ macro_rules! tikv_calls {
                 mvcc_get_by_key(MvccGetByKeyRequest) -> MvccGetByKeyResponse;
                 mvcc_get_by_start_ts(MvccGetByStartTsRequest) -> MvccGetByStartTsResponse;
                 get_lock_wait_history(GetLockWaitHistoryRequest) -> GetLockWaitHistoryResponse;
-                get_health_feedback(GetHealthFeedbackRequest) -> GetHealthFeedbackResponse;
             }
         }
     };

@@ -72,6 +72,11 @@ macro_rules! dispatch {
                         let served = self.executor.serve_measured(&self.calls.$method, &scope, request, $serve);
                         answered(served.await, Reply::$name)
                     }),)*
+                    // The stream fills it in when it is sent.
+                    Some(Cmd::GetHealthFeedback(_)) => {
+                        let cmd = Some(Reply::GetHealthFeedback(Default::default()));
+                        Box::pin(ready(Answered { response: Response { cmd }, refusal: None }))
+                    }
                     Some(Cmd::Empty(request)) => Box::pin(empty(request)),
                     $(Some(Cmd::$unserved(_)) => {
                         Box::pin(ready(unserved(stringify!($unserved), Reply::$unserved)))
@@ -157,6 +162,7 @@ macro_rules! because_in_place_of {
             match reply {
                 $(Reply::$name(_) => Reply::$name(Refusable::because(text.to_owned())),)*
                 $(Reply::$unserved(_) => Reply::$unserved(Refusable::because(text.to_owned())),)*
+                Reply::GetHealthFeedback(_) => Reply::GetHealthFeedback(Refusable::because(text.to_owned())),
                 Reply::Empty(answer) => Reply::Empty(*answer),
             }
         }

@@ -5,10 +5,12 @@
 //! | --- | --- |
 //! | `calls.rs` | the table of calls: the handler of each, and those that are refused |
 //! | `stream.rs`, `dispatch.rs`, `refusal.rs` | a `BatchCommands` stream; one of its requests; how one is refused |
+//! | `health_feedback.rs` | the store's slow score, on request and on streams |
 //! | `near_store.rs` | the same requests from clients in this process |
 
 pub(super) mod calls;
 pub(super) mod dispatch;
+mod health_feedback;
 pub(super) mod near_store;
 pub(super) mod refusal;
 pub(super) mod stream;
@@ -40,6 +42,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use self::calls::tikv_calls;
 use self::dispatch::{Answered, Dispatch, not_served};
+use self::health_feedback::StoreHealth;
 use self::refusal::Refusable;
 use self::stream::{StreamBounds, StreamWork};
 use super::calls::Calls;
@@ -60,6 +63,7 @@ use crate::admin::RegionAdmin;
 use crate::executor::Executor;
 use crate::response_memory::{LARGE_RESPONSE_BYTES_MAX, Within, count_body, current};
 use crate::slow_log::summary::Summarize as _;
+use crate::stall_watch::StallWatch;
 
 /// The bounds of every stream.
 const BOUNDS: StreamBounds = StreamBounds {
@@ -77,6 +81,7 @@ pub struct TikvService<E: Engine> {
     dispatch: Arc<Dispatch<E>>,
     scopes: ScopeSource,
     admin: RegionAdmin<E>,
+    health: StoreHealth,
     /// Judges other nodes that ask for their own sake.
     doorkeeper: Option<Arc<dyn Doorkeeper>>,
     /// True once this node is about to stop.
@@ -92,9 +97,15 @@ impl<E: Engine> TikvService<E> {
         calls: Arc<Calls>,
         stopping: watch::Receiver<bool>,
     ) -> Self {
+        let health = StoreHealth::new(executor.raftstore().store_id());
         let executor = GuardedExecutor::new(executor);
         let dispatch = Arc::new(Dispatch { executor, calls, cluster: ClusterCheck::default() });
-        Self { dispatch, scopes: ScopeSource::Owner, admin, doorkeeper: None, stopping }
+        Self { dispatch, scopes: ScopeSource::Owner, admin, health, doorkeeper: None, stopping }
+    }
+
+    /// The watch whose state clients get as health feedback.
+    pub(crate) fn stall_watch(&self) -> StallWatch {
+        self.health.stall.clone()
     }
 
     /// The same on a node's port, where a request that was not admitted is refused.
@@ -126,7 +137,7 @@ impl<E: Engine> TikvService<E> {
         count_body();
         let driving = Box::pin(drive(work, sender, self.stopping.clone()));
         let task = tokio::spawn(Within::new(current(), driving)).abort_handle();
-        Answers { frames, task }
+        Answers { frames, task, health: self.health.clone() }
     }
 }
 
@@ -189,13 +200,18 @@ where
 pub struct Answers {
     frames: mpsc::Receiver<Frame>,
     task: AbortHandle,
+    health: StoreHealth,
 }
 
 impl Stream for Answers {
     type Item = Frame;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Frame>> {
-        self.frames.poll_next_unpin(cx)
+        let mut frame = ready!(self.frames.poll_next_unpin(cx));
+        if let Some(Ok(frame)) = &mut frame {
+            self.health.attach(frame);
+        }
+        Poll::Ready(frame)
     }
 }
 
@@ -314,6 +330,14 @@ macro_rules! service {
                 let waits = self.dispatch.executor.lock_waits(&self.scopes.scope_of(&request)?)?;
                 let entries = waits.into_iter().map(key_error::wait_to_wire).collect();
                 Ok(Response::new(GetLockWaitInfoResponse { entries, ..Default::default() }))
+            }
+
+            async fn get_health_feedback(
+                &self,
+                _: Request<GetHealthFeedbackRequest>,
+            ) -> Replied<GetHealthFeedbackResponse> {
+                let health_feedback = Some(self.health.feedback());
+                Ok(Response::new(GetHealthFeedbackResponse { health_feedback, region_error: None }))
             }
 
             async fn get_store_safe_ts(&self, request: Request<StoreSafeTsRequest>) -> Replied<StoreSafeTsResponse> {

@@ -71,6 +71,8 @@ features! {
     ChangeFeed = (0, 3, "the change feed"),
     /// Placement's records `13` and `14`, and the service `nokvpb.EventLog`.
     Events = (0, 3, "the event log"),
+    /// The fields 7 and 8 of a lock record, which several transactions hold.
+    SharedLocks = (0, 3, "a shared lock"),
     /// The log backup task in placement.
     LogBackup = (0, 3, "log backup"),
     /// The services `nokvpb.Recovery` and `RecoveryFence`, a store's records `16` and `19`, placement's record `11`.

@@ -36,6 +36,7 @@ mod rig;
 mod rollback;
 mod scan;
 mod services;
+mod shared_locks;
 mod stale;
 mod stale_locks;
 mod tikv_words;

@@ -40,7 +40,7 @@ pub async fn locked(client: &mut Client, request: PessimisticLockRequest) -> Pes
 }
 
 /// Asks for a lock that another transaction holds, and returns once this one waits for it.
-async fn wait_for(client: &mut Client, request: PessimisticLockRequest) -> JoinHandle<PessimisticLockResponse> {
+pub async fn wait_for(client: &mut Client, request: PessimisticLockRequest) -> JoinHandle<PessimisticLockResponse> {
     let (start, mut other) = (request.start_version, client.clone());
     let waiting = tokio::spawn(async move { locked(&mut other, request).await });
     loop {
@@ -113,7 +113,8 @@ async fn who_waits_is_served_in_order_and_learns_of_commits() {
     let rig = Rig::start().await;
     let mut client = client(&rig).await;
     locked(&mut client, lock(10, 10, &["k"])).await;
-    let second = wait_for(&mut client, lock(20, 20, &["k"])).await;
+    let fair = PessimisticLockRequest { wake_up_mode: 1, ..lock(20, 20, &["k"]) };
+    let second = wait_for(&mut client, fair).await;
     let third = wait_for(&mut client, lock(30, 30, &["k"])).await;
     release(&mut client, 10, &["k"]).await;
     assert!(second.await.unwrap().errors.is_empty());
@@ -159,9 +160,12 @@ async fn of_a_circle_one_is_refused_and_the_others_go_on() {
     let tags: Vec<_> = deadlock.wait_chain.iter().map(|wait| wait.resource_group_tag.clone()).collect();
     assert_eq!((tags, deadlock.deadlock_key), (bytes_of(&["for b", "for c", "for a"]), key("c")));
     release(&mut client, 30, &["c"]).await;
-    assert!(second.await.unwrap().errors.is_empty());
-    release(&mut client, 20, &["b", "c"]).await;
-    assert!(tokio::time::timeout(Duration::from_secs(60), first).await.unwrap().unwrap().errors.is_empty());
+    // Whoever is woken has no lock yet, and asks again.
+    assert_eq!(error(&second.await.unwrap()).conflict.as_ref().unwrap().conflict_ts, 30);
+    assert_eq!(locked(&mut client, lock(40, 40, &["c"])).await.errors, []);
+    release(&mut client, 20, &["b"]).await;
+    assert!(error(&tokio::time::timeout(Duration::from_secs(60), first).await.unwrap().unwrap()).conflict.is_some());
+    assert_eq!(locked(&mut client, lock(10, 41, &["b"])).await.errors, []);
     drop(client);
     rig.stop().await;
 }

@@ -48,14 +48,10 @@ async fn what_is_not_supported_is_refused_by_its_name() {
     let get = GetRequest { context: checked(), key: key("a"), version: 5, ..Default::default() };
     let batch = BatchGetRequest { context: checked(), keys: vec![key("a")], version: 5, ..Default::default() };
     let scan = ScanRequest { context: checked(), limit: 1, version: 5, ..Default::default() };
-    let mut shared = lock(10, 10, &["a"]);
-    shared.mutations[0].set_op(Op::SharedPessimisticLock);
     for (refusal, name) in [
         (tikv.kv_get(get).await.unwrap_err(), "RCCheckTS"),
         (tikv.kv_batch_get(batch).await.unwrap_err(), "RCCheckTS"),
         (tikv.kv_scan(scan).await.unwrap_err(), "RCCheckTS"),
-        (tikv.kv_pessimistic_lock(shared).await.unwrap_err(), "shared locks"),
-        (tikv.kv_prewrite(prewrite(10, &[(Op::SharedLock, "a", "")])).await.unwrap_err(), "shared locks"),
         (tikv.kv_flush(FlushRequest::default()).await.unwrap_err(), "pipelined transactions"),
     ] {
         assert!(refusal.message().contains(name), "{refusal}");

@@ -131,6 +131,11 @@ impl Rig {
         Rig { client: connect(address).await, address, raftstore, network, running, stop, serving }
     }
 
+    /// Ends the upgrade: until then the store writes only what the previous release can read.
+    pub fn finish_upgrade(&self) {
+        self.raftstore.cluster_version().assume(nokv_proto::version::Version::CURRENT);
+    }
+
     /// Ends it, and with it every thread.
     pub async fn stop(self) {
         drop(self.client);

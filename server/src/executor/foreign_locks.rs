@@ -1,8 +1,8 @@
 //! A user may change a lock only with write permission for every key that the lock names: rolling back one key of an
 //! async commit rolls back all of them. The check runs under the latches, so no prewrite can slip in after it.
 
-use nokv_engine::{Cf, Engine, ReadView};
-use nokv_percolator::Lock;
+use nokv_engine::{Engine, ReadView};
+use nokv_percolator::Holders;
 
 use super::{Authorized, ExecuteError, WritableKeys, WriteCommand};
 
@@ -20,12 +20,13 @@ impl<E: Engine> Authorized<'_, E> {
         }
         let find = || {
             for key in command.keys() {
-                let Some(record) = view.get(Cf::Lock, key.as_encoded())? else { continue };
-                let lock = Lock::decode(&record)?.info(key)?;
-                let may_change =
-                    lock.secondaries.iter().chain([&lock.primary, &lock.key]).all(|key| writable.contains(key));
-                if !may_change && let Some(reply) = command.refuse_own(lock) {
-                    return Ok(Some(reply));
+                for lock in Holders::load(view, key)?.locks() {
+                    let lock = lock.info(key)?;
+                    let may_change =
+                        lock.secondaries.iter().chain([&lock.primary, &lock.key]).all(|key| writable.contains(key));
+                    if !may_change && let Some(reply) = command.refuse_own(lock) {
+                        return Ok(Some(reply));
+                    }
                 }
             }
             Ok(None)

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use nokv_engine::Engine;
-use nokv_percolator::{Key, KeyError, LockKind, PessimisticLock, PessimisticRollback, Reply, Timestamp};
+use nokv_percolator::{Key, LockInfo, LockKind, PessimisticLock, PessimisticRollback, Timestamp};
 use nokv_raftstore::RequestContext;
 
 use super::{Authorized, ExecuteError};
@@ -26,13 +26,8 @@ impl<E: Engine> Authorized<'_, E> {
     }
 
     /// True if the lock that was in the way is forgotten now.
-    pub(super) async fn forgets_lock(
-        &self,
-        context: &RequestContext,
-        reply: &Reply<Vec<Option<Bytes>>>,
-    ) -> Result<bool, ExecuteError> {
+    pub(super) async fn forgets_lock(&self, context: &RequestContext, lock: &LockInfo) -> Result<bool, ExecuteError> {
         let store = Arc::as_ptr(&self.lock_waits).addr();
-        let Err(KeyError::Locked(lock)) = reply else { return Ok(false) };
         let key = Key::encode(&lock.key);
         let granted = (store, key.clone().into_encoded(), lock.start_ts);
         let is_known = GRANTED.with_borrow(|all| all.contains(&granted));

@@ -3,6 +3,9 @@
 //!
 //! A waiter puts itself into the queue and looks at the key once more before it sleeps, so that no release falls in
 //! between. Of one key only the first is woken. If it ends without the lock, it wakes the next.
+//!
+//! As in TiKV, only a request for the newest value takes the lock after sleeping. Any other gets a write conflict once
+//! the key is free, and its client asks again.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -14,13 +17,15 @@ use bytes::Bytes;
 use futures_util::future::poll_immediate;
 use nokv_engine::failpoint::{self, FORGET_FORMER_LEADERS_LOCKS, LOCKING_READS_KEEP_MAX_TS, OVERLOOK_DEADLOCKS};
 use nokv_engine::{Engine, fail_point};
-use nokv_percolator::{Key, KeyError, LockInfo, PessimisticLock, Reply, Timestamp, WaitFor};
+use nokv_percolator::{
+    CloseSharedLocks, ConflictReason, Key, KeyError, LockInfo, LockMode, PessimisticLock, Timestamp, WaitFor,
+};
 use nokv_raftstore::RequestContext;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use super::locked_values::LimitedLock;
+use super::locked_values::{LimitedLock, LockRefusal, LockReply};
 use super::{Authorized, ExecuteError, Executor};
 use crate::response_memory::{CONTENT_BYTES_MAX, Growing};
 
@@ -54,7 +59,8 @@ impl Drop for WaitTag<'_> {
 #[derive(Debug)]
 struct Entry {
     txn: Timestamp,
-    holder: Timestamp,
+    /// Several if they hold shared locks.
+    holders: Vec<Timestamp>,
     woken: Arc<Notify>,
     /// The circle that it would wait in for ever.
     refused: Option<Vec<WaitFor>>,
@@ -71,22 +77,22 @@ struct Wait<'a> {
 }
 
 impl LockWaits {
-    /// Has `txn` wait for the holder of `lock`.
+    /// Has `txn` wait for the `holders` of the locks on `key`.
     ///
     /// # Errors
-    /// The holder waits for `txn` itself, directly or through others: the circle, from `txn` on.
-    fn enter(&self, txn: Timestamp, lock: &LockInfo) -> Result<Wait<'_>, Vec<WaitFor>> {
-        let key = Key::encode(&lock.key).into_encoded();
+    /// A holder waits for `txn` itself, directly or through others: the circle, from `txn` on.
+    fn enter(&self, txn: Timestamp, key: Key, holders: Vec<Timestamp>) -> Result<Wait<'_>, Vec<WaitFor>> {
+        let key = key.into_encoded();
         let place = self.next.fetch_add(1, Ordering::Relaxed);
         let woken = Arc::new(Notify::new());
         let mut queue = self.queue.lock();
-        let own = WaitFor { txn, holder: lock.start_ts, key: lock.key.clone() };
-        let waits: Vec<WaitFor> = [own].into_iter().chain(queue.iter().map(wait_for)).collect();
+        let own = ((key.clone(), place), Entry { txn, holders, woken: woken.clone(), refused: None });
+        let waits: Vec<WaitFor> = [(&own.0, &own.1)].into_iter().chain(queue.iter()).flat_map(waits_for).collect();
         let circle = WaitFor::find_circle(&waits, txn).filter(|_| !failpoint::is_on(OVERLOOK_DEADLOCKS));
         if let Some(circle) = circle {
             return Err(circle);
         }
-        queue.insert((key.clone(), place), Entry { txn, holder: lock.start_ts, woken: woken.clone(), refused: None });
+        queue.insert(own.0, own.1);
         self.count.store(queue.len(), Ordering::SeqCst);
         Ok(Wait { waits: self, key, place, woken, has_lock: false })
     }
@@ -96,7 +102,7 @@ impl LockWaits {
         if self.count.load(Ordering::SeqCst) == 0 {
             return Vec::new();
         }
-        self.queue.lock().iter().map(wait_for).collect()
+        self.queue.lock().iter().flat_map(waits_for).collect()
     }
 
     /// Ends the wait of the first in a circle of transactions.
@@ -104,7 +110,8 @@ impl LockWaits {
         fail_point!(OVERLOOK_DEADLOCKS, return);
         let Some(first) = circle.first() else { return };
         let mut queue = self.queue.lock();
-        for (_, entry) in queue.iter_mut().filter(|(_, entry)| (entry.txn, entry.holder) == (first.txn, first.holder)) {
+        for entry in queue.values_mut().filter(|entry| entry.txn == first.txn && entry.holders.contains(&first.holder))
+        {
             entry.refused = Some(circle.to_vec());
             entry.woken.notify_one();
         }
@@ -126,27 +133,30 @@ impl LockWaits {
     }
 }
 
-fn wait_for(((key, _), entry): (&(Bytes, u64), &Entry)) -> WaitFor {
+fn waits_for<'e>(((key, _), entry): (&(Bytes, u64), &'e Entry)) -> impl Iterator<Item = WaitFor> + use<'e> {
     let key = Key::decode_encoded(key).map_or_else(|_| key.clone(), Bytes::from);
-    WaitFor { txn: entry.txn, holder: entry.holder, key }
+    // A transaction that waits to upgrade its shared lock is a holder itself.
+    let others = entry.holders.iter().filter(|holder| **holder != entry.txn);
+    others.map(move |holder| WaitFor { txn: entry.txn, holder: *holder, key: key.clone() })
 }
 
 impl Wait<'_> {
-    /// Notes whose lock it is now, for all who wait for it. The circle, if this one was refused to wait for that one.
-    fn is_held_by(&self, holder: Timestamp) -> Option<Vec<WaitFor>> {
+    /// Notes who holds the key now, for all who wait for it. The circle, if this one was refused to wait for them.
+    fn is_held_by(&self, holders: &[Timestamp]) -> Option<Vec<WaitFor>> {
         let mut queue = self.waits.queue.lock();
         let entry = queue.get_mut(&(self.key.clone(), self.place))?;
-        let refused = entry.refused.take().filter(|_| entry.holder == holder);
+        let refused =
+            entry.refused.take().filter(|circle| circle.first().is_some_and(|wait| holders.contains(&wait.holder)));
         let first = (self.key.clone(), 0);
         for (_, entry) in queue.range_mut(first..).take_while(|((key, _), _)| *key == self.key) {
-            entry.holder = holder;
+            holders.clone_into(&mut entry.holders);
         }
         refused
     }
 
     /// Notes that the lock was granted to `txn`, whose wait this was.
     fn ends_with_lock(&mut self, txn: Timestamp) {
-        self.is_held_by(txn);
+        self.is_held_by(&[txn]);
         self.has_lock = true;
     }
 
@@ -220,21 +230,32 @@ async fn wait_for_room(answer: &mut Growing, wait: &mut Option<Wait<'_>>) -> Res
     Ok(room.await?)
 }
 
+/// A lock command, and how it waits.
+pub(crate) struct LockRequest {
+    pub(crate) command: PessimisticLock,
+    pub(crate) mode: LockMode,
+    /// The longest wait while others hold a key.
+    pub(crate) wait_max: Duration,
+}
+
+impl LockRequest {
+    pub(super) fn exclusive(command: PessimisticLock, wait_max: Duration) -> Self {
+        Self { command, mode: LockMode::Exclusive, wait_max }
+    }
+}
+
 impl<E: Engine> Authorized<'_, E> {
-    /// Locks keys for a transaction, and waits for up to `wait_max` while others hold them.
-    ///
-    /// # Errors
-    /// As [`Authorized::write`].
-    pub async fn lock_keys(
+    /// Locks keys for a transaction. If it has to wait, and they are released in time, it is refused with
+    /// [`KeyError::WriteConflict`].
+    pub(crate) async fn lock_keys(
         &self,
         context: &RequestContext,
-        command: &PessimisticLock,
-        wait_max: Duration,
-    ) -> Result<Reply<Vec<Option<Bytes>>>, ExecuteError> {
-        let mut answer = self.answer();
-        let counted = command.returns_values.then_some(&mut answer);
-        let mut reply = self.lock_in_turn(context, &mut command.clone(), Wanted::Values, wait_max, counted).await?;
-        if let (true, Ok(values)) = (command.returns_values, &mut reply) {
+        mut request: LockRequest,
+    ) -> Result<LockReply, ExecuteError> {
+        let (mut answer, returns_values) = (self.answer(), request.command.returns_values);
+        let counted = returns_values.then_some(&mut answer);
+        let mut reply = self.lock_in_turn(context, &mut request, Wanted::Values, counted).await?;
+        if let (true, Ok(values)) = (returns_values, &mut reply) {
             answer.add(values.iter().flatten().count(), values.iter().flatten().map(Bytes::len).sum())?;
             answer.finish(values.iter_mut().flatten().next_back());
         }
@@ -245,94 +266,126 @@ impl<E: Engine> Authorized<'_, E> {
     pub(crate) async fn lock_keys_without_values(
         &self,
         context: &RequestContext,
-        mut command: PessimisticLock,
-        wait_max: Duration,
-    ) -> Result<Reply<Vec<Option<Bytes>>>, ExecuteError> {
-        self.lock_in_turn(context, &mut command, Wanted::Existence, wait_max, None).await
+        mut request: LockRequest,
+    ) -> Result<LockReply, ExecuteError> {
+        self.lock_in_turn(context, &mut request, Wanted::Existence, None).await
     }
 
-    /// The same for one key, which is locked even if it was committed after `for_update_ts`: whoever has waited for it
-    /// in vain would only come back behind the others. Returns the newest value, and with which timestamp it is locked.
-    ///
-    /// # Errors
-    /// As [`Authorized::write`].
-    pub async fn lock_newest(
+    /// Locks one key, even after a wait, or if it was committed after `for_update_ts`: whoever has waited for it in
+    /// vain would only come back behind the others. Returns the newest value, and with which timestamp it is locked.
+    pub(crate) async fn lock_newest(
         &self,
         context: &RequestContext,
-        mut command: PessimisticLock,
-        wait_max: Duration,
-    ) -> Result<Reply<(Option<Bytes>, Timestamp)>, ExecuteError> {
-        let reply = self.lock_in_turn(context, &mut command, Wanted::NewestValue, wait_max, None).await?;
+        mut request: LockRequest,
+    ) -> Result<Result<(Option<Bytes>, Timestamp), LockRefusal>, ExecuteError> {
+        let reply = self.lock_in_turn(context, &mut request, Wanted::NewestValue, None).await?;
         let Ok(values) = reply else { return Ok(reply.map(|_| (None, Timestamp::ZERO))) };
         // Whoever commits next draws its timestamp above that.
-        self.until_passed(command.for_update_ts).await?;
-        Ok(Ok((values.into_iter().next().flatten(), command.for_update_ts)))
+        self.until_passed(request.command.for_update_ts).await?;
+        Ok(Ok((values.into_iter().next().flatten(), request.command.for_update_ts)))
     }
 
     async fn lock_in_turn(
         &self,
         context: &RequestContext,
-        command: &mut PessimisticLock,
+        request: &mut LockRequest,
         wanted: Wanted,
-        wait_max: Duration,
         mut answer: Option<&mut Growing>,
-    ) -> Result<Reply<Vec<Option<Bytes>>>, ExecuteError> {
-        let deadline = Instant::now() + wait_max;
-        let mut wait: Option<Wait<'_>> = None;
-        let takes_newest = wanted == Wanted::NewestValue;
-        let bytes_max = self.options.answer_bytes_max.min(CONTENT_BYTES_MAX);
+    ) -> Result<LockReply, ExecuteError> {
+        let (deadline, mode) = (Instant::now() + request.wait_max, request.mode);
+        let (mut wait, mut woken_from): (Option<Wait<'_>>, Option<LockInfo>) = (None, None);
+        let command = &request.command;
         let reads = command.returns_values || command.keys.iter().any(|(_, must_not_exist)| *must_not_exist);
         if reads
             && !failpoint::is_on(LOCKING_READS_KEEP_MAX_TS)
             && let Err(error) = self.count_read(command.for_update_ts).await
         {
-            return Ok(Err(error));
+            return Ok(Err(error.into()));
         }
         loop {
             if let Some(answer) = &mut answer {
                 wait_for_room(answer, &mut wait).await?;
             }
-            fail_point!(FORGET_FORMER_LEADERS_LOCKS, self.remember_locks(command));
-            let limited = LimitedLock { command, bytes_max: (wanted != Wanted::Existence).then_some(bytes_max) };
-            let reply = self.write(context, &limited).await?.ok_or(ExecuteError::AnswerTooLarge { bytes_max })?;
-            if let (true, Err(KeyError::WriteConflict { conflict_commit_ts, .. })) = (takes_newest, &reply) {
-                command.for_update_ts = *conflict_commit_ts;
-                // The client did not choose this timestamp, so it is not refused for it.
-                let _ = self.count_read(command.for_update_ts).await;
-                continue;
-            }
-            if failpoint::is_on(FORGET_FORMER_LEADERS_LOCKS) && self.forgets_lock(context, &reply).await? {
-                continue;
-            }
-            let Err(KeyError::Locked(lock)) = &reply else {
+            let reply = self.try_lock(context, request, wanted, woken_from.is_some()).await?;
+            let command = &request.command;
+            let Err(refusal) = reply else {
+                if let Some(released) = &woken_from {
+                    return Ok(Err(ask_again(command, released).into()));
+                }
                 // (A key without a value may have been left unlocked.)
-                if let Some(wait) = wait.as_mut().filter(|_| reply.is_ok() && !command.only_if_exists) {
+                if let Some(wait) = wait.as_mut().filter(|_| !command.only_if_exists && mode == LockMode::Exclusive) {
                     wait.ends_with_lock(command.start_ts);
                 }
                 return Ok(reply);
             };
+            let locks = refusal.locks();
             // Its own transaction's lock is in the way only if the user may not change it.
-            if Instant::now() >= deadline || lock.start_ts == command.start_ts {
-                return Ok(reply);
-            }
+            let awaited = locks.first().filter(|lock| Instant::now() < deadline && lock.start_ts != command.start_ts);
+            let Some(lock) = awaited else { return Ok(Err(refusal)) };
             answer.iter_mut().for_each(|answer| answer.release_room());
-            let key = Key::encode(&lock.key);
-            match wait.as_ref().filter(|wait| wait.key == key.as_encoded()) {
-                Some(wait) => {
-                    if let Some(chain) = wait.is_held_by(lock.start_ts) {
-                        return Ok(Err(KeyError::Deadlock { lock: lock.clone(), chain }));
-                    }
-                    wait.sleep(deadline).await;
+            let (key, holders) = (Key::encode(&lock.key), locks.iter().map(|lock| lock.start_ts).collect::<Vec<_>>());
+            let Some(queued) = wait.as_ref().filter(|wait| wait.key == key.as_encoded()) else {
+                // The place behind the other key is given up first: nobody waits at two.
+                drop(wait.take());
+                match self.lock_waits.enter(command.start_ts, key, holders) {
+                    Ok(entered) => wait = Some(entered),
+                    Err(chain) => return Ok(Err(deadlock(lock, locks, chain).into())),
                 }
-                None => {
-                    // The place behind the other key is given up first: nobody waits at two.
-                    drop(wait.take());
-                    match self.lock_waits.enter(command.start_ts, lock) {
-                        Ok(entered) => wait = Some(entered),
-                        Err(chain) => return Ok(Err(KeyError::Deadlock { lock: lock.clone(), chain })),
-                    }
+                continue;
+            };
+            if let Some(chain) = queued.is_held_by(&holders) {
+                return Ok(Err(deadlock(lock, locks, chain).into()));
+            }
+            if mode == LockMode::Exclusive && !refusal.shared.is_empty() {
+                self.write(context, &CloseSharedLocks { key }).await?;
+            }
+            queued.sleep(deadline).await;
+            woken_from = (wanted != Wanted::NewestValue).then(|| lock.clone());
+        }
+    }
+
+    /// Locks the keys if nobody holds them, or `only_checks` that it could.
+    async fn try_lock(
+        &self,
+        context: &RequestContext,
+        LockRequest { command, mode, .. }: &mut LockRequest,
+        wanted: Wanted,
+        only_checks: bool,
+    ) -> Result<LockReply, ExecuteError> {
+        let bytes_max = self.options.answer_bytes_max.min(CONTENT_BYTES_MAX);
+        loop {
+            fail_point!(FORGET_FORMER_LEADERS_LOCKS, self.remember_locks(command));
+            let limit = (wanted != Wanted::Existence).then_some(bytes_max);
+            let limited = LimitedLock { command, bytes_max: limit, mode: *mode, only_checks };
+            let reply = self.write(context, &limited).await?.ok_or(ExecuteError::AnswerTooLarge { bytes_max })?;
+            match reply.as_ref().map_err(|refusal| &refusal.error) {
+                Err(KeyError::WriteConflict { conflict_commit_ts, .. }) if wanted == Wanted::NewestValue => {
+                    command.for_update_ts = *conflict_commit_ts;
+                    // The client did not choose this timestamp, so it is not refused for it.
+                    let _ = self.count_read(command.for_update_ts).await;
                 }
+                Err(KeyError::Locked(lock))
+                    if failpoint::is_on(FORGET_FORMER_LEADERS_LOCKS) && self.forgets_lock(context, lock).await? => {}
+                _ => return Ok(reply),
             }
         }
+    }
+}
+
+/// The refusal of a wait for `locks`, of which `oldest` is the first. It names the lock that is part of the circle.
+fn deadlock(oldest: &LockInfo, locks: &[LockInfo], chain: Vec<WaitFor>) -> KeyError {
+    let in_circle = locks.iter().find(|lock| chain.first().is_some_and(|wait| wait.holder == lock.start_ts));
+    KeyError::Deadlock { lock: in_circle.unwrap_or(oldest).clone(), chain }
+}
+
+/// The reply to a request that has waited for a lock which was `released` without a conflicting commit.
+fn ask_again(command: &PessimisticLock, released: &LockInfo) -> KeyError {
+    KeyError::WriteConflict {
+        start_ts: command.start_ts,
+        conflict_start_ts: released.start_ts,
+        conflict_commit_ts: Timestamp::ZERO,
+        key: released.key.clone(),
+        primary: command.primary.clone(),
+        reason: ConflictReason::PessimisticRetry,
     }
 }

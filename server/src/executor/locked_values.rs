@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use nokv_engine::{ReadView, WriteBatch};
-use nokv_percolator::{Key, KnownRecords, LockInfo, Outcome, PessimisticLock, Reply, Timestamp};
+use nokv_percolator::{Holders, Key, KeyError, KnownRecords, LockInfo, LockMode, Outcome, PessimisticLock, Timestamp};
 
 use super::WriteCommand;
 
@@ -15,18 +15,57 @@ pub(super) struct LimitedLock<'a> {
     pub(super) command: &'a PessimisticLock,
     /// `None`: only their existence matters, and they are returned as empty.
     pub(super) bytes_max: Option<usize>,
+    pub(super) mode: LockMode,
+    /// Replies as if it locked the keys, and writes nothing.
+    pub(super) only_checks: bool,
 }
+
+/// Why keys were not locked.
+#[derive(Debug)]
+pub(crate) struct LockRefusal {
+    pub(crate) error: KeyError,
+    /// If shared locks are in the way, their oldest holders. `error` names the first.
+    pub(crate) shared: Vec<LockInfo>,
+}
+
+impl LockRefusal {
+    /// The locks that are in the way, all on one key.
+    pub(crate) fn locks(&self) -> &[LockInfo] {
+        match &self.error {
+            KeyError::Locked(lock) if self.shared.is_empty() => std::slice::from_ref(lock),
+            _ => &self.shared,
+        }
+    }
+
+    /// The refusal of the transaction `start_ts` with `error`, which was decided on `view`.
+    fn of<V: ReadView>(view: &V, error: KeyError, start_ts: Timestamp) -> nokv_percolator::Result<Self> {
+        let KeyError::Locked(lock) = &error else { return Ok(error.into()) };
+        let key = Key::encode(&lock.key);
+        let holders = Holders::load(view, &key)?;
+        let shared = if holders.are_shared() { holders.in_the_way(&key, start_ts)? } else { Vec::new() };
+        Ok(Self { error, shared })
+    }
+}
+
+impl From<KeyError> for LockRefusal {
+    fn from(error: KeyError) -> Self {
+        Self { error, shared: Vec::new() }
+    }
+}
+
+/// The values of the keys that were locked.
+pub(crate) type LockReply = Result<Vec<Option<Bytes>>, LockRefusal>;
 
 impl WriteCommand for LimitedLock<'_> {
     /// `None` if the values exceed the limit.
-    type Reply = Option<Reply<Vec<Option<Bytes>>>>;
+    type Reply = Option<LockReply>;
 
     fn keys(&self) -> impl Iterator<Item = &Key> + Send {
         WriteCommand::keys(self.command)
     }
 
     fn refuse_own(&self, lock: LockInfo) -> Option<Self::Reply> {
-        self.command.refuse_own(lock).map(Some)
+        self.command.refuse_own(lock).map(|reply| Some(reply.map_err(LockRefusal::from)))
     }
 
     fn decide<V: ReadView>(
@@ -39,8 +78,11 @@ impl WriteCommand for LimitedLock<'_> {
         // The decision about a key depends on no other key.
         for keys in self.command.keys.chunks(KEYS_AT_ONCE) {
             let part = PessimisticLock { keys: keys.to_vec(), primary: self.command.primary.clone(), ..*self.command };
-            let outcome = part.execute(view)?;
-            let Ok(mut found) = outcome.reply else { return Ok(Outcome::unchanged(Some(outcome.reply))) };
+            let outcome = part.execute_in(view, self.mode)?;
+            let mut found = match outcome.reply {
+                Ok(found) => found,
+                Err(error) => return Ok(Outcome::unchanged(Some(Err(LockRefusal::of(view, error, part.start_ts)?)))),
+            };
             match self.bytes_max {
                 None => found.iter_mut().flatten().for_each(|value| *value = Bytes::new()),
                 Some(bytes_max) => {
@@ -51,7 +93,9 @@ impl WriteCommand for LimitedLock<'_> {
                 }
             }
             values.append(&mut found);
-            batch.append(&outcome.batch);
+            if !self.only_checks {
+                batch.append(&outcome.batch);
+            }
         }
         Ok(Outcome { batch, reply: Some(Ok(values)) })
     }

@@ -22,7 +22,7 @@
 //! | `write.rs` | the commands that it runs: [`WriteCommand`] |
 //! | `prewrite.rs` | prewrites that choose their own commit timestamp |
 //! | `lock_waits.rs`, `deadlocks.rs` | pessimistic locks: who waits for whom, and wakes whom; circles over stores |
-//! | `locked_values.rs` | the limit on the values that pessimistic locks return |
+//! | `locked_values.rs` | replies to pessimistic locks: the limit on their values, and the holders in the way |
 //! | `txn_status.rs` | status checks, which count as reads |
 //! | `foreign_locks.rs` | locks that the user may not change |
 //! | `forgotten_locks.rs` | a failpoint: locks that a new leader does not know |
@@ -110,7 +110,9 @@ pub use self::deadlocks::DeadlockDetector;
 pub use self::delete_range::{DoomedRange, RangeKind};
 pub use self::error::ExecuteError;
 pub use self::gc::{GcTurn, GcTurnResult};
+pub(crate) use self::lock_waits::LockRequest;
 use self::lock_waits::LockWaits;
+pub(crate) use self::locked_values::LockRefusal;
 use self::max_ts_sync::{Drawn, MaxTsSync};
 pub use self::raw::{RawPair, RawRange};
 pub use self::raw_batch::RawWrite;

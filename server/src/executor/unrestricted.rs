@@ -9,7 +9,7 @@ use nokv_percolator::{Key, PessimisticLock, Prewrite, PrewriteReply, Reply, Time
 use nokv_raftstore::RequestContext;
 
 use super::authorized::{Authorized, Caller, WritableKeys};
-use super::{ExecuteError, Executor, ResolveRegion, WriteCommand};
+use super::{ExecuteError, Executor, LockRequest, ResolveRegion, WriteCommand};
 
 /// The owner of the executor.
 struct Owner;
@@ -50,30 +50,34 @@ impl<E: Engine> Executor<E> {
         self.unrestricted().prewrite(context, command, max_commit_ts).await
     }
 
-    /// [`Authorized::lock_keys`] without permission checks.
+    /// Locks keys in exclusive mode, without permission checks. It waits for up to `wait_max` while others hold them,
+    /// and replies with a write conflict once they are released.
     ///
     /// # Errors
-    /// As that method.
+    /// As [`Authorized::write`].
     pub async fn lock_keys(
         &self,
         context: &RequestContext,
         command: &PessimisticLock,
         wait_max: Duration,
     ) -> Result<Reply<Vec<Option<Bytes>>>, ExecuteError> {
-        self.unrestricted().lock_keys(context, command, wait_max).await
+        let request = LockRequest::exclusive(command.clone(), wait_max);
+        Ok(self.unrestricted().lock_keys(context, request).await?.map_err(|refusal| refusal.error))
     }
 
-    /// [`Authorized::lock_newest`] without permission checks.
+    /// The same for one key, which is locked even after a wait, or if it was committed after `for_update_ts`. Returns
+    /// the newest value, and with which timestamp it is locked.
     ///
     /// # Errors
-    /// As that method.
+    /// As [`Authorized::write`].
     pub async fn lock_newest(
         &self,
         context: &RequestContext,
         command: PessimisticLock,
         wait_max: Duration,
     ) -> Result<Reply<(Option<Bytes>, Timestamp)>, ExecuteError> {
-        self.unrestricted().lock_newest(context, command, wait_max).await
+        let request = LockRequest::exclusive(command, wait_max);
+        Ok(self.unrestricted().lock_newest(context, request).await?.map_err(|refusal| refusal.error))
     }
 
     /// [`Authorized::resolve_region`] without permission checks.

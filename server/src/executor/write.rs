@@ -7,9 +7,9 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use nokv_engine::{Engine, ReadView};
 use nokv_percolator::{
-    BatchRollback, CheckSecondaryLocks, CheckTxnStatus, CheckTxnStatusReply, Cleanup, Commit, Key, KeyError,
-    KnownRecords, LatchGuard, LockConstraints, LockInfo, MutationOp, Outcome, PessimisticLock, PessimisticRollback,
-    Prewrite, PrewriteReply, Reply, ResolveLock, SecondaryLocks, Timestamp, TxnHeartBeat,
+    BatchRollback, CheckSecondaryLocks, CheckTxnStatus, CheckTxnStatusReply, Cleanup, CloseSharedLocks, Commit, Key,
+    KeyError, KnownRecords, LatchGuard, LockConstraints, LockInfo, MutationOp, Outcome, PessimisticLock,
+    PessimisticRollback, Prewrite, PrewriteReply, Reply, ResolveLock, SecondaryLocks, Timestamp, TxnHeartBeat,
 };
 use nokv_raftstore::{Proposal, RegionError, RequestContext};
 
@@ -238,6 +238,18 @@ impl WriteCommand for Commit {
         _: Timestamp,
     ) -> nokv_percolator::Result<Outcome<Reply<()>>> {
         self.execute_knowing(view, known)
+    }
+}
+
+impl WriteCommand for CloseSharedLocks {
+    type Reply = ();
+
+    fn keys(&self) -> impl Iterator<Item = &Key> + Send {
+        std::iter::once(&self.key)
+    }
+
+    fn decide<V: ReadView>(&self, view: &V, _: KnownRecords<'_>, _: Timestamp) -> nokv_percolator::Result<Outcome<()>> {
+        self.execute(view)
     }
 }
 

@@ -126,12 +126,13 @@ async fn a_lock_whose_values_exceed_a_response_locks_nothing() {
         returns_values: true,
         only_if_exists: false,
     };
-    let (executor, wait) = (rig.executor.unrestricted(), std::time::Duration::ZERO);
-    let refused = executor.lock_keys(&context(1), &lock(101), wait).await.unwrap_err();
+    let executor = rig.executor.unrestricted();
+    let request = || crate::executor::LockRequest::exclusive(lock(101), std::time::Duration::ZERO);
+    let refused = executor.lock_keys(&context(1), request()).await.unwrap_err();
     assert!(matches!(refused, ExecuteError::AnswerTooLarge { bytes_max: 100 }), "{refused:?}");
     let locks = RegionLocks { lower: Bytes::new(), upper: Bytes::new(), max_ts: Timestamp(20), limit: 9 };
     assert!(rig.executor.scan_locks(&context(1), &locks).await.unwrap().is_empty());
-    let exist = executor.lock_keys_without_values(&context(1), lock(101), wait).await.unwrap().unwrap();
+    let exist = executor.lock_keys_without_values(&context(1), request()).await.unwrap().unwrap();
     assert_eq!(exist, [vec![Some(Bytes::new()); 101], vec![None]].concat());
     assert_eq!(rig.executor.scan_locks(&context(1), &locks).await.unwrap().len(), 2);
 }

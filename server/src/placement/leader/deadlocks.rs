@@ -2,7 +2,7 @@
 //! placement; the youngest transaction of a circle is refused by the store at which it waits. Nothing of this is kept:
 //! a new leader knows everything with the next reports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use nokv_engine::Engine;
 use nokv_percolator::WaitFor;
@@ -25,9 +25,13 @@ impl Deadlocks {
         stores.insert(store, (now_ms, waits));
         stores.retain(|_, (at_ms, waits)| !waits.is_empty() && now_ms.saturating_sub(*at_ms) < FORGOTTEN_AFTER_MS);
         let Some((_, here)) = stores.get(&store) else { return Vec::new() };
-        let all: Vec<WaitFor> = stores.values().flat_map(|(_, waits)| waits.iter().cloned()).collect();
+        let reported = || stores.values().flat_map(|(_, waits)| waits);
+        // A request may wait for many holders of shared locks. Only those that wait themselves can be in a circle.
+        let waiting: BTreeSet<_> = reported().map(|wait| wait.txn).collect();
+        let all: Vec<WaitFor> = reported().filter(|wait| waiting.contains(&wait.holder)).cloned().collect();
+        let here: BTreeSet<_> = here.iter().map(|wait| wait.txn).collect();
         let mut circles: Vec<Vec<WaitFor>> =
-            here.iter().filter_map(|wait| WaitFor::find_circle(&all, wait.txn)).collect();
+            here.into_iter().filter_map(|txn| WaitFor::find_circle(&all, txn)).collect();
         // One is enough: the same for all stores.
         circles.retain(|circle| {
             let youngest = circle.iter().map(|wait| wait.txn).max();

@@ -5,24 +5,23 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_engine::Engine;
-use nokv_percolator::{Key, KeyError, PessimisticLock, PessimisticRollback, Timestamp};
+use nokv_percolator::{Key, KeyError, LockMode, PessimisticLock, PessimisticRollback, Timestamp};
 use nokv_proto::kvrpcpb::{
     Assertion, Mutation, Op, PessimisticLockKeyResult, PessimisticLockKeyResultType as ResultType,
     PessimisticLockRequest, PessimisticLockResponse, PessimisticLockWakeUpMode, PessimisticRollbackRequest,
     PessimisticRollbackResponse,
 };
+use nokv_proto::version::Feature;
 use tonic::Status;
 
 use super::answer::answer;
 use super::context::{check_write_key, request_context, write_keys};
 use super::key_error;
 use super::region_error::KeySpace;
-use crate::executor::{Authorized, Executor};
+use crate::executor::{Authorized, Executor, LockRefusal, LockRequest};
 
 /// The longest wait, and that of a client that names none: client-rust gives a request up after two seconds.
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// The refusal of a request for a shared lock.
-pub(crate) const NO_SHARED_LOCKS: &str = "shared locks are not supported; lock the keys in exclusive mode";
 
 pub(crate) async fn pessimistic_lock<E: Engine>(
     executor: Authorized<'_, E>,
@@ -42,6 +41,10 @@ pub(crate) async fn pessimistic_lock<E: Engine>(
         wait_ms => u64::try_from(wait_ms).map_or(Duration::ZERO, Duration::from_millis).min(WAIT_MAX),
     };
     let wants_existence = request.return_values || request.check_existence;
+    let mode = mode(&request)?;
+    if mode == LockMode::Shared {
+        executor.raftstore().cluster_version().require(Feature::SharedLocks)?;
+    }
     let command = PessimisticLock {
         keys: request.mutations.iter().enumerate().map(key_to_lock).collect::<Result<_, _>>()?,
         primary: request.primary_lock,
@@ -54,9 +57,10 @@ pub(crate) async fn pessimistic_lock<E: Engine>(
     };
     let tag = request.context.map(|context| context.resource_group_tag).filter(|tag| !tag.is_empty());
     let _tagged = tag.map(|tag| executor.tag_wait(command.start_ts, tag));
+    let for_update_ts = command.for_update_ts;
+    let locking = LockRequest { command, mode, wait_max };
     if takes_newest {
-        let for_update_ts = command.for_update_ts;
-        let result = executor.lock_newest(&context, command, wait_max).await;
+        let result = executor.lock_newest(&context, locking).await;
         return answer(result, KeySpace::Transactional, |reply| match reply {
             Ok((value, locked_ts)) => locked_newest(value, (locked_ts > for_update_ts).then_some(locked_ts)),
             Err(error) => {
@@ -68,8 +72,8 @@ pub(crate) async fn pessimistic_lock<E: Engine>(
         });
     }
     let result = match request.return_values {
-        true => executor.lock_keys(&context, &command, wait_max).await,
-        false => executor.lock_keys_without_values(&context, command, wait_max).await,
+        true => executor.lock_keys(&context, locking).await,
+        false => executor.lock_keys_without_values(&context, locking).await,
     };
     answer(result, KeySpace::Transactional, |reply| match reply {
         Ok(values) => locked(values, request.return_values, wants_existence),
@@ -77,12 +81,15 @@ pub(crate) async fn pessimistic_lock<E: Engine>(
     })
 }
 
-fn refused<E: Engine>(executor: &Executor<E>, error: KeyError) -> PessimisticLockResponse {
-    let mut error = key_error::to_wire(error);
-    for wait in error.deadlock.iter_mut().flat_map(|deadlock| &mut deadlock.wait_chain) {
+/// Each holder of a shared lock is an error of its own. TiKV nests them in one lock, which only recent versions of
+/// client-go can resolve.
+fn refused<E: Engine>(executor: &Executor<E>, LockRefusal { error, shared }: LockRefusal) -> PessimisticLockResponse {
+    let errors = if shared.is_empty() { vec![error] } else { shared.into_iter().map(KeyError::Locked).collect() };
+    let mut errors: Vec<_> = errors.into_iter().map(key_error::to_wire).collect();
+    for wait in errors.iter_mut().flat_map(|error| &mut error.deadlock).flat_map(|deadlock| &mut deadlock.wait_chain) {
         wait.resource_group_tag = executor.wait_tag(Timestamp(wait.txn));
     }
-    PessimisticLockResponse { errors: vec![error], ..Default::default() }
+    PessimisticLockResponse { errors, ..Default::default() }
 }
 
 /// One key, locked with a newer timestamp than its client knew if there was a `conflict`.
@@ -98,13 +105,25 @@ fn locked_newest(value: Option<Bytes>, conflict: Option<Timestamp>) -> Pessimist
     PessimisticLockResponse { results: vec![result], ..Default::default() }
 }
 
+fn mode(request: &PessimisticLockRequest) -> Result<LockMode, Status> {
+    let shares = |mutation: &Mutation| mutation.op() == Op::SharedPessimisticLock;
+    let refusal = if !request.mutations.iter().any(shares) {
+        return Ok(LockMode::Exclusive);
+    } else if !request.mutations.iter().all(shares) {
+        "a request cannot mix shared and exclusive locks; send one request for each mode"
+    } else if request.mutations.iter().any(|mutation| mutation.key == request.primary_lock) {
+        "the primary key cannot have a shared lock; lock another key in exclusive mode first"
+    } else {
+        return Ok(LockMode::Shared);
+    };
+    Err(Status::invalid_argument(refusal))
+}
+
 fn key_to_lock((at, mutation): (usize, &Mutation)) -> Result<(Key, bool), Status> {
     check_write_key(&mutation.key, &format!("mutations[{at}].key"))?;
-    if mutation.op() == Op::SharedPessimisticLock {
-        return Err(Status::invalid_argument(NO_SHARED_LOCKS));
-    }
-    if mutation.op() != Op::PessimisticLock {
-        let text = format!("invalid mutations[{at}].op {}: must be PessimisticLock (5)", mutation.op);
+    if !matches!(mutation.op(), Op::PessimisticLock | Op::SharedPessimisticLock) {
+        let known = "PessimisticLock (5) or SharedPessimisticLock (8)";
+        let text = format!("invalid mutations[{at}].op {}: must be {known}", mutation.op);
         return Err(Status::invalid_argument(text));
     }
     Ok((Key::encode(&mutation.key), mutation.assertion() == Assertion::NotExist))

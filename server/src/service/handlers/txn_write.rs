@@ -24,7 +24,6 @@ use super::answer::answer;
 use super::context::{check_write_key, request_context, write_keys};
 use super::key_error;
 use super::region_error::KeySpace;
-use super::txn_lock::NO_SHARED_LOCKS;
 use crate::executor::{Authorized, ResolveRegion};
 use crate::service::permissions::busy_with_foreign_lock;
 
@@ -139,12 +138,12 @@ fn mutation(at: usize, mutation: kvrpcpb::Mutation, guard: KeyGuard) -> Result<M
     let op = match Op::try_from(mutation.op) {
         Ok(Op::Put) => MutationOp::Put(mutation.value),
         Ok(Op::Del) => MutationOp::Delete,
-        Ok(Op::Lock) => MutationOp::Lock,
+        // The pessimistic lock decides the mode. One that was lost is taken again as an exclusive lock.
+        Ok(Op::Lock | Op::SharedLock) => MutationOp::Lock,
         Ok(Op::Insert) => MutationOp::Insert(mutation.value),
         Ok(Op::CheckNotExists) => MutationOp::CheckNotExists,
-        Ok(Op::SharedLock) => return Err(Status::invalid_argument(NO_SHARED_LOCKS)),
         _ => {
-            let known = "Put 0, Del 1, Lock 2, Insert 4, CheckNotExists 6";
+            let known = "Put 0, Del 1, Lock 2, Insert 4, CheckNotExists 6, SharedLock 7";
             let text = format!("invalid mutations[{at}].op {}: must be one of {known}", mutation.op);
             return Err(Status::invalid_argument(text));
         }

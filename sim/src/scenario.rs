@@ -298,6 +298,16 @@ pub const GO_CLIENTS: [Scenario; 10] = [
     Scenario { clients: 8, ..Scenario::new("go_clients_everything").everything_still().splits().merges().members() },
 ];
 
+/// Those in which client-go's transactions also hold shared locks.
+pub const SHARED_LOCKS: [Scenario; 6] = [
+    Scenario { regions: 1, clients: 8, ..Scenario::new("shared_locks") },
+    Scenario { regions: 4, ..Scenario::new("shared_locks_unreliable").unreliable() },
+    Scenario::new("shared_locks_partitions_crashes").partitions().crashes(),
+    Scenario { regions: 4, ..Scenario::new("shared_locks_splits_merges").splits().merges().transfers() },
+    Scenario { clients: 8, ..Scenario::new("shared_locks_placement").placement() },
+    Scenario { clients: 8, ..Scenario::new("shared_locks_everything").everything_still().splits().merges().members() },
+];
+
 /// Scenarios with subscribers of the change feed, a log backup, and range deletions.
 pub const FEEDS: [Scenario; 6] = [
     Scenario::new("feeds"),
@@ -313,6 +323,8 @@ pub const FEEDS: [Scenario; 6] = [
 const TURNS: u64 = 8;
 /// Seeds of the fifth turn that keep their scenario. The others have gateways.
 const WITHOUT_GATEWAYS: u64 = 44;
+/// Seeds of the sixth turn in which client-go takes no shared locks.
+const WITHOUT_SHARED_LOCKS: u64 = 42;
 
 impl Scenario {
     /// All of them.
@@ -323,6 +335,7 @@ impl Scenario {
             .chain(STRANGE)
             .chain(LOCKING)
             .chain(GO_CLIENTS)
+            .chain(SHARED_LOCKS)
             .chain(crate::backups::scenarios())
             .chain(FEEDS)
             .chain(crate::isolation::SERIALIZABLE)
@@ -338,9 +351,16 @@ impl Scenario {
         FEEDS.iter().any(|scenario| scenario.name == self.name)
     }
 
-    /// True for those of [`GO_CLIENTS`].
+    /// True for those of [`GO_CLIENTS`] and [`SHARED_LOCKS`].
     pub fn has_go_clients(&self) -> bool {
-        GO_CLIENTS.iter().any(|scenario| scenario.name == self.name) || self.name == "backups_go_clients"
+        GO_CLIENTS.iter().any(|scenario| scenario.name == self.name)
+            || self.name == "backups_go_clients"
+            || self.has_shared_locks()
+    }
+
+    /// True for those of [`SHARED_LOCKS`].
+    pub fn has_shared_locks(&self) -> bool {
+        self.name.starts_with("shared_locks")
     }
 
     /// True for those of [`crate::backups::scenarios`].
@@ -359,6 +379,7 @@ impl Scenario {
         match turn % TURNS {
             3 => Self::of(&LOCKING, seed),
             4 if seed % SCENARIOS.len() as u64 >= WITHOUT_GATEWAYS => Self::of(&crate::gateways::GATEWAYS, seed),
+            5 if seed % SCENARIOS.len() as u64 >= WITHOUT_SHARED_LOCKS => Self::of(&SHARED_LOCKS, seed),
             5 => Self::of(&GO_CLIENTS, seed),
             7 => Self::of(&WITH_PLACEMENT, seed),
             _ => Self::of(&SCENARIOS, seed),

@@ -2,7 +2,7 @@
 //! Many more are for the command line: `cargo run -p nokv-sim -- --seeds 0..1000`.
 
 use nokv_sim::run::{RunOptions, run};
-use nokv_sim::scenario::{GO_CLIENTS, SCENARIOS, STRANGE, Scenario, WITH_PLACEMENT};
+use nokv_sim::scenario::{GO_CLIENTS, SCENARIOS, SHARED_LOCKS, STRANGE, Scenario, WITH_PLACEMENT};
 use nokv_sim::trace::Sink;
 
 fn passes(seed: u64, scenario: Scenario, seconds: u64) {
@@ -25,7 +25,7 @@ fn every_scenario_holds_for_a_few_seeds() {
 
 #[test]
 fn transactions_of_client_go_hold_for_a_few_seeds() {
-    for (seed, scenario) in (0..).zip(GO_CLIENTS) {
+    for (seed, scenario) in (0..).zip(GO_CLIENTS.into_iter().chain(SHARED_LOCKS)) {
         passes(seed, scenario, 10);
     }
 }

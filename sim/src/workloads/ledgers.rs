@@ -17,6 +17,8 @@ use crate::random::Random;
 const LEDGERS: u64 = 6;
 /// Accounts of each ledger.
 pub(super) const ACCOUNTS: u64 = 4;
+/// Keys that audits use as their primary.
+pub(super) const AUDITORS: u64 = 16;
 /// An account that has never been written.
 const OPENING: Entry = Entry { balance: 100, writes: 0, writer: 0 };
 
@@ -39,13 +41,17 @@ pub(super) fn key(ledger: u64, account: u64) -> String {
     format!("{}k{ledger}-{account}", letter(account))
 }
 
-fn keys(ledger: u64) -> impl Iterator<Item = String> {
+pub(super) fn keys(ledger: u64) -> impl Iterator<Item = String> {
     (0..ACCOUNTS).map(move |account| key(ledger, account))
 }
 
 /// A key beside the accounts, in any region.
 pub(super) fn other_key(name: &str, number: u64) -> String {
     format!("{}k{name}{number}", letter(number))
+}
+
+pub(super) fn auditor_key(number: u64) -> String {
+    other_key("auditor", number)
 }
 
 fn parse(value: Option<&Bytes>) -> Entry {
@@ -85,6 +91,10 @@ impl Ledgers {
     /// One operation, of either client.
     pub(super) async fn operate(&self, workloads: &Workloads, client: &Client, go: &GoClient, random: &mut Random) {
         let (ledger, from) = (random.below(LEDGERS), random.below(ACCOUNTS));
+        if workloads.scenario.has_shared_locks() && random.chance(500) {
+            // On two ledgers only, so that audits overlap.
+            return go.audit(ledger % 2, random).await.unwrap_or_default();
+        }
         let accounts = [from, (from + random.between(1, ACCOUNTS - 1)) % ACCOUNTS];
         let transfer = Transfer { ledger, accounts, amount: random.between(1, 20) };
         let outcome = match random.below(100) {
@@ -162,13 +172,16 @@ impl Ledgers {
                 self.read(client, ledger, Some(version)).await?;
             }
         }
+        if workloads.scenario.has_shared_locks() {
+            locking::clear(client, (0..AUDITORS).map(auditor_key)).await?;
+        }
         for letter in LETTERS {
             client.scan(ScanRange::new(format!("{letter}k"), format!("{letter}l")), 10_000).await?;
         }
         Ok(())
     }
 
-    fn seen(&self, ledger: u64, version: Timestamp, values: &BTreeMap<Bytes, Bytes>) {
+    pub(super) fn seen(&self, ledger: u64, version: Timestamp, values: &BTreeMap<Bytes, Bytes>) {
         let entries = (0..).zip(keys(ledger).map(|key| parse(values.get(key.as_bytes())))).collect();
         self.histories.lock().entry(ledger).or_default().snapshots.push((version.0, entries));
     }

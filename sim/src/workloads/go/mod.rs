@@ -5,6 +5,7 @@
 //! | file | what |
 //! | --- | --- |
 //! | `transfer.rs` | its transactions: statements that fail, a primary that changes, fair locking |
+//! | `share.rs` | transactions that hold shared locks on a whole ledger |
 //! | `commit.rs` | two phases, async commit and one phase, with their fallbacks |
 //! | `resolve.rs` | reads, and the locks of other transactions |
 //!
@@ -13,6 +14,7 @@
 
 mod commit;
 mod resolve;
+mod share;
 mod transfer;
 
 use std::collections::BTreeMap;

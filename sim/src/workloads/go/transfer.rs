@@ -27,15 +27,25 @@ pub(super) struct Txn {
     pub(super) primary: Bytes,
     /// The keys that it has locked; for those locked fairly, with the lock's `for_update_ts`.
     pub(super) locked: BTreeMap<Bytes, Option<u64>>,
+    /// True while it asks for shared locks.
+    pub(super) shares: bool,
     began: Instant,
     lifetime: Duration,
 }
 
 impl Txn {
-    fn new(start_ts: Timestamp, random: &mut Random) -> Self {
+    pub(super) fn new(start_ts: Timestamp, random: &mut Random) -> Self {
         let lifetime = if random.chance(500) { random.millis(1, 40) } else { random.millis(40, 1_000) };
         let (primary, locked) = (Bytes::new(), BTreeMap::new());
-        Txn { start_ts, for_update_ts: Timestamp::ZERO, primary, locked, began: Instant::now(), lifetime }
+        Txn {
+            start_ts,
+            for_update_ts: Timestamp::ZERO,
+            primary,
+            locked,
+            shares: false,
+            began: Instant::now(),
+            lifetime,
+        }
     }
 
     /// Time to live of a lock that is written now.
@@ -49,8 +59,8 @@ impl Txn {
     }
 
     fn lock_request(&self, keys: &[Bytes]) -> PessimisticLockRequest {
-        let mutation =
-            |key: &Bytes| Mutation { op: Op::PessimisticLock.into(), key: key.clone(), ..Default::default() };
+        let op = if self.shares { Op::SharedPessimisticLock } else { Op::PessimisticLock };
+        let mutation = |key: &Bytes| Mutation { op: op.into(), key: key.clone(), ..Default::default() };
         PessimisticLockRequest {
             mutations: keys.iter().map(mutation).collect(),
             primary_lock: self.primary.clone(),
@@ -149,7 +159,7 @@ impl GoClient {
     }
 
     /// One statement. The first key becomes the primary if there is none, and its region is asked first.
-    async fn lock(&self, txn: &mut Txn, keys: Vec<Bytes>, is_fair: bool) -> Option<BTreeMap<Bytes, Bytes>> {
+    pub(super) async fn lock(&self, txn: &mut Txn, keys: Vec<Bytes>, is_fair: bool) -> Option<BTreeMap<Bytes, Bytes>> {
         if txn.primary.is_empty() {
             txn.primary = keys.first()?.clone();
         }
@@ -221,6 +231,6 @@ impl GoClient {
     }
 }
 
-fn mutation(op: Op, key: String, value: String) -> Mutation {
+pub(super) fn mutation(op: Op, key: String, value: String) -> Mutation {
     Mutation { op: op.into(), key: key.into(), value: value.into(), ..Default::default() }
 }

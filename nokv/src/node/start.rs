@@ -294,10 +294,9 @@ impl Startup {
         let running = store.start(&as_network, &on_failure).map_err(NodeError::Threads)?;
         let hosted = hosted.map(|host| host.start(&as_network, &on_failure)).transpose().map_err(NodeError::Threads)?;
         let (store, workdir) = (role::myself(&options, options.store, address), options.workdir.clone());
-        let fencing = link.clone().map(|link| (handshake.clone(), link));
+        let (fencing, stall) = (link.clone().map(|link| (handshake.clone(), link)), parts.grpc.stall_watch());
         let me = role::StoreSelf { store, handshake, workdir, addresses };
-        let placement_role =
-            PlacementRole::start(hosted, link, me, admin.clone(), &book, parts.grpc.stall_watch(), &log);
+        let placement_role = PlacementRole::start(hosted, link, me, admin.clone(), &book, stall, &log);
         let serving = tokio::spawn(parts.grpc.serve(ports.listener, until(stopped)));
         let splitter = AutoSplit::new(admin, options.auto_split, log.clone());
         let auto_split = splitter.state();

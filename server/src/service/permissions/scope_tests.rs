@@ -2,9 +2,10 @@
 //! refused, and a scope that is kept follows the current permissions.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use nokv_access::{Action, KeySpace};
-use nokv_percolator::{BatchRollback, Key, KeyError, Prewrite, Timestamp};
+use nokv_percolator::{BatchRollback, Key, KeyError, LockMode, PessimisticLock, Prewrite, Timestamp};
 use nokv_proto::accesspb::{AccessTable, Grant, KeySpaces, Operation, Role, User};
 use nokv_proto::kvrpcpb::{Context, RawPutRequest};
 use nokv_proto::tikvpb::tikv_server::Tikv as _;
@@ -17,7 +18,7 @@ use crate::access::Access;
 use crate::admin::RegionAdmin;
 use crate::audit::Audit;
 use crate::executor::tests::{Rig, context, prewrite};
-use crate::executor::{ExecutorOptions, RawSpace, ResolveRegion};
+use crate::executor::{ExecutorOptions, LockRequest, RawSpace, ResolveRegion};
 use crate::service::TikvService;
 use crate::service::handlers::raw;
 
@@ -79,6 +80,37 @@ async fn a_lock_check_in_a_spawned_task_still_refuses() {
     });
     assert!(matches!(task.await.unwrap(), Err(KeyError::Locked(_))));
     assert_eq!([rig.lock_on("a1").await, rig.lock_on("a2").await, rig.lock_on("c2").await], [Some(10), None, Some(20)]);
+}
+
+#[tokio::test]
+async fn each_holder_of_a_shared_lock_is_checked_by_its_own_primary() {
+    let rig = Rig::start(ExecutorOptions::default()).await;
+    let key = Key::encode(b"a1");
+    for (start_ts, primary) in [(10, "a2"), (20, "c1"), (30, "a3")] {
+        let command = PessimisticLock {
+            keys: vec![(key.clone(), false)],
+            primary: primary.into(),
+            start_ts: Timestamp(start_ts),
+            ttl_ms: 3_000,
+            for_update_ts: Timestamp(start_ts),
+            min_commit_ts: Timestamp::ZERO,
+            returns_values: false,
+            only_if_exists: false,
+        };
+        let request = LockRequest { command, mode: LockMode::Shared, wait_max: Duration::ZERO };
+        rig.executor
+            .on_behalf_of(&RequestScope::unrestricted())
+            .lock_keys(&context(1), request)
+            .await
+            .unwrap()
+            .unwrap();
+    }
+    let (executor, (scope, _)) = (GuardedExecutor::new(rig.executor.clone()), ann(&table(1, true, KeySpace::Txn)));
+    let executor = executor.authorize_range(&scope, "Test", Action::Write, KeySpace::Txn, b"a"..b"b").unwrap();
+    for (start_ts, is_allowed) in [(20, false), (30, true), (10, true), (20, false)] {
+        let rollback = BatchRollback { keys: vec![key.clone()], start_ts: Timestamp(start_ts) };
+        assert_eq!(executor.write(&context(1), &rollback).await.unwrap().is_ok(), is_allowed, "{start_ts}");
+    }
 }
 
 #[tokio::test]

@@ -16,6 +16,7 @@
 //! * `schedule/`: what should move, why, and step by step. `recovery/`: what to do after the loss of a majority.
 //! * `members.rs`: which stores host placement itself. `location.rs`: the distance between stores, by their labels.
 //! * `changes.rs`: what has changed since the last batch, as events.
+//! * `key_map/`: the load of the key space over time, for the dashboard.
 //!
 //! Placement's region is one like any other, in an engine of its own on each of its nodes: it holds every key of that
 //! engine, so that its records meet nobody's keys, and snapshots, membership and log compaction work as they are.
@@ -27,6 +28,7 @@
 //! Deliberately absent: the network, threads, and what the machine's clock shows (`nokv-server`).
 
 pub mod changes;
+pub mod key_map;
 mod location;
 pub mod members;
 pub mod recovery;

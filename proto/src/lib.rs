@@ -30,6 +30,7 @@
 //! | `raft_serverpb` | messages between stores, and their records about regions |
 //! | `nokvpb`, `nokvpb_admin` | NoKV's own services: between nodes; for operators, tools and clients |
 //! | `nokvpb_backup` | full and incremental backups, and their schedule |
+//! | `nokvpb_dashboard` | samples, regions and the key map for the dashboard |
 //! | `nokvpb_restore` | restoring backups |
 //! | `nokvpb_fence` | the recovery number, and the stores that were lost |
 //! | `nokvpb_access` | roles, users and tokens: package `accesspb` |

@@ -13,6 +13,7 @@
 //! * `access/`: users and what they may do, as this node knows it.
 //! * `audit/`: who has done what, in a file.
 //! * `admin/`: what is done to regions on request; `region_ids.rs`: ids that were never used before.
+//! * `dashboard/`: the samples and the key map that the dashboard shows.
 //! * `feed/`: the change feed of a region, and log backup.
 //! * `fence/`: recovery from a lost majority: the recovery number, and the services that `nokv recover` calls.
 //! * `gc_worker/`: garbage collection by itself, a turn at a time.
@@ -44,6 +45,7 @@ pub mod auto_split;
 pub mod backup;
 pub mod boot_clock;
 pub mod consistency;
+pub mod dashboard;
 pub mod disk_space;
 pub mod executor;
 pub mod feed;

@@ -108,9 +108,9 @@ impl Listener for SecureListener {
 #[derive(Clone, Debug)]
 pub struct Pages(pub Router, pub Access);
 
-/// The same, with an audit log for their denials.
+/// The same, with an audit log for their denials, and a test for the paths that are served without credentials.
 #[derive(Clone, Debug)]
-pub struct AuditedPages(pub Pages, pub Audit);
+pub struct AuditedPages(pub Pages, pub Audit, pub fn(&str) -> bool);
 
 /// Pages for one connection.
 #[derive(Clone, Debug)]
@@ -119,11 +119,13 @@ pub struct PagesFor {
     access: Access,
     peer: Option<Arc<Peer>>,
     audit: Option<AuditedPage>,
+    is_public: fn(&str) -> bool,
 }
 
 impl Pages {
     fn of(&self, stream: &IncomingStream<'_, SecureListener>) -> PagesFor {
-        PagesFor { pages: self.0.clone(), access: self.1.clone(), peer: stream.io().peer().cloned(), audit: None }
+        let peer = stream.io().peer().cloned();
+        PagesFor { pages: self.0.clone(), access: self.1.clone(), peer, audit: None, is_public: |_| false }
     }
 }
 
@@ -138,7 +140,7 @@ impl Service<IncomingStream<'_, SecureListener>> for AuditedPages {
 
     fn call(&mut self, stream: IncomingStream<'_, SecureListener>) -> Self::Future {
         let audit = Some(AuditedPage(self.1.clone(), *stream.remote_addr()));
-        ready(Ok(PagesFor { audit, ..self.0.of(&stream) }))
+        ready(Ok(PagesFor { audit, is_public: self.2, ..self.0.of(&stream) }))
     }
 }
 
@@ -171,7 +173,7 @@ impl Service<Request> for PagesFor {
         }
         if let Some(peer) = &self.peer {
             request.extensions_mut().insert(peer.clone());
-            if !self.access.is_identified(request.headers(), peer) {
+            if !self.access.is_identified(request.headers(), peer) && !(self.is_public)(request.uri().path()) {
                 let refusal = self.access.unidentified(request.headers(), Some(peer));
                 let text = refusal.message().to_owned();
                 if !is_guessing(&refusal) {

@@ -44,7 +44,10 @@ impl StoreLeaders {
     }
 
     fn channel(&self, store: StoreId) -> Option<UnaryChannel> {
-        let address = self.book.get(store)?;
+        self.channel_to(self.book.get(store)?)
+    }
+
+    pub(super) fn channel_to(&self, address: Arc<str>) -> Option<UnaryChannel> {
         let mut channels = self.channels.lock();
         if let Some(known) = channels.get(&address) {
             return Some(known.clone());

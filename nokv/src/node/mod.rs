@@ -38,6 +38,7 @@
 //! | `failure.rs` | the end that is not in order |
 //! | `statistics/` | the statistics of the store, over gRPC and as expvar |
 //! | `status/` | metrics and status pages over HTTP |
+//! | `dashboard/` | the dashboard, on the same port |
 //! | `error.rs` | why a node does not start |
 //!
 //! Invariants: the directory is taken before a port is bound, and both before anything is served; a node that cannot
@@ -49,6 +50,7 @@ pub(crate) mod auth_file;
 pub(crate) mod backup_args;
 pub(crate) mod certificates;
 pub(crate) mod consistency;
+mod dashboard;
 mod disk;
 mod disk_watch;
 mod embedded;

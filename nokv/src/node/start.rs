@@ -36,6 +36,7 @@ use tokio::task::JoinHandle;
 use tonic_health::server::HealthReporter;
 
 use super::certificates::{check_address, keep_current};
+use super::dashboard::{Dashboard, Sources};
 use super::disk::{Disk, OpenDirectory};
 use super::disk_watch::DiskWatch;
 use super::handshaker::Handshaker;
@@ -203,6 +204,7 @@ struct Parts {
     near: Arc<ThisStore<RocksEngine>>,
     grpc: GrpcServer<RocksEngine>,
     checker: Arc<Checker<RocksEngine>>,
+    dashboard: Dashboard,
 }
 
 impl Startup {
@@ -251,6 +253,9 @@ impl Startup {
         let grpc = grpc.with_services(restores.routes());
         let statistics = Collector::new(executor.clone(), calls.clone());
         let grpc = grpc.with_services(statistics.routes());
+        let sources = Sources::new(options, self.link.clone(), &disk.book, &leaders, &permissions.access);
+        let dashboard = Dashboard::new(sources, statistics, placement.clone());
+        let grpc = grpc.with_services(dashboard.routes());
         let (data, of_placement) = ((disk.engine.clone(), disk.log.clone()), hosted.as_ref().map(|it| it.disk.clone()));
         let on_disk = StoreDisk { workdir: options.workdir.clone(), data, placement: of_placement };
         let grpc = grpc.with_services(FenceService::routes(handshake.clone(), on_disk, placement.clone()));
@@ -271,6 +276,7 @@ impl Startup {
             near,
             grpc,
             checker,
+            dashboard,
         })
     }
 
@@ -309,14 +315,12 @@ impl Startup {
         if let (Some(placement), Some(client)) = (placement_role.placement(), permissions.client.clone()) {
             tasks.spawn(keep_log_backup(placement, client, backup, backups.log_metrics()));
         }
-        if let Some((handshake, link)) = fencing {
-            tasks.spawn(announce_fence(handshake, link.clone()));
-            tasks.spawn(discard_retired(raftstore.clone(), link, log.clone()));
-        }
+        fencing.into_iter().for_each(|fencing| spawn_fencing(&mut tasks, fencing, &raftstore, &log));
         tasks.spawn(reclaim(raftstore.clone(), log.clone()));
         tasks.spawn(ResolvedTsWorker::new(executor.clone(), leaders, options.resolved_ts_interval).run());
         tasks.spawn(executor.clone().refuse_deadlocks());
         tasks.spawn(checker.clone().run());
+        tasks.spawn(parts.dashboard.clone().record());
         tasks.spawn(DiskWatch::of(&options).run(raftstore.clone(), on_fatal, log.clone()));
         options.tls.iter().for_each(|tls| tasks.spawn(keep_current(tls.clone(), log.clone())));
 
@@ -327,7 +331,8 @@ impl Startup {
             let pages = pages.with_machine(&options.workdir, &mut tasks);
             backups.collectors().into_iter().for_each(|metric| pages.show(metric));
             pages.count(parts.restores.records());
-            tokio::spawn(StatusServer::new(pages, &permissions).serve(listener, options.tls.clone(), log.clone()))
+            let server = StatusServer::new(pages, &permissions).with_dashboard(parts.dashboard);
+            tokio::spawn(server.serve(listener, options.tls.clone(), log.clone()))
         });
         Ok(Node {
             store: options.store,
@@ -350,6 +355,17 @@ impl Startup {
             log,
         })
     }
+}
+
+/// The tasks that follow a recovery from a lost majority.
+fn spawn_fencing(
+    tasks: &mut Tasks,
+    (handshake, link): (StoreHandshake<RocksEngine>, PlacementLink),
+    raftstore: &Raftstore<RocksEngine>,
+    log: &Logger,
+) {
+    tasks.spawn(announce_fence(handshake, link.clone()));
+    tasks.spawn(discard_retired(raftstore.clone(), link, log.clone()));
 }
 
 /// Where a node listens.

@@ -74,6 +74,7 @@ const ROWS: &[(&str, Effect, &str)] = &[
     // No recovery has begun. During one, an administrator can replace the replicas of a store.
     ("nokvpb.Recovery", Keeps, "ListReplicas ExecuteStep GetNewestCommit"),
     ("nokvpb.RecoveryFence", Keeps, "InspectStore InstallFence ExchangeFence ChangeRecovery"),
+    ("nokvpb.Dashboard", Keeps, "GetSamples ListRegions GetKeyMap"),
     ("pb.PD", Keeps, "GetRegionByKey AllocID Tso"),
     ("pdpb.PD schedulerpb.Scheduler", Keeps, "GetMembers Tso Bootstrap IsBootstrapped AllocID GetStore PutStore"),
     ("pdpb.PD schedulerpb.Scheduler", Keeps, "GetAllStores StoreHeartbeat RegionHeartbeat GetRegion GetPrevRegion"),

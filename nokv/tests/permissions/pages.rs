@@ -45,7 +45,7 @@ fn each_page_is_for_those_who_may_see_it() {
     let served = served.split("available pages: ").nth(1).unwrap().split('\\').next().unwrap();
     for path in served.split(", ") {
         let is_open = match path {
-            "/health" => true,
+            "/health" | "/ui/" => true,
             "/status" | "/metrics" | "/config" | "/digest" | "/debug/vars" => false,
             other => panic!("{other} has no row: say who may see it"),
         };
@@ -53,6 +53,16 @@ fn each_page_is_for_those_who_may_see_it() {
             let (code, answer) = page(&cluster, &status, user, &format!("GET {path}"));
             assert_eq!(code != 403, may, "{user} {path}: {answer}");
         }
+    }
+    for route in ["cluster", "samples", "store", "regions", "key-map", "slow", "events", "settings", "backups"] {
+        for (user, expected) in [("mon", 200), ("bob", 403), ("eve", 403)] {
+            let (code, answer) = page(&cluster, &status, user, &format!("GET /ui/api/{route}"));
+            assert_eq!(code, expected, "{user} {route}: {answer}");
+        }
+    }
+    for (user, sees_backups) in [("ann", true), ("mon", false)] {
+        let (_, answer) = page(&cluster, &status, user, "GET /ui/api/backups");
+        assert_eq!(answer.contains("list_error"), sees_backups, "{user}: {answer}");
     }
     // Pages of placement, whose list is held against their rows where they are served.
     for (request, who_may) in [

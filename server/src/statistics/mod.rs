@@ -15,6 +15,7 @@ mod write_limit;
 
 pub use self::calls::add_calls;
 pub(crate) use self::hot_keys::HotKeys;
+pub(crate) use self::rates::percentile_ms;
 pub use self::rates::{CallRates, Rates, RegionRates};
 pub(crate) use self::write_limit::WriteLimit;
 

@@ -106,7 +106,7 @@ fn totals(statistics: &StoreStatistics, kind: Kind) -> (u64, Vec<u64>) {
 }
 
 /// A percentile beyond the last bound is reported as that bound.
-fn percentile_ms(bounds_seconds: &[f64], counts: &[u64], share: f64) -> Option<f64> {
+pub(crate) fn percentile_ms(bounds_seconds: &[f64], counts: &[u64], share: f64) -> Option<f64> {
     let total: u64 = counts.iter().sum();
     let (mut rank, mut lower) = (share * total as f64, 0.0);
     for (upper, count) in bounds_seconds.iter().zip(counts.iter().map(|count| *count as f64)) {

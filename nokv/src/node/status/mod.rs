@@ -30,6 +30,7 @@ use nokv_transport::tls::Tls;
 use slog::Logger;
 use tokio::net::TcpListener;
 
+use super::dashboard::{Dashboard, is_public};
 use super::permissions::Permissions;
 
 pub(super) use self::pages::Pages;
@@ -47,7 +48,7 @@ const MONITORED: &[(&str, Route)] = &[
 const OPEN: &[(&str, Route)] = &[("/health", || get(pages::health))];
 
 async fn unknown_path(uri: Uri) -> Response {
-    let pages: Vec<&str> = OPEN.iter().chain(MONITORED).map(|(path, _)| *path).collect();
+    let pages: Vec<&str> = OPEN.iter().chain(MONITORED).map(|(path, _)| *path).chain(["/ui/"]).collect();
     let problem = format!("page {} not found; available pages: {}", uri.path(), pages.join(", "));
     pages::refuse(StatusCode::NOT_FOUND, &problem)
 }
@@ -76,12 +77,16 @@ impl StatusServer {
         Self { router, access, audit: permissions.audit.clone() }
     }
 
+    /// The same with the dashboard.
+    pub(super) fn with_dashboard(self, dashboard: Dashboard) -> Self {
+        Self { router: dashboard.router().merge(self.router), ..self }
+    }
+
     /// Serves until the task is aborted.
     pub(super) async fn serve(self, listener: TcpListener, tls: Option<Tls>, log: Logger) {
         let Ok(listener) = SecureListener::new(listener, tls, "status", log) else { return };
+        let pages = AuditedPages(PagesBehindTls(self.router, self.access), self.audit, is_public);
         // It ends only if the listener fails for good; the store itself goes on without it.
-        let _ = axum::serve(listener, AuditedPages(PagesBehindTls(self.router, self.access), self.audit))
-            .into_future()
-            .await;
+        let _ = axum::serve(listener, pages).into_future().await;
     }
 }

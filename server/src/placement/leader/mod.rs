@@ -10,6 +10,7 @@
 //! | `log_backup.rs` | the log backup task |
 //! | `members.rs` | the membership of placement's own Raft group |
 //! | `health.rs`, `probes.rs` | the health of each store; whether it is reachable |
+//! | `region_list.rs` | regions, their problems and their loads, for the dashboard |
 //! | `deadlocks.rs` | deadlock detection across stores |
 //! | `restore.rs`, `recovery.rs` | what a restore changes; the begin and end of a recovery |
 //! | `asked.rs`, `pushes.rs` | requested splits and scatters; operator steps sent between heartbeats |
@@ -30,6 +31,7 @@ pub(super) mod peer_ids;
 pub(super) mod probes;
 pub(super) mod pushes;
 mod recovery;
+pub(super) mod region_list;
 pub(super) mod restore;
 mod settings;
 pub(super) mod timestamps;

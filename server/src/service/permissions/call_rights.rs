@@ -57,6 +57,7 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
             "ExchangeFence" => Some(Needs::Node),
             _ => None,
         },
+        "nokvpb.Dashboard" => matches!(method, "GetSamples" | "ListRegions" | "GetKeyMap").then_some(MONITOR),
         // Snapshots.
         "nokvpb.RaftTransport" => Some(Needs::Node),
         "etcdserverpb.KV" => match method {

@@ -1,0 +1,253 @@
+//! The leader's regions for the dashboard: a page of them, each with the reasons why it is unhealthy, and the loads of
+//! all. The map is read in parts, so that timestamps and heartbeats do not wait for a large cluster to be listed.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use nokv_engine::Engine;
+use nokv_percolator::Key;
+use nokv_placement::regions::{Flow, RegionInfo, ScanBounds};
+use nokv_placement::schedule::Condition;
+use nokv_proto::metapb::{Peer, PeerRole};
+use nokv_proto::nokvpb::list_regions_request::Order;
+use nokv_proto::nokvpb::region_summary::Replica;
+use nokv_proto::nokvpb::{ListRegionsRequest, ListRegionsResponse, RegionSummary, ShownBound};
+use nokv_raftstore::{PeerId, RegionId, StoreId};
+
+use super::health::Trouble;
+use crate::placement::{Placement, PlacementError};
+
+/// Regions that are read while the leader's state is locked.
+const PART_REGIONS: usize = 1_024;
+/// Most regions of a page.
+const PAGE_REGIONS_MAX: u32 = 1_000;
+/// A region's load counts for this long after its heartbeat, in milliseconds: longer than a hibernated one pauses.
+const LOAD_VALID_MS: u64 = 25_000;
+/// Most bytes that are shown of a bound.
+const BOUND_BYTES_MAX: usize = 256;
+
+/// All regions in key order.
+#[derive(Debug, Default)]
+pub(crate) struct RegionLoads {
+    pub(crate) ids: Vec<RegionId>,
+    pub(crate) starts: Vec<Bytes>,
+    pub(crate) flows: Vec<Flow>,
+}
+
+/// What the health of a region depends on, beside its own report.
+#[derive(Debug, Default)]
+struct Surroundings {
+    /// The stores that do not serve, and the word for their state.
+    missing: BTreeMap<u64, &'static str>,
+    voters_wanted: usize,
+}
+
+impl<E: Engine> Placement<E> {
+    /// Placement's time in milliseconds, which never goes back.
+    pub(crate) fn key_map_time_ms(&self) -> u64 {
+        self.now_ms()
+    }
+
+    pub(crate) fn region_loads(&self) -> Result<RegionLoads, PlacementError> {
+        let (mut loads, now_ms) = (RegionLoads::default(), self.now_ms());
+        self.each_region(|info| {
+            loads.ids.push(info.id());
+            loads.starts.push(info.region.start_key.clone());
+            loads.flows.push(current_flow(info, now_ms));
+        })?;
+        Ok(loads)
+    }
+
+    pub(crate) fn list_regions(&self, request: &ListRegionsRequest) -> Result<ListRegionsResponse, PlacementError> {
+        let (around, now_ms) = (self.surroundings()?, self.now_ms());
+        let mut found = Vec::new();
+        self.each_region(|info| {
+            if is_selected(info, request) && !(request.only_unhealthy && problems(info, &around).is_empty()) {
+                let weight = match request.order() {
+                    Order::ByKey => 0,
+                    Order::BySize => info.size_bytes,
+                    Order::ByReads => current_flow(info, now_ms).lookups,
+                    Order::ByWrites => current_flow(info, now_ms).records,
+                };
+                found.push((weight, info.id()));
+            }
+        })?;
+        found.sort_by_key(|(weight, _)| Reverse(*weight));
+        let offset = usize::try_from(request.offset).unwrap_or(usize::MAX);
+        let page = found.iter().skip(offset).take(request.limit.min(PAGE_REGIONS_MAX) as usize);
+        let regions = self.look(|leader| {
+            let with_operator = |info: &RegionInfo| {
+                let operator = leader.scheduler.operator(info.id()).map(|it| it.kind.to_string());
+                RegionSummary { operator: operator.unwrap_or_default(), ..summary(info, &around, now_ms) }
+            };
+            page.filter_map(|(_, id)| leader.state.regions().get(*id)).map(with_operator).collect()
+        })?;
+        Ok(ListRegionsResponse { regions, matching: found.len() as u64 })
+    }
+
+    /// Visits the regions with strictly ascending start keys, also if they split or merge meanwhile.
+    fn each_region(&self, mut visit: impl FnMut(&RegionInfo)) -> Result<(), PlacementError> {
+        let mut last: Option<Bytes> = None;
+        loop {
+            let part = ScanBounds { start: last.clone().unwrap_or_default(), end: Bytes::new(), limit: PART_REGIONS };
+            let count = self.look(|leader| {
+                let regions = leader.state.regions().scan(&part);
+                for info in &regions {
+                    if last.as_ref().is_none_or(|last| *last < info.region.start_key) {
+                        last = Some(info.region.start_key.clone());
+                        visit(info);
+                    }
+                }
+                regions.len()
+            })?;
+            if count < PART_REGIONS {
+                return Ok(());
+            }
+        }
+    }
+
+    fn surroundings(&self) -> Result<Surroundings, PlacementError> {
+        let now_ms = self.now_ms();
+        self.look(|leader| {
+            let (state, scheduler, health) = (&leader.state, &leader.scheduler, self.inner.health.lock());
+            let trouble = |id| health.trouble(scheduler, id, now_ms);
+            let missing = |id: StoreId| match (scheduler.condition(state, id, now_ms), trouble(id)) {
+                (Condition::Tombstone, _) => Some((id.0, "removed")),
+                (Condition::Down, _) => Some((id.0, "down")),
+                (_, Some(Trouble::Disconnected(_) | Trouble::NotHeardOf(_))) => Some((id.0, "disconnected")),
+                (_, Some(trouble @ (Trouble::Stalled | Trouble::Unreachable(_)))) => Some((id.0, trouble.state())),
+                _ => None,
+            };
+            Surroundings {
+                missing: state.stores().filter_map(|record| missing(record.id())).collect(),
+                voters_wanted: (state.settings().replicas as usize).min(state.stores_up().count()),
+            }
+        })
+    }
+}
+
+fn current_flow(info: &RegionInfo, now_ms: u64) -> Flow {
+    if now_ms.saturating_sub(info.heard_ms) <= LOAD_VALID_MS { info.flow } else { Flow::default() }
+}
+
+fn is_selected(info: &RegionInfo, request: &ListRegionsRequest) -> bool {
+    let (start, end) = info.bounds();
+    request.key.as_ref().is_none_or(|key| start <= key && (end.is_empty() || key < end))
+        && (request.region_id == 0 || request.region_id == info.id().0)
+        && (request.store_id == 0 || info.region.peers.iter().any(|peer| peer.store_id == request.store_id))
+}
+
+fn replica_problem(info: &RegionInfo, peer: &Peer, around: &Surroundings) -> Option<String> {
+    let (store, id) = (peer.store_id, PeerId(peer.id));
+    if let Some(state) = around.missing.get(&store) {
+        Some(format!("store {store} is {state}"))
+    } else if let Some(down) = info.down.iter().find(|down| down.peer == id) {
+        Some(format!("the replica on store {store} has not responded for {} s", down.seconds))
+    } else {
+        info.pending.contains(&id).then(|| format!("the replica on store {store} is catching up"))
+    }
+}
+
+/// Why a region is unhealthy, the worst reason first.
+fn problems(info: &RegionInfo, around: &Surroundings) -> Vec<String> {
+    let mut problems = Vec::new();
+    let voters = info.voters().count();
+    let serving = info.voters().filter(|peer| !around.missing.contains_key(&peer.store_id)).count();
+    if serving * 2 <= voters {
+        problems.push(format!("no majority: {serving} of {voters} voters are available"));
+    }
+    if info.leader.is_none() {
+        problems.push("no known leader".to_owned());
+    }
+    if voters < around.voters_wanted {
+        problems.push(format!("under-replicated: {voters} of {} replicas", around.voters_wanted));
+    }
+    problems.extend(info.region.peers.iter().filter_map(|peer| replica_problem(info, peer, around)));
+    problems
+}
+
+fn summary(info: &RegionInfo, around: &Surroundings, now_ms: u64) -> RegionSummary {
+    let replica = |peer: &Peer| {
+        let role = match peer.role() {
+            _ if info.leader.is_some_and(|leader| leader.id == peer.id) => "leader",
+            PeerRole::Learner => "learner",
+            _ => "follower",
+        };
+        let is_healthy = replica_problem(info, peer, around).is_none();
+        Replica { store_id: peer.store_id, role: role.to_owned(), is_healthy }
+    };
+    let flow = current_flow(info, now_ms);
+    RegionSummary {
+        region_id: info.id().0,
+        start: Some(shown_bound(&info.region.start_key)),
+        end: Some(shown_bound(&info.region.end_key)),
+        replicas: info.region.peers.iter().map(replica).collect(),
+        size_bytes: info.size_bytes,
+        keys_read: flow.lookups,
+        keys_written: flow.records,
+        problems: problems(info, around),
+        operator: String::new(),
+    }
+}
+
+/// A bound as a user key. One that encodes no key is a raw key, and is shown as it is.
+pub(crate) fn shown_bound(bound: &[u8]) -> ShownBound {
+    let mut key = Key::decode_encoded(bound).unwrap_or_else(|_| bound.to_vec());
+    let is_truncated = key.len() > BOUND_BYTES_MAX;
+    key.truncate(BOUND_BYTES_MAX);
+    ShownBound { key: key.into(), is_truncated }
+}
+
+#[cfg(test)]
+mod tests {
+    use nokv_placement::regions::DownPeer;
+    use nokv_proto::metapb::Region;
+
+    use super::*;
+
+    fn region() -> RegionInfo {
+        let peers: Vec<Peer> =
+            (1..=3).map(|store_id| Peer { id: store_id + 10, store_id, ..Peer::default() }).collect();
+        let (leader, start_key, end_key) = (Some(peers[0]), "b".into(), "d".into());
+        let mut info = RegionInfo::new(Region { id: 7, start_key, end_key, peers, ..Region::default() });
+        info.report.leader = leader;
+        info
+    }
+
+    #[test]
+    fn an_unhealthy_region_has_its_reasons_with_the_worst_first() {
+        let around = |missing: &[u64], voters_wanted| Surroundings {
+            missing: missing.iter().map(|store| (*store, "down")).collect(),
+            voters_wanted,
+        };
+        let mut info = region();
+        assert!(problems(&info, &around(&[4], 3)).is_empty());
+        assert_eq!(problems(&info, &around(&[2], 5)), ["under-replicated: 3 of 5 replicas", "store 2 is down"]);
+        assert_eq!(problems(&info, &around(&[2, 3], 3))[0], "no majority: 1 of 3 voters are available");
+        info.report.leader = None;
+        info.report.down.push(DownPeer { peer: PeerId(12), seconds: 40 });
+        info.report.pending.push(PeerId(13));
+        let expected = [
+            "no known leader",
+            "the replica on store 2 has not responded for 40 s",
+            "the replica on store 3 is catching up",
+        ];
+        assert_eq!(problems(&info, &around(&[], 3)), expected);
+    }
+
+    #[test]
+    fn a_region_holds_its_start_key_and_not_its_end_key() {
+        let holds = |key: &'static str| {
+            is_selected(&region(), &ListRegionsRequest { key: Some(key.into()), ..ListRegionsRequest::default() })
+        };
+        assert_eq!(["a", "b", "c", "d"].map(holds), [false, true, true, false]);
+    }
+
+    #[test]
+    fn the_load_of_a_region_that_stopped_reporting_expires() {
+        let mut info = region();
+        (info.report.flow.lookups, info.heard_ms) = (9, 1_000);
+        assert_eq!([2_000, 60_000].map(|now_ms| current_flow(&info, now_ms).lookups), [9, 0]);
+    }
+}

@@ -28,6 +28,8 @@ source scripts/setup.sh
 source scripts/lib/skip.sh
 # shellcheck source=scripts/lib/redis.sh
 source scripts/lib/redis.sh
+# shellcheck source=scripts/lib/npm.sh
+source scripts/lib/npm.sh
 
 readonly SCOPE=(--workspace --all-features --locked)
 current_step="" test_log=$(mktemp)
@@ -90,6 +92,15 @@ dependencies() {
   fi
 }
 
+dashboard_types() {
+  if command -v npm >/dev/null; then
+    npm_install nokv/ui
+    nokv/ui/node_modules/.bin/tsc --project nokv/ui
+  else
+    skip "npm is not installed"
+  fi
+}
+
 tests_of_the_tools() { python3 -B -m unittest discover --start-directory scripts/tests --pattern '*_test.py'; }
 
 documentation() { RUSTDOCFLAGS="-D warnings" cargo doc --no-deps --quiet "${SCOPE[@]}"; }
@@ -135,6 +146,7 @@ step "tidy rules" scripts/tidy.py
 step "tests of the tools" tests_of_the_tools
 step "shell scripts" shell_scripts
 step "Python: ruff and mypy" scripts/check_python.sh
+step "JavaScript: tsc" dashboard_types
 step "format" cargo fmt --all --check
 step "who uses whom" scripts/crate_table.py
 step "dependencies" dependencies

@@ -47,6 +47,7 @@ obstacle() {
     advisories) programs=(cargo-deny) ;;
     redis-suite) programs=(tclsh redis-cli redis-benchmark) ;;
     redis-differential) has_redis_server || echo "redis-server 7.0 is not installed" ;;
+    dashboard) programs=(node npm chromium) ;;
     backup_s3) programs=(weed ip) ;;
     gateway_memory) programs=(curl) ;;
     recover | restore | restore_point_in_time) programs=(jq ip) ;;

@@ -12,8 +12,8 @@ source scripts/lib/redis.sh
 readonly CARGO_DENY=0.19.0
 # The Debian package of each program.
 declare -A packages=([shellcheck]=shellcheck [go]=golang-go [mvn]=maven [javac]=default-jdk-headless
-  [column]=bsdextrautils [redis-cli]=redis-tools)
-[[ $* != --long ]] || packages+=([tclsh]=tcl [ip]=iproute2 [jq]=jq [faketime]=faketime)
+  [column]=bsdextrautils [redis-cli]=redis-tools [npm]=npm)
+[[ $* != --long ]] || packages+=([tclsh]=tcl [ip]=iproute2 [jq]=jq [faketime]=faketime [chromium]=chromium)
 [[ $* != --long ]] || packages+=([debootstrap]=debootstrap [systemd-nspawn]=systemd-container [lintian]=lintian
   [dpkg-shlibdeps]=dpkg-dev)
 

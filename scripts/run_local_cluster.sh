@@ -115,6 +115,8 @@ END
   cat <<END
 Data, logs and process ids: $WORKDIR
 Stop it with Ctrl+C.
+
+Dashboard: $scheme://${NODE_LISTENS[${stores[0]}]##* }/ui/
 END
 }
 

@@ -59,5 +59,6 @@ pub use bulk_load::{BulkLoad, LoadError};
 pub use denials::Denial;
 pub use expiry::ExpiryTask;
 pub use gateway::Gateway;
+pub use limits::budget::limit_memory;
 pub use limits::{LimitOptions, PerSecond};
 pub use listen::{ListenError, listen};

@@ -17,8 +17,23 @@ fn release_free_memory() {
     mi_collect(true);
 }
 
+/// The same, and also the free memory of the C library's allocator, which RocksDB uses.
+#[allow(unsafe_code)]
+fn release_all_free_memory() {
+    release_free_memory();
+    #[cfg(target_env = "gnu")]
+    {
+        // SAFETY: this is the signature in `malloc.h`. The function is thread-safe.
+        unsafe extern "C" {
+            safe fn malloc_trim(pad: usize) -> std::ffi::c_int;
+        }
+        malloc_trim(0);
+    }
+}
+
 fn main() -> ExitCode {
     nokv_gateway::redis::release_script_memory_with(release_free_memory);
+    nokv::node::release_free_memory_with(release_all_free_memory);
     nokv::logging::abort_on_panic();
     nokv::cli::run()
 }

@@ -46,6 +46,17 @@ pub(crate) static INPUT: Pool = Pool::new(128 << 20);
 /// The error for a client whose request cannot be received.
 pub(crate) const NO_INPUT_MEMORY: &str = "the gateway has no memory for the request while it receives others; retry";
 
+/// Lowers each of the two memory pools that the gateways of this process share to `pool_bytes`, and the memory of one
+/// request to twice that.
+pub fn limit_memory(pool_bytes: usize) {
+    DATA.shrink(pool_bytes);
+    INPUT.shrink(pool_bytes);
+}
+
+fn request_bytes_max() -> usize {
+    BYTES_MAX.min(2 * DATA.bytes_max())
+}
+
 tokio::task_local! {
     static CURRENT: Arc<Budget>;
 }
@@ -66,7 +77,7 @@ impl Budget {
     /// The budget of an ordinary request.
     pub(crate) fn new() -> Self {
         let (began, reserved) = (OnceLock::new(), Mutex::new(DATA.open()));
-        Self { bytes_max: BYTES_MAX, time_max: TIME_MAX, waits: true, began, reserved }
+        Self { bytes_max: request_bytes_max(), time_max: TIME_MAX, waits: true, began, reserved }
     }
 
     /// The budget of several clients' requests that run together. Instead of waiting for memory it is exceeded, and
@@ -165,7 +176,7 @@ impl ReadLimit for Reads {
 /// The error of a request that exceeds its byte budget.
 pub(crate) fn over_budget() -> Error {
     let advice = "request less data at a time, by splitting it into requests with fewer keys";
-    let text = format!("the request needs more than {} MiB of memory: {advice}", BYTES_MAX >> 20);
+    let text = format!("the request needs more than {} MiB of memory: {advice}", request_bytes_max() >> 20);
     Error::Refused { address: GATEWAY.to_owned(), reason: tag(ErrorCode::InvalidInput, text) }
 }
 

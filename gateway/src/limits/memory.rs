@@ -24,7 +24,7 @@ pub(crate) const FREE_BYTES: usize = 64 << 10;
 /// Memory for one purpose.
 #[derive(Debug)]
 pub(crate) struct Pool {
-    bytes_max: usize,
+    bytes_max: AtomicUsize,
     used: Mutex<Used>,
     released: Notify,
 }
@@ -56,7 +56,17 @@ pub(crate) struct Held {
 
 impl Pool {
     pub(crate) const fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, used: Mutex::new(Used { bytes: 0, overdrawn_by: None }), released: Notify::const_new() }
+        let used = Mutex::new(Used { bytes: 0, overdrawn_by: None });
+        Self { bytes_max: AtomicUsize::new(bytes_max), used, released: Notify::const_new() }
+    }
+
+    pub(crate) fn bytes_max(&self) -> usize {
+        self.bytes_max.load(Ordering::Relaxed)
+    }
+
+    /// Lowers its size.
+    pub(crate) fn shrink(&self, bytes_max: usize) {
+        self.bytes_max.fetch_min(bytes_max, Ordering::Relaxed);
     }
 
     /// A new account that holds nothing.
@@ -67,12 +77,12 @@ impl Pool {
 
     /// Changes what an account has borrowed from `before` to `after`.
     fn change(&self, account: usize, before: usize, after: usize, is_forced: bool) -> bool {
-        let mut used = self.used.lock();
+        let (mut used, bytes_max) = (self.used.lock(), self.bytes_max());
         let (total, is_own) = (used.bytes - before + after, used.overdrawn_by == Some(account));
-        if total <= self.bytes_max || (is_own && after == 0) {
+        if total <= bytes_max || (is_own && after == 0) {
             used.overdrawn_by = None;
         } else if after > before && !is_own {
-            if used.overdrawn_by.is_none() && used.bytes <= self.bytes_max + self.bytes_max / 2 {
+            if used.overdrawn_by.is_none() && used.bytes <= bytes_max + bytes_max / 2 {
                 used.overdrawn_by = Some(account);
             } else if !is_forced {
                 return false;

@@ -1,16 +1,16 @@
 //! The flags of `nokv serve`. NoKV's own are `--workdir`, `--store-id`, `--addr` and `--peer`.
 //! Without `--config`, the flags themselves describe a topology.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
 use nokv_raftstore::SizeLimits;
-use nokv_server::response_memory::ResponseMemory;
 use nokv_topology::Topology;
 use nokv_transport::StoreId;
 
 use super::advertise::{self, is_everywhere};
+use super::memory::MemoryArgs;
 use super::options::{ExtraOptions, READ_THREADS, SLOW_REQUEST_MS, ids_of};
 use super::parallelism::{CORES_MAX, Parallelism, RAFT_LOOPS_MAX};
 use super::placement_args::PlacementArgs;
@@ -68,19 +68,8 @@ pub struct ServeArgs {
     /// Address to listen on for status pages, or "off" [default: the gRPC address with its port increased by 1000]
     #[arg(long, value_name = "HOST:PORT")]
     status_addr: Option<String>,
-    /// Size of the RocksDB block cache in MiB; accounts for most of a store's memory
-    #[arg(long, value_name = "MIB", default_value_t = 256)]
-    block_cache_mib: u32,
-    /// Size of a RocksDB write buffer in MiB; each column family has up to four
-    #[arg(long, value_name = "MIB", default_value_t = 16)]
-    write_buffer_mib: u32,
-    /// Memory for responses that are being built or sent, in MiB; reads wait when it is exhausted
-    #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..))]
-    response_memory_mib: u32,
-    /// Maximum size of one scan response to a TiKV or TinyKV client, in MiB. One response at a time may exceed
-    /// --response-memory-mib [default: twice --response-memory-mib]
-    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u32).range(1..=2_046))]
-    response_max_mib: Option<u32>,
+    #[command(flatten)]
+    memory: MemoryArgs,
     /// Minimum size of values that are stored in blob files, which compaction does not rewrite, in KiB; 0 = no blob
     /// files
     #[arg(long, value_name = "KIB", default_value_t = 4)]
@@ -186,11 +175,7 @@ impl ServeArgs {
         if self.tso.is_some() {
             options.tso.clone_from(&self.tso);
         }
-        options.rocks.block_cache_bytes = mib(self.block_cache_mib);
-        options.rocks.write_buffer_bytes = mib(self.write_buffer_mib);
-        let response_max = mib(self.response_max_mib.unwrap_or(self.response_memory_mib.saturating_mul(2)));
-        options.response_memory = ResponseMemory::with_response_max(mib(self.response_memory_mib), response_max);
-        options.executor.answer_bytes_max = response_max;
+        self.memory.apply(&mut options).map_err(NodeError::Flags)?;
         options.rocks.blob_value_bytes_min = u64::from(self.blob_value_min_kib) << 10;
         options.raft.hibernate_after_ticks = ticks(self.hibernate_after, options.raft.tick);
         options.disk_reserve_bytes = self.disk_reserve_mib.map(|count| u64::from(count) << 20);
@@ -213,6 +198,8 @@ impl ServeArgs {
         ExtraOptions {
             check: self.check.options(),
             read_threads: self.read_threads.unwrap_or(self.half_the_cores().max(READ_THREADS)),
+            // `options` reports a limit that is not valid.
+            memory_limit_bytes: self.memory.limit(Path::new("/")).unwrap_or_default(),
             slow_request: Duration::from_millis(self.slow_request_ms.into()),
             writes_per_key_max: self.max_writes_per_key,
         }
@@ -243,8 +230,4 @@ impl ServeArgs {
 fn ticks(seconds: u32, tick: Duration) -> usize {
     let ticks = Duration::from_secs(seconds.into()).as_millis() / tick.as_millis().max(1);
     usize::try_from(ticks).unwrap_or(usize::MAX).max(usize::from(seconds > 0))
-}
-
-fn mib(count: u32) -> usize {
-    usize::try_from(count).unwrap_or(usize::MAX).saturating_mul(1 << 20)
 }

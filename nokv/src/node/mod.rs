@@ -26,6 +26,7 @@
 //! | `recover_placement.rs` | placement on a stopped node, after the loss of its majority |
 //! | `permissions.rs`, `auth_file.rs` | users and roles, from placement or from a file |
 //! | `disk_watch.rs` | a disk that is nearly full, and what is then refused |
+//! | `memory/` | `--memory-limit` |
 //! | `reclaim.rs` | space of what was deleted comes back |
 //! | `handshaker.rs` | handshakes with the other stores, first of all with a new directory |
 //! | `leaders.rs` | asking leaders on other stores, for reads where this one follows |
@@ -61,6 +62,7 @@ mod handshaker;
 mod identity;
 mod layout;
 mod leaders;
+pub(crate) mod memory;
 mod notify;
 mod options;
 pub(crate) mod parallelism;
@@ -86,6 +88,7 @@ pub use self::args::ServeArgs;
 pub use self::error::NodeError;
 pub use self::failure::{OnFatal, end_process, exit_at_once};
 pub use self::layout::PeerFlag;
+pub use self::memory::release_free_memory_with;
 pub use self::options::NodeOptions;
 pub use self::serve::serve;
 pub(crate) use self::serve::serve_with;

@@ -49,6 +49,8 @@ pub(crate) struct ExtraOptions {
     pub(super) read_threads: u16,
     /// Writes of one key in a second; 0 = no limit.
     pub(super) writes_per_key_max: u32,
+    /// Resident memory that the node stays below. The pools are sized for it in [`NodeOptions`].
+    pub(super) memory_limit_bytes: Option<usize>,
 }
 
 impl Default for ExtraOptions {
@@ -56,6 +58,7 @@ impl Default for ExtraOptions {
         Self {
             check: CheckOptions::default(),
             read_threads: READ_THREADS,
+            memory_limit_bytes: None,
             slow_request: Duration::from_millis(SLOW_REQUEST_MS.into()),
             writes_per_key_max: 0,
         }

@@ -11,7 +11,7 @@ use nokv_engine::{Engine, RaftLog, RocksEngine};
 use nokv_raftstore::{Clock, OpenStore, Raftstore, RunningStore, StoreError, open};
 use nokv_server::access::Access;
 use nokv_server::admin::{RegionAdmin, StoreHandshake};
-use nokv_server::auto_split::AutoSplit;
+use nokv_server::auto_split::{AutoSplit, AutoSplitState};
 use nokv_server::backup::{BackupService, ExportOptions};
 use nokv_server::boot_clock::BootClock;
 use nokv_server::consistency::Checker;
@@ -41,6 +41,7 @@ use super::disk::{Disk, OpenDirectory};
 use super::disk_watch::DiskWatch;
 use super::handshaker::Handshaker;
 use super::leaders::StoreLeaders;
+use super::memory::MemoryWatch;
 use super::notify::NotifyOnRuntime;
 use super::options::ExtraOptions;
 use super::permissions::Permissions;
@@ -288,7 +289,7 @@ impl Startup {
 
     /// Starts replication, then placement, then serving, then the background tasks and the status pages.
     fn run(self, member: Member, parts: Parts) -> Result<Node, NodeError> {
-        let Self { options, backup, ports, link, log, on_fatal, .. } = self;
+        let Self { options, backup, extra, ports, link, log, on_fatal, .. } = self;
         let Member { disk: Disk { book, addresses, .. }, handshaker, permissions, .. } = member;
         let Parts { store, network, hosted, leaders, executor, admin, calls, gc_metrics, backups, checker, .. } = parts;
         let (address, handshake, raftstore) = (ports.address, handshaker.handshake.clone(), store.handle.clone());
@@ -304,9 +305,7 @@ impl Startup {
         let me = role::StoreSelf { store, handshake, workdir, addresses };
         let placement_role = PlacementRole::start(hosted, link, me, admin.clone(), &book, stall, &log);
         let serving = tokio::spawn(parts.grpc.serve(ports.listener, until(stopped)));
-        let splitter = AutoSplit::new(admin, options.auto_split, log.clone());
-        let auto_split = splitter.state();
-        tokio::spawn(splitter.run(stopping.subscribe()));
+        let auto_split = spawn_splitter(AutoSplit::new(admin, options.auto_split, log.clone()), stopping.subscribe());
 
         // One line for each background task; all are cancelled when shutdown begins.
         let mut tasks = Tasks::default();
@@ -322,6 +321,8 @@ impl Startup {
         tasks.spawn(checker.clone().run());
         tasks.spawn(parts.dashboard.clone().record());
         tasks.spawn(DiskWatch::of(&options).run(raftstore.clone(), on_fatal, log.clone()));
+        let memory = MemoryWatch::new(extra.memory_limit_bytes);
+        tasks.spawn(memory.clone().run(executor.clone(), log.clone()));
         options.tls.iter().for_each(|tls| tasks.spawn(keep_current(tls.clone(), log.clone())));
 
         let status = ports.status_listener.map(|listener| {
@@ -329,7 +330,7 @@ impl Startup {
             let pages = Pages::new(executor, network.clone(), &calls, &gc_metrics, address, health, auto_split);
             let pages = pages.with_checks(checker.metrics()).with_placement(placement_role.placement());
             let pages = pages.with_machine(&options.workdir, &mut tasks);
-            backups.collectors().into_iter().for_each(|metric| pages.show(metric));
+            backups.collectors().into_iter().chain(memory.collectors()).for_each(|metric| pages.show(metric));
             pages.count(parts.restores.records());
             let server = StatusServer::new(pages, &permissions).with_dashboard(parts.dashboard);
             tokio::spawn(server.serve(listener, options.tls.clone(), log.clone()))
@@ -355,6 +356,12 @@ impl Startup {
             log,
         })
     }
+}
+
+fn spawn_splitter(splitter: AutoSplit<RocksEngine>, stopping: watch::Receiver<bool>) -> AutoSplitState {
+    let state = splitter.state();
+    tokio::spawn(splitter.run(stopping));
+    state
 }
 
 /// The tasks that follow a recovery from a lost majority.

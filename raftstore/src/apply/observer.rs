@@ -49,6 +49,8 @@ pub struct Observers(Arc<Registry>);
 struct Registry {
     count: AtomicUsize,
     queued_bytes: AtomicUsize,
+    /// How much a memory limit takes away from `STORE_BYTES_MAX`.
+    withheld_bytes: AtomicUsize,
     queues: Mutex<BTreeMap<RegionId, Vec<Arc<Mutex<Queue>>>>>,
 }
 
@@ -74,6 +76,12 @@ impl<E: Engine> Raftstore<E> {
     /// that the peer has been the leader all the time.
     pub fn observe(&self, region: RegionId, bytes_max: usize) -> Observer {
         self.delegates().observers().register(region, bytes_max)
+    }
+
+    /// Lowers the bytes that may be queued for all observers together.
+    pub fn limit_observers(&self, bytes_max: usize) {
+        let registry = &self.delegates().observers().0;
+        registry.withheld_bytes.store(STORE_BYTES_MAX.saturating_sub(bytes_max), Ordering::Relaxed);
     }
 
     /// The number of observers, and the bytes queued for them.
@@ -156,7 +164,8 @@ impl Queue {
         self.bytes += bytes;
         self.batches.push_back(observed.clone());
         // An observer that keeps up is closed neither for one large batch nor for the lag of others.
-        let exceeds_store = store_bytes > STORE_BYTES_MAX && self.bytes > KEEPS_UP_BYTES;
+        let store_bytes_max = STORE_BYTES_MAX - registry.withheld_bytes.load(Ordering::Relaxed);
+        let exceeds_store = store_bytes > store_bytes_max && self.bytes > KEEPS_UP_BYTES;
         if self.batches.len() > 1 && (self.bytes > self.bytes_max || exceeds_store) {
             self.close(registry);
         }

@@ -33,6 +33,7 @@ impl<E: Engine> Executor<E> {
         let admitted = self.admit(context, keys)?;
         if adds_data {
             self.raftstore.check_room(&admitted.region, context)?;
+            self.check_memory()?;
         }
         Ok(admitted)
     }

@@ -2,7 +2,7 @@
 //! known, even if nobody waits for it any more: what is bounded is memory, not time.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use nokv_raftstore::RegionError;
 
@@ -16,6 +16,8 @@ pub(super) struct Budget {
     bytes: AtomicUsize,
     commands_max: usize,
     bytes_max: usize,
+    /// The process is close to its memory limit.
+    pub(super) is_memory_short: AtomicBool,
 }
 
 /// A write's share; given back when dropped.
@@ -27,7 +29,8 @@ pub(super) struct Charge {
 
 impl Budget {
     pub(super) fn new(commands_max: usize, bytes_max: usize) -> Self {
-        Self { commands: AtomicUsize::new(0), bytes: AtomicUsize::new(0), commands_max, bytes_max }
+        let (commands, bytes) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        Self { commands, bytes, commands_max, bytes_max, is_memory_short: AtomicBool::new(false) }
     }
 
     /// Commands under way, and their bytes.

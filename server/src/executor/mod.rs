@@ -39,11 +39,12 @@
 //! | `raw_space.rs` | where they are kept, by the API's version |
 //! | `raw_ttl/` | expiry of those that have a time to live |
 //! | `budget.rs` | how much may be under way |
+//! | `memory_pressure.rs` | what is rejected near the memory limit |
 //! | `activity.rs` | hot keys, counters of transactions, and the limit on writes per key |
 //! | `error.rs` | why there is no answer |
 //! | `tests/` | a store in memory: `order`, `bounds`, `latches`, `in_memory_locks`, `gc`, `counted`, |
 //! | | `destroy_range`, `full_disk`, `known_records`, `lock_waits`, `marks`, `raw_endings`, |
-//! | | `safe_point`, `unlocked_reads`, `activity`, `stages`, `long_reads` |
+//! | | `safe_point`, `unlocked_reads`, `activity`, `stages`, `long_reads`, `memory_pressure` |
 //!
 //! What was read or is about to be written is counted at its region (`nokv_raftstore::RegionLoad`), right where it is.
 //!
@@ -70,6 +71,7 @@ mod lock_waits;
 mod locked_values;
 mod marks;
 mod max_ts_sync;
+mod memory_pressure;
 mod prewrite;
 mod raw;
 mod raw_batch;

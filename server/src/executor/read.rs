@@ -214,7 +214,7 @@ impl<E: Engine> Executor<E> {
 
     /// An answer to be filled, step by step.
     pub(super) fn answer(&self) -> Growing {
-        Growing::new(self.options.answer_bytes_max)
+        Growing::new(self.options.answer_bytes_max).small_if(self.is_memory_short())
     }
 
     /// A view of the region, taken after waiting for the in-memory locks that matter to it.

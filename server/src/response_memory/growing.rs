@@ -19,6 +19,14 @@ const PART_BYTES: usize = 256;
 /// Memory from which a response for a client in this process waits for its turn.
 const IN_PROCESS_BYTES_MAX: usize = 1 << 20;
 
+/// Memory beyond which a response is given up while the process is close to its memory limit.
+const SMALL_BYTES_MAX: usize = 1 << 20;
+
+/// The error for what is rejected while the process is close to its memory limit.
+pub(crate) fn memory_is_short() -> RegionError {
+    RegionError::ServerIsBusy { reason: "this store is close to its memory limit".to_owned(), backoff_ms: 100 }
+}
+
 thread_local! {
     /// Such a client has no connection to be counted at, and counts a response itself once it is complete. So each
     /// thread builds one large response at a time for it.
@@ -33,6 +41,8 @@ pub(crate) struct Growing {
     bytes_max: usize,
     /// Whether it may exceed [`CONTENT_BYTES_MAX`].
     may_be_large: bool,
+    /// Whether it must not grow beyond [`SMALL_BYTES_MAX`].
+    stays_small: bool,
     /// All that it takes.
     memory: usize,
     count: Option<Count>,
@@ -54,7 +64,7 @@ impl From<TooLarge> for Status {
 impl Growing {
     /// A response that may have `bytes_max` of keys and values.
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { bytes: 0, bytes_max, may_be_large: false, memory: 0, count: None, beyond: None }
+        Self { bytes: 0, bytes_max, may_be_large: false, stays_small: false, memory: 0, count: None, beyond: None }
     }
 
     /// The response of a scan, which may hold a whole region. No other may: a small request can name one large value
@@ -63,11 +73,23 @@ impl Growing {
         Self { may_be_large: true, ..self }
     }
 
+    /// A response that is given up when it becomes large, if `is_memory_short`.
+    pub(crate) fn small_if(self, is_memory_short: bool) -> Self {
+        Self { stays_small: is_memory_short, ..self }
+    }
+
+    fn must_stop(&self) -> bool {
+        self.stays_small && self.memory > SMALL_BYTES_MAX
+    }
+
     /// Waits until there is room for the next step; to be called before each.
     ///
     /// # Errors
-    /// [`RegionError::ServerIsBusy`]: other clients leave no room.
+    /// [`RegionError::ServerIsBusy`]: other clients leave no room, or memory is short.
     pub(crate) async fn room(&mut self) -> Result<(), RegionError> {
+        if self.must_stop() {
+            return Err(memory_is_short());
+        }
         let first = self.memory == 0;
         if self.beyond.is_none() && !has_room(first) {
             // Seldom; in a box, so that reads pay nothing for it.
@@ -88,6 +110,9 @@ impl Growing {
 
     /// As [`Growing::room`] on such a thread, which must not wait: whether there is room now.
     pub(crate) fn try_room(&mut self) -> bool {
+        if self.must_stop() {
+            return false;
+        }
         if self.beyond.is_some() {
             return true;
         }

@@ -41,7 +41,7 @@ use tokio::sync::Semaphore;
 pub(crate) use self::closable_stream::ClosableStream;
 pub(crate) use self::connection::{Connection, UnsentBytes};
 pub(crate) use self::current::{Within, count_body, counted_body, current};
-pub(crate) use self::growing::{Growing, TooLarge};
+pub(crate) use self::growing::{Growing, TooLarge, memory_is_short};
 use self::stalled::Looks;
 
 /// The largest response that NoKV's own clients get, and that placement sends, in bytes.

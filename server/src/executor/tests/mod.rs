@@ -13,6 +13,7 @@ mod latches;
 mod lock_waits;
 pub(crate) mod long_reads;
 mod marks;
+mod memory_pressure;
 mod order;
 mod raw_endings;
 mod safe_point;

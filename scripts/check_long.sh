@@ -49,6 +49,7 @@ obstacle() {
     redis-differential) has_redis_server || echo "redis-server 7.0 is not installed" ;;
     dashboard) programs=(node npm chromium) ;;
     backup_s3) programs=(weed ip) ;;
+    doctor) programs=(jq cc) ;;
     gateway_memory | memory_limit) programs=(curl) ;;
     recover | restore | restore_point_in_time) programs=(jq ip) ;;
     prometheus) ((EUID == 0)) && programs=(prometheus promtool faketime curl jq) || echo "needs root" ;;

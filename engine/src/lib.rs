@@ -90,7 +90,7 @@ pub use memory::{FaultPlan, MemoryCursor, MemoryEngine, MemoryView};
 pub use raft_log::{LogBatch, LogEntry, LogOp, RaftLog};
 pub use separate_raft_log::SeparateRaftLog;
 pub use shared_raft_log::SharedRaftLog;
-pub use shown_key::{KeysInTexts, ShownKey, as_key, for_log, without_marks};
+pub use shown_key::{KeysInTexts, ShownKey, as_key, for_log, without_keys, without_marks};
 pub use watermark::{decode as decode_watermark, encode as encode_watermark};
 
 #[cfg(feature = "rocksdb")]

@@ -88,7 +88,9 @@ pub fn without_marks(text: &str) -> Cow<'_, str> {
     if text.contains([OPENS, CLOSES]) { Cow::Owned(text.replace([OPENS, CLOSES], "")) } else { Cow::Borrowed(text) }
 }
 
-fn without_keys(text: &str) -> Cow<'_, str> {
+/// The text without the keys that are marked in it.
+#[must_use]
+pub fn without_keys(text: &str) -> Cow<'_, str> {
     if !text.contains(OPENS) {
         return Cow::Borrowed(text);
     }

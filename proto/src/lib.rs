@@ -37,6 +37,7 @@
 //! | `nokvpb_consistency` | the consistency check between replicas |
 //! | `nokvpb_statistics` | the statistics of a store |
 //! | `nokvpb_slow` | a store's slow requests |
+//! | `nokvpb_diagnostics` | what a node reports about itself and its machine |
 //! | `nokvpb_recovery` | recovery of regions that have lost a majority |
 //! | `nokvpb_settings` | settings of the cluster and of stores; the event log |
 //! | `nokvpb_feed` | the change feed and log backup |

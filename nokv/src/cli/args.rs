@@ -28,6 +28,9 @@ use super::data::read_command::{GetArgs, ScanArgs};
 use super::data::snapshot_command::SnapshotCommandArgs;
 use super::data::txn_command::TxnArgs;
 use super::data::write_command::{DeleteArgs, PutArgs};
+use super::doctor::bundle::BundleArgs;
+use super::doctor::command::DoctorArgs;
+use super::doctor::health::HealthArgs;
 use super::exit::EXIT_CODES;
 use super::gateway_command::GatewayArgs;
 use super::recover::command::RecoverArgs;
@@ -124,6 +127,16 @@ pub(super) enum Command {
     ///
     /// Acknowledged writes may be lost. Use it only if the alternative is to restore a backup.
     Recover(Box<RecoverArgs>),
+    /// Check a cluster and its machines, and suggest remedies
+    ///
+    /// Changes nothing. The exit code is 1 if a check fails.
+    Doctor(Box<DoctorArgs>),
+    /// Check that a node serves, for liveness and readiness probes
+    ///
+    /// The exit code is 1 if a node is unreachable, stalled or shutting down.
+    Health(HealthArgs),
+    /// Collect status, metrics and logs of all nodes into an archive, with keys redacted
+    SupportBundle(Box<BundleArgs>),
     /// Manage keyspaces for TiKV clients
     Keyspace(KeyspaceCommandArgs),
     /// Advance the garbage collection safe point
@@ -210,6 +223,9 @@ impl Command {
             Command::Keyspace(args) => args.json(),
             Command::Restore(args) => args.cluster.output.json,
             Command::Recover(args) => args.json(),
+            Command::Doctor(args) => args.cluster.output.json,
+            Command::Health(args) => args.output.json,
+            Command::SupportBundle(args) => args.cluster.output.json,
             Command::Gc(args) => args.connect.output.json,
             Command::Db(args) => args.json,
             Command::Stats(args) => args.cluster.output.json,

@@ -11,6 +11,7 @@
 //! | `data/`, `region/`, `cluster/`, `auth/`, `backup/`, `bench_command.rs` | the other commands |
 //! | `restore_command.rs`, `recover/` | `nokv restore`; `nokv recover` |
 //! | `stats/` | `nokv stats`, `nokv manifest` and `nokv vlog` |
+//! | `doctor/` | `nokv doctor`, `nokv health`, `nokv support-bundle` |
 //! | `find_args.rs`, `connect.rs`, `client_failure.rs` | finding the cluster; a client; its errors with advice |
 //! | `reference_command.rs` | shell completions and manual pages |
 //! | `moment.rs`, `table.rs` | `--at`, ages and dates; tables |
@@ -24,6 +25,7 @@ mod client_failure;
 mod cluster;
 mod connect;
 mod data;
+mod doctor;
 mod exit;
 mod find_args;
 mod gateway_command;
@@ -78,6 +80,9 @@ pub fn run() -> ExitCode {
         Command::Keyspace(args) => cluster::keyspace_command::run(&args),
         Command::Restore(args) => restore_command::run(&args),
         Command::Recover(args) => recover::command::run(&args),
+        Command::Doctor(args) => doctor::command::run(&args),
+        Command::Health(args) => doctor::health::run(&args),
+        Command::SupportBundle(args) => doctor::bundle::run(&args),
         Command::Gc(args) => data::gc_command::run(&args),
         Command::Db(args) => data::db_command::run(&args),
         Command::Stats(args) => stats::command::run(&args),

@@ -26,6 +26,7 @@
 //! | `recover_placement.rs` | placement on a stopped node, after the loss of its majority |
 //! | `permissions.rs`, `auth_file.rs` | users and roles, from placement or from a file |
 //! | `disk_watch.rs` | a disk that is nearly full, and what is then refused |
+//! | `diagnostics/` | what it reports to `nokv doctor` |
 //! | `memory/` | `--memory-limit` |
 //! | `reclaim.rs` | space of what was deleted comes back |
 //! | `handshaker.rs` | handshakes with the other stores, first of all with a new directory |
@@ -52,6 +53,7 @@ pub(crate) mod backup_args;
 pub(crate) mod certificates;
 pub(crate) mod consistency;
 mod dashboard;
+pub(crate) mod diagnostics;
 mod disk;
 mod disk_watch;
 mod embedded;

@@ -37,6 +37,7 @@ use tonic_health::server::HealthReporter;
 
 use super::certificates::{check_address, keep_current};
 use super::dashboard::{Dashboard, Sources};
+use super::diagnostics::{Diagnostics, RecentLog};
 use super::disk::{Disk, OpenDirectory};
 use super::disk_watch::DiskWatch;
 use super::handshaker::Handshaker;
@@ -118,13 +119,14 @@ impl Node {
         log: Logger,
         on_fatal: OnFatal,
     ) -> Result<Node, NodeError> {
+        let (log, recent_log) = RecentLog::tee(log);
         let directory = OpenDirectory::open(&mut options)?;
         let ports = Ports::bind(&mut options).await?;
         let startup =
             Startup { link: role::link(&options, ports.address), options, backup, extra, ports, log, on_fatal };
         let (startup, member) = startup.join(directory).await?;
         let parts = startup.assemble(&member).await?;
-        startup.run(member, parts)
+        startup.run(member, parts, recent_log)
     }
 
     /// This store.
@@ -288,7 +290,7 @@ impl Startup {
     }
 
     /// Starts replication, then placement, then serving, then the background tasks and the status pages.
-    fn run(self, member: Member, parts: Parts) -> Result<Node, NodeError> {
+    fn run(self, member: Member, parts: Parts, recent_log: RecentLog) -> Result<Node, NodeError> {
         let Self { options, backup, extra, ports, link, log, on_fatal, .. } = self;
         let Member { disk: Disk { book, addresses, .. }, handshaker, permissions, .. } = member;
         let Parts { store, network, hosted, leaders, executor, admin, calls, gc_metrics, backups, checker, .. } = parts;
@@ -304,7 +306,9 @@ impl Startup {
         let (fencing, stall) = (link.clone().map(|link| (handshake.clone(), link)), parts.grpc.stall_watch());
         let me = role::StoreSelf { store, handshake, workdir, addresses };
         let placement_role = PlacementRole::start(hosted, link, me, admin.clone(), &book, stall, &log);
-        let serving = tokio::spawn(parts.grpc.serve(ports.listener, until(stopped)));
+        let condition = (stopping.subscribe(), placement_role.stall.clone());
+        let diagnostics = Diagnostics::new((&options, &extra), (&executor, &book), condition.clone(), recent_log);
+        let serving = tokio::spawn(diagnostics.add_to(parts.grpc).serve(ports.listener, until(stopped)));
         let auto_split = spawn_splitter(AutoSplit::new(admin, options.auto_split, log.clone()), stopping.subscribe());
 
         // One line for each background task; all are cancelled when shutdown begins.
@@ -326,13 +330,12 @@ impl Startup {
         options.tls.iter().for_each(|tls| tasks.spawn(keep_current(tls.clone(), log.clone())));
 
         let status = ports.status_listener.map(|listener| {
-            let health = (stopping.subscribe(), placement_role.stall.clone());
-            let pages = Pages::new(executor, network.clone(), &calls, &gc_metrics, address, health, auto_split);
+            let pages = Pages::new(executor, network.clone(), &calls, &gc_metrics, address, condition, auto_split);
             let pages = pages.with_checks(checker.metrics()).with_placement(placement_role.placement());
             let pages = pages.with_machine(&options.workdir, &mut tasks);
             backups.collectors().into_iter().chain(memory.collectors()).for_each(|metric| pages.show(metric));
             pages.count(parts.restores.records());
-            let server = StatusServer::new(pages, &permissions).with_dashboard(parts.dashboard);
+            let server = StatusServer::new(diagnostics.share(pages), &permissions).with_dashboard(parts.dashboard);
             tokio::spawn(server.serve(listener, options.tls.clone(), log.clone()))
         });
         Ok(Node {

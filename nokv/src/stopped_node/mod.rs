@@ -66,6 +66,14 @@ impl StoppedNode {
         }
     }
 
+    /// Makes the checks of a start.
+    ///
+    /// # Errors
+    /// The first damage that is found.
+    pub(crate) fn check_parts(&self) -> Result<(), NodeError> {
+        Parts::read(&self.workdir, Some(&self.engine)).map(drop)
+    }
+
     /// Makes the checks of a start, and reads every record of the store's database and of placement's.
     ///
     /// # Errors

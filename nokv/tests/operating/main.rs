@@ -7,6 +7,7 @@
 mod advertise;
 mod changes;
 mod directories;
+mod doctor;
 mod earlier_scripts;
 mod embedded;
 mod failover;

@@ -111,7 +111,7 @@ fn text(view: &ViewResponse) -> String {
     text
 }
 
-fn status_json(view: &ViewResponse) -> Value {
+pub(crate) fn status_json(view: &ViewResponse) -> Value {
     json!({
         "cluster_id": view.cluster_id,
         "cluster_version": Version::of_field(&view.cluster_version).to_string(),

@@ -47,6 +47,12 @@ const MONITORED: &[(&str, Route)] = &[
 ];
 const OPEN: &[(&str, Route)] = &[("/health", || get(pages::health))];
 
+/// The body of `/metrics`.
+pub(super) async fn metrics_text(pages: Pages<RocksEngine>) -> String {
+    let body = metrics::metrics(axum::extract::State(pages)).await.into_body();
+    String::from_utf8_lossy(&axum::body::to_bytes(body, usize::MAX).await.unwrap_or_default()).into_owned()
+}
+
 async fn unknown_path(uri: Uri) -> Response {
     let pages: Vec<&str> = OPEN.iter().chain(MONITORED).map(|(path, _)| *path).chain(["/ui/"]).collect();
     let problem = format!("page {} not found; available pages: {}", uri.path(), pages.join(", "));

@@ -39,6 +39,13 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
             _ => None,
         },
         "nokvpb.SlowLog" => (method == "ListSlowRequests").then_some(MONITOR),
+        "nokvpb.Diagnostics" => match method {
+            "Ping" => Some(Needs::User),
+            "Examine" => Some(MONITOR),
+            // The log may contain keys.
+            "Collect" => Some(ADMIN),
+            _ => None,
+        },
         "nokvpb.ChangeFeed" => (method == "Subscribe").then_some(Needs::Keys),
         "nokvpb.FeedState" => match method {
             "GetFeed" => Some(Needs::User),

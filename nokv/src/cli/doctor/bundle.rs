@@ -1,0 +1,140 @@
+//! `nokv support-bundle`: one archive with what somebody else needs to diagnose a cluster.
+//! It never has values or credentials, and has keys only on request. What cannot be collected is listed in it.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use futures_util::future::join_all;
+use nokv_client::PlacementLink;
+use nokv_engine::without_keys;
+use nokv_proto::nokvpb::diagnostics_client::DiagnosticsClient;
+use nokv_proto::nokvpb::event_log_client::EventLogClient;
+use nokv_proto::nokvpb::slow_log_client::SlowLogClient;
+use nokv_proto::nokvpb::{CollectRequest, ListEventsRequest, ListSlowRequestsRequest};
+use serde_json::json;
+use tempfile::NamedTempFile;
+use tonic::Status;
+
+use super::command::judge;
+use super::data_checks::AgeLimits;
+use super::findings::counted;
+use super::gather::{Caller, Facts, Placement, Store, gather};
+use crate::cli::cluster::cluster_command::status_json;
+use crate::cli::cluster::placement_calls::said;
+use crate::cli::connect::block_on;
+use crate::cli::exit::{Answer, Failure};
+use crate::cli::region::args::ClusterArgs;
+
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct BundleArgs {
+    /// Archive to create (tar, compressed with zstd); it must not exist
+    #[arg(value_name = "FILE", default_value = "nokv-support.tar.zst")]
+    file: PathBuf,
+    /// Include keys, and the error texts of the logs, which may contain keys. Nodes with --redact-keys never send keys
+    #[arg(long)]
+    with_keys: bool,
+    #[command(flatten)]
+    limits: AgeLimits,
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+}
+
+/// A file's name, and its text or why there is none.
+type Part = (String, Result<String, Status>);
+
+pub(crate) fn run(args: &BundleArgs) -> Result<Answer, Failure> {
+    let name = args.file.display();
+    if args.file.symlink_metadata().is_ok() {
+        return Err(Failure::exists(name).with_advice("specify another file"));
+    }
+    let failed = |error: io::Error| Failure::error(format!("cannot write {name}: {error}"));
+    let partial = NamedTempFile::new_in(args.file.parent().unwrap_or(Path::new("."))).map_err(failed)?;
+    let (facts, parts) = block_on(collect(args))??;
+    let (mut files, mut missing) = (Vec::new(), Vec::new());
+    for (path, text) in parts {
+        match text {
+            Ok(text) => files.push((path, text)),
+            Err(status) => missing.push(format!("{path}: {}", PlacementLink::reason(&status))),
+        }
+    }
+    files.extend((!missing.is_empty()).then(|| ("missing.txt".to_owned(), missing.join("\n") + "\n")));
+    write(&partial, &files, facts.now_ms.unsigned_abs() / 1_000).map_err(failed)?;
+    partial.persist_noclobber(&args.file).map_err(|error| failed(error.error))?;
+
+    let keys = if args.with_keys { "it may contain keys" } else { "keys are redacted" };
+    let stores = counted(facts.nodes().count() as u64, "store");
+    let text = format!("wrote {name}: {} files from {stores}; {keys}", files.len());
+    let paths: Vec<_> = files.iter().map(|(path, _)| path).collect();
+    let value = json!({ "file": name.to_string(), "files": paths, "missing": missing });
+    let answer = said(args.cluster.output.json, text, &value);
+    Ok(if missing.is_empty() { answer } else { answer.with_note(format!("not collected: {}", missing.join("; "))) })
+}
+
+async fn collect(args: &BundleArgs) -> Result<(Facts, Vec<Part>), Failure> {
+    let (facts, caller) = (gather(&args.cluster).await?, Caller::of(&args.cluster)?);
+    let mut parts = vec![("doctor.txt".to_owned(), Ok(judge(&facts, args.limits).text(true)))];
+    match &facts.placement {
+        Placement::Answered(placement) => {
+            parts.push(("status.json".to_owned(), Ok(format!("{:#}\n", status_json(&placement.view)))));
+            parts.push(("settings.json".to_owned(), Ok(format!("{:#}\n", json!(placement.settings)))));
+            parts.push(("events.txt".to_owned(), events(&caller, args.cluster.placement()?.link()).await));
+        }
+        Placement::Unavailable(reason) if facts.nodes().next().is_none() => {
+            return Err(Failure::error(format!("no node answers: {reason}")).with_advice("specify a running node"));
+        }
+        Placement::Unavailable(reason) => parts.push(("status.json".to_owned(), Err(Status::unavailable(reason)))),
+        Placement::Absent => {}
+    }
+    let stores = join_all(facts.stores.iter().map(|store| of_store(&caller, store, args.with_keys))).await;
+    parts.extend(stores.into_iter().flatten());
+    Ok((facts, parts))
+}
+
+async fn events(caller: &Caller, link: &PlacementLink) -> Result<String, Status> {
+    let listed =
+        async { EventLogClient::new(link.leader().await?.channel()).list_events(ListEventsRequest::default()).await };
+    Ok(caller.call(listed).await?.events.iter().map(|event| format!("{event:?}\n")).collect())
+}
+
+async fn of_store(caller: &Caller, store: &Store, with_keys: bool) -> Vec<Part> {
+    let folder = store.id.map_or_else(|| store.address.clone(), |id| format!("store-{id}"));
+    let (node, channel) =
+        match store.node.as_ref().map_err(Status::clone).and_then(|node| Ok((node, caller.channel(&store.address)?))) {
+            Ok(reached) => reached,
+            Err(status) => return vec![(folder, Err(status))],
+        };
+    let mut diagnostics = DiagnosticsClient::new(channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
+    let collected = caller.call(diagnostics.collect(CollectRequest { with_keys })).await;
+    let metrics = collected.clone().and_then(|it| {
+        if it.metrics.is_empty() { Err(Status::not_found("the node has no status port")) } else { Ok(it.metrics) }
+    });
+    let slow = caller.call(SlowLogClient::new(channel).list_slow_requests(ListSlowRequestsRequest::default())).await;
+    let slow = slow.map(|mut slow| {
+        for request in &mut slow.requests {
+            request.key = if with_keys { without_keys(&request.key).into_owned() } else { "?".to_owned() };
+        }
+        slow.requests.iter().map(|request| format!("{request:?}\n")).collect()
+    });
+    let parts = [
+        ("node.txt", Ok(format!("{node:#?}\n"))),
+        ("metrics.txt", metrics),
+        ("log.txt", collected.map(|it| it.log.join("\n") + "\n")),
+        ("slow.txt", slow),
+    ];
+    parts.map(|(file, text)| (format!("{folder}/{file}"), text)).into()
+}
+
+fn write(to: &NamedTempFile, files: &[(String, String)], unix_s: u64) -> io::Result<()> {
+    let mut archive = tar::Builder::new(zstd::Encoder::new(to.as_file(), 0)?);
+    for (path, text) in files {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(text.len() as u64);
+        header.set_mode(0o600);
+        header.set_mtime(unix_s);
+        archive.append_data(&mut header, format!("nokv-support/{path}"), text.as_bytes())?;
+    }
+    archive.into_inner()?.finish()?.sync_all()
+}

@@ -1,0 +1,83 @@
+//! `nokv health`: whether nodes serve, for the probes of containers and load balancers.
+//! It asks only the nodes that it is given, so that the failure of one node does not fail the probes of the others.
+
+use std::time::Duration;
+
+use clap::Args;
+use futures_util::future::join_all;
+use nokv_client::PlacementLink;
+use nokv_proto::nokvpb::diagnostics_client::DiagnosticsClient;
+use nokv_proto::nokvpb::{PingRequest, PingResponse};
+use serde_json::json;
+use tonic::Status;
+
+use super::findings::{counted, duration};
+use super::gather::{Caller, is_unsupported};
+use crate::cli::args::OutputArgs;
+use crate::cli::connect::block_on;
+use crate::cli::exit::{Answer, Exit, Failure};
+use crate::tls_args::TlsArgs;
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct HealthArgs {
+    /// Address of a node to check; may be repeated [default: NOKV_ADDR]
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    addr: Vec<String>,
+    /// Also require that every region on the node has a leader
+    #[arg(long)]
+    ready: bool,
+    /// Timeout in seconds (1 to 3600)
+    #[arg(long, default_value_t = 3, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=3_600))]
+    timeout: u64,
+    #[command(flatten)]
+    tls: TlsArgs,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+}
+
+pub(crate) fn run(args: &HealthArgs) -> Result<Answer, Failure> {
+    let variable = std::env::var("NOKV_ADDR").unwrap_or_default();
+    let mut addresses: Vec<&str> = args.addr.iter().map(String::as_str).collect();
+    if addresses.is_empty() {
+        addresses = variable.split(',').map(str::trim).filter(|address| !address.is_empty()).collect();
+    }
+    if addresses.is_empty() {
+        return Err(Failure::usage("specify a node with --addr HOST:PORT or NOKV_ADDR"));
+    }
+    let caller = Caller { tls: args.tls.load().map_err(Failure::usage)?, timeout: Duration::from_secs(args.timeout) };
+    let ping = async |address: &&str| {
+        let answer = async { caller.call(DiagnosticsClient::new(caller.channel(address)?).ping(PingRequest {})).await };
+        status(answer.await, args.ready)
+    };
+    let nodes: Vec<_> = addresses.iter().zip(block_on(join_all(addresses.iter().map(ping)))?).collect();
+    let is_healthy = nodes.iter().all(|(_, (status, _))| *status == "ok");
+    let answer = if args.output.json {
+        let nodes = nodes.iter().map(|(at, (status, why))| json!({ "address": at, "status": status, "reason": why }));
+        Answer::json(&json!({ "healthy": is_healthy, "nodes": nodes.collect::<Vec<_>>() }))
+    } else {
+        let lines = nodes.iter().map(|(address, (status, why))| match why {
+            Some(why) => format!("{address}: {status}: {why}\n"),
+            None => format!("{address}: {status}\n"),
+        });
+        Answer::ok(lines.collect::<String>())
+    };
+    Ok(if is_healthy { answer } else { answer.with_exit(Exit::Error) })
+}
+
+/// One word, and the reason unless it is "ok".
+fn status(answer: Result<PingResponse, Status>, needs_leaders: bool) -> (&'static str, Option<String>) {
+    let (word, reason) = match answer {
+        Err(status) if is_unsupported(&status) => ("unsupported", "use /health on this node's status port".to_owned()),
+        Err(status) if PlacementLink::is_refused(&status) => ("denied", PlacementLink::reason(&status)),
+        Err(status) => ("unreachable", PlacementLink::reason(&status)),
+        Ok(ping) if ping.stopping => ("stopping", "the node is shutting down".to_owned()),
+        Ok(ping) if ping.stalled_ms > 0 => {
+            ("stalled", format!("the Raft log has not been written for {}", duration(ping.stalled_ms)))
+        }
+        Ok(ping) if needs_leaders && ping.regions_without_leader > 0 => {
+            ("unready", format!("no leader is known for {}", counted(ping.regions_without_leader, "region")))
+        }
+        Ok(_) => return ("ok", None),
+    };
+    (word, Some(reason))
+}

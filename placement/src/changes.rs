@@ -15,6 +15,8 @@ use crate::state::{EventKind, State};
 
 /// The health of a store that has no trouble.
 pub const HEALTHY: &str = "up";
+/// Time after which what others report of a store is believed, in milliseconds.
+const REPORTED_MIN_MS: u64 = 3_000;
 
 /// What one leader has already turned into events.
 #[derive(Debug, Default)]
@@ -25,6 +27,8 @@ pub struct Changes {
     version: Option<Version>,
     stores: BTreeMap<StoreId, Store>,
     health: BTreeMap<StoreId, String>,
+    /// Since when others have been reporting trouble with a store, in milliseconds.
+    reported_ms: BTreeMap<StoreId, u64>,
     schedule: Option<BackupSchedule>,
     restore: (u64, Phase),
     recovery: (u64, bool),
@@ -47,6 +51,18 @@ impl Changes {
 
     /// Notes the health of a store, such as `disconnected`; it is an event if it differs from the last one.
     pub fn note_health(&mut self, store: StoreId, health: &str) {
+        self.reported_ms.remove(&store);
+        self.change_health(store, health);
+    }
+
+    /// The same for what other stores report, which counts only if it lasts: they notice late that a store is back.
+    pub fn note_reported_health(&mut self, store: StoreId, health: &str, now_ms: u64) {
+        if *self.reported_ms.entry(store).or_insert(now_ms) + REPORTED_MIN_MS <= now_ms {
+            self.change_health(store, health);
+        }
+    }
+
+    fn change_health(&mut self, store: StoreId, health: &str) {
         if self.health.get(&store).map_or(HEALTHY, String::as_str) != health {
             self.health.insert(store, health.to_owned());
             let event = about(store.0, EventKind::Store, format!("is {health}"));
@@ -164,7 +180,7 @@ fn operator_event(ended: &Ended) -> Event {
     let steps: Vec<String> = operator.steps.iter().map(ToString::to_string).collect();
     let why = if why.is_empty() { String::new() } else { format!(" ({why})") };
     let (region, kind, reason) = (operator.region, operator.kind, &operator.reason);
-    let message = format!("region {region}: {kind} {outcome}{why}: {}; reason: {reason}", steps.join(", "));
+    let message = format!("region {region}: {kind} operator {outcome}{why}: {}; reason: {reason}", steps.join(", "));
     Event {
         is_warning: *outcome == Outcome::TimedOut,
         store_id: operator.steps.iter().find_map(|step| step.store()).map_or(0, |store| store.0),

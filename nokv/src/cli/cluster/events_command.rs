@@ -84,7 +84,7 @@ pub(super) async fn run(args: &EventsArgs) -> Result<Answer, Failure> {
         true => Answer::json(&events.iter().map(event_json).collect()),
         false => Answer::ok(table(&events)),
     };
-    let note = format!("showing the newest {} events; use --since or --limit to see older ones", events.len());
+    let note = "older events are not shown; see --since and --limit".to_owned();
     Ok(if has_more { answer.with_note(note) } else { answer })
 }
 

@@ -24,6 +24,8 @@ pub(crate) struct EventWatch {
     changes: Changes,
     inconsistencies: BTreeSet<String>,
     next_health_ms: u64,
+    /// Placement's voters; `None` before the first look.
+    pub(super) members: Option<BTreeSet<StoreId>>,
 }
 
 impl EventWatch {
@@ -46,11 +48,7 @@ impl LeaderState {
         if self.events.next_health_ms <= now_ms {
             self.events.next_health_ms = now_ms + HEALTH_EVERY_MS;
             let health = health.lock();
-            for store in self.state.stores().map(|record| record.id()) {
-                if let Some(word) = self.health_of(&health, store, now_ms) {
-                    self.events.changes.note_health(store, word);
-                }
-            }
+            self.note_health(&health, now_ms);
             let found = BTreeSet::from_iter(health.inconsistencies(|region, store| {
                 let info = self.state.regions().get(RegionId(region));
                 info.is_some_and(|info| info.voters().any(|peer| peer.store_id == store.0))
@@ -63,19 +61,20 @@ impl LeaderState {
         self.events.changes.record(&mut self.state, &self.scheduler, wall_ms, batch);
     }
 
-    /// The health of a store in one word; `None` if it was removed, or this leader cannot know yet.
-    fn health_of(&self, health: &StoreHealth, store: StoreId, now_ms: u64) -> Option<&'static str> {
-        match (self.scheduler.condition(&self.state, store, now_ms), health.trouble(&self.scheduler, store, now_ms)) {
-            (Condition::Tombstone, _) => None,
-            (Condition::Down, _) => Some("down"),
-            (_, Some(Trouble::NotHeardOf(_)))
-                if self.scheduler.heartbeat_age_ms(store, now_ms) < FIRST_HEARTBEAT_MS =>
-            {
-                None
+    fn note_health(&mut self, health: &StoreHealth, now_ms: u64) {
+        let Self { state, scheduler, events: EventWatch { changes, .. }, .. } = self;
+        for store in state.stores().map(|record| record.id()) {
+            match (scheduler.condition(state, store, now_ms), health.trouble(scheduler, store, now_ms)) {
+                (Condition::Tombstone, _) => {}
+                (Condition::Down, _) => changes.note_health(store, "down"),
+                (_, Some(Trouble::NotHeardOf(waited_ms))) if waited_ms < FIRST_HEARTBEAT_MS => {}
+                (_, Some(Trouble::NotHeardOf(_) | Trouble::Disconnected(_))) => {
+                    changes.note_health(store, "disconnected")
+                }
+                (_, Some(own @ (Trouble::Stopping | Trouble::Stalled))) => changes.note_health(store, own.state()),
+                (_, Some(reported)) => changes.note_reported_health(store, reported.state(), now_ms),
+                (_, None) => changes.note_health(store, HEALTHY),
             }
-            (_, Some(Trouble::NotHeardOf(_) | Trouble::Disconnected(_))) => Some("disconnected"),
-            (_, Some(trouble)) => Some(trouble.state()),
-            (_, None) => Some(HEALTHY),
         }
     }
 }

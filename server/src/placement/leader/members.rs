@@ -43,6 +43,7 @@ impl<E: Engine> Placement<E> {
         let raftstore = &self.inner.raftstore;
         let now_ms = self.now_ms();
         let Some(status) = raftstore.region(PLACEMENT_REGION) else { return };
+        self.note_members(&status);
         if self.look(|leader| awaits_heartbeats(leader, now_ms)).unwrap_or(true) {
             return;
         }
@@ -62,23 +63,19 @@ impl<E: Engine> Placement<E> {
         let epoch = status.state.region.epoch();
         let request = MembersRequest { region_id: PLACEMENT_REGION, epoch, changes, forced: false };
         match raftstore.change_members(request).await {
-            Ok(()) => {
-                info!(self.inner.log, "changed placement's members"; "step" => ?step);
-                self.note_members(&status);
-            }
+            Ok(()) => info!(self.inner.log, "changed placement's members"; "step" => ?step),
             Err(why) => warn!(self.inner.log, "failed to change placement's members"; "step" => ?step, "why" => %why),
         }
     }
 
-    /// Records an event if the voters differ from those of `before`.
-    fn note_members(&self, before: &RegionStatus) {
-        let voters = |status: &RegionStatus| -> BTreeSet<StoreId> {
-            let votes = |peer: &&Peer| matches!(peer.role(), PeerRole::Voter | PeerRole::IncomingVoter);
-            status.state.region.peers.iter().filter(votes).map(|peer| StoreId(peer.store_id)).collect()
-        };
-        let now = self.inner.raftstore.region(PLACEMENT_REGION).map(|status| voters(&status));
-        if let Some(now) = now.filter(|now| *now != voters(before)) {
-            self.note_event(EventKind::Placement.event(format!("placement's members changed to {}", listed(now))));
+    /// Records an event if the voters have changed since this leader's last look.
+    fn note_members(&self, status: &RegionStatus) {
+        let votes = |peer: &&Peer| matches!(peer.role(), PeerRole::Voter | PeerRole::IncomingVoter);
+        let peers = status.state.region.peers.iter();
+        let voters: BTreeSet<StoreId> = peers.filter(votes).map(|peer| StoreId(peer.store_id)).collect();
+        let before = self.look(|leader| leader.events.members.replace(voters.clone())).ok().flatten();
+        if before.is_some_and(|before| before != voters) {
+            self.note_event(EventKind::Placement.event(format!("placement's members changed to {}", listed(voters))));
         }
     }
 

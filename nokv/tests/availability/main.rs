@@ -13,4 +13,5 @@ mod members;
 mod process;
 mod proxy;
 mod recovery;
+mod settings;
 mod upgrade;

@@ -17,6 +17,7 @@ mod pages;
 mod redaction;
 mod refused;
 mod revoked;
+mod settings;
 mod slow_requests;
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};

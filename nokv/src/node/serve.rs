@@ -42,6 +42,8 @@ pub(crate) async fn serve_with(
         () = &mut stop => return Ok(()),
     };
     let mut node = started?;
+    // This one also feeds the log of support bundles.
+    let log = node.log.clone();
     info!(log, "store started"; "address" => %node.address(), "workdir" => &workdir);
     let beside = Beside::start(&node, protocols, &log).await?;
     print_startup(&node, &workdir, beside.as_ref().map_or(&[], |beside| &beside.lines));

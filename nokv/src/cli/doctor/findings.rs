@@ -120,5 +120,5 @@ pub(super) fn stores(ids: &[u64]) -> String {
 pub(super) fn duration(ms: u64) -> String {
     let units = [(86_400_000, "days"), (3_600_000, "hours"), (60_000, "minutes"), (1_000, "s")];
     let (size, unit) = units.into_iter().find(|(size, _)| ms >= 2 * size).unwrap_or((1, "ms"));
-    format!("{} {unit}", ms / size)
+    format!("{} {unit}", ms.saturating_add(size / 2) / size)
 }

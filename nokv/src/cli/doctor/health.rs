@@ -68,7 +68,9 @@ pub(crate) fn run(args: &HealthArgs) -> Result<Answer, Failure> {
 fn status(answer: Result<PingResponse, Status>, needs_leaders: bool) -> (&'static str, Option<String>) {
     let (word, reason) = match answer {
         Err(status) if is_unsupported(&status) => ("unsupported", "use /health on this node's status port".to_owned()),
-        Err(status) if PlacementLink::is_refused(&status) => ("denied", PlacementLink::reason(&status)),
+        Err(status) if PlacementLink::is_refused(&status) => {
+            ("denied", format!("{}; check --certs-dir and --token-file", PlacementLink::reason(&status)))
+        }
         Err(status) => ("unreachable", PlacementLink::reason(&status)),
         Ok(ping) if ping.stopping => ("stopping", "the node is shutting down".to_owned()),
         Ok(ping) if ping.stalled_ms > 0 => {

@@ -33,7 +33,7 @@ pub(super) async fn fetch(url: &str, tls: Option<Tls>, timeout: Duration) -> Res
     let failed = |cause: String| Failure::error(format!("failed to read {address}{path}: {cause}"));
     let response = tokio::time::timeout(timeout, get(&address, &path, tls.as_ref())).await;
     let response = response.unwrap_or_else(|_| Err(format!("no response within {} s", timeout.as_secs()).into()));
-    let (status, body) = response.map_err(|error| failed(error.to_string()).with_advice(ADVICE))?;
+    let (status, body) = response.map_err(|error| failed(root_cause(&*error)).with_advice(ADVICE))?;
     if !status.is_success() {
         let failure = failed(format!("{status}: {}", body.slice(..body.len().min(300)).trim_ascii().escape_ascii()));
         return Err(if status == StatusCode::NOT_FOUND { failure.with_advice(ADVICE) } else { failure });
@@ -41,6 +41,14 @@ pub(super) async fn fetch(url: &str, tls: Option<Tls>, timeout: Duration) -> Res
     let variables = serde_json::from_slice::<Value>(&body).ok();
     let document = variables.and_then(|mut all| all.get_mut(VARIABLE).map(Value::take)).filter(Value::is_object);
     document.ok_or_else(|| failed(format!("the response is not JSON with the variable {VARIABLE}")).with_advice(ADVICE))
+}
+
+/// hyper's own text for a rejected certificate is "connection error".
+fn root_cause(mut error: &(dyn Error + 'static)) -> String {
+    while let Some(cause) = error.source() {
+        error = cause;
+    }
+    error.to_string()
 }
 
 /// Whether it asks for TLS, HOST:PORT, and the path.

@@ -16,6 +16,7 @@ use nokv_server::oldest_lock::oldest_lock;
 use super::Pages;
 use super::metrics::Figures;
 use crate::logging::dropped_records;
+use crate::node::memory::available::resident_bytes;
 use crate::node::tasks::Tasks;
 
 /// Pause between two scans of the locks.
@@ -75,7 +76,7 @@ impl Figures {
         if let Ok(used) = clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID) {
             self.add_named("process_cpu_seconds_total", &[], Duration::from(used).as_secs_f64());
         }
-        if let Some(bytes) = resident_bytes() {
+        if let Some(bytes) = resident_bytes(Path::new("/")) {
             self.add_named("process_resident_memory_bytes", &[], bytes);
         }
         if let Ok(files) = fs::read_dir("/proc/self/fd") {
@@ -85,10 +86,4 @@ impl Figures {
             self.add_named("process_max_fds", &[], limit);
         }
     }
-}
-
-fn resident_bytes() -> Option<u64> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
-    let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB"))?;
-    kib.trim().parse::<u64>().ok().map(|kib| kib << 10)
 }

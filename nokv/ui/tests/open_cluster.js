@@ -7,13 +7,13 @@ import { after, afterEach, test } from "node:test";
 import { PAGES, cells, eventually, given, launch, loaded, nokv, openTab } from "./browser.js";
 
 const MARKUP = "<script>alert(1)</script><img/src=x>";
-/** A key of `nokv bench`. */
-const benchKey = (/** @type {number} */ number) => String(number).padStart(16, "0");
-/** The benchmark's hot keys are its first hundred. Ten idle regions lie before theirs. */
+/** The keys of `nokv bench` begin with `a` if their number is even, and with `z` if it is odd. */
+const benchKey = (/** @type {number} */ number) => `${number % 2 ? "z" : "a"}${String(number).padStart(15, "0")}`;
+/** Its first hundred keys are hot. The even ones share a region, and the odd ones are spread over four. */
 const BOUNDS = [
-  ...Array.from({ length: 9 }, (_, index) => `#idle/${index}`),
-  ...[0, 100, ...Array.from({ length: 19 }, (_, index) => 500 * (index + 1))].map(benchKey),
+  ...Array.from({ length: 8 }, (_, index) => `#idle/${index}`),
   MARKUP,
+  ...[0, 100, ...Array.from({ length: 16 }, (_, index) => 500 * (index + 1)), 1, 25, 51, 75].map(benchKey),
 ];
 const HOT_ROW = 10;
 
@@ -77,9 +77,9 @@ test("a key that looks like markup stays text", async () => {
   await page.getByRole("searchbox").fill(MARKUP);
   await page.keyboard.press("Enter");
   await page.getByText("1–1 of 1").waitFor();
-  assert.deepEqual((await cells(page, "Regions"))[0].slice(1, 3), [MARKUP, "no end"]);
-  await visit("key-map?first=31");
-  assert.equal(await page.locator(".keys code").innerText(), MARKUP);
+  assert.deepEqual((await cells(page, "Regions"))[0].slice(1, 3), [MARKUP, benchKey(0)]);
+  await visit("key-map?first=9&end=10");
+  assert.equal(await page.locator(".keys code").textContent(), MARKUP);
   assert.equal(await page.locator("main script, main img").count(), 0);
 });
 
@@ -99,7 +99,7 @@ test("slow requests, hot keys, events, settings and backups are shown", async ()
   await visit("events?kind=setting");
   assert.match((await cells(page, "Events"))[0][2], /25m/);
   await visit("slow");
-  assert.ok((await cells(page, "Slow requests")).some((row) => row[4].startsWith("000000000000")));
+  assert.ok((await cells(page, "Slow requests")).some((row) => /^[az]\d{15}/.test(row[4])));
   await eventually(async () => {
     const { regions } = await (await fetch(`${given("DASHBOARD")}/ui/api/regions?key=${benchKey(0)}`)).json();
     const leader = /** @type {Region} */ (regions[0]).replicas.find((replica) => replica.role === "leader");

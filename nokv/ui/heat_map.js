@@ -73,7 +73,9 @@ export class HeatMap {
     const every = Math.ceil(map.rows.length / 24);
     const labels = map.rows.flatMap(({ start }, row) => {
       if (row % every) return [];
-      const label = h("code", { title: start }, start ?? "first key");
+      // Neighbouring keys differ at their ends, so a long one is shortened in the middle.
+      const text = [...(start ?? "first key")];
+      const label = h("code", { title: start }, h("span", {}, text.slice(0, -5).join("")), text.slice(-5).join(""));
       label.style.top = `${(100 * row) / map.rows.length}%`;
       return [label];
     });

@@ -19,17 +19,20 @@ export const icon = (path) =>
 /** @param {Tone} tone @param {string} text */
 export const badge = (tone, text) => h("span", { class: `badge ${tone}` }, icon(SYMBOLS[tone]), text);
 
+/** A message of the node, in which commands stand in backquotes. @param {string} text */
+export const message = (text) => text.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
+
 /** @param {Tone} tone @param {string} headline @param {Child[]} details */
 export const notice = (tone, headline, ...details) =>
   h("div", { class: `notice ${tone}` }, icon(SYMBOLS[tone]),
-    h("div", {}, h("strong", {}, sentence(headline)), details));
+    h("div", {}, h("strong", {}, message(sentence(headline))), details));
 
 /** The stores that are missing from a page. @param {string[]} reasons */
 export const incomplete = (reasons) =>
   reasons.length > 0 && notice("warning", "Some stores are not included", list(reasons));
 
 /** @param {string[]} sentences */
-export const list = (sentences) => h("ul", {}, sentences.map((text) => h("li", {}, sentence(text))));
+export const list = (sentences) => h("ul", {}, sentences.map((text) => h("li", {}, message(sentence(text)))));
 
 /** @param {string} title @param {Child} aside @param {Child[]} content */
 export const card = (title, aside, ...content) =>

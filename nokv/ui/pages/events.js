@@ -3,7 +3,7 @@
 import { get } from "../api.js";
 import { changed, fill, h } from "../dom.js";
 import { dateTime, sentence } from "../format.js";
-import { badge, button, choices, empty, muted, regionLink, storeLink, table } from "../widgets.js";
+import { badge, button, choices, empty, message, muted, regionLink, storeLink, table } from "../widgets.js";
 
 const KINDS = ["store", "placement", "operator", "setting", "backup", "restore", "recovery", "upgrade", "consistency"];
 
@@ -28,7 +28,7 @@ export function events({ kind, before }) {
 const eventTable = (events) => table("Events", events, [
   ["Time", (it) => muted(dateTime(it.time_ms))],
   ["Kind", (it) => badge(it.is_warning ? "warning" : "neutral", sentence(it.kind))],
-  ["Event", (it) => sentence(it.message), "text"],
+  ["Event", (it) => message(it.kind === "setting" ? it.message : sentence(it.message)), "text"],
   ["Store", (it) => it.store_id > 0 && storeLink(it.store_id)],
   ["Region", (it) => it.region_id > 0 && regionLink(it.region_id)],
   ["User", (it) => it.user],

@@ -47,7 +47,8 @@ function clusterTiles(view) {
   return [
     tile("Stores up", [up, muted(` of ${stores.length}`)], `Placement leader: store ${view.leader_store_id}`),
     tile("Regions", count(view.regions),
-      `${count(view.regions_lacking_replicas)} under-replicated, ${count(view.regions_without_leader)} leaderless`),
+      `${count(view.regions_lacking_replicas)} under-replicated, `,
+      `${count(view.regions_without_leader)}\u00a0leaderless`),
     tile("Disk space used", `${Math.round(100 * used)}%`, bar([[used, "series-0"]]), `${bytes(free)} free`),
   ];
 }

@@ -3,7 +3,7 @@
 import { get } from "../api.js";
 import { fill, h } from "../dom.js";
 import { bytes, dateTime, duration, sentence } from "../format.js";
-import { badge, card, empty, facts, muted, table } from "../widgets.js";
+import { badge, card, empty, facts, message, muted, table } from "../widgets.js";
 
 /** @returns {Page} */
 export function settings() {
@@ -79,6 +79,6 @@ const settingTable = (settings) =>
       ["Name", (it) => h("code", {}, it.name)],
       ["Value", ({ value, default_value }) =>
         value === default_value ? value : [h("strong", {}, value), muted(` default ${default_value}`)]],
-      ["Description", (it) => muted(sentence(it.description)), "text"],
+      ["Description", (it) => muted(message(it.description)), "text"],
       ["Changed", (it) => it.changed_ms > 0 && [dateTime(it.changed_ms), it.changed_by && ` by ${it.changed_by}`]],
     ]));

@@ -25,13 +25,15 @@ test(`${REGIONS} regions are shown within a second`, async (context) => {
   await visit(`regions?offset=${REGIONS - 1}`);
   await page.getByText(`of ${REGIONS.toLocaleString("en")}`).waitFor();
   assert.deepEqual((await cells(page, "Regions"))[0].slice(1, 3), [bound(REGIONS - 1), "no end"]);
+  let slowestMs = 0;
   for (const address of ["key-map", "regions"]) {
     const began = Date.now();
     await visit(address);
     await loaded(page, address);
     const ms = Date.now() - began;
     context.diagnostic(`${address}: ${ms} ms`);
-    assert.ok(ms < 1000, `${address} took ${ms} ms`);
+    slowestMs = Math.max(slowestMs, ms);
   }
   assert.deepEqual(complaints, []);
+  assert.ok(slowestMs < 1000, `a page took ${slowestMs} ms`);
 });

@@ -124,10 +124,8 @@ impl PessimisticLock {
         let is_wanted = !self.only_if_exists || value.is_some();
         // One that is newer, or the lock of its prewrite, stays: this request came late, or twice.
         let is_upgrade = others.are_shared() && !shares;
-        let is_older = |lock: &Lock| {
-            lock.kind == LockKind::Pessimistic
-                && (lock.for_update_ts < self.for_update_ts || (is_upgrade && lock.for_update_ts == self.for_update_ts))
-        };
+        let is_older =
+            |lock: &Lock| lock.kind == LockKind::Pessimistic && (is_upgrade || lock.for_update_ts < self.for_update_ts);
         if is_wanted && held.as_ref().is_none_or(is_older) {
             let lock = self.record(held.as_ref());
             if shares { others.write_with(batch, key, lock) } else { put_lock(batch, key, &lock) }
@@ -173,7 +171,7 @@ impl PessimisticLock {
             primary: self.primary.clone(),
             start_ts: self.start_ts,
             ttl_ms: held.map_or(0, |held| held.ttl_ms).max(self.ttl_ms),
-            for_update_ts: self.for_update_ts,
+            for_update_ts: held.map_or(Timestamp::ZERO, |held| held.for_update_ts).max(self.for_update_ts),
             txn_size: 0,
             min_commit_ts: held.map_or(Timestamp::ZERO, |held| held.min_commit_ts).max(self.min_commit_ts),
             short_value: None,

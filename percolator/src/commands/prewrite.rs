@@ -251,7 +251,8 @@ impl Prewrite {
         let was_shared = others.are_shared();
         let shares = was_shared && mutation.op == MutationOp::Lock && *key != Key::encode(&self.primary);
         if let Some(other) = others.locks().first().filter(|_| !shares && !failpoint::is_on(OVERLOOK_OTHER_HOLDERS)) {
-            return Ok(Err(KeyError::Locked(other.info(key)?)));
+            // A prewrite does not wait for an upgrade: no deadlock among two such holders would be detected.
+            return self.check_other_lock(view, mutation, other);
         }
         let finding = self.check_records(view, mutation, known, held, was_shared && !shares)?;
         Ok(finding.map(|finding| match finding {

@@ -99,9 +99,9 @@ impl World {
             assertion_level: AssertionLevel::Off,
         };
         let errors = self.apply(command.execute(&self.engine.view())).errors;
-        let in_the_way = if writes && held == LockKind::Pessimistic { self.others(start_ts) } else { Vec::new() };
-        prop_assert_eq!(errors.is_empty(), in_the_way.is_empty());
-        prop_assert_eq!(errors.iter().filter_map(named).collect::<Vec<_>>(), in_the_way);
+        let is_refused = writes && held == LockKind::Pessimistic && !self.others(start_ts).is_empty();
+        let lost = is_refused.then(|| KeyError::PessimisticLockNotFound { start_ts, key: "k".into() });
+        prop_assert_eq!(&errors, &Vec::from_iter(lost));
         if errors.is_empty() && held == LockKind::Pessimistic {
             self.is_shared &= !writes;
             self.holders.insert(start_ts, if writes { LockKind::Put } else { LockKind::Lock });

@@ -129,6 +129,18 @@ async fn who_waits_is_served_in_order_and_learns_of_commits() {
 }
 
 #[tokio::test]
+async fn a_request_for_several_keys_gets_them_after_waiting() {
+    let rig = Rig::start().await;
+    let mut client = client(&rig).await;
+    locked(&mut client, lock(10, 10, &["k"])).await;
+    let waiting = wait_for(&mut client, lock(20, 20, &["j", "k"])).await;
+    release(&mut client, 10, &["k"]).await;
+    assert!(waiting.await.unwrap().errors.is_empty());
+    drop(client);
+    rig.stop().await;
+}
+
+#[tokio::test]
 async fn who_does_not_want_to_wait_is_answered_at_once() {
     let rig = Rig::start().await;
     let mut client = client(&rig).await;

@@ -4,8 +4,8 @@
 //! A waiter puts itself into the queue and looks at the key once more before it sleeps, so that no release falls in
 //! between. Of one key only the first is woken. If it ends without the lock, it wakes the next.
 //!
-//! As in TiKV, only a request for the newest value takes the lock after sleeping. Any other gets a write conflict once
-//! the key is free, and its client asks again.
+//! As in TiKV, a request for one key that has slept gets a write conflict once the key is free, unless it asks for the
+//! newest value. A request for several keys cannot ask for that, so it takes its locks and keeps its turn.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -245,7 +245,7 @@ impl LockRequest {
 }
 
 impl<E: Engine> Authorized<'_, E> {
-    /// Locks keys for a transaction. If it has to wait, and they are released in time, it is refused with
+    /// Locks keys for a transaction. If it has to wait for its only key, which is released in time, the reply is
     /// [`KeyError::WriteConflict`].
     pub(crate) async fn lock_keys(
         &self,
@@ -340,7 +340,7 @@ impl<E: Engine> Authorized<'_, E> {
                 self.write(context, &CloseSharedLocks { key }).await?;
             }
             queued.sleep(deadline).await;
-            woken_from = (wanted != Wanted::NewestValue).then(|| lock.clone());
+            woken_from = (wanted != Wanted::NewestValue && command.keys.len() == 1).then(|| lock.clone());
         }
     }
 

@@ -51,7 +51,7 @@ impl<E: Engine> Executor<E> {
     }
 
     /// Locks keys in exclusive mode, without permission checks. It waits for up to `wait_max` while others hold them,
-    /// and replies with a write conflict once they are released.
+    /// and replies with a write conflict if it has waited for its only key.
     ///
     /// # Errors
     /// As [`Authorized::write`].

@@ -33,6 +33,8 @@ pub struct ReadPool(Arc<Shared>);
 struct Shared {
     /// A permit for each thread, held by the job that it runs.
     idle: Arc<Semaphore>,
+    /// Permits for jobs that do not take turns: one fewer, so that scans always have a thread.
+    unbroken: Arc<Semaphore>,
     /// `None`: jobs run on their callers' tasks.
     threads: Option<Sender<Job>>,
     metrics: Metrics,
@@ -77,7 +79,8 @@ impl Default for ReadPool {
 
 impl ReadPool {
     fn new(places: usize, threads: Option<Sender<Job>>) -> Self {
-        Self(Arc::new(Shared { idle: Arc::new(Semaphore::new(places)), threads, metrics: Metrics::new() }))
+        let [idle, unbroken] = [places, places.saturating_sub(1).max(1)].map(|count| Arc::new(Semaphore::new(count)));
+        Self(Arc::new(Shared { idle, unbroken, threads, metrics: Metrics::new() }))
     }
 
     /// Starts a pool of `threads`, at least one.
@@ -97,7 +100,8 @@ impl ReadPool {
         Ok(pool)
     }
 
-    /// Runs `job` when a thread is idle. If the future is dropped, the job does not start, or [`Turn::proceed`] fails.
+    /// Runs a short `job` when a thread is idle. If the future is dropped, the job does not start, or
+    /// [`Turn::proceed`] fails.
     ///
     /// # Errors
     /// [`RegionError::ServerIsBusy`] if too many reads wait.
@@ -106,7 +110,27 @@ impl ReadPool {
         admission: Admission,
         job: impl FnOnce(&Turn<'_>) -> T + Send + 'static,
     ) -> Result<T, RegionError> {
-        let Shared { idle, threads, metrics } = &*self.0;
+        self.submit(admission, None, job).await
+    }
+
+    /// As [`ReadPool::run`], for a job that keeps its thread for a whole region. Such jobs leave one thread of a pool
+    /// of several to the others.
+    pub(crate) async fn run_unbroken<T: Send + 'static>(
+        &self,
+        admission: Admission,
+        job: impl FnOnce(&Turn<'_>) -> T + Send + 'static,
+    ) -> Result<T, RegionError> {
+        self.submit(admission, Some(self.0.unbroken.clone()), job).await
+    }
+
+    /// Runs `job` once it has a permit of `share`, if there is one, and a thread.
+    async fn submit<T: Send + 'static>(
+        &self,
+        admission: Admission,
+        share: Option<Arc<Semaphore>>,
+        job: impl FnOnce(&Turn<'_>) -> T + Send + 'static,
+    ) -> Result<T, RegionError> {
+        let Shared { idle, threads, metrics, .. } = &*self.0;
         let Some(threads) = threads else {
             tokio::task::yield_now().await;
             return Ok(job(&Turn { is_cancelled: None }));
@@ -115,9 +139,13 @@ impl ReadPool {
             metrics.rejected.inc();
             return Err(busy(format!("the read pool is full (limit {WAITING_MAX} waiting reads); see --read-threads")));
         }
-        let permit = {
+        let permits = {
             let _waiting = Waiting::new(&metrics.waiting);
-            idle.clone().acquire_owned().await
+            let share = match share {
+                Some(share) => Some(share.acquire_owned().await),
+                None => None,
+            };
+            (idle.clone().acquire_owned().await, share)
         };
         let (done, result) = oneshot::channel();
         let busy_seconds = metrics.busy_seconds.clone();
@@ -126,7 +154,7 @@ impl ReadPool {
             let began = Instant::now();
             let output = job(&Turn { is_cancelled: Some(&|| done.is_closed()) });
             busy_seconds.inc_by(began.elapsed().as_secs_f64());
-            drop(permit);
+            drop(permits);
             drop(done.send(output));
         }));
         result.await.map_err(|_| busy("a thread of the read pool has failed".to_owned()))
@@ -232,6 +260,16 @@ mod tests {
         assert!(join_all(reads).await.iter().all(Result::is_ok));
         assert_eq!(*order.lock(), (1..=WAITING_MAX).collect::<Vec<_>>());
         assert_eq!(pool.waiting(), 0);
+    }
+
+    #[tokio::test]
+    async fn unbroken_jobs_leave_a_thread_to_scans() {
+        let pool = ReadPool::start(2).unwrap();
+        let endless = || Box::pin(pool.run_unbroken(Admission::New, |turn| while turn.proceed() {}));
+        let (mut first, mut second) = (endless(), endless());
+        assert!(poll_immediate(&mut first).await.is_none() && poll_immediate(&mut second).await.is_none());
+        assert_eq!(pool.waiting(), 1, "the second waits although a thread is idle");
+        assert_eq!(pool.run(Admission::New, |_| 7).await.unwrap(), 7);
     }
 
     #[tokio::test]

@@ -110,7 +110,7 @@ impl<E: Engine> Executor<E> {
             answer.room().await?;
             let (job, mut lent) = (job.clone(), answer.for_other_thread());
             let run = move |turn: &Turn<'_>| (job.run_in_pool(&mut lent, turn), lent);
-            let (ran, returned) = self.read_pool.run(admission, run).await?;
+            let (ran, returned) = self.read_pool.run_unbroken(admission, run).await?;
             (answer, admission) = (returned, Admission::Continued);
             match ran {
                 Ok(ran) => outcome = ran,

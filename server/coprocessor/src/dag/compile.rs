@@ -7,6 +7,7 @@ use super::aggregate::Aggregation;
 use super::top::Top;
 use super::{Dag, Last};
 use crate::column::Column;
+use crate::datum::Kind;
 use crate::error::Error;
 use crate::expression::Compiler;
 use crate::limits::{COLUMNS_MAX, EXECUTORS_MAX, INDEX_COLUMNS_MAX};
@@ -33,7 +34,8 @@ impl Dag {
                 _ if last.is_some() => return Err(ORDER),
                 executor_type::SELECTION => {
                     let compiled = compiler.compile_all(executor.selection.ok_or(NO_BODY)?.conditions)?;
-                    conditions.extend(compiled.into_iter().map(|condition| condition.expression));
+                    // Unlike MySQL, TinySQL rounds a condition, also for the rows that it filters itself.
+                    conditions.extend(compiled.into_iter().map(|condition| condition.operand(Kind::Int)));
                 }
                 _ => last = Some(last_executor(executor, &mut compiler)?),
             }

@@ -132,7 +132,9 @@ impl Naive {
 
     fn passes(&mut self, conditions: &[Term], row: &Row) -> Result<bool, i32> {
         for condition in conditions {
-            if !self.truth(condition, row)?.unwrap_or(self.bug == Bug::NullPassesFilter) {
+            let cell = self.value(condition, row)?;
+            let rounded = self.convert(cell, Kind::Int)?;
+            if rounded == Cell::Integer(0) || (rounded == Cell::Null && self.bug != Bug::NullPassesFilter) {
                 return Ok(false);
             }
         }

@@ -192,3 +192,10 @@ fn char_is_padded_in_expressions_on_request() {
     assert_eq!(run(chars.clone(), &mut table(stored.clone())).unwrap(), []);
     assert_eq!(run(chars.flags(SELECT_FLAGS | 4), &mut table(stored.clone())).unwrap(), stored);
 }
+
+#[test]
+fn a_condition_is_rounded_as_by_tinysql() {
+    let reals = Dag::table_scan(1, &[(1, Kind::Real)]).filter(column(0));
+    let selected = run(reals, &mut table([-0.5, -0.25, 0.0, 0.25, 0.5].map(Value::Real)));
+    assert_eq!(selected.unwrap(), [-0.5, 0.5].map(Value::Real));
+}

@@ -6,8 +6,9 @@ set -euo pipefail
 
 usage() {
   cat <<'END'
-Usage: scripts/scenarios/settings.sh [--seconds N] [--workdir DIR] [--release]
-  --seconds N     duration of the load, which must outlast the changes (default: 150)
+Usage: scripts/scenarios/settings.sh [--seconds N] [--keys N] [--workdir DIR] [--release]
+  --seconds N     duration of the load, which must outlast the changes (default: 240)
+  --keys N        keys to write in that time, 50 in a transaction (default: 20000)
   --workdir DIR   working directory, new or empty (default: a new one under artifacts/settings)
   --release       build with full optimisation (default: the test profile)
 Environment: NOKV_BIN=FILE runs that binary instead of building one.
@@ -15,10 +16,10 @@ END
 }
 
 ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
-SECONDS_OF_LOAD=150 WORKDIR="" PROFILE=dev
+SECONDS_OF_LOAD=240 KEYS=20000 WORKDIR="" PROFILE=dev
 # shellcheck source=scripts/lib/scenario.sh
 source "$ROOT/scripts/lib/scenario.sh"
-scenario_arguments --seconds SECONDS_OF_LOAD --workdir WORKDIR --release PROFILE=release -- "$@"
+scenario_arguments --seconds SECONDS_OF_LOAD --keys KEYS --workdir WORKDIR --release PROFILE=release -- "$@"
 scenario_workdir settings
 CONFIG="" NODE_COUNT=3 NODE_SPARES=2 LOADER_PID=""
 NODE_FLAGS=(--min-free-percent 0 --region-min-mib 0 --block-cache-mib 32 --write-buffer-mib 8)
@@ -123,7 +124,8 @@ nokv region split 1 g n t >/dev/null
 await "three replicas of every region" has_replicas 3
 FIRST_TS=$(overwritten first)
 
-collect_stanzas
+collect_stanzas >/dev/null
+awk -v RS= -v ORS='\n\n' -v keys="$KEYS" 'NR <= keys' "$STANZAS" >"$STANZAS.part" && mv "$STANZAS.part" "$STANZAS"
 "$LOADER" load --seconds "$SECONDS_OF_LOAD" "${FIND[@]}" --stanzas "$STANZAS" --ledger "$LEDGER" 9>&- &
 LOADER_PID=$!
 await "the load runs" has_acknowledged 20
@@ -141,3 +143,4 @@ loader verify
 shown cluster settings
 shown cluster events --kind setting,store,placement
 [[ $(nokv cluster events --kind setting | grep -c ' changed from ') == 6 ]] || fail "six changes are expected as events"
+(($(nokv cluster events --kind placement | grep -c 'members changed') >= 2)) || fail "a change of members has no event"

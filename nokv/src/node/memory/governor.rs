@@ -53,7 +53,9 @@ impl Governor {
         let level = |percent| self.limit / 100 * percent;
         let cache_capacity = if self.is_high(resident) {
             let excess = resident - level((SHRINK_FROM + GROW_BELOW) / 2);
-            cache.used.saturating_sub(excess).max(self.cache_wanted / CACHE_FLOOR_DIVISOR).min(cache.capacity)
+            // `nokv store set` can choose a size far above the limit.
+            let floor = self.cache_wanted.min(self.limit) / CACHE_FLOOR_DIVISOR;
+            cache.used.saturating_sub(excess).max(floor).min(cache.capacity)
         } else if resident < level(GROW_BELOW) {
             (cache.capacity + self.cache_wanted.div_ceil(CACHE_STEP_DIVISOR)).min(self.cache_wanted)
         } else {
@@ -115,6 +117,12 @@ mod tests {
         assert_eq!(simulate(1, |decision| Decision { rejects: false, ..decision }), Err("out of memory"));
         let never_grows = |it: Decision| Decision { cache_capacity: it.cache_capacity.min(CACHE / 2), ..it };
         assert_eq!(simulate(1, never_grows), Err("does not recover"));
+    }
+
+    #[test]
+    fn a_cache_that_is_set_far_above_the_limit_shrinks_below_it() {
+        let decision = Governor::new(LIMIT).decide(95_000, Cache { capacity: 16 * LIMIT, used: 70_000 });
+        assert!(decision.cache_capacity < 60_000, "{decision:?}");
     }
 
     #[test]

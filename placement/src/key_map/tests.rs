@@ -42,7 +42,7 @@ fn each_zone_has_the_load_of_the_model_through_splits_merges_and_pauses() {
         for _ in 0..600 {
             now_ms += STEP_MS * if random.u8(..20) == 0 { random.u64(1..pause_max) } else { 1 };
             let bound = random.u32(..600);
-            if bound % 100 != 0 && !numbers.remove(&bound) && numbers.len() < 60 {
+            if !bound.is_multiple_of(100) && !numbers.remove(&bound) && numbers.len() < 60 {
                 numbers.insert(bound);
             }
             // Loads differ from each other, so no row crosses the bound of a zone.

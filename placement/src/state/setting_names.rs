@@ -103,10 +103,23 @@ impl Named {
         match self.field {
             Field::Number { unit, min, max, set, .. } => {
                 let number = unit.parse(text).filter(|number| (min..=max).contains(number));
-                set(settings, number.ok_or_else(|| unit.expected(min, max))?);
+                let number = number.ok_or_else(|| unit.expected(min, max))?;
+                if self.name == "gc-life" {
+                    check_short_gc_life(text, number)?;
+                }
+                set(settings, number);
             }
             Field::Labels => settings.location_labels = parse_labels(text)?,
         }
         Ok(())
     }
+}
+
+/// A short life deletes history at once, so it must not be a slip: `24` for `24h`, or `10ms` for `10m`.
+fn check_short_gc_life(text: &str, life_ms: u64) -> Result<(), String> {
+    let is_unclear = text.ends_with(|last: char| last.is_ascii_digit()) || text.to_ascii_lowercase().ends_with("ms");
+    if is_unclear && (1..600_000).contains(&life_ms) {
+        return Err("written in seconds or minutes if it is below 10m, such as 90s or 5m".to_owned());
+    }
+    Ok(())
 }

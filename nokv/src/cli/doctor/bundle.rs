@@ -11,7 +11,7 @@ use nokv_engine::without_keys;
 use nokv_proto::nokvpb::diagnostics_client::DiagnosticsClient;
 use nokv_proto::nokvpb::event_log_client::EventLogClient;
 use nokv_proto::nokvpb::slow_log_client::SlowLogClient;
-use nokv_proto::nokvpb::{CollectRequest, ListEventsRequest, ListSlowRequestsRequest};
+use nokv_proto::nokvpb::{CollectRequest, Event, ListEventsRequest, ListSlowRequestsRequest};
 use serde_json::json;
 use tempfile::NamedTempFile;
 use tonic::Status;
@@ -74,13 +74,22 @@ pub(crate) fn run(args: &BundleArgs) -> Result<Answer, Failure> {
 }
 
 async fn collect(args: &BundleArgs) -> Result<(Facts, Vec<Part>), Failure> {
-    let (facts, caller) = (gather(&args.cluster).await?, Caller::of(&args.cluster)?);
+    let (mut facts, caller) = (gather(&args.cluster).await?, Caller::of(&args.cluster)?);
+    if let (false, Placement::Answered(placement)) = (args.with_keys, &mut facts.placement) {
+        // These are error texts, which may quote a key.
+        let scheduled = placement.schedule.iter_mut().map(|it| &mut it.last_error);
+        let logged = placement.log_backup.iter_mut().filter_map(|it| Some(&mut it.task.as_mut()?.failure));
+        scheduled.chain(logged).filter(|text| !text.is_empty()).for_each(|text| "?".clone_into(text));
+    }
     let mut parts = vec![("doctor.txt".to_owned(), Ok(judge(&facts, args.limits).text(true)))];
     match &facts.placement {
         Placement::Answered(placement) => {
             parts.push(("status.json".to_owned(), Ok(format!("{:#}\n", status_json(&placement.view)))));
             parts.push(("settings.json".to_owned(), Ok(format!("{:#}\n", json!(placement.settings)))));
-            parts.push(("events.txt".to_owned(), events(&caller, args.cluster.placement()?.link()).await));
+            parts.push((
+                "events.txt".to_owned(),
+                events(&caller, args.cluster.placement()?.link(), args.with_keys).await,
+            ));
         }
         Placement::Unavailable(reason) if facts.nodes().next().is_none() => {
             return Err(Failure::error(format!("no node answers: {reason}")).with_advice("specify a running node"));
@@ -93,10 +102,21 @@ async fn collect(args: &BundleArgs) -> Result<(Facts, Vec<Part>), Failure> {
     Ok((facts, parts))
 }
 
-async fn events(caller: &Caller, link: &PlacementLink) -> Result<String, Status> {
+async fn events(caller: &Caller, link: &PlacementLink, with_keys: bool) -> Result<String, Status> {
     let listed =
         async { EventLogClient::new(link.leader().await?.channel()).list_events(ListEventsRequest::default()).await };
-    Ok(caller.call(listed).await?.events.iter().map(|event| format!("{event:?}\n")).collect())
+    let events = caller.call(listed).await?.events.into_iter();
+    Ok(events.map(|event| format!("{:?}\n", if with_keys { event } else { without_cause(event) })).collect())
+}
+
+/// A failed backup or restore ends with the text of its error, which may quote a key.
+fn without_cause(mut event: Event) -> Event {
+    if let (true, "backup" | "restore", Some((what, _))) =
+        (event.is_warning, event.kind.as_str(), event.message.split_once(": "))
+    {
+        event.message = format!("{what}: ?");
+    }
+    event
 }
 
 async fn of_store(caller: &Caller, store: &Store, with_keys: bool) -> Vec<Part> {
@@ -137,4 +157,16 @@ fn write(to: &NamedTempFile, files: &[(String, String)], unix_s: u64) -> io::Res
         archive.append_data(&mut header, format!("nokv-support/{path}"), text.as_bytes())?;
     }
     archive.into_inner()?.finish()?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cause_of_a_failed_backup_is_left_out() {
+        let message = r#"backup to s3://a/b failed: key "secret" is locked: retry"#.to_owned();
+        let failed = Event { kind: "backup".to_owned(), message, is_warning: true, ..Event::default() };
+        assert_eq!(without_cause(failed).message, "backup to s3://a/b failed: ?");
+    }
 }

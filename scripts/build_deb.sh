@@ -74,5 +74,5 @@ cp "$DEPLOY/debian/control" debian/control
 dpkg-shlibdeps debian/nokv/usr/bin/nokv >&2
 dpkg-gencontrol -Pdebian/nokv "-DMaintainer=$MAINTAINER" >&2
 PACKAGE=$OUT/nokv_${VERSION}_$(dpkg --print-architecture).deb
-dpkg-deb --root-owner-group -Zzstd -z9 --build debian/nokv "$PACKAGE" >&2
+dpkg-deb --root-owner-group -Zxz -z3 --build debian/nokv "$PACKAGE" >&2
 echo "$PACKAGE"

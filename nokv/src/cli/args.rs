@@ -69,6 +69,8 @@ pub(super) enum Command {
     /// Without --config, a single node is a complete cluster, and more nodes are added with --join. With --config, the
     /// topology file defines the stores and regions. The node prints a line that begins with "ready:" on standard
     /// output, and runs until SIGINT or SIGTERM shuts it down gracefully.
+    // The last of a repeated flag wins, so that the defaults of the container image can be overridden.
+    #[command(args_override_self = true)]
     Serve(Box<ServeArgs>),
     /// Start a gateway that serves the Redis protocol, HTTP and gRPC
     ///

@@ -53,13 +53,12 @@ pub(super) fn record(engine: &RocksEngine, options: &NodeOptions) -> Result<Opti
 /// never be seen.
 ///
 /// # Errors
-/// [`NodeError::Flags`] if it does not, or does not answer.
+/// [`NodeError::Flags`] if it does not; [`NodeError::Joining`] if it does not answer.
 pub(super) async fn check_time(record: &EmbeddedRecord, oracle: &Arc<dyn TimestampOracle>) -> Result<(), NodeError> {
     let refused = |what: String| NodeError::Flags(format!("{what}; nothing was changed"));
-    let now = oracle
-        .timestamps(1)
-        .await
-        .map_err(|error| refused(format!("request to the timestamp server failed: {error}")))?;
+    let now = oracle.timestamps(1).await.map_err(|error| {
+        NodeError::Joining(format!("request to the timestamp server failed: {error}; nothing was changed"))
+    })?;
     if now.physical_ms() >= record.bound_ms {
         return Ok(());
     }

@@ -5,6 +5,7 @@ use std::future::Future;
 use std::io::Write as _;
 use std::pin::pin;
 
+use nokv_engine::{as_key, for_log};
 use nokv_percolator::Key;
 use nokv_proto::metapb::Region;
 use nokv_server::backup::ExportOptions;
@@ -88,7 +89,12 @@ fn print_startup(node: &Node, workdir: &str, beside: &[String]) {
 fn describe(region: &Region, own_peer: u64) -> String {
     let peers: Vec<String> =
         region.peers.iter().map(|peer| format!("{} on store {}", peer.id, peer.store_id)).collect();
-    let (start, end) = (bound_text(&region.start_key), bound_text(&region.end_key));
+    // A service manager stores standard output with the log.
+    let shown = |bound: &[u8]| match bound_text(bound).to_string() {
+        text if bound.is_empty() => text,
+        text => for_log(&as_key(text)).into_owned(),
+    };
+    let (start, end) = (shown(&region.start_key), shown(&region.end_key));
     format!("region {}: keys {start} .. {end}; peers {}; here {own_peer}\n", region.id, peers.join(", "))
 }
 

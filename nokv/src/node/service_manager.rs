@@ -12,8 +12,9 @@ use std::time::Duration;
 
 use slog::{Logger, warn};
 
-/// Keep-alive messages in one watchdog timeout.
-const PINGS_PER_TIMEOUT: u32 = 4;
+/// The longest pause between keep-alive messages. A node with a slow disk is stalled most of the time, and must be seen
+/// to make progress in between.
+const PING_EVERY: Duration = Duration::from_secs(1);
 
 /// The service manager that started this process, if there is one.
 #[derive(Debug)]
@@ -55,7 +56,7 @@ impl ServiceManager {
             if !is_stalled() {
                 self.send("WATCHDOG=1");
             }
-            tokio::time::sleep(timeout / PINGS_PER_TIMEOUT).await;
+            tokio::time::sleep(PING_EVERY.min(timeout / 4)).await;
         }
     }
 
@@ -92,7 +93,7 @@ mod tests {
         let log = Logger::root(slog::Discard, slog::o!());
         let manager = ServiceManager::new(Some(format!("@{name}").as_ref()), Some(Duration::from_secs(60)), &log);
         for (is_stalled, expected) in [(false, 4), (true, 0)] {
-            let _ = tokio::time::timeout(Duration::from_secs(59), manager.keep_alive(|| is_stalled)).await;
+            let _ = tokio::time::timeout(Duration::from_millis(3_500), manager.keep_alive(|| is_stalled)).await;
             let mut buffer = [0; 64];
             let received = std::iter::from_fn(|| receiver.recv(&mut buffer).ok().map(|size| buffer[..size].to_vec()));
             assert_eq!(received.collect::<Vec<_>>(), vec![b"WATCHDOG=1".to_vec(); expected]);

@@ -15,7 +15,8 @@ fn a_node_tells_systemd_that_it_is_ready_alive_and_stopping() {
     let (path, workdir) = (dir.path().join("notify"), dir.path().join("data"));
     let systemd = UnixDatagram::bind(&path).unwrap();
     systemd.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
-    let mut command = nokv(&["serve", "--addr", "127.0.0.1:0", "--workdir", workdir.to_str().unwrap()]);
+    let mut command =
+        nokv(&["serve", "--addr", "overridden", "--addr", "127.0.0.1:0", "--workdir", workdir.to_str().unwrap()]);
     command.env("NOTIFY_SOCKET", &path).env("WATCHDOG_USEC", "400000");
     let mut node = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let mut buffer = [0; 512];

@@ -24,6 +24,9 @@ source "$ROOT/scripts/lib/build.sh"
 NOKV_BIN=$(build_nokv "$PROFILE")
 export NOKV_BIN
 scenario_workdir package
+# shellcheck source=scripts/lib/panics.sh
+source "$ROOT/scripts/lib/panics.sh"
+panics_watch "$WORKDIR"
 cd "$WORKDIR"
 readonly CLEAN=${NOKV_CACHE:-$HOME/.cache/nokv}/debian-root DOCKERFILE=$ROOT/nokv/deploy/container/Dockerfile
 
@@ -112,6 +115,7 @@ shown dpkg --purge nokv
 shown dpkg --install /second.deb
 shown systemctl start nokv nokv@b
 has_data "after removal and installation"
+inside journalctl --no-pager --unit "nokv*" >journal.log
 halt
 
 say "the last stage of the container file"
@@ -131,5 +135,6 @@ shown "$(instruction ENV)" "${probe[@]}"
 shown "$(instruction ENV)" nokv txn put apple 1 -- put zebra 2
 halt
 grep --quiet "store stopped" image.log || fail "the container's node did not shut down gracefully"
+panics_check
 
 say "all held"

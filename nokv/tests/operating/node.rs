@@ -90,7 +90,8 @@ fn send(address: &str, method: &str, path: &str, body: &str) -> (u16, String) {
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let kind = if body.is_empty() { "" } else { "Content-Type: application/x-www-form-urlencoded\r\n" };
     let length = body.len();
-    write!(stream, "{method} {path} HTTP/1.0\r\nHost: test\r\n{kind}Content-Length: {length}\r\n\r\n{body}").unwrap();
+    write!(stream, "{method} {path} HTTP/1.0\r\nHost: localhost\r\n{kind}Content-Length: {length}\r\n\r\n{body}")
+        .unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();

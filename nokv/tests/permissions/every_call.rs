@@ -57,6 +57,7 @@ const ROWS: &[(&str, Effect, &str)] = &[
     ("nokv.gateway.v1.Transactions", Keeps, "Begin Close"),
     ("nokvpb.Consistency", Keeps, "CheckRegion GetDigest"),
     ("nokvpb.Statistics", Keeps, "GetStoreStatistics"),
+    ("nokvpb.Diagnostics", Keeps, "Examine Collect Ping"),
     ("nokvpb.SlowLog", Keeps, "ListSlowRequests"),
     ("nokvpb.RaftTransport", Keeps, "Image"),
     ("nokvpb.Admin", Keeps, "Regions RegionAt Split ChangeMembers TransferLeader Merge Meet UpgradeStore"),

@@ -145,6 +145,7 @@ fn the_listed_files_are_those_on_disk_and_flushes_and_compactions_are_counted() 
     let flushed = engine.activity().unwrap();
     assert_eq!((flushed.flushes, flushed.flushes_pending, flushed.compactions), (3, 0, 0));
     assert_eq!(flushed.score_max, 0.5, "two of the four tables at which level 0 is compacted");
+    assert_eq!(engine.blob_files().unwrap().iter().map(|blob| blob.values).collect::<Vec<_>>(), [3, 1]);
     engine.compact(Cf::Raw, KeyRange::ALL);
     let compacted = engine.activity().unwrap();
     assert!(compacted.flushes == 3 && compacted.compactions > 0, "{compacted:?}");
@@ -159,7 +160,7 @@ fn the_listed_files_are_those_on_disk_and_flushes_and_compactions_are_counted() 
     let blobs = engine.blob_files().unwrap();
     blobs.iter().for_each(|blob| assert_eq!(blob.bytes, on_disk(blob.name())));
     let blobs: Vec<_> = blobs.iter().map(|blob| (blob.cf, blob.values, blob.garbage_bytes > 0)).collect();
-    assert_eq!(blobs, [(Cf::Raw, 3, true), (Cf::Raw, 1, false)]);
+    assert_eq!(blobs, [(Cf::Raw, 3, false)], "compaction moves the live values to a new file");
 }
 
 #[test]

@@ -82,9 +82,9 @@ async fn what_is_no_mutation_is_refused() {
 #[tokio::test]
 async fn what_is_not_served_says_so() {
     let mut rig = Rig::start().await;
-    let status = rig.client.coprocessor(coprocessor::Request::default()).await.unwrap_err();
-    assert_eq!(status.code(), Code::Unimplemented);
-    assert!(status.message().contains("Coprocessor"), "{status:?}");
+    // TinySQL would take a gRPC status for a dead store.
+    let refusal = rig.client.coprocessor(coprocessor::Request::default()).await.unwrap().into_inner();
+    assert!(refusal.other_error.contains("no context"), "{refusal:?}");
     let snapshots = tokio_stream::iter(Vec::new());
     assert_eq!(rig.client.snapshot(snapshots).await.unwrap_err().code(), Code::Unimplemented);
     let messages = tokio_stream::iter(Vec::new());

@@ -56,12 +56,11 @@ def reflection(t, channel):
     same(got, ours, "calls")
 
 
-@on_every_store("Coprocessor", "Unimplemented with a clear text")
+@on_every_store("Coprocessor", "a request without a context is refused in the response")
 def coprocessor(t, channel):
     path, request, response = t.cluster.protos.call("Coprocessor")
-    code, text = status_of(
-        lambda: channel.unary_unary(path, request.SerializeToString, response.FromString)(request(), timeout=TIMEOUT))
-    holds(code == "UNIMPLEMENTED" and "Coprocessor" in text, f"{code} {text!r}")
+    answer = channel.unary_unary(path, request.SerializeToString, response.FromString)(request(), timeout=TIMEOUT)
+    holds("no context" in answer.other_error, repr(answer))
 
 
 @on_every_store("Raft", "an empty stream is answered Done; Snapshot is declined with a clear text")

@@ -1,5 +1,5 @@
 //! Every field of [`Settings`] under the name that administrators use, with its unit and range.
-//! A setting that has a flag of `nokv serve` has that flag's name, and accepts its values.
+//! A setting that has a flag of `nokv serve` has that flag's name and unit. A short `gc-life` must name its unit.
 
 use super::Settings;
 use super::setting_values::{Unit, parse_labels, show_labels};

@@ -16,6 +16,7 @@ from pathlib import Path
 MAY_USE = {
     "proto": set(),
     "engine": set(),
+    "growth": {"engine"},
     "access": {"proto"},
     "coprocessor": set(),
     "clock": {"engine"},
@@ -39,7 +40,7 @@ MAY_USE = {
     "sim": {"proto", "engine", "transport", "percolator", "raftstore", "placement", "client", "server", "backup",
             "gateway", "spaces", "coprocessor"},
 }
-# What a crate's tests may use besides. The cores never see each other, not even there.
+# What a crate's tests may use besides, and all may use `growth`. The cores never see each other, not even there.
 TESTS_MAY_USE = {"client": {"engine", "coprocessor"}, "bench": {"raftstore", "access"}}
 # The page that shows the same table.
 PAGE = "docs/design/architecture.md"
@@ -70,9 +71,10 @@ def workspace_breaches(root):
         if crate not in MAY_USE:
             breaches.append(f"{crate} has no row; add it to scripts/crate_table.py and {PAGE} on purpose")
             continue
+        for_tests = TESTS_MAY_USE.get(crate, set()) | {"growth"}
         for dependency in package["dependencies"]:
             used, kind = short(dependency["name"]), dependency["kind"] or "normal"
-            allowed = MAY_USE[crate] | {crate} | (TESTS_MAY_USE.get(crate, set()) if kind == "dev" else set())
+            allowed = MAY_USE[crate] | {crate} | (for_tests if kind == "dev" else set())
             if dependency.get("path") and used not in allowed:
                 breaches.append(f"{crate} uses {used} ({kind}); it may use: {', '.join(sorted(MAY_USE[crate])) or '-'}")
     return breaches
@@ -88,7 +90,7 @@ def tree_breaches(root, crate, unwanted):
 
 def documented_table_breaches(root):
     """Rows of the table in PAGE (`| `crate/` | what | may use |`) that say something else."""
-    rows = re.findall(r"^\| `(?:server/)?(\w+)/` \|.*\| ([^|]*) \|$", (root / PAGE).read_text(), re.MULTILINE)
+    rows = re.findall(r"^\| `(?:\w+/)?(\w+)/` \|.*\| ([^|]*) \|$", (root / PAGE).read_text(), re.MULTILINE)
     documented = {crate: set(re.findall(r"\w+", uses)) for crate, uses in rows}
     return [f"{PAGE} and scripts/crate_table.py differ about {crate}"
             for crate in sorted(MAY_USE) if documented.get(crate) != MAY_USE[crate]]

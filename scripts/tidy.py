@@ -44,7 +44,8 @@ def main(root):
     for path in source_files(root):
         text = (root / path).read_text(encoding="utf-8")
         breaches += check_file(path, text)
-    for crate in sorted(p.parent for p in [*root.glob("*/Cargo.toml"), *root.glob("server/*/Cargo.toml")]):
+    manifests = [*root.glob("*/Cargo.toml"), *root.glob("server/*/Cargo.toml"), *root.glob("engine/*/Cargo.toml")]
+    for crate in sorted(p.parent for p in manifests):
         breaches += check_map(root, crate)
     for path, line, what in breaches:
         print(f"{path}:{line}: {what}")

@@ -43,6 +43,7 @@ names! {
     FORGET_ROLLBACK_MARK = "forget the rollback mark",
     FORGET_TIMESTAMP_BOUND = "forget the bound of timestamps",
     FORGET_VOTE = "forget the vote",
+    GAP_OVER_LIVE_ROWS = "skip live rows with a transaction's own deletions",
     GC_DELETION_FIRST = "remove a deletion before what it hides",
     GC_VISIBLE_RECORDS = "remove what the safe point sees",
     GRANT_TIMESTAMPS_UNASKED = "hand timestamps out unasked",

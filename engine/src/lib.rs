@@ -32,6 +32,7 @@
 //! | `embedded_record.rs` | what a directory remembers that was written to without a server |
 //! | `memory/` | [`MemoryEngine`]: persistent maps, a journal of what is not synced, faults on demand |
 //! | `shown_key.rs` | keys in texts for people, and logs without them |
+//! | `steps.rs` | [`steps`]: the work of a thread's reads, for the growth suite |
 //! | `rocks/` | `RocksEngine`: options, opening, writing, views, cursors, `import`, `clear`, statistics |
 //! | `rocks_manifest.rs` | RocksDB's manifest, as salvage reads and edits it |
 //! | `tests/contract/` | one suite of promises, run on every implementation |
@@ -69,6 +70,7 @@ mod raft_log;
 mod separate_raft_log;
 mod shared_raft_log;
 mod shown_key;
+mod steps;
 mod watermark;
 
 pub mod failpoint;
@@ -91,6 +93,7 @@ pub use raft_log::{LogBatch, LogEntry, LogOp, RaftLog};
 pub use separate_raft_log::SeparateRaftLog;
 pub use shared_raft_log::SharedRaftLog;
 pub use shown_key::{KeysInTexts, ShownKey, as_key, for_log, without_keys, without_marks};
+pub use steps::steps;
 pub use watermark::{decode as decode_watermark, encode as encode_watermark};
 
 #[cfg(feature = "rocksdb")]

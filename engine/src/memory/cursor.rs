@@ -64,6 +64,7 @@ impl<'a> MemoryCursor<'a> {
 
     /// Takes the next key in the direction of the walk.
     fn step(&mut self) {
+        crate::steps::count();
         self.position = match &mut self.walk {
             Heading::Nowhere => None,
             Heading::Forward(walk) => walk.next(),

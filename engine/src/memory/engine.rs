@@ -85,6 +85,7 @@ impl Engine for MemoryEngine {
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>> {
         let disk = self.disk.read();
         disk.check_alive(self.incarnation)?;
+        crate::steps::count();
         Ok(disk.visible.table(cf).get(key).cloned())
     }
 

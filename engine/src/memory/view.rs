@@ -28,6 +28,7 @@ impl ReadView for MemoryView {
     type Cursor<'a> = MemoryCursor<'a>;
 
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>> {
+        crate::steps::count();
         Ok(self.tables()?.table(cf).get(key).cloned())
     }
 

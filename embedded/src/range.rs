@@ -4,15 +4,14 @@
 //!   front: read, not yet taken │ rest: unread, in the engine's keys │ back: read from the end, not yet taken
 //! ```
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::iter::FusedIterator;
 use std::ops::{Bound, RangeBounds};
 
 use bytes::Bytes;
 use nokv_engine::{Engine, RocksEngine};
-use nokv_percolator::Key;
+use nokv_percolator::{Key, OwnWritesView, Span};
 
-use crate::commit::Write;
 use crate::kept_scan::Part;
 use crate::{Result, Snapshot};
 
@@ -34,8 +33,8 @@ const RESERVED_END: &[u8] = b"\xffNL\0\0\0\0\0\xfa";
 #[must_use = "iterators are lazy and read nothing unless consumed"]
 pub struct Range<E: Engine = RocksEngine> {
     snapshot: Snapshot<E>,
-    /// The transaction's own writes in the range.
-    own: BTreeMap<Key, Write>,
+    /// The transaction's own writes, by their encoded keys.
+    own: Option<OwnWritesView>,
     /// What is unread, in order: from a key on, up to another; an empty one stands for the end. In ranges of plain keys
     /// NoKV's own lie between two of them.
     rest: VecDeque<(Bytes, Bytes)>,
@@ -77,7 +76,7 @@ impl<E: Engine> Range<E> {
     fn of(snapshot: Snapshot<E>, rest: VecDeque<(Bytes, Bytes)>) -> Self {
         Self {
             snapshot,
-            own: BTreeMap::new(),
+            own: None,
             rest,
             front: VecDeque::new(),
             back: VecDeque::new(),
@@ -87,10 +86,8 @@ impl<E: Engine> Range<E> {
     }
 
     /// The same with a transaction's own writes.
-    pub(crate) fn over(mut self, writes: &BTreeMap<Key, Write>) -> Self {
-        let written = self.rest.iter().flat_map(|(start, end)| own_within(writes, start, end));
-        let written = written.filter(|(_, write)| **write != Write::Lock);
-        self.own = written.map(|(key, write)| (key.clone(), write.clone())).collect();
+    pub(crate) fn over(mut self, own: Option<OwnWritesView>) -> Self {
+        self.own = own;
         self
     }
 
@@ -105,42 +102,70 @@ impl<E: Engine> Range<E> {
         self.keys_only = true;
     }
 
-    /// Reads the next page from the front of the rest, or from its back.
+    /// Reads the next page from the front of the rest, or from its back, with the transaction's own writes.
     fn read_page(&mut self, (start, end): (Bytes, Bytes), reverse: bool) -> Result<()> {
-        let part = Part { start, end, reverse, keys_only: self.keys_only };
+        let span = Span { start, end };
+        let Some(own) = self.own.clone().filter(|own| own.touches(&span)) else {
+            let pairs = self.read_snapshot(span, reverse)?.1;
+            *self.near(reverse) = pairs.into();
+            return Ok(());
+        };
+        let (mut span, rest) = own.next_part(span, reverse, self.page_rows);
+        if let Some(rest) = rest {
+            self.put_back(rest, reverse);
+        }
+        let mut rows = Vec::new();
+        if let Some(unread) = own.unread(&span, reverse) {
+            let (read, pairs) = self.read_snapshot(unread, reverse)?;
+            rows.extend(pairs.into_iter().map(|(key, value)| (encoded(&key), value)));
+            if reverse {
+                rows.reverse();
+                span.start = read.start.clone();
+            } else {
+                span.end = read.end.clone();
+            }
+            own.note_gaps(&read, rows.iter().map(|(key, _)| key));
+        }
+        let decoded = |(key, value)| Ok((Key::from_encoded(key).decode()?.into(), value));
+        let merged = own.merge(&span, rows).into_iter().map(decoded);
+        *self.near(reverse) = if reverse { merged.rev().collect::<Result<_>>() } else { merged.collect() }?;
+        Ok(())
+    }
+
+    /// Reads a page of the snapshot, and returns the part of `span` that it covers. The rest is put back.
+    fn read_snapshot(&mut self, span: Span, reverse: bool) -> Result<(Span, Vec<(Bytes, Bytes)>)> {
+        let part = Part { start: span.start, end: span.end, reverse, keys_only: self.keys_only };
         let page = self.snapshot.read_page(&part, self.page_rows)?;
         if page.is_anew {
             self.page_rows = PAGE_ROWS_MAX.min(self.page_rows * 2);
         }
-        let Part { start, end, .. } = part;
-        let (from, to) = match (page.stopped_at, reverse) {
-            (None, _) => (start, end),
-            (Some(at), false) => {
-                self.rest.push_front((at.clone(), end));
-                (start, at)
-            }
-            (Some(at), true) => {
-                self.rest.push_back((start, at.clone()));
-                (at, end)
-            }
-        };
-        if let Some(reads) = self.snapshot.reads() {
-            reads.note_range(&from, &to);
+        let mut read = Span { start: part.start, end: part.end };
+        if let Some(at) = page.stopped_at {
+            let rest;
+            (read, rest) = read.split_at(at, reverse);
+            self.put_back(rest, reverse);
         }
-        let near = if reverse { &mut self.back } else { &mut self.front };
-        near.reserve(page.pairs.len());
+        if let Some(reads) = self.snapshot.reads() {
+            reads.note_range(&read.start, &read.end);
+        }
+        let mut pairs = Vec::with_capacity(page.pairs.len());
         for pair in page.pairs {
             let value = pair.result?.value;
             if let Some(reads) = self.snapshot.reads() {
                 reads.note_entry(&pair.key, &value, self.snapshot.present());
             }
-            near.push_back((pair.key, value));
+            pairs.push((pair.key, value));
         }
-        let mut own = own_within(&self.own, &from, &to).peekable();
-        if own.peek().is_some() {
-            *near = merged(std::mem::take(near), own, reverse)?;
-        }
-        Ok(())
+        Ok((read, pairs))
+    }
+
+    fn put_back(&mut self, Span { start, end }: Span, reverse: bool) {
+        if reverse { self.rest.push_back((start, end)) } else { self.rest.push_front((start, end)) }
+    }
+
+    /// The pairs that are taken next from this end.
+    fn near(&mut self, reverse: bool) -> &mut VecDeque<(Bytes, Bytes)> {
+        if reverse { &mut self.back } else { &mut self.front }
     }
 
     fn take(&mut self, reverse: bool) -> Option<Result<(Bytes, Bytes)>> {
@@ -204,41 +229,6 @@ impl<E: Engine> DoubleEndedIterator for Keys<E> {
 }
 
 impl<E: Engine> FusedIterator for Keys<E> {}
-
-/// A page, which holds all pairs of the snapshot in its range, with the transaction's own writes there.
-fn merged<'w>(
-    page: VecDeque<(Bytes, Bytes)>,
-    own: impl Iterator<Item = (&'w Key, &'w Write)>,
-    reverse: bool,
-) -> Result<VecDeque<(Bytes, Bytes)>> {
-    let mut merged: BTreeMap<Bytes, Bytes> = page.into_iter().collect();
-    for (key, write) in own {
-        let key = Bytes::from(key.decode()?);
-        match write {
-            Write::Put(value) => drop(merged.insert(key, value.clone())),
-            Write::Delete | Write::Lock => drop(merged.remove(&key)),
-        }
-    }
-    let in_order = merged.into_iter();
-    Ok(if reverse { in_order.rev().collect() } else { in_order.collect() })
-}
-
-/// The writes from one encoded key on, up to another.
-fn own_within<'w>(
-    writes: &'w BTreeMap<Key, Write>,
-    start: &Bytes,
-    end: &Bytes,
-) -> impl Iterator<Item = (&'w Key, &'w Write)> + use<'w> {
-    let is_empty = !end.is_empty() && start >= end;
-    let from = Bound::Included(Key::from_encoded(start.clone()));
-    // A map takes no range that ends before it starts.
-    let to = match (is_empty, end.is_empty()) {
-        (true, _) => Bound::Excluded(Key::from_encoded(start.clone())),
-        (false, true) => Bound::Unbounded,
-        (false, false) => Bound::Excluded(Key::from_encoded(end.clone())),
-    };
-    writes.range((from, to))
-}
 
 /// Bounds in the engine's keys; an empty one stands for the end.
 pub(crate) fn encoded_bounds<K: AsRef<[u8]>>(bounds: impl RangeBounds<K>) -> (Bytes, Bytes) {

@@ -16,7 +16,7 @@ pub struct Savepoint(u64);
 /// What is needed to take writes back.
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    /// The savepoints, each with the number of changes before it and the size of the transaction then.
+    /// The savepoints in order, each with the number of changes before it and the size of the transaction then.
     savepoints: Vec<(Savepoint, usize, usize)>,
     /// What was there before each change.
     replaced: Vec<(Key, Option<Write>)>,
@@ -47,14 +47,12 @@ impl<E: Engine> Transaction<E> {
     /// [`InvalidInput::NoSuchSavepoint`]; the transaction is unchanged.
     pub fn roll_back_to(&mut self, savepoint: Savepoint) -> Result<()> {
         let savepoints = &mut self.history.savepoints;
-        let at = savepoints.iter().position(|(one, ..)| *one == savepoint).ok_or(InvalidInput::NoSuchSavepoint)?;
+        let found = savepoints.binary_search_by_key(&savepoint.0, |(one, ..)| one.0);
+        let at = found.map_err(|_| InvalidInput::NoSuchSavepoint)?;
         savepoints.truncate(at + 1);
         let Some((_, changes, bytes)) = savepoints.last().copied() else { return Ok(()) };
-        for (key, before) in self.history.replaced.drain(changes..).rev() {
-            match before {
-                Some(write) => drop(self.writes.insert(key, write)),
-                None => drop(self.writes.remove(&key)),
-            }
+        for (key, before) in self.history.replaced.split_off(changes).into_iter().rev() {
+            self.set(&key, before);
         }
         self.bytes = bytes;
         Ok(())

@@ -185,7 +185,7 @@ impl<E: Engine> SpaceTransaction<'_, E> {
 
     fn of(&self, range: (Bytes, Bytes)) -> SpaceRange<E> {
         let snapshot = &self.txn.snapshot;
-        SpaceRange::new(self.space, snapshot, Range::of_space(snapshot.clone(), range).over(&self.txn.writes))
+        SpaceRange::new(self.space, snapshot, Range::of_space(snapshot.clone(), range).over(self.txn.own_writes()))
     }
 
     fn check_absent(&self, key: &[u8]) -> Result<()> {

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
+use std::sync::OnceLock;
 
 use bytes::Bytes;
 use nokv_engine::{Engine, RocksEngine};
-use nokv_percolator::{Key, Timestamp};
+use nokv_percolator::{Key, OwnWrites, OwnWritesView, Timestamp};
 
 use crate::commit::Write;
 use crate::limits::{check_value, checked_key};
@@ -25,6 +26,8 @@ pub struct Transaction<E: Engine = RocksEngine> {
     db: Db<E>,
     pub(crate) snapshot: Snapshot<E>,
     pub(crate) writes: BTreeMap<Key, Write>,
+    /// The same for ranges, from the first range on.
+    scanned: OnceLock<OwnWrites>,
     /// Sum of the lengths of all keys and values written, as a cluster counts them.
     pub(crate) bytes: usize,
     pub(crate) history: History,
@@ -32,7 +35,7 @@ pub struct Transaction<E: Engine = RocksEngine> {
 
 impl<E: Engine> Transaction<E> {
     pub(crate) fn new(db: Db<E>, snapshot: Snapshot<E>) -> Self {
-        Self { db, snapshot, writes: BTreeMap::new(), bytes: 0, history: History::default() }
+        Self { db, snapshot, writes: BTreeMap::new(), scanned: OnceLock::new(), bytes: 0, history: History::default() }
     }
 
     /// The timestamp of the snapshot that it reads.
@@ -81,17 +84,17 @@ impl<E: Engine> Transaction<E> {
     /// The pairs whose keys lie within `bounds`, own writes included, in key order, from either end. What is written
     /// afterwards is not in it.
     pub fn range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Range<E> {
-        self.snapshot.range(bounds).over(&self.writes)
+        self.snapshot.range(bounds).over(self.own_writes())
     }
 
     /// The pairs whose keys begin with `prefix`, as [`Transaction::range`].
     pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Range<E> {
-        self.snapshot.prefix(prefix).over(&self.writes)
+        self.snapshot.prefix(prefix).over(self.own_writes())
     }
 
     /// All pairs, as [`Transaction::range`].
     pub fn iter(&self) -> Range<E> {
-        self.snapshot.iter().over(&self.writes)
+        self.snapshot.iter().over(self.own_writes())
     }
 
     /// Sets `key` to `value` at commit.
@@ -183,8 +186,42 @@ impl<E: Engine> Transaction<E> {
             return Err(InvalidInput::TransactionTooLarge { keys, bytes, keys_max, bytes_max }.into());
         }
         self.bytes = bytes;
-        let before = self.writes.insert(key.clone(), write);
+        let before = self.set(&key, Some(write));
         self.history.note(&key, before);
         Ok(())
+    }
+
+    /// Replaces or removes the write of `key`, and returns the previous one.
+    pub(crate) fn set(&mut self, key: &Key, write: Option<Write>) -> Option<Write> {
+        let hides = |write: Option<&Write>| write.is_some_and(|write| *write != Write::Lock);
+        if let Some(own) = self.scanned.get_mut() {
+            match &write {
+                Some(write) if hides(Some(write)) => note(own, key, write),
+                _ if hides(self.writes.get(key)) => own.undo(&key.clone().into_encoded()),
+                _ => {}
+            }
+        }
+        match write {
+            Some(write) => self.writes.insert(key.clone(), write),
+            None => self.writes.remove(key),
+        }
+    }
+
+    /// Its writes so far, for a range; `None` if there are none.
+    pub(crate) fn own_writes(&self) -> Option<OwnWritesView> {
+        let indexed = || {
+            let mut own = OwnWrites::default();
+            self.writes.iter().for_each(|(key, write)| note(&mut own, key, write));
+            own
+        };
+        (!self.writes.is_empty()).then(|| self.scanned.get_or_init(indexed).view())
+    }
+}
+
+fn note(own: &mut OwnWrites, key: &Key, write: &Write) {
+    match write {
+        Write::Put(value) => own.write(key.clone().into_encoded(), Some(value.clone())),
+        Write::Delete => own.write(key.clone().into_encoded(), None),
+        Write::Lock => {}
     }
 }

@@ -19,6 +19,9 @@ use crate::space::{Space, WithTtl, read};
 use crate::txn::mutation::Write;
 use crate::txn::transaction::Transaction;
 
+/// Most entries that a page has beyond the limit of its scan.
+const SPARE_ENTRIES_MAX: usize = 1_024;
+
 impl Snapshot {
     /// A space as it is in this snapshot.
     pub fn space(&self, space: &Space) -> SpaceSnapshot {
@@ -263,8 +266,7 @@ impl Source<'_> {
         match (self, reverse) {
             (Source::Snapshot(snapshot), false) => snapshot.scan(range, limit).await,
             (Source::Snapshot(snapshot), true) => snapshot.scan_reverse(range, limit).await,
-            (Source::Transaction(transaction), false) => transaction.scan_as_of(range, limit, at).await,
-            (Source::Transaction(transaction), true) => transaction.scan_reverse_as_of(range, limit, at).await,
+            (Source::Transaction(transaction), _) => transaction.scan_as_of(range, limit, reverse, at).await,
         }
     }
 
@@ -286,9 +288,10 @@ async fn entries(
 ) -> Result<Vec<Pair>> {
     let mut range = ScanRange { start, end };
     let at = source.read_ts().await?;
-    let mut found = Vec::new();
+    let (mut found, mut expired) = (Vec::new(), 0);
     loop {
-        let wanted = limit - found.len();
+        // Pages grow with the expired entries, or each of them might take a request of its own.
+        let wanted = (limit - found.len()).saturating_add(SPARE_ENTRIES_MAX.min(expired));
         let page = source.scan(range.clone(), wanted, reverse, at).await?;
         let is_last = page.len() < wanted;
         match page.last() {
@@ -297,7 +300,13 @@ async fn entries(
             None => {}
         }
         for (key, bytes) in page {
-            found.extend(source.entry(space, &key, &bytes, at)?);
+            if found.len() == limit {
+                break;
+            }
+            match source.entry(space, &key, &bytes, at)? {
+                Some(entry) => found.push(entry),
+                None => expired += 1,
+            }
         }
         if is_last || found.len() == limit || range.ends_at(&range.start) {
             return Ok(found);

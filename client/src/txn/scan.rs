@@ -1,16 +1,18 @@
 //! Ranges as a transaction sees them: its snapshot, with its own writes over it.
-//! A snapshot that ended at the limit says nothing about the keys behind its last one, so those are left out.
-
-use std::collections::BTreeMap;
-use std::ops::Bound;
+//! It is read in parts that end after enough own puts, and what it has deleted is read once; see [`OwnWrites`].
 
 use bytes::Bytes;
-use nokv_percolator::Timestamp;
+use nokv_percolator::{OwnWrites, OwnWritesView, Span, Timestamp};
 
 use super::mutation::Write;
 use super::transaction::Transaction;
 use crate::error::Result;
 use crate::read::scan::{Pair, ScanRange, successor};
+
+/// Most rows that the first request of a scan asks for beyond its limit, in case own deletions hide them.
+const SPARE_ROWS: usize = 16;
+/// Factor by which that number grows with each further request.
+const SPARE_GROWTH: usize = 4;
 
 impl Transaction {
     /// The first `limit` pairs of `range`, own writes included, in key order.
@@ -18,7 +20,7 @@ impl Transaction {
     /// # Errors
     /// As [`crate::Client::scan`].
     pub async fn scan(&self, range: ScanRange, limit: usize) -> Result<Vec<Pair>> {
-        self.scan_as_of(range, limit, self.read_ts().await?).await
+        self.scan_as_of(range, limit, false, self.read_ts().await?).await
     }
 
     /// The last `limit` pairs of `range`, own writes included, in descending key order.
@@ -27,71 +29,106 @@ impl Transaction {
     /// As [`crate::Client::scan_reverse`].
     pub async fn scan_reverse(&self, range: impl Into<ScanRange>, limit: usize) -> Result<Vec<Pair>> {
         let range = range.into();
-        self.scan_reverse_as_of(range, limit, self.read_ts().await?).await
+        self.scan_as_of(range, limit, true, self.read_ts().await?).await
     }
 
-    /// As [`Transaction::scan`], at a timestamp from [`Transaction::read_ts`].
-    pub(crate) async fn scan_as_of(&self, range: ScanRange, limit: usize, at: Timestamp) -> Result<Vec<Pair>> {
+    /// A scan in either direction, at a timestamp from [`Transaction::read_ts`].
+    pub(crate) async fn scan_as_of(
+        &self,
+        range: ScanRange,
+        limit: usize,
+        reverse: bool,
+        at: Timestamp,
+    ) -> Result<Vec<Pair>> {
         range.check()?;
-        let asked = limit.saturating_add(self.hidden(&range));
-        let snapshot = self.client.scan_at(range.clone(), asked, at).await?;
-        let known_to = match snapshot.last() {
-            Some((last, _)) if snapshot.len() >= asked => successor(last),
-            _ => range.end.clone(),
-        };
-        let recorded = self.reads.as_ref().filter(|_| limit > 0).map(|_| snapshot.clone());
-        let rows = self.with_own(snapshot, &ScanRange { start: range.start.clone(), end: known_to });
-        let rows: Vec<Pair> = rows.into_iter().take(limit).collect();
-        if let Some(snapshot) = recorded {
+        let own = self.own_writes(at);
+        let (mut rows, mut spare_max) = (Vec::new(), SPARE_ROWS);
+        let mut rest = Some(Span { start: range.start, end: range.end });
+        while let Some(span) = rest.take().filter(|span| rows.len() < limit && !span.is_empty()) {
+            let wanted = limit - rows.len();
+            let (part, behind) = own.next_part(span.clone(), reverse, wanted);
+            let Some(unread) = own.unread(&part, reverse) else {
+                rows.extend(first(own.merge(&part, []), wanted, reverse));
+                rest = behind;
+                continue;
+            };
+            let asked = wanted.saturating_add(own.deletions_in(&unread, spare_max.max(wanted)));
+            let mut page = self.read_page(&unread, asked, reverse, at).await?;
+            // A page that ended at its limit says nothing about the keys after its last one.
+            let last = if reverse { page.first() } else { page.last() }.filter(|_| page.len() >= asked);
+            let known = last.map_or_else(|| part.clone(), |last| up_to(part.clone(), last, reverse));
+            rest = match last {
+                Some(last) => Some(span.split_at(edge_after(last, reverse), reverse).1),
+                None => behind,
+            };
+            let found = first(own.merge(&known, page.iter().cloned()), wanted, reverse);
             // A full result does not depend on the keys after its last one.
-            let end = rows.last().filter(|_| rows.len() == limit).map_or(range.end, |(last, _)| successor(last));
-            self.record(|reads| reads.add_range(&ScanRange { start: range.start, end }, snapshot.iter(), false));
-        }
-        Ok(rows)
-    }
-
-    /// As [`Transaction::scan_reverse`], at a timestamp from [`Transaction::read_ts`].
-    pub(crate) async fn scan_reverse_as_of(&self, range: ScanRange, limit: usize, at: Timestamp) -> Result<Vec<Pair>> {
-        range.check()?;
-        let asked = limit.saturating_add(self.hidden(&range));
-        let snapshot = self.client.scan_reverse_at(range.clone(), asked, at).await?;
-        let known_from = match snapshot.last() {
-            Some((last, _)) if snapshot.len() >= asked => last.clone(),
-            _ => range.start.clone(),
-        };
-        let recorded = self.reads.as_ref().filter(|_| limit > 0).map(|_| snapshot.clone());
-        let rows = self.with_own(snapshot, &ScanRange { start: known_from, end: range.end.clone() });
-        let rows: Vec<Pair> = rows.into_iter().rev().take(limit).collect();
-        if let Some(snapshot) = recorded {
-            let start = rows.last().filter(|_| rows.len() == limit).map_or(range.start, |(last, _)| last.clone());
-            self.record(|reads| reads.add_range(&ScanRange { start, end: range.end }, snapshot.iter().rev(), false));
-        }
-        Ok(rows)
-    }
-
-    /// Number of rows of the snapshot that own deletions may hide: with so many more of them enough remain.
-    fn hidden(&self, range: &ScanRange) -> usize {
-        self.own(range).filter(|(_, write)| **write == Write::Delete).count()
-    }
-
-    /// Rows of the snapshot, which has no others in `known`, and own writes there.
-    fn with_own(&self, snapshot: Vec<Pair>, known: &ScanRange) -> BTreeMap<Bytes, Bytes> {
-        let mut rows: BTreeMap<Bytes, Bytes> = snapshot.into_iter().collect();
-        for (key, write) in self.own(known) {
-            match write {
-                Write::Put(value) => drop(rows.insert(key.clone(), value.clone())),
-                Write::Delete => drop(rows.remove(key)),
-                Write::Lock => {}
+            let used = found.last().filter(|_| found.len() == wanted);
+            if let Some(read) = overlap(unread, used.map_or(known.clone(), |last| up_to(known, last, reverse))) {
+                let range = ScanRange { start: read.start.clone(), end: read.end.clone() };
+                page.retain(|(key, _)| *key >= range.start && !range.ends_at(key));
+                self.record(|reads| reads.add_range(&range, page.iter(), false));
+                // Only within what was recorded: later scans do not record what they skip.
+                own.note_gaps(&read, page.iter().map(|(key, _)| key));
             }
+            rows.extend(found);
+            spare_max = spare_max.saturating_mul(SPARE_GROWTH);
         }
-        rows
+        Ok(rows)
     }
 
-    fn own(&self, range: &ScanRange) -> impl Iterator<Item = (&Bytes, &Write)> {
-        let end = if range.end.is_empty() { Bound::Unbounded } else { Bound::Excluded(&range.end) };
-        // A map takes no range that ends where it starts.
-        let is_empty = range.ends_at(&range.start);
-        let within = (!is_empty).then(|| self.writes.range::<Bytes, _>((Bound::Included(&range.start), end)));
-        within.into_iter().flatten()
+    /// The first or last `limit` rows of the snapshot in `span`, in ascending order.
+    async fn read_page(&self, span: &Span, limit: usize, reverse: bool, at: Timestamp) -> Result<Vec<Pair>> {
+        let range = ScanRange { start: span.start.clone(), end: span.end.clone() };
+        if !reverse {
+            return self.client.scan_at(range, limit, at).await;
+        }
+        let mut page = self.client.scan_reverse_at(range, limit, at).await?;
+        page.reverse();
+        Ok(page)
     }
+
+    /// Its writes so far, over the snapshot at `at`.
+    fn own_writes(&self, at: Timestamp) -> OwnWritesView {
+        let indexed = || {
+            let mut own = Box::<OwnWrites>::default();
+            self.writes.iter().for_each(|(key, write)| note(&mut own, key, write));
+            own
+        };
+        let own = self.scanned.get_or_init(indexed).view();
+        if at == self.start_ts() { own } else { own.without_gaps() }
+    }
+}
+
+/// Adds a buffered write. A lock never replaces another write, and changes nothing for scans.
+pub(super) fn note(own: &mut OwnWrites, key: &Bytes, write: &Write) {
+    match write {
+        Write::Put(value) => own.write(key.clone(), Some(value.clone())),
+        Write::Delete => own.write(key.clone(), None),
+        Write::Lock => {}
+    }
+}
+
+/// The first `limit` of `ascending` in the order of the scan.
+fn first(mut ascending: Vec<Pair>, limit: usize, reverse: bool) -> Vec<Pair> {
+    if reverse {
+        ascending.reverse();
+    }
+    ascending.truncate(limit);
+    ascending
+}
+
+/// The bound between `row` and the keys that a scan reaches after it.
+fn edge_after((key, _): &Pair, reverse: bool) -> Bytes {
+    if reverse { key.clone() } else { successor(key) }
+}
+
+/// The part of `span` that a scan has passed when it has returned `row`.
+fn up_to(span: Span, row: &Pair, reverse: bool) -> Span {
+    span.split_at(edge_after(row, reverse), reverse).0
+}
+
+fn overlap(a: Span, b: Span) -> Option<Span> {
+    let end = std::cmp::min_by_key(a.end, b.end, |end| (end.is_empty(), end.clone()));
+    Some(Span { start: a.start.max(b.start), end }).filter(|span| !span.is_empty())
 }

@@ -3,12 +3,12 @@
 //! `pessimistic`.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use nokv_percolator::Timestamp;
+use nokv_percolator::{OwnWrites, Timestamp};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -40,6 +40,8 @@ pub struct Transaction {
     /// Lower bound of its commit timestamp, if it needs no later one.
     floor: Option<Timestamp>,
     pub(crate) writes: BTreeMap<Bytes, Write>,
+    /// The same for scans, from the first scan on.
+    pub(crate) scanned: OnceLock<Box<OwnWrites>>,
     bytes: usize,
     /// Of a pessimistic transaction.
     pub(crate) held: Option<HeldLocks>,
@@ -83,6 +85,7 @@ impl Client {
             began,
             floor: None,
             writes: BTreeMap::new(),
+            scanned: OnceLock::new(),
             bytes: 0,
             held: None,
             reads: is_serializable.then(|| Box::new(Mutex::new(ReadSet::new(self.options())))),
@@ -282,6 +285,9 @@ impl Transaction {
             return Err(InvalidInput::TransactionTooLarge { keys, bytes, keys_max, bytes_max }.into());
         }
         self.bytes = bytes;
+        if let Some(own) = self.scanned.get_mut() {
+            super::scan::note(own, &mutation.key, &mutation.write);
+        }
         self.writes.insert(mutation.key, mutation.write);
         Ok(())
     }

@@ -19,6 +19,7 @@ mod over_grpc;
 mod over_http;
 mod over_streams;
 mod own_timestamps;
+mod own_writes;
 mod pessimistic;
 mod raw_keys;
 mod reverse_scans;

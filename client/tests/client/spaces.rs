@@ -265,3 +265,23 @@ async fn a_dropped_commit_runs_to_its_end_while_its_space_is_looked_up() {
     client.drain().await;
     assert_eq!(all(space.iter()).await, ["a=1"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_short_scan_passes_many_expired_entries_in_few_requests() {
+    let cluster = Cluster::new();
+    let client = cluster.client();
+    let space = client.space("jobs").await.unwrap();
+    let mut transaction = client.begin().await.unwrap();
+    for number in 0..203 {
+        let ttl = if (100..103).contains(&number) { MINUTE * 60 } else { MINUTE };
+        transaction.space(&space).put_with_ttl(format!("{number:03}"), "v", ttl).unwrap();
+    }
+    transaction.commit().await.unwrap();
+    sleep(MINUTE * 2).await;
+    let mut transaction = client.begin().await.unwrap();
+    cluster.take_trace();
+    assert_eq!(shown(&transaction.space(&space).scan::<&str>(.., 1).await.unwrap()), ["100=v"]);
+    assert_eq!(shown(&transaction.space(&space).scan_reverse::<&str>(.., 2).await.unwrap()), ["102=v", "101=v"]);
+    let requests = cluster.take_trace().iter().filter(|line| line.starts_with("KvScan")).count();
+    assert!(requests < 20, "{requests} requests");
+}

@@ -7,6 +7,7 @@
 //! | `loads.rs` | imports where nothing is yet |
 //! | `examples.rs` | what the examples promise |
 //! | `model.rs` | random operations against a map of versions |
+//! | `own_writes.rs` | ranges over many writes of their transaction, against a map |
 //! | `newest.rs` | the cache of newest versions beside the engine |
 //! | `histories.rs` | threads that append to lists, judged by a checker of isolation |
 //! | `serializable.rs` | what serializable transactions may have read |
@@ -26,6 +27,7 @@ mod kills;
 mod loads;
 mod model;
 mod newest;
+mod own_writes;
 mod power;
 mod reclaiming;
 mod serializable;

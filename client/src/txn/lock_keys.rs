@@ -80,15 +80,18 @@ impl Client {
         };
         let located = keys.iter().cloned().map(LocatedKey::from).collect();
         let outcome = self.lock_located(&locking, located, is_new, budget).await;
-        let Found { values, mut granted_at, for_update_ts } = locking.found.into_inner();
+        let Found { values, granted_at, for_update_ts } = locking.found.into_inner();
         held.for_update_ts = held.for_update_ts.max(for_update_ts);
         if let Err(error) = outcome {
             held.release(keys);
             return Err(error);
         }
-        held.doubtful.retain(|key| !keys.contains(key));
-        held.keys.append(&mut keys);
-        held.granted_at.append(&mut granted_at);
+        // Key by key: `append` and `retain` would go through all that the transaction holds.
+        for key in keys {
+            held.doubtful.remove(&key);
+            held.keys.insert(key);
+        }
+        held.granted_at.extend(granted_at);
         held.keep_alive();
         Ok(values)
     }

@@ -84,11 +84,11 @@ impl Transaction {
         keys: impl IntoIterator<Item = K>,
     ) -> Result<BTreeMap<Bytes, Bytes>> {
         let keys: BTreeSet<Bytes> = keys.into_iter().map(|key| Bytes::copy_from_slice(key.as_ref())).collect();
-        let before = self.held.as_ref().map(|held| held.keys.clone()).unwrap_or_default();
+        let is_held = |key: &&Bytes| self.held.as_ref().is_some_and(|held| held.keys.contains(*key));
+        let known: Vec<Bytes> = keys.iter().filter(is_held).cloned().collect();
         let mut values = self.lock(&keys, true).await?;
         if let Some(held) = &self.held {
             // Nobody else has changed these since they were locked.
-            let known = keys.intersection(&before).cloned();
             values.append(&mut held.read(known).await?);
         } else {
             return self.batch_get(keys).await;

@@ -128,3 +128,34 @@ fn a_sorted_set_is_trimmed_if_the_removed_or_the_kept_members_fit_a_transaction(
         }
     }
 }
+
+/// Searches read a list in steps from one end; matches lie before, on and behind the borders of these steps.
+#[test]
+fn searches_of_a_long_list_agree_with_a_vector() {
+    let (mut random, mut store) = (fastrand::Rng::with_seed(7), Store::new());
+    let mut model: Vec<usize> = (0..700).map(|_| random.usize(..200)).collect();
+    store.run(&format!("RPUSH l {}", model.iter().map(usize::to_string).collect::<Vec<_>>().join(" ")));
+    for _ in 0..150 {
+        let (value, count, is_last) = (random.usize(..220), random.usize(1..3), random.bool());
+        let sign = if is_last { "-" } else { "" };
+        let mut places: Vec<usize> = (0..model.len()).filter(|place| model[*place] == value).collect();
+        let first = places.first().copied();
+        if is_last {
+            places.reverse();
+        }
+        let found = places.iter().skip(count - 1).take(2).map(|place| Reply::length(*place));
+        assert_eq!(store.run(&format!("LPOS l {value} RANK {sign}{count} COUNT 2")), Reply::Array(found.collect()));
+        if random.bool() {
+            places.truncate(count);
+            assert_eq!(store.run(&format!("LREM l {sign}{count} {value}")), Reply::length(places.len()));
+            model = (0..).zip(model).filter(|(place, _)| !places.contains(place)).map(|(_, value)| value).collect();
+        } else {
+            first.into_iter().for_each(|first| model.insert(first + usize::from(is_last), count));
+            let reply = store.run(&format!("LINSERT l {} {value} {count}", if is_last { "AFTER" } else { "BEFORE" }));
+            assert_eq!(reply, first.map_or(Reply::Integer(-1), |_| Reply::length(model.len())));
+        }
+        let all = model.iter().map(|value| Reply::text(value.to_string()));
+        assert_eq!(store.run("LRANGE l 0 -1"), Reply::Array(all.collect()));
+        assert_eq!(store.entries.len(), model.len() + 1, "no element is left behind");
+    }
+}

@@ -15,6 +15,8 @@ use crate::redis::protocol::reply::Reply;
 
 /// Elements up to which each is read by itself, together with those of other commands.
 const SINGLE_MAX: usize = 32;
+/// Elements that a search reads in its first step.
+const SEARCHED_FIRST: usize = 64;
 
 fn list(scope: &Scope<'_>, key: &Bytes) -> Outcome<Option<Collection>> {
     scope.collection(key, Type::List)
@@ -46,7 +48,40 @@ fn values(scope: &Scope<'_>, list: &Collection, first: usize, count: usize) -> O
     Ok(scope.span(list, range, count, false)?.into_iter().map(|(_, value)| value).collect())
 }
 
+/// The elements at one end, the outermost first, up to the `wanted`th that equals `value`; or else `count_max` of them.
+/// They are read in growing steps, so that a match near that end costs the same in a list of any length.
+fn up_to_match(
+    scope: &Scope<'_>,
+    list: &Collection,
+    (value, wanted): (&Bytes, usize),
+    count_max: usize,
+    is_last: bool,
+) -> Outcome<Vec<Bytes>> {
+    let mut count = SEARCHED_FIRST.min(count_max);
+    loop {
+        let mut read = values(scope, list, if is_last { list.len() - count } else { 0 }, count)?;
+        if is_last {
+            read.reverse();
+        }
+        let mut matches = read.iter().enumerate().filter(|(_, element)| *element == value);
+        if let Some((place, _)) = matches.nth(wanted.saturating_sub(1)) {
+            read.truncate(place + 1);
+            return Ok(read);
+        }
+        if count == count_max {
+            return Ok(read);
+        }
+        count = if count < ELEMENTS_MAX { (count * 8).min(ELEMENTS_MAX).min(count_max) } else { count_max };
+    }
+}
+
 impl Scope<'_> {
+    /// Replaces `count` elements at one end by `new`, the outermost first.
+    fn replace_end(&mut self, list: &mut Collection, count: usize, new: Vec<Bytes>, is_last: bool) {
+        self.drop_end(list, count, is_last);
+        new.into_iter().rev().for_each(|value| self.push(list, value, is_last));
+    }
+
     fn push(&mut self, list: &mut Collection, value: Bytes, is_last: bool) {
         let place = if is_last { list.len() } else { 0 };
         list.head.first = list.head.first.wrapping_sub(u64::from(!is_last));
@@ -222,6 +257,17 @@ pub(crate) fn lrem(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
     let [_, key, count, value] = args else { return Err(Stop::SYNTAX) };
     let count = integer(count).ok_or(Stop::NOT_AN_INTEGER)?;
     let Some(mut list) = list(scope, key)? else { return Ok(Reply::Integer(0)) };
+    if count != 0 {
+        let wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
+        let mut end = up_to_match(scope, &list, (value, wanted), list.len(), count < 0)?;
+        if end.len() <= list.len() / 2 {
+            let replaced = end.len();
+            end.retain(|element| element != value);
+            scope.replace_end(&mut list, replaced, end, count < 0);
+            scope.save(list);
+            return Ok(Reply::length(wanted));
+        }
+    }
     let old = values(scope, &list, 0, list.len())?;
     let mut left = if count == 0 { u64::MAX } else { count.unsigned_abs() };
     let mut stays = |element: &Bytes| {
@@ -254,11 +300,21 @@ pub(crate) fn linsert(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
     };
     scope.fits(value.len())?;
     let Some(mut list) = list(scope, key)? else { return Ok(Reply::Integer(0)) };
-    let old = values(scope, &list, 0, list.len())?;
-    let Some(place) = old.iter().position(|element| element == pivot) else { return Ok(Reply::Integer(-1)) };
-    let mut new = old.clone();
-    new.insert(place + behind, value.clone());
-    scope.rewrite(&mut list, &old, new);
+    let mut front = up_to_match(scope, &list, (pivot, 1), list.len(), false)?;
+    if front.last() != Some(pivot) {
+        return Ok(Reply::Integer(-1));
+    }
+    let place = front.len() - 1 + behind;
+    if place <= list.len() / 2 {
+        front.truncate(place);
+        front.push(value.clone());
+        scope.replace_end(&mut list, place, front, false);
+    } else {
+        let old = values(scope, &list, 0, list.len())?;
+        let mut new = old.clone();
+        new.insert(place, value.clone());
+        scope.rewrite(&mut list, &old, new);
+    }
     let length = list.len();
     scope.save(list);
     Ok(Reply::length(length))
@@ -322,17 +378,10 @@ pub(crate) fn lpos(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
     let Some(list) = list(scope, key)? else { return Ok(nothing) };
     let length = list.len();
     let compared = if compared == 0 { length } else { compared.min(length) };
-    let first = if rank < 0 { length - compared } else { 0 };
-    let elements = values(scope, &list, first, compared)?;
-    let mut found: Vec<_> = (first..).zip(elements).filter(|(_, element)| element == value).map(|(at, _)| at).collect();
-    if rank < 0 {
-        found.reverse();
-    }
     let skipped = usize::try_from(rank.unsigned_abs() - 1).unwrap_or(usize::MAX);
-    let mut found = found.into_iter().skip(skipped).map(Reply::length);
-    Ok(match count {
-        None => found.next().unwrap_or(Reply::Nil),
-        Some(0) => Reply::Array(found.collect()),
-        Some(count) => Reply::Array(found.take(count).collect()),
-    })
+    let wanted = if count == Some(0) { usize::MAX } else { skipped.saturating_add(count.unwrap_or(1)) };
+    let end = up_to_match(scope, &list, (value, wanted), compared, rank < 0)?;
+    let matches = end.iter().enumerate().filter(|(_, element)| *element == value);
+    let mut found = matches.skip(skipped).map(|(at, _)| Reply::length(if rank < 0 { length - 1 - at } else { at }));
+    Ok(if count.is_some() { Reply::Array(found.collect()) } else { found.next().unwrap_or(Reply::Nil) })
 }

@@ -1,7 +1,7 @@
 //! Collections as commands see them: an entry with a head, and elements beside it. Commands on one element read that
 //! alone, however many there are; those on all have a limit.
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use nokv_client::{Pair, ScanRange};
 use nokv_spaces::{Collection as Head, Type, Value};
 
@@ -165,9 +165,9 @@ impl Scope<'_> {
         let found = self.view.elements.of_span(&Span { range, count, is_reverse });
         match found {
             Ok(found) if found.len() > ELEMENTS_MAX => Err(of.too_large()),
-            Ok(found) => {
-                let part = |key: Bytes| key.slice(of.prefix.len().min(key.len())..);
-                Ok(found.into_iter().map(|(key, value)| (part(key), value)).collect())
+            Ok(mut found) => {
+                found.iter_mut().for_each(|(key, _)| key.advance(of.prefix.len().min(key.len())));
+                Ok(found)
             }
             Err(_) if self.view.elements.is_full() => Err(TOO_MUCH),
             Err(unread) => Err(Stop::Unread(Unread::Span(unread))),

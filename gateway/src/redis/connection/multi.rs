@@ -20,6 +20,8 @@ use crate::redis::protocol::reply::Reply;
 /// Most commands between `MULTI` and `EXEC`, and most bytes.
 const COMMANDS_MAX: usize = 100_000;
 const BYTES_MAX: usize = 64 << 20;
+/// Watched keys that are checked by one request. Their values are read with them.
+const WATCHED_AT_ONCE: usize = 16;
 
 /// The commands since `MULTI`.
 #[derive(Default)]
@@ -94,14 +96,17 @@ fn version(found: Option<&Versioned>, now: Timestamp) -> Option<Timestamp> {
 impl Attempt<'_> {
     /// True if the watched keys have the versions that they had. The commit validates them.
     pub(crate) async fn are_unchanged(&mut self, watched: &[Watched]) -> Result<bool> {
-        for Watched { key, version: before } in watched {
+        for watched in watched.chunks(WATCHED_AT_ONCE) {
             let Some(begun) = self.begun().await? else { return Ok(false) };
-            let found = begun.transaction.batch_get_committed(vec![key.entry()], begun.read_ts()).await?;
-            let found = found.values().next();
-            if version(found, self.now()) != *before {
-                return Ok(false);
+            let entries = watched.iter().map(|watched| watched.key.entry()).collect();
+            let found = begun.transaction.batch_get_committed(entries, begun.read_ts()).await?;
+            for Watched { key, version: before } in watched {
+                let found = found.get(&key.entry());
+                if version(found, self.now()) != *before {
+                    return Ok(false);
+                }
+                self.view.learn(key.clone(), found.map(|found| &found.value));
             }
-            self.view.learn(key.clone(), found.map(|found| &found.value));
         }
         Ok(true)
     }

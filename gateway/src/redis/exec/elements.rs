@@ -20,9 +20,9 @@ pub(crate) struct Span {
     pub(crate) is_reverse: bool,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 struct Row {
-    value: Option<Bytes>,
+    value: Bytes,
     is_changed: bool,
 }
 
@@ -30,6 +30,9 @@ struct Row {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Elements {
     rows: BTreeMap<Bytes, Row>,
+    /// Keys without an element, and whether this transaction removes it. They are apart from `rows`, so that a span
+    /// does not step over what earlier commands have popped.
+    absent: BTreeMap<Bytes, bool>,
     /// Stretches without a gap: the first key of each, and the first one behind it.
     stretches: BTreeMap<Bytes, Bytes>,
     /// Ranges whose elements were only counted.
@@ -41,7 +44,7 @@ pub(crate) struct Elements {
 
 impl Row {
     fn changed_bytes(&self, key_bytes: usize) -> usize {
-        if self.is_changed { key_bytes + self.value.as_ref().map_or(0, Bytes::len) } else { 0 }
+        if self.is_changed { key_bytes + self.value.len() } else { 0 }
     }
 }
 
@@ -51,7 +54,7 @@ impl Elements {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.rows.is_empty() && self.stretches.is_empty()
+        self.rows.is_empty() && self.absent.is_empty() && self.stretches.is_empty()
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -61,6 +64,7 @@ impl Elements {
     /// Forgets what was only read, to be read again if need be.
     pub(crate) fn keep_changes(&mut self) {
         self.rows.retain(|_, row| row.is_changed);
+        self.absent.retain(|_, is_changed| *is_changed);
         self.stretches.clear();
         self.counts.clear();
         self.bytes = 0;
@@ -69,8 +73,8 @@ impl Elements {
     /// The value at `key`, `None` inside if there is none; `None` outside if that is not known.
     pub(crate) fn get(&self, key: &Bytes) -> Option<Option<&Bytes>> {
         match self.rows.get(key) {
-            Some(row) => Some(row.value.as_ref()),
-            None => self.stretch_at(key).map(|_| None),
+            Some(row) => Some(Some(&row.value)),
+            None => (self.absent.contains_key(key) || self.stretch_at(key).is_some()).then_some(None),
         }
     }
 
@@ -94,14 +98,14 @@ impl Elements {
             let count = span.count - found.len();
             let end = if span.is_reverse { self.stretch_below(&range.end) } else { self.stretch_at(&range.start) };
             let Some(end) = end else { return Err(Span { range, count, is_reverse: span.is_reverse }) };
-            let row = |(key, row): (&Bytes, &Row)| Some((key.clone(), row.value.clone()?));
+            let row = |(key, row): (&Bytes, &Row)| (key.clone(), row.value.clone());
             if span.is_reverse {
                 let start = end.max(&range.start).clone();
-                found.extend(self.rows.range::<Bytes, _>(&start..&range.end).rev().filter_map(row).take(count));
+                found.extend(self.rows.range::<Bytes, _>(&start..&range.end).rev().map(row).take(count));
                 range.end = start;
             } else {
                 let end = end.min(&range.end).clone();
-                found.extend(self.rows.range::<Bytes, _>(&range.start..&end).filter_map(row).take(count));
+                found.extend(self.rows.range::<Bytes, _>(&range.start..&end).map(row).take(count));
                 range.start = end;
             }
         }
@@ -120,7 +124,8 @@ impl Elements {
         if let Ok(found) = self.of_span(&all) {
             return Ok(found.len());
         }
-        let is_changed = self.rows.range::<Bytes, _>(&range.start..&range.end).any(|(_, row)| row.is_changed);
+        let is_changed = self.rows.range::<Bytes, _>(&range.start..&range.end).any(|(_, row)| row.is_changed)
+            || self.absent.range::<Bytes, _>(&range.start..&range.end).any(|(_, is_changed)| *is_changed);
         let counted = self.counts.get(&(range.start.clone(), range.end.clone()));
         counted.filter(|_| !is_changed).copied().ok_or(!is_changed)
     }
@@ -132,10 +137,13 @@ impl Elements {
 
     /// Adds what was read at `key`, unless that is known already.
     pub(crate) fn learn(&mut self, key: Bytes, value: Option<Bytes>) {
-        let bytes = key.len() + value.as_ref().map_or(0, Bytes::len) + ROW_BYTES;
-        if let std::collections::btree_map::Entry::Vacant(place) = self.rows.entry(key) {
-            place.insert(Row { value, is_changed: false });
-            self.bytes += bytes;
+        if self.rows.contains_key(&key) || self.absent.contains_key(&key) {
+            return;
+        }
+        self.bytes += key.len() + value.as_ref().map_or(0, Bytes::len) + ROW_BYTES;
+        match value {
+            Some(value) => drop(self.rows.insert(key, Row { value, is_changed: false })),
+            None => drop(self.absent.insert(key, false)),
         }
     }
 
@@ -145,7 +153,13 @@ impl Elements {
         span.count -= pairs.len().min(span.count);
         let ScanRange { start, end } = span.range.clone();
         let last = pairs.last().map(|(key, _)| key.clone()).filter(|_| !is_all);
-        pairs.into_iter().for_each(|(key, value)| self.learn(key, Some(value)));
+        if self.is_empty() {
+            // A map is built from ordered pairs without a search for each.
+            self.bytes += pairs.iter().map(|(key, value)| key.len() + value.len() + ROW_BYTES).sum::<usize>();
+            self.rows = pairs.into_iter().map(|(key, value)| (key, Row { value, is_changed: false })).collect();
+        } else {
+            pairs.into_iter().for_each(|(key, value)| self.learn(key, Some(value)));
+        }
         let (known, left) = match last {
             None => ((start, end.clone()), (end.clone(), end)),
             Some(last) if span.is_reverse => ((last.clone(), end), (start, last)),
@@ -175,13 +189,16 @@ impl Elements {
     /// Changes an element, or with `None` removes it.
     pub(crate) fn change(&mut self, key: Bytes, value: Option<Bytes>) {
         // What is known not to be there need not be removed.
-        let is_changed = value.is_some() || self.get(&key) != Some(None);
-        let key_bytes = key.len();
-        let row = self.rows.entry(key).or_default();
-        self.changed_bytes -= row.changed_bytes(key_bytes);
-        row.is_changed |= is_changed;
-        row.value = value;
-        self.changed_bytes += row.changed_bytes(key_bytes);
+        let is_needed = value.is_some() || self.get(&key) != Some(None);
+        let was_removed = self.absent.remove(&key) == Some(true);
+        self.changed_bytes -= if was_removed { key.len() } else { 0 };
+        self.changed_bytes -= self.rows.remove(&key).map_or(0, |row| row.changed_bytes(key.len()));
+        let is_changed = is_needed || was_removed;
+        self.changed_bytes += if is_changed { key.len() + value.as_ref().map_or(0, Bytes::len) } else { 0 };
+        match value {
+            Some(value) => drop(self.rows.insert(key, Row { value, is_changed })),
+            None => drop(self.absent.insert(key, is_changed)),
+        }
     }
 
     /// Forgets the changes from `start` to `end`, which nobody will see.
@@ -190,15 +207,17 @@ impl Elements {
             self.changed_bytes -= row.changed_bytes(key.len());
             row.is_changed = false;
         }
+        for (key, is_changed) in self.absent.range_mut::<Bytes, _>(start..end) {
+            self.changed_bytes -= if std::mem::take(is_changed) { key.len() } else { 0 };
+        }
     }
 
     /// The changes, to be written.
     pub(crate) fn changes(&self) -> impl Iterator<Item = Mutation> {
-        let changed = self.rows.iter().filter(|(_, row)| row.is_changed);
-        changed.map(|(key, row)| match &row.value {
-            Some(value) => Mutation::put(key, value.clone()),
-            None => Mutation::delete(key),
-        })
+        let puts = self.rows.iter().filter(|(_, row)| row.is_changed);
+        let deletes = self.absent.iter().filter(|(_, is_changed)| **is_changed);
+        puts.map(|(key, row)| Mutation::put(key, row.value.clone()))
+            .chain(deletes.map(|(key, _)| Mutation::delete(key)))
     }
 }
 
@@ -261,6 +280,11 @@ mod tests {
                 expected.truncate(span.count);
                 assert_eq!(found, expected, "{span:?}");
             }
+            let bytes = |mutation: Mutation| match mutation.write {
+                nokv_client::Write::Put(value) => mutation.key.len() + value.len(),
+                _ => mutation.key.len(),
+            };
+            assert_eq!(elements.changed_bytes(), elements.changes().map(bytes).sum::<usize>());
             let mut written = store;
             for mutation in elements.changes() {
                 match mutation.write {

@@ -469,8 +469,20 @@ pub(crate) enum BadCall {
     Arity(String),
 }
 
+/// The command with this name in any case, unless it has subcommands. It is found without an allocation.
+fn plain(name: &[u8]) -> Option<&'static Command> {
+    let mut room = [0; 24];
+    let small = room.get_mut(..name.len())?;
+    small.copy_from_slice(name);
+    small.make_ascii_lowercase();
+    by_name(std::str::from_utf8(small).ok()?).filter(|command| command.name != "command")
+}
+
 /// As [`find`], with the kind of error.
 pub(crate) fn look_up(request: &[Bytes]) -> Result<&'static Command, BadCall> {
+    if let Some(command) = request.first().and_then(|name| plain(name)).filter(|command| command.takes(request.len())) {
+        return Ok(command);
+    }
     let text = |word: &Bytes, max: usize| String::from_utf8_lossy(word.get(..max).unwrap_or(word)).into_owned();
     let given = request.first().map(|name| text(name, 128)).unwrap_or_default();
     let name = given.to_ascii_lowercase();

@@ -62,8 +62,10 @@ impl Decoder {
                 match bytes.first() {
                     None => return Ok(None),
                     Some(b'*') => {
-                        let Some(line) = self.line(bytes, "too big mbulk count string")? else { return Ok(None) };
-                        let count = number(&line).filter(|count| *count <= STRINGS_MAX);
+                        let Some(count) = self.line(bytes, "too big mbulk count string", number)? else {
+                            return Ok(None);
+                        };
+                        let count = count.filter(|count| *count <= STRINGS_MAX);
                         let count = count.ok_or_else(|| Invalid("invalid multibulk length".to_owned()))?;
                         if self.is_restricted && count > RESTRICTED_STRINGS_MAX {
                             return Err(Invalid("unauthenticated multibulk length".to_owned()));
@@ -73,8 +75,8 @@ impl Decoder {
                         self.strings = Vec::with_capacity(self.missing.min(STRINGS_AT_ONCE));
                     }
                     Some(_) => {
-                        let Some(line) = self.line(bytes, "too big inline request")? else { return Ok(None) };
-                        let words = words(&line).ok_or_else(|| Invalid("unbalanced quotes in request".to_owned()))?;
+                        let Some(words) = self.line(bytes, "too big inline request", words)? else { return Ok(None) };
+                        let words = words.ok_or_else(|| Invalid("unbalanced quotes in request".to_owned()))?;
                         if !words.is_empty() {
                             return Ok(Some(words));
                         }
@@ -115,8 +117,8 @@ impl Decoder {
                     Some(b'$') => {}
                     Some(other) => return Err(Invalid(format!("expected '$', got '{}'", char::from(*other)))),
                 }
-                let Some(line) = self.line(bytes, "too big bulk count string")? else { return Ok(None) };
-                let length = number(&line).filter(|length| *length <= STRING_BYTES_MAX);
+                let Some(length) = self.line(bytes, "too big bulk count string", number)? else { return Ok(None) };
+                let length = length.filter(|length| *length <= STRING_BYTES_MAX);
                 let length = length.and_then(|length| usize::try_from(length).ok());
                 let length = length.ok_or_else(|| Invalid("invalid bulk length".to_owned()))?;
                 if self.is_restricted && length > RESTRICTED_STRING_BYTES_MAX {
@@ -139,18 +141,18 @@ impl Decoder {
         Ok(Some(string))
     }
 
-    /// The next line, without its end, which is a line feed with or without a carriage return.
-    fn line(&mut self, bytes: &mut BytesMut, too_long: &str) -> Result<Option<Bytes>, Invalid> {
+    /// Takes and parses the next line, without its end, which is a line feed with or without a carriage return.
+    fn line<T>(&mut self, bytes: &mut BytesMut, too_long: &str, parse: fn(&[u8]) -> T) -> Result<Option<T>, Invalid> {
         let new = bytes.get(self.searched..).unwrap_or_default();
         let Some(end) = new.iter().position(|byte| *byte == b'\n') else {
             self.searched = bytes.len();
             return if bytes.len() > LINE_BYTES_MAX { Err(Invalid(too_long.to_owned())) } else { Ok(None) };
         };
-        let line = bytes.split_to(self.searched + end).freeze();
-        self.searched = 0;
-        bytes.advance(1);
-        let length = line.strip_suffix(b"\r").map_or(line.len(), <[u8]>::len);
-        Ok(Some(line.slice(..length)))
+        let length = std::mem::take(&mut self.searched) + end;
+        let line = bytes.get(..length).unwrap_or_default();
+        let parsed = parse(line.strip_suffix(b"\r").unwrap_or(line));
+        bytes.advance(length + 1);
+        Ok(Some(parsed))
     }
 }
 

@@ -111,7 +111,7 @@ impl Reply {
     pub(crate) fn encode_head(self, protocol: Protocol, out: &mut BytesMut) -> Vec<Reply> {
         let is_third = protocol == Protocol::Resp3;
         let mut list = |kind: u8, length: usize, elements: Vec<Reply>| {
-            line(out, kind, length.to_string().as_bytes());
+            length_line(out, kind, length);
             elements
         };
         let flat = |pairs: Vec<(Reply, Reply)>| pairs.into_iter().flat_map(<[Reply; 2]>::from).collect();
@@ -155,10 +155,32 @@ fn line(out: &mut BytesMut, kind: u8, text: &[u8]) {
     out.put_slice(b"\r\n");
 }
 
+/// A line with a length, which every element of a reply has: it is made without an allocation.
+fn length_line(out: &mut BytesMut, kind: u8, mut length: usize) {
+    let mut line = [b'\r'; 24];
+    let [digits @ .., _, end] = &mut line;
+    *end = b'\n';
+    let mut places = digits.iter_mut().enumerate().rev();
+    for (_, digit) in places.by_ref() {
+        *digit = b'0' + u8::try_from(length % 10).unwrap_or_default();
+        length /= 10;
+        if length == 0 {
+            break;
+        }
+    }
+    let first = places.next().map_or(0, |(place, first)| {
+        *first = kind;
+        place
+    });
+    out.put_slice(line.get(first..).unwrap_or_default());
+}
+
 fn string(out: &mut BytesMut, kind: u8, format: &[u8], text: &[u8]) {
-    line(out, kind, (format.len() + text.len()).to_string().as_bytes());
+    length_line(out, kind, format.len() + text.len());
     out.reserve(format.len() + text.len() + 2);
-    out.put_slice(format);
+    if !format.is_empty() {
+        out.put_slice(format);
+    }
     out.put_slice(text);
     out.put_slice(b"\r\n");
 }
@@ -166,6 +188,15 @@ fn string(out: &mut BytesMut, kind: u8, format: &[u8], text: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lengths_are_decimal() {
+        for length in [0, 9, 10, 99, 100, 65_536, usize::MAX] {
+            let mut out = BytesMut::new();
+            length_line(&mut out, b'$', length);
+            assert_eq!(out, format!("${length}\r\n"));
+        }
+    }
 
     #[test]
     fn each_version_has_its_own_bytes() {

@@ -9,6 +9,11 @@ pub use crate::http::InMemoryHttp;
 pub use crate::redis::InMemoryRedis;
 pub use crate::threads::run_in_lockstep;
 
+/// The names of all Redis commands, in small letters, with a bar before a subcommand.
+pub fn redis_commands() -> impl Iterator<Item = &'static str> {
+    crate::redis::COMMANDS.iter().map(|command| command.name)
+}
+
 /// Bugs that the simulator must find. They are compiled in only by the feature `failpoints` of `nokv-engine`.
 pub mod failpoints {
     /// `FLUSHDB ASYNC` replies first, and then deletes whatever it finds.
@@ -21,4 +26,10 @@ pub mod failpoints {
     pub const TRUST_EXPIRED_ENTRIES: &str = "trust index entries of expired keys";
     /// `LINDEX` reads the head of a list and its element without a snapshot.
     pub const LINDEX_WITHOUT_SNAPSHOT: &str = "read a list element without a snapshot";
+    /// A round of reads uses the timestamp that the gateway allocated before it.
+    pub const READ_AT_LAST_TIMESTAMP: &str = "read a round at the last timestamp";
+    /// A round of reads reports a key that is being written as missing.
+    pub const TAKE_LOCKED_FOR_MISSING: &str = "take a round's locked keys for missing";
+    /// Commands of a round share their reply whatever their arguments.
+    pub const SHARE_ANY_REPLY: &str = "share a round's reply among different keys";
 }

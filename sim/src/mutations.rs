@@ -28,7 +28,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 78] = [
+pub const MUTATIONS: [Mutation; 81] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -103,6 +103,9 @@ pub const MUTATIONS: [Mutation; 78] = [
     mutation(gateway::FORGET_UNCHANGED_CLAIMS, "gateway: indexes", 40),
     mutation(gateway::TRUST_EXPIRED_ENTRIES, "gateway: indexes", 40),
     mutation(gateway::LINDEX_WITHOUT_SNAPSHOT, "gateway: lists", 40),
+    mutation(gateway::READ_AT_LAST_TIMESTAMP, "gateway: snapshot reads", 16),
+    mutation(gateway::TAKE_LOCKED_FOR_MISSING, "gateway: snapshot reads", 16),
+    mutation(gateway::SHARE_ANY_REPLY, "gateway: snapshot reads", 16),
     mutation(failpoint::TRUST_STALE_PRIMARY, "client-go: status", 500),
     mutation(failpoint::IGNORE_KEYLESS_ROLLBACK, "client-go: rollback", 20),
     mutation(failpoint::BOUND_FROM_CHECKED_KEYS, "client-go: prewrite", 200),

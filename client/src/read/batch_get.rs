@@ -10,6 +10,7 @@ use nokv_proto::kvrpcpb;
 use parking_lot::Mutex;
 
 use super::get::{Point, Versioned};
+use super::scan::Pair;
 use crate::client::Client;
 use crate::error::{Error, InvalidInput, Result};
 use crate::options::ReadFrom;
@@ -20,7 +21,7 @@ use crate::txn::mutation::LocatedKey;
 /// What has been read so far.
 #[derive(Default)]
 struct Read {
-    found: BTreeMap<Bytes, Versioned>,
+    found: Vec<(Bytes, Versioned)>,
     /// Keys without an answer.
     left: Vec<Bytes>,
 }
@@ -39,6 +40,22 @@ impl Client {
         let point = Point { at: Timestamp::MAX, with_version: false };
         let Read { found, left } = self.read_batches(keys, point, &self.budget("get")).await?;
         Ok((found.into_iter().map(|(key, found)| (key, found.value)).collect(), left))
+    }
+
+    /// The values of `keys` as of `at`, and the keys that were not read because they are locked or their values are too
+    /// large for one response; both in key order. For NoKV's gateway, whose connections must not wait for each other.
+    ///
+    /// # Errors
+    /// As [`Client::get`].
+    #[doc(hidden)]
+    pub async fn batch_get_unlocked_at(&self, keys: Vec<Bytes>, at: Timestamp) -> Result<(Vec<Pair>, Vec<Bytes>)> {
+        keys.iter().try_for_each(|key| self.check_key(key))?;
+        let point = Point { at, with_version: false };
+        let Read { found, mut left } = self.read_batches(keys, point, &self.budget("batch get")).await?;
+        let mut found: Vec<Pair> = found.into_iter().map(|(key, found)| (key, found.value)).collect();
+        found.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        left.sort_unstable();
+        Ok((found, left))
     }
 
     pub(crate) async fn batch_get_points<K: AsRef<[u8]>>(
@@ -61,7 +78,7 @@ impl Client {
         let rest: Vec<_> =
             pairs.try_filter_map(async |(key, found)| Ok(found.map(|found| (key, found)))).try_collect().await?;
         found.extend(rest);
-        Ok(found)
+        Ok(found.into_iter().collect())
     }
 
     fn checked<K: AsRef<[u8]>>(&self, keys: impl IntoIterator<Item = K>) -> Result<Vec<Bytes>> {
@@ -79,15 +96,16 @@ impl Client {
 
     async fn read_batch(&self, batch: Batch<LocatedKey>, point: Point, read: &Mutex<Read>) -> Result<Step<LocatedKey>> {
         let Batch { route, items, mut budget } = batch;
-        let keys: Vec<Bytes> = items.iter().map(|key| key.user.clone()).collect();
+        let keys = || items.iter().map(|key| key.user.clone());
         let (version, need_commit_ts) = (point.at.0, point.with_version);
-        let request = kvrpcpb::BatchGetRequest { keys: keys.clone(), version, need_commit_ts, ..Default::default() };
+        let request =
+            kvrpcpb::BatchGetRequest { keys: keys().collect(), version, need_commit_ts, ..Default::default() };
         let response = match self.attempt(&route, request, &mut budget).await {
             Ok(Some(response)) => response,
             Ok(None) => return Ok(Step::Again(items, budget)),
             // One by one they fit.
             Err(Error::InvalidInput(InvalidInput::MessageTooLarge { .. })) => {
-                read.lock().left.extend(keys);
+                read.lock().left.extend(keys());
                 return Ok(Step::Done);
             }
             Err(error) => return Err(error),
@@ -95,14 +113,14 @@ impl Client {
         let Some(response) = self.admit(response).await? else { return Ok(Step::Again(items, budget)) };
         let mut read = read.lock();
         if response.error.is_some() {
-            read.left.extend(keys);
+            read.left.extend(keys());
             return Ok(Step::Done);
         }
         for pair in response.pairs {
             if pair.error.is_some() {
                 read.left.push(pair.key);
             } else {
-                read.found.insert(pair.key, point.versioned(pair.value, pair.commit_ts, &route.address)?);
+                read.found.push((pair.key, point.versioned(pair.value, pair.commit_ts, &route.address)?));
             }
         }
         Ok(Step::Done)

@@ -91,6 +91,11 @@ impl Budget {
         Self { time_max: Duration::MAX, ..Self::new() }
     }
 
+    /// The same with a lower limit of bytes.
+    pub(crate) fn at_most(self, bytes_max: usize) -> Self {
+        Self { bytes_max: bytes_max.min(self.bytes_max), ..self }
+    }
+
     /// Runs a request. Tasks that it spawns need budgets of their own.
     pub(crate) fn run<F: Future>(self, request: F) -> impl Future<Output = F::Output> {
         CURRENT.scope(Arc::new(self), request)

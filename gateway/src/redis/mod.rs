@@ -30,6 +30,7 @@ mod script;
 mod sweep;
 mod sweep_rows;
 
+pub(crate) use commands::table::COMMANDS;
 #[doc(hidden)]
 pub use connection::in_memory::InMemoryRedis;
 pub use connection::serve::serve;

@@ -113,6 +113,11 @@ pub(super) fn writes(command: &Command) -> bool {
     !command.first().is_some_and(|name| READS.split(' ').any(|read| read == name))
 }
 
+/// True for the reads of a whole database, each of which takes a snapshot of its own.
+pub(super) fn is_on_database(command: &Command) -> bool {
+    command.first().is_some_and(|name| name == "KEYS" || name == "DBSIZE")
+}
+
 /// The words of a command.
 pub(super) fn command(text: &str) -> Command {
     let word = |word| match word {

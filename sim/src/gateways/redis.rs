@@ -1,10 +1,12 @@
-//! Redis users: single commands, `MULTI`, `WATCH` and scripts, on any gateway.
+//! Redis users: single commands, pipelines of reads, `MULTI`, `WATCH` and scripts, on any gateway.
 //! Each database has its own history. Users move on to the next one when a history has many unknown outcomes.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::commands::{READ_ALL, command, writes};
+use futures_util::future::join_all;
+
+use super::commands::{READ_ALL, command, is_on_database, writes};
 use super::connection::Connection;
 use super::history::{Call, History, Outcome};
 use super::{Gateways, think};
@@ -53,6 +55,7 @@ impl Gateways {
                         self.transact(&mut connection, None, commands.collect()).await;
                     }
                     25..35 => self.watch(&mut connection, &mut random).await,
+                    35..55 => self.read_in_crowd(&connection, &mut random).await,
                     _ => drop(self.run(&mut connection, self.some_command(false, &mut random)).await),
                 }
             }
@@ -100,6 +103,29 @@ impl Gateways {
         let is_done = matches!(outcome, Outcome::Done(_));
         self.record_commands(connection.database, call, commands, outcome);
         is_done
+    }
+
+    /// Sends reads on several connections to one gateway at once, so that they share rounds. A pipeline of reads has
+    /// one snapshot, so it is recorded as one operation, which also checks its order.
+    async fn read_in_crowd(&self, beside: &Connection, random: &mut Random) {
+        let read = |random: &mut Random| {
+            let mut commands = std::iter::repeat_with(|| self.some_command(true, random));
+            commands.find(|command| !writes(command) && !is_on_database(command))
+        };
+        let mut pipelines: Vec<Vec<Command>> = Vec::new();
+        for length in [1, 1, random.between(1, 4)] {
+            pipelines.push((0..length).filter_map(|_| read(random)).collect());
+        }
+        pipelines.extend(pipelines.first().cloned());
+        let readers = pipelines.into_iter().map(async |commands| {
+            let mut connection = Connection::open(beside.host.clone());
+            if self.select(&mut connection, beside.database).await {
+                let call = self.call();
+                let outcome = self.send(&mut connection, call, &commands).await;
+                self.record_commands(connection.database, call, commands, outcome);
+            }
+        });
+        join_all(readers).await;
     }
 
     /// `FLUSHALL` is an operation on each database.

@@ -117,7 +117,7 @@ impl Connection {
             Identity::User(name, token) if !is_known && !is_for_everybody => {
                 let client = self.home.client_of(&token)?;
                 // No password was wrong: the cluster says what is.
-                let logged_in = self.home.of_token(client, (token.shown(), &name), None).await;
+                let logged_in = Box::pin(self.home.of_token(client, (token.shown(), &name), None)).await;
                 self.become_user(logged_in.map_err(shown)?.ok_or_else(wrong)?);
                 Ok(())
             }
@@ -278,7 +278,7 @@ impl Shared {
         if login.seen.lock().elapsed() < TRUSTED {
             return Ok(());
         }
-        match find(self.gateway.client(), &login.account).await {
+        match Box::pin(find(self.gateway.client(), &login.account)).await {
             Ok(found) if found == Some(login.id) => {
                 *login.seen.lock() = Instant::now();
                 Ok(())

@@ -36,9 +36,9 @@ use self::output::Output;
 use self::serve::Shared;
 use self::session::{Context, Session};
 use super::commands::table::{Action, Command, find};
-use super::exec::batcher::{CALL_BYTES_MAX, CALLS_MAX};
 use super::exec::call::Call;
 use super::exec::execute::not_executed;
+use super::exec::lanes::{CALL_BYTES_MAX, CALLS_MAX};
 use super::protocol::decode::{Request, memory_of};
 use super::protocol::reply::Reply;
 use crate::limits::Share;
@@ -217,27 +217,32 @@ impl Connection {
                 }
                 Err(refused) => self.replies.push(Some(refused)),
             },
-            Action::Waits(_) => {
-                self.flush(wire).await?;
-                match self.call(command, request).await {
-                    Ok(call) => return Ok(Some(call)),
-                    Err(refused) => self.replies.push(Some(refused)),
-                }
-            }
-            Action::Range(range) => {
-                self.flush(wire).await?;
-                let reply = match self.call(command, request).await {
-                    Ok(call) => self.run_range(range, &call).await,
-                    Err(refused) => refused,
-                };
-                self.replies.push(Some(reply));
-            }
-            Action::BarrierCommand(alone) => {
-                self.flush(wire).await?;
-                let reply = Budget::new().run(self.run_alone(alone, request)).await;
-                self.replies.push(Some(reply));
+            // In a box, so that the future of every other request stays small.
+            Action::Waits(_) | Action::Range(_) | Action::BarrierCommand(_) => {
+                return Box::pin(self.accept_behind_all(command, request, wire)).await;
             }
         }
+        Ok(None)
+    }
+
+    /// As [`Connection::accept`], for a command that runs only when all before it are done.
+    async fn accept_behind_all(
+        &mut self,
+        command: &'static Command,
+        request: Request,
+        wire: &mut Wire,
+    ) -> io::Result<Option<Call>> {
+        self.flush(wire).await?;
+        let reply = if let Action::BarrierCommand(alone) = command.action {
+            Budget::new().run(self.run_alone(alone, request)).await
+        } else {
+            match (self.call(command, request).await, command.action) {
+                (Ok(call), Action::Range(range)) => self.run_range(range, &call).await,
+                (Ok(call), _) => return Ok(Some(call)),
+                (Err(refused), _) => refused,
+            }
+        };
+        self.replies.push(Some(reply));
         Ok(None)
     }
 

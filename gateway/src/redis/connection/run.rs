@@ -40,7 +40,7 @@ impl Connection {
             }
             self.output.push(reply, self.session.protocol);
         }
-        self.replies = replies;
+        (self.calls, self.replies) = (calls, replies);
         if self.output.is_full() {
             self.send(wire).await?;
         }
@@ -55,7 +55,7 @@ impl Connection {
     /// Runs and removes the first of `calls`: `at_once` of them, which is lowered until they fit the budget.
     async fn run_some(&self, calls: &mut Vec<Call>, at_once: &mut usize) -> Vec<Reply> {
         while (*at_once).min(calls.len()) > 1 {
-            let group: Vec<Call> = calls.iter().take(*at_once).cloned().collect();
+            let group = calls.get(..*at_once).unwrap_or(calls);
             let count = group.len();
             let replies = Budget::new().run(self.shared.run(group)).await;
             if !replies.iter().all(|reply| *reply == Reply::OverBudget) {
@@ -64,7 +64,10 @@ impl Connection {
             }
             *at_once = count.div_ceil(4);
         }
-        Budget::new().run(self.shared.run(calls.drain(..calls.len().min(1)).collect())).await
+        let count = calls.len().min(1);
+        let replies = Budget::new().run(self.shared.run(calls.get(..count).unwrap_or_default())).await;
+        calls.drain(..count);
+        replies
     }
 
     pub(super) async fn run_range(&self, range: Range, call: &Call) -> Reply {

@@ -21,11 +21,13 @@ use crate::accept::{Accepted, CONNECTIONS_MAX, Protocol, accept};
 use crate::callers::Callers;
 use crate::redis::commands::cursors::Cursors;
 use crate::redis::commands::scripts::Scripts;
-use crate::redis::exec::batcher::CommandBatcher;
+use crate::redis::exec::batcher::Waiting;
 use crate::redis::exec::clock::Clock;
 use crate::redis::exec::database::Databases;
 use crate::redis::exec::key_locks::KeyLocks;
+use crate::redis::exec::lanes::Lanes;
 use crate::redis::exec::pause::KnownPause;
+use crate::redis::exec::snapshot_reads::SnapshotReads;
 use crate::redis::exec::view::Limits;
 use crate::redis::exec::waiters::Waiters;
 
@@ -44,7 +46,8 @@ pub(crate) struct Shared {
     pub(crate) limits: Limits,
     /// What each database had when it was last swept.
     pub(crate) counts: Mutex<BTreeMap<usize, Counts>>,
-    pub(crate) rounds: CommandBatcher,
+    pub(crate) rounds: Lanes<Waiting>,
+    pub(crate) snapshot_reads: SnapshotReads,
     /// Whose databases these are; `None`: nobody's.
     pub(crate) login: Option<Login>,
     /// Of all who have logged in here, by token and account.
@@ -73,7 +76,8 @@ impl Shared {
             pause: KnownPause::default(),
             waiters: Waiters::default(),
             counts: Mutex::default(),
-            rounds: CommandBatcher::default(),
+            rounds: Lanes::default(),
+            snapshot_reads: SnapshotReads::default(),
             login: None,
             logins: Callers::default(),
             clients: Callers::default(),

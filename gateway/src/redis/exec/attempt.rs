@@ -66,7 +66,12 @@ impl<'s> Attempt<'s> {
     pub(crate) async fn of_snapshot(shared: &'s Shared) -> Result<Self> {
         let snapshot = shared.gateway.client().snapshot().await?;
         shared.clock.note(snapshot.version());
-        Ok(Self::new(shared, snapshot.version(), Source::Snapshot(snapshot)))
+        Ok(Self::on_snapshot(shared, snapshot))
+    }
+
+    /// The same on a snapshot that was taken after its commands had arrived.
+    pub(crate) fn on_snapshot(shared: &'s Shared, snapshot: Snapshot) -> Self {
+        Self::new(shared, snapshot.version(), Source::Snapshot(snapshot))
     }
 
     /// One that may write.
@@ -180,10 +185,11 @@ impl<'s> Attempt<'s> {
 
     /// Runs a command, and reads what it lacks together with what those `behind` it lack.
     pub(crate) async fn run_one(&mut self, call: &Call, behind: &[Call]) -> Result<Reply> {
+        // What waits is in a box: this future is made for every command, and most find what they need.
         let run = match call.command.action {
             Action::Entries(run) | Action::Waits(run) => run,
-            Action::Range(range) => return self.run_range(range, call).await,
-            Action::Script(how) => return self.evaluate(how, call).await,
+            Action::Range(range) => return Box::pin(self.run_range(range, call)).await,
+            Action::Script(how) => return Box::pin(self.evaluate(how, call)).await,
             // These need no cluster, and are not sent here.
             Action::Session(_) | Action::BarrierCommand(_) => return Ok(Reply::error("ERR not allowed here")),
         };
@@ -197,8 +203,8 @@ impl<'s> Attempt<'s> {
             match run(&mut self.scope(call), &call.args) {
                 Ok(reply) => return Ok(reply),
                 Err(Stop::Error(text)) => return Ok(Reply::error(text)),
-                Err(Stop::Unread(unread)) => self.read_for(unread, behind).await?,
-                Err(Stop::NoGeneration) => self.renew().await?,
+                Err(Stop::Unread(unread)) => Box::pin(self.read_for(unread, behind)).await?,
+                Err(Stop::NoGeneration) => Box::pin(self.renew()).await?,
                 Err(Stop::Unopened(number)) => {
                     self.shared.databases.open(self.shared.gateway.client(), number).await?;
                 }

@@ -73,6 +73,15 @@ impl Call {
             && !(failpoint::is_on(LINDEX_WITHOUT_SNAPSHOT) && self.command.name == "lindex")
     }
 
+    /// True if it reads many elements, and its reply depends on nothing but its arguments and the snapshot.
+    pub(crate) fn shares_reply(&self) -> bool {
+        let name = self.command.name;
+        self.needs_snapshot()
+            && matches!(self.command.action, Action::Entries(_))
+            // Each client makes its own random choice, and has its own cursor.
+            && !matches!(name, "hrandfield" | "srandmember" | "zrandmember" | "hscan" | "sscan" | "zscan")
+    }
+
     /// Bytes of its arguments.
     pub(crate) fn bytes(&self) -> usize {
         self.args.iter().map(Bytes::len).sum()

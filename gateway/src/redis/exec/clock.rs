@@ -26,6 +26,11 @@ impl Clock {
         *self.drawn.lock() = Some((drawn, Instant::now()));
     }
 
+    /// The timestamp that was noted last.
+    pub(crate) fn last(&self) -> Option<Timestamp> {
+        self.drawn.lock().map(|(drawn, _)| drawn)
+    }
+
     /// The present. Asks the cluster once a second at most.
     ///
     /// # Errors

@@ -95,7 +95,7 @@ impl Databases {
         if let Some(database) = self.known(number) {
             return Ok(database);
         }
-        let database = find_or_make(client, self.directory(), number).await?;
+        let database = Box::pin(find_or_make(client, self.directory(), number)).await?;
         self.0.get(number).into_iter().for_each(|known| *known.lock() = Some(database));
         Ok(database)
     }

@@ -9,7 +9,6 @@ use futures_util::future::join_all;
 use nokv_client::{Error, InvalidInput, Result};
 
 use super::attempt::Attempt;
-use super::batcher::CommandBatcher;
 use super::call::Call;
 use super::key_locks::{KeyLocks, waited_too_long};
 use super::transact::Batch;
@@ -27,42 +26,39 @@ impl Shared {
     }
 
     /// Runs what a connection has sent, in order; a reply for each.
-    pub(crate) async fn run(self: &Arc<Self>, calls: Vec<Call>) -> Vec<Reply> {
-        let only_key = match &calls[..] {
-            [call] if !call.needs_snapshot() => call.only_key(),
-            _ => None,
-        };
-        if let Some(key) = only_key
-            && let Some(call) = calls.first()
+    pub(crate) async fn run(self: &Arc<Self>, calls: &[Call]) -> Vec<Reply> {
+        let writes = calls.iter().any(|call| call.command.writes());
+        if let [call] = calls
+            && !call.needs_snapshot()
+            && let Some(key) = call.only_key()
         {
-            match CommandBatcher::run(self, &key, call.clone()).await {
+            match self.run_in_batch(&key, call.clone()).await {
                 // It shared a budget with the commands of other connections, and may fit one of its own.
-                Reply::OverBudget => {}
+                Reply::OverBudget if writes => {}
+                Reply::OverBudget => return vec![Box::pin(self.read_alone(call.clone())).await],
                 reply => return vec![reply],
             }
         }
-        if calls.iter().all(|call| !call.command.writes()) {
-            return self.read(&calls).await.unwrap_or_else(|error| self.failed_all(&calls, &error));
-        }
-        let keys = calls.iter().flat_map(Call::keys).collect();
-        let Some(turns) = KeyLocks::take(self, keys, self.deadline()).await else {
-            return calls.iter().map(|_| waited_too_long()).collect();
-        };
-        let replies = self.run_together(&calls).await;
-        drop(turns);
-        replies
+        // In a box: a future is copied whole, also when only its smallest branch runs.
+        if writes { Box::pin(self.write(calls)).await } else { self.read_in_round(calls).await }
     }
 
-    async fn read(&self, calls: &[Call]) -> Result<Vec<Reply>> {
-        let is_one =
-            calls.iter().map(|call| call.keys().count()).sum::<usize>() <= 1 && !calls.iter().any(Call::needs_snapshot);
-        let mut attempt = if is_one { Attempt::of_newest(self).await? } else { Attempt::of_snapshot(self).await? };
-        attempt.run(calls).await
+    async fn write(self: &Arc<Self>, calls: &[Call]) -> Vec<Reply> {
+        let keys = calls.iter().flat_map(Call::keys).collect();
+        let Some(_turns) = KeyLocks::take(self, keys, self.deadline()).await else {
+            return calls.iter().map(|_| waited_too_long()).collect();
+        };
+        self.run_together(calls).await
     }
 
     /// Runs a command that reads one key.
     pub(crate) async fn read_alone(&self, call: Call) -> Reply {
-        let replies = self.read(std::slice::from_ref(&call)).await;
+        let read = async {
+            let is_one = call.keys().count() <= 1;
+            let mut attempt = if is_one { Attempt::of_newest(self).await? } else { Attempt::of_snapshot(self).await? };
+            attempt.run(std::slice::from_ref(&call)).await
+        };
+        let replies = read.await;
         replies.map_or_else(|error| self.failed(&error), |replies| replies.into_iter().next().unwrap_or_else(ended))
     }
 

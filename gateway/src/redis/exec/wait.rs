@@ -115,6 +115,6 @@ impl Shared {
     }
 
     async fn run_one_call(self: &Arc<Self>, call: Call) -> Reply {
-        Budget::new().run(self.run(vec![call])).await.pop().unwrap_or(Reply::NilArray)
+        Budget::new().run(self.run(&[call])).await.pop().unwrap_or(Reply::NilArray)
     }
 }

@@ -93,7 +93,7 @@ pub struct RunArgs {
     /// Warm-up time before measuring, in seconds.
     #[arg(long, default_value_t = 2)]
     pub warmup_seconds: u64,
-    /// Number of turns; with two targets, each turn measures both.
+    /// Number of turns; with two targets, each turn measures both, and they alternate in going first.
     #[arg(long, default_value_t = 1)]
     pub turns: usize,
     /// Skip loading the keys before the run.

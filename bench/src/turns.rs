@@ -101,6 +101,11 @@ impl Measured {
     }
 }
 
+/// The order of a turn. It alternates, since a target meets the background work of the one before it.
+fn in_order<T>(targets: &mut [T], turn: u64) -> Vec<&mut T> {
+    if turn.is_multiple_of(2) { targets.iter_mut().collect() } else { targets.iter_mut().rev().collect() }
+}
+
 /// Runs the turns and returns the figures as text.
 ///
 /// # Errors
@@ -119,11 +124,22 @@ pub async fn run(args: RunArgs) -> Result<String> {
     let mut number = 0;
     for clients in &args.clients {
         for _ in 0..args.turns {
-            for target in &mut measured {
+            for target in in_order(&mut measured, number) {
                 target.turn(&args, *clients, number).await;
             }
             number += 1;
         }
     }
     report::render(&args, &measured)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn targets_take_turns_in_going_first() {
+        let order = |turn| in_order(&mut ['a', 'b'], turn).into_iter().map(|name| *name).collect::<String>();
+        assert_eq!([0, 1, 2].map(order), ["ab", "ba", "ab"]);
+    }
 }

@@ -35,7 +35,8 @@ pub enum Workload {
     ReadModifyWrite,
     /// Lock, read and write a key in a pessimistic transaction; with `--keys 1`, all clients queue for one lock.
     LockModifyWrite,
-    /// Move an amount between two accounts, one on each side of the key `m`, in a transaction.
+    /// Move an amount between two accounts, one on each side of the key `m`, in a transaction (etcd: one Txn that
+    /// reads both, and one that writes both if their revisions are unchanged).
     Transfer,
     /// A transfer under serializable isolation; it writes all that it reads, and so needs no validation.
     SerializableTransfer,
@@ -173,6 +174,17 @@ impl Operations {
     fn value(&self, random: &mut SmallRng) -> Bytes {
         value(self.value_bytes, random)
     }
+}
+
+/// The two accounts' values after a transfer of 1. Balances are their first eight bytes, little-endian, and wrap.
+pub fn transferred([from, to]: [Option<&Bytes>; 2]) -> [Bytes; 2] {
+    [(from, 1u64.wrapping_neg()), (to, 1)].map(|(value, change)| {
+        let mut value = value.map_or_else(|| vec![0; 8], |value| value.to_vec());
+        if let Some(head) = value.first_chunk_mut::<8>() {
+            *head = u64::from_le_bytes(*head).wrapping_add(change).to_le_bytes();
+        }
+        Bytes::from(value)
+    })
 }
 
 /// A value that does not compress, so that no disk is spared.

@@ -12,6 +12,8 @@ use nokv_client::Transport;
 use crate::error::{BenchError, Result};
 use crate::workload::{Operation, Workload};
 
+/// Maximum number of retries, after a conflict, of an operation that reads what it writes, as its user would retry it.
+const RETRIES_MAX: u32 = 10;
 /// Requests in flight during the loading phase …
 const LOAD_REQUESTS_MAX: usize = 64;
 /// … and their bytes, about: no disk should need seconds for them.
@@ -47,8 +49,12 @@ pub trait Target: Send + Sync {
 
 /// Maximum number of these pairs in flight at once.
 fn load_concurrency(pairs: &[(Bytes, Bytes)]) -> usize {
-    let largest = pairs.iter().map(|(key, value)| key.len() + value.len()).max().unwrap_or(0).max(1);
-    (LOAD_BYTES_MAX / largest).clamp(1, LOAD_REQUESTS_MAX)
+    (LOAD_BYTES_MAX / largest_pair_bytes(pairs)).clamp(1, LOAD_REQUESTS_MAX)
+}
+
+/// At least 1.
+fn largest_pair_bytes(pairs: &[(Bytes, Bytes)]) -> usize {
+    pairs.iter().map(|(key, value)| key.len() + value.len()).max().unwrap_or(0).max(1)
 }
 
 /// Connects to the target `name`, with so many connections to each server.

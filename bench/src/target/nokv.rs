@@ -12,12 +12,9 @@ use nokv_client::{
     Tls, TlsError, Token, Topology, Transport, saved_text,
 };
 
-use super::{Outcome, Target, load_concurrency};
+use super::{Outcome, RETRIES_MAX, Target, load_concurrency};
 use crate::error::{BenchError, Result};
-use crate::workload::{Operation, Workload};
-
-/// Maximum number of retries, after a conflict, of an operation that reads what it writes, as its user would retry it.
-const RETRIES_MAX: u32 = 10;
+use crate::workload::{Operation, Workload, transferred};
 
 /// A cluster behind our client.
 pub(super) struct Nokv {
@@ -111,7 +108,6 @@ impl Nokv {
         if mutations.is_empty() { Ok(()) } else { self.client.write_together(mutations).await.map(drop) }
     }
 
-    /// Balances are the first eight bytes of the values, little-endian, and wrap.
     async fn transfer(
         &self,
         from: &Bytes,
@@ -122,11 +118,7 @@ impl Nokv {
         let mut transaction = self.client.with_isolation(isolation).begin().await?;
         let keys: Vec<&Bytes> = [from, to].into_iter().chain(checked).collect();
         let values = transaction.batch_get(keys).await?;
-        for (key, change) in [(from, 1u64.wrapping_neg()), (to, 1)] {
-            let mut value = values.get(key).map_or_else(|| vec![0; 8], |value| value.to_vec());
-            if let Some(head) = value.first_chunk_mut::<8>() {
-                *head = u64::from_le_bytes(*head).wrapping_add(change).to_le_bytes();
-            }
+        for (key, value) in [from, to].into_iter().zip(transferred([values.get(from), values.get(to)])) {
             transaction.put(key, value)?;
         }
         transaction.commit().await.map(drop)

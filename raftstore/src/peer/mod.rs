@@ -2,7 +2,7 @@
 //! takes what arrived and the time, and `collect` and `persisted` return what is to be written, sent and applied.
 //!
 //! Its parts own their rules: `proposals`, `reads`, `apply_progress`, `written_state` (the hard state on disk),
-//! `election_timer`, `senders`, `incoming_snapshot`.
+//! `election_timer`, `senders`, `incoming_snapshot`, `round_trip`.
 //!
 //! Behaviours: `step` (messages in), `propose`, `read`, `tick`, `observe` (role or leader changed), `ready` (effects
 //! out), `applied`, `split`, `transfer`, `snapshot`, `members`, `heard`, `progress`, `destroy`, `safe_point`,
@@ -34,6 +34,7 @@ mod reads;
 mod ready;
 mod rollback_merge;
 mod room;
+mod round_trip;
 mod safe_point;
 mod senders;
 mod snapshot;
@@ -86,6 +87,7 @@ pub struct Peer {
     delegate: Arc<ReadDelegate>,
     lease: Lease,
     proposals: Proposals,
+    round_trip: round_trip::RoundTrip,
     reads: Reads,
     apply: ApplyProgress,
     delayed: delayed_apply::DelayedApply,
@@ -176,6 +178,7 @@ impl Peer {
             delegate,
             lease: Lease::default(),
             proposals: Proposals::default(),
+            round_trip: round_trip::RoundTrip::default(),
             reads: Reads::default(),
             delayed: delayed_apply::DelayedApply::default(),
             senders: Senders::default(),

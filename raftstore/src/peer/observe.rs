@@ -66,6 +66,7 @@ impl Peer {
         self.proposals.abandon(&not_leader);
         self.reads.refuse(&not_leader);
         self.forget_kept();
+        self.round_trip = super::round_trip::RoundTrip::default();
         self.abandon_merge();
     }
 }

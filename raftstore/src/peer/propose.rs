@@ -61,7 +61,7 @@ impl Peer {
     /// one entry: to commit many small ones costs every replica a write, a sync and a message each.
     fn is_pipeline_full(&self) -> bool {
         let log = &self.raw.raft.raft_log;
-        self.leads() && log.last_index() - log.committed >= self.config.entries_under_way_max
+        self.leads() && log.last_index() - log.committed >= self.round_trip.entries_max(&self.config)
     }
 
     /// Whether proposals wait that need not wait any longer.
@@ -83,7 +83,9 @@ impl Peer {
         while let Some((data, waiters)) = self.proposals.next_entry(self.config.entry_bytes_target) {
             self.propose_entry(data, waiters);
         }
-        self.lease.appended(self.raw.raft.raft_log.last_index(), now);
+        let last = self.raw.raft.raft_log.last_index();
+        self.lease.appended(last, now);
+        self.round_trip.appended(last, now);
     }
 
     fn propose_entry(&mut self, data: Vec<u8>, waiters: Vec<Waiter>) {

@@ -79,6 +79,7 @@ impl Peer {
         batch.apply.extend(self.apply_task(light.take_committed_entries()));
         if self.leads() {
             self.lease.committed(self.raw.raft.raft_log.committed, self.config.lease());
+            self.round_trip.committed(self.raw.raft.raft_log.committed, self.now);
         }
         self.publish_lease();
         self.publish_pipeline_full();

@@ -1,5 +1,6 @@
 //! A region has more to send than the network takes in one message, or on one link. Its writes must go through all the
-//! same, and without much that is sent for nothing.
+//! same, and without much that is sent for nothing. Over a long
+//! round trip, they must not wait for each other.
 
 use std::time::Duration;
 
@@ -31,4 +32,31 @@ fn no_message_is_larger_than_the_network_takes() {
 fn what_a_link_refuses_leaves_little_by_little() {
     let refused = write_much(MemoryOptions { queue_messages_max: 8, ..MemoryOptions::default() });
     assert!((1..2_000).contains(&refused), "{refused} messages were refused");
+}
+
+/// The writes that 48 clients complete in half a second of virtual time, with a round trip of 2 ms between stores. A
+/// client writes again within 0.1 to 0.6 ms of its response.
+fn writes_over_distance(round_trip_per_entry: Duration) -> usize {
+    let mut cluster =
+        Cluster::new(3, &[], Config { entries_under_way_max: 1, round_trip_per_entry, ..Config::default() });
+    let leader = cluster.elect(1);
+    let mut clients: Vec<_> = (0..48u8).map(|key| (key, cluster.node(leader).put(1, &[key], b"value"))).collect();
+    let mut done = 0;
+    for turn in (0..6).cycle().take(5_000) {
+        cluster.run(Duration::from_micros(100));
+        for (key, write) in clients.iter_mut().filter(|(key, _)| key % 6 == turn) {
+            if let Some(outcome) = write.try_recv().expect("every write is answered") {
+                assert_eq!(outcome, Ok(()));
+                *write = cluster.node(leader).put(1, &[*key], b"value");
+                done += 1;
+            }
+        }
+    }
+    done
+}
+
+#[test]
+fn entries_in_flight_follow_the_round_trip() {
+    let [fixed, following] = [Duration::ZERO, Duration::from_micros(250)].map(writes_over_distance);
+    assert!(following * 10 > fixed * 12, "{following} writes against {fixed}");
 }

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Measures three nodes of ours beside three of etcd's, on this machine, with the defaults of both, and writes a report.
-# Both acknowledge a write once a quorum has synced it. Each row starts both clusters on empty directories and loads
-# them in turns, never at once. What the machine itself can do is measured first, its disk and a bare echo before each
-# row again.
+# Measures a release build beside etcd, Kvrocks and an earlier build, on this machine, and writes a report with a chart.
+# All acknowledge a write once it is synced, clusters once a quorum has synced it. Each row starts both of its sides on
+# empty directories and loads them in turns, never at once; they take turns in going first. What the machine itself can
+# do is measured first, and its disk before each row again.
 set -euo pipefail
 
 # A shell that starts this in the background makes it ignore SIGINT, which bash could then never catch.
@@ -10,149 +10,268 @@ if [[ -n $(trap -p INT) && -z ${NOKV_SIGNALS_RESET:-} ]]; then
   NOKV_SIGNALS_RESET=1 exec env --default-signal=INT "${BASH_SOURCE[0]}" "$@"
 fi
 
-# A row: its name; our target's kind and operation; clients; etcd's operation; what is compared (throughput, or p50);
-# the least ratio to etcd's that will do and the one aimed at (of latencies, the largest).
-readonly ROWS=(
-  "raw-put-64         nokv-unary  raw-put   64   raw-put  throughput  2    3"
-  "raw-put-256        nokv-unary  raw-put   256  raw-put  throughput  2    3"
-  "raw-put-64-stream  nokv        raw-put   64   raw-put  throughput  3.5  6"
-  "raw-get-64         nokv-unary  raw-get   64   raw-get  throughput  1.5  1.9"
-  "raw-get-64-stream  nokv        raw-get   64   raw-get  throughput  3    6"
-  "get-at-64          nokv-unary  get-at    64   raw-get  throughput  1.5  1.9"
-  "get-at-64-stream   nokv        get-at    64   raw-get  throughput  3    6"
-  "txn-put-64         nokv        txn-put   64   raw-put  throughput  1    2"
-  "transfer-64        nokv        transfer  64   raw-put  throughput  0.5  1"
-  "raw-put-1          nokv-unary  raw-put   1    raw-put  p50         1    0.6"
+# A row: its name; what is compared (throughput, p50, p99, cpu); the ratio that will do and the one aimed at, or - if
+# there is none; the function row_… that measures it, and its arguments.
+readonly TABLE=(
+  "hot-put            throughput  1    3    etcd       nokv txn-put raw-put 0 --keys 1"
+  "hot-put-processes  throughput  1    3    processes  4"
+  "zipfian            p99         1    0.4  etcd       nokv ycsb-a ycsb-a 0 --distribution zipfian"
+  "hot-lock           throughput  1.5  3    baseline   lock-modify-write 0 1"
+  "transfer-64        throughput  1    1.5  etcd       nokv transfer raw-put 0"
+  "transfer-vs-txn    throughput  -    -    etcd       nokv transfer transfer 0"
+  "redis-get          throughput  1    1.5  kvrocks    get"
+  "redis-lrange       throughput  1    1.5  kvrocks    lrange"
+  "queue-pop          cpu         1.5  1    queue"
+  "raw-put-64-stream  throughput  4    6    etcd       nokv raw-put raw-put 0"
+  "get-64             throughput  3.5  6    etcd       nokv get raw-get 0"
+  "txn-put-64         throughput  2.5  4    etcd       nokv txn-put raw-put 0"
+  "txn-put-2ms        throughput  -    -    etcd       nokv txn-put raw-put 2"
+)
+# These run only if they are named.
+readonly FURTHER_ROWS=(
+  "raw-put-64         throughput  2    3    etcd       nokv-unary raw-put raw-put 0"
+  "raw-put-256        throughput  2    3    etcd       nokv-unary raw-put raw-put 0 --clients 256"
+  "raw-get-64         throughput  1.5  1.9  etcd       nokv-unary raw-get raw-get 0"
+  "raw-get-64-stream  throughput  3    6    etcd       nokv raw-get raw-get 0"
+  "get-at-64          throughput  1.5  1.9  etcd       nokv-unary get-at raw-get 0"
+  "get-at-64-stream   throughput  3    6    etcd       nokv get-at raw-get 0"
+  "raw-put-1          p50         1    0.6  etcd       nokv-unary raw-put raw-put 0 --clients 1"
+  "txn-put-2ms-builds throughput  -    -    baseline   txn-put 2"
 )
 readonly QUICK_ROWS=raw-put-64,raw-get-64,txn-put-64
 
 usage() {
-  cat <<'END_OF_USAGE'
+  cat <<END_OF_USAGE
 Usage: scripts/bench/vs_etcd.sh [--quick] [--rows NAME,…] [--turns N] [--seconds N] [--keys N] [--etcd leader|all]
-                                [--out DIR]
-  --quick         a few rows, one turn of 3 s each, 10,000 keys: a smoke test, not a measurement
-  --rows NAME,…   run only these rows
-  --turns N       turns per row (default: 3); the median is reported
-  --seconds N     duration of a turn (default: 10)
-  --keys N        number of keys (default: 100000)
-  --etcd WHICH    send requests to etcd's leader only (fastest), or to all members in turn (default: leader)
-  --out DIR       output directory, new or empty (default: a new one under artifacts/bench)
-Environment: NOKV_BIN=FILE measures that binary instead of building one; ETCD_BIN_DIR=DIR has etcd and etcdctl.
+                                [--baseline FILE] [--out DIR]
+  --quick          a few rows, one turn of 3 s each, 10,000 keys: a smoke test, not a measurement
+  --rows NAME,…    run only these rows
+  --turns N        turns per row (default: 3); the median is reported
+  --seconds N      duration of a turn (default: 10)
+  --keys N         number of keys, and of jobs that have passed through the longer queue (default: 100000)
+  --etcd WHICH     send requests to etcd's leader only (fastest), or to all members in turn (default: leader)
+  --baseline FILE  an earlier build of nokv, for the rows that compare two builds
+  --out DIR        output directory, new or empty (default: a new one under artifacts/bench)
+Environment: NOKV_BIN=FILE measures that binary instead of building one. ETCD_BIN_DIR=DIR has etcd, which is otherwise
+built with Go. KVROCKS_BIN=FILE is Kvrocks, which is otherwise installed with micromamba, mamba or conda.
+$(fold -s -w 120 <<<"Rows: ${TABLE[*]%% *}")
+$(fold -s -w 120 <<<"Only if named: ${FURTHER_ROWS[*]%% *}")
 END_OF_USAGE
 }
 
 ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
-ONLY="" TURNS="" TURN_SECONDS="" KEYS="" LIMIT_SECONDS=3 ETCD_ASKED=leader WORKDIR="" BENCH_PID="" QUICK=0
+ONLY="" TURNS="" TURN_SECONDS="" KEYS="" ETCD_ASKED=leader BASELINE="" WORKDIR="" QUICK=0
 # shellcheck source=scripts/lib/scenario.sh
 source "$ROOT/scripts/lib/scenario.sh"
 scenario_arguments --rows ONLY --turns TURNS --seconds TURN_SECONDS --keys KEYS --etcd ETCD_ASKED --out WORKDIR \
-  --quick QUICK=1 -- "$@"
+  --baseline BASELINE --quick QUICK=1 -- "$@"
 if ((QUICK)); then
-  ONLY=${ONLY:-$QUICK_ROWS} TURNS=${TURNS:-1} TURN_SECONDS=${TURN_SECONDS:-3} KEYS=${KEYS:-10000} LIMIT_SECONDS=1
+  ONLY=${ONLY:-$QUICK_ROWS} TURNS=${TURNS:-1} TURN_SECONDS=${TURN_SECONDS:-3} KEYS=${KEYS:-10000}
 fi
 TURNS=${TURNS:-3} TURN_SECONDS=${TURN_SECONDS:-10} KEYS=${KEYS:-100000}
 [[ $ETCD_ASKED == leader || $ETCD_ASKED == all ]] || scenario_refuse "--etcd must be leader or all"
-scenario_workdir bench
-mkdir "$WORKDIR/rows"
-CONFIG="$WORKDIR/topology.json"
-readonly ROOT ONLY TURNS TURN_SECONDS KEYS LIMIT_SECONDS ETCD_ASKED WORKDIR CONFIG
-readonly WARMUP_SECONDS=2 VALUE_BYTES=256
+[[ $TURNS,$TURN_SECONDS,$KEYS, =~ ^([1-9][0-9]*,){3}$ ]] ||
+  scenario_refuse "--turns, --seconds and --keys must be positive numbers"
+[[ -z $BASELINE || (-f $BASELINE && -x $BASELINE) ]] || scenario_refuse "--baseline: $BASELINE is not a program"
+readonly ROOT ONLY TURNS TURN_SECONDS KEYS ETCD_ASKED BASELINE CLIENTS=64 VALUE_BYTES=256
+readonly WARMUP_SECONDS=$((TURN_SECONDS < 10 ? 1 : 2)) LIMIT_SECONDS=$((TURN_SECONDS < 10 ? 1 : 3))
 # shellcheck source=scripts/lib/nodes.sh
 source "$ROOT/scripts/lib/nodes.sh"
 # shellcheck source=scripts/lib/build.sh
 source "$ROOT/scripts/lib/build.sh"
 # shellcheck source=scripts/lib/etcd.sh
 source "$ROOT/scripts/lib/etcd.sh"
+# shellcheck source=scripts/lib/kvrocks.sh
+source "$ROOT/scripts/lib/kvrocks.sh"
+# shellcheck source=scripts/lib/bench_servers.sh
+source "$ROOT/scripts/lib/bench_servers.sh"
 
-
-# `nokv bench …` into a file, in the background of this script, so that a signal is acted on at once.
-bench() {
-  local out=$1 status=0
-  shift
-  "$NOKV" bench "$@" >"$out" 9>&- &
-  BENCH_PID=$!
-  wait "$BENCH_PID" || status=$?
-  BENCH_PID=""
-  return "$status"
-}
-
-wanted() { [[ -z $ONLY || ",$ONLY," == *",$1,"* ]]; }
+CHOSEN=() RUNNING=() KVROCKS="" ETCD_NAME=""
+ROW=""     # the files of the row that is being measured begin with this
+AGAINST="" # what that row compares with
 
 # Refuses names of rows that there are not: a typo must not look like a fast run.
-check_rows() {
-  local name row known=" "
-  for row in "${ROWS[@]}"; do
-    known+="${row%% *} "
-  done
+choose_rows() {
+  local name row known=" ${TABLE[*]%% *} ${FURTHER_ROWS[*]%% *} "
   for name in ${ONLY//,/ }; do
-    [[ $known == *" $name "* ]] || { echo "vs_etcd: unknown row $name; expected one of:$known" >&2 && exit 2; }
+    [[ $known == *" $name "* ]] || scenario_refuse "unknown row $name; expected one of:$known"
+  done
+  [[ -n $ONLY ]] || CHOSEN=("${TABLE[@]}")
+  for row in "${TABLE[@]}" "${FURTHER_ROWS[@]}"; do
+    [[ ",$ONLY," != *",${row%% *},"* ]] || CHOSEN+=("$row")
   done
 }
 
-measure_limits() {
-  say "baseline of this machine"
-  bench "$WORKDIR/limits.json" limits --json --dir "$WORKDIR" --seconds "$LIMIT_SECONDS" --value-bytes "$VALUE_BYTES"
+# Fetches what the rows need. A row that lacks something is left out and listed in the report, unless it was named.
+prepare_rows() {
+  local row name kind lacks possible=()
+  for row in "${CHOSEN[@]}"; do
+    read -r name _ _ _ kind _ <<<"$row"
+    lacks=""
+    case $kind in
+      etcd | processes) etcd_fetch && ETCD_NAME=$("$ETCD_DIR/etcd" --version | sed -n 's/ Version://p;q') ;;
+      baseline) [[ -n $BASELINE ]] || lacks="an earlier build: pass --baseline FILE" ;;
+      kvrocks)
+        KVROCKS=$(kvrocks_fetch) || lacks="Kvrocks: install micromamba, or set KVROCKS_BIN=FILE"
+        command -v redis-benchmark >/dev/null || lacks="redis-benchmark: install redis-tools"
+        ;;
+    esac
+    [[ $kind != etcd && $kind != processes || -n $ETCD_NAME ]] || exit 1
+    [[ -n $lacks ]] || { possible+=("$row") && continue; }
+    [[ -z $ONLY ]] || scenario_refuse "$name needs $lacks"
+    echo "$name needs $lacks" | tee -a "$WORKDIR/skipped.txt" >&2
+  done
+  CHOSEN=("${possible[@]}")
 }
 
-# Both clusters, on empty directories.
-start_clusters() {
-  nodes_start_all >"$WORKDIR/logs/regions" || { cat "$WORKDIR/logs/regions" >&2 && return 1; }
-  etcd_start
+# begin FILE COMMAND…: runs it in the background of this script, so that a signal is acted on at once.
+begin() {
+  "${@:2}" >"$1" &
+  RUNNING+=("$!")
 }
 
-stop_clusters() {
-  etcd_stop
-  nodes_stop_all
-  rm -rf "$WORKDIR"/store-* "$WORKDIR/tso"
+await_all() {
+  while ((${#RUNNING[@]} > 0)); do
+    wait "${RUNNING[0]}"
+    RUNNING=("${RUNNING[@]:1}")
+  done
+}
+
+run() { begin "$@" && await_all; }
+
+# in_turns FUNCTION ARGUMENT…: calls it for each turn with a side, the beginning of its files' names, and the arguments.
+in_turns() {
+  local turn side sides
+  for ((turn = 0; turn < TURNS; turn++)); do
+    ((turn % 2)) && sides=(other ours) || sides=(ours other)
+    for side in "${sides[@]}"; do
+      "$1" "$side" "$ROW.$side.$turn" "${@:2}"
+      await_all
+    done
+  done
+}
+
+readonly BENCH_FLAGS=(--json --seconds "$TURN_SECONDS" --warmup-seconds "$WARMUP_SECONDS" --value-bytes "$VALUE_BYTES")
+
+# row_etcd TARGET WORKLOAD ETCD_WORKLOAD ROUND_TRIP_MS [FLAG…]
+row_etcd() {
+  local flags=("${@:5}") region
+  AGAINST="$ETCD_NAME, $3"
+  [[ ${flags[0]:-} == --keys ]] || flags+=(--keys "$KEYS")
+  if [[ $2 == transfer ]]; then
+    # Its accounts are on both sides of m, in regions that are small enough to be merged again.
+    servers_nokv ours "$NOKV" "$4" --region-min-mib 0
+    region=$(awk '$1 ~ /^[0-9]+$/ { print $1; exit }' "$WORKDIR/logs/ours.regions")
+    "$NOKV" region split --addr "${SERVER_ADDRESS[ours]}" "$region" m >"$WORKDIR/logs/ours.split"
+  else
+    servers_nokv ours "$NOKV" "$4"
+  fi
+  servers_etcd other "$ETCD_DIR/etcd" "$4" "$ETCD_ASKED"
+  run "$ROW.json" "$NOKV" bench run "${BENCH_FLAGS[@]}" --html "$ROW.html" --turns "$TURNS" "${flags[@]}" \
+    --target "$1:${SERVER_ADDRESS[ours]}" --workload "$2" --pids "${SERVER_PIDS[ours]}" \
+    --vs "etcd:${SERVER_ADDRESS[other]}" --vs-workload "$3" --vs-pids "${SERVER_PIDS[other]}"
+}
+
+# row_processes COUNT: puts of one key, by clients that are divided among so many processes.
+row_processes() {
+  AGAINST="$ETCD_NAME, raw-put"
+  servers_nokv ours "$NOKV" 0
+  servers_etcd other "$ETCD_DIR/etcd" 0 "$ETCD_ASKED"
+  in_turns turn_of_processes "$1"
+}
+
+turn_of_processes() {
+  local process kind=nokv
+  [[ $1 == ours ]] || kind=etcd
+  for ((process = 1; process <= $3; process++)); do
+    begin "$2.$process.json" "$NOKV" bench run "${BENCH_FLAGS[@]}" --target "$kind:${SERVER_ADDRESS[$1]}" --no-load \
+      --workload txn-put --keys 1 --clients $((CLIENTS / $3)) --seed "$process" --pids "${SERVER_PIDS[$1]}"
+  done
+}
+
+# row_baseline WORKLOAD ROUND_TRIP_MS [KEYS]: each build is loaded by its own client. Keys are created by the workload.
+row_baseline() {
+  AGAINST="baseline, $("$BASELINE" --version)"
+  servers_nokv ours "$NOKV" "$2"
+  servers_nokv other "$BASELINE" "$2"
+  in_turns turn_of_build "$1" "${3:-$KEYS}"
+}
+
+turn_of_build() {
+  local program=$NOKV
+  [[ $1 == ours ]] || program=$BASELINE
+  begin "$2.1.json" "$program" bench run "${BENCH_FLAGS[@]}" --target "nokv:${SERVER_ADDRESS[$1]}" --no-load \
+    --workload "$3" --keys "$4" --pids "${SERVER_PIDS[$1]}"
+}
+
+readonly REDIS=(python3 -B "$NODES_LIB/bench_redis.py")
+
+# row_kvrocks WORKLOAD
+row_kvrocks() {
+  local side
+  AGAINST=$("$KVROCKS" --version | sed 's/^[^0-9]*\([0-9.]*\).*/Kvrocks \1/')
+  servers_gateway ours "$NOKV"
+  servers_kvrocks other "$KVROCKS"
+  for side in ours other; do
+    run /dev/null "${REDIS[@]}" load "$1" "${SERVER_ADDRESS[$side]}" "$KEYS"
+  done
+  in_turns turn_of_redis "$1" "$KEYS" "$KEYS"
+}
+
+# Two nodes, each with a queue. A tenth as many jobs have passed through the other's.
+row_queue() {
+  local fewer=$((KEYS / 10))
+  AGAINST="itself after $fewer jobs"
+  servers_gateway ours "$NOKV"
+  servers_gateway other "$NOKV"
+  begin /dev/null "${REDIS[@]}" load queue "${SERVER_ADDRESS[ours]}" "$KEYS"
+  run /dev/null "${REDIS[@]}" load queue "${SERVER_ADDRESS[other]}" "$fewer"
+  in_turns turn_of_redis queue "$KEYS" "$fewer"
+}
+
+turn_of_redis() {
+  local size=$4
+  [[ $1 == ours ]] || size=$5
+  begin "$2.1.json" "${REDIS[@]}" turn "$3" "${SERVER_ADDRESS[$1]}" "$size" "${SERVER_PIDS[$1]}" "$TURN_SECONDS"
 }
 
 measure_row() {
-  local name kind operation clients etcd_operation etcd ours_pids etcd_pids
-  read -r name kind operation clients etcd_operation _ <<<"$1"
-  wanted "$name" || return 0
-  say "$name"
-  bench "$WORKDIR/rows/$name.limits.json" limits --json --dir "$WORKDIR" --only disk,unary --clients "$clients" \
-    --seconds "$LIMIT_SECONDS" --value-bytes "$VALUE_BYTES"
-  start_clusters
-  etcd=$ETCD_LEADER
-  [[ $ETCD_ASKED == leader ]] || etcd=$ETCD_ENDPOINTS
-  ours_pids=$(IFS=, && printf '%s' "${NODE_PID[*]}")
-  etcd_pids=$(IFS=, && printf '%s' "${ETCD_PIDS[*]}")
-  bench "$WORKDIR/rows/$name.json" run --json --html "$WORKDIR/rows/$name.html" \
-    --target "$kind:$CONFIG" --workload "$operation" --pids "$ours_pids" \
-    --vs "etcd:$etcd" --vs-workload "$etcd_operation" --vs-pids "$etcd_pids" \
-    --clients "$clients" --turns "$TURNS" --seconds "$TURN_SECONDS" --warmup-seconds "$WARMUP_SECONDS" \
-    --keys "$KEYS" --value-bytes "$VALUE_BYTES"
-  stop_clusters
-  printf '%s\n' "$1" >>"$WORKDIR/rows.txt"
-  python3 -B "$NODES_LIB/bench_report.py" row "$WORKDIR" "$name"
-}
-
-report() {
-  say "report"
-  python3 -B "$NODES_LIB/bench_report.py" report "$WORKDIR" "etcd $ETCD_VERSION ($ETCD_ASKED)" \
-    "$("$NOKV" --version)" "$KEYS keys, $VALUE_BYTES-byte values, $TURNS turns of $TURN_SECONDS s"
+  local words
+  read -ra words <<<"$1"
+  ROW=$WORKDIR/rows/${words[0]}
+  say "${words[0]}"
+  run "$ROW.limits.json" "$NOKV" bench limits --json --dir "$WORKDIR" --only disk --seconds 1
+  "row_${words[4]}" "${words[@]:5}"
+  servers_stop
+  echo "${words[*]:0:4} $AGAINST" >>"$WORKDIR/rows.txt"
+  python3 -B "$NODES_LIB/bench_report.py" row "$WORKDIR" "${words[0]}"
 }
 
 # Stops everything; the rows that were measured before a failure or a Ctrl+C are reported all the same.
 finish() {
-  local status=$?
+  local status=$? conditions="$KEYS keys; medians of $TURNS turns of $TURN_SECONDS s; etcd's clients use: $ETCD_ASKED"
   trap '' INT TERM HUP
-  [[ -z $BENCH_PID ]] || kill -TERM "$BENCH_PID" 2>/dev/null || true
-  stop_clusters
-  rm -rf "$WORKDIR"/.tmp*  # what an interrupted measurement of the disk leaves
-  [[ ! -s $WORKDIR/rows.txt ]] || report
+  ((${#RUNNING[@]} == 0)) || kill -TERM "${RUNNING[@]}" 2>/dev/null || true
+  servers_stop || status=1
+  rm -rf "$WORKDIR"/.tmp* # what an interrupted measurement of the disk leaves
+  if [[ -s $WORKDIR/rows.txt ]]; then
+    say "report"
+    python3 -B "$NODES_LIB/bench_report.py" report "$WORKDIR" "$("$NOKV" --version)" "$conditions"
+  fi
   ((status == 0)) || nodes_say "vs_etcd: did not finish (status $status); partial results: $WORKDIR"
+  exit "$status"
 }
 
+choose_rows
+scenario_workdir bench
+mkdir "$WORKDIR/rows" "$WORKDIR/logs"
+prepare_rows
+NOKV=$(build_nokv release)
+panics_watch "$WORKDIR/logs"
 trap 'exit 130' INT TERM HUP
 trap finish EXIT
-check_rows
-NOKV=$(build_nokv release)
-etcd_fetch
-python3 -B "$NODES_LIB/topology.py" free-ports "$ROOT/raft_config.example.json" >"$CONFIG"
-nodes_open
-measure_limits
-for row in "${ROWS[@]}"; do
+say "limits of this machine"
+run "$WORKDIR/limits.json" "$NOKV" bench limits --json --dir "$WORKDIR" --seconds "$LIMIT_SECONDS"
+for row in "${CHOSEN[@]}"; do
   measure_row "$row"
 done

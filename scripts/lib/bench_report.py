@@ -1,120 +1,191 @@
-#!/usr/bin/env python3
-"""Shows what bench/vs_etcd.sh measured: one line for a row, or the whole report as report.md and report.json.
+"""Shows what bench/vs_etcd.sh measured: one line for a row, or the whole run as report.md, report.json and report.svg.
 
   bench_report.py row FOLDER NAME
-  bench_report.py report FOLDER PEER OURS CONDITIONS
+  bench_report.py report FOLDER OURS CONDITIONS
 
-FOLDER holds rows.txt (the rows of the script, as it writes them), rows/NAME.json (nokv bench run --json),
-rows/NAME.limits.json (the disk and a bare echo, right before the row), and limits.json (nokv bench limits --json).
+FOLDER holds rows.txt (name, measure, floor, aim, what the row compares with), skipped.txt, limits.json (nokv bench
+limits --json) and rows/. There, NAME.limits.json has the disk right before the row. NAME.json is the output of nokv
+bench run --json for both sides; else NAME.SIDE.TURN.PROCESS.json is that of one process in one turn.
 """
 
 import json
+import math
+import statistics
 import sys
+from dataclasses import asdict, dataclass
+from html import escape
 from pathlib import Path
+from typing import Any
 
-FIELDS = ("name", "kind", "operation", "clients", "etcd_operation", "measure", "floor", "aim")
-# What p99 must be and is hoped to be at this many clients, as a share of etcd's.
-P99_CLIENTS, P99_FLOOR, P99_AIM = 64, 1.0, 0.5
-
-
-def main(command, folder, *rest):
-    folder = Path(folder)
-    rows = [read_row(folder, line) for line in (folder / "rows.txt").read_text(encoding="utf-8").splitlines()]
-    if command == "row":
-        print(one_line(next(row for row in rows if row["name"] == rest[0])))
-        return 0
-    if command == "report":
-        limits = read_limits(folder / "limits.json")
-        report = {"peer": rest[0], "ours": rest[1], "conditions": rest[2], "limits": limits, "rows": rows}
-        (folder / "report.json").write_text(json.dumps(report, indent=2) + "\n", encoding="utf-8")
-        text = markdown(report)
-        (folder / "report.md").write_text(text, encoding="utf-8")
-        print(text)
-        print(f"report: {folder}/report.md, report.json; a page for each row: {folder}/rows/*.html")
-        return 0
-    raise SystemExit(__doc__)
+SIDES = ("ours", "other")
+# What is compared -> its field and its unit. Of all but the first, less is better.
+MEASURES = {
+    "throughput": ("per_second", "/s"),
+    "p50": ("p50_us", " µs p50"),
+    "p99": ("p99_us", " µs p99"),
+    "cpu": ("servers_cpu_us", " µs CPU"),
+}
+MISSED = "BELOW THE FLOOR"
+Figures = dict[str, Any]
 
 
-def read_row(folder, line):
-    """A row of the script with its figures; timelines stay in the row's own file."""
-    row = dict(zip(FIELDS, line.split()))
-    row.update(clients=int(row["clients"]), floor=float(row["floor"]), aim=float(row["aim"]))
-    measured = json.loads((folder / "rows" / f"{row['name']}.json").read_text(encoding="utf-8"))
-    limits = {limit["name"]: limit for limit in read_limits(folder / "rows" / f"{row['name']}.limits.json")}
-    disk = limits["fdatasync after an append"]
-    for side, figures in zip(("ours", "etcd"), measured["targets"]):
-        row[side] = {key: value for key, value in figures.items() if key not in ("timeline", "percentiles")}
-    row["ratio"] = measured["ratios"][0]
-    row["fdatasync_per_second"], row["load_average"] = disk["per_second"], disk["load_average"]
-    echo = limits[f"tonic unary echo, {row['clients']} clients"]
-    row["share_of_echo"] = row["ours"]["per_second"] / echo["per_second"]
-    row["verdict"] = verdict(row)
-    return row
+@dataclass
+class Row:
+    name: str
+    measure: str
+    floor: float | None
+    aim: float | None
+    against: str
+    ours: Figures
+    other: Figures
+    disk: Figures
+
+    def ratio(self) -> float:
+        ours, other = (float(side[MEASURES[self.measure][0]]) for side in (self.ours, self.other))
+        return ours / other if other else math.nan
+
+    def gain(self, ratio: float) -> float:
+        """A ratio, turned so that more is better."""
+        return ratio if self.measure == "throughput" else 1 / ratio if ratio else math.nan
+
+    def verdict(self) -> str:
+        """Failed operations are not timed, so a row with errors has no verdict."""
+        if errors := self.ours["errors"] + self.other["errors"]:
+            return f"{errors} ERRORS"
+        if self.floor is None or self.aim is None:
+            return "-"
+        gain = self.gain(self.ratio())
+        return "aim" if gain >= self.gain(self.aim) else "floor" if gain >= self.gain(self.floor) else MISSED
+
+    def shown(self, side: Figures) -> str:
+        field, unit = MEASURES[self.measure]
+        return f"{side[field]:,.0f}{unit}"
 
 
-def verdict(row):
-    """Where the row stands between its floor and its aim."""
-    ratio, floor, aim = row["ratio"][row["measure"]], row["floor"], row["aim"]
-    if row["measure"] != "throughput":  # of latencies, less is better
-        ratio, floor, aim = -ratio, -floor, -aim
-    return "aim" if ratio >= aim else "floor" if ratio >= floor else "BELOW THE FLOOR"
+def read_json(path: Path) -> Any:
+    return json.loads(path.read_text(encoding="utf-8"))
 
 
-def p99_verdict(row):
-    if row["clients"] != P99_CLIENTS:
-        return ""
-    ratio = row["ratio"]["p99"]
-    return " (aim)" if ratio <= P99_AIM else " (floor)" if ratio <= P99_FLOOR else " (ABOVE)"
+def together(processes: list[Figures]) -> Figures:
+    """One turn of processes that ran at once. Each has seen all of the servers' CPU time. A latency is the worst
+    process's, which the latency of all together cannot exceed."""
+    rate = sum(one["per_second"] for one in processes)
+    cpu = statistics.mean(one["servers_cpu_us"] * one["per_second"] for one in processes)
+    worst = {field: max(one[field] for one in processes) for field in ("p50_us", "p99_us")}
+    errors = sum(one["errors"] for one in processes)
+    return {"per_second": rate, "servers_cpu_us": cpu / rate if rate else 0, "errors": errors, **worst}
 
 
-def read_limits(path):
-    return json.loads(path.read_text(encoding="utf-8"))["limits"]
+def medians(turns: list[Figures]) -> Figures:
+    figures = {field: statistics.median_high(turn[field] for turn in turns) for field, _ in MEASURES.values()}
+    rates = [turn["per_second"] for turn in turns]
+    return {**figures, "errors": sum(turn["errors"] for turn in turns), "turns_per_second": rates}
 
 
-def one_line(row):
-    ours, etcd, ratio = row["ours"], row["etcd"], row["ratio"]
-    return (f"{row['name']}: {ours['per_second']:.0f}/s against {etcd['per_second']:.0f}/s = "
-            f"{ratio['throughput']:.2f} x; p50 {ratio['p50']:.2f} x, p99 {ratio['p99']:.2f} x; "
-            f"{100 * row['share_of_echo']:.0f} % of a bare echo; "
-            f"errors {ours['errors']} and {etcd['errors']}; fdatasync {row['fdatasync_per_second']:.0f}/s, "
-            f"load {row['load_average']:.1f}; {row['verdict']}")
+def read_side(rows: Path, name: str, side: str) -> Figures:
+    """Timelines stay in the row's own file."""
+    if (both := rows / f"{name}.json").exists():
+        figures = read_json(both)["targets"][SIDES.index(side)]
+        return {field: value for field, value in figures.items() if field not in ("timeline", "percentiles")}
+    turns: dict[int, list[Figures]] = {}
+    for path in rows.glob(f"{name}.{side}.*.json"):
+        turns.setdefault(int(path.name.split(".")[2]), []).append(read_json(path)["targets"][0])
+    return medians([together(turns[turn]) for turn in sorted(turns)])
 
 
-def markdown(report):
-    out = ["# Beside etcd", "", f"{report['ours']} against {report['peer']}; three nodes each on this machine; "
-           f"{report['conditions']}; medians.", "",
-           "| row | clients | ours op/s | etcd op/s | ratio | floor, aim | stands at | p50 ours, etcd µs | ratio | "
-           "p99 ours, etcd µs | ratio | errors | % of bare echo | fdatasync/s | load | steal ours, etcd |",
-           "|" + " --- |" * 16]
-    for row in report["rows"]:
-        ours, etcd, ratio = row["ours"], row["etcd"], row["ratio"]
-        out.append(f"| {row['name']} | {row['clients']} | {ours['per_second']:.0f} | {etcd['per_second']:.0f} | "
-                   f"{ratio['throughput']:.2f} | {row['measure']} {row['floor']:g}, {row['aim']:g} | "
-                   f"{row['verdict']} | "
-                   f"{ours['p50_us']}, {etcd['p50_us']} | {ratio['p50']:.2f} | {ours['p99_us']}, {etcd['p99_us']} | "
-                   f"{ratio['p99']:.2f}{p99_verdict(row)} | {ours['errors']}, {etcd['errors']} | "
-                   f"{100 * row['share_of_echo']:.0f} % | "
-                   f"{row['fdatasync_per_second']:.0f} | {row['load_average']:.1f} | "
-                   f"{ours['steal_percent']:.0f} %, {etcd['steal_percent']:.0f} % |")
-    out += ["", "## What an operation costs", "",
-            "| row | servers' CPU µs ours, etcd | client's CPU µs ours, etcd | bytes written for each of a value ours, "
-            "etcd | begun again | turns ours | turns etcd |", "|" + " --- |" * 7]
-    for row in report["rows"]:
-        ours, etcd = row["ours"], row["etcd"]
-        turns = [", ".join(f"{rate:.0f}" for rate in side["turns_per_second"]) for side in (ours, etcd)]
-        out.append(f"| {row['name']} | {ours['servers_cpu_us']:.1f}, {etcd['servers_cpu_us']:.1f} | "
-                   f"{ours['client_cpu_us']:.1f}, {etcd['client_cpu_us']:.1f} | "
-                   f"{ours['written_per_value_byte']:.2f}, {etcd['written_per_value_byte']:.2f} | {ours['retries']} | "
-                   f"{turns[0]} | {turns[1]} |")
-    out += ["", "## What this machine can do", "",
-            "Before the first row, with nothing else of ours running. Echoes' CPU is both sides'.", "",
-            "| what | a second | CPU µs each | load before |", "|" + " --- |" * 4]
-    out += [f"| {limit['name']} | {limit['per_second']:.0f} | {limit['cpu_us']:.2f} | {limit['load_average']:.1f} |"
-            for limit in report["limits"]]
-    return "\n".join(out) + "\n"
+def read_rows(folder: Path) -> list[Row]:
+    rows = []
+    for line in (folder / "rows.txt").read_text(encoding="utf-8").splitlines():
+        name, measure, *bounds, against = line.split(maxsplit=4)
+        floor, aim = (None if bound == "-" else float(bound) for bound in bounds)
+        ours, other = (read_side(folder / "rows", name, side) for side in SIDES)
+        limits = read_json(folder / "rows" / f"{name}.limits.json")["limits"]
+        disk = next(limit for limit in limits if limit["name"] == "fdatasync after an append")
+        rows.append(Row(name, measure, floor, aim, against, ours, other, disk))
+    return rows
+
+
+def table(heads: str, lines: list[list[str]]) -> list[str]:
+    cells = [heads.split(" | "), ["---"] * (heads.count("|") + 1), *lines]
+    return [*(f"| {' | '.join(line)} |" for line in cells), ""]
+
+
+def result(row: Row) -> list[str]:
+    bounds = ["-" if bound is None else f"{bound:g}" for bound in (row.floor, row.aim)]
+    sides = [row.shown(row.ours), row.shown(row.other)]
+    return [row.name, row.against, *sides, f"{row.ratio():.2f}", *bounds, row.verdict()]
+
+
+def details(row: Row) -> list[str]:
+    def both(field: str) -> str:
+        return ", ".join(f"{side[field]:.0f}" if field in side else "-" for side in (row.ours, row.other))
+
+    fields = ("p50_us", "p99_us", "servers_cpu_us", "client_cpu_us", "errors", "retries", "steal_percent")
+    turns = ", ".join(" ".join(f"{rate:.0f}" for rate in side["turns_per_second"]) for side in (row.ours, row.other))
+    return [row.name, *map(both, fields), turns, f"{row.disk['per_second']:.0f}", f"{row.disk['load_average']:.1f}"]
+
+
+def markdown(heading: str, rows: list[Row], skipped: list[str], limits: list[Figures]) -> str:
+    out = ["# Benchmark", "", heading, ""]
+    out += table("row | compared with | NoKV | other | ratio | floor | aim | verdict", [result(row) for row in rows])
+    out += [line for reason in skipped for line in (f"Not measured: {reason}.", "")]
+    out += ["## Details", "", "Each cell has NoKV's figure, then the other's. CPU time is per operation.", ""]
+    heads = "row | p50 µs | p99 µs | servers' CPU µs | client's CPU µs | errors | retries | steal % | rates of turns"
+    out += table(f"{heads} | fdatasync/s | load", [details(row) for row in rows])
+    out += ["## Limits of this machine", "", "Before the first row. An echo's CPU time is that of both ends.", ""]
+    lines = [[one["name"], f"{one['per_second']:.0f}", f"{one['cpu_us']:.2f}"] for one in limits]
+    return "\n".join(out + table("what | per second | CPU µs each", lines))
+
+
+def chart(rows: list[Row]) -> str:
+    """A bar for each row, from parity to its gain, on a logarithmic scale from 1/8 to 16."""
+
+    def x(gain: float) -> float:
+        return round(380 + 50 * min(max(math.log2(gain) if gain > 0 else -3, -3), 4), 1)
+
+    def text(left: float, top: int, anchor: str, words: str) -> str:
+        return f'<text x="{left}" y="{top}" text-anchor="{anchor}">{escape(words)}</text>'
+
+    end = 56 + 24 * len(rows)
+    out = [
+        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 860 {end + 30}" style="font: 13px sans-serif">',
+        '<rect width="100%" height="100%" fill="white"/>',
+        text(430, 22, "middle", "How many times better NoKV is. Solid mark: floor. Dotted mark: aim. Red: missed."),
+    ]
+    for gain in (0.125, 0.25, 0.5, 1, 2, 4, 8, 16):
+        out.append(f'<path d="M{x(gain)} 40V{end}" stroke="{"#555" if gain == 1 else "#ddd"}"/>')
+        out.append(text(x(gain), end + 18, "middle", f"{gain:g}" if gain >= 1 else f"1/{1 / gain:g}"))
+    for top, row in zip(range(48, end, 24), rows, strict=False):
+        gain = row.gain(row.ratio())
+        colour = "#4477aa" if row.verdict() in ("aim", "floor", "-") else "#cc3311"
+        out.append(f'<path d="M{x(1)} {top + 8}H{x(gain)}" stroke="{colour}" stroke-width="14"/>')
+        for bound, dashes in ((row.floor, "none"), (row.aim, "2")):
+            if bound is not None:
+                mark = f'd="M{x(row.gain(bound))} {top - 2}v20" stroke-dasharray="{dashes}"'
+                out.append(f'<path {mark} stroke="black" stroke-width="2"/>')
+        name = row.name if row.measure == "throughput" else f"{row.name} ({row.measure})"
+        out.append(text(220, top + 13, "end", name))
+        out += [text(630, top + 13, "end", f"{gain:.2f}"), text(645, top + 13, "start", row.against)]
+    return "\n".join([*out, "</svg>", ""])
+
+
+def report(folder: Path, ours: str, conditions: str) -> None:
+    rows, limits = read_rows(folder), read_json(folder / "limits.json")["limits"]
+    skipped = path.read_text(encoding="utf-8").splitlines() if (path := folder / "skipped.txt").exists() else []
+    judged = [{**asdict(row), "ratio": row.ratio(), "verdict": row.verdict()} for row in rows]
+    whole = {"ours": ours, "conditions": conditions, "limits": limits, "rows": judged, "skipped": skipped}
+    text = markdown(f"{ours}; {conditions}.", rows, skipped, limits)
+    for ending, content in (("json", json.dumps(whole, indent=2) + "\n"), ("md", text), ("svg", chart(rows))):
+        (folder / f"report.{ending}").write_text(content, encoding="utf-8")
+    print(f"{text}\nreport: {folder}/report.md, report.json, report.svg; pages of rows: {folder}/rows/*.html")
 
 
 if __name__ == "__main__":
-    if {"row": 4, "report": 6}.get(sys.argv[1] if len(sys.argv) > 1 else "") != len(sys.argv):
-        raise SystemExit(__doc__)
-    sys.exit(main(*sys.argv[1:]))
+    match sys.argv[1:]:
+        case ["row", directory, wanted]:
+            line = "{0}: {2} against {3} ({1}) = {4}; floor {5}, aim {6}: {7}"
+            print(line.format(*next(result(row) for row in read_rows(Path(directory)) if row.name == wanted)))
+        case ["report", directory, version, words]:
+            report(Path(directory), version, words)
+        case _:
+            raise SystemExit(__doc__)

@@ -28,7 +28,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 81] = [
+pub const MUTATIONS: [Mutation; 82] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -95,6 +95,7 @@ pub const MUTATIONS: [Mutation; 81] = [
     mutation(failpoint::ADMIT_ANY_CALLER, "server: belonging", 200),
     mutation(failpoint::COMMIT_TS_BEFORE_PREWRITE, "client: two_phase", 40),
     mutation(failpoint::CALL_UNKNOWN_COMMITS_FAILED, "client: commit", 200),
+    mutation(failpoint::GAP_OVER_LIVE_ROWS, "client: scan", 50),
     mutation(validation::SKIP_RANGE_VALIDATION, "client: validate", 50),
     mutation(validation::VALIDATE_WITHOUT_TIMESTAMP, "client: validate", 50),
     mutation(validation::VALIDATE_ONCE, "client: validate", 50),

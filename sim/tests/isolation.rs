@@ -52,6 +52,15 @@ fn snapshot_isolation_has_write_skew_and_phantoms() {
     assert_found(&[PHANTOMS], 10, &["Phantom"]);
 }
 
+#[cfg(feature = "failpoints")]
+#[test]
+fn a_planted_bug_in_scans_over_own_deletions_is_found() {
+    nokv_engine::failpoint::set(Some(nokv_engine::failpoint::GAP_OVER_LIVE_ROWS));
+    let found = reports(&SERIALIZABLE, 0..10).find(|report| report.violation.is_some());
+    nokv_engine::failpoint::set(None);
+    assert!(found.inspect(|report| println!("{report}")).is_some(), "not found in 10 seeds");
+}
+
 /// Each must show as an anomaly that only validation prevents, not as a broken snapshot.
 #[cfg(feature = "failpoints")]
 #[test]

@@ -92,7 +92,8 @@ impl Isolated {
                     let value = |index| number(values.get(key(index).as_bytes()).cloned());
                     steps.extend(indexes.map(|index| Step::Get(index, value(index))));
                 }
-                4..8 => steps.push(scan(&transaction, index, random).await?),
+                4..7 => steps.push(scan(&transaction, index, random).await?),
+                7 => steps.extend(take_jobs(&mut transaction, random).await?),
                 _ => {
                     if random.chance(300) {
                         steps.push(Step::Get(index, number(transaction.get(key(index)).await?)));
@@ -170,6 +171,30 @@ fn write(
 async fn scan(transaction: &nokv_client::Transaction, first: usize, random: &mut Random) -> Result<Step, Error> {
     let keys = first..KEYS.min(first + 1 + random.index(6));
     let (limit, reverse) = (if random.chance(500) { KEYS } else { random.index(3) }, random.chance(400));
+    scan_keys(transaction, keys, limit, reverse).await
+}
+
+/// Scans the same keys again and again, and deletes most of what it finds first, as a worker does with a queue.
+async fn take_jobs(transaction: &mut nokv_client::Transaction, random: &mut Random) -> Result<Vec<Step>, Error> {
+    let (first, reverse, mut steps) = (random.index(KEYS / 2), random.chance(400), Vec::new());
+    for _ in 0..4 {
+        let step = scan_keys(transaction, first..first + KEYS / 2, 1 + random.index(2), reverse).await?;
+        let job = if let Step::Scan { rows, .. } = &step { rows.first().map(|(index, _)| *index) } else { None };
+        steps.push(step);
+        if let Some(index) = job.filter(|_| random.chance(600)) {
+            transaction.delete(key(index))?;
+            steps.push(Step::Write(index, None));
+        }
+    }
+    Ok(steps)
+}
+
+async fn scan_keys(
+    transaction: &nokv_client::Transaction,
+    keys: std::ops::Range<usize>,
+    limit: usize,
+    reverse: bool,
+) -> Result<Step, Error> {
     let range = ScanRange::new(key(keys.start), key(keys.end));
     let pairs =
         if reverse { transaction.scan_reverse(range, limit).await? } else { transaction.scan(range, limit).await? };

@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 
 use bytes::Bytes;
+use nokv_engine::KeyRange;
 use nokv_percolator::{Key, Mutation, MutationOp, Timestamp};
 use nokv_spaces::Lifetime;
 use parking_lot::Mutex;
@@ -128,20 +129,26 @@ impl RecentCommits {
             return Err(Error::TransactionTooOld { began: read_at, known_from: self.complete_from });
         }
         let is_newer = |key: &&Key| self.newest.get(*key).is_some_and(|newest| *newest > read_at);
-        let within = |(start, end): &(Bytes, Bytes)| {
-            let start = Key::from_encoded(start.clone());
-            let end = Key::from_encoded(end.clone());
-            if !end.as_encoded().is_empty() && start >= end {
-                return None;
-            }
-            let end = if end.as_encoded().is_empty() { Bound::Unbounded } else { Bound::Excluded(end) };
-            let mut commits = self.newest.range((Bound::Included(start), end));
-            commits.find(|(_, newest)| **newest > read_at).map(|(key, _)| key)
-        };
-        match read.keys.iter().find(is_newer).or_else(|| read.ranges.iter().find_map(within)) {
+        match read.keys.iter().find(is_newer).or_else(|| self.newer_within(&read.ranges, read_at)) {
             Some(key) => Err(Error::Conflict { key: crate::commit::shown(key)? }),
             None => Ok(()),
         }
+    }
+
+    /// A key in one of `ranges` that was committed after `read_at`.
+    fn newer_within(&self, ranges: &[(Bytes, Bytes)], read_at: Timestamp) -> Option<&Key> {
+        let newer = self.in_order.range(self.in_order.partition_point(|(at, _)| *at <= read_at)..);
+        // Another transaction that stays open keeps many older commits, which a walk of the ranges would pass.
+        if !ranges.is_empty() && newer.len().saturating_mul(ranges.len()) <= self.newest.len() {
+            let is_read =
+                |key: &&Key| ranges.iter().any(|(start, end)| KeyRange::new(start, end).contains(key.as_encoded()));
+            return newer.map(|(_, key)| key).find(is_read);
+        }
+        ranges.iter().filter(|(start, end)| end.is_empty() || start < end).find_map(|(start, end)| {
+            let end = if end.is_empty() { Bound::Unbounded } else { Bound::Excluded(Key::from_encoded(end.clone())) };
+            let mut commits = self.newest.range((Bound::Included(Key::from_encoded(start.clone())), end));
+            commits.find(|(_, newest)| **newest > read_at).map(|(key, _)| key)
+        })
     }
 
     /// Adds the keys of a commit.
@@ -176,4 +183,31 @@ impl RecentCommits {
 
 fn bytes(key: &Key) -> usize {
     key.as_encoded().len() + COMMIT_BYTES
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commit::{Write, mutation};
+
+    #[test]
+    fn a_range_conflicts_with_exactly_the_later_commits_in_it() {
+        let (mut recent, mut random) = (RecentCommits::new(usize::MAX, Timestamp::ZERO), fastrand::Rng::with_seed(1));
+        let keys: Vec<Key> = (0..60).map(|_| Key::encode(&[random.u8(..40)])).collect();
+        for (at, key) in (1..).zip(&keys) {
+            recent.note(&[mutation(key.clone(), Write::Delete)], Timestamp(at));
+        }
+        for _ in 0..2_000 {
+            let mut bound =
+                || if random.u8(..20) == 0 { Bytes::new() } else { crate::range::encoded(&[random.u8(..40)]) };
+            let mut ranges = vec![(bound(), bound()), (bound(), bound())];
+            ranges.truncate(random.usize(..=2));
+            let is_read =
+                |key: &Key| ranges.iter().any(|(start, end)| KeyRange::new(start, end).contains(key.as_encoded()));
+            let read_at = random.usize(..=keys.len());
+            let conflicts: Vec<&Key> = keys[read_at..].iter().filter(|key| is_read(key)).collect();
+            let found = recent.newer_within(&ranges, Timestamp(read_at as u64));
+            assert!(found.map_or(conflicts.is_empty(), |key| conflicts.contains(&key)), "{ranges:?} at {read_at}");
+        }
+    }
 }

@@ -6,7 +6,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
-use crate::{Cf, Importer, Result, WriteBatch};
+use crate::{CacheView, Cf, Importer, ReadCache, Result, WriteBatch};
 
 /// One node's ordered, durable key-value store. Cheap to clone: clones share the same store.
 pub trait Engine: Clone + Debug + Send + Sync + 'static {
@@ -94,6 +94,11 @@ pub trait Engine: Clone + Debug + Send + Sync + 'static {
     fn require_release(&self, _release: &str) -> Result<()> {
         Ok(())
     }
+
+    /// Its read cache, if it has one.
+    fn read_cache(&self) -> Option<&ReadCache> {
+        None
+    }
 }
 
 /// Approximate size of a range.
@@ -124,6 +129,12 @@ pub trait ReadView: Debug + Send + Sync + 'static {
     /// As [`ReadView::cursor`], for a scan over much of a range: its blocks push nothing out of a cache.
     fn walk(&self, cf: Cf, range: KeyRange<'_>) -> Result<Self::Cursor<'_>> {
         self.cursor(cf, range)
+    }
+
+    /// The engine's read cache, for this view. A view that wraps another may pass it on only if both show the same in
+    /// [`Cf::Write`] and [`Cf::Default`].
+    fn cache(&self) -> Option<CacheView<'_>> {
+        None
     }
 }
 

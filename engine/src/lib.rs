@@ -22,6 +22,8 @@
 //! | `deferred.rs` | what an engine may bring to disk later |
 //! | `engine.rs` | the traits [`Engine`], [`ReadView`], [`Cursor`], and [`KeyRange`] |
 //! | `import.rs` | the trait [`Importer`]: data that comes in bulk |
+//! | `read_cache/` | [`ReadCache`]: newest versions, and the gaps that scans skip |
+//! | `prefix.rs` | the user key at the head of a record's key |
 //! | `raft_log.rs` | the trait [`RaftLog`] |
 //! | `shared_raft_log.rs`, `separate_raft_log.rs` | the log in the data engine, and in one of its own |
 //! | `file_log/` | [`FileRaftLog`]: the log in files that are written directly and used again |
@@ -51,7 +53,7 @@
 //! 7. An opening that finds synced data missing is refused before it has changed any file.
 //!
 //! # Deliberately absent
-//! Transactions, timestamps and regions (the cores' business); caches above the engine (RocksDB has its own);
+//! Transactions and regions (the cores' business; the read cache knows only the order and kind of records);
 //! merge operators and time-to-live (every replica must compute the same bytes); reads that fail on demand in the
 //! in-memory engine (views are plain memory there); any clock of ours.
 
@@ -66,7 +68,9 @@ mod file_log;
 mod import;
 mod marker;
 mod memory;
+mod prefix;
 mod raft_log;
+mod read_cache;
 mod separate_raft_log;
 mod shared_raft_log;
 mod shown_key;
@@ -90,6 +94,9 @@ pub use file_log::{FileLogOptions, FileRaftLog, RecoveredLog, raft_log_file, sal
 pub use import::Importer;
 pub use memory::{FaultPlan, MemoryCursor, MemoryEngine, MemoryView};
 pub use raft_log::{LogBatch, LogEntry, LogOp, RaftLog};
+pub use read_cache::{
+    CacheView, Change, Gap, Lookup, ReadCache, ReadCacheOptions, ReadCacheStatistics, is_change, tombstones_passed,
+};
 pub use separate_raft_log::SeparateRaftLog;
 pub use shared_raft_log::SharedRaftLog;
 pub use shown_key::{KeysInTexts, ShownKey, as_key, for_log, without_keys, without_marks};

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::engine::MemoryEngine;
 use super::tables::Tables;
-use crate::{WriteBatch, WriteOp, WriteOps};
+use crate::{ReadCache, WriteBatch, WriteOp, WriteOps};
 
 /// Number of batches after which deferred writes come along with the next.
 const BATCHES_WAITING_MAX: usize = 16;
@@ -29,7 +29,8 @@ impl MemoryEngine {
         disk.unsynced.clear();
         disk.failed = None;
         disk.incarnation += 1;
-        MemoryEngine { disk: Arc::clone(&self.disk), incarnation: disk.incarnation }
+        disk.cache = Arc::new(ReadCache::new(disk.cache.options(), 0));
+        MemoryEngine { disk: Arc::clone(&self.disk), incarnation: disk.incarnation, cache: Arc::clone(&disk.cache) }
     }
 }
 

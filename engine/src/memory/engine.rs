@@ -11,7 +11,10 @@ use super::faults::FaultPlan;
 use super::import::MemoryImporter;
 use super::tables::Tables;
 use super::view::MemoryView;
-use crate::{Cf, Cursor as _, Engine, Error, Importer, KeyRange, RangeEstimate, ReadView as _, Result, WriteBatch};
+use crate::{
+    Cf, Cursor as _, Engine, Error, Importer, KeyRange, RangeEstimate, ReadCache, ReadCacheOptions, ReadView as _,
+    Result, WriteBatch,
+};
 
 /// An [`Engine`] in memory. Clones share the disk and the incarnation.
 #[derive(Clone, Debug)]
@@ -19,6 +22,8 @@ pub struct MemoryEngine {
     pub(super) disk: Arc<RwLock<Disk>>,
     /// Incarnation of this handle; dead unless it is the disk's.
     pub(super) incarnation: u64,
+    /// The read cache of this incarnation.
+    pub(super) cache: Arc<ReadCache>,
 }
 
 /// Everything that clones share.
@@ -30,6 +35,8 @@ pub(super) struct Disk {
     pub(super) incarnation: u64,
     /// Contents that reads see.
     pub(super) visible: Tables,
+    /// The read cache of `visible`.
+    pub(super) cache: Arc<ReadCache>,
     /// Contents that survive any crash.
     pub(super) durable: Tables,
     /// Encoded batches written since `durable`, oldest first.
@@ -50,7 +57,16 @@ impl Default for MemoryEngine {
 impl MemoryEngine {
     /// An empty engine on a sound disk without a limit.
     pub fn new() -> Self {
-        Self { disk: Arc::default(), incarnation: 0 }
+        Self::on(Disk::default())
+    }
+
+    /// The same, with a read cache of other sizes.
+    pub fn with_read_cache(options: ReadCacheOptions) -> Self {
+        Self::on(Disk { cache: Arc::new(ReadCache::new(options, 0)), ..Disk::default() })
+    }
+
+    fn on(disk: Disk) -> Self {
+        Self { incarnation: disk.incarnation, cache: Arc::clone(&disk.cache), disk: Arc::new(RwLock::new(disk)) }
     }
 
     /// Sets the faults to come, replacing an earlier plan.
@@ -79,7 +95,14 @@ impl Engine for MemoryEngine {
 
     fn view(&self) -> MemoryView {
         let disk = self.disk.read();
-        MemoryView::new((disk.incarnation == self.incarnation).then(|| disk.visible.clone()))
+        match disk.check_alive(self.incarnation) {
+            Ok(()) => MemoryView::cached(disk.visible.clone(), &disk.cache),
+            Err(_) => MemoryView::new(None),
+        }
+    }
+
+    fn read_cache(&self) -> Option<&ReadCache> {
+        self.disk.read().check_alive(self.incarnation).ok().map(|()| &*self.cache)
     }
 
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>> {

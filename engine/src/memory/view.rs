@@ -1,22 +1,31 @@
 //! A read view of the in-memory engine: the persistent maps as they were, shared and never changed.
 //! A view asked of a dead handle answers every read with [`Error::Closed`].
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::cursor::MemoryCursor;
 use super::tables::Tables;
-use crate::{Cf, Error, KeyRange, ReadView, Result};
+use crate::{CacheView, Cf, Error, KeyRange, ReadCache, ReadView, Result};
 
 /// Read view of a [`MemoryEngine`](crate::MemoryEngine).
 #[derive(Clone, Debug)]
 pub struct MemoryView {
     /// `None`: the handle was dead when the view was taken.
     tables: Option<Tables>,
+    /// The read cache, and the last write that the tables have.
+    cache: Option<(Arc<ReadCache>, u64)>,
 }
 
 impl MemoryView {
     pub(super) fn new(tables: Option<Tables>) -> Self {
-        Self { tables }
+        Self { tables, cache: None }
+    }
+
+    /// A view of `tables`, which have all that `cache` has applied.
+    pub(super) fn cached(tables: Tables, cache: &Arc<ReadCache>) -> Self {
+        Self { tables: Some(tables), cache: Some((Arc::clone(cache), cache.applied())) }
     }
 
     fn tables(&self) -> Result<&Tables> {
@@ -34,5 +43,9 @@ impl ReadView for MemoryView {
 
     fn cursor(&self, cf: Cf, range: KeyRange<'_>) -> Result<MemoryCursor<'_>> {
         Ok(MemoryCursor::new(self.tables()?.table(cf), range))
+    }
+
+    fn cache(&self) -> Option<CacheView<'_>> {
+        self.cache.as_ref().map(|(cache, applied)| cache.view(*applied))
     }
 }

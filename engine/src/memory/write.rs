@@ -15,7 +15,10 @@ impl Disk {
         let visible = self.visible.after(batch.as_slice())?;
         match self.faults.on_write(self.visible.live_bytes(), batch.encoded_bytes() as u64, sync) {
             Verdict::Sound => {
-                self.visible = visible;
+                self.cache.write(batch, || {
+                    self.visible = visible;
+                    Ok(true)
+                })?;
                 self.journal(batch);
                 if sync {
                     self.durable = self.visible.clone();

@@ -11,6 +11,11 @@ thread_local! {
     static THREAD: (PerfContext, [Cell<u64>; 2]) = Default::default();
 }
 
+/// Deleted entries that iterators have passed on this thread.
+pub(crate) fn tombstones_passed() -> u64 {
+    THREAD.try_with(|(context, _)| context.metric(PerfMetric::InternalDeleteSkippedCount)).unwrap_or_default()
+}
+
 /// The blocks that reads found in the cache, and those that they read from a file.
 #[derive(Debug, Default)]
 pub(super) struct CacheCounts {

@@ -21,7 +21,7 @@ impl RocksEngine {
                 flushed.map_err(|error| self.shared.failure.remember(from_rocks(error)))?;
             }
         }
-        self.take_in(name)?;
+        self.take_in(name, clear)?;
         self.shared.load_locks()?;
         self.shared.sync_wal()
     }

@@ -6,7 +6,7 @@ use std::fmt;
 use rocksdb::{ColumnFamily, DBRawIterator, ReadOptions, Snapshot};
 
 use super::error::from_rocks;
-use super::prefix;
+use crate::prefix;
 use crate::{Cf, Cursor, KeyRange, MemoryCursor, Result};
 
 /// Cursor of a [`RocksView`](crate::RocksView).

@@ -19,7 +19,7 @@ use super::write_back::{Published, Waiting, WriteBackBuffer};
 use crate::failure::Failure;
 use crate::marker::Lock;
 use crate::watermark::Watermark;
-use crate::{Cf, Engine, Importer, KeyRange, RangeEstimate, Result, WriteBatch};
+use crate::{Cf, Engine, Importer, KeyRange, RangeEstimate, ReadCache, Result, WriteBatch};
 
 /// An [`Engine`] on RocksDB. Clones share the database.
 #[derive(Clone)]
@@ -45,6 +45,7 @@ pub(super) struct Shared {
     pub(super) options: RocksOptions,
     pub(super) cache: Cache,
     pub(super) cache_counts: CacheCounts,
+    pub(super) read_cache: ReadCache,
     /// How much is known to be on disk; see `synced.rs`.
     pub(super) watermark: Watermark,
     /// The locked marker and those it replaced, if files can be locked. The last field, so it is dropped last.
@@ -93,6 +94,10 @@ impl Engine for RocksEngine {
         let directory = self.shared.db.path();
         crate::marker::require(directory, release, &mut self.shared.locks.lock())
             .map_err(|error| crate::Error::Disk(format!("failed to update {}/NOKV: {error}", directory.display())))
+    }
+
+    fn read_cache(&self) -> Option<&ReadCache> {
+        Some(&self.shared.read_cache)
     }
 
     fn view(&self) -> RocksView {

@@ -7,8 +7,8 @@ use rocksdb::{
 };
 
 use super::options::RocksOptions;
-use super::prefix;
 use crate::Cf;
+use crate::prefix;
 
 /// Write buffers of one column family, the one being filled included; beyond it, writes wait for the flush.
 const WRITE_BUFFERS_MAX: i32 = 4;

@@ -18,7 +18,7 @@ use super::engine::{RocksEngine, Shared};
 use super::error::from_rocks;
 use super::table_writer::TableWriter;
 use crate::import::{NO_SUCH_IMPORT, OrderCheck};
-use crate::{Cf, Error, Importer, Result, WriteBatch};
+use crate::{Cf, Error, Importer, KeyRange, Result, WriteBatch};
 
 const FOLDER: &str = "imports";
 const UNFINISHED: &str = ".tmp";
@@ -62,8 +62,8 @@ impl RocksEngine {
         Ok(names)
     }
 
-    /// Ingests the tables of the import. The range is clear already.
-    pub(super) fn take_in(&self, name: &str) -> Result<()> {
+    /// Ingests the tables of the import. They lie within `ranges`, which are clear already.
+    pub(super) fn take_in(&self, name: &str, ranges: &[KeyRange<'_>]) -> Result<()> {
         let finished = self.shared.finished(name);
         if !finished.is_dir() {
             return Err(NO_SUCH_IMPORT);
@@ -88,7 +88,8 @@ impl RocksEngine {
             if !paths.is_empty() {
                 // It takes a sequence number, as a write does.
                 let writer = self.shared.writer.lock();
-                let taken = self.shared.db.ingest_external_file_cf_opts(self.shared.family(cf), &options, paths);
+                let ingest = || self.shared.db.ingest_external_file_cf_opts(self.shared.family(cf), &options, paths);
+                let taken = self.shared.read_cache.replace(ranges, ingest);
                 taken.map_err(|error| self.shared.failure.remember(from_rocks(error)))?;
                 self.shared.publish(&writer);
             }

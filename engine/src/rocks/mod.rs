@@ -19,7 +19,7 @@
 //! | `short_disk.rs` | the same on a disk that is full |
 //! | `write.rs`, `error.rs` | batches; RocksDB's errors as ours |
 //! | `write_back.rs` | the write-back buffer: what is in memory, and when RocksDB gets it |
-//! | `view.rs`, `cursor.rs`, `prefix.rs` | reading; the prefix by which filters know a key |
+//! | `view.rs`, `cursor.rs` | reading |
 //! | `statistics.rs` | figures for status pages and metrics |
 //! | `layout.rs`, `cache_counts.rs` | its files and background work; hits and misses of the block cache |
 //! | `import.rs`, `table_writer.rs`, `clear.rs` | bulk data: prepared as tables, taken in; ranges that go |
@@ -46,7 +46,6 @@ mod inspect;
 mod layout;
 mod open;
 mod options;
-mod prefix;
 mod reclaimer;
 mod salvage;
 mod short_disk;
@@ -59,6 +58,7 @@ mod view;
 mod write;
 mod write_back;
 
+pub(crate) use cache_counts::tombstones_passed;
 pub use cursor::RocksCursor;
 pub use engine::RocksEngine;
 pub use layout::{BlobFile, RocksActivity, TableFile};

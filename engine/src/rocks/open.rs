@@ -5,6 +5,7 @@
 //! manifest does not name. So a database that has data is opened read-only first, and checked (`inspect.rs`).
 
 use std::fs;
+use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use super::{families, import};
 use crate::failure::Failure;
 use crate::marker::{self, Lock};
 use crate::watermark::{Location, Marks, Watermark};
-use crate::{Cf, EmbeddedRecord, Engine as _, Error, Result, raft_keys};
+use crate::{Cf, EmbeddedRecord, Engine as _, Error, ReadCache, Result, raft_keys};
 
 /// The format of a node's new directory.
 const OF_NODES: &str = "nokv engine, format 2\n";
@@ -225,6 +226,7 @@ impl RocksEngine {
             options: options.clone(),
             cache,
             cache_counts: Default::default(),
+            read_cache: ReadCache::new(options.read_cache, RandomState::new().hash_one(0)),
             watermark,
             locks: Mutex::new(lock.into_iter().collect()),
         };

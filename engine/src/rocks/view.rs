@@ -12,7 +12,7 @@ use super::cursor::{DiskCursor, RocksCursor};
 use super::engine::Shared;
 use super::error::from_rocks;
 use super::write_back::WriteBackBuffer;
-use crate::{Cf, KeyRange, MemoryCursor, ReadView, Result};
+use crate::{CacheView, Cf, KeyRange, MemoryCursor, ReadView, Result};
 
 /// Read view of a [`RocksEngine`](super::RocksEngine). Data that a view can see is kept on disk until the view is
 /// dropped: keep it short.
@@ -21,6 +21,8 @@ pub struct RocksView {
     snapshot: Snapshot<'static>,
     /// Locks and apply states as of the same moment.
     buffer: WriteBackBuffer,
+    /// The last write that the snapshot has for certain, as the read cache counts them.
+    applied: u64,
     shared: Arc<Shared>,
 }
 
@@ -34,8 +36,9 @@ impl RocksView {
         // and what the methods below return borrows from `&self`.
         #[allow(unsafe_code)]
         let db: &'static DB = unsafe { &*db };
+        let applied = shared.read_cache.applied();
         let (snapshot, buffer) = shared.at_one_moment(db);
-        Self { snapshot, buffer, shared }
+        Self { snapshot, buffer, applied, shared }
     }
 }
 
@@ -78,6 +81,10 @@ impl ReadView for RocksView {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
         Ok(self.cursor_with(cf, range, options))
+    }
+
+    fn cache(&self) -> Option<CacheView<'_>> {
+        Some(self.shared.read_cache.view(self.applied))
     }
 }
 

@@ -100,6 +100,16 @@ impl Shared {
         &self,
         writer: &mut Writer,
         batch: &WriteBatch,
+        with_all: bool,
+        on_stall: OnStall,
+    ) -> Result<bool> {
+        self.read_cache.write(batch, || self.write_announced(writer, batch, with_all, on_stall))
+    }
+
+    fn write_announced(
+        &self,
+        writer: &mut Writer,
+        batch: &WriteBatch,
         mut with_all: bool,
         on_stall: OnStall,
     ) -> Result<bool> {

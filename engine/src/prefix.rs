@@ -7,28 +7,33 @@
 //! two ends share their prefix, whatever else the column family holds.
 
 /// Name under which RocksDB stores the filter; to be changed with any change of the function.
-pub(super) const NAME: &str = "nokv.memcomparable-key.1";
+#[cfg(feature = "rocksdb")]
+pub(crate) const NAME: &str = "nokv.memcomparable-key.1";
 
 const GROUP_BYTES: usize = 9;
 const MARKER_MORE: u8 = 0xff;
 const MARKER_LAST_MIN: u8 = 0xf7;
 
 /// The encoded user key at the head of `key`, or all of `key` if it does not begin with one.
-pub(super) fn of_encoded_key(key: &[u8]) -> &[u8] {
+#[cfg(any(test, feature = "rocksdb"))]
+pub(crate) fn of_encoded_key(key: &[u8]) -> &[u8] {
     split(key).unwrap_or(key)
 }
 
 /// True if `key` begins with an encoded user key; others are in no filter and never filtered.
-pub(super) fn is_encoded_key(key: &[u8]) -> bool {
+#[cfg(any(test, feature = "rocksdb"))]
+pub(crate) fn is_encoded_key(key: &[u8]) -> bool {
     split(key).is_some()
 }
 
 /// True if both ends of a range begin with the same encoded user key, and so every key between.
-pub(super) fn is_shared(start: &[u8], end: &[u8]) -> bool {
+#[cfg(any(test, feature = "rocksdb"))]
+pub(crate) fn is_shared(start: &[u8], end: &[u8]) -> bool {
     split(start).is_some_and(|prefix| split(end) == Some(prefix))
 }
 
-fn split(key: &[u8]) -> Option<&[u8]> {
+/// The encoded user key at the head of `key`.
+pub(crate) fn split(key: &[u8]) -> Option<&[u8]> {
     let mut prefix_bytes = 0;
     for group in key.chunks_exact(GROUP_BYTES) {
         prefix_bytes += GROUP_BYTES;

@@ -1,0 +1,40 @@
+//! What the read cache knows of records, which are `percolator`'s: a key ends in its inverted timestamp, and the first
+//! byte of a record tells puts and deletions from those that change nothing.
+
+use crate::prefix;
+
+/// First byte of a lock record, and of a rollback mark.
+const HEADS_OF_NO_CHANGE: [u8; 2] = [0x13, 0x14];
+/// What follows an encoded key at the first position behind its versions.
+const BEHIND_VERSIONS: &[u8] = b"\xff\xff\xff\xff\xff\xff\xff\xff\0";
+
+/// False for a lock record or a rollback mark. What is unknown counts as a change, so that its reader meets it.
+pub fn is_change(record: &[u8]) -> bool {
+    !record.first().is_some_and(|head| HEADS_OF_NO_CHANGE.contains(head))
+}
+
+/// A record that is written or removed.
+#[derive(Debug)]
+pub(super) struct Written<'b> {
+    pub(super) versioned: &'b [u8],
+    pub(super) key: &'b [u8],
+    pub(super) ts: u64,
+    /// `None`: it is removed.
+    pub(super) record: Option<&'b [u8]>,
+}
+
+impl<'b> Written<'b> {
+    /// `None` if `versioned` is too short to be the key of a record.
+    pub(super) fn new(versioned: &'b [u8], record: Option<&'b [u8]>) -> Option<Self> {
+        let (key, ts) = versioned.split_last_chunk()?;
+        Some(Self { versioned, key, ts: !u64::from_be_bytes(*ts), record })
+    }
+}
+
+/// `position` if it is not among the versions of a key, else the first position behind them.
+pub(super) fn between_keys(position: &[u8]) -> Vec<u8> {
+    match prefix::split(position) {
+        Some(key) if key != position => [key, BEHIND_VERSIONS].concat().max(position.to_vec()),
+        _ => position.to_vec(),
+    }
+}

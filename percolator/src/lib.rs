@@ -105,7 +105,7 @@ pub use outcome::Outcome;
 pub use own_writes::{OwnWrites, OwnWritesView, Span};
 pub use read_point::{Isolation, ReadPoint};
 pub use timestamp::Timestamp;
-pub use versions::{Found, newest_commit};
+pub use versions::{Found, cached_value, newest_commit};
 pub use wait_for::WaitFor;
 pub use write_record::{WriteKind, WriteRecord};
 

@@ -1,51 +1,70 @@
 //! The records of one key in `Cf::Write`, newest first, and two lookups in them: the value that a reader sees, and the
-//! outcome of a transaction.
+//! outcome of a transaction. Both ask the engine's read cache first.
 
 use bytes::Bytes;
-use nokv_engine::{Cf, Cursor, KeyRange, ReadView};
+use nokv_engine::{Cf, Change, Cursor, KeyRange, Lookup, ReadCache, ReadView};
 
 use crate::{Error, Key, Lock, LockKind, Result, Timestamp, WriteKind, WriteRecord};
 
+const MISSING_VALUE: Error = Error::Corrupt { what: "value: a record refers to a value that is missing" };
+
 /// A walk over the records of one key from the newest to the oldest.
 pub(crate) struct Versions<'v, V: ReadView + 'v> {
-    cursor: V::Cursor<'v>,
+    /// `None`: there is known to be no record.
+    cursor: Option<V::Cursor<'v>>,
     versioned_bytes: usize,
 }
 
 impl<'v, V: ReadView> Versions<'v, V> {
-    /// Starts at the newest record of `key` at or below `from`. The cursor is bounded to this key, so that the engine
-    /// need not look at its neighbours.
+    /// The records of `key` at or below `from`.
     pub(crate) fn of(view: &'v V, key: &Key, from: Timestamp) -> Result<Self> {
-        let (start, end) = (key.append_ts(from), key.behind_versions());
+        Self::between(view, key, from, Timestamp::ZERO)
+    }
+
+    /// The records of `key` at or above `until`.
+    pub(crate) fn down_to(view: &'v V, key: &Key, until: Timestamp) -> Result<Self> {
+        if view.cache().is_some_and(|cache| cache.has_nothing_from(key.as_encoded(), until.0)) {
+            return Ok(Self { cursor: None, versioned_bytes: 0 });
+        }
+        Self::between(view, key, Timestamp::MAX, until)
+    }
+
+    /// The cursor is bounded, so that the engine need not look at other keys, or at what was collected below.
+    fn between(view: &'v V, key: &Key, from: Timestamp, until: Timestamp) -> Result<Self> {
+        let (start, mut end) = (key.append_ts(from), key.append_ts(until));
+        end.push(0);
         let mut cursor = view.cursor(Cf::Write, KeyRange::new(&start, &end))?;
         cursor.seek_to_first()?;
-        Ok(Self { cursor, versioned_bytes: start.len() })
+        Ok(Self { cursor: Some(cursor), versioned_bytes: start.len() })
     }
 
     /// The record here and its timestamp, or `None` behind the oldest.
     pub(crate) fn record(&self) -> Result<Option<(Timestamp, WriteRecord<'_>)>> {
-        let (Some(key), Some(value)) = (self.cursor.key(), self.cursor.value()) else { return Ok(None) };
-        if key.len() != self.versioned_bytes {
-            return Err(Error::Corrupt { what: "key of a write record" });
-        }
-        let (_, at) = Key::split_ts(key)?;
-        Ok(Some((at, WriteRecord::decode(value)?)))
+        self.item()?.map(|(at, record)| Ok((at, WriteRecord::decode(record)?))).transpose()
     }
 
     /// Moves to the next older record.
     pub(crate) fn older(&mut self) -> Result<()> {
-        Ok(self.cursor.next()?)
+        Ok(self.cursor.as_mut().map_or(Ok(()), Cursor::next)?)
     }
 
-    /// Moves on to the first put or deletion from here. `None` if there is none.
-    pub(crate) fn skip_to_change(&mut self) -> Result<Option<(Timestamp, WriteRecord<'_>)>> {
-        while let Some((_, record)) = self.record()? {
-            if matches!(record.kind, WriteKind::Put | WriteKind::Delete) {
-                break;
+    fn item(&self) -> Result<Option<(Timestamp, &[u8])>> {
+        let Some((key, record)) = self.cursor.as_ref().and_then(Cursor::item) else { return Ok(None) };
+        if key.len() != self.versioned_bytes {
+            return Err(Error::Corrupt { what: "key of a write record" });
+        }
+        Ok(Some((Key::split_ts(key)?.1, record)))
+    }
+
+    /// The first put or deletion from here.
+    fn first_change(mut self) -> Result<Option<Change>> {
+        while let Some((at, record)) = self.item()? {
+            if matches!(WriteRecord::decode(record)?.kind, WriteKind::Put | WriteKind::Delete) {
+                return Ok(Some(Change { commit_ts: at.0, record: Bytes::copy_from_slice(record), large_value: None }));
             }
             self.older()?;
         }
-        self.record()
+        Ok(None)
     }
 }
 
@@ -58,16 +77,54 @@ pub struct Found {
     pub commit_ts: Timestamp,
 }
 
+/// The put or deletion of `key` that a reader at `version` sees.
+pub(crate) fn find_change<V: ReadView>(view: &V, key: &Key, version: Timestamp) -> Result<Option<Change>> {
+    match view.cache().map(|cache| (cache, cache.look_up(key.as_encoded(), version.0))) {
+        Some((_, Lookup::Hit(change))) => return Ok(change),
+        Some((cache, Lookup::Miss)) => {
+            let versions = Versions::of(view, key, Timestamp::MAX)?;
+            let newest_ts = versions.item()?.map_or(0, |(at, _)| at.0);
+            let change = versions.first_change()?;
+            cache.keep(key.as_encoded(), newest_ts, change.clone());
+            if change.as_ref().is_none_or(|change| change.commit_ts <= version.0) {
+                return Ok(change);
+            }
+        }
+        Some((_, Lookup::Bypass)) | None => {}
+    }
+    Versions::of(view, key, version)?.first_change()
+}
+
 /// Value of `key` for a reader at `version`, without regard to locks.
 pub(crate) fn find_value<V: ReadView>(view: &V, key: &Key, version: Timestamp) -> Result<Option<Found>> {
-    let mut versions = Versions::of(view, key, version)?;
-    let Some((commit_ts, record)) = versions.skip_to_change()? else { return Ok(None) };
-    if record.kind == WriteKind::Delete {
-        return Ok(None);
-    }
-    let value = match record.short_value {
-        Some(value) => Bytes::copy_from_slice(value),
-        None => large_value(view, &key.append_ts(record.start_ts))?,
+    let Some(change) = find_change(view, key, version)? else { return Ok(None) };
+    value_of(change, |commit_ts, start_ts| {
+        let value = large_value(view, &key.append_ts(start_ts))?;
+        if let Some(cache) = view.cache() {
+            cache.keep_large_value(key.as_encoded(), commit_ts.0, &value);
+        }
+        Ok(value)
+    })
+}
+
+/// Value of `key` for a reader at `version` in a view taken now, without regard to locks, if `cache` has it.
+pub fn cached_value(cache: &ReadCache, key: &Key, version: Timestamp) -> Option<Option<Found>> {
+    let is_whole = |change: &Change| {
+        let is_in_record = |record: WriteRecord<'_>| record.kind != WriteKind::Put || record.short_value.is_some();
+        change.large_value.is_some() || WriteRecord::decode(&change.record).is_ok_and(is_in_record)
+    };
+    let Some(change) = cache.peek(key.as_encoded(), version.0, is_whole)? else { return Some(None) };
+    value_of(change, |_, _| Err(MISSING_VALUE)).ok()
+}
+
+/// The value that `change` leaves. A large one that is not at hand is loaded by its commit and start timestamps.
+fn value_of(change: Change, load: impl FnOnce(Timestamp, Timestamp) -> Result<Bytes>) -> Result<Option<Found>> {
+    let (record, commit_ts) = (WriteRecord::decode(&change.record)?, Timestamp(change.commit_ts));
+    let value = match (record.kind, record.short_value, change.large_value) {
+        (WriteKind::Put, Some(value), _) => change.record.slice_ref(value),
+        (WriteKind::Put, None, Some(value)) => value,
+        (WriteKind::Put, None, None) => load(commit_ts, record.start_ts)?,
+        _ => return Ok(None),
     };
     Ok(Some(Found { value, commit_ts }))
 }
@@ -102,8 +159,7 @@ pub(crate) fn locked_value<V: ReadView>(view: &V, key: &Key, lock: Lock) -> Resu
 
 /// The large value at `versioned` (key and start timestamp), which a record refers to.
 pub(crate) fn large_value<V: ReadView>(view: &V, versioned: &[u8]) -> Result<Bytes> {
-    let value = view.get(Cf::Default, versioned)?;
-    value.ok_or(Error::Corrupt { what: "value: a record refers to a value that is missing" })
+    view.get(Cf::Default, versioned)?.ok_or(MISSING_VALUE)
 }
 
 /// Outcome of one transaction by a key's records.
@@ -122,11 +178,8 @@ pub(crate) enum TxnRecord {
 /// Its commit lies above `start_ts` and its rollback mark at it, so everything newer than `start_ts` is walked; for a
 /// transaction of now that is next to nothing.
 pub(crate) fn find_txn_record<V: ReadView>(view: &V, key: &Key, start_ts: Timestamp) -> Result<TxnRecord> {
-    let mut versions = Versions::of(view, key, Timestamp::MAX)?;
+    let mut versions = Versions::down_to(view, key, start_ts)?;
     while let Some((at, record)) = versions.record()? {
-        if at < start_ts {
-            break;
-        }
         if record.commits(start_ts) {
             return Ok(TxnRecord::Committed(at));
         }

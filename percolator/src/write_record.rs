@@ -133,6 +133,13 @@ mod tests {
     }
 
     #[test]
+    fn the_read_cache_tells_changes_from_other_records() {
+        let kinds = [WriteKind::Put, WriteKind::Delete, WriteKind::Lock, WriteKind::Rollback];
+        let is_change = |kind| nokv_engine::is_change(&WriteRecord::commit(kind, Timestamp(7), None).encode());
+        assert_eq!(kinds.map(is_change), [true, true, false, false]);
+    }
+
+    #[test]
     fn what_is_not_known_is_an_error() {
         let good = WriteRecord::rollback_mark(Timestamp(9)).encode();
         for (head, what) in [(0x04, WHAT), (0x24, WHAT), (0x10, "write record type"), (0x15, "write record type")] {

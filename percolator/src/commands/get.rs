@@ -1,5 +1,5 @@
-//! Reads one key at a point in time: one look at the lock, one bounded seek among the records, and one more read only
-//! if the value is large.
+//! Reads one key at a point in time: one look at the lock and one into the read cache. A key that is not there takes
+//! a bounded seek among the records, and one more read if the value is large.
 
 use nokv_engine::ReadView;
 

@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | `get.rs`, `batch_get.rs` | reads of keys that are known |
 //! | `scan.rs`, `scan_cursors.rs`, `large_values.rs` | reads of a range: its bounds, and the movement of the cursors |
+//! | `scan_records.rs` | the cursor over records, which skips the history that earlier scans have passed |
 //! | `scan_visit.rs` | the same without copies, for a visitor |
 //! | `prewrite.rs`, `commit.rs` | the two phases |
 //! | `pessimistic_lock.rs`, `pessimistic_rollback.rs` | locking keys before their values are known; releasing them |
@@ -32,6 +33,7 @@ mod resolve_lock;
 mod scan;
 mod scan_cursors;
 mod scan_lock;
+mod scan_records;
 mod scan_visit;
 mod txn_heart_beat;
 

@@ -135,12 +135,9 @@ impl PessimisticLock {
 
     /// Refuses a transaction that has ended, or that does not know of the newest commit.
     fn check_records<V: ReadView>(&self, view: &V, key: &Key) -> Result<Reply<()>> {
-        let mut versions = Versions::of(view, key, Timestamp::MAX)?;
+        let mut versions = Versions::down_to(view, key, self.start_ts)?;
         let mut conflict = None;
         while let Some((at, record)) = versions.record()? {
-            if at < self.start_ts {
-                break;
-            }
             if record.commits(self.start_ts) {
                 let key = user_key(key)?;
                 return Ok(Err(KeyError::Committed { start_ts: self.start_ts, commit_ts: at, key }));

@@ -11,7 +11,7 @@ use nokv_engine::failpoint::{
 use nokv_engine::{Cf, ReadView, WriteBatch};
 
 use crate::effects::{put_lock, user_key};
-use crate::versions::{TxnRecord, Versions, find_txn_record};
+use crate::versions::{TxnRecord, Versions, find_change, find_txn_record};
 use crate::{
     Assertion, AssertionLevel, ConflictReason, Holders, Key, KeyError, KeyGuard, KnownRecords, Lock, LockKind,
     Mutation, MutationOp, Outcome, Reply, Result, SHORT_VALUE_BYTES_MAX, Timestamp, WriteKind, WriteRecord,
@@ -274,13 +274,10 @@ impl Prewrite {
         if !self.asks_for_value(mutation) && !known.may_reach(key, self.start_ts) {
             return Ok(Ok(Finding::Free { mark_at_bound: false, held }));
         }
-        let mut versions = Versions::of(view, key, Timestamp::MAX)?;
+        let mut versions = Versions::down_to(view, key, self.start_ts)?;
         let mut conflict = None;
         let mut mark_at_bound = false;
         while let Some((at, record)) = versions.record()? {
-            if at < self.start_ts {
-                break;
-            }
             if record.commits(self.start_ts) {
                 return Ok(Ok(Finding::Committed(at)));
             }
@@ -310,11 +307,9 @@ impl Prewrite {
             }
             return Ok(Err(self.conflict(key, at, by, ConflictReason::Optimistic)?));
         }
-        if conflict.is_some() {
-            // What is there now was committed after the start.
-            versions = Versions::of(view, key, Timestamp::MAX)?;
-        }
-        Ok(self.check_existence(mutation, versions)?.map(|()| Finding::Free { mark_at_bound, held }))
+        // After a conflict, what is there now was committed after the start.
+        let version = if conflict.is_some() { Timestamp::MAX } else { Timestamp(self.start_ts.0.saturating_sub(1)) };
+        Ok(self.check_existence(view, mutation, version)?.map(|()| Finding::Free { mark_at_bound, held }))
     }
 
     /// Checks a key that another transaction has locked.
@@ -342,23 +337,27 @@ impl Prewrite {
         asserts || mutation.op.wants_absence()
     }
 
-    /// Checks the value before this transaction, if the mutation depends on it.
-    fn check_existence<V: ReadView>(&self, mutation: &Mutation, mut versions: Versions<'_, V>) -> Result<Reply<()>> {
+    /// Checks the value before this transaction, that at `version`, if the mutation depends on it.
+    fn check_existence<V: ReadView>(&self, view: &V, mutation: &Mutation, version: Timestamp) -> Result<Reply<()>> {
         let asserts = match self.assertion_level {
+            _ if mutation.assertion == Assertion::None => false,
             AssertionLevel::Off => false,
-            AssertionLevel::Strict => mutation.assertion != Assertion::None,
+            AssertionLevel::Strict => true,
             // At hand only if the newest record shows it.
             AssertionLevel::Fast => {
-                let newest = versions.record()?.map(|(_, record)| record.kind);
-                mutation.assertion != Assertion::None && !matches!(newest, Some(WriteKind::Lock | WriteKind::Rollback))
+                let newest = Versions::of(view, &mutation.key, version)?.record()?.map(|(_, record)| record.kind);
+                !matches!(newest, Some(WriteKind::Lock | WriteKind::Rollback))
             }
         };
         if !asserts && !mutation.op.wants_absence() {
             return Ok(Ok(()));
         }
-        let existing = match versions.skip_to_change()? {
-            Some((at, record)) if record.kind == WriteKind::Put => Some((at, record.start_ts)),
-            _ => None,
+        let existing = match find_change(view, &mutation.key, version)? {
+            Some(change) => {
+                let record = WriteRecord::decode(&change.record)?;
+                (record.kind == WriteKind::Put).then_some((Timestamp(change.commit_ts), record.start_ts))
+            }
+            None => None,
         };
         if mutation.op.wants_absence() && existing.is_some() {
             return Ok(Err(KeyError::AlreadyExists { key: user_key(&mutation.key)? }));

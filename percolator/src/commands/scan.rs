@@ -108,6 +108,7 @@ impl<V: ReadView> OpenScan<'_, V> {
             bytes += pair.bytes();
             reply.pairs.push(pair);
         }
+        self.cursors.records.pause();
         Ok(reply)
     }
 
@@ -122,7 +123,10 @@ impl<V: ReadView> OpenScan<'_, V> {
         visitor: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<Reply<Visited>> {
         let bytes_max = if self.bytes_max == 0 { usize::MAX } else { self.bytes_max };
-        self.cursors.visit(Visit { keys_max, bytes_max, done: Visited::default(), visitor })
+        self.cursors.begin_step();
+        let visited = self.cursors.visit(Visit { keys_max, bytes_max, done: Visited::default(), visitor })?;
+        self.cursors.records.pause();
+        Ok(visited)
     }
 }
 

@@ -1,5 +1,5 @@
 //! The two cursors of a scan, over locks and over records, walked in step: at each turn the nearer of their keys is
-//! decided. Stepping is cheap while a key has few versions; past [`STEPS_BEFORE_SEEK`] a seek is cheaper.
+//! decided. Stepping is cheap while a key has few versions; past [`STEPS_BEFORE_SEEK`] a lookup and a seek are.
 
 use std::cell::Cell;
 
@@ -7,7 +7,9 @@ use bytes::{Bytes, BytesMut};
 use nokv_engine::{Cf, Cursor, ReadView};
 
 use super::large_values::LargeValues;
+use super::scan_records::{Passed, ScanRecords};
 use super::{Pair, Scan};
+use crate::versions::find_change;
 use crate::{Error, Found, Key, KeyError, Lock, ReadPoint, Result, Timestamp, WriteKind, WriteRecord};
 
 /// Records of a key that are stepped over before a seek.
@@ -24,7 +26,7 @@ pub(crate) struct ScanCursors<'v, V: ReadView + 'v> {
     pub(super) key_only: bool,
     pub(super) reverse: bool,
     pub(super) locks: Option<V::Cursor<'v>>,
-    pub(super) records: V::Cursor<'v>,
+    pub(super) records: ScanRecords<'v, V>,
     values: LargeValues<'v, V>,
     /// The encoded user key being decided. Invariant between turns: both cursors have left it.
     pub(super) key: Vec<u8>,
@@ -46,8 +48,8 @@ struct Visible {
 impl<'v, V: ReadView> ScanCursors<'v, V> {
     /// Places both cursors at the scan's beginning.
     pub(crate) fn new(view: &'v V, scan: &Scan<'_>) -> Result<Self> {
-        let place = |cf| -> Result<V::Cursor<'v>> {
-            let mut cursor = view.cursor(cf, scan.range)?;
+        let place_on_locks = || -> Result<V::Cursor<'v>> {
+            let mut cursor = view.cursor(Cf::Lock, scan.range)?;
             if scan.reverse {
                 cursor.seek_to_last()?
             } else {
@@ -60,8 +62,8 @@ impl<'v, V: ReadView> ScanCursors<'v, V> {
             read: scan.read.clone(),
             key_only: scan.key_only,
             reverse: scan.reverse,
-            locks: if scan.read.respects_locks() { Some(place(Cf::Lock)?) } else { None },
-            records: place(Cf::Write)?,
+            locks: if scan.read.respects_locks() { Some(place_on_locks()?) } else { None },
+            records: ScanRecords::new(view, scan)?,
             values: LargeValues::new(view, scan.range, scan.reverse),
             key: Vec::new(),
             block: Cell::new(BytesMut::with_capacity(BLOCK_BYTES)),
@@ -73,6 +75,7 @@ impl<'v, V: ReadView> ScanCursors<'v, V> {
     /// Begins another step of the same scan.
     pub(crate) fn begin_step(&mut self) {
         self.keys_left = self.keys_max;
+        self.records.resume();
     }
 
     /// The next pair in the scan's direction; `None` at the end of the range or of the step, which [`Self::resume_at`]
@@ -81,7 +84,7 @@ impl<'v, V: ReadView> ScanCursors<'v, V> {
         while self.keys_left > 0 && self.turn_to_nearest_key()? {
             self.keys_left -= 1;
             let blocked = self.check_lock()?;
-            let visible = if self.reverse { self.climb(blocked.is_none())? } else { self.descend(blocked.is_none())? };
+            let visible = self.pass_key()?;
             let result = match (blocked, visible) {
                 (Some(error), _) => Err(error),
                 (None, Some(visible)) if visible.is_put => Ok(self.load(visible)?),
@@ -148,68 +151,58 @@ impl<'v, V: ReadView> ScanCursors<'v, V> {
         Key::from_encoded(Bytes::copy_from_slice(&self.key)).append_ts(at)
     }
 
-    /// Forward: from the key's newest record to the next key. Returns the newest visible change on the way, if it
-    /// `is_wanted`.
-    fn descend(&mut self, mut is_wanted: bool) -> Result<Option<Visible>> {
-        let (mut visible, mut steps) = (None, 0);
-        while let Some((at, record)) = self.record()? {
-            if is_wanted && at <= self.read.version {
-                // Locks and rollback marks are passed one by one.
-                visible = self.change(at, record)?;
-                (is_wanted, steps) = (visible.is_none(), 0);
-            } else if steps == STEPS_BEFORE_SEEK {
-                if !is_wanted {
-                    self.seek_past_key()?;
-                    break;
-                }
-                let target = self.versioned(self.read.version);
-                self.records.seek(&target)?;
-                continue;
-            }
-            self.records.next()?;
-            steps += 1;
-        }
-        Ok(visible)
-    }
-
-    /// From a visible record down to the first put or deletion.
-    fn change_from_here(&mut self) -> Result<Option<Visible>> {
-        while let Some((at, record)) = self.record()? {
-            if let Some(change) = self.change(at, record)? {
-                return Ok(Some(change));
-            }
-            self.records.next()?;
-        }
-        Ok(None)
-    }
-
-    /// Forward: to the next key, from any record of this one.
-    pub(super) fn leave_key(&mut self) -> Result<()> {
-        self.descend(false).map(drop)
-    }
-
-    /// Reverse: from the key's oldest record up to the key before. Returns the newest visible change on the way, if it
-    /// `is_wanted`.
-    fn climb(&mut self, is_wanted: bool) -> Result<Option<Visible>> {
-        let (mut visible, mut steps) = (None, 0);
-        while let Some((at, record)) = self.record()? {
-            let is_visible = is_wanted && at <= self.read.version;
+    /// From the key's first record in the scan's direction to the next key. Returns the newest visible change.
+    fn pass_key(&mut self) -> Result<Option<Visible>> {
+        let (mut visible, mut has_newer, mut steps_at_change) = (None, false, None);
+        for steps in 0.. {
+            let Some((at, record)) = self.record()? else { break };
+            // Forward, the first visible change is the newest; in reverse, the last.
+            let is_open = self.reverse || visible.is_none();
             if steps == STEPS_BEFORE_SEEK {
-                if is_visible {
-                    let target = self.versioned(self.read.version);
-                    self.records.seek(&target)?;
-                    visible = self.change_from_here()?;
+                if is_open {
+                    let (passed_ts, steps_so_far) = (visible.map(|it: Visible| it.commit_ts), self.records.steps());
+                    (visible, has_newer) = self.look_up()?;
+                    if visible.as_ref().map(|it| it.commit_ts) != passed_ts {
+                        steps_at_change = Some(steps_so_far);
+                    }
                 }
                 self.seek_past_key()?;
                 break;
             }
-            if is_visible {
-                visible = self.change(at, record)?.or(visible);
+            if at > self.read.version {
+                has_newer = true;
+            } else if is_open && let Some(change) = self.change(at, record)? {
+                (visible, steps_at_change) = (Some(change), Some(self.records.steps()));
             }
-            self.records.prev()?;
-            steps += 1;
+            self.records.advance()?;
         }
+        let change = visible.as_ref().map(|visible| (visible.commit_ts, visible.is_put));
+        let steps = steps_at_change.unwrap_or_else(|| self.records.steps());
+        self.records.pass(&self.key, Passed { change, has_newer, steps });
         Ok(visible)
+    }
+
+    /// The key's newest visible change as a point read finds it, and true if there may be a newer one.
+    fn look_up(&self) -> Result<(Option<Visible>, bool)> {
+        let (view, key) = (self.records.view, Key::from_encoded(Bytes::copy_from_slice(&self.key)));
+        let newest = view.cache().map(|_| find_change(view, &key, Timestamp::MAX)).transpose()?;
+        let (change, has_newer) = match newest {
+            Some(newest) if newest.as_ref().is_none_or(|it| it.commit_ts <= self.read.version.0) => (newest, false),
+            _ => (find_change(view, &key, self.read.version)?, true),
+        };
+        let visible = change.map(|change| self.change(Timestamp(change.commit_ts), &change.record)).transpose()?;
+        Ok((visible.flatten(), has_newer))
+    }
+
+    /// Forward: to the next key, from a record below this one's visible change.
+    pub(super) fn leave_key(&mut self) -> Result<()> {
+        for _ in 0..STEPS_BEFORE_SEEK {
+            self.records.advance()?;
+            if self.record()?.is_none() {
+                return Ok(());
+            }
+        }
+        self.seek_past_key()
     }
 
     fn change(&self, commit_ts: Timestamp, record: &[u8]) -> Result<Option<Visible>> {
@@ -247,10 +240,10 @@ impl<'v, V: ReadView> ScanCursors<'v, V> {
     fn seek_past_key(&mut self) -> Result<()> {
         if self.reverse {
             // Every version is the key with something behind it, so none is at or before the bare key.
-            self.records.seek_for_prev(&self.key)?;
+            self.records.go_to(Some(&self.key))?;
         } else {
             let target = Key::from_encoded(Bytes::copy_from_slice(&self.key)).behind_versions();
-            self.records.seek(&target)?;
+            self.records.go_to(Some(&target))?;
         }
         if self.record()?.is_some() { Err(Error::Corrupt { what: "key of a write record" }) } else { Ok(()) }
     }

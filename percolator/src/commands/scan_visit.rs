@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use nokv_engine::{Cursor, ReadView};
 
 use super::scan_cursors::ScanCursors;
+use super::scan_records::Passed;
 use crate::{Key, Reply, Result, WriteKind, WriteRecord};
 
 /// What one step of [`OpenScan::visit_step`](crate::OpenScan::visit_step) has read.
@@ -89,7 +90,9 @@ impl<V: ReadView> ScanCursors<'_, V> {
             Key::decode_to(key, user_key)?;
             step.done.keys += 1;
             step.show(user_key, value);
-            self.records.next()?;
+            let steps = self.records.steps();
+            self.records.pass(&self.key, Passed { change: Some((at, true)), has_newer: false, steps });
+            self.records.advance()?;
         }
         Ok(!self.key.is_empty())
     }

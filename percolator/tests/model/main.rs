@@ -4,7 +4,10 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic is how a test fails")]
 
+mod cached_reads;
+mod history_costs;
 mod naive;
+mod read_cache;
 mod shared;
 mod stored;
 mod visit;

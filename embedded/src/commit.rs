@@ -155,7 +155,6 @@ impl<E: Engine> Store<E> {
             hot_keys.count(prewrite.keys(), now.steady_ms);
         }
         committer.written.note(prewrite.keys());
-        self.newest.renew(&prewrite.mutations, commit_ts);
         let number = self.publish(prewrite.mutations.len(), commit_ts);
         if let Some(recent) = &mut committer.recent {
             recent.note(&prewrite.mutations, commit_ts);

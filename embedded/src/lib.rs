@@ -65,7 +65,7 @@
 //! | `compact.rs` | giving disk space back, at once or while the store is idle |
 //! | `space.rs`, `space_views.rs` | spaces: parts of the store with keys of their own, and times to live |
 //! | `spaces.rs`, `expiries.rs`, `sweep.rs` | the time by which entries expire; where one may have; removing them |
-//! | `newest_versions.rs` | the newest versions of keys that are read often, in memory |
+//! | `newest_commits.rs` | a bound for the newest commit of each key, in memory |
 //! | `hot_keys.rs`, `written_sample.rs` | a limit on the commits of one key; the keys that are written most |
 //! | `limits.rs`, `error.rs`, `stats.rs` | bounds, errors, figures |
 //!
@@ -95,7 +95,7 @@ mod keeper;
 mod kept_scan;
 mod limits;
 mod load;
-mod newest_versions;
+mod newest_commits;
 mod range;
 mod readers;
 mod recent_commits;

@@ -64,7 +64,7 @@ impl<E: Engine> Store<E> {
         importer.finish()?;
         self.engine.ingest(NAME, &[range])?;
 
-        self.newest.note_range(range, published_at);
+        self.newest.note_all(published_at);
         self.publish(keys, published_at);
         if let Some(recent) = &mut committer.recent {
             recent.note_all(published_at);

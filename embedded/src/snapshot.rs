@@ -7,13 +7,12 @@ use std::sync::{Arc, Weak};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use nokv_engine::{Engine, RocksEngine};
-use nokv_percolator::{Isolation, Key, ReadPoint, Timestamp};
+use nokv_engine::{Engine, ReadView, RocksEngine};
+use nokv_percolator::{Get, Isolation, Key, ReadPoint, Timestamp};
 use parking_lot::{Mutex, RwLock};
 
 use crate::kept_scan::{KeptScan, Page, Part};
 use crate::limits::checked_key;
-use crate::newest_versions::NewestVersions;
 use crate::readers::{Held, Reader, Readers};
 use crate::recent_commits::Reads;
 use crate::store::Store;
@@ -34,7 +33,6 @@ struct Pinned<E: Engine> {
     view: RwLock<Option<Arc<E::View>>>,
     /// Cursors in the view, for the next page of a range.
     scan: Mutex<Option<KeptScan<E::View>>>,
-    newest: Arc<NewestVersions>,
     reader: Reader,
     /// The time by which entries of spaces are judged.
     present: Timestamp,
@@ -43,8 +41,8 @@ struct Pinned<E: Engine> {
 impl<E: Engine> Snapshot<E> {
     /// For a reader that was let in.
     pub(crate) fn new(store: &Store<E>, reader: Reader, present: Timestamp) -> Self {
-        let (view, newest) = (RwLock::new(Some(Arc::new(store.engine.view()))), Arc::clone(&store.newest));
-        let pinned = Arc::new(Pinned { view, scan: Mutex::new(None), newest, reader, present });
+        let view = RwLock::new(Some(Arc::new(store.engine.view())));
+        let pinned = Arc::new(Pinned { view, scan: Mutex::new(None), reader, present });
         if store.options.snapshot_age_max.is_some() {
             let held: Weak<Pinned<E>> = Arc::downgrade(&pinned);
             pinned.reader.holds(held);
@@ -102,8 +100,7 @@ impl<E: Engine> Snapshot<E> {
         if let Some(reads) = &self.reads {
             reads.note_key(&key);
         }
-        let (newest, at) = (&self.pinned.newest, self.timestamp());
-        self.with_view(|view| newest.get(&key, at).map_or_else(|| newest.read(&**view, key, at), Ok))
+        self.with_view(|view| read_value(&**view, key, self.timestamp()))
     }
 
     /// Reads the next pairs of a range.
@@ -163,6 +160,11 @@ pub(crate) fn present<K: AsRef<[u8]>>(
         }
     }
     Ok(values)
+}
+
+/// The value of `key` in `view`, which shows `at` whole.
+pub(crate) fn read_value(view: &impl ReadView, key: Key, at: Timestamp) -> Result<Option<Bytes>> {
+    Ok(Get { key, read: read_point(at) }.execute(view)??.map(|found| found.value))
 }
 
 /// Reads as of `at`. There are no locks, so nobody looks for them.

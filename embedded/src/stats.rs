@@ -67,7 +67,7 @@ impl<E: Engine> Store<E> {
             commits: load(&self.counters.commits),
             conflicts: load(&self.counters.conflicts),
             most_written: self.committer.lock().written.most()?,
-            cached_reads: self.newest.reads(),
+            cached_reads: self.engine.read_cache().map_or(0, |cache| cache.statistics().hits),
             collected: load(&self.counters.collected),
             readers,
             oldest_reader,

@@ -8,16 +8,17 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use nokv_clock::{Allocator, ClockReading};
 use nokv_engine::{Cf, EmbeddedRecord, Engine, raft_keys};
-use nokv_percolator::{Key, Timestamp};
+use nokv_percolator::{Key, Timestamp, cached_value};
 use parking_lot::Mutex;
 
 use crate::builder::Options;
 use crate::commit::{Committer, Times};
 use crate::expiries::Expiries;
 use crate::hot_keys::HotKeys;
-use crate::newest_versions::NewestVersions;
+use crate::newest_commits::NewestCommits;
 use crate::readers::Readers;
 use crate::recent_commits::{Reads, RecentCommits};
+use crate::snapshot::read_value;
 use crate::spaces::Spaces;
 use crate::stats::Counters;
 use crate::syncs::Syncs;
@@ -43,7 +44,7 @@ pub(crate) struct Store<E: Engine> {
     pub(crate) upkeep: Mutex<()>,
     /// One commit at a time.
     pub(crate) committer: Mutex<Committer>,
-    pub(crate) newest: Arc<NewestVersions>,
+    pub(crate) newest: NewestCommits,
     /// No commit from before this opening is newer.
     pub(crate) opened_at: Timestamp,
     pub(crate) published: AtomicU64,
@@ -78,6 +79,9 @@ impl<E: Engine> Store<E> {
         // The last timestamp that may have been given out before.
         let opened_at = Timestamp(Timestamp::compose(record.bound_ms, 0).0.saturating_sub(1)).max(safe_point);
         let expiries = Expiries::load(&engine, record.bound_ms, opened_at)?;
+        if let Some(cache) = engine.read_cache() {
+            cache.set_newest_bytes(options.newest_versions_bytes);
+        }
         Ok(Self {
             committer: Mutex::new(Committer {
                 times: Times { allocator: Allocator::starting_at(record.bound_ms, clock.now()), record },
@@ -89,7 +93,7 @@ impl<E: Engine> Store<E> {
                 },
                 refusal: None,
             }),
-            newest: Arc::new(NewestVersions::new(options.newest_versions_bytes, opened_at)),
+            newest: NewestCommits::new(opened_at),
             engine,
             options,
             readers: Arc::new(Readers::new(safe_point)),
@@ -131,11 +135,13 @@ impl<E: Engine> Store<E> {
     /// Those of the engine.
     pub(crate) fn get(&self, key: Key) -> Result<(Option<Bytes>, Timestamp)> {
         let at = self.published();
-        if let Some(value) = self.newest.get(&key, at) {
-            return Ok((value, at));
+        if let Some(found) = self.engine.read_cache().and_then(|cache| cached_value(cache, &key, at))
+            && self.readers.safe_point() <= at
+        {
+            return Ok((found.map(|found| found.value), at));
         }
         let (view, at) = self.view_now();
-        Ok((self.newest.read(&view, key, at)?, at))
+        Ok((read_value(&view, key, at)?, at))
     }
 
     /// A view, and the newest moment that is in it whole. For one read: nothing holds collection back afterwards.

@@ -8,6 +8,7 @@
 //! | `examples.rs` | what the examples promise |
 //! | `model.rs` | random operations against a map of versions |
 //! | `own_writes.rs` | ranges over many writes of their transaction, against a map |
+//! | `gaps.rs` | the read cache on RocksDB |
 //! | `newest.rs` | the cache of newest versions beside the engine |
 //! | `histories.rs` | threads that append to lists, judged by a checker of isolation |
 //! | `serializable.rs` | what serializable transactions may have read |
@@ -22,6 +23,7 @@ mod basics;
 mod copies;
 mod directory;
 mod examples;
+mod gaps;
 mod histories;
 mod kills;
 mod loads;

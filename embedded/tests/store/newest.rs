@@ -3,8 +3,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use nokv_embedded::Db;
-use nokv_engine::{Engine, MemoryEngine};
+use nokv_embedded::{Db, Durability};
+use nokv_engine::{Engine, MemoryEngine, RocksEngine, RocksOptions};
 
 const KEYS: u64 = 8;
 const COMMITS: u64 = 4_000;
@@ -35,7 +35,18 @@ fn read<E: Engine>(db: &Db<E>, committed: &[AtomicU64]) -> u64 {
 
 #[test]
 fn the_cache_never_shows_what_a_moment_does_not_hold() {
-    let db = Db::builder("").newest_versions_bytes(64 << 10).over(MemoryEngine::new()).unwrap();
+    check(MemoryEngine::new());
+}
+
+/// There, views are also taken while a write is under way.
+#[test]
+fn nor_does_it_on_rocksdb() {
+    let folder = tempfile::tempdir().unwrap();
+    check(RocksEngine::open_embedded(folder.path(), &RocksOptions::default()).unwrap());
+}
+
+fn check(engine: impl Engine) {
+    let db = Db::builder("").durability(Durability::Buffered).newest_versions_bytes(64 << 10).over(engine).unwrap();
     let committed: Vec<AtomicU64> = (0..KEYS).map(|_| AtomicU64::new(0)).collect();
     let reads: u64 = std::thread::scope(|scope| {
         for writer in 0..2 {

@@ -5,12 +5,15 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use nokv_engine::{FaultPlan, MemoryEngine, RaftLog, SeparateRaftLog, SharedRaftLog};
+use nokv_engine::{FaultPlan, MemoryEngine, RaftLog, ReadCacheOptions, SeparateRaftLog, SharedRaftLog};
 use nokv_transport::StoreId;
 use parking_lot::Mutex;
 
 use super::{Disk, DiskSpeed, DurablePart, Loss, Node, SimClock};
 use crate::random::Random;
+
+/// So small that entries and gaps are evicted, and so eager that scans of a few keys leave gaps.
+const READ_CACHE: ReadCacheOptions = ReadCacheOptions { newest_bytes: 16 << 10, gaps_bytes: 8 << 10, gap_steps_min: 2 };
 
 /// A store's place: its disk and clock outlive its nodes.
 #[derive(Debug)]
@@ -52,7 +55,8 @@ struct Drives {
 impl Slot {
     /// A place with an empty disk.
     pub(super) fn new(store: StoreId, clock: Arc<SimClock>, separate_log: bool, standing: Standing) -> Self {
-        let drives = Drives { data: MemoryEngine::new(), log: separate_log.then(MemoryEngine::new) };
+        let drives =
+            Drives { data: MemoryEngine::with_read_cache(READ_CACHE), log: separate_log.then(MemoryEngine::new) };
         Slot {
             store,
             clock,

@@ -7,7 +7,7 @@ use std::fmt::Display;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use nokv_engine::{Cf, RocksEngine};
+use nokv_engine::{Cf, Engine as _, ReadCache, RocksEngine};
 use nokv_raftstore::{RegionStatus, Role};
 use prometheus::{Encoder as _, TextEncoder};
 
@@ -125,6 +125,11 @@ impl Figures {
             self.add("rocksdb_compaction_pending_bytes", &label, figures.compaction_pending_bytes);
             self.add("rocksdb_level0_files", &label, figures.level0_files);
         }
+        let cache = engine.read_cache().map(ReadCache::statistics).unwrap_or_default();
+        self.add("read_cache_hits_total", &[], cache.hits);
+        self.add("read_cache_misses_total", &[], cache.misses);
+        self.add("read_cache_gaps_skipped_total", &[], cache.gaps_skipped);
+        self.add("read_cache_bytes", &[], cache.bytes);
         let figures = engine.statistics()?;
         self.add("rocksdb_block_cache_bytes", &[], figures.block_cache_bytes);
         self.add("rocksdb_block_cache_pinned_bytes", &[], figures.block_cache_pinned_bytes);

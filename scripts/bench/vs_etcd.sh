@@ -109,14 +109,16 @@ prepare_rows() {
     read -r name _ _ _ kind _ <<<"$row"
     lacks=""
     case $kind in
-      etcd | processes) etcd_fetch && ETCD_NAME=$("$ETCD_DIR/etcd" --version | sed -n 's/ Version://p;q') ;;
+      etcd | processes)
+        etcd_fetch
+        ETCD_NAME=$("$ETCD_DIR/etcd" --version | sed -n '1s/ Version://p')
+        ;;
       baseline) [[ -n $BASELINE ]] || lacks="an earlier build: pass --baseline FILE" ;;
       kvrocks)
         KVROCKS=$(kvrocks_fetch) || lacks="Kvrocks: install micromamba, or set KVROCKS_BIN=FILE"
         command -v redis-benchmark >/dev/null || lacks="redis-benchmark: install redis-tools"
         ;;
     esac
-    [[ $kind != etcd && $kind != processes || -n $ETCD_NAME ]] || exit 1
     [[ -n $lacks ]] || { possible+=("$row") && continue; }
     [[ -z $ONLY ]] || scenario_refuse "$name needs $lacks"
     echo "$name needs $lacks" | tee -a "$WORKDIR/skipped.txt" >&2

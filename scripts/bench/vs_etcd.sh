@@ -253,6 +253,7 @@ measure_row() {
 finish() {
   local status=$? conditions="$KEYS keys; medians of $TURNS turns of $TURN_SECONDS s; etcd's clients use: $ETCD_ASKED"
   trap '' INT TERM HUP
+  exec >&3 2>&4 # a signal may have come during a function whose output is redirected
   ((${#RUNNING[@]} == 0)) || kill -TERM "${RUNNING[@]}" 2>/dev/null || true
   servers_stop || status=1
   rm -rf "$WORKDIR"/.tmp* # what an interrupted measurement of the disk leaves
@@ -270,6 +271,7 @@ mkdir "$WORKDIR/rows" "$WORKDIR/logs"
 prepare_rows
 NOKV=$(build_nokv release)
 panics_watch "$WORKDIR/logs"
+exec 3>&1 4>&2
 trap 'exit 130' INT TERM HUP
 trap finish EXIT
 say "limits of this machine"

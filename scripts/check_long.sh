@@ -18,7 +18,7 @@ END
 # The commit of the release from which a rolling upgrade must work.
 readonly PREVIOUS_RELEASE=6e9c5a3
 ALL=(advisories seeds serializable gateways mutations recoveries damage wire redis-suite http-suite compat-tls)
-ALL+=(redis-differential restores embedded-isolation large-flush coprocessor)
+ALL+=(redis-differential restores embedded-isolation large-flush coprocessor hot-keys)
 for script in scripts/scenarios/*.sh; do
   ALL+=("$(basename "$script" .sh)")
 done
@@ -83,6 +83,7 @@ run() {
     serializable) "${NOKV_BIN%/*}/nokv-sim" --scenarios serializable --seeds 0..10000 --seconds 3 --jobs "$(nproc)" ;;
     gateways) "${NOKV_BIN%/*}/nokv-sim" --scenarios gateways --seeds 0..2000 --jobs "$(nproc)" ;;
     coprocessor) "${NOKV_BIN%/*}/nokv-sim" --scenarios coprocessor --seeds 0..2000 --jobs "$(nproc)" ;;
+    hot-keys) "${NOKV_BIN%/*}/nokv-sim" --scenarios hot_keys --seeds 0..4000 --seconds 6 --jobs "$(nproc)" ;;
     mutations) "${NOKV_BIN%/*}/nokv-sim" --mutations ;;
     recoveries) cargo test --package nokv-sim --all-features --locked --test recoveries -- --ignored ;;
     restores) cargo test --package nokv-sim --all-features --locked --test restores -- --ignored ;;

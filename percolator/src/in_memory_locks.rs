@@ -39,9 +39,11 @@ struct Shared {
     /// Number of in-memory locks; counted before `max_ts` is read, so that a reader that sees none has raised `max_ts`
     /// early enough.
     lock_count: AtomicUsize,
-    /// By encoded key; latches see to it that each has one owner.
-    locks: Mutex<BTreeMap<Bytes, InMemoryLock>>,
+    locks: Mutex<Locks>,
 }
+
+/// By encoded key. A key has several while its writes are pipelined; none is kept with an empty list.
+type Locks = BTreeMap<Bytes, Vec<InMemoryLock>>;
 
 #[derive(Debug)]
 struct InMemoryLock {
@@ -73,6 +75,7 @@ pub struct Blocked {
 #[must_use = "dropping it releases the locks"]
 pub struct InMemoryLockGuard {
     shared: Arc<Shared>,
+    owner: Arc<Owner>,
     keys: Vec<Bytes>,
 }
 
@@ -102,11 +105,8 @@ impl InMemoryLocks {
         let Some(mut locks) = self.locks_to_heed(read) else { return Ok(Vec::new()) };
         let mut blocked = Vec::new();
         for key in keys {
-            if let Some((key, lock)) = locks.get_key_value(key).map(|(key, lock)| (key.clone(), lock))
-                && lock.blocks(read)
-                && let Some(lock) = locks.get_mut(&key)
-            {
-                blocked.push(lock.wait(&key)?);
+            for lock in locks.get_mut(key).into_iter().flatten().filter(|lock| lock.blocks(read)) {
+                blocked.push(lock.wait(key)?);
             }
         }
         Ok(blocked)
@@ -123,10 +123,11 @@ impl InMemoryLocks {
             return Ok(Vec::new());
         }
         let within = locks.range_mut::<[u8], _>((Bound::Included(range.start), end));
+        let within = within.flat_map(|(key, locks)| locks.iter_mut().map(move |lock| (key, lock)));
         within.filter(|(_, lock)| lock.blocks(read)).map(|(key, lock)| lock.wait(key)).collect()
     }
 
-    fn locks_to_heed(&self, read: &ReadPoint) -> Option<parking_lot::MutexGuard<'_, BTreeMap<Bytes, InMemoryLock>>> {
+    fn locks_to_heed(&self, read: &ReadPoint) -> Option<parking_lot::MutexGuard<'_, Locks>> {
         self.raise(read.version);
         let passes = read.isolation == Isolation::ReadCommitted || read.version == Timestamp::MAX;
         // A read at no particular timestamp sees whatever is applied; what is only locked in memory is not.
@@ -164,14 +165,16 @@ impl InMemoryLocks {
         for (key, kind) in written {
             let key = key.clone().into_encoded();
             let lock = InMemoryLock { kind, prewrite: owner.clone(), waiting: Vec::new() };
+            let of_key = locks.entry(key.clone()).or_insert_with(|| Vec::with_capacity(1));
             // Of several mutations of one key the last counts.
-            if locks.insert(key.clone(), lock).is_none() {
+            if of_key.pop_if(|last| Arc::ptr_eq(&last.prewrite, &owner)).is_none() {
                 keys.push(key);
             }
+            of_key.push(lock);
         }
         shared.lock_count.fetch_sub(prewrite.mutations.len() - keys.len(), Ordering::SeqCst);
         drop(locks);
-        Some((min_commit_ts, InMemoryLockGuard { shared, keys }))
+        Some((min_commit_ts, InMemoryLockGuard { shared, owner, keys }))
     }
 }
 
@@ -190,12 +193,12 @@ impl InMemoryLock {
         self.prewrite.min_commit_ts <= read.version && !read.bypass_locks.contains(&self.prewrite.start_ts)
     }
 
-    fn wait(&mut self, key: &Bytes) -> Result<Blocked> {
+    fn wait(&mut self, key: &[u8]) -> Result<Blocked> {
         let (gone, receiver) = oneshot::channel();
         self.waiting.push(gone);
         let Owner { primary, start_ts, ttl_ms, txn_size, min_commit_ts } = self.prewrite.as_ref();
         let lock = LockInfo {
-            key: Key::from_encoded(key.clone()).decode()?.into(),
+            key: Key::decode_encoded(key)?.into(),
             primary: primary.clone(),
             start_ts: *start_ts,
             ttl_ms: *ttl_ms,
@@ -214,7 +217,13 @@ impl Drop for InMemoryLockGuard {
     fn drop(&mut self) {
         let mut released = Vec::with_capacity(self.keys.len());
         let mut locks = self.shared.locks.lock();
-        released.extend(self.keys.iter().filter_map(|key| locks.remove(key)));
+        for key in &self.keys {
+            let Some(of_key) = locks.get_mut(key) else { continue };
+            released.extend(of_key.extract_if(.., |lock| Arc::ptr_eq(&lock.prewrite, &self.owner)));
+            if of_key.is_empty() {
+                locks.remove(key);
+            }
+        }
         self.shared.lock_count.fetch_sub(self.keys.len(), Ordering::SeqCst);
         drop(locks);
         // Dropping the senders wakes who waits, outside of the mutex.
@@ -277,6 +286,19 @@ mod tests {
         in_memory_locks.raise(Timestamp(u64::MAX - 1));
         assert_eq!(bound(&prewrite(&["a"], 5), 0), None, "nobody commits at the end of time");
         assert_eq!(in_memory_locks.shared.lock_count.load(Ordering::SeqCst), 0);
+    }
+
+    #[test]
+    fn each_of_the_pipelined_writes_of_a_key_keeps_its_own_lock() {
+        let in_memory_locks = InMemoryLocks::default();
+        let lock = |start_ts| in_memory_locks.lock_in_memory(&prewrite(&["a"], start_ts), Timestamp::ZERO).unwrap().1;
+        let blocked = || [6, 8, 10].map(|version| get(&in_memory_locks, "a", &at(version)));
+        let [first, second, third] = [5, 7, 9].map(lock);
+        assert_eq!(blocked(), [1, 2, 3]);
+        drop(second);
+        assert_eq!(blocked(), [1, 1, 2]);
+        drop([first, third]);
+        assert!(in_memory_locks.shared.locks.lock().is_empty());
     }
 
     #[test]

@@ -46,8 +46,8 @@
 //! 4. A value in `Cf::Default` belongs to exactly one lock or put record.
 //! 5. A command that refuses writes nothing at all; one that comes twice changes nothing the second time.
 //! 6. Rollback marks and Lock records hide nothing from a reader.
-//! 7. Latches on all keys of a writing command are held from before its view to after its batch is applied; without
-//!    them none of the above holds.
+//! 7. Latches on all keys of a writing command are held from before its view until the next command's view shows
+//!    its batch; without them none of the above holds.
 //! 8. A record that this version does not wholly understand is an [`Error`], never a guess.
 //! 9. No transaction commits at or below a timestamp at which its keys were read without it: one whose timestamp is not
 //!    drawn after its prewrites gets it from [`InMemoryLocks`], to which every read reports its version before its

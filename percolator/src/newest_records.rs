@@ -66,6 +66,11 @@ impl KnownRecords<'_> {
     /// No knowledge: every record has to be looked up.
     pub const NONE: Self = Self(None);
 
+    /// The newest record of `key`, or of a key in its slot, that this process has written; zero if that is unknown.
+    pub fn newest_noted(&self, key: &Key) -> Timestamp {
+        Timestamp(self.0.map_or(0, |known| known.noted.slot(key.as_encoded()).load(Ordering::Relaxed)))
+    }
+
     /// True if `key`, which is latched, may have a record at `from` or above.
     pub fn may_reach(&self, key: &Key, from: Timestamp) -> bool {
         self.0.is_none_or(|Known { noted, others_until, now }| {

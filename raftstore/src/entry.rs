@@ -153,6 +153,11 @@ pub(crate) fn begin_instructed_write(data: &mut Vec<u8>, epoch: RegionEpoch) {
     put_epoch(data, epoch);
 }
 
+/// Whether an entry of this data is a write with an instruction.
+pub(crate) fn begins_instructed_write(data: &[u8]) -> bool {
+    data.first() == Some(&KIND_INSTRUCTED_WRITE)
+}
+
 /// Whether an entry of this data writes data of the region.
 pub fn begins_write(data: &[u8]) -> bool {
     matches!(data.first(), Some(&(KIND_WRITE | KIND_INSTRUCTED_WRITE)))

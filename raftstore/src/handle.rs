@@ -15,7 +15,7 @@ use crate::message::{Mailbox, StoreMessage};
 use crate::metrics::RaftMetrics;
 use crate::read_delegate::{DelegateState, ReadDelegate, ReadDelegates, RegionStatus, RequestContext, Role};
 use crate::request::{MembersRequest, PeerProgress, Proposal, ReadRequest, SplitRequest, Waiter};
-use crate::{Clock, ClusterVersion, Config, RegionError, RegionExt, RegionLoad, RegionSize, WriteTimes};
+use crate::{Clock, ClusterVersion, Config, Pipelined, RegionError, RegionExt, RegionLoad, RegionSize, WriteTimes};
 
 /// Attempts to take a view while the region changes.
 const VIEW_ATTEMPTS_MAX: usize = 8;
@@ -228,19 +228,23 @@ impl<E: Engine> Raftstore<E> {
         }
     }
 
-    /// As [`Raftstore::propose`], and says where the time went.
+    /// As [`Raftstore::propose`], and says where the time went. The proposal has its place in the order when this
+    /// returns, but the raft loop is woken only when the future is polled or dropped: what is proposed before that can
+    /// share its entry.
     ///
     /// # Errors
     /// As [`Raftstore::propose`].
     pub fn propose_timed(
         &self,
         mut proposal: Proposal,
+        pipelined: Option<Box<dyn Pipelined>>,
     ) -> impl Future<Output = Result<WriteTimes, RegionError>> + Send + use<'_, E> {
         let held = std::mem::replace(&mut proposal.held, Box::new(()));
-        let (waiter, result) = Waiter::timed(held, self.shared.clock.now());
-        let taken = self.shared.mailboxes.offer_proposal(proposal.region_id, StoreMessage::Propose(proposal, waiter));
+        let (mut waiter, result) = Waiter::timed(held, self.shared.clock.now());
+        waiter.pipelined = pipelined;
+        let taken = self.shared.mailboxes.offer_quietly(proposal.region_id, StoreMessage::Propose(proposal, waiter));
         async move {
-            taken?;
+            drop(taken?);
             let (result, stopwatch) = result.await.map_err(|_| RegionError::StaleCommand)?;
             result.map(|()| stopwatch.stop(self.shared.clock.now()))
         }

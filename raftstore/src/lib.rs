@@ -22,6 +22,7 @@
 //! | [`read_delegate`] | what request threads know of a region; who may read now |
 //! | [`notifier`] | how those who wait learn a proposal's outcome, all of a batch at once |
 //! | `write_times` | how long a write waited for the disk and for apply |
+//! | `pipelined` | a write that rests on earlier ones which are not applied yet |
 //! | `ping` | a round trip through every raft loop, to detect a stall |
 //! | `replica_read` | reads from replicas that do not lead |
 //! | [`resolved_ts`] | stale reads: the same as of the past, without asking the leader |
@@ -92,6 +93,7 @@ mod open;
 pub mod peer;
 pub mod peer_context;
 mod ping;
+mod pipelined;
 pub mod raft_loop;
 pub mod read_delegate;
 pub mod ready_batch;
@@ -126,6 +128,7 @@ pub use merge::MergeRequest;
 pub use nokv_transport::{PeerId, RegionId, StoreId};
 pub use notifier::{Notifier, NotifyInline, Outcomes};
 pub use open::{LoopParts, OpenStore, RunningStore, open};
+pub use pipelined::Pipelined;
 /// State of a leader's replication to a peer, in [`PeerProgress`].
 pub use raft::ProgressState;
 pub use read_delegate::{RegionStatus, RequestContext, Role};

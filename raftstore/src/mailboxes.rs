@@ -9,7 +9,7 @@ use nokv_transport::RegionId;
 use parking_lot::Mutex;
 
 use crate::message::{Mailbox, Refused, StoreMessage};
-use crate::read_delegate::ReadDelegates;
+use crate::read_delegate::{ReadDelegate, ReadDelegates};
 use crate::store::Job;
 
 /// No region has this id. In `StoreMessage::Cleared` it says that jobs wait: that enum is public, and cannot grow.
@@ -29,6 +29,18 @@ pub struct Mailboxes {
     early: Mutex<BTreeMap<RegionId, RaftMessage>>,
     /// The steps of a recovery, by loop.
     jobs: Mutex<BTreeMap<usize, Vec<Job>>>,
+}
+
+/// Wakes a raft loop for a proposal that was left quietly.
+pub(crate) struct WakeOnDrop<'a> {
+    mailbox: &'a Mailbox,
+    delegate: Option<Arc<ReadDelegate>>,
+}
+
+impl Drop for WakeOnDrop<'_> {
+    fn drop(&mut self) {
+        self.mailbox.wake_unless(|| self.delegate.as_ref().is_some_and(|delegate| delegate.is_pipeline_full()));
+    }
 }
 
 impl Mailboxes {
@@ -71,6 +83,13 @@ impl Mailboxes {
             Ok(delegate) => self.of_loop(delegate.slot()).offer_unless(message, || delegate.is_pipeline_full()),
             Err(_) => self.of(region).offer(message),
         }
+    }
+
+    /// As [`Mailboxes::offer_proposal`], but the loop is woken only when the result is dropped.
+    pub(crate) fn offer_quietly(&self, region: RegionId, message: StoreMessage) -> Result<WakeOnDrop<'_>, Refused> {
+        let delegate = self.delegates.get(region).ok();
+        let mailbox = delegate.as_ref().map_or_else(|| self.of(region), |delegate| self.of_loop(delegate.slot()));
+        mailbox.offer_unless(message, || true).map(|()| WakeOnDrop { mailbox, delegate })
     }
 
     /// Keeps a message that the loop `slot` has no peer for.

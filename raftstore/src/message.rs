@@ -136,12 +136,17 @@ impl Mailbox {
             return Err(Refused::Full);
         }
         self.leave(message)?;
-        // What `can_wait` sees was so after the message was there.
+        self.wake_unless(can_wait);
+        Ok(())
+    }
+
+    /// Wakes the loop for the messages that were left, unless `can_wait` says so.
+    pub(crate) fn wake_unless(&self, can_wait: impl FnOnce() -> bool) {
+        // What `can_wait` sees was so after the messages were there.
         fence(Ordering::SeqCst);
         if !can_wait() {
             self.waker.wake();
         }
-        Ok(())
     }
 
     /// Leaves a message that must not be refused for want of room: what the loop itself has under way bounds these.

@@ -11,7 +11,7 @@ use nokv_transport::{PeerId, RegionId, StoreId};
 use raft::ProgressState;
 
 use crate::write_times::Stopwatch;
-use crate::{MonotonicTime, RegionError};
+use crate::{MonotonicTime, Pipelined, RegionError};
 
 /// A write to be replicated, as decided under `term` and `epoch` of the view that it was made from.
 pub struct Proposal {
@@ -113,6 +113,7 @@ pub struct PeerProgress {
 
 /// Somebody who waits for a proposal's outcome.
 pub struct Waiter {
+    pub(crate) pipelined: Option<Box<dyn Pipelined>>,
     held: Box<dyn Send>,
     done: Done,
 }
@@ -129,13 +130,13 @@ impl Waiter {
     /// A waiter, and what it waits on. `held` is dropped just before it is notified.
     pub fn new(held: Box<dyn Send>) -> (Self, oneshot::Receiver<Result<(), RegionError>>) {
         let (done, receiver) = oneshot::channel();
-        (Self { held, done: Done::Plain(done) }, receiver)
+        (Self { held, pipelined: None, done: Done::Plain(done) }, receiver)
     }
 
     /// The same for a write that is proposed `now`, and whose stages are timed.
     pub(crate) fn timed(held: Box<dyn Send>, now: MonotonicTime) -> (Self, oneshot::Receiver<TimedOutcome>) {
         let (done, receiver) = oneshot::channel();
-        (Self { held, done: Done::Timed(done, Stopwatch::start(now)) }, receiver)
+        (Self { held, pipelined: None, done: Done::Timed(done, Stopwatch::start(now)) }, receiver)
     }
 
     pub(crate) fn stopwatch(&mut self) -> Option<&mut Stopwatch> {
@@ -145,9 +146,17 @@ impl Waiter {
         }
     }
 
+    /// See [`Pipelined::may_append`].
+    pub(crate) fn may_append(&self) -> bool {
+        self.pipelined.as_ref().is_none_or(|pipelined| pipelined.may_append())
+    }
+
     /// Sends the result. That nobody listens any more is fine.
-    pub fn notify(self, result: Result<(), RegionError>) {
-        drop(self.held);
+    pub fn notify(mut self, result: Result<(), RegionError>) {
+        if let (Some(pipelined), Ok(())) = (&mut self.pipelined, &result) {
+            pipelined.applied();
+        }
+        drop((self.pipelined, self.held));
         match self.done {
             Done::Plain(done) => drop(done.send(result)),
             Done::Timed(done, stopwatch) => drop(done.send((result, stopwatch))),

@@ -13,17 +13,7 @@ pub const COPROCESSOR: [Scenario; 6] = [
     Scenario { name: "coprocessor_unreliable", unreliable: true, ..CALM },
     Scenario { name: "coprocessor_crashes", crashes: true, partitions: true, ..CALM },
     Scenario { name: "coprocessor_pauses", pauses: true, drift: true, disks: true, ..CHANGES },
-    Scenario {
-        name: "coprocessor_everything",
-        unreliable: true,
-        partitions: true,
-        crashes: true,
-        disks: true,
-        pauses: true,
-        drift: true,
-        snapshots: true,
-        ..CHANGES
-    },
+    Scenario { name: "coprocessor_everything", ..CHANGES.everything_still().snapshots() },
 ];
 
 impl Scenario {

@@ -41,6 +41,7 @@
 //! | [`backups`] | full and incremental backups, each compared with a read at its timestamp |
 //! | [`checkers`] | checkers of their histories; pure, each tested with an anomaly of its kind |
 //! | [`coprocessor`] | scenarios with coprocessor requests over a table of accounts |
+//! | [`hot_keys`] | scenarios in which all clients write, lock and read the same two keys |
 //! | [`invariants`] | invariants at every moment, checked from outside; one file a rule |
 //! | [`isolation`] | scenarios with serializable transactions |
 //! | [`mutations`] | mistakes switched on in the code under test, and the seeds until they are found |
@@ -69,6 +70,7 @@ pub mod cli;
 pub mod coprocessor;
 pub mod faults;
 pub mod gateways;
+pub mod hot_keys;
 pub mod invariants;
 pub mod isolation;
 pub mod mutations;

@@ -28,7 +28,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 85] = [
+pub const MUTATIONS: [Mutation; 90] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -71,6 +71,11 @@ pub const MUTATIONS: [Mutation; 85] = [
     mutation(failpoint::GC_VISIBLE_RECORDS, "percolator: garbage", 2_000),
     mutation(failpoint::READ_BELOW_SAFE_POINT, "server: executor", 2_000),
     mutation(failpoint::RELEASE_LATCHES_EARLY, "server: executor", 40),
+    mutation(failpoint::FOLLOW_FAILED_WRITES, "server: hot keys", 40),
+    mutation(failpoint::ANSWER_BEFORE_PENDING_WRITES, "server: hot keys", 400),
+    mutation(failpoint::HAND_OVER_OLD_VALUE, "server: hot keys", 8),
+    mutation(failpoint::COMMIT_BLIND_WRITES_IN_ANY_ORDER, "server: hot keys", 8),
+    mutation(failpoint::REPEAT_BLIND_WRITES, "server: hot keys", 16),
     mutation(failpoint::READ_REPLICA_AS_IT_IS, "server: executor", 200),
     mutation(failpoint::READS_KEEP_MAX_TS, "percolator: in-memory locks", 2_000),
     mutation(failpoint::FORGET_FORMER_LEADERS_LOCKS, "server: lock waits", 200),
@@ -160,6 +165,7 @@ pub fn find(mutation: &Mutation, seconds: u64) -> Option<(u64, String)> {
             "percolator: shared locks" => Scenario::of(&crate::scenario::SHARED_LOCKS, seed),
             "server: feed" => Scenario::of(&crate::scenario::FEEDS, seed),
             "server: coprocessor" => Scenario::of(&crate::coprocessor::COPROCESSOR, seed),
+            "server: hot keys" => Scenario::of(&crate::hot_keys::HOT_KEYS, seed),
             "server: belonging" => Scenario::of(&STRANGE, seed),
             "client: validate" => Scenario::of(&crate::isolation::SERIALIZABLE, seed),
             place if place.starts_with("gateway") => Scenario::of(&crate::gateways::GATEWAYS, seed),

@@ -182,6 +182,8 @@ pub(crate) fn world_options(options: &RunOptions, random: &mut Random) -> WorldO
     let mut later = Random::new(options.seed, "entries that follow the round trip");
     let round_trip_per_entry = if later.chance(500) { Duration::ZERO } else { later.micros(100, 1_000) };
     let config = Config { log_bytes_slack, round_trip_per_entry, ..config };
+    let mut later = Random::new(options.seed, "refusals");
+    let config = if scenario.has_hot_keys() { crate::hot_keys::with_refusals(config, &mut later) } else { config };
     WorldOptions {
         seed: options.seed,
         stores: scenario.stores,

@@ -106,7 +106,7 @@ impl Scenario {
         Scenario { drift: true, ..self }
     }
 
-    const fn snapshots(self) -> Self {
+    pub(crate) const fn snapshots(self) -> Self {
         Scenario { snapshots: true, ..self }
     }
 
@@ -149,7 +149,7 @@ impl Scenario {
     }
 
     /// All faults, while regions stay as they are.
-    const fn everything_still(self) -> Self {
+    pub(crate) const fn everything_still(self) -> Self {
         self.unreliable().partitions().crashes().disks().pauses().transfers().drift()
     }
 }
@@ -341,6 +341,7 @@ impl Scenario {
             .chain(crate::isolation::SERIALIZABLE)
             .chain(crate::gateways::GATEWAYS)
             .chain(crate::coprocessor::COPROCESSOR)
+            .chain(crate::hot_keys::HOT_KEYS)
             .chain(crate::zones::scenarios())
             .chain(crate::settings::scenarios())
             .chain(crate::replica_checks::scenarios())

@@ -1,5 +1,5 @@
-//! Single writes, each a transaction of its own. They rest on nothing that was read, so they may simply be begun
-//! again when they are aborted.
+//! Single writes, each a transaction of its own. They rest on nothing that was read, so a store that commits one in
+//! one phase orders it behind concurrent writes, and they may simply be begun again when they are aborted.
 
 use std::time::Duration;
 
@@ -71,7 +71,7 @@ impl Client {
         let may_choose = self.may_choose();
         let start_ts = self.draw_some(if may_choose { 2 } else { 1 }, budget).await?;
         let floor = may_choose.then(|| start_ts.next());
-        let begun = Begun { floor, ..Begun::at(start_ts) };
+        let begun = Begun { floor, is_blind: true, ..Begun::at(start_ts) };
         let mutations = make(start_ts)?;
         let primary = mutations.first().map(|mutation| mutation.key.clone()).unwrap_or_default();
         self.commit_mutations(&primary, mutations, begun, budget.clone()).await

@@ -211,6 +211,7 @@ fn prewrite_request(
     }
     let Some(own) = own else { return request };
     request.try_one_pc = own.one_phase && items.len() == transaction.mutations.len();
+    request.nokv_blind_write = transaction.is_blind && request.try_one_pc;
     if let Some(secondaries) = own.secondaries.as_ref().filter(|_| !request.try_one_pc) {
         request.use_async_commit = true;
         if items.iter().any(|item| item.key.user == *primary) {

@@ -43,6 +43,8 @@ pub(crate) struct TwoPhase {
     pub(crate) locked: LockedBefore,
     /// Reads that must have the same results at the commit timestamp.
     pub(crate) reads: Option<Arc<ReadSet>>,
+    /// True if nothing was read at `start_ts`: commits since then need not conflict with it.
+    pub(crate) is_blind: bool,
 }
 
 /// Pessimistic locks that a transaction holds when it commits. None, for others.
@@ -66,11 +68,14 @@ pub(crate) struct Begun {
     pub(crate) locked: LockedBefore,
     /// See [`TwoPhase::reads`].
     pub(crate) reads: Option<Arc<ReadSet>>,
+    /// See [`TwoPhase::is_blind`].
+    pub(crate) is_blind: bool,
 }
 
 impl Begun {
     pub(crate) fn at(start_ts: Timestamp) -> Self {
-        Begun { start_ts, elapsed: Duration::ZERO, floor: None, locked: LockedBefore::default(), reads: None }
+        let locked = LockedBefore::default();
+        Begun { start_ts, elapsed: Duration::ZERO, floor: None, locked, reads: None, is_blind: false }
     }
 }
 
@@ -113,7 +118,8 @@ impl Client {
         let (primary, mutations, _) = self.prepare(primary.as_ref(), mutations)?;
         let commit_ts = CommitTs::Given(commit_ts);
         let locked = LockedBefore::default();
-        let transaction = TwoPhase { start_ts, commit_ts, ttl_ms, primary, mutations, locked, reads: None };
+        let transaction =
+            TwoPhase { start_ts, commit_ts, ttl_ms, primary, mutations, locked, reads: None, is_blind: false };
         self.run_protocol(transaction, self.budget("commit")).await.map(drop)
     }
 
@@ -125,14 +131,15 @@ impl Client {
         begun: Begun,
         budget: Budget,
     ) -> Result<Timestamp> {
-        let Begun { start_ts, elapsed, floor, locked, reads } = begun;
+        let Begun { start_ts, elapsed, floor, locked, reads, is_blind } = begun;
         if start_ts.is_zero() {
             return Err(InvalidInput::Timestamps { start_ts, commit_ts: start_ts }.into());
         }
         let (primary, mutations, bytes) = self.prepare(primary, mutations)?;
         let ttl_ms = self.inner.options.lock_ttl_ms(bytes, elapsed);
         let commit_ts = CommitTs::Drawn { floor };
-        self.run_protocol(TwoPhase { start_ts, commit_ts, ttl_ms, primary, mutations, locked, reads }, budget).await
+        let transaction = TwoPhase { start_ts, commit_ts, ttl_ms, primary, mutations, locked, reads, is_blind };
+        self.run_protocol(transaction, budget).await
     }
 
     /// Checks the bounds, sorts, and keeps the last mutation of each key.

@@ -3,7 +3,7 @@
 //! Several transactions may hold shared locks on a key; the only holder may upgrade its lock to an exclusive one.
 
 use bytes::Bytes;
-use nokv_engine::failpoint::{self, OVERLOOK_OTHER_HOLDERS};
+use nokv_engine::failpoint::{self, HAND_OVER_OLD_VALUE, OVERLOOK_OTHER_HOLDERS};
 use nokv_engine::{ReadView, WriteBatch};
 
 use crate::effects::{put_lock, user_key};
@@ -114,7 +114,8 @@ impl PessimisticLock {
             return Ok(Err(error));
         }
         let value = if self.returns_values || must_not_exist {
-            find_value(view, key, self.for_update_ts.max(self.start_ts))?.map(|found| found.value)
+            let newest = if failpoint::is_on(HAND_OVER_OLD_VALUE) { self.start_ts } else { self.for_update_ts };
+            find_value(view, key, newest.max(self.start_ts))?.map(|found| found.value)
         } else {
             None
         };

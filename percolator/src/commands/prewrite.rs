@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use nokv_engine::failpoint::{
-    self, BOUND_FROM_CHECKED_KEYS, IGNORE_LOCK_CONSTRAINTS, OVERLOOK_NEWER_COMMITS, OVERLOOK_OTHER_HOLDERS,
+    self, BOUND_FROM_CHECKED_KEYS, COMMIT_BLIND_WRITES_IN_ANY_ORDER, IGNORE_LOCK_CONSTRAINTS, OVERLOOK_NEWER_COMMITS,
+    OVERLOOK_OTHER_HOLDERS, REPEAT_BLIND_WRITES,
 };
 use nokv_engine::{Cf, ReadView, WriteBatch};
 
@@ -271,7 +272,8 @@ impl Prewrite {
         is_upgrade: bool,
     ) -> Result<Reply<Finding>> {
         let key = &mutation.key;
-        if !self.asks_for_value(mutation) && !known.may_reach(key, self.start_ts) {
+        let is_unchecked = mutation.guard == KeyGuard::OtherKey && failpoint::is_on(REPEAT_BLIND_WRITES);
+        if is_unchecked || !self.asks_for_value(mutation) && !known.may_reach(key, self.start_ts) {
             return Ok(Ok(Finding::Free { mark_at_bound: false, held }));
         }
         let mut versions = Versions::down_to(view, key, self.start_ts)?;
@@ -295,6 +297,7 @@ impl Prewrite {
             // Also under a leftover pessimistic lock: the client did not read the key when it took that.
             KeyGuard::Prewrite => true,
             KeyGuard::PessimisticLock if !is_upgrade => held.is_none(),
+            KeyGuard::OtherKey if failpoint::is_on(COMMIT_BLIND_WRITES_IN_ANY_ORDER) => false,
             // A commit timestamp that is chosen here must lie above the key's newest commit. Other holders of a shared
             // lock may have committed since it was taken.
             KeyGuard::PessimisticLock | KeyGuard::OtherKey => {

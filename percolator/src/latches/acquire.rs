@@ -103,8 +103,8 @@ impl fmt::Debug for Acquire {
     }
 }
 
-/// Holds the latches of a command's keys; dropping it hands each to the next in its queue. Send it along with the
-/// write: it must live until that is applied.
+/// Holds the latches of a command's keys; dropping it hands each to the next in its queue. It must live until the
+/// next command can read the write.
 #[must_use = "dropping the guard releases the latches"]
 pub struct LatchGuard {
     _entered: Entered,

@@ -1,6 +1,6 @@
 //! Latches: the order in which commands read and then write keys, in this process's memory. (A *lock* is a record that
-//! outlives the process; a latch lives from a command's read to its applied write, so that commands on the same keys
-//! run one after another.)
+//! outlives the process; a latch lives from a command's read until the next command can read its write, so that
+//! commands on the same keys are decided one after another.)
 //!
 //! ```text
 //!   keys ──hash──▶ slots, sorted, each once          slot:  holder: ticket 7

@@ -19,6 +19,8 @@ pub(super) struct Proposals {
     waiting: VecDeque<(Proposal, Waiter)>,
     waiting_bytes: usize,
     in_flight: VecDeque<InFlight>,
+    /// The last entry with an instruction that this peer has proposed.
+    pub(super) instructed_index: u64,
 }
 
 impl Proposals {
@@ -34,18 +36,23 @@ impl Proposals {
     }
 
     /// The next entry's data and who waits for it: the first writes that wait, as many as have one epoch and stay below
-    /// `bytes_target` together. A write with an instruction gets an entry of its own.
+    /// `bytes_target` together. A write with an instruction gets an entry of its own. One that rests on a write which
+    /// has failed is refused.
     pub(super) fn next_entry(&mut self, bytes_target: usize) -> Option<(Vec<u8>, Vec<Waiter>)> {
         let is_instructed = |proposal: &Proposal| Instruction::of(proposal.batch.as_slice()).is_some();
+        while let Some((proposal, waiter)) = self.waiting.pop_front_if(|(_, waiter)| !waiter.may_append()) {
+            self.waiting_bytes -= proposal.batch.encoded_bytes();
+            waiter.notify(Err(RegionError::earlier_write_failed()));
+        }
         let (first, _) = self.waiting.front()?;
         let (epoch, is_alone) = (first.epoch, is_instructed(first));
         let (mut data, mut waiters) = (Vec::new(), Vec::new());
         let begin = if is_alone { begin_instructed_write } else { begin_write };
         begin(&mut data, epoch);
-        while let Some((next, _)) = self.waiting.front() {
+        while let Some((next, waiter)) = self.waiting.front() {
             let bytes = next.batch.encoded_bytes();
             let is_full = is_alone || data.len() + bytes > bytes_target;
-            if !waiters.is_empty() && (is_full || next.epoch != epoch || is_instructed(next)) {
+            if !waiters.is_empty() && (is_full || next.epoch != epoch || is_instructed(next) || !waiter.may_append()) {
                 break;
             }
             let Some((proposal, waiter)) = self.waiting.pop_front() else { break };

@@ -7,7 +7,7 @@ use nokv_engine::fail_point;
 use super::Peer;
 use crate::apply::InFlight;
 use crate::digests::proposed_entry;
-use crate::entry::{WRITE_HEADER_BYTES, compact_log, feature_of};
+use crate::entry::{WRITE_HEADER_BYTES, begins_instructed_write, compact_log, feature_of};
 use crate::request::{Proposal, Waiter};
 use crate::{MonotonicTime, RegionError, RegionExt};
 
@@ -91,15 +91,29 @@ impl Peer {
     fn propose_entry(&mut self, data: Vec<u8>, waiters: Vec<Waiter>) {
         self.deferred.batch_size = waiters.len();
         let last_before = self.raw.raft.raft_log.last_index();
+        if self.may_be_restoring() {
+            waiters.iter().flat_map(|waiter| &waiter.pipelined).for_each(|write| write.is_in_doubt());
+        }
+        let is_instructed = begins_instructed_write(&data);
         match self.append(data) {
             Ok(()) => {
                 let last = self.raw.raft.raft_log.last_index();
                 assert_eq!(last, last_before + 1, "a leader appends what it accepts");
+                if is_instructed {
+                    self.proposals.instructed_index = last;
+                }
                 fail_point!(ANSWER_BEFORE_COMMIT, return waiters.into_iter().for_each(|waiter| waiter.notify(Ok(()))));
                 self.note_proposed(waiters);
             }
             Err(error) => waiters.into_iter().for_each(|waiter| waiter.notify(Err(error.clone()))),
         }
+    }
+
+    /// Whether the region may have restore marks when the next entry is applied. For a write that was decided on a
+    /// view: the entries of earlier terms were applied by then.
+    fn may_be_restoring(&self) -> bool {
+        self.proposals.instructed_index > self.apply.index()
+            || self.marks.has_seen_restore() && !self.marks.get(self.region_id()).restoring.is_empty()
     }
 
     /// Proposes an entry, unless a replica may run a release that would stop at it. Every entry is proposed here.

@@ -11,7 +11,7 @@ use futures_util::future::{Either, select};
 use nokv_engine::Engine;
 use nokv_engine::failpoint::{self, SERVE_FUTURE_READS};
 use nokv_percolator::{KeyError, Reply, Timestamp};
-use nokv_raftstore::{Proposal, RegionError};
+use nokv_raftstore::RegionError;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -142,7 +142,7 @@ impl<E: Engine> Executor<E> {
     }
 
     /// Records that a command which takes latches reads at `version`: no commit timestamp is chosen at or below it
-    /// afterwards. One that was chosen before belongs to a prewrite that holds the latch until it is applied.
+    /// afterwards. One that was chosen before belongs to a prewrite whose effects the command sees.
     pub(super) async fn count_read(&self, version: Timestamp) -> Reply<()> {
         self.check_given_out(version).await?;
         self.in_memory_locks.raise(version);
@@ -174,13 +174,16 @@ impl<E: Engine> Executor<E> {
         }
     }
 
-    /// Replicates what commits at `bound` or later, and comes back once every timestamp that anybody draws from then on
+    /// Waits for a `write` that commits at `bound` or later, and until every timestamp that anybody draws from then on
     /// lies above that: who hears of the commit begins after it, and who commits in two phases after all, because
     /// another region could not choose, commits above it. The clock is asked while the write is under way, where it
     /// would not have come so far for sure when that is done.
-    pub(super) async fn replicate_at(&self, bound: Timestamp, proposal: Proposal) -> Result<(), RegionError> {
+    pub(super) async fn replicate_at(
+        &self,
+        bound: Timestamp,
+        write: impl Future<Output = Result<(), RegionError>>,
+    ) -> Result<(), RegionError> {
         let (clock, began) = (self.max_ts_sync.clock(), Instant::now());
-        let write = self.replicate(proposal);
         let done_at = began + Duration::from_micros(clock.write_us.load(Ordering::Relaxed));
         if clock.has_passed(bound, done_at) {
             write.await?;

@@ -2,7 +2,8 @@
 //! whom, so that a circle of transactions is found when it closes. A wait is memory alone: no thread, no latch.
 //!
 //! A waiter puts itself into the queue and looks at the key once more before it sleeps, so that no release falls in
-//! between. Of one key only the first is woken. If it ends without the lock, it wakes the next.
+//! between. Of one key only the first is woken. If it ends without the lock, it wakes the next. It is woken when the
+//! release is decided, not when that is applied, so that its lock is granted in the same log entry.
 //!
 //! As in TiKV, a request for one key that has slept gets a write conflict once the key is free, unless it asks for the
 //! newest value. A request for several keys cannot ask for that, so it takes its locks and keeps its turn.
@@ -117,19 +118,21 @@ impl LockWaits {
         }
     }
 
-    /// Wakes the first who waits for each of these keys (encoded).
-    pub(super) fn released<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>) {
-        fail_point!(WAKE_NO_WAITER, return);
+    /// Wakes the first who waits for each of these keys (encoded). True if anybody waits.
+    pub(super) fn released<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>) -> bool {
+        fail_point!(WAKE_NO_WAITER, return false);
         if self.count.load(Ordering::SeqCst) == 0 {
-            return;
+            return false;
         }
-        let queue = self.queue.lock();
+        let (queue, mut has_woken) = (self.queue.lock(), false);
         for key in keys {
             let first = (Bytes::copy_from_slice(key), 0);
             if let Some((_, entry)) = queue.range(first..).next().filter(|((at, _), _)| at == key) {
                 entry.woken.notify_one();
+                has_woken = true;
             }
         }
+        has_woken
     }
 }
 
@@ -356,13 +359,14 @@ impl<E: Engine> Authorized<'_, E> {
         loop {
             fail_point!(FORGET_FORMER_LEADERS_LOCKS, self.remember_locks(command));
             let limit = (wanted != Wanted::Existence).then_some(bytes_max);
-            let limited = LimitedLock { command, bytes_max: limit, mode: *mode, only_checks };
-            let reply = self.write(context, &limited).await?.ok_or(ExecuteError::AnswerTooLarge { bytes_max })?;
+            let takes_newest = wanted == Wanted::NewestValue;
+            let limited = LimitedLock { command, bytes_max: limit, mode: *mode, only_checks, takes_newest };
+            let (reply, for_update_ts) =
+                self.write(context, &limited).await?.ok_or(ExecuteError::AnswerTooLarge { bytes_max })?;
             match reply.as_ref().map_err(|refusal| &refusal.error) {
-                Err(KeyError::WriteConflict { conflict_commit_ts, .. }) if wanted == Wanted::NewestValue => {
-                    command.for_update_ts = *conflict_commit_ts;
-                    // The client did not choose this timestamp, so it is not refused for it.
-                    let _ = self.count_read(command.for_update_ts).await;
+                Ok(_) => {
+                    command.for_update_ts = for_update_ts;
+                    return Ok(reply);
                 }
                 Err(KeyError::Locked(lock))
                     if failpoint::is_on(FORGET_FORMER_LEADERS_LOCKS) && self.forgets_lock(context, lock).await? => {}

@@ -3,7 +3,9 @@
 
 use bytes::Bytes;
 use nokv_engine::{ReadView, WriteBatch};
-use nokv_percolator::{Holders, Key, KeyError, KnownRecords, LockInfo, LockMode, Outcome, PessimisticLock, Timestamp};
+use nokv_percolator::{
+    Holders, Key, KeyError, KnownRecords, LockInfo, LockMode, Outcome, PessimisticLock, Timestamp, newest_commit,
+};
 
 use super::WriteCommand;
 
@@ -18,6 +20,21 @@ pub(super) struct LimitedLock<'a> {
     pub(super) mode: LockMode,
     /// Replies as if it locked the keys, and writes nothing.
     pub(super) only_checks: bool,
+    /// A commit after `for_update_ts` is no conflict: the keys are locked as of that commit.
+    pub(super) takes_newest: bool,
+}
+
+impl LimitedLock<'_> {
+    /// The timestamp as of which the keys are locked.
+    fn for_update_ts<V: ReadView>(&self, view: &V, known: KnownRecords<'_>) -> nokv_percolator::Result<Timestamp> {
+        let mut newest = self.command.for_update_ts;
+        for (key, _) in self.command.keys.iter().filter(|_| self.takes_newest) {
+            if known.may_reach(key, newest) {
+                newest = newest.max(newest_commit(view, key)?.unwrap_or_default());
+            }
+        }
+        Ok(newest)
+    }
 }
 
 /// Why keys were not locked.
@@ -57,31 +74,36 @@ impl From<KeyError> for LockRefusal {
 pub(crate) type LockReply = Result<Vec<Option<Bytes>>, LockRefusal>;
 
 impl WriteCommand for LimitedLock<'_> {
-    /// `None` if the values exceed the limit.
-    type Reply = Option<LockReply>;
+    /// With the `for_update_ts` of the locks. `None` if the values exceed the limit.
+    type Reply = Option<(LockReply, Timestamp)>;
 
     fn keys(&self) -> impl Iterator<Item = &Key> + Send {
         WriteCommand::keys(self.command)
     }
 
     fn refuse_own(&self, lock: LockInfo) -> Option<Self::Reply> {
-        self.command.refuse_own(lock).map(|reply| Some(reply.map_err(LockRefusal::from)))
+        self.command.refuse_own(lock).map(|reply| Some((reply.map_err(LockRefusal::from), self.command.for_update_ts)))
     }
 
     fn decide<V: ReadView>(
         &self,
         view: &V,
-        _: KnownRecords<'_>,
+        known: KnownRecords<'_>,
         _: Timestamp,
     ) -> nokv_percolator::Result<Outcome<Self::Reply>> {
         let (mut batch, mut values, mut bytes) = (WriteBatch::new(), Vec::new(), 0);
+        let for_update_ts = self.for_update_ts(view, known)?;
         // The decision about a key depends on no other key.
         for keys in self.command.keys.chunks(KEYS_AT_ONCE) {
-            let part = PessimisticLock { keys: keys.to_vec(), primary: self.command.primary.clone(), ..*self.command };
+            let (keys, primary) = (keys.to_vec(), self.command.primary.clone());
+            let part = PessimisticLock { keys, primary, for_update_ts, ..*self.command };
             let outcome = part.execute_in(view, self.mode)?;
             let mut found = match outcome.reply {
                 Ok(found) => found,
-                Err(error) => return Ok(Outcome::unchanged(Some(Err(LockRefusal::of(view, error, part.start_ts)?)))),
+                Err(error) => {
+                    let refusal = LockRefusal::of(view, error, part.start_ts)?;
+                    return Ok(Outcome::unchanged(Some((Err(refusal), for_update_ts))));
+                }
             };
             match self.bytes_max {
                 None => found.iter_mut().flatten().for_each(|value| *value = Bytes::new()),
@@ -97,6 +119,6 @@ impl WriteCommand for LimitedLock<'_> {
                 batch.append(&outcome.batch);
             }
         }
-        Ok(Outcome { batch, reply: Some(Ok(values)) })
+        Ok(Outcome { batch, reply: Some((Ok(values), for_update_ts)) })
     }
 }

@@ -29,8 +29,8 @@ pub(super) const ORACLE_PAUSE: Duration = Duration::from_millis(100);
 /// Under what a region is led: its leader's term, and the version of its bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Leadership {
-    region: RegionId,
-    term: u64,
+    pub(super) region: RegionId,
+    pub(super) term: u64,
     version: u64,
 }
 

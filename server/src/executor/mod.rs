@@ -4,8 +4,8 @@
 //! ```text
 //!   read:   admit ──► in-memory locks? wait ──► view ──► command ──► answer
 //!           (a follower: the leader's read index ──► applied here? ──► view)
-//!   write:  admit ──► budget ──► latches ──► view ──► command ──► empty batch? answer
-//!                                                       └──► propose (held: latches, budget) ──► applied ──► answer
+//!   write:  admit ──► budget ──► latches ──► view + pending writes ──► command ──► empty batch? those applied: answer
+//!                                                       └──► propose, release the latches ──► applied ──► answer
 //! ```
 //!
 //! | file | what |
@@ -19,6 +19,7 @@
 //! | `replica.rs` | reads where this store follows: [`Leaders`] |
 //! | `resolved_ts.rs` | stale reads, which ask nobody: [`ResolvedTs`] |
 //! | `sequence.rs` | the write sequence, from the latches to the reply |
+//! | `pending_writes.rs`, `pending_view.rs` | writes that are not applied yet, and a view that shows them |
 //! | `write.rs` | the commands that it runs: [`WriteCommand`] |
 //! | `prewrite.rs` | prewrites that choose their own commit timestamp |
 //! | `lock_waits.rs`, `deadlocks.rs` | pessimistic locks: who waits for whom, and wakes whom; circles over stores |
@@ -44,12 +45,13 @@
 //! | `error.rs` | why there is no answer |
 //! | `tests/` | a store in memory: `order`, `bounds`, `latches`, `in_memory_locks`, `gc`, `counted`, |
 //! | | `destroy_range`, `full_disk`, `known_records`, `lock_waits`, `marks`, `raw_endings`, |
-//! | | `safe_point`, `unlocked_reads`, `activity`, `stages`, `long_reads`, `memory_pressure` |
+//! | | `safe_point`, `unlocked_reads`, `activity`, `stages`, `long_reads`, `memory_pressure`, |
+//! | | `hot_keys`, `pending_view` |
 //!
 //! What was read or is about to be written is counted at its region (`nokv_raftstore::RegionLoad`), right where it is.
 //!
-//! Invariants: latches are held from the view to the applied write, by the proposal itself, so that a request that is
-//! given up releases nothing early; a transactional read raises `max_ts` to its version before its view; a
+//! Invariants: a command sees every earlier write of its keys, applied or pending, and neither takes effect nor is
+//! answered without them; a transactional read raises `max_ts` to its version before its view; a
 //! batch is proposed under the term and epoch of its view; a failure of this machine is reported to the node before
 //! anybody is answered.
 
@@ -72,6 +74,8 @@ mod locked_values;
 mod marks;
 mod max_ts_sync;
 mod memory_pressure;
+mod pending_view;
+mod pending_writes;
 mod prewrite;
 mod raw;
 mod raw_batch;
@@ -116,6 +120,8 @@ pub(crate) use self::lock_waits::LockRequest;
 use self::lock_waits::LockWaits;
 pub(crate) use self::locked_values::LockRefusal;
 use self::max_ts_sync::{Drawn, MaxTsSync};
+use self::pending_writes::PendingWrites;
+pub(crate) use self::prewrite::PrewriteTerms;
 pub use self::raw::{RawPair, RawRange};
 pub use self::raw_batch::RawWrite;
 pub use self::raw_checksum::{RawChecksum, crc64};
@@ -148,7 +154,7 @@ pub struct ExecutorOptions {
     pub write_commands_max: usize,
     /// Bytes of their keys and values; beyond it: `server_is_busy`.
     pub write_bytes_max: usize,
-    /// How long a write waits for the latches of its keys before `server_is_busy`.
+    /// How long a write waits for other commands on its keys before `server_is_busy`.
     pub latch_wait_max: Duration,
     /// How long a read waits for writes that chose their commit timestamp before it came, and are not applied yet.
     pub in_memory_lock_wait_max: Duration,
@@ -199,6 +205,7 @@ impl Default for ExecutorOptions {
 pub struct Executor<E: Engine> {
     raftstore: Raftstore<E>,
     latches: Latches,
+    pending_writes: Arc<PendingWrites>,
     in_memory_locks: InMemoryLocks,
     newest_records: Arc<NewestRecords>,
     max_ts_sync: Arc<MaxTsSync>,
@@ -223,6 +230,7 @@ impl<E: Engine> Executor<E> {
         Self {
             raftstore,
             latches: Latches::new(options.latch_slots),
+            pending_writes: Arc::default(),
             in_memory_locks: InMemoryLocks::default(),
             newest_records: Arc::new(NewestRecords::new(options.latch_slots)),
             max_ts_sync: Arc::new(MaxTsSync::new(None)),
@@ -318,6 +326,7 @@ impl<E: Engine> Clone for Executor<E> {
         Self {
             raftstore: self.raftstore.clone(),
             latches: self.latches.clone(),
+            pending_writes: self.pending_writes.clone(),
             in_memory_locks: self.in_memory_locks.clone(),
             newest_records: self.newest_records.clone(),
             max_ts_sync: self.max_ts_sync.clone(),

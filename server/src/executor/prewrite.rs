@@ -6,20 +6,33 @@
 //!
 //! No bound lies ahead of the cluster's clock. So whoever commits in two phases after all, because another region could
 //! not let the transaction choose, draws a timestamp above every bound that its keys were given.
+//!
+//! A *blind write* has read nothing, so it is as if it had begun right before its commit: in one phase it conflicts
+//! with no commit, and takes its place above the newest one of its keys.
 
-use nokv_engine::failpoint::{self, BOUND_FROM_CHECKED_KEYS, SERVE_FUTURE_READS};
+use nokv_engine::failpoint::{self, BOUND_FROM_CHECKED_KEYS, COMMIT_BLIND_WRITES_IN_ANY_ORDER, SERVE_FUTURE_READS};
 use nokv_engine::{Engine, ReadView};
 use nokv_percolator::{
-    CommitBy, Key, KnownRecords, LockConstraints, LockInfo, Outcome, Prewrite, PrewriteReply, Timestamp,
+    CommitBy, Key, KeyGuard, KnownRecords, LockConstraints, LockInfo, Outcome, Prewrite, PrewriteReply, Timestamp,
 };
-use nokv_raftstore::{Proposal, RegionError, RequestContext};
-use nokv_transport::RegionId;
+use nokv_raftstore::{RegionError, RequestContext};
 
 use super::max_ts_sync::Leadership;
 use super::safe_point::check_at_least;
-use super::sequence::{Decision, LeaderView, Steps, encoded};
+use super::sequence::{Basis, Decision, LeaderView, Steps, encoded};
 use super::write::WriteCommand;
 use super::{Authorized, ExecuteError, Executor, TxnProgress};
+
+/// What a client asks of a prewrite besides the command.
+#[derive(Debug, Default)]
+pub(crate) struct PrewriteTerms {
+    /// What the transaction's pessimistic locks must satisfy.
+    pub(crate) constraints: LockConstraints,
+    /// See [`Authorized::prewrite`].
+    pub(crate) max_commit_ts: Timestamp,
+    /// The transaction has read nothing.
+    pub(crate) is_blind: bool,
+}
 
 /// A prewrite with the constraints on its pessimistic locks.
 pub(super) struct Constrained<'a>(pub(super) &'a Prewrite, pub(super) &'a LockConstraints);
@@ -67,8 +80,7 @@ impl WriteCommand for Constrained<'_> {
 /// The steps of a prewrite that chooses its commit timestamp.
 struct Choosing<'a> {
     command: Prewrite,
-    constraints: &'a LockConstraints,
-    max_commit_ts: Timestamp,
+    terms: &'a PrewriteTerms,
     /// The lower bound that was chosen for the commit timestamp; `None` after a fallback to two phases.
     bound: Option<Timestamp>,
 }
@@ -89,38 +101,46 @@ impl<E: Engine> Steps<E> for Choosing<'_> {
         executor.view_after_all_reads(context, &self.command)
     }
 
-    fn decide(
-        &mut self,
-        executor: &Executor<E>,
-        (view, drawn): &LeaderView<E>,
-    ) -> Result<Decision<PrewriteReply>, ExecuteError> {
-        let command = &mut self.command;
+    fn decide(&mut self, executor: &Executor<E>, basis: &Basis<E>) -> Result<Decision<PrewriteReply>, ExecuteError> {
+        let (command, PrewriteTerms { constraints, max_commit_ts, is_blind }) = (&mut self.command, self.terms);
         let safe_point = executor.safe_point();
         if check_at_least(command.start_ts, safe_point).is_err() {
-            let refusal = executor.checked(command.refuse_below(&view.view, safe_point))?;
+            let refusal = executor.checked(command.refuse_below(&basis.view, safe_point))?;
             return Ok(Outcome::unchanged(refusal).into());
         }
+        let known = executor.known_records(basis.drawn);
+        let is_blind = *is_blind && command.commit_by == CommitBy::OnePhase && command.for_update_ts.is_zero();
+        if is_blind && !failpoint::is_on(COMMIT_BLIND_WRITES_IN_ANY_ORDER) {
+            executor.raise_above_records(command, known, *max_commit_ts);
+        }
         let (bound, in_memory_locks) =
-            drawn.and_then(|_| executor.in_memory_locks.lock_in_memory(command, self.max_commit_ts)).unzip();
+            basis.drawn.and_then(|_| executor.in_memory_locks.lock_in_memory(command, *max_commit_ts)).unzip();
         match bound {
             Some(bound) => command.min_commit_ts = bound,
             None => command.commit_by = CommitBy::TwoPhases,
         }
+        if is_blind && bound.is_some() {
+            // Under this guard only a commit at or above the bound is a conflict.
+            command.mutations.iter_mut().for_each(|mutation| mutation.guard = KeyGuard::OtherKey);
+        }
         self.bound = bound;
-        let known = executor.known_records(*drawn);
-        let outcome = executor.checked(command.execute_constrained(&view.view, known, self.constraints))?;
-        if !outcome.batch.is_empty() && bound.is_none() && self.max_commit_ts.is_zero() {
-            return Err(ExecuteError::ClockUnknown { region: RegionId(view.region.id) });
+        let outcome = executor.checked(command.execute_constrained(&basis.view, known, constraints))?;
+        if !outcome.batch.is_empty() && bound.is_none() && max_commit_ts.is_zero() {
+            return Err(ExecuteError::ClockUnknown { region: basis.leadership.region });
         }
         // The timestamp that an earlier attempt chose may still be in the future.
         let reply_after = Some(outcome.reply.min_commit_ts.max(outcome.reply.commit_ts));
         Ok(Decision { outcome, in_memory_locks, reply_after })
     }
 
-    async fn replicate(&self, executor: &Executor<E>, proposal: Proposal) -> Result<(), RegionError> {
+    async fn replicate(
+        &self,
+        executor: &Executor<E>,
+        applied: impl Future<Output = Result<(), RegionError>> + Send,
+    ) -> Result<(), RegionError> {
         match self.bound {
-            Some(bound) if !failpoint::is_on(SERVE_FUTURE_READS) => executor.replicate_at(bound, proposal).await,
-            _ => executor.replicate(proposal).await,
+            Some(bound) if !failpoint::is_on(SERVE_FUTURE_READS) => executor.replicate_at(bound, applied).await,
+            _ => applied.await,
         }
     }
 }
@@ -137,16 +157,15 @@ impl<E: Engine> Authorized<'_, E> {
         command: Prewrite,
         max_commit_ts: Timestamp,
     ) -> Result<PrewriteReply, ExecuteError> {
-        self.prewrite_constrained(context, command, &LockConstraints::new(), max_commit_ts).await
+        self.prewrite_on(context, command, &PrewriteTerms { max_commit_ts, ..PrewriteTerms::default() }).await
     }
 
-    /// As [`Authorized::prewrite`], if the transaction's pessimistic locks satisfy `constraints`.
-    pub(crate) async fn prewrite_constrained(
+    /// As [`Authorized::prewrite`], on further `terms`.
+    pub(crate) async fn prewrite_on(
         &self,
         context: &RequestContext,
         command: Prewrite,
-        constraints: &LockConstraints,
-        max_commit_ts: Timestamp,
+        terms: &PrewriteTerms,
     ) -> Result<PrewriteReply, ExecuteError> {
         if command.mutations.iter().any(|mutation| mutation.op.wants_absence())
             && let Err(error) = self.count_read(command.start_ts).await
@@ -160,9 +179,9 @@ impl<E: Engine> Authorized<'_, E> {
             CommitBy::OnePhase => true,
         };
         if chooses {
-            self.run_write(context, &mut Choosing { command, constraints, max_commit_ts, bound: None }).await
+            self.run_write(context, &mut Choosing { command, terms, bound: None }).await
         } else {
-            self.write(context, &Constrained(&command, constraints)).await
+            self.write(context, &Constrained(&command, &terms.constraints)).await
         }
     }
 }
@@ -195,6 +214,16 @@ impl<E: Engine> Executor<E> {
         let is_known = !self.max_ts_sync.is_unavailable() && self.clock_allows(command);
         let drawn = self.max_ts_sync.drawn(Leadership::of(&view)).filter(|_| is_known);
         Ok((view, drawn))
+    }
+
+    /// Makes `command` ask for a commit timestamp above the records that this store has written to its keys; those of
+    /// earlier leaders lie below `max_ts`. A record in the future is left to the check for conflicts.
+    fn raise_above_records(&self, command: &mut Prewrite, known: KnownRecords<'_>, max_commit_ts: Timestamp) {
+        let above = command.keys().map(|key| known.newest_noted(key)).max().unwrap_or_default().next();
+        let is_allowed = max_commit_ts.is_zero() || above <= max_commit_ts;
+        if above > command.min_commit_ts && is_allowed && self.max_ts_sync.clock().has_reached(above) {
+            command.min_commit_ts = above;
+        }
     }
 
     /// Whether the bound that would be chosen now does not lie ahead of the cluster's clock.

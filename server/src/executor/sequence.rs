@@ -1,25 +1,37 @@
 //! The write sequence of every transactional command: admit, budget, latches, view, decision, proposal, reply.
 //! Commands differ only in their [`Steps`]; the order of the steps, and what is held between them, is defined here.
 
-use nokv_engine::Engine;
-use nokv_engine::failpoint::{self, RELEASE_LATCHES_EARLY};
+use futures_util::FutureExt as _;
+use nokv_engine::failpoint::{self, ANSWER_BEFORE_PENDING_WRITES, RELEASE_LATCHES_EARLY};
+use nokv_engine::{Cf, Engine, WriteBatch, WriteOp};
 use nokv_percolator::{InMemoryLockGuard, Key, LatchGuard, Outcome, Timestamp};
+use nokv_proto::metapb::RegionEpoch;
 use nokv_raftstore::{Proposal, RegionError, RegionView, RequestContext};
 
 use super::budget::Charge;
-use super::max_ts_sync::Drawn;
+use super::max_ts_sync::{Drawn, Leadership};
+use super::pending_view::PendingView;
+use super::pending_writes::Predecessors;
 use super::{Authorized, ExecuteError, Executor, WriteCommand};
 use crate::statistics::KeyKind;
 
-/// What a proposal holds until its outcome is known. It is released in this order, so that the next command to latch a
-/// key is also the next to lock it in memory.
+/// What a proposal holds until its outcome is known; the latches only if it is too large to be a pending write.
 type Held = (Option<InMemoryLockGuard>, Option<LatchGuard>, Charge);
 
 /// A read view, and the timestamp that was allocated for its leadership if the command may rely on one.
 pub(super) type LeaderView<E> = (RegionView<<E as Engine>::View>, Option<Drawn>);
 
-/// The parts of the sequence that depend on the kind of command. All of them run under its latches.
-pub(super) trait Steps<E: Engine>: Send {
+/// What a command is decided on.
+pub(super) struct Basis<E: Engine> {
+    pub(super) view: PendingView<E::View>,
+    pub(super) leadership: Leadership,
+    epoch: RegionEpoch,
+    /// See [`LeaderView`].
+    pub(super) drawn: Option<Drawn>,
+}
+
+/// The parts of the sequence that depend on the kind of command. All but the last run under its latches.
+pub(super) trait Steps<E: Engine>: Send + Sync {
     /// The reply to the client.
     type Reply: Send;
     /// The command's keys and size.
@@ -35,13 +47,13 @@ pub(super) trait Steps<E: Engine>: Send {
     ) -> impl Future<Output = Result<LeaderView<E>, ExecuteError>> + Send;
 
     /// Decides the command. Nothing is written yet.
-    fn decide(&mut self, executor: &Executor<E>, view: &LeaderView<E>) -> Result<Decision<Self::Reply>, ExecuteError>;
+    fn decide(&mut self, executor: &Executor<E>, basis: &Basis<E>) -> Result<Decision<Self::Reply>, ExecuteError>;
 
-    /// Proposes the batch and waits until the client may be answered.
+    /// Waits until the batch is `applied`, and the client may be answered.
     fn replicate(
         &self,
         executor: &Executor<E>,
-        proposal: Proposal,
+        applied: impl Future<Output = Result<(), RegionError>> + Send,
     ) -> impl Future<Output = Result<(), RegionError>> + Send;
 }
 
@@ -61,8 +73,7 @@ impl<R> From<Outcome<R>> for Decision<R> {
 }
 
 impl<E: Engine> Authorized<'_, E> {
-    /// Runs a command through the sequence. Once proposed, it continues and holds its latches even if the future is
-    /// dropped.
+    /// Runs a command through the sequence. Once proposed, it continues even if the future is dropped.
     pub(super) async fn run_write<S: Steps<E>>(
         &self,
         context: &RequestContext,
@@ -70,42 +81,80 @@ impl<E: Engine> Authorized<'_, E> {
     ) -> Result<S::Reply, ExecuteError> {
         self.admit_write(context, encoded(steps.command()), steps.command().adds_data())?;
         let charge = self.charge(steps.command().bytes())?;
-        let latches = self.latch(encoded(steps.command())).await?;
-        let (reply, progress, proposal) = {
-            let leader_view = steps.view(self, context).await?;
-            let view = &leader_view.0;
-            view.load().write(|| encoded(steps.command()));
-            self.note_writes(context, KeyKind::Transactional, steps.command().changed_keys().map(Key::as_encoded));
-            if let Some(refusal) = self.refuse_foreign(&view.view, steps.command())? {
-                return Ok(refusal);
+        let mut latches = Some(self.latch(encoded(steps.command())).await?);
+        let basis = self.basis(context, steps).await?;
+        self.note_writes(context, KeyKind::Transactional, steps.command().changed_keys().map(Key::as_encoded));
+        let Decision { outcome: Outcome { batch, reply }, in_memory_locks, reply_after } =
+            match self.refuse_foreign(&basis.view, steps.command())? {
+                Some(refusal) => Outcome::unchanged(refusal).into(),
+                None => steps.decide(self, &basis)?,
+            };
+        let progress = steps.command().progress(&basis.view, &reply);
+        let Basis { view: PendingView { applied: view, pending }, leadership, epoch, .. } = basis;
+        // It must not keep old data on disk during replication.
+        drop(view);
+        if batch.is_empty() {
+            // Other commands must not wait while this one does.
+            drop((in_memory_locks, latches));
+            self.confirm(context, &pending).await?;
+            self.activity.unchanged(progress);
+            drop(charge);
+            if let Some(timestamp) = reply_after {
+                self.until_passed(timestamp).await?;
             }
-            let Decision { outcome: Outcome { batch, reply }, in_memory_locks, reply_after } =
-                steps.decide(self, &leader_view)?;
-            let progress = steps.command().progress(&view.view, &reply);
-            if batch.is_empty() {
-                self.activity.unchanged(progress);
-                // Other commands must not wait while this one waits for the clock.
-                drop((in_memory_locks, latches, charge, leader_view));
-                if let Some(timestamp) = reply_after {
-                    self.until_passed(timestamp).await?;
-                }
-                return Ok(reply);
-            }
-            self.limit_writes(KeyKind::Transactional, steps.command().changed_keys().map(Key::as_encoded))?;
-            let latches = (!failpoint::is_on(RELEASE_LATCHES_EARLY)).then_some(latches);
-            let held: Box<Held> = Box::new((in_memory_locks, latches, charge));
-            // The view ends here: it must not keep old data on disk during replication.
-            (
-                reply,
-                progress,
-                Proposal { region_id: context.region_id, term: view.term, epoch: view.epoch(), batch, held },
-            )
-        };
-        steps.replicate(self, proposal).await?;
-        self.lock_waits.released(encoded(steps.command()));
+            return Ok(reply);
+        }
+        self.limit_writes(KeyKind::Transactional, steps.command().changed_keys().map(Key::as_encoded))?;
+        let shown = steps.command().keys().filter(|_| !failpoint::is_on(RELEASE_LATCHES_EARLY));
+        let place = self.pending_writes.enter(shown, &batch, leadership, &pending);
+        drop(pending);
+        let hands_over = self.lock_waits.released(encoded(steps.command())) && releases_lock(&batch);
+        let held: Box<Held> = Box::new((in_memory_locks, latches.take_if(|_| place.keeps_latches()), charge));
+        let proposal = Proposal { region_id: context.region_id, term: leadership.term, epoch, batch, held };
+        let applied = self.propose(proposal, Some(Box::new(place)));
+        // Only now, so that the proposals of a key are in the order of their decisions.
+        drop(latches);
+        if hands_over {
+            // The waiter that was woken proposes its lock before the raft loop wakes: both share an entry.
+            tokio::task::yield_now().await;
+        }
+        steps.replicate(self, applied).await?;
         self.activity.applied(progress);
         Ok(reply)
     }
+
+    /// What the command is decided on. Its latches are held.
+    async fn basis<S: Steps<E>>(&self, context: &RequestContext, steps: &S) -> Result<Basis<E>, ExecuteError> {
+        loop {
+            let pending = self.pending_writes.of(encoded(steps.command()));
+            let (view, drawn) = steps.view(self, context).await?;
+            let (leadership, epoch) = (Leadership::of(&view), view.epoch());
+            if pending.continue_under(leadership) {
+                view.load().write(|| encoded(steps.command()));
+                return Ok(Basis { view: PendingView { applied: view.view, pending }, leadership, epoch, drawn });
+            }
+            drop(view);
+            // No write joins them meanwhile, so the next turn finds none.
+            self.wait_for_keys(pending.outcome().boxed()).await?;
+        }
+    }
+
+    /// Waits until the pending writes on which a reply rests are applied.
+    async fn confirm(&self, context: &RequestContext, pending: &Predecessors) -> Result<(), RegionError> {
+        if pending.is_empty()
+            || failpoint::is_on(ANSWER_BEFORE_PENDING_WRITES)
+            || self.wait_for_keys(pending.outcome().boxed()).await?
+        {
+            return Ok(());
+        }
+        // The client learns most from the cause, if that is a new leader or a split.
+        self.admit(context, [])?;
+        Err(RegionError::earlier_write_failed())
+    }
+}
+
+fn releases_lock(batch: &WriteBatch) -> bool {
+    batch.ops().flatten().any(|op| matches!(op, WriteOp::Delete { cf: Cf::Lock, .. }))
 }
 
 /// The keys of a command as regions store them.

@@ -11,13 +11,13 @@ use nokv_percolator::{
     KeyError, KnownRecords, LatchGuard, LockConstraints, LockInfo, MutationOp, Outcome, PessimisticLock,
     PessimisticRollback, Prewrite, PrewriteReply, Reply, ResolveLock, SecondaryLocks, Timestamp, TxnHeartBeat,
 };
-use nokv_raftstore::{Proposal, RegionError, RequestContext};
+use nokv_raftstore::{Pipelined, Proposal, RegionError, RequestContext};
 
 use super::budget::Charge;
 use super::max_ts_sync::Leadership;
 use super::prewrite::Constrained;
 use super::safe_point::check_at_least;
-use super::sequence::{Decision, LeaderView, Steps, encoded};
+use super::sequence::{Basis, Decision, LeaderView, Steps, encoded};
 use super::{Authorized, ExecuteError, Executor, TxnProgress};
 use crate::slow_log::stages;
 
@@ -88,18 +88,17 @@ impl<E: Engine, C: WriteCommand> Steps<E> for Plain<'_, C> {
         Ok((view, drawn))
     }
 
-    fn decide(
-        &mut self,
-        executor: &Executor<E>,
-        (view, drawn): &LeaderView<E>,
-    ) -> Result<Decision<C::Reply>, ExecuteError> {
-        self.undrawn = drawn.is_none().then(|| Leadership::of(view));
-        let decided = self.command.decide(&view.view, executor.known_records(*drawn), executor.safe_point());
+    fn decide(&mut self, executor: &Executor<E>, basis: &Basis<E>) -> Result<Decision<C::Reply>, ExecuteError> {
+        self.undrawn = basis.drawn.is_none().then_some(basis.leadership);
+        let decided = self.command.decide(&basis.view, executor.known_records(basis.drawn), executor.safe_point());
         executor.checked(decided).map(Decision::from)
     }
 
-    async fn replicate(&self, executor: &Executor<E>, proposal: Proposal) -> Result<(), RegionError> {
-        let applied = executor.replicate(proposal);
+    async fn replicate(
+        &self,
+        executor: &Executor<E>,
+        applied: impl Future<Output = Result<(), RegionError>> + Send,
+    ) -> Result<(), RegionError> {
         match self.undrawn {
             Some(leadership) => {
                 executor.max_ts_sync.draw_during(leadership, &executor.in_memory_locks, applied).boxed().await
@@ -112,7 +111,7 @@ impl<E: Engine, C: WriteCommand> Steps<E> for Plain<'_, C> {
 impl<E: Engine> Authorized<'_, E> {
     /// Runs a command. Its effects, if any, are replicated and applied when this resolves.
     ///
-    /// Dropping the future gives the answer up, not the command: once proposed, it goes on and holds its latches.
+    /// Dropping the future gives the answer up, not the command: once proposed, it goes on.
     ///
     /// # Errors
     /// See [`ExecuteError`]; [`RegionError::StaleCommand`] = it may or may not take effect, every other = it does not.
@@ -127,8 +126,13 @@ impl<E: Engine> Authorized<'_, E> {
 
 impl<E: Engine> Executor<E> {
     pub(super) async fn latch(&self, keys: impl Iterator<Item = &[u8]>) -> Result<LatchGuard, RegionError> {
-        let acquire = pin!(tokio::time::timeout(self.options.latch_wait_max, self.latches.acquire(keys)));
-        stages::latch(acquire).await.map_err(|_| RegionError::ServerIsBusy {
+        self.wait_for_keys(self.latches.acquire(keys)).await
+    }
+
+    /// Waits for `others`, which are commands on the same keys.
+    pub(super) async fn wait_for_keys<F: Future>(&self, others: F) -> Result<F::Output, RegionError> {
+        let in_time = pin!(tokio::time::timeout(self.options.latch_wait_max, others));
+        stages::latch(in_time).await.map_err(|_| RegionError::ServerIsBusy {
             reason: "timed out waiting for other commands on the same keys".to_owned(),
             backoff_ms: 100,
         })
@@ -136,10 +140,21 @@ impl<E: Engine> Executor<E> {
 
     /// Proposes, and waits until the write is applied or its outcome is out of this store's hands.
     pub(super) async fn replicate(&self, proposal: Proposal) -> Result<(), RegionError> {
+        self.propose(proposal, None).await
+    }
+
+    /// As [`Executor::replicate`], but the proposal is made before this returns.
+    pub(super) fn propose(
+        &self,
+        proposal: Proposal,
+        pipelined: Option<Box<dyn Pipelined>>,
+    ) -> impl Future<Output = Result<(), RegionError>> + Send {
         self.newest_records.note(&proposal.batch);
-        let applied = pin!(tokio::time::timeout(self.options.write_wait_max, self.raftstore.propose_timed(proposal)));
-        let applied = stages::quorum(applied).await;
-        applied.unwrap_or(Err(RegionError::StaleCommand)).map(stages::written)
+        let applied = self.raftstore.propose_timed(proposal, pipelined);
+        async move {
+            let applied = stages::quorum(pin!(tokio::time::timeout(self.options.write_wait_max, applied))).await;
+            applied.unwrap_or(Err(RegionError::StaleCommand)).map(stages::written)
+        }
     }
 
     pub(super) fn charge(&self, bytes: usize) -> Result<Charge, RegionError> {

@@ -7,6 +7,7 @@
 //! | file | what |
 //! | --- | --- |
 //! | `register.rs` | are single keys linearizable |
+//! | `versions.rs` | is a key a sequence of versions in the order of their timestamps |
 //! | `bank.rs` | do transfers keep the sum |
 //! | `ledger.rs` | is each transaction visible from its commit timestamp on, whole, and only then |
 //! | `append.rs` | are lists as one order of snapshot transactions makes them |
@@ -33,6 +34,7 @@ pub mod register;
 pub mod sequential;
 pub mod serializable;
 pub mod snapshot;
+pub mod versions;
 
 /// A moment of a run: events are numbered in the order in which they happened.
 pub type Moment = u64;

@@ -68,6 +68,8 @@ impl Actor {
                     workloads.operate_isolated(&client, &other, &mut random).await;
                 } else if workloads.scenario.has_coprocessor() {
                     workloads.operate_on_table(&client, &own_link, &mut random).await;
+                } else if workloads.scenario.has_hot_keys() {
+                    workloads.operate_on_hot_keys(&client, &mut random).await;
                 } else if let Some(go) = go.as_ref().filter(|_| random.chance(900)) {
                     workloads.operate_beside_go(&client, go, &mut random).await;
                 } else if random.chance(100) {

@@ -11,6 +11,7 @@
 //! | `locking.rs` | the bank's transfers under pessimistic locks |
 //! | `isolation.rs` | serializable transactions over keys and ranges, in scenarios of their own |
 //! | `table.rs` | coprocessor requests over a table of accounts, in scenarios of their own |
+//! | `hot_keys.rs` | bursts of writes, locks and reads of two keys, in scenarios of their own |
 //! | `long_reads.rs` | snapshots that are kept for long |
 //! | `pushes.rs`, `tikv_client.rs` | operations of TiKV's clients alone, and one of them; readers whose clock is fast |
 //! | `ledgers.rs`, `go/` | transfers of a client that behaves as client-go does, and of the production client |
@@ -22,6 +23,7 @@ mod bank;
 mod client;
 mod feeds;
 mod go;
+mod hot_keys;
 mod isolation;
 mod ledgers;
 mod locking;
@@ -78,6 +80,7 @@ pub struct Workloads {
     raw_keys: RawKeys,
     isolated: isolation::Isolated,
     table: table::Table,
+    hot_keys: hot_keys::HotKeys,
     unique: AtomicU64,
 }
 
@@ -106,6 +109,7 @@ impl Workloads {
             raw_keys: RawKeys::default(),
             isolated: isolation::Isolated::default(),
             table: table::Table::default(),
+            hot_keys: hot_keys::HotKeys::default(),
             unique: AtomicU64::new(0),
         })
     }
@@ -119,7 +123,7 @@ impl Workloads {
             *self.world.invariants.history.lock() = Some(Default::default());
             return Ok(());
         }
-        if self.gateways.is_some() {
+        if self.gateways.is_some() || self.scenario.has_hot_keys() {
             return Ok(());
         }
         if self.scenario.has_coprocessor() {
@@ -177,6 +181,12 @@ impl Workloads {
         self.world.counts.operations.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// One burst in a scenario of [`crate::hot_keys`].
+    async fn operate_on_hot_keys(&self, client: &Client, random: &mut Random) {
+        self.hot_keys.operate(self, client, random).await;
+        self.world.counts.operations.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// True during a spell of reads: one of three, of a length that the seed decides.
     fn only_reads(&self) -> bool {
         let spell_ms = 1_000 + self.world.options.seed % 4_000;
@@ -205,6 +215,9 @@ impl Workloads {
         if self.scenario.has_coprocessor() {
             return table::Table::read_all(client).await;
         }
+        if self.scenario.has_hot_keys() {
+            return self.hot_keys.read_all(self, client).await;
+        }
         self.registers.read_all(self, client).await?;
         self.bank.read_all(self, client).await?;
         self.lists.read_all(self, client).await?;
@@ -225,6 +238,7 @@ impl Workloads {
             return self.world.expect("transactions are serializable", self.isolated.judge(self));
         }
         self.world.expect("registers are linearizable", self.registers.judge());
+        self.world.expect("a key is a sequence of versions", self.hot_keys.judge());
         self.world.expect("the bank's sum never changes", self.bank.judge());
         self.world.expect("transactions are strong snapshot isolation", self.lists.judge());
         self.world.expect("transactions are atomic and durable", self.ledgers.judge());

@@ -1,5 +1,5 @@
-//! Law 4: latches are held from the view to the applied write, whatever becomes of the request that asked for it.
-//! If they were not, the second prewrite would not see the first one's lock, and both would succeed.
+//! Law 4: a command sees every earlier write of its keys, whatever becomes of the request that asked for that.
+//! If it did not, the second prewrite would not see the first one's lock, and both would succeed.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use nokv_raftstore::RegionError;
 use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_that_is_given_up_keeps_its_latches_until_its_write_is_applied() {
+async fn the_write_of_a_request_that_is_given_up_is_seen_by_the_next() {
     let rig = Rig::start(ExecutorOptions::default()).await;
     rig.log.hold();
     let executor = rig.executor.clone();
@@ -30,7 +30,7 @@ async fn a_request_that_is_given_up_keeps_its_latches_until_its_write_is_applied
         "the second must meet the first one's lock: {errors:?}"
     );
     assert_eq!(rig.lock_on("k").await, Some(10));
-    // The first write's latches go before its count does: the second may have been answered in between.
+    // The first write's effects are known before its count goes: the second may have been answered in between.
     while rig.executor.writes_under_way() != (0, 0) {
         tokio::task::yield_now().await;
     }

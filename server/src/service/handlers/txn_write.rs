@@ -24,18 +24,21 @@ use super::answer::answer;
 use super::context::{check_write_key, request_context, write_keys};
 use super::key_error;
 use super::region_error::KeySpace;
-use crate::executor::{Authorized, ResolveRegion};
+use crate::executor::{Authorized, PrewriteTerms, ResolveRegion};
 use crate::service::permissions::busy_with_foreign_lock;
 
 pub(crate) async fn prewrite<E: Engine>(
     executor: Authorized<'_, E>,
     request: PrewriteRequest,
 ) -> Result<PrewriteResponse, Status> {
-    let max_commit_ts = Timestamp(request.max_commit_ts);
     let one_phase = request.try_one_pc;
-    let constraints = lock_constraints(&request)?;
+    let terms = PrewriteTerms {
+        constraints: lock_constraints(&request)?,
+        max_commit_ts: Timestamp(request.max_commit_ts),
+        is_blind: request.nokv_blind_write,
+    };
     let (context, command) = prewrite_command(request)?;
-    let result = executor.prewrite_constrained(&context, command, &constraints, max_commit_ts).await;
+    let result = executor.prewrite_on(&context, command, &terms).await;
     answer(result, KeySpace::Transactional, |mut reply| {
         // Clients report the first error. After a write conflict, a failed assertion says nothing about the data.
         reply.errors.sort_by_key(|error| matches!(error, KeyError::AssertionFailed { .. }));

@@ -1,0 +1,155 @@
+//! A read view as it will be once the pending writes of a command's keys are applied. The view may have some of them
+//! already: to repeat puts and deletions in their order changes nothing.
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use nokv_engine::{Cf, Cursor, KeyRange, ReadView, Result, WriteOp};
+
+use super::pending_writes::{PendingWrite, Predecessors};
+
+/// A view, and the pending writes over it. Only their effects on the latched keys are shown.
+#[derive(Debug)]
+pub(super) struct PendingView<V> {
+    pub(super) applied: V,
+    pub(super) pending: Predecessors,
+}
+
+/// A record as a pending write leaves it; `None` if it is deleted.
+type Change<'a> = (&'a [u8], Option<&'a [u8]>);
+
+impl<V> PendingView<V> {
+    /// The latched keys with pending writes that may have records from `start` on. A record begins with its encoded
+    /// key, and no encoded key begins with another.
+    fn keys_from(&self, start: &[u8]) -> impl Iterator<Item = &(Bytes, Vec<Arc<PendingWrite>>)> {
+        let keys = &self.pending.by_key;
+        keys.iter().skip(keys.partition_point(|(key, _)| **key < *start && !start.starts_with(key)))
+    }
+}
+
+fn changes(write: &PendingWrite, cf: Cf) -> impl Iterator<Item = Change<'_>> {
+    write.batch.ops().flatten().filter_map(move |op| match op {
+        WriteOp::Put { cf: of, key, value } if of == cf => Some((key, Some(value))),
+        WriteOp::Delete { cf: of, key } if of == cf => Some((key, None)),
+        _ => None,
+    })
+}
+
+impl<V: ReadView> ReadView for PendingView<V> {
+    type Cursor<'a> = PendingCursor<'a, V::Cursor<'a>>;
+
+    fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>> {
+        let writes = self.keys_from(key).next().filter(|(latched, _)| key.starts_with(latched));
+        let mut newest_first = writes.into_iter().flat_map(|(_, writes)| writes.iter().rev());
+        match newest_first.find_map(|write| changes(write, cf).filter(|(changed, _)| *changed == key).last()) {
+            Some((_, value)) => Ok(value.map(Bytes::copy_from_slice)),
+            None => self.applied.get(cf, key),
+        }
+    }
+
+    fn cursor(&self, cf: Cf, range: KeyRange<'_>) -> Result<Self::Cursor<'_>> {
+        let mut within = Vec::new();
+        let keys = self.keys_from(range.start).take_while(|(key, _)| range.end.is_empty() || **key < *range.end);
+        for (latched, writes) in keys {
+            let all = writes.iter().flat_map(|write| changes(write, cf));
+            within.extend(all.filter(|(key, _)| key.starts_with(latched) && range.contains(key)));
+        }
+        // The sort is stable, so the newest change of a record comes first, and stays.
+        within.reverse();
+        within.sort_by_key(|(key, _)| *key);
+        within.dedup_by_key(|(key, _)| *key);
+        Ok(PendingCursor { applied: self.applied.cursor(cf, range)?, changes: within, at: None, is_forward: true })
+    }
+}
+
+/// A cursor over applied records and the changes of them.
+///
+/// Invariant: both sides stand on their first record at or beyond the position, in the direction of the last move.
+pub(super) struct PendingCursor<'a, C> {
+    applied: C,
+    /// In key order, each key once.
+    changes: Vec<Change<'a>>,
+    at: Option<usize>,
+    is_forward: bool,
+}
+
+impl<'a, C: Cursor> PendingCursor<'a, C> {
+    /// The change that comes next, unless an applied record comes before it; true if it replaces the applied one.
+    fn next_change(&self) -> Option<(Change<'a>, bool)> {
+        let change = *self.changes.get(self.at?)?;
+        let Some(applied) = self.applied.key() else { return Some((change, false)) };
+        let order = if self.is_forward { change.0.cmp(applied) } else { applied.cmp(change.0) };
+        (order != Ordering::Greater).then_some((change, order == Ordering::Equal))
+    }
+
+    /// Moves past one key, deleted or not.
+    fn step(&mut self) -> Result<()> {
+        if let Some((_, replaces)) = self.next_change() {
+            self.at = self.at.and_then(|at| if self.is_forward { Some(at + 1) } else { at.checked_sub(1) });
+            if !replaces {
+                return Ok(());
+            }
+        }
+        if self.is_forward { self.applied.next() } else { self.applied.prev() }
+    }
+
+    fn skip_deleted(&mut self) -> Result<()> {
+        while let Some(((_, None), _)) = self.next_change() {
+            self.step()?;
+        }
+        Ok(())
+    }
+
+    fn set_out(&mut self, at: Option<usize>, is_forward: bool) -> Result<()> {
+        (self.at, self.is_forward) = (at, is_forward);
+        self.skip_deleted()
+    }
+
+    fn advance(&mut self, is_forward: bool) -> Result<()> {
+        if self.is_forward != is_forward {
+            let key = self.key().unwrap_or_default().to_vec();
+            if is_forward { self.seek(&key)? } else { self.seek_for_prev(&key)? }
+        }
+        self.step()?;
+        self.skip_deleted()
+    }
+}
+
+impl<C: Cursor> Cursor for PendingCursor<'_, C> {
+    fn seek(&mut self, key: &[u8]) -> Result<()> {
+        self.applied.seek(key)?;
+        self.set_out(Some(self.changes.partition_point(|(changed, _)| *changed < key)), true)
+    }
+
+    fn seek_for_prev(&mut self, key: &[u8]) -> Result<()> {
+        self.applied.seek_for_prev(key)?;
+        self.set_out(self.changes.partition_point(|(changed, _)| *changed <= key).checked_sub(1), false)
+    }
+
+    fn seek_to_first(&mut self) -> Result<()> {
+        self.applied.seek_to_first()?;
+        self.set_out(Some(0), true)
+    }
+
+    fn seek_to_last(&mut self) -> Result<()> {
+        self.applied.seek_to_last()?;
+        self.set_out(self.changes.len().checked_sub(1), false)
+    }
+
+    fn next(&mut self) -> Result<()> {
+        self.advance(true)
+    }
+
+    fn prev(&mut self) -> Result<()> {
+        self.advance(false)
+    }
+
+    fn key(&self) -> Option<&[u8]> {
+        self.next_change().map_or_else(|| self.applied.key(), |((key, _), _)| Some(key))
+    }
+
+    fn value(&self) -> Option<&[u8]> {
+        self.next_change().map_or_else(|| self.applied.value(), |((_, value), _)| value)
+    }
+}

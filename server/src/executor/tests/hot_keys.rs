@@ -1,0 +1,157 @@
+//! Commands on a key whose earlier writes are not applied yet: they share an entry, see those writes, and neither take
+//! effect nor are answered without them. The simulator's `hot_keys` scenarios add faults.
+
+use std::pin::{Pin, pin};
+
+use futures_util::future::{join_all, poll_immediate};
+use nokv_engine::{Cf, KeyRange, WriteBatch};
+use nokv_percolator::{KeyError, PessimisticLock, PrewriteReply};
+use nokv_proto::version::Version;
+use nokv_raftstore::marks::Step;
+use nokv_raftstore::{Pipelined as _, RegionError};
+
+use super::in_memory_locks::{commit, with_oracle};
+use super::*;
+use crate::executor::PrewriteTerms;
+use crate::executor::max_ts_sync::Leadership;
+use crate::executor::pending_writes::{KEYS_MAX, PendingWrites, QUEUE_MAX};
+
+async fn blind(rig: &Rig, commit_by: CommitBy, start_ts: u64) -> PrewriteReply {
+    let terms = PrewriteTerms { is_blind: true, ..PrewriteTerms::default() };
+    let command = Prewrite { commit_by, ..prewrite(&["k"], start_ts) };
+    rig.executor.unrestricted().prewrite_on(&context(1), command, &terms).await.unwrap()
+}
+
+/// Polls a command once, by which it is decided and proposed, and expects it to wait.
+async fn begin<F: Future>(command: &mut Pin<&mut F>) {
+    assert!(poll_immediate(command).await.is_none());
+}
+
+/// Stops the raft loop before a write of the other region, so that proposals collect in its mailbox.
+async fn stop_raft_loop(rig: &Rig) {
+    rig.log.hold();
+    begin(&mut pin!(rig.executor.write(&context(2), &prewrite(&["z"], 1)))).await;
+    rig.log.until_waited_for().await;
+}
+
+#[tokio::test]
+async fn blind_writes_of_one_key_share_an_entry_and_commit_once_each_in_their_order() {
+    let (rig, _) = with_oracle(ExecutorOptions::default()).await;
+    assert_eq!(commit(&rig.executor, "k", 9, 0).await.commit_ts.0, 101);
+    let before = rig.last_index(1);
+    stop_raft_loop(&rig).await;
+    let mut writes = pin!(join_all([30, 10, 20, 10].map(|start_ts| blind(&rig, CommitBy::OnePhase, start_ts))));
+    begin(&mut writes).await;
+    rig.log.release();
+    let committed: Vec<_> = writes.await.iter().map(|reply| reply.commit_ts.0).collect();
+    let first = committed[0];
+    assert_eq!((committed, rig.last_index(1) - before), (vec![first, first + 1, first + 2, first + 1], 1));
+    assert_eq!(blind(&rig, CommitBy::OnePhase, 30).await.commit_ts.0, first, "a late repetition");
+    assert!(rig.executor.pending_writes.is_empty());
+
+    for refused in [blind(&rig, CommitBy::TwoPhases, 40).await, commit(&rig.executor, "k", 40, 0).await] {
+        assert!(matches!(refused.errors[..], [KeyError::WriteConflict { .. }]), "{refused:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_write_behind_the_longest_queue_keeps_its_latches() {
+    let (rig, _) = with_oracle(ExecutorOptions::default()).await;
+    rig.executor
+        .get(&context(1), &Get { key: Key::encode(b"k"), read: ReadPoint::snapshot(Timestamp(1_000)) })
+        .await
+        .unwrap()
+        .unwrap();
+    commit(&rig.executor, "k", 1, 0).await;
+    stop_raft_loop(&rig).await;
+    let writes = (0..QUEUE_MAX as u64 + 9).map(|number| Box::pin(blind(&rig, CommitBy::OnePhase, 2 + number)));
+    let mut writes: Vec<_> = writes.collect();
+    for write in &mut writes {
+        assert!(poll_immediate(write).await.is_none());
+    }
+    let key = Key::encode(b"k");
+    assert_eq!(rig.executor.pending_writes.of([key.as_encoded()].into_iter()).by_key[0].1.len(), QUEUE_MAX + 1);
+    // Their replies would wait for the oracle to count up to their timestamps.
+    drop(writes);
+}
+
+#[tokio::test]
+async fn the_next_waiter_gets_its_lock_in_the_entry_that_commits_the_holder() {
+    let (rig, _) = with_oracle(ExecutorOptions::default()).await;
+    commit(&rig.executor, "a", 9, 0).await;
+    let lock = async |start_ts| {
+        let (start_ts, primary) = (Timestamp(start_ts), Bytes::from_static(b"k"));
+        let (keys, min_commit_ts) = (vec![(Key::encode(&primary), false)], Timestamp::ZERO);
+        let (ttl_ms, for_update_ts, returns_values, only_if_exists) = (3_000, start_ts, true, false);
+        let command = PessimisticLock {
+            keys,
+            primary,
+            start_ts,
+            ttl_ms,
+            for_update_ts,
+            min_commit_ts,
+            returns_values,
+            only_if_exists,
+        };
+        rig.executor.lock_newest(&context(1), command, Duration::from_secs(3_600)).await.unwrap().unwrap()
+    };
+    assert_eq!(lock(10).await, (None, Timestamp(10)));
+    let mut waiter = pin!(lock(20));
+    begin(&mut waiter).await;
+    let before = rig.last_index(1);
+    stop_raft_loop(&rig).await;
+    let mut holder = pin!(commit(&rig.executor, "k", 10, 0));
+    begin(&mut holder).await;
+    begin(&mut waiter).await;
+    rig.log.release();
+    let commit_ts = holder.await.commit_ts;
+    assert_eq!(waiter.await, (Some(Bytes::from_static(b"value")), commit_ts));
+    assert_eq!(rig.last_index(1) - before, 1);
+}
+
+#[tokio::test]
+async fn nothing_follows_a_write_that_a_restore_refuses() {
+    let rig = Rig::start(ExecutorOptions::default()).await;
+    rig.raftstore.cluster_version().assume(Version::CURRENT);
+    let (start, end, none, first) = (Key::encode(b"c"), Key::encode(b"e"), WriteBatch::new(), context(1));
+    let range = KeyRange::new(start.as_encoded(), end.as_encoded());
+    stop_raft_loop(&rig).await;
+    // The second step keeps the two writes out of one entry.
+    let mut mark = pin!(rig.executor.restore_step(&first, (Step::Begin, 7), range, &none));
+    let mut between = pin!(rig.executor.restore_step(&first, (Step::Begin, 7), range, &none));
+    let locks = prewrite(&["d", "k"], 10);
+    let commit = Commit { keys: vec![Key::encode(b"k")], start_ts: Timestamp(10), commit_ts: Timestamp(11) };
+    let mut refused = pin!(rig.executor.write(&first, &locks));
+    let (mut with_effects, mut without) =
+        (pin!(rig.executor.write(&first, &commit)), pin!(rig.executor.write(&first, &commit)));
+    begin(&mut mark).await;
+    begin(&mut refused).await;
+    begin(&mut between).await;
+    begin(&mut with_effects).await;
+    begin(&mut without).await;
+    rig.log.release();
+    assert!(refused.await.is_err());
+    for follower in [with_effects.await, without.await] {
+        assert_eq!(follower.unwrap_err().to_string(), RegionError::earlier_write_failed().to_string());
+    }
+    assert_eq!(rig.raftstore.engine().get(Cf::Write, &Key::encode(b"k").append_ts(Timestamp(11))).unwrap(), None);
+    assert_eq!(rig.prewrite("k", 20).await.unwrap(), 0, "the key is free again");
+}
+
+#[tokio::test]
+async fn a_write_whose_outcome_comes_late_does_not_hide_a_newer_one() {
+    let rig = Rig::start(ExecutorOptions::default()).await;
+    let leadership = Leadership::of(&rig.raftstore.view(&context(1)).await.unwrap());
+    let keys: Vec<Key> = (0..=KEYS_MAX).map(|number| Key::encode(number.to_string().as_bytes())).collect();
+    let table = Arc::new(PendingWrites::default());
+    let enter = |keys: &[Key]| {
+        table.enter(keys.iter(), &WriteBatch::new(), leadership, &table.of(keys.iter().map(Key::as_encoded)))
+    };
+    for count in [1, keys.len()] {
+        let (_older, mut newer) = (enter(&keys[..1]), enter(&keys[..count]));
+        assert_eq!(newer.keeps_latches(), count > KEYS_MAX);
+        newer.applied();
+        drop(newer);
+        assert!(table.is_empty());
+    }
+}

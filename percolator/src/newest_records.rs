@@ -56,6 +56,11 @@ impl NewestRecords {
         KnownRecords(Some(Known { noted: self, others_until, now }))
     }
 
+    /// The newest record that was noted for `key`, or for another key in its slot; zero if there is none.
+    pub fn newest(&self, key: &Key) -> Timestamp {
+        Timestamp(self.slot(key.as_encoded()).load(Ordering::Relaxed))
+    }
+
     fn slot(&self, key: &[u8]) -> &AtomicU64 {
         let index = Key::hash(key) as usize & (self.slots.len() - 1);
         self.slots.get(index).expect("it is masked to the table's length")
@@ -66,15 +71,10 @@ impl KnownRecords<'_> {
     /// No knowledge: every record has to be looked up.
     pub const NONE: Self = Self(None);
 
-    /// The newest record of `key`, or of a key in its slot, that this process has written; zero if that is unknown.
-    pub fn newest_noted(&self, key: &Key) -> Timestamp {
-        Timestamp(self.0.map_or(0, |known| known.noted.slot(key.as_encoded()).load(Ordering::Relaxed)))
-    }
-
     /// True if `key`, which is latched, may have a record at `from` or above.
     pub fn may_reach(&self, key: &Key, from: Timestamp) -> bool {
         self.0.is_none_or(|Known { noted, others_until, now }| {
-            from <= others_until || from > now || noted.slot(key.as_encoded()).load(Ordering::Relaxed) >= from.0
+            from <= others_until || from > now || noted.newest(key) >= from
         })
     }
 }

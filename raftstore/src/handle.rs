@@ -210,7 +210,7 @@ impl<E: Engine> Raftstore<E> {
     }
 
     /// Replicates a proposal's batch. Resolves when it is applied on this store, or its outcome is out of this store's
-    /// hands. Dropping the future changes nothing: the proposal goes on and holds its latches until then.
+    /// hands. Dropping the future changes nothing: the proposal goes on, and keeps what it holds.
     ///
     /// # Errors
     /// [`RegionError::StaleCommand`] = it may or may not take effect; every other = it did not.
@@ -221,7 +221,7 @@ impl<E: Engine> Raftstore<E> {
         let held = std::mem::replace(&mut proposal.held, Box::new(()));
         let (waiter, result) = Waiter::new(held);
         let region = proposal.region_id;
-        let taken = self.shared.mailboxes.offer_proposal(region, StoreMessage::Propose(proposal, waiter));
+        let taken = self.shared.mailboxes.offer_proposal(region, StoreMessage::Propose(proposal, waiter)).map(drop);
         async move {
             taken?;
             result.await.unwrap_or(Err(RegionError::StaleCommand))
@@ -242,7 +242,7 @@ impl<E: Engine> Raftstore<E> {
         let held = std::mem::replace(&mut proposal.held, Box::new(()));
         let (mut waiter, result) = Waiter::timed(held, self.shared.clock.now());
         waiter.pipelined = pipelined;
-        let taken = self.shared.mailboxes.offer_quietly(proposal.region_id, StoreMessage::Propose(proposal, waiter));
+        let taken = self.shared.mailboxes.offer_proposal(proposal.region_id, StoreMessage::Propose(proposal, waiter));
         async move {
             drop(taken?);
             let (result, stopwatch) = result.await.map_err(|_| RegionError::StaleCommand)?;

@@ -76,17 +76,9 @@ impl Mailboxes {
         self.by_loop.get(slot).expect("a store has at least one raft loop, as Config::check demands")
     }
 
-    /// Leaves a proposal for `region`. As long as the region's entries under way keep it from being taken up, nobody is
-    /// woken for it: their commit does that.
-    pub(crate) fn offer_proposal(&self, region: RegionId, message: StoreMessage) -> Result<(), Refused> {
-        match self.delegates.get(region) {
-            Ok(delegate) => self.of_loop(delegate.slot()).offer_unless(message, || delegate.is_pipeline_full()),
-            Err(_) => self.of(region).offer(message),
-        }
-    }
-
-    /// As [`Mailboxes::offer_proposal`], but the loop is woken only when the result is dropped.
-    pub(crate) fn offer_quietly(&self, region: RegionId, message: StoreMessage) -> Result<WakeOnDrop<'_>, Refused> {
+    /// Leaves a proposal for `region`; its loop is woken when the result is dropped. As long as the region's entries
+    /// under way keep it from being taken up, nobody is woken for it: their commit does that.
+    pub(crate) fn offer_proposal(&self, region: RegionId, message: StoreMessage) -> Result<WakeOnDrop<'_>, Refused> {
         let delegate = self.delegates.get(region).ok();
         let mailbox = delegate.as_ref().map_or_else(|| self.of(region), |delegate| self.of_loop(delegate.slot()));
         mailbox.offer_unless(message, || true).map(|()| WakeOnDrop { mailbox, delegate })

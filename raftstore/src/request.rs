@@ -23,7 +23,7 @@ pub struct Proposal {
     pub epoch: RegionEpoch,
     /// The effects.
     pub batch: WriteBatch,
-    /// Dropped as soon as the write's outcome is known and before the waiter is notified: the latches.
+    /// Dropped as soon as the write's outcome is known and before the waiter is notified: in-memory locks, latches.
     pub held: Box<dyn Send>,
 }
 

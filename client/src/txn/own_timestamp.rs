@@ -106,7 +106,7 @@ impl Client {
     ///
     /// It is certainly not committed if a key of it was never sent, or was refused for ever: another transaction has
     /// committed it, or it bears the rollback mark. A key that another transaction holds locked may still be prewritten
-    /// by a request that is on its way.
+    /// by a request that is on its way, and so may a blind write that has met a write conflict.
     ///
     /// # Errors
     /// `error` if it is rolled back; [`Error::Undetermined`] if that cannot be determined before the deadline.
@@ -117,8 +117,10 @@ impl Client {
         error: Error,
         budget: &mut Budget,
     ) -> Result<Timestamp> {
-        let refused_for_ever =
-            matches!(error, Error::Aborted { reason: AbortReason::Conflict { .. } | AbortReason::RolledBack(_), .. });
+        let refused_for_ever = match error {
+            Error::Aborted { reason: AbortReason::Conflict { .. }, .. } => !transaction.is_blind,
+            _ => matches!(error, Error::Aborted { reason: AbortReason::RolledBack(_), .. }),
+        };
         let is_complete = |mutation: &LocatedMutation| touched.contains(&mutation.key.user);
         if refused_for_ever || !transaction.mutations.iter().all(is_complete) {
             self.clean_up(transaction, touched).await;

@@ -93,7 +93,8 @@ impl Client {
         let Batch { route, items, mut budget } = batch;
         let request = prewrite_request(transaction, own, &items);
         let is_constrained = !request.for_update_ts_constraints.is_empty();
-        let (one_phase, asynchronous) = (request.try_one_pc, request.use_async_commit);
+        let (one_phase, asynchronous, is_blind) =
+            (request.try_one_pc, request.use_async_commit, request.nokv_blind_write);
         {
             let mut answers = answers.lock();
             answers.touched.extend(items.iter().map(|item| item.key.user.clone()));
@@ -137,9 +138,9 @@ impl Client {
         }
         // A refused prewrite writes nothing at all, and there was no other. But what another transaction's lock has
         // refused could be granted later to a request that went astray, and where prewrites commit, that would count.
-        // The same is true of a pessimistic lock that was lost.
+        // The same is true of a pessimistic lock that was lost, and of any refusal of a blind write.
         let passes = |error: &kvrpcpb::KeyError| error.locked.is_some() || key_error::is_lock_lost(error);
-        let for_now = (one_phase || asynchronous) && answer.errors.iter().any(passes);
+        let for_now = is_blind || (one_phase || asynchronous) && answer.errors.iter().any(passes);
         if !budget.may_have_run() && !for_now {
             answers.lock().forget(&items);
         }

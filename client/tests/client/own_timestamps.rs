@@ -47,6 +47,18 @@ async fn one_region_is_one_request() {
     assert_eq!(cluster.locked(), [""; 0]);
 }
 
+/// A copy of the request that comes later would be ordered behind the commit that this one has met.
+#[tokio::test(start_paused = true)]
+async fn a_blind_write_is_rolled_back_before_its_conflict_is_reported() {
+    let (cluster, client) = choosing();
+    let (now, put) = (client.timestamp().await.unwrap(), || vec![nokv_client::Mutation::put("apple", "1")]);
+    client.mutate("apple", put(), now, now.later(1_000), 3_000).await.unwrap();
+    cluster.take_trace();
+    let error = client.write_together(put()).await.unwrap_err();
+    assert!(matches!(error, Error::Aborted { reason: AbortReason::Conflict { .. }, .. }), "{error}");
+    assert_eq!(calls(&cluster)[..2], ["KvPrewrite", "KvCheckTxnStatus"]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn one_within_a_request_draws_its_timestamps_together() {
     let (cluster, client) = choosing();

@@ -285,6 +285,8 @@ impl<E: Engine> Authorized<'_, E> {
         let Ok(values) = reply else { return Ok(reply.map(|_| (None, Timestamp::ZERO))) };
         // Whoever commits next draws its timestamp above that.
         self.until_passed(request.command.for_update_ts).await?;
+        // client-go prewrites with the timestamp that it asked with, and may bring no newer one.
+        self.in_memory_locks.raise(request.command.for_update_ts);
         Ok(Ok((values.into_iter().next().flatten(), request.command.for_update_ts)))
     }
 

@@ -109,6 +109,11 @@ impl MaxTsSync {
     /// A new timestamp, if there is an oracle that answers. `None` also while it is left alone, when others may have
     /// one from it already.
     pub(super) async fn timestamp(&self) -> Option<Timestamp> {
+        self.last_of(1).await
+    }
+
+    /// As [`MaxTsSync::timestamp`], but the last of `count` new ones.
+    pub(super) async fn last_of(&self, count: u32) -> Option<Timestamp> {
         let oracle = self.oracle.as_ref()?;
         let asked = Instant::now();
         if let Some(at) = self.ask_again_at.lock().as_mut() {
@@ -118,7 +123,8 @@ impl MaxTsSync {
             // Once it did not answer, one asks, and the others go on.
             *at = asked + ORACLE_WAIT_MAX;
         }
-        let drawn = timeout(ORACLE_WAIT_MAX, oracle.timestamps(1)).await.ok().and_then(Result::ok);
+        let drawn = timeout(ORACLE_WAIT_MAX, oracle.timestamps(count)).await.ok().and_then(Result::ok);
+        let drawn = drawn.map(|first| Timestamp(first.0 + u64::from(count - 1)));
         drawn.inspect(|given| self.clock.note(*given, asked));
         *self.ask_again_at.lock() = if drawn.is_some() { None } else { Some(Instant::now() + ORACLE_PAUSE) };
         drawn

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use nokv_engine::{Cf, Cursor, KeyRange, ReadView, Result, WriteOp};
+use nokv_engine::{CacheView, Cf, Cursor, KeyRange, ReadView, Result, WriteOp};
 
 use super::pending_writes::{PendingWrite, Predecessors};
 
@@ -60,6 +60,10 @@ impl<V: ReadView> ReadView for PendingView<V> {
         within.sort_by_key(|(key, _)| *key);
         within.dedup_by_key(|(key, _)| *key);
         Ok(PendingCursor { applied: self.applied.cursor(cf, range)?, changes: within, at: None, is_forward: true })
+    }
+
+    fn cache(&self) -> Option<CacheView<'_>> {
+        self.applied.cache().filter(|_| self.pending.is_empty())
     }
 }
 

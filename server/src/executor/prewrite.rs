@@ -10,18 +10,25 @@
 //! A *blind write* has read nothing, so it is as if it had begun right before its commit: in one phase it conflicts
 //! with no commit, and takes its place above the newest one of its keys.
 
-use nokv_engine::failpoint::{self, BOUND_FROM_CHECKED_KEYS, COMMIT_BLIND_WRITES_IN_ANY_ORDER, SERVE_FUTURE_READS};
+use nokv_engine::failpoint::{
+    self, BOUND_FROM_CHECKED_KEYS, COMMIT_BLIND_WRITES_IN_ANY_ORDER, COMMIT_BLIND_WRITES_IN_THE_FUTURE,
+    SERVE_FUTURE_READS,
+};
 use nokv_engine::{Engine, ReadView};
 use nokv_percolator::{
     CommitBy, Key, KeyGuard, KnownRecords, LockConstraints, LockInfo, Outcome, Prewrite, PrewriteReply, Timestamp,
 };
 use nokv_raftstore::{RegionError, RequestContext};
+use tokio::time::Instant;
 
 use super::max_ts_sync::Leadership;
 use super::safe_point::check_at_least;
 use super::sequence::{Basis, Decision, LeaderView, Steps, encoded};
 use super::write::WriteCommand;
 use super::{Authorized, ExecuteError, Executor, TxnProgress};
+
+/// Timestamps that are allocated at once, so that the blind writes which wait for a key can each take one.
+const TIMESTAMPS_FOR_BLIND_WRITES: u32 = 512;
 
 /// What a client asks of a prewrite besides the command.
 #[derive(Debug, Default)]
@@ -30,7 +37,7 @@ pub(crate) struct PrewriteTerms {
     pub(crate) constraints: LockConstraints,
     /// See [`Authorized::prewrite`].
     pub(crate) max_commit_ts: Timestamp,
-    /// The transaction has read nothing.
+    /// The transaction has read nothing, holds no locks, and asks for one phase.
     pub(crate) is_blind: bool,
 }
 
@@ -93,12 +100,11 @@ impl<E: Engine> Steps<E> for Choosing<'_> {
         &self.command
     }
 
-    fn view(
-        &self,
-        executor: &Executor<E>,
-        context: &RequestContext,
-    ) -> impl Future<Output = Result<LeaderView<E>, ExecuteError>> + Send {
-        executor.view_after_all_reads(context, &self.command)
+    async fn view(&mut self, executor: &Executor<E>, context: &RequestContext) -> Result<LeaderView<E>, ExecuteError> {
+        if self.terms.is_blind && !failpoint::is_on(COMMIT_BLIND_WRITES_IN_ANY_ORDER) {
+            executor.raise_above_records(&mut self.command, self.terms.max_commit_ts).await;
+        }
+        executor.view_after_all_reads(context, &self.command).await
     }
 
     fn decide(&mut self, executor: &Executor<E>, basis: &Basis<E>) -> Result<Decision<PrewriteReply>, ExecuteError> {
@@ -109,17 +115,13 @@ impl<E: Engine> Steps<E> for Choosing<'_> {
             return Ok(Outcome::unchanged(refusal).into());
         }
         let known = executor.known_records(basis.drawn);
-        let is_blind = *is_blind && command.commit_by == CommitBy::OnePhase && command.for_update_ts.is_zero();
-        if is_blind && !failpoint::is_on(COMMIT_BLIND_WRITES_IN_ANY_ORDER) {
-            executor.raise_above_records(command, known, *max_commit_ts);
-        }
         let (bound, in_memory_locks) =
             basis.drawn.and_then(|_| executor.in_memory_locks.lock_in_memory(command, *max_commit_ts)).unzip();
         match bound {
             Some(bound) => command.min_commit_ts = bound,
             None => command.commit_by = CommitBy::TwoPhases,
         }
-        if is_blind && bound.is_some() {
+        if *is_blind && bound.is_some() {
             // Under this guard only a commit at or above the bound is a conflict.
             command.mutations.iter_mut().for_each(|mutation| mutation.guard = KeyGuard::OtherKey);
         }
@@ -181,7 +183,9 @@ impl<E: Engine> Authorized<'_, E> {
         if chooses {
             self.run_write(context, &mut Choosing { command, terms, bound: None }).await
         } else {
-            self.write(context, &Constrained(&command, &terms.constraints)).await
+            let reply = self.write(context, &Constrained(&command, &terms.constraints)).await?;
+            self.pass_unchecked_records(&command).await?;
+            Ok(reply)
         }
     }
 }
@@ -217,12 +221,34 @@ impl<E: Engine> Executor<E> {
     }
 
     /// Makes `command` ask for a commit timestamp above the records that this store has written to its keys; those of
-    /// earlier leaders lie below `max_ts`. A record in the future is left to the check for conflicts.
-    fn raise_above_records(&self, command: &mut Prewrite, known: KnownRecords<'_>, max_commit_ts: Timestamp) {
-        let above = command.keys().map(|key| known.newest_noted(key)).max().unwrap_or_default().next();
-        let is_allowed = max_commit_ts.is_zero() || above <= max_commit_ts;
-        if above > command.min_commit_ts && is_allowed && self.max_ts_sync.clock().has_reached(above) {
+    /// earlier leaders lie below `max_ts`. The oracle must have passed it before it is chosen: whoever reads the newest
+    /// version sees the commit before its client does. Otherwise the record is left to the check for conflicts.
+    async fn raise_above_records(&self, command: &mut Prewrite, max_commit_ts: Timestamp) {
+        let above = command.keys().map(|key| self.newest_records.newest(key)).max().unwrap_or_default().next();
+        if above <= command.min_commit_ts || !max_commit_ts.is_zero() && above > max_commit_ts {
+            return;
+        }
+        let has_passed = || {
+            above <= self.in_memory_locks.max_ts().next()
+                || self.max_ts_sync.clock().has_passed(above, Instant::now())
+                || failpoint::is_on(COMMIT_BLIND_WRITES_IN_THE_FUTURE)
+        };
+        if !has_passed() {
+            Box::pin(self.max_ts_sync.last_of(TIMESTAMPS_FOR_BLIND_WRITES)).await;
+        }
+        if has_passed() {
             command.min_commit_ts = above;
+        }
+    }
+
+    /// Waits until the oracle is beyond the records of the keys that `command` has prewritten without a check for
+    /// conflicts. A store may have chosen the very timestamp that its client would allocate next.
+    async fn pass_unchecked_records(&self, command: &Prewrite) -> Result<(), RegionError> {
+        let unchecked = command.mutations.iter().filter(|mutation| mutation.guard == KeyGuard::OtherKey);
+        let newest = unchecked.map(|mutation| self.newest_records.newest(&mutation.key)).max();
+        match newest.filter(|newest| *newest >= command.start_ts && self.max_ts_sync.clock().has_reached(*newest)) {
+            Some(newest) => Box::pin(self.until_passed(newest.next())).await,
+            None => Ok(()),
         }
     }
 

@@ -31,7 +31,7 @@ pub(super) struct Basis<E: Engine> {
 }
 
 /// The parts of the sequence that depend on the kind of command. All but the last run under its latches.
-pub(super) trait Steps<E: Engine>: Send + Sync {
+pub(super) trait Steps<E: Engine>: Send {
     /// The reply to the client.
     type Reply: Send;
     /// The command's keys and size.
@@ -41,7 +41,7 @@ pub(super) trait Steps<E: Engine>: Send + Sync {
 
     /// Takes the view on which the command is decided.
     fn view(
-        &self,
+        &mut self,
         executor: &Executor<E>,
         context: &RequestContext,
     ) -> impl Future<Output = Result<LeaderView<E>, ExecuteError>> + Send;
@@ -124,7 +124,7 @@ impl<E: Engine> Authorized<'_, E> {
     }
 
     /// What the command is decided on. Its latches are held.
-    async fn basis<S: Steps<E>>(&self, context: &RequestContext, steps: &S) -> Result<Basis<E>, ExecuteError> {
+    async fn basis<S: Steps<E>>(&self, context: &RequestContext, steps: &mut S) -> Result<Basis<E>, ExecuteError> {
         loop {
             let pending = self.pending_writes.of(encoded(steps.command()));
             let (view, drawn) = steps.view(self, context).await?;

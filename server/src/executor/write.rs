@@ -82,7 +82,7 @@ impl<E: Engine, C: WriteCommand> Steps<E> for Plain<'_, C> {
         self.command
     }
 
-    async fn view(&self, executor: &Executor<E>, context: &RequestContext) -> Result<LeaderView<E>, ExecuteError> {
+    async fn view(&mut self, executor: &Executor<E>, context: &RequestContext) -> Result<LeaderView<E>, ExecuteError> {
         let view = executor.view(context, encoded(self.command)).await?;
         let drawn = executor.max_ts_sync.drawn(Leadership::of(&view));
         Ok((view, drawn))

@@ -9,7 +9,6 @@ use nokv_percolator::Timestamp;
 use parking_lot::Mutex;
 
 use super::{Ended, Workloads, number_in, value_of};
-use crate::checkers::Moment;
 use crate::checkers::versions::{Outcome, Read, Write, check};
 use crate::random::Random;
 
@@ -84,7 +83,7 @@ impl HotKeys {
             Kind::Optimistic => async { modify(client.begin().await?).await }.await,
             Kind::Pessimistic => async { modify(client.begin_pessimistic().await?).await }.await,
             Kind::Read => {
-                if let Err(error) = self.read(client, key, called).await {
+                if let Err(error) = self.read(workloads, client, key).await {
                     workloads.ended("read of a hot key", &error);
                 }
                 return;
@@ -99,8 +98,13 @@ impl HotKeys {
         record(replaces, outcome);
     }
 
-    async fn read(&self, client: &Client, key: &'static str, called: Moment) -> Result<(), Error> {
+    async fn read(&self, workloads: &Workloads, client: &Client, key: &'static str) -> Result<(), Error> {
+        let newest = client.get_with_version(key).await?.map(|found| found.commit_ts);
+        let called = workloads.world.moment();
         let ts = client.timestamp().await?;
+        if newest > Some(ts) {
+            workloads.world.violate("no commit is ahead of the oracle", format!("{key} had {newest:?} before {ts}"));
+        }
         let value = number(client.get_at(key, ts).await?);
         self.histories.lock().entry(key).or_default().reads.push(Read { called, ts: ts.0, value });
         Ok(())
@@ -111,7 +115,7 @@ impl HotKeys {
             super::locking::clear(client, KEYS.map(String::from)).await?;
         }
         for key in KEYS {
-            self.read(client, key, workloads.world.moment()).await?;
+            self.read(workloads, client, key).await?;
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::pin::{Pin, pin};
 
 use futures_util::future::{join_all, poll_immediate};
 use nokv_engine::{Cf, KeyRange, WriteBatch};
-use nokv_percolator::{KeyError, PessimisticLock, PrewriteReply};
+use nokv_percolator::{KeyError, KeyGuard, PessimisticLock, PrewriteReply};
 use nokv_proto::version::Version;
 use nokv_raftstore::marks::Step;
 use nokv_raftstore::{Pipelined as _, RegionError};
@@ -16,9 +16,9 @@ use crate::executor::PrewriteTerms;
 use crate::executor::max_ts_sync::Leadership;
 use crate::executor::pending_writes::{KEYS_MAX, PendingWrites, QUEUE_MAX};
 
-async fn blind(rig: &Rig, commit_by: CommitBy, start_ts: u64) -> PrewriteReply {
+async fn blind(rig: &Rig, start_ts: u64) -> PrewriteReply {
     let terms = PrewriteTerms { is_blind: true, ..PrewriteTerms::default() };
-    let command = Prewrite { commit_by, ..prewrite(&["k"], start_ts) };
+    let command = Prewrite { commit_by: CommitBy::OnePhase, ..prewrite(&["k"], start_ts) };
     rig.executor.unrestricted().prewrite_on(&context(1), command, &terms).await.unwrap()
 }
 
@@ -36,43 +36,53 @@ async fn stop_raft_loop(rig: &Rig) {
 
 #[tokio::test]
 async fn blind_writes_of_one_key_share_an_entry_and_commit_once_each_in_their_order() {
-    let (rig, _) = with_oracle(ExecutorOptions::default()).await;
+    let (rig, oracle) = with_oracle(ExecutorOptions::default()).await;
     assert_eq!(commit(&rig.executor, "k", 9, 0).await.commit_ts.0, 101);
     let before = rig.last_index(1);
     stop_raft_loop(&rig).await;
-    let mut writes = pin!(join_all([30, 10, 20, 10].map(|start_ts| blind(&rig, CommitBy::OnePhase, start_ts))));
+    let mut writes = pin!(join_all([30, 10, 20, 10].map(|start_ts| blind(&rig, start_ts))));
     begin(&mut writes).await;
+    let next_of_oracle = 100 + oracle.0.load(Ordering::SeqCst);
     rig.log.release();
     let committed: Vec<_> = writes.await.iter().map(|reply| reply.commit_ts.0).collect();
     let first = committed[0];
+    assert!(first + 2 <= next_of_oracle, "{committed:?} ran ahead of {next_of_oracle}");
     assert_eq!((committed, rig.last_index(1) - before), (vec![first, first + 1, first + 2, first + 1], 1));
-    assert_eq!(blind(&rig, CommitBy::OnePhase, 30).await.commit_ts.0, first, "a late repetition");
+    assert_eq!(blind(&rig, 30).await.commit_ts.0, first, "a late repetition");
     assert!(rig.executor.pending_writes.is_empty());
 
-    for refused in [blind(&rig, CommitBy::TwoPhases, 40).await, commit(&rig.executor, "k", 40, 0).await] {
-        assert!(matches!(refused.errors[..], [KeyError::WriteConflict { .. }]), "{refused:?}");
-    }
+    let refused = commit(&rig.executor, "k", 40, 0).await;
+    assert!(matches!(refused.errors[..], [KeyError::WriteConflict { .. }]), "only blind writes pass: {refused:?}");
+}
+
+#[tokio::test]
+async fn a_prewrite_without_a_check_is_answered_once_the_oracle_is_beyond_its_keys() {
+    let (rig, oracle) = with_oracle(ExecutorOptions::default()).await;
+    commit(&rig.executor, "k", 9, 0).await;
+    let next = Timestamp(100 + oracle.0.load(Ordering::SeqCst));
+    let commit = Commit { keys: vec![Key::encode(b"j")], start_ts: Timestamp(10), commit_ts: next };
+    assert_eq!(rig.prewrite("j", 10).await.unwrap(), 0);
+    rig.executor.write(&context(1), &commit).await.unwrap().unwrap();
+    let mut unchecked = Prewrite { for_update_ts: Timestamp(20), ..prewrite(&["j"], 20) };
+    unchecked.mutations[0].guard = KeyGuard::OtherKey;
+    assert!(rig.executor.prewrite(&context(1), unchecked, Timestamp::ZERO).await.unwrap().errors.is_empty());
+    assert!(100 + oracle.0.load(Ordering::SeqCst) > next.0, "its client would commit at {next} too");
 }
 
 #[tokio::test]
 async fn a_write_behind_the_longest_queue_keeps_its_latches() {
     let (rig, _) = with_oracle(ExecutorOptions::default()).await;
-    rig.executor
-        .get(&context(1), &Get { key: Key::encode(b"k"), read: ReadPoint::snapshot(Timestamp(1_000)) })
-        .await
-        .unwrap()
-        .unwrap();
     commit(&rig.executor, "k", 1, 0).await;
     stop_raft_loop(&rig).await;
-    let writes = (0..QUEUE_MAX as u64 + 9).map(|number| Box::pin(blind(&rig, CommitBy::OnePhase, 2 + number)));
+    let writes = (0..QUEUE_MAX as u64 + 9).map(|number| Box::pin(blind(&rig, 2 + number)));
     let mut writes: Vec<_> = writes.collect();
     for write in &mut writes {
-        assert!(poll_immediate(write).await.is_none());
+        assert!(poll_immediate(tokio::task::unconstrained(write)).await.is_none());
     }
     let key = Key::encode(b"k");
     assert_eq!(rig.executor.pending_writes.of([key.as_encoded()].into_iter()).by_key[0].1.len(), QUEUE_MAX + 1);
-    // Their replies would wait for the oracle to count up to their timestamps.
-    drop(writes);
+    rig.log.release();
+    assert!(join_all(writes).await.iter().all(|reply| !reply.commit_ts.is_zero()));
 }
 
 #[tokio::test]
@@ -107,6 +117,11 @@ async fn the_next_waiter_gets_its_lock_in_the_entry_that_commits_the_holder() {
     let commit_ts = holder.await.commit_ts;
     assert_eq!(waiter.await, (Some(Bytes::from_static(b"value")), commit_ts));
     assert_eq!(rig.last_index(1) - before, 1);
+
+    // As client-go does it: with the `for_update_ts` that it asked with.
+    let mut next = Prewrite { commit_by: CommitBy::OnePhase, for_update_ts: Timestamp(20), ..prewrite(&["k"], 20) };
+    next.mutations[0].guard = KeyGuard::PessimisticLock;
+    assert!(rig.executor.prewrite(&context(1), next, Timestamp::ZERO).await.unwrap().commit_ts > commit_ts);
 }
 
 #[tokio::test]

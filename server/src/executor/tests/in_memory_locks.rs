@@ -12,11 +12,11 @@ use super::*;
 
 /// Gives out growing timestamps from 100 on, and counts.
 #[derive(Default)]
-pub(super) struct Oracle(AtomicU64);
+pub(super) struct Oracle(pub(super) AtomicU64);
 
 impl TimestampOracle for Oracle {
-    fn timestamps(&self, _count: u32) -> BoxFuture<'_, Result<Timestamp, OracleError>> {
-        let timestamp = Timestamp(100 + self.0.fetch_add(1, Ordering::SeqCst));
+    fn timestamps(&self, count: u32) -> BoxFuture<'_, Result<Timestamp, OracleError>> {
+        let timestamp = Timestamp(100 + self.0.fetch_add(count.into(), Ordering::SeqCst));
         Box::pin(std::future::ready(Ok(timestamp)))
     }
 }

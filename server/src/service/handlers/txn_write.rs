@@ -35,7 +35,7 @@ pub(crate) async fn prewrite<E: Engine>(
     let terms = PrewriteTerms {
         constraints: lock_constraints(&request)?,
         max_commit_ts: Timestamp(request.max_commit_ts),
-        is_blind: request.nokv_blind_write,
+        is_blind: request.nokv_blind_write && one_phase && request.for_update_ts == 0,
     };
     let (context, command) = prewrite_command(request)?;
     let result = executor.prewrite_on(&context, command, &terms).await;

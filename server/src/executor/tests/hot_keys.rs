@@ -34,12 +34,20 @@ async fn stop_raft_loop(rig: &Rig) {
     rig.log.until_waited_for().await;
 }
 
+/// The oracle of these tests only counts. Right after its response, a store would assume that it goes on with time.
+async fn forget_the_pace_of_the_oracle() {
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_millis(100)).await;
+    tokio::time::resume();
+}
+
 #[tokio::test]
 async fn blind_writes_of_one_key_share_an_entry_and_commit_once_each_in_their_order() {
     let (rig, oracle) = with_oracle(ExecutorOptions::default()).await;
     assert_eq!(commit(&rig.executor, "k", 9, 0).await.commit_ts.0, 101);
     let before = rig.last_index(1);
     stop_raft_loop(&rig).await;
+    forget_the_pace_of_the_oracle().await;
     let mut writes = pin!(join_all([30, 10, 20, 10].map(|start_ts| blind(&rig, start_ts))));
     begin(&mut writes).await;
     let next_of_oracle = 100 + oracle.0.load(Ordering::SeqCst);
@@ -63,6 +71,7 @@ async fn a_prewrite_without_a_check_is_answered_once_the_oracle_is_beyond_its_ke
     let commit = Commit { keys: vec![Key::encode(b"j")], start_ts: Timestamp(10), commit_ts: next };
     assert_eq!(rig.prewrite("j", 10).await.unwrap(), 0);
     rig.executor.write(&context(1), &commit).await.unwrap().unwrap();
+    forget_the_pace_of_the_oracle().await;
     let mut unchecked = Prewrite { for_update_ts: Timestamp(20), ..prewrite(&["j"], 20) };
     unchecked.mutations[0].guard = KeyGuard::OtherKey;
     assert!(rig.executor.prewrite(&context(1), unchecked, Timestamp::ZERO).await.unwrap().errors.is_empty());

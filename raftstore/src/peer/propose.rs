@@ -80,12 +80,16 @@ impl Peer {
         if !self.has_due_proposals() {
             return;
         }
+        let before = self.raw.raft.raft_log.last_index();
         while let Some((data, waiters)) = self.proposals.next_entry(self.config.entry_bytes_target) {
             self.propose_entry(data, waiters);
         }
         let last = self.raw.raft.raft_log.last_index();
-        self.lease.appended(last, now);
-        self.round_trip.appended(last, now);
+        // All may have been refused. An older entry must not count as sent now.
+        if last > before {
+            self.lease.appended(last, now);
+            self.round_trip.appended(last, now);
+        }
     }
 
     fn propose_entry(&mut self, data: Vec<u8>, waiters: Vec<Waiter>) {

@@ -99,7 +99,7 @@ impl HotKeys {
     }
 
     async fn read(&self, workloads: &Workloads, client: &Client, key: &'static str) -> Result<(), Error> {
-        let newest = client.get_with_version(key).await?.map(|found| found.commit_ts);
+        let newest = client.get_with_version(key).await?.map(|found| found.version);
         let called = workloads.world.moment();
         let ts = client.timestamp().await?;
         if newest > Some(ts) {

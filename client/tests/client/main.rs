@@ -11,6 +11,7 @@ mod earlier_programs;
 mod events;
 mod faults;
 mod frozen_leader;
+mod growth;
 mod isolation;
 mod locks;
 mod lost_answers;

@@ -9,6 +9,7 @@
 //! | `model.rs` | random operations against a map of versions |
 //! | `own_writes.rs` | ranges over many writes of their transaction, against a map |
 //! | `gaps.rs` | the read cache on RocksDB |
+//! | `growth/` | how the cost of each method grows |
 //! | `newest.rs` | the cache of newest versions beside the engine |
 //! | `histories.rs` | threads that append to lists, judged by a checker of isolation |
 //! | `serializable.rs` | what serializable transactions may have read |
@@ -24,6 +25,7 @@ mod copies;
 mod directory;
 mod examples;
 mod gaps;
+mod growth;
 mod histories;
 mod kills;
 mod loads;

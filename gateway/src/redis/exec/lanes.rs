@@ -25,6 +25,9 @@ pub(crate) trait Job: Sized + Send + 'static {
     /// Jobs share a round only with those of their lane.
     type Lane: Copy + Eq + Hash + Send + 'static;
 
+    /// Whether jobs that do not fit a round begin another at once, instead of when that one has ended.
+    const SPLITS_BACKLOG: bool = false;
+
     /// Where jobs of this kind wait.
     fn lanes(shared: &Shared) -> &Lanes<Self>;
 
@@ -74,18 +77,20 @@ impl<J: Job> Lanes<J> {
         }
     }
 
-    /// All that wait in a lane, as far as they fit one round.
-    fn next(&self, id: J::Lane) -> Vec<J> {
+    /// All that wait in a lane, as far as they fit one round; and whether to start a worker for the rest.
+    fn next(&self, id: J::Lane) -> (Vec<J>, bool) {
         let (mut round, mut calls, mut bytes) = (Vec::new(), 0, 0);
         let mut lanes = self.0.lock();
-        let Some(lane) = lanes.get_mut(&id) else { return round };
+        let Some(lane) = lanes.get_mut(&id) else { return (round, false) };
         while let Some(next) = lane.waiting.pop_front_if(|_| calls < CALLS_MAX && bytes < CALL_BYTES_MAX) {
             let size = next.size();
             (calls, bytes) = (calls + size.0, bytes + size.1);
             round.push(next);
         }
         lane.began = Instant::now();
-        round
+        let needs_worker = J::SPLITS_BACKLOG && !lane.waiting.is_empty() && lane.workers < WORKERS_MAX;
+        lane.workers += usize::from(needs_worker);
+        (round, needs_worker)
     }
 
     #[cfg(test)]
@@ -117,7 +122,10 @@ impl<J: Job> Worker<J> {
         loop {
             // Whatever has arrived by now is read first, and joins.
             tokio::task::yield_now().await;
-            let round = J::lanes(&self.shared).next(self.lane);
+            let (round, needs_worker) = J::lanes(&self.shared).next(self.lane);
+            if needs_worker {
+                Self { shared: self.shared.clone(), lane: self.lane, has_run: false }.start();
+            }
             if round.is_empty() {
                 return;
             }

@@ -9,8 +9,8 @@
 //! ```
 //!
 //! The timestamp is allocated after the last request of the round has arrived and before any is answered, so each read
-//! is linearizable. The shared request only saves work: whatever it does not return, because of a lock, a permission,
-//! a size or a slow region, delays or fails only the connections that need it.
+//! is linearizable. The shared request only saves work: a connection reads by itself whatever it does not return,
+//! because of a lock, a permission or a size. A slow region delays the others by [`SHARED_READ_MAX`] at most.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use nokv_client::{Pair, Snapshot, Timestamp};
+use nokv_client::{Error, Pair, Snapshot, Timestamp};
 use nokv_percolator::failpoint;
 use nokv_spaces::Database;
 use tokio::sync::{OnceCell, oneshot};
@@ -35,7 +35,7 @@ use crate::redis::protocol::reply::Reply;
 use crate::testing::failpoints::{READ_AT_LAST_TIMESTAMP, SHARE_ANY_REPLY, TAKE_LOCKED_FOR_MISSING};
 
 /// Time after which a round gives up its shared request.
-const SHARED_READ_MAX: Duration = Duration::from_millis(100);
+const SHARED_READ_MAX: Duration = Duration::from_millis(25);
 
 /// Bytes of its response. Larger values gain nothing from it, and belong in the budgets of their connections.
 const SHARED_BYTES_MAX: usize = 4 << 20;
@@ -86,6 +86,7 @@ impl Entries {
 
 impl Job for SnapshotRead {
     type Lane = ();
+    const SPLITS_BACKLOG: bool = true;
 
     fn lanes(shared: &Shared) -> &Lanes<Self> {
         &shared.snapshot_reads.lanes
@@ -100,7 +101,7 @@ impl Job for SnapshotRead {
             Ok(snapshot) => snapshot,
             Err(error) => return round.into_iter().for_each(|read| drop(read.begun.send(Err(shared.failed(&error))))),
         };
-        let last = shared.clock.last().filter(|_| failpoint::is_on(READ_AT_LAST_TIMESTAMP));
+        let last = failpoint::is_on(READ_AT_LAST_TIMESTAMP).then(|| shared.clock.last()).flatten();
         shared.clock.note(snapshot.version());
         let entries = read_entries(shared, &round, last.unwrap_or(snapshot.version())).await;
         let mut replies = BTreeMap::new();
@@ -149,9 +150,15 @@ impl Shared {
         };
         let (begun, has_begun) = oneshot::channel();
         Lanes::push(self, (), SnapshotRead { entries, shared_command, begun });
-        let mut begun = match has_begun.await.unwrap_or_else(|_| Err(ended())) {
-            Ok(begun) => begun,
-            Err(failed) => return vec![failed; calls.len()],
+        // A round that began at once fails first, and says why.
+        let waited = self.deadline() + SHARED_READ_MAX;
+        let mut begun = match timeout(waited, has_begun).await.map(|begun| begun.unwrap_or_else(|_| Err(ended()))) {
+            Ok(Ok(begun)) => begun,
+            Ok(Err(failed)) => return vec![failed; calls.len()],
+            Err(_) => {
+                let last = "the cluster has not allocated a timestamp".to_owned();
+                return self.failed_all(calls, &Error::Unavailable { operation: "read", waited, last });
+            }
         };
         if let Some(shared_replies) = begun.shared_replies.take() {
             shared_replies.get_or_init(|| Box::pin(begun.run(self, calls))).await;
@@ -184,5 +191,30 @@ fn own_copy(shared: Arc<OnceCell<Vec<Reply>>>) -> Option<Vec<Reply>> {
             let has_room = |replies: &&Vec<Reply>| Budget::held().try_set(replies.iter().map(Reply::memory).sum());
             shared.get().filter(has_room).cloned()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join_all;
+    use nokv_client::{Client, Options};
+    use nokv_spaces::SpaceId;
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::Gateway;
+    use crate::redis::commands::table::by_name;
+
+    #[tokio::test(start_paused = true)]
+    async fn reads_behind_more_rounds_than_run_at_once_fail_at_their_deadline() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = Client::connect_to_cluster([silent.local_addr().unwrap().to_string()], Options::default());
+        let shared = Arc::new(Shared::new(Gateway::new(client, slog::Logger::root(slog::Discard, slog::o!()))));
+        let args = std::iter::once("mget").chain(["key"; CALLS_MAX]).map(Bytes::from).collect();
+        let calls = [Call { command: by_name("mget").unwrap(), args, database: Database::new(SpaceId(1)) }];
+        let began = Instant::now();
+        let replies = join_all((0..40).map(|_| shared.read_in_round(&calls))).await;
+        assert!(replies.iter().flatten().all(Reply::ends_pipeline), "{replies:?}");
+        assert!(began.elapsed() < shared.deadline() * 3 / 2, "{:?}", began.elapsed());
     }
 }

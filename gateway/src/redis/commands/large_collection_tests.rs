@@ -159,3 +159,32 @@ fn searches_of_a_long_list_agree_with_a_vector() {
         assert_eq!(store.entries.len(), model.len() + 1, "no element is left behind");
     }
 }
+
+/// What a stopped script has done is undone, whatever the commands before it have changed.
+#[test]
+fn a_transaction_goes_on_from_its_savepoint_as_if_nothing_had_happened() {
+    let mut random = fastrand::Rng::with_seed(7);
+    let mut commands = |count| -> Vec<String> {
+        let templates = ["HSET h f# #", "HDEL h f#", "DEL h", "SET h #", "HGETALL h", "SET s #", "RENAME h s", "DEL s"];
+        (0..count).map(|_| templates[random.usize(..8)].replace('#', &random.u8(..4).to_string())).collect()
+    };
+    for _ in 0..200 {
+        let (stored, before, undone, after) = (commands(4), commands(4), commands(6), commands(4));
+        let outcomes = [&undone[..], &[]].map(|undone| {
+            let mut store = Store::new();
+            stored.iter().for_each(|command| drop(store.run(command)));
+            let mut view = View::new(Timestamp(1));
+            before.iter().for_each(|command| drop(store.run_on(&mut view, command)));
+            let bytes = view.changed_bytes();
+            view.set_savepoint();
+            undone.iter().for_each(|command| drop(store.run_on(&mut view, command)));
+            view.roll_back();
+            assert_eq!(view.changed_bytes(), bytes);
+            let mut replies: Vec<_> = after.iter().map(|command| store.run_on(&mut view, command)).collect();
+            store.write(&view);
+            replies.extend(["HGETALL h", "GET h", "HGETALL s", "GET s"].map(|command| store.run(command)));
+            replies
+        });
+        assert_eq!(outcomes[0], outcomes[1], "{stored:?} {before:?} {undone:?} {after:?}");
+    }
+}

@@ -217,7 +217,9 @@ impl Attempt<'_> {
         let log = self.shared.gateway.log().clone();
         let (keys, args) = (keys.to_vec(), args.to_vec());
         let script = Script { text: script, sha1: digest, keys, args, time_max: TIME_MAX, log };
+        self.view.set_savepoint();
         let ended = self.run_script(script, call.database, is_read_only || how.is_read_only).await?;
+        self.view.release_savepoint();
         if !how.by_digest && !matches!(ended, Ended::Invalid(_)) {
             self.shared.scripts.add(&text);
         }
@@ -229,7 +231,6 @@ impl Attempt<'_> {
     }
 
     async fn run_script(&mut self, script: Script, database: Database, is_read_only: bool) -> Result<Ended> {
-        let before = self.view.clone();
         let place = timeout(self.shared.deadline(), self.shared.scripts.running.clone().acquire_owned());
         let Ok(Ok(place)) = place.await else {
             // Not a reply: the other commands of the transaction must not be committed without the script.
@@ -258,7 +259,7 @@ impl Attempt<'_> {
                 Err(_) => break "ERR the script did not respond and was abandoned; nothing was written".to_owned(),
             }
         };
-        self.view = before;
+        self.view.roll_back();
         Ok(Ended::Stopped(stopped))
     }
 

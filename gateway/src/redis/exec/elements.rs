@@ -27,7 +27,7 @@ struct Row {
 }
 
 /// The collection elements that a transaction has read: single elements and complete key ranges.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Elements {
     rows: BTreeMap<Bytes, Row>,
     /// Keys without an element, and whether this transaction removes it. They are apart from `rows`, so that a span
@@ -40,12 +40,16 @@ pub(crate) struct Elements {
     bytes: usize,
     /// Bytes of the keys and values that are to be written.
     changed_bytes: usize,
+    /// While there is a savepoint: for each key that has changed since, what was to be written to it at that moment.
+    undo: Option<BTreeMap<Bytes, Option<Change>>>,
 }
 
-impl Row {
-    fn changed_bytes(&self, key_bytes: usize) -> usize {
-        if self.is_changed { key_bytes + self.value.len() } else { 0 }
-    }
+/// What is to be written to a key; `None` removes its element.
+type Change = Option<Bytes>;
+
+/// The bytes of a key and its value.
+fn size(key: &Bytes, value: Option<&Bytes>) -> usize {
+    key.len() + value.map_or(0, Bytes::len)
 }
 
 impl Elements {
@@ -140,11 +144,8 @@ impl Elements {
         if self.rows.contains_key(&key) || self.absent.contains_key(&key) {
             return;
         }
-        self.bytes += key.len() + value.as_ref().map_or(0, Bytes::len) + ROW_BYTES;
-        match value {
-            Some(value) => drop(self.rows.insert(key, Row { value, is_changed: false })),
-            None => drop(self.absent.insert(key, false)),
-        }
+        self.bytes += size(&key, value.as_ref()) + ROW_BYTES;
+        self.insert(key, value, false);
     }
 
     /// Adds what was read for `span`, and returns what is left of it.
@@ -190,26 +191,60 @@ impl Elements {
     pub(crate) fn change(&mut self, key: Bytes, value: Option<Bytes>) {
         // What is known not to be there need not be removed.
         let is_needed = value.is_some() || self.get(&key) != Some(None);
-        let was_removed = self.absent.remove(&key) == Some(true);
-        self.changed_bytes -= if was_removed { key.len() } else { 0 };
-        self.changed_bytes -= self.rows.remove(&key).map_or(0, |row| row.changed_bytes(key.len()));
-        let is_changed = is_needed || was_removed;
-        self.changed_bytes += if is_changed { key.len() + value.as_ref().map_or(0, Bytes::len) } else { 0 };
+        let was_changed = self.forget(&key).is_some();
+        self.insert(key, value, is_needed || was_changed);
+    }
+
+    /// Forgets the changes from `start` to `end`, which nobody will see.
+    pub(crate) fn drop_changes(&mut self, start: &Bytes, end: &Bytes) {
+        let puts = self.rows.range::<Bytes, _>(start..end).filter(|(_, row)| row.is_changed).map(|(key, _)| key);
+        let deletes = self.absent.range::<Bytes, _>(start..end).filter(|(_, is_changed)| **is_changed);
+        for key in puts.chain(deletes.map(|(key, _)| key)).cloned().collect::<Vec<_>>() {
+            let value = self.forget(&key).flatten();
+            self.insert(key, value, false);
+        }
+    }
+
+    /// Removes what is known of one key, and returns its change.
+    fn forget(&mut self, key: &Bytes) -> Option<Change> {
+        let change = match self.rows.remove(key) {
+            Some(row) => row.is_changed.then_some(Some(row.value)),
+            None => (self.absent.remove(key) == Some(true)).then_some(None),
+        };
+        self.changed_bytes -= change.as_ref().map_or(0, |value| size(key, value.as_ref()));
+        if let Some(undo) = &mut self.undo {
+            undo.entry(key.clone()).or_insert_with(|| change.clone());
+        }
+        change
+    }
+
+    /// Adds a key of which nothing is known.
+    fn insert(&mut self, key: Bytes, value: Option<Bytes>, is_changed: bool) {
+        self.changed_bytes += if is_changed { size(&key, value.as_ref()) } else { 0 };
         match value {
             Some(value) => drop(self.rows.insert(key, Row { value, is_changed })),
             None => drop(self.absent.insert(key, is_changed)),
         }
     }
 
-    /// Forgets the changes from `start` to `end`, which nobody will see.
-    pub(crate) fn drop_changes(&mut self, start: &Bytes, end: &Bytes) {
-        for (key, row) in self.rows.range_mut::<Bytes, _>(start..end) {
-            self.changed_bytes -= row.changed_bytes(key.len());
-            row.is_changed = false;
+    pub(super) fn set_savepoint(&mut self) {
+        self.undo = Some(BTreeMap::new());
+    }
+
+    pub(super) fn release_savepoint(&mut self) {
+        self.undo = None;
+    }
+
+    /// Undoes the changes since the savepoint, and releases it.
+    pub(super) fn roll_back(&mut self) {
+        for (key, change) in self.undo.take().unwrap_or_default() {
+            self.forget(&key);
+            if let Some(value) = change {
+                self.insert(key, value, true);
+            }
         }
-        for (key, is_changed) in self.absent.range_mut::<Bytes, _>(start..end) {
-            self.changed_bytes -= if std::mem::take(is_changed) { key.len() } else { 0 };
-        }
+        // What was read beneath a change was not kept, so the stretches have holes now.
+        self.keep_changes();
     }
 
     /// The changes, to be written.
@@ -229,6 +264,23 @@ mod tests {
         format!("{number:02}").into()
     }
 
+    fn read(elements: &mut Elements, store: &BTreeMap<Bytes, Bytes>, span: &Span) -> Vec<Pair> {
+        loop {
+            match elements.of_span(span) {
+                Ok(found) => break found,
+                Err(unread) => {
+                    let ScanRange { start, end } = unread.range.clone();
+                    let mut pairs: Vec<_> = store.range(start..end).map(|(k, v)| (k.clone(), v.clone())).collect();
+                    if unread.is_reverse {
+                        pairs.reverse();
+                    }
+                    pairs.truncate(unread.count);
+                    elements.learn_span(unread, pairs);
+                }
+            }
+        }
+    }
+
     /// Random spans over a store that is read as far as is asked for give what the store has with the changes over it.
     #[test]
     fn spans_are_what_the_store_has_under_the_changes() {
@@ -238,7 +290,19 @@ mod tests {
                 (0..50).filter(|_| random.bool()).map(|number| (key(number), "old".into())).collect();
             let store = rows.clone();
             let mut elements = Elements::default();
+            let mut saved = None;
             for _ in 0..30 {
+                match (random.u8(..6), &saved) {
+                    (0, None) => {
+                        elements.set_savepoint();
+                        saved = Some(rows.clone());
+                    }
+                    (0, Some(_)) => {
+                        elements.roll_back();
+                        rows = saved.take().unwrap();
+                    }
+                    _ => {}
+                }
                 let changed = key(random.usize(..50));
                 if random.bool() {
                     if random.bool() {
@@ -257,21 +321,7 @@ mod tests {
                 let (start, end) = (key(random.usize(..50)), key(random.usize(..50)));
                 let range = ScanRange { start, end: end.clone() };
                 let span = Span { range, count: random.usize(..20), is_reverse: random.bool() };
-                let found = loop {
-                    match elements.of_span(&span) {
-                        Ok(found) => break found,
-                        Err(unread) => {
-                            let ScanRange { start, end } = unread.range.clone();
-                            let mut pairs: Vec<_> =
-                                store.range(start..end).map(|(k, v)| (k.clone(), v.clone())).collect();
-                            if unread.is_reverse {
-                                pairs.reverse();
-                            }
-                            pairs.truncate(unread.count);
-                            elements.learn_span(unread, pairs);
-                        }
-                    }
-                };
+                let found = read(&mut elements, &store, &span);
                 let within = rows.iter().filter(|(key, _)| span.range.start <= **key && **key < end);
                 let mut expected: Vec<_> = within.map(|(key, value)| (key.clone(), value.clone())).collect();
                 if span.is_reverse {

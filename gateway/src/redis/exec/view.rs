@@ -83,12 +83,14 @@ impl Known {
 }
 
 /// The entries and elements that a transaction has read or changed. Commands run on this view only.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct View {
     now: Timestamp,
     entries: BTreeMap<Key, Known>,
     /// Bytes of the values of changed entries.
     changed_bytes: usize,
+    /// While there is a savepoint: what was known at that moment of the entries that have changed since.
+    undo: Option<BTreeMap<Key, Option<Known>>>,
     pub(crate) elements: Elements,
     /// A timestamp that nobody else has drawn: the generation of collections that are created now. A key gets it once.
     generation: Option<u64>,
@@ -107,6 +109,7 @@ impl View {
             now,
             entries,
             changed_bytes: 0,
+            undo: None,
             elements: Elements::default(),
             generation: None,
             created,
@@ -204,6 +207,38 @@ impl View {
         self.changed_bytes + self.elements.changed_bytes()
     }
 
+    /// Begins to record changes, so that [`View::roll_back`] can undo them. Savepoints do not nest.
+    pub(crate) fn set_savepoint(&mut self) {
+        self.undo = Some(BTreeMap::new());
+        self.elements.set_savepoint();
+    }
+
+    /// Keeps the changes since the savepoint.
+    pub(crate) fn release_savepoint(&mut self) {
+        self.undo = None;
+        self.elements.release_savepoint();
+    }
+
+    /// Undoes the changes since the savepoint, and releases it.
+    pub(crate) fn roll_back(&mut self) {
+        for (key, known) in self.undo.take().unwrap_or_default() {
+            self.replace(key, known);
+        }
+        self.elements.roll_back();
+    }
+
+    fn replace(&mut self, key: Key, known: Option<Known>) {
+        if let Some(undo) = &mut self.undo {
+            undo.entry(key.clone()).or_insert_with(|| self.entries.get(&key).cloned());
+        }
+        self.changed_bytes += known.as_ref().map_or(0, Known::changed_bytes);
+        let before = match known {
+            Some(known) => self.entries.insert(key, known),
+            None => self.entries.remove(&key),
+        };
+        self.changed_bytes -= before.map_or(0, |before| before.changed_bytes());
+    }
+
     /// What there is to write.
     pub(crate) fn changes(&self) -> Vec<Mutation> {
         self.entries.iter().filter_map(mutation).chain(self.elements.changes()).collect()
@@ -292,7 +327,6 @@ impl Scope<'_> {
         let is_changed =
             value.is_some() || before.is_none_or(|known| known.is_changed || !matches!(known.value, Ok(None)));
         let known = Known { value: Ok(value), is_changed, expires_at_ms: before.and_then(|known| known.expires_at_ms) };
-        self.view.changed_bytes += known.changed_bytes();
-        self.view.changed_bytes -= self.view.entries.insert(key, known).map_or(0, |before| before.changed_bytes());
+        self.view.replace(key, Some(known));
     }
 }

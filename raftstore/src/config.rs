@@ -24,11 +24,9 @@ pub struct Config {
     pub entry_bytes_target: usize,
     /// Entries of one region that are proposed and not yet committed, before further proposals wait in order to share
     /// an entry; never for longer than until the next commit, nor for more than `entry_bytes_target`. Few save CPU
-    /// where many clients write, many save waiting where the network is slow. Default 256: practically none waits.
+    /// where many clients write, many save waiting where the network is slow: where a commit takes 1 ms or more, a
+    /// lower limit rises with that time, up to 16. Default 256: practically none waits.
     pub entries_under_way_max: u64,
-    /// Where a commit takes at least four times this long, that limit rises to one entry for each such part of the
-    /// time, up to 16. Default 0: it never rises.
-    pub round_trip_per_entry: Duration,
     /// Time from the beginning of one synced iteration of a raft loop to that of the next where many regions write, so
     /// that more of them share it. Saves CPU, costs waiting. Default 0.
     pub sync_interval: Duration,
@@ -96,7 +94,6 @@ impl Default for Config {
             entry_bytes_max: 8 << 20,
             entry_bytes_target: 256 << 10,
             entries_under_way_max: 256,
-            round_trip_per_entry: Duration::ZERO,
             sync_interval: Duration::ZERO,
             follower_lag_max: Duration::ZERO,
             defer_batch_size_min: 4,

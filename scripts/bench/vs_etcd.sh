@@ -21,6 +21,7 @@ readonly TABLE=(
   "transfer-vs-txn    throughput  -    -    etcd       nokv transfer transfer 0"
   "redis-get          throughput  1    1.5  kvrocks    get"
   "redis-lrange       throughput  1    1.5  kvrocks    lrange"
+  "redis-lrange-many  throughput  -    -    kvrocks    lranges"
   "queue-pop          cpu         1.5  1    queue"
   "raw-put-64-stream  throughput  4    6    etcd       nokv raw-put raw-put 0"
   "get-64             throughput  3.5  6    etcd       nokv get raw-get 0"

@@ -1,7 +1,7 @@
 """The Redis rows of bench/vs_etcd.sh. Servers listen on loopback. A turn is printed as `nokv bench run --json` does.
 
-  bench_redis.py load get|lrange PORT KEYS
-  bench_redis.py turn get|lrange PORT KEYS PID SECONDS
+  bench_redis.py load get|lrange|lranges PORT KEYS
+  bench_redis.py turn get|lrange|lranges PORT KEYS PID SECONDS
   bench_redis.py load queue PORT JOBS
   bench_redis.py turn queue PORT JOBS PID SECONDS
 """
@@ -17,7 +17,13 @@ VALUE = "v" * 64
 CONNECTIONS = 50
 LIST_ELEMENTS = 10_000
 # Requests of the run that warms a server up, and tells how many requests fill a turn.
-PROBE_REQUESTS = {"get": 48_000, "lrange": 3_000}
+PROBE_REQUESTS = {"get": 48_000, "lrange": 3_000, "lranges": 3_000}
+LISTS = 1_000
+COMMANDS = {
+    "get": ["-P", "16", "GET", "key:__rand_int__"],
+    "lrange": ["LRANGE", "list", "0", "99"],
+    "lranges": ["LRANGE", "list:__rand_int__", "0", "99"],
+}
 JOBS_AT_ONCE = 100
 # Few, so that measuring adds little to a queue's history.
 JOBS_OF_A_TURN = 300
@@ -68,6 +74,9 @@ def load(workload: str, redis: Redis, size: int) -> None:
     elif workload == "lrange":
         for _ in range(LIST_ELEMENTS // 1_000):
             redis.call("LPUSH", "list", *[VALUE] * 1_000)
+    elif workload == "lranges":
+        for number in range(LISTS):
+            redis.call("LPUSH", f"list:{number:012}", *[VALUE] * 100)
     else:
         # It is popped last, and keeps the set from being deleted with its history.
         redis.call("ZADD", f"queue:{size}", "+inf", "last")
@@ -81,7 +90,7 @@ def figures(rate: float, p50_ms: float, p99_ms: float, cpu_us: float) -> dict[st
 
 def redis_benchmark(workload: str, port: int, keys: int, pid: int, requests: int) -> dict[str, float]:
     """redis-benchmark exits with a failure at the first error reply."""
-    command = ["-P", "16", "GET", "key:__rand_int__"] if workload == "get" else ["LRANGE", "list", "0", "99"]
+    command, keys = COMMANDS[workload], LISTS if workload == "lranges" else keys
     flags = ["-h", "127.0.0.1", "-p", str(port), "-c", str(CONNECTIONS), "-r", str(keys), "-n", str(requests), "--csv"]
     before = cpu_seconds(pid)
     run = subprocess.run(["redis-benchmark", *flags, *command], capture_output=True, text=True, check=False)
@@ -113,9 +122,9 @@ def turn(workload: str, port: int, size: int, pid: int, seconds: int) -> dict[st
 
 if __name__ == "__main__":
     match sys.argv[1:]:
-        case ["load", "get" | "lrange" | "queue" as name, port, size]:
+        case ["load", "get" | "lrange" | "lranges" | "queue" as name, port, size]:
             load(name, Redis(int(port)), int(size))
-        case ["turn", "get" | "lrange" | "queue" as name, port, size, pid, seconds]:
+        case ["turn", "get" | "lrange" | "lranges" | "queue" as name, port, size, pid, seconds]:
             print(json.dumps({"targets": [turn(name, int(port), int(size), int(pid), int(seconds))]}))
         case _:
             raise SystemExit(__doc__)

@@ -179,9 +179,7 @@ pub(crate) fn world_options(options: &RunOptions, random: &mut Random) -> WorldO
     let config = Config { follower_lag_max, defer_batch_size_min: later.index(3) + 1, ..config };
     let mut later = Random::new(options.seed, "logs cut by bytes");
     let log_bytes_slack = if later.chance(500) { config.log_bytes_slack } else { later.between(100, 20_000) };
-    let mut later = Random::new(options.seed, "entries that follow the round trip");
-    let round_trip_per_entry = if later.chance(500) { Duration::ZERO } else { later.micros(100, 1_000) };
-    let config = Config { log_bytes_slack, round_trip_per_entry, ..config };
+    let config = Config { log_bytes_slack, ..config };
     let mut later = Random::new(options.seed, "refusals");
     let config = if scenario.has_hot_keys() { crate::hot_keys::with_refusals(config, &mut later) } else { config };
     WorldOptions {

@@ -12,8 +12,6 @@ pub(super) const RAFT_LOOPS_MAX: u16 = 64;
 const SYNC_INTERVAL: Duration = Duration::from_micros(400);
 /// With few cores, what followers may be behind by; see there as well.
 const FOLLOWER_LAG_MAX: Duration = Duration::from_millis(10);
-/// Four times this is longer than a commit takes within one rack, so that entries stay large there.
-const ROUND_TRIP_PER_ENTRY: Duration = Duration::from_micros(250);
 
 /// The cores that a node is tuned for, and its raft loops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +45,6 @@ impl Parallelism {
     pub(super) fn apply(self, raft: &mut Config) {
         let with_few_cores = |time| if self.half_the_cores() == 1 { time } else { Duration::ZERO };
         raft.entries_under_way_max = self.half_the_cores().into();
-        raft.round_trip_per_entry = ROUND_TRIP_PER_ENTRY;
         raft.sync_interval = with_few_cores(SYNC_INTERVAL);
         raft.follower_lag_max = with_few_cores(FOLLOWER_LAG_MAX);
         raft.raft_loops = self.raft_loops.into();

@@ -10,6 +10,9 @@ use crate::{Config, MonotonicTime};
 
 /// The estimate covers the last one to two periods of so many samples.
 const PERIOD_SAMPLES: u32 = 512;
+/// One entry may be in flight for each such part of the round trip. Four times this is longer than a commit
+/// takes within one rack, so that entries stay large there.
+const ROUND_TRIP_PER_ENTRY: Duration = Duration::from_micros(250);
 /// Fewer gain little: a burst of writes takes them all, and the rest of it waits for a whole round trip.
 const ENTRIES_MIN: u64 = 4;
 /// Beyond so many entries in flight, the wait for the next one is small beside the round trip.
@@ -50,8 +53,7 @@ impl RoundTrip {
 
     /// Entries that may be in flight before further proposals wait.
     pub(super) fn entries_max(&self, config: &Config) -> u64 {
-        let wanted = self.estimate.as_nanos().checked_div(config.round_trip_per_entry.as_nanos());
-        let wanted = u64::try_from(wanted.unwrap_or(0)).unwrap_or(ENTRIES_MAX);
+        let wanted = u64::try_from(self.estimate.as_nanos() / ROUND_TRIP_PER_ENTRY.as_nanos()).unwrap_or(ENTRIES_MAX);
         let raised = if wanted < ENTRIES_MIN { 0 } else { wanted.min(ENTRIES_MAX) };
         raised.max(config.entries_under_way_max)
     }
@@ -62,7 +64,7 @@ mod tests {
     use super::*;
 
     fn config() -> Config {
-        Config { entries_under_way_max: 1, round_trip_per_entry: Duration::from_micros(250), ..Config::default() }
+        Config { entries_under_way_max: 1, ..Config::default() }
     }
 
     /// The limit after so many entries that each take so long.
@@ -84,7 +86,6 @@ mod tests {
         let mut far = RoundTrip::default();
         assert_eq!(after(&mut far, 1, 2_400), 1, "one sample is no estimate");
         after(&mut far, 1, 2_400);
-        assert_eq!(far.entries_max(&Config { round_trip_per_entry: Duration::ZERO, ..config() }), 1);
         assert_eq!(far.entries_max(&Config { entries_under_way_max: 256, ..config() }), 256);
     }
 

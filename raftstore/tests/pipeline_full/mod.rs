@@ -36,9 +36,8 @@ fn what_a_link_refuses_leaves_little_by_little() {
 
 /// The writes that 48 clients complete in half a second of virtual time, with a round trip of 2 ms between stores. A
 /// client writes again within 0.1 to 0.6 ms of its response.
-fn writes_over_distance(round_trip_per_entry: Duration) -> usize {
-    let mut cluster =
-        Cluster::new(3, &[], Config { entries_under_way_max: 1, round_trip_per_entry, ..Config::default() });
+fn writes_over_distance() -> usize {
+    let mut cluster = Cluster::new(3, &[], Config { entries_under_way_max: 1, ..Config::default() });
     let leader = cluster.elect(1);
     let mut clients: Vec<_> = (0..48u8).map(|key| (key, cluster.node(leader).put(1, &[key], b"value"))).collect();
     let mut done = 0;
@@ -57,6 +56,24 @@ fn writes_over_distance(round_trip_per_entry: Duration) -> usize {
 
 #[test]
 fn entries_in_flight_follow_the_round_trip() {
-    let [fixed, following] = [Duration::ZERO, Duration::from_micros(250)].map(writes_over_distance);
-    assert!(following * 10 > fixed * 12, "{following} writes against {fixed}");
+    // With one entry in flight, a write takes two round trips.
+    let (one_in_flight, writes) = (48 * 500 / 4, writes_over_distance());
+    assert!(writes * 10 > one_in_flight * 12, "{writes} writes against {one_in_flight}");
+}
+
+#[test]
+fn a_write_that_is_refused_extends_no_lease() {
+    let config = Config { uncommitted_bytes_max: 100, message_bytes_max: 100, ..Config::default() };
+    let (lease, mut cluster) = (config.lease(), Cluster::new(3, &[], config));
+    let leader = cluster.elect(1);
+    let mut accepted = cluster.node(leader).put(1, b"a", &[0; 100]);
+    cluster.stabilize();
+    // The acknowledgements wait in its mailbox.
+    cluster.node(leader).held = true;
+    cluster.run(lease / 2);
+    let mut refused = cluster.node(leader).put(1, b"b", &[0; 100]);
+    (1..=3).for_each(|store| cluster.node(store).held = store != leader);
+    cluster.run(lease * 3 / 4);
+    assert!(matches!((accepted.try_recv(), refused.try_recv()), (Ok(Some(Ok(()))), Ok(Some(Err(_))))));
+    assert!(cluster.node(leader).lease_view(1).is_none(), "no follower has heard of it for longer than a lease");
 }

@@ -116,6 +116,8 @@ impl<E: Engine> Authorized<'_, E> {
         drop(latches);
         if hands_over {
             // The waiter that was woken proposes its lock before the raft loop wakes: both share an entry.
+            // A stream polls a new request twice before other tasks run.
+            tokio::task::yield_now().await;
             tokio::task::yield_now().await;
         }
         steps.replicate(self, applied).await?;

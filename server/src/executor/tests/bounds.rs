@@ -149,10 +149,9 @@ async fn turns_of<T>(read: impl Future<Output = T>) -> (T, usize) {
     (read, turns)
 }
 
-#[tokio::test]
-async fn a_read_that_finds_nothing_lets_others_run() {
+/// A store in which these keys were deleted at 11.
+async fn with_deleted(keys: &[Key]) -> Rig {
     let rig = Rig::start(ExecutorOptions::default()).await;
-    let keys: Vec<Key> = (0..5_000).map(|number| Key::encode(format!("{number:04}").as_bytes())).collect();
     let delete = |key: &Key| Mutation {
         key: key.clone(),
         op: MutationOp::Delete,
@@ -161,16 +160,26 @@ async fn a_read_that_finds_nothing_lets_others_run() {
     };
     let deletes = Prewrite { mutations: keys.iter().map(delete).collect(), ..prewrite(&["0000"], 10) };
     rig.executor.write(&context(1), &deletes).await.unwrap();
-    let commit = Commit { keys: keys.clone(), start_ts: Timestamp(10), commit_ts: Timestamp(11) };
+    let commit = Commit { keys: keys.to_vec(), start_ts: Timestamp(10), commit_ts: Timestamp(11) };
     rig.executor.write(&context(1), &commit).await.unwrap().unwrap();
+    rig
+}
 
+#[tokio::test]
+async fn a_read_that_finds_nothing_lets_others_run() {
+    let keys: Vec<Key> = (0..5_000).map(|number| Key::encode(format!("{number:04}").as_bytes())).collect();
     for reverse in [false, true] {
+        let rig = with_deleted(&keys).await;
         let (lower, upper) = (Key::encode(b"").into_encoded(), Key::encode(b"m").into_encoded());
         let scan = RegionScan { lower, upper, limit: 10, reverse, ..at(12) };
         let (pairs, turns) = turns_of(rig.executor.scan(&context(1), &scan)).await;
         assert!(pairs.unwrap().unwrap().is_empty());
         assert!(turns >= 4, "{turns} turns, reverse {reverse}");
+        let (pairs, turns) = turns_of(rig.executor.scan(&context(1), &scan)).await;
+        assert!(pairs.unwrap().unwrap().is_empty());
+        assert!(turns < 4, "{turns} turns for what the first scan has passed, reverse {reverse}");
     }
+    let rig = with_deleted(&keys).await;
     let get = BatchGet { keys, read: ReadPoint::snapshot(Timestamp(12)) };
     let (pairs, turns) = turns_of(rig.executor.batch_get(&context(1), &get)).await;
     assert!(pairs.unwrap().unwrap().is_empty());

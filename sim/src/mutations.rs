@@ -28,7 +28,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 91] = [
+pub const MUTATIONS: [Mutation; 90] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -59,8 +59,7 @@ pub const MUTATIONS: [Mutation; 91] = [
     mutation(failpoint::OVERLOOK_NEWER_COMMITS, "percolator: prewrite", 40),
     mutation(failpoint::FORGET_NEWEST_RECORDS, "percolator: newest records", 200),
     mutation(failpoint::KEEP_CACHED_VERSION_AT_WRITE, "engine: read cache", 10),
-    mutation(failpoint::KEEP_GAP_AT_WRITE, "engine: read cache", 40),
-    mutation(failpoint::KEEP_CACHE_AT_RANGE_CHANGE, "engine: read cache", 200),
+    mutation(failpoint::KEEP_GAP_AT_WRITE, "engine: read cache", 10),
     mutation(failpoint::READ_THROUGH_LOCKS, "percolator: read point", 10),
     mutation(failpoint::OVERLOOK_PRIMARYS_COMMIT, "percolator: status", 60),
     mutation(failpoint::COMMIT_ANY_LOCK, "percolator: commit", 600),

@@ -177,8 +177,8 @@ impl Builder {
 
     /// Size of the cache of newest versions, in bytes. [`Db::get`] and transactions read a cached key many times
     /// faster, because they skip the search on disk and in the block cache. Values larger than 1/128 of the cache are
-    /// not cached. [`Stats::cached_reads`](crate::Stats::cached_reads) shows whether it helps. Default 16 MiB; 0
-    /// disables it.
+    /// not cached. [`Stats::cached_reads`](crate::Stats::cached_reads) shows whether it helps. Default 16 MiB. 0
+    /// disables it; a read then also walks the lock records that `get_for_update` has left on its key.
     pub fn newest_versions_bytes(mut self, bytes: usize) -> Self {
         self.options.newest_versions_bytes = bytes;
         self

@@ -20,7 +20,7 @@ pub struct Stats {
     pub commits: u64,
     /// Transactions refused with [`Error::Conflict`].
     pub conflicts: u64,
-    /// Reads of single keys that the cache of newest versions answered
+    /// Lookups of single keys, also within scans, that the cache of newest versions answered
     /// ([`Builder::newest_versions_bytes`](crate::Builder::newest_versions_bytes)).
     pub cached_reads: u64,
     /// The most frequently written keys, at most ten, each with its share of all writes in percent. Based on a sample

@@ -63,6 +63,7 @@ impl Salvage {
             newest = newest.max(commit_ts);
             let is_large = record.kind == WriteKind::Put && record.short_value.is_none();
             if is_large && !self.has_value(&view, key, record.start_ts, &mut batch)? {
+                // An older version may show instead: nothing has scanned this engine yet, so it has no gaps.
                 batch.delete(Cf::Write, versioned);
                 if decided == key {
                     old_versions += 1;

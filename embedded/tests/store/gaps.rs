@@ -1,7 +1,7 @@
 //! The read cache on RocksDB, whose cursors have bounds, filters and tombstones of their own: `percolator`'s tests of
 //! it, on this engine.
 
-use nokv_engine::{RocksEngine, RocksOptions};
+use nokv_engine::{Engine as _, RocksEngine, RocksOptions};
 
 #[path = "../../../percolator/tests/model/history_costs.rs"]
 mod history_costs;
@@ -12,8 +12,9 @@ mod model;
 fn reads_through_the_cache_find_what_the_records_say() {
     for seed in 0..8 {
         let folder = tempfile::tempdir().unwrap();
-        let options = RocksOptions { read_cache: model::small_cache(seed), ..RocksOptions::default() };
-        model::check(&RocksEngine::open(folder.path(), &options).unwrap(), seed).unwrap();
+        let engine = RocksEngine::open(folder.path(), &RocksOptions::default()).unwrap();
+        engine.read_cache().unwrap().resize(model::small_cache(seed));
+        model::check(&engine, seed).unwrap();
     }
 }
 

@@ -29,7 +29,7 @@ impl MemoryEngine {
         disk.unsynced.clear();
         disk.failed = None;
         disk.incarnation += 1;
-        disk.cache = Arc::new(ReadCache::new(disk.cache.options(), 0));
+        disk.cache = Arc::new(ReadCache::new(disk.cache_options, 0));
         MemoryEngine { disk: Arc::clone(&self.disk), incarnation: disk.incarnation, cache: Arc::clone(&disk.cache) }
     }
 }

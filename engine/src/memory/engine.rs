@@ -37,6 +37,7 @@ pub(super) struct Disk {
     pub(super) visible: Tables,
     /// The read cache of `visible`.
     pub(super) cache: Arc<ReadCache>,
+    pub(super) cache_options: ReadCacheOptions,
     /// Contents that survive any crash.
     pub(super) durable: Tables,
     /// Encoded batches written since `durable`, oldest first.
@@ -62,7 +63,7 @@ impl MemoryEngine {
 
     /// The same, with a read cache of other sizes.
     pub fn with_read_cache(options: ReadCacheOptions) -> Self {
-        Self::on(Disk { cache: Arc::new(ReadCache::new(options, 0)), ..Disk::default() })
+        Self::on(Disk { cache: Arc::new(ReadCache::new(options, 0)), cache_options: options, ..Disk::default() })
     }
 
     fn on(disk: Disk) -> Self {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::cursor::MemoryCursor;
 use super::tables::Tables;
+use crate::read_cache::Moment;
 use crate::{CacheView, Cf, Error, KeyRange, ReadCache, ReadView, Result};
 
 /// Read view of a [`MemoryEngine`](crate::MemoryEngine).
@@ -14,8 +15,8 @@ use crate::{CacheView, Cf, Error, KeyRange, ReadCache, ReadView, Result};
 pub struct MemoryView {
     /// `None`: the handle was dead when the view was taken.
     tables: Option<Tables>,
-    /// The read cache, and the last write that the tables have.
-    cache: Option<(Arc<ReadCache>, u64)>,
+    /// The read cache, and the moment of the tables.
+    cache: Option<(Arc<ReadCache>, Moment)>,
 }
 
 impl MemoryView {
@@ -25,7 +26,7 @@ impl MemoryView {
 
     /// A view of `tables`, which have all that `cache` has applied.
     pub(super) fn cached(tables: Tables, cache: &Arc<ReadCache>) -> Self {
-        Self { tables: Some(tables), cache: Some((Arc::clone(cache), cache.applied())) }
+        Self { tables: Some(tables), cache: Some((Arc::clone(cache), cache.around(|| ()).1)) }
     }
 
     fn tables(&self) -> Result<&Tables> {
@@ -46,6 +47,6 @@ impl ReadView for MemoryView {
     }
 
     fn cache(&self) -> Option<CacheView<'_>> {
-        self.cache.as_ref().map(|(cache, applied)| cache.view(*applied))
+        self.cache.as_ref().map(|(cache, moment)| cache.view(*moment))
     }
 }

@@ -15,8 +15,8 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use bytes::Bytes;
 
-use super::ReadCacheStatistics;
 use super::record::{Written, between_keys, is_change};
+use super::{Moment, ReadCacheStatistics};
 use crate::KeyRange;
 use crate::failpoint::{self, KEEP_GAP_AT_WRITE, KEEP_OUTDATED_GAPS};
 
@@ -65,8 +65,6 @@ pub(super) struct Gaps {
     steps_min: u64,
     serial: u64,
     skipped: u64,
-    /// The last write to `Cf::Write` that was announced.
-    announced: u64,
     /// The positions of all puts and deletions after write `recent_after`, with their writes, the oldest first: a scan
     /// reports what its view showed, and these may have come since.
     recent: VecDeque<(u64, Box<[u8]>)>,
@@ -88,6 +86,11 @@ impl Piece {
 impl Gaps {
     pub(super) fn new(bytes_max: usize, steps_min: u64) -> Self {
         Self { bytes_max, steps_min, ..Self::default() }
+    }
+
+    pub(super) fn resize(&mut self, bytes_max: usize, steps_min: u64) {
+        (self.bytes_max, self.steps_min) = (bytes_max, steps_min);
+        self.make_room();
     }
 
     pub(super) fn add_to(&self, statistics: &mut ReadCacheStatistics) {
@@ -137,14 +140,17 @@ impl Gaps {
     }
 
     /// Keeps a gap that a view has shown, without what was written after the view's `applied`.
-    pub(super) fn keep(&mut self, range: KeyRange<'_>, floor_ts: u64, weight: u64, applied: u64) {
+    pub(super) fn keep(&mut self, range: KeyRange<'_>, floor_ts: u64, weight: u64, moment: Moment) {
+        let Moment { applied, announced } = moment;
         if applied < self.recent_after || !is_before(range.start, range.end) {
             return;
         }
         self.serial += 1;
-        let (end, since, serial) = (Bytes::copy_from_slice(range.end), self.announced, self.serial);
+        let (end, since, serial) = (Bytes::copy_from_slice(range.end), announced, self.serial);
         let piece = Piece { end, floor_ts, since, serial, weight, starts_at_cut: false, ends_at_cut: false };
-        self.fill_holes(Bytes::copy_from_slice(range.start), &piece);
+        if !self.fill_holes(Bytes::copy_from_slice(range.start), &piece) {
+            return;
+        }
         let recent = std::mem::take(&mut self.recent);
         let later = recent.iter().rev().take_while(|(number, _)| *number > applied);
         for written in later.filter_map(|(_, versioned)| Written::new(versioned, None)) {
@@ -159,7 +165,6 @@ impl Gaps {
     }
 
     pub(super) fn announce(&mut self, written: &Written<'_>, number: u64) {
-        self.announced = number;
         if !written.record.is_some_and(is_change) {
             return;
         }
@@ -178,7 +183,7 @@ impl Gaps {
     }
 
     pub(super) fn announce_range(&mut self, range: KeyRange<'_>, number: u64) {
-        (self.announced, self.recent_after) = (number, number);
+        self.recent_after = number;
         if is_before(range.start, range.end) {
             self.clear(range);
         }
@@ -217,8 +222,9 @@ impl Gaps {
     }
 
     /// Adds the parts of a gap that no piece covers yet. Each goes on to the end of its last key, so that a deletion
-    /// stays with what it hides.
-    fn fill_holes(&mut self, mut from: Bytes, gap: &Piece) {
+    /// stays with what it hides. False if there is none.
+    fn fill_holes(&mut self, mut from: Bytes, gap: &Piece) -> bool {
+        let mut has_added = false;
         loop {
             from = match self.piece_at(&from) {
                 Some((_, piece)) => piece.end.clone(),
@@ -228,11 +234,12 @@ impl Gaps {
                     let end = end.map_or_else(|| gap.end.clone(), Bytes::from);
                     self.clear(KeyRange::new(&from, &end));
                     self.insert(from, Piece { end: end.clone(), ..gap.clone() });
+                    has_added = true;
                     end
                 }
             };
             if from.is_empty() || !is_before(&from, &gap.end) {
-                return;
+                return has_added;
             }
         }
     }
@@ -309,6 +316,10 @@ mod tests {
         [&number.to_be_bytes()[1..], b"\0\xfe"].concat()
     }
 
+    fn at(write: u64) -> Moment {
+        Moment { applied: write, announced: write }
+    }
+
     fn put(gaps: &mut Gaps, number: u64) {
         let versioned = [key(number), vec![0; 8]].concat();
         gaps.announce(&Written::new(&versioned, Some(b"\x11")).unwrap(), number);
@@ -318,7 +329,7 @@ mod tests {
     fn a_gap_that_grows_has_few_pieces_and_serves_readers_that_are_behind() {
         let mut gaps = Gaps::new(1 << 20, 16);
         for ts in 1..=2_000 {
-            gaps.keep(KeyRange::new(&key(0), &key(ts)), ts, 16, 0);
+            gaps.keep(KeyRange::new(&key(0), &key(ts)), ts, 16, at(0));
         }
         assert!(gaps.pieces.len() < 40, "{} pieces", gaps.pieces.len());
         for behind in [0, 1, 10, 100] {
@@ -330,7 +341,7 @@ mod tests {
     #[test]
     fn keys_written_into_a_gap_leave_few_pieces_and_its_ends() {
         let mut gaps = Gaps::new(1 << 20, 16);
-        gaps.keep(KeyRange::new(&key(0), &key(5_000)), 1, 1_000, 0);
+        gaps.keep(KeyRange::new(&key(0), &key(5_000)), 1, 1_000, at(0));
         (1_000..2_000).for_each(|number| put(&mut gaps, number));
         assert!(gaps.pieces.len() < 10, "{} pieces", gaps.pieces.len());
         assert_eq!(gaps.first(KeyRange::ALL, 1, 0).unwrap().end, key(1_000));
@@ -342,7 +353,7 @@ mod tests {
         let mut gaps = Gaps::new(64 << 10, 16);
         for number in 0..1_000 {
             let weight = if number == 0 { 1 << 20 } else { 16 };
-            gaps.keep(KeyRange::new(&key(3 * number), &key(3 * number + 1)), 1, weight, u64::MAX);
+            gaps.keep(KeyRange::new(&key(3 * number), &key(3 * number + 1)), 1, weight, at(u64::MAX));
             put(&mut gaps, 3 * number + 2);
             assert!(gaps.pieces_bytes + gaps.recent_bytes <= 64 << 10);
         }

@@ -3,10 +3,10 @@
 //!
 //! ```text
 //!   writer, one at a time:   announce write n ──► the engine applies it ──► applied = n
-//!   view:                    read `applied` ────► take the engine's snapshot
+//!   view:                    read `applied` ────► take the engine's snapshot ──► read `announced`
 //! ```
 //!
-//! A view therefore shows every write up to its `applied`, and of later ones only such as were announced. Each fact in
+//! A view therefore shows every write up to its `applied`, and none after its `announced`. Each fact in
 //! the cache holds from some write on; an announcement corrects or removes the facts that the write would make false.
 //!
 //! | file | what |
@@ -72,18 +72,27 @@ pub struct ReadCacheStatistics {
 /// An engine's cache of newest versions and of gaps.
 #[derive(Debug)]
 pub struct ReadCache {
-    options: ReadCacheOptions,
+    gap_steps_min: AtomicU64,
+    /// Number of the last write that has begun.
+    announced: AtomicU64,
     /// Number of the last write that every view taken now shows.
     applied: AtomicU64,
     newest: NewestVersions,
     gaps: Mutex<Gaps>,
 }
 
+/// The writes that a view shows: all up to `applied`, and none after `announced`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Moment {
+    applied: u64,
+    announced: u64,
+}
+
 /// A [`ReadCache`] as one read view may use it. Keys are encoded keys, without a timestamp.
 #[derive(Clone, Copy, Debug)]
 pub struct CacheView<'c> {
     cache: &'c ReadCache,
-    applied: u64,
+    moment: Moment,
 }
 
 impl Default for ReadCache {
@@ -96,16 +105,19 @@ impl ReadCache {
     /// An empty cache, whose hashes of keys depend on `seed`.
     pub(crate) fn new(options: ReadCacheOptions, seed: u64) -> Self {
         Self {
-            options,
+            gap_steps_min: AtomicU64::new(options.gap_steps_min),
+            announced: AtomicU64::new(0),
             applied: AtomicU64::new(0),
             newest: NewestVersions::new(options.newest_bytes, seed),
             gaps: Mutex::new(Gaps::new(options.gaps_bytes, options.gap_steps_min)),
         }
     }
 
-    /// The sizes with which it was created.
-    pub(crate) fn options(&self) -> ReadCacheOptions {
-        self.options
+    /// Sets its sizes.
+    pub fn resize(&self, options: ReadCacheOptions) {
+        self.set_newest_bytes(options.newest_bytes);
+        self.gaps.lock().resize(options.gaps_bytes, options.gap_steps_min);
+        self.gap_steps_min.store(options.gap_steps_min, Ordering::Relaxed);
     }
 
     /// Sets the memory for newest versions; 0 turns them off.
@@ -127,19 +139,21 @@ impl ReadCache {
         self.newest.peek(key, version, self.applied(), is_whole)
     }
 
-    /// To be read before a view's snapshot is taken.
-    pub(crate) fn applied(&self) -> u64 {
-        self.applied.load(Ordering::Acquire)
+    /// Takes a view's snapshot, and tells its moment.
+    pub(crate) fn around<T>(&self, snapshot: impl FnOnce() -> T) -> (T, Moment) {
+        let applied = self.applied();
+        let snapshot = snapshot();
+        (snapshot, Moment { applied, announced: self.announced.load(Ordering::SeqCst) })
     }
 
-    pub(crate) fn view(&self, applied: u64) -> CacheView<'_> {
-        CacheView { cache: self, applied }
+    pub(crate) fn view(&self, moment: Moment) -> CacheView<'_> {
+        CacheView { cache: self, moment }
     }
 
     /// Announces `batch`, and has `apply` make it visible; false or an error means that it did not. The caller holds
     /// the engine's write lock.
     pub(crate) fn write(&self, batch: &WriteBatch, apply: impl FnOnce() -> Result<bool>) -> Result<bool> {
-        let number = self.applied() + 1;
+        let number = self.begin_write();
         for op in batch.ops().flatten() {
             match op {
                 WriteOp::Put { cf: Cf::Write, key, value } => self.announce(key, Some(value), number),
@@ -154,8 +168,12 @@ impl ReadCache {
             }
         }
         let applied = apply();
-        if !matches!(applied, Ok(true)) && !batch.is_empty() {
-            self.newest.forget_all(number);
+        if !matches!(applied, Ok(true)) {
+            for op in batch.ops().flatten() {
+                if let WriteOp::Put { cf: Cf::Write, key, .. } = op {
+                    self.newest.forget(key);
+                }
+            }
         }
         self.applied.store(number, Ordering::Release);
         applied
@@ -164,11 +182,19 @@ impl ReadCache {
     /// As [`ReadCache::write`], for any change within `ranges`.
     #[cfg(feature = "rocksdb")]
     pub(crate) fn replace<T>(&self, ranges: &[KeyRange<'_>], apply: impl FnOnce() -> T) -> T {
-        let number = self.applied() + 1;
+        let number = self.begin_write();
         ranges.iter().for_each(|range| self.announce_range(*range, number));
         let applied = apply();
         self.applied.store(number, Ordering::Release);
         applied
+    }
+
+    fn applied(&self) -> u64 {
+        self.applied.load(Ordering::Acquire)
+    }
+
+    fn begin_write(&self) -> u64 {
+        self.announced.fetch_add(1, Ordering::SeqCst) + 1
     }
 
     fn announce(&self, versioned: &[u8], record: Option<&[u8]>, number: u64) {
@@ -188,43 +214,43 @@ impl ReadCache {
 impl CacheView<'_> {
     /// The put or deletion of `key` that a reader at `version` sees.
     pub fn look_up(&self, key: &[u8], version: u64) -> Lookup {
-        self.cache.newest.look_up(key, version, self.applied)
+        self.cache.newest.look_up(key, version, self.moment.applied)
     }
 
     /// True if `key` is known to have no record of any kind at `from` or above.
     pub fn has_nothing_from(&self, key: &[u8], from: u64) -> bool {
-        self.cache.newest.has_nothing_from(key, from, self.applied)
+        self.cache.newest.has_nothing_from(key, from, self.moment.applied)
     }
 
     /// Keeps what the view shows of `key`: the timestamp of its newest record (0 without one), and its newest change.
     pub fn keep(&self, key: &[u8], newest_ts: u64, change: Option<Change>) {
-        self.cache.newest.keep(key, newest_ts, change, self.applied);
+        self.cache.newest.keep(key, newest_ts, change, self.moment.applied);
     }
 
     /// Keeps the value in [`Cf::Default`] that the change of `key` at `commit_ts` refers to.
     pub fn keep_large_value(&self, key: &[u8], commit_ts: u64, value: &Bytes) {
-        self.cache.newest.keep_large_value(key, commit_ts, value, self.applied);
+        self.cache.newest.keep_large_value(key, commit_ts, value, self.moment.applied);
     }
 
     /// The first gap within `range` that a reader at `version` may skip. It may reach beyond the range, or be empty.
     pub fn first_gap(&self, range: KeyRange<'_>, version: u64) -> Option<Gap> {
-        self.cache.gaps.lock().first(range, version, self.applied)
+        self.cache.gaps.lock().first(range, version, self.moment.applied)
     }
 
     /// The last one. A reader that has seen older records of the key at the range's end must not skip the deletion that
     /// hides them: so a gap reaches beyond that end only if it `ends_between_keys`.
     pub fn last_gap(&self, range: KeyRange<'_>, version: u64, ends_between_keys: bool) -> Option<Gap> {
-        self.cache.gaps.lock().last(range, version, self.applied, ends_between_keys)
+        self.cache.gaps.lock().last(range, version, self.moment.applied, ends_between_keys)
     }
 
     /// Keeps that `range`, which took `steps` to pass, is a [`Gap`] in the view for readers at `floor_ts` and above.
     pub fn keep_gap(&self, range: KeyRange<'_>, floor_ts: u64, steps: u64) {
-        self.cache.gaps.lock().keep(range, floor_ts, steps, self.applied);
+        self.cache.gaps.lock().keep(range, floor_ts, steps, self.moment);
     }
 
     /// Steps below which a gap is not worth keeping.
     pub fn gap_steps_min(&self) -> u64 {
-        self.cache.options.gap_steps_min
+        self.cache.gap_steps_min.load(Ordering::Relaxed)
     }
 }
 
@@ -240,16 +266,46 @@ pub fn tombstones_passed() -> u64 {
 mod tests {
     use super::*;
 
+    fn now(cache: &ReadCache) -> CacheView<'_> {
+        cache.view(cache.around(|| ()).1)
+    }
+
+    fn put(key: &[u8]) -> WriteBatch {
+        let mut batch = WriteBatch::new();
+        batch.put(Cf::Write, &[key, &(!5u64).to_be_bytes()].concat(), b"\x11");
+        batch
+    }
+
     #[test]
-    fn a_write_that_is_refused_is_never_read() {
-        let (cache, mut batch) = (ReadCache::default(), WriteBatch::new());
-        cache.view(0).keep(b"key", 0, None);
-        batch.put(Cf::Write, &[b"key".as_slice(), &(!5u64).to_be_bytes()].concat(), b"\x11");
+    fn a_write_that_is_refused_is_never_read_and_leaves_other_keys_cached() {
+        let cache = ReadCache::default();
+        now(&cache).keep(b"key", 0, None);
+        now(&cache).keep(b"other", 0, None);
         let refuse = || {
-            assert_eq!(cache.view(cache.applied()).look_up(b"key", 9), Lookup::Bypass);
+            assert_eq!(now(&cache).look_up(b"key", 9), Lookup::Bypass);
             Ok(false)
         };
-        assert!(!cache.write(&batch, refuse).unwrap());
-        assert_eq!(cache.view(cache.applied()).look_up(b"key", 9), Lookup::Miss);
+        assert!(!cache.write(&put(b"key"), refuse).unwrap());
+        assert_eq!(now(&cache).look_up(b"key", 9), Lookup::Miss);
+        assert_eq!(now(&cache).look_up(b"other", 9), Lookup::Hit(None));
+    }
+
+    #[test]
+    fn a_gap_serves_the_view_that_found_it_and_none_that_may_show_less() {
+        let cache = ReadCache::default();
+        let (before, mut during) = (now(&cache), None);
+        let apply = || {
+            during = Some(now(&cache));
+            Ok(true)
+        };
+        cache.write(&put(b"x"), apply).unwrap();
+        let after = now(&cache);
+        cache.write(&put(b"y"), || Ok(true)).unwrap();
+        during.unwrap().keep_gap(KeyRange::new(b"a", b"b"), 1, 100);
+        after.keep_gap(KeyRange::new(b"c", b"d"), 1, 100);
+        let finds =
+            |view: CacheView<'_>, start: &[u8]| view.first_gap(KeyRange::new(start, b""), 1).map(|gap| gap.start);
+        assert_eq!(finds(before, b"a"), None);
+        assert_eq!((finds(after, b"a").unwrap(), finds(after, b"c").unwrap()), ("a".into(), "c".into()));
     }
 }

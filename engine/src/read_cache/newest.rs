@@ -188,6 +188,13 @@ impl NewestVersions {
         shard.update(hash, key, |entry| entry.change.iter_mut().for_each(|change| change.large_value = None));
     }
 
+    /// Voids the entry of a record's key.
+    pub(super) fn forget(&self, versioned: &[u8]) {
+        let Some(Written { key, .. }) = Written::new(versioned, None) else { return };
+        let (hash, mut shard) = self.shard(key);
+        shard.update(hash, key, |entry| entry.generation = None);
+    }
+
     /// Voids all entries, and keeps out what views from before write `number` show.
     pub(super) fn forget_all(&self, number: u64) {
         for shard in &self.shards {

@@ -41,6 +41,7 @@ impl<'a> DiskCursor<'a> {
         }
         // Where the column family filters by prefix, RocksDB may skip tables by the prefix of the key it seeks; right
         // only when every key of the range has it. Seeks are clamped to the bounds, so they have it then, too.
+        // (`prefix_same_as_start` must stay off: it takes the prefix of the target before that is clamped.)
         let is_one_prefix = cf == Cf::Write && prefix::is_shared(range.start, range.end);
         options.set_total_order_seek(!is_one_prefix);
         let is_empty = !range.end.is_empty() && range.start >= range.end;

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use parking_lot::{Mutex, RwLock};
 use rocksdb::{Cache, DB, ErrorKind, WriteOptions};
 
+use super::block_cache::READ_CACHE_SHARE;
 use super::engine::{RocksEngine, Shared};
 use super::flusher::Flusher;
 use super::inspect::Inspection;
@@ -22,7 +23,7 @@ use super::{families, import};
 use crate::failure::Failure;
 use crate::marker::{self, Lock};
 use crate::watermark::{Location, Marks, Watermark};
-use crate::{Cf, EmbeddedRecord, Engine as _, Error, ReadCache, Result, raft_keys};
+use crate::{Cf, EmbeddedRecord, Engine as _, Error, ReadCache, ReadCacheOptions, Result, raft_keys};
 
 /// The format of a node's new directory.
 const OF_NODES: &str = "nokv engine, format 2\n";
@@ -214,6 +215,8 @@ impl RocksEngine {
         unwaiting.set_no_slowdown(true);
         let watermark =
             if access == Access::Read { Watermark::default() } else { Watermark::open(&location.watermark, marks) };
+        let newest_bytes = options.block_cache_bytes / READ_CACHE_SHARE;
+        let read_cache = ReadCacheOptions { newest_bytes, ..ReadCacheOptions::default() };
         let shared = Shared {
             db,
             flusher,
@@ -226,7 +229,7 @@ impl RocksEngine {
             options: options.clone(),
             cache,
             cache_counts: Default::default(),
-            read_cache: ReadCache::new(options.read_cache, RandomState::new().hash_one(0)),
+            read_cache: ReadCache::new(read_cache, RandomState::new().hash_one(0)),
             watermark,
             locks: Mutex::new(lock.into_iter().collect()),
         };

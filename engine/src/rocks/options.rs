@@ -1,16 +1,13 @@
 //! Options of a RocksDB engine, with defaults for a small machine (two cores, a few GiB). All may change between two
 //! openings of one directory; what is on disk stays readable.
 
-use crate::ReadCacheOptions;
-
 /// Options of [`RocksEngine::open`](crate::RocksEngine::open).
 #[derive(Clone, Debug, PartialEq)]
 pub struct RocksOptions {
     /// Cache of uncompressed blocks, shared by all column families, indexes and filters included, in bytes.
-    /// With the write buffers, nearly all memory that the engine takes. Default 256 MiB.
+    /// With the write buffers, and a quarter as much for the read cache, nearly all memory that the engine takes.
+    /// Default 256 MiB.
     pub block_cache_bytes: usize,
-    /// Sizes of the cache of newest versions and of gaps.
-    pub read_cache: ReadCacheOptions,
     /// Size at which a column family's write buffer is flushed, in bytes; each has at most four. The larger it is, the
     /// fewer bytes are written again by compaction, and the more of each insert's way through it misses the processor's
     /// caches. Those of [`Cf::Lock`](crate::Cf::Lock) and [`Cf::Raft`](crate::Cf::Raft) have at most 2 MiB, and are
@@ -50,7 +47,6 @@ impl Default for RocksOptions {
     fn default() -> Self {
         Self {
             block_cache_bytes: 256 * MIB,
-            read_cache: ReadCacheOptions::default(),
             write_buffer_bytes: 16 * MIB,
             write_buffer_percent: 100,
             write_buffers_total_bytes: 192 * MIB,

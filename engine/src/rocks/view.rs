@@ -12,6 +12,7 @@ use super::cursor::{DiskCursor, RocksCursor};
 use super::engine::Shared;
 use super::error::from_rocks;
 use super::write_back::WriteBackBuffer;
+use crate::read_cache::Moment;
 use crate::{CacheView, Cf, KeyRange, MemoryCursor, ReadView, Result};
 
 /// Read view of a [`RocksEngine`](super::RocksEngine). Data that a view can see is kept on disk until the view is
@@ -21,8 +22,7 @@ pub struct RocksView {
     snapshot: Snapshot<'static>,
     /// Locks and apply states as of the same moment.
     buffer: WriteBackBuffer,
-    /// The last write that the snapshot has for certain, as the read cache counts them.
-    applied: u64,
+    moment: Moment,
     shared: Arc<Shared>,
 }
 
@@ -36,9 +36,8 @@ impl RocksView {
         // and what the methods below return borrows from `&self`.
         #[allow(unsafe_code)]
         let db: &'static DB = unsafe { &*db };
-        let applied = shared.read_cache.applied();
-        let (snapshot, buffer) = shared.at_one_moment(db);
-        Self { snapshot, buffer, applied, shared }
+        let ((snapshot, buffer), moment) = shared.read_cache.around(|| shared.at_one_moment(db));
+        Self { snapshot, buffer, moment, shared }
     }
 }
 
@@ -84,7 +83,7 @@ impl ReadView for RocksView {
     }
 
     fn cache(&self) -> Option<CacheView<'_>> {
-        Some(self.shared.read_cache.view(self.applied))
+        Some(self.shared.read_cache.view(self.moment))
     }
 }
 

@@ -14,7 +14,6 @@ const MIB: usize = 1 << 20;
 const LIMIT_MIB_MIN: usize = 256;
 const BLOCK_CACHE_PERCENT: usize = 40;
 const WRITE_BUFFERS_PERCENT: usize = 15;
-const READ_CACHE_PERCENT: usize = 5;
 const RESPONSES_PERCENT: usize = 10;
 /// Of each queue, and of each pool of the gateway.
 const QUEUE_PERCENT: usize = 5;
@@ -96,7 +95,6 @@ impl MemoryArgs {
         rocks.write_buffer_bytes = self.write_buffer_mib.map_or(rocks.write_buffer_bytes, mib);
         let cache = self.block_cache_mib.map(mib).or(of_limit(BLOCK_CACHE_PERCENT));
         rocks.block_cache_bytes = cache.unwrap_or(rocks.block_cache_bytes);
-        rocks.read_cache.newest_bytes = of_limit(READ_CACHE_PERCENT).unwrap_or(rocks.read_cache.newest_bytes);
         let responses = self.response_memory_mib.map(mib).or(of_limit(RESPONSES_PERCENT)).unwrap_or(256 * MIB);
         let response_max = self.response_max_mib.map(mib).or(of_limit(RESPONSES_PERCENT));
         let response_max = response_max.unwrap_or(responses.saturating_mul(2));

@@ -20,7 +20,7 @@ use crate::txn::mutation::Write;
 use crate::txn::transaction::Transaction;
 
 /// Most entries that a page has beyond the limit of its scan.
-const SPARE_ENTRIES_MAX: usize = 1_024;
+pub(crate) const SPARE_ENTRIES_MAX: usize = 1_024;
 
 impl Snapshot {
     /// A space as it is in this snapshot.
@@ -266,7 +266,11 @@ impl Source<'_> {
         match (self, reverse) {
             (Source::Snapshot(snapshot), false) => snapshot.scan(range, limit).await,
             (Source::Snapshot(snapshot), true) => snapshot.scan_reverse(range, limit).await,
-            (Source::Transaction(transaction), _) => transaction.scan_as_of(range, limit, reverse, at).await,
+            (Source::Transaction(transaction), _) => {
+                // It passes expired entries itself, so that it records no more than the result depends on.
+                let live = |(key, bytes): &Pair| !matches!(read(key, bytes, at), Ok(None));
+                transaction.scan_as_of(range, limit, reverse, at, live).await
+            }
         }
     }
 

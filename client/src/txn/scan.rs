@@ -8,6 +8,7 @@ use super::mutation::Write;
 use super::transaction::Transaction;
 use crate::error::Result;
 use crate::read::scan::{Pair, ScanRange, successor};
+use crate::space::views::SPARE_ENTRIES_MAX;
 
 /// Most rows that the first request of a scan asks for beyond its limit, in case own deletions hide them.
 const SPARE_ROWS: usize = 16;
@@ -20,7 +21,7 @@ impl Transaction {
     /// # Errors
     /// As [`crate::Client::scan`].
     pub async fn scan(&self, range: ScanRange, limit: usize) -> Result<Vec<Pair>> {
-        self.scan_as_of(range, limit, false, self.read_ts().await?).await
+        self.scan_as_of(range, limit, false, self.read_ts().await?, |_| true).await
     }
 
     /// The last `limit` pairs of `range`, own writes included, in descending key order.
@@ -29,30 +30,33 @@ impl Transaction {
     /// As [`crate::Client::scan_reverse`].
     pub async fn scan_reverse(&self, range: impl Into<ScanRange>, limit: usize) -> Result<Vec<Pair>> {
         let range = range.into();
-        self.scan_as_of(range, limit, true, self.read_ts().await?).await
+        self.scan_as_of(range, limit, true, self.read_ts().await?, |_| true).await
     }
 
-    /// A scan in either direction, at a timestamp from [`Transaction::read_ts`].
+    /// A scan in either direction, at a timestamp from [`Transaction::read_ts`]. Only rows that are `live` are
+    /// returned and count towards the limit.
     pub(crate) async fn scan_as_of(
         &self,
         range: ScanRange,
         limit: usize,
         reverse: bool,
         at: Timestamp,
+        live: impl Fn(&Pair) -> bool,
     ) -> Result<Vec<Pair>> {
         range.check()?;
         let own = self.own_writes(at);
-        let (mut rows, mut spare_max) = (Vec::new(), SPARE_ROWS);
+        let (mut rows, mut spare_max, mut expired) = (Vec::new(), SPARE_ROWS, 0);
         let mut rest = Some(Span { start: range.start, end: range.end });
         while let Some(span) = rest.take().filter(|span| rows.len() < limit && !span.is_empty()) {
             let wanted = limit - rows.len();
             let (part, behind) = own.next_part(span.clone(), reverse, wanted);
             let Some(unread) = own.unread(&part, reverse) else {
-                rows.extend(first(own.merge(&part, []), wanted, reverse));
+                rows.extend(first(own.merge(&part, []), wanted, reverse, &live));
                 rest = behind;
                 continue;
             };
-            let asked = wanted.saturating_add(own.deletions_in(&unread, spare_max.max(wanted)));
+            let spare = own.deletions_in(&unread, spare_max.max(wanted)) + SPARE_ENTRIES_MAX.min(expired);
+            let asked = wanted.saturating_add(spare);
             let mut page = self.read_page(&unread, asked, reverse, at).await?;
             // A page that ended at its limit says nothing about the keys after its last one.
             let last = if reverse { page.first() } else { page.last() }.filter(|_| page.len() >= asked);
@@ -61,7 +65,10 @@ impl Transaction {
                 Some(last) => Some(span.split_at(edge_after(last, reverse), reverse).1),
                 None => behind,
             };
-            let found = first(own.merge(&known, page.iter().cloned()), wanted, reverse);
+            let merged = own.merge(&known, page.iter().cloned());
+            let merged_rows = merged.len();
+            let found = first(merged, wanted, reverse, &live);
+            expired += merged_rows - found.len();
             // A full result does not depend on the keys after its last one.
             let used = found.last().filter(|_| found.len() == wanted);
             if let Some(read) = overlap(unread, used.map_or(known.clone(), |last| up_to(known, last, reverse))) {
@@ -109,8 +116,9 @@ pub(super) fn note(own: &mut OwnWrites, key: &Bytes, write: &Write) {
     }
 }
 
-/// The first `limit` of `ascending` in the order of the scan.
-fn first(mut ascending: Vec<Pair>, limit: usize, reverse: bool) -> Vec<Pair> {
+/// The first `limit` live rows of `ascending` in the order of the scan.
+fn first(mut ascending: Vec<Pair>, limit: usize, reverse: bool, live: impl Fn(&Pair) -> bool) -> Vec<Pair> {
+    ascending.retain(live);
     if reverse {
         ascending.reverse();
     }

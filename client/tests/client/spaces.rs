@@ -285,3 +285,24 @@ async fn a_short_scan_passes_many_expired_entries_in_few_requests() {
     let requests = cluster.take_trace().iter().filter(|line| line.starts_with("KvScan")).count();
     assert!(requests < 20, "{requests} requests");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_serializable_scan_past_expired_entries_does_not_depend_on_what_follows_its_limit() {
+    for (reverse, written, commits) in
+        [(false, "cc", true), (false, "bb", false), (true, "bb", true), (true, "cc", false)]
+    {
+        let client = Cluster::new().client().with_isolation(nokv_client::Isolation::Serializable);
+        let space = client.space("jobs").await.unwrap();
+        for (key, ttl) in [("b", MINUTE), ("c", MINUTE * 60), ("d", MINUTE)] {
+            space.put_with_ttl(key, "v", ttl).await.unwrap();
+        }
+        sleep(MINUTE * 2).await;
+        let mut transaction = client.begin().await.unwrap();
+        let jobs = transaction.space(&space);
+        let first = if reverse { jobs.scan_reverse::<&str>(.., 1).await } else { jobs.scan::<&str>(.., 1).await };
+        assert_eq!(shown(&first.unwrap()), ["c=v"]);
+        transaction.put("taken", "c").unwrap();
+        space.put(written, "v").await.unwrap();
+        assert_eq!(transaction.commit().await.is_ok(), commits, "{written}, reverse: {reverse}");
+    }
+}

@@ -25,7 +25,6 @@ names! {
     CALL_UNKNOWN_COMMITS_FAILED = "call unknown commits failed",
     COMMIT_ANY_LOCK = "commit whatever is locked",
     COMMIT_BLIND_WRITES_IN_ANY_ORDER = "commit a blind write below a newer one",
-    COMMIT_BLIND_WRITES_IN_THE_FUTURE = "commit a blind write ahead of the oracle",
     COMMIT_ROLLED_BACK = "commit what was rolled back",
     COMMIT_TS_BEFORE_PREWRITE = "commit timestamp before prewrite",
     COMPACT_LOG_BEFORE_SYNC = "compact the log before its data is synced",

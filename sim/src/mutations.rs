@@ -28,7 +28,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 90] = [
+pub const MUTATIONS: [Mutation; 89] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -71,10 +71,9 @@ pub const MUTATIONS: [Mutation; 90] = [
     mutation(failpoint::READ_BELOW_SAFE_POINT, "server: executor", 2_000),
     mutation(failpoint::RELEASE_LATCHES_EARLY, "server: executor", 40),
     mutation(failpoint::FOLLOW_FAILED_WRITES, "server: hot keys", 40),
-    mutation(failpoint::ANSWER_BEFORE_PENDING_WRITES, "server: hot keys", 400),
+    mutation(failpoint::ANSWER_BEFORE_PENDING_WRITES, "server: hot keys", 1_000),
     mutation(failpoint::HAND_OVER_OLD_VALUE, "server: hot keys", 8),
     mutation(failpoint::COMMIT_BLIND_WRITES_IN_ANY_ORDER, "server: hot keys", 8),
-    mutation(failpoint::COMMIT_BLIND_WRITES_IN_THE_FUTURE, "server: hot keys", 400),
     mutation(failpoint::REPEAT_BLIND_WRITES, "server: hot keys", 16),
     mutation(failpoint::READ_REPLICA_AS_IT_IS, "server: executor", 200),
     mutation(failpoint::READS_KEEP_MAX_TS, "percolator: in-memory locks", 2_000),

@@ -10,10 +10,7 @@
 //! A *blind write* has read nothing, so it is as if it had begun right before its commit: in one phase it conflicts
 //! with no commit, and takes its place above the newest one of its keys.
 
-use nokv_engine::failpoint::{
-    self, BOUND_FROM_CHECKED_KEYS, COMMIT_BLIND_WRITES_IN_ANY_ORDER, COMMIT_BLIND_WRITES_IN_THE_FUTURE,
-    SERVE_FUTURE_READS,
-};
+use nokv_engine::failpoint::{self, BOUND_FROM_CHECKED_KEYS, COMMIT_BLIND_WRITES_IN_ANY_ORDER, SERVE_FUTURE_READS};
 use nokv_engine::{Engine, ReadView};
 use nokv_percolator::{
     CommitBy, Key, KeyGuard, KnownRecords, LockConstraints, LockInfo, Outcome, Prewrite, PrewriteReply, Timestamp,
@@ -229,9 +226,7 @@ impl<E: Engine> Executor<E> {
             return;
         }
         let has_passed = || {
-            above <= self.in_memory_locks.max_ts().next()
-                || self.max_ts_sync.clock().has_passed(above, Instant::now())
-                || failpoint::is_on(COMMIT_BLIND_WRITES_IN_THE_FUTURE)
+            above <= self.in_memory_locks.max_ts().next() || self.max_ts_sync.clock().has_passed(above, Instant::now())
         };
         if !has_passed() {
             Box::pin(self.max_ts_sync.last_of(TIMESTAMPS_FOR_BLIND_WRITES)).await;

@@ -1,6 +1,7 @@
 //! The growth suite of the Redis protocol: every command at one and ten times the live data, the history, and the size
 //! of its transaction. A cost that grows faster than the reply must be listed in `docs/redis.md`, and no other may be.
 //! `cargo test -p nokv-sim --test redis_growth -- --nocapture` prints all measurements.
+#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test may panic")]
 
 mod data;
 mod node;
@@ -151,6 +152,9 @@ async fn with_the_size_of_the_transaction() {
     judge(Axis::TransactionSize, None, costs);
 }
 
+/// The commands of a transaction of some size.
+type Commands<'c> = &'c dyn Fn(usize) -> Vec<String>;
+
 /// Scripts and watched keys make transactions large without `MULTI`.
 #[tokio::test]
 async fn with_the_size_of_a_script_and_of_a_watch() {
@@ -161,7 +165,7 @@ async fn with_the_size_of_a_script_and_of_a_watch() {
         keys.chain(["MULTI", "INCR number", "EXEC"].map(str::to_owned)).collect()
     };
     let mut findings = Findings::default();
-    let cases: [(&str, &str, &dyn Fn(usize) -> Vec<String>); 6] = [
+    let cases: [(&str, &str, Commands<'_>); 6] = [
         ("EVAL", "strings", &|count| script(count, "c('INCR', 'own:' .. i)")),
         ("EVAL", "fields", &|count| script(count, "c('HSET', 'hash', i, i) c('HGET', 'hash', 'm0001')")),
         ("EVAL", "a list", &|count| script(count, "c('RPUSH', 'list', i, i) c('LPOP', 'list')")),

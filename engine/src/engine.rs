@@ -185,7 +185,8 @@ impl<'a> KeyRange<'a> {
 
     /// True if `key` lies within.
     pub fn contains(&self, key: &[u8]) -> bool {
-        key >= self.start && (self.end.is_empty() || key < self.end)
+        // An empty slice may point anywhere, and glibc's AVX-512 `memcmp` is slow on such an address.
+        (self.start.is_empty() || key >= self.start) && (self.end.is_empty() || key < self.end)
     }
 
     /// The range as standard bounds.

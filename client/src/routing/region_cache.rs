@@ -208,7 +208,9 @@ impl RegionCache {
 
 /// True if `key`, encoded as bounds are, lies within the region.
 pub(crate) fn contains(region: &metapb::Region, key: &[u8]) -> bool {
-    key >= region.start_key.as_ref() && (region.end_key.is_empty() || key < region.end_key.as_ref())
+    // No comparison with an empty start: see `KeyRange::contains`.
+    let (start, end) = (&region.start_key[..], &region.end_key[..]);
+    (start.is_empty() || key >= start) && (end.is_empty() || key < end)
 }
 
 /// All keys up to `key`, itself included, as the bounds of a map's range.

@@ -78,14 +78,18 @@ struct Slot {
 
 #[derive(Debug)]
 struct Entry {
-    key: Box<[u8]>,
+    /// The key, then the record of its newest change: a hit waits for one fetch from memory instead of three.
+    key_and_record: Box<[u8]>,
+    key_bytes: usize,
+    /// Timestamp of that change; `None` if the key has none.
+    commit_ts: Option<u64>,
+    large_value: Option<Bytes>,
     /// `None`: void.
     generation: Option<u64>,
-    /// The write from which on `change` is the newest.
+    /// The write from which on that change is the newest.
     since: u64,
     /// No record of the key is newer.
     newest_ts: u64,
-    change: Option<Change>,
     /// Read since it was last considered for eviction.
     is_used: bool,
 }
@@ -116,7 +120,7 @@ impl NewestVersions {
 
     pub(super) fn look_up(&self, key: &[u8], version: u64, applied: u64) -> Lookup {
         let (hash, mut shard) = self.shard(key);
-        let lookup = match shard.entry(hash, key).map(|entry| entry.read(version, applied).cloned()) {
+        let lookup = match shard.entry(hash, key).map(|entry| entry.read(version, applied)) {
             Some(Some(change)) => Lookup::Hit(change),
             None if shard.admits(key) && shard.unchanged_since(hash, applied).is_some() => Lookup::Miss,
             _ => Lookup::Bypass,
@@ -134,7 +138,7 @@ impl NewestVersions {
     ) -> Option<Option<Change>> {
         let (hash, mut shard) = self.shard(key);
         let change = shard.entry(hash, key)?.read(version, applied)?;
-        let change = change.as_ref().is_none_or(is_whole).then(|| change.clone())?;
+        let change = change.as_ref().is_none_or(is_whole).then_some(change)?;
         shard.hits += 1;
         Some(change)
     }
@@ -148,7 +152,10 @@ impl NewestVersions {
         let (hash, mut shard) = self.shard(key);
         let Some(since) = shard.unchanged_since(hash, applied).filter(|_| shard.admits(key)) else { return };
         let (generation, newest_ts) = (Some(shard.generation), newest_ts.max(shard.slot(hash).marked_ts));
-        let entry = Entry { key: key.into(), generation, since, newest_ts, change, is_used: false };
+        let key_and_record = [key, change.as_ref().map_or(&[], |change| &change.record)].concat().into();
+        let (commit_ts, large_value) = change.map_or((None, None), |it| (Some(it.commit_ts), it.large_value));
+        let (key_bytes, is_used) = (key.len(), false);
+        let entry = Entry { key_and_record, key_bytes, commit_ts, large_value, generation, since, newest_ts, is_used };
         shard.bytes += entry.bytes();
         match shard.entries.insert(hash, entry) {
             Some(before) => shard.bytes -= before.bytes(),
@@ -161,8 +168,8 @@ impl NewestVersions {
         let (hash, mut shard) = self.shard(key);
         let Some(since) = shard.unchanged_since(hash, applied).filter(|_| shard.admits(value)) else { return };
         shard.update(hash, key, |entry| {
-            if let Some(change) = entry.change.as_mut().filter(|change| change.commit_ts == commit_ts) {
-                (change.large_value, entry.since) = (Some(value.clone()), since);
+            if entry.commit_ts == Some(commit_ts) {
+                (entry.large_value, entry.since) = (Some(value.clone()), since);
             }
         });
     }
@@ -185,7 +192,7 @@ impl NewestVersions {
         let Some(Written { key, .. }) = Written::new(versioned, None) else { return };
         let (hash, mut shard) = self.shard(key);
         shard.slot(hash).changed_by = number;
-        shard.update(hash, key, |entry| entry.change.iter_mut().for_each(|change| change.large_value = None));
+        shard.update(hash, key, |entry| entry.large_value = None);
     }
 
     /// Voids the entry of a record's key.
@@ -216,7 +223,7 @@ impl NewestVersions {
 impl Shard {
     fn entry(&mut self, hash: u64, key: &[u8]) -> Option<&mut Entry> {
         let generation = Some(self.generation);
-        self.entries.get_mut(&hash).filter(|entry| entry.generation == generation && *entry.key == *key)
+        self.entries.get_mut(&hash).filter(|entry| entry.generation == generation && entry.parts().0 == key)
     }
 
     fn slot(&mut self, hash: u64) -> &mut Slot {
@@ -258,20 +265,28 @@ impl Shard {
 }
 
 impl Entry {
+    /// Its key and its record.
+    fn parts(&self) -> (&[u8], &[u8]) {
+        self.key_and_record.split_at(self.key_bytes)
+    }
+
     /// Its change, unless that is too new for the reader or its view.
-    fn read(&mut self, version: u64, applied: u64) -> Option<&Option<Change>> {
+    fn read(&mut self, version: u64, applied: u64) -> Option<Option<Change>> {
         self.is_used = true;
-        let is_seen = self.since <= applied && self.change.as_ref().is_none_or(|change| change.commit_ts <= version);
-        is_seen.then_some(&self.change)
+        let is_seen = self.since <= applied && self.commit_ts <= Some(version);
+        let (record, large_value) = (self.parts().1, &self.large_value);
+        let change =
+            |commit_ts| Change { commit_ts, record: Bytes::copy_from_slice(record), large_value: large_value.clone() };
+        is_seen.then(|| self.commit_ts.map(change))
     }
 
     fn apply(&mut self, written: &Written<'_>, number: u64) {
-        let (commit_ts, cached_ts) = (written.ts, self.change.as_ref().map(|change| change.commit_ts));
+        let (commit_ts, cached_ts) = (written.ts, self.commit_ts);
         self.newest_ts = self.newest_ts.max(commit_ts);
         match written.record {
             Some(record) if is_change(record) && cached_ts <= Some(commit_ts) => {
-                self.change = Some(Change { commit_ts, record: Bytes::copy_from_slice(record), large_value: None });
-                self.since = number;
+                self.key_and_record = [self.parts().0, record].concat().into();
+                (self.commit_ts, self.large_value, self.since) = (Some(commit_ts), None, number);
             }
             _ if cached_ts == Some(commit_ts) => self.generation = None,
             _ => {}
@@ -279,8 +294,7 @@ impl Entry {
     }
 
     fn bytes(&self) -> usize {
-        let change_bytes = |change: &Change| change.record.len() + change.large_value.as_ref().map_or(0, Bytes::len);
-        ENTRY_BYTES + self.key.len() + self.change.as_ref().map_or(0, change_bytes)
+        ENTRY_BYTES + self.key_and_record.len() + self.large_value.as_ref().map_or(0, Bytes::len)
     }
 }
 

@@ -34,7 +34,7 @@ pub struct Config {
     /// is committed, so that several entries share a message and a write. Saves CPU and disks where many clients write;
     /// costs waiting where a needed follower fails, or for reads from replicas. Default 0.
     pub follower_lag_max: Duration,
-    /// Fewest writes in an entry that is kept from followers: with fewer, CPU is not what they wait for. Default 4.
+    /// Fewest writes in an entry that is kept from followers: with fewer, CPU is not what they wait for. Default 2.
     pub defer_batch_size_min: usize,
     /// Largest raft append message in bytes (one entry may exceed it). Default 1 MiB.
     pub message_bytes_max: u64,
@@ -96,7 +96,7 @@ impl Default for Config {
             entries_under_way_max: 256,
             sync_interval: Duration::ZERO,
             follower_lag_max: Duration::ZERO,
-            defer_batch_size_min: 4,
+            defer_batch_size_min: 2,
             message_bytes_max: 1 << 20,
             inflight_messages_max: 256,
             uncommitted_bytes_max: 64 << 20,

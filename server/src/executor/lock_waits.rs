@@ -34,6 +34,11 @@ use crate::response_memory::{CONTENT_BYTES_MAX, Growing};
 /// have another leader, or another range.
 const RECHECK: Duration = Duration::from_millis(200);
 
+/// The longest wait of a blind write. Then its client learns of the lock, and can resolve it if it has expired.
+const WRITE_WAIT_MAX: Duration = Duration::from_millis(500);
+/// With so many waiters on a store, blind writes do not join them: they would fill the streams that commits need.
+const WAITERS_BEFORE_WRITES_MAX: usize = 512;
+
 /// The waits of one store.
 #[derive(Debug, Default)]
 pub(super) struct LockWaits {
@@ -68,7 +73,7 @@ struct Entry {
 }
 
 /// A place in the queue of a key, until it is dropped.
-struct Wait<'a> {
+pub(super) struct Wait<'a> {
     waits: &'a LockWaits,
     key: Bytes,
     place: u64,
@@ -96,6 +101,28 @@ impl LockWaits {
         queue.insert(own.0, own.1);
         self.count.store(queue.len(), Ordering::SeqCst);
         Ok(Wait { waits: self, key, place, woken, has_lock: false })
+    }
+
+    /// Has the blind write `txn` wait for `lock`. Its place and deadline are kept in `wait` between its attempts. False
+    /// if it is to make no further one.
+    pub(super) async fn wait_to_write<'w>(
+        &'w self,
+        txn: Timestamp,
+        lock: &LockInfo,
+        wait: &mut Option<(Wait<'w>, Instant)>,
+    ) -> bool {
+        let key = Key::encode(&lock.key);
+        let Some((queued, deadline)) = wait else {
+            let has_room = self.count.load(Ordering::SeqCst) < WAITERS_BEFORE_WRITES_MAX;
+            let entered = has_room.then(|| self.enter(txn, key, vec![lock.start_ts]).ok()).flatten();
+            *wait = entered.map(|entered| (entered, Instant::now() + WRITE_WAIT_MAX));
+            return wait.is_some();
+        };
+        let goes_on = queued.key == key.as_encoded() && Instant::now() < *deadline;
+        if goes_on {
+            queued.sleep(*deadline).await;
+        }
+        goes_on
     }
 
     /// Who waits for whom now, and for which key.

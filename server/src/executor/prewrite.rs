@@ -13,7 +13,8 @@
 use nokv_engine::failpoint::{self, BOUND_FROM_CHECKED_KEYS, COMMIT_BLIND_WRITES_IN_ANY_ORDER, SERVE_FUTURE_READS};
 use nokv_engine::{Engine, ReadView};
 use nokv_percolator::{
-    CommitBy, Key, KeyGuard, KnownRecords, LockConstraints, LockInfo, Outcome, Prewrite, PrewriteReply, Timestamp,
+    CommitBy, Key, KeyError, KeyGuard, KnownRecords, LockConstraints, LockInfo, LockKind, Outcome, Prewrite,
+    PrewriteReply, Timestamp,
 };
 use nokv_raftstore::{RegionError, RequestContext};
 use tokio::time::Instant;
@@ -118,9 +119,10 @@ impl<E: Engine> Steps<E> for Choosing<'_> {
             Some(bound) => command.min_commit_ts = bound,
             None => command.commit_by = CommitBy::TwoPhases,
         }
-        if *is_blind && bound.is_some() {
-            // Under this guard only a commit at or above the bound is a conflict.
-            command.mutations.iter_mut().for_each(|mutation| mutation.guard = KeyGuard::OtherKey);
+        if *is_blind {
+            // Under the first guard, only a commit at or above the bound is a conflict.
+            let guard = if bound.is_some() { KeyGuard::OtherKey } else { KeyGuard::Prewrite };
+            command.mutations.iter_mut().for_each(|mutation| mutation.guard = guard);
         }
         self.bound = bound;
         let outcome = executor.checked(command.execute_constrained(&basis.view, known, constraints))?;
@@ -178,11 +180,32 @@ impl<E: Engine> Authorized<'_, E> {
             CommitBy::OnePhase => true,
         };
         if chooses {
-            self.run_write(context, &mut Choosing { command, terms, bound: None }).await
+            self.run_in_turn(context, Choosing { command, terms, bound: None }).await
         } else {
             let reply = self.write(context, &Constrained(&command, &terms.constraints)).await?;
             self.pass_unchecked_records(&command).await?;
             Ok(reply)
+        }
+    }
+
+    /// Runs a prewrite. A blind write waits in the queue of a pessimistic lock that is in its way: locks are handed
+    /// from one waiter to the next, so it would never find the key free.
+    async fn run_in_turn(
+        &self,
+        context: &RequestContext,
+        mut steps: Choosing<'_>,
+    ) -> Result<PrewriteReply, ExecuteError> {
+        let mut wait = None;
+        loop {
+            let reply = self.run_write(context, &mut steps).await?;
+            let may_wait = steps.terms.is_blind && steps.bound.is_some();
+            match reply.errors.first() {
+                Some(KeyError::Locked(lock))
+                    if may_wait
+                        && lock.kind == LockKind::Pessimistic
+                        && Box::pin(self.lock_waits.wait_to_write(steps.command.start_ts, lock, &mut wait)).await => {}
+                _ => return Ok(reply),
+            }
         }
     }
 }

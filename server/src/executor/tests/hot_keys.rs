@@ -22,6 +22,23 @@ async fn blind(rig: &Rig, start_ts: u64) -> PrewriteReply {
     rig.executor.unrestricted().prewrite_on(&context(1), command, &terms).await.unwrap()
 }
 
+async fn lock(rig: &Rig, start_ts: u64) -> (Option<Bytes>, Timestamp) {
+    let (start_ts, primary) = (Timestamp(start_ts), Bytes::from_static(b"k"));
+    let (keys, min_commit_ts) = (vec![(Key::encode(&primary), false)], Timestamp::ZERO);
+    let (ttl_ms, for_update_ts, returns_values, only_if_exists) = (3_000, start_ts, true, false);
+    let command = PessimisticLock {
+        keys,
+        primary,
+        start_ts,
+        ttl_ms,
+        for_update_ts,
+        min_commit_ts,
+        returns_values,
+        only_if_exists,
+    };
+    rig.executor.lock_newest(&context(1), command, Duration::from_secs(3_600)).await.unwrap().unwrap()
+}
+
 /// Polls a command once, by which it is decided and proposed, and expects it to wait.
 async fn begin<F: Future>(command: &mut Pin<&mut F>) {
     assert!(poll_immediate(command).await.is_none());
@@ -98,24 +115,8 @@ async fn a_write_behind_the_longest_queue_keeps_its_latches() {
 async fn the_next_waiter_gets_its_lock_in_the_entry_that_commits_the_holder() {
     let (rig, _) = with_oracle(ExecutorOptions::default()).await;
     commit(&rig.executor, "a", 9, 0).await;
-    let lock = async |start_ts| {
-        let (start_ts, primary) = (Timestamp(start_ts), Bytes::from_static(b"k"));
-        let (keys, min_commit_ts) = (vec![(Key::encode(&primary), false)], Timestamp::ZERO);
-        let (ttl_ms, for_update_ts, returns_values, only_if_exists) = (3_000, start_ts, true, false);
-        let command = PessimisticLock {
-            keys,
-            primary,
-            start_ts,
-            ttl_ms,
-            for_update_ts,
-            min_commit_ts,
-            returns_values,
-            only_if_exists,
-        };
-        rig.executor.lock_newest(&context(1), command, Duration::from_secs(3_600)).await.unwrap().unwrap()
-    };
-    assert_eq!(lock(10).await, (None, Timestamp(10)));
-    let mut waiter = pin!(lock(20));
+    assert_eq!(lock(&rig, 10).await, (None, Timestamp(10)));
+    let mut waiter = pin!(lock(&rig, 20));
     begin(&mut waiter).await;
     let before = rig.last_index(1);
     stop_raft_loop(&rig).await;
@@ -131,6 +132,22 @@ async fn the_next_waiter_gets_its_lock_in_the_entry_that_commits_the_holder() {
     let mut next = Prewrite { commit_by: CommitBy::OnePhase, for_update_ts: Timestamp(20), ..prewrite(&["k"], 20) };
     next.mutations[0].guard = KeyGuard::PessimisticLock;
     assert!(rig.executor.prewrite(&context(1), next, Timestamp::ZERO).await.unwrap().commit_ts > commit_ts);
+}
+
+#[tokio::test]
+async fn a_blind_write_has_its_turn_between_two_locks() {
+    let (rig, _) = with_oracle(ExecutorOptions::default()).await;
+    commit(&rig.executor, "a", 9, 0).await;
+    lock(&rig, 10).await;
+    let (mut write, mut next) = (pin!(blind(&rig, 15)), pin!(lock(&rig, 20)));
+    begin(&mut write).await;
+    begin(&mut next).await;
+    let released = commit(&rig.executor, "k", 10, 0).await.commit_ts;
+    let (written, (_, locked_at)) = tokio::join!(write, next);
+    assert!(written.commit_ts > released && locked_at == written.commit_ts, "{written:?} after {released}");
+
+    let refused = blind(&rig, 25).await;
+    assert!(matches!(refused.errors[..], [KeyError::Locked(_)]), "it does not wait for ever: {refused:?}");
 }
 
 #[tokio::test]

@@ -73,6 +73,8 @@ features! {
     Events = (0, 3, "the event log"),
     /// The fields 7 and 8 of a lock record, which several transactions hold.
     SharedLocks = (0, 3, "a shared lock"),
+    /// Option `02` of a space's directory record, and the shard number in its keys.
+    Sharding = (0, 3, "a sharded space"),
     /// The log backup task in placement.
     LogBackup = (0, 3, "log backup"),
     /// The services `nokvpb.Recovery` and `RecoveryFence`, a store's records `16` and `19`, placement's record `11`.

@@ -39,7 +39,7 @@ impl Accounts for AccountsService {
     }
 
     async fn create_bucket(&self, request: Request<CreateBucketRequest>) -> Answered<CreateBucketResponse> {
-        let CreateBucketRequest { account, bucket } = request.into_inner();
+        let CreateBucketRequest { account, bucket, .. } = request.into_inner();
         let name = BucketName::new(&account, &bucket).map_err(status)?;
         self.0.buckets.put(&self.0.client, &name, None).await.map_err(status)?;
         Ok(Response::new(CreateBucketResponse {}))

@@ -47,7 +47,8 @@ fn put_over_grpc(node: &Node, keys: &[(&'static str, u32)]) {
         let (url, account, bucket) = (format!("http://{}", node.address), "shop".to_owned(), "carts".to_owned());
         let mut accounts = AccountsClient::connect(url.clone()).await.unwrap();
         accounts.create_account(CreateAccountRequest { account: account.clone() }).await.unwrap();
-        accounts.create_bucket(CreateBucketRequest { account: account.clone(), bucket: bucket.clone() }).await.unwrap();
+        let create = CreateBucketRequest { account: account.clone(), bucket: bucket.clone(), ..Default::default() };
+        accounts.create_bucket(create).await.unwrap();
         let mut kv = KvClient::connect(url).await.unwrap();
         for (key, seconds) in keys {
             let (account, bucket, ttl_seconds) = (account.clone(), bucket.clone(), (*seconds).into());

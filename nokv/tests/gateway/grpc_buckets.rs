@@ -34,7 +34,7 @@ async fn a_bucket_is_the_same_over_grpc_and_http() {
     let made = accounts.create_account(CreateAccountRequest { account: account.clone() }).await.unwrap().into_inner();
     assert!(!made.protected && made.token.is_empty() && made.detail.contains("without TLS"), "{made:?}");
     for _ in 0..2 {
-        let asked = CreateBucketRequest { account: account.clone(), bucket: bucket.clone() };
+        let asked = CreateBucketRequest { account: account.clone(), bucket: bucket.clone(), ..Default::default() };
         accounts.create_bucket(asked).await.unwrap();
     }
 

@@ -62,7 +62,7 @@ const ROWS: &[(&str, Effect, &str)] = &[
     ("nokvpb.RaftTransport", Keeps, "Image"),
     ("nokvpb.Admin", Keeps, "Regions RegionAt Split ChangeMembers TransferLeader Merge Meet UpgradeStore"),
     ("nokvpb.Placement", Keeps, "View ChangeStore ChangeSnapshot CreateKeyspace ReportLockWaits GetAccess"),
-    ("nokvpb.Placement", Keeps, "ChangeAccess WhoAmI GetClusterVersion FinishUpgrade"),
+    ("nokvpb.Placement", Keeps, "ChangeAccess WhoAmI GetClusterVersion FinishUpgrade SpreadSpace"),
     ("nokvpb.ClusterSettings", Keeps, "GetSettings SetSetting"),
     ("nokvpb.StoreSettings", Keeps, "GetStoreSettings SetStoreSetting"),
     ("nokvpb.EventLog", Keeps, "ListEvents RecordEvent"),
@@ -272,7 +272,8 @@ async fn create_accounts(root: &Channel) {
     for account in ["empty", "shop"] {
         accounts.create_account(CreateAccountRequest { account: account.to_owned() }).await.unwrap();
     }
-    accounts.create_bucket(CreateBucketRequest { account: "shop".to_owned(), bucket: "old".to_owned() }).await.unwrap();
+    let bucket = CreateBucketRequest { account: "shop".to_owned(), bucket: "old".to_owned(), ..Default::default() };
+    accounts.create_bucket(bucket).await.unwrap();
 }
 
 #[test]

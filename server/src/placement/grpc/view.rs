@@ -14,7 +14,8 @@ use nokv_proto::nokvpb::{
     ChangeAccessRequest, ChangeSnapshotRequest, ChangeStoreRequest, ClusterVersionRequest, ClusterVersionResponse,
     CreateKeyspaceRequest, CreateKeyspaceResponse, FinishUpgradeResponse, GetAccessRequest, GetAccessResponse, Holder,
     LockWaitCircle, OperatorCount, OperatorView, PlacementChangeResponse, ReportLockWaitsRequest,
-    ReportLockWaitsResponse, Snapshot, StoreView, ViewRequest, ViewResponse, WhoAmIRequest, WhoAmIResponse,
+    ReportLockWaitsResponse, Snapshot, SpreadSpaceRequest, SpreadSpaceResponse, StoreView, ViewRequest, ViewResponse,
+    WhoAmIRequest, WhoAmIResponse,
 };
 use nokv_proto::pdpb::RequestHeader;
 use nokv_raftstore::{RegionId, StoreId};
@@ -131,6 +132,10 @@ impl<E: Engine> PlacementCalls for ViewService<E> {
             Ok(version) => FinishUpgradeResponse { refused: String::new(), version: version.to_string() },
             Err(why) => FinishUpgradeResponse { refused: why.to_string(), version: String::new() },
         }))
+    }
+
+    async fn spread_space(&self, _: Request<SpreadSpaceRequest>) -> Result<Response<SpreadSpaceResponse>, Status> {
+        Err(Status::unimplemented("sharded spaces are not spread"))
     }
 
     async fn change_snapshot(

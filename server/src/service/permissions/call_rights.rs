@@ -260,7 +260,7 @@ fn our_placement(method: &str) -> Option<Needs> {
         "View" => MONITOR,
         "ChangeStore" | "ChangeSnapshot" | "CreateKeyspace" => OPERATE,
         "GetAccess" | "ChangeAccess" | "FinishUpgrade" => ADMIN,
-        "WhoAmI" | "GetClusterVersion" => Needs::User,
+        "WhoAmI" | "GetClusterVersion" | "SpreadSpace" => Needs::User,
         "ReportLockWaits" => Needs::Node,
         _ => return None,
     })

@@ -80,7 +80,8 @@ fn header(cluster_id: u64) -> Option<RequestHeader> {
 
 /// The highest of `count` timestamps.
 async fn timestamp(pd: &mut PdClient<Channel>, cluster_id: u64, count: u32) -> u64 {
-    let request = TsoRequest { header: header(cluster_id), count, dc_location: "global".to_owned() };
+    let request =
+        TsoRequest { header: header(cluster_id), count, dc_location: "global".to_owned(), accepts_repeat: false };
     let mut answers = pd.tso(tokio_stream::iter([request.clone(), request])).await.unwrap().into_inner();
     let mut last = 0;
     for _ in 0..2 {

@@ -79,6 +79,8 @@ features! {
     LogBackup = (0, 3, "log backup"),
     /// The services `nokvpb.Recovery` and `RecoveryFence`, a store's records `16` and `19`, placement's record `11`.
     Recovery = (0, 3, "recovery from a lost majority"),
+    /// The services `nokvpb.Replication` and `Standby`, placement's replication record, and standby marks of regions.
+    Standby = (0, 3, "replication to a standby cluster"),
 }
 
 /// A feature was used before the upgrade was finished. Nothing was changed.

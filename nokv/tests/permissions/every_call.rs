@@ -72,6 +72,9 @@ const ROWS: &[(&str, Effect, &str)] = &[
     ("nokvpb.FeedState", Keeps, "GetFeed StartLogBackup StopLogBackup GetLogBackup"),
     // These nodes have no backup location. With one, an administrator can fill an empty range.
     ("nokvpb.Restore", Keeps, "Run Show Step"),
+    // This cluster is no standby. On one, an administrator's steps write.
+    ("nokvpb.Replication", Keeps, "GetReplication ChangeReplication AdvanceReplication"),
+    ("nokvpb.Standby", Keeps, "Step"),
     // No recovery has begun. During one, an administrator can replace the replicas of a store.
     ("nokvpb.Recovery", Keeps, "ListReplicas ExecuteStep GetNewestCommit"),
     ("nokvpb.RecoveryFence", Keeps, "InspectStore InstallFence ExchangeFence ChangeRecovery"),

@@ -84,6 +84,7 @@ impl TsoStreams {
         Ok(TsoResponse {
             header: Some(ResponseHeader { cluster_id, error: None }),
             count: request.count,
+            repeated: false,
             timestamp: Some(WireTimestamp {
                 physical: last.physical_ms().cast_signed(),
                 logical: last.logical().cast_signed(),

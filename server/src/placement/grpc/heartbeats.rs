@@ -125,7 +125,7 @@ impl<E: Engine> Placement<E> {
         }
         let first = self.timestamps(request.count).await?;
         let timestamp = Some(last_of(first, request.count));
-        Ok(TsoResponse { header: Some(header(cluster_id)), count: request.count, timestamp })
+        Ok(TsoResponse { header: Some(header(cluster_id)), count: request.count, timestamp, repeated: false })
     }
 }
 

@@ -58,6 +58,13 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
             "Step" => Some(Needs::Node),
             _ => None,
         },
+        "nokvpb.Replication" => match method {
+            "GetReplication" => Some(MONITOR),
+            "AdvanceReplication" => Some(OPERATE),
+            "ChangeReplication" => Some(ADMIN),
+            _ => None,
+        },
+        "nokvpb.Standby" => (method == "Step").then_some(ADMIN),
         "nokvpb.Recovery" => matches!(method, "ListReplicas" | "ExecuteStep" | "GetNewestCommit").then_some(ADMIN),
         "nokvpb.RecoveryFence" => match method {
             "InspectStore" | "InstallFence" | "ChangeRecovery" => Some(ADMIN),

@@ -9,9 +9,11 @@ macro_rules! names {
 }
 
 names! {
+    ACKNOWLEDGE_UNCONFIRMED = "acknowledge a commit without waiting for the standby",
     ADMIT_ANY_CALLER = "take everybody for who was there",
     ANSWER_BEFORE_COMMIT = "answer before commit",
     ANSWER_BEFORE_PENDING_WRITES = "answer before the pending writes that were read",
+    ANSWER_UNCONFIRMED = "answer another client's commit without waiting for the standby",
     ANSWER_UNWRITTEN_PUSH = "answer a push that is not written",
     APPLIED_INDEX_LATER = "applied index in a later batch",
     APPLY_OLD_EPOCH = "apply writes of an older epoch",

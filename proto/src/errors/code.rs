@@ -58,6 +58,8 @@ codes! {
     Locked, "locked", "A running transaction held the key until the deadline", "Retry later";
     Unavailable, "unavailable", "The request was not served in time and had no effect", "Retry later";
     Undetermined, "undetermined", "The write may or may not have taken effect", "Read the keys before writing again";
+    Unconfirmed, "unconfirmed", "The transaction is committed, but the standby has not confirmed it in time",
+        "Do not repeat it; check the replication";
     TryAgain, "try_again", "The region is not ready for this membership change or merge", "Retry shortly";
     DiskFull, "disk_full", "The disks of the region's stores are nearly full", "Delete data or add space";
     ReadOnly, "read_only", "The cluster is a standby, or is being switched over; nothing was written",

@@ -137,6 +137,7 @@ fn servers_answer_under_the_names_that_clients_call() {
         nokvpb::backup_server::SERVICE_NAME,
         nokvpb::change_feed_server::SERVICE_NAME,
         nokvpb::cluster_settings_server::SERVICE_NAME,
+        nokvpb::confirmation_server::SERVICE_NAME,
         nokvpb::consistency_server::SERVICE_NAME,
         nokvpb::dashboard_server::SERVICE_NAME,
         nokvpb::diagnostics_server::SERVICE_NAME,

@@ -81,6 +81,8 @@ features! {
     Recovery = (0, 3, "recovery from a lost majority"),
     /// The services `nokvpb.Replication` and `Standby`, placement's replication record, and standby marks of regions.
     Standby = (0, 3, "replication to a standby cluster"),
+    /// The option `03` of a space's directory record, the value flag `04`, and the records of two-way replication.
+    TwoWay = (0, 3, "a two-way space"),
 }
 
 /// A feature was used before the upgrade was finished. Nothing was changed.

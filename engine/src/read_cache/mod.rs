@@ -19,7 +19,8 @@
 //! 1. A view uses a fact only if it holds from the view's `applied` on, or earlier.
 //! 2. A reader adds no fact about a key that was written after its view's `applied`.
 //! 3. Gaps rely on two rules of transactions: a single put or deletion is removed only as garbage, so that no older one
-//!    shows instead, and is never overwritten by a lock record or rollback mark; ranges hold whole keys.
+//!    shows instead, and is never overwritten by a lock record or rollback mark; ranges hold whole keys. A batch that
+//!    removes other records also deletes their range of [`Cf::Lock`], which makes the cache forget the range.
 
 mod gaps;
 mod newest;
@@ -161,7 +162,7 @@ impl ReadCache {
                 WriteOp::Put { cf: Cf::Default, key, .. } | WriteOp::Delete { cf: Cf::Default, key } => {
                     self.newest.announce_large_value(key, number);
                 }
-                WriteOp::DeleteRange { cf: Cf::Write | Cf::Default, start, end } if start < end => {
+                WriteOp::DeleteRange { cf: Cf::Write | Cf::Default | Cf::Lock, start, end } if start < end => {
                     self.announce_range(KeyRange::new(start, end), number);
                 }
                 _ => {}

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use nokv_engine::Error as EngineError;
-use nokv_proto::errors::{ErrorCode, code_of, plain};
+use nokv_proto::errors::{ErrorCode, code_of, plain, tag};
 use nokv_proto::{errorpb, metapb};
 use nokv_transport::{RegionId, StoreId};
 
@@ -127,6 +127,19 @@ impl RegionError {
             if code_of(reason) == Some(ErrorCode::TryAgain))
     }
 
+    /// The refusal of a standby, or of a cluster that is being switched over. The request has had no effect, and
+    /// clients do not retry it.
+    #[must_use]
+    pub fn read_only(why: &str) -> Self {
+        RegionError::ServerIsBusy { reason: tag(ErrorCode::ReadOnly, why), backoff_ms: 1_000 }
+    }
+
+    /// True for [`RegionError::read_only`].
+    #[must_use]
+    pub fn is_read_only(&self) -> bool {
+        matches!(self, Self::ServerIsBusy { reason, .. } if code_of(reason) == Some(ErrorCode::ReadOnly))
+    }
+
     /// The answer when this node is going down, or has lost the thread that owned the region.
     pub(crate) fn stopping() -> Self {
         RegionError::ServerIsBusy { reason: "this node is shutting down".to_owned(), backoff_ms: 100 }
@@ -136,7 +149,12 @@ impl RegionError {
 impl From<RegionError> for errorpb::Error {
     fn from(error: RegionError) -> Self {
         let mut out = errorpb::Error { message: error.to_string(), ..Default::default() };
+        let is_read_only = error.is_read_only();
         match error {
+            // The one kind of region error that TiKV's clients return at once, with its message.
+            RegionError::ServerIsBusy { reason, .. } if is_read_only => {
+                (out.message, out.raft_entry_too_large) = (reason, Some(errorpb::RaftEntryTooLarge::default()));
+            }
             RegionError::StoreNotMatch { request_store, actual_store } => {
                 out.store_not_match =
                     Some(errorpb::StoreNotMatch { request_store_id: request_store.0, actual_store_id: actual_store.0 });

@@ -53,7 +53,7 @@
 //! | [`region_load`], [`key_sample`] | what a region is asked for, and some of the keys |
 //! | [`low_disks`] | which stores are short of disk space, and what is refused then |
 //! | `safe_point` | [`SafePoint`]: below it data may be missing; it only rises |
-//! | [`marks`] | history numbers and ranges being restored: `instruction`, `table`; `apply/write.rs` enforces them |
+//! | [`marks`] | history numbers, restores and standbys: `instruction`, `standby`, `table`; see `apply/write.rs` |
 //! | `cluster_version` | the cluster version, which gates new kinds of entries |
 //! | [`digest`](digest()) | one number for a replica's bytes |
 //! | [`digests`] | read views at the same log entry on all replicas, for the consistency check |

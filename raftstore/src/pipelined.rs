@@ -3,7 +3,7 @@
 //!
 //! Writes of one term and epoch are committed and applied in the order of their proposals. That leaves two ways in
 //! which an earlier one can fail and a later one succeed: it is refused before it is appended, or its entry is refused
-//! by a restore mark. The leader knows of both by the time it appends the later one, and asks here.
+//! by a region's marks. The leader knows of both by the time it appends the later one, and asks here.
 
 use crate::RegionError;
 
@@ -13,7 +13,7 @@ pub trait Pipelined: Send {
     /// False if a write that it rests on has failed or is in doubt. Asked right before it is appended.
     fn may_append(&self) -> bool;
 
-    /// Its entry is appended during a restore, and may be refused when it is applied.
+    /// Its entry is appended during a restore or a switchover, and may be refused when it is applied.
     fn is_in_doubt(&self);
 
     /// It is applied on this store.

@@ -1,4 +1,4 @@
-//! Applies a write entry, unless restore marks forbid it, and keeps the marks through splits and merges.
+//! Applies a write entry, unless the region's marks forbid it, and keeps the marks through splits and merges.
 //! The leader checks the marks too, but only apply can order a write against the entry that sets a mark.
 
 use nokv_engine::failpoint::{self, SPLIT_WITHOUT_MARKS};
@@ -6,13 +6,19 @@ use nokv_engine::{KeyRange, WriteBatch, WriteOp, WriteOps};
 use nokv_proto::metapb::Region;
 
 use super::Replica;
-use crate::marks::{Instruction, RegionMarks};
+use crate::marks::{Instruction, RegionMarks, Step};
 use crate::{RegionError, RegionExt, RegionSize, StoreError};
 
 impl Replica {
     /// The operations of a write entry that are to be applied, after executing its instruction if it has one.
     fn admit_write<'a>(&mut self, ops: &'a [u8], batch: &mut WriteBatch) -> Result<&'a [u8], RegionError> {
-        let Some((instruction, rest)) = Instruction::of(ops) else { return self.check_open(ops).map(|()| ops) };
+        let Some((instruction, rest)) = Instruction::of(ops) else {
+            self.marks.standby.check_open()?;
+            return self.check_open(ops).map(|()| ops);
+        };
+        if instruction.step == Step::Fenced {
+            self.check_open(rest)?;
+        }
         if let Some(marks) = instruction.check(&self.marks)? {
             self.set_marks(marks, batch);
         }

@@ -4,7 +4,7 @@
 use bytes::{Buf, BufMut};
 use nokv_engine::{Cf, KeyRange, WriteBatch, WriteOp, WriteOps};
 
-use super::{RegionMarks, get_part, put_part};
+use super::{RegionMarks, StandbyState, get_part, put_part};
 use crate::RegionError;
 
 /// Tag and two lengths of an encoded put.
@@ -23,22 +23,49 @@ pub enum Step {
     Write = 3,
     /// Removes marks with this id or a lower one from the range. Raises the history number.
     Finish = 4,
+    /// Opens the standby mark, for transactions that start above the timestamp.
+    MarkOpen = 5,
+    /// Sets the standby mark to [`StandbyState::Draining`].
+    MarkDraining = 6,
+    /// Sets the standby mark to [`StandbyState::Standby`].
+    MarkStandby = 7,
+    /// The batch is refused unless the standby mark has this epoch.
+    Fenced = 8,
+    /// The same for a part of the initial copy, below whose timestamp reads are refused from then on.
+    Copy = 9,
 }
+
+const STEPS: [Step; 9] = [
+    Step::DeleteRange,
+    Step::Begin,
+    Step::Write,
+    Step::Finish,
+    Step::MarkOpen,
+    Step::MarkDraining,
+    Step::MarkStandby,
+    Step::Fenced,
+    Step::Copy,
+];
 
 /// What an entry does to a region's [`RegionMarks`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Instruction<'a> {
     /// What it does.
     pub step: Step,
-    /// The id of the restore; 0 for a range deletion.
+    /// The id of the restore, or the epoch of the standby mark; 0 for a range deletion.
     pub restore: u64,
-    /// The history number rises at least to this.
+    /// The history number rises at least to this, except when the standby mark is set.
     pub timestamp: u64,
     /// Encoded keys within the region.
     pub range: KeyRange<'a>,
 }
 
 impl<'a> Instruction<'a> {
+    /// A step of the standby mark, which applies to the whole region.
+    pub fn of_standby(step: Step, epoch: u64, timestamp: u64) -> Self {
+        Self { step, restore: epoch, timestamp, range: KeyRange::ALL }
+    }
+
     /// A batch that begins with this instruction.
     pub fn batch(&self) -> WriteBatch {
         let mut value = vec![self.step as u8];
@@ -56,7 +83,7 @@ impl<'a> Instruction<'a> {
         let Ok(WriteOp::Put { cf: Cf::Raft, key: [], mut value }) = WriteOps::new(ops).next()? else { return None };
         let rest = ops.get(PUT_OVERHEAD_BYTES + value.len()..)?;
         let tag = value.try_get_u8().ok()?;
-        let step = [Step::DeleteRange, Step::Begin, Step::Write, Step::Finish].into_iter().find(|s| *s as u8 == tag)?;
+        let step = STEPS.into_iter().find(|s| *s as u8 == tag)?;
         let (restore, timestamp) = (value.try_get_u64_le().ok()?, value.try_get_u64_le().ok()?);
         let range = KeyRange::new(get_part(&mut value)?, get_part(&mut value)?);
         value.is_empty().then_some((Self { step, restore, timestamp, range }, rest))
@@ -70,8 +97,22 @@ impl<'a> Instruction<'a> {
         let is_superseded =
             self.restore <= marks.finished || marks.within(self.range).any(|it| it.restore > self.restore);
         let refuse = |reason: &str| Err(RegionError::ServerIsBusy { reason: reason.to_owned(), backoff_ms: 200 });
+        if matches!(self.step, Step::DeleteRange | Step::Begin | Step::Write) {
+            marks.standby.check_open()?;
+        }
         let mut next = marks.clone();
         match self.step {
+            Step::MarkOpen => return self.mark(marks, StandbyState::Open),
+            Step::MarkDraining => return self.mark(marks, StandbyState::Draining),
+            Step::MarkStandby => return self.mark(marks, StandbyState::Standby),
+            Step::Fenced | Step::Copy => {
+                marks.standby.check_epoch(self.restore)?;
+                next.history = marks.history.max(self.timestamp);
+                if self.step == Step::Copy {
+                    next.standby.copied_at = marks.standby.copied_at.max(self.timestamp);
+                }
+                return Ok((next != *marks).then_some(next));
+            }
             Step::DeleteRange => marks.check_open(self.range)?,
             Step::Begin | Step::Write if marks.covers(self.restore, self.range) => return Ok(None),
             Step::Write => return refuse("the key range is not marked for this restore"),
@@ -90,6 +131,11 @@ impl<'a> Instruction<'a> {
         next.history = marks.history.saturating_add(1).max(self.timestamp);
         Ok(Some(next))
     }
+
+    fn mark(&self, marks: &RegionMarks, state: StandbyState) -> Result<Option<RegionMarks>, RegionError> {
+        let standby = marks.standby.set(state, self.restore, self.timestamp)?;
+        Ok((standby != marks.standby).then(|| RegionMarks { standby, ..marks.clone() }))
+    }
 }
 
 #[cfg(test)]
@@ -107,6 +153,22 @@ mod tests {
         batch.append(&ops);
         assert_eq!(Instruction::of(batch.as_slice()), Some((instruction(Step::Write, 7), ops.as_slice())));
         assert_eq!(Instruction::of(ops.as_slice()), None);
+    }
+
+    #[test]
+    fn a_standby_mark_refuses_lower_epochs_also_after_it_is_lifted() {
+        let run = |marks: &RegionMarks, step, epoch| Instruction::of_standby(step, epoch, 50).check(marks);
+        let closed = run(&RegionMarks::default(), Step::MarkStandby, 2).unwrap().unwrap();
+        assert_eq!((run(&closed, Step::MarkStandby, 2), closed.history), (Ok(None), 0));
+        for (step, epoch) in [(Step::MarkOpen, 2), (Step::Fenced, 1), (Step::Copy, 3), (Step::Begin, 9)] {
+            assert!(run(&closed, step, epoch).is_err(), "{step:?} at {epoch}");
+        }
+        assert!(run(&closed, Step::DeleteRange, 0).is_err());
+        let copied = run(&closed, Step::Copy, 2).unwrap().unwrap();
+        assert_eq!((copied.history, copied.standby.copied_at, run(&copied, Step::Copy, 2)), (50, 50, Ok(None)));
+        let open = run(&copied, Step::MarkOpen, 3).unwrap().unwrap();
+        assert_eq!((open.standby.opened_at, open.standby.copied_at), (50, 50));
+        assert!(run(&open, Step::MarkStandby, 2).is_err() && run(&open, Step::Fenced, 2).is_err());
     }
 
     #[test]

@@ -1,12 +1,14 @@
-//! What a region records about changes that leave no versions: its history number, and the ranges being restored.
+//! What a region records about changes that leave no versions: its history number, the ranges being restored, and its
+//! standby mark.
 //!
-//! Both are in raft record `15`, written in the batch of the entry that changes them. That write takes the applied
+//! All are in raft record `15`, written in the batch of the entry that changes them. That write takes the applied
 //! index to disk with it, so a replay after a crash never applies such an entry twice. Splits copy the record, merges
 //! combine two, and snapshots carry it in their head.
 //!
-//! `instruction.rs` has the log entries that change it, and `table.rs` its copy in memory.
+//! `instruction.rs` has the entries that change it, `standby.rs` the standby mark, `table.rs` its copy in memory.
 
 mod instruction;
+mod standby;
 mod table;
 
 use bytes::{Buf, BufMut, Bytes};
@@ -14,10 +16,13 @@ use nokv_engine::{Cf, KeyRange, ReadView, WriteBatch, raft_keys};
 use nokv_transport::RegionId;
 
 pub use self::instruction::{Instruction, Step};
+pub use self::standby::{StandbyMark, StandbyState};
 pub(crate) use self::table::MarksTable;
 use crate::{RegionError, StoreError};
 
 const FORMAT: u8 = 1;
+/// The same with a standby mark after the format byte.
+const FORMAT_WITH_STANDBY: u8 = 2;
 
 /// A range of encoded keys that is being restored. Clients and garbage collection must stay out of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +35,7 @@ pub struct RestoreMark {
     pub end: Bytes,
 }
 
-/// The history number and restore marks of a region.
+/// The history number, restore marks and standby mark of a region.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RegionMarks {
     /// Rises with every range deletion and restore. For any one key it never falls.
@@ -39,6 +44,8 @@ pub struct RegionMarks {
     pub finished: u64,
     /// In key order, without overlap. After a split they may extend beyond the region, where they mean nothing.
     pub restoring: Vec<RestoreMark>,
+    /// Its part in replication between clusters.
+    pub standby: StandbyMark,
 }
 
 impl RestoreMark {
@@ -104,12 +111,17 @@ impl RegionMarks {
             history: one.history.max(other.history),
             finished: one.finished.max(other.finished),
             restoring: joined(one.within(of_one).chain(other.within(of_other))),
+            standby: one.standby.merged(other.standby),
         }
     }
 
     /// The stored form.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![FORMAT];
+        if self.standby != StandbyMark::default() {
+            out = vec![FORMAT_WITH_STANDBY];
+            self.standby.encode(&mut out);
+        }
         out.put_u64_le(self.history);
         out.put_u64_le(self.finished);
         for mark in &self.restoring {
@@ -122,9 +134,11 @@ impl RegionMarks {
 
     /// Reads the stored form; `None` if it is corrupt or of a later release.
     pub fn decode(mut bytes: &[u8]) -> Option<Self> {
-        if bytes.try_get_u8().ok()? != FORMAT {
-            return None;
-        }
+        let standby = match bytes.try_get_u8().ok()? {
+            FORMAT => StandbyMark::default(),
+            FORMAT_WITH_STANDBY => StandbyMark::decode(&mut bytes).filter(|mark| mark.epoch != 0)?,
+            _ => return None,
+        };
         let (history, finished) = (bytes.try_get_u64_le().ok()?, bytes.try_get_u64_le().ok()?);
         let mut restoring = Vec::new();
         while !bytes.is_empty() {
@@ -136,7 +150,7 @@ impl RegionMarks {
                 end: Bytes::copy_from_slice(end),
             });
         }
-        Some(Self { history, finished, restoring })
+        Some(Self { history, finished, restoring, standby })
     }
 
     pub(crate) fn put(&self, region: RegionId, batch: &mut WriteBatch) {
@@ -203,10 +217,26 @@ mod tests {
     }
 
     #[test]
+    fn a_merge_keeps_the_standby_mark_of_the_higher_epoch() {
+        let marks = |epoch, state, opened_at, copied_at| RegionMarks {
+            standby: StandbyMark { epoch, state, opened_at, copied_at },
+            ..RegionMarks::default()
+        };
+        let (closed, opened) = (marks(2, StandbyState::Standby, 0, 30), marks(3, StandbyState::Open, 50, 0));
+        for (one, other) in [(&closed, &opened), (&opened, &closed)] {
+            let merged = RegionMarks::merged((one, range("", "m")), (other, range("m", "")));
+            assert_eq!(merged, marks(3, StandbyState::Open, 50, 30));
+        }
+        let number = |number: u64| number.to_le_bytes().to_vec();
+        assert_eq!(closed.encode(), [vec![2, 2], number(2), number(0), number(30), vec![0; 16]].concat());
+        assert_eq!(RegionMarks::decode(&closed.encode()), Some(closed));
+    }
+
+    #[test]
     fn a_merge_drops_marks_that_a_region_inherited_beyond_its_range() {
         let mut left = RegionMarks { history: 3, ..RegionMarks::default() };
         left.set(KeyRange::ALL, Some(7));
-        let right = RegionMarks { history: 9, finished: 7, restoring: Vec::new() };
+        let right = RegionMarks { history: 9, finished: 7, ..RegionMarks::default() };
         let merged = RegionMarks::merged((&right, range("m", "")), (&left, range("", "m")));
         assert_eq!((merged.history, merged.finished), (9, 7));
         assert!(merged.covers(7, range("", "m")) && merged.check_open(range("m", "")).is_ok());

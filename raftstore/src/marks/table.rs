@@ -9,7 +9,7 @@ use nokv_engine::{Engine, KeyRange, ReadView, WriteBatch};
 use nokv_transport::RegionId;
 use parking_lot::RwLock;
 
-use super::{RegionMarks, intersection};
+use super::{RegionMarks, StandbyMark, intersection};
 use crate::{Raftstore, RegionError, RegionExt as _, RegionView, StoreError};
 
 /// The marks of all regions that have any. It is ahead of the engine by at most the batch being written.
@@ -21,6 +21,8 @@ struct Shared {
     regions: RwLock<BTreeMap<RegionId, Arc<RegionMarks>>>,
     /// Set before the first restore mark is written, and never cleared. Until then requests look nothing up.
     has_seen_restore: AtomicBool,
+    /// The same for standby marks.
+    has_seen_standby: AtomicBool,
 }
 
 impl MarksTable {
@@ -30,6 +32,18 @@ impl MarksTable {
 
     pub(crate) fn has_seen_restore(&self) -> bool {
         self.0.has_seen_restore.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn has_seen_standby(&self) -> bool {
+        self.0.has_seen_standby.load(Ordering::SeqCst)
+    }
+
+    /// `None` if the region has no marks, or is not here any more.
+    pub(crate) fn standby(&self, region: RegionId) -> Option<StandbyMark> {
+        if !self.has_seen_standby() {
+            return Some(StandbyMark::default());
+        }
+        self.0.regions.read().get(&region).map(|marks| marks.standby)
     }
 
     /// Reads a region's record at the start.
@@ -42,6 +56,9 @@ impl MarksTable {
     pub(crate) fn set(&self, region: RegionId, marks: RegionMarks, batch: &mut WriteBatch) {
         if !marks.restoring.is_empty() {
             self.0.has_seen_restore.store(true, Ordering::SeqCst);
+        }
+        if marks.standby.epoch != 0 {
+            self.0.has_seen_standby.store(true, Ordering::SeqCst);
         }
         let mut regions = self.0.regions.write();
         if marks != RegionMarks::default() || regions.contains_key(&region) {
@@ -61,6 +78,21 @@ impl<E: Engine> Raftstore<E> {
     pub fn restore_marks(&self, region: RegionId) -> Option<Arc<RegionMarks>> {
         let table = self.delegates().marks();
         table.has_seen_restore().then(|| table.get(region))
+    }
+
+    /// The latest standby mark of a region. Only apply orders a write against a change of it.
+    pub fn standby_mark(&self, region: RegionId) -> StandbyMark {
+        self.delegates().marks().standby(region).unwrap_or_default()
+    }
+
+    /// The standby mark of a view's region, as of the view or later.
+    ///
+    /// # Errors
+    /// As [`RegionView::marks`].
+    pub fn standby_mark_of(&self, view: &RegionView<E::View>) -> Result<StandbyMark, RegionError> {
+        // The region may have been merged into another one since.
+        let latest = self.delegates().marks().standby(view.region.region_id());
+        latest.map_or_else(|| view.marks().map(|marks| marks.standby), Ok)
     }
 }
 

@@ -95,7 +95,7 @@ impl Peer {
     fn propose_entry(&mut self, data: Vec<u8>, waiters: Vec<Waiter>) {
         self.deferred.batch_size = waiters.len();
         let last_before = self.raw.raft.raft_log.last_index();
-        if self.may_be_restoring() {
+        if self.may_be_marked() {
             waiters.iter().flat_map(|waiter| &waiter.pipelined).for_each(|write| write.is_in_doubt());
         }
         let is_instructed = begins_instructed_write(&data);
@@ -113,11 +113,12 @@ impl Peer {
         }
     }
 
-    /// Whether the region may have restore marks when the next entry is applied. For a write that was decided on a
-    /// view: the entries of earlier terms were applied by then.
-    fn may_be_restoring(&self) -> bool {
+    /// Whether the region may have marks that refuse the next entry when it is applied. For a write that was decided on
+    /// a view: the entries of earlier terms were applied by then.
+    fn may_be_marked(&self) -> bool {
         self.proposals.instructed_index > self.apply.index()
             || self.marks.has_seen_restore() && !self.marks.get(self.region_id()).restoring.is_empty()
+            || self.marks.standby(self.region_id()).is_some_and(|mark| !mark.is_open())
     }
 
     /// Proposes an entry, unless a replica may run a release that would stop at it. Every entry is proposed here.

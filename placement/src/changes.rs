@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use nokv_engine::WriteBatch;
 use nokv_proto::metapb::{Store, StoreState};
 use nokv_proto::nokvpb::restore_job::Phase;
-use nokv_proto::nokvpb::{BackupSchedule, Event};
+use nokv_proto::nokvpb::{BackupSchedule, Event, ReplicationRecord, replication_record};
 use nokv_proto::version::{Feature, Version};
 use nokv_raftstore::StoreId;
 
@@ -32,6 +32,8 @@ pub struct Changes {
     schedule: Option<BackupSchedule>,
     restore: (u64, Phase),
     recovery: (u64, bool),
+    /// Role, phase and mode.
+    replication: (i32, i32, i32),
     operators: u64,
 }
 
@@ -110,6 +112,11 @@ impl Changes {
             }));
         }
         self.compare_restore(state);
+        let record = state.replication();
+        let now = (record.role, record.phase, record.mode);
+        if std::mem::replace(&mut self.replication, now) != now {
+            self.pending.push(replication_event(record));
+        }
     }
 
     fn compare_recovery(&mut self, state: &State) {
@@ -139,6 +146,20 @@ impl Changes {
             _ => {}
         }
     }
+}
+
+fn replication_event(record: &ReplicationRecord) -> Event {
+    let words = |name: &str| name.to_lowercase().replace('_', "-");
+    let (peer, phase) = (record.peer_cluster_id, words(record.phase().as_str_name()));
+    let message = match record.role() {
+        replication_record::Role::None => format!("replication with cluster {peer} ended"),
+        replication_record::Role::Standby => format!("standby of cluster {peer}: {phase}"),
+        replication_record::Role::Primary => {
+            format!("primary of cluster {peer}: {phase}, {}", words(record.mode().as_str_name()))
+        }
+    };
+    let is_warning = record.forced && record.phase() == replication_record::Phase::Promoting;
+    Event { is_warning, ..EventKind::Replication.event(message) }
 }
 
 fn about(store_id: u64, kind: EventKind, what: String) -> Event {

@@ -5,7 +5,9 @@ import { changed, fill, h } from "../dom.js";
 import { dateTime, sentence } from "../format.js";
 import { badge, button, choices, empty, message, muted, regionLink, storeLink, table } from "../widgets.js";
 
-const KINDS = ["store", "placement", "operator", "setting", "backup", "restore", "recovery", "upgrade", "consistency"];
+const KINDS = [
+  "store", "placement", "operator", "setting", "backup", "restore", "recovery", "upgrade", "consistency", "replication",
+];
 
 /** @param {Record<string, string>} parameters @returns {Page} */
 export function events({ kind, before }) {

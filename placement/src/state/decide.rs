@@ -52,7 +52,7 @@ impl State {
     }
 
     /// A bound never falls, whoever asks.
-    fn raise_timestamp_bound(&mut self, bound_ms: u64, batch: &mut WriteBatch) -> Reply {
+    pub(super) fn raise_timestamp_bound(&mut self, bound_ms: u64, batch: &mut WriteBatch) -> Reply {
         if bound_ms > self.timestamp_bound_ms {
             self.timestamp_bound_ms = bound_ms;
             Records(batch).timestamp_bound(bound_ms);

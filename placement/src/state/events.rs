@@ -40,12 +40,24 @@ pub enum EventKind {
     Upgrade,
     /// Replicas differ.
     Consistency,
+    /// The cluster's role in replication, or its mode, changes.
+    Replication,
 }
 
 impl EventKind {
     /// The names of all kinds, in the order of the variants.
-    pub const NAMES: [&str; 9] =
-        ["store", "placement", "operator", "setting", "backup", "restore", "recovery", "upgrade", "consistency"];
+    pub const NAMES: [&str; 10] = [
+        "store",
+        "placement",
+        "operator",
+        "setting",
+        "backup",
+        "restore",
+        "recovery",
+        "upgrade",
+        "consistency",
+        "replication",
+    ];
 
     /// Its name in events.
     pub fn name(self) -> &'static str {

@@ -86,6 +86,7 @@ impl State {
             Kind::Keyspace => self.keyspaces.insert(KeyspaceMeta::decode(value).ok()?),
             Kind::Recovery => self.recovery = Message::decode(value).ok()?,
             Kind::Restore => self.restore = Message::decode(value).ok()?,
+            Kind::Replication => self.replication = Message::decode(value).ok()?,
             Kind::Event => self.events.push(Event::decode(value).ok().filter(|it| number(rest) == Some(it.sequence))?),
             Kind::SettingChange => insert(&mut self.setting_changes, rest, Event::decode(value).ok()?)?,
             Kind::Access => {

@@ -14,6 +14,7 @@
 //!   `drain.rs` (a store leaves), `ids.rs`, `map.rs` (the regions), `safe_points.rs`, `snapshots.rs`, `values.rs`,
 //!   `keyspaces.rs`, with `keyspace_bounds.rs`: where the regions of a keyspace begin and end.
 //! * `restore.rs`: the unfinished or last restore. `recovery.rs`: the same for recovery from a lost majority.
+//! * `replication.rs`: this cluster's part in replication to a standby.
 //! * `records.rs`: every key and value in bytes. `load.rs`: a state from its records, and records from a state.
 //! * `access.rs`: users, roles and tokens. `settings.rs`: settings that administrators may change.
 //! * `change_setting.rs`: changing one by its name (`setting_names.rs`) and a text (`setting_values.rs`).
@@ -40,6 +41,7 @@ mod map;
 mod records;
 mod recovery;
 mod refusal;
+mod replication;
 mod restore;
 mod safe_points;
 mod setting_names;
@@ -56,7 +58,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use nokv_proto::accesspb::AccessTable;
 use nokv_proto::metapb::StoreState;
-use nokv_proto::nokvpb::{Event, RestoreJob};
+use nokv_proto::nokvpb::{Event, ReplicationRecord, RestoreJob};
 use nokv_raftstore::StoreId;
 
 pub use change_setting::{DEFAULT_VALUE, InvalidSetting};
@@ -69,6 +71,7 @@ pub use load::LoadError;
 pub use records::{AccessRecord, ClusterRecord, HolderRecord, RECORD_CF, SnapshotRecord, StoreRecord};
 pub use recovery::RecoveryChange;
 pub use refusal::Refusal;
+pub use replication::{ReplicationRefusal, replication_lag_ms};
 pub use restore::RestoreChange;
 pub use safe_points::{ServiceSafePoint, seconds_left};
 pub use settings::Settings;
@@ -99,6 +102,7 @@ pub struct State {
     keyspaces: Keyspaces,
     recovery: nokv_proto::nokvpb::FenceRecord,
     restore: RestoreJob,
+    replication: ReplicationRecord,
     access: Arc<AccessTable>,
     backup_schedule: Option<nokv_proto::nokvpb::BackupSchedule>,
     revision: u64,

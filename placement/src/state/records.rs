@@ -20,6 +20,7 @@
 //!   12                    the last restore      nokvpb.RestoreJob
 //!   13 · sequence u64be   an event              nokvpb.Event
 //!   14 · name             a setting's last change                    nokvpb.Event
+//!   15                    replication           nokvpb.ReplicationRecord
 //! ```
 //!
 //! The first byte is kind and format: another format of one kind takes another byte. Records are protobuf.
@@ -29,7 +30,7 @@ use nokv_engine::{Cf, WriteBatch};
 use nokv_proto::accesspb::{Role, Token, User};
 use nokv_proto::keyspacepb::KeyspaceMeta;
 use nokv_proto::metapb::{Region, Store, StoreState};
-use nokv_proto::nokvpb::{Event, FenceRecord, RestoreJob};
+use nokv_proto::nokvpb::{Event, FenceRecord, ReplicationRecord, RestoreJob};
 use nokv_proto::version::Feature;
 use nokv_raftstore::{RegionId, StoreId};
 use prost::Message;
@@ -63,6 +64,7 @@ pub(super) enum Kind {
     Restore = 0x12,
     Event = 0x13,
     SettingChange = 0x14,
+    Replication = 0x15,
 }
 
 impl Kind {
@@ -88,6 +90,7 @@ impl Kind {
             Kind::Recovery => Feature::Recovery,
             Kind::Restore => Feature::Restore,
             Kind::Event | Kind::SettingChange => Feature::Events,
+            Kind::Replication => Feature::Standby,
         }
     }
 
@@ -113,6 +116,7 @@ impl Kind {
             Kind::Restore,
             Kind::Event,
             Kind::SettingChange,
+            Kind::Replication,
         ];
         ALL.iter().copied().find(|kind| *kind as u8 == byte)
     }
@@ -267,6 +271,10 @@ impl Records<'_> {
         self.put(Kind::Restore, &[], &job.encode_to_vec());
     }
 
+    pub(super) fn replication(&mut self, record: &ReplicationRecord) {
+        self.put(Kind::Replication, &[], &record.encode_to_vec());
+    }
+
     pub(super) fn recovery(&mut self, record: &FenceRecord) {
         self.put(Kind::Recovery, &[], &record.encode_to_vec());
     }
@@ -350,6 +358,9 @@ impl State {
         }
         if self.restore.id != 0 {
             records.restore(&self.restore);
+        }
+        if self.replication.revision != 0 {
+            records.replication(&self.replication);
         }
         self.events().for_each(|event| records.event(event.sequence, Some(event)));
         self.setting_changes.iter().for_each(|(name, event)| records.setting_change(name, event));

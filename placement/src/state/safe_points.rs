@@ -28,6 +28,7 @@ impl State {
     /// The lowest timestamp still held at `now_ms`; `None` = there are no holders.
     pub fn held_at(&self, now_ms: u64) -> Option<u64> {
         let holders = self.holders.values().filter(|holder| holder.until_ms > now_ms).map(|holder| holder.safe_point);
+        let holders = holders.chain(self.replication_hold(now_ms));
         holders.chain(self.snapshots.values().map(|snapshot| snapshot.timestamp)).min()
     }
 
@@ -82,7 +83,12 @@ impl State {
             safe_point: snapshot.timestamp,
         });
         let nobody = ServiceSafePoint { holder: NOBODY.to_owned(), ttl_s: i64::MAX, safe_point: self.safe_point };
-        services.chain(snapshots).min_by_key(|holder| holder.safe_point).unwrap_or(nobody)
+        let standby = self.replication_hold(now_ms).map(|safe_point| ServiceSafePoint {
+            holder: "standby cluster".to_owned(),
+            ttl_s: i64::MAX,
+            safe_point,
+        });
+        services.chain(snapshots).chain(standby).min_by_key(|holder| holder.safe_point).unwrap_or(nobody)
     }
 
     fn expire(&mut self, now_ms: u64, batch: &mut WriteBatch) {

@@ -25,6 +25,7 @@
 //! * `secure_listener.rs`: HTTP ports behind TLS.
 //! * `response_memory/`: how much of it the responses may take, until their clients have them.
 //! * `placement/`: the map and the clock, hosted: their region and services; `pd_client/`: a store's own side of it.
+//! * `standby/`: replication to a standby cluster: the steps of a store, and the services.
 //! * `statistics/`: rates, latencies and hot keys; the limit on writes per key.
 //! * `slow_log/`: slow requests, and what they waited for; `oldest_lock.rs`: the oldest lock of a store.
 //! * `stall_watch.rs`: whether the raft loops run, or wait for the disk.
@@ -65,6 +66,7 @@ pub mod secure_listener;
 pub mod service;
 pub mod slow_log;
 pub mod stall_watch;
+pub mod standby;
 pub mod statistics;
 pub mod store_settings;
 pub mod tso;

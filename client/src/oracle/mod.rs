@@ -21,6 +21,8 @@ pub trait TimestampOracle: Send + Sync + 'static {
     ///
     /// They are greater than every timestamp that any client received before this call. Makes one attempt: the client
     /// retries until the operation's deadline.
+    ///
+    /// A standby cluster, where nobody writes, returns its resolved timestamp instead, which may repeat.
     fn timestamps(&self, count: u32) -> BoxFuture<'_, Result<Timestamp, OracleError>>;
 
     /// Why the latest try failed, for an oracle that retries by itself; `None` after a success. The client reports it

@@ -140,7 +140,7 @@ impl StreamWay {
 
     async fn ask(&self, open: &mut TsoStream, count: u32) -> std::result::Result<TsoResponse, OracleError> {
         // Whichever cluster it is: the URL is all that is known of it.
-        let asked = timeout(self.target.request_timeout, open.ask(0, count)).await;
+        let asked = timeout(self.target.request_timeout, open.ask(0, count, false)).await;
         let asked = asked.map_err(|_| self.target.unavailable("request timed out"))?;
         asked.map_err(|status| self.target.unavailable(failure(&status)))
     }

@@ -22,6 +22,11 @@ const WAITERS_MAX: usize = 10_000;
 pub(crate) trait Way: Clone + Send + 'static {
     /// Reserves `count` timestamps that follow one another, and returns the first. One try, within its own time.
     fn reserve(&mut self, count: u32) -> impl Future<Output = Result<Timestamp, OracleError>> + Send;
+
+    /// True if the last answer came from a standby: it stands for the whole batch, and may equal the one before.
+    fn has_repeated(&self) -> bool {
+        false
+    }
 }
 
 /// The callers of one oracle.
@@ -106,8 +111,14 @@ impl<W: Way> Worker<W> {
                 count += waiter.count;
                 waiters.push(waiter);
             }
-            let answer = self.way.reserve(count).await.and_then(|first| self.check(first, count));
-            hand_out(&mut waiters, answer);
+            let answer = self.way.reserve(count).await;
+            let is_repeated = self.way.has_repeated();
+            let answer = answer.and_then(|first| match is_repeated {
+                true if first == self.last => Ok(first),
+                true => self.check(first, 1),
+                false => self.check(first, count),
+            });
+            hand_out(&mut waiters, answer, is_repeated);
         }
     }
 
@@ -120,11 +131,13 @@ impl<W: Way> Worker<W> {
     }
 }
 
-fn hand_out(waiters: &mut Vec<Waiter>, answer: Result<Timestamp, OracleError>) {
+fn hand_out(waiters: &mut Vec<Waiter>, answer: Result<Timestamp, OracleError>, is_repeated: bool) {
     let mut next = answer;
     for waiter in waiters.drain(..) {
         let mine = next.clone();
-        next = next.map(|first| Timestamp(first.0 + u64::from(waiter.count)));
+        if !is_repeated {
+            next = next.map(|first| Timestamp(first.0 + u64::from(waiter.count)));
+        }
         // Who no longer waits has given up; its timestamps are lost, which is what timestamps are for.
         let _ = waiter.answer.send(mine);
     }

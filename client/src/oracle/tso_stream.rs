@@ -35,9 +35,14 @@ impl TsoStream {
     ///
     /// # Errors
     /// The stream has ended, or ends with the server's reason.
-    pub(crate) async fn ask(&mut self, cluster_id: u64, count: u32) -> Result<TsoResponse, Status> {
+    pub(crate) async fn ask(
+        &mut self,
+        cluster_id: u64,
+        count: u32,
+        accepts_repeat: bool,
+    ) -> Result<TsoResponse, Status> {
         let header = Some(RequestHeader { cluster_id, ..Default::default() });
-        let request = TsoRequest { header, count, ..Default::default() };
+        let request = TsoRequest { header, count, accepts_repeat, ..Default::default() };
         self.requests.send(request).await.map_err(|_| Status::unavailable("the stream has ended"))?;
         self.answers.message().await?.ok_or_else(|| Status::unavailable("the server closed the stream"))
     }
@@ -55,6 +60,7 @@ pub(crate) fn first_of(answer: &TsoResponse, count: u32) -> Result<Timestamp, Or
     let last = answer.timestamp.as_ref().ok_or_else(broken)?;
     let (physical, logical) = (u64::try_from(last.physical), u64::try_from(last.logical));
     let (Ok(physical), Ok(logical)) = (physical, logical) else { return Err(broken()) };
+    let count = if answer.repeated { 1 } else { count };
     let first = (physical << Timestamp::LOGICAL_BITS).saturating_add(logical).checked_sub(u64::from(count) - 1);
     first.map(Timestamp).ok_or_else(broken)
 }

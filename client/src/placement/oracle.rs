@@ -34,11 +34,17 @@ pub struct PlacementOracle {
 impl PlacementOracle {
     /// An oracle over the leader that `link` finds.
     pub fn new(link: PlacementLink) -> Self {
-        let last_failure = Arc::default();
-        Self {
-            queue: OracleQueue::new(LeaderWay { link, open: None, last_failure: Arc::clone(&last_failure) }),
-            last_failure,
-        }
+        Self::over(link, true)
+    }
+
+    /// The same, but its timestamps never repeat. A standby has a limited number of those while replication is stalled.
+    pub fn distinct(link: PlacementLink) -> Self {
+        Self::over(link, false)
+    }
+
+    fn over(link: PlacementLink, accepts_repeat: bool) -> Self {
+        let way = LeaderWay { link, open: None, last_failure: Arc::default(), accepts_repeat, has_repeated: false };
+        Self { last_failure: way.last_failure.clone(), queue: OracleQueue::new(way) }
     }
 }
 
@@ -58,11 +64,13 @@ struct LeaderWay {
     link: PlacementLink,
     open: Option<(PlacementLeader, TsoStream)>,
     last_failure: Arc<Mutex<Option<OracleError>>>,
+    accepts_repeat: bool,
+    has_repeated: bool,
 }
 
 impl Clone for LeaderWay {
     fn clone(&self) -> Self {
-        LeaderWay { link: self.link.clone(), open: None, last_failure: self.last_failure.clone() }
+        LeaderWay { link: self.link.clone(), open: None, last_failure: self.last_failure.clone(), ..*self }
     }
 }
 
@@ -87,6 +95,10 @@ impl Way for LeaderWay {
             sleep(PAUSE).await;
         }
     }
+
+    fn has_repeated(&self) -> bool {
+        self.has_repeated
+    }
 }
 
 impl LeaderWay {
@@ -108,10 +120,11 @@ impl LeaderWay {
                 }
             }
         };
-        let asked = timeout(ANSWER_MAX, self.link.unless_replaced(&leader, stream.ask(leader.cluster_id, count))).await;
+        let asked = stream.ask(leader.cluster_id, count, self.accepts_repeat);
+        let asked = timeout(ANSWER_MAX, self.link.unless_replaced(&leader, asked)).await;
         match asked.map_err(late).and_then(|answer| answer) {
             Ok(answer) => {
-                self.open = Some((leader, stream));
+                (self.open, self.has_repeated) = (Some((leader, stream)), answer.repeated);
                 Ok(first_of(&answer, count))
             }
             Err(status) => {

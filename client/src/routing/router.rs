@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use nokv_percolator::{ShownKey, Timestamp};
-use nokv_proto::errors::{ErrorCode, tag};
+use nokv_proto::errors::{ErrorCode, code_of, tag};
 use nokv_proto::{errorpb, kvrpcpb, metapb};
 use parking_lot::Mutex;
 
@@ -240,6 +240,9 @@ impl Router {
         } else if error.region_not_found.is_some() || error.region_not_initialized.is_some() {
             peer_failed(PeerFailure::Unknown);
             again(Wait::Leader, true)
+        } else if code_of(&error.message) == Some(ErrorCode::ReadOnly) {
+            let error = Error::Refused { address: route.address.to_string(), reason: error.message };
+            Verdict::Final { error, may_have_run: false }
         } else if let Some(large) = error.raft_entry_too_large {
             let input = InvalidInput::WriteTooLarge { region: route.region.id, entry_bytes: large.entry_size };
             Verdict::Final { error: input.into(), may_have_run: false }

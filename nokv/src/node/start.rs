@@ -254,6 +254,8 @@ impl Startup {
         let host = placement.clone().zip(permissions.client.clone());
         let restores = RestoreService::new(executor.clone(), self.backup.locations.clone(), host, log.clone());
         let grpc = grpc.with_services(restores.routes());
+        let standby = placement.clone().map(|it| nokv_server::standby::routes(executor.clone(), it, handshake.clone()));
+        let grpc = standby.into_iter().fold(grpc, GrpcServer::with_services);
         let statistics = Collector::new(executor.clone(), calls.clone());
         let grpc = grpc.with_services(statistics.routes());
         let sources = Sources::new(options, self.link.clone(), &disk.book, &leaders, &permissions.access);

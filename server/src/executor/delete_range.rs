@@ -53,6 +53,7 @@ impl<E: Engine> Executor<E> {
         self.admit(context, first)?;
         let (proposal, (lower, upper)) = {
             let view = self.view(context, first).await?;
+            self.check_writable(context)?;
             if let RangeKind::Raw(space) = range.kind {
                 space.check(&view.region)?;
             }

@@ -44,7 +44,7 @@ impl<E: Engine> Executor<E> {
                     Ok(()) => {
                         done.insert((region, version));
                     }
-                    Err(ExecuteError::Region(error)) => refused = Some(error),
+                    Err(ExecuteError::Region(error)) if !error.is_read_only() => refused = Some(error),
                     Err(error) => return Err(error),
                 }
             }

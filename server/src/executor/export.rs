@@ -18,7 +18,7 @@ impl<E: Engine> Executor<E> {
         (lower, upper): (Bytes, Bytes),
         version: Timestamp,
     ) -> Result<(RegionView<E::View>, Bytes), ExecuteError> {
-        if let Err(error) = self.check_given_out(version).await {
+        if let Err(error) = self.before_read(context, &ReadPoint::snapshot(version)).await? {
             return Err(RegionError::ServerIsBusy { reason: error.to_string(), backoff_ms: 100 }.into());
         }
         // A range deletion below `version` may not be applied yet. The backup would keep its keys, and a restore would
@@ -31,6 +31,8 @@ impl<E: Engine> Executor<E> {
         let view = self.view_to_scan(context, &scan).await?;
         let (lower, upper) = clip(&scan.lower, &scan.upper, &view.region);
         view.check_open(KeyRange::new(&lower, &upper))?;
+        // Of the answer only the region's error counts: the caller looks at the safe point.
+        let _ = self.check_view(&view, version)?;
         Ok((view, upper))
     }
 }

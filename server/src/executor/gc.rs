@@ -8,6 +8,7 @@ use nokv_percolator::{GcCommand, GcPosition, Outcome, Timestamp};
 use nokv_raftstore::{Proposal, RegionExt as _, RequestContext};
 use nokv_transport::RegionId;
 
+use super::standby::pass_mark;
 use super::{ExecuteError, Executor};
 
 /// Where the collection of a region stands, and how much a turn may do.
@@ -70,7 +71,7 @@ impl<E: Engine> Executor<E> {
             let bytes = batch.encoded_bytes();
             let held = Box::new(self.charge(bytes)?);
             let proposal = Proposal { region_id: turn.region, term: view.term, epoch: view.epoch(), batch, held };
-            ((reply, bytes), proposal)
+            ((reply, bytes), pass_mark(&self.raftstore.standby_mark_of(&view)?, proposal))
         };
         let (reply, bytes) = outcome;
         if bytes > 0 {
@@ -79,7 +80,11 @@ impl<E: Engine> Executor<E> {
                 self.raise_safe_point(&context, turn.safe_point).await?;
                 turn.is_safe_point_logged = true;
             }
-            self.replicate(proposal).await?;
+            let applied = {
+                let _after_steps = self.standby.collection.write();
+                self.propose(proposal, None)
+            };
+            applied.await?;
         }
         let is_done = reply.next.is_none();
         turn.position = reply.next.unwrap_or_default();

@@ -81,6 +81,10 @@ impl WriteCommand for LimitedLock<'_> {
         WriteCommand::keys(self.command)
     }
 
+    fn locks_for(&self) -> Option<Timestamp> {
+        Some(self.command.start_ts)
+    }
+
     fn refuse_own(&self, lock: LockInfo) -> Option<Self::Reply> {
         self.command.refuse_own(lock).map(|reply| Some((reply.map_err(LockRefusal::from), self.command.for_update_ts)))
     }

@@ -35,6 +35,7 @@
 //! | `gc.rs` | a region's garbage, a turn at a time |
 //! | `delete_range.rs`, `destroy_range.rs` | whole ranges at once: of one region, of all that are here |
 //! | `marks.rs` | writes that raise the history number, and the steps of a restore |
+//! | `standby.rs`, `standby_steps.rs` | what a standby refuses, and where it reads; the steps of a replicator |
 //! | `raw.rs`, `raw_batch.rs`, `raw_cas.rs` | raw keys: one or a range, many at once, compare-and-swap |
 //! | `raw_checksum.rs` | a number for a range of them |
 //! | `raw_space.rs` | where they are kept, by the API's version |
@@ -46,7 +47,7 @@
 //! | `tests/` | a store in memory: `order`, `bounds`, `latches`, `in_memory_locks`, `gc`, `counted`, |
 //! | | `destroy_range`, `full_disk`, `known_records`, `lock_waits`, `marks`, `raw_endings`, |
 //! | | `safe_point`, `unlocked_reads`, `activity`, `stages`, `long_reads`, `memory_pressure`, |
-//! | | `hot_keys`, `pending_view` |
+//! | | `hot_keys`, `pending_view`, `standby`, `standby_model` |
 //!
 //! What was read or is about to be written is counted at its region (`nokv_raftstore::RegionLoad`), right where it is.
 //!
@@ -90,6 +91,8 @@ mod resolved_ts;
 mod safe_point;
 mod scan_lock;
 mod sequence;
+mod standby;
+mod standby_steps;
 mod steps;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -215,6 +218,7 @@ pub struct Executor<E: Engine> {
     options: ExecutorOptions,
     leaders: Option<Arc<dyn Leaders>>,
     resolved: Arc<ResolvedTimestamps>,
+    standby: Arc<standby::Standby>,
     safe_point_keeper: Option<Arc<dyn SafePointKeeper>>,
     deadlock_detector: Option<Arc<dyn DeadlockDetector>>,
     raw_endings: Arc<RawEndings>,
@@ -240,6 +244,7 @@ impl<E: Engine> Executor<E> {
             options,
             leaders: None,
             resolved: Arc::default(),
+            standby: Arc::default(),
             safe_point_keeper: None,
             deadlock_detector: None,
             raw_endings: Arc::default(),
@@ -305,7 +310,7 @@ impl<E: Engine> Executor<E> {
     }
 
     /// Passes a command's result on, and notifies the node first if this machine has failed.
-    fn checked<T>(&self, result: nokv_percolator::Result<T>) -> Result<T, ExecuteError> {
+    pub(crate) fn checked<T>(&self, result: nokv_percolator::Result<T>) -> Result<T, ExecuteError> {
         result.map_err(|error| {
             // A closed engine is a node that is stopping, not one that has failed.
             if !matches!(error, MvccError::Engine(EngineError::Closed)) {
@@ -336,6 +341,7 @@ impl<E: Engine> Clone for Executor<E> {
             options: self.options,
             leaders: self.leaders.clone(),
             resolved: self.resolved.clone(),
+            standby: self.standby.clone(),
             safe_point_keeper: self.safe_point_keeper.clone(),
             deadlock_detector: self.deadlock_detector.clone(),
             raw_endings: self.raw_endings.clone(),

@@ -53,6 +53,10 @@ impl WriteCommand for Constrained<'_> {
         self.0.bytes()
     }
 
+    fn locks_for(&self) -> Option<Timestamp> {
+        Some(self.0.start_ts)
+    }
+
     fn adds_data(&self) -> bool {
         self.0.adds_data()
     }

@@ -87,6 +87,7 @@ impl<E: Engine> Executor<E> {
                 self.view(context, [key]).await?
             }
         };
+        self.check_raw_readable(&view)?;
         let mut found = self.raw_look_up(&view, space, key)?;
         let bytes = found.as_ref().map_or(0, |(value, _)| value.len());
         answer.add(1, bytes)?;
@@ -165,12 +166,14 @@ impl<E: Engine> Executor<E> {
             space.check(region)
         };
         if let Some(view) = self.follower_view(context, Timestamp::ZERO, check).await? {
+            self.check_raw_readable(&view)?;
             return Ok(view);
         }
         self.admit_if(context, check)?;
         let view = self.view(context, []).await?;
         // The region may have been split since it was admitted.
         check(&view.region)?;
+        self.check_raw_readable(&view)?;
         view.check_open(KeyRange::new(&range.lower, &range.upper))?;
         Ok(view)
     }

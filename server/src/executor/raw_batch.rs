@@ -48,6 +48,7 @@ impl<E: Engine> Executor<E> {
                 self.view(context, all()).await?
             }
         };
+        self.check_raw_readable(&view)?;
         let mut pairs = Vec::new();
         let mut turn_end = self.options.read_step_bytes;
         for (number, key) in (1..).zip(keys) {
@@ -121,6 +122,7 @@ impl<E: Engine> Executor<E> {
     ) -> Result<(), ExecuteError> {
         let keys = || writes.iter().map(|write| write.key);
         let mut admitted = self.admit_write(context, keys(), writes.iter().any(|write| write.value.is_some()))?;
+        self.check_writable(context)?;
         let mut order = None;
         if space == RawSpace::Encoded {
             // No removal of ended keys that was decided before may come behind these.

@@ -93,9 +93,11 @@ impl<E: Engine> Executor<E> {
     /// # Errors
     /// See [`ExecuteError`].
     pub async fn get(&self, context: &RequestContext, command: &Get) -> Result<Reply<Option<Found>>, ExecuteError> {
-        if let Err(error) = self.check_given_out(command.read.version).await {
-            return Ok(Err(error));
-        }
+        let capped = match self.before_read(context, &command.read).await? {
+            Ok(read) => read.map(|read| Box::new(Get { read: *read, ..command.clone() })),
+            Err(error) => return Ok(Err(error)),
+        };
+        let command = capped.as_deref().unwrap_or(command);
         let mut answer = self.answer();
         answer.room().await?;
         let keys = [command.key.as_encoded()];
@@ -114,7 +116,7 @@ impl<E: Engine> Executor<E> {
                 self.view(context, keys).await?
             }
         };
-        if let Err(error) = self.check_safe_point(command.read.version) {
+        if let Err(error) = self.check_view(&view, command.read.version)? {
             return Ok(Err(error));
         }
         let mut reply = self.checked(command.execute(&view.view))?;
@@ -139,9 +141,11 @@ impl<E: Engine> Executor<E> {
         context: &RequestContext,
         command: &BatchGet,
     ) -> Result<Reply<Vec<Pair>>, ExecuteError> {
-        if let Err(error) = self.check_given_out(command.read.version).await {
-            return Ok(Err(error));
-        }
+        let capped = match self.before_read(context, &command.read).await? {
+            Ok(read) => read.map(|read| Box::new(BatchGet { read: *read, ..command.clone() })),
+            Err(error) => return Ok(Err(error)),
+        };
+        let command = capped.as_deref().unwrap_or(command);
         let keys = || command.keys.iter().map(|key| key.as_encoded());
         let mut answer = self.answer();
         answer.room().await?;
@@ -154,7 +158,7 @@ impl<E: Engine> Executor<E> {
                 self.view(context, keys()).await?
             }
         };
-        if let Err(error) = self.check_safe_point(command.read.version) {
+        if let Err(error) = self.check_view(&view, command.read.version)? {
             return Ok(Err(error));
         }
         let mut pairs = Vec::new();
@@ -179,13 +183,15 @@ impl<E: Engine> Executor<E> {
     /// # Errors
     /// See [`ExecuteError`].
     pub async fn scan(&self, context: &RequestContext, scan: &RegionScan) -> Result<Reply<Vec<Pair>>, ExecuteError> {
-        if let Err(error) = self.check_given_out(scan.read.version).await {
-            return Ok(Err(error));
-        }
+        let capped = match self.before_read(context, &scan.read).await? {
+            Ok(read) => read.map(|read| Box::new(RegionScan { read: *read, ..scan.clone() })),
+            Err(error) => return Ok(Err(error)),
+        };
+        let scan = capped.as_deref().unwrap_or(scan);
         let mut answer = self.answer().of_scan();
         answer.room().await?;
         let view = self.view_of_scan(context, scan).await?;
-        if let Err(error) = self.check_safe_point(scan.read.version) {
+        if let Err(error) = self.check_view(&view, scan.read.version)? {
             return Ok(Err(error));
         }
         let (lower, upper) = clip(&scan.lower, &scan.upper, &view.region);

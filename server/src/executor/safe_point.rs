@@ -104,11 +104,6 @@ impl<E: Engine> Executor<E> {
         let number = safe_point.max(self.safe_point());
         Ok(self.raftstore.raise_safe_point(context.region_id, number.0).await?)
     }
-
-    /// Refuses a read from below the safe point.
-    pub(super) fn check_safe_point(&self, version: Timestamp) -> Reply<()> {
-        check_at_least(version, self.safe_point())
-    }
 }
 
 /// Refuses what comes from below `safe_point`.

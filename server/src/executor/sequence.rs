@@ -12,6 +12,7 @@ use super::budget::Charge;
 use super::max_ts_sync::{Drawn, Leadership};
 use super::pending_view::PendingView;
 use super::pending_writes::Predecessors;
+use super::standby::{check_write, pass_mark};
 use super::{Authorized, ExecuteError, Executor, WriteCommand};
 use crate::statistics::KeyKind;
 
@@ -83,6 +84,8 @@ impl<E: Engine> Authorized<'_, E> {
         let charge = self.charge(steps.command().bytes())?;
         let mut latches = Some(self.latch(encoded(steps.command())).await?);
         let basis = self.basis(context, steps).await?;
+        let mark = self.raftstore.standby_mark(context.region_id);
+        check_write(&mark, steps.command().locks_for())?;
         self.note_writes(context, KeyKind::Transactional, steps.command().changed_keys().map(Key::as_encoded));
         let Decision { outcome: Outcome { batch, reply }, in_memory_locks, reply_after } =
             match self.refuse_foreign(&basis.view, steps.command())? {
@@ -111,7 +114,7 @@ impl<E: Engine> Authorized<'_, E> {
         let hands_over = self.lock_waits.released(encoded(steps.command())) && releases_lock(&batch);
         let held: Box<Held> = Box::new((in_memory_locks, latches.take_if(|_| place.keeps_latches()), charge));
         let proposal = Proposal { region_id: context.region_id, term: leadership.term, epoch, batch, held };
-        let applied = self.propose(proposal, Some(Box::new(place)));
+        let applied = self.propose(pass_mark(&mark, proposal), Some(Box::new(place)));
         // Only now, so that the proposals of a key are in the order of their decisions.
         drop(latches);
         if hands_over {

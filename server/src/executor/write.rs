@@ -39,6 +39,11 @@ pub trait WriteCommand: Send + Sync {
         false
     }
 
+    /// The start timestamp of its transaction, if it takes new locks. A switchover refuses such commands first.
+    fn locks_for(&self) -> Option<Timestamp> {
+        None
+    }
+
     /// The keys that it sets or deletes, which count as written for hot keys and for the limit on writes per key.
     fn changed_keys(&self) -> impl Iterator<Item = &Key> + Send {
         std::iter::empty()
@@ -174,6 +179,10 @@ impl WriteCommand for Prewrite {
             m.key.as_encoded().len() + self.primary.len() + m.op.value().map_or(0, bytes::Bytes::len)
         };
         self.mutations.iter().map(mutation).sum()
+    }
+
+    fn locks_for(&self) -> Option<Timestamp> {
+        Some(self.start_ts)
     }
 
     fn adds_data(&self) -> bool {

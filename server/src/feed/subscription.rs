@@ -12,8 +12,8 @@ use nokv_percolator::{Key, Lock, Timestamp};
 use nokv_proto::errors;
 use nokv_proto::nokvpb::feed_event::Kind;
 use nokv_raftstore::apply::{Observed, Observer};
-use nokv_raftstore::marks::RegionMarks;
-use nokv_raftstore::{Raftstore, RegionView, RequestContext};
+use nokv_raftstore::marks::{RegionMarks, StandbyMark, StandbyState};
+use nokv_raftstore::{Raftstore, RegionError, RegionView, RequestContext};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
@@ -100,6 +100,8 @@ impl<E: Engine> Subscription<E> {
     /// lagged meanwhile, so that a busy range makes progress with every attempt.
     async fn start(&self, outbox: &mut Outbox) -> Result<(Observer, Progress), End> {
         let (raftstore, from) = (self.executor.raftstore(), outbox.resolved());
+        raftstore.enter(&self.context)?;
+        check_not_standby(&raftstore.standby_mark(self.context.region_id))?;
         let pair = self.first_pair(outbox).await?;
         let observe = || raftstore.observe(self.context.region_id, self.lag_bytes_max);
         let observer = (!failpoint::is_on(FEED_VIEW_BEFORE_REGISTERING)).then(observe);
@@ -107,7 +109,9 @@ impl<E: Engine> Subscription<E> {
             .replica_view(&self.context, pair.index)?
             .ok_or_else(|| End::retry("the replica has not applied its log yet"))?;
         view.check_open(self.range())?;
-        let safe_point = self.executor.safe_point();
+        let mark = raftstore.standby_mark_of(&view)?;
+        check_not_standby(&mark)?;
+        let safe_point = self.executor.safe_point().max(Timestamp(mark.copied_at));
         if from < safe_point {
             return Err(Status::invalid_argument(errors::snapshot_too_old(from.0, safe_point.0)).into());
         }
@@ -161,6 +165,7 @@ impl<E: Engine> Subscription<E> {
                 WriteOp::Put { cf: Cf::Raft, key, value } if *key == marks_key => {
                     let marks = RegionMarks::decode(value).ok_or_else(|| End::retry("unreadable region marks"))?;
                     marks.check_open(range)?;
+                    check_not_standby(&marks.standby)?;
                     progress.history = marks.history;
                 }
                 WriteOp::DeleteRange { cf: Cf::Lock, start, end } => {
@@ -198,4 +203,12 @@ impl<E: Engine> Subscription<E> {
         }
         Ok(())
     }
+}
+
+/// A standby has changes that a promotion may remove again.
+fn check_not_standby(mark: &StandbyMark) -> Result<(), RegionError> {
+    if mark.state == StandbyState::Standby {
+        return Err(RegionError::read_only("a standby has no change feed; subscribe to the primary cluster"));
+    }
+    Ok(())
 }

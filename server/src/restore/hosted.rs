@@ -9,6 +9,7 @@ use nokv_backup::ClusterMetadata;
 use nokv_client::{Client, Timestamp};
 use nokv_engine::Engine;
 use nokv_placement::state::RestoreChange;
+use nokv_proto::nokvpb::replication_record::Role;
 use nokv_proto::nokvpb::restore_client::RestoreClient;
 use nokv_proto::nokvpb::restore_source::Scope;
 use nokv_proto::nokvpb::{RestoreJob, RestoreSource, RestoreStepRequest, RestoreStepResponse};
@@ -40,6 +41,9 @@ impl<E: Engine> Hosted<E> {
 
     /// The job for `source`, after checking that it can be completed.
     pub(super) async fn prepare(&self, source: &RestoreSource, plan: &Plan, caller: &Caller) -> Result<RestoreJob> {
+        if self.placement.read_state(|state| state.replication().role() == Role::Standby)? {
+            return refused("this cluster is a standby: restore into its primary, or promote it first");
+        }
         let is_whole = source.scope() == Scope::Cluster;
         self.check_users(plan.metadata(), is_whole && !source.skip_users, caller).await?;
         let job = if is_whole {

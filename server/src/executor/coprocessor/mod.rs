@@ -89,7 +89,7 @@ impl<E: Engine> Executor<E> {
     async fn compute(&self, context: &RequestContext, mut request: Coprocess) -> Result<Computed, ExecuteError> {
         let mut answer = self.answer().of_scan();
         answer.room().await?;
-        let view = match self.view_to_coprocess(context, &request).await? {
+        let view = match self.view_to_coprocess(context, &mut request).await? {
             Ok(view) => view,
             Err(error) => return Ok(Err(error.into())),
         };
@@ -124,12 +124,14 @@ impl<E: Engine> Executor<E> {
     async fn view_to_coprocess(
         &self,
         context: &RequestContext,
-        request: &Coprocess,
+        request: &mut Coprocess,
     ) -> Result<Reply<RegionView<E::View>>, ExecuteError> {
-        let version = request.read.version;
-        if let Err(error) = self.check_given_out(version).await {
-            return Ok(Err(error));
+        match self.before_read(context, &request.read).await? {
+            Ok(Some(read)) => request.read = *read,
+            Ok(None) => {}
+            Err(error) => return Ok(Err(error)),
         }
+        let version = request.read.version;
         let (lower, upper) = span(&request.ranges);
         let mut scan = RegionScan { lower, upper, read: request.read.clone(), ..RegionScan::default() };
         if failpoint::is_on(failpoints::KEEP_MAX_TS) {
@@ -145,7 +147,7 @@ impl<E: Engine> Executor<E> {
         if failpoint::is_on(failpoints::IGNORE_SAFE_POINT) {
             return Ok(Ok(view));
         }
-        Ok(self.check_safe_point(version).map(|()| view))
+        Ok(self.check_view(&view, version)?.map(|()| view))
     }
 }
 

@@ -10,6 +10,7 @@ use nokv_raftstore::{Proposal, RegionError, RegionExt as _, RegionView, RequestC
 use nokv_transport::RegionId;
 
 use crate::executor::raw_space::{RawSpace, RawValue};
+use crate::executor::standby::pass_mark;
 use crate::executor::{ExecuteError, Executor};
 
 /// How long writers may be under way before a removal gives way, and is tried another time.
@@ -120,10 +121,10 @@ impl<E: Engine> Executor<E> {
         }
         if removed > 0 {
             let held = Box::new((alone, self.charge(batch.encoded_bytes())?));
-            let (term, epoch) = (view.term, view.epoch());
+            let (term, epoch, mark) = (view.term, view.epoch(), self.raftstore.standby_mark_of(&view)?);
             // It must not keep old data on disk while the write is on its way.
             drop(view);
-            self.replicate(Proposal { region_id: turn.region, term, epoch, batch, held }).await?;
+            self.replicate(pass_mark(&mark, Proposal { region_id: turn.region, term, epoch, batch, held })).await?;
         }
         Ok(removed)
     }

@@ -15,6 +15,7 @@ use tonic::{Status, Streaming};
 
 use super::calls::last_of;
 use super::wire::{header, next_step, refusal, report};
+use crate::placement::Grant;
 use crate::placement::leader::leader_loop::Job;
 use crate::placement::leader::pushes::pushed_between;
 use crate::placement::{Placement, PlacementError};
@@ -123,9 +124,9 @@ impl<E: Engine> Placement<E> {
                 "local timestamp allocators are not supported; leave dc_location empty or set it to global",
             ));
         }
-        let first = self.timestamps(request.count).await?;
-        let timestamp = Some(last_of(first, request.count));
-        Ok(TsoResponse { header: Some(header(cluster_id)), count: request.count, timestamp, repeated: false })
+        let Grant { first, repeated } = self.grant_timestamps(request.count, request.accepts_repeat).await?;
+        let timestamp = Some(last_of(first, if repeated { 1 } else { request.count }));
+        Ok(TsoResponse { header: Some(header(cluster_id)), count: request.count, timestamp, repeated })
     }
 }
 

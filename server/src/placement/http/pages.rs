@@ -102,8 +102,8 @@ async fn tso<E: Engine>(
             return refuse(StatusCode::BAD_REQUEST, problem);
         }
     };
-    match placement.timestamps(count).await {
-        Ok(first) => Json(json!({ "timestamp": first, "count": count })).into_response(),
+    match placement.grant_timestamps(count, false).await {
+        Ok(grant) => Json(json!({ "timestamp": grant.first, "count": count })).into_response(),
         Err(error) => unavailable(&error),
     }
 }

@@ -324,7 +324,7 @@ fn decide(
             pending.push(PendingReply::Decided(answer, reply));
         }
         Job::Work(StateWork(work), answer) => {
-            work(&mut leader.state, batch);
+            work(leader, batch);
             pending.push(PendingReply::Decided(answer, Ok(Reply::Done)));
         }
         Job::Heartbeat(report, answer) => {
@@ -349,6 +349,7 @@ fn note_durable(leader: &mut LeaderState, term: u64, durable: &Durable) {
         return;
     }
     leader.durable_version = leader.state.cluster_version();
+    leader.standby.record_is_durable(leader.state.replication());
     leader.allocator.bound_is_durable(leader.state.timestamp_bound_ms());
     if let Some((first, count)) = durable.peer_ids {
         leader.peer_ids.fill(first, count);
@@ -377,6 +378,7 @@ mod tests {
             next_tick_ms: 0,
             events: Default::default(),
             durable_version: Version::BASE,
+            standby: Default::default(),
         }
     }
 

@@ -13,6 +13,7 @@ use nokv_raftstore::StoreId;
 
 use super::events::EventWatch;
 use super::peer_ids::PeerIdPool;
+use super::standby_clock::StandbyClock;
 use crate::placement::Placement;
 
 /// The placement leader's view of the cluster, valid for one term.
@@ -22,6 +23,7 @@ pub(crate) struct LeaderState {
     pub(crate) state: State,
     pub(crate) scheduler: Scheduler,
     pub(crate) allocator: Allocator,
+    pub(super) standby: StandbyClock,
     pub(crate) peer_ids: PeerIdPool,
     pub(super) events: EventWatch,
     /// When the cluster is looked at next, in milliseconds.
@@ -55,6 +57,7 @@ impl LeaderState {
         Self {
             term,
             events,
+            standby: StandbyClock::starting_at(state.replication()),
             state,
             scheduler,
             allocator,

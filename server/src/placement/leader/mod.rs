@@ -13,6 +13,7 @@
 //! | `region_list.rs` | regions, their problems and their loads, for the dashboard |
 //! | `deadlocks.rs` | deadlock detection across stores |
 //! | `restore.rs`, `recovery.rs` | what a restore changes; the begin and end of a recovery |
+//! | `replication.rs`, `standby_clock.rs` | the replication record; the timestamps of a standby |
 //! | `asked.rs`, `pushes.rs` | requested splits and scatters; operator steps sent between heartbeats |
 //! | `settings.rs`, `events.rs` | reading and changing settings and events; the events that it finds by itself |
 //! | `upgrade.rs` | raising the cluster version |
@@ -32,7 +33,9 @@ pub(super) mod probes;
 pub(super) mod pushes;
 mod recovery;
 pub(super) mod region_list;
+mod replication;
 pub(super) mod restore;
 mod settings;
+pub(super) mod standby_clock;
 pub(super) mod timestamps;
 pub(super) mod upgrade;

@@ -9,10 +9,11 @@ use slog::info;
 use tokio::sync::oneshot;
 
 use super::leader_loop::Job;
+use super::leader_state::LeaderState;
 use crate::placement::host::context;
 use crate::placement::{Placement, PlacementError};
 
-type Work = dyn FnOnce(&mut State, &mut WriteBatch) + Send;
+type Work = dyn FnOnce(&mut LeaderState, &mut WriteBatch) + Send;
 
 /// Work on the state, for the deciding task.
 pub(crate) struct StateWork(pub(super) Box<Work>);
@@ -75,7 +76,9 @@ impl<E: Engine> Placement<E> {
 
     /// Appends an event without waiting. It is lost if this node does not lead, or stops leading now.
     pub(crate) fn note_event(&self, event: Event) {
-        let _ = self.inner.jobs.try_send(Job::Work(StateWork(Box::new(self.recording(event))), oneshot::channel().0));
+        let record = self.recording(event);
+        let work = StateWork(Box::new(move |leader, batch| record(&mut leader.state, batch)));
+        let _ = self.inner.jobs.try_send(Job::Work(work, oneshot::channel().0));
     }
 
     fn recording(&self, event: Event) -> impl FnOnce(&mut State, &mut WriteBatch) + Send + use<E> {
@@ -90,10 +93,18 @@ impl<E: Engine> Placement<E> {
         &self,
         work: impl FnOnce(&mut State, &mut WriteBatch) -> R + Send + 'static,
     ) -> Result<R, PlacementError> {
+        self.with_leader(move |leader, batch| work(&mut leader.state, batch)).await
+    }
+
+    /// The same, with all that the leader knows.
+    pub(super) async fn with_leader<R: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut LeaderState, &mut WriteBatch) -> R + Send + 'static,
+    ) -> Result<R, PlacementError> {
         // An empty batch is not proposed, and would not show that another node leads by now.
         drop(self.raftstore().view(&context()).await?);
         let ((result, worked), (answer, applied)) = (oneshot::channel(), oneshot::channel());
-        let work = StateWork(Box::new(move |state, batch| drop(result.send(work(state, batch)))));
+        let work = StateWork(Box::new(move |leader, batch| drop(result.send(work(leader, batch)))));
         self.inner.jobs.send(Job::Work(work, answer)).await.map_err(|_| PlacementError::Stopping)?;
         applied.await.unwrap_or(Err(PlacementError::Stopping))?;
         worked.await.map_err(|_| PlacementError::Stopping)

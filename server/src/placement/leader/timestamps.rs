@@ -5,44 +5,95 @@ use std::time::Duration;
 
 use nokv_engine::Engine;
 use nokv_engine::failpoint::{self, GRANT_TIMESTAMPS_UNASKED, RAISE_BOUND_BEFORE_DURABLE};
-use nokv_placement::clock::{AllocateError, Decision};
+use nokv_placement::clock::{AllocateError, BATCH_MAX, Decision};
 use nokv_placement::state::Command;
+use nokv_raftstore::RegionError;
 
+use super::standby_clock::StandbyGrant;
 use crate::placement::host::context;
 use crate::placement::{Placement, PlacementError};
 
 /// How often a caller waits for a bound, or for time to catch up with demand.
 const TRIES: u32 = 20;
 
+/// A batch of timestamps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Grant {
+    /// The first of them.
+    pub first: u64,
+    /// The cluster is a standby, and `first` stands for all of them. Others may have received it too.
+    pub repeated: bool,
+}
+
+/// Which clock has answered.
+enum Allocation {
+    Own(Result<Decision, AllocateError>),
+    Standby(StandbyGrant),
+}
+
 impl<E: Engine> Placement<E> {
-    /// `count` timestamps that follow one another; the first.
+    /// `count` timestamps that follow one another; the first. A standby returns its resolved timestamp instead.
     ///
     /// # Errors
     /// [`PlacementError`]; none was handed out then.
     pub async fn timestamps(&self, count: u32) -> Result<u64, PlacementError> {
-        let started = tokio::time::Instant::now();
-        self.allocate(count).await.inspect(|_| self.inner.timestamp_metrics.count(count, started.elapsed()))
+        self.grant_timestamps(count, true).await.map(|grant| grant.first)
     }
 
-    async fn allocate(&self, count: u32) -> Result<u64, PlacementError> {
+    /// As [`Placement::timestamps`], but a standby repeats a timestamp only if the caller `accepts_repeat`.
+    ///
+    /// # Errors
+    /// As [`Placement::timestamps`].
+    pub async fn grant_timestamps(&self, count: u32, accepts_repeat: bool) -> Result<Grant, PlacementError> {
+        let started = tokio::time::Instant::now();
+        let granted = self.allocate(count, accepts_repeat).await;
+        granted.inspect(|_| self.inner.timestamp_metrics.count(count, started.elapsed()))
+    }
+
+    async fn allocate(&self, count: u32, accepts_repeat: bool) -> Result<Grant, PlacementError> {
         for _ in 0..TRIES {
             let reading = self.reading();
-            let (term, decision) = self.look(|leader| (leader.term, leader.allocator.allocate(reading, count)))?;
-            match decision {
-                Ok(Decision::Granted { first }) if failpoint::is_on(GRANT_TIMESTAMPS_UNASKED) => return Ok(first),
-                Ok(Decision::Granted { first }) => {
-                    let view = self.inner.raftstore.view(&context()).await?;
-                    return if view.term == term { Ok(first) } else { Err(PlacementError::NotLeader) };
+            let (term, allocation) = self.look(|leader| {
+                let is_valid = (1..=BATCH_MAX).contains(&count);
+                let record = leader.state.replication();
+                let of_standby = is_valid.then(|| leader.standby.allocate(record, count, accepts_repeat)).flatten();
+                let own = || Allocation::Own(leader.allocator.allocate(reading, count));
+                (leader.term, of_standby.map_or_else(own, Allocation::Standby))
+            })?;
+            let (first, repeated) = match allocation {
+                Allocation::Own(Ok(Decision::Granted { first })) => (first, false),
+                Allocation::Standby(StandbyGrant::Distinct(first)) => (first, false),
+                Allocation::Standby(StandbyGrant::Repeated(first)) => (first, true),
+                Allocation::Own(Ok(Decision::BoundNeeded { bound_ms })) => {
+                    if failpoint::is_on(RAISE_BOUND_BEFORE_DURABLE) {
+                        self.look(|leader| leader.allocator.bound_is_durable(bound_ms))?;
+                    } else {
+                        self.decide(Command::RaiseTimestampBound { bound_ms }).await?;
+                    }
+                    continue;
                 }
-                Ok(Decision::BoundNeeded { bound_ms }) if failpoint::is_on(RAISE_BOUND_BEFORE_DURABLE) => {
-                    self.look(|leader| leader.allocator.bound_is_durable(bound_ms))?;
+                Allocation::Standby(StandbyGrant::Reserve(timestamp)) => {
+                    // In a box, so that other requests pay nothing for it.
+                    let reserved =
+                        self.with_leader(move |it, batch| it.state.reserve_standby_timestamps(timestamp, batch));
+                    Box::pin(reserved).await?;
+                    continue;
                 }
-                Ok(Decision::BoundNeeded { bound_ms }) => {
-                    self.decide(Command::RaiseTimestampBound { bound_ms }).await?;
+                Allocation::Own(Err(AllocateError::TooFast { wait_ms })) => {
+                    tokio::time::sleep(Duration::from_millis(wait_ms)).await;
+                    continue;
                 }
-                Err(AllocateError::TooFast { wait_ms }) => tokio::time::sleep(Duration::from_millis(wait_ms)).await,
-                Err(error) => return Err(error.into()),
+                Allocation::Own(Err(error)) => return Err(error.into()),
+                Allocation::Standby(StandbyGrant::Unavailable(reason)) => {
+                    return Err(RegionError::ServerIsBusy { reason: reason.to_owned(), backoff_ms: 1_000 }.into());
+                }
+            };
+            if !failpoint::is_on(GRANT_TIMESTAMPS_UNASKED) && self.inner.raftstore.view(&context()).await?.term != term
+            {
+                return Err(PlacementError::NotLeader);
             }
+            return Ok(Grant { first, repeated });
         }
         Err(AllocateError::TooFast { wait_ms: 1 }.into())
     }

@@ -22,7 +22,7 @@ pub struct GoPlacementService {
 impl GoPlacementService {
     /// The service that asks whoever `link` finds.
     pub fn new(link: PlacementLink) -> Self {
-        Self { ids: PlacementIds::new(link.clone()), oracle: PlacementOracle::new(link.clone()), link }
+        Self { ids: PlacementIds::new(link.clone()), oracle: PlacementOracle::distinct(link.clone()), link }
     }
 }
 

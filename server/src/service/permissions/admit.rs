@@ -35,6 +35,9 @@ const DECIDED_LATER: [&str; 3] = [DESTROY_RANGE, HOLD_SAFE_POINT, "/nokvpb.FeedS
 pub(super) const DESTROY_RANGE: &str = "/tikvpb.Tikv/UnsafeDestroyRange";
 pub(super) const HOLD_SAFE_POINT: &str = "/pdpb.PD/UpdateServiceGCSafePoint";
 
+/// Calls that a replicator makes many times a second. Only their denials are written to the audit log.
+const REPLICATING: [&str; 2] = ["/nokvpb.Standby/Step", "/nokvpb.Replication/AdvanceReplication"];
+
 /// The call that changes users and roles, and the one that shows them.
 const CHANGE: &str = "/nokvpb.Placement/ChangeAccess";
 const LOOK: &str = "/nokvpb.Placement/GetAccess";
@@ -100,7 +103,8 @@ impl Admission {
             note(rights.user(), status.message());
         })?;
         let is_decided_later = DECIDED_LATER.contains(&path);
-        let changes = matches!(needs, Needs::Right(Right::Operate | Right::Admin)) && !is_decided_later;
+        let is_routine = is_decided_later || REPLICATING.contains(&path);
+        let changes = matches!(needs, Needs::Right(Right::Operate | Right::Admin)) && !is_routine;
         // Nodes have no name there, unless they ask for a user.
         let is_noted = !changes || rights.user().is_empty() || path == CHANGE || note(rights.user(), "allowed");
         if !is_noted && needs == Needs::Right(Right::Admin) && path != LOOK {

@@ -58,12 +58,7 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
             "Step" => Some(Needs::Node),
             _ => None,
         },
-        "nokvpb.Replication" => match method {
-            "GetReplication" => Some(MONITOR),
-            "AdvanceReplication" => Some(OPERATE),
-            "ChangeReplication" => Some(ADMIN),
-            _ => None,
-        },
+        "nokvpb.Replication" => replication(method),
         "nokvpb.Standby" => (method == "Step").then_some(ADMIN),
         "nokvpb.Recovery" => matches!(method, "ListReplicas" | "ExecuteStep" | "GetNewestCommit").then_some(ADMIN),
         "nokvpb.RecoveryFence" => match method {
@@ -251,6 +246,15 @@ fn backup(method: &str) -> Option<Needs> {
         "ExportRange" => Needs::Node,
         _ => return None,
     })
+}
+
+fn replication(method: &str) -> Option<Needs> {
+    match method {
+        "GetReplication" => Some(MONITOR),
+        "AdvanceReplication" => Some(OPERATE),
+        "ChangeReplication" => Some(ADMIN),
+        _ => None,
+    }
 }
 
 fn settings(method: &str) -> Option<Needs> {

@@ -30,10 +30,11 @@
 //! | [`run`] | one run: up, under faults, left alone, judged |
 //! | [`restores`] | a run that restores a backup into an empty cluster, under the faults of a scenario |
 //! | [`recoveries`] | a run that loses a majority of the stores, and recovers the regions |
+//! | [`sites`] | a run with two clusters, and replication between them |
 //! | [`scenario`] | the scenarios, as a table |
 //! | [`world`] | `node`, `raft_task`, `apply_task` in a `process`, on a `slot`; `clock`, `disk`, `power` |
 //! | | between them: `link`, `store_link`, `oracle`, `directory`, `network_task`; `admin_requests`; `atlas`: regions |
-//! | | `feed_link`: streams of changes |
+//! | | `feed_link`: streams of changes; `distance`: the way from another site |
 //! | | to placement: `placement_way`, `reporting`, `lock_waits`; at the addresses of others: `stranger` |
 //! | [`faults`] | one file a kind of fault |
 //! | [`workloads`] | registers, bank, ledgers, lists, inserts, raw keys, long reads; our client and client-go |
@@ -82,6 +83,7 @@ pub mod restores;
 pub mod run;
 pub mod scenario;
 pub mod settings;
+pub mod sites;
 pub mod trace;
 pub mod workloads;
 pub mod world;

@@ -169,7 +169,7 @@ pub fn find(mutation: &Mutation, seconds: u64) -> Option<(u64, String)> {
             "client: validate" | "client: scan" => Scenario::of(&crate::isolation::SERIALIZABLE, seed),
             place if place.starts_with("gateway") => Scenario::of(&crate::gateways::GATEWAYS, seed),
             place if place.starts_with("client-go") => Scenario::of(&GO_CLIENTS, seed),
-            _ => Scenario::of_seed(seed),
+            place => Scenario::named(place).filter(Scenario::has_sites).unwrap_or_else(|| Scenario::of_seed(seed)),
         };
         let report = run(&RunOptions { seed, scenario, seconds, sink: Sink::Hash });
         let violation = report.violation?;

@@ -12,11 +12,14 @@ use nokv_transport::StoreId;
 
 use crate::random::Random;
 use crate::run::{RunOptions, regions, with_early_compaction};
+use crate::scenario::Scenario;
 use crate::world::{World, WorldOptions};
 use crate::zones::Layout;
 
 /// Number of nodes that host it, in scenarios without zones.
 const HOSTS: u64 = 3;
+/// Where faults split regions beside placement, their ids stay below this.
+const IDS_OF_SPLITS_MAX: u64 = 1_000_000;
 /// Sets its seed apart from that of the data's world.
 const SALT: u64 = 0x706c_6163_656d_656e;
 
@@ -42,7 +45,7 @@ pub fn world(options: &RunOptions) -> Arc<World> {
         hosts: Some(PlacementOptions {
             members,
             first_region: first_region(options),
-            highest_id: regions(&options.scenario).iter().flat_map(|it| &it.peers).map(|it| it.id).max().unwrap_or(0),
+            highest_id: highest_id(&options.scenario),
             cluster_id: 0,
             directory: 0,
             settings,
@@ -53,6 +56,14 @@ pub fn world(options: &RunOptions) -> Arc<World> {
     world.set_layout(layout);
     tokio::spawn(world.clone().deliver());
     world
+}
+
+/// The id above which placement allocates.
+fn highest_id(scenario: &Scenario) -> u64 {
+    if scenario.has_sites() {
+        return IDS_OF_SPLITS_MAX;
+    }
+    regions(scenario).iter().flat_map(|it| &it.peers).map(|it| it.id).max().unwrap_or(0)
 }
 
 /// A region that stands for the whole keyspace until the leaders of all report themselves.

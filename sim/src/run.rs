@@ -73,6 +73,41 @@ pub struct Report {
 }
 
 impl Report {
+    /// The report of a run in `world`.
+    pub(crate) fn of(options: &RunOptions, world: &World, violation: Option<String>) -> Self {
+        let (trace_hash, trace_lines) = placement_world::digest(world);
+        let count = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
+        let counts = &world.counts;
+        Report {
+            seed: options.seed,
+            scenario: options.scenario.name,
+            seconds: options.seconds,
+            violation,
+            trace_hash,
+            trace_lines,
+            trace: world.trace.lines(),
+            virtual_time: world.now(),
+            operations: [count(&counts.operations), count(&counts.refused), count(&counts.unknown)],
+            faults: placement_world::faults(world),
+            changes: [
+                count(&counts.snapshots),
+                world.atlas.merges(),
+                world.atlas.current().len() as u64,
+                count(&counts.steps),
+            ],
+        }
+    }
+
+    /// Adds the trace and the counts of another cluster of the same run.
+    pub(crate) fn add(&mut self, other: Report) {
+        self.trace_hash = self.trace_hash.rotate_left(2) ^ other.trace_hash;
+        self.trace_lines += other.trace_lines;
+        self.trace.extend(other.trace);
+        let sums = self.operations.iter_mut().chain(&mut self.faults).chain(&mut self.changes);
+        let more = other.operations.into_iter().chain(other.faults).chain(other.changes);
+        sums.zip(more).for_each(|(sum, more)| *sum += more);
+    }
+
     /// The command that repeats the run.
     pub fn replay(&self) -> String {
         format!(
@@ -111,6 +146,9 @@ impl fmt::Display for Report {
 /// If the system gives no runtime, or if a reference to a finished world remains: thousands of them would fill the
 /// memory.
 pub fn run(options: &RunOptions) -> Report {
+    if options.scenario.has_sites() {
+        return crate::sites::run(options);
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let runtime = runtime.expect("a runtime of one thread without I/O needs nothing that could be missing");
     let (report, over) = runtime.block_on(async {
@@ -128,27 +166,7 @@ pub fn run(options: &RunOptions) -> Report {
                 outcome.err().or_else(|| world.violation()).or_else(|| placement.as_ref()?.violation())
             }
         };
-        let (trace_hash, trace_lines) = placement_world::digest(&world);
-        let count = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
-        let counts = &world.counts;
-        let report = Report {
-            seed: options.seed,
-            scenario: options.scenario.name,
-            seconds: options.seconds,
-            violation,
-            trace_hash,
-            trace_lines,
-            trace: world.trace.lines(),
-            virtual_time: world.now(),
-            operations: [count(&counts.operations), count(&counts.refused), count(&counts.unknown)],
-            faults: placement_world::faults(&world),
-            changes: [
-                count(&counts.snapshots),
-                world.atlas.merges(),
-                world.atlas.current().len() as u64,
-                count(&counts.steps),
-            ],
-        };
+        let report = Report::of(options, &world, violation);
         world.end();
         placement.iter().for_each(|placement| placement.end());
         (report, [Arc::downgrade(&world), placement.map(|it| Arc::downgrade(&it)).unwrap_or_default()])

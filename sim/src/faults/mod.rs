@@ -86,7 +86,7 @@ impl Faults {
             tasks.spawn(pauses::come_and_go(world.clone(), random.fork()));
             tasks.spawn(clients::stand_still(workloads.clone(), actors.clone()));
         }
-        if random.chance(500) && !scenario.has_backups() {
+        if random.chance(500) && !scenario.has_backups() && !scenario.has_sites() {
             tasks.spawn(collections::raise(world.clone(), random.fork()));
         }
         if scenario.transfers {
@@ -96,6 +96,9 @@ impl Faults {
             // It decides what becomes of regions.
             Some(placement) => {
                 placement::begin(&mut tasks, placement, scenario);
+                if scenario.splits && scenario.has_sites() {
+                    tasks.spawn(splits::request(world.clone(), true, random.fork()));
+                }
                 if scenario.spares > 0 {
                     tasks.spawn(wipes::strike(world.clone(), random.fork()));
                 }
@@ -158,12 +161,12 @@ fn end_all(world: &Arc<World>) {
 }
 
 /// Counts a fault and adds it to the trace.
-fn begins(world: &World, what: std::fmt::Arguments<'_>) {
+pub(crate) fn begins(world: &World, what: std::fmt::Arguments<'_>) {
     world.counts.faults.fetch_add(1, Ordering::Relaxed);
     world.note(format_args!("fault: {what}"));
 }
 
 /// Sleeps for about `ms`, from a tenth to twice as long.
-async fn about(ms: u64, random: &mut Random) {
+pub(crate) async fn about(ms: u64, random: &mut Random) {
     tokio::time::sleep(random.millis(ms / 10, ms * 2)).await;
 }

@@ -10,6 +10,7 @@ use nokv_proto::nokvpb::SubscribeRequest;
 use nokv_server::feed::{FeedLimits, FeedService, Responses};
 use nokv_server::service::RequestScope;
 use nokv_transport::StoreId;
+use tokio::time::Instant;
 
 use super::link::classify;
 use super::{Slot, World};
@@ -33,12 +34,18 @@ pub(super) fn subscribe(world: &Arc<World>, client: u64, store: StoreId, request
     node.spawn(world, work);
     let state = (world.clone(), responses, random);
     let next = move |(world, mut responses, mut random): (Arc<World>, Responses, Random)| async move {
+        let asked = Instant::now();
         let response = responses.recv().await?.map_err(|status| classify(&status));
+        let distance = world.distance_of(client);
+        // Responses that were waiting have travelled with the one before them.
+        if !distance.delay.is_zero() && !asked.elapsed().is_zero() {
+            tokio::time::sleep(distance.delay).await;
+        }
         let (faults, is_cut) = {
             let weather = world.weather.lock();
             (weather.client_links, weather.client_partitions.contains(&(client, store.0)))
         };
-        if is_cut {
+        if is_cut || distance.is_cut {
             std::future::pending::<()>().await;
         }
         tokio::time::sleep(faults.delay_min.max(Duration::from_millis(1))).await;

@@ -110,7 +110,9 @@ impl ClientLink {
         if name == "txn_commit" && self.allows_pushes.load(Ordering::Relaxed) && random.chance(300) {
             there += random.millis(0, 40);
         }
-        let partitioned = weather.client_partitions.contains(&(self.client, store.0));
+        let distance = self.world.distance_of(self.client);
+        let (there, back) = (there + distance.delay, back + distance.delay);
+        let partitioned = distance.is_cut || weather.client_partitions.contains(&(self.client, store.0));
         let drop_permille = u64::from(faults.drop_permille);
         let (lost, answer_lost) = (random.chance(drop_permille), random.chance(drop_permille));
         // No connection hands a request over twice; that copies come is harder than it must be, and nothing guards a

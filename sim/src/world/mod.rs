@@ -7,6 +7,7 @@ mod atlas;
 mod clock;
 mod directory;
 mod disk;
+mod distance;
 mod feed_link;
 mod link;
 mod lock_waits;
@@ -23,8 +24,8 @@ mod store_link;
 mod stranger;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use nokv_percolator::Timestamp;
@@ -47,6 +48,7 @@ pub use atlas::{Atlas, Merge, have_same_members, is_quorum, merge_of};
 pub use clock::SimClock;
 pub use directory::NodesDirectory;
 pub use disk::{Disk, DiskSpeed, DurablePart};
+pub use distance::{Distance, FAR_CLIENTS};
 pub use link::ClientLink;
 pub use node::Node;
 pub use oracle::{OracleLink, SimOracle};
@@ -115,6 +117,10 @@ pub struct World {
     pub network: MemoryNetwork,
     /// Current rates of small faults.
     pub weather: Mutex<Weather>,
+    /// The way to this cluster from the other site.
+    pub distance: Mutex<Distance>,
+    /// The name of its site, in a run with two clusters.
+    pub site: OnceLock<&'static str>,
     /// The cluster's source of timestamps.
     pub oracle: SimOracle,
     /// The invariants at every moment.
@@ -191,6 +197,8 @@ impl World {
             trace: Trace::new(options.sink.clone()),
             network,
             weather: Mutex::default(),
+            distance: Mutex::default(),
+            site: OnceLock::new(),
             oracle: SimOracle::new(random.fork(), begin),
             invariants: Invariants::default(),
             atlas: Atlas::new(&options.regions),
@@ -239,7 +247,10 @@ impl World {
     /// Adds a line to the trace.
     pub fn note(&self, what: std::fmt::Arguments<'_>) {
         let whose = if self.options.hosts.is_some() { "placement: " } else { "" };
-        self.trace.note(self.now(), format_args!("{whose}{what}"));
+        match self.site.get() {
+            Some(site) => self.trace.note(self.now(), format_args!("{site}: {whose}{what}")),
+            None => self.trace.note(self.now(), format_args!("{whose}{what}")),
+        }
     }
 
     /// The places that have a store, up or down, by id.

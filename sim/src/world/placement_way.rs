@@ -31,6 +31,7 @@ const ASTRAY_PERMILLE: u64 = 100;
 pub struct PlacementWay {
     world: Arc<World>,
     placement: Arc<World>,
+    who: u64,
     state: Mutex<State>,
 }
 
@@ -46,7 +47,7 @@ impl PlacementWay {
         let placement = world.options.placement.clone()?;
         let random = Random::new(world.options.seed ^ who.rotate_right(16), "placement's askers");
         let state = Mutex::new(State { random, leader: StoreId(1) });
-        Some(Arc::new(PlacementWay { world: world.clone(), placement, state }))
+        Some(Arc::new(PlacementWay { world: world.clone(), placement, who, state }))
     }
 
     /// `count` timestamps that follow one another; the first.
@@ -116,13 +117,14 @@ impl PlacementWay {
     /// The node to ask, and the delays of request and response; `None` if it is lost.
     fn route(&self) -> (StoreId, Option<Duration>, Option<Duration>) {
         let faults = self.world.weather.lock().client_links;
+        let distance = self.world.distance_of(self.who);
         let mut state = self.state.lock();
         let State { random, leader } = &mut *state;
         let micros = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         let (least, most) = (micros(faults.delay_min).max(1), micros(faults.delay_max).max(1));
         let mut way = || {
-            let delay = random.micros(least, most);
-            (!random.chance(u64::from(faults.drop_permille))).then_some(delay)
+            let delay = random.micros(least, most) + distance.delay;
+            (!random.chance(u64::from(faults.drop_permille)) && !distance.is_cut).then_some(delay)
         };
         let (there, back) = (way(), way());
         let astray = random.chance(ASTRAY_PERMILLE);

@@ -1,0 +1,71 @@
+//! Two clusters in one run, east and west, each with its own placement, oracle, clocks and faults, and replication
+//! between them. A scenario is a story that is told while the faults last, and ends after them.
+//!
+//! | file | what |
+//! | --- | --- |
+//! | `pair.rs` | the two clusters: clients near and far, faults, healing |
+
+mod pair;
+
+use std::sync::Arc;
+
+use crate::random::Random;
+use crate::run::{Report, RunOptions};
+use crate::scenario::{QUIET, Scenario};
+
+pub use pair::{Side, Sites};
+
+/// Each cluster of a run gets about half of these faults.
+const HURT: Scenario = Scenario {
+    name: "sites",
+    stores: 4,
+    regions: 2,
+    placement: true,
+    splits: true,
+    merges: true,
+    ..QUIET.everything_still().snapshots()
+};
+
+/// The scenarios with two clusters.
+pub fn scenarios() -> Vec<Scenario> {
+    ["sites_idle"].map(|name| Scenario { name, ..HURT }).into()
+}
+
+impl Scenario {
+    /// True for those of [`scenarios`].
+    pub fn has_sites(&self) -> bool {
+        self.name.starts_with(HURT.name)
+    }
+}
+
+async fn story(sites: &Arc<Sites>, random: &mut Random) -> Result<(), String> {
+    sites.begin_faults(random);
+    sites.calm().await;
+    sites.heal(&Side::BOTH, random).await
+}
+
+/// Runs one seed of one of [`scenarios`].
+pub(crate) fn run(options: &RunOptions) -> Report {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    let runtime = runtime.expect("a runtime of one thread without I/O needs nothing that could be missing");
+    let (report, over) = runtime.block_on(async {
+        let mut random = Random::new(options.seed, options.scenario.name);
+        let sites = Sites::new(options, &mut random);
+        let told = async {
+            sites.start().await?;
+            story(&sites, &mut random).await
+        };
+        let violation = tokio::select! {
+            biased;
+            violation = sites.violated() => Some(violation),
+            outcome = told => sites.worlds().find_map(|world| world.violation()).or(outcome.err()),
+        };
+        let mut report = Report::of(options, sites.world(Side::East), violation);
+        report.add(Report::of(options, sites.world(Side::West), None));
+        sites.worlds().for_each(|world| world.end());
+        (report, sites.worlds().map(Arc::downgrade).collect::<Vec<_>>())
+    });
+    drop(runtime);
+    assert!(over.iter().all(|world| world.strong_count() == 0), "something holds on to a world that is over");
+    report
+}

@@ -1,0 +1,287 @@
+//! The two clusters of a run, and what lies between them: a delay, and partitions in one direction or both. Each has
+//! a seed of its own, and the kinds of faults that this seed picks from the scenario's.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures_util::future::select_all;
+use nokv_client::Client;
+use nokv_percolator::Timestamp;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::faults::{Faults, about, begins, collections};
+use crate::gateways::clear_locks;
+use crate::placement_world;
+use crate::random::Random;
+use crate::run::{RunOptions, leaders, within, world_options};
+use crate::scenario::Scenario;
+use crate::workloads::{Workloads, connect};
+use crate::world::{ClientLink, FAR_CLIENTS, PlacementWay, World, WorldOptions};
+
+/// Virtual time within which what has to happen after the faults does.
+const HEALED_WITHIN: Duration = Duration::from_secs(60);
+/// Time after which locks are resolved again: late requests may have left new ones.
+const RESOLVE_AGAIN_AFTER: Duration = Duration::from_secs(2);
+/// The number of the client that collects garbage.
+const COLLECTOR: u64 = 901;
+/// Longest delay between the sites, each way, in milliseconds.
+const DELAY_MS_MAX: u64 = 40;
+
+/// One of the two sites.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Side {
+    /// The first primary.
+    East,
+    /// The first standby.
+    West,
+}
+
+impl Side {
+    /// East and west.
+    pub const BOTH: [Side; 2] = [Side::East, Side::West];
+
+    /// The other one.
+    #[must_use]
+    pub fn other(self) -> Side {
+        *self.of(&[Side::West, Side::East])
+    }
+
+    /// Either.
+    pub fn any(random: &mut Random) -> Side {
+        if random.chance(500) { Side::East } else { Side::West }
+    }
+
+    /// Its name.
+    pub fn name(self) -> &'static str {
+        if self == Side::East { "east" } else { "west" }
+    }
+
+    /// Its element of a pair.
+    pub fn of<T>(self, [east, west]: &[T; 2]) -> &T {
+        if self == Side::East { east } else { west }
+    }
+}
+
+impl fmt::Display for Side {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+/// Two clusters.
+#[derive(Debug)]
+pub struct Sites {
+    /// The world and the scenario of each.
+    clusters: [Arc<Workloads>; 2],
+    faults_last: Duration,
+    is_calm: watch::Sender<bool>,
+    clients: AtomicU64,
+}
+
+impl Sites {
+    pub(super) fn new(options: &RunOptions, random: &mut Random) -> Arc<Self> {
+        let delay = random.millis(1, DELAY_MS_MAX);
+        let clusters = Side::BOTH.map(|side| {
+            let scenario = some_faults(options.scenario, random);
+            let options = RunOptions { seed: random.number(), scenario, ..options.clone() };
+            let placement = placement_world::world(&options);
+            let world = WorldOptions { placement: Some(placement.clone()), ..world_options(&options, random) };
+            let world = World::new(world);
+            for world in [&world, &placement] {
+                world.site.get_or_init(|| side.name());
+            }
+            world.distance.lock().delay = delay;
+            tokio::spawn(world.clone().deliver());
+            Workloads::new(world, scenario)
+        });
+        let faults_last = Duration::from_secs(options.seconds);
+        Arc::new(Sites { clusters, faults_last, is_calm: watch::Sender::new(false), clients: AtomicU64::new(0) })
+    }
+
+    pub(super) async fn start(&self) -> Result<(), String> {
+        self.worlds().for_each(World::start_all);
+        within(HEALED_WITHIN, "every region has a leader", || self.worlds().try_for_each(|it| leaders(it))).await
+    }
+
+    /// The world of one site's data.
+    pub fn world(&self, side: Side) -> &Arc<World> {
+        &side.of(&self.clusters).world
+    }
+
+    /// The worlds of both sites' data and placement.
+    pub(super) fn worlds(&self) -> impl Iterator<Item = &Arc<World>> {
+        self.clusters.iter().flat_map(|cluster| cluster.world.options.placement.iter().chain([&cluster.world]))
+    }
+
+    pub(super) async fn violated(&self) -> String {
+        select_all(self.worlds().map(|world| Box::pin(world.violated()))).await.0
+    }
+
+    /// A new client of the cluster at `side`, in a program that runs at `from`.
+    pub fn connect(&self, side: Side, from: Side, random: &mut Random) -> (Client, Arc<ClientLink>) {
+        let number = self.clients.fetch_add(1, Ordering::Relaxed) + 1;
+        connect(self.world(side), if side == from { number } else { FAR_CLIENTS.start + number }, random)
+    }
+
+    /// Starts the faults. They end by themselves after the run's seconds.
+    pub fn begin_faults(self: &Arc<Self>, random: &mut Random) {
+        let faults = self.clusters.each_ref().map(|cluster| {
+            // Partitions also part the first clients from stores.
+            let scenario = Scenario { clients: 6, ..cluster.scenario };
+            Faults::begin(cluster, &scenario, Vec::new(), random)
+        });
+        let (sites, random) = (self.clone(), random.fork());
+        tokio::spawn(async move {
+            let _ = timeout(sites.faults_last, sites.partition(random)).await;
+            for (faults, side) in faults.into_iter().zip(Side::BOTH) {
+                faults.end(sites.world(side));
+                sites.world(side).distance.lock().is_cut = false;
+            }
+            sites.is_calm.send_replace(true);
+        });
+    }
+
+    /// Parts the sites now and then, for ever.
+    async fn partition(&self, mut random: Random) {
+        let (pace_ms, lasts_ms) = (random.between(300, 5_000), random.between(50, 1_500));
+        loop {
+            about(pace_ms, &mut random).await;
+            let sides = if random.chance(700) { Side::BOTH.to_vec() } else { vec![Side::any(&mut random)] };
+            for side in &sides {
+                begins(self.world(*side), format_args!("cut off from the other site"));
+                self.world(*side).distance.lock().is_cut = true;
+            }
+            about(lasts_ms, &mut random).await;
+            for side in sides {
+                self.world(side).note(format_args!("reachable from the other site"));
+                self.world(side).distance.lock().is_cut = false;
+            }
+        }
+    }
+
+    /// True once the faults have ended.
+    pub fn is_calm(&self) -> bool {
+        *self.is_calm.borrow()
+    }
+
+    /// Waits until the faults have ended.
+    pub async fn calm(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.is_calm.subscribe().wait_for(|is_calm| *is_calm).await;
+    }
+
+    /// Awaits `work`, which has to end within a bounded time once the faults have.
+    ///
+    /// # Errors
+    /// The broken `rule`, if it does not.
+    pub async fn eventually<T>(&self, rule: &str, work: impl Future<Output = T>) -> Result<T, String> {
+        let limit = async {
+            self.calm().await;
+            sleep(HEALED_WITHIN).await;
+        };
+        tokio::select! {
+            biased;
+            done = work => Ok(done),
+            () = limit => Err(format!("{rule}: not within {HEALED_WITHIN:?} after the faults")),
+        }
+    }
+
+    /// Runs `program` in a process at either site, with clients of east and west. While the faults last, it is killed
+    /// at any await point and started again. Returns the result of the first life that ends by itself.
+    pub async fn outlive<T, F>(
+        &self,
+        name: &str,
+        mut random: Random,
+        mut program: impl FnMut(Side, [Client; 2]) -> F,
+    ) -> T
+    where
+        F: Future<Output = T>,
+    {
+        let longest_ms = random.between(300, 6_000);
+        loop {
+            let at = Side::any(&mut random);
+            let [(east, east_link), (west, west_link)] = Side::BOTH.map(|side| self.connect(side, at, &mut random));
+            let lifetime = random.millis(1, longest_ms);
+            let killed = async {
+                sleep(lifetime).await;
+                if self.is_calm() {
+                    std::future::pending::<()>().await;
+                }
+            };
+            self.world(at).note(format_args!("{name} starts"));
+            tokio::select! {
+                biased;
+                done = program(at, [east, west]) => return done,
+                () = killed => begins(self.world(at), format_args!("{name} is killed")),
+            }
+            east_link.die();
+            west_link.die();
+            sleep(random.millis(0, 200)).await;
+        }
+    }
+
+    /// Raises the safe point at `side` for ever, to a moment not long ago, as far as its placement allows.
+    pub async fn collect_garbage(self: Arc<Self>, side: Side, mut random: Random) {
+        let world = self.world(side);
+        let Some(way) = PlacementWay::new(world, COLLECTOR) else { return };
+        let (pace_ms, back_ms_max) = (random.between(300, 4_000), random.between(0, 3_000));
+        loop {
+            about(pace_ms, &mut random).await;
+            let now = world.invariants.timestamps.highest().physical_ms();
+            let target = Timestamp::compose(now.saturating_sub(random.between(0, back_ms_max)), 0);
+            let raised = way.ask(move |placement| async move { placement.raise_safe_point(target.0).await }).await;
+            let Some(safe_point) = raised.map(Timestamp).filter(|it| !it.is_zero()) else { continue };
+            begins(world, format_args!("the safe point rises to {safe_point}"));
+            world.raise_safe_point(safe_point);
+            // Half-way is fine as well.
+            let _ = timeout(RESOLVE_AGAIN_AFTER, collections::raise_to(world, safe_point)).await;
+        }
+    }
+
+    /// After the faults, when nobody writes any more: resolves the locks at the `writable` sites, waits until no site
+    /// has any and all replicas are level, and compares these.
+    ///
+    /// # Errors
+    /// What is left undone.
+    pub async fn heal(&self, writable: &[Side], random: &mut Random) -> Result<(), String> {
+        let is_healed = || Side::BOTH.iter().try_for_each(|side| self.world(*side).is_healed());
+        let mut missing = Ok(());
+        let healing = async {
+            while is_healed().is_err() {
+                for side in writable {
+                    if let Err(error) = clear_locks(self.world(*side), &self.connect(*side, *side, random).0).await {
+                        self.world(*side).note(format_args!("resolving locks: {error}"));
+                    }
+                }
+                missing = within(RESOLVE_AGAIN_AFTER, "last", is_healed).await;
+            }
+        };
+        let healed = self.eventually("replicas are level and no lock is left", healing).await;
+        healed.map_err(|rule| format!("{rule}: {missing:?}"))?;
+        Side::BOTH.iter().for_each(|side| self.world(*side).check_replicas());
+        Ok(())
+    }
+}
+
+/// `all`, with each kind of fault left out half of the time.
+fn some_faults(all: Scenario, random: &mut Random) -> Scenario {
+    let mut some = |is_on: bool| is_on && random.chance(500);
+    Scenario {
+        // With a store to spare, placement moves replicas.
+        stores: if some(true) && some(true) { all.stores } else { all.replicas },
+        unreliable: some(all.unreliable),
+        partitions: some(all.partitions),
+        crashes: some(all.crashes),
+        disks: some(all.disks),
+        pauses: some(all.pauses),
+        transfers: some(all.transfers),
+        drift: some(all.drift),
+        snapshots: some(all.snapshots),
+        splits: some(all.splits),
+        merges: some(all.merges),
+        ..all
+    }
+}

@@ -5,19 +5,18 @@ use bytes::Bytes;
 use nokv_percolator::Timestamp;
 
 use crate::index::Index;
+use crate::options::SpaceOptions;
 use crate::space::{AccountId, Kind, Space, SpaceId};
 use crate::{Damage, Result};
 
 /// Version of the records.
 const VERSION: u8 = 1;
-/// The option of a record that names indexes.
-const INDEXES: u8 = 1;
 /// Beginnings of keys; those of names are their kind.
 const LAST_ID: u8 = 0;
 const DROPPED: u8 = 0xff;
 
-const RECORD: &str = "space directory record";
-const FOREIGN: Damage = Damage::Foreign { what: RECORD };
+pub(crate) const RECORD: &str = "space directory record";
+pub(crate) const FOREIGN: Damage = Damage::Foreign { what: RECORD };
 
 /// The spaces of one kind, by name. They lie in the same part of the key space as their directory, so that whoever may
 /// write there gets at nothing else.
@@ -116,32 +115,41 @@ impl Directory<'_> {
 
     /// The record of a space with `indexes`, which whoever writes there has to maintain.
     pub fn record_with(id: SpaceId, indexes: &[Index]) -> Bytes {
+        Self::record_of(id, &SpaceOptions { indexes: indexes.to_vec(), ..SpaceOptions::default() })
+    }
+
+    /// The record of a space with `options`.
+    pub fn record_of(id: SpaceId, options: &SpaceOptions) -> Bytes {
         let mut record = [&[VERSION][..], &id.0.to_be_bytes()].concat();
-        if !indexes.is_empty() {
-            record.push(INDEXES);
-            indexes.iter().for_each(|index| index.encode(&mut record));
-        }
+        options.encode(&mut record);
         record.into()
+    }
+
+    /// The record of a copy of a space, which has the same options and another id.
+    ///
+    /// # Errors
+    /// As [`Self::space_with_options`].
+    pub fn renumbered(record: &Bytes, id: SpaceId) -> Result<Bytes> {
+        Ok(Self::record_of(id, &Directory::SPACES.space_with_options(record)?.1))
+    }
+
+    /// The space of which this is the record, and its options.
+    ///
+    /// # Errors
+    /// [`Damage`], also for options that this version does not know.
+    pub fn space_with_options(self, record: &Bytes) -> Result<(Space, SpaceOptions)> {
+        let (id, options) = versioned(record)?.split_first_chunk().ok_or(FOREIGN)?;
+        let space = Space { account: self.part, kind: self.kind, id: SpaceId(u32::from_be_bytes(*id)) };
+        Ok((space, SpaceOptions::decode(options)?))
     }
 
     /// The space of which this is the record, and its indexes.
     ///
     /// # Errors
-    /// [`Damage`], also for options that this version does not know.
+    /// [`Damage`], also for any other option.
     pub fn space_with_indexes(self, record: &Bytes) -> Result<(Space, Vec<Index>)> {
-        let (id, options) = versioned(record)?.split_first_chunk().ok_or(FOREIGN)?;
-        let space = Space { account: self.part, kind: self.kind, id: SpaceId(u32::from_be_bytes(*id)) };
-        let mut indexes = Vec::new();
-        match options.split_first() {
-            None => {}
-            Some((&INDEXES, mut rest)) => {
-                while !rest.is_empty() {
-                    indexes.push(Index::take(&mut rest)?);
-                }
-            }
-            Some((option, _)) => return Err(Damage::Newer { what: RECORD, byte: *option }),
-        }
-        Ok((space, indexes))
+        let (space, options) = self.space_with_options(record)?;
+        Ok((space, options.only_indexes()?))
     }
 
     /// The space of which this is the record, for who maintains no indexes.
@@ -159,10 +167,10 @@ impl Directory<'_> {
     /// The name and space of a pair in [`Self::names`].
     ///
     /// # Errors
-    /// As [`Self::space_with_indexes`].
+    /// As [`Self::space_with_options`].
     pub fn named(self, key: &Bytes, record: &Bytes) -> Result<Named> {
         let name = key.get(self.overhead_bytes()..).and_then(|name| std::str::from_utf8(name).ok()).ok_or(FOREIGN)?;
-        Ok(Named { name: name.to_owned(), space: self.space_with_indexes(record)?.0 })
+        Ok(Named { name: name.to_owned(), space: self.space_with_options(record)?.0 })
     }
 }
 

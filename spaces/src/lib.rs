@@ -16,12 +16,13 @@
 //! ```text
 //! FF 'N' 'K' · kind · space id u32be · …
 //! kind 00  directory (id 0)   · 00                           → the highest id given out, u32be
-//!                             · kind · 00 · name             → 01 · space id u32be · indexes, if any
+//!                             · kind · 00 · name             → 01 · space id u32be · options: sharding, indexes
 //!                             · 01 · account · 00 · name     → the same: buckets from before accounts had a part
 //!                             · FF · kind · space id u32be   → 01 · ms u64be: dropped then; its data is to be removed
 //!                             · FD · digest                  → 01 · a script that was loaded
 //!                             · FE · …                       → the expiry and pause leases; entry counts of databases
 //!      01  space, which the gateway calls a bucket · key                                    → value
+//!          if it is sharded                        · shard u16be · key                      → value
 //!      02  Redis database                          · escaped key · 00 00                    → value
 //!                                                  · escaped key · 00 01 · u64be · element  → element
 //!      03  replay records (id 0)                   · idempotency key                        → 01 · u128be · reply
@@ -58,6 +59,8 @@
 //! | --- | --- |
 //! | `space.rs` | a space: its keys, and ranges of them |
 //! | `directory.rs` | names and ids |
+//! | `options.rs` | what a directory record says besides the id |
+//! | `sharding.rs`, `layout.rs` | the shard of a key; stored keys and ranges of a space that may be sharded |
 //! | `database.rs` | keys of a Redis database, whose entries may have elements |
 //! | `collection.rs` | what the entry of a collection holds, and where its elements lie |
 //! | `sweeper.rs` | the lease of the expiry runner, and the numbers of entries that it records |
@@ -84,9 +87,12 @@ mod directory;
 mod error;
 mod export;
 mod index;
+mod layout;
 mod lifetime;
+mod options;
 mod replay;
 mod script;
+mod sharding;
 mod space;
 mod sweeper;
 mod ttl;
@@ -98,9 +104,14 @@ pub use directory::{Directory, Dropped, Named};
 pub use error::{Damage, InvalidTtl, Result};
 pub use export::{ExportDecoder, ExportEncoder, ExportError};
 pub use index::{Index, IndexState, IndexedValue, parts_of};
+#[doc(hidden)]
+pub use layout::ONE_SHARD_FOR_ANY_RANGE;
+pub use layout::{Layout, span_of, span_of_prefix};
 pub use lifetime::Lifetime;
+pub use options::SpaceOptions;
 pub use replay::Replay;
 pub use script::Scripts;
+pub use sharding::{ShardBy, ShardFunction, Sharding, ShardingError};
 pub use space::{AccountId, Kind, RESERVED, RESERVED_END, Space, SpaceId, is_reserved};
 pub use sweeper::{Counts, Sweeper};
 pub use ttl::end_of;

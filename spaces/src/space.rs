@@ -106,7 +106,7 @@ impl Space {
     }
 
     /// The bytes with which all its keys begin, and room for `more`.
-    fn prefix(self, more: usize) -> Vec<u8> {
+    pub(crate) fn prefix(self, more: usize) -> Vec<u8> {
         let mut prefix = Vec::with_capacity(Self::PREFIX_BYTES + OWN_BYTES + more);
         prefix.extend(RESERVED);
         if self.account != AccountId::NONE {
@@ -155,21 +155,23 @@ impl Space {
 
     /// The range in the key space of the keys in it that begin with `prefix`.
     pub fn prefix_range(self, prefix: &[u8]) -> (Bytes, Bytes) {
-        let end = prefix.iter().rposition(|byte| *byte != 0xff).and_then(|last| {
-            let (last, before) = prefix.get(..=last)?.split_last()?;
-            Some(self.key(&[before, &[last + 1]].concat()))
-        });
-        (self.key(prefix), end.unwrap_or_else(|| self.end()))
+        (self.key(prefix), prefix_end(prefix).map_or_else(|| self.end(), |end| self.key(&end)))
     }
 
     /// The first key behind all of its own.
-    fn end(self) -> Bytes {
+    pub(crate) fn end(self) -> Bytes {
         let mut end = self.prefix(0);
         while end.pop_if(|last| *last == u8::MAX).is_some() {}
         // The kind is never FF, so there is something left.
         end.last_mut().into_iter().for_each(|last| *last += 1);
         end.into()
     }
+}
+
+/// The first key after all that begin with `prefix`; `None` if every later key does.
+pub(crate) fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
+    let (last, before) = prefix.get(..=prefix.iter().rposition(|byte| *byte != 0xff)?)?.split_last()?;
+    Some([before, &[last + 1]].concat())
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ use nokv_percolator::{
 use nokv_spaces::{Dropped, Space};
 
 use crate::builder::Durability;
-use crate::expiries::{Earliest, space_of};
+use crate::expiries::Earliest;
 use crate::hot_keys::HotKeys;
 use crate::recent_commits::RecentCommits;
 use crate::store::Store;
@@ -107,10 +107,14 @@ impl<E: Engine> Store<E> {
         if let Err(error @ (Error::Disk(_) | Error::Corrupt(_))) = &committed {
             self.counters.failure.lock().get_or_insert_with(|| error.clone());
         }
-        committed
+        committed.map_err(|error| match error {
+            Error::Conflict { key } => Error::Conflict { key: self.spaces.shown(key) },
+            Error::HotKey { key, retry_after } => Error::HotKey { key: self.spaces.shown(key), retry_after },
+            error => error,
+        })
     }
 
-    /// The commit, written but not synced, and its number.
+    /// The commit, written but not synced, and its number. Errors have keys as they are stored.
     fn write_in_turn(&self, read: Option<&Snapshot<E>>, mutations: Vec<Mutation>) -> Result<(Timestamp, u64)> {
         let began = Instant::now();
         let mut committer = self.committer.lock();
@@ -131,7 +135,7 @@ impl<E: Engine> Store<E> {
         if let Some(hot_keys) = &mut committer.hot_keys {
             for Mutation { key, .. } in &mutations {
                 if let Some(retry_after) = hot_keys.refuse(key, now.steady_ms) {
-                    return Err(Error::HotKey { key: shown(key)?, retry_after });
+                    return Err(Error::HotKey { key: key.decode()?.into(), retry_after });
                 }
             }
         }
@@ -220,7 +224,7 @@ impl<E: Engine> Store<E> {
             if known.may_reach(key, read_at.next()) && newest_commit(view, key)?.is_some_and(|newest| newest > read_at)
             {
                 self.count_conflict();
-                return Err(Error::Conflict { key: shown(key)? });
+                return Err(Error::Conflict { key: key.decode()?.into() });
             }
         }
         Ok(())
@@ -241,15 +245,6 @@ impl<E: Engine> Store<E> {
         }
         Ok(())
     }
-}
-
-/// A key as its user wrote it: that of an entry without the prefix of its space.
-///
-/// # Errors
-/// If the key is damaged.
-pub(crate) fn shown(key: &Key) -> Result<Bytes> {
-    let key = Bytes::from(key.decode()?);
-    Ok(space_of(&key).and_then(|space| space.strip(&key)).unwrap_or(key))
 }
 
 /// A transaction, or a part of it, that is prewritten and committed at once.

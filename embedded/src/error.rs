@@ -215,6 +215,9 @@ pub enum InvalidInput {
     /// An entry cannot have this time to live.
     #[error(transparent)]
     Ttl(nokv_spaces::InvalidTtl),
+    /// The sharding is invalid or not that of the space, or the space was opened without its shard function.
+    #[error(transparent)]
+    Sharding(nokv_spaces::ShardingError),
     /// The timestamp is in the future.
     #[error("timestamp {timestamp} is in the future; specify a time in the past")]
     InFuture {

@@ -220,7 +220,7 @@ mod tests {
             db.space("plain").unwrap().put("key", "value").unwrap();
             db.space("later").unwrap().put_with_ttl("key", "value", HOUR).unwrap();
             put_expired(&db, "sessions", "alice");
-            let sessions = db.space("sessions").unwrap().id;
+            let sessions = db.space("sessions").unwrap().layout.space;
             if !crashes {
                 db.clone().close().unwrap();
             }
@@ -243,7 +243,7 @@ mod tests {
         let db = Db::unkept(engine.clone()).unwrap();
         put_expired(&db, "sessions", "alice");
         let mut as_older = WriteBatch::new();
-        as_older.delete(Cf::Raft, &raft_keys::expiry_key(db.space("sessions").unwrap().id.id.0));
+        as_older.delete(Cf::Raft, &raft_keys::expiry_key(db.space("sessions").unwrap().layout.space.id.0));
         as_older.put(Cf::Raft, &raft_keys::expiry_stamp_key(), &stamp);
         db.close().unwrap();
         engine.write(&as_older, true).unwrap();

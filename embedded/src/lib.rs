@@ -64,6 +64,7 @@
 //! | `salvage/` | copying what is left of a damaged directory |
 //! | `compact.rs` | giving disk space back, at once or while the store is idle |
 //! | `space.rs`, `space_views.rs` | spaces: parts of the store with keys of their own, and times to live |
+//! | `shards.rs` | ranges over the shards of a space, in the order of its keys |
 //! | `spaces.rs`, `expiries.rs`, `sweep.rs` | the time by which entries expire; where one may have; removing them |
 //! | `newest_commits.rs` | a bound for the newest commit of each key, in memory |
 //! | `hot_keys.rs`, `written_sample.rs` | a limit on the commits of one key; the keys that are written most |
@@ -102,6 +103,7 @@ mod recent_commits;
 mod run;
 mod salvage;
 mod savepoint;
+mod shards;
 mod snapshot;
 mod space;
 mod space_views;
@@ -122,7 +124,7 @@ pub use export::ExportWriter;
 pub use limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 pub use nokv_engine::{Engine, MemoryEngine, RocksEngine, RocksOptions};
 pub use nokv_percolator::Timestamp;
-pub use nokv_spaces::{Damage, InvalidTtl};
+pub use nokv_spaces::{Damage, InvalidTtl, ShardBy, ShardFunction, Sharding, ShardingError};
 pub use range::{Keys, Range};
 pub use salvage::{Affected, Finding, Salvage, SalvageReport, salvage};
 pub use savepoint::Savepoint;

@@ -19,6 +19,8 @@ use crate::{Result, Snapshot};
 /// are twice as long, up to a bound.
 const FIRST_PAGE_ROWS: usize = 16;
 const PAGE_ROWS_MAX: usize = 256;
+/// Most rows in the pages of all shards of a space together.
+const MERGED_ROWS_MAX: usize = 8_192;
 
 /// The keys that are NoKV's own, from the first on up to the first behind them, as the engine has them.
 const RESERVED: &[u8] = b"\xffNK\0\0\0\0\0\xfa";
@@ -42,6 +44,7 @@ pub struct Range<E: Engine = RocksEngine> {
     /// From the last to the first.
     back: VecDeque<(Bytes, Bytes)>,
     page_rows: usize,
+    page_rows_max: usize,
     keys_only: bool,
 }
 
@@ -81,6 +84,7 @@ impl<E: Engine> Range<E> {
             front: VecDeque::new(),
             back: VecDeque::new(),
             page_rows: FIRST_PAGE_ROWS,
+            page_rows_max: PAGE_ROWS_MAX,
             keys_only: false,
         }
     }
@@ -88,6 +92,13 @@ impl<E: Engine> Range<E> {
     /// The same with a transaction's own writes.
     pub(crate) fn over(mut self, own: Option<OwnWritesView>) -> Self {
         self.own = own;
+        self
+    }
+
+    /// The same with shorter pages, as one of `count` ranges that are read by turns.
+    pub(crate) fn one_of(mut self, count: usize) -> Self {
+        self.page_rows = (FIRST_PAGE_ROWS / count).max(2);
+        self.page_rows_max = (MERGED_ROWS_MAX / count).clamp(2, PAGE_ROWS_MAX);
         self
     }
 
@@ -137,7 +148,7 @@ impl<E: Engine> Range<E> {
         let part = Part { start: span.start, end: span.end, reverse, keys_only: self.keys_only };
         let page = self.snapshot.read_page(&part, self.page_rows)?;
         if page.is_anew {
-            self.page_rows = PAGE_ROWS_MAX.min(self.page_rows * 2);
+            self.page_rows = self.page_rows_max.min(self.page_rows * 2);
         }
         let mut read = Span { start: part.start, end: part.end };
         if let Some(at) = page.stopped_at {
@@ -168,7 +179,7 @@ impl<E: Engine> Range<E> {
         if reverse { &mut self.back } else { &mut self.front }
     }
 
-    fn take(&mut self, reverse: bool) -> Option<Result<(Bytes, Bytes)>> {
+    pub(crate) fn take_from(&mut self, reverse: bool) -> Option<Result<(Bytes, Bytes)>> {
         loop {
             let (near, far) =
                 if reverse { (&mut self.back, &mut self.front) } else { (&mut self.front, &mut self.back) };
@@ -197,13 +208,13 @@ impl<E: Engine> Iterator for Range<E> {
     type Item = Result<(Bytes, Bytes)>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.take(false)
+        self.take_from(false)
     }
 }
 
 impl<E: Engine> DoubleEndedIterator for Range<E> {
     fn next_back(&mut self) -> Option<Self::Item> {
-        self.take(true)
+        self.take_from(true)
     }
 }
 

@@ -74,7 +74,7 @@ impl Reads {
     /// [`Error::Conflict`].
     pub(crate) fn check_expiry(&self, now: impl FnOnce() -> Timestamp) -> Result<()> {
         match self.read.lock().first_expiry.as_ref().filter(|(ends_at_ms, _)| *ends_at_ms <= now().physical_ms()) {
-            Some((_, key)) => Err(Error::Conflict { key: crate::commit::shown(key)? }),
+            Some((_, key)) => Err(Error::Conflict { key: key.decode()?.into() }),
             None => Ok(()),
         }
     }
@@ -130,7 +130,7 @@ impl RecentCommits {
         }
         let is_newer = |key: &&Key| self.newest.get(*key).is_some_and(|newest| *newest > read_at);
         match read.keys.iter().find(is_newer).or_else(|| self.newer_within(&read.ranges, read_at)) {
-            Some(key) => Err(Error::Conflict { key: crate::commit::shown(key)? }),
+            Some(key) => Err(Error::Conflict { key: key.decode()?.into() }),
             None => Ok(()),
         }
     }

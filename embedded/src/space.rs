@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use nokv_engine::{Engine, RocksEngine};
 use nokv_percolator::{Key, Timestamp};
-use nokv_spaces::{AccountId, Directory, Dropped, HEAD_BYTES_MAX, Value, end_of};
+use nokv_spaces::{AccountId, Directory, Dropped, HEAD_BYTES_MAX, Layout, Sharding, SpaceOptions, Value, end_of};
 
 use crate::commit::Write;
 use crate::space_views::{SpaceRange, SpaceSnapshot};
@@ -24,12 +24,13 @@ pub type WithTtl = (Bytes, Option<Duration>);
 pub struct Space<E: Engine = RocksEngine> {
     db: Db<E>,
     name: Arc<str>,
-    pub(crate) id: nokv_spaces::Space,
+    pub(crate) layout: Arc<Layout>,
 }
 
 impl<E: Engine> Db<E> {
     /// Opens the space with this name, creating it if it does not exist. Its keys are isolated from plain keys and from
-    /// other spaces, and do not appear in plain ranges and exports.
+    /// other spaces, and do not appear in plain ranges and exports. A sharded space is opened with its sharding; if
+    /// that is a function of a program, only ranges work without [`Db::sharded_space`].
     ///
     /// ```
     /// # fn main() -> nokv_embedded::Result<()> {
@@ -53,24 +54,60 @@ impl<E: Engine> Db<E> {
     /// # Errors
     /// [`InvalidInput::SpaceName`]; those of [`Db::update`] if the space has to be created.
     pub fn space(&self, name: impl AsRef<str>) -> Result<Space<E>> {
-        let name = name.as_ref();
+        self.open_space(name.as_ref(), None)
+    }
+
+    /// Opens the sharded space with this name, creating it if it does not exist. Sharding gains nothing within one
+    /// store, and scans have to merge the shards: use it for data that will be served by a cluster.
+    ///
+    /// ```
+    /// # fn main() -> nokv_embedded::Result<()> {
+    /// # let db = nokv_embedded::Db::in_memory()?;
+    /// let orders = db.sharded_space("orders", nokv_embedded::Sharding::hash())?;
+    /// orders.put("000002", "1 pear")?;
+    /// orders.put("000001", "2 apples")?;
+    /// assert_eq!(orders.iter().keys().collect::<Result<Vec<_>, _>>()?, ["000001", "000002"]);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`InvalidInput::Sharding`] if `sharding` is invalid, or the space exists with another sharding or none;
+    /// otherwise as [`Db::space`].
+    pub fn sharded_space(&self, name: impl AsRef<str>, sharding: Sharding) -> Result<Space<E>> {
+        sharding.check().map_err(InvalidInput::Sharding)?;
+        self.open_space(name.as_ref(), Some(sharding))
+    }
+
+    fn open_space(&self, name: &str, wanted: Option<Sharding>) -> Result<Space<E>> {
         let key = key_of_name(name)?;
-        let opened = |id| Space { db: self.clone(), name: name.into(), id };
-        if let Some(record) = self.snapshot().get_encoded(Key::encode(&key))? {
-            return Ok(opened(named(name, Directory::SPACES.space(&record))?));
+        let record = self.snapshot().get_encoded(Key::encode(&key))?;
+        let record = record.map_or_else(|| self.create_space(name, &key, wanted.clone()), Ok)?;
+        let (space, stored) = decode(name, &record)?;
+        if let Some(wanted) = &wanted {
+            wanted.check_same(stored.as_ref()).map_err(InvalidInput::Sharding)?;
         }
-        let id = self.update(|txn| {
-            if let Some(record) = txn.get_encoded(Key::encode(&key))? {
-                return named(name, Directory::SPACES.space(&record));
+        // Only the caller's has the function.
+        let layout = Arc::new(Layout { space, sharding: wanted.or(stored) });
+        self.store().spaces.note_layout(&layout);
+        Ok(Space { db: self.clone(), name: name.into(), layout })
+    }
+
+    /// The record of the space, which another thread may have created first.
+    fn create_space(&self, name: &str, key: &Bytes, sharding: Option<Sharding>) -> Result<Bytes> {
+        let options = SpaceOptions { sharding, ..SpaceOptions::default() };
+        self.update(|txn| {
+            if let Some(record) = txn.get_encoded(Key::encode(key))? {
+                return Ok(record);
             }
             let last_key = Directory::last_id_key(AccountId::NONE);
             let last = txn.get_encoded(Key::encode(&last_key))?;
             let (id, last) = named(name, Directory::next_id(last.as_ref()))?;
+            let record = Directory::record_of(id, &options);
             txn.write_reserved(&last_key, Write::Put(last))?;
-            txn.write_reserved(&key, Write::Put(Directory::record(id)))?;
-            Ok(nokv_spaces::Space::new(id))
-        })?;
-        Ok(opened(id))
+            txn.write_reserved(key, Write::Put(record.clone()))?;
+            Ok(record)
+        })
     }
 
     /// The names of all spaces, in order.
@@ -97,7 +134,7 @@ impl<E: Engine> Db<E> {
         let key = key_of_name(name)?;
         let dropped = self.update(|txn| {
             let Some(record) = txn.get_encoded(Key::encode(&key))? else { return Ok(None) };
-            let space = named(name, Directory::SPACES.space(&record))?;
+            let (space, _) = decode(name, &record)?;
             self.store().spaces.note_name(space, name);
             let dropped = Dropped { space, dropped_at_ms: self.store().present().physical_ms() };
             txn.write_reserved(&key, Write::Delete)?;
@@ -113,7 +150,8 @@ impl<E: Engine> Db<E> {
 }
 
 impl<E: Engine> Space<E> {
-    /// Maximum key length in bytes: the store's limit, less the eight bytes of the space's prefix.
+    /// Maximum key length in bytes: the store's limit, less the eight bytes of the space's prefix. In a sharded space
+    /// it is two bytes less.
     pub const KEY_BYTES_MAX: usize = KEY_BYTES_MAX - nokv_spaces::Space::PREFIX_BYTES;
     /// Maximum value size in bytes: the store's limit, less ten bytes for the header with the expiry time.
     pub const VALUE_BYTES_MAX: usize = VALUE_BYTES_MAX - HEAD_BYTES_MAX;
@@ -121,6 +159,11 @@ impl<E: Engine> Space<E> {
     /// The name of the space.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// The sharding that the space was created with; `None` if it is not sharded.
+    pub fn sharding(&self) -> Option<&Sharding> {
+        self.layout.sharding.as_ref()
     }
 
     /// The newest committed value of `key`, unless it has expired.
@@ -218,15 +261,16 @@ impl<E: Engine> Space<E> {
         if key.is_empty() {
             return Err(InvalidInput::EmptyKey.into());
         }
-        if key.len() > Self::KEY_BYTES_MAX {
-            return Err(InvalidInput::KeyTooLong { bytes: key.len(), bytes_max: Self::KEY_BYTES_MAX }.into());
+        let bytes_max = KEY_BYTES_MAX - self.layout.prefix_bytes();
+        if key.len() > bytes_max {
+            return Err(InvalidInput::KeyTooLong { bytes: key.len(), bytes_max }.into());
         }
-        Ok(self.id.key(key))
+        Ok(self.layout.key(key).map_err(InvalidInput::Sharding)?)
     }
 
     /// Refuses whoever reads or writes at `at` if the space had been dropped by then.
     pub(crate) fn check(&self, at: Timestamp) -> Result<()> {
-        if self.db.store().spaces.was_dropped(self.id, at) {
+        if self.db.store().spaces.was_dropped(self.layout.space, at) {
             return Err(Error::SpaceDropped { name: self.name.to_string() });
         }
         Ok(())
@@ -234,7 +278,7 @@ impl<E: Engine> Space<E> {
 
     /// True if it is known that none of the entries at `read_at` has expired by `now`.
     pub(crate) fn are_all_live(&self, read_at: Timestamp, now: Timestamp) -> bool {
-        self.db.store().spaces.expiries.are_all_live(self.id, read_at, now)
+        self.db.store().spaces.expiries.are_all_live(self.layout.space, read_at, now)
     }
 
     /// The time by which its entries are judged in a snapshot.
@@ -259,6 +303,12 @@ fn key_of_name(name: &str) -> Result<Bytes> {
         return Err(InvalidInput::SpaceName { bytes: name.len(), bytes_max }.into());
     }
     Ok(Directory::SPACES.key(name))
+}
+
+/// The space of a directory record, and its sharding.
+fn decode(name: &str, record: &Bytes) -> Result<(nokv_spaces::Space, Option<Sharding>)> {
+    let (space, options) = named(name, Directory::SPACES.space_with_options(record))?;
+    Ok((space, named(name, options.without_indexes())?.sharding))
 }
 
 /// What the directory says about a space.

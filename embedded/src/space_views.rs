@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_engine::{Engine, RocksEngine};
-use nokv_percolator::{Key, Timestamp};
+use nokv_percolator::{Key, OwnWritesView, Span, Timestamp};
+use nokv_spaces::{span_of, span_of_prefix};
 
 use crate::commit::Write;
+use crate::shards::Shards;
 use crate::space::{WithTtl, read};
-use crate::{Error, Range, Result, Snapshot, Space, Transaction};
+use crate::{Error, Result, Snapshot, Space, Transaction};
 
 impl<E: Engine> Snapshot<E> {
     /// A space as it is in this snapshot.
@@ -54,12 +56,12 @@ impl<E: Engine> SpaceSnapshot<E> {
 
     /// The entries whose keys lie within `bounds`, in key order, from either end.
     pub fn range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> SpaceRange<E> {
-        self.of(self.space.id.range(bounds))
+        self.of(span_of(bounds))
     }
 
     /// The entries whose keys begin with `prefix`.
     pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> SpaceRange<E> {
-        self.of(self.space.id.prefix_range(prefix.as_ref()))
+        self.of(span_of_prefix(prefix.as_ref()))
     }
 
     /// All entries.
@@ -67,8 +69,8 @@ impl<E: Engine> SpaceSnapshot<E> {
         self.prefix([])
     }
 
-    fn of(&self, range: (Bytes, Bytes)) -> SpaceRange<E> {
-        SpaceRange::new(&self.space, &self.snapshot, Range::of_space(self.snapshot.clone(), range))
+    fn of(&self, span: Span) -> SpaceRange<E> {
+        SpaceRange::new(&self.space, &self.snapshot, &span, None)
     }
 }
 
@@ -115,12 +117,12 @@ impl<E: Engine> SpaceTransaction<'_, E> {
     /// The entries whose keys lie within `bounds`, own writes included, in key order, from either end. What is written
     /// afterwards is not in it.
     pub fn range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> SpaceRange<E> {
-        self.of(self.space.id.range(bounds))
+        self.of(span_of(bounds))
     }
 
     /// The entries whose keys begin with `prefix`, as [`SpaceTransaction::range`].
     pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> SpaceRange<E> {
-        self.of(self.space.id.prefix_range(prefix.as_ref()))
+        self.of(span_of_prefix(prefix.as_ref()))
     }
 
     /// All entries, as [`SpaceTransaction::range`].
@@ -183,9 +185,8 @@ impl<E: Engine> SpaceTransaction<'_, E> {
         self.write(key.as_ref(), Write::Lock)
     }
 
-    fn of(&self, range: (Bytes, Bytes)) -> SpaceRange<E> {
-        let snapshot = &self.txn.snapshot;
-        SpaceRange::new(self.space, snapshot, Range::of_space(snapshot.clone(), range).over(self.txn.own_writes()))
+    fn of(&self, span: Span) -> SpaceRange<E> {
+        SpaceRange::new(self.space, &self.txn.snapshot, &span, self.txn.own_writes())
     }
 
     fn check_absent(&self, key: &[u8]) -> Result<()> {
@@ -216,16 +217,16 @@ pub struct SpaceRange<E: Engine = RocksEngine> {
     notes_expiry: bool,
     /// Why there are none, until that was said.
     refusal: Option<Error>,
-    pairs: Option<Range<E>>,
+    pairs: Option<Shards<E>>,
 }
 
 impl<E: Engine> SpaceRange<E> {
-    fn new(space: &Space<E>, snapshot: &Snapshot<E>, pairs: Range<E>) -> Self {
+    fn new(space: &Space<E>, snapshot: &Snapshot<E>, span: &Span, own: Option<OwnWritesView>) -> Self {
         let (at, refusal) = match space.judged_at(snapshot) {
             Ok(at) => (at, None),
             Err(error) => (Timestamp::ZERO, Some(error)),
         };
-        let pairs = refusal.is_none().then_some(pairs);
+        let pairs = refusal.is_none().then(|| Shards::new(&space.layout, snapshot, span, own));
         let (read_at, notes_expiry) = (snapshot.timestamp(), snapshot.reads().is_some());
         Self { space: space.clone(), at, read_at, skips_values: false, notes_expiry, refusal, pairs }
     }
@@ -235,7 +236,7 @@ impl<E: Engine> SpaceRange<E> {
     pub fn keys(mut self) -> impl DoubleEndedIterator<Item = Result<Bytes>> {
         if self.space.are_all_live(self.read_at, if self.notes_expiry { Timestamp::MAX } else { self.at }) {
             self.skips_values = true;
-            self.pairs.iter_mut().for_each(Range::skip_values);
+            self.pairs.iter_mut().for_each(Shards::skip_values);
         }
         self.map(|pair| pair.map(|(key, _)| key))
     }
@@ -245,8 +246,7 @@ impl<E: Engine> SpaceRange<E> {
             return Some(Err(refusal));
         }
         loop {
-            let pairs = self.pairs.as_mut()?;
-            let pair = if reverse { pairs.next_back() } else { pairs.next() };
+            let pair = self.pairs.as_mut()?.take(reverse);
             let found = pair?.and_then(|(key, bytes)| self.entry(&key, &bytes));
             if found.is_err() {
                 self.pairs = None;
@@ -258,7 +258,7 @@ impl<E: Engine> SpaceRange<E> {
     }
 
     fn entry(&self, key: &Bytes, bytes: &Bytes) -> Result<Option<(Bytes, Bytes)>> {
-        let key = self.space.id.strip(key).unwrap_or_default();
+        let key = self.space.layout.strip(key).unwrap_or_default();
         if self.skips_values && bytes.is_empty() {
             return Ok(Some((key, Bytes::new())));
         }

@@ -4,17 +4,18 @@
 //! The time is that of timestamps: it goes on from where the last process was, whatever the system's clock does. A
 //! commit's timestamp will not do for it, since nothing would end until the next commit.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use bytes::Bytes;
 use nokv_clock::{Allocator, ClockReading};
 use nokv_engine::{Engine, WriteBatch};
 use nokv_percolator::Timestamp;
-use nokv_spaces::Space;
+use nokv_spaces::{Layout, Space};
 use parking_lot::Mutex;
 
 use crate::Result;
-use crate::expiries::Expiries;
+use crate::expiries::{Expiries, space_of};
 use crate::store::Store;
 
 /// State of the spaces of an open store.
@@ -34,6 +35,8 @@ pub(crate) struct Spaces {
     /// Spaces that were dropped since the store was opened, and when.
     dropped: Mutex<BTreeMap<Space, Timestamp>>,
     names: Mutex<BTreeMap<Space, String>>,
+    /// Sharded spaces that were opened since the store was.
+    sharded: Mutex<BTreeSet<Space>>,
 }
 
 impl Spaces {
@@ -47,6 +50,7 @@ impl Spaces {
             has_unswept_drop: AtomicBool::new(true),
             names: Mutex::default(),
             dropped: Mutex::default(),
+            sharded: Mutex::default(),
         }
     }
 
@@ -68,6 +72,20 @@ impl Spaces {
 
     pub(crate) fn set_unswept_drop(&self, is_there: bool) {
         self.has_unswept_drop.store(is_there, Ordering::SeqCst);
+    }
+
+    /// Notes a space that is opened, for [`Spaces::shown`].
+    pub(crate) fn note_layout(&self, layout: &Layout) {
+        if layout.sharding.is_some() {
+            self.sharded.lock().insert(layout.space);
+        }
+    }
+
+    /// A stored key as its user wrote it: that of an entry without its space and shard.
+    pub(crate) fn shown(&self, key: Bytes) -> Bytes {
+        let Some(space) = space_of(&key) else { return key };
+        let shard_bytes = if self.sharded.lock().contains(&space) { Layout::SHARD_BYTES } else { 0 };
+        key.slice((space.prefix_bytes() + shard_bytes).min(key.len())..)
     }
 
     /// Keeps the name of a space that is about to be dropped, for the commits that then fail.

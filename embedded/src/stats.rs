@@ -61,12 +61,13 @@ impl<E: Engine> Store<E> {
     /// # Errors
     /// If the engine cannot estimate its size.
     pub(crate) fn stats(&self) -> Result<Stats> {
+        let most_written = self.committer.lock().written.most()?;
         let (readers, oldest_reader) = self.readers.count_and_age();
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         Ok(Stats {
             commits: load(&self.counters.commits),
             conflicts: load(&self.counters.conflicts),
-            most_written: self.committer.lock().written.most()?,
+            most_written: most_written.into_iter().map(|(key, share)| (self.spaces.shown(key), share)).collect(),
             cached_reads: self.engine.read_cache().map_or(0, |cache| cache.statistics().hits),
             collected: load(&self.counters.collected),
             readers,

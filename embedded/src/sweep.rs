@@ -227,9 +227,9 @@ mod tests {
         for key in 0..8u8 {
             files.put_with_ttl([key], vec![key; 600 << 10], Duration::from_secs(3_600)).unwrap();
         }
-        let (start, end) = files.id.prefix_range(&[]);
+        let (start, end) = files.layout.space.prefix_range(&[]);
         let page = Page::read(db.store(), &Part { start, end, dropped: None }).unwrap();
-        assert_eq!((page.later.len(), page.next), (2, Some(files.id.key(&[1, 0]))));
+        assert_eq!((page.later.len(), page.next), (2, Some(files.layout.space.key(&[1, 0]))));
     }
 
     /// Between reading and removing somebody may log in again.

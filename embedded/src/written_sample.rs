@@ -51,7 +51,7 @@ impl WrittenSample {
         let mut times: Vec<_> = times.into_iter().filter(|(_, times)| *times >= TIMES_MIN).collect();
         times.sort_by_key(|(_, times)| std::cmp::Reverse(*times));
         let named = times.into_iter().take(NAMED_MAX);
-        named.map(|(key, times)| Ok((crate::commit::shown(key)?, (times * 100 / self.keys.len()) as u8))).collect()
+        named.map(|(key, times)| Ok((key.decode()?.into(), (times * 100 / self.keys.len()) as u8))).collect()
     }
 }
 

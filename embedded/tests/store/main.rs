@@ -14,7 +14,7 @@
 //! | `histories.rs` | threads that append to lists, judged by a checker of isolation |
 //! | `serializable.rs` | what serializable transactions may have read |
 //! | `kills.rs`, `power.rs` | what is left of a process that was killed, and after a power cut |
-//! | `spaces.rs` | spaces, and entries that end |
+//! | `spaces.rs`, `shards.rs` | spaces, and entries that end; sharded spaces against a map |
 //! | `reclaiming.rs` | disk space that comes back, files that stay few, and values that are not read |
 //! | `stalls.rs` | a disk that cannot keep up, and keys that are written too often |
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "a test may fail by panicking")]
@@ -35,5 +35,6 @@ mod own_writes;
 mod power;
 mod reclaiming;
 mod serializable;
+mod shards;
 mod spaces;
 mod stalls;

@@ -6,7 +6,9 @@
 
 use std::time::Duration;
 
-use nokv_embedded::{Db, Durability, Isolation, Result, RocksEngine, RocksOptions, Snapshot, Space, Transaction};
+use nokv_embedded::{
+    Db, Durability, Isolation, Result, RocksEngine, RocksOptions, Sharding, Snapshot, Space, Transaction,
+};
 use nokv_growth::Axis;
 use tempfile::TempDir;
 
@@ -61,7 +63,7 @@ pub struct Fixture {
 }
 
 impl Fixture {
-    pub fn new(case: Case, size: usize) -> Self {
+    pub fn new(case: Case, size: usize, is_sharded: bool) -> Self {
         let folder = tempfile::tempdir().unwrap();
         // Nothing is collected, swept or compacted in the background.
         let builder = Db::builder("").durability(Durability::Buffered).sweep_interval(HOUR);
@@ -72,6 +74,9 @@ impl Fixture {
             builder.isolation(if case == Case::Reads { Isolation::Serializable } else { Isolation::Snapshot });
         let db = builder.over(RocksEngine::open_embedded(folder.path(), &RocksOptions::default()).unwrap()).unwrap();
         let pile = (0..size).map(|number| format!("k/{}{number:05}", ["a", "m", "z"][number % 3])).collect();
+        if is_sharded {
+            db.sharded_space("space", Sharding::hash().with_shards(3)).unwrap();
+        }
         let space = db.space("space").unwrap();
         let mut fixture =
             Self { db, space, txn: None, txn_size: 0, old_snapshot: None, case, pile, fresh_keys: 0, _folder: folder };

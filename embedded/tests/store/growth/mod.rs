@@ -43,10 +43,11 @@ fn concerned(axis: Axis, case: Case) -> &'static str {
 
 fn check(axis: Axis) {
     let mut findings = Findings::default();
-    for &(_, name, case) in CASES.iter().filter(|(of, ..)| *of == axis) {
-        let operations: Vec<&Operation> =
-            OPERATIONS.iter().filter(|(name, _)| name.contains(concerned(axis, case))).collect();
-        let [small, large] = SCALES.map(|scale| costs(case, scale, &operations));
+    let cases = CASES.iter().filter(|(of, ..)| *of == axis);
+    for (&(_, name, case), is_sharded) in cases.flat_map(|case| [(case, false), (case, true)]) {
+        let is_concerned = |name: &str| name.contains(concerned(axis, case)) && (!is_sharded || name.contains("Space"));
+        let operations: Vec<&Operation> = OPERATIONS.iter().filter(|(name, _)| is_concerned(name)).collect();
+        let [small, large] = SCALES.map(|scale| costs(case, scale, is_sharded, &operations));
         for (((operation, _), small), large) in operations.iter().zip(small).zip(large) {
             findings.record_case(operation, axis, name, small, large);
         }
@@ -54,9 +55,9 @@ fn check(axis: Axis) {
     findings.check(MANUAL, HEADING);
 }
 
-fn costs(case: Case, scale: usize, operations: &[&Operation]) -> Vec<Cost> {
+fn costs(case: Case, scale: usize, is_sharded: bool, operations: &[&Operation]) -> Vec<Cost> {
     let attempt = |_| {
-        let mut fixture = Fixture::new(case, BASE_SIZE * scale);
+        let mut fixture = Fixture::new(case, BASE_SIZE * scale, is_sharded);
         let costs = operations.iter().map(|operation| measure(&mut fixture, operation)).collect();
         (!fixture.was_swept()).then_some(costs)
     };

@@ -1,7 +1,7 @@
 //! A row for each public method: a typical call, which returns the number of elements that it has read or written.
 //! Ranges are read a little from both ends.
 
-use nokv_embedded::{Error, Result, SpaceTransaction, Transaction};
+use nokv_embedded::{Error, Result, Sharding, SpaceTransaction, Transaction};
 
 use super::fixture::{Fixture, HOUR, KEY, LIVE};
 
@@ -21,6 +21,7 @@ pub const OPERATIONS: &[Operation] = &[
     ("Db::update", |it| one(it.db.update(rewrite))),
     ("Db::run", |it| one(it.db.run::<_, Error>(|txn, _| rewrite(txn)))),
     ("Db::space", |it| one(it.db.space("space"))),
+    ("Db::sharded_space", |it| one(it.db.sharded_space("sharded", Sharding::hash()))),
     ("Db::spaces", |it| Ok(it.db.spaces()?.len())),
     ("Db::drop_space", |it| one(it.db.space("other").and_then(|_| it.db.drop_space("other")))),
     ("Snapshot::get", |it| found(it.snapshot().get(KEY))),
@@ -94,6 +95,7 @@ pub const UNMEASURED: &[&str] = &[
     "Snapshot::space",
     "Snapshot::timestamp",
     "Space::name",
+    "Space::sharding",
     "Transaction::is_read_only",
     "Transaction::space",
     "Transaction::start_ts",

@@ -43,7 +43,7 @@
 //! | --- | --- |
 //! | `client`, `options`, `options_builder` | the client, its constructors and its settings |
 //! | `error`, `refusal`, `stats` | errors; refusals that a program can act on; counters |
-//! | `read/`, `txn/`, `raw`, `space/` | reads at a timestamp; transactions; raw keys; spaces and times to live |
+//! | `read/`, `txn/`, `raw`, `space/` | reads at a timestamp; transactions; raw keys; spaces, shards, times to live |
 //! | `changes/` | the change feed |
 //! | `routing/` | finds regions and leaders, retries under a deadline |
 //! | `rpc/`, `oracle/`, `placement/` | connections to stores, to the timestamp oracle and to placement |
@@ -98,7 +98,7 @@ pub use error::{AbortReason, Error, InvalidInput, Result};
 pub use nokv_percolator::{ShownKey, Timestamp};
 pub use nokv_proto::errors::ErrorCode;
 pub use nokv_proto::version::{Feature, Version};
-pub use nokv_spaces::is_reserved;
+pub use nokv_spaces::{ShardBy, ShardFunction, Sharding, ShardingError, is_reserved};
 pub use nokv_topology::{NotText, saved_text};
 pub use nokv_transport::tls::{BadToken, CertFiles, Tls, TlsError, Token};
 pub use nokv_transport::unary::ConnectionTimes;
@@ -126,6 +126,7 @@ pub use rpc::grpc::{GrpcOptions, GrpcRpc};
 pub use rpc::near_store::NearStore;
 pub use rpc::stream_rpc::{StreamOptions, StreamRpc};
 pub use rpc::{FeedStream, Reply, Rpc, RpcError};
+pub use space::locate::{KeyLocation, Replica};
 pub use space::views::{SpaceRange, SpaceSnapshot, SpaceTransaction};
 pub use space::{Space, WithTtl};
 pub use stats::Stats;
@@ -147,3 +148,7 @@ struct Manual;
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/changes.md")]
 struct ChangeFeedManual;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/sharding.md")]
+struct ShardingManual;

@@ -11,6 +11,7 @@ use super::{Client, Snapshot, Transaction};
 use crate::error::Result;
 use crate::read::scan::Pair;
 use crate::space::WithTtl;
+use crate::{KeyLocation, Sharding};
 
 /// See [`crate::Space`].
 #[derive(Clone, Debug)]
@@ -26,6 +27,31 @@ impl Client {
     /// As [`crate::Client::space`].
     pub fn space(&self, name: impl AsRef<str>) -> Result<Space> {
         Ok(Space { space: self.block_on(self.client().space(name))?, client: self.clone() })
+    }
+
+    /// See [`crate::Client::sharded_space`].
+    ///
+    /// # Errors
+    /// As [`crate::Client::sharded_space`].
+    pub fn sharded_space(&self, name: impl AsRef<str>, sharding: Sharding) -> Result<Space> {
+        Ok(Space { space: self.block_on(self.client().sharded_space(name, sharding))?, client: self.clone() })
+    }
+
+    /// See [`crate::Client::existing_space`].
+    ///
+    /// # Errors
+    /// As [`crate::Client::existing_space`].
+    pub fn existing_space(&self, name: impl AsRef<str>) -> Result<Option<Space>> {
+        let space = self.block_on(self.client().existing_space(name))?;
+        Ok(space.map(|space| Space { space, client: self.clone() }))
+    }
+
+    /// See [`crate::Client::locate`].
+    ///
+    /// # Errors
+    /// As [`crate::Client::locate`].
+    pub fn locate(&self, key: impl AsRef<[u8]>) -> Result<KeyLocation> {
+        self.block_on(self.client().locate(key))
     }
 
     /// See [`crate::Client::spaces`].
@@ -57,6 +83,19 @@ impl Space {
     /// The name of the space.
     pub fn name(&self) -> &str {
         self.space.name()
+    }
+
+    /// See [`crate::Space::sharding`].
+    pub fn sharding(&self) -> Option<&Sharding> {
+        self.space.sharding()
+    }
+
+    /// See [`crate::Space::locate`].
+    ///
+    /// # Errors
+    /// As [`crate::Space::locate`].
+    pub fn locate(&self, key: impl AsRef<[u8]>) -> Result<KeyLocation> {
+        self.client.block_on(self.space.locate(key))
     }
 
     /// See [`crate::Space::get`].

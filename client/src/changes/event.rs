@@ -46,7 +46,8 @@ pub enum ChangeEvent {
         timestamp: Timestamp,
     },
     /// A range deletion or a restore may have changed keys in the range while the feed was not connected. Discard what
-    /// is known of the range, and read it again.
+    /// is known of the range, and read it again. A range deletion in a sharded space is reported this way too, unless
+    /// it covers all shards at once.
     Invalidated {
         /// The keys.
         range: ScanRange,
@@ -58,9 +59,10 @@ pub enum ChangeEvent {
 impl ChangeEvent {
     pub(super) fn decode(event: FeedEvent, space: Option<&Space>) -> Result<Self> {
         let (kind, timestamp) = (event.kind(), Timestamp(event.commit_ts));
-        // The bound behind a space's last key lies outside it, and becomes the empty one.
-        let shown = |key: Bytes| space.map_or(key.clone(), |space| space.id.strip(&key).unwrap_or_default());
-        let key = shown(event.key);
+        if matches!(kind, Kind::RangeDeleted | Kind::Invalidated) {
+            return Ok(Self::of_range(event, space));
+        }
+        let key = space.map_or(event.key.clone(), |space| space.layout.strip(&event.key).unwrap_or_default());
         let (value, expires_at_ms) = match (kind, space) {
             (Kind::Put, None) => (Some(event.value), None),
             (Kind::Put, Some(_)) => {
@@ -68,16 +70,7 @@ impl ChangeEvent {
                 (Some(value.payload), value.ends_at_ms)
             }
             (Kind::Delete, _) => (None, None),
-            (Kind::RangeDeleted, _) => {
-                return Ok(Self::RangeDeleted {
-                    range: ScanRange { start: key, end: shown(event.end_key) },
-                    timestamp,
-                });
-            }
-            (Kind::Invalidated, _) => {
-                return Ok(Self::Invalidated { range: ScanRange { start: key, end: shown(event.end_key) }, timestamp });
-            }
-            (Kind::Unspecified, _) => {
+            _ => {
                 return Err(Error::Protocol(format!("change feed: unknown event kind {}", event.kind)));
             }
         };
@@ -88,5 +81,19 @@ impl ChangeEvent {
             start_ts: Timestamp(event.start_ts),
             expires_at_ms,
         }))
+    }
+
+    /// Keys that were deleted in some shards remain in others, so such a range has to be read again.
+    fn of_range(event: FeedEvent, space: Option<&Space>) -> Self {
+        let (kind, timestamp) = (event.kind(), Timestamp(event.commit_ts));
+        let (start, end, is_exact) = match space {
+            Some(space) => space.layout.deleted(&event.key, &event.end_key),
+            None => (event.key, event.end_key, true),
+        };
+        let range = ScanRange { start, end };
+        if kind == Kind::RangeDeleted && is_exact {
+            return Self::RangeDeleted { range, timestamp };
+        }
+        Self::Invalidated { range, timestamp }
     }
 }

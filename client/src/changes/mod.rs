@@ -17,12 +17,14 @@ mod transactions;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use nokv_percolator::Timestamp;
+use nokv_percolator::{Span, Timestamp};
+use nokv_spaces::span_of_prefix;
 
 use self::event::ChangeEvent;
 use self::part::{Part, Step};
@@ -65,17 +67,7 @@ impl Client {
     /// ```
     pub fn changes(&self, range: ScanRange, from: Timestamp) -> Changes {
         let is_empty = !range.end.is_empty() && range.end <= range.start;
-        let mut changes = Changes {
-            parts: FuturesUnordered::new(),
-            positions: BTreeSet::new(),
-            resolved: from,
-            ready: VecDeque::new(),
-            transactions: None,
-            space: None,
-            failure: is_empty.then(|| InvalidInput::EmptyRange.into()),
-        };
-        changes.follow(Part::new(self.clone(), range, from));
-        changes
+        Changes { failure: is_empty.then(|| InvalidInput::EmptyRange.into()), ..Changes::of(self, [range], from) }
     }
 }
 
@@ -84,12 +76,32 @@ impl Space {
     /// put. An expired entry is reported as deleted when it is swept. The feed fails with
     /// [`crate::Refusal::SpaceDropped`] after the space is dropped.
     pub fn changes(&self, prefix: impl AsRef<[u8]>, from: Timestamp) -> Changes {
-        let (start, end) = self.id.prefix_range(prefix.as_ref());
-        Changes { space: Some(self.clone()), ..self.client.changes(ScanRange { start, end }, from) }
+        let Span { start, end } = span_of_prefix(prefix.as_ref());
+        // The shards of a whole space adjoin, and need no more streams than they have regions.
+        let whole = start.is_empty().then(|| vec![self.layout.space.prefix_range(&[])]);
+        let ranges = whole.unwrap_or_else(|| self.layout.ranges(&start, &end));
+        let ranges = ranges.into_iter().map(|(start, end)| ScanRange { start, end });
+        Changes { space: Some(self.clone()), ..Changes::of(&self.client, ranges, from) }
     }
 }
 
 impl Changes {
+    /// A feed of one or more ranges that do not overlap.
+    fn of(client: &Client, ranges: impl IntoIterator<Item = ScanRange>, from: Timestamp) -> Self {
+        let mut changes = Changes {
+            parts: FuturesUnordered::new(),
+            positions: BTreeSet::new(),
+            resolved: from,
+            ready: VecDeque::new(),
+            transactions: None,
+            space: None,
+            failure: None,
+        };
+        let feed = client.inner.feeds.fetch_add(1, Ordering::Relaxed);
+        ranges.into_iter().for_each(|range| changes.follow(Part::new(client.clone(), feed, range, from)));
+        changes
+    }
+
     /// Yields [`ChangeEvent::Transaction`] instead of single changes: each transaction once, in commit order, with all
     /// its changes in the range. Changes are buffered until they are resolved; the feed fails if they exceed
     /// `buffer_bytes_max`. Call it before [`Changes::next`].

@@ -42,8 +42,7 @@ enum Failure {
 }
 
 impl Part {
-    pub(super) fn new(client: Client, range: ScanRange, from: Timestamp) -> Self {
-        let feed = client.inner.feeds.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+    pub(super) fn new(client: Client, feed: u64, range: ScanRange, from: Timestamp) -> Self {
         Self { client, feed, range, resolved: from, stream: None }
     }
 

@@ -6,7 +6,8 @@ use nokv_proto::nokvpb::placement_client::PlacementClient;
 use nokv_proto::version::{Feature, Version};
 use tonic::{Code, Response, Status};
 
-use crate::{Client, PlacementLink};
+use crate::refusal::THIS_CLIENT;
+use crate::{Client, Error, PlacementLeader, PlacementLink};
 
 impl PlacementLink {
     /// The cluster version.
@@ -14,14 +15,15 @@ impl PlacementLink {
     /// # Errors
     /// The leader's error, or that there is no leader.
     pub async fn cluster_version(&self) -> Result<Version, Status> {
-        self.ask(|leader| async move {
-            let request = ClusterVersionRequest { cluster_id: leader.cluster_id };
-            match PlacementClient::new(leader.channel()).get_cluster_version(request).await {
-                Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(Version::BASE)),
-                response => Ok(response?.map(|response| Version::of_field(&response.version))),
-            }
-        })
-        .await
+        self.ask(ask_version).await
+    }
+}
+
+async fn ask_version(leader: PlacementLeader) -> Result<Response<Version>, Status> {
+    let request = ClusterVersionRequest { cluster_id: leader.cluster_id };
+    match PlacementClient::new(leader.channel()).get_cluster_version(request).await {
+        Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(Version::BASE)),
+        response => Ok(response?.map(|response| Version::of_field(&response.version))),
     }
 }
 
@@ -43,5 +45,16 @@ impl Client {
     /// `FAILED_PRECONDITION` if it does not; otherwise as [`PlacementLink::cluster_version`].
     pub async fn require(&self, feature: Feature) -> Result<(), Status> {
         Ok(self.cluster_version().await?.require(feature)?)
+    }
+
+    /// Like [`Client::require`], with retries until the deadline, for a feature that needs nothing of the stores: a
+    /// cluster without placement has it.
+    pub(crate) async fn require_with_placement(&self, feature: Feature) -> crate::Result<()> {
+        if self.inner.router.placement().is_none() {
+            return Ok(());
+        }
+        let version = self.ask_placement(&mut self.budget("look up cluster version"), ask_version).await?;
+        let refused = |reason: String| Error::Refused { address: THIS_CLIENT.to_owned(), reason };
+        version.require(feature).map_err(|disabled| refused(disabled.to_string()))
     }
 }

@@ -141,6 +141,11 @@ impl Router {
         self.regions.lock().find(key).map(|cached| cached.region.id)
     }
 
+    /// The source of regions, for a look past the cache.
+    pub(crate) fn directory(&self) -> &dyn RegionDirectory {
+        &*self.directory
+    }
+
     /// The way to placement, in a cluster that has it.
     pub(crate) fn placement(&self) -> Option<PlacementLink> {
         self.directory.placement()

@@ -1,13 +1,17 @@
 //! A space: a part of the key space with a name and keys of its own, whose entries may have a time to live. The format
 //! is that of the crate `spaces`, as in an embedded store, whose directory may have become this cluster.
-//! Here: opening, listing and dropping them, and single operations. `space_views` has them in snapshots and
-//! transactions, `sweep_spaces` removes what has expired.
+//! Here: listing and dropping them, and single operations.
 //!
 //! | file | what |
 //! | --- | --- |
+//! | `open.rs` | opens and creates them |
+//! | `merge.rs`, `locate.rs` | ordered scans over shards; the shard, region and nodes of a key |
 //! | `views.rs` | spaces within a snapshot or a transaction |
 //! | `sweep.rs` | removes expired entries and the data of dropped spaces |
 
+pub(crate) mod locate;
+mod merge;
+mod open;
 pub(crate) mod sweep;
 pub(crate) mod views;
 
@@ -17,7 +21,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_percolator::{ShownKey, Timestamp};
-use nokv_spaces::{AccountId, Directory, Dropped, HEAD_BYTES_MAX, Value, end_of};
+use nokv_spaces::{Directory, Dropped, HEAD_BYTES_MAX, Layout, Sharding, Value, end_of, span_of, span_of_prefix};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -40,62 +44,12 @@ pub type WithTtl = (Bytes, Option<Duration>);
 pub struct Space {
     pub(crate) client: Client,
     name: Arc<str>,
-    pub(crate) id: nokv_spaces::Space,
+    pub(crate) layout: Arc<Layout>,
     /// The last time that it was there.
     seen: Arc<Mutex<Instant>>,
 }
 
 impl Client {
-    /// Opens the space with this name, creating it if it does not exist. Its keys are isolated from plain keys and from
-    /// other spaces.
-    ///
-    /// ```no_run
-    /// # async fn example(client: nokv_client::Client) -> nokv_client::Result<()> {
-    /// use std::time::Duration;
-    ///
-    /// let sessions = client.space("sessions").await?;
-    /// sessions.put_with_ttl("token", "alice", Duration::from_secs(3600)).await?;
-    /// assert_eq!(sessions.get("token").await?.unwrap(), "alice");
-    ///
-    /// // Together with plain keys, or those of other spaces.
-    /// let mut transaction = client.begin().await?;
-    /// transaction.put("last login/alice", "today")?;
-    /// transaction.space(&sessions).delete("token")?;
-    /// transaction.commit().await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// [`Error::Refused`] if the name is empty or too long; as [`Client::run`].
-    pub async fn space(&self, name: impl AsRef<str>) -> Result<Space> {
-        let name: Arc<str> = name.as_ref().into();
-        let key = self.key_of_name(&name)?;
-        let id = match self.get(&key).await? {
-            Some(record) => understood(&*name, Directory::SPACES.space(&record))?,
-            None => self.make_space(name.clone(), key).await?,
-        };
-        Ok(Space { client: self.clone(), name, id, seen: Arc::new(Mutex::new(Instant::now())) })
-    }
-
-    async fn make_space(&self, name: Arc<str>, key: Bytes) -> Result<nokv_spaces::Space> {
-        let made = self.run(move |transaction, _attempt| {
-            let (name, key) = (name.clone(), key.clone());
-            Box::pin(async move {
-                if let Some(record) = transaction.get(&key).await? {
-                    return understood(&*name, Directory::SPACES.space(&record));
-                }
-                let last_key = Directory::last_id_key(AccountId::NONE);
-                let last = transaction.get(&last_key).await?;
-                let (id, last) = understood(&*name, Directory::next_id(last.as_ref()))?;
-                transaction.put(&last_key, last)?;
-                transaction.put(&key, Directory::record(id))?;
-                Ok(nokv_spaces::Space::new(id))
-            })
-        });
-        made.await
-    }
-
     /// The names of all spaces, in order.
     ///
     /// # Errors
@@ -120,7 +74,7 @@ impl Client {
             let (name, key) = (name.clone(), key.clone());
             Box::pin(async move {
                 let Some(record) = transaction.get(&key).await? else { return Ok::<_, Error>(None) };
-                let space = understood(&*name, Directory::SPACES.space(&record))?;
+                let (space, _) = open::decode(&name, &record)?;
                 let dropped = Dropped { space, dropped_at_ms: transaction.now().physical_ms() };
                 transaction.delete(&key)?;
                 transaction.put(dropped.key(), dropped.record())?;
@@ -145,6 +99,17 @@ impl Space {
     /// The name of the space.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// The sharding that the space was created with; `None` if it is not sharded.
+    pub fn sharding(&self) -> Option<&Sharding> {
+        self.layout.sharding.as_ref()
+    }
+
+    /// How its keys are stored.
+    #[doc(hidden)]
+    pub fn layout(&self) -> &Layout {
+        &self.layout
     }
 
     /// The newest committed value of `key`, unless it has expired.
@@ -214,12 +179,12 @@ impl Space {
 
     /// The entries within `bounds` in key order, from a snapshot taken when the first entry is requested.
     pub fn range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> SpaceRange {
-        SpaceRange::new(self, None, self.id.range(bounds))
+        SpaceRange::new(self, None, span_of(bounds))
     }
 
     /// The entries whose keys begin with `prefix`, as [`Space::range`].
     pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> SpaceRange {
-        SpaceRange::new(self, None, self.id.prefix_range(prefix.as_ref()))
+        SpaceRange::new(self, None, span_of_prefix(prefix.as_ref()))
     }
 
     /// All entries, as [`Space::range`].
@@ -248,14 +213,14 @@ impl Space {
 
     /// The key in the key space, if it may be used.
     pub(crate) fn checked_key(&self, key: &[u8]) -> Result<Bytes> {
-        let bytes_max = self.client.options().key_bytes_max.saturating_sub(nokv_spaces::Space::PREFIX_BYTES);
+        let bytes_max = self.client.options().key_bytes_max.saturating_sub(self.layout.prefix_bytes());
         if key.is_empty() {
             return Err(InvalidInput::EmptyKey.into());
         }
         if key.len() > bytes_max {
             return Err(InvalidInput::KeyTooLong { bytes: key.len(), bytes_max }.into());
         }
-        Ok(self.id.key(key))
+        self.layout.key(key).map_err(|error| open::invalid(&self.name, &error))
     }
 
     /// True if the space was seen so recently that it need not be looked up.
@@ -270,8 +235,8 @@ impl Space {
         }
         let now = Instant::now();
         let record = self.client.get(Directory::SPACES.key(&self.name)).await?;
-        let there = record.map(|record| understood(&*self.name, Directory::SPACES.space(&record))).transpose()?;
-        if there != Some(self.id) {
+        let there = record.map(|record| open::decode(&self.name, &record)).transpose()?;
+        if there.map(|(space, _)| space) != Some(self.layout.space) {
             return Err(Refusal::SpaceDropped { name: self.name.to_string() }.into());
         }
         *self.seen.lock() = now;

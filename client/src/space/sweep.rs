@@ -60,8 +60,8 @@ impl Client {
         let (start, end) = Directory::all_spaces(part);
         let names = self.scan(ScanRange { start, end }, usize::MAX).await?;
         let directory = Directory::of(part, Kind::Space);
-        let indexed = names.iter().filter_map(|(_, record)| directory.space_with_indexes(record).ok());
-        let mut indexed: Vec<_> = indexed.filter(|(_, indexes)| !indexes.is_empty()).map(|(space, _)| space).collect();
+        let indexed = names.iter().filter_map(|(_, record)| directory.space_with_options(record).ok());
+        let mut indexed: Vec<_> = indexed.filter(|(_, it)| !it.indexes.is_empty()).map(|(space, _)| space).collect();
         indexed.sort_unstable();
         Ok(indexed)
     }

@@ -9,12 +9,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt as _};
-use nokv_percolator::Timestamp;
+use nokv_percolator::{Span, Timestamp};
+use nokv_spaces::{span_of, span_of_prefix};
 
 use crate::error::{Error, Result};
 use crate::read::scan::{Pair, ScanRange, successor};
 use crate::read::snapshot::Snapshot;
 use crate::refusal::Refusal;
+use crate::space::merge::{Merge, Reader};
 use crate::space::{Space, WithTtl, read};
 use crate::txn::mutation::Write;
 use crate::txn::transaction::Transaction;
@@ -40,13 +42,13 @@ impl Transaction {
         self.start_ts().later(u64::try_from(self.began().elapsed().as_millis()).unwrap_or(u64::MAX))
     }
 
-    /// Decodes an entry of `space` that was read at `at`. A serializable transaction must commit before it expires,
+    /// Decodes an entry that was read at `at`. A serializable transaction must commit before it expires,
     /// unless the entry is its own write.
-    fn read_entry(&self, space: &Space, key: &[u8], bytes: &Bytes, at: Timestamp) -> Result<Option<WithTtl>> {
+    fn read_entry(&self, key: &[u8], whole_key: &Bytes, bytes: &Bytes, at: Timestamp) -> Result<Option<WithTtl>> {
         let found = read(key, bytes, at)?;
         if let Some((_, Some(ttl))) = &found {
             self.record(|reads| {
-                if !matches!(self.writes.get(&space.id.key(key)), Some(Write::Put(_))) {
+                if !matches!(self.writes.get(whole_key), Some(Write::Put(_))) {
                     let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
                     reads.add_expiry(key, at.physical_ms().saturating_add(ttl_ms));
                 }
@@ -85,12 +87,12 @@ impl SpaceSnapshot {
 
     /// The entries whose keys lie within `bounds`, in key order.
     pub fn range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> SpaceRange {
-        SpaceRange::new(&self.space, Some(self.snapshot.clone()), self.space.id.range(bounds))
+        SpaceRange::new(&self.space, Some(self.snapshot.clone()), span_of(bounds))
     }
 
     /// The entries whose keys begin with `prefix`.
     pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> SpaceRange {
-        SpaceRange::new(&self.space, Some(self.snapshot.clone()), self.space.id.prefix_range(prefix.as_ref()))
+        SpaceRange::new(&self.space, Some(self.snapshot.clone()), span_of_prefix(prefix.as_ref()))
     }
 
     /// All entries.
@@ -104,7 +106,7 @@ impl SpaceSnapshot {
     /// As [`Snapshot::scan_reverse`].
     pub async fn scan_reverse<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>, limit: usize) -> Result<Vec<Pair>> {
         self.space.check().await?;
-        let range = self.space.id.range(bounds);
+        let range = span_of(bounds);
         entries(&self.space, Source::Snapshot(&self.snapshot), range, limit, true).await
     }
 }
@@ -134,7 +136,7 @@ impl SpaceTransaction<'_> {
         self.space.check().await?;
         let at = self.transaction.read_ts().await?;
         let Some(bytes) = self.transaction.get_as_of(&whole_key, at).await? else { return Ok(None) };
-        self.transaction.read_entry(self.space, key.as_ref(), &bytes, at)
+        self.transaction.read_entry(key.as_ref(), &whole_key, &bytes, at)
     }
 
     /// As [`Transaction::get_for_update`].
@@ -144,11 +146,11 @@ impl SpaceTransaction<'_> {
     pub async fn get_for_update(&mut self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         let whole_key = self.space.checked_key(key.as_ref())?;
         self.space.check().await?;
-        let Some(bytes) = self.transaction.get_for_update(whole_key).await? else { return Ok(None) };
+        let Some(bytes) = self.transaction.get_for_update(&whole_key).await? else { return Ok(None) };
         // A pessimistic transaction may have waited, and sees what is there now.
         let locked_at = self.transaction.held.as_ref().map_or(Timestamp::ZERO, |held| held.for_update_ts);
         let at = self.transaction.read_ts().await?.max(locked_at);
-        Ok(self.transaction.read_entry(self.space, key.as_ref(), &bytes, at)?.map(|(value, _)| value))
+        Ok(self.transaction.read_entry(key.as_ref(), &whole_key, &bytes, at)?.map(|(value, _)| value))
     }
 
     /// The first `limit` entries within `bounds`, own writes included, in key order.
@@ -157,7 +159,7 @@ impl SpaceTransaction<'_> {
     /// As [`Transaction::scan`].
     pub async fn scan<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>, limit: usize) -> Result<Vec<Pair>> {
         self.space.check().await?;
-        let range = self.space.id.range(bounds);
+        let range = span_of(bounds);
         entries(self.space, Source::Transaction(self.transaction), range, limit, false).await
     }
 
@@ -167,7 +169,7 @@ impl SpaceTransaction<'_> {
     /// As [`Transaction::scan_reverse`].
     pub async fn scan_reverse<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>, limit: usize) -> Result<Vec<Pair>> {
         self.space.check().await?;
-        let range = self.space.id.range(bounds);
+        let range = span_of(bounds);
         entries(self.space, Source::Transaction(self.transaction), range, limit, true).await
     }
 
@@ -236,7 +238,7 @@ impl SpaceTransaction<'_> {
 
     fn key_to_write(&mut self, key: &[u8]) -> Result<Bytes> {
         let whole_key = self.space.checked_key(key)?;
-        self.transaction.spaces.entry(self.space.id).or_insert_with(|| self.space.clone());
+        self.transaction.spaces.entry(self.space.layout.space).or_insert_with(|| self.space.clone());
         Ok(whole_key)
     }
 
@@ -254,7 +256,14 @@ enum Source<'a> {
     Transaction(&'a Transaction),
 }
 
-impl Source<'_> {
+impl<'a> Source<'a> {
+    fn reader(self) -> Reader<'a> {
+        match self {
+            Source::Snapshot(snapshot) => Reader::Snapshot { client: &snapshot.client, keys_only: false },
+            Source::Transaction(transaction) => Reader::Transaction(transaction),
+        }
+    }
+
     async fn read_ts(self) -> Result<Timestamp> {
         match self {
             Source::Snapshot(snapshot) => Ok(snapshot.version()),
@@ -275,10 +284,10 @@ impl Source<'_> {
     }
 
     /// The pair that a user sees, unless it has expired.
-    fn entry(self, space: &Space, key: &Bytes, bytes: &Bytes, at: Timestamp) -> Result<Option<Pair>> {
-        let Source::Transaction(transaction) = self else { return entry(space, key, bytes, at) };
-        let key = space.id.strip(key).unwrap_or_default();
-        Ok(transaction.read_entry(space, &key, bytes, at)?.map(|(value, _)| (key, value)))
+    fn entry(self, space: &Space, whole_key: &Bytes, bytes: &Bytes, at: Timestamp) -> Result<Option<Pair>> {
+        let Source::Transaction(transaction) = self else { return entry(space, whole_key, bytes, at) };
+        let key = space.layout.strip(whole_key).unwrap_or_default();
+        Ok(transaction.read_entry(&key, whole_key, bytes, at)?.map(|(value, _)| (key, value)))
     }
 }
 
@@ -286,12 +295,15 @@ impl Source<'_> {
 async fn entries(
     space: &Space,
     source: Source<'_>,
-    (start, end): (Bytes, Bytes),
+    Span { start, end }: Span,
     limit: usize,
     reverse: bool,
 ) -> Result<Vec<Pair>> {
-    let mut range = ScanRange { start, end };
     let at = source.read_ts().await?;
+    let Some(mut range) = single_range(space, &start, &end) else {
+        let merge = Merge::new(&space.layout, &ScanRange { start, end }, Some(limit), reverse, at)?;
+        return merged_entries(space, source, merge, limit, at).await;
+    };
     let (mut found, mut expired) = (Vec::new(), 0);
     loop {
         // Pages grow with the expired entries, or each of them might take a request of its own.
@@ -318,19 +330,62 @@ async fn entries(
     }
 }
 
+/// The stored range of the user's keys from `start` to `end`, if it is one: unless they lie in several shards.
+fn single_range(space: &Space, start: &[u8], end: &[u8]) -> Option<ScanRange> {
+    let [(start, end)] = space.layout.ranges(start, end).try_into().ok()?;
+    Some(ScanRange { start, end })
+}
+
+/// The same as [`entries`], from several shards.
+async fn merged_entries(
+    space: &Space,
+    source: Source<'_>,
+    mut merge: Merge,
+    limit: usize,
+    at: Timestamp,
+) -> Result<Vec<Pair>> {
+    let (mut found, mut expired) = (Vec::new(), 0);
+    while found.len() < limit {
+        let wanted = (limit - found.len()).saturating_add(expired);
+        let Some((key, bytes)) = merge.next(source.reader(), wanted).await? else { break };
+        match source.entry(space, &key, &bytes, at)? {
+            Some(entry) => found.push(entry),
+            None => expired += 1,
+        }
+    }
+    if let Source::Transaction(transaction) = source {
+        merge.record(transaction, found.last().filter(|_| found.len() == limit).map(|(key, _)| key));
+    }
+    Ok(found)
+}
+
+/// The stored pairs of the user's keys in `span`, in the order of those keys.
+fn stored_pairs(space: &Space, snapshot: Snapshot, span: Span) -> Result<BoxStream<'static, Result<Pair>>> {
+    if let Some(range) = single_range(space, &span.start, &span.end) {
+        return Ok(snapshot.scan_stream(range).boxed());
+    }
+    let range = ScanRange { start: span.start, end: span.end };
+    let merge = Merge::new(&space.layout, &range, None, false, snapshot.version())?;
+    let pairs = stream::try_unfold((merge, snapshot), |(mut merge, snapshot)| async move {
+        let pair = merge.next(Source::Snapshot(&snapshot).reader(), usize::MAX).await?;
+        Ok(pair.map(|pair| (pair, (merge, snapshot))))
+    });
+    Ok(pairs.boxed())
+}
+
 /// The pair that a user sees, unless it has expired.
 fn entry(space: &Space, key: &Bytes, bytes: &Bytes, at: Timestamp) -> Result<Option<Pair>> {
-    let key = space.id.strip(key).unwrap_or_default();
+    let key = space.layout.strip(key).unwrap_or_default();
     Ok(read(&key, bytes, at)?.map(|(value, _)| (key, value)))
 }
 
-/// Entries of a space, by key, without those that have expired. Only a page of them is in memory at a time. It ends
-/// after the first error.
+/// Entries of a space, by key, without those that have expired. Only a page of each shard is in memory at a time. It
+/// ends after the first error.
 #[must_use = "scans are lazy and read nothing until the first entry is requested"]
 pub struct SpaceRange(BoxStream<'static, Result<Pair>>);
 
 impl SpaceRange {
-    pub(crate) fn new(space: &Space, snapshot: Option<Snapshot>, (start, end): (Bytes, Bytes)) -> Self {
+    pub(crate) fn new(space: &Space, snapshot: Option<Snapshot>, span: Span) -> Self {
         let space = space.clone();
         let opened = async move {
             space.check().await?;
@@ -339,7 +394,7 @@ impl SpaceRange {
                 None => space.client.snapshot().await?,
             };
             let at = snapshot.version();
-            let pairs = snapshot.scan_stream(ScanRange { start, end });
+            let pairs = stored_pairs(&space, snapshot, span)?;
             let seen = move |(key, bytes): Pair| std::future::ready(entry(&space, &key, &bytes, at));
             Ok::<_, Error>(pairs.try_filter_map(seen))
         };

@@ -15,6 +15,12 @@ const SPARE_ROWS: usize = 16;
 /// Factor by which that number grows with each further request.
 const SPARE_GROWTH: usize = 4;
 
+/// All rows of the snapshot in a span, in ascending order.
+pub(crate) struct RangeResult {
+    pub(crate) span: Span,
+    rows: Vec<Pair>,
+}
+
 impl Transaction {
     /// The first `limit` pairs of `range`, own writes included, in key order.
     ///
@@ -43,6 +49,19 @@ impl Transaction {
         at: Timestamp,
         live: impl Fn(&Pair) -> bool,
     ) -> Result<Vec<Pair>> {
+        self.scan_reporting(range, limit, reverse, at, live, |result| self.record_range(result, None, at)).await
+    }
+
+    /// Like [`Transaction::scan_as_of`], but passes what the rows depend on to `report` instead of recording it.
+    pub(crate) async fn scan_reporting(
+        &self,
+        range: ScanRange,
+        limit: usize,
+        reverse: bool,
+        at: Timestamp,
+        live: impl Fn(&Pair) -> bool,
+        mut report: impl FnMut(RangeResult),
+    ) -> Result<Vec<Pair>> {
         range.check()?;
         let own = self.own_writes(at);
         let (mut rows, mut spare_max, mut expired) = (Vec::new(), SPARE_ROWS, 0);
@@ -57,7 +76,7 @@ impl Transaction {
             };
             let spare = own.deletions_in(&unread, spare_max.max(wanted)) + SPARE_ENTRIES_MAX.min(expired);
             let asked = wanted.saturating_add(spare);
-            let mut page = self.read_page(&unread, asked, reverse, at).await?;
+            let page = self.read_page(&unread, asked, reverse, at).await?;
             // A page that ended at its limit says nothing about the keys after its last one.
             let last = if reverse { page.first() } else { page.last() }.filter(|_| page.len() >= asked);
             let known = last.map_or_else(|| part.clone(), |last| up_to(part.clone(), last, reverse));
@@ -71,17 +90,30 @@ impl Transaction {
             expired += merged_rows - found.len();
             // A full result does not depend on the keys after its last one.
             let used = found.last().filter(|_| found.len() == wanted);
-            if let Some(read) = overlap(unread, used.map_or(known.clone(), |last| up_to(known, last, reverse))) {
-                let range = ScanRange { start: read.start.clone(), end: read.end.clone() };
-                page.retain(|(key, _)| *key >= range.start && !range.ends_at(key));
-                self.record(|reads| reads.add_range(&range, page.iter(), false));
-                // Only within what was recorded: later scans do not record what they skip.
-                own.note_gaps(&read, page.iter().map(|(key, _)| key));
+            if let Some(span) = overlap(unread, used.map_or(known.clone(), |last| up_to(known, last, reverse))) {
+                report(RangeResult { span, rows: page });
             }
             rows.extend(found);
             spare_max = spare_max.saturating_mul(SPARE_GROWTH);
         }
         Ok(rows)
+    }
+
+    /// Records what a scan at `at` has read. Of a result that goes beyond what the scan has `passed`, the rest is left
+    /// out, unless later scans would have to step over own deletions there again.
+    pub(crate) fn record_range(&self, result: RangeResult, passed: Option<ScanRange>, at: Timestamp) {
+        let RangeResult { span, mut rows } = result;
+        let has_deletions_beyond = |passed: &ScanRange| {
+            let mut beyond = rows.iter().filter(|(key, _)| *key < passed.start || passed.ends_at(key));
+            beyond.any(|(key, _)| self.writes.get(key) == Some(&Write::Delete))
+        };
+        let ScanRange { start, end } = passed.filter(|passed| !has_deletions_beyond(passed)).unwrap_or_default();
+        let Some(span) = overlap(span, Span { start, end }) else { return };
+        let range = ScanRange { start: span.start.clone(), end: span.end.clone() };
+        rows.retain(|(key, _)| *key >= range.start && !range.ends_at(key));
+        self.record(|reads| reads.add_range(&range, rows.iter(), false));
+        // Only within what was recorded: later scans do not record what they skip.
+        self.own_writes(at).note_gaps(&span, rows.iter().map(|(key, _)| key));
     }
 
     /// The first or last `limit` rows of the snapshot in `span`, in ascending order.

@@ -105,10 +105,14 @@ impl Cluster {
 
     /// A client that asks the stores for what its topology, which is as of now, does not know.
     pub fn asking_client(&self) -> Client {
+        self.asking_client_with(Options::default())
+    }
+
+    pub fn asking_client_with(&self, options: Options) -> Client {
         self.state.lock().reports_regions = true;
         let cluster = Arc::new(self.clone());
         let directory = Arc::new(AskingDirectory::new(cluster.clone(), self.topology()));
-        Client::new(cluster.clone(), cluster, directory, Options { seed: 42, ..Options::default() })
+        Client::new(cluster.clone(), cluster, directory, Options { seed: 42, ..options })
     }
 
     pub fn topology(&self) -> Topology {

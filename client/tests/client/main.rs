@@ -28,6 +28,7 @@ mod routing;
 mod runs;
 mod scans;
 mod serve;
+mod shards;
 mod spaces;
 mod streamed_scans;
 mod transactions;

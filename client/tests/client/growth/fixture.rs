@@ -6,7 +6,9 @@
 
 use std::time::Duration;
 
-use nokv_client::{Client, Isolation, Options, Result, Snapshot, Space, SpaceTransaction, Timestamp, Transaction};
+use nokv_client::{
+    Client, Isolation, Options, Result, Sharding, Snapshot, Space, SpaceTransaction, Timestamp, Transaction,
+};
 use nokv_engine::Engine as _;
 use nokv_growth::Axis;
 use nokv_percolator::{BatchRollback, Key};
@@ -71,12 +73,15 @@ pub struct Fixture {
 }
 
 impl Fixture {
-    pub async fn new(case: Case, size: usize) -> Self {
+    pub async fn new(case: Case, size: usize, is_sharded: bool) -> Self {
         let cluster = Cluster::new();
         cluster.state.lock().can_choose = true;
         // A stream reads a whole page, which must be full at both scales. No heartbeat falls into a measurement.
         let client = cluster.client_with(Options { scan_page_rows: 16, lock_ttl_base: HOUR, ..Options::default() });
         let pile = (0..size).map(|number| format!("k/{}{number:05}", ["a", "m", "z"][number % 3])).collect();
+        if is_sharded {
+            client.sharded_space("space", Sharding::hash().with_shards(3)).await.unwrap();
+        }
         let (space, snapshot) = (client.space("space").await.unwrap(), client.snapshot().await.unwrap());
         let mut fixture = Self { client, space, snapshot, txn: None, txn_size: 0, cluster, case, pile, fresh_keys: 0 };
         fixture.fill().await.unwrap();

@@ -1,6 +1,6 @@
 //! The growth suite: every read and transaction method, at one and ten times the live data, the history and the size of
-//! the transaction. The stores run on the test's thread, so their work is counted too. The blocking client only calls
-//! these methods. `--nocapture` prints the measurements.
+//! the transaction; those of spaces also in a sharded one. The stores run on the test's thread, so their work is
+//! counted too. The blocking client only calls these methods. `--nocapture` prints the measurements.
 
 mod fixture;
 mod operations;
@@ -31,8 +31,8 @@ async fn once(fixture: &mut Fixture, (name, run): &Operation) -> Cost {
 
 /// For each operation, the cheaper of two runs in one transaction: the first read of a range may pay once for what has
 /// piled up.
-async fn costs(case: Case, scale: usize, operations: &[&Operation]) -> Vec<Cost> {
-    let mut fixture = Fixture::new(case, BASE_SIZE * scale).await;
+async fn costs(case: Case, scale: usize, is_sharded: bool, operations: &[&Operation]) -> Vec<Cost> {
+    let mut fixture = Fixture::new(case, BASE_SIZE * scale, is_sharded).await;
     let mut costs = Vec::new();
     for operation in operations {
         costs.push(once(&mut fixture, operation).await.min(once(&mut fixture, operation).await));
@@ -52,10 +52,12 @@ fn concerned(axis: Axis, case: Case) -> &'static str {
 
 async fn check(axis: Axis) {
     let mut findings = Findings::default();
-    for &(_, name, case) in CASES.iter().filter(|(of, ..)| *of == axis) {
-        let operations: Vec<&Operation> =
-            OPERATIONS.iter().filter(|(name, _)| name.contains(concerned(axis, case))).collect();
-        let (small, large) = (costs(case, SCALES[0], &operations).await, costs(case, SCALES[1], &operations).await);
+    let cases = CASES.iter().filter(|(of, ..)| *of == axis);
+    for (&(_, name, case), is_sharded) in cases.flat_map(|case| [(case, false), (case, true)]) {
+        let is_concerned = |name: &str| name.contains(concerned(axis, case)) && (!is_sharded || name.contains("Space"));
+        let operations: Vec<&Operation> = OPERATIONS.iter().filter(|(name, _)| is_concerned(name)).collect();
+        let small = costs(case, SCALES[0], is_sharded, &operations).await;
+        let large = costs(case, SCALES[1], is_sharded, &operations).await;
         for (((operation, _), small), large) in operations.iter().zip(small).zip(large) {
             findings.record_case(operation, axis, name, small, large);
         }

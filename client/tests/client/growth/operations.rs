@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::{BoxFuture, LocalBoxFuture};
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
-use nokv_client::{Mutation, Pair, Result, ScanRange, Transaction};
+use nokv_client::{Mutation, Pair, Result, ScanRange, Sharding, Transaction};
 
 use super::fixture::{Fixture, HOUR, KEY, LIVE};
 
@@ -55,12 +55,17 @@ operations! { |it, key, at|
     "Snapshot::scan_reverse" => count(it.snapshot.scan_reverse(range(), LIMIT).await),
     "Snapshot::scan_stream" => first(it.snapshot.scan_stream(range())).await,
     "Client::space" => one(it.client.space("space").await),
+    "Client::sharded_space" => one(it.client.sharded_space("sharded", Sharding::hash()).await),
+    "Client::existing_space" => found(it.client.existing_space("space").await),
     "Client::spaces" => count(it.client.spaces().await),
     "Space::get" => found(it.space.get(KEY).await),
     "Space::get_with_ttl" => found(it.space.get_with_ttl(KEY).await),
     "Space::range" => first(it.space.range("k/".."k0")).await,
     "Space::prefix" => first(it.space.prefix("k/")).await,
     "Space::iter" => first(it.space.iter()).await,
+    "Client::scan_layout_at" => {
+        count(it.client.scan_layout_at(it.space.layout(), range(), LIMIT, false, false, at).await)
+    },
     "Space::snapshot" => one(it.space.snapshot().await),
     "SpaceSnapshot::get" => found(it.snapshot.space(&it.space).get(KEY).await),
     "SpaceSnapshot::get_with_ttl" => found(it.snapshot.space(&it.space).get_with_ttl(KEY).await),
@@ -123,15 +128,20 @@ pub const UNMEASURED: &[&str] = &[
     "Client::finish_locks",
     "Client::hold_versions",
     "Client::list_snapshots",
+    "Client::locate",
     "Client::named_snapshot",
     "Client::push_or_finish_locks",
+    "Client::require_sharding",
     "Client::resolve_locks_of_primaries",
     "Client::sweep_spaces",
     "Client::with_read_limit",
     "Snapshot::space",
     "Snapshot::timestamp",
     "Snapshot::version",
+    "Space::layout",
+    "Space::locate",
     "Space::name",
+    "Space::sharding",
     "Transaction::commit_before_expiry",
     "Transaction::is_read_only",
     "Transaction::isolation",

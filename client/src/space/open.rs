@@ -1,0 +1,137 @@
+//! Opening a space by its name, and creating it with its options.
+//! The directory's record decides how its keys are stored; a caller that expects something else gets an error.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use nokv_proto::errors::{ErrorCode, tag};
+use nokv_proto::version::Feature;
+use nokv_spaces::{AccountId, Directory, Layout, Sharding, ShardingError, SpaceOptions};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::{Space, refused, understood};
+use crate::client::Client;
+use crate::error::{Error, Result};
+
+impl Client {
+    /// Opens the space with this name, creating it if it does not exist. Its keys are isolated from plain keys and from
+    /// other spaces. A sharded space is opened with its sharding; if that is a function of a program, only scans and
+    /// the change feed work without [`Client::sharded_space`].
+    ///
+    /// ```no_run
+    /// # async fn example(client: nokv_client::Client) -> nokv_client::Result<()> {
+    /// use std::time::Duration;
+    ///
+    /// let sessions = client.space("sessions").await?;
+    /// sessions.put_with_ttl("token", "alice", Duration::from_secs(3600)).await?;
+    /// assert_eq!(sessions.get("token").await?.unwrap(), "alice");
+    ///
+    /// // Together with plain keys, or those of other spaces.
+    /// let mut transaction = client.begin().await?;
+    /// transaction.put("last login/alice", "today")?;
+    /// transaction.space(&sessions).delete("token")?;
+    /// transaction.commit().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the name is empty or too long; as [`Client::run`].
+    pub async fn space(&self, name: impl AsRef<str>) -> Result<Space> {
+        self.open_space(name.as_ref(), &SpaceOptions::default()).await
+    }
+
+    /// Opens the sharded space with this name, creating it if it does not exist. Its keys are spread over the shards,
+    /// so that ascending keys are written to all nodes; scans merge the shards.
+    ///
+    /// ```no_run
+    /// # async fn example(client: nokv_client::Client) -> nokv_client::Result<()> {
+    /// use nokv_client::Sharding;
+    ///
+    /// let orders = client.sharded_space("orders", Sharding::hash()).await?;
+    /// orders.put("000001", "2 apples").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if `sharding` is invalid, if the space exists with another sharding or none, or if it would
+    /// be created below cluster version 0.3; otherwise as [`Client::space`].
+    pub async fn sharded_space(&self, name: impl AsRef<str>, sharding: Sharding) -> Result<Space> {
+        self.open_space(name.as_ref(), &SpaceOptions { sharding: Some(sharding), ..SpaceOptions::default() }).await
+    }
+
+    /// Like [`Client::space`], but `None` if the space does not exist.
+    ///
+    /// # Errors
+    /// As [`Client::space`].
+    pub async fn existing_space(&self, name: impl AsRef<str>) -> Result<Option<Space>> {
+        let name = name.as_ref();
+        let record = self.get(self.key_of_name(name)?).await?;
+        record.map(|record| self.opened(name, &record, &SpaceOptions::default())).transpose()
+    }
+
+    /// Opens a space, or creates it with the options that are `wanted`. One that exists must have those that are set.
+    pub(crate) async fn open_space(&self, name: &str, wanted: &SpaceOptions) -> Result<Space> {
+        let key = self.key_of_name(name)?;
+        wanted.sharding.iter().try_for_each(Sharding::check).map_err(|error| invalid(name, &error))?;
+        if let Some(record) = self.get(&key).await? {
+            return self.opened(name, &record, wanted);
+        }
+        if wanted.sharding.is_some() {
+            self.require_sharding().await?;
+        }
+        let record = self.create_space(name.into(), key, wanted.clone()).await?;
+        self.opened(name, &record, wanted)
+    }
+
+    /// Checks that the cluster version allows sharded spaces. A cluster without placement has no version to check.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if it does not; [`Error::Unavailable`].
+    #[doc(hidden)]
+    pub async fn require_sharding(&self) -> Result<()> {
+        self.require_with_placement(Feature::Sharding).await
+    }
+
+    /// The record of the space, which another client may have created first.
+    async fn create_space(&self, name: Arc<str>, key: Bytes, options: SpaceOptions) -> Result<Bytes> {
+        let created = self.run(move |transaction, _attempt| {
+            let (name, key, options) = (name.clone(), key.clone(), options.clone());
+            Box::pin(async move {
+                if let Some(record) = transaction.get(&key).await? {
+                    return Ok::<_, Error>(record);
+                }
+                let last_key = Directory::last_id_key(AccountId::NONE);
+                let last = transaction.get(&last_key).await?;
+                let (id, last) = understood(&*name, Directory::next_id(last.as_ref()))?;
+                let record = Directory::record_of(id, &options);
+                transaction.put(&last_key, last)?;
+                transaction.put(&key, record.clone())?;
+                Ok(record)
+            })
+        });
+        created.await
+    }
+
+    fn opened(&self, name: &str, record: &Bytes, wanted: &SpaceOptions) -> Result<Space> {
+        let (space, stored) = decode(name, record)?;
+        if let Some(wanted) = &wanted.sharding {
+            wanted.check_same(stored.sharding.as_ref()).map_err(|error| invalid(name, &error))?;
+        }
+        // Only the caller's has the function.
+        let layout = Arc::new(Layout { space, sharding: wanted.sharding.clone().or(stored.sharding) });
+        Ok(Space { client: self.clone(), name: name.into(), layout, seen: Arc::new(Mutex::new(Instant::now())) })
+    }
+}
+
+/// What the directory's record says about the space `name`.
+pub(super) fn decode(name: &str, record: &Bytes) -> Result<(nokv_spaces::Space, SpaceOptions)> {
+    let (space, options) = understood(name, Directory::SPACES.space_with_options(record))?;
+    Ok((space, understood(name, options.without_indexes())?))
+}
+
+pub(super) fn invalid(name: &str, error: &ShardingError) -> Error {
+    refused(tag(ErrorCode::InvalidInput, format_args!("space {name:?}: {error}")))
+}

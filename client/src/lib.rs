@@ -47,7 +47,7 @@
 //! | `changes/` | the change feed |
 //! | `routing/` | finds regions and leaders, retries under a deadline |
 //! | `rpc/`, `oracle/`, `placement/` | connections to stores, to the timestamp oracle and to placement |
-//! | `access` | users, roles and tokens, for NoKV's own programs |
+//! | `access`, `standby` | users, roles and tokens, and steps of replication, for NoKV's own programs |
 //! | `blocking/` | the same API without async |
 //!
 //! # Invariants
@@ -85,6 +85,7 @@ mod refusal;
 mod routing;
 mod rpc;
 mod space;
+mod standby;
 mod stats;
 mod txn;
 

@@ -1,7 +1,7 @@
 //! Interface between the routing and the requests, whichever of the calls they are for. One implementation for each
 //! request type, all of one shape.
 
-use nokv_proto::{errorpb, kvrpcpb, tinykvpb};
+use nokv_proto::{errorpb, kvrpcpb, nokvpb, tinykvpb};
 use prost::Message;
 
 use crate::rpc::{Reply, Rpc};
@@ -69,3 +69,4 @@ call!(kvrpcpb::RawGetRequest, kvrpcpb::RawGetResponse, raw_get);
 call!(kvrpcpb::RawPutRequest, kvrpcpb::RawPutResponse, raw_put);
 call!(kvrpcpb::RawDeleteRequest, kvrpcpb::RawDeleteResponse, raw_delete);
 call!(tinykvpb::RawScanRequest, tinykvpb::RawScanResponse, raw_scan);
+call!(nokvpb::StandbyStepRequest, nokvpb::StandbyStepResponse, standby_step);

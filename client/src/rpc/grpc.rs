@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 
 use nokv_proto::errors;
 use nokv_proto::nokvpb::admin_client::AdminClient;
+use nokv_proto::nokvpb::standby_client::StandbyClient;
 use nokv_proto::tikvpb::tikv_client::TikvClient;
 use nokv_proto::tinykvpb::tiny_kv_client::TinyKvClient;
 use nokv_proto::{kvrpcpb, nokvpb};
@@ -211,6 +212,19 @@ macro_rules! forward {
                     let mut client = TikvClient::new(self.channel(address)?)
                         .max_decoding_message_size(self.options.answer_bytes_max);
                     let answer = client.kv_scan_lock(Request::new(request)).await;
+                    answer.map(Response::into_inner).map_err(|status| classify(&status))
+                })
+            }
+
+            fn standby_step<'a>(
+                &'a self,
+                address: &'a str,
+                request: nokvpb::StandbyStepRequest,
+            ) -> Reply<'a, nokvpb::StandbyStepResponse> {
+                Box::pin(async move {
+                    let mut client = StandbyClient::new(self.channel(address)?)
+                        .max_decoding_message_size(self.options.answer_bytes_max);
+                    let answer = client.step(Request::new(request)).await;
                     answer.map(Response::into_inner).map_err(|status| classify(&status))
                 })
             }

@@ -186,6 +186,15 @@ pub trait Rpc: Send + Sync + 'static {
         unserved("KvCheckSecondaryLocks")
     }
 
+    /// Runs one step of replication to a standby cluster in a region.
+    fn standby_step<'a>(
+        &'a self,
+        _address: &'a str,
+        _request: nokvpb::StandbyStepRequest,
+    ) -> Reply<'a, nokvpb::StandbyStepResponse> {
+        unserved("steps of replication")
+    }
+
     /// Streams the changes of a range within one region. Streams with the same `feed` number may share a connection.
     fn subscribe(&self, _address: &str, _feed: u64, _request: nokvpb::SubscribeRequest) -> FeedStream {
         Box::pin(stream::iter([Err(RpcError::Refused("the store does not support the change feed".to_owned()))]))

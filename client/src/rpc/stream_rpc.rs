@@ -165,6 +165,14 @@ macro_rules! stream {
                 self.unary.kv_scan_lock(address, request)
             }
 
+            fn standby_step<'a>(
+                &'a self,
+                address: &'a str,
+                request: nokvpb::StandbyStepRequest,
+            ) -> Reply<'a, nokvpb::StandbyStepResponse> {
+                self.unary.standby_step(address, request)
+            }
+
             fn kv_gc<'a>(&'a self, address: &'a str, request: kvrpcpb::GcRequest) -> Reply<'a, kvrpcpb::GcResponse> {
                 self.unary.kv_gc(address, request)
             }

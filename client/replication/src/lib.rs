@@ -1,5 +1,70 @@
-//! Replication between clusters. A replicator is a client of both, and has no state of its own.
+//! Replication between clusters. A replicator is a client of both and has no state of its own: each cluster's placement
+//! stores one record, and the stores run fenced, repeatable steps. So any operation can be interrupted and repeated,
+//! and several replicators may run at once.
+//!
+//! ```text
+//!   primary                         replicator                             standby
+//!   pairs at copy_ts ── EXPORT ──▶  copy    ── SYNC ───────────────────▶  versions above W, invisible
+//!   change feed ─────────────────▶  follow  ── APPLY, in any order ────▶  versions above W, invisible
+//!   holds GC at W ◀── confirm ────          ── raise W, once applied ──▶  reads at W
+//!
+//!   start        standby: PREPARING ─▶ COPYING ─▶ STREAMING ◀─▶ SYNCING (range deletion, or behind the safe point)
+//!   switchover   primary: DRAINING ─▶ DEMOTING; then standby: PROMOTING ─▶ OPENING; then both: STREAMING
+//!   promote      standby: PROMOTING ─▶ OPENING ─▶ no role
+//!   rejoin       former primary: REJOINING ─▶ COPYING ─▶ STREAMING
+//! ```
+//!
+//! ```no_run
+//! # async fn example(east: nokv_client::Client, west: nokv_client::Client) -> nokv_replication::Result<()> {
+//! use nokv_replication::{Link, Site};
+//!
+//! let link = Link::new(Site::connect("east", east), Site::connect("west", west));
+//! link.start().await?;
+//! link.run(|event| println!("{event:?}")).await
+//! # }
+//! ```
 //!
 //! # Map
 //! | module | what |
 //! | --- | --- |
+//! | `site`, `control`, `steps` | one cluster and its record; calls to its placement; steps across its regions |
+//! | `link`, `options`, `error`, `failpoints` | two clusters; settings; errors; planted bugs |
+//! | `start` | setting replication up, and stopping it |
+//! | `run`, `copy`, `follow`, `ranges` | the replicator: its loop, copying ranges, applying the feed; sets of ranges |
+//! | `switchover`, `promote`, `rejoin` | changes of roles |
+//!
+//! # Invariants
+//! - The standby's resolved timestamp W rises only after every change up to it is applied, and never past a range
+//!   deletion or restore whose range has not been copied again.
+//! - A phase is stored before its steps run. A change of the record that makes earlier steps harmful raises the epoch,
+//!   and a change is made only within the epoch in which it was decided.
+//! - In a switchover the primary is stored as a standby before the other cluster's promotion begins.
+//! - Memory is bounded by [`Options`]. Time is tokio's, and no task is spawned: the simulator replays a run.
+//!
+//! # Absent, on purpose
+//! - Automatic failover: two clusters cannot tell a dead peer from a partition.
+
+mod control;
+mod copy;
+mod error;
+#[doc(hidden)]
+pub mod failpoints;
+mod follow;
+mod link;
+mod options;
+mod promote;
+mod ranges;
+mod rejoin;
+mod run;
+mod site;
+mod start;
+mod steps;
+mod switchover;
+
+pub use control::{Call, Control};
+pub use error::{Error, Result};
+pub use link::Link;
+pub use options::Options;
+pub use run::Event;
+pub use site::Site;
+pub use start::Setup;

@@ -1,0 +1,59 @@
+//! Interface to a cluster's placement, and its implementation over gRPC.
+//! Everything else reaches a cluster through its client, so this is all that the simulator replaces.
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use nokv_client::{Client, Result};
+use nokv_proto::nokvpb::replication_client::ReplicationClient;
+use nokv_proto::nokvpb::{
+    AdvanceReplicationRequest, ChangeReplicationRequest, GetReplicationRequest, ReplicationResponse,
+};
+use nokv_proto::pdpb::SplitAndScatterRegionsRequest;
+
+/// A call of the service `nokvpb.Replication`.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Call {
+    /// Reads the record.
+    Get,
+    /// Replaces it by compare-and-swap.
+    Change(ChangeReplicationRequest),
+    /// Raises its resolved timestamp.
+    Advance(AdvanceReplicationRequest),
+}
+
+/// A cluster's placement.
+pub trait Control: Send + Sync + 'static {
+    /// Makes a call. After a retryable error it is made again, until the deadline of the site's client.
+    fn call(&self, call: Call) -> BoxFuture<'_, Result<ReplicationResponse>>;
+
+    /// Splits regions at `bounds`, and spreads them over the stores. It only makes the initial copy faster.
+    fn split(&self, _bounds: Vec<Bytes>) -> BoxFuture<'_, Result<()>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+}
+
+pub(crate) struct GrpcControl(pub(crate) Client);
+
+impl Control for GrpcControl {
+    fn call(&self, call: Call) -> BoxFuture<'_, Result<ReplicationResponse>> {
+        Box::pin(self.0.call_placement("request to placement", move |leader| {
+            let (mut service, call) = (ReplicationClient::new(leader.channel()), call.clone());
+            async move {
+                match call {
+                    Call::Get => service.get_replication(GetReplicationRequest {}).await,
+                    Call::Change(request) => service.change_replication(request).await,
+                    Call::Advance(request) => service.advance_replication(request).await,
+                }
+            }
+        }))
+    }
+
+    fn split(&self, bounds: Vec<Bytes>) -> BoxFuture<'_, Result<()>> {
+        let split = self.0.call_placement("split", move |leader| {
+            let (header, split_keys) = (Some(leader.header()), bounds.clone());
+            let request = SplitAndScatterRegionsRequest { header, split_keys, ..Default::default() };
+            async move { leader.client().split_and_scatter_regions(request).await }
+        });
+        Box::pin(async move { split.await.map(drop) })
+    }
+}

@@ -1,0 +1,121 @@
+//! Makes ranges of the standby equal to the primary's at one timestamp: the initial copy, and the repair after a range
+//! deletion, a restore or a loss of changes. Readers see nothing of it until the resolved timestamp passes the copy's.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use nokv_client::Timestamp;
+use nokv_percolator::Key;
+use nokv_proto::nokvpb::replication_record::{Phase, Role};
+use nokv_proto::nokvpb::standby_step_request::Step;
+use nokv_proto::nokvpb::{ReplicationRecord, StandbyStepRequest};
+use tokio::time::Instant;
+
+use crate::error::Result;
+use crate::ranges::Range;
+use crate::run::{Event, Session};
+use crate::site::Side;
+
+/// How often the progress is stored.
+const CHECKPOINT: Duration = Duration::from_secs(2);
+
+/// A page that was copied from the beginning of `part`.
+struct Page {
+    part: Range,
+    resume_key: Option<Bytes>,
+    keys: u64,
+    bytes: u64,
+}
+
+impl Side<'_> {
+    /// Stores that this standby has all changes up to `copy_ts` except in `ranges`. The new epoch fences changes and
+    /// pages that are still on their way, which could bring deleted keys back.
+    pub(crate) async fn begin_copy(&mut self, copy_ts: u64, ranges: Vec<Range>) -> Result<()> {
+        let edit = |record: &mut ReplicationRecord| {
+            (record.copy_ts, record.copy_ranges) = (copy_ts, ranges.clone());
+            (record.copied_keys, record.copied_bytes) = (0, 0);
+            record.set_phase(if record.readable_from_ts == 0 { Phase::Copying } else { Phase::Syncing });
+            record.epoch += 1;
+        };
+        self.change(edit).await
+    }
+
+    /// Makes this primary hold garbage collection for a copy of all keys.
+    pub(crate) async fn hold_for_copy(&mut self, copy_ts: u64) -> Result<()> {
+        self.change(|record| record.copy_ts = record.copy_ts.max(copy_ts)).await
+    }
+}
+
+impl Session<'_> {
+    /// Copies the ranges that the standby's record lists, several of the primary's regions at once.
+    pub(crate) async fn copy(&self) -> Result<()> {
+        let mut standby = self.standby.clone();
+        let ReplicationRecord { copy_ts, copy_ranges, copied_keys: mut keys, copied_bytes: mut bytes, .. } =
+            standby.record.clone();
+        let (mut waiting, mut begun) = (VecDeque::from(copy_ranges), BTreeMap::new());
+        let (mut running, mut stored) = (FuturesUnordered::new(), Instant::now());
+        loop {
+            while running.len() < standby.site.options.in_flight
+                && let Some(mut part) = waiting.pop_front()
+            {
+                if let Some(rest) = self.primary.site.split_off(&mut part).await? {
+                    waiting.push_front(rest);
+                }
+                begun.insert(part.start_key.clone(), part.clone());
+                running.push(self.copy_page(part, true));
+            }
+            let Some(page) = running.next().await.transpose()? else { break };
+            (keys, bytes) = (keys + page.keys, bytes + page.bytes);
+            begun.remove(&page.part.start_key);
+            if let Some(start_key) = page.resume_key {
+                let rest = Range { start_key, ..page.part };
+                begun.insert(rest.start_key.clone(), rest.clone());
+                running.push(self.copy_page(rest, false));
+            }
+            if stored.elapsed() >= CHECKPOINT && !(begun.is_empty() && waiting.is_empty()) {
+                let left: Vec<Range> = begun.values().chain(&waiting).cloned().collect();
+                standby.change(|record| set_progress(record, &left, keys, bytes)).await?;
+                (self.report)(Event::Copying { at: Timestamp(copy_ts), keys, bytes });
+                stored = Instant::now();
+            }
+        }
+        // The new epoch fences another replicator's trims, which would remove the changes that follow.
+        standby.enter(Role::Standby, standby.phase(), |record| set_progress(record, &[], keys, bytes)).await?;
+        (self.report)(Event::Copying { at: Timestamp(copy_ts), keys, bytes });
+        Ok(())
+    }
+
+    async fn copy_page(&self, part: Range, is_first: bool) -> Result<Page> {
+        let (primary, standby, copy_ts) = (&self.primary, &self.standby, self.standby.record.copy_ts);
+        if is_first {
+            if !standby.is_complete() && !part.end_key.is_empty() {
+                // If this fails, the standby splits its regions as they grow.
+                let _ = standby.site.control.split(vec![Key::encode(&part.end_key).into_encoded()]).await;
+            }
+            // A range deletion may have destroyed later changes that were applied. The feed repeats the others.
+            standby.step(standby.request(Step::Trim, part.clone(), copy_ts)).await?;
+        }
+        let export = primary.request(Step::Export, part.clone(), copy_ts);
+        let page = loop {
+            let page = primary.step_once(&export).await?;
+            if page.locks.is_empty() {
+                break page;
+            }
+            primary.site.client().finish_locks(page.locks).await.map_err(|error| primary.site.error(error))?;
+        };
+        let (changes, resume_key) = (page.changes, page.resume_key);
+        let keys = changes.len() as u64;
+        let bytes = changes.iter().map(|change| (change.key.len() + change.value.len()) as u64).sum();
+        let range = Range { end_key: resume_key.clone().unwrap_or_else(|| part.end_key.clone()), ..part.clone() };
+        let after_ts = if standby.is_complete() { standby.record.resolved_ts } else { 0 };
+        standby.step(StandbyStepRequest { changes, after_ts, ..standby.request(Step::Sync, range, copy_ts) }).await?;
+        Ok(Page { part, resume_key, keys, bytes })
+    }
+}
+
+fn set_progress(record: &mut ReplicationRecord, left: &[Range], keys: u64, bytes: u64) {
+    (record.copy_ranges, record.copied_keys, record.copied_bytes) = (left.to_vec(), keys, bytes);
+}

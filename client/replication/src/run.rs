@@ -1,0 +1,180 @@
+//! The replicator's loop. A session works under one epoch of the standby; whatever ends it, the next one starts from
+//! the two records alone, in whichever direction they say.
+
+use std::time::Duration;
+
+use futures_util::future::join;
+use nokv_client::{ErrorCode, Timestamp};
+use nokv_proto::nokvpb::replication_record::{Phase, Role};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use crate::error::{Error, Result};
+use crate::link::Link;
+use crate::ranges::Range;
+use crate::site::{PAUSE, Side};
+
+/// The pause after a failure doubles up to this.
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// How often the records are read while another operation is at work.
+const WAIT: Duration = Duration::from_millis(200);
+
+/// What a replicator reports.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Event {
+    /// Progress of the initial copy, or of copying ranges again.
+    Copying {
+        /// The timestamp of the copy.
+        at: Timestamp,
+        /// Keys copied so far.
+        keys: u64,
+        /// Their size, with values.
+        bytes: u64,
+    },
+    /// The standby has caught up with the change feed, and follows it.
+    Streaming {
+        /// The name of the primary's site.
+        primary: String,
+        /// The name of the standby's site.
+        standby: String,
+        /// The standby's resolved timestamp.
+        resolved: Timestamp,
+    },
+    /// A range was deleted or restored on the primary, and is copied again.
+    RangeChanged,
+    /// The primary no longer has the changes that the standby needs. All keys are copied again.
+    FellBehind,
+    /// A start, switchover, promotion or rejoin is running, or was interrupted and has to be repeated.
+    Waiting,
+    /// Something failed, and is tried again.
+    Retrying(Error),
+}
+
+pub(crate) type Report<'a> = &'a (dyn Fn(Event) + Send + Sync);
+
+/// Replication under one epoch of the standby.
+pub(crate) struct Session<'a> {
+    pub(crate) primary: Side<'a>,
+    pub(crate) standby: Side<'a>,
+    pub(crate) report: Report<'a>,
+}
+
+enum Outcome {
+    /// The standby has entered a new epoch.
+    Progressed,
+    Waiting,
+    Ended,
+}
+
+impl Link {
+    /// Copies what the standby lacks, then applies the primary's changes. It outlasts failures and switchovers, and
+    /// returns when replication is stopped or the standby is promoted. Dropping the future is as safe as a crash.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the clusters do not belong together; [`Error::Cluster`] if one does not accept the
+    /// client's address, credentials or permissions.
+    pub async fn run(&self, report: impl Fn(Event) + Send + Sync) -> Result<()> {
+        let (mut pause, mut was_waiting) = (PAUSE, false);
+        loop {
+            let began = Instant::now();
+            let outcome = self.work(&report).await;
+            let is_waiting = matches!(outcome, Ok(Outcome::Waiting));
+            if began.elapsed() > PAUSE_MAX {
+                pause = PAUSE;
+            }
+            match outcome {
+                Ok(Outcome::Ended) => return Ok(()),
+                Ok(Outcome::Progressed) => pause = PAUSE,
+                Ok(Outcome::Waiting) => {
+                    if !was_waiting {
+                        report(Event::Waiting);
+                    }
+                    sleep(WAIT).await;
+                }
+                Err(error) if needs_operator(&error) => return Err(error),
+                Err(error) => {
+                    if error != Error::Superseded {
+                        report(Event::Retrying(error));
+                    }
+                    sleep(pause).await;
+                    pause = PAUSE_MAX.min(pause * 2);
+                }
+            }
+            was_waiting = is_waiting;
+        }
+    }
+
+    async fn work(&self, report: Report<'_>) -> Result<Outcome> {
+        // A promotion ends the run even if the former primary never responds again.
+        match join(self.first.side(), self.second.side()).await {
+            (Ok(side), Err(_)) | (Err(_), Ok(side)) if side.role() == Role::None && side.record.link_id != 0 => {
+                return Ok(Outcome::Ended);
+            }
+            (Err(error), _) | (_, Err(error)) => return Err(error),
+            (Ok(_), Ok(_)) => {}
+        }
+        let (first, second) = self.linked_sides().await?;
+        let (primary, mut standby) = match (first.role(), second.role()) {
+            (Role::Primary, Role::Standby) => (first, second),
+            (Role::Standby, Role::Primary) => (second, first),
+            (Role::None, _) | (_, Role::None) => return Ok(Outcome::Ended),
+            _ => return Ok(Outcome::Waiting),
+        };
+        standby.finish_demotion().await?;
+        if !matches!(standby.phase(), Phase::Copying | Phase::Syncing | Phase::Streaming) {
+            return Ok(Outcome::Waiting);
+        }
+        Session { primary, standby, report }.run().await.map(|()| Outcome::Progressed)
+    }
+}
+
+fn needs_operator(error: &Error) -> bool {
+    use ErrorCode::{CertificateRejected, PermissionDenied, Unauthenticated};
+    matches!(error, Error::Refused(_))
+        || matches!(
+            error,
+            Error::Cluster { source: nokv_client::Error::InvalidInput(nokv_client::InvalidInput::Address { .. }), .. }
+        )
+        || matches!(error.code(), CertificateRejected | PermissionDenied | Unauthenticated)
+}
+
+impl Session<'_> {
+    /// The standby has every change up to this timestamp, outside of the ranges that are left to copy.
+    pub(crate) fn position(&self) -> u64 {
+        self.standby.record.resolved_ts.max(self.standby.record.copy_ts)
+    }
+
+    async fn run(&self) -> Result<()> {
+        let (durable, to_confirm) = watch::channel(0);
+        let replicate = async {
+            if self.standby.record.copy_ranges.is_empty() { self.follow(&durable).await } else { self.copy().await }
+        };
+        let outcome = tokio::select! {
+            biased;
+            error = self.confirm(to_confirm) => Err(error),
+            outcome = replicate => outcome,
+        };
+        match outcome {
+            Err(Error::Cluster { site, source })
+                if site == self.primary.site.name() && source.code() == ErrorCode::SnapshotTooOld =>
+            {
+                self.copy_everything_again().await
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn copy_everything_again(&self) -> Result<()> {
+        // If the standby has advanced, only this session may have fallen behind.
+        let mut standby = self.standby.site.side().await?;
+        let (now, then) = (&standby.record, &self.standby.record);
+        if (now.epoch, now.resolved_ts) != (then.epoch, then.resolved_ts) {
+            return Err(Error::Superseded);
+        }
+        (self.report)(Event::FellBehind);
+        let copy_ts = self.primary.site.timestamp().await?.0;
+        self.primary.clone().hold_for_copy(copy_ts).await?;
+        standby.begin_copy(copy_ts, vec![Range::default()]).await
+    }
+}

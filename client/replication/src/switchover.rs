@@ -1,0 +1,182 @@
+//! A planned exchange of roles, which loses nothing. It can be aborted while the primary is draining; once that is
+//! stored as a standby, it can only be finished. At no moment do both clusters accept writes.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use nokv_client::Timestamp;
+use nokv_percolator::failpoint;
+use nokv_proto::nokvpb::ReplicationRecord;
+use nokv_proto::nokvpb::replication_record::{Phase, Role};
+use nokv_proto::nokvpb::standby_step_request::State;
+use tokio::time::{Instant, sleep};
+
+use crate::error::{Error, Result, refuse};
+use crate::failpoints::SWITCH_WITHOUT_CATCHING_UP;
+use crate::link::{Link, settle};
+use crate::site::{PAUSE, Side, Site, newest};
+
+/// Time for prewritten transactions to commit by themselves, before the rest are rolled back.
+const GRACE: Duration = Duration::from_millis(200);
+
+impl Link {
+    /// Makes `to`, which is one of the two sites, the primary, and the other its standby. Returns the last timestamp of
+    /// the former primary, or zero if `to` has been the primary all along. It needs a running [`Link::run`].
+    ///
+    /// After an error the clusters may refuse writes: repeat the call, or see [`Link::abort_switchover`].
+    ///
+    /// # Errors
+    /// [`Error::Lagging`] if the standby does not catch up; [`Error::Refused`] if it is incomplete or was promoted, or
+    /// if the switchover is aborted meanwhile.
+    pub async fn switchover(&self, to: &Site) -> Result<Timestamp> {
+        let (to, has_begun) = (to.side().await?.cluster_id, AtomicBool::new(false));
+        settle(|| self.try_switchover(to, &has_begun)).await
+    }
+
+    async fn try_switchover(&self, to: u64, has_begun: &AtomicBool) -> Result<Timestamp> {
+        let (mut old, mut new) = match self.linked_sides().await? {
+            (first, second) if second.cluster_id == to => (first, second),
+            (first, second) if first.cluster_id == to => (second, first),
+            (first, second) => return refuse(format!("cluster {to} is neither {first} nor {second}")),
+        };
+        if let Some(promoted) = [&old, &new].into_iter().find(|side| side.record.forced) {
+            return refuse(format!("{promoted} was promoted by force; see `nokv replication rejoin`"));
+        }
+        if (old.role(), new.role()) == (Role::Primary, Role::Standby) {
+            if old.phase() != Phase::Draining {
+                if has_begun.load(Ordering::Relaxed) {
+                    return refuse(format!("the switchover was aborted; {old} is the primary"));
+                }
+                begin(&mut old, &mut new).await?;
+            }
+            has_begun.store(true, Ordering::Relaxed);
+            drain(&mut old, &mut new).await?;
+        }
+        if (old.state(), new.role()) == ((Role::Standby, Phase::Demoting), Role::Standby) {
+            old.mark(State::Standby, 0).await?;
+            if new.phase() != Phase::Promoting {
+                new.enter(Role::Standby, Phase::Promoting, |record| inherit(record, &old.record)).await?;
+            }
+            new.finish_promotion().await?;
+        }
+        match (old.role(), new.role()) {
+            (Role::Standby, Role::Primary) => {}
+            (Role::Standby, Role::Standby) => return refuse(format!("a switchover to {old} is unfinished; repeat it")),
+            _ => {
+                return refuse(format!("replication between {old} and {new} is stopped; run `nokv replication start`"));
+            }
+        }
+        new.open().await?;
+        old.finish_demotion().await?;
+        Ok(Timestamp(new.record.switch_ts))
+    }
+
+    /// [`Site::abort_switchover`] on whichever cluster is the primary.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if neither is: the switchover can only be finished.
+    pub async fn abort_switchover(&self) -> Result<()> {
+        let (first, second) = settle(|| self.linked_sides()).await?;
+        if second.role() == Role::Primary { second.site } else { first.site }.abort_switchover().await
+    }
+}
+
+/// Stores that the primary is draining. Writes go on until the standby has shown that it keeps up.
+async fn begin(old: &mut Side<'_>, new: &mut Side<'_>) -> Result<()> {
+    if !new.is_complete() {
+        return refuse(format!("the initial copy to {new} is incomplete; let the replicator finish it"));
+    }
+    old.open().await?;
+    new.finish_demotion().await?;
+    old.site.look_up_regions().await?;
+    new.site.look_up_regions().await?;
+    new.catch_up(old.site.timestamp().await?.0).await?;
+    old.enter(Role::Primary, Phase::Draining, |_| {}).await
+}
+
+/// Ends the primary's transactions, waits until the standby has them all, and stores the primary as a standby.
+async fn drain(old: &mut Side<'_>, new: &mut Side<'_>) -> Result<()> {
+    old.mark(State::Draining, 0).await?;
+    sleep(GRACE).await;
+    old.site.client().resolve_locks_of_primaries(&[Bytes::new()]).await.map_err(|error| old.site.error(error))?;
+    let drained = old.site.timestamp().await?.0;
+    let mut last = drained;
+    if !failpoint::is_on(SWITCH_WITHOUT_CATCHING_UP) {
+        new.catch_up(drained).await?;
+        // A store may have chosen a commit timestamp ahead of the oracle. By now the feed has delivered it.
+        new.catch_up(new.record.highest_ts).await?;
+        last = new.record.resolved_ts;
+    }
+    // Semi-synchronous commits may still be waiting for this. The epoch to leave remains the one that was drained.
+    old.clone().advance(last, 0).await?;
+    let edit = |record: &mut ReplicationRecord| {
+        (record.resolved_ts, record.readable_from_ts, record.switch_ts, record.copy_ts) = (last, last, last, 0);
+    };
+    old.enter(Role::Standby, Phase::Demoting, edit).await
+}
+
+/// What the new primary takes over from the record of the former one.
+fn inherit(record: &mut ReplicationRecord, former: &ReplicationRecord) {
+    record.highest_ts = record.highest_ts.max(newest(former));
+    record.switch_ts = former.switch_ts;
+    (record.mode, record.timeout_ms, record.hold_max_ms) = (former.mode, former.timeout_ms, former.hold_max_ms);
+}
+
+impl Side<'_> {
+    /// Waits until this standby's resolved timestamp has reached `timestamp`, and keeps the record that says so.
+    async fn catch_up(&mut self, timestamp: u64) -> Result<()> {
+        let (began, waited) = (Instant::now(), self.site.options.catch_up_max);
+        while self.phase() != Phase::Streaming || self.record.resolved_ts < timestamp {
+            if began.elapsed() >= waited {
+                return Err(Error::Lagging { site: self.to_string(), waited });
+            }
+            sleep(PAUSE).await;
+            let now = self.site.side().await?;
+            if now.role() != Role::Standby
+                || now.phase() == Phase::Promoting
+                || now.record.link_id != self.record.link_id
+            {
+                return Err(Error::Superseded);
+            }
+            *self = now;
+        }
+        Ok(())
+    }
+
+    /// The last step of a switchover, once the other cluster is the primary.
+    pub(crate) async fn finish_demotion(&mut self) -> Result<()> {
+        if self.phase() != Phase::Demoting {
+            return Ok(());
+        }
+        self.change(|record| record.set_phase(Phase::Streaming)).await
+    }
+}
+
+impl Site {
+    /// Makes this primary accept writes again if a switchover has stopped them. The standby need not be reachable.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if it is not the primary, or no longer.
+    pub async fn abort_switchover(&self) -> Result<()> {
+        settle(|| self.try_abort_switchover()).await
+    }
+
+    async fn try_abort_switchover(&self) -> Result<()> {
+        let mut side = self.side().await?;
+        match side.state() {
+            (Role::Primary, Phase::Draining) => {
+                side.enter(Role::Primary, Phase::Opening, |record| record.switch_ts = 0).await?;
+            }
+            (Role::Primary, _) => {}
+            (Role::Standby, Phase::Demoting) => {
+                return refuse(format!(
+                    "the switchover can no longer be aborted, because {side} is a standby already; repeat it, or run \
+                     `nokv replication promote` on the cluster that is left"
+                ));
+            }
+            _ => return refuse(format!("{side} is not a primary")),
+        }
+        side.open().await
+    }
+}

@@ -14,6 +14,7 @@ use tokio::sync::Semaphore;
 use crate::error::{Error, InvalidInput, Result};
 use crate::options::{DEFAULT_DEADLINE, DURATION_MAX, Options, Transport};
 use crate::oracle::TimestampOracle;
+use crate::oracle::confirmations::Confirmations;
 use crate::oracle::network::NetworkOracle;
 use crate::placement::directory::PlacementDirectory;
 use crate::placement::link::PlacementLink;
@@ -52,6 +53,8 @@ pub struct Client {
 pub(crate) struct Inner {
     pub(crate) rpc: Arc<dyn Rpc>,
     pub(crate) oracle: Arc<dyn TimestampOracle>,
+    /// `None` if the stores wait for a semi-synchronous standby on this client's behalf.
+    pub(crate) confirmations: Option<Confirmations>,
     pub(crate) router: Router,
     pub(crate) options: Options,
     pub(crate) outcomes: Arc<KnownOutcomes>,
@@ -86,6 +89,7 @@ impl Client {
         let options = options.within_limits();
         let inner = Inner {
             rpc,
+            confirmations: oracle.confirmation_source().map(Confirmations::new),
             oracle,
             router: Router::new(directory),
             outcomes: Arc::default(),
@@ -257,6 +261,11 @@ impl Client {
 
     pub(crate) fn budget(&self, operation: &'static str) -> Budget {
         Budget::new(operation, self.deadline(), &self.inner.shared)
+    }
+
+    /// True if the program has chosen a deadline.
+    pub(crate) fn has_own_deadline(&self) -> bool {
+        self.deadline.is_some()
     }
 
     /// The budget for committing so many bytes of keys and values.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_percolator::{ShownKey, Timestamp};
-use nokv_proto::errors::plain;
+use nokv_proto::errors::{ErrorCode, code_of, plain};
 
 use crate::refusal::THIS_CLIENT;
 
@@ -35,7 +35,10 @@ pub enum Error {
     /// Read the keys in a new transaction to find out. A write that is visible is final. A missing one may still be
     /// applied while a request is in flight: commit a transaction that writes or locks one of the keys
     /// ([`crate::Transaction::lock_key`]). After that, the state of the keys is final.
-    #[error("outcome of {operation} is undetermined, {}: {last}", to_find_out(.start_ts))]
+    ///
+    /// With the code [`crate::ErrorCode::Unconfirmed`], the write has taken effect in this cluster, and it is unknown
+    /// whether it would survive a forced promotion of the standby: see [`Error::unconfirmed_commit`].
+    #[error("{}", undetermined(.operation, .start_ts, .last))]
     Undetermined {
         /// The operation.
         operation: &'static str,
@@ -96,6 +99,13 @@ impl Error {
     pub fn is_undetermined(&self) -> bool {
         matches!(self, Error::Undetermined { .. })
     }
+}
+
+fn undetermined(operation: &str, start_ts: &Option<Timestamp>, last: &str) -> String {
+    if code_of(last) == Some(ErrorCode::Unconfirmed) {
+        return plain(last).into_owned();
+    }
+    format!("outcome of {operation} is undetermined, {}: {last}", to_find_out(start_ts))
 }
 
 fn to_find_out(start_ts: &Option<Timestamp>) -> &'static str {

@@ -105,6 +105,9 @@ pub use nokv_transport::tls::{BadToken, CertFiles, Tls, TlsError, Token};
 pub use nokv_transport::unary::ConnectionTimes;
 pub use options::{Options, ReadFrom, Transport};
 pub use options_builder::OptionsBuilder;
+pub use oracle::confirmations::ConfirmationSource;
+#[doc(hidden)]
+pub use oracle::confirmations::{Confirmations, MODE_LEASE_MS, Unconfirmed};
 pub use oracle::http::HttpOracle;
 pub use oracle::network::NetworkOracle;
 pub use oracle::{OracleError, TimestampOracle};

@@ -125,6 +125,7 @@ impl Error {
                 errors::code_of(reason).filter(|code| *code != ErrorCode::Refused).unwrap_or(ErrorCode::Aborted)
             }
             Error::Aborted { .. } => ErrorCode::Aborted,
+            Error::Undetermined { .. } if self.unconfirmed_commit().is_some() => ErrorCode::Unconfirmed,
             Error::Undetermined { .. } => ErrorCode::Undetermined,
             Error::Unavailable { .. } => ErrorCode::Unavailable,
             Error::Locked { .. } => ErrorCode::Locked,

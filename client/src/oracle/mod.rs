@@ -6,14 +6,20 @@
 //! | `network.rs`, `tso_stream.rs` | timestamps over `pdpb.PD/Tso`; one open stream |
 //! | `http.rs` | timestamps over HTTP |
 //! | `queue.rs` | batches concurrent callers into one request |
+//! | `confirmations.rs` | which commits a semi-synchronous standby has confirmed |
 
+pub(crate) mod confirmations;
 pub(crate) mod http;
 pub(crate) mod network;
 pub(crate) mod queue;
 pub(crate) mod tso_stream;
 
+use std::sync::Arc;
+
 use futures_util::future::BoxFuture;
 use nokv_percolator::Timestamp;
+
+use self::confirmations::ConfirmationSource;
 
 /// Source of timestamps.
 pub trait TimestampOracle: Send + Sync + 'static {
@@ -28,6 +34,12 @@ pub trait TimestampOracle: Send + Sync + 'static {
     /// Why the latest try failed, for an oracle that retries by itself; `None` after a success. The client reports it
     /// when a call of [`Self::timestamps`] times out.
     fn last_failure(&self) -> Option<OracleError> {
+        None
+    }
+
+    /// Who knows which commits a standby has confirmed. Without one, a client leaves the wait for a semi-synchronous
+    /// standby to the stores, and a store does not wait.
+    fn confirmation_source(&self) -> Option<Arc<dyn ConfirmationSource>> {
         None
     }
 }

@@ -6,11 +6,15 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use nokv_percolator::Timestamp;
+use nokv_proto::nokvpb::confirmation_client::ConfirmationClient;
+use nokv_proto::nokvpb::confirmation_request::Wait;
+use nokv_proto::nokvpb::{ConfirmationRequest, ConfirmationResponse};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::link::{PlacementLeader, PlacementLink};
+use crate::oracle::confirmations::{ConfirmationSource, MODE_LEASE_MS};
 use crate::oracle::queue::{OracleQueue, Way};
 use crate::oracle::tso_stream::{TsoStream, first_of};
 use crate::oracle::{OracleError, TimestampOracle};
@@ -28,6 +32,7 @@ const PAUSE: Duration = Duration::from_millis(25);
 #[derive(Debug)]
 pub struct PlacementOracle {
     queue: OracleQueue<LeaderWay>,
+    link: PlacementLink,
     last_failure: Arc<Mutex<Option<OracleError>>>,
 }
 
@@ -44,7 +49,7 @@ impl PlacementOracle {
 
     fn over(link: PlacementLink, accepts_repeat: bool) -> Self {
         let way = LeaderWay { link, open: None, last_failure: Arc::default(), accepts_repeat, has_repeated: false };
-        Self { last_failure: way.last_failure.clone(), queue: OracleQueue::new(way) }
+        Self { link: way.link.clone(), last_failure: way.last_failure.clone(), queue: OracleQueue::new(way) }
     }
 }
 
@@ -55,6 +60,37 @@ impl TimestampOracle for PlacementOracle {
 
     fn last_failure(&self) -> Option<OracleError> {
         self.last_failure.lock().clone()
+    }
+
+    fn confirmation_source(&self) -> Option<Arc<dyn ConfirmationSource>> {
+        Some(Arc::new(PlacementOracle::new(self.link.clone())))
+    }
+}
+
+impl ConfirmationSource for PlacementOracle {
+    fn ask(&self, request: ConfirmationRequest) -> BoxFuture<'_, Result<ConfirmationResponse, OracleError>> {
+        let call = move |leader: PlacementLeader| async move {
+            ConfirmationClient::new(leader.channel()).get_confirmation(request).await
+        };
+        Box::pin(async move {
+            let mut now: Option<Timestamp> = None;
+            loop {
+                let status = match self.link.ask(call).await {
+                    Ok(response) => return Ok(response),
+                    Err(status) => status,
+                };
+                if status.code() != Code::Unimplemented || request.wait() == Wait::Demand {
+                    return Err(OracleError::Unavailable(format!("placement: {}", PlacementLink::reason(&status))));
+                }
+                // An earlier release has no standby. As placement would, a lease is made of a timestamp that was
+                // allocated before that was found.
+                if let Some(now) = now {
+                    let acknowledge_ts = now.later(MODE_LEASE_MS).0;
+                    return Ok(ConfirmationResponse { acknowledge_ts, ..ConfirmationResponse::default() });
+                }
+                now = Some(self.timestamps(1).await?);
+            }
+        })
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 use nokv_percolator::Timestamp;
 use nokv_percolator::failpoint::{self, SERVE_FUTURE_READS};
+use nokv_proto::kvrpcpb::Context;
 use nokv_proto::metapb::Peer;
 
 use super::budget::{Budget, Wait};
@@ -42,7 +43,7 @@ impl Client {
         budget.check()?;
         let full_timeout = inner.options.timeout_for(call.bytes());
         let timeout = budget.request_timeout(full_timeout);
-        let call = call.with_context(route.context());
+        let call = call.with_context(Context { nokv_awaits_standby: inner.confirmations.is_some(), ..route.context() });
         let verdict = match self.response(route, call.send(inner.rpc.as_ref(), &route.address), timeout).await {
             Err(NoResponse::Replaced(leader)) => {
                 budget.note(format!(

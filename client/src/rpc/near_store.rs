@@ -12,6 +12,7 @@ use tonic::Status;
 
 use super::grpc::classify;
 use super::stream_call::Streamed;
+use crate::oracle::confirmations::ConfirmationSource;
 use crate::oracle::{OracleError, TimestampOracle};
 use crate::placement::oracle::PlacementOracle;
 use crate::rpc::RpcError;
@@ -48,6 +49,10 @@ impl TimestampOracle for NearOracle {
 
     fn last_failure(&self) -> Option<OracleError> {
         self.others.last_failure()
+    }
+
+    fn confirmation_source(&self) -> Option<Arc<dyn ConfirmationSource>> {
+        self.others.confirmation_source()
     }
 }
 

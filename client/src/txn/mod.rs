@@ -8,6 +8,7 @@
 //! | `autocommit.rs`, `delete_range.rs` | single writes; deletion of a range, page by page |
 //! | `two_phase.rs`, `prewrite.rs`, `commit.rs`, `rollback.rs` | the commit protocol |
 //! | `isolation.rs`, `read_set.rs`, `validate.rs` | isolation levels; serializable reads, recorded and validated |
+//! | `confirm.rs` | the wait for a semi-synchronous standby |
 //! | `committed.rs` | validated reads for NoKV's own programs |
 //! | `own_timestamp.rs` | one-phase and async commit |
 //! | `pessimistic.rs`, `lock_keys.rs`, `held_locks.rs` | pessimistic locks: taken, kept alive, released |
@@ -19,7 +20,8 @@ pub(crate) mod background;
 pub(crate) mod collect_garbage;
 pub(crate) mod commit;
 pub(crate) mod committed;
-pub(crate) mod delete_range;
+pub(crate) mod confirm;
+mod delete_range;
 pub(crate) mod held_locks;
 pub(crate) mod isolation;
 pub(crate) mod key_error;

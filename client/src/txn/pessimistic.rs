@@ -50,9 +50,11 @@ impl Client {
             let primary = held.primary.clone().filter(|_| !held.keys.is_empty()).unwrap_or(first);
             let mutations: Vec<_> = writes.into_iter().map(|(key, write)| Mutation { key, write }).collect();
             let budget = client.commit_budget(mutations.iter().map(Mutation::bytes).sum::<usize>() + read_bytes);
-            let commit_ts = client.commit_mutations(&primary, mutations, begun, budget).await?;
-            held.forget();
-            Ok(commit_ts)
+            let outcome = client.commit_mutations(&primary, mutations, begun, budget).await;
+            if outcome.as_ref().err().is_none_or(|error| error.unconfirmed_commit().is_some()) {
+                held.forget();
+            }
+            outcome
         };
         self.to_its_end(start_ts, work.boxed()).await
     }

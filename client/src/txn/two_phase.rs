@@ -100,7 +100,8 @@ impl Client {
     /// physical part of `start_ts`.
     ///
     /// The caller is responsible for `commit_ts`: one that was allocated before the prewrites succeeded can make the
-    /// writes appear in snapshots that were already read. Prefer [`Client::two_phase_commit`].
+    /// writes appear in snapshots that were already read. Prefer [`Client::two_phase_commit`]. The change feed, and
+    /// so a standby, can miss such a commit; in semi-synchronous replication it is refused.
     ///
     /// # Errors
     /// As [`Client::two_phase_commit`].
@@ -116,6 +117,7 @@ impl Client {
             return Err(InvalidInput::Timestamps { start_ts, commit_ts }.into());
         }
         let (primary, mutations, _) = self.prepare(primary.as_ref(), mutations)?;
+        self.check_given_timestamp(commit_ts).await?;
         let commit_ts = CommitTs::Given(commit_ts);
         let locked = LockedBefore::default();
         let transaction =
@@ -137,6 +139,9 @@ impl Client {
         }
         let (primary, mutations, bytes) = self.prepare(primary, mutations)?;
         let ttl_ms = self.inner.options.lock_ttl_ms(bytes, elapsed);
+        if let Some(confirmations) = &self.inner.confirmations {
+            confirmations.prepare(start_ts.later(u64::try_from(elapsed.as_millis()).unwrap_or(0)));
+        }
         let commit_ts = CommitTs::Drawn { floor };
         let transaction = TwoPhase { start_ts, commit_ts, ttl_ms, primary, mutations, locked, reads, is_blind };
         self.run_protocol(transaction, budget).await
@@ -170,11 +175,12 @@ impl Client {
     }
 
     /// Runs the protocol in a task of its own: should the caller stop waiting, it still ends properly and no
-    /// lock stays.
+    /// lock stays. Every commit ends here, however its outcome was found, so this is where it waits for the standby.
     async fn run_protocol(&self, transaction: TwoPhase, budget: Budget) -> Result<Timestamp> {
         let client = self.clone();
         let start_ts = transaction.start_ts;
         let span = debug_span!("commit", start_ts = start_ts.0, keys = transaction.mutations.len());
+        let began = budget.clone();
         let work = async move { client.run_here(transaction, budget).await };
         let outcome = self.to_its_end(start_ts, work.instrument(span).boxed()).await;
         if let Err(error @ Error::Aborted { reason, .. }) = &outcome {
@@ -183,7 +189,8 @@ impl Client {
                 self.inner.shared.counters.conflicted();
             }
         }
-        outcome
+        let commit_ts = outcome?;
+        self.confirm_commit(Some(start_ts), commit_ts, &began).await.map(|()| commit_ts)
     }
 
     /// Runs a commit in a task of its own.

@@ -27,6 +27,7 @@ mod reverse_scans;
 mod routing;
 mod runs;
 mod scans;
+mod semi_sync;
 mod serve;
 mod shards;
 mod spaces;

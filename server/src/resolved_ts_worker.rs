@@ -3,13 +3,17 @@
 //!
 //! The request is kvproto's `CheckLeader`: "in these regions and terms, do you follow me?" It carries the timestamps
 //! that the last turn resolved, so a follower is a turn behind. Without such readers a store sends nothing.
+//!
+//! While commits wait for a semi-synchronous standby, turns follow each other within milliseconds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::StreamExt as _;
+use futures_util::future::{BoxFuture, join};
+use futures_util::stream::FuturesUnordered;
 use nokv_engine::Engine;
 use nokv_percolator::Timestamp;
 use nokv_proto::kvrpcpb::{CheckLeaderRequest, CheckLeaderResponse, LeaderInfo, ReadState};
@@ -23,6 +27,12 @@ use crate::executor::{Claim, Executor, ResolvedTs};
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// How long a turn that a new feed asks for waits for other new feeds.
 const GATHER: Duration = Duration::from_millis(10);
+/// The pause between turns while commits wait for the standby: at least, and for each region, whose feeds all send.
+const HURRIED_PAUSE_MIN: Duration = Duration::from_millis(4);
+const HURRIED_PAUSE_PER_REGION: Duration = Duration::from_micros(100);
+
+/// The regions in which each store says that it follows.
+type Following = BTreeMap<StoreId, BTreeSet<u64>>;
 
 /// The stores that may follow this one.
 pub trait Followers: Send + Sync + 'static {
@@ -47,8 +57,18 @@ impl<E: Engine> ResolvedTsWorker<E> {
 
     /// Runs until the task is aborted.
     pub async fn run(mut self) {
+        let executor = self.executor.clone();
+        join(executor.watch_waiting_commits(), self.keep_turning()).await;
+    }
+
+    async fn keep_turning(&mut self) {
         loop {
-            if timeout(self.interval, self.executor.resolved_ts_awaited().notified()).await.is_ok() {
+            if self.executor.is_hurried() {
+                let regions = u32::try_from(self.resolved.len()).unwrap_or(u32::MAX);
+                sleep((HURRIED_PAUSE_PER_REGION * regions).max(HURRIED_PAUSE_MIN).min(self.interval)).await;
+            } else if timeout(self.interval, self.executor.resolved_ts_awaited().notified()).await.is_ok()
+                && !self.executor.is_hurried()
+            {
                 sleep(GATHER).await;
             }
             self.turn().await;
@@ -67,8 +87,7 @@ impl<E: Engine> ResolvedTsWorker<E> {
         let follow = self.ask(&claims).await;
         for claim in claims {
             let region = claim.region_id();
-            let says = |store: StoreId| follow.get(&store).is_some_and(|regions| regions.contains(&region.0));
-            if claim.standing.is_quorum(says) {
+            if claim.has_quorum(&follow) {
                 self.executor.update_resolved_ts(region, claim.resolved);
                 self.resolved.insert(region, claim.resolved);
             }
@@ -76,8 +95,8 @@ impl<E: Engine> ResolvedTsWorker<E> {
         self.executor.resolved_ts_advanced().notify_waiters();
     }
 
-    /// The regions in which each store says that it follows. The request carries what was resolved before.
-    async fn ask(&self, claims: &[Claim]) -> BTreeMap<StoreId, BTreeSet<u64>> {
+    /// Asks the other stores. The request carries what was resolved before.
+    async fn ask(&self, claims: &[Claim]) -> Following {
         let mut infos: BTreeMap<StoreId, Vec<LeaderInfo>> = BTreeMap::new();
         for claim in claims {
             let state = &claim.standing.state;
@@ -92,12 +111,23 @@ impl<E: Engine> ResolvedTsWorker<E> {
                 infos.entry(StoreId(peer.store_id)).or_default().push(info);
             }
         }
-        let asked = infos.into_iter().map(|(store, regions)| async move {
-            let request = CheckLeaderRequest { regions, ts: 0 };
-            let answer = timeout(ANSWER_MAX, self.followers.check_leader(store, request)).await.ok().flatten();
-            (store, answer.map(|answer| answer.regions.into_iter().collect()).unwrap_or_default())
+        let asked = infos.into_iter().map(|(store, regions)| {
+            let (followers, request) = (self.followers.clone(), CheckLeaderRequest { regions, ts: 0 });
+            async move {
+                let answer = timeout(ANSWER_MAX, followers.check_leader(store, request)).await.ok().flatten();
+                (store, answer.map(|answer| answer.regions.into_iter().collect()).unwrap_or_default())
+            }
         });
-        join_all(asked).await.into_iter().collect()
+        let (mut asked, mut follow) = (asked.collect::<FuturesUnordered<_>>(), Following::new());
+        while let Some((store, regions)) = asked.next().await {
+            follow.insert(store, regions);
+            // A store that hangs must not delay every commit. Its request is not cancelled: it carries timestamps.
+            if self.executor.is_semi_synchronous() && claims.iter().all(|claim| claim.has_quorum(&follow)) {
+                tokio::spawn(asked.count());
+                break;
+            }
+        }
+        follow
     }
 
     /// What an earlier turn resolved, as long as the region is the same.
@@ -110,6 +140,10 @@ impl<E: Engine> ResolvedTsWorker<E> {
 impl Claim {
     fn region_id(&self) -> RegionId {
         self.standing.state.region.region_id()
+    }
+
+    fn has_quorum(&self, follow: &Following) -> bool {
+        self.standing.is_quorum(|store| follow.get(&store).is_some_and(|regions| regions.contains(&self.region_id().0)))
     }
 }
 

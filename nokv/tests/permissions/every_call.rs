@@ -69,6 +69,7 @@ const ROWS: &[(&str, Effect, &str)] = &[
     ("nokvpb.Backup", Keeps, "CreateBackup ListBackups VerifyBackup DeleteBackup GetBackupSchedule"),
     ("nokvpb.Backup", Keeps, "SetBackupSchedule ExportRange"),
     ("nokvpb.ChangeFeed", Watches, "Subscribe"),
+    ("nokvpb.Confirmation", Keeps, "GetConfirmation"),
     ("nokvpb.FeedState", Keeps, "GetFeed StartLogBackup StopLogBackup GetLogBackup"),
     // These nodes have no backup location. With one, an administrator can fill an empty range.
     ("nokvpb.Restore", Keeps, "Run Show Step"),

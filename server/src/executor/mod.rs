@@ -18,6 +18,7 @@
 //! | `export.rs` | the view from which a backup reads |
 //! | `replica.rs` | reads where this store follows: [`Leaders`] |
 //! | `resolved_ts.rs` | stale reads, which ask nobody: [`ResolvedTs`] |
+//! | `confirmation.rs` | commits that wait for a semi-synchronous standby |
 //! | `sequence.rs` | the write sequence, from the latches to the reply |
 //! | `pending_writes.rs`, `pending_view.rs` | writes that are not applied yet, and a view that shows them |
 //! | `write.rs` | the commands that it runs: [`WriteCommand`] |
@@ -61,6 +62,7 @@ mod admit;
 mod authorized;
 mod budget;
 mod cluster_clock;
+mod confirmation;
 mod coprocessor;
 mod deadlocks;
 mod delete_range;
@@ -104,7 +106,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use nokv_client::TimestampOracle;
+use nokv_client::{Confirmations, TimestampOracle};
 use nokv_engine::{Engine, Error as EngineError};
 use nokv_percolator::{Error as MvccError, InMemoryLocks, KnownRecords, Latches, NewestRecords};
 use nokv_raftstore::Raftstore;
@@ -114,6 +116,7 @@ pub use self::activity::{ActivityTotals, TxnProgress};
 pub use self::authorized::Authorized;
 pub(crate) use self::authorized::{Caller, WritableKeys};
 use self::budget::Budget;
+use self::confirmation::SemiSync;
 pub use self::coprocessor::{Coprocess, CoprocessError, failpoints as coprocessor_failpoints};
 pub use self::deadlocks::DeadlockDetector;
 pub use self::delete_range::{DoomedRange, RangeKind};
@@ -219,6 +222,7 @@ pub struct Executor<E: Engine> {
     leaders: Option<Arc<dyn Leaders>>,
     resolved: Arc<ResolvedTimestamps>,
     standby: Arc<standby::Standby>,
+    semi_sync: Arc<SemiSync>,
     safe_point_keeper: Option<Arc<dyn SafePointKeeper>>,
     deadlock_detector: Option<Arc<dyn DeadlockDetector>>,
     raw_endings: Arc<RawEndings>,
@@ -245,6 +249,7 @@ impl<E: Engine> Executor<E> {
             leaders: None,
             resolved: Arc::default(),
             standby: Arc::default(),
+            semi_sync: Arc::default(),
             safe_point_keeper: None,
             deadlock_detector: None,
             raw_endings: Arc::default(),
@@ -257,7 +262,8 @@ impl<E: Engine> Executor<E> {
     /// Transactions may choose their own commit timestamp, where this store has learned from `oracle` how far it was
     /// read before it led.
     pub fn with_oracle(self, oracle: Arc<dyn TimestampOracle>) -> Self {
-        Self { max_ts_sync: Arc::new(MaxTsSync::new(Some(oracle))), ..self }
+        let semi_sync = Arc::new(SemiSync::new(oracle.confirmation_source().map(Confirmations::new)));
+        Self { max_ts_sync: Arc::new(MaxTsSync::new(Some(oracle))), semi_sync, ..self }
     }
 
     /// The same, able to serve reads also where it follows: `leaders` asks those that lead.
@@ -342,6 +348,7 @@ impl<E: Engine> Clone for Executor<E> {
             leaders: self.leaders.clone(),
             resolved: self.resolved.clone(),
             standby: self.standby.clone(),
+            semi_sync: self.semi_sync.clone(),
             safe_point_keeper: self.safe_point_keeper.clone(),
             deadlock_detector: self.deadlock_detector.clone(),
             raw_endings: self.raw_endings.clone(),

@@ -37,6 +37,8 @@ pub(crate) struct PrewriteTerms {
     pub(crate) max_commit_ts: Timestamp,
     /// The transaction has read nothing, holds no locks, and asks for one phase.
     pub(crate) is_blind: bool,
+    /// The transaction must not choose its commit timestamp.
+    pub(crate) declines_choice: bool,
 }
 
 /// A prewrite with the constraints on its pessimistic locks.
@@ -110,15 +112,16 @@ impl<E: Engine> Steps<E> for Choosing<'_> {
     }
 
     fn decide(&mut self, executor: &Executor<E>, basis: &Basis<E>) -> Result<Decision<PrewriteReply>, ExecuteError> {
-        let (command, PrewriteTerms { constraints, max_commit_ts, is_blind }) = (&mut self.command, self.terms);
+        let (command, PrewriteTerms { constraints, max_commit_ts, is_blind, .. }) = (&mut self.command, self.terms);
         let safe_point = executor.safe_point();
         if check_at_least(command.start_ts, safe_point).is_err() {
             let refusal = executor.checked(command.refuse_below(&basis.view, safe_point))?;
             return Ok(Outcome::unchanged(refusal).into());
         }
         let known = executor.known_records(basis.drawn);
+        let drawn = basis.drawn.filter(|_| !self.terms.declines_choice);
         let (bound, in_memory_locks) =
-            basis.drawn.and_then(|_| executor.in_memory_locks.lock_in_memory(command, *max_commit_ts)).unzip();
+            drawn.and_then(|_| executor.in_memory_locks.lock_in_memory(command, *max_commit_ts)).unzip();
         match bound {
             Some(bound) => command.min_commit_ts = bound,
             None => command.commit_by = CommitBy::TwoPhases,

@@ -82,6 +82,10 @@ impl ResolvedTimestamps {
         changes.contains_key(&region)
     }
 
+    pub(super) fn is_wanted(&self) -> bool {
+        !self.wanted.lock().is_empty()
+    }
+
     fn wanted(&self) -> Vec<RegionId> {
         let mut wanted = self.wanted.lock();
         wanted.retain(|_, since| since.elapsed() < WANTED_FOR);

@@ -16,6 +16,8 @@ const STALE_AFTER_MS: u64 = 10_000;
 pub(super) struct LockTable {
     locks: BTreeMap<Bytes, Entry>,
     by_bound: BTreeSet<(Timestamp, Bytes)>,
+    /// Counts the resolved timestamps that the feed has reached.
+    turn: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -23,6 +25,8 @@ struct Entry {
     /// The transaction commits above this.
     bound: Timestamp,
     stale_at: Timestamp,
+    /// The turn in which the lock was written.
+    turn: u64,
 }
 
 impl LockTable {
@@ -38,7 +42,7 @@ impl LockTable {
         let stale_at = lock.start_ts.later(lock.ttl_ms.saturating_add(STALE_AFTER_MS));
         let key = Bytes::copy_from_slice(key);
         self.by_bound.insert((bound, key.clone()));
-        self.locks.insert(key, Entry { bound, stale_at });
+        self.locks.insert(key, Entry { bound, stale_at, turn: self.turn });
         Ok(())
     }
 
@@ -60,7 +64,20 @@ impl LockTable {
 
     /// The keys whose locks expired well before `now`, those that hold the feed back most first.
     pub(super) fn stale(&self, now: Timestamp) -> impl Iterator<Item = &Bytes> {
+        self.below(now, move |entry| entry.stale_at < now)
+    }
+
+    /// The keys whose locks hold the feed below `now` and have outlasted a whole turn, in the same order.
+    pub(super) fn lingering(&self, now: Timestamp) -> impl Iterator<Item = &Bytes> {
+        self.below(now, |entry| entry.turn + 1 < self.turn)
+    }
+
+    pub(super) fn next_turn(&mut self) {
+        self.turn += 1;
+    }
+
+    fn below(&self, now: Timestamp, is_wanted: impl Fn(&Entry) -> bool) -> impl Iterator<Item = &Bytes> {
         let keys = self.by_bound.iter().take_while(move |(bound, _)| *bound < now).map(|(_, key)| key);
-        keys.filter(move |key| self.locks.get(*key).is_some_and(|entry| entry.stale_at < now))
+        keys.filter(move |key| self.locks.get(*key).is_some_and(&is_wanted))
     }
 }

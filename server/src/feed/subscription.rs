@@ -28,6 +28,9 @@ use crate::service::lock_to_wire;
 const START_MAX: Duration = Duration::from_secs(3);
 /// Expired locks that are resolved at a time.
 const RESOLVE_LOCKS_MAX: usize = 1_024;
+/// The same for locks that delay a semi-synchronous commit, and the pause before the next ones.
+const HURRIED_LOCKS_MAX: usize = 256;
+const HURRIED_PAUSE: Duration = Duration::from_millis(5);
 
 /// What a stream is for.
 pub(super) struct Subscription<E: Engine> {
@@ -72,6 +75,7 @@ impl<E: Engine> Subscription<E> {
                 |pair: &mut ResolvedTs| pair.index <= progress.index || failpoint::is_on(FEED_RESOLVES_EARLY);
             if let Some(pair) = progress.awaited.take_if(is_reached).filter(|pair| pair.ts > progress.reached) {
                 progress.reached = pair.ts;
+                progress.locks.next_turn();
                 self.resolve_stale_locks(&mut progress)?;
             }
             outbox.resolve(progress.reached.min(progress.locks.bound()));
@@ -186,12 +190,17 @@ impl<E: Engine> Subscription<E> {
         Ok(())
     }
 
-    /// Resolves expired locks in the background: nobody else may ever read their keys.
+    /// Resolves expired locks in the background: nobody else may ever read their keys. While commits wait for
+    /// the standby, also those of committed transactions: a client whose response is held has not sent their commits.
     fn resolve_stale_locks(&self, progress: &mut Progress) -> Result<(), End> {
         let is_idle = progress.resolving.as_ref().is_none_or(JoinHandle::is_finished);
         let Some(client) = self.client.as_ref().filter(|_| is_idle) else { return Ok(()) };
-        let mut locks = Vec::new();
-        for key in progress.locks.stale(progress.reached).take(RESOLVE_LOCKS_MAX) {
+        let (is_hurried, now, mut locks) = (self.executor.is_hurried(), progress.reached, Vec::new());
+        let keys: Vec<_> = match is_hurried {
+            true => progress.locks.lingering(now).take(HURRIED_LOCKS_MAX).collect(),
+            false => progress.locks.stale(now).take(RESOLVE_LOCKS_MAX).collect(),
+        };
+        for key in keys {
             if let Some(record) = self.executor.raftstore().engine().view().get(Cf::Lock, key)? {
                 locks.push(lock_to_wire(Lock::decode(&record)?.info(&Key::from_encoded(key.clone()))?));
             }
@@ -199,7 +208,14 @@ impl<E: Engine> Subscription<E> {
         if !locks.is_empty() {
             let client = client.clone();
             // What fails is tried again with a later pair.
-            progress.resolving = Some(tokio::spawn(async move { drop(client.finish_locks(locks).await) }));
+            progress.resolving = Some(tokio::spawn(async move {
+                if is_hurried {
+                    client.finish_decided_locks(locks, now).await;
+                    tokio::time::sleep(HURRIED_PAUSE).await;
+                } else {
+                    drop(client.finish_locks(locks).await);
+                }
+            }));
         }
         Ok(())
     }

@@ -17,6 +17,7 @@ use slog::Logger;
 use tokio::sync::{mpsc, oneshot};
 
 use super::PlacementError;
+use super::leader::confirmation::ConfirmationHost;
 use super::leader::deadlocks::Deadlocks;
 use super::leader::health::StoreHealth;
 use super::leader::leader_loop::{Job, LeaderLoop};
@@ -85,6 +86,7 @@ pub(super) struct Inner<E: Engine> {
     /// The ways to regions' leaders.
     pub(super) pushes: Pushes,
     pub(super) deadlocks: Deadlocks,
+    pub(super) confirmation: ConfirmationHost,
     pub(super) timestamp_metrics: TimestampMetrics,
     /// Locked while a user's hold of the safe point is counted and decided.
     pub(super) user_holds: tokio::sync::Mutex<()>,
@@ -155,6 +157,7 @@ impl<E: Engine> Placement<E> {
             jobs: sender,
             pushes: Pushes::default(),
             deadlocks: Deadlocks::default(),
+            confirmation: ConfirmationHost::default(),
             timestamp_metrics: TimestampMetrics::default(),
             user_holds: tokio::sync::Mutex::default(),
             log_backup: LogBackupHost::default(),

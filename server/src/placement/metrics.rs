@@ -68,10 +68,11 @@ pub struct ClusterFigures {
 }
 
 impl<E: Engine> Placement<E> {
-    /// The metrics of timestamps, to be registered.
+    /// The metrics of timestamps and confirmations, to be registered.
     pub fn collectors(&self) -> Vec<Box<dyn Collector>> {
         let TimestampMetrics { allocated, seconds } = &self.inner.timestamp_metrics;
-        vec![Box::new(allocated.clone()), Box::new(seconds.clone())]
+        let timestamps: [Box<dyn Collector>; 2] = [Box::new(allocated.clone()), Box::new(seconds.clone())];
+        timestamps.into_iter().chain(self.inner.confirmation.collectors()).collect()
     }
 
     /// The figures of the cluster; `None` unless this node leads placement.

@@ -32,6 +32,7 @@ mod machine;
 mod metrics;
 
 pub use error::PlacementError;
+pub(crate) use grpc::confirmation::ConfirmationService;
 pub use grpc::etcd::EtcdService;
 pub use grpc::feed_state::FeedStateService;
 pub use grpc::keyspaces::KeyspaceService;

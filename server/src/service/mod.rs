@@ -19,9 +19,9 @@
 //! | `router.rs`, `serve_each.rs` | which service a request goes to; connections that end with their certificate |
 //! | `server.rs` | everything put together, with its limits |
 //!
-//! Invariants: a gRPC status other than OK means that the request itself is wrong or too large, or that this node is
-//! going down; everything that the cluster's state decides stands in the response. In a batch each request has its own
-//! answer under its own id, whatever becomes of the others.
+//! Invariants: a gRPC status other than OK means that the request itself is wrong or too large, that this node is
+//! going down, or that a standby has not confirmed a commit; everything else that the cluster's state decides stands in
+//! the response. In a batch each request has its own answer under its own id, whatever becomes of the others.
 //!
 //! Deliberately absent: TiDB's coprocessor (`tikvpb.Tikv` answers `Unimplemented`), TinyKV's snapshots, and those of
 //! TiKV's calls that the cores have no command for.

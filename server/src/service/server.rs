@@ -11,6 +11,7 @@ use nokv_proto::keyspacepb::keyspace_server::KeyspaceServer;
 use nokv_proto::nokvpb::admin_server::{AdminServer, SERVICE_NAME as ADMIN};
 use nokv_proto::nokvpb::change_feed_server::{ChangeFeedServer, SERVICE_NAME as CHANGE_FEED};
 use nokv_proto::nokvpb::cluster_settings_server::ClusterSettingsServer;
+use nokv_proto::nokvpb::confirmation_server::ConfirmationServer;
 use nokv_proto::nokvpb::event_log_server::EventLogServer;
 use nokv_proto::nokvpb::feed_state_server::{FeedStateServer, SERVICE_NAME as FEED_STATE};
 use nokv_proto::nokvpb::placement_server::PlacementServer;
@@ -49,8 +50,8 @@ use crate::executor::Executor;
 use crate::feed::FeedService;
 use crate::placement::pages;
 use crate::placement::{
-    EtcdService, FeedStateService, KeyspaceService, PdService, Placement, SchedulerService, SettingsService,
-    ViewService, unknown_path,
+    ConfirmationService, EtcdService, FeedStateService, KeyspaceService, PdService, Placement, SchedulerService,
+    SettingsService, ViewService, unknown_path,
 };
 use crate::response_memory::{ClosableStream, LARGE_RESPONSE_BYTES_MAX, RESPONSE_BYTES_MAX, ResponseMemory};
 use crate::stall_watch::StallWatch;
@@ -234,6 +235,7 @@ fn placement_routes<E: Engine>(placement: &Placement<E>) -> Routes {
         .add_service(scheduler)
         .add_service(view)
         .add_service(ClusterSettingsServer::new(SettingsService(placement.clone())))
+        .add_service(ConfirmationServer::new(ConfirmationService(placement.clone())))
         .add_service(EventLogServer::new(SettingsService(placement.clone())))
         .add_service(FeedStateServer::new(FeedStateService::new(placement.clone())))
         .add_service(GoPlacementServer::new(GoPlacementService::new(placement.link())))

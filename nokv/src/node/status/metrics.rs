@@ -67,6 +67,9 @@ impl Figures {
         self.add("writes_under_way", &[], commands as u64);
         self.add("writes_under_way_bytes", &[], bytes as u64);
         self.add("writes_limited_total", &[], pages.executor.activity().writes_limited);
+        let (held, unconfirmed) = pages.executor.held_commits();
+        self.add("semi_sync_held_commits", &[], held as u64);
+        self.add("semi_sync_unconfirmed_total", &[], unconfirmed);
         let (streams, lag_bytes) = pages.executor.raftstore().observer_load();
         self.add("feed_streams", &[], streams as u64);
         self.add("feed_lag_bytes", &[], lag_bytes as u64);

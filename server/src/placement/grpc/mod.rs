@@ -8,12 +8,14 @@
 //! | `heartbeats.rs`, `watch.rs` | heartbeats and other streams; streams of changes |
 //! | `gc_states.rs`, `keyspace_safe_points.rs`, `holds.rs` | safe points, and who holds them |
 //! | `keyspaces.rs`, `global_config.rs`, `etcd.rs` | keyspaces; what PD's clients store and ask of etcd |
+//! | `confirmation.rs` | `nokvpb.Confirmation`: commits that wait for a standby |
 //! | `feed_state.rs` | `nokvpb.FeedState`: named feeds and the log backup task |
 //! | `settings.rs` | `nokvpb.ClusterSettings` and `nokvpb.EventLog` |
 //! | `view.rs`, `access.rs` | `nokvpb.Placement`; users, roles and tokens |
 
 pub(super) mod access;
 pub(super) mod calls;
+pub(super) mod confirmation;
 pub(super) mod etcd;
 pub(super) mod feed_state;
 pub(super) mod found_regions;

@@ -129,6 +129,7 @@ impl<E: Engine> LeaderLoop<E> {
         if applied.is_ok() {
             // If the term has ended meanwhile, whoever leads now has read it.
             let _ = self.placement.look(|leader| note_durable(leader, term, &durable));
+            self.placement.publish_terms(term);
             self.placement.push(durable.next_steps);
         } else {
             *self.placement.inner.leader_state.lock() = None;
@@ -379,6 +380,7 @@ mod tests {
             events: Default::default(),
             durable_version: Version::BASE,
             standby: Default::default(),
+            durable_terms: Default::default(),
         }
     }
 

@@ -8,9 +8,11 @@ use nokv_placement::clock::Allocator;
 use nokv_placement::schedule::Scheduler;
 use nokv_placement::state::State;
 use nokv_proto::metapb::Store;
+use nokv_proto::nokvpb::ConfirmationResponse;
 use nokv_proto::version::Version;
 use nokv_raftstore::StoreId;
 
+use super::confirmation::terms_of;
 use super::events::EventWatch;
 use super::peer_ids::PeerIdPool;
 use super::standby_clock::StandbyClock;
@@ -30,6 +32,8 @@ pub(crate) struct LeaderState {
     pub(crate) next_tick_ms: u64,
     /// The cluster version that has been applied. The state's own may still be lost with its batch.
     pub(crate) durable_version: Version,
+    /// What the applied replication record says about commits.
+    pub(super) durable_terms: ConfirmationResponse,
 }
 
 /// A store without a heartbeat for so long, in milliseconds, is replaced by a new one that comes from its address.
@@ -53,6 +57,7 @@ impl LeaderState {
         let allocator = Allocator::starting_at(bound_ms, placement.reading());
         let scheduler = Scheduler::new(now_ms, (placement.inner.machine.draw)());
         let durable_version = state.cluster_version();
+        let durable_terms = terms_of(state.replication());
         let events = EventWatch::new(Changes::since(&state, placement.raftstore().store_id(), term));
         Self {
             term,
@@ -64,6 +69,7 @@ impl LeaderState {
             peer_ids: PeerIdPool::default(),
             next_tick_ms: now_ms,
             durable_version,
+            durable_terms,
         }
     }
 }

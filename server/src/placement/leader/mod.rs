@@ -8,6 +8,7 @@
 //! | `garbage.rs` | advances the safe point |
 //! | `backup.rs` | the schedule of backups |
 //! | `log_backup.rs` | the log backup task |
+//! | `confirmation.rs` | which commits a semi-synchronous standby has confirmed |
 //! | `members.rs` | the membership of placement's own Raft group |
 //! | `health.rs`, `probes.rs` | the health of each store; whether it is reachable |
 //! | `region_list.rs` | regions, their problems and their loads, for the dashboard |
@@ -20,6 +21,7 @@
 
 pub(super) mod asked;
 mod backup;
+pub(super) mod confirmation;
 pub(super) mod deadlocks;
 mod events;
 pub(super) mod garbage;

@@ -24,7 +24,8 @@ use super::answer::answer;
 use super::context::{check_write_key, request_context, write_keys};
 use super::key_error;
 use super::region_error::KeySpace;
-use crate::executor::{Authorized, PrewriteTerms, ResolveRegion};
+use super::standby_wait::{StandbyWait, hold};
+use crate::executor::{Authorized, ExecuteError, PrewriteTerms, ResolveRegion};
 use crate::service::permissions::busy_with_foreign_lock;
 
 pub(crate) async fn prewrite<E: Engine>(
@@ -32,13 +33,32 @@ pub(crate) async fn prewrite<E: Engine>(
     request: PrewriteRequest,
 ) -> Result<PrewriteResponse, Status> {
     let one_phase = request.try_one_pc;
+    let (wait, now) = (StandbyWait::of(request.context.as_ref()), request.start_version.max(request.for_update_ts));
+    if let Some(Err(busy)) = wait.map(|_| executor.admit_to_hold(Timestamp(now))) {
+        return answer(Err(busy.into()), KeySpace::Transactional, |()| PrewriteResponse::default());
+    }
+    // The locks of an async commit stay until all its prewrites are answered, and keep the standby from confirming it.
+    let is_async = wait.is_some() && request.use_async_commit && !one_phase;
+    let now = Timestamp(now.max(request.min_commit_ts));
+    let awaits_standby = if is_async { executor.awaits_standby(now).await } else { Some(false) };
     let terms = PrewriteTerms {
         constraints: lock_constraints(&request)?,
         max_commit_ts: Timestamp(request.max_commit_ts),
         is_blind: request.nokv_blind_write && one_phase && request.for_update_ts == 0,
+        declines_choice: awaits_standby != Some(false),
     };
     let (context, command) = prewrite_command(request)?;
     let result = executor.prewrite_on(&context, command, &terms).await;
+    match &result {
+        Ok(reply) if reply.errors.is_empty() => {
+            hold(&executor, wait, reply.min_commit_ts.max(reply.commit_ts)).await?;
+        }
+        Err(ExecuteError::ClockUnknown { .. }) if awaits_standby == Some(true) => {
+            let text = "async commit is not available in semi-synchronous replication; commit in one or two phases";
+            return Err(Status::invalid_argument(text));
+        }
+        _ => {}
+    }
     answer(result, KeySpace::Transactional, |mut reply| {
         // Clients report the first error. After a write conflict, a failed assertion says nothing about the data.
         reply.errors.sort_by_key(|error| matches!(error, KeyError::AssertionFailed { .. }));
@@ -57,6 +77,21 @@ pub(crate) async fn prewrite<E: Engine>(
             ..Default::default()
         }
     })
+}
+
+/// As [`prewrite`], for NoKV's Go client. It has allocated its commit timestamp already, and the change feed may pass
+/// that before the locks are there: the standby would confirm a transaction that it never gets.
+pub(crate) async fn prewrite_late<E: Engine>(
+    executor: Authorized<'_, E>,
+    request: PrewriteRequest,
+) -> Result<PrewriteResponse, Status> {
+    match executor.awaits_standby(Timestamp(request.start_version)).await {
+        Some(false) => prewrite(executor, request).await,
+        Some(true) => Err(Status::failed_precondition(
+            "NoKV's Go client cannot write in semi-synchronous replication; use TiKV's client or a gateway",
+        )),
+        None => Err(Status::unavailable("placement did not report the replication mode; retry")),
+    }
 }
 
 fn prewrite_command(request: PrewriteRequest) -> Result<(RequestContext, Prewrite), Status> {
@@ -167,8 +202,12 @@ pub(crate) async fn commit_with<E: Engine>(
     request: CommitRequest,
     to_wire: fn(KeyError) -> kvrpcpb::KeyError,
 ) -> Result<CommitResponse, Status> {
+    let wait = StandbyWait::of(request.context.as_ref());
     let (context, command) = commit_command(request)?;
     let result = executor.write(&context, &command).await;
+    if matches!(result, Ok(Ok(()))) {
+        hold(&executor, wait, command.commit_ts).await?;
+    }
     answer(result, KeySpace::Transactional, |reply| CommitResponse {
         error: reply.err().map(|error| Box::new(to_wire(error))),
         ..Default::default()
@@ -216,6 +255,13 @@ pub(crate) async fn check_txn_status<E: Engine>(
         resolving_pessimistic_lock: request.resolving_pessimistic_lock,
     };
     let result = executor.check_txn_status(&context, &command).await;
+    // A client that asks about its own transaction has lost the response to its commit.
+    if let Ok(Ok(reply)) = &result
+        && let TxnStatus::Committed(commit_ts) = reply.status
+        && request.caller_start_ts == request.lock_ts
+    {
+        hold(&executor, StandbyWait::of(request.context.as_ref()), commit_ts).await?;
+    }
     answer(result, KeySpace::Transactional, |reply| {
         let reply = match reply {
             Ok(reply) => reply,

@@ -117,7 +117,7 @@ impl<E: Engine> TinyKv for GoClientService<E> {
             assertion_level: kvrpcpb::AssertionLevel::Strict.into(),
             ..Default::default()
         };
-        let served = self.executor.serve_measured(&self.calls.kv_prewrite, &scope, request, txn_write::prewrite);
+        let served = self.executor.serve_measured(&self.calls.kv_prewrite, &scope, request, txn_write::prewrite_late);
         respond!(KvPrewriteResponse, served, |served: kvrpcpb::PrewriteResponse| {
             pb::PrewriteResponse { errors: served.errors.into_iter().map(messages::key_error).collect() }
         })

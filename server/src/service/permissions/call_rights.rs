@@ -33,11 +33,7 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
         "nokvpb.Admin" => admin(method),
         "nokvpb.Placement" => our_placement(method),
         "nokvpb.ClusterSettings" | "nokvpb.StoreSettings" | "nokvpb.EventLog" => settings(method),
-        "nokvpb.Consistency" => match method {
-            "CheckRegion" => Some(OPERATE),
-            "GetDigest" => Some(Needs::Node),
-            _ => None,
-        },
+        "nokvpb.Consistency" => consistency(method),
         "nokvpb.SlowLog" => (method == "ListSlowRequests").then_some(MONITOR),
         "nokvpb.Diagnostics" => match method {
             "Ping" => Some(Needs::User),
@@ -47,6 +43,7 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
             _ => None,
         },
         "nokvpb.ChangeFeed" => (method == "Subscribe").then_some(Needs::Keys),
+        "nokvpb.Confirmation" => (method == "GetConfirmation").then_some(Needs::User),
         "nokvpb.FeedState" => match method {
             "GetFeed" => Some(Needs::User),
             "StartLogBackup" | "StopLogBackup" | "GetLogBackup" => Some(ADMIN),
@@ -246,6 +243,14 @@ fn backup(method: &str) -> Option<Needs> {
         "ExportRange" => Needs::Node,
         _ => return None,
     })
+}
+
+fn consistency(method: &str) -> Option<Needs> {
+    match method {
+        "CheckRegion" => Some(OPERATE),
+        "GetDigest" => Some(Needs::Node),
+        _ => None,
+    }
 }
 
 fn replication(method: &str) -> Option<Needs> {

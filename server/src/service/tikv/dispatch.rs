@@ -96,8 +96,13 @@ fn answered<A: Answer + Refusable>(result: Result<A, Status>, wrap: impl FnOnce(
         Ok(answer) => Answered { response: Response { cmd: Some(wrap(answer)) }, refusal: None },
         Err(status) => {
             let text = errors::of_status(&status);
-            // Nothing is wrong with the request if it is this node that cannot: another one will.
-            let answer = if status.code() == Code::Unavailable { A::refused(busy(text)) } else { A::because(text) };
+            let answer = match status.code() {
+                // Nothing is wrong with the request if it is this node that cannot: another one will.
+                Code::Unavailable => A::refused(busy(text)),
+                // A key error would say that the transaction is not committed.
+                Code::Unknown => A::refused(undetermined(text)),
+                _ => A::because(text),
+            };
             Answered { response: Response { cmd: Some(wrap(answer)) }, refusal: Some(status) }
         }
     }
@@ -107,6 +112,11 @@ fn busy(reason: String) -> Box<errorpb::Error> {
     let message = reason.clone();
     let server_is_busy = Some(errorpb::ServerIsBusy { reason, backoff_ms: BACKOFF_MS, ..Default::default() });
     Box::new(errorpb::Error { message, server_is_busy, ..Default::default() })
+}
+
+fn undetermined(message: String) -> Box<errorpb::Error> {
+    let undetermined_result = Some(errorpb::UndeterminedResult { message: message.clone() });
+    Box::new(errorpb::Error { message, undetermined_result, ..Default::default() })
 }
 
 /// The refusal of a call, by its name in a batch or by its method.

@@ -107,6 +107,7 @@ impl From<KvError> for Problem {
 fn of_client(error: &Error) -> (StatusCode, &'static str) {
     match error {
         _ if error.code() == ErrorCode::DiskFull => (StatusCode::INSUFFICIENT_STORAGE, "disk_full"),
+        _ if error.code() == ErrorCode::Unconfirmed => (StatusCode::GATEWAY_TIMEOUT, "unconfirmed"),
         _ if error.code() == ErrorCode::TimestampInFuture => (StatusCode::BAD_REQUEST, "invalid"),
         Error::InvalidInput(
             InvalidInput::KeyTooLong { .. }

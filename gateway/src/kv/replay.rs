@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nokv_client::{Client, Refusal, Timestamp, Transaction};
+use nokv_client::{Client, ErrorCode, Refusal, Timestamp, Transaction};
 use nokv_proto::errors;
 use nokv_spaces::{AccountId, Damage, Replay, end_of};
 use prost::Message as _;
@@ -43,6 +43,8 @@ pub(super) async fn until_known(client: &Client, request: Arc<Request>, once: Ar
             Ok(outcome) => return Ok(outcome),
             // Somebody else has the record: nothing of this request can commit any more.
             Err(error @ KvError::KeyReused) => return Err(error),
+            // The outcome is known, and the timeout for the standby has passed.
+            Err(error) if error.code() == Some(ErrorCode::Unconfirmed) => return Err(error),
             Err(error) => error,
         };
         // A failure after an unknown outcome says nothing about that.
@@ -78,6 +80,8 @@ pub(super) async fn find(client: &Client, once: &Once, now: Timestamp) -> Result
         return Err(KvError::KeyReused);
     }
     let outcome = Outcome::decode(replay.answer).map_err(|_| damaged(Damage::Foreign { what: "stored response" }))?;
+    // The first request may have ended without the standby's confirmation.
+    client.confirm_read(found.version, now).await?;
     Ok(Some(outcome.committed_at(found.version)))
 }
 

@@ -19,6 +19,11 @@ impl From<Error> for Failure {
                 return too_old(&error);
             }
             Error::Aborted { .. } => (Exit::Error, "aborted", "nothing was written; run the command again"),
+            Error::Undetermined { .. } if error.code() == ErrorCode::Unconfirmed => (
+                Exit::Undetermined,
+                "unconfirmed",
+                "do not repeat the write; check the standby and the replicator with `nokv replication status`",
+            ),
             Error::Undetermined { .. } => (
                 Exit::Undetermined,
                 "undetermined",

@@ -121,6 +121,7 @@ impl Failure {
     fn code(&self) -> Option<ErrorCode> {
         match self.exit {
             Exit::Usage => Some(ErrorCode::InvalidInput),
+            Exit::Undetermined if self.reason == Some(ErrorCode::Unconfirmed.name()) => Some(ErrorCode::Unconfirmed),
             Exit::Undetermined => Some(ErrorCode::Undetermined),
             Exit::Ok | Exit::Error => {
                 Tagged::parse(&self.text).map(|tagged| tagged.code).or_else(|| ErrorCode::from_name(self.reason?))

@@ -66,6 +66,7 @@ impl Reply {
         }
         let code = match error {
             Error::Aborted { .. } | Error::Unavailable { .. } | Error::Locked { .. } => "TRYAGAIN",
+            Error::Undetermined { .. } if error.unconfirmed_commit().is_some() => "UNCONFIRMED",
             Error::Undetermined { .. } => "UNDETERMINED",
             Error::Refused { .. } if matches!(error.refusal(), Some(Refusal::NotPermitted { .. })) => "NOPERM",
             Error::InvalidInput(_) | Error::Refused { .. } | Error::Protocol(_) => "ERR",
@@ -82,7 +83,8 @@ impl Reply {
 
     /// True for the errors after which the rest of a pipeline must not run, because the client may send it again.
     pub(crate) fn ends_pipeline(&self) -> bool {
-        matches!(self, Self::Error(text) if text.starts_with("TRYAGAIN ") || text.starts_with("UNDETERMINED "))
+        let codes = ["TRYAGAIN ", "UNDETERMINED ", "UNCONFIRMED "];
+        matches!(self, Self::Error(text) if codes.iter().any(|code| text.starts_with(code)))
     }
 
     /// The memory that it takes beyond its own size, in bytes. Strings that it shares were counted when they were read.

@@ -29,7 +29,7 @@
 //! | --- | --- |
 //! | `site`, `control`, `steps` | one cluster and its record; calls to its placement; steps across its regions |
 //! | `link`, `options`, `error`, `failpoints` | two clusters; settings; errors; planted bugs |
-//! | `start` | setting replication up, and stopping it |
+//! | `start`, `mode` | setting replication up, and stopping it; whether commits wait for the standby |
 //! | `run`, `copy`, `follow`, `ranges` | the replicator: its loop, copying ranges, applying the feed; sets of ranges |
 //! | `switchover`, `promote`, `rejoin` | changes of roles |
 //!
@@ -51,6 +51,7 @@ mod error;
 pub mod failpoints;
 mod follow;
 mod link;
+mod mode;
 mod options;
 mod promote;
 mod ranges;
@@ -64,6 +65,7 @@ mod switchover;
 pub use control::{Call, Control};
 pub use error::{Error, Result};
 pub use link::Link;
+pub use mode::Mode;
 pub use options::Options;
 pub use run::Event;
 pub use site::Site;

@@ -109,14 +109,15 @@ impl Side<'_> {
         Ok(response)
     }
 
-    /// Runs a step on its whole range, one call after the other, or until a key is found.
+    /// Runs a step on its whole range, one call after the other, until it finds a key or too high a timestamp.
     pub(crate) async fn step(&self, mut request: StandbyStepRequest) -> Result<Findings> {
         let mut findings = Findings::default();
         loop {
             let mut response = self.step_once(&request).await?;
             let next = response.resume_key.take();
             findings.add(response.into());
-            let Some(mut next) = next.filter(|_| findings.found.is_none()) else { return Ok(findings) };
+            let has_found = findings.found.is_some() || (1..findings.highest_ts).contains(&request.highest_ts);
+            let Some(mut next) = next.filter(|_| !has_found) else { return Ok(findings) };
             request.changes.retain(|change| change.key >= next);
             if request.step() == Step::Apply {
                 let Some(first) = request.changes.first() else { return Ok(findings) };

@@ -37,6 +37,7 @@ use super::recover::command::RecoverArgs;
 use super::reference_command::{CompletionsArgs, ManArgs};
 use super::region::args::RegionArgs;
 use super::region::list_command::RegionsArgs;
+use super::replication::command::ReplicationArgs;
 use super::restore_command::RestoreArgs;
 use super::stats::command::StatsArgs;
 use super::stats::files::FilesArgs;
@@ -129,6 +130,8 @@ pub(super) enum Command {
     ///
     /// Acknowledged writes may be lost. Use it only if the alternative is to restore a backup.
     Recover(Box<RecoverArgs>),
+    /// Replicate to a standby cluster, switch over, or fail over
+    Replication(Box<ReplicationArgs>),
     /// Check a cluster and its machines, and suggest remedies
     ///
     /// Changes nothing. The exit code is 1 if a check fails.
@@ -225,6 +228,7 @@ impl Command {
             Command::Keyspace(args) => args.json(),
             Command::Restore(args) => args.cluster.output.json,
             Command::Recover(args) => args.json(),
+            Command::Replication(args) => args.json(),
             Command::Doctor(args) => args.cluster.output.json,
             Command::Health(args) => args.output.json,
             Command::SupportBundle(args) => args.cluster.output.json,

@@ -10,6 +10,7 @@
 //! | `serve_command.rs`, `tso_command.rs`, `gateway_command.rs` | the servers |
 //! | `data/`, `region/`, `cluster/`, `auth/`, `backup/`, `bench_command.rs` | the other commands |
 //! | `restore_command.rs`, `recover/` | `nokv restore`; `nokv recover` |
+//! | `replication/` | `nokv replication` |
 //! | `stats/` | `nokv stats`, `nokv manifest` and `nokv vlog` |
 //! | `doctor/` | `nokv doctor`, `nokv health`, `nokv support-bundle` |
 //! | `find_args.rs`, `connect.rs`, `client_failure.rs` | finding the cluster; a client; its errors with advice |
@@ -33,6 +34,7 @@ mod moment;
 mod recover;
 mod reference_command;
 mod region;
+mod replication;
 mod restore_command;
 mod runtime;
 mod serve_command;
@@ -80,6 +82,7 @@ pub fn run() -> ExitCode {
         Command::Keyspace(args) => cluster::keyspace_command::run(&args),
         Command::Restore(args) => restore_command::run(&args),
         Command::Recover(args) => recover::command::run(&args),
+        Command::Replication(args) => replication::command::run(&args),
         Command::Doctor(args) => doctor::command::run(&args),
         Command::Health(args) => doctor::health::run(&args),
         Command::SupportBundle(args) => doctor::bundle::run(&args),

@@ -1,0 +1,15 @@
+//! `nokv replication`: a standby cluster. The protocol is in `nokv-replication`; here are its flags and its output.
+//!
+//! | file | what |
+//! | --- | --- |
+//! | `command.rs` | the subcommands, and their errors |
+//! | `peer.rs` | the flags that locate two clusters |
+//! | `run.rs` | `start` and `run` |
+//! | `roles.rs` | `switchover`, `abort-switchover`, `promote`, `rejoin` and `stop` |
+//! | `status.rs` | `status` |
+
+pub(super) mod command;
+pub(super) mod peer;
+mod roles;
+mod run;
+mod status;

@@ -1,0 +1,55 @@
+//! `nokv replication status`: one cluster's record, so it works while the other cluster is down.
+//! The lag is the age of the resolved timestamp, and grows when no replicator runs.
+
+use nokv_proto::nokvpb::ReplicationRecord;
+use nokv_proto::nokvpb::replication_record::{Phase, Role};
+use serde_json::json;
+
+use crate::cli::cluster::placement_calls::said;
+use crate::cli::exit::{Answer, Failure};
+use crate::cli::moment::date_of;
+use crate::cli::region::args::ClusterArgs;
+
+pub(super) async fn status(cluster: &ClusterArgs) -> Result<Answer, Failure> {
+    let response = cluster.site()?.status().await?;
+    let record = response.record.unwrap_or_default();
+    let word = |name: &str| name.to_lowercase().replace('_', "-");
+    let role = word(record.role().as_str_name());
+    if record.role() == Role::None {
+        let promoted = record.forced.then_some(record.switch_ts);
+        let since = promoted.map(|at| format!("\npromoted:  complete up to {at} ({})", date_of(at)));
+        let text = format!("role:      none{}", since.unwrap_or_default());
+        return Ok(said(cluster.output.json, text, &json!({ "role": role, "complete_up_to": promoted })));
+    }
+    let (state, resolved) = (word(phase(&record).as_str_name()), resolved(&record));
+    let mode = (record.role() == Role::Primary).then(|| word(record.mode().as_str_name()));
+    let (peer, address) = (record.peer_cluster_id, record.peer_address.escape_debug());
+    let mut text = format!("role:      {role}\nstate:     {state}\npeer:      {address} (cluster {peer})");
+    text.extend(mode.as_ref().map(|mode| format!("\nmode:      {mode}")));
+    text.extend(resolved.map(|resolved| format!("\nresolved:  {resolved} ({})", date_of(resolved))));
+    text += &format!("\nlag:       {:.1} s", response.lag_ms as f64 / 1_000.0);
+    if matches!(record.phase(), Phase::Copying | Phase::Syncing) {
+        text += &format!("\ncopied:    {} keys, {} MiB", record.copied_keys, record.copied_bytes >> 20);
+    }
+    let value = json!({
+        "role": role, "state": state, "peer_address": record.peer_address, "peer_cluster_id": peer, "mode": mode,
+        "resolved_ts": resolved, "lag_ms": response.lag_ms, "copied_keys": record.copied_keys,
+        "copied_bytes": record.copied_bytes,
+    });
+    Ok(said(cluster.output.json, text, &value))
+}
+
+/// A primary has no phase of its own for a copy: the standby has not confirmed the copy's timestamp yet.
+fn phase(record: &ReplicationRecord) -> Phase {
+    let is_copying = record.role() == Role::Primary && record.copy_ts >= record.resolved_ts;
+    if is_copying && record.phase() == Phase::Streaming { Phase::Copying } else { record.phase() }
+}
+
+/// The timestamp up to which a promotion would keep the data, if it is known.
+fn resolved(record: &ReplicationRecord) -> Option<u64> {
+    let is_known = match record.role() {
+        Role::Primary => record.copy_ts != record.resolved_ts,
+        _ => record.readable_from_ts != 0,
+    };
+    is_known.then_some(record.resolved_ts)
+}

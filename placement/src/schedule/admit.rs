@@ -80,6 +80,9 @@ impl Scheduler {
         if operator.kind != Kind::Repair && !operator.steps.contains(&Step::Split) {
             self.resting.insert(id, now_ms + state.settings().cooldown_ms);
         }
+        if operator.kind == Kind::Hot && outcome == Outcome::Done && !operator.is_split_for_load() {
+            self.shards.moved_for_load.insert(id);
+        }
         let removed = operator.steps.iter().find_map(|step| match step {
             Step::Remove(store) => Some(*store),
             _ => None,

@@ -111,7 +111,7 @@ impl Scheduler {
     }
 
     /// True if an operator on request may start. A region in its cooldown qualifies: a client wants it moved.
-    fn may_be_asked(&self, look: &Look<'_>, info: &RegionInfo) -> bool {
+    pub(super) fn may_be_asked(&self, look: &Look<'_>, info: &RegionInfo) -> bool {
         info.leader.is_some()
             && info.is_whole()
             && info.learners().next().is_none()

@@ -6,6 +6,7 @@ use nokv_raftstore::{RegionExt as _, RegionId, StoreId};
 
 use super::place::Look;
 use super::plan::{Plan, replace};
+use super::shard_balance::Duty;
 use super::{Kind, Scheduler};
 use crate::regions::{RegionInfo, load_bytes};
 
@@ -69,6 +70,7 @@ impl Scheduler {
                     && info.region.peer_on(*store).is_none()
                     && !self.left.contains_key(&(id, *store))
                     && look.isolation(*store, &others) >= isolation
+                    && self.keeps_shards_even(look, info, Duty::Replica, (from, *store))
             };
             if let Some((there, to)) = targets.iter().find(fits) {
                 let reason = format!("store {from} has {} MiB, store {to} has {}", load >> 20, there >> 20);

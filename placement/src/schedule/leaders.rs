@@ -6,6 +6,7 @@ use nokv_raftstore::{RegionId, StoreId};
 use super::balance::some_of;
 use super::place::Look;
 use super::plan::Plan;
+use super::shard_balance::Duty;
 use super::{Kind, Scheduler, Step};
 use crate::regions::RegionInfo;
 
@@ -58,7 +59,7 @@ impl Scheduler {
         free.find_map(|info| {
             let from = info.leader_store()?;
             let to = look.transferee(info, from).filter(|to| leaders - look.leaders(*to) > 1)?;
-            Some(transfer(look, info, from, to))
+            self.keeps_shards_even(look, info, Duty::Leader, (from, to)).then(|| transfer(look, info, from, to))
         })
     }
 
@@ -67,7 +68,7 @@ impl Scheduler {
         let mut free = free.filter(|info| self.is_free(info, look.state, look.now_ms) && look.may_lead(info, to));
         free.find_map(|info| {
             let from = info.leader_store().filter(|from| look.leaders(*from) - leaders > 1)?;
-            Some(transfer(look, info, from, to))
+            self.keeps_shards_even(look, info, Duty::Leader, (from, to)).then(|| transfer(look, info, from, to))
         })
     }
 

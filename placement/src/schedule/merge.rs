@@ -1,6 +1,6 @@
 //! Small neighbours become one, so that deleted data does not leave thousands of empty regions behind.
 //! The small one is first brought onto the stores of the one that takes it in; then it goes into it. Those of two
-//! keyspaces stay apart.
+//! keyspaces or two shards stay apart.
 
 use std::collections::BTreeSet;
 
@@ -24,6 +24,7 @@ impl Scheduler {
             let between = info.bounds().0.max(other.bounds().0);
             info.size_bytes + other.size_bytes <= settings.merged_bytes_max
                 && !look.state.keeps_bound(between)
+                && !self.shards.keeps_bound(between)
                 && self.may_merge(look, other)
         };
         let neighbours = map.left_of(info).into_iter().chain(map.right_of(info));

@@ -16,6 +16,7 @@
 //! * `replicas.rs`, `merge.rs`, `balance.rs`, `leaders.rs`, `hot.rs`: the decisions, each with its reason.
 //! * `asked.rs`: operators on request: split regions at keys, or scatter them. `keyspaces.rs`: splits where a keyspace
 //!   begins and ends.
+//! * `shards.rs`, `shard_balance.rs`: sharded spaces are split at shard boundaries, and each is kept even.
 //! * `admit.rs`: limits. `tick.rs`: the periodic patrol. `heartbeat.rs`: an operator advances, ends or is given up.
 //! * `waiting.rs`: repairs that wait for a store's limit, and begin as soon as another move ends.
 //!
@@ -36,6 +37,8 @@ mod operator;
 mod place;
 mod plan;
 mod replicas;
+mod shard_balance;
+mod shards;
 mod step;
 mod stores;
 mod tick;
@@ -49,6 +52,7 @@ use nokv_raftstore::{PeerId, RegionId, StoreId};
 pub use asked::Unwilling;
 pub use keyspaces::is_parted;
 pub use operator::{Ended, Kind, Operator, Outcome};
+pub use shards::{SHARDED_SPACES_MAX, ShardedSpace};
 pub use step::{NextStep, OperatorStep, Step};
 pub use stores::{Condition, StoreReport};
 pub use tick::Tick;
@@ -56,6 +60,7 @@ pub use tick::Tick;
 use asked::Groups;
 use influence::Influence;
 use keyspaces::KeyspacePatrol;
+use shards::ShardedSpaces;
 use stores::Heartbeats;
 use waiting::Waiting;
 
@@ -89,6 +94,7 @@ pub struct Scheduler {
     /// Position of the patrol.
     patrol: RegionId,
     keyspaces: KeyspacePatrol,
+    shards: ShardedSpaces,
     began_ms: u64,
     random: fastrand::Rng,
 }
@@ -110,6 +116,7 @@ impl Scheduler {
             counts: BTreeMap::new(),
             patrol: RegionId(0),
             keyspaces: KeyspacePatrol::default(),
+            shards: ShardedSpaces::default(),
             began_ms: now_ms,
             random: fastrand::Rng::with_seed(seed),
         }

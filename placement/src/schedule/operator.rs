@@ -26,9 +26,9 @@ pub enum Kind {
     Hot,
     /// A region is small.
     Merge,
-    /// A client asked that regions be scattered.
+    /// A client asked that regions be scattered, or a sharded space is uneven.
     Scatter,
-    /// A client asked that a region be split.
+    /// A client asked that a region be split, or it spans the boundary of a keyspace or shard.
     Split,
 }
 

@@ -53,6 +53,7 @@ impl Scheduler {
         }
         self.mend(&mut look, &on_patrol, &mut begun, ids);
         self.patrol_keyspaces(&mut look, &mut begun, ids);
+        self.patrol_shards(&mut look, &mut begun, ids);
         if !state.settings().balance_paused {
             on_patrol.retain(|id| !self.operators.contains_key(id));
             self.merge(&mut look, &on_patrol, &mut begun, ids);

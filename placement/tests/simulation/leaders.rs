@@ -29,8 +29,9 @@ impl World {
                 report.leader = Some(*peer);
                 members_change = false;
             }
-            OperatorStep::Split(_) => return self.split(next.region),
-            OperatorStep::MergeInto(_) => panic!("merges are switched off here"),
+            OperatorStep::Split(keys) if keys.is_empty() => return self.split(next.region),
+            OperatorStep::Split(keys) => return keys.iter().rev().for_each(|key| self.split_at(next.region, key)),
+            OperatorStep::MergeInto(target) => return self.merge(&report, RegionId(target.id)),
         }
         if members_change {
             let epoch = Arc::make_mut(&mut report.region).region_epoch.as_mut().unwrap();
@@ -41,12 +42,31 @@ impl World {
 
     /// The region is split in the middle of its keys, data and load.
     fn split(&mut self, id: RegionId) {
-        let info = self.state.regions().get(id).unwrap();
-        let whole = Self::as_it_is(info);
-        let (start, end) = (whole.region.start_key.clone(), &whole.region.end_key);
+        let (start, end) = self.state.regions().get(id).unwrap().bounds();
         let below_end = |middle: &Vec<u8>| end.is_empty() || *middle < *end;
         let between = (0..7).map(|bit| [&start[..], &[0x80 >> bit]].concat()).find(below_end);
         let middle = between.expect("no range is split that often");
+        self.split_at(id, &middle);
+    }
+
+    fn merge(&mut self, source: &Report, target: RegionId) {
+        let mut merged = Self::as_it_is(self.state.regions().get(target).unwrap());
+        merged.size_bytes += source.size_bytes;
+        let region = Arc::make_mut(&mut merged.region);
+        if region.end_key == source.region.start_key && !region.end_key.is_empty() {
+            region.end_key = source.region.end_key.clone();
+        } else {
+            region.start_key = source.region.start_key.clone();
+        }
+        let epoch = region.region_epoch.as_mut().unwrap();
+        epoch.version = epoch.version.max(source.region.region_epoch.unwrap().version) + 1;
+        self.report(merged);
+    }
+
+    /// Each part gets half of the data and load; the left one keeps the id.
+    pub fn split_at(&mut self, id: RegionId, middle: &[u8]) {
+        let whole = Self::as_it_is(self.state.regions().get(id).unwrap());
+        let (start, middle) = (whole.region.start_key.clone(), middle.to_vec());
         let epoch = whole.region.region_epoch.unwrap();
         let epoch = Some(RegionEpoch { version: epoch.version + 1, ..epoch });
         let mut half = Report { size_bytes: whole.size_bytes / 2, keys: whole.keys / 2, ..whole.clone() };

@@ -9,6 +9,7 @@
 mod day;
 mod figures;
 mod leaders;
+mod shards;
 mod world;
 
 use day::Day;

@@ -37,7 +37,7 @@ impl AccountId {
     }
 
     /// The account in whose part a key lies.
-    pub(crate) fn of_key(key: &[u8]) -> Self {
+    pub fn of_key(key: &[u8]) -> Self {
         let behind = key.strip_prefix(RESERVED).and_then(|key| key.strip_prefix(&[Kind::Account as u8]));
         behind.and_then(|id| id.first_chunk()).map_or(Self::NONE, |id| Self(u32::from_be_bytes(*id)))
     }

@@ -51,7 +51,9 @@ impl Client {
         Ok(self.snapshot_of(version))
     }
 
-    pub(crate) fn snapshot_of(&self, version: Timestamp) -> Snapshot {
+    /// The keyspace at a timestamp that has been allocated.
+    #[doc(hidden)]
+    pub fn snapshot_of(&self, version: Timestamp) -> Snapshot {
         Snapshot { client: self.clone(), version }
     }
 }

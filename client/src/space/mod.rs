@@ -7,11 +7,13 @@
 //! | `open.rs` | opens and creates them |
 //! | `merge.rs`, `locate.rs` | ordered scans over shards; the shard, region and nodes of a key |
 //! | `views.rs` | spaces within a snapshot or a transaction |
+//! | `spread.rs` | has the regions of a new sharded space split |
 //! | `sweep.rs` | removes expired entries and the data of dropped spaces |
 
 pub(crate) mod locate;
 mod merge;
 mod open;
+mod spread;
 pub(crate) mod sweep;
 pub(crate) mod views;
 

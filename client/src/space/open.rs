@@ -82,7 +82,10 @@ impl Client {
         if wanted.sharding.is_some() {
             self.require_sharding().await?;
         }
-        let record = self.create_space(name.into(), key, wanted.clone()).await?;
+        let record = self.create_space(name.into(), key.clone(), wanted.clone()).await?;
+        if wanted.sharding.is_some() {
+            self.spread_space(&key).await;
+        }
         self.opened(name, &record, wanted)
     }
 

@@ -14,7 +14,7 @@ use nokv_server::admin::RegionAdmin;
 use nokv_server::executor::Executor;
 use nokv_server::pd_client::{AgreedSafePoint, PlacementDetector, PlacementIds, Reporter, ShutdownNotice};
 use nokv_server::placement::{
-    HOSTS_LABEL, Placement, PlacementOptions, keep_members, keep_probing, keep_safe_point, keep_version,
+    HOSTS_LABEL, Placement, PlacementOptions, keep_members, keep_probing, keep_safe_point, keep_shards, keep_version,
 };
 use nokv_server::region_ids::RegionIds;
 use nokv_server::stall_watch::StallWatch;
@@ -156,6 +156,7 @@ impl PlacementRole {
         let Some(link) = link else { return Self { hosted, background_tasks, stall, notice: None } };
         if let Some((placement, _, _)) = &hosted {
             let client = Client::connect_to_placement(link.clone(), Options::default());
+            background_tasks.spawn(keep_shards(placement.clone(), client.clone()));
             background_tasks.spawn(keep_safe_point(placement.clone(), client, log.clone()));
             background_tasks.spawn(keep_members(placement.clone()));
             background_tasks.spawn(keep_probing(placement.clone()));

@@ -2,10 +2,10 @@
 //! the services reach it.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
-use nokv_client::PlacementLink;
+use nokv_client::{Client, PlacementLink};
 use nokv_engine::Engine;
 use nokv_placement::clock::ClockReading;
 use nokv_placement::state::{Command, Reply, Settings, State};
@@ -91,6 +91,8 @@ pub(super) struct Inner<E: Engine> {
     /// Locked while a user's hold of the safe point is counted and decided.
     pub(super) user_holds: tokio::sync::Mutex<()>,
     pub(super) log_backup: LogBackupHost,
+    /// Reads the directory of spaces, once the node has started.
+    pub(super) directory_reader: OnceLock<Client>,
     /// When a client last polled the safe point here.
     pub(super) safe_point_polled: Mutex<Option<tokio::time::Instant>>,
     /// Locked after `leader_state` where both are needed.
@@ -161,6 +163,7 @@ impl<E: Engine> Placement<E> {
             timestamp_metrics: TimestampMetrics::default(),
             user_holds: tokio::sync::Mutex::default(),
             log_backup: LogBackupHost::default(),
+            directory_reader: OnceLock::new(),
             safe_point_polled: Mutex::default(),
             health: Mutex::default(),
             stall: StallWatch::default(),

@@ -50,6 +50,7 @@ pub use leader::log_backup::keep_log_backup;
 pub use leader::members::{HOSTS_LABEL, keep_members};
 pub use leader::probes::keep_probing;
 pub(crate) use leader::region_list::shown_bound;
+pub use leader::shards::keep_shards;
 pub use leader::timestamps::Grant;
 pub use leader::upgrade::keep_version;
 pub use machine::Machine;

@@ -83,7 +83,7 @@ impl<E: Engine> Hosted<E> {
 
     /// Maps the entries and indexes of a space to a new id in the directory `target`.
     async fn space(&self, old: (Directory<'_>, &Bytes), target: Directory<'_>, name: &str) -> Result<RestoreJob> {
-        let (old, indexes) = old.0.space_with_indexes(old.1)?;
+        let (old, options) = old.0.space_with_options(old.1)?;
         let (directory_key, last_key) = (target.key(name), Directory::last_id_key(target.part));
         let mut transaction = self.client.begin().await?;
         if transaction.get(&directory_key).await?.is_some() {
@@ -94,7 +94,7 @@ impl<E: Engine> Hosted<E> {
         transaction.commit().await?;
         let parts = parts_of(old).into_iter().zip(parts_of(Space { account: target.part, kind: Kind::Space, id }));
         let mappings = parts.map(|(old, new)| of_prefix(old.key(&[]), new.key(&[]))).collect();
-        let directory_record = Directory::record_with(id, &indexes);
+        let directory_record = Directory::record_of(id, &options);
         Ok(RestoreJob { mappings, directory_key, directory_record, ..RestoreJob::default() })
     }
 
@@ -109,6 +109,7 @@ impl<E: Engine> Hosted<E> {
         }
         transaction.put(job.directory_key.clone(), job.directory_record.clone())?;
         transaction.commit().await?;
+        self.client.spread_space(&job.directory_key).await;
         Ok(())
     }
 }

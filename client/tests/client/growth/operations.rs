@@ -133,6 +133,8 @@ pub const UNMEASURED: &[&str] = &[
     "Client::push_or_finish_locks",
     "Client::require_sharding",
     "Client::resolve_locks_of_primaries",
+    "Client::snapshot_of",
+    "Client::spread_space",
     "Client::sweep_spaces",
     "Client::with_read_limit",
     "Snapshot::space",

@@ -134,8 +134,13 @@ impl<E: Engine> PlacementCalls for ViewService<E> {
         }))
     }
 
-    async fn spread_space(&self, _: Request<SpreadSpaceRequest>) -> Result<Response<SpreadSpaceResponse>, Status> {
-        Err(Status::unimplemented("sharded spaces are not spread"))
+    async fn spread_space(
+        &self,
+        request: Request<SpreadSpaceRequest>,
+    ) -> Result<Response<SpreadSpaceResponse>, Status> {
+        let SpreadSpaceRequest { cluster_id, directory_key } = request.into_inner();
+        self.0.check_cluster(Some(&header(cluster_id)))?;
+        Ok(Response::new(SpreadSpaceResponse { is_splitting: self.0.spread_space(directory_key).await? }))
     }
 
     async fn change_snapshot(

@@ -16,6 +16,7 @@
 //! | `restore.rs`, `recovery.rs` | what a restore changes; the begin and end of a recovery |
 //! | `replication.rs`, `standby_clock.rs` | the replication record; the timestamps of a standby |
 //! | `asked.rs`, `pushes.rs` | requested splits and scatters; operator steps sent between heartbeats |
+//! | `shards.rs` | finds the sharded spaces, for the scheduler |
 //! | `settings.rs`, `events.rs` | reading and changing settings and events; the events that it finds by itself |
 //! | `upgrade.rs` | raising the cluster version |
 
@@ -38,6 +39,7 @@ pub(super) mod region_list;
 mod replication;
 pub(super) mod restore;
 mod settings;
+pub(super) mod shards;
 pub(super) mod standby_clock;
 pub(super) mod timestamps;
 pub(super) mod upgrade;

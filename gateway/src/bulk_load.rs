@@ -1,9 +1,13 @@
 //! Loading records into a cluster without a gateway process, as `POST /load` does it: in batches, with the indexes of a
 //! bucket maintained. `nokv load` uses it.
 
+use std::sync::Arc;
+
 use nokv_client::{Client, ErrorCode};
+use nokv_spaces::Layout;
 
 use crate::kv::area::Area;
+use crate::kv::bucket::Bucket;
 use crate::kv::buckets::{BucketName, Buckets, NO_BUCKET};
 use crate::kv::error::KvError;
 use crate::kv::load::{Failed, Loader};
@@ -41,13 +45,16 @@ impl BulkLoad {
     pub async fn begin(client: Client, bucket: Option<(&str, &str)>) -> Result<Self, LoadError> {
         let Some((account, bucket)) = bucket else { return Ok(Self(Loader::new(client, Area::Plain))) };
         let name = BucketName::new(account, bucket).map_err(LoadError::before_writing)?;
-        match Buckets::default().find(&client, &name).await.map_err(LoadError::before_writing)? {
-            Some(bucket) => Ok(Self(Loader::new(client, Area::Bucket(bucket)))),
-            None => Err(LoadError {
-                code: Some(ErrorCode::NotFound),
-                ..LoadError::before_writing(KvError::Invalid(NO_BUCKET.to_owned()))
-            }),
-        }
+        Ok(Self(Loader::new(client.clone(), Area::Bucket(existing(&client, &name, NO_BUCKET).await?))))
+    }
+
+    /// Begins a load into the space with this name.
+    ///
+    /// # Errors
+    /// If the space does not exist or cannot be read.
+    pub async fn begin_in_space(client: Client, space: &str) -> Result<Self, LoadError> {
+        let space = existing(&client, &BucketName::of_space(space), "space not found: create it first").await?;
+        Ok(Self(Loader::new(client, Area::Bucket(space))))
     }
 
     /// Adds a record, and waits if too many are in flight. False if the load has failed: [`Self::end`] has the error.
@@ -66,4 +73,22 @@ impl BulkLoad {
             ..LoadError::before_writing(error)
         })
     }
+}
+
+/// Where the entries of a bucket are stored, for `nokv locate`.
+///
+/// # Errors
+/// If the bucket does not exist or cannot be read.
+#[doc(hidden)]
+pub async fn bucket_layout(client: &Client, account: &str, bucket: &str) -> Result<Layout, LoadError> {
+    let name = BucketName::new(account, bucket).map_err(LoadError::before_writing)?;
+    Ok(existing(client, &name, NO_BUCKET).await?.layout.clone())
+}
+
+async fn existing(client: &Client, name: &BucketName, missing: &str) -> Result<Arc<Bucket>, LoadError> {
+    let found = Buckets::default().find(client, name).await.map_err(LoadError::before_writing)?;
+    found.ok_or_else(|| LoadError {
+        code: Some(ErrorCode::NotFound),
+        ..LoadError::before_writing(KvError::Invalid(missing.to_owned()))
+    })
 }

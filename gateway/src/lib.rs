@@ -55,7 +55,7 @@ pub mod redis;
 pub mod testing;
 mod threads;
 
-pub use bulk_load::{BulkLoad, LoadError};
+pub use bulk_load::{BulkLoad, LoadError, bucket_layout};
 pub use denials::Denial;
 pub use expiry::ExpiryTask;
 pub use gateway::Gateway;

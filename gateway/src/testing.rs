@@ -24,6 +24,8 @@ pub mod failpoints {
     pub const FORGET_UNCHANGED_CLAIMS: &str = "forget unchanged unique values";
     /// An expired key that is written again is assumed to have its index entries.
     pub const TRUST_EXPIRED_ENTRIES: &str = "trust index entries of expired keys";
+    /// The build of an index takes the shard number for a part of the key.
+    pub const FILL_WITH_SHARD_NUMBERS: &str = "index keys with their shard numbers";
     /// `LINDEX` reads the head of a list and its element without a snapshot.
     pub const LINDEX_WITHOUT_SNAPSHOT: &str = "read a list element without a snapshot";
     /// A round of reads uses the timestamp that the gateway allocated before it.

@@ -28,7 +28,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 89] = [
+pub const MUTATIONS: [Mutation; 90] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -110,6 +110,7 @@ pub const MUTATIONS: [Mutation; 89] = [
     mutation(gateway::FLUSH_PAGE_BY_PAGE, "gateway: flush", 40),
     mutation(gateway::FORGET_UNCHANGED_CLAIMS, "gateway: indexes", 40),
     mutation(gateway::TRUST_EXPIRED_ENTRIES, "gateway: indexes", 40),
+    mutation(gateway::FILL_WITH_SHARD_NUMBERS, "gateway: sharded buckets", 16),
     mutation(gateway::LINDEX_WITHOUT_SNAPSHOT, "gateway: lists", 40),
     mutation(gateway::READ_AT_LAST_TIMESTAMP, "gateway: snapshot reads", 16),
     mutation(gateway::TAKE_LOCKED_FOR_MISSING, "gateway: snapshot reads", 16),

@@ -11,6 +11,7 @@ use tonic::{Request, Response, Status};
 use super::backend::Backend;
 use super::status::status;
 use crate::kv::buckets::{BucketName, NO_BUCKET};
+use crate::kv::distribution::Distribution;
 use crate::kv::users::{NO_ACCOUNT, Protection};
 use crate::kv::{accounts, users};
 
@@ -39,9 +40,11 @@ impl Accounts for AccountsService {
     }
 
     async fn create_bucket(&self, request: Request<CreateBucketRequest>) -> Answered<CreateBucketResponse> {
-        let CreateBucketRequest { account, bucket, .. } = request.into_inner();
+        let CreateBucketRequest { account, bucket, shard_by, shards } = request.into_inner();
         let name = BucketName::new(&account, &bucket).map_err(status)?;
-        self.0.buckets.put(&self.0.client, &name, None).await.map_err(status)?;
+        let (shard_by, shards) = ((!shard_by.is_empty()).then_some(&*shard_by), (shards != 0).then_some(shards));
+        let distribution = Distribution::parse(shard_by, shards).map_err(status)?;
+        self.0.buckets.put(&self.0.client, &name, &distribution, None).await.map_err(status)?;
         Ok(Response::new(CreateBucketResponse {}))
     }
 

@@ -20,7 +20,7 @@ pub(super) fn status(error: KvError) -> Status {
         _ if error.may_be_written() => Code::Unknown,
         KvError::Invalid(_) | KvError::InFuture { .. } | KvError::TooLarge(_) => Code::InvalidArgument,
         KvError::Changed { .. } => Code::Aborted,
-        KvError::InUse(_) => Code::FailedPrecondition,
+        KvError::InUse(_) | KvError::OtherSharding { .. } => Code::FailedPrecondition,
         KvError::BucketDeleted => Code::NotFound,
         KvError::KeyReused | KvError::Taken { .. } => Code::AlreadyExists,
         KvError::NotReady { .. } => Code::Unavailable,

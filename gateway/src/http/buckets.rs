@@ -8,7 +8,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
-use nokv_spaces::{Index, IndexState};
+use nokv_spaces::{Index, IndexState, Sharding};
 use serde::{Deserialize, Serialize};
 use slog::warn;
 
@@ -16,6 +16,7 @@ use super::problem::{Problem, Result};
 use super::request_body::{json, whole};
 use super::routes::{Api, bucket_of};
 use crate::kv::buckets::{BucketName, NO_BUCKET};
+use crate::kv::distribution::Distribution;
 use crate::kv::make_indexes::{IndexWanted, finish_indexes};
 
 /// Bytes of what describes a bucket's indexes: eight, with names and paths of a few hundred bytes.
@@ -28,10 +29,14 @@ pub(super) struct BucketsBody {
 }
 
 /// What a bucket has besides entries.
-#[derive(Debug, Deserialize, Serialize)]
+#[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 struct BucketBody {
-    indexes: Vec<IndexBody>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    shard_by: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    shards: Option<u32>,
+    indexes: Option<Vec<IndexBody>>,
 }
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -60,7 +65,7 @@ pub(super) async fn list(State(api): State<Arc<Api>>, uri: Uri) -> Result<Json<B
     Ok(Json(BucketsBody { buckets: api.buckets.list(api.client(), account).await? }))
 }
 
-/// 204 if there is nothing to say of it, else its indexes.
+/// 204 if there is nothing to say of it, else its sharding and its indexes.
 pub(super) async fn get(State(api): State<Arc<Api>>, uri: Uri) -> Result<Response> {
     let bucket = api.buckets.find(api.client(), &name(&uri)?).await?.ok_or_else(missing)?;
     let index = |index: &Index| {
@@ -74,25 +79,25 @@ pub(super) async fn get(State(api): State<Arc<Api>>, uri: Uri) -> Result<Respons
         Some(IndexBody { name, path, unique: index.is_unique, state: Some(state.to_owned()) })
     };
     let indexes: Vec<_> = bucket.indexes.iter().filter_map(index).collect();
-    if indexes.is_empty() {
+    let sharding = bucket.layout.sharding.as_ref();
+    if indexes.is_empty() && sharding.is_none() {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
-    Ok(Json(BucketBody { indexes }).into_response())
+    let (shard_by, shards) = (sharding.map(Sharding::to_string), sharding.map(|sharding| sharding.shards().into()));
+    Ok(Json(BucketBody { shard_by, shards, indexes: Some(indexes) }).into_response())
 }
 
 pub(super) async fn put(State(api): State<Arc<Api>>, uri: Uri, headers: HeaderMap, body: Body) -> Result<StatusCode> {
     let name = name(&uri)?;
     // Whether there is one does not always show before it is read.
     let body = whole(body, INDEXES_BYTES_MAX).await?;
-    let wanted = if body.is_empty() {
-        None
-    } else {
-        let (BucketBody { indexes }, _) = json(&headers, body.into()).await?;
-        let wanted = |index: IndexBody| IndexWanted { name: index.name, path: index.path, is_unique: index.unique };
-        Some(indexes.into_iter().map(wanted).collect())
-    };
+    let BucketBody { shard_by, shards, indexes } =
+        if body.is_empty() { BucketBody::default() } else { json(&headers, body.into()).await?.0 };
+    let distribution = Distribution::parse(shard_by.as_deref(), shards)?;
+    let wanted = |index: IndexBody| IndexWanted { name: index.name, path: index.path, is_unique: index.unique };
+    let wanted: Option<Vec<_>> = indexes.map(|indexes| indexes.into_iter().map(wanted).collect());
     let has_indexes = wanted.is_some();
-    let is_new = api.buckets.put(api.client(), &name, wanted).await?;
+    let is_new = api.buckets.put(api.client(), &name, &distribution, wanted).await?;
     if has_indexes && !is_new {
         tokio::spawn(async move {
             if let Err(error) = finish_indexes(api.client(), &name).await {

@@ -13,6 +13,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::stream::{StreamExt as _, iter, unfold};
 use nokv_client::{Change, ChangeEvent, Changes, ScanRange, Timestamp, Versioned};
+use nokv_spaces::Layout;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
@@ -22,7 +23,7 @@ use super::problem::{Problem, Result};
 use super::query::Query;
 use super::routes::{Api, Target, bucket_of};
 use super::text::{Item, as_text};
-use crate::kv::area::Area;
+use crate::kv::area::{Area, common};
 use crate::kv::buckets::BucketName;
 use crate::kv::read::check_past;
 
@@ -37,6 +38,9 @@ struct Feed {
     api: Arc<Api>,
     name: BucketName,
     area: Area,
+    layout: Layout,
+    /// The user keys that were requested. In a sharded bucket the subscription covers others too.
+    prefix: ScanRange,
     changes: Changes,
 }
 
@@ -54,10 +58,13 @@ pub(super) async fn subscribe(
         None => api.client().timestamp().await?,
     };
     let prefix = ScanRange::prefix(query.bytes("prefix").unwrap_or_default());
-    let range = area.ranges(&prefix).pop().ok_or_else(|| Problem::invalid("the prefix matches no key"))?;
+    let Area::Bucket(bucket) = &area else { return Err(missing()) };
+    let layout = bucket.layout.clone();
+    let range = layout.cover(&prefix.start, &prefix.end).ok_or_else(|| Problem::invalid("the prefix matches no key"));
+    let range = range.map(|(start, end)| ScanRange { start, end })?;
     // A missing permission and a timestamp below the safe point get their HTTP status.
     api.client().scan_at(range.clone(), 1, from).await?;
-    let feed = Feed { changes: api.client().changes(range, from), api, name, area };
+    let feed = Feed { changes: api.client().changes(range, from), api, name, area, layout, prefix };
     let events = unfold(Some(feed), async |feed| {
         let mut feed = feed?;
         Some(match feed.next().await {
@@ -81,7 +88,7 @@ fn last_event_id(headers: &HeaderMap) -> Result<Option<Timestamp>> {
 
 impl Feed {
     async fn next(&mut self) -> Result<String> {
-        let next = match tokio::time::timeout(SILENCE_MAX, self.changes.next()).await {
+        let next = match tokio::time::timeout(SILENCE_MAX, self.next_wanted()).await {
             Ok(Err(error)) if !error.is_retryable() => return Err(error.into()),
             Ok(Ok(next)) => next,
             Ok(Err(_)) | Err(_) => return Ok(": waiting\n\n".to_owned()),
@@ -95,10 +102,24 @@ impl Feed {
         }
     }
 
+    /// The next event that is not the change of a key outside the prefix.
+    async fn next_wanted(&mut self) -> nokv_client::Result<ChangeEvent> {
+        loop {
+            match self.changes.next().await? {
+                ChangeEvent::Change(change) if !self.is_wanted(&self.area.strip(&change.key)) => {}
+                event => return Ok(event),
+            }
+        }
+    }
+
+    fn is_wanted(&self, key: &Bytes) -> bool {
+        key.starts_with(&self.prefix.start)
+    }
+
     /// A bucket that is created again under its name has other keys.
     async fn check_bucket(&mut self) -> Result<()> {
-        match (self.api.buckets.find(self.api.client(), &self.name).await?, &self.area) {
-            (Some(now), Area::Bucket(then)) if now.space == then.space => Ok(()),
+        match self.api.buckets.find(self.api.client(), &self.name).await? {
+            Some(now) if now.layout.space == self.layout.space => Ok(()),
             _ => Err(missing()),
         }
     }
@@ -112,9 +133,15 @@ impl Feed {
         Ok(event("put", &json!(item.with_value(entry.as_ref().map(|entry| &entry.value)))))
     }
 
-    /// The bound behind the bucket's last key is stripped to nothing, and left out.
+    /// An open bound is left out. A deletion in some shards is no range of user keys, and only invalidates one.
     fn range(&self, name: &str, range: &ScanRange, timestamp: Timestamp) -> String {
-        let bound = |name: &str, key: &Bytes| match as_text(&self.area.strip(key)) {
+        let (start, end, is_exact) = self.layout.deleted(&range.start, &range.end);
+        let range = common(&ScanRange { start, end }, &self.prefix);
+        if !range.end.is_empty() && range.end <= range.start {
+            return ": waiting\n\n".to_owned();
+        }
+        let name = if is_exact { name } else { "invalidated" };
+        let bound = |name: &str, key: &Bytes| match as_text(key) {
             Ok(text) => (!text.is_empty()).then(|| (name.to_owned(), text.into())),
             Err(base64) => Some((format!("{name}_base64"), base64.into())),
         };

@@ -91,6 +91,7 @@ impl From<KvError> for Problem {
             KvError::TooLarge(_) => (StatusCode::PAYLOAD_TOO_LARGE, "too_large"),
             KvError::Changed { .. } => (StatusCode::CONFLICT, "changed"),
             KvError::InUse(_) => (StatusCode::CONFLICT, "in_use"),
+            KvError::OtherSharding { .. } => (StatusCode::CONFLICT, "other_sharding"),
             KvError::BucketDeleted => (StatusCode::NOT_FOUND, "no_such_bucket"),
             KvError::KeyReused => (StatusCode::UNPROCESSABLE_ENTITY, "idempotency_key_reused"),
             KvError::Taken { .. } => (StatusCode::CONFLICT, "taken"),

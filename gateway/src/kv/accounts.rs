@@ -60,7 +60,7 @@ pub(crate) async fn space(transaction: &Transaction, directory: Directory<'_>, n
     let key = directory.key(name);
     let Some(record) = transaction.get(&key).await? else { return Ok(None) };
     directory
-        .space_with_indexes(&record)
+        .space_with_options(&record)
         .map(|(space, _)| Some(space))
         .map_err(|damage| KvError::Damaged { key, damage })
 }
@@ -99,7 +99,7 @@ pub(crate) async fn create(client: &Client, account: &str) -> Result<Account> {
             let directory = earlier_buckets(&account);
             let (start, end) = directory.names();
             let records = transaction.scan(ScanRange { start, end }, usize::MAX).await?;
-            let space = |(key, record)| match directory.space_with_indexes(&record) {
+            let space = |(key, record)| match directory.space_with_options(&record) {
                 Ok((space, _)) => Ok(space),
                 Err(damage) => Err(KvError::Damaged { key, damage }),
             };

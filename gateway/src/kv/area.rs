@@ -50,7 +50,7 @@ impl Area {
             Self::Bucket(_) if key.is_empty() => {
                 Err(nokv_client::Error::from(nokv_client::InvalidInput::EmptyKey).into())
             }
-            Self::Bucket(bucket) => Ok(bucket.space.key(key)),
+            Self::Bucket(bucket) => bucket.layout.key(key).map_err(|error| KvError::Invalid(error.to_string())),
         }
     }
 
@@ -58,7 +58,7 @@ impl Area {
     pub(crate) fn strip(&self, key: &Bytes) -> Bytes {
         match self {
             Self::Plain => key.clone(),
-            Self::Bucket(bucket) => key.slice(bucket.space.prefix_bytes().min(key.len())..),
+            Self::Bucket(bucket) => key.slice(bucket.layout.prefix_bytes().min(key.len())..),
         }
     }
 
@@ -66,23 +66,18 @@ impl Area {
     pub(crate) fn account(&self) -> AccountId {
         match self {
             Self::Plain => AccountId::NONE,
-            Self::Bucket(bucket) => bucket.space.account,
+            Self::Bucket(bucket) => bucket.layout.space.account,
         }
     }
 
-    /// The ranges in the key space of a range of user keys, in order; none if it is empty.
+    /// The parts of a range of user keys that are this area's, in order; none if it is empty.
     pub(crate) fn ranges(&self, range: &ScanRange) -> Vec<ScanRange> {
         let whole = match self {
             Self::Plain => {
                 let (before, behind) = (ScanRange::new([], RESERVED), ScanRange::new(RESERVED_END, []));
                 vec![common(range, &before), common(range, &behind)]
             }
-            Self::Bucket(bucket) => {
-                let space = bucket.space;
-                let (first, behind) = space.prefix_range(&[]);
-                let end = if range.end.is_empty() { behind } else { space.key(&range.end) };
-                vec![ScanRange { start: space.key(&range.start).max(first), end }]
-            }
+            Self::Bucket(_) => vec![range.clone()],
         };
         whole.into_iter().filter(|range| range.end.is_empty() || range.start < range.end).collect()
     }
@@ -131,7 +126,8 @@ impl Area {
     pub(crate) async fn current(&self, client: &Client) -> Result<Self> {
         match self {
             Self::Bucket(known) if known.read_at.elapsed() >= TRUSTED => {
-                let bucket = read_record(client, &known.name).await?.filter(|bucket| bucket.space == known.space);
+                let bucket =
+                    read_record(client, &known.name).await?.filter(|bucket| bucket.layout.space == known.layout.space);
                 bucket.map(|bucket| Self::Bucket(bucket.into())).ok_or(KvError::BucketDeleted)
             }
             _ => Ok(self.clone()),
@@ -188,11 +184,10 @@ mod tests {
     fn a_bucket_has_its_own_keys_and_nothing_beside_them() {
         let bucket = Area::Bucket(Bucket::of(Space::new(SpaceId(7)), vec![]).into());
         let (start, end) = Space::new(SpaceId(7)).prefix_range(&[]);
-        assert_eq!(bucket.ranges(&ScanRange::all()), [ScanRange { start, end }]);
         let key = bucket.key(&"a".into()).unwrap();
         assert_eq!(bucket.strip(&key), "a");
-        let within = bucket.ranges(&ScanRange::new("a", "b"));
-        assert!(within[0].start <= key && key < within[0].end);
+        assert!(start <= key && key < end);
+        assert_eq!(bucket.ranges(&ScanRange::new("b", "a")), []);
         assert!(bucket.key(&Bytes::new()).is_err());
         assert!(Area::Plain.key(&Bytes::from_static(b"\xffNK\x07")).is_err());
     }

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use nokv_client::Timestamp;
-use nokv_spaces::{Index, IndexState, Space};
+use nokv_spaces::{Index, IndexState, Layout};
 use tokio::time::Instant;
 
 use super::buckets::BucketName;
@@ -31,7 +31,7 @@ pub(crate) struct Bucket {
     /// A moment before its record was read.
     pub(crate) read_at: Instant,
     /// Where its entries are.
-    pub(crate) space: Space,
+    pub(crate) layout: Layout,
     /// All that its record names.
     pub(crate) indexes: Vec<Index>,
     /// When that record was written.
@@ -41,9 +41,9 @@ pub(crate) struct Bucket {
 impl Bucket {
     /// A bucket with these indexes since ever.
     #[cfg(test)]
-    pub(crate) fn of(space: Space, indexes: Vec<Index>) -> Self {
+    pub(crate) fn of(space: nokv_spaces::Space, indexes: Vec<Index>) -> Self {
         let name = BucketName::new("account", "bucket").unwrap();
-        Self { name, read_at: Instant::now(), space, indexes, version: Timestamp::ZERO }
+        Self { name, read_at: Instant::now(), layout: Layout::plain(space), indexes, version: Timestamp::ZERO }
     }
 
     /// When an index came into its state.
@@ -63,7 +63,7 @@ impl Bucket {
 
 #[cfg(test)]
 mod tests {
-    use nokv_spaces::SpaceId;
+    use nokv_spaces::{Space, SpaceId};
 
     use super::*;
 

@@ -2,15 +2,17 @@
 //! bucket waits for longer than that, so that nothing is written into one that is reported as removed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
 use std::sync::Arc;
 
 use nokv_client::{Client, ScanRange, Transaction, Versioned};
-use nokv_spaces::{Directory, Dropped, Index, Kind, SpaceId, parts_of};
+use nokv_spaces::{Directory, Dropped, Index, Kind, Layout, Space, SpaceOptions, parts_of};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::accounts::{REMOVED_AFTER, add, check_name, earlier_buckets, find, find_or_add, to_its_end};
 use super::bucket::{Bucket, TRUSTED};
+use super::distribution::Distribution;
 use super::error::{KvError, Result};
 use super::make_indexes::{IndexWanted, check_wanted, first_indexes, next_indexes};
 
@@ -33,16 +35,26 @@ impl BucketName {
         Ok(Self { account: account.to_owned(), bucket: bucket.to_owned() })
     }
 
+    /// A space of the client library, which is stored as a bucket of no account.
+    pub(crate) fn of_space(name: &str) -> Self {
+        Self { account: String::new(), bucket: name.to_owned() }
+    }
+
     /// Its directory, and what its record says, if there is one of this name.
     pub(super) async fn find(&self, transaction: &Transaction) -> Result<Option<(Directory<'_>, Bucket)>> {
         let read_at = Instant::now();
-        let own = find(transaction, &self.account).await?.map(|account| Directory::of(account, Kind::Space));
+        let own = if self.account.is_empty() { None } else { find(transaction, &self.account).await? };
+        let own = own.map(|account| Directory::of(account, Kind::Space));
         for directory in own.into_iter().chain([earlier_buckets(&self.account)]) {
             let key = directory.key(&self.bucket);
             let Some(Versioned { value, version }) = transaction.get_committed(&key).await? else { continue };
-            let decoded = directory.space_with_indexes(&value);
-            let (space, indexes) = decoded.map_err(|damage| KvError::Damaged { key, damage })?;
-            return Ok(Some((directory, Bucket { name: self.clone(), read_at, space, indexes, version })));
+            let decoded = directory.space_with_options(&value);
+            let (space, mut options) = decoded.map_err(|damage| KvError::Damaged { key, damage })?;
+            let (layout, indexes) = (Layout { space, sharding: options.sharding.take() }, take(&mut options.indexes));
+            if options != SpaceOptions::default() {
+                return Err(KvError::Invalid("the space has options that only the client library supports".to_owned()));
+            }
+            return Ok(Some((directory, Bucket { name: self.clone(), read_at, layout, indexes, version })));
         }
         Ok(None)
     }
@@ -52,10 +64,12 @@ impl BucketName {
         &self,
         transaction: &mut Transaction,
         directory: Directory<'_>,
-        id: SpaceId,
-        indexes: &[Index],
+        layout: &Layout,
+        indexes: Vec<Index>,
     ) -> Result<()> {
-        Ok(transaction.put(directory.key(&self.bucket), Directory::record_with(id, indexes))?)
+        let options = SpaceOptions { sharding: layout.sharding.clone(), ..SpaceOptions::default() };
+        let options = SpaceOptions { indexes, ..options };
+        Ok(transaction.put(directory.key(&self.bucket), Directory::record_of(layout.space.id, &options))?)
     }
 }
 
@@ -98,30 +112,40 @@ impl Buckets {
         &self,
         client: &Client,
         name: &BucketName,
+        distribution: &Distribution,
         indexes: Option<Vec<IndexWanted>>,
     ) -> Result<bool> {
         check_wanted(indexes.as_deref().unwrap_or_default())?;
+        if distribution.sharding().is_some() {
+            client.require_sharding().await?;
+        }
         let made = client.run(|transaction, _attempt| {
-            let (name, indexes) = (name.clone(), indexes.clone());
+            let (name, distribution, indexes) = (name.clone(), distribution.clone(), indexes.clone());
             Box::pin(async move {
                 if let Some((directory, bucket)) = name.find(transaction).await? {
+                    distribution.check(bucket.layout.sharding.as_ref())?;
                     let next = indexes.map(|indexes| next_indexes(&bucket, &indexes, transaction));
                     if let Some(next) = next.filter(|next| !are_same(next, &bucket.indexes)) {
-                        name.write(transaction, directory, bucket.space.id, &next)?;
+                        name.write(transaction, directory, &bucket.layout, next)?;
                     }
-                    return Ok::<_, KvError>(false);
+                    return Ok::<_, KvError>(None);
                 }
                 let (account, _) = find_or_add(transaction, &name.account).await?;
                 let directory = Directory::of(account, Kind::Space);
                 let id = add(transaction, directory, &name.bucket).await?;
                 let indexes = first_indexes(&indexes.unwrap_or_default(), transaction);
-                name.write(transaction, directory, id, &indexes)?;
-                Ok(true)
+                let space = Space { account, kind: Kind::Space, id };
+                let layout = Layout { space, sharding: distribution.sharding().cloned() };
+                name.write(transaction, directory, &layout, indexes)?;
+                Ok(Some(directory.key(&name.bucket)))
             })
         });
         let made = made.await?;
         self.0.lock().remove(name);
-        Ok(made)
+        if let (Some(directory_key), Some(_)) = (&made, distribution.sharding()) {
+            client.spread_space(directory_key).await;
+        }
+        Ok(made.is_some())
     }
 
     /// Removes a bucket with all its entries; false if there is none of this name. What is interrupted is ended by
@@ -138,7 +162,7 @@ impl Buckets {
                 let Some((directory, bucket)) = name.find(transaction).await? else { return Ok::<_, KvError>(None) };
                 transaction.delete(directory.key(&name.bucket))?;
                 let count = if bucket.indexes.is_empty() { 1 } else { 2 };
-                let parts: Vec<_> = parts_of(bucket.space).into_iter().take(count).collect();
+                let parts: Vec<_> = parts_of(bucket.layout.space).into_iter().take(count).collect();
                 for space in &parts {
                     let dropped = Dropped { space: *space, dropped_at_ms: transaction.start_ts().physical_ms() };
                     transaction.put(dropped.key(), dropped.record())?;

@@ -44,6 +44,12 @@ pub(crate) enum KvError {
     /// What is to be removed has something in it. Remove that first.
     #[error("{0}")]
     InUse(String),
+    /// The bucket exists and is distributed differently. Leave the choice out, or load the entries into a new bucket.
+    #[error("the bucket already exists with another sharding ({stored}), which cannot be changed: use another name")]
+    OtherSharding {
+        /// The bucket's own.
+        stored: String,
+    },
     /// The bucket was deleted after the request began. Create it, and send the request again.
     #[error("bucket not found: it was deleted while the request was in progress")]
     BucketDeleted,
@@ -85,7 +91,7 @@ impl KvError {
             Self::Invalid(_) | Self::TooLarge(_) | Self::KeyReused => Some(ErrorCode::InvalidInput),
             Self::InFuture { .. } => Some(ErrorCode::TimestampInFuture),
             Self::Changed { .. } => Some(ErrorCode::Aborted),
-            Self::Taken { .. } => Some(ErrorCode::AlreadyExists),
+            Self::Taken { .. } | Self::OtherSharding { .. } => Some(ErrorCode::AlreadyExists),
             Self::BucketDeleted => Some(ErrorCode::NotFound),
             Self::InUse(_) => Some(ErrorCode::Refused),
             Self::NotReady { .. } => Some(ErrorCode::Unavailable),

@@ -65,7 +65,9 @@ pub(crate) async fn find(
             };
             let Some((last, _)) = entries.last() else { break };
             let decode = |(entry, to): &(Bytes, Bytes)| {
-                index.decode(bucket.space, entry, to).map_err(|damage| KvError::Damaged { key: entry.clone(), damage })
+                index
+                    .decode(bucket.layout.space, entry, to)
+                    .map_err(|damage| KvError::Damaged { key: entry.clone(), damage })
             };
             let found: Vec<_> = entries.iter().map(decode).collect::<Result<_>>()?;
             let keys: Vec<_> = found.iter().map(|(_, key)| key.clone()).collect();
@@ -143,15 +145,15 @@ async fn rest(
         );
         return Err(KvError::Invalid(text));
     };
-    let (entry, _) = index.entry(bucket.space, value, after);
-    let (start, end) = index.entries(bucket.space);
+    let (entry, _) = index.entry(bucket.layout.space, value, after);
+    let (start, end) = index.entries(bucket.layout.space);
     Ok(if is_reverse { ScanRange { start, end: entry } } else { ScanRange { start: behind(&entry), end } })
 }
 
 impl Wanted {
     /// The ranges of the entries, in order.
     fn ranges(&self, bucket: &Bucket, index: &Index) -> Vec<ScanRange> {
-        let of = |value: &IndexedValue| index.entries_of(bucket.space, value);
+        let of = |value: &IndexedValue| index.entries_of(bucket.layout.space, value);
         match self {
             Self::Equal(text) => {
                 let mut values = vec![value_of(text), IndexedValue::text(text)];
@@ -159,7 +161,7 @@ impl Wanted {
                 values.iter().map(of).map(|(start, end)| ScanRange { start, end }).collect()
             }
             Self::Between(from, to) => {
-                let (first, last) = index.entries(bucket.space);
+                let (first, last) = index.entries(bucket.layout.space);
                 let are_texts = [from, to].into_iter().flatten().any(|text| !is_number(text));
                 let value = |text: &String| if are_texts { text_of(text) } else { value_of(text) };
                 let (from, to) = (from.as_ref().map(value), to.as_ref().map(value));
@@ -210,7 +212,7 @@ mod tests {
         let ranges = wanted.ranges(&bucket, &index);
         let values = ["null", "true", "-1", "7", "7.5", "10", "\"\"", "\"10\"", "\"7\"", "\"a\"", "\"b\""];
         let is_in = |value: &&str| {
-            let (entry, _) = index.entry(bucket.space, &value_of(value), b"key");
+            let (entry, _) = index.entry(bucket.layout.space, &value_of(value), b"key");
             ranges.iter().any(|range| range.start <= entry && entry < range.end)
         };
         values.into_iter().filter(is_in).map(str::to_owned).collect()

@@ -130,17 +130,17 @@ pub(super) async fn maintain(
                     && index.is_unique
                     && !failpoint::is_on(FORGET_UNCHANGED_CLAIMS)
                 {
-                    claimed.insert(index.entry(bucket.space, value, key).0);
+                    claimed.insert(index.entry(bucket.layout.space, value, key).0);
                 }
                 continue;
             }
             if let Place::At(value) = before
                 && (!index.is_unique
-                    || holder_of(transaction, index.entry(bucket.space, value, key).0, now)
+                    || holder_of(transaction, index.entry(bucket.layout.space, value, key).0, now)
                         .await?
                         .is_none_or(|holder| holder == key))
             {
-                transaction.delete(index.entry(bucket.space, value, key).0)?;
+                transaction.delete(index.entry(bucket.layout.space, value, key).0)?;
             }
             if let Place::At(value) = after {
                 added.push((*index, value.clone(), (*key).clone()));
@@ -148,7 +148,7 @@ pub(super) async fn maintain(
         }
     }
     for (index, value, key) in added {
-        let (entry, to) = index.entry(bucket.space, &value, &key);
+        let (entry, to) = index.entry(bucket.layout.space, &value, &key);
         if index.is_unique
             && (!claimed.insert(entry.clone())
                 || is_taken(client, transaction, bucket, (index, &value, &key), written, now).await?)
@@ -199,7 +199,7 @@ async fn is_taken(
     written: &Written<'_>,
     now: Timestamp,
 ) -> Result<bool> {
-    let entry = index.entry(bucket.space, value, key).0;
+    let entry = index.entry(bucket.layout.space, value, key).0;
     let Some(holder) = holder_of(transaction, entry, now).await? else { return Ok(false) };
     // One that is written now is either among those that claim values, or gives this one up.
     if holder == key || written.contains_key(&holder) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_client::{Client, Error, ScanRange, Transaction};
+use nokv_percolator::failpoint;
 use nokv_spaces::{Index, IndexState};
 
 use super::area::Area;
@@ -14,6 +15,7 @@ use super::buckets::{BucketName, read_record};
 use super::error::{KvError, Result};
 use super::indexes::{Place, has, places};
 use super::range::behind;
+use crate::testing::failpoints::FILL_WITH_SHARD_NUMBERS;
 
 /// Indexes of a bucket.
 pub(crate) const INDEXES_MAX: usize = 8;
@@ -108,7 +110,7 @@ pub(crate) async fn finish_indexes(client: &Client, name: &BucketName) -> Result
             continue;
         }
         let next = if index.state == IndexState::Dropped {
-            let (start, end) = index.entries(bucket.space);
+            let (start, end) = index.entries(bucket.layout.space);
             client.delete_range(ScanRange { start, end }).await?;
             None
         } else {
@@ -131,7 +133,7 @@ async fn replace(client: &Client, name: &BucketName, index: &Index, next: Option
                 }
                 next.map(|state| Index { state, since_ms: 0, ..known })
             });
-            name.write(transaction, directory, bucket.space.id, &indexes.collect::<Vec<_>>())?;
+            name.write(transaction, directory, &bucket.layout, indexes.collect())?;
             Ok(())
         })
     });
@@ -141,7 +143,7 @@ async fn replace(client: &Client, name: &BucketName, index: &Index, next: Option
 /// Adds the entries of all that is in the bucket. Whoever writes meanwhile does so as well, so it does not matter that
 /// the pages are of different moments. False if the index cannot take what is there.
 async fn fill(client: &Client, bucket: &Bucket, index: &Index) -> Result<bool> {
-    let (mut start, end) = bucket.space.prefix_range(&[]);
+    let (mut start, end) = bucket.layout.space.prefix_range(&[]);
     let mut attempts = 0;
     while start < end {
         match fill_page(client, bucket, index, ScanRange { start: start.clone(), end: end.clone() }).await {
@@ -168,7 +170,10 @@ async fn fill_page(client: &Client, bucket: &Bucket, index: &Index, range: ScanR
         _ => range.end,
     };
     for (whole_key, value) in rows {
-        let key = area.strip(&whole_key);
+        let key = match failpoint::is_on(FILL_WITH_SHARD_NUMBERS) {
+            true => whole_key.slice(bucket.layout.space.prefix_bytes()..),
+            false => area.strip(&whole_key),
+        };
         let found = nokv_client::Versioned { value, version: now };
         let Some(entry) = area.entry(&key, found, now)? else { continue };
         let value = match places(&entry.value, std::iter::once(index)).pop() {
@@ -176,7 +181,7 @@ async fn fill_page(client: &Client, bucket: &Bucket, index: &Index, range: ScanR
             Some(Place::TooLong | Place::Malformed(_)) => return Ok(None),
             Some(Place::None) | None => continue,
         };
-        let (entry, to) = index.entry(bucket.space, &value, &key);
+        let (entry, to) = index.entry(bucket.layout.space, &value, &key);
         let holder = match index.is_unique {
             true => transaction.get(&entry).await?.filter(|holder| *holder != key),
             false => None,

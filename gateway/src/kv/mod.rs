@@ -6,6 +6,7 @@
 //! | `accounts.rs`, `users.rs` | parts of the key space by name, and who may use them |
 //! | `area.rs` | whose keys a request is about, and how its entries are stored |
 //! | `bucket.rs`, `buckets.rs` | a bucket as it is known; names of buckets |
+//! | `distribution.rs` | whether a bucket is sharded, as requests state it |
 //! | `indexes.rs`, `make_indexes.rs` | entries of indexes, changed with each write; new indexes |
 //! | `find.rs` | keys by what their values say |
 //! | `error.rs` | what can go wrong, by what the caller must do |
@@ -22,6 +23,7 @@ pub(crate) mod accounts;
 pub(crate) mod area;
 pub(crate) mod bucket;
 pub(crate) mod buckets;
+pub(crate) mod distribution;
 pub(crate) mod error;
 pub(crate) mod export;
 pub(crate) mod find;

@@ -70,10 +70,10 @@ pub(crate) async fn page(client: &Client, area: &Area, listing: &Listing, at: Ti
                 rows => rows?,
             };
             let Some((last, _)) = rows.last() else { break };
-            let is_last = rows.len() < wanted;
+            let (last, is_last) = (area.strip(last), rows.len() < wanted);
             match listing.reverse {
-                true => range.end = last.clone(),
-                false => range.start = behind(last),
+                true => range.end = last,
+                false => range.start = behind(&last),
             }
             for (whole_key, value) in rows {
                 let key = area.strip(&whole_key);
@@ -103,7 +103,7 @@ pub(crate) async fn page(client: &Client, area: &Area, listing: &Listing, at: Ti
     Ok(page)
 }
 
-/// Rows as they are stored. Whether an entry of a bucket has expired is in its value.
+/// The rows of a range of user keys as they are stored. Whether an entry of a bucket has expired is in its value.
 async fn rows(
     client: &Client,
     area: &Area,
@@ -113,7 +113,11 @@ async fn rows(
     at: Timestamp,
 ) -> Result<Vec<(Bytes, Option<Bytes>)>> {
     let range = range.clone();
-    if listing.keys_only && *area == Area::Plain {
+    if let Area::Bucket(bucket) = area {
+        let pairs = client.scan_layout_at(&bucket.layout, range, wanted, listing.reverse, false, at).await?;
+        return Ok(pairs.into_iter().map(|(key, value)| (key, Some(value))).collect());
+    }
+    if listing.keys_only {
         let keys = match listing.reverse {
             true => client.scan_keys_reverse_at(range, wanted, at).await?,
             false => client.scan_keys_at(range, wanted, at).await?,

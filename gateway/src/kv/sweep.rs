@@ -7,6 +7,7 @@ use nokv_spaces::{AccountId, Directory, Lifetime};
 use slog::{Logger, debug};
 
 use super::area::Area;
+use super::bucket::Bucket;
 use super::buckets::{BucketName, read_record};
 use super::error::KvError;
 use super::make_indexes::finish_indexes;
@@ -32,7 +33,7 @@ async fn sweep_indexed(client: &Client, log: &Logger) -> Result<u64, Error> {
                 return Ok(0);
             };
             finish_indexes(client, &name).await?;
-            remove_expired(client, &Area::Bucket(bucket.into())).await
+            remove_expired(client, bucket).await
         };
         match swept.await {
             Ok(entries) => removed += entries,
@@ -65,28 +66,27 @@ async fn all_buckets(client: &Client) -> Result<Vec<BucketName>, Error> {
 }
 
 /// Removes expired entries as any writer does, unless they are written anew.
-async fn remove_expired(client: &Client, area: &Area) -> Result<u64, KvError> {
-    let mut removed = 0;
-    for mut range in area.ranges(&ScanRange::all()) {
-        loop {
-            let now = client.timestamp().await?;
-            let rows = client.scan_at(range.clone(), ROWS, now).await?;
-            let Some((last, _)) = rows.last() else { break };
-            range.start = behind(last);
-            let has_expired = |value: &Bytes| Lifetime::of(value, now) == Lifetime::Expired;
-            let keys: Vec<_> =
-                rows.iter().filter(|(_, value)| has_expired(value)).map(|(key, _)| area.strip(key)).collect();
-            if !keys.is_empty() {
-                let test = Test::Exists(false);
-                let conditions = keys.iter().map(|key| Condition { key: key.clone(), test: test.clone() }).collect();
-                let then: Vec<_> = keys.into_iter().map(Operation::Delete).collect();
-                let count = then.len() as u64;
-                let request = Request { area: area.clone(), conditions, then, otherwise: vec![], unchanged: None };
-                removed += if transact(client, request, None).await?.succeeded { count } else { 0 };
-            }
-            if rows.len() < ROWS {
-                break;
-            }
+async fn remove_expired(client: &Client, bucket: Bucket) -> Result<u64, KvError> {
+    let (start, end) = bucket.layout.space.prefix_range(&[]);
+    let (area, mut range, mut removed) = (Area::Bucket(bucket.into()), ScanRange { start, end }, 0);
+    loop {
+        let now = client.timestamp().await?;
+        let rows = client.scan_at(range.clone(), ROWS, now).await?;
+        let Some((last, _)) = rows.last() else { break };
+        range.start = behind(last);
+        let has_expired = |value: &Bytes| Lifetime::of(value, now) == Lifetime::Expired;
+        let keys: Vec<_> =
+            rows.iter().filter(|(_, value)| has_expired(value)).map(|(key, _)| area.strip(key)).collect();
+        if !keys.is_empty() {
+            let test = Test::Exists(false);
+            let conditions = keys.iter().map(|key| Condition { key: key.clone(), test: test.clone() }).collect();
+            let then: Vec<_> = keys.into_iter().map(Operation::Delete).collect();
+            let count = then.len() as u64;
+            let request = Request { area: area.clone(), conditions, then, otherwise: vec![], unchanged: None };
+            removed += if transact(client, request, None).await?.succeeded { count } else { 0 };
+        }
+        if rows.len() < ROWS {
+            break;
         }
     }
     Ok(removed)

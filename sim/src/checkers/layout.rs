@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use nokv_percolator::Timestamp;
 use nokv_spaces::{
-    AccountId, Collection, Damage, Database, Directory, Dropped, Index, IndexState, IndexedValue, Kind, Space, Type,
-    Value, parts_of,
+    AccountId, Collection, Damage, Database, Directory, Dropped, Index, IndexState, IndexedValue, Kind, Space,
+    SpaceOptions, Type, Value, parts_of,
 };
 
 /// All rows of the reserved key space, as of one timestamp.
@@ -34,10 +34,10 @@ impl Layout {
     }
 
     /// The spaces of this kind that have a name, in all accounts.
-    fn spaces(&self, kind: Kind) -> Result<Vec<(Space, Vec<Index>)>, String> {
+    fn spaces(&self, kind: Kind) -> Result<Vec<(Space, SpaceOptions)>, String> {
         let directories = self.accounts()?.into_iter().map(|account| Directory::of(account, kind));
         let named = |directory: Directory<'static>| {
-            self.within(directory.names()).map(move |(_, record)| decoded(directory.space_with_indexes(record)))
+            self.within(directory.names()).map(move |(_, record)| decoded(directory.space_with_options(record)))
         };
         directories.flat_map(named).collect()
     }
@@ -74,11 +74,15 @@ impl Layout {
     /// # Errors
     /// The first entry that is missing, or leads to another value.
     pub fn check_indexes(&self) -> Result<(), String> {
-        for (space, indexes) in self.spaces(Kind::Space)? {
+        for (space, SpaceOptions { sharding, indexes, .. }) in self.spaces(Kind::Space)? {
+            let layout = nokv_spaces::Layout { space, sharding };
             for index in indexes.iter().filter(|index| index.state == IndexState::Ready) {
                 let mut stale: BTreeMap<_, _> = self.within(index.entries(space)).collect();
                 for (row, bytes) in self.within(space.prefix_range(&[])) {
-                    let (key, value) = (space.strip(row).unwrap_or_default(), decoded(Value::decode(bytes))?);
+                    let (key, value) = (layout.strip(row).unwrap_or_default(), decoded(Value::decode(bytes))?);
+                    if layout.key(&key).ok().as_ref() != Some(row) {
+                        return Err(format!("{row:?} is not in its shard of {layout:?}"));
+                    }
                     let Some(indexed) = indexed_value(&value.payload, &index.path) else { continue };
                     let (entry, target) = index.entry(space, &indexed, &key);
                     if self.rows.get(&entry) == Some(&target) {
@@ -106,7 +110,7 @@ impl Layout {
                 return Err(format!("{row:?} is left of a dropped space"));
             }
         }
-        for (space, indexes) in self.spaces(Kind::Space)? {
+        for (space, SpaceOptions { indexes, .. }) in self.spaces(Kind::Space)? {
             let owned: usize = indexes.iter().map(|index| self.within(index.entries(space)).count()).sum();
             if owned != self.within(Index::all_entries(space)).count() {
                 return Err(format!("{space:?} has entries of a dropped index"));

@@ -25,23 +25,28 @@ const LOADED: u64 = 80;
 /// Longer than a gateway trusts the record of a bucket, and than a request of a killed gateway may be late.
 const SETTLED_AFTER: Duration = Duration::from_secs(7);
 
-/// The request that gives a bucket indexes on these fields, unique or not.
-fn with_indexes(bucket: Name, indexes: &[(&str, bool)]) -> HttpRequest {
-    let index =
-        |(name, is_unique): &(&str, bool)| json!({"name": name, "path": format!("/{name}"), "unique": is_unique});
-    let body = json!({"indexes": indexes.iter().map(index).collect::<Vec<_>>()}).to_string();
-    HttpRequest { method: "PUT", path: bucket.path(), body, ..HttpRequest::default() }
-}
-
-fn index_events() -> HttpRequest {
-    with_indexes(Name::Events, &[("group", false), ("owner", true)])
-}
-
-fn create_scratch() -> HttpRequest {
-    with_indexes(Name::Scratch, &[("group", false)])
-}
-
 impl Gateways {
+    /// The request that gives a bucket indexes on these fields, unique or not. The seed decides how it is sharded.
+    fn with_indexes(&self, bucket: Name, indexes: &[(&str, bool)]) -> HttpRequest {
+        let index =
+            |(name, is_unique): &(&str, bool)| json!({"name": name, "path": format!("/{name}"), "unique": is_unique});
+        let indexes: Vec<_> = indexes.iter().map(index).collect();
+        let mut random = Random::new(self.world.options.seed, &format!("sharding of {bucket:?}"));
+        let body = match random.pick(&[None, None, None, Some("hash"), Some("prefix:1"), Some("tag")]) {
+            Some(Some(method)) => json!({"shard_by": method, "shards": random.between(2, 5), "indexes": indexes}),
+            _ => json!({"indexes": indexes}),
+        };
+        HttpRequest { method: "PUT", path: bucket.path(), body: body.to_string(), ..HttpRequest::default() }
+    }
+
+    fn index_events(&self) -> HttpRequest {
+        self.with_indexes(Name::Events, &[("group", false), ("owner", true)])
+    }
+
+    fn create_scratch(&self) -> HttpRequest {
+        self.with_indexes(Name::Scratch, &[("group", false)])
+    }
+
     /// Sends a request until it succeeds, or a `DELETE` finds nothing.
     async fn insist(&self, request: &HttpRequest, random: &mut Random) -> (u16, Value) {
         loop {
@@ -67,11 +72,11 @@ impl Gateways {
         };
         let (path, body) = (format!("{}/load", Name::Events.path()), (0..LOADED).map(line).collect());
         for request in [
-            with_indexes(Name::Users, &[("email", true), ("group", false)]),
-            create_scratch(),
-            with_indexes(Name::Events, to_drop),
+            self.with_indexes(Name::Users, &[("email", true), ("group", false)]),
+            self.create_scratch(),
+            self.with_indexes(Name::Events, to_drop),
             HttpRequest { method: "POST", path, body, ..HttpRequest::default() },
-            index_events(),
+            self.index_events(),
         ] {
             self.insist(&request, random).await;
         }
@@ -84,7 +89,7 @@ impl Gateways {
     pub(super) async fn finish_indexes(&self, random: &mut Random) {
         let describe = HttpRequest { method: "GET", path: Name::Events.path(), ..HttpRequest::default() };
         loop {
-            self.insist(&index_events(), random).await;
+            self.insist(&self.index_events(), random).await;
             let (_, body) = self.insist(&describe, random).await;
             let states = [0, 1].map(|index| body.pointer(&format!("/indexes/{index}/state")).and_then(Value::as_str));
             if states.contains(&Some("refused")) {
@@ -109,7 +114,7 @@ impl Gateways {
                 // An earlier attempt deleted it, and may not have waited for the other gateways.
                 sleep(SETTLED_AFTER).await;
             }
-            self.insist(&create_scratch(), &mut random).await;
+            self.insist(&self.create_scratch(), &mut random).await;
             let done = Outcome::Done(Response::Done(Vec::new()));
             self.record_exchange(&self.buckets.scratch, call, Request::Recreate, done);
         }

@@ -24,8 +24,10 @@ use super::data::changes_command::ChangesArgs;
 use super::data::db_command::DbArgs;
 use super::data::gc_command::GcArgs;
 use super::data::load_command::LoadArgs;
+use super::data::locate_command::LocateArgs;
 use super::data::read_command::{GetArgs, ScanArgs};
 use super::data::snapshot_command::SnapshotCommandArgs;
+use super::data::space_command::SpaceCommandArgs;
 use super::data::txn_command::TxnArgs;
 use super::data::write_command::{DeleteArgs, PutArgs};
 use super::doctor::bundle::BundleArgs;
@@ -101,6 +103,12 @@ pub(super) enum Command {
     ///
     /// Prints a line for each write and deletion until it is interrupted. A change may be printed more than once.
     Changes(ChangesArgs),
+    /// Create, list or drop spaces
+    ///
+    /// A space is a named set of keys. Its entries may expire, and it may be sharded.
+    Space(SpaceCommandArgs),
+    /// Show the shard, region and nodes that hold a key
+    Locate(LocateArgs),
     /// List regions and their leaders
     ///
     /// Queries every store. The exit code is 1 if a region has no leader.
@@ -214,6 +222,8 @@ impl Command {
             Command::Txn(args) => args.connect.output.json,
             Command::Load(args) => args.connect.output.json,
             Command::Changes(args) => args.connect.output.json,
+            Command::Space(args) => args.connect().output.json,
+            Command::Locate(args) => args.connect.output.json,
             Command::Regions(args) => args.output.json,
             Command::Region(args) => args.json(),
             Command::Cluster(args) => args.json(),

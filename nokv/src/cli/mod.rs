@@ -71,6 +71,8 @@ pub fn run() -> ExitCode {
         Command::Txn(args) => data::txn_command::run(&args),
         Command::Load(args) => data::load_command::run(&args),
         Command::Changes(args) => data::changes_command::run(&args),
+        Command::Space(args) => data::space_command::run(&args),
+        Command::Locate(args) => data::locate_command::run(&args),
         Command::Regions(args) => region::list_command::run(&args),
         Command::Region(args) => region::command::run(&args),
         Command::Cluster(args) => cluster::cluster_command::run(&args),

@@ -75,3 +75,18 @@ fn a_bucket_is_watched_and_the_stream_resumes_after_its_last_event() {
     served.gateways.remove(0).stop();
     assert_eq!(events.next_change(), None);
 }
+
+#[test]
+fn a_prefix_is_watched_in_all_shards() {
+    let served = Served::start(1);
+    assert_eq!(served.ask("PUT", BUCKET, &["Content-Type: application/json"], r#"{"shard_by":"hash"}"#).status, 201);
+    let mut events = Events::open(&served, "?prefix=b", "");
+    for key in (0..8).flat_map(|number| ["a", "c", "b"].map(|letter| format!("{letter}{number}"))) {
+        assert_eq!(served.ask("PUT", &format!("{BUCKET}/kv/{key}"), &[], "1").status, 204);
+    }
+    let mut keys = std::collections::BTreeSet::new();
+    while keys.len() < 8 {
+        keys.insert(events.next_change().unwrap().1["key"].as_str().unwrap().to_owned());
+    }
+    assert!(keys.iter().cloned().eq((0..8).map(|number| format!("b{number}"))), "{keys:?}");
+}

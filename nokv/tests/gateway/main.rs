@@ -25,5 +25,6 @@ mod node;
 mod process;
 mod repeated;
 mod served;
+mod sharded;
 mod slow_senders;
 mod strange;

@@ -33,6 +33,7 @@ mod process;
 mod reclaim;
 mod restart;
 mod safe_point;
+mod sharding;
 mod spaces;
 mod statistics;
 mod timestamps;

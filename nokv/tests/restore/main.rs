@@ -15,4 +15,5 @@ mod node;
 #[path = "../process/mod.rs"]
 mod process;
 mod real_backups;
+mod sharded;
 mod whole;

@@ -23,22 +23,25 @@ pub(crate) struct LoadArgs {
     #[command(flatten)]
     options: FileArgs,
     /// Load into a gateway's bucket instead of plain keys, and maintain its indexes
-    #[arg(long, value_name = "ACCOUNT/BUCKET", value_parser = parse_bucket)]
+    #[arg(long, value_name = "ACCOUNT/BUCKET", value_parser = parse_bucket, group = "into")]
     bucket: Option<(String, String)>,
+    /// Load into this space instead of plain keys
+    #[arg(long, value_name = "NAME", group = "into")]
+    space: Option<String>,
     /// Time to live of the records that have none of their own
-    #[arg(long, value_name = "SECONDS", requires = "bucket")]
+    #[arg(long, value_name = "SECONDS", requires = "into")]
     ttl: Option<String>,
     #[command(flatten)]
     pub(crate) connect: ConnectArgs,
 }
 
-fn parse_bucket(text: &str) -> Result<(String, String), &'static str> {
+pub(super) fn parse_bucket(text: &str) -> Result<(String, String), &'static str> {
     let (account, bucket) = text.split_once('/').ok_or("expected ACCOUNT/BUCKET, such as shop/users")?;
     Ok((account.to_owned(), bucket.to_owned()))
 }
 
 pub(crate) fn run(args: &LoadArgs) -> Result<Answer, Failure> {
-    let mut options = args.options.parse(args.bucket.is_some())?;
+    let mut options = args.options.parse(args.bucket.is_some() || args.space.is_some())?;
     if let Some(ttl) = &args.ttl {
         options.set("ttl", ttl.as_bytes()).map_err(Failure::usage)?;
     }
@@ -48,7 +51,10 @@ pub(crate) fn run(args: &LoadArgs) -> Result<Answer, Failure> {
     file.seek(io::SeekFrom::Start(start)).map_err(invalid_input)?;
     args.connect.with_client(Timestamps::Needed, async |client: Client| {
         let bucket = args.bucket.as_ref().map(|(account, bucket)| (account.as_str(), bucket.as_str()));
-        let mut load = BulkLoad::begin(client.clone(), bucket).await?;
+        let mut load = match &args.space {
+            Some(space) => BulkLoad::begin_in_space(client.clone(), space).await?,
+            None => BulkLoad::begin(client.clone(), bucket).await?,
+        };
         let (mut records, mut read) = (Records::new(&file, options), Ok(()));
         while let Some(record) = records.next().and_then(|record| record.map_err(|error| read = Err(error)).ok()) {
             if !load.add(record).await {

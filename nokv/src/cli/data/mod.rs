@@ -8,16 +8,19 @@
 //! | `snapshot_command.rs`, `gc_command.rs` | `snapshot`, `gc` |
 //! | `db_command.rs`, `salvage_command.rs` | `db`, `db salvage` |
 //! | `load_command.rs`, `record_file.rs` | `load`; the files that it and `db import` read |
+//! | `space_command.rs`, `locate_command.rs` | `space` and the flag `--space`; `locate` |
 //! | `changes_command.rs` | `changes` |
 
 pub(super) mod changes_command;
 pub(super) mod db_command;
 pub(super) mod gc_command;
 pub(super) mod load_command;
+pub(super) mod locate_command;
 pub(super) mod read_command;
 mod record_file;
 mod salvage_command;
 pub(super) mod snapshot_command;
+pub(super) mod space_command;
 pub(super) mod txn_command;
 pub(super) mod txn_script;
 pub(super) mod write_command;

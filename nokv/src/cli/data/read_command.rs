@@ -3,12 +3,15 @@
 //! A key that is not there is distinguished from an empty value by the exit code and a note, never by an empty line
 //! alone.
 
+use std::ops::Bound;
+
 use bytes::Bytes;
 use clap::Args;
-use nokv_client::{Client, Pair, ScanRange};
+use nokv_client::{Client, Pair, ScanRange, SpaceSnapshot, Timestamp};
 use nokv_topology::{KeyText, ValueText};
 use serde_json::json;
 
+use super::space_command::InSpace;
 use super::write_command::definite;
 use crate::cli::connect::{ConnectArgs, Timestamps};
 use crate::cli::exit::{Answer, Exit, Failure};
@@ -54,8 +57,10 @@ pub(crate) struct ScanArgs {
 #[derive(Clone, Debug, Args)]
 struct ReadArgs {
     /// Read raw keys, which are separate from transactional keys
-    #[arg(long)]
+    #[arg(long, conflicts_with = "space")]
     raw: bool,
+    #[command(flatten)]
+    in_space: InSpace,
     /// Point in time to read at: a timestamp, an age (10m), a date (2026-01-31T12:00Z) or a snapshot name
     #[arg(long, value_name = "MOMENT", conflicts_with = "raw")]
     at: Option<Moment>,
@@ -64,18 +69,33 @@ struct ReadArgs {
 impl ReadArgs {
     /// Whether a timestamp must be drawn, by this client's rules: a scan is a snapshot, a get is not.
     fn timestamps(&self, snapshot: bool) -> Timestamps {
-        match &self.at {
+        self.in_space.timestamps(match &self.at {
             Some(moment) => moment.timestamps(),
             None if snapshot && !self.raw => Timestamps::Needed,
             None => Timestamps::NotNeeded,
+        })
+    }
+
+    async fn version(&self, client: &Client, connect: &ConnectArgs) -> Result<Timestamp, Failure> {
+        match &self.at {
+            Some(at) => at.version(client, connect).await,
+            None => Ok(client.timestamp().await?),
         }
+    }
+
+    /// The space as of `--at` or now, if one is named.
+    async fn space(&self, client: &Client, connect: &ConnectArgs) -> Result<Option<SpaceSnapshot>, Failure> {
+        let Some(space) = self.in_space.open(client).await? else { return Ok(None) };
+        Ok(Some(client.snapshot_of(self.version(client, connect).await?).space(&space)))
     }
 }
 
 pub(crate) fn get(args: &GetArgs) -> Result<Answer, Failure> {
     let key = definite(&args.key)?;
     args.connect.with_client(args.how.timestamps(false), async |client: Client| {
+        let space = args.how.space(&client, &args.connect).await?;
         let found = match &args.how {
+            _ if let Some(space) = space => space.get(key).await?,
             ReadArgs { raw: true, .. } => client.raw_get(key).await?,
             ReadArgs { at: Some(at), .. } => client.get_at(key, at.version(&client, &args.connect).await?).await?,
             ReadArgs { .. } => client.get(key).await?,
@@ -110,11 +130,10 @@ pub(crate) fn scan(args: &ScanArgs) -> Result<Answer, Failure> {
     args.connect.with_client(args.how.timestamps(true), async |client: Client| {
         let mut pairs = if args.how.raw {
             client.raw_scan(range, limit + 1).await?
+        } else if let Some(space) = args.how.space(&client, &args.connect).await? {
+            scan_space(&space, range, limit + 1).await?
         } else {
-            let version = match &args.how.at {
-                Some(at) => at.version(&client, &args.connect).await?,
-                None => client.timestamp().await?,
-            };
+            let version = args.how.version(&client, &args.connect).await?;
             let mut pairs = Vec::new();
             for part in range.without_reserved() {
                 pairs.extend(client.scan_at(part, limit + 1 - pairs.len(), version).await?);
@@ -133,6 +152,17 @@ pub(crate) fn scan(args: &ScanArgs) -> Result<Answer, Failure> {
             None => answer,
         })
     })
+}
+
+async fn scan_space(space: &SpaceSnapshot, range: ScanRange, limit: usize) -> Result<Vec<Pair>, Failure> {
+    let end = if range.end.is_empty() { Bound::Unbounded } else { Bound::Excluded(range.end) };
+    let (mut entries, mut pairs) = (space.range((Bound::Included(range.start), end)), Vec::new());
+    while pairs.len() < limit
+        && let Some(pair) = entries.next().await
+    {
+        pairs.push(pair?);
+    }
+    Ok(pairs)
 }
 
 /// A tab between key and value: neither ever shows one, for control characters are printed as hex.

@@ -5,10 +5,11 @@
 use std::io::Read as _;
 
 use clap::Args;
-use nokv_client::{Client, Isolation, Timestamp, saved_text};
+use nokv_client::{Client, Isolation, Space, Timestamp, saved_text};
 use nokv_topology::{KeyText, ValueText};
 use serde_json::json;
 
+use super::space_command::InSpace;
 use super::txn_script::{Step, from_arguments, from_lines};
 use super::write_command::refuse_reserved;
 use crate::cli::connect::{ConnectArgs, Timestamps};
@@ -41,6 +42,8 @@ pub(crate) struct TxnArgs {
     /// repeatable-read of the second
     #[arg(long, value_name = "LEVEL", default_value_t)]
     isolation: Isolation,
+    #[command(flatten)]
+    in_space: InSpace,
     /// Operations, separated by `--`; if omitted, they are read from standard input, one per line
     #[arg(trailing_var_arg = true, value_name = "OPERATION")]
     script: Vec<String>,
@@ -59,7 +62,9 @@ pub(crate) fn run(args: &TxnArgs) -> Result<Answer, Failure> {
     let script = if args.script.is_empty() { from_lines(&read_script()?) } else { from_arguments(&args.script) };
     let steps = script.map_err(|error| Failure::usage(error.to_string()))?;
     for step in &steps {
-        if let Step::Put(key, _) | Step::Delete(key) = step {
+        if let Step::Put(key, _) | Step::Delete(key) = step
+            && args.in_space.space.is_none()
+        {
             refuse_reserved(key)?;
         }
     }
@@ -67,22 +72,28 @@ pub(crate) fn run(args: &TxnArgs) -> Result<Answer, Failure> {
         return Err(Failure::usage("the transaction is empty; example: nokv txn … put a 1 -- delete b"));
     }
     args.connect.with_client(Timestamps::Needed, async |client: Client| {
-        let committed = execute(&client.with_isolation(args.isolation), steps).await?;
+        let space = args.in_space.open(&client).await?;
+        let committed = execute(&client.with_isolation(args.isolation), space.as_ref(), steps).await?;
         Ok(if args.connect.output.json { committed.json() } else { committed.text() })
     })
 }
 
-async fn execute(client: &Client, steps: Vec<Step>) -> Result<Committed, Failure> {
+async fn execute(client: &Client, space: Option<&Space>, steps: Vec<Step>) -> Result<Committed, Failure> {
     let mut transaction = client.begin().await?;
     let start_ts = transaction.start_ts();
     let mut reads = Vec::new();
     let mut writes = 0;
     for step in steps {
-        match step {
-            Step::Put(key, value) => transaction.put(key, value)?,
-            Step::Delete(key) => transaction.delete(key)?,
-            Step::Get(key) => {
-                let value = transaction.get(&key).await?;
+        match (step, space) {
+            (Step::Put(key, value), None) => transaction.put(key, value)?,
+            (Step::Put(key, value), Some(space)) => transaction.space(space).put(key, value)?,
+            (Step::Delete(key), None) => transaction.delete(key)?,
+            (Step::Delete(key), Some(space)) => transaction.space(space).delete(key)?,
+            (Step::Get(key), _) => {
+                let value = match space {
+                    Some(space) => transaction.space(space).get(&key).await?,
+                    None => transaction.get(&key).await?,
+                };
                 reads.push((KeyText::from_bytes(key), value.map(|bytes| ValueText::from_bytes(bytes.as_ref()))));
                 continue;
             }

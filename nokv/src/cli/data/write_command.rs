@@ -4,12 +4,14 @@
 
 use std::io::Read as _;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
 use nokv_client::{Client, Timestamp, is_reserved};
 use nokv_topology::{KeyText, ValueText};
 use serde_json::json;
 
+use super::space_command::InSpace;
 use crate::cli::connect::{ConnectArgs, Timestamps};
 use crate::cli::exit::{Answer, Failure};
 use crate::cli::moment::date_of;
@@ -27,6 +29,9 @@ pub(crate) struct PutArgs {
     /// File whose exact bytes are the value; - for standard input
     #[arg(long, value_name = "FILE", conflicts_with = "value")]
     value_file: Option<PathBuf>,
+    /// Time to live of an entry in a space
+    #[arg(long, value_name = "SECONDS", requires = "space", value_parser = clap::value_parser!(u64).range(1..))]
+    ttl: Option<u64>,
     #[command(flatten)]
     kind: KindArgs,
     #[command(flatten)]
@@ -43,22 +48,24 @@ pub(crate) struct DeleteArgs {
     pub(crate) connect: ConnectArgs,
 }
 
-#[derive(Clone, Copy, Debug, Args)]
+#[derive(Clone, Debug, Args)]
 struct KindArgs {
     /// Write a raw key: non-transactional, unversioned and separate from transactional keys
-    #[arg(long)]
+    #[arg(long, conflicts_with = "space")]
     raw: bool,
+    #[command(flatten)]
+    in_space: InSpace,
 }
 
 impl KindArgs {
-    fn timestamps(self) -> Timestamps {
+    fn timestamps(&self) -> Timestamps {
         if self.raw { Timestamps::NotNeeded } else { Timestamps::Needed }
     }
 
     /// The key to write.
-    fn key(self, key: &KeyText) -> Result<Vec<u8>, Failure> {
+    fn key(&self, key: &KeyText) -> Result<Vec<u8>, Failure> {
         let key = definite(key)?;
-        if !self.raw {
+        if !self.raw && self.in_space.space.is_none() {
             refuse_reserved(&key)?;
         }
         Ok(key)
@@ -76,6 +83,11 @@ pub(crate) fn put(args: &PutArgs) -> Result<Answer, Failure> {
         let commit_ts = if args.kind.raw {
             client.raw_put(key, value).await?;
             None
+        } else if let Some(space) = args.kind.in_space.open(&client).await? {
+            Some(match args.ttl {
+                Some(seconds) => space.put_with_ttl(key, value, Duration::from_secs(seconds)).await?,
+                None => space.put(key, value).await?,
+            })
         } else {
             Some(client.put(key, value).await?)
         };
@@ -89,6 +101,8 @@ pub(crate) fn delete(args: &DeleteArgs) -> Result<Answer, Failure> {
         let commit_ts = if args.kind.raw {
             client.raw_delete(key).await?;
             None
+        } else if let Some(space) = args.kind.in_space.open(&client).await? {
+            Some(space.delete(key).await?)
         } else {
             Some(client.delete(key).await?)
         };
@@ -116,8 +130,8 @@ pub(crate) fn refuse_reserved(key: &[u8]) -> Result<(), Failure> {
     }
     let key = KeyText::from_bytes(key);
     Err(Failure::usage(format!(
-        "{key} is reserved: keys from hex:ff4e4b on belong to spaces and gateway databases; change it through \
-         nokv-client's spaces or the gateway"
+        "{key} is reserved: keys from hex:ff4e4b on belong to spaces and gateway databases; change it with \
+         --space, or through the gateway"
     )))
 }
 

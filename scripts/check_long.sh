@@ -50,6 +50,7 @@ obstacle() {
     dashboard) programs=(node npm chromium) ;;
     backup_s3) programs=(weed ip) ;;
     doctor) programs=(jq cc) ;;
+    sharding) programs=(jq) ;;
     gateway_memory | memory_limit) programs=(curl) ;;
     recover | restore | restore_point_in_time) programs=(jq ip) ;;
     prometheus) ((EUID == 0)) && programs=(prometheus promtool faketime curl jq) || echo "needs root" ;;

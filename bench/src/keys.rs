@@ -1,6 +1,10 @@
 //! Keys of operations: by number, drawn as in the field's benchmarks, written with leading zeros. Numbers of a skewed
 //! distribution are scattered over the key space, so that hot keys are not neighbours.
 
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::UNIX_EPOCH;
+
 use bytes::Bytes;
 use clap::ValueEnum;
 use rand::Rng;
@@ -20,7 +24,15 @@ pub enum Distribution {
     Sequential,
     /// 90% of the operations use an adjacent 1% of the keys.
     HotSpot,
+    /// Each key is new, and higher than all before it, as in a log.
+    Ascending,
 }
+
+/// The next ascending key of all clients. It begins at the clock, so that a later run continues above an earlier one.
+static ASCENDING: LazyLock<AtomicU64> = LazyLock::new(|| {
+    let micros = UNIX_EPOCH.elapsed().unwrap_or_default().as_micros();
+    AtomicU64::new(u64::try_from(micros).unwrap_or_default())
+});
 
 impl Distribution {
     /// Its name on the command line.
@@ -67,6 +79,8 @@ impl Keys {
                 self.next = (self.next + 1) % self.count;
                 self.next
             }
+            // Even, so that all lie on one side.
+            Distribution::Ascending => ASCENDING.fetch_add(1, Ordering::Relaxed) * 2,
             Distribution::HotSpot if random.random_ratio(9, 10) => random.random_range(0..(self.count / 100).max(1)),
             Distribution::HotSpot => random.random_range(0..self.count),
         }
@@ -131,6 +145,14 @@ mod tests {
         assert!(share_of_hottest(Distribution::Uniform) < 40);
         assert!(share_of_hottest(Distribution::Zipfian) > 500);
         assert_eq!(share_of_hottest(Distribution::Sequential), 10);
+    }
+
+    #[test]
+    fn ascending_keys_ascend_across_clients() {
+        let mut random = SmallRng::seed_from_u64(1);
+        let mut clients = [0, 5].map(|first| Keys::new(Distribution::Ascending, 10, 16, first));
+        let keys: Vec<Bytes> = (0..100).map(|turn| clients[turn % 2].choose(&mut random)).collect();
+        assert!(keys.is_sorted_by(|a, b| a < b), "{keys:?}");
     }
 
     #[test]

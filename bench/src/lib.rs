@@ -11,7 +11,7 @@
 //! | --- | --- |
 //! | `args` | the command line |
 //! | `workload`, `keys` | the operations, and their keys |
-//! | `target/` | the systems under test: `nokv` (or any TinyKv server), `etcd` |
+//! | `target/` | the systems under test: `nokv` (or any TinyKv server), one `space` of it, `etcd` |
 //! | `drive` | load and clients, closed loop or at a fixed rate |
 //! | `recorder`, `process` | results and their cost |
 //! | `turns` | one or two targets in turns; medians |

@@ -3,6 +3,7 @@
 
 mod etcd;
 mod nokv;
+mod space;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -65,10 +66,14 @@ pub fn connect(name: &str, connections: usize) -> Result<Box<dyn Target>> {
     match name.split_once(':') {
         Some(("nokv", config)) => Ok(Box::new(nokv::Nokv::connect(config, connections, Transport::Stream)?)),
         Some(("nokv-unary", config)) => Ok(Box::new(nokv::Nokv::connect(config, connections, Transport::Unary)?)),
+        Some(("nokv-space", place)) if let Some((space, config)) = place.rsplit_once('@') => {
+            let cluster = nokv::Nokv::connect(config, connections, Transport::Stream)?;
+            Ok(Box::new(space::InSpace::new(cluster.client, space)))
+        }
         Some(("etcd", addresses)) => Ok(Box::new(etcd::Etcd::connect(addresses, connections)?)),
         _ => Err(BenchError::Setting(format!(
             "invalid target {name:?}: expected nokv:CONFIG.json, nokv:HOST:PORT, nokv:https://HOST:PORT (each also \
-             with nokv-unary:) or etcd:HOST:PORT,HOST:PORT"
+             with nokv-unary: or nokv-space:NAME@) or etcd:HOST:PORT,HOST:PORT"
         ))),
     }
 }

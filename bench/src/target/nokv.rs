@@ -18,7 +18,7 @@ use crate::workload::{Operation, Workload, transferred};
 
 /// A cluster behind our client.
 pub(super) struct Nokv {
-    client: Client,
+    pub(super) client: Client,
     run_ts: Timestamp,
 }
 
@@ -172,7 +172,7 @@ impl Target for Nokv {
 }
 
 /// The error without the keys and timestamps that would make each one different.
-fn kind(error: Error) -> String {
+pub(super) fn kind(error: Error) -> String {
     match error {
         Error::Aborted { reason: AbortReason::Conflict { .. }, .. } => "aborted: conflict".to_owned(),
         Error::Aborted { reason: AbortReason::Locked { .. }, .. } => "aborted: locked".to_owned(),

@@ -54,7 +54,11 @@ impl Scheduler {
         }
         let is_not_up = |store| self.heartbeats.condition(state, store, now_ms) != Condition::Up;
         if arrivals(operator.remaining()).any(is_not_up) {
-            self.end(state, id, Outcome::Cancelled, "the target store is not up", now_ms);
+            return self.end(state, id, Outcome::Cancelled, "the target store is not up", now_ms);
+        }
+        // A merge may need every member, and no repair begins while it waits.
+        if operator.kind == Kind::Merge && info.voters().any(|peer| is_not_up(StoreId(peer.store_id))) {
+            self.end(state, id, Outcome::Cancelled, "a store of the region is not up", now_ms);
         }
     }
 

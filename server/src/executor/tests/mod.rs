@@ -20,6 +20,8 @@ mod pending_view;
 mod raw_endings;
 mod safe_point;
 mod stages;
+mod standby;
+mod standby_model;
 mod unlocked_reads;
 
 use std::sync::Arc;

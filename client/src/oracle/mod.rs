@@ -31,6 +31,11 @@ pub trait TimestampOracle: Send + Sync + 'static {
     /// A standby cluster, where nobody writes, returns its resolved timestamp instead, which may repeat.
     fn timestamps(&self, count: u32) -> BoxFuture<'_, Result<Timestamp, OracleError>>;
 
+    /// True if the latest timestamp came from a standby cluster.
+    fn is_standby(&self) -> bool {
+        false
+    }
+
     /// Why the latest try failed, for an oracle that retries by itself; `None` after a success. The client reports it
     /// when a call of [`Self::timestamps`] times out.
     fn last_failure(&self) -> Option<OracleError> {

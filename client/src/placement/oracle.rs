@@ -2,6 +2,7 @@
 //! fails is given up at once; the others know the new one.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -33,6 +34,7 @@ const PAUSE: Duration = Duration::from_millis(25);
 pub struct PlacementOracle {
     queue: OracleQueue<LeaderWay>,
     link: PlacementLink,
+    has_repeated: Arc<AtomicBool>,
     last_failure: Arc<Mutex<Option<OracleError>>>,
 }
 
@@ -48,14 +50,24 @@ impl PlacementOracle {
     }
 
     fn over(link: PlacementLink, accepts_repeat: bool) -> Self {
-        let way = LeaderWay { link, open: None, last_failure: Arc::default(), accepts_repeat, has_repeated: false };
-        Self { link: way.link.clone(), last_failure: way.last_failure.clone(), queue: OracleQueue::new(way) }
+        let way =
+            LeaderWay { link, open: None, last_failure: Arc::default(), accepts_repeat, has_repeated: Arc::default() };
+        Self {
+            link: way.link.clone(),
+            last_failure: way.last_failure.clone(),
+            has_repeated: way.has_repeated.clone(),
+            queue: OracleQueue::new(way),
+        }
     }
 }
 
 impl TimestampOracle for PlacementOracle {
     fn timestamps(&self, count: u32) -> BoxFuture<'_, Result<Timestamp, OracleError>> {
         Box::pin(self.queue.timestamps(count))
+    }
+
+    fn is_standby(&self) -> bool {
+        self.has_repeated.load(Ordering::Relaxed)
     }
 
     fn last_failure(&self) -> Option<OracleError> {
@@ -101,12 +113,18 @@ struct LeaderWay {
     open: Option<(PlacementLeader, TsoStream)>,
     last_failure: Arc<Mutex<Option<OracleError>>>,
     accepts_repeat: bool,
-    has_repeated: bool,
+    has_repeated: Arc<AtomicBool>,
 }
 
 impl Clone for LeaderWay {
     fn clone(&self) -> Self {
-        LeaderWay { link: self.link.clone(), open: None, last_failure: self.last_failure.clone(), ..*self }
+        LeaderWay {
+            link: self.link.clone(),
+            open: None,
+            last_failure: self.last_failure.clone(),
+            has_repeated: self.has_repeated.clone(),
+            ..*self
+        }
     }
 }
 
@@ -133,7 +151,7 @@ impl Way for LeaderWay {
     }
 
     fn has_repeated(&self) -> bool {
-        self.has_repeated
+        self.has_repeated.load(Ordering::Relaxed)
     }
 }
 
@@ -160,7 +178,8 @@ impl LeaderWay {
         let asked = timeout(ANSWER_MAX, self.link.unless_replaced(&leader, asked)).await;
         match asked.map_err(late).and_then(|answer| answer) {
             Ok(answer) => {
-                (self.open, self.has_repeated) = (Some((leader, stream)), answer.repeated);
+                self.open = Some((leader, stream));
+                self.has_repeated.store(answer.repeated, Ordering::Relaxed);
                 Ok(first_of(&answer, count))
             }
             Err(status) => {

@@ -28,6 +28,12 @@ async fn ask_version(leader: PlacementLeader) -> Result<Response<Version>, Statu
 }
 
 impl Client {
+    /// True if the cluster was a read-only standby when this client last got a timestamp from it. Call
+    /// [`Client::timestamp`] first for a current answer.
+    pub fn is_standby(&self) -> bool {
+        self.inner.oracle.is_standby()
+    }
+
     /// The cluster version. A cluster without placement stays at [`Version::BASE`].
     ///
     /// # Errors

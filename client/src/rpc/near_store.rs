@@ -40,11 +40,16 @@ impl TimestampOracle for NearOracle {
     fn timestamps(&self, count: u32) -> BoxFuture<'_, Result<Timestamp, OracleError>> {
         let answered = async move {
             match self.store.timestamps(count).await {
-                Some(first) => Ok(first),
-                None => self.others.timestamps(count).await,
+                // The others notice the end of a standby by answering once more.
+                Some(first) if !self.others.is_standby() => Ok(first),
+                _ => self.others.timestamps(count).await,
             }
         };
         answered.boxed()
+    }
+
+    fn is_standby(&self) -> bool {
+        self.others.is_standby()
     }
 
     fn last_failure(&self) -> Option<OracleError> {

@@ -109,6 +109,7 @@ fn of_client(error: &Error) -> (StatusCode, &'static str) {
     match error {
         _ if error.code() == ErrorCode::DiskFull => (StatusCode::INSUFFICIENT_STORAGE, "disk_full"),
         _ if error.code() == ErrorCode::Unconfirmed => (StatusCode::GATEWAY_TIMEOUT, "unconfirmed"),
+        _ if error.code() == ErrorCode::ReadOnly => (StatusCode::CONFLICT, "read_only"),
         _ if error.code() == ErrorCode::TimestampInFuture => (StatusCode::BAD_REQUEST, "invalid"),
         Error::InvalidInput(
             InvalidInput::KeyTooLong { .. }
@@ -188,6 +189,7 @@ mod tests {
             (undetermined, 504, true),
             (refused("blah"), 502, false),
             (refused("[disk_full] blah"), 507, false),
+            (refused("[read_only] blah"), 409, false),
             (refused("[timestamp_in_future] blah"), 400, false),
             (refused("timestamp 5 is below the safe point 70"), 410, false),
             (refused("this node has to know who asks: show a certificate"), 401, false),

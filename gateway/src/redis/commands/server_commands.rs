@@ -35,7 +35,12 @@ pub(crate) fn function_flush(_: &mut Context<'_>, args: &[Bytes]) -> Reply {
 }
 
 /// A gateway takes writes, and has no replicas that clients could read from.
-pub(crate) fn role(_: &mut Context<'_>, _: &[Bytes]) -> Reply {
+pub(crate) fn role(context: &mut Context<'_>, _: &[Bytes]) -> Reply {
+    if context.shared.gateway.client().is_standby() {
+        // Clients cannot connect to the primary through an address that the gateway would know.
+        let [host, port, offset] = [Reply::text(""), Reply::Integer(0), Reply::Integer(0)];
+        return Reply::Array(vec![Reply::text("slave"), host, port, Reply::text("connected"), offset]);
+    }
     Reply::Array(vec![Reply::text("master"), Reply::Integer(0), Reply::Array(Vec::new())])
 }
 
@@ -128,6 +133,7 @@ pub(crate) fn info(context: &mut Context<'_>, args: &[Bytes]) -> Reply {
     let clients = shared.sessions.all.lock().len();
     let waiting = shared.waiters.count();
     let port = context.session.shown.local.port();
+    let role = if shared.gateway.client().is_standby() { "slave" } else { "master" };
     let sections = [
         (
             "Server",
@@ -144,7 +150,7 @@ pub(crate) fn info(context: &mut Context<'_>, args: &[Bytes]) -> Reply {
             format!("connected_clients:{clients}\r\nmaxclients:{CONNECTIONS_MAX}\r\nblocked_clients:{waiting}\r\n"),
         ),
         ("Persistence", "loading:0\r\nasync_loading:0\r\naof_enabled:1\r\n".to_owned()),
-        ("Replication", "role:master\r\nconnected_slaves:0\r\n".to_owned()),
+        ("Replication", format!("role:{role}\r\nconnected_slaves:0\r\n")),
         ("Cluster", "cluster_enabled:0\r\n".to_owned()),
         ("Keyspace", keyspace(context)),
     ];

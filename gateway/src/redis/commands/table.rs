@@ -88,6 +88,12 @@ const COUNTED_BEHIND_ONE: Keys = (3, 0, 1);
 const TARGET_AND_COUNTED: Keys = (3, 0, 0);
 
 impl Command {
+    /// True if it reads keys and can change none.
+    pub(crate) fn only_reads(&self) -> bool {
+        matches!(self.access, Access::Reads | Access::ReadsMany)
+            || matches!(self.action, Action::Range(Range::DbSize | Range::Keys | Range::Scan | Range::RandomKey))
+    }
+
     /// The keys among a command's arguments.
     pub(crate) fn keys_of<'a>(&self, args: &'a [Bytes]) -> impl Iterator<Item = &'a Bytes> + use<'a> {
         let (first, last, step) = self.keys;
@@ -255,7 +261,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     session("command|info", -2, server::command_info, "server", "Returns arity and key positions of commands"),
     session("command|docs", -2, server::docs, "server", "Returns summaries of commands"),
     session("info", -1, server::info, "server", "Returns server information"),
-    session("role", 1, server::role, "server", "Returns the role, always master"),
+    session("role", 1, server::role, "server", "Returns the role: master, or slave on a standby"),
     session("time", 1, server::time, "server", "Returns the cluster's time"),
     session("config|get", -3, server::config_get, "server", "Returns configuration parameters"),
     session("config|set", -4, server::config_set, "server", "Accepts parameters that have no effect here"),

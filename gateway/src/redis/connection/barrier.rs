@@ -137,7 +137,10 @@ impl Connection {
             (Reply::text("proto"), Reply::Integer(self.session.protocol as i64)),
             (Reply::text("id"), Reply::Integer(id)),
             (Reply::text("mode"), Reply::text("standalone")),
-            (Reply::text("role"), Reply::text("master")),
+            (
+                Reply::text("role"),
+                Reply::text(if self.shared.gateway.client().is_standby() { "replica" } else { "master" }),
+            ),
             (Reply::text("modules"), Reply::Array(Vec::new())),
         ])
     }

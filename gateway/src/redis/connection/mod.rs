@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nokv_spaces::Database;
+use nokv_spaces::{Database, SpaceId};
 use nokv_transport::tls::Peer;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
@@ -46,6 +46,8 @@ use crate::limits::budget::{Budget, NO_INPUT_MEMORY};
 
 /// Time in which the other side has to send more of a request that it has begun, or take more of its replies.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// How long `INFO` and `ROLE` wait for the cluster to tell its role.
+const ROLE_WAIT_MAX: Duration = Duration::from_millis(200);
 /// Requests that are received while the client does not read its replies.
 const PIPELINE_BYTES_MAX: usize = 128 << 20;
 /// Size of a buffer above which it is released after use.
@@ -205,6 +207,11 @@ impl Connection {
         }
         match command.action {
             Action::Session(run) => {
+                if matches!(command.name, "info" | "role") {
+                    // The answer tells whether the cluster is a standby. Without one, the last known role is shown.
+                    let _ =
+                        Box::pin(tokio::time::timeout(ROLE_WAIT_MAX, self.shared.gateway.client().timestamp())).await;
+                }
                 let reply = run(&mut Context { session: &mut self.session, shared: &self.shared }, &request);
                 self.call_bytes += memory_of(&request) + reply.memory();
                 self.replies.push(Some(reply));
@@ -273,7 +280,13 @@ impl Connection {
 
     /// A command on the database that is selected, unless one of its keys is too long.
     pub(super) async fn call(&self, command: &'static Command, args: Request) -> Result<Call, Reply> {
-        let database = self.database().await?;
+        let database = match self.database().await {
+            // A standby cannot create a database that its primary has never used. No space has the id 0.
+            Err(refused) if refused.is_read_only() && command.only_reads() => {
+                Database::of(self.shared.databases.account(), SpaceId(0))
+            }
+            opened => opened?,
+        };
         Call::new(command, args, database, self.shared.limits.key_bytes)
     }
 }

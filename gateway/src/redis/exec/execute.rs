@@ -67,9 +67,7 @@ impl Shared {
         let attempts_max = if calls.len() > 1 { ATTEMPTS_TOGETHER } else { u32::MAX };
         match self.transact(Batch { attempts_max, ..Batch::of(calls) }).await {
             Ok(replies) => replies,
-            Err(Error::Aborted { .. } | Error::InvalidInput(InvalidInput::TransactionTooLarge { .. }))
-                if calls.len() > 1 =>
-            {
+            Err(error) if calls.len() > 1 && may_succeed_alone(&error) => {
                 in_turn(calls, |one| self.transact(Batch::of(one)), |error| self.failed(error)).await
             }
             Err(error) => self.failed_all(calls, &error),
@@ -114,6 +112,12 @@ impl Shared {
     pub(crate) fn failed_all(&self, calls: &[Call], error: &Error) -> Vec<Reply> {
         calls.iter().map(|_| self.failed(error)).collect()
     }
+}
+
+/// Whether some of the commands that failed together may be served by themselves. On a standby, those that read are.
+fn may_succeed_alone(error: &Error) -> bool {
+    matches!(error, Error::Aborted { .. } | Error::InvalidInput(InvalidInput::TransactionTooLarge { .. }))
+        || error.code() == nokv_client::ErrorCode::ReadOnly
 }
 
 /// Runs each of `calls` by itself, until the cluster does not serve one. Those behind it are not run then: libraries

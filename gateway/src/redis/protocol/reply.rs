@@ -65,6 +65,7 @@ impl Reply {
             return Self::OverBudget;
         }
         let code = match error {
+            _ if error.code() == nokv_client::ErrorCode::ReadOnly => "READONLY",
             Error::Aborted { .. } | Error::Unavailable { .. } | Error::Locked { .. } => "TRYAGAIN",
             Error::Undetermined { .. } if error.unconfirmed_commit().is_some() => "UNCONFIRMED",
             Error::Undetermined { .. } => "UNDETERMINED",
@@ -79,6 +80,11 @@ impl Reply {
             _ => "",
         };
         Self::error(format!("{code} {error}{advice}"))
+    }
+
+    /// True for the refusal of a write by a standby.
+    pub(crate) fn is_read_only(&self) -> bool {
+        matches!(self, Self::Error(text) if text.starts_with("READONLY "))
     }
 
     /// True for the errors after which the rest of a pipeline must not run, because the client may send it again.

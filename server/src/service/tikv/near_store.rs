@@ -12,7 +12,7 @@ use tonic::Status;
 
 use super::dispatch::Dispatch;
 use crate::executor::Executor;
-use crate::placement::Placement;
+use crate::placement::{Grant, Placement};
 use crate::service::calls::Calls;
 use crate::service::{GuardedExecutor, RequestScope};
 
@@ -44,7 +44,9 @@ impl<E: Engine> NearStore for ThisStore<E> {
 
     fn timestamps(&self, count: u32) -> BoxFuture<'_, Option<Timestamp>> {
         let Some(placement) = &self.placement else { return ready(None).boxed() };
-        placement.timestamps(count).map(|first| first.ok().map(Timestamp)).boxed()
+        // A standby's answer takes the way that also tells the client what the cluster is.
+        let distinct = |grant: Grant| (!grant.repeated).then_some(Timestamp(grant.first));
+        placement.grant_timestamps(count, true).map(move |grant| grant.ok().and_then(distinct)).boxed()
     }
 }
 

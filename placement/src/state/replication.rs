@@ -56,12 +56,13 @@ impl ReplicationRefusal {
     }
 }
 
-/// The age of the record's resolved timestamp at `now_ms`; 0 without a role or a resolved timestamp.
+/// The age at `now_ms` of the record's resolved timestamp, or of its initial copy; 0 without a role or either.
 pub fn replication_lag_ms(record: &ReplicationRecord, now_ms: u64) -> u64 {
-    if record.role() == Role::None || record.resolved_ts == 0 {
+    let position = if record.resolved_ts == 0 { record.copy_ts } else { record.resolved_ts };
+    if record.role() == Role::None || position == 0 {
         return 0;
     }
-    now_ms.saturating_sub(record.resolved_ts >> LOGICAL_BITS)
+    now_ms.saturating_sub(position >> LOGICAL_BITS)
 }
 
 impl State {
@@ -73,7 +74,8 @@ impl State {
     /// The timestamp at which a primary holds its safe point at `now_ms`.
     pub fn replication_hold(&self, now_ms: u64) -> Option<u64> {
         let record = &self.replication;
-        let held = if record.resolved_ts == 0 { record.copy_ts } else { record.resolved_ts };
+        // A standby that has fallen too far behind is copied again at a later timestamp.
+        let held = record.resolved_ts.max(record.copy_ts);
         let hold_ms = if record.hold_max_ms == 0 { HOLD_MS_DEFAULT } else { record.hold_max_ms };
         let is_recent = now_ms < (held >> LOGICAL_BITS).saturating_add(hold_ms);
         (record.role() == Role::Primary && held != 0 && is_recent).then_some(held)
@@ -111,6 +113,8 @@ impl State {
         }
         let seen = [old.highest_ts, old.resolved_ts, record.resolved_ts, record.allocated_ts];
         record.highest_ts = seen.into_iter().fold(record.highest_ts, u64::max);
+        let is_promoted = old.role() == Role::Standby && !is_standby;
+        record.promoted_ts = if is_promoted { record.highest_ts } else { old.promoted_ts };
         let is_behind = !is_standby && record.highest_ts > newest_ts && !failpoint::is_on(STANDBY_FORGETS_HIGHEST_TS);
         let clock_ms = is_behind.then_some((record.highest_ts >> LOGICAL_BITS) + 1);
         if let Some(bound_ms) = clock_ms {
@@ -272,6 +276,7 @@ mod tests {
         assert_eq!([1, 2].map(|epoch| cluster.advance(epoch, at(6_000)).is_err()), [true; 2]);
         assert_eq!(cluster.0.replication().resolved_ts, at(5_000));
         assert_eq!((cluster.take(Role::None), cluster.0.timestamp_bound_ms()), (Ok(Some(5_001)), 5_001));
+        assert_eq!(cluster.0.replication().promoted_ts, at(5_000));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 use nokv_placement::clock::AllocateError;
 use nokv_placement::state::Refusal;
+use nokv_proto::errors::{ErrorCode, Tagged, tag};
 use nokv_raftstore::RegionError;
 use tonic::Status;
 
@@ -26,9 +27,22 @@ pub enum PlacementError {
     Stopping,
 }
 
+impl PlacementError {
+    /// A standby has no timestamp to give, for this reason. Ask the same leader again later.
+    pub(super) fn of_standby(why: &str) -> Self {
+        RegionError::ServerIsBusy { reason: tag(ErrorCode::Unavailable, why), backoff_ms: 1_000 }.into()
+    }
+
+    /// The reason, if it is [`PlacementError::of_standby`].
+    pub(super) fn standby_reason(&self) -> Option<&str> {
+        let Self::Region(RegionError::ServerIsBusy { reason, .. }) = self else { return None };
+        Tagged::parse(reason).filter(|tagged| tagged.code == ErrorCode::Unavailable).map(|tagged| tagged.message)
+    }
+}
+
 impl From<PlacementError> for Status {
     fn from(error: PlacementError) -> Status {
-        let text = error.to_string();
+        let text = error.standby_reason().map_or_else(|| error.to_string(), str::to_owned);
         match error {
             PlacementError::NotLeader | PlacementError::Region(RegionError::NotLeader { .. }) => {
                 Status::unavailable("not leader of placement")

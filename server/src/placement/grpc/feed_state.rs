@@ -4,6 +4,7 @@
 use nokv_engine::Engine;
 use nokv_proto::errors::{self, ErrorCode};
 use nokv_proto::nokvpb::feed_state_server::FeedState;
+use nokv_proto::nokvpb::replication_record::Role;
 use nokv_proto::nokvpb::{
     GetFeedRequest, GetFeedResponse, LogBackupRequest, LogBackupResponse, LogBackupTask, StartLogBackupRequest,
 };
@@ -37,6 +38,9 @@ impl<E: Engine> FeedStateService<E> {
         let (placement, host) = (&self.0, &self.0.inner.log_backup);
         let _changing = host.changing.lock().await;
         let (version, safe_point) = placement.look(|it| (it.state.cluster_version(), it.state.safe_point()))?;
+        if placement.look(|it| it.state.replication().role() == Role::Standby)? {
+            return Ok(Err((ErrorCode::ReadOnly, "a standby has no log backup; start it on the primary".to_owned())));
+        }
         let resolved = host.locations.lock().resolve(&asked.target).map(|location| location.to_string());
         let target = resolved.and_then(|target| host.locations.lock().open(&target).map(|storage| (target, storage)));
         let (target, storage) = match (version.require(Feature::LogBackup), target) {

@@ -124,7 +124,14 @@ impl<E: Engine> Placement<E> {
                 "local timestamp allocators are not supported; leave dc_location empty or set it to global",
             ));
         }
-        let Grant { first, repeated } = self.grant_timestamps(request.count, request.accepts_repeat).await?;
+        let granted = self.grant_timestamps(request.count, request.accepts_repeat).await;
+        // In the header, so that NoKV's client keeps its stream and does not look for another leader.
+        if let Some(why) = granted.as_ref().err().and_then(|it| it.standby_reason()).filter(|_| request.accepts_repeat)
+        {
+            let header = Some(super::wire::refused(cluster_id, nokv_proto::pdpb::ErrorType::Unknown, why));
+            return Ok(TsoResponse { header, ..TsoResponse::default() });
+        }
+        let Grant { first, repeated } = granted?;
         let timestamp = Some(last_of(first, if repeated { 1 } else { request.count }));
         Ok(TsoResponse { header: Some(header(cluster_id)), count: request.count, timestamp, repeated })
     }

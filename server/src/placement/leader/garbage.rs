@@ -86,7 +86,11 @@ async fn turn<E: Engine>(
     sent: Timestamp,
     log: &Logger,
 ) -> Result<Timestamp, String> {
-    let now = Timestamp(placement.timestamps(1).await.map_err(|error| error.to_string())?);
+    let now = match placement.timestamps(1).await {
+        // A standby collects nothing until its copy is complete.
+        Err(error) if error.standby_reason().is_some() => return Ok(sent),
+        now => Timestamp(now.map_err(|error| error.to_string())?),
+    };
     // After the timestamp: once a longer retention is acknowledged, no turn applies the shorter one to a later time.
     let life_ms = placement.look(|leader| leader.state.settings().gc_life_ms).map_err(|error| error.to_string())?;
     if life_ms == 0 {

@@ -7,7 +7,6 @@ use nokv_engine::Engine;
 use nokv_engine::failpoint::{self, GRANT_TIMESTAMPS_UNASKED, RAISE_BOUND_BEFORE_DURABLE};
 use nokv_placement::clock::{AllocateError, BATCH_MAX, Decision};
 use nokv_placement::state::Command;
-use nokv_raftstore::RegionError;
 
 use super::standby_clock::StandbyGrant;
 use crate::placement::host::context;
@@ -86,7 +85,7 @@ impl<E: Engine> Placement<E> {
                 }
                 Allocation::Own(Err(error)) => return Err(error.into()),
                 Allocation::Standby(StandbyGrant::Unavailable(reason)) => {
-                    return Err(RegionError::ServerIsBusy { reason: reason.to_owned(), backoff_ms: 1_000 }.into());
+                    return Err(PlacementError::of_standby(reason));
                 }
             };
             if !failpoint::is_on(GRANT_TIMESTAMPS_UNASKED) && self.inner.raftstore.view(&context()).await?.term != term

@@ -11,6 +11,7 @@
 //! * `node/`: one store as a process: its directory, its ports, its start and its end.
 //! * `stopped_node/`: the directory of one that does not run, read without changing it.
 //! * `certs/`: the directory with a cluster's certificates.
+//! * `replication_view.rs`: a cluster's part in replication, as its status and the dashboard show it.
 //! * `auth_text.rs`: roles, users and tokens as JSON, in files and in what commands print.
 //! * `log_level.rs`: the minimum severity of the log, which can be changed.
 //! * `log_file.rs`: the log in a file, with rotation.
@@ -32,6 +33,7 @@ mod log_level;
 pub mod logging;
 pub mod node;
 mod protocols;
+mod replication_view;
 mod scope_arg;
 mod stopped_node;
 mod tls_args;

@@ -13,6 +13,7 @@ interface View {
   cluster_id: string; cluster_version: string; leader_store_id: number; member_store_ids: number[]; stores: Store[];
   regions: number; regions_without_leader: number; regions_lacking_replicas: number; operators: Operator[];
   safe_point_ms: number; holds: { name: string; time_ms: number }[]; problems: string[];
+  replication: { role: string; peer_cluster_id: string; phase: string; mode: string; lag_ms: number } | null;
 }
 interface Cluster {
   store_id: number; version: string; now_ms: number; is_static: boolean; view: View | null; error: string | null;

@@ -357,3 +357,17 @@ tests:
         eval_time: 13m
         exp_samples:
           - { labels: '{alertname="NokvLogBackupLagging"}', value: 1 }
+
+  - name: the replicator stops
+    interval: 1m
+    input_series:
+      - series: nokv_placement_replication_lag_seconds{job="nokv", instance="a", role="standby"}
+        values: 1x10 61+60x10
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 12m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="NokvStandbyLagging"}', value: 1 }

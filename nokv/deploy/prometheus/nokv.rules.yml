@@ -203,3 +203,10 @@ groups:
         annotations:
           summary: The log backup of {{ $labels.job }} is more than ten minutes behind
           runbook: docs/monitoring.md#nokvlogbackuplagging
+      - alert: NokvStandbyLagging
+        expr: max by (job) (nokv_placement_replication_lag_seconds) > 60
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: Replication of {{ $labels.job }} is more than a minute behind
+          runbook: docs/monitoring.md#nokvstandbylagging

@@ -71,6 +71,7 @@ fn specific_advice(error: &Error) -> Option<&'static str> {
     }
     match error.code() {
         ErrorCode::DiskFull => Some("delete data or add disk space; `nokv cluster status` lists the full stores"),
+        ErrorCode::ReadOnly => Some("`nokv cluster status` shows the role of a cluster"),
         ErrorCode::TimestampInFuture => Some("specify a time in the past"),
         ErrorCode::Unauthenticated | ErrorCode::CertificateRejected => {
             Some("check your identity (--certs-dir, --user, --token-file); it may have expired or been revoked")

@@ -35,6 +35,7 @@ mod restart;
 mod safe_point;
 mod sharding;
 mod spaces;
+mod standby_node;
 mod statistics;
 mod timestamps;
 mod typed_by_people;

@@ -50,7 +50,15 @@ function clusterTiles(view) {
       `${count(view.regions_lacking_replicas)} under-replicated, `,
       `${count(view.regions_without_leader)}\u00a0leaderless`),
     tile("Disk space used", `${Math.round(100 * used)}%`, bar([[used, "series-0"]]), `${bytes(free)} free`),
+    ...replicationTiles(view),
   ];
+}
+
+/** @param {View} view */
+function replicationTiles({ replication }) {
+  if (!replication) return [];
+  const { role, phase, lag_ms } = replication;
+  return [tile("Replication lag", duration(lag_ms), `${sentence(role)} cluster, ${phase}`)];
 }
 
 function activityTiles() {

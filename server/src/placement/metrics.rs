@@ -8,7 +8,8 @@ use nokv_engine::Engine;
 use nokv_percolator::Timestamp;
 use nokv_placement::regions::RegionInfo;
 use nokv_placement::schedule::{Condition, Outcome};
-use nokv_placement::state::StoreRecord;
+use nokv_placement::state::{StoreRecord, replication_lag_ms};
+use nokv_proto::nokvpb::replication_record::Role;
 use nokv_raftstore::StoreId;
 use prometheus::core::Collector;
 use prometheus::{Histogram, HistogramOpts, IntCounter, exponential_buckets};
@@ -65,6 +66,8 @@ pub struct ClusterFigures {
     pub safe_point_age: Option<Duration>,
     /// The oldest holds of the safe point: `service` or `snapshot`, the name, and the age of the timestamp held.
     pub holds: Vec<(&'static str, String, Duration)>,
+    /// The role in replication, `primary` or `standby`, and the standby's lag.
+    pub replication: Option<(&'static str, Duration)>,
 }
 
 impl<E: Engine> Placement<E> {
@@ -117,8 +120,15 @@ impl ClusterFigures {
         let snapshots = state.snapshots().iter().map(|(name, snapshot)| (snapshot.timestamp, "snapshot", name));
         let mut holds: Vec<_> = services.chain(snapshots).collect();
         holds.sort_unstable();
+        let role = match state.replication().role() {
+            Role::None => None,
+            Role::Primary => Some("primary"),
+            Role::Standby => Some("standby"),
+        };
+        let lag = Duration::from_millis(replication_lag_ms(state.replication(), present_ms));
         Self {
             stores,
+            replication: role.map(|role| (role, lag)),
             regions: state.regions().len() as u64,
             regions_under_replicated: state.regions().iter().filter(is_lacking).count() as u64,
             operators: scheduler.operators().count() as u64,

@@ -16,6 +16,7 @@ use crate::cli::exit::{Answer, Exit, Failure};
 use crate::cli::moment::date_of;
 use crate::cli::region::args::ClusterArgs;
 use crate::cli::table::Table;
+use crate::replication_view::{replication_json, replication_line};
 
 /// Shows the state of the cluster as placement reports it.
 #[derive(Clone, Debug, Args)]
@@ -84,6 +85,7 @@ fn text(view: &ViewResponse) -> String {
     if let Some((timestamp, name)) = snapshots.chain(holders).min() {
         text.push_str(&format!("held back at {timestamp} ({}) by {name}\n", date_of(timestamp)));
     }
+    text.push_str(&replication_line(view));
     text.push_str(&version_line(view));
     text.push('\n');
     text.push_str(&store_table(&view.stores));
@@ -128,6 +130,7 @@ pub(crate) fn status_json(view: &ViewResponse) -> Value {
             "name": it.name, "safe_point": it.safe_point, "ttl_s": it.ttl_s })).collect::<Vec<_>>(),
         "snapshots": view.snapshots.iter().map(|it| json!({ "name": it.name, "timestamp": it.timestamp }))
             .collect::<Vec<_>>(),
+        "replication": replication_json(view),
         "problems": view.problems,
     })
 }

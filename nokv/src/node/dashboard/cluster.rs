@@ -63,6 +63,7 @@ fn view_json(view: &ViewResponse) -> Value {
         "regions": view.regions, "regions_without_leader": view.regions_without_leader,
         "regions_lacking_replicas": view.regions_lacking_replicas,
         "operators": operators.collect::<Value>(),
+        "replication": crate::replication_view::replication_json(view),
         "safe_point_ms": time_ms(view.safe_point),
         "holds": holds.map(|(at, name)| json!({ "name": name, "time_ms": time_ms(at) })).collect::<Value>(),
         "problems": view.problems.iter().map(|problem| for_log(problem)).collect::<Value>(),

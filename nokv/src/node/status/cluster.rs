@@ -26,6 +26,9 @@ impl Figures {
         if let Some(age) = figures.safe_point_age {
             self.add("placement_safe_point_age_seconds", &[], age.as_secs_f64());
         }
+        if let Some((role, lag)) = figures.replication {
+            self.add("placement_replication_lag_seconds", &[("role", role.to_owned())], lag.as_secs_f64());
+        }
         for (kind, holder, age) in figures.holds {
             let labels = [("holder", holder), ("kind", kind.to_owned())];
             self.add("placement_safe_point_hold_age_seconds", &labels, age.as_secs_f64());

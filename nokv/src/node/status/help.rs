@@ -36,6 +36,7 @@ const HELP: &[(&str, &str)] = &[
     ("nokv_placement_operators_ended_total", "Operators that have ended under this leader, by outcome."),
     ("nokv_placement_regions", "Regions of the cluster."),
     ("nokv_placement_regions_under_replicated", "Regions with too few voters on connected stores."),
+    ("nokv_placement_replication_lag_seconds", "Age of the standby's resolved timestamp, by this cluster's role."),
     ("nokv_placement_safe_point_age_seconds", "Age of the cluster's safe point."),
     ("nokv_placement_safe_point_hold_age_seconds", "Age of the timestamp that a service or a snapshot holds."),
     ("nokv_placement_stores", "Stores of the cluster, by state."),

@@ -11,6 +11,7 @@
 //! | `confirmation.rs` | `nokvpb.Confirmation`: commits that wait for a standby |
 //! | `feed_state.rs` | `nokvpb.FeedState`: named feeds and the log backup task |
 //! | `settings.rs` | `nokvpb.ClusterSettings` and `nokvpb.EventLog` |
+//! | `replication_view.rs` | replication in the view of the cluster |
 //! | `view.rs`, `access.rs` | `nokvpb.Placement`; users, roles and tokens |
 
 pub(super) mod access;
@@ -26,6 +27,7 @@ pub(super) mod holds;
 pub(super) mod keyspace_safe_points;
 pub(super) mod keyspaces;
 pub(super) mod lookups;
+mod replication_view;
 pub(super) mod services;
 pub(super) mod settings;
 pub(super) mod view;

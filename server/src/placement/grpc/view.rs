@@ -23,6 +23,7 @@ use nokv_transport::tls::Peer;
 use tonic::{Request, Response, Status};
 
 use super::access::Followers;
+use super::replication_view;
 use super::wire::change_refused;
 use crate::audit::AuditedChange;
 use crate::disk_space::default_reserve;
@@ -57,7 +58,9 @@ impl<E: Engine> PlacementCalls for ViewService<E> {
         let (now_ms, reading) = (self.0.now_ms(), self.0.reading());
         let mut view = self.0.look(|leader| {
             let holders = holders(leader, reading);
-            ViewResponse { holders, ..view(leader, &self.0.inner.health.lock(), now_ms, ended_max) }
+            let mut view = ViewResponse { holders, ..view(leader, &self.0.inner.health.lock(), now_ms, ended_max) };
+            replication_view::add(&leader.state, leader.allocator.present_ms(reading), &mut view);
+            view
         })?;
         view.problems.extend(self.0.recovery_problem());
         view.problems.extend(self.0.members_problem().await);

@@ -1,0 +1,110 @@
+//! One node as a standby, with the test as its replicator: what commands, gateways, TiKV's clients and monitoring see
+//! of it, also after a kill, and after its promotion.
+
+use nokv_client::Timestamp;
+use nokv_proto::nokvpb::replication_client::ReplicationClient;
+use nokv_proto::nokvpb::replication_record::Role;
+use nokv_proto::nokvpb::standby_client::StandbyClient;
+use nokv_proto::nokvpb::standby_step_request::{State, Step};
+use nokv_proto::nokvpb::{
+    ChangeReplicationRequest, GetReplicationRequest, ReplicationRecord, StandbyChange, StandbyStepRequest,
+};
+use nokv_proto::{kvrpcpb, pdpb};
+use tempfile::TempDir;
+
+use crate::gateway::Gateway;
+use crate::node::{Node, get};
+
+/// Changes the record, and returns the cluster's id and the result.
+async fn change(node: &Node, edit: impl FnOnce(&mut ReplicationRecord)) -> (u64, ReplicationRecord) {
+    let mut placement = ReplicationClient::connect(format!("http://{}", node.address)).await.unwrap();
+    let mut found = placement.get_replication(GetReplicationRequest {}).await.unwrap().into_inner();
+    edit(found.record.as_mut().unwrap());
+    let request = ChangeReplicationRequest { cluster_id: found.cluster_id, record: found.record };
+    let changed = placement.change_replication(request).await.unwrap().into_inner();
+    assert!(!changed.stale && changed.code.is_empty(), "{changed:?}");
+    (changed.cluster_id, changed.record.unwrap())
+}
+
+/// Runs a step in the only region.
+async fn step(node: &Node, request: StandbyStepRequest) {
+    let lookup = pdpb::GetRegionRequest::default();
+    let region_id = node.pd().await.get_region(lookup).await.unwrap().into_inner().region.unwrap().id;
+    let request = StandbyStepRequest { context: Some(kvrpcpb::Context { region_id, ..Default::default() }), ..request };
+    let mut store = StandbyClient::connect(format!("http://{}", node.address)).await.unwrap();
+    let response = store.step(request).await.unwrap().into_inner();
+    assert!(!response.fenced && response.code.is_empty() && response.region_error.is_none(), "{response:?}");
+}
+
+/// A timestamp as TiKV's clients ask for it.
+async fn distinct_timestamp(node: &Node) -> u64 {
+    let request = tokio_stream::once(pdpb::TsoRequest { count: 1, ..Default::default() });
+    let response = node.pd().await.tso(request).await.unwrap().into_inner().message().await.unwrap().unwrap();
+    let pdpb::Timestamp { physical, logical, .. } = response.timestamp.unwrap();
+    Timestamp::compose(physical.unsigned_abs(), logical.unsigned_abs()).0
+}
+
+fn value(node: &Node, key: &str) -> String {
+    let (code, out, error) = node.run(&["get", key]);
+    assert_eq!(code, 0, "{error}");
+    out.trim_end().to_owned()
+}
+
+fn check_read_only(node: &Node) {
+    assert_eq!(value(node, "key"), "resolved");
+    for refused in [&["put", "key", "mine"][..], &["put", "--raw", "key", "mine"], &["get", "--raw", "key"]] {
+        let (code, out, error) = node.run(&[refused, &["--json"]].concat());
+        assert!(code != 0 && format!("{out}{error}").contains("read_only"), "{refused:?}: {out}{error}");
+    }
+    let status = node.json(&["cluster", "status"]);
+    assert_eq!(status["replication"]["role"], "standby", "{status}");
+    assert!(get(&node.status, "/metrics").1.contains("nokv_placement_replication_lag_seconds{role=\"standby\"}"));
+
+    let gateway = Gateway::start(node);
+    let mut redis = gateway.connect();
+    assert!(redis.ask("INFO replication").contains("role:slave"));
+    redis.send("SET a new\r\nGET a");
+    assert!(redis.reply().starts_with("-READONLY "));
+    assert_eq!(redis.reply(), "old");
+    redis.expect(&[("SELECT 5", "+OK"), ("GET a", "$-1"), ("DBSIZE", ":0")]);
+    assert!(redis.ask("SET a new").starts_with("-READONLY "));
+}
+
+#[tokio::test]
+async fn a_standby_serves_reads_at_its_resolved_timestamp_until_it_is_promoted() {
+    let (dir, flags) = (TempDir::new().unwrap(), ["--status-addr", "127.0.0.1:0"]);
+    let node = Node::start(dir.path(), &flags);
+    assert_eq!(Gateway::start(&node).connect().ask("SET a old"), "+OK");
+    let (cluster_id, record) = change(&node, |it| (it.role, it.epoch) = (Role::Standby.into(), 1)).await;
+    let request = |step: Step, epoch| StandbyStepRequest { cluster_id, step: step.into(), epoch, ..Default::default() };
+    step(&node, StandbyStepRequest { state: State::Standby.into(), ..request(Step::Mark, 1) }).await;
+
+    // The primary's clock is an hour ahead.
+    let resolved_ts = Timestamp(record.allocated_ts).later(3_600_000).0;
+    let put = |value: &'static str, commit_ts| StandbyChange {
+        key: "key".into(),
+        value: value.into(),
+        delete: false,
+        start_ts: commit_ts - 1,
+        commit_ts,
+    };
+    let changes = vec![put("unresolved", resolved_ts + 2), put("resolved", resolved_ts)];
+    step(&node, StandbyStepRequest { changes, ..request(Step::Apply, 1) }).await;
+    change(&node, |it| (it.resolved_ts, it.readable_from_ts) = (resolved_ts, record.allocated_ts)).await;
+    let before = [distinct_timestamp(&node).await, distinct_timestamp(&node).await];
+
+    drop(node);
+    let node = Node::start(dir.path(), &flags);
+    check_read_only(&node);
+    let after = distinct_timestamp(&node).await;
+    assert!(before[0] < before[1] && before[1] < after && after <= resolved_ts, "{before:?}, {after}");
+
+    step(&node, StandbyStepRequest { timestamp: resolved_ts, ..request(Step::Trim, 2) }).await;
+    change(&node, |it| (it.role, it.epoch, it.highest_ts) = (Role::None.into(), 3, resolved_ts + 2)).await;
+    step(&node, StandbyStepRequest { timestamp: resolved_ts + 2, ..request(Step::Mark, 3) }).await;
+    assert!(distinct_timestamp(&node).await > resolved_ts + 2);
+    assert_eq!(value(&node, "key"), "resolved");
+    assert_eq!((node.run(&["put", "key", "mine"]).0, value(&node, "key").as_str()), (0, "mine"));
+    assert!(Gateway::start(&node).connect().ask("INFO replication").contains("role:master"));
+    assert!(node.run(&["cluster", "events", "--kind", "replication"]).1.contains("standby of cluster"));
+}

@@ -47,6 +47,8 @@ pub struct Client {
     /// Set if the program chose a deadline. The default one grows with the size of a commit.
     deadline: Option<Duration>,
     isolation: Isolation,
+    /// False if its commits are acknowledged without the standby's confirmation.
+    pub(crate) awaits_standby: bool,
     pub(crate) read_limit: Option<&'static dyn ReadLimit>,
 }
 
@@ -103,7 +105,13 @@ impl Client {
             options,
         };
         let deadline = Some(inner.options.deadline).filter(|deadline| *deadline != DEFAULT_DEADLINE);
-        Client { deadline, isolation: Isolation::default(), read_limit: None, inner: Arc::new(inner) }
+        Client {
+            deadline,
+            isolation: Isolation::default(),
+            awaits_standby: true,
+            read_limit: None,
+            inner: Arc::new(inner),
+        }
     }
 
     /// The deadline of its operations.

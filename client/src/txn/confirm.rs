@@ -31,6 +31,16 @@ impl Error {
 }
 
 impl Client {
+    /// Returns a clone whose commits do not wait for the standby. For the preparatory steps of NoKV's own operations,
+    /// whose `unconfirmed` would be taken for that of the whole. A later confirmation includes them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_standby_wait(&self) -> Self {
+        let mut client = self.clone();
+        client.awaits_standby = false;
+        client
+    }
+
     /// Waits until the semi-synchronous standby has everything that is committed at or below `timestamp`. In the other
     /// modes it returns at once. Commits do this by themselves; call it to keep waiting after
     /// [`Error::unconfirmed_commit`], or with the timestamp of a read before you act on what you have read.
@@ -60,7 +70,9 @@ impl Client {
         commit_ts: Timestamp,
         budget: &Budget,
     ) -> Result<()> {
-        let Some(confirmations) = &self.inner.confirmations else { return Ok(()) };
+        let Some(confirmations) = self.inner.confirmations.as_ref().filter(|_| self.awaits_standby) else {
+            return Ok(());
+        };
         if commit_ts.is_zero() || confirmations.covers(commit_ts) || failpoint::is_on(ACKNOWLEDGE_UNCONFIRMED) {
             return Ok(());
         }

@@ -2,6 +2,7 @@
 //! The deletions are ordinary ones, so snapshots from before still show what was there.
 
 use bytes::Bytes;
+use nokv_percolator::Timestamp;
 
 use crate::client::Client;
 use crate::error::{Error, Result};
@@ -21,17 +22,22 @@ impl Client {
     pub async fn delete_range(&self, range: impl Into<ScanRange>) -> Result<u64> {
         let range = range.into();
         range.check()?;
-        let mut removed = 0;
+        let (client, mut removed, mut last) = (self.without_standby_wait(), 0, Timestamp::ZERO);
         for part in range.without_reserved() {
-            removed += self.delete_pages(part).await?;
+            removed += client.delete_pages(part, &mut last).await?;
         }
+        self.confirm(last).await?;
         Ok(removed)
     }
 
-    async fn delete_pages(&self, mut range: ScanRange) -> Result<u64> {
+    /// Raises `last` to the commit timestamp of each page.
+    async fn delete_pages(&self, mut range: ScanRange, last: &mut Timestamp) -> Result<u64> {
         let mut removed = 0;
         loop {
-            let keys = self.delete_page(&range).await?;
+            let (keys, commit_ts) = self.delete_page(&range).await?;
+            if !keys.is_empty() {
+                *last = commit_ts.max(*last);
+            }
             removed += keys.len() as u64;
             match keys.last() {
                 Some(last) if keys.len() == PAGE_KEYS => range.start = successor(last),
@@ -43,8 +49,8 @@ impl Client {
         }
     }
 
-    async fn delete_page(&self, range: &ScanRange) -> Result<Vec<Bytes>> {
-        let page = self.run(|transaction, _attempt| {
+    async fn delete_page(&self, range: &ScanRange) -> Result<(Vec<Bytes>, Timestamp)> {
+        let page = self.run_with_version(|transaction, _attempt| {
             let range = range.clone();
             Box::pin(async move {
                 let start_ts = transaction.start_ts();

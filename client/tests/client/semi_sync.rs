@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use nokv_client::{
-    Client, ConfirmationSource, Error, ErrorCode, MODE_LEASE_MS, Mutation, Options, OracleError, StaticDirectory,
-    Timestamp, TimestampOracle,
+    Client, ConfirmationSource, Error, ErrorCode, MODE_LEASE_MS, Mutation, Options, OracleError, ScanRange,
+    StaticDirectory, Timestamp, TimestampOracle,
 };
 use nokv_proto::kvrpcpb::LockInfo;
 use nokv_proto::nokvpb::confirmation_request::Wait;
@@ -130,6 +130,16 @@ async fn an_unconfirmed_transaction_is_not_run_again() {
     placement.cluster.take_trace();
     assert_eq!(client.put("apple", "2").await.unwrap_err().code(), ErrorCode::Unconfirmed);
     assert_eq!(placement.cluster.take_trace().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_range_is_deleted_completely_before_it_is_reported_as_unconfirmed() {
+    let placement = Placement::semi_synchronous();
+    let puts = (0..1_500).map(|number| Mutation::put(format!("key{number}"), "1")).collect();
+    let client = placement.client(Options::default());
+    client.without_standby_wait().write_together(puts).await.unwrap();
+    assert_eq!(client.delete_range(ScanRange::prefix("key")).await.unwrap_err().code(), ErrorCode::Unconfirmed);
+    assert_eq!(client.scan(ScanRange::prefix("key"), 1).await.unwrap(), []);
 }
 
 #[tokio::test(start_paused = true)]

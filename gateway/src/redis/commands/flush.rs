@@ -80,7 +80,11 @@ impl Shared {
             return Err(conflict);
         }
         let mut deleted = 0;
-        match flush_in_steps(client, &databases, &mut deleted).await {
+        let flushed = async {
+            flush_in_steps(&client.without_standby_wait(), &databases, &mut deleted).await?;
+            client.confirm(client.timestamp().await?).await
+        };
+        match flushed.await {
             // These would be `TRYAGAIN`, which means that nothing was written.
             Err(error @ (Error::Aborted { .. } | Error::Locked { .. } | Error::Unavailable { .. })) if deleted > 0 => {
                 let cause = error.code();

@@ -103,6 +103,8 @@ impl Databases {
 
 async fn find_or_make(client: &Client, directory: Directory<'static>, number: usize) -> Result<Database> {
     let key = directory.key(&number.to_string());
+    // The command that needs the database has not run yet.
+    let client = client.without_standby_wait();
     let made = client.run(move |transaction, _attempt| {
         let key = key.clone();
         Box::pin(async move {

@@ -107,7 +107,7 @@ impl Shared {
 
     /// Pauses other writers. `None` if another transaction has done so, or the lease cannot be written.
     pub(crate) async fn pause_writers(&self) -> Option<Pause> {
-        let client = self.gateway.client().with_deadline(Duration::from_millis(LEASE_MS));
+        let client = self.gateway.client().with_deadline(Duration::from_millis(LEASE_MS)).without_standby_wait();
         let (key, holder) = (self.pause_key(), fastrand::u64(..));
         if !set_lease(&client, &key, holder, true).await.unwrap_or(false) {
             return None;

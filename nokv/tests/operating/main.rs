@@ -33,6 +33,7 @@ mod process;
 mod reclaim;
 mod restart;
 mod safe_point;
+mod semi_sync;
 mod sharding;
 mod spaces;
 mod standby_node;

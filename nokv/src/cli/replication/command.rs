@@ -6,6 +6,7 @@ use nokv_client::ErrorCode;
 use nokv_proto::errors::{self, released};
 use nokv_replication::Error;
 
+use super::mode::{self, ModeArgs};
 use super::peer::LinkArgs;
 use super::roles::{self, PromoteArgs, RejoinArgs, SwitchoverArgs};
 use super::run::{self, StartArgs};
@@ -32,6 +33,10 @@ enum ReplicationCommand {
     Run(LinkArgs),
     /// Show a cluster's role, state and lag
     Status(ClusterArgs),
+    /// Set whether commits on the primary wait for the standby
+    ///
+    /// With semi-sync, no acknowledged commit is lost in a failover, and commits fail while the standby is unreachable.
+    Mode(ModeArgs),
     /// Make the standby at --peer-addr the primary, and the primary at --addr its standby, without data loss
     ///
     /// Writes are refused for a few seconds. A replicator must be running.
@@ -57,6 +62,7 @@ impl ReplicationArgs {
             | Command::Switchover(SwitchoverArgs { link, .. })
             | Command::Rejoin(RejoinArgs { link, .. }) => &link.cluster,
             Command::Status(cluster)
+            | Command::Mode(ModeArgs { cluster, .. })
             | Command::AbortSwitchover(cluster)
             | Command::Promote(PromoteArgs { cluster, .. })
             | Command::Stop(cluster) => cluster,
@@ -71,6 +77,7 @@ pub(crate) fn run(args: &ReplicationArgs) -> Result<Answer, Failure> {
             ReplicationCommand::Start(args) => run::start(args).await,
             ReplicationCommand::Run(args) => run::run(args).await,
             ReplicationCommand::Status(cluster) => status::status(cluster).await,
+            ReplicationCommand::Mode(args) => mode::mode(args).await,
             ReplicationCommand::Switchover(args) => roles::switchover(args).await,
             ReplicationCommand::AbortSwitchover(cluster) => roles::abort_switchover(cluster).await,
             ReplicationCommand::Promote(args) => roles::promote(args).await,

@@ -6,9 +6,11 @@
 //! | `peer.rs` | the flags that locate two clusters |
 //! | `run.rs` | `start` and `run` |
 //! | `roles.rs` | `switchover`, `abort-switchover`, `promote`, `rejoin` and `stop` |
+//! | `mode.rs` | `mode` |
 //! | `status.rs` | `status` |
 
 pub(super) mod command;
+mod mode;
 pub(super) mod peer;
 mod roles;
 mod run;

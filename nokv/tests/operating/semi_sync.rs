@@ -1,0 +1,303 @@
+//! Semi-synchronous commits on a real node, for every kind of client. Except in the last test, the test plays the
+//! replicator: it follows the change feed, and confirms its resolved timestamps to the primary.
+
+use std::collections::BTreeSet;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpStream;
+use std::process::{Child, Stdio};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use nokv_client::{ChangeEvent, Client, ErrorCode, MODE_LEASE_MS, Options, ScanRange};
+use nokv_proto::kvrpcpb::{CheckTxnStatusRequest, CommitRequest, Context, Mutation, PrewriteRequest};
+use nokv_proto::nokvpb::replication_client::ReplicationClient;
+use nokv_proto::nokvpb::replication_record::{Mode, Role};
+use nokv_proto::nokvpb::{AdvanceReplicationRequest, ChangeReplicationRequest, GetReplicationRequest};
+use nokv_proto::tikvpb::BatchCommandsRequest;
+use nokv_proto::tikvpb::batch_commands_request::{Request, request};
+use nokv_proto::tikvpb::batch_commands_response::response;
+use nokv_proto::tikvpb::tikv_client::TikvClient;
+use nokv_proto::{errors, pb};
+use tempfile::TempDir;
+use tokio::task::JoinSet;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use crate::gateway::Gateway;
+use crate::node::{Node, get, until};
+use crate::process;
+
+const FLAGS: [&str; 2] = ["--status-addr", "127.0.0.1:0"];
+
+/// The keys that the replicator has received, with their commit timestamps.
+type Received = Arc<Mutex<BTreeSet<(String, u64)>>>;
+
+struct Primary {
+    node: Node,
+    client: Client,
+    channel: Channel,
+}
+
+impl Primary {
+    async fn over(node: Node) -> Self {
+        let options = Options { deadline: Duration::from_secs(120), ..Options::default() };
+        let client = Client::connect_to_cluster([node.address.clone()], options);
+        client.get("a").await.unwrap();
+        let channel = Channel::from_shared(format!("http://{}", node.address)).unwrap().connect().await.unwrap();
+        Self { node, client, channel }
+    }
+
+    /// Sets the mode, and waits until no lease of the asynchronous mode is left.
+    async fn semi_synchronous(dir: &TempDir, timeout_ms: u64) -> Self {
+        let primary = Self::over(Node::start(dir.path(), &FLAGS)).await;
+        assert_eq!(primary.node.run(&["region", "split", "1", "m"]).0, 0);
+        primary.set(Mode::SemiSynchronous, timeout_ms).await;
+        let in_force = primary.client.timestamp().await.unwrap().later(MODE_LEASE_MS);
+        while primary.client.timestamp().await.unwrap() <= in_force {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        primary
+    }
+
+    async fn set(&self, mode: Mode, timeout_ms: u64) {
+        let mut placement = ReplicationClient::new(self.channel.clone());
+        let found = placement.get_replication(GetReplicationRequest {}).await.unwrap().into_inner();
+        let mut record = found.record.unwrap_or_default();
+        (record.role, record.epoch, record.mode, record.timeout_ms) =
+            (Role::Primary.into(), 1, mode.into(), timeout_ms);
+        let request = ChangeReplicationRequest { cluster_id: found.cluster_id, record: Some(record) };
+        let changed = placement.change_replication(request).await.unwrap().into_inner();
+        assert!(!changed.stale && changed.refused.is_empty(), "{changed:?}");
+    }
+
+    /// Replicates until the task is dropped.
+    async fn replicate(&self) -> (JoinSet<()>, Received) {
+        let mut placement = ReplicationClient::new(self.channel.clone());
+        let cluster_id = placement.get_replication(GetReplicationRequest {}).await.unwrap().into_inner().cluster_id;
+        let mut changes = self.client.changes(ScanRange::new("a", "z"), self.client.timestamp().await.unwrap());
+        let (mut task, received) = (JoinSet::new(), Received::default());
+        let shared = received.clone();
+        task.spawn(async move {
+            loop {
+                match changes.next().await.unwrap() {
+                    ChangeEvent::Change(change) => {
+                        shared.lock().unwrap().insert((change.key.escape_ascii().to_string(), change.commit_ts.0));
+                    }
+                    ChangeEvent::Resolved(resolved) => {
+                        let (role, resolved_ts) = (Role::Primary.into(), resolved.0);
+                        let request =
+                            AdvanceReplicationRequest { cluster_id, role, epoch: 1, resolved_ts, ..Default::default() };
+                        placement.advance_replication(request).await.unwrap();
+                    }
+                    _ => {}
+                }
+            }
+        });
+        (task, received)
+    }
+
+    async fn now(&self) -> u64 {
+        self.client.timestamp().await.unwrap().0
+    }
+
+    async fn context(&self, key: &str) -> Option<Context> {
+        self.client.get(key).await.unwrap();
+        Some(Context { region_id: self.client.known_region(key).unwrap(), ..Context::default() })
+    }
+
+    /// As client-go would send it, but with locks that do not expire.
+    async fn prewrite(&self, key: &'static str, primary: &'static str, start_version: u64) -> PrewriteRequest {
+        PrewriteRequest {
+            context: self.context(key).await,
+            mutations: vec![Mutation { key: key.into(), value: "1".into(), ..Mutation::default() }],
+            primary_lock: primary.into(),
+            start_version,
+            lock_ttl: 3_600_000,
+            max_commit_ts: u64::MAX - 1,
+            ..PrewriteRequest::default()
+        }
+    }
+
+    fn metric(&self, name: &str) -> u64 {
+        let (text, prefix) = (get(&self.node.status, "/metrics").1, format!("nokv_semi_sync_{name} "));
+        text.lines().find_map(|line| line.strip_prefix(&prefix)).unwrap().parse().unwrap()
+    }
+}
+
+fn commit_of(prewrite: &PrewriteRequest, commit_version: u64) -> CommitRequest {
+    let (context, keys) = (prewrite.context.clone(), vec![prewrite.primary_lock.clone()]);
+    CommitRequest { context, keys, start_version: prewrite.start_version, commit_version, ..Default::default() }
+}
+
+#[track_caller]
+fn assert_unconfirmed(status: &Status) {
+    assert_eq!((status.code(), errors::code_of(status.message())), (Code::Unknown, Some(ErrorCode::Unconfirmed)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_acknowledged_commit_has_reached_the_replicator() {
+    let dir = TempDir::new().unwrap();
+    let primary = Primary::semi_synchronous(&dir, 60_000).await;
+    let (_replicator, received) = primary.replicate().await;
+    let has = |key: &str, commit_ts| received.lock().unwrap().contains(&(key.to_owned(), commit_ts));
+    for _ in 0..10 {
+        assert!(has("b", primary.client.put("b", "1").await.unwrap().0));
+        let both = ["c", "x"].map(|key| nokv_client::Mutation::put(key, "1"));
+        let commit_ts = primary.client.write_together(both.into()).await.unwrap().0;
+        assert!(has("c", commit_ts) && has("x", commit_ts));
+    }
+
+    let mut tikv = TikvClient::new(primary.channel.clone());
+    let one_phase = PrewriteRequest { try_one_pc: true, ..primary.prewrite("d", "d", primary.now().await).await };
+    assert!(has("d", tikv.kv_prewrite(one_phase).await.unwrap().into_inner().one_pc_commit_ts));
+
+    // Async commit is declined, and the secondary's lock is left to the feed.
+    let start_ts = primary.now().await;
+    let prewrites = [primary.prewrite("e", "e", start_ts).await, primary.prewrite("y", "e", start_ts).await];
+    for prewrite in prewrites.clone() {
+        let response = tikv.kv_prewrite(PrewriteRequest { use_async_commit: true, ..prewrite }).await.unwrap();
+        assert_eq!(response.into_inner(), Default::default());
+    }
+    let commit_ts = primary.now().await;
+    assert_eq!(tikv.kv_commit(commit_of(&prewrites[0], commit_ts)).await.unwrap().into_inner(), Default::default());
+    assert!(has("e", commit_ts) && has("y", commit_ts));
+
+    // client-rust cannot fall back to two phases.
+    let prewrite = primary.prewrite("f", "f", primary.now().await).await;
+    let refused = tikv.kv_prewrite(PrewriteRequest { use_async_commit: true, max_commit_ts: 0, ..prewrite }).await;
+    assert!(refused.unwrap_err().message().contains("async commit is not available"));
+    let request = pb::KvPrewriteRequest {
+        context: Some(pb::Context { region_id: primary.client.known_region("f").unwrap(), ..Default::default() }),
+        request: Some(pb::PrewriteRequest { start_version: primary.now().await, ..Default::default() }),
+    };
+    let refused = pb::tiny_kv_client::TinyKvClient::new(primary.channel.clone()).kv_prewrite(request).await;
+    assert_eq!(refused.unwrap_err().code(), Code::FailedPrecondition);
+    assert_eq!(primary.client.get("f").await.unwrap(), None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_confirmation_no_client_hears_of_a_success_or_of_a_rollback() {
+    let dir = TempDir::new().unwrap();
+    drop(Primary::semi_synchronous(&dir, 100).await);
+    // The mode outlives a crash, and a store that starts knows no lease.
+    let primary = Primary::over(Node::start(dir.path(), &FLAGS)).await;
+    let mut tikv = TikvClient::new(primary.channel.clone());
+    let one_phase = PrewriteRequest { try_one_pc: true, ..primary.prewrite("b", "b", primary.now().await).await };
+    for _ in 0..2 {
+        assert_unconfirmed(&tikv.kv_prewrite(one_phase.clone()).await.unwrap_err());
+    }
+    let prewrite = primary.prewrite("c", "c", primary.now().await).await;
+    tikv.kv_prewrite(prewrite.clone()).await.unwrap();
+    let commit = commit_of(&prewrite, primary.now().await);
+    assert_unconfirmed(&tikv.kv_commit(commit.clone()).await.unwrap_err());
+
+    let requests = vec![Request { cmd: Some(request::Cmd::Commit(commit.clone())) }];
+    let batch = tokio_stream::iter([BatchCommandsRequest { requests, request_ids: vec![1], ..Default::default() }]);
+    let mut frame = tikv.batch_commands(batch).await.unwrap().into_inner().message().await.unwrap().unwrap();
+    let Some(response::Cmd::Commit(response)) = frame.responses.remove(0).cmd else { panic!("{frame:?}") };
+    assert!(response.error.is_none() && response.region_error.unwrap().undetermined_result.is_some());
+
+    let (context, lock_ts) = (prewrite.context, prewrite.start_version);
+    let by_reader = CheckTxnStatusRequest { context, primary_key: "c".into(), lock_ts, ..Default::default() };
+    let by_owner = CheckTxnStatusRequest { caller_start_ts: lock_ts, ..by_reader.clone() };
+    assert_eq!(tikv.kv_check_txn_status(by_reader).await.unwrap().into_inner().commit_version, commit.commit_version);
+    assert_unconfirmed(&tikv.kv_check_txn_status(by_owner).await.unwrap_err());
+    assert_eq!((primary.metric("unconfirmed_total"), primary.metric("held_commits")), (5, 0));
+
+    let (code, _, said) = primary.node.run(&["put", "d", "1", "--json"]);
+    assert!(code == 3 && said.contains(r#""code":"unconfirmed""#), "{said}");
+    let gateway = Gateway::start(&primary.node);
+    assert!(gateway.connect().ask("INCR n").starts_with("-UNCONFIRMED the transaction is committed at "));
+    assert_eq!(gateway.connect().ask("GET n"), "1");
+    let http = HttpGateway::start(&primary.node);
+    for _ in 0..2 {
+        let response = http.put_once();
+        assert!(response.contains(" 504 ") && response.contains(r#""code":"unconfirmed""#), "{response}");
+    }
+    assert!(primary.metric("stalls_total") > 0);
+
+    primary.set(Mode::Asynchronous, 0).await;
+    assert_eq!(tikv.kv_commit(commit).await.unwrap().into_inner(), Default::default());
+    assert!(http.put_once().starts_with("HTTP/1.0 20"));
+    for key in ["b", "c", "d"] {
+        assert_eq!(primary.client.get(key).await.unwrap().unwrap(), "1");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_mode_outlasts_a_switchover_and_a_failover_loses_no_acknowledged_commit() {
+    let dirs = [(); 2].map(|()| TempDir::new().unwrap());
+    let [west, east] = [0, 1].map(|at| Node::start(dirs[at].path(), &[]));
+    let (west, east) = (Primary::over(west).await, Primary::over(east).await);
+    let command = |node: &Node, line: &str| {
+        let (code, out, said) = node.run(&format!("replication {line} --timeout 120").split(' ').collect::<Vec<_>>());
+        if code == 0 { Ok(out) } else { Err(said) }
+    };
+    assert!(command(&west.node, "mode semi-sync").unwrap_err().contains("has no standby"));
+    let sites = ["--addr", &west.node.address, "--peer-addr", &east.node.address];
+    let mut start = process::nokv(&[&["replication", "start"][..], &sites].concat());
+    let _replicator = Running(start.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+    until("the mode is set", || {
+        command(&west.node, "mode semi-sync --commit-timeout 60s").map(drop).map_err(Into::into)
+    });
+    assert!(command(&west.node, "mode semi-sync --commit-timeout 2m").unwrap_err().contains("between 1ms and 60s"));
+    assert!(command(&east.node, "mode async").unwrap_err().contains("is a standby"));
+    command(&west.node, &format!("switchover --catch-up 2m --peer-addr {}", east.node.address)).unwrap();
+    assert!(command(&east.node, "status").unwrap().contains("semi-synchronous"));
+
+    let (acknowledged, mut received) = tokio::sync::mpsc::unbounded_channel();
+    let mut writers = JoinSet::new();
+    for writer in 0..8 {
+        let (client, acknowledged) = (east.client.clone(), acknowledged.clone());
+        writers.spawn(async move {
+            for key in (0..).map(|number| format!("key/{writer}/{number}")) {
+                client.put(&key, "1").await.unwrap();
+                acknowledged.send(key).unwrap();
+            }
+        });
+    }
+    drop(acknowledged);
+    let mut keys = Vec::new();
+    while keys.len() < 100 {
+        keys.push(received.recv().await.unwrap());
+    }
+    drop(east.node);
+    command(&west.node, "promote --accept-loss").unwrap();
+    writers.shutdown().await;
+    keys.extend(std::iter::from_fn(|| received.try_recv().ok()));
+    assert_eq!(west.client.batch_get(&keys).await.unwrap().len(), keys.len());
+    west.client.put("after", "1").await.unwrap();
+}
+
+/// A process that ends with the test.
+struct Running(Child);
+
+struct HttpGateway {
+    _process: Running,
+    address: String,
+}
+
+impl HttpGateway {
+    fn start(node: &Node) -> Self {
+        let mut command = process::nokv(&["gateway", "--cluster", &node.address, "--http", "127.0.0.1:0"]);
+        let mut gateway = Running(command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
+        let mut line = String::new();
+        BufReader::new(gateway.0.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
+        Self { _process: gateway, address: line.trim_end().split_once("listening on ").unwrap().1.to_owned() }
+    }
+
+    /// The response to the same idempotent request.
+    fn put_once(&self) -> String {
+        let (mut stream, mut response) = (TcpStream::connect(&self.address).unwrap(), String::new());
+        write!(stream, "PUT /kv/h HTTP/1.0\r\nHost: localhost\r\nIdempotency-Key: k\r\nContent-Length: 1\r\n\r\n1")
+            .unwrap();
+        stream.read_to_string(&mut response).unwrap();
+        response
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        process::end(&mut self.0);
+    }
+}

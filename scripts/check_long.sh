@@ -52,7 +52,7 @@ obstacle() {
     doctor) programs=(jq cc) ;;
     sharding) programs=(jq) ;;
     gateway_memory | memory_limit) programs=(curl) ;;
-    recover | restore | restore_point_in_time) programs=(jq ip) ;;
+    recover | restore | restore_point_in_time | standby) programs=(jq ip) ;;
     prometheus) ((EUID == 0)) && programs=(prometheus promtool faketime curl jq) || echo "needs root" ;;
     package)
       ((EUID == 0)) || { echo "needs root" && return; }

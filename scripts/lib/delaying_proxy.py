@@ -72,11 +72,11 @@ def is_opened_by(pids: list[str], client: socket.socket) -> bool:
     return False
 
 
-def accept(listener: socket.socket, server_port: int, delay: float, pids_file: Path) -> list[Direction]:
-    """Both directions of a new connection; none if the server does not listen."""
+def accept(listener: socket.socket, server_port: int, delay: float, pids_file: Path | None) -> list[Direction]:
+    """Both directions of a new connection; none if the server does not listen. Without a file, all are delayed."""
     client, _ = listener.accept()
     try:
-        delay = delay if is_opened_by(pids_file.read_text().split(), client) else 0.0
+        delay = delay if pids_file is None or is_opened_by(pids_file.read_text().split(), client) else 0.0
         server = socket.create_connection(("127.0.0.1", server_port))
     except OSError:
         client.close()
@@ -87,7 +87,7 @@ def accept(listener: socket.socket, server_port: int, delay: float, pids_file: P
     return [Direction(client, server, delay), Direction(server, client, delay)]
 
 
-def serve(listeners: dict[socket.socket, int], delay: float, pids_file: Path) -> None:
+def serve(listeners: dict[socket.socket, int], delay: float, pids_file: Path | None) -> None:
     """Uses select, whose timeout has microseconds; those of poll and epoll have milliseconds."""
     directions: dict[socket.socket, Direction] = {}
     while True:

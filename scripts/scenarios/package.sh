@@ -76,7 +76,7 @@ eventually "systemd" inside systemctl is-active multi-user.target
 
 say "install"
 shown dpkg --install /first.deb
-shown systemd-analyze verify --man=no nokv.service nokv@a.service
+shown systemd-analyze verify --man=no nokv.service nokv@a.service nokv-replicator.service
 same "the node before its first start" inactive "$(property ActiveState)"
 shown systemctl enable --now nokv
 shown nokv txn --addr 127.0.0.1:20160 put apple 1 -- put zebra 2

@@ -17,6 +17,7 @@ use crate::cluster::Cluster;
 
 pub const LIVE: [&str; 6] = ["k/b1", "k/b2", "k/b3", "k/x1", "k/x2", "k/x3"];
 pub const KEY: &str = LIVE[1];
+pub const SHARDS: u16 = 3;
 pub const HOUR: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -80,7 +81,7 @@ impl Fixture {
         let client = cluster.client_with(Options { scan_page_rows: 16, lock_ttl_base: HOUR, ..Options::default() });
         let pile = (0..size).map(|number| format!("k/{}{number:05}", ["a", "m", "z"][number % 3])).collect();
         if is_sharded {
-            client.sharded_space("space", Sharding::hash().with_shards(3)).await.unwrap();
+            client.sharded_space("space", Sharding::hash().with_shards(SHARDS)).await.unwrap();
         }
         let (space, snapshot) = (client.space("space").await.unwrap(), client.snapshot().await.unwrap());
         let mut fixture = Self { client, space, snapshot, txn: None, txn_size: 0, cluster, case, pile, fresh_keys: 0 };

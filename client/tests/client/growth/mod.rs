@@ -10,7 +10,7 @@ use std::path::Path;
 
 use nokv_growth::{Axis, Cost, CountingAllocator, Findings, Meter, SCALES, documented, public_methods};
 
-use self::fixture::{CASES, Case, Fixture};
+use self::fixture::{CASES, Case, Fixture, SHARDS};
 use self::operations::{OPERATIONS, Operation, UNMEASURED};
 
 #[global_allocator]
@@ -32,7 +32,9 @@ async fn once(fixture: &mut Fixture, (name, run): &Operation) -> Cost {
 /// For each operation, the cheaper of two runs in one transaction: the first read of a range may pay once for what has
 /// piled up.
 async fn costs(case: Case, scale: usize, is_sharded: bool, operations: &[&Operation]) -> Vec<Cost> {
-    let mut fixture = Fixture::new(case, BASE_SIZE * scale, is_sharded).await;
+    // Each shard gets as much as a plain space: a scan's spare rows are bounded for each.
+    let shards = if is_sharded { SHARDS.into() } else { 1 };
+    let mut fixture = Fixture::new(case, BASE_SIZE * scale * shards, is_sharded).await;
     let mut costs = Vec::new();
     for operation in operations {
         costs.push(once(&mut fixture, operation).await.min(once(&mut fixture, operation).await));

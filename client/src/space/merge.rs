@@ -1,11 +1,12 @@
 //! Ordered scans of a sharded space. Each shard is read page by page, and the row with the least key comes next.
 //! A shard's first page is little more than its share of the limit, and only a shard that is used up is read again.
+//! Of a page that does not fit the buffer only the first key is kept; its row is read again when it comes next.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _};
-use nokv_percolator::Timestamp;
+use nokv_percolator::{Span, Timestamp};
 use nokv_spaces::Layout;
 
 use crate::client::Client;
@@ -14,9 +15,10 @@ use crate::read::scan::{PageSize, Pair, ScanRange, successor};
 use crate::txn::scan::RangeResult;
 use crate::txn::transaction::Transaction;
 
-/// Most rows that the pages of all shards have together, and the size that pages after the first aim at.
+/// Most rows that the pages of all shards have together.
 const BUFFER_ROWS: usize = 8_192;
-const BUFFER_BYTES: usize = 32 << 20;
+/// Their size, for each of [`crate::Options::scan_page_rows`]: 32 MiB by default.
+const BUFFER_BYTES_PER_ROW: usize = 128 << 10;
 /// Rows of each shard's first page in a stream, which has no limit to go by.
 const STREAM_FIRST_ROWS: usize = 4;
 
@@ -45,6 +47,10 @@ struct Shard {
     /// In the order of the scan.
     rows: VecDeque<Pair>,
     page_rows: usize,
+    /// Size of the page that `rows` are left of, whose memory they share.
+    page_bytes: usize,
+    /// True if its next row was dropped, and is the first of `rest`.
+    is_dropped: bool,
     /// What a transaction has read for the last page, and not yet recorded.
     unrecorded: Vec<RangeResult>,
 }
@@ -91,6 +97,8 @@ impl Merge {
             rest: Some(ScanRange { start, end }),
             rows: VecDeque::new(),
             page_rows,
+            page_bytes: 0,
+            is_dropped: false,
             unrecorded: Vec::new(),
         };
         let (used_up, shards) = ranges.into_iter().map(shard).enumerate().unzip();
@@ -99,14 +107,19 @@ impl Merge {
 
     /// The next stored pair. No page has more rows than are still `wanted`.
     pub(super) async fn next(&mut self, reader: Reader<'_>, wanted: usize) -> Result<Option<Pair>> {
-        if !self.used_up.is_empty() {
-            self.read_used_up(reader, wanted.max(1)).await?;
+        loop {
+            if !self.used_up.is_empty() {
+                self.read_used_up(reader, wanted.max(1)).await?;
+            }
+            let head = if self.reverse { self.heads.pop_last() } else { self.heads.pop_first() };
+            let Some((_, index)) = head else { return Ok(None) };
+            // There is none if it was dropped: then the shard counts as used up.
+            let row = self.shards.get_mut(index).and_then(|shard| shard.rows.pop_front());
+            self.note_head(index);
+            if row.is_some() {
+                return Ok(row);
+            }
         }
-        let head = if self.reverse { self.heads.pop_last() } else { self.heads.pop_first() };
-        let Some((_, index)) = head else { return Ok(None) };
-        let row = self.shards.get_mut(index).and_then(|shard| shard.rows.pop_front());
-        self.note_head(index);
-        Ok(row)
     }
 
     fn note_head(&mut self, index: usize) {
@@ -121,6 +134,7 @@ impl Merge {
     async fn read_used_up(&mut self, reader: Reader<'_>, wanted: usize) -> Result<()> {
         let (reverse, at, count) = (self.reverse, self.at, self.shards.len());
         let options = reader.client().options();
+        let bytes_max = BUFFER_BYTES_PER_ROW.saturating_mul(options.scan_page_rows as usize);
         let rows_max = (BUFFER_ROWS / count).min(options.scan_page_rows as usize).min(wanted).max(1);
         let mut reads = Vec::new();
         for index in std::mem::take(&mut self.used_up) {
@@ -133,10 +147,18 @@ impl Merge {
         }
         let mut pages = stream::iter(reads).buffer_unordered(options.concurrency.max(1));
         while let Some((index, rows, page)) = pages.next().await {
-            if let Some(shard) = self.shards.get_mut(index) {
-                shard.take(page?, rows, reverse, BUFFER_BYTES / count);
+            let held: usize = self.shards.iter().filter(|it| !it.rows.is_empty()).map(|it| it.page_bytes).sum();
+            let Some(shard) = self.shards.get_mut(index) else { continue };
+            let (range, is_next) = (shard.rest.clone(), std::mem::take(&mut shard.is_dropped));
+            shard.take(page?, rows, reverse, bytes_max / count);
+            match (range, shard.rows.front()) {
+                (Some(range), Some((first, _))) if !is_next && held + shard.page_bytes > bytes_max => {
+                    let first = Bytes::copy_from_slice(first);
+                    self.heads.insert((self.layout.strip(&first).unwrap_or_default(), index));
+                    shard.drop_page(reader, range, first, reverse, at);
+                }
+                _ => self.note_head(index),
             }
-            self.note_head(index);
         }
         Ok(())
     }
@@ -165,9 +187,20 @@ impl Shard {
             true => ScanRange { end: last.clone(), ..rest },
             false => ScanRange { start: successor(last), ..rest },
         });
-        let row_bytes = pairs.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() / asked;
-        self.page_rows = (asked * 2).min(bytes_max / row_bytes.max(1)).max(1);
+        self.page_bytes = pairs.iter().map(|(key, value)| key.len() + value.len()).sum();
+        self.page_rows = (asked * 2).min(bytes_max / (self.page_bytes / asked).max(1)).max(1);
         (self.rows, self.unrecorded) = (pairs.into(), results);
+    }
+
+    /// Gives up the page that was read of `range`, except the knowledge that no row precedes `first`.
+    fn drop_page(&mut self, reader: Reader<'_>, range: ScanRange, first: Bytes, reverse: bool, at: Timestamp) {
+        let edge = if reverse { successor(&first) } else { first };
+        let (passed, rest) = Span { start: range.start, end: range.end }.split_at(edge, reverse);
+        let [passed, rest] = [passed, rest].map(|Span { start, end }| ScanRange { start, end });
+        if let Reader::Transaction(transaction) = reader {
+            self.unrecorded.drain(..).for_each(|result| transaction.record_range(result, Some(passed.clone()), at));
+        }
+        (self.rest, self.rows, self.page_rows, self.is_dropped) = (Some(rest), VecDeque::new(), 1, true);
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds as _};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use nokv_client::{Client, ErrorCode, Isolation, Options, Pair, ReadLimit, Result, ScanRange, Sharding, Space};
 use nokv_percolator::{Key, failpoint};
+use nokv_spaces::{Directory, Index, IndexState, SpaceOptions};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
@@ -86,7 +88,9 @@ impl Run {
 
     /// A new value, its time to live, and the same for the model.
     fn value(&mut self) -> (Bytes, Duration, (Bytes, u32)) {
-        let value = Bytes::from(self.random.random::<u16>().to_string());
+        // Two large ones do not fit the buffer of the client with short pages.
+        let length = if self.random.random_ratio(1, 8) { 140_000 } else { 3 };
+        let value = Bytes::from(vec![self.random.random::<u8>(); length]);
         let hours = [1, 2, 1_000][self.random.random_range(..3_usize)];
         (value.clone(), HOUR * hours - HOUR / 2, (value, self.hour + hours))
     }
@@ -99,6 +103,7 @@ impl Run {
         }
         expected.truncate(limit);
         if found != expected {
+            let [found, expected] = [found, &expected].map(|it| it.iter().map(|(key, _)| key).collect::<Vec<_>>());
             self.wrong.push(format!("{bounds:?}, limit {limit}, reverse {reverse}: {found:?}, not {expected:?}"));
         }
     }
@@ -205,13 +210,35 @@ async fn the_model_finds_a_scan_that_omits_shards() {
     assert!(!wrong.is_empty());
 }
 
-/// Counts the rows that reach the client.
+/// Counts the rows that reach the client, and the bytes of them that are in memory now and at most.
 #[derive(Default)]
-struct Rows(AtomicUsize);
+struct Rows {
+    count: AtomicUsize,
+    bytes: Arc<AtomicUsize>,
+    bytes_peak: AtomicUsize,
+}
+
+struct Held(Bytes, Arc<AtomicUsize>);
+
+impl AsRef<[u8]> for Held {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.1.fetch_sub(self.0.len(), Ordering::Relaxed);
+    }
+}
 
 impl ReadLimit for Rows {
-    fn hold(&self, _bytes: usize, parts: &mut dyn Iterator<Item = &mut Bytes>) -> Result<bool> {
-        self.0.fetch_add(parts.count() / 2, Ordering::Relaxed);
+    fn hold(&self, bytes: usize, parts: &mut dyn Iterator<Item = &mut Bytes>) -> Result<bool> {
+        self.bytes_peak.fetch_max(self.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes, Ordering::Relaxed);
+        for (index, part) in parts.enumerate() {
+            *part = Bytes::from_owner(Held(part.clone(), self.bytes.clone()));
+            self.count.fetch_add(index % 2, Ordering::Relaxed);
+        }
         Ok(true)
     }
 
@@ -238,7 +265,7 @@ async fn a_scan_reads_little_more_than_it_returns_and_one_shard_for_one_prefix()
     for sharding in [Sharding::hash(), Sharding::delimiter(b'/')] {
         let space = filled(&cluster, &client, sharding.clone()).await;
         let (snapshot, mut txn) = (space.snapshot().await.unwrap(), client.begin().await.unwrap());
-        let taken = || rows.0.swap(0, Ordering::Relaxed);
+        let taken = || rows.count.swap(0, Ordering::Relaxed);
         for limit in [1, 10, 200] {
             taken();
             assert_eq!(snapshot.scan_reverse::<&str>(.., limit).await.unwrap().len(), limit);
@@ -255,6 +282,34 @@ async fn a_scan_reads_little_more_than_it_returns_and_one_shard_for_one_prefix()
         let requests = cluster.take_trace().len();
         assert!(if sharding == Sharding::hash() { requests >= 32 } else { requests == 1 }, "{requests}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scan_does_not_hold_a_large_value_of_every_shard_and_still_notices_phantoms() {
+    const VALUE_BYTES: usize = 100_000;
+    let (cluster, rows) = (Cluster::new(), &*Box::leak(Box::<Rows>::default()));
+    let writer = cluster.asking_client_with(Options { scan_page_rows: 2, ..Options::default() });
+    let client = writer.with_isolation(Isolation::Serializable).with_read_limit(rows);
+    let space = client.sharded_space("space", Sharding::function("last byte", last_byte)).await.unwrap();
+    for shard in 0..32 {
+        space.put([5, shard], vec![shard; VALUE_BYTES]).await.unwrap();
+    }
+    let last_bytes = space.iter().map_ok(|(_, value)| value[0]).try_collect::<Vec<_>>().await.unwrap();
+    assert!(last_bytes.into_iter().eq(0..32));
+    for (reverse, shard) in [(false, 9), (false, 30), (true, 1), (true, 20)] {
+        let mut txn = client.begin().await.unwrap();
+        let within = txn.space(&space);
+        let found = if reverse { within.scan_reverse::<&str>(.., 1).await } else { within.scan::<&str>(.., 1).await };
+        assert_eq!(found.unwrap()[0].0, [5, if reverse { 31 } else { 0 }][..]);
+        txn.put("plain", "").unwrap();
+        let phantom = [if reverse { 6 } else { 4 }, shard];
+        space.put(phantom, "").await.unwrap();
+        assert_eq!(txn.commit().await.unwrap_err().code(), ErrorCode::Aborted);
+        space.delete(phantom).await.unwrap();
+        client.drain().await;
+    }
+    let peak = rows.bytes_peak.load(Ordering::Relaxed);
+    assert!((VALUE_BYTES..8 * VALUE_BYTES).contains(&peak), "{peak}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -337,4 +392,26 @@ async fn a_key_is_located_in_the_region_that_serves_it() {
     }
     let plain = cluster.client().locate("kiwi").await.unwrap();
     assert_eq!((plain.shard, plain.region_id), (None, 2));
+}
+
+/// Only a gateway can remove an entry together with those of its indexes.
+#[tokio::test(start_paused = true)]
+async fn a_sharded_space_with_indexes_is_neither_opened_nor_swept() {
+    let cluster = Cluster::new();
+    let client = cluster.client();
+    let space = client.sharded_space("users", Sharding::hash()).await.unwrap();
+    space.put_with_ttl("alice", "{}", HOUR).await.unwrap();
+    tokio::time::sleep(HOUR * 2).await;
+    let record = |indexes| {
+        let mut options = SpaceOptions { indexes, ..SpaceOptions::default() };
+        options.sharding = Some(Sharding::hash());
+        Directory::record_of(space.layout().space.id, &options)
+    };
+    let (name, path) = ("mail".to_owned(), "/mail".to_owned());
+    let index = Index { id: 1, name, path, is_unique: false, state: IndexState::Ready, since_ms: 0 };
+    client.put(Directory::SPACES.key("users"), record(vec![index])).await.unwrap();
+    assert!(client.space("users").await.is_err());
+    assert_eq!(client.sweep_spaces().await, Ok(0));
+    client.put(Directory::SPACES.key("users"), record(vec![])).await.unwrap();
+    assert_eq!(client.sweep_spaces().await, Ok(1));
 }

@@ -21,7 +21,7 @@ use nokv_server::access::{decode_table, encode_table};
 use nokv_server::executor::RawValue;
 use nokv_server::fence::StoreFence;
 use nokv_server::tso::BoundFile;
-use nokv_spaces::{Collection, Directory, Dropped, Space, SpaceId, Value};
+use nokv_spaces::{Collection, Directory, Dropped, Layout, Sharding, Space, SpaceId, SpaceOptions, Value};
 use prost::Message as _;
 
 /// Keys as in bounds and records: a decoded key encodes to the same bytes.
@@ -95,6 +95,14 @@ pub fn spaces(input: &[u8]) {
     if let Ok(space) = Directory::SPACES.space(&input) {
         assert_eq!(Directory::record(space.id), input);
     }
+    if let Ok((space, options)) = Directory::SPACES.space_with_options(&input) {
+        assert_eq!(Directory::record_of(space.id, &options), input);
+        let layout = Layout { space, sharding: options.sharding };
+        if let Ok(key) = layout.key(&input) {
+            assert_eq!(layout.strip(&key), Some(input.clone()));
+            assert!(layout.ranges(&input, &[]).iter().any(|(start, end)| *start <= key && key < end));
+        }
+    }
     let dropped = Dropped { space: Space::new(SpaceId(1)), dropped_at_ms: 0 };
     if let Ok(dropped) = Dropped::decode(&dropped.key(), &input) {
         assert_eq!(dropped.record(), input);
@@ -108,8 +116,11 @@ pub fn space_examples() -> Vec<Vec<u8>> {
     let typed = Value { media_type: Some("text/plain".to_owned()), ..value.clone() };
     let dropped = Dropped { space: Space::new(SpaceId(7)), dropped_at_ms: 400 };
     let records = [Directory::record(SpaceId(7)), dropped.key(), dropped.record()];
+    let sharded = [Sharding::prefix(2), Sharding::delimiter(0), Sharding::function("zero", |_| 0)].map(|sharding| {
+        Directory::record_of(SpaceId(7), &SpaceOptions { sharding: Some(sharding), ..SpaceOptions::default() })
+    });
     let head = Collection { generation: 400, count: 2, first: 1 };
-    [value.encode(), typed.encode(), head.encode()].into_iter().chain(records).map(Into::into).collect()
+    [value.encode(), typed.encode(), head.encode()].into_iter().chain(records).chain(sharded).map(Into::into).collect()
 }
 
 /// Write batches, as log entries and snapshots carry them.

@@ -4,6 +4,8 @@
 //!
 //! `data/formats-2-3.tar.gz` was written by 6e9c5a3. `stopped` and `killed` are one node after SIGTERM and after
 //! `kill -9`, with a user and a named snapshot; `embedded` is a directory of `nokv db put`. Each has the same keys.
+//!
+//! `data/sharded.tar.gz` is a stopped node of release 0.3 with a space for each method of sharding.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic is how a test fails")]
 
@@ -127,10 +129,14 @@ fn a_directory_of_release_0_2_keeps_its_format_until_the_upgrade_is_finished() {
         if status["upgrading_to"] == "0.3" { Ok(()) } else { Err(status) }
     });
     assert_eq!(marker(), "nokv engine, format 2\n");
+    let create_sharded = || node.run(&["space", "create", "orders", "--shard-by", "hash"]);
+    let (code, _, said) = create_sharded();
+    assert!(code != 0 && said.contains("a sharded space requires cluster version 0.3"), "{said}");
     for _ in 0..2 {
         assert_eq!(ask(&node, &["cluster", "upgrade", "finish"]), "cluster version: 0.3");
         assert_eq!(marker(), "nokv engine, format 2, requires NoKV 0.3 or later\n");
     }
+    assert_eq!(create_sharded().0, 0);
     let marker_file = std::fs::File::open(workdir.join("NOKV")).unwrap();
     assert!(marker_file.try_lock_shared().is_err(), "the new marker is locked by the node");
     node.stop();
@@ -138,6 +144,18 @@ fn a_directory_of_release_0_2_keeps_its_format_until_the_upgrade_is_finished() {
     let node = Node::start(&workdir, &["--status-addr", "off"]);
     assert_eq!(node.json(&["cluster", "status"])["cluster_version"], "0.3");
     assert_eq!(ask(&node, &["get", "apple"]), "red");
+}
+
+#[test]
+fn keys_of_sharded_spaces_are_found_where_release_0_3_has_stored_them() {
+    let dir = tempfile::tempdir().unwrap();
+    unpack("sharded", dir.path());
+    let node = Node::start(&dir.path().join("stopped"), &["--status-addr", "off"]);
+    let keys = ["a", "alice/1", "bob/2", "cart:{carol}", "orders:{dave}:3"];
+    for space in ["hash", "prefix", "delimiter", "tag"] {
+        assert_eq!(ask(&node, &["scan", "--space", space]), keys.map(|key| format!("{key}\t{space}")).join("\n"));
+        assert_eq!(keys.map(|key| ask(&node, &["get", "--space", space, key])), [space; 5]);
+    }
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use nokv_client::{ChangeEvent, Changes, Client, ErrorCode, Options, ScanRange};
+use nokv_client::{ChangeEvent, Changes, Client, ErrorCode, Options, ScanRange, Sharding};
 use nokv_proto::kvrpcpb::UnsafeDestroyRangeRequest;
 use nokv_proto::pdpb::{RequestHeader, SplitRegionsRequest};
 use nokv_proto::tikvpb::tikv_client::TikvClient;
@@ -105,6 +105,31 @@ async fn a_space_shows_its_own_keys_and_values_until_it_is_dropped() {
         }
     };
     assert_eq!(ended.code(), ErrorCode::SpaceDropped);
+}
+
+#[tokio::test]
+async fn a_sharded_space_shows_a_prefix_from_all_shards_and_no_deletion_that_spares_some() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &[]);
+    let client = client_of(&node);
+    let sharding = Sharding::function("length", |key| key.len() as u64).with_shards(4);
+    let (space, from) = (client.sharded_space("carts", sharding).await.unwrap(), client.timestamp().await.unwrap());
+    let mut transaction = client.begin().await.unwrap();
+    for key in ["ann", "a", "al", "bob", "b"] {
+        transaction.space(&space).put(key, "1").unwrap();
+    }
+    transaction.commit().await.unwrap();
+    // A feed needs no function.
+    let without = client.space("carts").await.unwrap();
+    let [mut some, mut all] = ["a", ""].map(|prefix| without.changes(prefix, from).in_transactions(1 << 20));
+    assert_eq!(drain(&mut some, &client).await, ["a=Some(1) al=Some(1) ann=Some(1)"]);
+    assert_eq!(drain(&mut all, &client).await, ["a=Some(1) al=Some(1) ann=Some(1) b=Some(1) bob=Some(1)"]);
+
+    let [start_key, end_key] = [b"am", b"az"].map(|key| space.layout().key_in(Some(3), key));
+    let mut tikv = TikvClient::connect(format!("http://{}", node.address)).await.unwrap();
+    tikv.unsafe_destroy_range(UnsafeDestroyRangeRequest { start_key, end_key, context: None }).await.unwrap();
+    let events = drain(&mut some, &client).await;
+    assert!(!events.is_empty() && events.iter().all(|event| event.starts_with("invalid a")), "{events:?}");
 }
 
 #[tokio::test]

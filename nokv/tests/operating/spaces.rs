@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use nokv_client::Options;
 use nokv_client::blocking::Client;
+use nokv_client::{Options, Sharding};
 use nokv_embedded::Db;
 use tempfile::TempDir;
 
@@ -63,5 +63,29 @@ fn a_directory_shows_the_same_spaces_as_the_cluster_that_it_becomes() {
     assert!(client.sweep_spaces().unwrap() <= 2, "what the store had not swept itself");
     assert_eq!(texts(new.iter()), ["alice=2"]);
     assert_eq!(texts(client.space("carts").unwrap().iter()), before.2);
+    client.drain();
+}
+
+#[test]
+fn a_sharded_space_of_a_directory_is_served_by_the_cluster_that_it_becomes() {
+    let (dir, sharding) = (TempDir::new().unwrap(), Sharding::function("length", |key| key.len() as u64));
+    let db = Db::open(dir.path()).unwrap();
+    for key in ["ccc", "a", "bb"] {
+        db.sharded_space("own", sharding.clone()).unwrap().put(key, "1").unwrap();
+        db.sharded_space("hashed", Sharding::hash()).unwrap().put(key, "2").unwrap();
+    }
+    db.close().unwrap();
+    let (code, out, said) = process::run(&["db", "check", "--dir", dir.path().to_str().unwrap()]);
+    assert!(code == 0 && out.starts_with("6 keys verified"), "{out} {said}");
+
+    let node = Node::start(dir.path(), &["--status-addr", "off"]);
+    let client = Client::connect_to_cluster([node.address.clone()], Options::default()).unwrap();
+    let (own, hashed) = (client.sharded_space("own", sharding).unwrap(), client.space("hashed").unwrap());
+    own.put("b", "3").unwrap();
+    assert_eq!(texts(own.iter()), ["a=1", "b=3", "bb=1", "ccc=1"]);
+    assert_eq!(texts(hashed.iter()), ["a=2", "bb=2", "ccc=2"]);
+    assert_eq!((own.get("bb").unwrap().unwrap(), hashed.get("bb").unwrap().unwrap()), ("1".into(), "2".into()));
+    let location = own.locate("bb").unwrap();
+    assert_eq!((location.shard, &location.replicas[0].address), (Some(2), &node.address));
     client.drain();
 }

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::Executor;
 
 /// Responses that may be held. At half as many, new transactions are refused.
-const HELD_MAX: usize = 8_192;
+pub(super) const HELD_MAX: usize = 8_192;
 /// How long a store hurries after placement has said that a commit waits. It asks again after half of that.
 const HURRY_FOR: Duration = Duration::from_millis(100);
 /// The pause while there is nothing to watch, and after an error.
@@ -73,6 +73,12 @@ impl<E: Engine> Executor<E> {
         }
     }
 
+    /// The same at a new timestamp: an old lease covers an old one, whatever the mode has become.
+    pub(crate) async fn awaits_standby_now(&self) -> Option<bool> {
+        let Some(confirmations) = &self.semi_sync.confirmations else { return Some(false) };
+        confirmations.is_required(self.max_ts_sync.timestamp().await?).await
+    }
+
     /// Waits until a complete commit may be acknowledged: for the timeout of the mode, or `at_least`.
     pub(crate) async fn hold_commit(&self, commit_ts: Timestamp, at_least: Duration) -> Result<(), Unconfirmed> {
         let SemiSync { confirmations: Some(confirmations), held, unconfirmed, .. } = &*self.semi_sync else {
@@ -81,10 +87,13 @@ impl<E: Engine> Executor<E> {
         if confirmations.covers(commit_ts) || failpoint::is_on(ANSWER_UNCONFIRMED) {
             return Ok(());
         }
-        let (others, _held) = (held.fetch_add(1, Ordering::Relaxed), Held(held));
+        let (others, counted) = (held.fetch_add(1, Ordering::Relaxed), Held(held));
         let outcome = if others < HELD_MAX {
             Box::pin(confirmations.wait(commit_ts, at_least..=Duration::MAX)).await
         } else {
+            // Uncounted, it slows its client down like any other request.
+            drop(counted);
+            sleep(at_least).await;
             Err(Unconfirmed::new(commit_ts, "too many commits are waiting for the standby to confirm them"))
         };
         unconfirmed.fetch_add(outcome.is_err().into(), Ordering::Relaxed);

@@ -48,7 +48,7 @@
 //! | `tests/` | a store in memory: `order`, `bounds`, `latches`, `in_memory_locks`, `gc`, `counted`, |
 //! | | `destroy_range`, `full_disk`, `known_records`, `lock_waits`, `marks`, `raw_endings`, |
 //! | | `safe_point`, `unlocked_reads`, `activity`, `stages`, `long_reads`, `memory_pressure`, |
-//! | | `hot_keys`, `pending_view`, `standby`, `standby_model` |
+//! | | `held_commits`, `hot_keys`, `pending_view`, `standby`, `standby_model` |
 //!
 //! What was read or is about to be written is counted at its region (`nokv_raftstore::RegionLoad`), right where it is.
 //!

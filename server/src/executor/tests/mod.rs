@@ -7,6 +7,7 @@ mod counted;
 mod destroy_range;
 mod full_disk;
 mod gc;
+mod held_commits;
 mod hot_keys;
 mod in_memory_locks;
 mod known_records;

@@ -1,5 +1,5 @@
 //! Semi-synchronous replication for clients that know nothing of it: the response that tells them of their commit is
-//! held until the standby has confirmed it. A timeout is a gRPC status, which no client takes for a rollback.
+//! held until the standby has confirmed it. A timeout is a gRPC status, since a key error would mean a rollback.
 
 use std::time::Duration;
 

@@ -85,7 +85,7 @@ pub(crate) async fn prewrite_late<E: Engine>(
     executor: Authorized<'_, E>,
     request: PrewriteRequest,
 ) -> Result<PrewriteResponse, Status> {
-    match executor.awaits_standby(Timestamp(request.start_version)).await {
+    match executor.awaits_standby_now().await {
         Some(false) => prewrite(executor, request).await,
         Some(true) => Err(Status::failed_precondition(
             "NoKV's Go client cannot write in semi-synchronous replication; use TiKV's client or a gateway",

@@ -179,6 +179,10 @@ impl<E: Engine> GuardedExecutor<E> {
 
 /// Calls about regions. They neither read nor write a key, so they need no scope.
 impl<E: Engine> GuardedExecutor<E> {
+    pub(in crate::service) fn held_responses(&self) -> usize {
+        self.executor.held_commits().0
+    }
+
     pub(in crate::service) fn safe_ts(&self, range: KeyRange<'_>) -> Timestamp {
         self.executor.safe_ts(range)
     }

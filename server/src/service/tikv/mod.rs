@@ -135,7 +135,8 @@ impl<E: Engine> TikvService<E> {
         let (sender, frames) = mpsc::channel(1);
         let work = StreamWork::new(incoming, start, BOUNDS);
         count_body();
-        let driving = Box::pin(drive(work, sender, self.stopping.clone()));
+        let executor = self.dispatch.executor.clone();
+        let driving = Box::pin(drive(work, move || executor.held_responses(), sender, self.stopping.clone()));
         let task = tokio::spawn(Within::new(current(), driving)).abort_handle();
         Answers { frames, task, health: self.health.clone() }
     }
@@ -150,8 +151,12 @@ impl<E: Engine> fmt::Debug for TikvService<E> {
 type Frame = Result<BatchCommandsResponse, Status>;
 
 /// Does a stream's work until there is no more, or nobody to take it.
-async fn drive<I, S, F>(mut work: StreamWork<I, S, F>, mut frames: mpsc::Sender<Frame>, mut stop: watch::Receiver<bool>)
-where
+async fn drive<I, S, F>(
+    mut work: StreamWork<I, S, F>,
+    held: impl Fn() -> usize,
+    mut frames: mpsc::Sender<Frame>,
+    mut stop: watch::Receiver<bool>,
+) where
     I: Stream<Item = Result<BatchCommandsRequest, Status>> + Unpin,
     S: FnMut(u64, Option<Cmd>) -> F,
     F: Future<Output = (u64, Answered)> + Unpin,
@@ -166,12 +171,13 @@ where
         }
     });
     let mut stopping = false;
-    poll_fn(|cx| {
+    poll_fn(move |cx| {
         if !stopping && stopped.as_mut().poll(cx).is_ready() {
             stopping = true;
             work.stop_reading();
         }
         work.advance(cx);
+        work.set_held(held());
         while work.has_frame() {
             if ready!(frames.poll_ready(cx)).is_err() {
                 return Poll::Ready(());
@@ -186,7 +192,7 @@ where
             return Poll::Ready(());
         }
         if work.can_begin() {
-            // Answers that left have made room.
+            // Answers that left, or that are held, have made room.
             cx.waker().wake_by_ref();
         }
         Poll::Pending

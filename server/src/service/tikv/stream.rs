@@ -66,6 +66,8 @@ pub(crate) struct StreamWork<I, S, F: Future<Output = (u64, Answered)>> {
     bounds: StreamBounds,
     waiting: std::vec::IntoIter<(u64, Option<Cmd>)>,
     under_way: FuturesUnordered<F>,
+    /// Requests that may be under way beyond the bound.
+    held: usize,
     unsent: Unsent,
     failed: Option<Status>,
 }
@@ -83,6 +85,7 @@ where
             bounds,
             waiting: Vec::new().into_iter(),
             under_way: FuturesUnordered::new(),
+            held: 0,
             unsent: Unsent::default(),
             failed: None,
         }
@@ -91,6 +94,12 @@ where
     /// No further frame is read; what was read is answered.
     pub(crate) fn stop_reading(&mut self) {
         self.incoming = None;
+    }
+
+    /// So many responses of the store wait for a standby. They have their own bound, and must not keep out reads, or
+    /// the commits that they are waiting for.
+    pub(crate) fn set_held(&mut self, held: usize) {
+        self.held = held;
     }
 
     /// Whether a frame can leave.
@@ -142,7 +151,7 @@ where
     }
 
     fn has_room(&self) -> bool {
-        self.under_way.len() < self.bounds.under_way_max && self.unsent.bytes < self.bounds.unsent_bytes_max
+        self.under_way.len() < self.bounds.under_way_max + self.held && self.unsent.bytes < self.bounds.unsent_bytes_max
     }
 
     /// Takes the next frame in; false if there is none now.

@@ -239,3 +239,15 @@ fn dropping_the_work_drops_what_is_under_way() {
     drop(rig.work);
     assert!(held.is_canceled());
 }
+
+#[test]
+fn responses_that_wait_for_a_standby_keep_no_request_out() {
+    let mut rig = Rig::new(BOUNDS);
+    rig.send(&[(1, 0, true), (2, 0, true), (3, 0, true), (4, 0, false)]);
+    rig.advance();
+    assert!(!rig.work.has_frame() && !rig.work.can_begin());
+    rig.work.set_held(3);
+    assert!(rig.work.can_begin());
+    rig.advance();
+    assert_eq!(rig.take().request_ids, [4]);
+}

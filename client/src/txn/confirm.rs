@@ -83,9 +83,10 @@ impl Client {
 
     /// Refuses a commit whose timestamp precedes its locks, if it would be acknowledged as being on the standby: the
     /// change feed may have passed that timestamp.
-    pub(super) async fn check_given_timestamp(&self, commit_ts: Timestamp) -> Result<()> {
+    pub(super) async fn check_given_timestamp(&self) -> Result<()> {
         let Some(confirmations) = &self.inner.confirmations else { return Ok(()) };
-        let reason = match confirmations.is_required(commit_ts).await {
+        // An old lease covers an old timestamp, whatever the mode has become.
+        let reason = match confirmations.is_required(self.timestamp().await?).await {
             Some(false) => return Ok(()),
             Some(true) => "a commit at a given timestamp cannot be replicated semi-synchronously: use two_phase_commit",
             None => {

@@ -30,14 +30,12 @@ impl Client {
         Ok(removed)
     }
 
-    /// Raises `last` to the commit timestamp of each page.
+    /// Raises `last` to the timestamp of each page, also of an empty one: an unconfirmed deletion may have emptied it.
     async fn delete_pages(&self, mut range: ScanRange, last: &mut Timestamp) -> Result<u64> {
         let mut removed = 0;
         loop {
             let (keys, commit_ts) = self.delete_page(&range).await?;
-            if !keys.is_empty() {
-                *last = commit_ts.max(*last);
-            }
+            *last = commit_ts.max(*last);
             removed += keys.len() as u64;
             match keys.last() {
                 Some(last) if keys.len() == PAGE_KEYS => range.start = successor(last),

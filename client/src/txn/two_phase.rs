@@ -117,7 +117,7 @@ impl Client {
             return Err(InvalidInput::Timestamps { start_ts, commit_ts }.into());
         }
         let (primary, mutations, _) = self.prepare(primary.as_ref(), mutations)?;
-        self.check_given_timestamp(commit_ts).await?;
+        self.check_given_timestamp().await?;
         let commit_ts = CommitTs::Given(commit_ts);
         let locked = LockedBefore::default();
         let transaction =

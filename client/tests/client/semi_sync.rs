@@ -140,6 +140,7 @@ async fn a_range_is_deleted_completely_before_it_is_reported_as_unconfirmed() {
     client.without_standby_wait().write_together(puts).await.unwrap();
     assert_eq!(client.delete_range(ScanRange::prefix("key")).await.unwrap_err().code(), ErrorCode::Unconfirmed);
     assert_eq!(client.scan(ScanRange::prefix("key"), 1).await.unwrap(), []);
+    assert_eq!(client.delete_range(ScanRange::prefix("key")).await.unwrap_err().code(), ErrorCode::Unconfirmed);
 }
 
 #[tokio::test(start_paused = true)]
@@ -209,12 +210,13 @@ async fn a_commit_from_before_a_promotion_is_never_confirmed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_commit_at_a_given_timestamp_is_refused_while_commits_wait() {
-    let placement = Placement::semi_synchronous();
+    let placement = Placement::asynchronous();
     let client = placement.client(Options::default());
-    let mutate = async || {
-        let now = client.timestamp().await.unwrap();
-        client.mutate("apple", vec![Mutation::put("apple", "1")], now, now.next(), 3_000).await
-    };
+    let leased = client.put("kiwi", "1").await.unwrap();
+    let mutate = || client.mutate("apple", vec![Mutation::put("apple", "1")], leased, leased.next(), 3_000);
+    placement.confirm(Timestamp::ZERO);
+    sleep(2 * TIMEOUT).await;
+    placement.cluster.take_trace();
     assert_eq!(mutate().await.unwrap_err().code(), ErrorCode::Refused);
     assert_eq!(placement.cluster.take_trace(), [""; 0]);
     placement.terms.send_replace(Some(ConfirmationResponse::default()));

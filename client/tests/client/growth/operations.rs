@@ -123,8 +123,11 @@ operations! { |it, key, at|
 /// Accessors, calls to placement alone, and the administration of a whole cluster.
 pub const UNMEASURED: &[&str] = &[
     "Client::collect_garbage",
+    "Client::confirm",
+    "Client::confirm_read",
     "Client::create_snapshot",
     "Client::drop_snapshot",
+    "Client::finish_decided_locks",
     "Client::finish_locks",
     "Client::hold_versions",
     "Client::list_snapshots",
@@ -137,6 +140,7 @@ pub const UNMEASURED: &[&str] = &[
     "Client::spread_space",
     "Client::sweep_spaces",
     "Client::with_read_limit",
+    "Client::without_standby_wait",
     "Snapshot::space",
     "Snapshot::timestamp",
     "Snapshot::version",

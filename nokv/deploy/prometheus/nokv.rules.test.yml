@@ -342,6 +342,20 @@ tests:
         exp_samples:
           - { labels: '{alertname="NokvBackupMissing"}', value: 1 }
 
+  - name: the standby stops confirming commits
+    interval: 1m
+    input_series:
+      - series: nokv_semi_sync_stalls_total{job="nokv", instance="a"}
+        values: 0+1x10 130+120x5
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 14m
+        exp_samples:
+          - { labels: '{alertname="NokvCommitsWaitForStandby"}', value: 1 }
+
   - name: the log backup falls behind
     interval: 1m
     input_series:

@@ -196,6 +196,13 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has had no successful backup for more than a day"
           runbook: docs/monitoring.md#nokvbackupmissing
+      - alert: NokvCommitsWaitForStandby
+        expr: sum by (job) (rate(nokv_semi_sync_stalls_total[2m])) > 0.5
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: Commits of {{ $labels.job }} wait for a standby that confirms nothing
+          runbook: docs/monitoring.md#nokvcommitswaitforstandby
       - alert: NokvLogBackupLagging
         expr: max by (job) (nokv_log_backup_checkpoint_lag_seconds) > 600
         for: 1m

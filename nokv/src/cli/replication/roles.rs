@@ -105,7 +105,8 @@ pub(super) async fn rejoin(args: &RejoinArgs) -> Result<Answer, Failure> {
         date_of(shared)
     );
     let value = json!({ "primary": primary, "standby": standby, "kept_up_to": shared });
-    Ok(said(args.link.cluster.output.json, text, &value).with_note("run `nokv replication run` to catch up".to_owned()))
+    let note = "run `nokv replication run` to catch up; the mode is asynchronous until `nokv replication mode`";
+    Ok(said(args.link.cluster.output.json, text, &value).with_note(note.to_owned()))
 }
 
 pub(super) async fn stop(cluster: &ClusterArgs) -> Result<Answer, Failure> {

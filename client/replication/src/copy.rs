@@ -1,5 +1,5 @@
 //! Makes ranges of the standby equal to the primary's at one timestamp: the initial copy, and the repair after a range
-//! deletion, a restore or a loss of changes. Readers see nothing of it until the resolved timestamp passes the copy's.
+//! deletion, a restore or a loss of changes. Readers see nothing of it until the resolved timestamp reaches the copy's.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -83,7 +83,18 @@ impl Session<'_> {
             }
         }
         // The new epoch fences another replicator's trims, which would remove the changes that follow.
-        standby.enter(Role::Standby, standby.phase(), |record| set_progress(record, &[], keys, bytes)).await?;
+        let is_complete = standby.is_complete();
+        let finish = |record: &mut ReplicationRecord| {
+            set_progress(record, &[], keys, bytes);
+            // Waiting for the feed, as the initial copy does, would never end while ranges keep being deleted.
+            if is_complete {
+                (record.resolved_ts, record.readable_from_ts) = (copy_ts, copy_ts);
+            }
+        };
+        standby.enter(Role::Standby, if is_complete { Phase::Streaming } else { Phase::Copying }, finish).await?;
+        if is_complete {
+            self.primary.clone().advance(copy_ts, 0).await?;
+        }
         (self.report)(Event::Copying { at: Timestamp(copy_ts), keys, bytes });
         Ok(())
     }

@@ -94,7 +94,8 @@ impl Link {
                 }
                 Err(error) if needs_operator(&error) => return Err(error),
                 Err(error) => {
-                    if error != Error::Superseded {
+                    // A switchover ends the feed with `read_only`, once.
+                    if error != Error::Superseded && (error.code() != ErrorCode::ReadOnly || pause > PAUSE) {
                         report(Event::Retrying(error));
                     }
                     sleep(pause).await;

@@ -104,7 +104,8 @@ async fn drain(old: &mut Side<'_>, new: &mut Side<'_>) -> Result<()> {
     let mut last = drained;
     if !failpoint::is_on(SWITCH_WITHOUT_CATCHING_UP) {
         new.catch_up(drained).await?;
-        // A store may have chosen a commit timestamp ahead of the oracle. By now the feed has delivered it.
+        // A store may have chosen a commit timestamp ahead of the oracle. The feed reports it, but a copy does not.
+        new.catch_up(new.record.copy_ts + 1).await?;
         new.catch_up(new.record.highest_ts).await?;
         last = new.record.resolved_ts;
     }

@@ -94,7 +94,7 @@ impl From<Error> for Failure {
             (Error::Refused(_), _) => return Failure::refused(text),
             (Error::Lagging { .. }, _) => ("unavailable", "check that `nokv replication run` is running"),
             (_, ErrorCode::PermissionDenied) => {
-                ("not_permitted", "replication needs the right `admin` and read access to all keys, in both clusters")
+                ("not_permitted", "replication needs the right `admin` and `readwrite` on all keys, in both clusters")
             }
             (_, ErrorCode::Unauthenticated | ErrorCode::CertificateRejected) => {
                 ("not_permitted", "check that cluster's credentials: --certs-dir, --user and --token-file, or --peer-*")

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use nokv_proto::nokvpb::replication_record::{Mode, Phase, Role};
-use nokv_replication::{Link, Options, Site};
+use nokv_replication::{Error, Link, Options, Site};
 use serde_json::json;
 
 use super::peer::LinkArgs;
@@ -47,29 +47,29 @@ pub(super) async fn switchover(args: &SwitchoverArgs) -> Result<Answer, Failure>
     let options = Options { catch_up_max: args.catch_up, ..Options::default() };
     let (link, signal) = (Link::new(old.clone(), new.clone()).with_options(options), interruption()?);
     let outcome = tokio::select! {
-        outcome = link.switchover(&new) => outcome.map_err(Failure::from),
-        _ = signal => Err(Failure::error("the switchover was interrupted")),
+        outcome = link.switchover(&new) => outcome.map_err(Some),
+        _ = signal => Err(None),
     };
     let last = match outcome {
         Ok(last) => last.0,
-        Err(failure) => return Err(after_failure(&old, failure).await),
+        Err(error) => return Err(after_failure(&old, error).await),
     };
     let text = format!("{} is the primary, and {} is its standby", new.name(), old.name());
     let value = json!({ "primary": new.name(), "standby": old.name(), "switched_at": (last != 0).then_some(last) });
     Ok(said(args.link.cluster.output.json, text, &value))
 }
 
-/// Aborts the switchover if possible, and says whether writes may still be refused.
-async fn after_failure(old: &Site, failure: Failure) -> Failure {
+/// Aborts the switchover if possible, and says whether writes may still be refused. `None`: a signal came.
+async fn after_failure(old: &Site, error: Option<Error>) -> Failure {
+    let is_refused = matches!(error, Some(Error::Refused(_)));
+    let failure = error.map_or_else(|| Failure::error("the switchover was interrupted"), Failure::from);
     let state = old.status().await.ok().and_then(|status| status.record).map(|record| (record.role(), record.phase()));
-    // A refusal concerns another peer, or a promoted one: the old primary must not be opened then.
-    let is_refused = failure.reason == Some("refused");
     match state {
-        Some((Role::Primary, Phase::Streaming) | (Role::None, _) | (Role::Standby, Phase::Streaming)) => failure,
+        Some((_, phase)) if !matches!(phase, Phase::Draining | Phase::Demoting | Phase::Opening) => failure,
+        // After a refusal the standby may have been promoted, and the primary must not be opened.
         Some((Role::Primary, _)) if !is_refused && old.abort_switchover().await.is_ok() => {
             Failure { text: format!("{}; the switchover was aborted", failure.text), ..failure }
         }
-        Some(_) if is_refused => failure,
         _ => Failure { exit: Exit::Undetermined, ..failure }.with_advice(
             "both clusters may be refusing writes; run the same command again, or `nokv replication abort-switchover`",
         ),

@@ -24,6 +24,8 @@ const NOT_REPLICATED: [&str; 6] = [
     "settings",
     "backup schedules",
 ];
+/// They allocate the commit timestamp before they lock, and the change feed may pass it in between.
+const LATE_WRITERS: &str = "the standby can miss writes of NoKV's Go client and of Client::mutate; use other clients";
 /// Failures are printed no more often than this; many requests fail together.
 const FAILURE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -46,8 +48,9 @@ pub(super) struct StartArgs {
 pub(super) async fn start(args: &StartArgs) -> Result<Answer, Failure> {
     let (link, json) = (args.link.link()?, args.link.cluster.output.json);
     link.start_with(Setup { overwrite: args.overwrite, hold_max: args.hold_max }).await?;
-    let text = format!("replication is set up\nnot replicated: {}", NOT_REPLICATED.join("; "));
-    let answer = said(json, text, &json!({ "event": "started", "not_replicated": NOT_REPLICATED }));
+    let text = format!("replication is set up\nnot replicated: {}\nwarning: {LATE_WRITERS}", NOT_REPLICATED.join("; "));
+    let answer =
+        said(json, text, &json!({ "event": "started", "not_replicated": NOT_REPLICATED, "warning": LATE_WRITERS }));
     if args.no_run {
         return Ok(answer);
     }

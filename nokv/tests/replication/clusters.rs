@@ -1,0 +1,139 @@
+//! A cluster of one node, and a replicator as a process.
+//! Both are killed when they are dropped.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::{Child, Stdio};
+use std::sync::mpsc::{Receiver, channel};
+use std::time::{Duration, Instant};
+
+use nokv_client::{Client, Options, Pair, ScanRange, Timestamp};
+use nokv_proto::kvrpcpb::UnsafeDestroyRangeRequest;
+use nokv_proto::tikvpb::tikv_client::TikvClient;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::node::Node;
+use crate::process::{end, nokv, run};
+
+/// Far beyond anything that should happen.
+pub const TIMEOUT: Duration = Duration::from_secs(120);
+
+pub struct Cluster {
+    pub node: Node,
+    pub client: Client,
+    _data: TempDir,
+}
+
+impl Cluster {
+    pub fn start(flags: &[&str]) -> Self {
+        let data = TempDir::new().unwrap();
+        let node = Node::logging_to(&data.path().join("log"), &data.path().join("node"), flags);
+        let options = Options { deadline: TIMEOUT, ..Options::default() };
+        Self { client: Client::connect_to_cluster([node.address.clone()], options), node, _data: data }
+    }
+
+    /// The words of a command for this cluster.
+    pub fn command(&self, command: &str) -> String {
+        format!("{command} --addr {} --timeout 60", self.node.address)
+    }
+
+    /// The words of `nokv replication COMMAND` for this cluster and `peer`.
+    pub fn with(&self, peer: &Cluster, command: &str) -> String {
+        self.command(&format!("replication {command} --peer-addr {}", peer.node.address))
+    }
+
+    pub fn status(&self) -> Value {
+        json(&self.command("replication status"))
+    }
+
+    /// Splits the last region.
+    pub fn split(&self, keys: &str) {
+        let regions = json(&self.command("regions"));
+        does(&self.command(&format!("region split {} {keys}", regions.as_array().unwrap().last().unwrap()["id"])));
+    }
+
+    pub async fn destroy(&self, start: &'static str, end: &'static str) {
+        let mut tikv = TikvClient::connect(format!("http://{}", self.node.address)).await.unwrap();
+        let request = UnsafeDestroyRangeRequest { start_key: start.into(), end_key: end.into(), context: None };
+        assert_eq!(tikv.unsafe_destroy_range(request).await.unwrap().into_inner(), Default::default());
+    }
+
+    pub async fn pairs_at(&self, at: Timestamp) -> Vec<Pair> {
+        self.client.scan_at(ScanRange::all(), usize::MAX, at).await.unwrap()
+    }
+
+    pub async fn keys(&self) -> Vec<String> {
+        let pairs = self.client.scan(ScanRange::all(), usize::MAX).await.unwrap();
+        pairs.iter().map(|(key, _)| String::from_utf8_lossy(key).into_owned()).collect()
+    }
+
+    /// Waits until this standby has passed the present of `primary`, and compares all data at its timestamp.
+    pub async fn catches_up_with(&self, primary: &Cluster) {
+        let (now, began) = (primary.client.timestamp().await.unwrap(), Instant::now());
+        while self.status()["resolved_ts"].as_u64() < Some(now.0) {
+            assert!(began.elapsed() < TIMEOUT, "{}", self.status());
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        let at = self.client.timestamp().await.unwrap();
+        assert!(at >= now && self.pairs_at(at).await == primary.pairs_at(at).await, "the clusters differ at {at}");
+    }
+}
+
+fn ask(command: &str) -> (i32, String, String) {
+    run(&command.split(' ').collect::<Vec<_>>())
+}
+
+#[track_caller]
+pub fn does(command: &str) -> String {
+    let (code, out, err) = ask(command);
+    assert_eq!(code, 0, "{command}: {out}{err}");
+    out
+}
+
+#[track_caller]
+pub fn json(command: &str) -> Value {
+    serde_json::from_str(&does(&format!("{command} --json"))).unwrap()
+}
+
+#[track_caller]
+pub fn refuses(command: &str, expected: &str) {
+    let (code, out, err) = ask(command);
+    assert!(code != 0 && err.contains(expected), "{command}: exit code {code}: {out}{err}");
+}
+
+pub struct Replicator {
+    child: Child,
+    lines: Receiver<String>,
+}
+
+impl Replicator {
+    pub fn spawn(command: &str) -> Self {
+        let mut child = nokv(&command.split(' ').collect::<Vec<_>>()).stdout(Stdio::piped()).spawn().unwrap();
+        let (out, (sender, lines)) = (BufReader::new(child.stdout.take().unwrap()), channel());
+        std::thread::spawn(move || out.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
+        Self { child, lines }
+    }
+
+    /// Waits for a line that contains `expected`, and returns the output up to it.
+    #[track_caller]
+    pub fn prints(&self, expected: &str) -> String {
+        let (mut output, deadline) = (String::new(), Instant::now() + TIMEOUT);
+        while !output.contains(expected) {
+            let line = self.lines.recv_timeout(deadline.saturating_duration_since(Instant::now()));
+            output += &(line.unwrap_or_else(|error| panic!("no {expected:?} ({error}) in:\n{output}")) + "\n");
+        }
+        output
+    }
+
+    #[track_caller]
+    pub fn ends(mut self) {
+        self.prints("ended:");
+        assert!(self.child.wait().unwrap().success());
+    }
+}
+
+impl Drop for Replicator {
+    fn drop(&mut self) {
+        end(&mut self.child);
+    }
+}

@@ -1,0 +1,38 @@
+//! Commands that name the wrong cluster, or come at the wrong time.
+//! Each is refused with advice, and leaves the clusters as they were.
+
+use crate::clusters::{Cluster, Replicator, does, refuses};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn mistakes_are_refused_and_change_nothing() {
+    let (east, west, north) = (Cluster::start(&[]), Cluster::start(&[]), Cluster::start(&[]));
+    east.client.put("theirs", "v").await.unwrap();
+    west.client.put("own", "v").await.unwrap();
+    refuses(&east.with(&east, "start"), "the same cluster");
+    refuses(&east.with(&west, "start"), "is not empty");
+    refuses(&east.with(&west, "run"), "is not set up");
+    refuses(&west.command("replication promote --accept-loss"), "is not a standby");
+    assert_eq!([&east.status()["role"], &west.status()["role"]], ["none", "none"]);
+    west.client.put("own2", "v").await.unwrap();
+
+    does(&east.with(&north, "start --no-run"));
+    assert_eq!([&east.status()["state"], &north.status()["state"]], ["copying", "copying"]);
+    refuses(&north.command("replication promote --accept-loss"), "is incomplete");
+    refuses(&east.with(&north, "switchover"), "is incomplete");
+    refuses(&east.with(&west, "start --overwrite"), "is the primary of cluster");
+    refuses(&west.with(&north, "run"), "is the standby of cluster");
+    assert_eq!(west.keys().await, ["own", "own2"]);
+    does(&north.command("replication stop"));
+    north.client.put("free", "v").await.unwrap();
+    refuses(&east.with(&north, "start"), "from an earlier replication");
+    does(&east.command("replication stop"));
+
+    let replicator = Replicator::spawn(&east.with(&west, "start --overwrite"));
+    west.catches_up_with(&east).await;
+    assert_eq!(west.keys().await, ["theirs"]);
+    drop(replicator);
+    east.client.put("late", "v").await.unwrap();
+    refuses(&east.with(&west, "switchover --catch-up 1s"), "did not catch up");
+    east.client.put("later", "v").await.unwrap();
+    assert_eq!([&east.status()["role"], &west.status()["role"]], ["primary", "standby"]);
+}

@@ -153,6 +153,11 @@ impl Coordinator<'_> {
         let name = running_hold(run.timestamp);
         // Before the hold, so that an unreachable location holds nothing back.
         let entries = self.storage.backups().await?;
+        // A standby repeats its timestamp while replication is stalled. The backup of that id must not be rewritten.
+        if entries.iter().any(|entry| entry.id == run.timestamp && !matches!(entry.state, State::Unfinished(_))) {
+            let id = run.timestamp;
+            return Err(BackupError::Failed(format!("backup {id} exists, and this standby has not advanced since")));
+        }
         let newest = entries.iter().rev().find(|entry| match entry.state {
             State::Complete(it) => it.cluster_id == run.cluster_id && (it.scheduled || !run.scheduled),
             _ => false,

@@ -93,6 +93,17 @@ fn steady_range_deletions_start_backups_at_a_limited_pace() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stalled_standby_does_not_rewrite_its_last_backup() {
+    let cluster = EmptyCluster::default();
+    let coordinator = cluster.coordinator();
+    let id = coordinator.create(&CreateBackupRequest::default(), true).await.unwrap().id;
+    cluster.clock.store(0, SeqCst);
+    let refused = coordinator.create(&CreateBackupRequest::default(), false).await.unwrap_err();
+    assert!(refused.to_string().contains(&format!("backup {id} exists")), "{refused}");
+    assert!(coordinator.storage.manifest(id).await.unwrap().scheduled);
+}
+
+#[tokio::test(start_paused = true)]
 async fn automatic_backups_are_incremental_and_expire() {
     let cluster = EmptyCluster::default();
     let coordinator = cluster.coordinator();

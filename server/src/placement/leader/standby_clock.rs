@@ -29,6 +29,17 @@ struct Durable {
     allocated_ts: u64,
 }
 
+/// What a caller asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Wanted {
+    /// W, which may repeat.
+    Resolved,
+    /// Distinct timestamps just below W.
+    Distinct,
+    /// Those that it has just reserved. W may rise during every reservation, and must not leave them behind.
+    Reserved,
+}
+
 /// The answer to a request for timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StandbyGrant {
@@ -59,12 +70,7 @@ impl StandbyClock {
     }
 
     /// Takes `count` timestamps, at least 1; `None` if the cluster is no standby. `decided` may not be durable yet.
-    pub(super) fn allocate(
-        &mut self,
-        decided: &ReplicationRecord,
-        count: u32,
-        accepts_repeat: bool,
-    ) -> Option<StandbyGrant> {
+    pub(super) fn allocate(&mut self, decided: &ReplicationRecord, count: u32, wanted: Wanted) -> Option<StandbyGrant> {
         let Durable { resolved_ts, readable_from_ts, allocated_ts, .. } = match (self.durable, decided.role()) {
             (Some(durable), Role::Standby) if durable.link_id == decided.link_id => durable,
             (None, Role::None | Role::Primary) => return None,
@@ -75,10 +81,12 @@ impl StandbyClock {
                 "this standby has not caught up with its primary yet; see `nokv cluster status`",
             ));
         }
-        if accepts_repeat {
-            return Some(StandbyGrant::Repeated(resolved_ts));
-        }
-        let mut first = Timestamp((self.last + 1).max(resolved_ts.saturating_sub(ROOM)).max(readable_from_ts));
+        let lowest = match wanted {
+            Wanted::Resolved => return Some(StandbyGrant::Repeated(resolved_ts)),
+            Wanted::Distinct => resolved_ts.saturating_sub(ROOM),
+            Wanted::Reserved => resolved_ts.saturating_sub(ROOM).min(allocated_ts.saturating_sub(RESERVED)),
+        };
+        let mut first = Timestamp((self.last + 1).max(lowest).max(readable_from_ts));
         // A batch lies within one millisecond.
         if first.logical() + u64::from(count - 1) > Timestamp::LOGICAL_MAX {
             first = Timestamp::compose(first.physical_ms() + 1, 0);
@@ -110,7 +118,7 @@ mod tests {
     #[test]
     fn nothing_is_allocated_before_the_copy_is_complete_or_while_the_role_changes() {
         let (none, ready) = (ReplicationRecord::default(), standby());
-        let ask = |durable, decided| StandbyClock::starting_at(durable).allocate(decided, 1, true);
+        let ask = |durable, decided| StandbyClock::starting_at(durable).allocate(decided, 1, Wanted::Resolved);
         assert_eq!((ask(&none, &none), ask(&ready, &ready)), (None, Some(StandbyGrant::Repeated(W))));
         let copying = ReplicationRecord { readable_from_ts: 0, ..standby() };
         let behind = ReplicationRecord { allocated_ts: W + 1, ..standby() };
@@ -120,12 +128,24 @@ mod tests {
     }
 
     #[test]
+    fn a_reservation_is_used_although_the_resolved_timestamp_has_risen_meanwhile() {
+        let mut clock = StandbyClock::starting_at(&standby());
+        let Some(StandbyGrant::Reserve(allocated_ts)) = clock.allocate(&standby(), 1, Wanted::Distinct) else {
+            panic!()
+        };
+        let risen = ReplicationRecord { allocated_ts, resolved_ts: W + 2 * ROOM, ..standby() };
+        clock.record_is_durable(&risen);
+        assert_eq!(clock.allocate(&risen, 1, Wanted::Reserved), Some(StandbyGrant::Distinct(W - ROOM)));
+        assert!(matches!(clock.allocate(&risen, 1, Wanted::Distinct), Some(StandbyGrant::Reserve(_))));
+    }
+
+    #[test]
     fn distinct_timestamps_ascend_across_leaders_until_the_room_is_used_up() {
         const COUNT: u32 = 9_999;
         let (mut record, mut given) = (standby(), Vec::new());
         let mut clock = StandbyClock::starting_at(&record);
         loop {
-            match clock.allocate(&record, COUNT, false).unwrap() {
+            match clock.allocate(&record, COUNT, Wanted::Distinct).unwrap() {
                 StandbyGrant::Distinct(first) => {
                     given.push((Timestamp(first), Timestamp(first + u64::from(COUNT) - 1)));
                     if given.len() % 10 == 0 {
@@ -141,6 +161,6 @@ mod tests {
         }
         assert!(given.len() > 50 && given.is_sorted_by(|earlier, later| earlier.1 < later.0), "{given:?}");
         assert!(given.iter().all(|(first, last)| first.physical_ms() == last.physical_ms() && last.0 <= W));
-        assert_eq!(clock.allocate(&record, COUNT, true), Some(StandbyGrant::Repeated(W)));
+        assert_eq!(clock.allocate(&record, COUNT, Wanted::Resolved), Some(StandbyGrant::Repeated(W)));
     }
 }

@@ -8,7 +8,7 @@ use nokv_engine::failpoint::{self, GRANT_TIMESTAMPS_UNASKED, RAISE_BOUND_BEFORE_
 use nokv_placement::clock::{AllocateError, BATCH_MAX, Decision};
 use nokv_placement::state::Command;
 
-use super::standby_clock::StandbyGrant;
+use super::standby_clock::{StandbyGrant, Wanted};
 use crate::placement::host::context;
 use crate::placement::{Placement, PlacementError};
 
@@ -51,12 +51,13 @@ impl<E: Engine> Placement<E> {
     }
 
     async fn allocate(&self, count: u32, accepts_repeat: bool) -> Result<Grant, PlacementError> {
+        let mut wanted = if accepts_repeat { Wanted::Resolved } else { Wanted::Distinct };
         for _ in 0..TRIES {
             let reading = self.reading();
             let (term, allocation) = self.look(|leader| {
                 let is_valid = (1..=BATCH_MAX).contains(&count);
                 let record = leader.state.replication();
-                let of_standby = is_valid.then(|| leader.standby.allocate(record, count, accepts_repeat)).flatten();
+                let of_standby = is_valid.then(|| leader.standby.allocate(record, count, wanted)).flatten();
                 let own = || Allocation::Own(leader.allocator.allocate(reading, count));
                 (leader.term, of_standby.map_or_else(own, Allocation::Standby))
             })?;
@@ -77,6 +78,7 @@ impl<E: Engine> Placement<E> {
                     let reserved =
                         self.with_leader(move |it, batch| it.state.reserve_standby_timestamps(timestamp, batch));
                     Box::pin(reserved).await?;
+                    wanted = Wanted::Reserved;
                     continue;
                 }
                 Allocation::Own(Err(AllocateError::TooFast { wait_ms })) => {

@@ -256,8 +256,8 @@ fn consistency(method: &str) -> Option<Needs> {
 fn replication(method: &str) -> Option<Needs> {
     match method {
         "GetReplication" => Some(MONITOR),
-        "AdvanceReplication" => Some(OPERATE),
-        "ChangeReplication" => Some(ADMIN),
+        // A resolved timestamp that is too high loses data, and can never be lowered.
+        "ChangeReplication" | "AdvanceReplication" => Some(ADMIN),
         _ => None,
     }
 }

@@ -12,7 +12,7 @@ use super::budget::Charge;
 use super::max_ts_sync::{Drawn, Leadership};
 use super::pending_view::PendingView;
 use super::pending_writes::Predecessors;
-use super::standby::{check_write, pass_mark};
+use super::standby::{check_effects, check_write, pass_mark};
 use super::{Authorized, ExecuteError, Executor, WriteCommand};
 use crate::statistics::KeyKind;
 
@@ -107,6 +107,7 @@ impl<E: Engine> Authorized<'_, E> {
             }
             return Ok(reply);
         }
+        check_effects(&mark, steps.command().locks_for())?;
         self.limit_writes(KeyKind::Transactional, steps.command().changed_keys().map(Key::as_encoded))?;
         let shown = steps.command().keys().filter(|_| !failpoint::is_on(RELEASE_LATCHES_EARLY));
         let place = self.pending_writes.enter(shown, &batch, leadership, &pending);

@@ -39,16 +39,23 @@ fn limits_reads(mark: &StandbyMark) -> bool {
     mark.state == StandbyState::Standby && !failpoint::is_on(STANDBY_READS_ABOVE_RESOLVED)
 }
 
-/// Checks a command that locks keys for the transaction `locks_for`, or that only finishes a transaction.
+/// Checks a command that locks keys for the transaction `locks_for`, or that only finishes a transaction, before it
+/// is decided.
 pub(super) fn check_write(mark: &StandbyMark, locks_for: Option<Timestamp>) -> Result<(), RegionError> {
-    let Some(start_ts) = locks_for else {
-        return if mark.state == StandbyState::Draining { Ok(()) } else { check_open(mark) };
-    };
-    check_open(mark)?;
-    if mark.opened_at != 0 && start_ts.0 <= mark.opened_at && !failpoint::is_on(STANDBY_ACCEPTS_OLD_TRANSACTIONS) {
+    if mark.state != StandbyState::Draining {
+        check_open(mark)?;
+    }
+    let is_old = locks_for.is_some_and(|start_ts| mark.opened_at != 0 && start_ts.0 <= mark.opened_at);
+    if is_old && !failpoint::is_on(STANDBY_ACCEPTS_OLD_TRANSACTIONS) {
         return Err(RegionError::read_only(BEGAN_ON_STANDBY));
     }
     Ok(())
+}
+
+/// Checks the same command once it is known to write. So during a drain, a repeated prewrite still learns that its
+/// first attempt has taken effect.
+pub(super) fn check_effects(mark: &StandbyMark, locks_for: Option<Timestamp>) -> Result<(), RegionError> {
+    locks_for.map_or(Ok(()), |_| check_open(mark))
 }
 
 fn check_open(mark: &StandbyMark) -> Result<(), RegionError> {

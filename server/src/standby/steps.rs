@@ -238,8 +238,9 @@ impl<E: Engine> Run<'_, E> {
         let (range, limit) = (part.range(), self.limit);
         let sync = SyncRange { range, pairs, timestamp: at, after_ts: Timestamp(after_ts), limit };
         let (differences, resume_at) = self.executor.checked(sync.differences(&self.view.view))?;
-        let (step, history) = if after_ts == 0 { (marks::Step::Copy, timestamp) } else { (marks::Step::Fenced, 0) };
-        self.write(step, history, &differences, |_, safe_point| safe_point <= at).await?;
+        // The versions in between are skipped, so the history number tells feeds and backups not to continue across it.
+        let step = if after_ts == 0 { marks::Step::Copy } else { marks::Step::Fenced };
+        self.write(step, timestamp, &differences, |_, safe_point| safe_point <= at).await?;
         let safe_point = self.executor.safe_point();
         if safe_point > at {
             return Err(KeyError::BelowSafePoint { ts: at, safe_point }.into());
@@ -258,7 +259,8 @@ impl<E: Engine> Run<'_, E> {
             self.response.resume_key = Some(self.request.start_key.clone());
             return Ok(());
         }
-        if !trimmed.batch.is_empty() {
+        // Also where nothing is removed: the new primary's changes may lie below this cluster's last backup.
+        if !trimmed.batch.is_empty() || history_ts > self.response.history {
             self.propose(marks::Step::Fenced, history_ts, |_| trimmed.batch).await?;
         }
         (self.response.records, self.response.resume_key) = (trimmed.records, part.resume_key(trimmed.resume_at));

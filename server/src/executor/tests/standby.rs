@@ -93,6 +93,9 @@ async fn a_standby_reads_up_to_its_resolved_timestamp_and_refuses_all_else() {
     assert!(matches!(site.get(b"a", 9).await, Err(KeyError::BelowSafePoint { .. })), "older versions were not copied");
     site.resolve(21);
     assert_eq!(site.get(b"a", u64::MAX).await, Ok(Some("new".into())));
+    site.done(&StandbyStepRequest { after_ts: 21, ..request(Step::Sync, 2, 30) }).await;
+    assert_eq!(site.done(&request(Step::Inspect, 0, 0)).await.history, 30, "a feed must not resume across a sync");
+    assert_eq!(site.get(b"a", 21).await, Ok(Some("new".into())));
 
     let (executor, first) = (&site.rig.executor, &context(1));
     let all = DoomedRange { lower: Bytes::new(), upper: Bytes::new(), kind: RangeKind::Transactional };
@@ -116,6 +119,7 @@ async fn a_switchover_lets_transactions_finish_and_refuses_writes_that_were_unde
     let view = site.rig.raftstore.view(&context(1)).await.unwrap();
     site.mark(State::Draining, 1, 0).await;
     assert!(is_read_only(site.rig.prewrite("b", 11).await));
+    assert_eq!(site.rig.prewrite("a", 10).await.unwrap(), 0, "a repeat gets the answer of its first attempt");
 
     let mut batch = WriteBatch::new();
     batch.put(Cf::Raw, b"b", b"late");
@@ -166,6 +170,8 @@ async fn a_former_primary_is_exported_inspected_and_trimmed() {
     assert_eq!(site.done(&trim(21)).await.records, 2);
     assert_eq!((site.get(b"b", 100).await, site.get(b"c", 100).await), (Ok(None), Ok(None)));
     assert_eq!((inspect().await.found, inspect().await.history), (Some("a".into()), 99));
+    assert_eq!(site.done(&StandbyStepRequest { history_ts: 120, ..trim(21) }).await.records, 0);
+    assert_eq!(inspect().await.history, 120);
 }
 
 #[tokio::test]

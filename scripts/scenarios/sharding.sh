@@ -8,11 +8,10 @@ set -euo pipefail
 
 usage() {
   cat <<'END'
-Usage: scripts/scenarios/sharding.sh [--only PART] [--nodes N] [--rate N] [--clients N] [--workdir DIR] [--release]
+Usage: scripts/scenarios/sharding.sh [--only PART] [--nodes N] [--clients N] [--workdir DIR] [--release]
   --only PART    spread: the shares of the writes, and the data that one more node moves (default)
                  rate: puts and gets a second, hashed over range; use a release build and an idle machine
   --nodes N      nodes at the start (default: 5)
-  --rate N       writes a second in the part "spread" (default: 1000)
   --clients N    clients in the part "rate" (default: 64)
   --workdir DIR  working directory, new or empty (default: a new one under artifacts/sharding)
   --release      build with full optimisation (default: the test profile)
@@ -20,11 +19,10 @@ END
 }
 
 ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
-ONLY=spread NODE_COUNT=5 RATE=1000 CLIENTS=64 WORKDIR="" PROFILE=dev
+ONLY=spread NODE_COUNT=5 CLIENTS=64 WORKDIR="" PROFILE=dev
 # shellcheck source=scripts/lib/scenario.sh
 source "$ROOT/scripts/lib/scenario.sh"
-scenario_arguments --only ONLY --nodes NODE_COUNT --rate RATE --clients CLIENTS --workdir WORKDIR \
-  --release PROFILE=release -- "$@"
+scenario_arguments --only ONLY --nodes NODE_COUNT --clients CLIENTS --workdir WORKDIR --release PROFILE=release -- "$@"
 [[ $ONLY == spread || $ONLY == rate ]] || scenario_refuse "unknown part $ONLY"
 scenario_workdir sharding
 # However full this machine's disk is.
@@ -56,12 +54,12 @@ settle() {
 measure_shares() {
   local load shares
   "$NOKV" bench run --target "$(target "$1")" --workload txn-put --distribution ascending --no-load --clients 16 \
-    --rate "$RATE" --seconds 12 --warmup-seconds 0 --json >"$WORKDIR/$1.json" 9>&- &
+    --seconds 12 --warmup-seconds 0 --json >"$WORKDIR/$1.json" 9>&- &
   load=$!
   shares=$(for _ in 1 2 3 4 5 6; do nokv stats --json; done | jq --slurp \
     '[.[].stores[]] | group_by(.id) | map(map(.writes.per_second) | add) | add as $all | map(. / $all)')
   wait "$load"
-  jq --exit-status '.targets[0].errors == 0' "$WORKDIR/$1.json" >/dev/null || { cat "$WORKDIR/$1.json" && return 1; }
+  holds "$(jq '.targets[0].errors' "$WORKDIR/$1.json") == 0" "writes have failed: see $WORKDIR/$1.json"
   BUSIEST=$(jq 'max * length * 100 | round / 100' <<<"$shares")
   printf '%-7s writes by store: %s; the busiest has %s times its share\n' "$1" \
     "$(jq --raw-output 'map("\(. * 100 | round) %") | join(", ")' <<<"$shares")" "$BUSIEST"

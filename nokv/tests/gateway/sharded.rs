@@ -77,7 +77,8 @@ fn listings_exports_and_indexes_agree_with_a_sorted_map() {
                 format!("{}\n", json!({"key": key, "value": value}))
             })
             .collect();
-        assert_eq!(served.ask("POST", &format!("{path}/load"), &[], lines).status, 200);
+        let loaded = served.ask("POST", &format!("{path}/load"), &["Content-Type: application/x-ndjson"], lines);
+        assert_eq!(loaded.status, 200);
         for turn in 0..30 {
             let (key, value) = (key(&mut random), json!({"n": turn % 4}).to_string());
             let (method, body) = if turn % 3 == 0 { ("DELETE", "") } else { ("PUT", value.as_str()) };

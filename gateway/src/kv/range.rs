@@ -57,11 +57,11 @@ pub(crate) async fn page(client: &Client, area: &Area, listing: &Listing, at: Ti
         ranges.reverse();
     }
     let mut page = Page::default();
-    let (mut bytes, mut rows_at_once) = (0, ROWS_AT_FIRST);
+    let (mut bytes, mut expired, mut rows_at_once) = (0, 0, ROWS_AT_FIRST);
     for mut range in ranges {
         loop {
-            // One more than are wanted shows that there are more.
-            let wanted = (listing.limit + 1 - page.items.len()).min(rows_at_once);
+            // One more than are wanted shows that there are more. Expired entries come in runs.
+            let wanted = (listing.limit + 1 - page.items.len() + expired).min(rows_at_once);
             let rows = match rows(client, area, listing, &range, wanted, at).await {
                 Err(KvError::TooLarge(_)) if wanted > 1 => {
                     rows_at_once = wanted.div_ceil(8);
@@ -82,7 +82,10 @@ pub(crate) async fn page(client: &Client, area: &Area, listing: &Listing, at: Ti
                     // Scans name no versions.
                     Some(value) => match area.entry(&key, Versioned { value, version: Timestamp::ZERO }, at)? {
                         Some(Entry { value, .. }) => (!listing.keys_only).then_some(value),
-                        None => continue,
+                        None => {
+                            expired += 1;
+                            continue;
+                        }
                     },
                 };
                 if page.items.len() == listing.limit || bytes >= PAGE_BYTES {

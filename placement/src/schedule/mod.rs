@@ -52,7 +52,7 @@ use nokv_raftstore::{PeerId, RegionId, StoreId};
 pub use asked::Unwilling;
 pub use keyspaces::is_parted;
 pub use operator::{Ended, Kind, Operator, Outcome};
-pub use shards::{SHARDED_SPACES_MAX, ShardedSpace};
+pub use shards::ShardedSpace;
 pub use step::{NextStep, OperatorStep, Step};
 pub use stores::{Condition, StoreReport};
 pub use tick::Tick;

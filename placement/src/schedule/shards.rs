@@ -16,7 +16,9 @@ use crate::regions::RegionInfo;
 use crate::state::State;
 
 /// Sharded spaces that are spread. Creating a space takes no special right, and each one costs regions.
-pub const SHARDED_SPACES_MAX: usize = 1_000;
+const SHARDED_SPACES_MAX: usize = 1_000;
+/// Those of one account, so that it cannot take all places.
+const OF_ACCOUNT_MAX: usize = 64;
 /// Spaces that a tick checks on its patrol.
 const PATROL: usize = 64;
 /// Keys at which one region is split at a time.
@@ -27,6 +29,8 @@ const SPLIT_KEYS_MAX: usize = 128;
 pub struct ShardedSpace {
     /// Its name in the reasons of operators.
     pub name: String,
+    /// Its account; 0 = none.
+    pub account: u32,
     /// The first key of each shard, then the end of the last: encoded as region bounds, ascending.
     pub bounds: Vec<Bytes>,
 }
@@ -35,6 +39,8 @@ pub struct ShardedSpace {
 #[derive(Debug, Default)]
 pub(super) struct ShardedSpaces {
     by_start: BTreeMap<Bytes, ShardedSpace>,
+    /// Dropped spaces. They count towards the limits until their regions are merged.
+    dropped: Vec<ShardedSpace>,
     /// Position of the patrol.
     next: Bytes,
     /// Regions that were moved for their load. They stay where they are while they are hot.
@@ -67,6 +73,11 @@ impl ShardedSpace {
         self.wanted_bounds(state.stores_up().count()).all(begins_region)
     }
 
+    fn is_in_one_region(&self, state: &State) -> bool {
+        let region = self.bounds.first().and_then(|start| state.regions().holding(start));
+        region.is_some_and(|info| info.bounds().1.is_empty() || self.bounds.last() <= Some(info.bounds().1))
+    }
+
     /// The splits that are missing. A region without a known leader has to wait for one.
     fn splits(&self, state: &State) -> Vec<Plan> {
         let mut wanted: BTreeMap<RegionId, (&RegionInfo, Vec<Bytes>)> = BTreeMap::new();
@@ -97,20 +108,24 @@ fn regions_for(stores: usize) -> usize {
 }
 
 impl Scheduler {
-    /// Records that a sharded space exists. False if it is beyond [`SHARDED_SPACES_MAX`], and is treated as plain keys.
+    /// Records that a sharded space exists. False if the cluster or its account has too many; it is then treated as
+    /// plain keys.
     pub fn add_sharded_space(&mut self, space: &ShardedSpace) -> bool {
-        let known = &mut self.shards.by_start;
+        let ShardedSpaces { by_start, dropped, .. } = &mut self.shards;
         let Some(start) = space.bounds.first() else { return false };
-        let has_room = known.len() < SHARDED_SPACES_MAX || known.contains_key(start);
+        let of_account = || by_start.values().chain(&*dropped).filter(|other| other.account == space.account).count();
+        let has_room = by_start.contains_key(start)
+            || by_start.len() + dropped.len() < SHARDED_SPACES_MAX
+                && (space.account == 0 || of_account() < OF_ACCOUNT_MAX);
         if has_room {
-            known.insert(start.clone(), space.clone());
+            by_start.insert(start.clone(), space.clone());
         }
         has_room
     }
 
     /// Records that the space with this first key was dropped, so that its regions may be merged.
     pub fn remove_sharded_space(&mut self, start: &Bytes) {
-        self.shards.by_start.remove(start);
+        self.shards.dropped.extend(self.shards.by_start.remove(start));
     }
 
     /// The first keys of the sharded spaces.
@@ -130,6 +145,7 @@ impl Scheduler {
 
     pub(super) fn patrol_shards(&mut self, look: &mut Look<'_>, begun: &mut Vec<RegionId>, ids: &mut PeerIds<'_>) {
         self.shards.moved_for_load.retain(|id| self.hot.contains_key(id));
+        self.shards.dropped.retain(|space| !space.is_in_one_region(look.state));
         let mut rest = self.shards.by_start.range(self.shards.next.clone()..);
         let on_patrol: Vec<ShardedSpace> = rest.by_ref().take(PATROL).map(|(_, space)| space.clone()).collect();
         self.shards.next = rest.next().map(|(start, _)| start.clone()).unwrap_or_default();
@@ -152,7 +168,8 @@ mod tests {
     #[test]
     fn a_space_has_few_regions_that_divide_evenly() {
         assert_eq!([0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 100].map(regions_for), [1, 1, 2, 8, 4, 8, 16, 8, 8, 16, 256]);
-        let space = ShardedSpace { name: String::new(), bounds: (0..=10).map(|at| vec![at].into()).collect() };
+        let space =
+            ShardedSpace { name: String::new(), account: 0, bounds: (0..=10).map(|at| vec![at].into()).collect() };
         let wanted = |stores| space.wanted_bounds(stores).map(|bound| bound[0]).collect::<Vec<_>>();
         assert_eq!((wanted(1), wanted(2), wanted(4)), (vec![0, 10], vec![0, 5, 10], vec![0, 2, 5, 7, 10]));
         assert_eq!(wanted(6), (0..=10).collect::<Vec<_>>());

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use nokv_placement::regions::{Flow, RegionInfo, Report, ScanBounds};
-use nokv_placement::schedule::{SHARDED_SPACES_MAX, ShardedSpace};
+use nokv_placement::schedule::ShardedSpace;
 use nokv_placement::state::{Command, Settings};
 use nokv_raftstore::StoreId;
 
@@ -15,7 +15,7 @@ const SHARDS: u8 = 32;
 
 fn space(id: usize) -> ShardedSpace {
     let bound = |shard| Bytes::from([format!("s{id:04}").as_bytes(), &[shard]].concat());
-    ShardedSpace { name: format!("space {id}"), bounds: (0..=SHARDS).map(bound).collect() }
+    ShardedSpace { name: format!("space {id}"), account: 0, bounds: (0..=SHARDS).map(bound).collect() }
 }
 
 /// A cluster with default settings and one empty region. With as many zones as stores, labels restrict nothing.
@@ -142,7 +142,23 @@ fn empty_shards_are_merged_only_after_the_drop() {
 #[test]
 fn the_number_of_spaces_is_limited() {
     let mut world = cluster(3, 3, 1);
-    assert!((0..SHARDED_SPACES_MAX).all(|id| world.scheduler.add_sharded_space(&space(id))));
-    assert!(!world.scheduler.add_sharded_space(&space(SHARDED_SPACES_MAX)));
+    assert!((0..1_000).all(|id| world.scheduler.add_sharded_space(&space(id))));
+    assert!(!world.scheduler.add_sharded_space(&space(1_000)));
     assert!(world.scheduler.add_sharded_space(&space(0)), "a known one is known again");
+}
+
+#[test]
+fn an_account_gets_a_place_back_only_when_the_regions_are_merged() {
+    let mut world = cluster(3, 3, 1);
+    let of = |account, id| ShardedSpace { account, ..space(id) };
+    world.scheduler.add_sharded_space(&of(1, 0));
+    world.settle();
+    world.scheduler.remove_sharded_space(&space(0).bounds[0]);
+    world.tick();
+    let added = (1..100).filter(|id| world.scheduler.add_sharded_space(&of(1, *id))).count();
+    assert_eq!(added, 63);
+    assert!(world.scheduler.add_sharded_space(&of(2, 100)));
+    (1..=100).for_each(|id| world.scheduler.remove_sharded_space(&space(id).bounds[0]));
+    (0..2_880).for_each(|_| world.tick());
+    assert_eq!((1..100).filter(|id| world.scheduler.add_sharded_space(&of(1, *id))).count(), 64);
 }

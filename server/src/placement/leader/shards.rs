@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nokv_client::{Client, ScanRange};
+use nokv_client::{Client, ScanRange, Snapshot};
 use nokv_engine::Engine;
 use nokv_percolator::Key;
-use nokv_placement::schedule::{SHARDED_SPACES_MAX, ShardedSpace};
+use nokv_placement::schedule::ShardedSpace;
 use nokv_proto::version::Feature;
 use nokv_spaces::{AccountId, Directory, Kind, Layout};
 use slog::{debug, warn};
@@ -48,30 +48,51 @@ pub async fn keep_shards<E: Engine>(placement: Placement<E>, client: Client) {
             continue;
         }
         let began = Instant::now();
-        match read_directory(client).await {
-            Ok(found) => {
-                placement.replace_sharded_spaces(known, &found);
-                next = Some((term, Instant::now() + PAUSE_MIN.max(began.elapsed() * PAUSE_FACTOR)));
-            }
+        match placement.read_directory(client, known).await {
+            Ok(()) => next = Some((term, Instant::now() + PAUSE_MIN.max(began.elapsed() * PAUSE_FACTOR))),
             Err(error) => debug!(placement.inner.log, "failed to list sharded spaces; will retry"; "why" => %error),
         }
     }
 }
 
 impl<E: Engine> Placement<E> {
-    /// Only the spaces that were `known` before the directory was read are removed: others may be newer than `found`.
-    fn replace_sharded_spaces(&self, mut known: BTreeSet<Bytes>, found: &[ShardedSpace]) {
-        for start in found.iter().filter_map(|space| space.bounds.first()) {
-            known.remove(start);
+    /// Adds the sharded spaces of all accounts, and removes those that are `missing` from a complete reading. These
+    /// must have been known before it began: others may be newer than its snapshot.
+    async fn read_directory(&self, client: &Client, mut missing: BTreeSet<Bytes>) -> nokv_client::Result<()> {
+        let snapshot = client.snapshot().await?;
+        let (start, end) = Directory::ACCOUNTS.names();
+        let mut accounts = snapshot.scan_stream(ScanRange { start, end });
+        let mut outcome = self.read_part(&snapshot, AccountId::NONE, &mut missing).await;
+        while let Some((_, record)) = accounts.next().await.transpose()? {
+            if let Ok(part) = Directory::ACCOUNTS.space(&record) {
+                outcome = outcome.and(self.read_part(&snapshot, AccountId(part.id.0), &mut missing).await);
+            }
         }
-        let has_all = self.look(|leader| {
-            known.iter().for_each(|start| leader.scheduler.remove_sharded_space(start));
-            found.iter().all(|space| leader.scheduler.add_sharded_space(space))
-        });
-        if matches!(has_all, Ok(false)) {
-            warn!(self.inner.log, "too many sharded spaces: the others are split only by size and load";
-                "limit" => SHARDED_SPACES_MAX);
+        outcome?;
+        // The next leader begins without any.
+        let _ = self.look(|leader| missing.iter().for_each(|start| leader.scheduler.remove_sharded_space(start)));
+        Ok(())
+    }
+
+    /// An account's user can write anything to its directory, so only a page of it is held.
+    async fn read_part(
+        &self,
+        snapshot: &Snapshot,
+        part: AccountId,
+        missing: &mut BTreeSet<Bytes>,
+    ) -> nokv_client::Result<()> {
+        let (start, end) = Directory::all_spaces(part);
+        let (mut names, mut left_out) = (snapshot.scan_stream(ScanRange { start, end }), 0);
+        while let Some((_, record)) = names.next().await.transpose()? {
+            let Some(space) = sharded_space(part, &record) else { continue };
+            missing.remove(space.bounds.first().map_or(&[][..], |start| start));
+            left_out += u64::from(matches!(self.look(|leader| leader.scheduler.add_sharded_space(&space)), Ok(false)));
         }
+        if left_out > 0 {
+            warn!(self.inner.log, "too many sharded spaces: some are split only by size and load";
+                "account" => part.0, "spaces" => left_out);
+        }
+        Ok(())
     }
 
     /// Has the space with this directory key split and spread, if it is sharded. True while splits are missing.
@@ -99,22 +120,6 @@ fn is_name(key: &Bytes) -> bool {
     (start..end).contains(key)
 }
 
-/// The sharded spaces of all accounts, or one more than are spread.
-async fn read_directory(client: &Client) -> nokv_client::Result<Vec<ShardedSpace>> {
-    let snapshot = client.snapshot().await?;
-    let records = async |(start, end)| snapshot.scan(ScanRange { start, end }, usize::MAX).await;
-    let accounts = records(Directory::ACCOUNTS.names()).await?;
-    let accounts = accounts.iter().filter_map(|(_, record)| Directory::ACCOUNTS.space(record).ok());
-    let parts: Vec<AccountId> = [AccountId::NONE].into_iter().chain(accounts.map(|it| AccountId(it.id.0))).collect();
-    let mut found = Vec::new();
-    for part in parts {
-        let names = records(Directory::all_spaces(part)).await?;
-        let sharded = names.iter().filter_map(|(_, record)| sharded_space(part, record));
-        found.extend(sharded.take(SHARDED_SPACES_MAX + 1 - found.len()));
-    }
-    Ok(found)
-}
-
 /// The space of a directory record, if it is sharded. Its name is left out of operators, because it is a user's key.
 fn sharded_space(part: AccountId, record: &Bytes) -> Option<ShardedSpace> {
     let (space, options) = Directory::of(part, Kind::Space).space_with_options(record).ok()?;
@@ -123,5 +128,5 @@ fn sharded_space(part: AccountId, record: &Bytes) -> Option<ShardedSpace> {
     *keys.first_mut()? = space.key(&[]);
     let account = if part == AccountId::NONE { String::new() } else { format!(" of account {}", part.0) };
     let bounds = keys.iter().map(|key| Key::encode(key).into_encoded()).collect();
-    Some(ShardedSpace { name: format!("space {}{account}", space.id.0), bounds })
+    Some(ShardedSpace { name: format!("space {}{account}", space.id.0), account: part.0, bounds })
 }

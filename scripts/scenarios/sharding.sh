@@ -25,8 +25,8 @@ source "$ROOT/scripts/lib/scenario.sh"
 scenario_arguments --only ONLY --nodes NODE_COUNT --clients CLIENTS --workdir WORKDIR --release PROFILE=release -- "$@"
 [[ $ONLY == spread || $ONLY == rate ]] || scenario_refuse "unknown part $ONLY"
 scenario_workdir sharding
-# However full this machine's disk is.
-NODE_FLAGS=(--min-free-percent 0 --block-cache-mib 64)
+# Replicas may move, however full this machine's disk is.
+NODE_FLAGS=(--replicas 3 --min-free-percent 0 --block-cache-mib 64)
 readonly ROOT WORKDIR PROFILE NODE_COUNT NODE_FLAGS CONFIG="" NODE_SPARES=1 SETTLE_SECONDS=300
 # shellcheck source=scripts/lib/nodes.sh
 source "$ROOT/scripts/lib/nodes.sh"

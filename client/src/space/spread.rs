@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_proto::nokvpb::SpreadSpaceRequest;
-use nokv_proto::nokvpb::placement_client::PlacementClient;
+use nokv_proto::nokvpb::sharding_client::ShardingClient;
 use tokio::time::{sleep, timeout};
 
 use crate::client::Client;
@@ -23,7 +23,7 @@ impl Client {
             link.ask(|leader| async move {
                 let request =
                     SpreadSpaceRequest { cluster_id: leader.cluster_id, directory_key: directory_key.clone() };
-                PlacementClient::new(leader.channel()).spread_space(request).await
+                ShardingClient::new(leader.channel()).spread_space(request).await
             })
         };
         let split = async {

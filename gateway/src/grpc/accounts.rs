@@ -42,10 +42,10 @@ impl Accounts for AccountsService {
     async fn create_bucket(&self, request: Request<CreateBucketRequest>) -> Answered<CreateBucketResponse> {
         let CreateBucketRequest { account, bucket, shard_by, shards } = request.into_inner();
         let name = BucketName::new(&account, &bucket).map_err(status)?;
-        let (shard_by, shards) = ((!shard_by.is_empty()).then_some(&*shard_by), (shards != 0).then_some(shards));
-        let distribution = Distribution::parse(shard_by, shards).map_err(status)?;
+        let (method, shards) = ((!shard_by.is_empty()).then_some(&*shard_by), (shards != 0).then_some(shards));
+        let distribution = Distribution::parse(method, shards).map_err(status)?;
         self.0.buckets.put(&self.0.client, &name, &distribution, None).await.map_err(status)?;
-        Ok(Response::new(CreateBucketResponse {}))
+        Ok(Response::new(CreateBucketResponse { shard_by }))
     }
 
     async fn delete_bucket(&self, request: Request<DeleteBucketRequest>) -> Answered<DeleteBucketResponse> {

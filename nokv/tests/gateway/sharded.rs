@@ -137,7 +137,7 @@ async fn a_sharded_bucket_is_created_and_scanned_over_grpc() {
         shards,
     };
     assert_eq!(accounts.create_bucket(create("hash", 2_000)).await.unwrap_err().code(), Code::InvalidArgument);
-    accounts.create_bucket(create("hash", 4)).await.unwrap();
+    assert_eq!(accounts.create_bucket(create("hash", 4)).await.unwrap().into_inner().shard_by, "hash");
     accounts.create_bucket(create("", 0)).await.unwrap();
     assert_eq!(accounts.create_bucket(create("tag", 4)).await.unwrap_err().code(), Code::FailedPrecondition);
     let mut kv = KvClient::connect(address).await.unwrap();

@@ -150,6 +150,7 @@ fn servers_answer_under_the_names_that_clients_call() {
         nokvpb::recovery_fence_server::SERVICE_NAME,
         nokvpb::restore_server::SERVICE_NAME,
         nokvpb::placement_server::SERVICE_NAME,
+        nokvpb::sharding_server::SERVICE_NAME,
         nokvpb::raft_transport_server::SERVICE_NAME,
         gateway::accounts_server::SERVICE_NAME,
         gateway::kv_server::SERVICE_NAME,

@@ -16,6 +16,7 @@ use nokv_proto::nokvpb::event_log_server::EventLogServer;
 use nokv_proto::nokvpb::feed_state_server::{FeedStateServer, SERVICE_NAME as FEED_STATE};
 use nokv_proto::nokvpb::placement_server::PlacementServer;
 use nokv_proto::nokvpb::raft_transport_server::SERVICE_NAME as RAFT_TRANSPORT;
+use nokv_proto::nokvpb::sharding_server::ShardingServer;
 use nokv_proto::pb::pd_server::PdServer as GoPlacementServer;
 use nokv_proto::pb::tiny_kv_server::{SERVICE_NAME as GO_CLIENT, TinyKvServer as GoClientServer};
 use nokv_proto::pdpb::pd_server::{PdServer, SERVICE_NAME as PD};
@@ -51,7 +52,7 @@ use crate::feed::FeedService;
 use crate::placement::pages;
 use crate::placement::{
     ConfirmationService, EtcdService, FeedStateService, KeyspaceService, PdService, Placement, SchedulerService,
-    SettingsService, ViewService, unknown_path,
+    SettingsService, ShardingService, ViewService, unknown_path,
 };
 use crate::response_memory::{ClosableStream, LARGE_RESPONSE_BYTES_MAX, RESPONSE_BYTES_MAX, ResponseMemory};
 use crate::stall_watch::StallWatch;
@@ -236,6 +237,7 @@ fn placement_routes<E: Engine>(placement: &Placement<E>) -> Routes {
         .add_service(view)
         .add_service(ClusterSettingsServer::new(SettingsService(placement.clone())))
         .add_service(ConfirmationServer::new(ConfirmationService(placement.clone())))
+        .add_service(ShardingServer::new(ShardingService(placement.clone())))
         .add_service(EventLogServer::new(SettingsService(placement.clone())))
         .add_service(FeedStateServer::new(FeedStateService::new(placement.clone())))
         .add_service(GoPlacementServer::new(GoPlacementService::new(placement.link())))

@@ -8,6 +8,7 @@
 //! | `heartbeats.rs`, `watch.rs` | heartbeats and other streams; streams of changes |
 //! | `gc_states.rs`, `keyspace_safe_points.rs`, `holds.rs` | safe points, and who holds them |
 //! | `keyspaces.rs`, `global_config.rs`, `etcd.rs` | keyspaces; what PD's clients store and ask of etcd |
+//! | `sharding.rs` | `nokvpb.Sharding`: splits a new sharded space |
 //! | `confirmation.rs` | `nokvpb.Confirmation`: commits that wait for a standby |
 //! | `feed_state.rs` | `nokvpb.FeedState`: named feeds and the log backup task |
 //! | `settings.rs` | `nokvpb.ClusterSettings` and `nokvpb.EventLog` |
@@ -30,6 +31,7 @@ pub(super) mod lookups;
 mod replication_view;
 pub(super) mod services;
 pub(super) mod settings;
+pub(super) mod sharding;
 pub(super) mod view;
 pub(super) mod watch;
 pub(super) mod wire;

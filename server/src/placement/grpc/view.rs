@@ -14,8 +14,7 @@ use nokv_proto::nokvpb::{
     ChangeAccessRequest, ChangeSnapshotRequest, ChangeStoreRequest, ClusterVersionRequest, ClusterVersionResponse,
     CreateKeyspaceRequest, CreateKeyspaceResponse, FinishUpgradeResponse, GetAccessRequest, GetAccessResponse, Holder,
     LockWaitCircle, OperatorCount, OperatorView, PlacementChangeResponse, ReportLockWaitsRequest,
-    ReportLockWaitsResponse, Snapshot, SpreadSpaceRequest, SpreadSpaceResponse, StoreView, ViewRequest, ViewResponse,
-    WhoAmIRequest, WhoAmIResponse,
+    ReportLockWaitsResponse, Snapshot, StoreView, ViewRequest, ViewResponse, WhoAmIRequest, WhoAmIResponse,
 };
 use nokv_proto::pdpb::RequestHeader;
 use nokv_raftstore::{RegionId, StoreId};
@@ -135,15 +134,6 @@ impl<E: Engine> PlacementCalls for ViewService<E> {
             Ok(version) => FinishUpgradeResponse { refused: String::new(), version: version.to_string() },
             Err(why) => FinishUpgradeResponse { refused: why.to_string(), version: String::new() },
         }))
-    }
-
-    async fn spread_space(
-        &self,
-        request: Request<SpreadSpaceRequest>,
-    ) -> Result<Response<SpreadSpaceResponse>, Status> {
-        let SpreadSpaceRequest { cluster_id, directory_key } = request.into_inner();
-        self.0.check_cluster(Some(&header(cluster_id)))?;
-        Ok(Response::new(SpreadSpaceResponse { is_splitting: self.0.spread_space(directory_key).await? }))
     }
 
     async fn change_snapshot(

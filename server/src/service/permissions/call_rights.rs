@@ -34,6 +34,7 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
         "nokvpb.Placement" => our_placement(method),
         "nokvpb.ClusterSettings" | "nokvpb.StoreSettings" | "nokvpb.EventLog" => settings(method),
         "nokvpb.Consistency" => consistency(method),
+        "nokvpb.Sharding" => (method == "SpreadSpace").then_some(Needs::User),
         "nokvpb.SlowLog" => (method == "ListSlowRequests").then_some(MONITOR),
         "nokvpb.Diagnostics" => match method {
             "Ping" => Some(Needs::User),
@@ -276,7 +277,7 @@ fn our_placement(method: &str) -> Option<Needs> {
         "View" => MONITOR,
         "ChangeStore" | "ChangeSnapshot" | "CreateKeyspace" => OPERATE,
         "GetAccess" | "ChangeAccess" | "FinishUpgrade" => ADMIN,
-        "WhoAmI" | "GetClusterVersion" | "SpreadSpace" => Needs::User,
+        "WhoAmI" | "GetClusterVersion" => Needs::User,
         "ReportLockWaits" => Needs::Node,
         _ => return None,
     })

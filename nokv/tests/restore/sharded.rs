@@ -21,7 +21,7 @@ async fn sharding_is_restored_and_the_copies_are_split() {
     let (certificates, backups) = (Certificates::new(), TempDir::new().unwrap());
     let cluster = Cluster::start(&certificates, backups.path(), 2);
     cluster.does("user create ann --role root");
-    let admin = cluster.json("token create ann")["token"].as_str().unwrap().to_owned();
+    let admin = cluster.does("token create ann").trim_end().to_owned();
     cluster.await_permissions();
     cluster.does("auth enable");
     cluster.await_permissions();

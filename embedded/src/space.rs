@@ -308,7 +308,7 @@ fn key_of_name(name: &str) -> Result<Bytes> {
 /// The space of a directory record, and its sharding.
 fn decode(name: &str, record: &Bytes) -> Result<(nokv_spaces::Space, Option<Sharding>)> {
     let (space, options) = named(name, Directory::SPACES.space_with_options(record))?;
-    Ok((space, named(name, options.without_indexes())?.sharding))
+    Ok((space, named(name, options.without_two_way().and_then(SpaceOptions::without_indexes))?.sharding))
 }
 
 /// What the directory says about a space.

@@ -21,7 +21,7 @@ use nokv_server::access::{decode_table, encode_table};
 use nokv_server::executor::RawValue;
 use nokv_server::fence::StoreFence;
 use nokv_server::tso::BoundFile;
-use nokv_spaces::{Collection, Directory, Dropped, Layout, Sharding, Space, SpaceId, SpaceOptions, Value};
+use nokv_spaces::{Collection, Directory, Dropped, Layout, Sharding, Space, SpaceId, SpaceOptions, Value, two_way};
 use prost::Message as _;
 
 /// Keys as in bounds and records: a decoded key encodes to the same bytes.
@@ -89,6 +89,16 @@ pub fn spaces(input: &[u8]) {
     if let Ok(value) = Value::decode(&input) {
         assert_eq!(value.encode(), input, "one value has one encoding");
     }
+    if let Ok(value) = Value::decode_entry(&input) {
+        assert!([value.encode(), value.encode_kept()].contains(&input));
+    }
+    let two_way = [
+        two_way::Stamp::decode(&input).map(|(stamp, peer)| stamp.encode(peer)),
+        two_way::Pairing::decode(&input).map(|pairing| pairing.encode()),
+        two_way::Progress::decode(&input).map(|progress| progress.encode()),
+        two_way::decode_count(&input).map(two_way::encode_count),
+    ];
+    assert!(two_way.into_iter().flatten().all(|record| record == input));
     if let Ok(head) = Collection::decode(&input) {
         assert_eq!(head.encode(), input);
     }
@@ -115,10 +125,16 @@ pub fn space_examples() -> Vec<Vec<u8>> {
     let value = Value::bytes("value".into(), Some(400));
     let typed = Value { media_type: Some("text/plain".to_owned()), ..value.clone() };
     let dropped = Dropped { space: Space::new(SpaceId(7)), dropped_at_ms: 400 };
-    let records = [Directory::record(SpaceId(7)), dropped.key(), dropped.record()];
     let sharded = [Sharding::prefix(2), Sharding::delimiter(0), Sharding::function("zero", |_| 0)].map(|sharding| {
         Directory::record_of(SpaceId(7), &SpaceOptions { sharding: Some(sharding), ..SpaceOptions::default() })
     });
+    let records = [
+        two_way::tombstone(),
+        two_way::Stamp::default().encode(1),
+        Directory::record(SpaceId(7)),
+        dropped.key(),
+        dropped.record(),
+    ];
     let head = Collection { generation: 400, count: 2, first: 1 };
     [value.encode(), typed.encode(), head.encode()].into_iter().chain(records).chain(sharded).map(Into::into).collect()
 }

@@ -27,6 +27,7 @@
 //!                                                  · escaped key · 00 01 · u64be · element  → element
 //!      03  replay records (id 0)                   · idempotency key                        → 01 · u128be · reply
 //!      04  index entries (id: the space's)         · index u64be · indexed value · key      → 01
+//!          or, of a two-way space, the replicator's records: see `two_way.rs`
 //!      05  the part of an account, which is the id · kind · id u32be · …                    all of the above anew
 //! ```
 //! An escaped key has `00 FF` in place of each `00`, so that no key's records lie among another's.
@@ -38,6 +39,7 @@
 //! ```text
 //! 0x10 | type · flags · [ends at ms u64be] · [length u8 · text] · payload
 //! type   0 bytes   1 hash   2 set   3 sorted set   4 list        flags   1 it ends   2 it has a media type
+//!                                                                        4 it is in a two-way space
 //! ```
 //! The payload of a collection is its head: `generation u64be · elements u64be · [first place u64be]`. A collection
 //! gets a new generation, a timestamp, each time it is created; so deleting or replacing it writes the head alone, and
@@ -66,6 +68,7 @@
 //! | `sweeper.rs` | the lease of the expiry runner, and the numbers of entries that it records |
 //! | `lifetime.rs` | which entries a sweep may delete |
 //! | `index.rs` | indexes of a space: their entries, and the order of values |
+//! | `two_way.rs` | tombstones, version vectors and positions of a two-way space |
 //! | `replay.rs` | what was answered to requests that may come again |
 //! | `script.rs` | scripts that clients of databases have loaded |
 //! | `value.rs` | values: head and payload, expiry |
@@ -96,6 +99,7 @@ mod sharding;
 mod space;
 mod sweeper;
 mod ttl;
+pub mod two_way;
 mod value;
 
 pub use collection::{Collection, LIST_BEGIN, Score};

@@ -2,7 +2,7 @@
 //! know one refuses the record.
 //!
 //! ```text
-//! record   01 · space id u32be · [02 · length u16be · sharding] · [01 · { index }]
+//! record   01 · space id u32be · [02 · length u16be · sharding] · [03 · 00 00] · [01 · { index }]
 //! ```
 //! The indexes reach to the end of the record, so they come last; release 0.2 refuses whatever precedes them.
 
@@ -13,12 +13,15 @@ use crate::{Damage, Result};
 
 const INDEXES: u8 = 1;
 const SHARDING: u8 = 2;
+const TWO_WAY: u8 = 3;
 
 /// What a space's directory record says besides its id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SpaceOptions {
     /// `None`: its keys are stored in their own order.
     pub sharding: Option<Sharding>,
+    /// True if it is replicated in both directions: see [`crate::two_way`]. It has no indexes then.
+    pub is_two_way: bool,
     /// The indexes that every writer has to maintain.
     pub indexes: Vec<Index>,
 }
@@ -28,6 +31,9 @@ impl SpaceOptions {
         if let Some(sharding) = &self.sharding {
             put_option(record, SHARDING, &sharding.encode());
         }
+        if self.is_two_way {
+            put_option(record, TWO_WAY, &[]);
+        }
         if !self.indexes.is_empty() {
             record.push(INDEXES);
             self.indexes.iter().for_each(|index| index.encode(record));
@@ -36,6 +42,12 @@ impl SpaceOptions {
 
     pub(crate) fn decode(mut rest: &[u8]) -> Result<Self> {
         let sharding = take_option(&mut rest, SHARDING)?.map(Sharding::decode).transpose()?;
+        let is_two_way = match take_option(&mut rest, TWO_WAY)? {
+            Some(body) if !body.is_empty() || !rest.is_empty() => {
+                return Err(Damage::Newer { what: RECORD, byte: TWO_WAY });
+            }
+            body => body.is_some(),
+        };
         let mut indexes = Vec::new();
         match rest.split_off_first() {
             None => {}
@@ -45,7 +57,7 @@ impl SpaceOptions {
         while !rest.is_empty() {
             indexes.push(Index::take(&mut rest)?);
         }
-        Ok(Self { sharding, indexes })
+        Ok(Self { sharding, is_two_way, indexes })
     }
 
     /// Refuses indexes, for a writer that does not maintain them.
@@ -56,11 +68,20 @@ impl SpaceOptions {
         if self.indexes.is_empty() { Ok(self) } else { Err(Damage::Newer { what: RECORD, byte: INDEXES }) }
     }
 
+    /// Refuses a two-way space, for a writer that leaves no tombstones.
+    ///
+    /// # Errors
+    /// [`Damage::Newer`].
+    pub fn without_two_way(self) -> Result<Self> {
+        if self.is_two_way { Err(Damage::Newer { what: RECORD, byte: TWO_WAY }) } else { Ok(self) }
+    }
+
     /// The indexes, for a reader that knows no other option.
     pub(crate) fn only_indexes(self) -> Result<Vec<Index>> {
         match self {
             Self { sharding: Some(_), .. } => Err(Damage::Newer { what: RECORD, byte: SHARDING }),
-            Self { sharding: None, indexes } => Ok(indexes),
+            Self { is_two_way: true, .. } => Err(Damage::Newer { what: RECORD, byte: TWO_WAY }),
+            Self { indexes, .. } => Ok(indexes),
         }
     }
 }
@@ -98,6 +119,20 @@ mod tests {
             let options = SpaceOptions { sharding: Some(sharding), ..SpaceOptions::default() };
             assert_eq!(Directory::record_of(SpaceId(7), &options), [b"\x01\0\0\0\x07", option].concat());
         }
+    }
+
+    #[test]
+    fn a_two_way_space_is_refused_by_earlier_readers_and_has_no_indexes() {
+        let options = SpaceOptions { is_two_way: true, ..SpaceOptions::default() };
+        let (spaces, record) = (Directory::SPACES, Directory::record_of(SpaceId(7), &options));
+        assert_eq!(record, b"\x01\0\0\0\x07\x03\0\0"[..]);
+        assert!(spaces.space(&record).is_err() && spaces.space_with_indexes(&record).is_err());
+        let mut options = SpaceOptions { sharding: Some(Sharding::tag()), ..options };
+        let read = |options: &SpaceOptions| spaces.space_with_options(&Directory::record_of(SpaceId(7), options));
+        assert_eq!(read(&options), Ok((Space::new(SpaceId(7)), options.clone())));
+        let (name, path) = ("mail".to_owned(), "/mail".to_owned());
+        options.indexes.push(Index { id: 3, name, path, is_unique: true, state: IndexState::Ready, since_ms: 0 });
+        assert!(read(&options).is_err());
     }
 
     #[test]

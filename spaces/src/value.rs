@@ -12,6 +12,8 @@ use crate::{Damage, Result};
 const VERSION: u8 = 0x10;
 const ENDS: u8 = 1;
 const HAS_MEDIA_TYPE: u8 = 2;
+/// The entry is in a two-way space. Sweeps of every release cannot decode it, and so leave it to the replicator.
+const KEPT: u8 = 4;
 /// The longest head without a media type: what a value may be shorter by than one of a plain key.
 pub const HEAD_BYTES_MAX: usize = 10;
 
@@ -55,11 +57,20 @@ impl Value {
     /// Its bytes in the key space. A media type is cut off behind 255 bytes, at the end of a character, and an empty
     /// one is none.
     pub fn encode(&self) -> Bytes {
+        self.encode_with(0)
+    }
+
+    /// Its bytes in a two-way space, which only [`Value::decode_entry`] accepts.
+    pub fn encode_kept(&self) -> Bytes {
+        self.encode_with(KEPT)
+    }
+
+    fn encode_with(&self, more_flags: u8) -> Bytes {
         let text = self.media_type.as_ref().map(|text| &text[..text.floor_char_boundary(usize::from(u8::MAX))]);
         let text = text.filter(|text| !text.is_empty());
         let flags = if self.ends_at_ms.is_some() { ENDS } else { 0 } | if text.is_some() { HAS_MEDIA_TYPE } else { 0 };
         let mut bytes = Vec::with_capacity(HEAD_BYTES_MAX + text.map_or(0, |text| text.len() + 1) + self.payload.len());
-        bytes.extend([VERSION | self.type_ as u8, flags]);
+        bytes.extend([VERSION | self.type_ as u8, flags | more_flags]);
         bytes.extend(self.ends_at_ms.into_iter().flat_map(u64::to_be_bytes));
         if let Some(text) = text {
             // It was cut off above.
@@ -75,6 +86,18 @@ impl Value {
     /// # Errors
     /// [`Damage`] if they are no value's, or not one that this version understands.
     pub fn decode(bytes: &Bytes) -> Result<Self> {
+        Self::decode_with(bytes, 0)
+    }
+
+    /// Like [`Value::decode`], for a reader of spaces that may be two-way.
+    ///
+    /// # Errors
+    /// As [`Value::decode`].
+    pub fn decode_entry(bytes: &Bytes) -> Result<Self> {
+        Self::decode_with(bytes, KEPT)
+    }
+
+    fn decode_with(bytes: &Bytes, more_flags: u8) -> Result<Self> {
         const FOREIGN: Damage = Damage::Foreign { what: VALUE };
         let &[first, flags, ref rest @ ..] = &bytes[..] else { return Err(FOREIGN) };
         let type_ = match first {
@@ -87,7 +110,7 @@ impl Value {
             0x15..=0x2f => return Err(Damage::Newer { what: VALUE, byte: first }),
             _ => return Err(FOREIGN),
         };
-        if flags & !(ENDS | HAS_MEDIA_TYPE) != 0 {
+        if flags & !(ENDS | HAS_MEDIA_TYPE | more_flags) != 0 {
             return Err(Damage::Newer { what: VALUE, byte: flags });
         }
         let (ends_at_ms, rest) = if flags & ENDS == 0 {
@@ -112,7 +135,7 @@ impl Value {
     /// # Errors
     /// As [`Value::decode`], and for other types.
     pub fn read(bytes: &Bytes, at: Timestamp) -> Result<Option<(Bytes, Option<Duration>)>> {
-        let value = Self::decode(bytes)?;
+        let value = Self::decode_entry(bytes)?;
         if value.type_ != Type::Bytes {
             return Err(Damage::Foreign { what: VALUE });
         }

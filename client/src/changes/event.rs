@@ -65,8 +65,9 @@ impl ChangeEvent {
         let key = space.map_or(event.key.clone(), |space| space.layout.strip(&event.key).unwrap_or_default());
         let (value, expires_at_ms) = match (kind, space) {
             (Kind::Put, None) => (Some(event.value), None),
+            (Kind::Put, Some(space)) if space.tombstone().as_ref() == Some(&event.value) => (None, None),
             (Kind::Put, Some(_)) => {
-                let value = understood(&key, Value::decode(&event.value))?;
+                let value = understood(&key, Value::decode_entry(&event.value))?;
                 (Some(value.payload), value.ends_at_ms)
             }
             (Kind::Delete, _) => (None, None),

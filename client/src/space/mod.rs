@@ -23,7 +23,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_percolator::{ShownKey, Timestamp};
-use nokv_spaces::{Directory, Dropped, HEAD_BYTES_MAX, Layout, Sharding, Value, end_of, span_of, span_of_prefix};
+use nokv_spaces::{
+    Directory, Dropped, HEAD_BYTES_MAX, Layout, Sharding, Value, end_of, parts_of, span_of, span_of_prefix, two_way,
+};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -47,6 +49,7 @@ pub struct Space {
     pub(crate) client: Client,
     name: Arc<str>,
     pub(crate) layout: Arc<Layout>,
+    is_two_way: bool,
     /// The last time that it was there.
     seen: Arc<Mutex<Instant>>,
 }
@@ -76,15 +79,20 @@ impl Client {
             let (name, key) = (name.clone(), key.clone());
             Box::pin(async move {
                 let Some(record) = transaction.get(&key).await? else { return Ok::<_, Error>(None) };
-                let (space, _) = open::decode(&name, &record)?;
-                let dropped = Dropped { space, dropped_at_ms: transaction.now().physical_ms() };
+                let (space, options) = open::decode(&name, &record)?;
+                let dropped_at_ms = transaction.now().physical_ms();
+                // The second part has the replicator's records.
+                let parts = parts_of(space).into_iter().take(if options.is_two_way { 2 } else { 1 });
+                let dropped: Vec<_> = parts.map(|space| Dropped { space, dropped_at_ms }).collect();
                 transaction.delete(&key)?;
-                transaction.put(dropped.key(), dropped.record())?;
+                dropped.iter().try_for_each(|dropped| transaction.put(dropped.key(), dropped.record()))?;
                 Ok(Some(dropped))
             })
         });
         let Some(dropped) = dropped.await? else { return Ok(false) };
-        self.remove_dropped(&dropped).await?;
+        for part in &dropped {
+            self.remove_dropped(part).await?;
+        }
         Ok(true)
     }
 
@@ -106,6 +114,11 @@ impl Space {
     /// The sharding that the space was created with; `None` if it is not sharded.
     pub fn sharding(&self) -> Option<&Sharding> {
         self.layout.sharding.as_ref()
+    }
+
+    /// True if it was created for replication in both directions between two clusters.
+    pub fn is_two_way(&self) -> bool {
+        self.is_two_way
     }
 
     /// How its keys are stored.
@@ -131,7 +144,7 @@ impl Space {
         self.check().await?;
         let Some(bytes) = self.client.get(whole_key).await? else { return Ok(None) };
         // Only an entry that ends needs a timestamp.
-        let ends = understood(key.as_ref(), Value::decode(&bytes))?.ends_at_ms.is_some();
+        let ends = understood(key.as_ref(), Value::decode_entry(&bytes))?.ends_at_ms.is_some();
         let now = if ends { self.client.timestamp().await? } else { Timestamp::ZERO };
         read(key.as_ref(), &bytes, now)
     }
@@ -176,7 +189,10 @@ impl Space {
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<Timestamp> {
         let whole_key = self.checked_key(key.as_ref())?;
         self.check().await?;
-        self.client.delete(whole_key).await
+        match self.tombstone() {
+            Some(tombstone) => self.client.put(whole_key, tombstone).await,
+            None => self.client.delete(whole_key).await,
+        }
     }
 
     /// The entries within `bounds` in key order, from a snapshot taken when the first entry is requested.
@@ -210,12 +226,19 @@ impl Space {
             return Err(InvalidInput::ValueTooLarge { key, bytes: value.len(), bytes_max }.into());
         }
         let ends_at_ms = ttl.map(|ttl| end_of(ttl, now)).transpose().map_err(|error| refused(error.to_string()))?;
-        Ok(Value::bytes(value, ends_at_ms).encode())
+        let value = Value::bytes(value, ends_at_ms);
+        Ok(if self.is_two_way { value.encode_kept() } else { value.encode() })
+    }
+
+    /// What a deletion writes, if the other cluster of a two-way space has to learn of it.
+    pub(crate) fn tombstone(&self) -> Option<Bytes> {
+        self.is_two_way.then(two_way::tombstone)
     }
 
     /// The key in the key space, if it may be used.
     pub(crate) fn checked_key(&self, key: &[u8]) -> Result<Bytes> {
-        let bytes_max = self.client.options().key_bytes_max.saturating_sub(self.layout.prefix_bytes());
+        let added = self.layout.prefix_bytes() + if self.is_two_way { two_way::KEY_BYTES } else { 0 };
+        let bytes_max = self.client.options().key_bytes_max.saturating_sub(added);
         if key.is_empty() {
             return Err(InvalidInput::EmptyKey.into());
         }

@@ -62,6 +62,15 @@ impl Client {
         self.open_space(name.as_ref(), &SpaceOptions { sharding: Some(sharding), ..SpaceOptions::default() }).await
     }
 
+    /// Opens or creates this cluster's half of a two-way space, for `nokv_replication::two_way`.
+    ///
+    /// # Errors
+    /// As [`Client::sharded_space`]; [`Error::Refused`] if the space exists and is not two-way.
+    #[doc(hidden)]
+    pub async fn two_way_space(&self, name: &str, sharding: Option<Sharding>) -> Result<Space> {
+        self.open_space(name, &SpaceOptions { sharding, is_two_way: true, ..SpaceOptions::default() }).await
+    }
+
     /// Like [`Client::space`], but `None` if the space does not exist.
     ///
     /// # Errors
@@ -78,6 +87,9 @@ impl Client {
         wanted.sharding.iter().try_for_each(Sharding::check).map_err(|error| invalid(name, &error))?;
         if let Some(record) = self.get(&key).await? {
             return self.opened(name, &record, wanted);
+        }
+        if wanted.is_two_way {
+            self.require_with_placement(Feature::TwoWay).await?;
         }
         if wanted.sharding.is_some() {
             self.require_sharding().await?;
@@ -123,9 +135,22 @@ impl Client {
         if let Some(wanted) = &wanted.sharding {
             wanted.check_same(stored.sharding.as_ref()).map_err(|error| invalid(name, &error))?;
         }
+        let is_two_way = stored.is_two_way;
+        if wanted.is_two_way && !is_two_way {
+            return Err(refused(tag(
+                ErrorCode::InvalidInput,
+                format_args!("space {name:?} exists and is not two-way"),
+            )));
+        }
         // Only the caller's has the function.
         let layout = Arc::new(Layout { space, sharding: wanted.sharding.clone().or(stored.sharding) });
-        Ok(Space { client: self.clone(), name: name.into(), layout, seen: Arc::new(Mutex::new(Instant::now())) })
+        Ok(Space {
+            client: self.clone(),
+            name: name.into(),
+            layout,
+            is_two_way,
+            seen: Arc::new(Mutex::new(Instant::now())),
+        })
     }
 }
 

@@ -218,7 +218,10 @@ impl SpaceTransaction<'_> {
     /// As [`Transaction::put`].
     pub fn delete(&mut self, key: impl AsRef<[u8]>) -> Result<()> {
         let whole_key = self.key_to_write(key.as_ref())?;
-        self.transaction.delete(whole_key)
+        match self.space.tombstone() {
+            Some(tombstone) => self.transaction.put(whole_key, tombstone),
+            None => self.transaction.delete(whole_key),
+        }
     }
 
     /// As [`Transaction::lock_key`].

@@ -32,6 +32,7 @@
 //! | `start`, `mode` | setting replication up, and stopping it; whether commits wait for the standby |
 //! | `run`, `copy`, `follow`, `ranges` | the replicator: its loop, copying ranges, applying the feed; sets of ranges |
 //! | `switchover`, `promote`, `rejoin` | changes of roles |
+//! | `two_way/` | spaces that both clusters write to; independent of the rest, which is about a standby |
 //!
 //! # Invariants
 //! - The standby's resolved timestamp W rises only after every change up to it is applied, and never past a range
@@ -61,6 +62,7 @@ mod site;
 mod start;
 mod steps;
 mod switchover;
+pub mod two_way;
 
 pub use control::{Call, Control};
 pub use error::{Error, Result};
@@ -70,3 +72,8 @@ pub use options::Options;
 pub use run::Event;
 pub use site::Site;
 pub use start::Setup;
+
+/// The program in the manual must compile.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/two-way.md")]
+struct TwoWayManual;

@@ -40,6 +40,7 @@ use super::reference_command::{CompletionsArgs, ManArgs};
 use super::region::args::RegionArgs;
 use super::region::list_command::RegionsArgs;
 use super::replication::command::ReplicationArgs;
+use super::replication::two_way::TwoWayArgs;
 use super::restore_command::RestoreArgs;
 use super::stats::command::StatsArgs;
 use super::stats::files::FilesArgs;
@@ -140,6 +141,8 @@ pub(super) enum Command {
     Recover(Box<RecoverArgs>),
     /// Replicate to a standby cluster, switch over, or fail over
     Replication(Box<ReplicationArgs>),
+    /// Replicate a space between two clusters that both accept writes
+    TwoWay(Box<TwoWayArgs>),
     /// Check a cluster and its machines, and suggest remedies
     ///
     /// Changes nothing. The exit code is 1 if a check fails.
@@ -239,6 +242,7 @@ impl Command {
             Command::Restore(args) => args.cluster.output.json,
             Command::Recover(args) => args.json(),
             Command::Replication(args) => args.json(),
+            Command::TwoWay(args) => args.json(),
             Command::Doctor(args) => args.cluster.output.json,
             Command::Health(args) => args.output.json,
             Command::SupportBundle(args) => args.cluster.output.json,

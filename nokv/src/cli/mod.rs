@@ -10,7 +10,7 @@
 //! | `serve_command.rs`, `tso_command.rs`, `gateway_command.rs` | the servers |
 //! | `data/`, `region/`, `cluster/`, `auth/`, `backup/`, `bench_command.rs` | the other commands |
 //! | `restore_command.rs`, `recover/` | `nokv restore`; `nokv recover` |
-//! | `replication/` | `nokv replication` |
+//! | `replication/` | `nokv replication` and `nokv two-way` |
 //! | `stats/` | `nokv stats`, `nokv manifest` and `nokv vlog` |
 //! | `doctor/` | `nokv doctor`, `nokv health`, `nokv support-bundle` |
 //! | `find_args.rs`, `connect.rs`, `client_failure.rs` | finding the cluster; a client; its errors with advice |
@@ -85,6 +85,7 @@ pub fn run() -> ExitCode {
         Command::Restore(args) => restore_command::run(&args),
         Command::Recover(args) => recover::command::run(&args),
         Command::Replication(args) => replication::command::run(&args),
+        Command::TwoWay(args) => replication::two_way::run(&args),
         Command::Doctor(args) => doctor::command::run(&args),
         Command::Health(args) => doctor::health::run(&args),
         Command::SupportBundle(args) => doctor::bundle::run(&args),

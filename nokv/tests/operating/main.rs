@@ -39,4 +39,5 @@ mod spaces;
 mod standby_node;
 mod statistics;
 mod timestamps;
+mod two_way;
 mod typed_by_people;

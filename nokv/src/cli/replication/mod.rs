@@ -8,6 +8,7 @@
 //! | `roles.rs` | `switchover`, `abort-switchover`, `promote`, `rejoin` and `stop` |
 //! | `mode.rs` | `mode` |
 //! | `status.rs` | `status` |
+//! | `two_way.rs` | `nokv two-way` |
 
 pub(super) mod command;
 mod mode;
@@ -15,3 +16,4 @@ pub(super) mod peer;
 mod roles;
 mod run;
 mod status;
+pub(super) mod two_way;

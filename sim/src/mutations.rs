@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use nokv_client::failpoints as validation;
 use nokv_engine::failpoint;
 use nokv_gateway::testing::failpoints as gateway;
+use nokv_replication::two_way::failpoints as two_way;
 use nokv_server::executor::coprocessor_failpoints as coprocessor;
 
 /// A mistake to find.
@@ -28,7 +29,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 90] = [
+pub const MUTATIONS: [Mutation; 95] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -106,6 +107,11 @@ pub const MUTATIONS: [Mutation; 90] = [
     mutation(validation::SKIP_RANGE_VALIDATION, "client: validate", 50),
     mutation(validation::VALIDATE_WITHOUT_TIMESTAMP, "client: validate", 50),
     mutation(validation::VALIDATE_ONCE, "client: validate", 50),
+    mutation(two_way::IGNORE_VECTORS, "sites_two_way", 60),
+    mutation(two_way::REMOVE_UNSEEN_TOMBSTONES, "sites_two_way", 30),
+    mutation(two_way::ECHO, "sites_two_way", 6),
+    mutation(two_way::BEGIN_AFTER_READING, "sites_two_way", 200),
+    mutation(two_way::STORE_POSITION_EARLY, "sites_two_way", 400),
     mutation(gateway::FLUSH_AFTER_REPLY, "gateway: flush", 40),
     mutation(gateway::FLUSH_PAGE_BY_PAGE, "gateway: flush", 40),
     mutation(gateway::FORGET_UNCHANGED_CLAIMS, "gateway: indexes", 40),

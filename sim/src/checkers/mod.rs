@@ -18,6 +18,7 @@
 //! | `snapshot.rs` | does a snapshot stay as it was |
 //! | `linearizable.rs` | is a history linearizable with respect to a model |
 //! | `redis.rs`, `bucket.rs`, `expiring.rs` | models of a Redis database and of a bucket, whose keys may expire |
+//! | `two_way.rs` | does a key of a two-way space end as the write that should win |
 //! | `layout.rs` | do heads match elements, and indexes values; is nothing left of what was dropped |
 
 pub mod append;
@@ -34,6 +35,7 @@ pub mod register;
 pub mod sequential;
 pub mod serializable;
 pub mod snapshot;
+pub mod two_way;
 pub mod versions;
 
 /// A moment of a run: events are numbered in the order in which they happened.

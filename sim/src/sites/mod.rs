@@ -4,8 +4,10 @@
 //! | file | what |
 //! | --- | --- |
 //! | `pair.rs` | the two clusters: clients near and far, faults, healing |
+//! | `two_way.rs` | the story of a two-way space |
 
 mod pair;
+mod two_way;
 
 use std::sync::Arc;
 
@@ -28,7 +30,7 @@ const HURT: Scenario = Scenario {
 
 /// The scenarios with two clusters.
 pub fn scenarios() -> Vec<Scenario> {
-    ["sites_idle"].map(|name| Scenario { name, ..HURT }).into()
+    ["sites_idle", "sites_two_way"].map(|name| Scenario { name, ..HURT }).into()
 }
 
 impl Scenario {
@@ -53,7 +55,11 @@ pub(crate) fn run(options: &RunOptions) -> Report {
         let sites = Sites::new(options, &mut random);
         let told = async {
             sites.start().await?;
-            story(&sites, &mut random).await
+            if options.scenario.name == "sites_two_way" {
+                two_way::story(&sites, &mut random).await
+            } else {
+                story(&sites, &mut random).await
+            }
         };
         let violation = tokio::select! {
             biased;

@@ -34,11 +34,12 @@ MAY_USE = {
     "server": {"proto", "engine", "access", "transport", "percolator", "raftstore", "placement", "client", "backup",
                "spaces", "coprocessor"},
     "nokv": {"proto", "engine", "access", "embedded", "transport", "percolator", "raftstore", "placement", "client",
-             "bench", "server", "topology", "gateway", "backup", "spaces"},
+             "bench", "server", "topology", "gateway", "backup", "spaces", "replication"},
+    "replication": {"proto", "percolator", "client", "spaces"},
     "fuzz": {"proto", "engine", "access", "transport", "percolator", "raftstore", "placement", "client", "server",
              "topology", "spaces", "gateway", "backup", "coprocessor"},
     "sim": {"proto", "engine", "transport", "percolator", "raftstore", "placement", "client", "server", "backup",
-            "gateway", "spaces", "coprocessor"},
+            "gateway", "spaces", "coprocessor", "replication"},
 }
 # What a crate's tests may use besides, and all may use `growth`. The cores never see each other, not even there.
 TESTS_MAY_USE = {"client": {"engine", "coprocessor"}, "bench": {"raftstore", "access"}}

@@ -56,6 +56,8 @@ struct Known {
     acknowledge: Timestamp,
     /// If the last response named the semi-synchronous mode: its timeout, and when it came.
     required: Option<(Duration, Instant)>,
+    /// The last response came from a primary.
+    has_standby: bool,
     /// Why the last request failed.
     failure: Option<String>,
 }
@@ -96,6 +98,7 @@ impl Known {
         }
         self.acknowledge = self.acknowledge.max(Timestamp(response.acknowledge_ts));
         self.required = response.required.then(|| (Duration::from_millis(response.timeout_ms), Instant::now()));
+        self.has_standby = response.has_standby;
         self.failure = None;
     }
 
@@ -145,6 +148,11 @@ impl Confirmations {
             }
         };
         Box::pin(timeout(MODE_WAIT_MAX, asked)).await.ok().flatten()
+    }
+
+    /// Whether a commit at about `now` is to be replicated, in either mode; `None` as for [`Self::is_required`].
+    pub async fn is_replicated(&self, now: Timestamp) -> Option<bool> {
+        Some(self.is_required(now).await? || self.known.borrow().has_standby)
     }
 
     /// True if a commit at `commit_ts` may be acknowledged without waiting.

@@ -81,14 +81,14 @@ impl Client {
         waited.map_err(|error| Error::Undetermined { operation: "commit", start_ts, last: error.to_string() })
     }
 
-    /// Refuses a commit whose timestamp precedes its locks, if it would be acknowledged as being on the standby: the
-    /// change feed may have passed that timestamp.
+    /// Refuses a commit whose timestamp precedes its locks, if the cluster has a standby: the change feed may have
+    /// passed that timestamp.
     pub(super) async fn check_given_timestamp(&self) -> Result<()> {
         let Some(confirmations) = &self.inner.confirmations else { return Ok(()) };
         // An old lease covers an old timestamp, whatever the mode has become.
-        let reason = match confirmations.is_required(self.timestamp().await?).await {
+        let reason = match confirmations.is_replicated(self.timestamp().await?).await {
             Some(false) => return Ok(()),
-            Some(true) => "a commit at a given timestamp cannot be replicated semi-synchronously: use two_phase_commit",
+            Some(true) => "a commit at a given timestamp cannot be replicated to a standby: use two_phase_commit",
             None => {
                 let last = "placement did not report the replication mode".to_owned();
                 return Err(Error::Unavailable { operation: "commit", waited: Duration::ZERO, last });

@@ -201,7 +201,7 @@ async fn a_commit_from_before_a_promotion_is_never_confirmed() {
         let client = placement.client(Options::default());
         let commit_ts = client.put("apple", "1").await.unwrap_err().unconfirmed_commit().unwrap();
         let (promoted_ts, acknowledge_ts) = (placement.cluster.now().0, placement.cluster.now().later(9).0);
-        let terms = ConfirmationResponse { required, acknowledge_ts, promoted_ts, timeout_ms: 9, awaited: false };
+        let terms = ConfirmationResponse { required, acknowledge_ts, promoted_ts, timeout_ms: 9, ..Default::default() };
         placement.terms.send_replace(Some(terms));
         assert!(client.confirm(commit_ts).await.unwrap_err().to_string().contains("has been a standby since"));
         client.confirm_read(commit_ts, Timestamp(acknowledge_ts)).await.unwrap();
@@ -209,7 +209,7 @@ async fn a_commit_from_before_a_promotion_is_never_confirmed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_at_a_given_timestamp_is_refused_while_commits_wait() {
+async fn a_commit_at_a_given_timestamp_is_refused_in_both_modes() {
     let placement = Placement::asynchronous();
     let client = placement.client(Options::default());
     let leased = client.put("kiwi", "1").await.unwrap();
@@ -219,8 +219,12 @@ async fn a_commit_at_a_given_timestamp_is_refused_while_commits_wait() {
     placement.cluster.take_trace();
     assert_eq!(mutate().await.unwrap_err().code(), ErrorCode::Refused);
     assert_eq!(placement.cluster.take_trace(), [""; 0]);
-    placement.terms.send_replace(Some(ConfirmationResponse::default()));
+    placement.terms.send_replace(Some(ConfirmationResponse { has_standby: true, ..Default::default() }));
     sleep(TIMEOUT).await;
+    assert_eq!(mutate().await.unwrap_err().code(), ErrorCode::Refused);
+    placement.terms.send_replace(Some(ConfirmationResponse::default()));
+    // The lease of the asynchronous mode ends.
+    sleep(Duration::from_secs(10)).await;
     mutate().await.unwrap();
 }
 

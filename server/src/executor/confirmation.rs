@@ -73,10 +73,10 @@ impl<E: Engine> Executor<E> {
         }
     }
 
-    /// The same at a new timestamp: an old lease covers an old one, whatever the mode has become.
-    pub(crate) async fn awaits_standby_now(&self) -> Option<bool> {
+    /// Whether the cluster has a standby. It asks at a new timestamp, because an old lease covers an old one.
+    pub(crate) async fn has_standby(&self) -> Option<bool> {
         let Some(confirmations) = &self.semi_sync.confirmations else { return Some(false) };
-        confirmations.is_required(self.max_ts_sync.timestamp().await?).await
+        confirmations.is_replicated(self.max_ts_sync.timestamp().await?).await
     }
 
     /// Waits until a complete commit may be acknowledged: for the timeout of the mode, or `at_least`.

@@ -25,7 +25,7 @@ const NOT_REPLICATED: [&str; 6] = [
     "backup schedules",
 ];
 /// They allocate the commit timestamp before they lock, and the change feed may pass it in between.
-const LATE_WRITERS: &str = "the standby can miss writes of NoKV's Go client and of Client::mutate; use other clients";
+const LATE_WRITERS: &str = "the primary refuses writes of NoKV's Go client and of Client::mutate; use other clients";
 /// Failures are printed no more often than this; many requests fail together.
 const FAILURE_INTERVAL: Duration = Duration::from_secs(5);
 

@@ -87,7 +87,9 @@ impl ConfirmationHost {
 
 /// What a record says about commits, without a lease.
 pub(super) fn terms_of(record: &ReplicationRecord) -> ConfirmationResponse {
-    let terms = ConfirmationResponse { promoted_ts: record.promoted_ts, ..ConfirmationResponse::default() };
+    let has_standby = record.role() == Role::Primary;
+    let terms =
+        ConfirmationResponse { promoted_ts: record.promoted_ts, has_standby, ..ConfirmationResponse::default() };
     match (record.role(), record.mode()) {
         // Its resolved timestamp is that of another history: commits of its own may have been discarded.
         (Role::Standby, _) => ConfirmationResponse { required: true, timeout_ms: TIMEOUT_MS_OF_STANDBY, ..terms },
@@ -175,6 +177,7 @@ mod tests {
         let of = |role: Role, phase: Phase, mode: Mode| {
             let (role, phase, mode) = (role.into(), phase.into(), mode.into());
             let terms = terms_of(&ReplicationRecord { role, phase, mode, resolved_ts: 7, ..Default::default() });
+            assert_eq!(terms.has_standby, role == i32::from(Role::Primary));
             (terms.required, terms.acknowledge_ts)
         };
         assert_eq!(of(Role::Primary, Phase::Streaming, Mode::SemiSynchronous), (true, 7));

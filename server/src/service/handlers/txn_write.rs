@@ -80,15 +80,15 @@ pub(crate) async fn prewrite<E: Engine>(
 }
 
 /// As [`prewrite`], for NoKV's Go client. It has allocated its commit timestamp already, and the change feed may pass
-/// that before the locks are there: the standby would confirm a transaction that it never gets.
+/// that before the locks are there: a standby would miss the transaction, or a part of it.
 pub(crate) async fn prewrite_late<E: Engine>(
     executor: Authorized<'_, E>,
     request: PrewriteRequest,
 ) -> Result<PrewriteResponse, Status> {
-    match executor.awaits_standby_now().await {
+    match executor.has_standby().await {
         Some(false) => prewrite(executor, request).await,
         Some(true) => Err(Status::failed_precondition(
-            "NoKV's Go client cannot write in semi-synchronous replication; use TiKV's client or a gateway",
+            "NoKV's Go client cannot write to a cluster that has a standby; use TiKV's client or a gateway",
         )),
         None => Err(Status::unavailable("placement did not report the replication mode; retry")),
     }

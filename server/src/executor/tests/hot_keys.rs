@@ -47,8 +47,10 @@ async fn begin<F: Future>(command: &mut Pin<&mut F>) {
 /// Stops the raft loop before a write of the other region, so that proposals collect in its mailbox.
 async fn stop_raft_loop(rig: &Rig) {
     rig.log.hold();
-    begin(&mut pin!(rig.executor.write(&context(2), &prewrite(&["z"], 1)))).await;
-    rig.log.until_waited_for().await;
+    let (second, command) = (context(2), prewrite(&["z"], 1));
+    // Polled until the loop waits: right after the start, the write may have to wait for its view first.
+    let (write, is_waiting) = (pin!(rig.executor.write(&second, &command)), pin!(rig.log.until_waited_for()));
+    let _ = futures_util::future::select(write, is_waiting).await;
 }
 
 /// The oracle of these tests only counts. Right after its response, a store would assume that it goes on with time.

@@ -18,7 +18,7 @@ END
 # The commit of the release from which a rolling upgrade must work.
 readonly PREVIOUS_RELEASE=6e9c5a3
 ALL=(advisories seeds serializable gateways mutations recoveries damage wire redis-suite http-suite compat-tls)
-ALL+=(redis-differential restores embedded-isolation large-flush coprocessor hot-keys)
+ALL+=(redis-differential restores embedded-isolation large-flush coprocessor hot-keys sites)
 for script in scripts/scenarios/*.sh; do
   ALL+=("$(basename "$script" .sh)")
 done
@@ -85,6 +85,7 @@ run() {
     gateways) "${NOKV_BIN%/*}/nokv-sim" --scenarios gateways --seeds 0..2000 --jobs "$(nproc)" ;;
     coprocessor) "${NOKV_BIN%/*}/nokv-sim" --scenarios coprocessor --seeds 0..2000 --jobs "$(nproc)" ;;
     hot-keys) "${NOKV_BIN%/*}/nokv-sim" --scenarios hot_keys --seeds 0..4000 --seconds 6 --jobs "$(nproc)" ;;
+    sites) "${NOKV_BIN%/*}/nokv-sim" --scenarios sites --seeds 0..5000 --seconds 3 --jobs "$(nproc)" ;;
     mutations) "${NOKV_BIN%/*}/nokv-sim" --mutations ;;
     recoveries) cargo test --package nokv-sim --all-features --locked --test recoveries -- --ignored ;;
     restores) cargo test --package nokv-sim --all-features --locked --test restores -- --ignored ;;

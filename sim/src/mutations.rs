@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use nokv_client::failpoints as validation;
 use nokv_engine::failpoint;
 use nokv_gateway::testing::failpoints as gateway;
+use nokv_replication::failpoints as replicator;
 use nokv_replication::two_way::failpoints as two_way;
 use nokv_server::executor::coprocessor_failpoints as coprocessor;
 
@@ -18,7 +19,7 @@ use nokv_server::executor::coprocessor_failpoints as coprocessor;
 pub struct Mutation {
     /// Name of its failpoint.
     pub name: &'static str,
-    /// The code that it is in.
+    /// The code that it is in, or the scenario with two clusters that finds it.
     pub place: &'static str,
     /// Seeds, of all scenarios in turn (of those with placement, if it is there), within which it must be found.
     pub within_seeds: u64,
@@ -29,7 +30,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 95] = [
+pub const MUTATIONS: [Mutation; 106] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -125,6 +126,17 @@ pub const MUTATIONS: [Mutation; 95] = [
     mutation(failpoint::IGNORE_KEYLESS_ROLLBACK, "client-go: rollback", 20),
     mutation(failpoint::BOUND_FROM_CHECKED_KEYS, "client-go: prewrite", 200),
     mutation(failpoint::LOCKING_READS_KEEP_MAX_TS, "client-go: lock", 20),
+    mutation(replicator::RESOLVE_BEFORE_APPLY, "sites_standby", 200),
+    mutation(replicator::IGNORE_RANGE_EVENTS, "sites_standby", 200),
+    mutation(failpoint::STANDBY_ACCEPTS_WRITES, "sites_standby", 200),
+    mutation(failpoint::STANDBY_READS_ABOVE_RESOLVED, "sites_standby", 200),
+    mutation(replicator::SWITCH_WITHOUT_CATCHING_UP, "sites_switchover", 200),
+    mutation(failpoint::STANDBY_SKIPS_TRIM, "sites_promotion", 200),
+    mutation(failpoint::STANDBY_FORGETS_HIGHEST_TS, "sites_promotion", 200),
+    mutation(failpoint::STANDBY_ACCEPTS_OLD_TRANSACTIONS, "sites_promotion", 200),
+    mutation(failpoint::STANDBY_ACCEPTS_OLD_EPOCH, "sites_promotion", 200),
+    mutation(failpoint::ACKNOWLEDGE_UNCONFIRMED, "sites_semi_sync", 200),
+    mutation(failpoint::ANSWER_UNCONFIRMED, "sites_semi_sync", 200),
 ];
 
 /// Without the feature there is nothing to switch on.
@@ -178,6 +190,8 @@ pub fn find(mutation: &Mutation, seconds: u64) -> Option<(u64, String)> {
             place if place.starts_with("client-go") => Scenario::of(&GO_CLIENTS, seed),
             place => Scenario::named(place).filter(Scenario::has_sites).unwrap_or_else(|| Scenario::of_seed(seed)),
         };
+        // Longer faults would only follow the end of the story.
+        let seconds = if scenario.has_sites() { seconds.min(crate::sites::SECONDS) } else { seconds };
         let report = run(&RunOptions { seed, scenario, seconds, sink: Sink::Hash });
         let violation = report.violation?;
         let text: String = violation.lines().next().unwrap_or_default().chars().take(110).collect();

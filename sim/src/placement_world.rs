@@ -46,7 +46,7 @@ pub fn world(options: &RunOptions) -> Arc<World> {
             members,
             first_region: first_region(options),
             highest_id: highest_id(&options.scenario),
-            cluster_id: 0,
+            cluster_id: if options.scenario.has_sites() { seed | 1 } else { 0 },
             directory: 0,
             settings,
             stated: Vec::new(),

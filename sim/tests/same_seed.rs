@@ -6,6 +6,7 @@ use std::process::Command;
 
 use nokv_sim::run::{Report, RunOptions, run};
 use nokv_sim::scenario::Scenario;
+use nokv_sim::sites;
 use nokv_sim::trace::Sink;
 
 fn options(seed: u64, sink: Sink) -> RunOptions {
@@ -17,6 +18,15 @@ fn the_same_seed_gives_the_same_trace() {
     for seed in 0..48 {
         let (first, second) = (run(&options(seed, Sink::Hash)), run(&options(seed, Sink::Hash)));
         assert_eq!(first, second, "replay: {}", first.replay());
+    }
+}
+
+#[test]
+fn two_clusters_give_the_same_trace() {
+    for (seed, scenario) in (0..).zip(sites::scenarios()) {
+        let options = RunOptions { seed, scenario, seconds: sites::SECONDS, sink: Sink::Hash };
+        let first = run(&options);
+        assert_eq!(first, run(&options), "replay: {}", first.replay());
     }
 }
 

@@ -3,6 +3,7 @@
 
 use nokv_sim::run::{RunOptions, run};
 use nokv_sim::scenario::{GO_CLIENTS, SCENARIOS, SHARED_LOCKS, STRANGE, Scenario, WITH_PLACEMENT};
+use nokv_sim::sites;
 use nokv_sim::trace::Sink;
 
 fn passes(seed: u64, scenario: Scenario, seconds: u64) {
@@ -27,6 +28,13 @@ fn every_scenario_holds_for_a_few_seeds() {
 fn transactions_of_client_go_hold_for_a_few_seeds() {
     for (seed, scenario) in (0..).zip(GO_CLIENTS.into_iter().chain(SHARED_LOCKS)) {
         passes(seed, scenario, 10);
+    }
+}
+
+#[test]
+fn replication_between_two_clusters_holds_for_a_few_seeds() {
+    for seed in 0..20 {
+        passes(seed, Scenario::of(&sites::scenarios(), seed), sites::SECONDS);
     }
 }
 

@@ -9,6 +9,7 @@ use nokv_proto::nokvpb::{
     AdvanceReplicationRequest, ChangeReplicationRequest, GetReplicationRequest, ReplicationResponse,
 };
 use nokv_proto::pdpb::SplitAndScatterRegionsRequest;
+use nokv_proto::version::Version;
 
 /// A call of the service `nokvpb.Replication`.
 #[derive(Clone, Debug, PartialEq)]
@@ -25,6 +26,11 @@ pub enum Call {
 pub trait Control: Send + Sync + 'static {
     /// Makes a call. After a retryable error it is made again, until the deadline of the site's client.
     fn call(&self, call: Call) -> BoxFuture<'_, Result<ReplicationResponse>>;
+
+    /// The cluster version, if it is known. It only lets a start fail before anything is stored.
+    fn cluster_version(&self) -> BoxFuture<'_, Option<Version>> {
+        Box::pin(std::future::ready(None))
+    }
 
     /// Splits regions at `bounds`, and spreads them over the stores. It only makes the initial copy faster.
     fn split(&self, _bounds: Vec<Bytes>) -> BoxFuture<'_, Result<()>> {
@@ -46,6 +52,10 @@ impl Control for GrpcControl {
                 }
             }
         }))
+    }
+
+    fn cluster_version(&self) -> BoxFuture<'_, Option<Version>> {
+        Box::pin(async move { self.0.cluster_version().await.ok() })
     }
 
     fn split(&self, bounds: Vec<Bytes>) -> BoxFuture<'_, Result<()>> {

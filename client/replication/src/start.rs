@@ -101,7 +101,7 @@ fn diverged(first: &Side<'_>, second: &Side<'_>) -> String {
 async fn reserve(primary: &Side<'_>, standby: &mut Side<'_>, setup: Setup) -> Result<()> {
     for side in [primary, &*standby] {
         // Without an answer, placement refuses later.
-        if let Ok(version) = side.site.client().cluster_version().await {
+        if let Some(version) = side.site.control.cluster_version().await {
             version.require(Feature::Standby).map_err(|disabled| Error::Refused(format!("{side}: {disabled}")))?;
         }
     }

@@ -15,6 +15,7 @@
 //! | `sequential.rs` | do inserts appear in their order |
 //! | `raw.rs` | do raw keys stay as they were acknowledged |
 //! | `feed.rs` | do change feeds and log backups show exactly what was committed |
+//! | `replicated.rs` | do a primary and its standby show one history, across switchovers and promotions |
 //! | `snapshot.rs` | does a snapshot stay as it was |
 //! | `linearizable.rs` | is a history linearizable with respect to a model |
 //! | `redis.rs`, `bucket.rs`, `expiring.rs` | models of a Redis database and of a bucket, whose keys may expire |
@@ -32,6 +33,7 @@ pub mod linearizable;
 pub mod raw;
 pub mod redis;
 pub mod register;
+pub mod replicated;
 pub mod sequential;
 pub mod serializable;
 pub mod snapshot;

@@ -10,6 +10,8 @@ use parking_lot::Mutex;
 #[derive(Debug, Default)]
 pub struct Timestamps {
     highest: Mutex<u64>,
+    /// The highest that a standby has given to those who accept a repeat.
+    repeated: Mutex<Timestamp>,
     /// Batches that were given by one of several: the first of each, and the last.
     given: Mutex<BTreeMap<u64, u64>>,
 }
@@ -18,6 +20,21 @@ impl Timestamps {
     /// The highest so far.
     pub fn highest(&self) -> Timestamp {
         Timestamp(*self.highest.lock())
+    }
+
+    /// The highest so far, those of a standby included.
+    pub fn newest(&self) -> Timestamp {
+        self.highest().max(*self.repeated.lock())
+    }
+
+    /// A standby has given its resolved timestamp to a client that asked when `floor` was the newest.
+    ///
+    /// # Errors
+    /// It has fallen.
+    pub fn repeated(&self, floor: Timestamp, resolved: Timestamp) -> Result<(), String> {
+        let mut repeated = self.repeated.lock();
+        *repeated = resolved.max(*repeated);
+        if resolved < floor { Err(format!("a standby handed out {resolved} after {floor}")) } else { Ok(()) }
     }
 
     /// `count` timestamps from `first` were handed out to a client that asked when `floor` was the highest.
@@ -84,5 +101,13 @@ mod tests {
         assert!(rule.given(Timestamp(0), Timestamp(17), 5).is_err());
         assert_eq!(rule.highest(), Timestamp(21));
         assert!(rule.given(Timestamp(21), Timestamp(9), 1).is_err());
+    }
+
+    #[test]
+    fn a_standby_may_repeat_a_timestamp_but_not_go_back() {
+        let rule = Timestamps::default();
+        assert_eq!(rule.repeated(rule.newest(), Timestamp(10)), Ok(()));
+        assert_eq!(rule.repeated(rule.newest(), Timestamp(10)), Ok(()));
+        assert!(rule.repeated(rule.newest(), Timestamp(9)).is_err());
     }
 }

@@ -4,18 +4,30 @@
 //! | file | what |
 //! | --- | --- |
 //! | `pair.rs` | the two clusters: clients near and far, faults, healing |
+//! | `standby.rs` | the stories of a standby: following, switchover, forced promotion, rejoining |
+//! | `traffic.rs`, `writers.rs`, `readers.rs` | the clients of a primary and its standby |
+//! | `control.rs` | a replicator's calls to placement |
 //! | `two_way.rs` | the story of a two-way space |
 
+mod control;
 mod pair;
+mod readers;
+mod standby;
+mod traffic;
 mod two_way;
+mod writers;
 
 use std::sync::Arc;
 
+use self::standby::Plot;
 use crate::random::Random;
 use crate::run::{Report, RunOptions};
 use crate::scenario::{QUIET, Scenario};
 
 pub use pair::{Side, Sites};
+
+/// Virtual seconds of faults that cover a story.
+pub const SECONDS: u64 = 3;
 
 /// Each cluster of a run gets about half of these faults.
 const HURT: Scenario = Scenario {
@@ -30,7 +42,9 @@ const HURT: Scenario = Scenario {
 
 /// The scenarios with two clusters.
 pub fn scenarios() -> Vec<Scenario> {
-    ["sites_idle", "sites_two_way"].map(|name| Scenario { name, ..HURT }).into()
+    ["sites_standby", "sites_switchover", "sites_promotion", "sites_semi_sync", "sites_two_way"]
+        .map(|name| Scenario { name, ..HURT })
+        .into()
 }
 
 impl Scenario {
@@ -40,10 +54,14 @@ impl Scenario {
     }
 }
 
-async fn story(sites: &Arc<Sites>, random: &mut Random) -> Result<(), String> {
-    sites.begin_faults(random);
-    sites.calm().await;
-    sites.heal(&Side::BOTH, random).await
+async fn story(name: &str, sites: &Arc<Sites>, random: &mut Random) -> Result<(), String> {
+    match name {
+        "sites_switchover" => standby::story(sites, Plot::Switchover, random).await,
+        "sites_promotion" => standby::story(sites, Plot::Promotion, random).await,
+        "sites_semi_sync" => standby::story(sites, Plot::SemiSynchronous, random).await,
+        "sites_two_way" => two_way::story(sites, random).await,
+        _ => standby::story(sites, Plot::Nothing, random).await,
+    }
 }
 
 /// Runs one seed of one of [`scenarios`].
@@ -55,11 +73,7 @@ pub(crate) fn run(options: &RunOptions) -> Report {
         let sites = Sites::new(options, &mut random);
         let told = async {
             sites.start().await?;
-            if options.scenario.name == "sites_two_way" {
-                two_way::story(&sites, &mut random).await
-            } else {
-                story(&sites, &mut random).await
-            }
+            story(options.scenario.name, &sites, &mut random).await
         };
         let violation = tokio::select! {
             biased;

@@ -3,7 +3,7 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::select_all;
@@ -18,7 +18,8 @@ use crate::placement_world;
 use crate::random::Random;
 use crate::run::{RunOptions, leaders, within, world_options};
 use crate::scenario::Scenario;
-use crate::workloads::{Workloads, connect};
+use crate::workloads::go::GoClient;
+use crate::workloads::{TikvClient, Workloads, connect};
 use crate::world::{ClientLink, FAR_CLIENTS, PlacementWay, World, WorldOptions};
 
 /// Virtual time within which what has to happen after the faults does.
@@ -27,6 +28,8 @@ const HEALED_WITHIN: Duration = Duration::from_secs(60);
 const RESOLVE_AGAIN_AFTER: Duration = Duration::from_secs(2);
 /// The number of the client that collects garbage.
 const COLLECTOR: u64 = 901;
+/// Longest time until a killed program runs again, in milliseconds.
+const RESTART_MS_MAX: u64 = 200;
 /// Longest delay between the sites, each way, in milliseconds.
 const DELAY_MS_MAX: u64 = 40;
 
@@ -78,6 +81,7 @@ pub struct Sites {
     clusters: [Arc<Workloads>; 2],
     faults_last: Duration,
     is_calm: watch::Sender<bool>,
+    have_faults_begun: AtomicBool,
     clients: AtomicU64,
 }
 
@@ -94,11 +98,18 @@ impl Sites {
                 world.site.get_or_init(|| side.name());
             }
             world.distance.lock().delay = delay;
+            *world.invariants.history.lock() = Some(Default::default());
             tokio::spawn(world.clone().deliver());
             Workloads::new(world, scenario)
         });
         let faults_last = Duration::from_secs(options.seconds);
-        Arc::new(Sites { clusters, faults_last, is_calm: watch::Sender::new(false), clients: AtomicU64::new(0) })
+        Arc::new(Sites {
+            clusters,
+            faults_last,
+            is_calm: watch::Sender::new(false),
+            have_faults_begun: AtomicBool::new(false),
+            clients: AtomicU64::new(0),
+        })
     }
 
     pub(super) async fn start(&self) -> Result<(), String> {
@@ -111,6 +122,11 @@ impl Sites {
         &side.of(&self.clusters).world
     }
 
+    /// The world of one site's data, with its scenario.
+    pub(super) fn cluster(&self, side: Side) -> &Arc<Workloads> {
+        side.of(&self.clusters)
+    }
+
     /// The worlds of both sites' data and placement.
     pub(super) fn worlds(&self) -> impl Iterator<Item = &Arc<World>> {
         self.clusters.iter().flat_map(|cluster| cluster.world.options.placement.iter().chain([&cluster.world]))
@@ -120,14 +136,34 @@ impl Sites {
         select_all(self.worlds().map(|world| Box::pin(world.violated()))).await.0
     }
 
+    /// The highest commit timestamp that any replica at `side` has applied.
+    pub(super) fn highest_commit(&self, side: Side) -> Timestamp {
+        let history = self.world(side).invariants.history.lock();
+        Timestamp(history.iter().flat_map(|it| it.commits.keys()).map(|(_, commit_ts)| *commit_ts).max().unwrap_or(0))
+    }
+
     /// A new client of the cluster at `side`, in a program that runs at `from`.
     pub fn connect(&self, side: Side, from: Side, random: &mut Random) -> (Client, Arc<ClientLink>) {
+        connect(self.world(side), self.number(side, from), random)
+    }
+
+    /// Our client and client-go, in one program at `side`.
+    pub(super) fn connect_both(&self, side: Side, random: &mut Random) -> (Client, GoClient) {
+        let number = self.number(side, side);
+        let (client, link) = connect(self.world(side), number, random);
+        let calls = Arc::new(TikvClient::new(self.world(side), link, number));
+        (client, GoClient::new(self.cluster(side).clone(), calls))
+    }
+
+    /// The number of a new client of the cluster at `side`, in a program that runs at `from`.
+    pub(super) fn number(&self, side: Side, from: Side) -> u64 {
         let number = self.clients.fetch_add(1, Ordering::Relaxed) + 1;
-        connect(self.world(side), if side == from { number } else { FAR_CLIENTS.start + number }, random)
+        if side == from { number } else { FAR_CLIENTS.start + number }
     }
 
     /// Starts the faults. They end by themselves after the run's seconds.
     pub fn begin_faults(self: &Arc<Self>, random: &mut Random) {
+        self.have_faults_begun.store(true, Ordering::Relaxed);
         let faults = self.clusters.each_ref().map(|cluster| {
             // Partitions also part the first clients from stores.
             let scenario = Scenario { clients: 6, ..cluster.scenario };
@@ -167,6 +203,11 @@ impl Sites {
         *self.is_calm.borrow()
     }
 
+    /// True while the faults last.
+    pub fn has_faults(&self) -> bool {
+        self.have_faults_begun.load(Ordering::Relaxed) && !self.is_calm()
+    }
+
     /// Waits until the faults have ended.
     pub async fn calm(&self) {
         // The sender lives as long as `self`.
@@ -179,7 +220,9 @@ impl Sites {
     /// The broken `rule`, if it does not.
     pub async fn eventually<T>(&self, rule: &str, work: impl Future<Output = T>) -> Result<T, String> {
         let limit = async {
-            self.calm().await;
+            if self.has_faults() {
+                self.calm().await;
+            }
             sleep(HEALED_WITHIN).await;
         };
         tokio::select! {
@@ -200,13 +243,16 @@ impl Sites {
     where
         F: Future<Output = T>,
     {
-        let longest_ms = random.between(300, 6_000);
+        let longest_ms = random.between(300, 4_000);
         loop {
             let at = Side::any(&mut random);
             let [(east, east_link), (west, west_link)] = Side::BOTH.map(|side| self.connect(side, at, &mut random));
             let lifetime = random.millis(1, longest_ms);
             let killed = async {
                 sleep(lifetime).await;
+                while !self.has_faults() && !self.is_calm() {
+                    sleep(lifetime).await;
+                }
                 if self.is_calm() {
                     std::future::pending::<()>().await;
                 }
@@ -219,25 +265,26 @@ impl Sites {
             }
             east_link.die();
             west_link.die();
-            sleep(random.millis(0, 200)).await;
+            sleep(random.millis(0, RESTART_MS_MAX)).await;
         }
     }
 
-    /// Raises the safe point at `side` for ever, to a moment not long ago, as far as its placement allows.
+    /// Until the faults end, raises the safe point at `side` to a moment not long ago, as far as its placement allows.
     pub async fn collect_garbage(self: Arc<Self>, side: Side, mut random: Random) {
         let world = self.world(side);
         let Some(way) = PlacementWay::new(world, COLLECTOR) else { return };
-        let (pace_ms, back_ms_max) = (random.between(300, 4_000), random.between(0, 3_000));
-        loop {
-            about(pace_ms, &mut random).await;
-            let now = world.invariants.timestamps.highest().physical_ms();
+        let (pace_ms, back_ms_max) = (random.between(300, 3_000), random.between(0, 3_000));
+        while !self.is_calm() {
+            let now = world.invariants.timestamps.newest().physical_ms();
             let target = Timestamp::compose(now.saturating_sub(random.between(0, back_ms_max)), 0);
             let raised = way.ask(move |placement| async move { placement.raise_safe_point(target.0).await }).await;
-            let Some(safe_point) = raised.map(Timestamp).filter(|it| !it.is_zero()) else { continue };
-            begins(world, format_args!("the safe point rises to {safe_point}"));
-            world.raise_safe_point(safe_point);
-            // Half-way is fine as well.
-            let _ = timeout(RESOLVE_AGAIN_AFTER, collections::raise_to(world, safe_point)).await;
+            if let Some(safe_point) = raised.map(Timestamp).filter(|it| !it.is_zero()) {
+                begins(world, format_args!("the safe point rises to {safe_point}"));
+                world.raise_safe_point(safe_point);
+                // Half-way is fine as well.
+                let _ = timeout(RESOLVE_AGAIN_AFTER, collections::raise_to(world, safe_point)).await;
+            }
+            about(pace_ms, &mut random).await;
         }
     }
 

@@ -16,11 +16,11 @@ use crate::random::Random;
 
 const LEDGERS: u64 = 6;
 /// Accounts of each ledger.
-pub(super) const ACCOUNTS: u64 = 4;
+pub(crate) const ACCOUNTS: u64 = 4;
 /// Keys that audits use as their primary.
 pub(super) const AUDITORS: u64 = 16;
 /// An account that has never been written.
-const OPENING: Entry = Entry { balance: 100, writes: 0, writer: 0 };
+pub(crate) const OPENING: Entry = Entry { balance: 100, writes: 0, writer: 0 };
 
 /// The histories of all ledgers.
 #[derive(Debug, Default)]
@@ -30,8 +30,10 @@ pub struct Ledgers {
 
 /// A transfer between two accounts of a ledger.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Transfer {
-    pub(super) ledger: u64,
+pub(crate) struct Transfer {
+    pub(crate) ledger: u64,
+    /// What its entries name as their writer, where start timestamps are not unique.
+    pub(crate) writer: Option<u64>,
     accounts: [u64; 2],
     amount: u64,
 }
@@ -41,7 +43,7 @@ pub(super) fn key(ledger: u64, account: u64) -> String {
     format!("{}k{ledger}-{account}", letter(account))
 }
 
-pub(super) fn keys(ledger: u64) -> impl Iterator<Item = String> {
+pub(crate) fn keys(ledger: u64) -> impl Iterator<Item = String> {
     (0..ACCOUNTS).map(move |account| key(ledger, account))
 }
 
@@ -64,22 +66,34 @@ fn parse(value: Option<&Bytes>) -> Entry {
     }
 }
 
+/// The entries of `ledger` among `values`.
+pub(crate) fn entries(ledger: u64, values: &BTreeMap<Bytes, Bytes>) -> Entries {
+    (0..).zip(keys(ledger).map(|key| parse(values.get(key.as_bytes())))).collect()
+}
+
 impl Transfer {
-    pub(super) fn keys(self) -> [String; 2] {
+    /// A transfer from the account `from` to any other.
+    pub(crate) fn any(ledger: u64, from: u64, random: &mut Random) -> Self {
+        let accounts = [from, (from + random.between(1, ACCOUNTS - 1)) % ACCOUNTS];
+        Transfer { ledger, writer: None, accounts, amount: random.between(1, 20) }
+    }
+
+    pub(crate) fn keys(self) -> [String; 2] {
         self.accounts.map(|account| key(self.ledger, account))
     }
 
     /// The entries that transaction `start_ts` writes after reading `values`.
-    pub(super) fn apply(self, start_ts: Timestamp, values: &BTreeMap<Bytes, Bytes>) -> Entries {
+    pub(crate) fn apply(self, start_ts: Timestamp, values: &BTreeMap<Bytes, Bytes>) -> Entries {
         let [source, target] = self.keys().map(|key| parse(values.get(key.as_bytes())));
         let amount = self.amount.min(source.balance);
-        let next = |entry: Entry, balance| Entry { balance, writes: entry.writes + 1, writer: start_ts.0 };
+        let writer = self.writer.unwrap_or(start_ts.0);
+        let next = |entry: Entry, balance| Entry { balance, writes: entry.writes + 1, writer };
         let written = [next(source, source.balance - amount), next(target, target.balance + amount)];
         self.accounts.into_iter().zip(written).collect()
     }
 
     /// The keys and values of `entries`.
-    pub(super) fn pairs(self, entries: &Entries) -> Vec<(String, String)> {
+    pub(crate) fn pairs(self, entries: &Entries) -> Vec<(String, String)> {
         let pair = |(account, Entry { balance, writes, writer }): (&u64, &Entry)| {
             (key(self.ledger, *account), format!("{balance}:{writes}:{writer}"))
         };
@@ -95,8 +109,7 @@ impl Ledgers {
             // On two ledgers only, so that audits overlap.
             return go.audit(ledger % 2, random).await.unwrap_or_default();
         }
-        let accounts = [from, (from + random.between(1, ACCOUNTS - 1)) % ACCOUNTS];
-        let transfer = Transfer { ledger, accounts, amount: random.between(1, 20) };
+        let transfer = Transfer::any(ledger, from, random);
         let outcome = match random.below(100) {
             0..45 => return go.transfer(transfer, random).await.unwrap_or_default(),
             45..48 => return go.read_absent_key(random).await.unwrap_or_default(),
@@ -182,8 +195,7 @@ impl Ledgers {
     }
 
     pub(super) fn seen(&self, ledger: u64, version: Timestamp, values: &BTreeMap<Bytes, Bytes>) {
-        let entries = (0..).zip(keys(ledger).map(|key| parse(values.get(key.as_bytes())))).collect();
-        self.histories.lock().entry(ledger).or_default().snapshots.push((version.0, entries));
+        self.histories.lock().entry(ledger).or_default().snapshots.push((version.0, entries(ledger, values)));
     }
 
     pub(super) fn committed(&self, ledger: u64, commit_ts: Timestamp, entries: Entries) {

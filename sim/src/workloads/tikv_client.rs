@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use nokv_client::{RegionDirectory as _, Reply, Rpc, RpcError, TimestampOracle as _};
 use nokv_percolator::{Key, Timestamp};
+use nokv_proto::errorpb;
+use nokv_proto::errors::{self, ErrorCode};
 use nokv_proto::kvrpcpb::{self, Action, Context, KeyError, LockInfo, Mutation};
 
 use crate::world::{ClientLink, NodesDirectory, OracleLink, World};
@@ -27,14 +29,14 @@ pub struct TikvClient {
 
 /// Answers that may carry a region's error.
 pub(super) trait Answer {
-    fn has_region_error(&self) -> bool;
+    fn region_error(&self) -> Option<&errorpb::Error>;
 }
 
 macro_rules! answers {
     ($($answer:ident)*) => {
         $(impl Answer for kvrpcpb::$answer {
-            fn has_region_error(&self) -> bool {
-                self.region_error.is_some()
+            fn region_error(&self) -> Option<&errorpb::Error> {
+                self.region_error.as_deref()
             }
         })*
     };
@@ -57,8 +59,8 @@ enum Status {
 }
 
 impl TikvClient {
-    pub(super) fn new(world: &Arc<World>, link: Arc<ClientLink>, number: u64) -> Self {
-        let (oracle, directory) = (OracleLink::new(world, number), NodesDirectory::new(world));
+    pub(crate) fn new(world: &Arc<World>, link: Arc<ClientLink>, number: u64) -> Self {
+        let (oracle, directory) = (OracleLink::distinct(world, number), NodesDirectory::new(world));
         TikvClient { world: world.clone(), link, oracle, directory }
     }
 
@@ -78,7 +80,15 @@ impl TikvClient {
         for _ in 0..TRIES {
             if let Some((context, address)) = self.route(key.as_ref()).await {
                 match tokio::time::timeout(TIMEOUT, send(&self.link, &address, request(context))).await {
-                    Ok(Ok(answer)) if !answer.has_region_error() => return Some(answer),
+                    Ok(Ok(answer)) => match answer.region_error() {
+                        None => return Some(answer),
+                        // client-go returns a standby's refusal at once.
+                        Some(error) if errors::code_of(&error.message) == Some(ErrorCode::ReadOnly) => return None,
+                        Some(_) => {}
+                    },
+                    Ok(Err(error)) if error.to_string().contains(&errors::tag(ErrorCode::Unconfirmed, "")) => {
+                        return None;
+                    }
                     Ok(Err(RpcError::Refused(reason))) => self.world.violate("good requests are served", reason),
                     _ => {}
                 }

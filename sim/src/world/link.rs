@@ -8,10 +8,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nokv_client::{FeedStream, Reply, Rpc, RpcError};
-use nokv_proto::nokvpb::SubscribeRequest;
+use nokv_proto::nokvpb::{StandbyStepRequest, StandbyStepResponse, SubscribeRequest};
 use nokv_proto::tikvpb::tikv_server::Tikv as _;
 use nokv_proto::tinykvpb::tiny_kv_server::TinyKv as _;
 use nokv_proto::{coprocessor, errors, kvrpcpb};
+use nokv_server::standby::StandbySteps;
 use nokv_transport::StoreId;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -239,6 +240,18 @@ macro_rules! calls {
             fn subscribe(&self, address: &str, _feed: u64, request: SubscribeRequest) -> FeedStream {
                 let store = store_at(address).unwrap_or(StoreId(0));
                 super::feed_link::subscribe(&self.world, self.client, store, request)
+            }
+
+            fn standby_step<'a>(
+                &'a self,
+                address: &'a str,
+                request: StandbyStepRequest,
+            ) -> Reply<'a, StandbyStepResponse> {
+                let hosts = self.world.options.placement.as_ref().and_then(|it| it.options.hosts.as_ref());
+                let cluster_id = hosts.map_or(0, |hosts| hosts.cluster_id);
+                Box::pin(self.call(address, "standby_step", request, move |node: Arc<Node>, request| async move {
+                    Ok(Response::new(StandbySteps::new(node.executor.clone(), cluster_id).step(&request).await))
+                }))
             }
 
             fn txn_prewrite<'a>(

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use nokv_client::{OracleError, TimestampOracle};
+use nokv_client::{ConfirmationSource, OracleError, TimestampOracle};
 use nokv_percolator::Timestamp;
 use nokv_server::tso::{AllocateError, Allocator, ClockReading, Decision};
 use parking_lot::Mutex;
@@ -90,13 +90,23 @@ pub struct OracleLink {
     random: Mutex<Random>,
     /// Link to placement, where that hands out the timestamps.
     placement: Option<Arc<PlacementWay>>,
+    accepts_repeat: bool,
 }
 
 impl OracleLink {
     /// The link of one client, or of one store.
     pub fn new(world: &Arc<World>, who: u64) -> Arc<Self> {
+        Self::with(world, who, true)
+    }
+
+    /// The link of one of TiKV's clients, whose timestamps must not repeat even on a standby.
+    pub fn distinct(world: &Arc<World>, who: u64) -> Arc<Self> {
+        Self::with(world, who, false)
+    }
+
+    fn with(world: &Arc<World>, who: u64, accepts_repeat: bool) -> Arc<Self> {
         let placement = PlacementWay::new(world, who);
-        Arc::new(OracleLink { world: world.clone(), random: Mutex::new(world.random()), placement })
+        Arc::new(OracleLink { world: world.clone(), random: Mutex::new(world.random()), placement, accepts_repeat })
     }
 
     fn delays(&self) -> (Duration, Option<Duration>) {
@@ -110,10 +120,15 @@ impl OracleLink {
 }
 
 impl TimestampOracle for OracleLink {
+    fn confirmation_source(&self) -> Option<Arc<dyn ConfirmationSource>> {
+        self.world.site.get()?;
+        Some(self.placement.clone()?)
+    }
+
     fn timestamps(&self, count: u32) -> BoxFuture<'_, Result<Timestamp, OracleError>> {
         Box::pin(async move {
             if let Some(placement) = &self.placement {
-                return placement.timestamps(count).await;
+                return placement.timestamps(count, self.accepts_repeat).await;
             }
             let (there, back) = self.delays();
             // What anybody got before this call must be lower.

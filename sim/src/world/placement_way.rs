@@ -6,9 +6,11 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nokv_client::OracleError;
+use futures_util::future::BoxFuture;
+use nokv_client::{ConfirmationSource, OracleError};
 use nokv_engine::MemoryEngine;
 use nokv_percolator::Timestamp;
+use nokv_proto::nokvpb::{ConfirmationRequest, ConfirmationResponse};
 use nokv_server::placement::{Placement, PlacementError};
 use nokv_transport::StoreId;
 use parking_lot::Mutex;
@@ -50,19 +52,27 @@ impl PlacementWay {
         Some(Arc::new(PlacementWay { world: world.clone(), placement, who, state }))
     }
 
-    /// `count` timestamps that follow one another; the first.
+    /// `count` timestamps that follow one another; the first. Unless the caller `accepts_repeat`, a standby
+    /// gives distinct ones as well.
     ///
     /// # Errors
     /// No node could give them in time.
-    pub async fn timestamps(&self, count: u32) -> Result<Timestamp, OracleError> {
+    pub async fn timestamps(&self, count: u32, accepts_repeat: bool) -> Result<Timestamp, OracleError> {
         let deadline = Instant::now() + TIMEOUT;
         while Instant::now() < deadline {
             let rule = self.world.clone();
             // What anybody was given before this was asked must be lower.
-            let floor = self.world.invariants.timestamps.highest();
+            let known = &self.world.invariants.timestamps;
+            let floor = if accepts_repeat { known.newest() } else { known.highest() };
             let asked = self.ask(move |placement| async move {
-                let first = Timestamp(placement.timestamps(count).await?);
-                rule.expect("timestamps are unique and rise", rule.invariants.timestamps.given(floor, first, count));
+                let grant = placement.grant_timestamps(count, accepts_repeat).await?;
+                let (first, known) = (Timestamp(grant.first), &rule.invariants.timestamps);
+                let held = if grant.repeated && accepts_repeat {
+                    known.repeated(floor, first)
+                } else {
+                    known.given(floor, first, count)
+                };
+                rule.expect("timestamps are unique and rise", held);
                 Ok(first)
             });
             if let Some(first) = asked.await {
@@ -75,6 +85,18 @@ impl PlacementWay {
 
     /// Sends a request to the supposed leader of placement; `None` if it does not respond, or refuses.
     pub async fn ask<A, F>(&self, serve: impl FnOnce(Placement<MemoryEngine>) -> F + Send + 'static) -> Option<A>
+    where
+        A: Send + 'static,
+        F: Future<Output = Result<A, PlacementError>> + Send + 'static,
+    {
+        self.ask_within(ANSWER_MAX, serve).await
+    }
+
+    async fn ask_within<A, F>(
+        &self,
+        patience: Duration,
+        serve: impl FnOnce(Placement<MemoryEngine>) -> F + Send + 'static,
+    ) -> Option<A>
     where
         A: Send + 'static,
         F: Future<Output = Result<A, PlacementError>> + Send + 'static,
@@ -93,7 +115,7 @@ impl PlacementWay {
                 });
             });
         }
-        let answered = tokio::time::timeout(ANSWER_MAX, receiver).await;
+        let answered = tokio::time::timeout(patience, receiver).await;
         match (answered, back) {
             (Ok(Ok(Ok(answer))), Some(back)) => {
                 tokio::time::sleep(back).await;
@@ -130,6 +152,17 @@ impl PlacementWay {
         let astray = random.chance(ASTRAY_PERMILLE);
         let to = if astray { StoreId(random.between(1, self.placement.options.stores)) } else { *leader };
         (to, there, back)
+    }
+}
+
+impl ConfirmationSource for PlacementWay {
+    fn ask(&self, request: ConfirmationRequest) -> BoxFuture<'_, Result<ConfirmationResponse, OracleError>> {
+        // Placement may hold the request for a second.
+        let asked =
+            self.ask_within(ANSWER_MAX * 2, move |placement| async move { placement.confirmation(request).await });
+        Box::pin(
+            async move { asked.await.ok_or_else(|| OracleError::Unavailable("placement does not answer".to_owned())) },
+        )
     }
 }
 

@@ -18,7 +18,7 @@ use crate::world::ClientLink;
 
 /// The result that the program gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(crate) enum Outcome {
     Committed(Timestamp),
     Failed,
     Unknown,
@@ -166,7 +166,10 @@ impl GoClient {
             match outcome {
                 Outcome::Committed(commit_ts) => {
                     let error = self.calls.commit(txn.start_ts, commit_ts, &key).await?;
-                    if error.is_some() && self.workloads.world.safe_point() <= txn.start_ts {
+                    // A cluster that becomes a standby may discard the transaction.
+                    let is_kept =
+                        self.workloads.world.safe_point() <= txn.start_ts && !self.workloads.scenario.has_sites();
+                    if error.is_some() && is_kept {
                         let what = format!("transaction {} was acknowledged at {commit_ts}: {error:?}", txn.start_ts);
                         self.workloads.world.violate("all keys of a committed transaction commit", what);
                     }

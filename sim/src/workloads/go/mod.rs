@@ -29,11 +29,13 @@ use parking_lot::Mutex;
 use super::{TikvClient, Workloads};
 use crate::world::ClientLink;
 
+pub(crate) use commit::Outcome;
+
 /// Number of times that a request is sent again after it has met a lock.
 const TRIES: usize = 14;
 
 /// One program that uses client-go.
-pub(super) struct GoClient {
+pub(crate) struct GoClient {
     workloads: Arc<Workloads>,
     calls: Arc<TikvClient>,
     /// Commit timestamps of ended transactions, zero for a rollback. As in client-go, by start timestamp alone.
@@ -41,11 +43,11 @@ pub(super) struct GoClient {
 }
 
 impl GoClient {
-    pub(super) fn new(workloads: Arc<Workloads>, calls: Arc<TikvClient>) -> Self {
+    pub(crate) fn new(workloads: Arc<Workloads>, calls: Arc<TikvClient>) -> Self {
         GoClient { workloads, calls, resolved: Mutex::default() }
     }
 
-    pub(super) async fn draw(&self) -> Option<Timestamp> {
+    pub(crate) async fn draw(&self) -> Option<Timestamp> {
         self.calls.draw().await
     }
 

@@ -34,11 +34,7 @@ enum Resolved {
 
 impl GoClient {
     /// The values of `keys` as of `version`.
-    pub(in crate::workloads) async fn read(
-        &self,
-        keys: Vec<String>,
-        version: Timestamp,
-    ) -> Option<BTreeMap<Bytes, Bytes>> {
+    pub(crate) async fn read(&self, keys: Vec<String>, version: Timestamp) -> Option<BTreeMap<Bytes, Bytes>> {
         let (mut values, mut known) = (BTreeMap::new(), Context::default());
         for key in keys {
             let answer = self.get(&key, version, &mut known).await?;

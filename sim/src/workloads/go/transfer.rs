@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::commit::Outcome;
 use super::{GoClient, TRIES};
+use crate::checkers::ledger::Entries;
 use crate::random::Random;
 use crate::workloads::ledgers::{ACCOUNTS, Transfer, key, other_key};
 use crate::world::ClientLink;
@@ -78,6 +79,21 @@ impl Txn {
 impl GoClient {
     /// One transfer.
     pub(in crate::workloads) async fn transfer(&self, transfer: Transfer, random: &mut Random) -> Option<()> {
+        let record = |start_ts, outcome, entries| match outcome {
+            Outcome::Committed(commit_ts) => self.workloads.ledgers.committed(transfer.ledger, commit_ts, entries),
+            Outcome::Failed => self.workloads.ledgers.failed(transfer.ledger, start_ts),
+            Outcome::Unknown => {}
+        };
+        self.transfer_and(transfer, random, record).await
+    }
+
+    /// One transfer. When `Commit` returns, `record` gets the start timestamp, the outcome and the written entries.
+    pub(crate) async fn transfer_and(
+        &self,
+        transfer: Transfer,
+        random: &mut Random,
+        record: impl FnOnce(Timestamp, Outcome, Entries),
+    ) -> Option<()> {
         let mut txn = Txn::new(self.draw().await?, random);
         let (values, extra) = if random.chance(650) {
             let values = self.lock_accounts(&mut txn, transfer, random).await?;
@@ -99,11 +115,7 @@ impl GoClient {
             "transaction {} with primary {:?}: {outcome:?}, {entries:?}",
             txn.start_ts, txn.primary
         ));
-        match outcome {
-            Outcome::Committed(commit_ts) => self.workloads.ledgers.committed(transfer.ledger, commit_ts, entries),
-            Outcome::Failed => self.workloads.ledgers.failed(transfer.ledger, txn.start_ts),
-            Outcome::Unknown => {}
-        }
+        record(txn.start_ts, outcome, entries);
         self.finish(&txn, mutations, outcome, random).await
     }
 

@@ -1,0 +1,46 @@
+//! A cluster as a replicator sees it: its client, and calls to placement on links that are as bad as the client's.
+//! Batches and pages are so small that a few keys take several steps.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use nokv_client::{Client, Error};
+use nokv_proto::nokvpb::ReplicationResponse;
+use nokv_replication::{Call, Control, Options, Site};
+
+use super::{Side, Sites};
+use crate::world::PlacementWay;
+
+struct SimControl(Option<Arc<PlacementWay>>);
+
+impl Control for SimControl {
+    fn call(&self, call: Call) -> BoxFuture<'_, Result<ReplicationResponse, Error>> {
+        let asked = async move {
+            let serve = |placement: nokv_server::placement::Placement<_>| async move {
+                match call {
+                    Call::Get => placement.get_replication().await,
+                    Call::Change(request) => placement.change_replication(request).await,
+                    Call::Advance(request) => placement.advance_replication(request).await,
+                }
+            };
+            self.0.as_ref()?.ask(serve).await
+        };
+        let last = "no response".to_owned();
+        let unavailable = Error::Unavailable { operation: "request to placement", waited: Duration::ZERO, last };
+        Box::pin(async move { asked.await.ok_or(unavailable) })
+    }
+}
+
+/// The cluster at `side`, for a program that runs `at` either site and has these `clients` of both.
+pub(super) fn site(sites: &Sites, side: Side, at: Side, clients: &[Client; 2]) -> Site {
+    let (world, mut random) = (sites.world(side), sites.world(side).random());
+    let control = SimControl(PlacementWay::new(world, sites.number(side, at)));
+    let options = Options {
+        in_flight: random.index(6) + 1,
+        batch_bytes: random.index(1_000) + 1,
+        step_keys: u32::try_from(random.between(2, 60)).unwrap_or(2),
+        ..Options::default()
+    };
+    Site::new(side.name(), side.of(clients).clone(), Arc::new(control)).with_options(options)
+}

@@ -1,0 +1,322 @@
+//! The stories of a standby: it follows its primary; the two switch over, and back; it is promoted by force, and the
+//! former primary rejoins. One or two replicators run throughout. They and the operator's commands are killed and
+//! started again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use nokv_client::Client;
+use nokv_percolator::Timestamp;
+use nokv_replication::{Error, Link, Mode, Setup, Site};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::control::site;
+use super::traffic::{Role, Traffic};
+use super::{Side, Sites};
+use crate::checkers::Moment;
+use crate::checkers::replicated::{Promotion, same_pairs};
+use crate::random::Random;
+use crate::workloads::ledgers::{ACCOUNTS, OPENING};
+
+/// Pause before something is tried again.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// What happens once the standby follows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Plot {
+    Nothing,
+    Switchover,
+    Promotion,
+    /// A promotion in semi-synchronous mode.
+    SemiSynchronous,
+}
+
+struct Story {
+    sites: Arc<Sites>,
+    traffic: Arc<Traffic>,
+    random: Random,
+    primary: Side,
+    /// Writers and readers.
+    clients: JoinSet<()>,
+    /// Replicators and garbage collection.
+    services: JoinSet<()>,
+}
+
+pub(super) async fn story(sites: &Arc<Sites>, plot: Plot, random: &mut Random) -> Result<(), String> {
+    let (clients, services) = (JoinSet::new(), JoinSet::new());
+    let (sites, traffic) = (sites.clone(), Traffic::new(sites));
+    let mut story = Story { sites, traffic, random: random.fork(), primary: Side::East, clients, services };
+    // A short run cannot have faults in every part.
+    let hurts_start = random.chance(if plot == Plot::Nothing { 600 } else { 100 });
+    if hurts_start {
+        story.sites.begin_faults(random);
+    }
+    story.start().await?;
+    if plot == Plot::SemiSynchronous {
+        story.make_semi_synchronous().await?;
+    }
+    if !hurts_start {
+        story.sites.begin_faults(random);
+    }
+    let has_standby = match plot {
+        Plot::Nothing => story.stop_and_resume().await.map(|()| true)?,
+        Plot::Switchover => story.switch_over_and_back().await.map(|()| true)?,
+        Plot::Promotion | Plot::SemiSynchronous => story.promote_and_rejoin(plot == Plot::SemiSynchronous).await?,
+    };
+    story.end(has_standby).await
+}
+
+impl Story {
+    async fn pause(&mut self, longest_ms: u64) {
+        sleep(self.random.millis(0, longest_ms)).await;
+    }
+
+    fn client(&mut self, side: Side) -> Client {
+        self.sites.connect(side, side, &mut self.random).0
+    }
+
+    /// Repeats a command of the operator until it succeeds. It gets the current primary and the other site.
+    async fn command<T, F>(&mut self, name: &str, command: impl Fn(Site, Site) -> F) -> Result<T, String>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let (sites, primary, command) = (&self.sites, self.primary, &command);
+        let repeated = sites.outlive(name, self.random.fork(), |at, clients| async move {
+            let [primary, standby] = [primary, primary.other()].map(|side| site(sites, side, at, &clients));
+            loop {
+                match command(primary.clone(), standby.clone()).await {
+                    Err(error) if error.is_retryable() => sites.world(at).note(format_args!("{name}: {error}")),
+                    outcome => return outcome.map_err(|error| format!("{name} succeeds: {error}")),
+                }
+                sleep(PAUSE).await;
+            }
+        });
+        let outcome = sites.eventually(&format!("{name} ends"), repeated).await?;
+        sites.world(primary).note(format_args!("{name} has ended"));
+        outcome
+    }
+
+    /// Starts the traffic and the replication, and waits for the initial copy.
+    async fn start(&mut self) -> Result<(), String> {
+        self.traffic.begin(Side::East, &mut self.clients, &mut self.random);
+        for side in Side::BOTH {
+            if self.random.chance(600) {
+                self.services.spawn(self.sites.clone().collect_garbage(side, self.random.fork()));
+            }
+        }
+        self.pause(600).await;
+        // Garbage collection may pass the standby, which is then copied again.
+        let hold_max = self.random.chance(200).then(|| self.random.millis(100, 2_000));
+        let setup = Setup { hold_max, ..Setup::default() };
+        self.command("start", |primary, standby| async move { Link::new(primary, standby).start_with(setup).await })
+            .await?;
+        self.traffic.close(Side::West);
+        self.traffic.history.lock().started = self.traffic.moment();
+        self.traffic.begin(Side::West, &mut self.clients, &mut self.random);
+        for number in 1..=self.random.between(1, 2) {
+            self.services.spawn(replicate(self.sites.clone(), number, self.random.fork()));
+        }
+        self.readable().await.map(drop)
+    }
+
+    /// A timestamp of the standby, once it has one.
+    async fn readable(&mut self) -> Result<Timestamp, String> {
+        let client = self.client(self.primary.other());
+        self.sites.eventually("the standby becomes readable", timestamp(&client)).await
+    }
+
+    /// The mode outlasts a switchover.
+    async fn make_semi_synchronous(&mut self) -> Result<(), String> {
+        let mode = Mode::SemiSynchronous { timeout: self.random.millis(100, 1_000) };
+        self.command("mode", |primary, _| async move { primary.set_mode(mode).await }).await?;
+        if self.random.chance(150) { self.switch_over().await } else { Ok(()) }
+    }
+
+    /// Sometimes, replication is stopped for a while.
+    async fn stop_and_resume(&mut self) -> Result<(), String> {
+        if self.random.chance(750) {
+            return Ok(());
+        }
+        self.pause(1_000).await;
+        self.command("stop", |primary, standby| async { Link::new(primary, standby).stop().await }).await?;
+        self.pause(1_500).await;
+        self.command("resume", |primary, standby| async { Link::new(primary, standby).start().await }).await
+    }
+
+    /// Starts a switchover and interrupts it. True if it could then be aborted.
+    async fn abort_switchover(&mut self) -> Result<bool, String> {
+        let (next, patience) = (self.primary.other(), self.random.millis(1, 1_500));
+        *self.traffic.role(next).lock() = Role { takes_over: true, ..Role::default() };
+        let interrupted = |primary, standby: Site| async move {
+            let _ = timeout(patience, Link::new(primary, standby.clone()).switchover(&standby)).await;
+            Ok(())
+        };
+        self.command("interrupted switchover", interrupted).await?;
+        // Its last request may still be on the way.
+        sleep(Duration::from_millis(400)).await;
+        let abort = |primary: Site, _| async move {
+            match primary.abort_switchover().await {
+                Err(Error::Refused(_)) => Ok(false),
+                outcome => outcome.map(|()| true),
+            }
+        };
+        let is_aborted = self.command("abort", abort).await?;
+        if is_aborted {
+            self.traffic.close(next);
+        }
+        Ok(is_aborted)
+    }
+
+    async fn switch_over_and_back(&mut self) -> Result<(), String> {
+        self.pause(1_200).await;
+        if self.random.chance(250) && self.abort_switchover().await? && self.random.chance(500) {
+            return Ok(());
+        }
+        self.switch_over().await?;
+        if self.random.chance(700) {
+            self.pause(700).await;
+            self.switch_over().await?;
+        }
+        Ok(())
+    }
+
+    async fn switch_over(&mut self) -> Result<(), String> {
+        let (former, next) = (self.primary, self.primary.other());
+        *self.traffic.role(next).lock() = Role { takes_over: true, ..Role::default() };
+        let switchover =
+            |primary, standby: Site| async move { Link::new(primary, standby.clone()).switchover(&standby).await };
+        let last = self.command("switchover", switchover).await?;
+        self.traffic.close(former);
+        self.traffic.role(next).lock().takes_over = false;
+        self.take_over(last).await
+    }
+
+    /// The standby has become the primary, after it had seen timestamps up to `seen`.
+    async fn take_over(&mut self, seen: Timestamp) -> Result<(), String> {
+        self.primary = self.primary.other();
+        let client = self.client(self.primary);
+        let first = self.sites.eventually("the new primary allocates timestamps", timestamp(&client)).await?;
+        if first <= seen {
+            return Err(format!("timestamps continue above all that was seen: {first} follows {seen}"));
+        }
+        Ok(())
+    }
+
+    /// True if the former primary has rejoined.
+    async fn promote_and_rejoin(&mut self, is_semi_synchronous: bool) -> Result<bool, String> {
+        self.pause(2_000).await;
+        self.promote(is_semi_synchronous).await?;
+        self.pause(700).await;
+        if self.random.chance(400) {
+            return Ok(false);
+        }
+        self.command("rejoin", |primary, former| async { Link::new(primary, former).rejoin().await }).await?;
+        self.traffic.close(self.primary.other());
+        let rejoined = self.traffic.moment();
+        self.traffic.history.lock().promotions.iter_mut().for_each(|promotion| promotion.rejoined = rejoined);
+        if self.random.chance(300) {
+            self.readable().await?;
+            self.switch_over().await?;
+        }
+        Ok(true)
+    }
+
+    /// The former primary goes on, and so do the replicators.
+    async fn promote(&mut self, is_semi_synchronous: bool) -> Result<(), String> {
+        let (former, next) = (self.primary, self.primary.other());
+        let applied = self.sites.highest_commit(next);
+        *self.traffic.role(next).lock() = Role::default();
+        let complete_to = self.command("promote", |_, standby| async move { standby.promote().await }).await?;
+        let promotion = Promotion { former, complete_to: complete_to.0, rejoined: Moment::MAX, is_semi_synchronous };
+        self.traffic.history.lock().promotions.push(promotion);
+        self.take_over(applied.max(complete_to)).await?;
+        for side in Side::BOTH {
+            let (traffic, client) = (self.traffic.clone(), self.client(side));
+            self.clients.spawn(async move {
+                let call = traffic.call(side);
+                if let Err(error) = traffic.read_at(call, &client, complete_to).await {
+                    traffic.ended(call, "read", &error);
+                }
+            });
+        }
+        Ok(())
+    }
+
+    /// After the faults: the primary commits, the standby catches up, and the history is judged.
+    async fn end(mut self, has_standby: bool) -> Result<(), String> {
+        let sites = self.sites.clone();
+        sites.calm().await;
+        self.traffic.stop();
+        let answers = async {
+            while let Some(ended) = self.clients.join_next().await {
+                ended.map_err(|error| format!("nothing panics: {error}"))?;
+            }
+            Ok::<(), String>(())
+        };
+        sites.eventually("every request is answered", answers).await??;
+        let client = self.client(self.primary);
+        let last = sites.eventually("the primary accepts writes", until_done(|| client.put("last", "write"))).await?;
+        let version = if has_standby { self.catch_up(last).await? } else { last };
+        let read = until_done(|| self.traffic.read_at(self.traffic.call(self.primary), &client, version));
+        let pairs = sites.eventually("the primary can be read", read).await?;
+        if has_standby {
+            let (standby, client) = (self.primary.other(), self.client(self.primary.other()));
+            let read = until_done(|| self.traffic.read_at(self.traffic.call(standby), &client, version));
+            let copy = sites.eventually("the standby can be read", read).await?;
+            same_pairs((self.primary, &pairs), (standby, &copy))
+                .map_err(|it| format!("the standby catches up: {it}"))?;
+        }
+        if let Some(Err(error)) = self.services.try_join_next() {
+            return Err(format!("nothing panics: {error}"));
+        }
+        self.services.abort_all();
+        self.traffic.history.lock().check(ACCOUNTS * OPENING.balance)?;
+        let writable = if has_standby { vec![self.primary] } else { Side::BOTH.to_vec() };
+        sites.heal(&writable, &mut self.random).await
+    }
+
+    /// Waits until the standby has passed `last`, and client-go can read there. Returns the standby's timestamp.
+    async fn catch_up(&mut self, last: Timestamp) -> Result<Timestamp, String> {
+        let standby = self.primary.other();
+        let (client, go) = self.sites.connect_both(standby, &mut self.random);
+        let caught_up = async {
+            loop {
+                let version = timestamp(&client).await;
+                if version >= last && self.traffic.read_as_go(self.traffic.call(standby), &go, 0).await.is_some() {
+                    return version;
+                }
+                sleep(PAUSE).await;
+            }
+        };
+        self.sites.eventually("the standby catches up", caught_up).await
+    }
+}
+
+/// One replicator, which a supervisor starts again whenever it ends.
+async fn replicate(sites: Arc<Sites>, number: u64, mut random: Random) {
+    let (sites, name) = (&sites, &format!("replicator {number}"));
+    loop {
+        let lives = sites.outlive(name, random.fork(), |at, clients| async move {
+            let [east, west] = Side::BOTH.map(|side| site(sites, side, at, &clients));
+            let note = |event| sites.world(at).note(format_args!("{name}: {event:?}"));
+            let ended = Link::new(east, west).run(note).await;
+            sites.world(at).note(format_args!("{name} ends: {ended:?}"));
+        });
+        lives.await;
+        sleep(random.millis(100, 500)).await;
+    }
+}
+
+async fn timestamp(client: &Client) -> Timestamp {
+    until_done(|| client.timestamp()).await
+}
+
+async fn until_done<T, F: Future<Output = nokv_client::Result<T>>>(operation: impl Fn() -> F) -> T {
+    loop {
+        match operation().await {
+            Ok(done) => return done,
+            Err(_) => sleep(PAUSE).await,
+        }
+    }
+}

@@ -103,13 +103,15 @@ impl<E: Engine> Executor<E> {
         if self.standby.is_resolved(&mark, read.version) {
             return Ok(Ok(None));
         }
+        // Regions enter an epoch one by one. The answer holds for every epoch that this store has seen so far.
+        let epoch = mark.epoch.max(self.standby.resolved.lock().0);
         // In a box, so that every other read pays nothing for it.
         let Some(newest) = Box::pin(self.max_ts_sync.timestamp()).await else {
             let reason = "this standby has not caught up with its primary yet, or placement is unavailable".to_owned();
             return Err(RegionError::ServerIsBusy { reason, backoff_ms: 100 });
         };
         let mut resolved = self.standby.resolved.lock();
-        *resolved = (*resolved).max((mark.epoch, newest));
+        *resolved = (*resolved).max((epoch, newest));
         Ok(match read.version {
             Timestamp::MAX => Ok(Some(Box::new(ReadPoint { version: newest, ..read.clone() }))),
             ts if ts > newest => Err(KeyError::NotGivenOut { ts, newest }),

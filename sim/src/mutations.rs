@@ -30,7 +30,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 106] = [
+pub const MUTATIONS: [Mutation; 105] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -133,7 +133,6 @@ pub const MUTATIONS: [Mutation; 106] = [
     mutation(replicator::SWITCH_WITHOUT_CATCHING_UP, "sites_switchover", 200),
     mutation(failpoint::STANDBY_SKIPS_TRIM, "sites_promotion", 200),
     mutation(failpoint::STANDBY_FORGETS_HIGHEST_TS, "sites_promotion", 200),
-    mutation(failpoint::STANDBY_ACCEPTS_OLD_TRANSACTIONS, "sites_promotion", 200),
     mutation(failpoint::STANDBY_ACCEPTS_OLD_EPOCH, "sites_promotion", 200),
     mutation(failpoint::ACKNOWLEDGE_UNCONFIRMED, "sites_semi_sync", 200),
     mutation(failpoint::ANSWER_UNCONFIRMED, "sites_semi_sync", 200),

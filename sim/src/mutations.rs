@@ -127,15 +127,15 @@ pub const MUTATIONS: [Mutation; 105] = [
     mutation(failpoint::BOUND_FROM_CHECKED_KEYS, "client-go: prewrite", 200),
     mutation(failpoint::LOCKING_READS_KEEP_MAX_TS, "client-go: lock", 20),
     mutation(replicator::RESOLVE_BEFORE_APPLY, "sites_standby", 200),
-    mutation(replicator::IGNORE_RANGE_EVENTS, "sites_standby", 200),
-    mutation(failpoint::STANDBY_ACCEPTS_WRITES, "sites_standby", 200),
-    mutation(failpoint::STANDBY_READS_ABOVE_RESOLVED, "sites_standby", 200),
-    mutation(replicator::SWITCH_WITHOUT_CATCHING_UP, "sites_switchover", 200),
-    mutation(failpoint::STANDBY_SKIPS_TRIM, "sites_promotion", 200),
-    mutation(failpoint::STANDBY_FORGETS_HIGHEST_TS, "sites_promotion", 200),
+    mutation(replicator::IGNORE_RANGE_EVENTS, "sites_standby", 40),
+    mutation(failpoint::STANDBY_ACCEPTS_WRITES, "sites_standby", 40),
+    mutation(failpoint::STANDBY_READS_ABOVE_RESOLVED, "sites_standby", 40),
+    mutation(replicator::SWITCH_WITHOUT_CATCHING_UP, "sites_switchover", 40),
+    mutation(failpoint::STANDBY_SKIPS_TRIM, "sites_promotion", 40),
+    mutation(failpoint::STANDBY_FORGETS_HIGHEST_TS, "sites_promotion", 40),
     mutation(failpoint::STANDBY_ACCEPTS_OLD_EPOCH, "sites_promotion", 200),
-    mutation(failpoint::ACKNOWLEDGE_UNCONFIRMED, "sites_semi_sync", 200),
-    mutation(failpoint::ANSWER_UNCONFIRMED, "sites_semi_sync", 200),
+    mutation(failpoint::ACKNOWLEDGE_UNCONFIRMED, "sites_semi_sync", 40),
+    mutation(failpoint::ANSWER_UNCONFIRMED, "sites_semi_sync", 40),
 ];
 
 /// Without the feature there is nothing to switch on.

@@ -204,6 +204,7 @@ async fn a_merge_is_committed_once_and_a_dropped_half_is_replaced() {
     east.assert_refused(&west, &["run", "missing"], "not found");
     east.assert_refused(&west, &["status", "missing"], "not found");
     east.assert_refused(&east, &["create", "twice"], "the same cluster");
+    assert_eq!(east.client.spaces().await.unwrap(), ["tags"]);
     assert_eq!(east.run(&west, &["create", "carts"]).0, 0);
     east.assert_refused(&west, &["create", "carts", "--shard-by", "tag"], "other sharding");
 }

@@ -82,7 +82,7 @@ impl TwoWay {
             return Ok(());
         }
         Err(Error::Refused(format!(
-            "space {:?} in {} is paired with another cluster; check the addresses, or replace its peer",
+            "space {:?} in {} is paired with another cluster; check the addresses, or use --replace-peer",
             self.name, half.cluster.name
         )))
     }

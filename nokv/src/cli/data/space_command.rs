@@ -109,13 +109,15 @@ pub(crate) fn run(args: &SpaceCommandArgs) -> Result<Answer, Failure> {
 }
 
 async fn create(client: &Client, name: &str, sharding: Option<Sharding>, json: bool) -> Result<Answer, Failure> {
-    let existed = client.existing_space(name).await?.is_some();
-    let space = match sharding.clone() {
-        Some(sharding) => client.sharded_space(name, sharding).await?,
-        None => client.space(name).await?,
+    let existing = client.existing_space(name).await?;
+    let existed = existing.is_some();
+    let space = match (existing, sharding.clone()) {
+        (Some(space), _) => space,
+        (None, Some(sharding)) => client.sharded_space(name, sharding).await?,
+        (None, None) => client.space(name).await?,
     };
     if space.sharding() != sharding.as_ref() {
-        let advice = "it is sharded, which cannot be changed; see `nokv space list`";
+        let advice = "its sharding is different, and cannot be changed; see `nokv space list`";
         return Err(Failure::exists(format_args!("space {name:?}")).with_advice(advice));
     }
     let text = format!("space {name} {}", if existed { "already exists" } else { "created" });

@@ -1,11 +1,14 @@
 //! `nokv two-way create|run|status`: a space that two clusters replicate in both directions.
 //! The command settles conflicts by last write wins; a merge function needs a program that uses the library.
 
+use std::future::ready;
 use std::io::Write as _;
 
 use clap::{Args, Subcommand};
+use nokv_client::Client;
 use nokv_replication::two_way::{Error, Event, Status, TwoWay};
 use serde_json::{Value, json};
+use tonic::Response;
 
 use super::peer::LinkArgs;
 use crate::cli::cluster::placement_calls::said;
@@ -82,6 +85,14 @@ pub(crate) fn run(args: &TwoWayArgs) -> Result<Answer, Failure> {
     block_on(async {
         let answer = match &args.command {
             TwoWayCommand::Create { sharding, replace_peer, .. } => {
+                // The library finds this out only once it has created the space. It reports an unreachable cluster.
+                if let Ok((one, other)) = tokio::try_join!(cluster_id(first), cluster_id(second))
+                    && one == other
+                {
+                    let [first, second] = names;
+                    let reason = format!("{first} and {second} are the same cluster; specify two clusters");
+                    return Err(Failure::refused(reason));
+                }
                 if *replace_peer {
                     space.replace_second().await?
                 } else {
@@ -97,6 +108,10 @@ pub(crate) fn run(args: &TwoWayArgs) -> Result<Answer, Failure> {
         let _ = tokio::time::timeout(first.deadline(), async { tokio::join!(first.drain(), second.drain()) }).await;
         Ok(answer)
     })?
+}
+
+async fn cluster_id(client: &Client) -> nokv_client::Result<u64> {
+    client.call_placement("request to placement", |leader| ready(Ok(Response::new(leader.cluster_id)))).await
 }
 
 async fn replicate(space: &TwoWay, json: bool) -> Result<Answer, Failure> {

@@ -139,7 +139,8 @@ async fn require_empty(standby: &Side<'_>, setup: Setup) -> Result<()> {
     let found = standby.step_everywhere(standby.request(Step::Inspect, Range::default(), 0)).await?.found;
     found.map_or(Ok(()), |key| {
         refuse(format!(
-            "{standby} is not empty: it has the key {}; specify an empty cluster, or --overwrite to delete its keys",
+            "{standby} is not empty: it has the key {}; check that it is the standby and not the primary, then \
+             specify an empty cluster, or --overwrite to delete its keys",
             ShownKey::new(&key)
         ))
     })

@@ -71,7 +71,8 @@ async fn after_failure(old: &Site, error: Option<Error>) -> Failure {
             Failure { text: format!("{}; the switchover was aborted", failure.text), ..failure }
         }
         _ => Failure { exit: Exit::Undetermined, ..failure }.with_advice(
-            "both clusters may be refusing writes; run the same command again, or `nokv replication abort-switchover`",
+            "both clusters may be refusing writes; run the same command again, or `nokv replication abort-switchover`; \
+             if the primary is lost, see `nokv replication promote`",
         ),
     }
 }

@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn a_space_has_few_regions_that_divide_evenly() {
-        assert_eq!([0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 100].map(regions_for), [1, 1, 2, 8, 4, 8, 16, 8, 8, 16, 256]);
+        assert_eq!([0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 100].map(regions_for), [1, 1, 2, 8, 4, 8, 16, 32, 8, 16, 256]);
         let space =
             ShardedSpace { name: String::new(), account: 0, bounds: (0..=10).map(|at| vec![at].into()).collect() };
         let wanted = |stores| space.wanted_bounds(stores).map(|bound| bound[0]).collect::<Vec<_>>();

@@ -149,6 +149,8 @@ fn servers_answer_under_the_names_that_clients_call() {
         nokvpb::recovery_server::SERVICE_NAME,
         nokvpb::recovery_fence_server::SERVICE_NAME,
         nokvpb::restore_server::SERVICE_NAME,
+        nokvpb::replication_server::SERVICE_NAME,
+        nokvpb::standby_server::SERVICE_NAME,
         nokvpb::placement_server::SERVICE_NAME,
         nokvpb::sharding_server::SERVICE_NAME,
         nokvpb::raft_transport_server::SERVICE_NAME,

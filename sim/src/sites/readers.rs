@@ -47,11 +47,26 @@ impl Traffic {
     /// Reads and records all pairs at `version`.
     pub(super) async fn read_at(&self, call: Call, client: &Client, version: Timestamp) -> Result<Pairs, Error> {
         let all = Pairs::from_iter(client.scan_at(ScanRange::all(), usize::MAX, version).await?);
-        let ledgers = (0..LEDGERS).map(|ledger| (ledger, entries(ledger, &all))).collect();
+        self.seen_all(call, version, &all);
+        Ok(all)
+    }
+
+    /// As [`Traffic::read_at`], at a timestamp that may be the other site's. A standby must judge that itself. A
+    /// writable cluster promises nothing for one that its clock has not reached, if its oracle is unavailable.
+    async fn read_at_any(&self, call: Call, client: &Client, version: Timestamp) -> Result<(), Error> {
+        let is_reached = !self.was_closed(call) && client.timestamp().await? >= version;
+        let all = Pairs::from_iter(client.scan_at(ScanRange::all(), usize::MAX, version).await?);
+        if is_reached || self.was_closed(call) {
+            self.seen_all(call, version, &all);
+        }
+        Ok(())
+    }
+
+    fn seen_all(&self, call: Call, version: Timestamp, all: &Pairs) {
+        let ledgers = (0..LEDGERS).map(|ledger| (ledger, entries(ledger, all))).collect();
         let mut pairs = all.clone();
         pairs.retain(|key, _| !key.starts_with(DOOMED.as_bytes()));
         self.seen(Read { call, version: version.0, ledgers, pairs: Some(pairs) });
-        Ok(all)
     }
 
     fn seen(&self, read: Read) {
@@ -62,7 +77,7 @@ impl Traffic {
     async fn compare(&self, call: Call, client: &Client, other: &Client) -> Result<(), Error> {
         let version = client.timestamp().await?;
         self.read_at(call, client, version).await?;
-        self.read_at(self.call(call.side.other()), other, version).await.map(drop)
+        self.read_at_any(self.call(call.side.other()), other, version).await
     }
 
     /// Reads at the timestamp of a commit of either site. It may lie before the initial copy, or not be replicated yet.
@@ -70,7 +85,7 @@ impl Traffic {
         let back = if random.chance(700) { 4 } else { 40 };
         let commit_ts = self.history.lock().commits.iter().nth_back(random.index(back)).map(|it| it.commit_ts);
         let Some(commit_ts) = commit_ts else { return Ok(()) };
-        self.read_at(call, client, Timestamp(commit_ts - random.below(2))).await.map(drop)
+        self.read_at_any(call, client, Timestamp(commit_ts - random.below(2))).await
     }
 
     pub(super) async fn read_as_go(&self, call: Call, go: &GoClient, ledger: u64) -> Option<()> {

@@ -147,7 +147,7 @@ impl Story {
     /// Starts a switchover and interrupts it. True if it could then be aborted.
     async fn abort_switchover(&mut self) -> Result<bool, String> {
         let (next, patience) = (self.primary.other(), self.random.millis(1, 1_500));
-        *self.traffic.role(next).lock() = Role { takes_over: true, ..Role::default() };
+        *self.traffic.role(next).lock() = Role { takes_over_since: Some(self.traffic.moment()), closed_since: None };
         let interrupted = |primary, standby: Site| async move {
             let _ = timeout(patience, Link::new(primary, standby.clone()).switchover(&standby)).await;
             Ok(())
@@ -183,12 +183,12 @@ impl Story {
 
     async fn switch_over(&mut self) -> Result<(), String> {
         let (former, next) = (self.primary, self.primary.other());
-        *self.traffic.role(next).lock() = Role { takes_over: true, ..Role::default() };
+        *self.traffic.role(next).lock() = Role { takes_over_since: Some(self.traffic.moment()), closed_since: None };
         let switchover =
             |primary, standby: Site| async move { Link::new(primary, standby.clone()).switchover(&standby).await };
         let last = self.command("switchover", switchover).await?;
         self.traffic.close(former);
-        self.traffic.role(next).lock().takes_over = false;
+        self.traffic.role(next).lock().takes_over_since = None;
         self.take_over(last).await
     }
 

@@ -32,8 +32,8 @@ const WRITERS: usize = 2;
 pub(super) struct Role {
     /// Since when it must refuse writes.
     pub(super) closed_since: Option<Moment>,
-    /// It takes over in a switchover: once it has committed anything, the other cluster must not.
-    pub(super) takes_over: bool,
+    /// Since when it takes over in a switchover: once it has committed a later call, the other cluster must not commit.
+    pub(super) takes_over_since: Option<Moment>,
 }
 
 /// The clients' common state.
@@ -119,7 +119,7 @@ impl Traffic {
         if self.was_closed(call) {
             world.violate("only the primary accepts writes", format!("{} committed at {commit_ts}", call.side));
         }
-        if role.takes_over {
+        if role.takes_over_since.is_some_and(|since| since < call.at) {
             self.close(call.side.other());
         }
         self.history.lock().commits.push(Commit {

@@ -169,7 +169,9 @@ async fn a_merge_is_committed_once_and_a_dropped_half_is_replaced() {
 
     west.client.drop_space("tags").await.unwrap();
     for replicator in replicators {
-        assert!(replicator.await.unwrap().to_string().contains("was dropped"));
+        // It finds out when it stores its position, or when it opens the space again.
+        let error = replicator.await.unwrap().to_string();
+        assert!(error.contains("was dropped") || error.contains("\"tags\" not found"), "{error}");
     }
     west.client.sweep_spaces().await.unwrap();
     for part in parts_of(b.layout().space) {

@@ -77,18 +77,23 @@ impl Primary {
         let mut changes = self.client.changes(ScanRange::new("a", "z"), self.client.timestamp().await.unwrap());
         let (mut task, received) = (JoinSet::new(), Received::default());
         let shared = received.clone();
+        // While commits wait, resolved timestamps can come faster than they are stored. Only the newest one counts.
+        let (newest, mut to_confirm) = tokio::sync::watch::channel(0);
+        task.spawn(async move {
+            while to_confirm.changed().await.is_ok() {
+                let (role, resolved_ts) = (Role::Primary.into(), *to_confirm.borrow_and_update());
+                let request =
+                    AdvanceReplicationRequest { cluster_id, role, epoch: 1, resolved_ts, ..Default::default() };
+                placement.advance_replication(request).await.unwrap();
+            }
+        });
         task.spawn(async move {
             loop {
                 match changes.next().await.unwrap() {
                     ChangeEvent::Change(change) => {
                         shared.lock().unwrap().insert((change.key.escape_ascii().to_string(), change.commit_ts.0));
                     }
-                    ChangeEvent::Resolved(resolved) => {
-                        let (role, resolved_ts) = (Role::Primary.into(), resolved.0);
-                        let request =
-                            AdvanceReplicationRequest { cluster_id, role, epoch: 1, resolved_ts, ..Default::default() };
-                        placement.advance_replication(request).await.unwrap();
-                    }
+                    ChangeEvent::Resolved(resolved) => newest.send(resolved.0).unwrap(),
                     _ => {}
                 }
             }

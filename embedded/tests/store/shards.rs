@@ -52,6 +52,7 @@ fn ranges_equal_those_of_a_sorted_map() {
         let db = Db::builder("").isolation(isolation).over(MemoryEngine::new()).unwrap();
         let space = db.sharded_space("space", sharding.clone().with_shards(random.u16(1..9))).unwrap();
         db.space("behind").unwrap().put("a", "another space").unwrap();
+        let mut expired = Vec::new();
         for round in 0..30 {
             let (before, then) = (space.snapshot(), model.clone());
             let expiring = key(random);
@@ -60,7 +61,8 @@ fn ranges_equal_those_of_a_sorted_map() {
             while space.get(&expiring).unwrap().is_some() {
                 std::thread::yield_now();
             }
-            let mut txn = db.begin();
+            expired.push(expiring);
+            let (mut txn, unchanged) = (db.begin(), model.clone());
             for _ in 0..12 {
                 let (key, value) = (key(random), Bytes::from(round.to_string()));
                 assert_eq!(txn.space(&space).get(&key).unwrap().as_ref(), model.get(&key));
@@ -74,7 +76,11 @@ fn ranges_equal_those_of_a_sorted_map() {
                     compare(random, txn.space(&space).range(bounds.clone()), &model, &bounds);
                 }
             }
-            txn.commit().unwrap();
+            match txn.commit() {
+                // The sweep in the background is a second writer.
+                Err(Error::Conflict { key }) if expired.contains(&key) => model = unchanged,
+                outcome => assert!(outcome.is_ok(), "{outcome:?}"),
+            }
             if round % 8 == 0 {
                 db.sweep_spaces().unwrap();
             }

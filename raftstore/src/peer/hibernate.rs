@@ -24,6 +24,8 @@ pub(super) struct Hibernation {
     hibernated: bool,
     /// Ticks since it began.
     hibernated_ticks: usize,
+    /// Ticks since it began, or since the peer last asked whether it still is a member.
+    unsure_ticks: usize,
     /// Ticks in which nothing happened.
     idle_ticks: usize,
     /// State at the last tick: term, last index, applied index, questions to the quorum.
@@ -51,6 +53,7 @@ impl Peer {
     pub(super) fn tick_hibernated(&mut self) -> bool {
         if self.hibernation.hibernated {
             self.hibernation.hibernated_ticks += 1;
+            self.hibernation.unsure_ticks += 1;
             return true;
         }
         let Some(asked) = &mut self.hibernation.asked else { return false };
@@ -61,6 +64,17 @@ impl Peer {
         }
         self.wake();
         false
+    }
+
+    /// For how many ticks it has been hibernated without asking whether it still is a member.
+    pub fn unsure_ticks(&self) -> usize {
+        self.hibernation.unsure_ticks
+    }
+
+    /// [`Peer::doubts`] of a hibernated peer. They wake nobody.
+    pub fn doubts_in_hibernation(&mut self) -> Vec<(StoreId, RaftMessage)> {
+        self.hibernation.unsure_ticks = 0;
+        self.doubts()
     }
 
     /// Counts quiet ticks, and asks the others once there were enough of them. Their copies of the question.

@@ -18,6 +18,8 @@ use crate::peer::{Addressed, Peer};
 const NO_REGION: u64 = u64::MAX;
 /// Interval between surveys of the stores that share a region with this one, in ticks.
 const SURVEY_TICKS: usize = 10;
+/// A hibernated replica asks whether it still is a member at most once in so many ticks.
+const UNSURE_TICKS: usize = 100;
 /// Raft loops that have said nothing for so many ticks are forgotten: their store may have fewer now.
 const FORGOTTEN_AFTER_TICKS: usize = 1_000;
 
@@ -56,6 +58,7 @@ impl Store {
         let (beat_ticks, missed_ticks_max) = (config.heartbeat_ticks, config.missed_ticks_max());
         if self.liveness.ticks.is_multiple_of(SURVEY_TICKS) {
             self.survey();
+            self.check_one_hibernated();
         }
         if self.liveness.ticks.is_multiple_of(beat_ticks) {
             let words: Vec<_> = self.liveness.others.iter().map(|to| (*to, self.word_to(*to))).collect();
@@ -138,6 +141,14 @@ impl Store {
         let me = self.context.delegates.store();
         let members = self.peers.values().flat_map(|peer| &peer.region().peers);
         self.liveness.others = members.map(|member| StoreId(member.store_id)).filter(|store| *store != me).collect();
+    }
+
+    /// A hibernated replica that missed its removal would wait for ever. They ask in turn, so that the cost does not
+    /// grow with their number.
+    fn check_one_hibernated(&mut self) {
+        let due = self.peers.values_mut().filter(|peer| peer.unsure_ticks() >= UNSURE_TICKS);
+        let longest = due.max_by_key(|peer| peer.unsure_ticks());
+        self.outbox.extend(longest.into_iter().flat_map(Peer::doubts_in_hibernation));
     }
 
     fn word_to(&self, to: StoreId) -> RaftMessage {

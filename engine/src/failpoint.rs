@@ -104,6 +104,7 @@ names! {
     STANDBY_APPLIES_BELOW_SAFE_POINT = "standby: apply changes below the safe point",
     STANDBY_FORGETS_HIGHEST_TS = "standby: keep the own clock at a promotion",
     STANDBY_READS_ABOVE_RESOLVED = "standby: read above the resolved timestamp",
+    STANDBY_READS_SKIPPED_VERSIONS = "standby: read where a sync has skipped versions",
     STANDBY_SKIPS_TRIM = "standby: keep versions above the resolved timestamp",
     TRUST_STALE_PRIMARY = "trust the primary of a pessimistic lock",
     TRUST_STOPPED_CLOCK = "trust a clock that stood still",

@@ -125,7 +125,7 @@ mod tests {
         let entries = (1..).zip(steps).map(|(index, (step, start, end))| {
             let mut data = Vec::new();
             begin_write(&mut data, RegionEpoch { version: 1, conf_ver: 1 });
-            let instruction = Instruction { step, restore: 7, timestamp: 1, range: KeyRange::new(start, end) };
+            let instruction = Instruction::of_range(step, 7, 1, KeyRange::new(start, end));
             data.extend(instruction.batch().as_slice());
             let entry = Entry { data: data.into(), ..Entry::default() };
             ((9, INITIAL_INDEX + index), entry.write_to_bytes().unwrap().into())

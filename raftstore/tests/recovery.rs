@@ -192,7 +192,7 @@ fn a_log_is_applied_through_its_own_removal_and_a_split() {
     let mut removal = data(ConfChangeV2::default().write_to_bytes().unwrap());
     removal.set_entry_type(EntryType::EntryConfChangeV2);
     removal.context = entry::members_context(epoch(1, 1), &without_me(region(1, ("", ""), 1))).into();
-    let restore = Instruction { step: Step::Begin, restore: 7, timestamp: 90, range: KeyRange::new(b"x", b"") };
+    let restore = Instruction::of_range(Step::Begin, 7, 90, KeyRange::new(b"x", b""));
     let parts = [region(1, ("", "m"), 2), region(2, ("m", ""), 2)].map(without_me);
     let split = data(entry::split(epoch(1, 2), &parts));
     let log = vec![put(1, "an"), removal, write(1, &restore.batch()), put(1, "y"), split, put(1, "o"), put(2, "b")];

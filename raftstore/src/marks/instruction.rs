@@ -33,9 +33,11 @@ pub enum Step {
     Fenced = 8,
     /// The same for a part of the initial copy, below whose timestamp reads are refused from then on.
     Copy = 9,
+    /// The same for a part of a later copy, which skips the versions between `after_ts` and its timestamp.
+    Sync = 10,
 }
 
-const STEPS: [Step; 9] = [
+const STEPS: [Step; 10] = [
     Step::DeleteRange,
     Step::Begin,
     Step::Write,
@@ -45,6 +47,7 @@ const STEPS: [Step; 9] = [
     Step::MarkStandby,
     Step::Fenced,
     Step::Copy,
+    Step::Sync,
 ];
 
 /// What an entry does to a region's [`RegionMarks`].
@@ -58,12 +61,19 @@ pub struct Instruction<'a> {
     pub timestamp: u64,
     /// Encoded keys within the region.
     pub range: KeyRange<'a>,
+    /// The resolved timestamp of the standby for [`Step::Sync`]; 0 for the other steps.
+    pub after_ts: u64,
 }
 
 impl<'a> Instruction<'a> {
+    /// A step of a range deletion or a restore.
+    pub fn of_range(step: Step, restore: u64, timestamp: u64, range: KeyRange<'a>) -> Self {
+        Self { step, restore, timestamp, range, after_ts: 0 }
+    }
+
     /// A step of the standby mark, which applies to the whole region.
     pub fn of_standby(step: Step, epoch: u64, timestamp: u64) -> Self {
-        Self { step, restore: epoch, timestamp, range: KeyRange::ALL }
+        Self::of_range(step, epoch, timestamp, KeyRange::ALL)
     }
 
     /// A batch that begins with this instruction.
@@ -73,6 +83,9 @@ impl<'a> Instruction<'a> {
         value.put_u64_le(self.timestamp);
         put_part(&mut value, self.range.start);
         put_part(&mut value, self.range.end);
+        if self.step == Step::Sync {
+            value.put_u64_le(self.after_ts);
+        }
         let mut batch = WriteBatch::new();
         batch.put(Cf::Raft, &[], &value);
         batch
@@ -86,7 +99,8 @@ impl<'a> Instruction<'a> {
         let step = STEPS.into_iter().find(|s| *s as u8 == tag)?;
         let (restore, timestamp) = (value.try_get_u64_le().ok()?, value.try_get_u64_le().ok()?);
         let range = KeyRange::new(get_part(&mut value)?, get_part(&mut value)?);
-        value.is_empty().then_some((Self { step, restore, timestamp, range }, rest))
+        let after_ts = if step == Step::Sync { value.try_get_u64_le().ok()? } else { 0 };
+        value.is_empty().then_some((Self { step, restore, timestamp, range, after_ts }, rest))
     }
 
     /// The marks after this instruction; `None` if they stay as they are.
@@ -105,11 +119,13 @@ impl<'a> Instruction<'a> {
             Step::MarkOpen => return self.mark(marks, StandbyState::Open),
             Step::MarkDraining => return self.mark(marks, StandbyState::Draining),
             Step::MarkStandby => return self.mark(marks, StandbyState::Standby),
-            Step::Fenced | Step::Copy => {
+            Step::Fenced | Step::Copy | Step::Sync => {
                 marks.standby.check_epoch(self.restore)?;
                 next.history = marks.history.max(self.timestamp);
                 if self.step == Step::Copy {
                     next.standby.copied_at = marks.standby.copied_at.max(self.timestamp);
+                } else if self.step == Step::Sync {
+                    next.standby = marks.standby.skip((self.after_ts, self.timestamp));
                 }
                 return Ok((next != *marks).then_some(next));
             }
@@ -143,7 +159,7 @@ mod tests {
     use super::*;
 
     fn instruction(step: Step, restore: u64) -> Instruction<'static> {
-        Instruction { step, restore, timestamp: 50, range: KeyRange::new(b"a", b"m") }
+        Instruction::of_range(step, restore, 50, KeyRange::new(b"a", b"m"))
     }
 
     #[test]
@@ -153,6 +169,8 @@ mod tests {
         batch.append(&ops);
         assert_eq!(Instruction::of(batch.as_slice()), Some((instruction(Step::Write, 7), ops.as_slice())));
         assert_eq!(Instruction::of(ops.as_slice()), None);
+        let sync = Instruction { after_ts: 40, ..Instruction::of_standby(Step::Sync, 2, 50) };
+        assert_eq!(Instruction::of(sync.batch().as_slice()), Some((sync, &[][..])));
     }
 
     #[test]

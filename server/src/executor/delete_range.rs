@@ -72,8 +72,7 @@ impl<E: Engine> Executor<E> {
         }
         // Backups learn of the deletion from the history number.
         let range = KeyRange::new(&lower, &upper);
-        self.replicate_instructed(Instruction { step: Step::DeleteRange, restore: 0, timestamp: 0, range }, proposal)
-            .await
+        self.replicate_instructed(Instruction::of_range(Step::DeleteRange, 0, 0, range), proposal).await
     }
 }
 

@@ -24,7 +24,7 @@ impl<E: Engine> Executor<E> {
             if is_inside { Ok(()) } else { Err(RegionError::EpochNotMatch { current: vec![region.clone()] }) }
         })?;
         let LeaderRegion { region, term, .. } = leader;
-        let instruction = Instruction { step, restore, timestamp: 0, range };
+        let instruction = Instruction::of_range(step, restore, 0, range);
         let held = Box::new(self.charge(ops.encoded_bytes())?);
         let proposal = Proposal { region_id: context.region_id, term, epoch: region.epoch(), batch: ops.clone(), held };
         self.replicate_instructed(instruction, proposal).await

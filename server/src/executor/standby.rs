@@ -126,6 +126,6 @@ impl<E: Engine> Executor<E> {
             let reason = "the replication role of the region has changed".to_owned();
             return Err(RegionError::ServerIsBusy { reason, backoff_ms: 1 });
         }
-        Ok(check_at_least(version, self.safe_point().max(Timestamp(mark.copied_at))))
+        Ok(check_at_least(version, self.safe_point().max(Timestamp(mark.readable_from(version.0)))))
     }
 }

@@ -238,8 +238,9 @@ impl<E: Engine> Run<'_, E> {
         let (range, limit) = (part.range(), self.limit);
         let sync = SyncRange { range, pairs, timestamp: at, after_ts: Timestamp(after_ts), limit };
         let (differences, resume_at) = self.executor.checked(sync.differences(&self.view.view))?;
-        // The versions in between are skipped, so the history number tells feeds and backups not to continue across it.
-        let step = if after_ts == 0 { marks::Step::Copy } else { marks::Step::Fenced };
+        // The versions in between are skipped: the mark refuses reads there, and the history number tells feeds and
+        // backups not to continue across it.
+        let step = if after_ts == 0 { marks::Step::Copy } else { marks::Step::Sync };
         self.write(step, timestamp, &differences, |_, safe_point| safe_point <= at).await?;
         let safe_point = self.executor.safe_point();
         if safe_point > at {
@@ -275,8 +276,8 @@ impl<E: Engine> Run<'_, E> {
         mut changes: &[StandbyChange],
         is_wanted: impl Fn(&StandbyChange, Timestamp) -> bool,
     ) -> Result<()> {
-        // The history number must rise also where there is nothing to write.
-        let mut is_due = history > self.response.history;
+        // A copy changes the marks also where there is nothing to write.
+        let mut is_due = history != 0 && self.instruction(step, history).check(&self.view.marks()?)?.is_some();
         while is_due || !changes.is_empty() {
             let mut bytes = 0;
             let fitting = changes.iter().take_while(|change| {
@@ -305,8 +306,12 @@ impl<E: Engine> Run<'_, E> {
     }
 
     async fn propose(&self, step: marks::Step, ts: u64, ops: impl FnOnce(Timestamp) -> WriteBatch) -> Result<()> {
-        let instruction = Instruction::of_standby(step, self.request.epoch, ts);
-        Ok(self.executor.replicate_step(&self.view, instruction, ops).await?)
+        Ok(self.executor.replicate_step(&self.view, self.instruction(step, ts), ops).await?)
+    }
+
+    fn instruction(&self, step: marks::Step, ts: u64) -> Instruction<'static> {
+        let after_ts = if step == marks::Step::Sync { self.request.after_ts } else { 0 };
+        Instruction { after_ts, ..Instruction::of_standby(step, self.request.epoch, ts) }
     }
 }
 

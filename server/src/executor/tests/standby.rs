@@ -95,7 +95,10 @@ async fn a_standby_reads_up_to_its_resolved_timestamp_and_refuses_all_else() {
     assert_eq!(site.get(b"a", u64::MAX).await, Ok(Some("new".into())));
     site.done(&StandbyStepRequest { after_ts: 21, ..request(Step::Sync, 2, 30) }).await;
     assert_eq!(site.done(&request(Step::Inspect, 0, 0)).await.history, 30, "a feed must not resume across a sync");
-    assert_eq!(site.get(b"a", 21).await, Ok(Some("new".into())));
+    site.resolve(30);
+    assert_eq!([site.get(b"a", 21).await, site.get(b"a", 30).await], [Ok(Some("new".into())), Ok(None)]);
+    let skipped = KeyError::BelowSafePoint { ts: Timestamp(22), safe_point: Timestamp(30) };
+    assert_eq!(site.get(b"a", 22).await, Err(skipped));
 
     let (executor, first) = (&site.rig.executor, &context(1));
     let all = DoomedRange { lower: Bytes::new(), upper: Bytes::new(), kind: RangeKind::Transactional };

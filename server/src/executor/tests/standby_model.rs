@@ -24,6 +24,8 @@ struct Model {
     now: u64,
     resolved: u64,
     epoch: u64,
+    /// The last range deletion or restore, which also changes what earlier timestamps show.
+    changed_at: u64,
     /// Requests that a second replicator may repeat at any time.
     sent: Vec<StandbyStepRequest>,
 }
@@ -98,6 +100,18 @@ impl Model {
         Ok(())
     }
 
+    /// A read at an earlier timestamp is refused, or shows what the primary had then.
+    async fn compare_earlier(&mut self) -> Result<(), String> {
+        let (version, key) = (self.resolved - self.below(16), self.key());
+        let expected = self.pairs_at(version).into_iter().find(|pair| pair.key == key).map(|pair| pair.value);
+        match self.site.get(&key, version).await {
+            Ok(found) if found != expected && version >= self.changed_at => {
+                Err(format!("a read at {version} differs from the primary"))
+            }
+            _ => Ok(()),
+        }
+    }
+
     async fn round(&mut self) -> Result<(), String> {
         let changes = self.commit_some();
         if self.below(4) == 0 {
@@ -107,11 +121,19 @@ impl Model {
             let mut places = 0..;
             self.history.retain(|change| (places.next() == oldest) | (change.key != key));
             self.sync().await;
+            self.changed_at = self.now;
+        } else if self.below(4) == 0 {
+            // The primary has collected the changes.
+            self.sync().await;
+            self.compare(self.resolved).await?;
         } else {
             self.apply(changes).await?;
         }
         self.resolved = self.now;
         self.site.resolve(self.resolved);
+        for _ in 0..4 {
+            self.compare_earlier().await?;
+        }
         if self.below(3) == 0 {
             let executor = &self.site.rig.executor;
             executor.raise_safe_point(&context(1), Timestamp(self.resolved)).await.unwrap();
@@ -167,8 +189,16 @@ async fn run(seed: u64) -> Result<(), String> {
     let cache = ReadCacheOptions { gap_steps_min: 1, ..ReadCacheOptions::default() };
     site.rig.raftstore.engine().read_cache().unwrap().resize(cache);
     site.mark(State::Standby, 1, 0).await;
-    let mut model =
-        Model { site, random: seed, history: Vec::new(), now: 100, resolved: 0, epoch: 1, sent: Vec::new() };
+    let mut model = Model {
+        site,
+        random: seed,
+        history: Vec::new(),
+        now: 100,
+        resolved: 0,
+        epoch: 1,
+        changed_at: 0,
+        sent: Vec::new(),
+    };
     model.commit_some();
     model.sync().await;
     model.resolved = model.now;
@@ -191,11 +221,14 @@ async fn a_standby_equals_its_primary_at_the_resolved_timestamp() {
 #[cfg(feature = "failpoints")]
 #[tokio::test]
 async fn planted_bugs_are_found() {
-    use nokv_engine::failpoint::{
-        self, STANDBY_APPLIES_BELOW_SAFE_POINT, STANDBY_READS_ABOVE_RESOLVED, STANDBY_SKIPS_TRIM,
-    };
+    use nokv_engine::failpoint;
 
-    'bugs: for bug in [STANDBY_APPLIES_BELOW_SAFE_POINT, STANDBY_READS_ABOVE_RESOLVED, STANDBY_SKIPS_TRIM] {
+    'bugs: for bug in [
+        failpoint::STANDBY_APPLIES_BELOW_SAFE_POINT,
+        failpoint::STANDBY_READS_ABOVE_RESOLVED,
+        failpoint::STANDBY_READS_SKIPPED_VERSIONS,
+        failpoint::STANDBY_SKIPS_TRIM,
+    ] {
         failpoint::set(Some(bug));
         for seed in 0..SEEDS {
             if run(seed).await.is_err() {

@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use nokv_client::{Client, Error};
 use nokv_proto::nokvpb::ReplicationResponse;
 use nokv_replication::{Call, Control, Options, Site};
+use tokio::time::sleep;
 
 use super::{Side, Sites};
 use crate::world::PlacementWay;
@@ -43,4 +44,17 @@ pub(super) fn site(sites: &Sites, side: Side, at: Side, clients: &[Client; 2]) -
         ..Options::default()
     };
     Site::new(side.name(), side.of(clients).clone(), Arc::new(control)).with_options(options)
+}
+
+/// Asks a cluster for its id from its first moment: placement has a leader before it has chosen one.
+pub(super) async fn check_first_response(sites: &Sites, side: Side) -> Result<(), String> {
+    let control = SimControl(PlacementWay::new(sites.world(side), sites.number(side, side)));
+    for _ in 0..60_000 {
+        match control.call(Call::Get).await {
+            Ok(response) if response.cluster_id == 0 => return Err("a cluster reports its id: it reports 0".to_owned()),
+            Ok(_) => return Ok(()),
+            Err(_) => sleep(Duration::from_millis(1)).await,
+        }
+    }
+    Err("a cluster reports its id: no response within a minute".to_owned())
 }

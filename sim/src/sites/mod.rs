@@ -19,6 +19,8 @@ mod writers;
 
 use std::sync::Arc;
 
+use futures_util::future::try_join;
+
 use self::standby::Plot;
 use crate::random::Random;
 use crate::run::{Report, RunOptions};
@@ -72,7 +74,7 @@ pub(crate) fn run(options: &RunOptions) -> Report {
         let mut random = Random::new(options.seed, options.scenario.name);
         let sites = Sites::new(options, &mut random);
         let told = async {
-            sites.start().await?;
+            try_join(sites.start(), control::check_first_response(&sites, Side::West)).await?;
             story(options.scenario.name, &sites, &mut random).await
         };
         let violation = tokio::select! {

@@ -6,6 +6,7 @@ use nokv_percolator::Timestamp;
 use nokv_placement::clock::{Allocator, ClockReading, Decision};
 use nokv_placement::state::{ReplicationRefusal, replication_lag_ms};
 use nokv_proto::nokvpb::{AdvanceReplicationRequest, ChangeReplicationRequest, ReplicationResponse};
+use nokv_raftstore::RegionError;
 
 use super::leader_state::LeaderState;
 use crate::placement::{Placement, PlacementError};
@@ -66,6 +67,11 @@ impl<E: Engine> Placement<E> {
     ) -> Result<ReplicationResponse, PlacementError> {
         let placement = self.clone();
         self.with_leader(move |leader, batch| {
+            // A replicator would take 0 for the cluster's id.
+            if leader.state.cluster_id() == 0 {
+                let reason = "the cluster is still being created".to_owned();
+                return Err(RegionError::ServerIsBusy { reason, backoff_ms: 200 }.into());
+            }
             let now = placement.reading();
             let outcome = work(leader, now, batch);
             let mut response = leader.replication_response(now);
@@ -74,9 +80,9 @@ impl<E: Engine> Placement<E> {
                 Err(ReplicationRefusal::Stale) => response.stale = true,
                 Err(why) => (response.code, response.refused) = (why.code().name().to_owned(), why.to_string()),
             }
-            response
+            Ok(response)
         })
-        .await
+        .await?
     }
 }
 

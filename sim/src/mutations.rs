@@ -30,7 +30,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 105] = [
+pub const MUTATIONS: [Mutation; 106] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -131,6 +131,7 @@ pub const MUTATIONS: [Mutation; 105] = [
     mutation(failpoint::STANDBY_ACCEPTS_WRITES, "sites_standby", 40),
     mutation(failpoint::STANDBY_READS_ABOVE_RESOLVED, "sites_standby", 40),
     mutation(replicator::SWITCH_WITHOUT_CATCHING_UP, "sites_switchover", 40),
+    mutation(failpoint::STANDBY_ACCEPTS_OLD_TRANSACTIONS, "sites_promotion", 40),
     mutation(failpoint::STANDBY_SKIPS_TRIM, "sites_promotion", 40),
     mutation(failpoint::STANDBY_FORGETS_HIGHEST_TS, "sites_promotion", 40),
     mutation(failpoint::STANDBY_ACCEPTS_OLD_EPOCH, "sites_promotion", 200),

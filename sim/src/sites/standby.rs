@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use nokv_client::Client;
 use nokv_percolator::Timestamp;
+use nokv_proto::nokvpb::replication_record::Role::Primary;
 use nokv_replication::{Error, Link, Mode, Setup, Site};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -144,15 +146,19 @@ impl Story {
         self.command("resume", |primary, standby| async { Link::new(primary, standby).start().await }).await
     }
 
-    /// Starts a switchover and interrupts it. True if it could then be aborted.
-    async fn abort_switchover(&mut self) -> Result<bool, String> {
+    async fn interrupt_switchover(&mut self) -> Result<(), String> {
         let (next, patience) = (self.primary.other(), self.random.millis(1, 1_500));
         *self.traffic.role(next).lock() = Role { takes_over_since: Some(self.traffic.moment()), closed_since: None };
         let interrupted = |primary, standby: Site| async move {
             let _ = timeout(patience, Link::new(primary, standby.clone()).switchover(&standby)).await;
             Ok(())
         };
-        self.command("interrupted switchover", interrupted).await?;
+        self.command("interrupted switchover", interrupted).await
+    }
+
+    /// Starts a switchover and interrupts it. True if it could then be aborted.
+    async fn abort_switchover(&mut self) -> Result<bool, String> {
+        self.interrupt_switchover().await?;
         // Its last request may still be on the way.
         sleep(Duration::from_millis(400)).await;
         let abort = |primary: Site, _| async move {
@@ -163,7 +169,7 @@ impl Story {
         };
         let is_aborted = self.command("abort", abort).await?;
         if is_aborted {
-            self.traffic.close(next);
+            self.traffic.close(self.primary.other());
         }
         Ok(is_aborted)
     }
@@ -206,9 +212,16 @@ impl Story {
     /// True if the former primary has rejoined.
     async fn promote_and_rejoin(&mut self, is_semi_synchronous: bool) -> Result<bool, String> {
         self.pause(2_000).await;
-        self.promote(is_semi_synchronous).await?;
+        let is_switching = self.random.chance(200);
+        if is_switching {
+            self.interrupt_switchover().await?;
+        }
+        if !self.promote(is_semi_synchronous, is_switching).await? {
+            return self.switch_over().await.map(|()| true);
+        }
         self.pause(700).await;
-        if self.random.chance(400) {
+        // After a part of a switchover, the former primary may refuse writes.
+        if !is_switching && self.random.chance(400) {
             return Ok(false);
         }
         self.command("rejoin", |primary, former| async { Link::new(primary, former).rejoin().await }).await?;
@@ -222,12 +235,20 @@ impl Story {
         Ok(true)
     }
 
-    /// The former primary goes on, and so do the replicators.
-    async fn promote(&mut self, is_semi_synchronous: bool) -> Result<(), String> {
+    /// The former primary goes on, and so do the replicators. False if a switchover has left nothing to force.
+    async fn promote(&mut self, is_semi_synchronous: bool, is_switching: bool) -> Result<bool, String> {
         let (former, next) = (self.primary, self.primary.other());
+        let (promoting, is_promoted) = watch::channel(());
+        self.clients.spawn(self.traffic.clone().write_across_promotion(next, is_promoted, self.random.fork()));
         let applied = self.sites.highest_commit(next);
         *self.traffic.role(next).lock() = Role::default();
-        let complete_to = self.command("promote", |_, standby| async move { standby.promote().await }).await?;
+        let promote = |_, standby: Site| async move {
+            let promoted = standby.promote().await;
+            let is_switched = is_switching && standby.status().await?.record.unwrap_or_default().role() == Primary;
+            if is_switched { Ok(None) } else { promoted.map(Some) }
+        };
+        let Some(complete_to) = self.command("promote", promote).await? else { return Ok(false) };
+        drop(promoting);
         let promotion = Promotion { former, complete_to: complete_to.0, rejoined: Moment::MAX, is_semi_synchronous };
         self.traffic.history.lock().promotions.push(promotion);
         self.take_over(applied.max(complete_to)).await?;
@@ -240,7 +261,7 @@ impl Story {
                 }
             });
         }
-        Ok(())
+        Ok(true)
     }
 
     /// After the faults: the primary commits, the standby catches up, and the history is judged.

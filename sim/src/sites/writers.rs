@@ -4,9 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use nokv_client::{Client, Error, Sharding};
 use nokv_percolator::{Key, Timestamp};
 use nokv_server::executor::{DoomedRange, RangeKind};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::Side;
@@ -34,7 +36,11 @@ impl Traffic {
             // Start timestamps repeat on a standby.
             transfer.writer = Some(call.at);
             match random.below(100) {
-                0..40 => self.transfer(call, &client, transfer, &mut random).await,
+                0..40 => {
+                    let waits = random.chance(if self.is_closed(side) { 500 } else { 50 });
+                    let pause = if waits { random.millis(1, 1_500) } else { Duration::ZERO };
+                    self.transfer(call, &client, transfer, random.chance(300), async { sleep(pause).await }).await;
+                }
                 40..65 => self.transfer_as_go(call, &go, transfer, &mut random).await,
                 _ => {
                     let written = write_one(&client, call.at, &mut random).await;
@@ -47,9 +53,41 @@ impl Traffic {
         client.drain().await;
     }
 
-    async fn transfer(&self, call: Call, client: &Client, transfer: Transfer, random: &mut Random) {
+    /// Two transfers from one account, which begin on a standby and so may share a start timestamp. They commit when
+    /// `is_promoted` ends.
+    pub(super) async fn write_across_promotion(
+        self: Arc<Self>,
+        side: Side,
+        is_promoted: watch::Receiver<()>,
+        mut random: Random,
+    ) {
+        let (ledger, from) = (random.below(LEDGERS), random.below(ACCOUNTS));
+        let transfers = [(); 2].map(|()| {
+            let (call, client) = (self.call(side), self.sites.connect(side, side, &mut random).0);
+            let mut transfer = Transfer::any(ledger, from, &mut random);
+            transfer.writer = Some(call.at);
+            let (traffic, mut is_promoted) = (&self, is_promoted.clone());
+            async move {
+                traffic
+                    .transfer(call, &client, transfer, false, async {
+                        is_promoted.changed().await.ok();
+                    })
+                    .await;
+                client.drain().await;
+            }
+        });
+        join_all(transfers).await;
+    }
+
+    async fn transfer(
+        &self,
+        call: Call,
+        client: &Client,
+        transfer: Transfer,
+        is_pessimistic: bool,
+        before_commit: impl Future<Output = ()>,
+    ) {
         let prepared = async {
-            let is_pessimistic = random.chance(300);
             let mut transaction =
                 if is_pessimistic { client.begin_pessimistic().await? } else { client.begin().await? };
             let values = match is_pessimistic {
@@ -64,9 +102,7 @@ impl Traffic {
             Ok(prepared) => prepared,
             Err(error) => return self.record(call, Err(error), None),
         };
-        if random.chance(if self.is_closed(call.side) { 500 } else { 50 }) {
-            sleep(random.millis(1, 1_500)).await;
-        }
+        before_commit.await;
         self.record(call, transaction.commit().await, Some((transfer.ledger, entries)));
     }
 

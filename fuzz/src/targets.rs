@@ -15,12 +15,13 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 26] = [
+pub const TARGETS: [Target; 27] = [
     Target { name: "keys", run: disk::keys, examples: disk::key_examples },
     Target { name: "records", run: disk::records, examples: disk::record_examples },
     Target { name: "spaces", run: disk::spaces, examples: disk::space_examples },
     Target { name: "write_batch", run: disk::write_batch, examples: disk::write_batch_examples },
     Target { name: "store_records", run: disk::store_records, examples: disk::store_record_examples },
+    Target { name: "marks", run: disk::marks, examples: disk::mark_examples },
     Target { name: "fence", run: disk::fence, examples: disk::fence_examples },
     Target { name: "access", run: disk::access, examples: disk::access_examples },
     Target { name: "tso_bound", run: disk::tso_bound, examples: disk::tso_bound_examples },

@@ -15,6 +15,8 @@
 //! Invariants: every step may be repeated or delayed; a write is applied only under the epoch that it names; the work
 //! of a step is bounded. What clients may do under a mark is in `executor/standby.rs`.
 
+#[cfg(test)]
+mod growth_tests;
 mod service;
 mod steps;
 mod versions;

@@ -2,7 +2,7 @@
 //! It is asked of placement's leader each time; a leader of release 0.2 does not know the call.
 
 use nokv_proto::nokvpb::ClusterVersionRequest;
-use nokv_proto::nokvpb::placement_client::PlacementClient;
+use nokv_proto::nokvpb::upgrade_client::UpgradeClient;
 use nokv_proto::version::{Feature, Version};
 use tonic::{Code, Response, Status};
 
@@ -21,7 +21,7 @@ impl PlacementLink {
 
 async fn ask_version(leader: PlacementLeader) -> Result<Response<Version>, Status> {
     let request = ClusterVersionRequest { cluster_id: leader.cluster_id };
-    match PlacementClient::new(leader.channel()).get_cluster_version(request).await {
+    match UpgradeClient::new(leader.channel()).get_cluster_version(request).await {
         Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(Version::BASE)),
         response => Ok(response?.map(|response| Version::of_field(&response.version))),
     }

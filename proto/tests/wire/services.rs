@@ -36,6 +36,29 @@ fn names_of(service: &str) -> BTreeSet<String> {
     calls().keys().filter_map(|path| path.strip_prefix(&prefix)).map(str::to_owned).collect()
 }
 
+/// A program that implements a released service's trait must still compile, so a new call needs a new service.
+#[test]
+fn released_services_gain_no_calls() {
+    for (service, calls) in [
+        ("etcdserverpb.Cluster", 1),
+        ("etcdserverpb.KV", 4),
+        ("keyspacepb.Keyspace", 6),
+        ("nokv.gateway.v1.Accounts", 5),
+        ("nokv.gateway.v1.Kv", 6),
+        ("nokv.gateway.v1.Transactions", 3),
+        ("nokvpb.Admin", 7),
+        ("nokvpb.Placement", 8),
+        ("nokvpb.RaftTransport", 1),
+        ("pb.PD", 3),
+        ("pb.TinyKv", 8),
+        ("pdpb.PD", 52),
+        ("schedulerpb.Scheduler", 21),
+        ("tikvpb.Tikv", 55),
+    ] {
+        assert_eq!(names_of(service).len(), calls, "{service}");
+    }
+}
+
 #[test]
 fn tiny_kv_has_exactly_its_fourteen_calls() {
     let expected = [
@@ -153,6 +176,8 @@ fn servers_answer_under_the_names_that_clients_call() {
         nokvpb::standby_server::SERVICE_NAME,
         nokvpb::placement_server::SERVICE_NAME,
         nokvpb::sharding_server::SERVICE_NAME,
+        nokvpb::upgrade_server::SERVICE_NAME,
+        nokvpb::store_upgrade_server::SERVICE_NAME,
         nokvpb::raft_transport_server::SERVICE_NAME,
         gateway::accounts_server::SERVICE_NAME,
         gateway::kv_server::SERVICE_NAME,

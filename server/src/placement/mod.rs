@@ -39,6 +39,7 @@ pub use grpc::keyspaces::KeyspaceService;
 pub use grpc::services::{DIRECTORY_HEADER, PdService, SchedulerService};
 pub(crate) use grpc::settings::SettingsService;
 pub(crate) use grpc::sharding::ShardingService;
+pub(crate) use grpc::upgrade::UpgradeService;
 pub use grpc::view::ViewService;
 pub use host::{Deciding, Placement, PlacementOptions, StatedSetting, region_of};
 #[cfg(test)]

@@ -7,6 +7,7 @@ use nokv_proto::metapb::Region;
 use nokv_proto::nokvpb::admin_server::Admin;
 use nokv_proto::nokvpb::member_change::Kind;
 use nokv_proto::nokvpb::peer_progress::State;
+use nokv_proto::nokvpb::store_upgrade_server::StoreUpgrade;
 use nokv_proto::nokvpb::{
     self, ChangeMembersRequest, ChangeResponse, HandshakeRequest, HandshakeResponse, RaftRole, RegionAtRequest,
     RegionAtResponse, RegionOnStore, RegionsRequest, RegionsResponse, SplitRequest, TransferLeaderRequest,
@@ -51,6 +52,17 @@ impl<E: Engine> AdminService<E> {
 }
 
 type Answered<T> = Result<Response<T>, Status>;
+
+#[tonic::async_trait]
+impl<E: Engine> StoreUpgrade for AdminService<E> {
+    async fn upgrade_store(
+        &self,
+        request: Request<nokvpb::UpgradeStoreRequest>,
+    ) -> Answered<nokvpb::UpgradeStoreResponse> {
+        let raftstore = self.admin.raftstore().clone();
+        crate::admin::upgrade_store(raftstore, &self.handshake, request.into_inner()).await.map(Response::new)
+    }
+}
 
 #[tonic::async_trait]
 impl<E: Engine> Admin for AdminService<E> {
@@ -120,14 +132,6 @@ impl<E: Engine> Admin for AdminService<E> {
         };
         let (source, target) = (region_id(request.source_region_id)?, region_id(request.target_region_id)?);
         changed(self.admin.merge(MergeRequest { source, source_epoch, target, target_epoch }).await)
-    }
-
-    async fn upgrade_store(
-        &self,
-        request: Request<nokvpb::UpgradeStoreRequest>,
-    ) -> Answered<nokvpb::UpgradeStoreResponse> {
-        let raftstore = self.admin.raftstore().clone();
-        crate::admin::upgrade_store(raftstore, &self.handshake, request.into_inner()).await.map(Response::new)
     }
 
     async fn meet(&self, request: Request<HandshakeRequest>) -> Answered<HandshakeResponse> {

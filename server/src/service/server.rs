@@ -17,6 +17,8 @@ use nokv_proto::nokvpb::feed_state_server::{FeedStateServer, SERVICE_NAME as FEE
 use nokv_proto::nokvpb::placement_server::PlacementServer;
 use nokv_proto::nokvpb::raft_transport_server::SERVICE_NAME as RAFT_TRANSPORT;
 use nokv_proto::nokvpb::sharding_server::ShardingServer;
+use nokv_proto::nokvpb::store_upgrade_server::StoreUpgradeServer;
+use nokv_proto::nokvpb::upgrade_server::UpgradeServer;
 use nokv_proto::pb::pd_server::PdServer as GoPlacementServer;
 use nokv_proto::pb::tiny_kv_server::{SERVICE_NAME as GO_CLIENT, TinyKvServer as GoClientServer};
 use nokv_proto::pdpb::pd_server::{PdServer, SERVICE_NAME as PD};
@@ -52,7 +54,7 @@ use crate::feed::FeedService;
 use crate::placement::pages;
 use crate::placement::{
     ConfirmationService, EtcdService, FeedStateService, KeyspaceService, PdService, Placement, SchedulerService,
-    SettingsService, ShardingService, ViewService, unknown_path,
+    SettingsService, ShardingService, UpgradeService, ViewService, unknown_path,
 };
 use crate::response_memory::{ClosableStream, LARGE_RESPONSE_BYTES_MAX, RESPONSE_BYTES_MAX, ResponseMemory};
 use crate::stall_watch::StallWatch;
@@ -117,7 +119,8 @@ impl<E: Engine> GrpcServer<E> {
         let tinykv = TinyKvServer::new(TinyKvService::new(executor, raft.clone(), calls).behind_admission())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(LARGE_RESPONSE_BYTES_MAX);
-        let admin = AdminServer::new(AdminService::new(admin, handshake))
+        let service = Arc::new(AdminService::new(admin, handshake));
+        let admin = AdminServer::from_arc(service.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(RESPONSE_BYTES_MAX);
         let (health, health_service) = tonic_health::server::health_reporter();
@@ -132,6 +135,7 @@ impl<E: Engine> GrpcServer<E> {
             .map(placement_routes)
             .unwrap_or_default()
             .add_service(admin)
+            .add_service(StoreUpgradeServer::from_arc(service))
             .add_service(raft.clone().into_server())
             .add_service(health_service)
             .prepare();
@@ -238,6 +242,7 @@ fn placement_routes<E: Engine>(placement: &Placement<E>) -> Routes {
         .add_service(ClusterSettingsServer::new(SettingsService(placement.clone())))
         .add_service(ConfirmationServer::new(ConfirmationService(placement.clone())))
         .add_service(ShardingServer::new(ShardingService(placement.clone())))
+        .add_service(UpgradeServer::new(UpgradeService(placement.clone())))
         .add_service(EventLogServer::new(SettingsService(placement.clone())))
         .add_service(FeedStateServer::new(FeedStateService::new(placement.clone())))
         .add_service(GoPlacementServer::new(GoPlacementService::new(placement.link())))

@@ -2,7 +2,7 @@
 //! cluster version after a rolling upgrade.
 
 use clap::Subcommand;
-use nokv_proto::nokvpb::placement_client::PlacementClient;
+use nokv_proto::nokvpb::upgrade_client::UpgradeClient;
 use nokv_proto::nokvpb::{ClusterVersionRequest, FinishUpgradeResponse, StoreView, ViewResponse};
 use nokv_proto::version::Version;
 use serde_json::json;
@@ -90,7 +90,7 @@ async fn finish(args: &ClusterArgs) -> Result<Answer, Failure> {
     let placement = args.placement()?;
     let call = placement.ask(|leader| async move {
         let request = ClusterVersionRequest { cluster_id: leader.cluster_id };
-        match PlacementClient::new(leader.channel()).finish_upgrade(request).await {
+        match UpgradeClient::new(leader.channel()).finish_upgrade(request).await {
             Err(status) if status.code() == Code::Unimplemented => {
                 let refused = format!("the node at {} runs NoKV {}: upgrade it first", leader.address, Version::BASE);
                 Ok(Response::new(FinishUpgradeResponse { refused, ..FinishUpgradeResponse::default() }))

@@ -9,6 +9,7 @@
 //! | `gc_states.rs`, `keyspace_safe_points.rs`, `holds.rs` | safe points, and who holds them |
 //! | `keyspaces.rs`, `global_config.rs`, `etcd.rs` | keyspaces; what PD's clients store and ask of etcd |
 //! | `sharding.rs` | `nokvpb.Sharding`: splits a new sharded space |
+//! | `upgrade.rs` | `nokvpb.Upgrade`: the cluster version |
 //! | `confirmation.rs` | `nokvpb.Confirmation`: commits that wait for a standby |
 //! | `feed_state.rs` | `nokvpb.FeedState`: named feeds and the log backup task |
 //! | `settings.rs` | `nokvpb.ClusterSettings` and `nokvpb.EventLog` |
@@ -32,6 +33,7 @@ mod replication_view;
 pub(super) mod services;
 pub(super) mod settings;
 pub(super) mod sharding;
+pub(super) mod upgrade;
 pub(super) mod view;
 pub(super) mod watch;
 pub(super) mod wire;

@@ -11,10 +11,10 @@ use nokv_placement::schedule::{Condition, Ended, Operator};
 use nokv_placement::state::{Command, HolderRecord, State, StoreRecord, seconds_left};
 use nokv_proto::nokvpb::placement_server::Placement as PlacementCalls;
 use nokv_proto::nokvpb::{
-    ChangeAccessRequest, ChangeSnapshotRequest, ChangeStoreRequest, ClusterVersionRequest, ClusterVersionResponse,
-    CreateKeyspaceRequest, CreateKeyspaceResponse, FinishUpgradeResponse, GetAccessRequest, GetAccessResponse, Holder,
-    LockWaitCircle, OperatorCount, OperatorView, PlacementChangeResponse, ReportLockWaitsRequest,
-    ReportLockWaitsResponse, Snapshot, StoreView, ViewRequest, ViewResponse, WhoAmIRequest, WhoAmIResponse,
+    ChangeAccessRequest, ChangeSnapshotRequest, ChangeStoreRequest, CreateKeyspaceRequest, CreateKeyspaceResponse,
+    GetAccessRequest, GetAccessResponse, Holder, LockWaitCircle, OperatorCount, OperatorView, PlacementChangeResponse,
+    ReportLockWaitsRequest, ReportLockWaitsResponse, Snapshot, StoreView, ViewRequest, ViewResponse, WhoAmIRequest,
+    WhoAmIResponse,
 };
 use nokv_proto::pdpb::RequestHeader;
 use nokv_raftstore::{RegionId, StoreId};
@@ -114,26 +114,6 @@ impl<E: Engine> PlacementCalls for ViewService<E> {
 
     async fn who_am_i(&self, request: Request<WhoAmIRequest>) -> Result<Response<WhoAmIResponse>, Status> {
         self.0.who_asks(&request).map(Response::new)
-    }
-
-    async fn get_cluster_version(
-        &self,
-        request: Request<ClusterVersionRequest>,
-    ) -> Result<Response<ClusterVersionResponse>, Status> {
-        self.0.check_cluster(Some(&header(request.get_ref().cluster_id)))?;
-        let version = self.0.look(|leader| leader.durable_version)?.to_string();
-        Ok(Response::new(ClusterVersionResponse { version }))
-    }
-
-    async fn finish_upgrade(
-        &self,
-        request: Request<ClusterVersionRequest>,
-    ) -> Result<Response<FinishUpgradeResponse>, Status> {
-        self.0.check_cluster(Some(&header(request.get_ref().cluster_id)))?;
-        Ok(Response::new(match self.0.finish_upgrade().await? {
-            Ok(version) => FinishUpgradeResponse { refused: String::new(), version: version.to_string() },
-            Err(why) => FinishUpgradeResponse { refused: why.to_string(), version: String::new() },
-        }))
     }
 
     async fn change_snapshot(

@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use nokv_engine::Engine;
 use nokv_placement::state::UpgradeRefusal;
 use nokv_proto::nokvpb::UpgradeStoreRequest;
-use nokv_proto::nokvpb::admin_client::AdminClient;
+use nokv_proto::nokvpb::store_upgrade_client::StoreUpgradeClient;
 use nokv_proto::nokvpb::upgrade_store_request::Step;
 use nokv_proto::version::Version;
 use nokv_raftstore::StoreId;
@@ -101,7 +101,7 @@ impl<E: Engine> Placement<E> {
             let request = UpgradeStoreRequest { cluster_id, store_id: store.0, step: step.into(), version };
             let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
             let channel = buffered::connect_lazy(&endpoint, CALL_MAX, self.inner.link.tls().as_ref());
-            match timeout(CALL_MAX, AdminClient::new(channel).upgrade_store(request)).await.ok()? {
+            match timeout(CALL_MAX, StoreUpgradeClient::new(channel).upgrade_store(request)).await.ok()? {
                 Ok(response) => Some((store, Version::of_field(&response.into_inner().release))),
                 Err(status) => (status.code() == Code::Unimplemented).then_some((store, Version::BASE)),
             }

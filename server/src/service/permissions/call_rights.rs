@@ -35,6 +35,7 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
         "nokvpb.ClusterSettings" | "nokvpb.StoreSettings" | "nokvpb.EventLog" => settings(method),
         "nokvpb.Consistency" => consistency(method),
         "nokvpb.Sharding" => (method == "SpreadSpace").then_some(Needs::User),
+        "nokvpb.Upgrade" | "nokvpb.StoreUpgrade" => upgrade(method),
         "nokvpb.SlowLog" => (method == "ListSlowRequests").then_some(MONITOR),
         "nokvpb.Diagnostics" => match method {
             "Ping" => Some(Needs::User),
@@ -232,7 +233,7 @@ fn admin(method: &str) -> Option<Needs> {
         "RegionAt" => Needs::User,
         "Regions" => MONITOR,
         "Split" | "ChangeMembers" | "TransferLeader" | "Merge" => OPERATE,
-        "Meet" | "UpgradeStore" => Needs::Node,
+        "Meet" => Needs::Node,
         _ => return None,
     })
 }
@@ -263,6 +264,15 @@ fn replication(method: &str) -> Option<Needs> {
     }
 }
 
+fn upgrade(method: &str) -> Option<Needs> {
+    match method {
+        "GetClusterVersion" => Some(Needs::User),
+        "FinishUpgrade" => Some(ADMIN),
+        "UpgradeStore" => Some(Needs::Node),
+        _ => None,
+    }
+}
+
 fn settings(method: &str) -> Option<Needs> {
     Some(match method {
         "GetSettings" | "GetStoreSettings" | "ListEvents" => MONITOR,
@@ -276,8 +286,8 @@ fn our_placement(method: &str) -> Option<Needs> {
     Some(match method {
         "View" => MONITOR,
         "ChangeStore" | "ChangeSnapshot" | "CreateKeyspace" => OPERATE,
-        "GetAccess" | "ChangeAccess" | "FinishUpgrade" => ADMIN,
-        "WhoAmI" | "GetClusterVersion" => Needs::User,
+        "GetAccess" | "ChangeAccess" => ADMIN,
+        "WhoAmI" => Needs::User,
         "ReportLockWaits" => Needs::Node,
         _ => return None,
     })

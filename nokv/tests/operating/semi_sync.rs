@@ -152,6 +152,9 @@ async fn an_acknowledged_commit_has_reached_the_replicator() {
         assert!(has("c", commit_ts) && has("x", commit_ts));
     }
 
+    let hold = "nokv_placement_safe_point_hold_age_seconds{holder=\"standby cluster\",kind=\"standby\"}";
+    assert!(get(&primary.node.status, "/metrics").1.contains(hold));
+
     let mut tikv = TikvClient::new(primary.channel.clone());
     let one_phase = PrewriteRequest { try_one_pc: true, ..primary.prewrite("d", "d", primary.now().await).await };
     assert!(has("d", tikv.kv_prewrite(one_phase).await.unwrap().into_inner().one_pc_commit_ts));

@@ -64,7 +64,7 @@ pub struct ClusterFigures {
     pub gc_life: Duration,
     /// Age of the safe point, if there is one.
     pub safe_point_age: Option<Duration>,
-    /// The oldest holds of the safe point: `service` or `snapshot`, the name, and the age of the timestamp held.
+    /// The oldest holds of the safe point: `service`, `snapshot` or `standby`, the name, and the timestamp's age.
     pub holds: Vec<(&'static str, String, Duration)>,
     /// The role in replication, `primary` or `standby`, and the standby's lag.
     pub replication: Option<(&'static str, Duration)>,
@@ -118,7 +118,9 @@ impl ClusterFigures {
         let services = state.holders().iter().filter(|(_, hold)| hold.until_ms > present_ms);
         let services = services.map(|(name, hold)| (hold.safe_point, "service", name));
         let snapshots = state.snapshots().iter().map(|(name, snapshot)| (snapshot.timestamp, "snapshot", name));
-        let mut holds: Vec<_> = services.chain(snapshots).collect();
+        let standby = state.replication_hold(present_ms).map(|held| (held, "standby", "standby cluster"));
+        let named = services.chain(snapshots).map(|(held, kind, name)| (held, kind, name.as_str()));
+        let mut holds: Vec<_> = named.chain(standby).collect();
         holds.sort_unstable();
         let role = match state.replication().role() {
             Role::None => None,
@@ -138,7 +140,7 @@ impl ClusterFigures {
             holds: holds
                 .into_iter()
                 .take(HOLDS_MAX)
-                .map(|(held, kind, name)| (kind, name.clone(), age(held)))
+                .map(|(held, kind, name)| (kind, name.to_owned(), age(held)))
                 .collect(),
         }
     }

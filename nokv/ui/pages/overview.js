@@ -34,7 +34,8 @@ function healthNotice({ problems }) {
       h("p", {}, "Placement reports no problem with any store or region."));
   }
   return notice("warning", `The cluster has ${counted(problems.length, "problem")}`, list(problems),
-    h("a", { href: addressOf("regions", { unhealthy: true }) }, "Show unhealthy regions"));
+    problems.some((problem) => /region|store/i.test(problem)) &&
+      h("a", { href: addressOf("regions", { unhealthy: true }) }, "Show unhealthy regions"));
 }
 
 /** @param {View} view */

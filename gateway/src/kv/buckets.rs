@@ -51,6 +51,10 @@ impl BucketName {
             let decoded = directory.space_with_options(&value);
             let (space, mut options) = decoded.map_err(|damage| KvError::Damaged { key, damage })?;
             let (layout, indexes) = (Layout { space, sharding: options.sharding.take() }, take(&mut options.indexes));
+            if options.is_two_way {
+                let why = "a two-way space cannot be loaded or indexed; write with `nokv txn` or the client library";
+                return Err(KvError::Invalid(why.to_owned()));
+            }
             if options != SpaceOptions::default() {
                 return Err(KvError::Invalid("the space has options that only the client library supports".to_owned()));
             }

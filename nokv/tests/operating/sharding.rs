@@ -30,7 +30,8 @@ fn the_data_commands_work_in_a_sharded_space() {
     assert_eq!(does(&node, "space create logs --shard-by hash --shards 4"), "space logs created\n");
     assert_eq!(does(&node, "space create logs --shard-by hash --shards 4"), "space logs already exists\n");
     does(&node, "space create plain");
-    let listed = "NAME   ID  SHARD BY  SHARDS\nlogs   1   hash      4\nplain  2   range     -\n";
+    let listed =
+        "NAME   ID  SHARD BY  SHARDS  TWO-WAY\nlogs   1   hash      4       no\nplain  2   range     -       no\n";
     assert_eq!(does(&node, "space list"), listed);
     for (command, code, reason) in [
         ("space create logs", 1, "already exists"),

@@ -97,6 +97,9 @@ async fn the_last_write_wins_across_a_killed_replicator_a_lost_position_and_a_de
     let create = ["create", "carts", "--shard-by", "hash", "--shards", "2"];
     assert_eq!([east.run(&west, &create).0, west.run(&east, &create).0], [0, 0]);
     let (a, b) = (east.client.space("carts").await.unwrap(), west.client.space("carts").await.unwrap());
+    assert_eq!(east.node.json(&["space", "list"])[0]["two_way"], true);
+    let (code, _, error) = east.node.run(&["load", "--space", "carts", "/dev/null"]);
+    assert!(code != 0 && error.contains("a two-way space cannot be loaded"), "{error}");
     let carts = TwoWay::new("carts", east.client.clone(), west.client.clone());
     let replicator = Replicator::start(&east, &west);
     for key in ["ann", "bob", "eve"] {

@@ -132,17 +132,18 @@ async fn list(client: &Client, json: bool) -> Result<Answer, Failure> {
     if json {
         return Ok(Answer::json(&spaces.iter().map(space_json).collect()));
     }
-    let mut table = Table::new(&["NAME", "ID", "SHARD BY", "SHARDS"]);
+    let mut table = Table::new(&["NAME", "ID", "SHARD BY", "SHARDS", "TWO-WAY"]);
     for space in &spaces {
         let shards = space.sharding().map(|sharding| sharding.shards().to_string()).unwrap_or_default();
-        table.row([space.name().escape_debug().to_string(), id(space).to_string(), shard_by(space), shards]);
+        let two_way = if space.is_two_way() { "yes" } else { "no" }.to_owned();
+        table.row([space.name().escape_debug().to_string(), id(space).to_string(), shard_by(space), shards, two_way]);
     }
     Ok(Answer::ok(table.render()))
 }
 
 fn space_json(space: &Space) -> Value {
-    let shards = space.sharding().map(Sharding::shards);
-    json!({ "name": space.name(), "id": id(space), "shard_by": shard_by(space), "shards": shards })
+    let (shards, two_way) = (space.sharding().map(Sharding::shards), space.is_two_way());
+    json!({ "name": space.name(), "id": id(space), "shard_by": shard_by(space), "shards": shards, "two_way": two_way })
 }
 
 /// The number by which operators name it.

@@ -60,17 +60,16 @@ impl ShardedSpaces {
 }
 
 impl ShardedSpace {
-    /// The bounds at which a cluster of so many stores wants it split.
-    fn wanted_bounds(&self, stores: usize) -> impl Iterator<Item = &Bytes> {
-        let shards = self.bounds.len().saturating_sub(1).max(1);
-        let regions = regions_for(stores).min(shards);
-        (0..=regions).filter_map(move |region| self.bounds.get(region * shards / regions))
+    /// The bounds at which it should be split and is not.
+    fn missing_in(&self, state: &State) -> Vec<&Bytes> {
+        let begins_region = |bound: &Bytes| state.regions().holding(bound).is_some_and(|info| info.bounds().0 == bound);
+        let is_cut: Vec<bool> = self.bounds.iter().map(begins_region).collect();
+        missing_cuts(&is_cut, state.stores_up().count()).filter_map(|cut| self.bounds.get(cut)).collect()
     }
 
     /// True if it has the regions that it needs, all of which have been heard of.
     pub fn is_split(&self, state: &State) -> bool {
-        let begins_region = |bound: &Bytes| state.regions().holding(bound).is_some_and(|info| info.bounds().0 == bound);
-        self.wanted_bounds(state.stores_up().count()).all(begins_region)
+        self.missing_in(state).is_empty()
     }
 
     fn is_in_one_region(&self, state: &State) -> bool {
@@ -80,10 +79,13 @@ impl ShardedSpace {
 
     /// The splits that are missing. A region without a known leader has to wait for one.
     fn splits(&self, state: &State) -> Vec<Plan> {
+        // The regions of a split report one by one, and some of them could look like another division.
+        if self.bounds.iter().any(|bound| state.regions().holding(bound).is_none()) {
+            return Vec::new();
+        }
         let mut wanted: BTreeMap<RegionId, (&RegionInfo, Vec<Bytes>)> = BTreeMap::new();
-        for bound in self.wanted_bounds(state.stores_up().count()) {
-            let info = state.regions().holding(bound);
-            if let Some(info) = info.filter(|info| info.bounds().0 != bound && info.leader.is_some()) {
+        for bound in self.missing_in(state) {
+            if let Some(info) = state.regions().holding(bound).filter(|info| info.leader.is_some()) {
                 wanted.entry(info.id()).or_insert((info, Vec::new())).1.push(bound.clone());
             }
         }
@@ -96,15 +98,25 @@ impl ShardedSpace {
     }
 }
 
-/// The fewest equal regions of which no store has to lead more than 1.25 times its share. Few, because writes are
-/// batched within a region; a power of two, so that the bounds for a small cluster are among those for a large one.
-fn regions_for(stores: usize) -> usize {
-    let stores = stores.max(1);
-    let mut regions = stores.next_power_of_two();
-    while regions.div_ceil(stores) * stores * 4 > regions * 5 {
-        regions *= 2;
-    }
-    regions
+/// The shard bounds at which to split a space that `is_cut` at some already.
+///
+/// Writes are batched within a region, so there are few: at first one for each store. When the cluster grows, the parts
+/// are halved until every store can lead one, and none has to lead more than 1.25 times its share of them.
+fn missing_cuts(is_cut: &[bool], stores: usize) -> impl Iterator<Item = usize> {
+    let (shards, stores) = (is_cut.len().saturating_sub(1).max(1), stores.max(1));
+    let cuts = move |parts: usize| (0..=parts).map(move |part| part * shards / parts);
+    let is_done = |cut: &usize| is_cut.get(*cut) == Some(&true);
+    let halved = |mut parts: usize| {
+        while parts < stores || parts.div_ceil(stores) * stores * 4 > parts * 5 {
+            parts *= 2;
+        }
+        parts.min(shards)
+    };
+    let done = (0..=shards).filter(is_done).count();
+    let mut plans = (2..done).rev().filter(|parts| cuts(*parts).all(|cut| is_done(&cut))).map(halved);
+    // A plan that was begun explains all cuts. There is none if somebody has split the space at another shard.
+    let begun = plans.clone().find(|parts| cuts(*parts).filter(is_done).count() == done);
+    cuts(begun.or_else(|| plans.next()).unwrap_or(stores.min(shards))).filter(move |cut| !is_done(cut))
 }
 
 impl Scheduler {
@@ -165,13 +177,23 @@ impl Scheduler {
 mod tests {
     use super::*;
 
+    /// The regions of a space of 32 shards while its cluster has each of these sizes in turn. Splits are done one at a
+    /// time, so that the plan is also made from every state in between.
+    fn regions<const N: usize>(sizes: [usize; N]) -> [usize; N] {
+        let mut is_cut = [false; 33];
+        sizes.map(|stores| {
+            while let Some(cut) = { missing_cuts(&is_cut, stores).next() } {
+                is_cut[cut] = true;
+            }
+            is_cut.iter().filter(|is_cut| **is_cut).count() - 1
+        })
+    }
+
     #[test]
     fn a_space_has_few_regions_that_divide_evenly() {
-        assert_eq!([0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 100].map(regions_for), [1, 1, 2, 8, 4, 8, 16, 32, 8, 16, 256]);
-        let space =
-            ShardedSpace { name: String::new(), account: 0, bounds: (0..=10).map(|at| vec![at].into()).collect() };
-        let wanted = |stores| space.wanted_bounds(stores).map(|bound| bound[0]).collect::<Vec<_>>();
-        assert_eq!((wanted(1), wanted(2), wanted(4)), (vec![0, 10], vec![0, 5, 10], vec![0, 2, 5, 7, 10]));
-        assert_eq!(wanted(6), (0..=10).collect::<Vec<_>>());
+        assert_eq!(regions([0, 1, 2, 3, 4]), [1, 1, 2, 8, 8]);
+        assert_eq!(regions([3, 4, 6]), [3, 12, 12]);
+        assert_eq!(regions([5, 6, 5, 100]), [5, 10, 10, 32]);
+        assert!((1..=40).all(|stores| regions([stores]) == [stores.min(32)]));
     }
 }

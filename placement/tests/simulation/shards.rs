@@ -83,7 +83,7 @@ fn ascending_keys_are_spread_over_five_stores_and_a_sixth_takes_only_its_share()
         let (mut world, space) = (cluster(5, 6, rounds.into()), space(1));
         world.scheduler.add_sharded_space(&space);
         world.settle();
-        assert_eq!(world.regions_of(&space).len(), 8);
+        assert_eq!(world.regions_of(&space).len(), 5);
         assert!(world.busiest(&space) <= 1.25, "{rounds} rounds: {}", world.busiest(&space));
         for round in 0..rounds {
             world.append(&space, round);
@@ -103,7 +103,8 @@ fn ascending_keys_are_spread_over_five_stores_and_a_sixth_takes_only_its_share()
         let moved: u64 = world.regions_of(&space).into_iter().map(moved).sum();
         println!("{rounds} rounds: {} % of the data was moved", moved * 100 / total);
         assert!(total / 10 <= moved && moved <= total / 4, "{rounds} rounds: {moved} of {total} bytes were moved");
-        assert!(world.busiest(&space) <= 1.25, "{rounds} rounds: {}", world.busiest(&space));
+        // Seven of the 32 shards.
+        assert!(world.busiest(&space) <= 1.32, "{rounds} rounds: {}", world.busiest(&space));
     }
 }
 

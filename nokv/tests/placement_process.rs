@@ -338,7 +338,7 @@ async fn a_new_cluster_raises_its_version_when_all_first_members_have_started() 
     let refused = client.require(nokv_client::Feature::StoredVersion).await.unwrap_err();
     assert!(refused.message().contains("nokv cluster upgrade finish") || refused.code() == tonic::Code::Unavailable);
     let _last = start(2);
-    until("the new version", version, |version: &String| version == "0.3").await;
+    assert_eq!(until("a response", version, |_| true).await, "0.3", "a program may start when the last node is ready");
     for folder in &folders {
         assert!(std::fs::read_to_string(folder.path().join("NOKV")).unwrap().contains("requires NoKV 0.3"));
     }

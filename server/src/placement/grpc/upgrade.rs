@@ -27,7 +27,7 @@ impl<E: Engine> Upgrade for UpgradeService<E> {
         request: Request<ClusterVersionRequest>,
     ) -> Result<Response<ClusterVersionResponse>, Status> {
         self.check_cluster(request.get_ref())?;
-        let version = self.0.look(|leader| leader.durable_version)?.to_string();
+        let version = self.0.settled_version().await?.to_string();
         Ok(Response::new(ClusterVersionResponse { version }))
     }
 

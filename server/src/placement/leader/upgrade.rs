@@ -38,19 +38,34 @@ pub(crate) type Finished = Result<Version, UpgradeRefusal>;
 pub async fn keep_version<E: Engine>(placement: Placement<E>) {
     loop {
         sleep(RETRY_EVERY).await;
-        let members = placement.replica_stores();
-        let is_due = placement.look(|leader| {
+        placement.finish_if_new().await;
+    }
+}
+
+impl<E: Engine> Placement<E> {
+    /// The durable cluster version. A program may ask as soon as the last node of a new cluster is ready, and must not
+    /// be told that an upgrade is unfinished.
+    pub(crate) async fn settled_version(&self) -> Result<Version, PlacementError> {
+        self.finish_if_new().await;
+        match self.look(|leader| (leader.durable_version, leader.state.cluster_version()))? {
+            (durable, decided) if durable == decided => Ok(durable),
+            _ => self.with_leader(|leader, _| leader.state.cluster_version()).await,
+        }
+    }
+
+    /// Raises the version of a new cluster if all of its first members have started.
+    async fn finish_if_new(&self) {
+        let members = self.replica_stores();
+        let is_due = self.look(|leader| {
             let state = &leader.state;
             state.finishes_automatically() && members.iter().all(|store| state.store(*store).is_some())
         });
         if is_due.unwrap_or(false) {
             // After a refusal or an error, this leader or the next one tries again.
-            let _ = placement.finish_upgrade().await;
+            let _ = self.finish_upgrade().await;
         }
     }
-}
 
-impl<E: Engine> Placement<E> {
     /// Declares that all first members of a new cluster run this release, so that it starts at this version without
     /// calling them. For simulations.
     pub fn assume_one_release(&self) {

@@ -104,9 +104,8 @@ impl<E: Engine> Exporter<E> {
         let has_new_history = part.history != request.since_history && !failpoint::is_on(BACK_UP_WITHOUT_HISTORY);
         part.replaces = request.since == 0 || has_new_history;
         let since = (!part.replaces).then_some(Timestamp(request.since));
-        // After the view: what is missing from it was removed after the safe point rose.
-        let safe_point = self.executor.safe_point();
-        if safe_point > since.unwrap_or(timestamp) && !failpoint::is_on(BACK_UP_BELOW_SAFE_POINT) {
+        let missing = self.executor.missing_up_to(&view, since, timestamp)?;
+        if let Some(safe_point) = missing.filter(|_| !failpoint::is_on(BACK_UP_BELOW_SAFE_POINT)) {
             return Ok(ExportRangeResponse { safe_point: safe_point.0, ..ExportRangeResponse::default() });
         }
         let (start, file_bytes) = (request.start.clone(), self.options.file_bytes);

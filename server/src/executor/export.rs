@@ -1,5 +1,5 @@
 //! The view from which a backup reads a range.
-//! It obeys the rules of a scan at the backup's timestamp; the caller looks at locks and at the safe point.
+//! It obeys the rules of a scan at the backup's timestamp; the caller looks at locks and at the versions that are gone.
 
 use bytes::Bytes;
 use nokv_engine::{Engine, KeyRange};
@@ -31,8 +31,22 @@ impl<E: Engine> Executor<E> {
         let view = self.view_to_scan(context, &scan).await?;
         let (lower, upper) = clip(&scan.lower, &scan.upper, &view.region);
         view.check_open(KeyRange::new(&lower, &upper))?;
-        // Of the answer only the region's error counts: the caller looks at the safe point.
+        // Of the answer only the region's error counts: the caller asks `missing_up_to`.
         let _ = self.check_view(&view, version)?;
         Ok((view, upper))
+    }
+
+    /// If `view` lacks versions that an export of the changes from `since` to `version` needs: the timestamp at which
+    /// the gap ends.
+    pub(crate) fn missing_up_to(
+        &self,
+        view: &RegionView<E::View>,
+        since: Option<Timestamp>,
+        version: Timestamp,
+    ) -> Result<Option<Timestamp>, ExecuteError> {
+        // After the view: what is missing from it was removed after the safe point rose.
+        let collected = Some(self.safe_point()).filter(|safe_point| *safe_point > since.unwrap_or(version));
+        let readable = Timestamp(self.raftstore.standby_mark_of(view)?.readable_from(version.0));
+        Ok(collected.or((readable > version).then_some(readable)))
     }
 }

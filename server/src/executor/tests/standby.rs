@@ -99,6 +99,9 @@ async fn a_standby_reads_up_to_its_resolved_timestamp_and_refuses_all_else() {
     assert_eq!([site.get(b"a", 21).await, site.get(b"a", 30).await], [Ok(Some("new".into())), Ok(None)]);
     let skipped = KeyError::BelowSafePoint { ts: Timestamp(22), safe_point: Timestamp(30) };
     assert_eq!(site.get(b"a", 22).await, Err(skipped));
+    let view = site.rig.raftstore.view(&context(1)).await.unwrap();
+    let missing = [9, 21, 22, 30].map(|at| site.rig.executor.missing_up_to(&view, None, Timestamp(at)).unwrap());
+    assert_eq!(missing, [Some(Timestamp(10)), None, Some(Timestamp(30)), None], "a backup must not read there either");
 
     let (executor, first) = (&site.rig.executor, &context(1));
     let all = DoomedRange { lower: Bytes::new(), upper: Bytes::new(), kind: RangeKind::Transactional };

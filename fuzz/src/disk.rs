@@ -227,8 +227,8 @@ pub fn mark_examples() -> Vec<Vec<u8>> {
 
 fn mark_states() -> [RegionMarks; 3] {
     let restoring = vec![RestoreMark { restore: 7, start: "a".into(), end: "m".into() }];
-    let standby =
-        StandbyMark { epoch: 2, state: StandbyState::Standby, opened_at: 9, copied_at: 30, skipped: (40, 50) };
+    let skipped = [(40, 50), (0, 0), (0, 0), (0, 0)];
+    let standby = StandbyMark { epoch: 2, state: StandbyState::Standby, opened_at: 9, copied_at: 30, skipped };
     [
         RegionMarks::default(),
         RegionMarks { history: 20, finished: 3, restoring, ..RegionMarks::default() },

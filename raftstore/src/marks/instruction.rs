@@ -125,7 +125,7 @@ impl<'a> Instruction<'a> {
                 if self.step == Step::Copy {
                     next.standby.copied_at = marks.standby.copied_at.max(self.timestamp);
                 } else if self.step == Step::Sync {
-                    next.standby = marks.standby.skip((self.after_ts, self.timestamp));
+                    next.standby = marks.standby.skip(&[(self.after_ts, self.timestamp)]);
                 }
                 return Ok((next != *marks).then_some(next));
             }

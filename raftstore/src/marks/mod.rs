@@ -219,7 +219,7 @@ mod tests {
     #[test]
     fn a_merge_keeps_the_standby_mark_of_the_higher_epoch() {
         let marks = |epoch, state, opened_at, copied_at| RegionMarks {
-            standby: StandbyMark { epoch, state, opened_at, copied_at, skipped: (60, 70) },
+            standby: StandbyMark { epoch, state, opened_at, copied_at, ..StandbyMark::default() }.skip(&[(60, 70)]),
             ..RegionMarks::default()
         };
         let (closed, opened) = (marks(2, StandbyState::Standby, 0, 30), marks(3, StandbyState::Open, 50, 0));
@@ -228,7 +228,7 @@ mod tests {
             assert_eq!(merged, marks(3, StandbyState::Open, 50, 30));
         }
         let number = |number: u64| number.to_le_bytes().to_vec();
-        assert_eq!(closed.encode(), [vec![2, 2], [2, 0, 30, 60, 70, 0, 0].map(number).concat()].concat());
+        assert_eq!(closed.encode(), [vec![2, 2], [2, 0, 30, 60, 70].map(number).concat(), vec![0; 64]].concat());
         assert_eq!(RegionMarks::decode(&closed.encode()), Some(closed));
     }
 

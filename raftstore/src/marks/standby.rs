@@ -6,6 +6,9 @@ use nokv_engine::failpoint::{self, STANDBY_ACCEPTS_OLD_EPOCH, STANDBY_ACCEPTS_WR
 
 use crate::RegionError;
 
+/// Intervals of skipped versions that a mark keeps apart.
+const SKIPPED_MAX: usize = 4;
+
 /// Who may write to a region.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -28,11 +31,11 @@ pub struct StandbyMark {
     pub state: StandbyState,
     /// Transactions that started at or below it must not write: a standby gives one timestamp to many readers.
     pub opened_at: u64,
-    /// Reads below it are refused, because versions are missing there. At first the timestamp of the initial copy.
+    /// The timestamp of the initial copy. Older versions were not copied, so reads below it are refused.
     pub copied_at: u64,
-    /// The last sync has skipped the versions between these two timestamps. Reads between them are refused; reads at
-    /// the first go on while the sync runs.
-    pub skipped: (u64, u64),
+    /// Pairs of timestamps between which a sync has skipped versions, ascending; unused ones are zero. Reads between
+    /// the two are refused. Reads at the first go on while the sync runs.
+    pub skipped: [(u64, u64); SKIPPED_MAX],
 }
 
 impl StandbyMark {
@@ -43,19 +46,24 @@ impl StandbyMark {
 
     /// The lowest timestamp from `version` on at which the region has all that a read needs.
     pub fn readable_from(&self, version: u64) -> u64 {
-        let (version, (after, until)) = (version.max(self.copied_at), self.skipped);
-        if after < version && !failpoint::is_on(STANDBY_READS_SKIPPED_VERSIONS) { version.max(until) } else { version }
+        let skipped = self.skipped.iter().filter(|_| !failpoint::is_on(STANDBY_READS_SKIPPED_VERSIONS));
+        skipped.fold(version.max(self.copied_at), |at, &(after, until)| if after < at { at.max(until) } else { at })
     }
 
-    /// The mark after a sync has skipped the versions between two timestamps. It has room for one interval, so of two
-    /// separate ones the earlier is given up, with all that lies below it.
-    pub(super) fn skip(self, interval: (u64, u64)) -> Self {
-        let (earlier, later) = (self.skipped.min(interval), self.skipped.max(interval));
-        if earlier.1 <= later.0 {
-            Self { copied_at: self.copied_at.max(earlier.1), skipped: later, ..self }
-        } else {
-            Self { skipped: (earlier.0, earlier.1.max(later.1)), ..self }
-        }
+    /// The mark with more intervals of skipped versions. If there are too many, the oldest are joined.
+    pub(super) fn skip(self, more: &[(u64, u64)]) -> Self {
+        let mut all: Vec<_> = self.skipped.iter().chain(more).copied().filter(|(after, until)| after < until).collect();
+        all.sort_unstable();
+        all.dedup_by(|next, last| {
+            let overlaps = next.0 < last.1;
+            last.1 = if overlaps { last.1.max(next.1) } else { last.1 };
+            overlaps
+        });
+        let mut skipped = [(0, 0); SKIPPED_MAX];
+        let newest = all.iter().skip(all.len().saturating_sub(SKIPPED_MAX));
+        skipped.iter_mut().zip(newest).for_each(|(kept, interval)| *kept = *interval);
+        skipped[0].0 = all.first().map_or(0, |oldest| oldest.0);
+        Self { skipped, ..self }
     }
 
     /// The mark after setting `state` at `epoch`.
@@ -84,14 +92,13 @@ impl StandbyMark {
     pub(super) fn merged(self, other: Self) -> Self {
         let (epoch, state) = (self.epoch, self.state).max((other.epoch, other.state));
         let (opened_at, copied_at) = (self.opened_at.max(other.opened_at), self.copied_at.max(other.copied_at));
-        Self { epoch, state, opened_at, copied_at, ..self }.skip(other.skipped)
+        Self { epoch, state, opened_at, copied_at, ..self }.skip(&other.skipped)
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         out.put_u8(self.state as u8);
-        for number in [self.epoch, self.opened_at, self.copied_at, self.skipped.0, self.skipped.1] {
-            out.put_u64_le(number);
-        }
+        let skipped = self.skipped.into_iter().flat_map(|(after, until)| [after, until]);
+        [self.epoch, self.opened_at, self.copied_at].into_iter().chain(skipped).for_each(|it| out.put_u64_le(it));
     }
 
     pub(super) fn decode(bytes: &mut &[u8]) -> Option<Self> {
@@ -99,7 +106,11 @@ impl StandbyMark {
         let state = *states.get(usize::from(bytes.try_get_u8().ok()?))?;
         let mut number = || bytes.try_get_u64_le().ok();
         let (epoch, opened_at, copied_at) = (number()?, number()?, number()?);
-        Some(Self { state, epoch, opened_at, copied_at, skipped: (number()?, number()?) })
+        let mut skipped = [(0, 0); SKIPPED_MAX];
+        for interval in &mut skipped {
+            *interval = (number()?, number()?);
+        }
+        Some(Self { state, epoch, opened_at, copied_at, skipped })
     }
 }
 
@@ -113,19 +124,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_skipped_version_is_readable_after_any_syncs_and_merges() {
-        let all: Vec<_> = (1..6).flat_map(|after| (after + 1..7).map(move |until| (2 * after, 2 * until))).collect();
-        for (a, b) in all.iter().flat_map(|a| all.iter().map(move |b| (*a, *b))) {
-            for c in all.iter().copied() {
-                let synced = StandbyMark::default().skip(a).skip(b);
-                let mark = synced.merged(StandbyMark::default().skip(c));
-                assert_eq!(mark, synced.skip(c));
-                let is_skipped = |version| [a, b, c].iter().any(|(after, until)| *after < version && version < *until);
-                let last = a.1.max(b.1).max(c.1);
-                assert!((0..14).all(|version| !is_skipped(mark.readable_from(version))), "{a:?} {b:?} {c:?}");
-                assert_eq!(mark.readable_from(last), last);
-                // Readers are at the resolved timestamp, which the last sync began at.
-                assert!(c.0 < a.1.max(b.1) || mark.readable_from(c.0) == c.0, "{a:?} {b:?} {c:?}");
+    fn skipped_versions_are_never_readable_and_others_are_while_there_is_room() {
+        for seed in 0..2_000 {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let (mut marks, mut syncs) = ([StandbyMark::default(); 2], Vec::new());
+            for _ in 0..random.usize(1..10) {
+                let (after, side) = (random.u64(1..40), random.usize(..2));
+                let sync = (after, after + random.u64(1..6));
+                marks[side] = marks[side].skip(&[sync]);
+                syncs.push(sync);
+            }
+            let mark = marks[0].merged(marks[1]);
+            let is_skipped = |version| syncs.iter().any(|(after, until)| *after < version && version < *until);
+            let (first, last) = syncs.iter().fold((u64::MAX, 0), |all, one| (all.0.min(one.0), all.1.max(one.1)));
+            for version in 0..50 {
+                let from = mark.readable_from(version);
+                assert!(from >= version && !is_skipped(from), "{version} after {syncs:?}: {mark:?}");
+                let may_be_refused =
+                    is_skipped(version) || syncs.len() > SKIPPED_MAX && first < version && version < last;
+                assert!(from == version || may_be_refused, "{version} after {syncs:?}: {mark:?}");
             }
         }
     }

@@ -19,7 +19,7 @@ use nokv_raftstore::StoreId;
 use nokv_transport::buffered;
 use slog::info;
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
 use tonic::transport::Endpoint;
 
@@ -30,6 +30,8 @@ use crate::placement::{PLACEMENT_REGION, Placement, PlacementError};
 const CALL_MAX: Duration = Duration::from_secs(3);
 /// Interval at which a new cluster tries to raise its version.
 const RETRY_EVERY: Duration = Duration::from_millis(200);
+/// How long a question for the version waits for a new cluster to raise it. Clients give up after two seconds.
+const SETTLE_MAX: Duration = Duration::from_millis(1_500);
 
 /// The new cluster version, or why it was not raised.
 pub(crate) type Finished = Result<Version, UpgradeRefusal>;
@@ -38,31 +40,33 @@ pub(crate) type Finished = Result<Version, UpgradeRefusal>;
 pub async fn keep_version<E: Engine>(placement: Placement<E>) {
     loop {
         sleep(RETRY_EVERY).await;
-        placement.finish_if_new().await;
-    }
-}
-
-impl<E: Engine> Placement<E> {
-    /// The durable cluster version. A program may ask as soon as the last node of a new cluster is ready, and must not
-    /// be told that an upgrade is unfinished.
-    pub(crate) async fn settled_version(&self) -> Result<Version, PlacementError> {
-        self.finish_if_new().await;
-        match self.look(|leader| (leader.durable_version, leader.state.cluster_version()))? {
-            (durable, decided) if durable == decided => Ok(durable),
-            _ => self.with_leader(|leader, _| leader.state.cluster_version()).await,
-        }
-    }
-
-    /// Raises the version of a new cluster if all of its first members have started.
-    async fn finish_if_new(&self) {
-        let members = self.replica_stores();
-        let is_due = self.look(|leader| {
+        let members = placement.replica_stores();
+        let is_due = placement.look(|leader| {
             let state = &leader.state;
             state.finishes_automatically() && members.iter().all(|store| state.store(*store).is_some())
         });
         if is_due.unwrap_or(false) {
             // After a refusal or an error, this leader or the next one tries again.
-            let _ = self.finish_upgrade().await;
+            let _ = placement.finish_upgrade().await;
+        }
+    }
+}
+
+impl<E: Engine> Placement<E> {
+    /// The durable cluster version. A new cluster raises it shortly after its last node is ready, and a program that
+    /// starts then must not be told to finish an upgrade.
+    pub(crate) async fn settled_version(&self) -> Result<Version, PlacementError> {
+        let deadline = Instant::now() + SETTLE_MAX;
+        loop {
+            let (version, is_rising) = self.look(|leader| {
+                let (durable, state) = (leader.durable_version, &leader.state);
+                let is_new = !state.is_bootstrapped() || state.finishes_automatically();
+                (durable, is_new || state.cluster_version() > durable)
+            })?;
+            if !is_rising || Instant::now() >= deadline {
+                return Ok(version);
+            }
+            sleep(RETRY_EVERY / 4).await;
         }
     }
 

@@ -98,7 +98,9 @@ async fn the_last_write_wins_across_a_killed_replicator_a_lost_position_and_a_de
     assert_eq!([east.run(&west, &create).0, west.run(&east, &create).0], [0, 0]);
     let (a, b) = (east.client.space("carts").await.unwrap(), west.client.space("carts").await.unwrap());
     assert_eq!(east.node.json(&["space", "list"])[0]["two_way"], true);
-    let (code, _, error) = east.node.run(&["load", "--space", "carts", "/dev/null"]);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, r#"{"key": "ann", "value": "0"}"#).unwrap();
+    let (code, _, error) = east.node.run(&["load", "--space", "carts", file.path().to_str().unwrap()]);
     assert!(code != 0 && error.contains("a two-way space cannot be loaded"), "{error}");
     let carts = TwoWay::new("carts", east.client.clone(), west.client.clone());
     let replicator = Replicator::start(&east, &west);

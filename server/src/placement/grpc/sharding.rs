@@ -4,9 +4,9 @@
 use nokv_engine::Engine;
 use nokv_proto::nokvpb::sharding_server::Sharding;
 use nokv_proto::nokvpb::{SpreadSpaceRequest, SpreadSpaceResponse};
-use nokv_proto::pdpb::RequestHeader;
 use tonic::{Request, Response, Status};
 
+use super::view::header;
 use crate::placement::Placement;
 
 /// Serves a placement.
@@ -20,7 +20,7 @@ impl<E: Engine> Sharding for ShardingService<E> {
         request: Request<SpreadSpaceRequest>,
     ) -> Result<Response<SpreadSpaceResponse>, Status> {
         let SpreadSpaceRequest { cluster_id, directory_key } = request.into_inner();
-        self.0.check_cluster(Some(&RequestHeader { cluster_id, ..RequestHeader::default() }))?;
+        self.0.check_cluster(Some(&header(cluster_id)))?;
         Ok(Response::new(SpreadSpaceResponse { is_splitting: self.0.spread_space(directory_key).await? }))
     }
 }

@@ -48,7 +48,8 @@ codes! {
     AlreadyExists, "already_exists", "An object with that name exists", "Use it, or choose another name";
     KeyExists, "key_exists", "The key to insert exists", "Overwrite it, or choose another key";
     SpaceDropped, "space_dropped", "The space was dropped", "Open it again; it starts empty";
-    SnapshotTooOld, "snapshot_too_old", "The timestamp is below the garbage collection safe point",
+    SnapshotTooOld, "snapshot_too_old",
+        "The timestamp is below the garbage collection safe point, or a standby never received its versions",
         "Read at a later timestamp";
     TimestampInFuture, "timestamp_in_future", "The cluster has not allocated the timestamp yet",
         "Read at an allocated timestamp";

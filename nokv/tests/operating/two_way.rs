@@ -110,6 +110,8 @@ async fn the_last_write_wins_across_a_killed_replicator_a_lost_position_and_a_de
     until_both_hold([&a, &b], "ann=1 bob=1 eve=1").await;
     until("a position", async || carts.status().await.iter().all(|it| it.as_ref().unwrap().lag.is_some())).await;
     drop(replicator);
+    until("the lag is noted", async || east.run(&west, &["status", "carts"]).2.contains("a replicator is running"))
+        .await;
 
     let mut changes = b.changes("bob", west.client.timestamp().await.unwrap());
     a.delete("ann").await.unwrap();

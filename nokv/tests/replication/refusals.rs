@@ -33,6 +33,7 @@ async fn mistakes_are_refused_and_change_nothing() {
     drop(replicator);
     east.client.put("late", "v").await.unwrap();
     refuses(&east.with(&west, "switchover --catch-up 1s"), "did not catch up");
+    refuses(&east.with(&west, "switchover --catch-up 1s"), "is still the primary");
     east.client.put("later", "v").await.unwrap();
     assert_eq!([&east.status()["role"], &west.status()["role"]], ["primary", "standby"]);
 }

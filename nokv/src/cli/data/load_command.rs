@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::Args;
 use nokv_client::Client;
 use nokv_gateway::{BulkLoad, LoadError};
-use nokv_proto::errors::tag;
+use nokv_proto::errors::{ErrorCode, tag};
 use serde_json::json;
 
 use super::record_file::{FileArgs, Records, invalid_input, open};
@@ -101,6 +101,11 @@ impl From<LoadError> for Failure {
     fn from(error: LoadError) -> Self {
         let text = error.code.map_or_else(|| error.to_string(), |code| tag(code, &error));
         match error.may_be_written {
+            true if error.code == Some(ErrorCode::Unconfirmed) => incomplete(text, 0).with_advice(format!(
+                "the standby has confirmed the first {} pairs, and later ones may be on the primary only; check \
+                 `nokv replication status`, then load the file again",
+                error.complete_up_to
+            )),
             true => incomplete(text, error.complete_up_to),
             false => Failure::error(text).with_advice("nothing was written"),
         }

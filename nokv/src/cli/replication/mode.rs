@@ -8,13 +8,11 @@ use nokv_proto::nokvpb::replication_record::Role;
 use nokv_replication::{Error, Mode, Site};
 use serde_json::json;
 
+use super::status::LAG_MS_USUAL_MAX;
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::exit::{Answer, Exit, Failure};
 use crate::cli::moment::parse_age;
 use crate::cli::region::args::ClusterArgs;
-
-/// The largest lag at which the semi-synchronous mode can be turned on.
-const LAG_MS_MAX: u64 = 10_000;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct ModeArgs {
@@ -57,7 +55,7 @@ pub(super) async fn mode(args: &ModeArgs) -> Result<Answer, Failure> {
 async fn check_lag(site: &Site) -> Result<(), Failure> {
     let status = site.status().await?;
     let record = status.record.unwrap_or_default();
-    let is_lagging = record.resolved_ts <= record.copy_ts || status.lag_ms > LAG_MS_MAX;
+    let is_lagging = record.resolved_ts <= record.copy_ts || status.lag_ms > LAG_MS_USUAL_MAX;
     if is_lagging && record.role() == Role::Primary && Mode::of(&record) == Mode::Asynchronous {
         let advice = "run `nokv replication run`, and try again when `nokv replication status` shows a lag under 10 s";
         return Err(
@@ -72,6 +70,22 @@ fn unfinished(error: Error) -> Failure {
     if !error.is_retryable() {
         return error.into();
     }
-    let advice = "commits may be waiting for the standby; run the command again, or `nokv replication mode async`";
+    let advice = if matches!(error, Error::Lagging { .. }) {
+        "the mode has changed, so commits wait for the standby; start `nokv replication run` and run the command \
+         again, or go back with `nokv replication mode async`"
+    } else {
+        "commits may be waiting for the standby; run the command again, or `nokv replication mode async`"
+    };
     Failure { exit: Exit::Undetermined, ..Failure::from(error) }.with_advice(advice)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_standby_that_does_not_catch_up_leaves_the_mode_changed_and_the_advice_says_so() {
+        let failure = unfinished(Error::Lagging { site: "west".to_owned(), waited: Duration::from_secs(33) });
+        assert!(failure.exit == Exit::Undetermined && failure.advice.unwrap().starts_with("the mode has changed"));
+    }
 }

@@ -65,6 +65,9 @@ async fn after_failure(old: &Site, error: Option<Error>) -> Failure {
     let failure = error.map_or_else(|| Failure::error("the switchover was interrupted"), Failure::from);
     let state = old.status().await.ok().and_then(|status| status.record).map(|record| (record.role(), record.phase()));
     match state {
+        Some((Role::Primary, Phase::Streaming)) if !is_refused => {
+            Failure { text: format!("{}; {} is still the primary", failure.text, old.name()), ..failure }
+        }
         Some((_, phase)) if !matches!(phase, Phase::Draining | Phase::Demoting | Phase::Opening) => failure,
         // After a refusal the standby may have been promoted, and the primary must not be opened.
         Some((Role::Primary, _)) if !is_refused && old.abort_switchover().await.is_ok() => {

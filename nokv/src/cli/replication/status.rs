@@ -10,6 +10,9 @@ use crate::cli::exit::{Answer, Failure};
 use crate::cli::moment::date_of;
 use crate::cli::region::args::ClusterArgs;
 
+/// A lag that neither the distance nor the locks of a crashed client explain, in milliseconds.
+pub(super) const LAG_MS_USUAL_MAX: u64 = 10_000;
+
 pub(super) async fn status(cluster: &ClusterArgs) -> Result<Answer, Failure> {
     let response = cluster.site()?.status().await?;
     let record = response.record.unwrap_or_default();
@@ -31,12 +34,19 @@ pub(super) async fn status(cluster: &ClusterArgs) -> Result<Answer, Failure> {
     if matches!(record.phase(), Phase::Copying | Phase::Syncing) {
         text += &format!("\ncopied:    {} keys, {} MiB", record.copied_keys, record.copied_bytes >> 20);
     }
+    text.extend(warning(&record, response.lag_ms).map(|warning| format!("\nwarning:   {warning}")));
     let value = json!({
         "role": role, "state": state, "peer_address": record.peer_address, "peer_cluster_id": peer, "mode": mode,
         "resolved_ts": resolved, "lag_ms": response.lag_ms, "copied_keys": record.copied_keys,
         "copied_bytes": record.copied_bytes,
     });
     Ok(said(cluster.output.json, text, &value))
+}
+
+/// The record says `streaming` whether or not a replicator runs.
+fn warning(record: &ReplicationRecord, lag_ms: u64) -> Option<&'static str> {
+    (phase(record) == Phase::Streaming && lag_ms > LAG_MS_USUAL_MAX)
+        .then_some("the standby is behind; check that a replicator is running and reaches both clusters")
 }
 
 /// A primary has no phase of its own for a copy: the standby has not confirmed the copy's timestamp yet.
@@ -52,4 +62,21 @@ fn resolved(record: &ReplicationRecord) -> Option<u64> {
         _ => record.readable_from_ts != 0,
     };
     is_known.then_some(record.resolved_ts)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_lag_gets_a_warning_unless_a_copy_explains_it() {
+        let warns = |role: Role, phase: Phase, resolved_ts, lag_ms| {
+            let (role, phase) = (role.into(), phase.into());
+            warning(&ReplicationRecord { role, phase, copy_ts: 5, resolved_ts, ..Default::default() }, lag_ms).is_some()
+        };
+        for role in [Role::Primary, Role::Standby] {
+            assert!(warns(role, Phase::Streaming, 9, 10_001) && !warns(role, Phase::Streaming, 9, 10_000));
+        }
+        assert!(!warns(Role::Standby, Phase::Copying, 0, 90_000) && !warns(Role::Primary, Phase::Streaming, 5, 90_000));
+    }
 }

@@ -3,6 +3,7 @@
 
 use std::future::ready;
 use std::io::Write as _;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use nokv_client::Client;
@@ -11,6 +12,7 @@ use serde_json::{Value, json};
 use tonic::Response;
 
 use super::peer::LinkArgs;
+use super::status::LAG_MS_USUAL_MAX;
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::connect::block_on;
 use crate::cli::data::space_command::ShardingArgs;
@@ -148,6 +150,9 @@ async fn status(space: &TwoWay, names: [&str; 2], json: bool) -> Result<Answer, 
     };
     Ok(match both.iter().find_map(|status| status.as_ref().err()) {
         Some(error) => answer.with_note(error.to_string()).with_exit(Exit::Error),
+        None if !json && known().any(|(_, status)| status.lag > Some(Duration::from_millis(LAG_MS_USUAL_MAX))) => {
+            answer.with_note("replication is behind; check that a replicator is running".to_owned())
+        }
         None => answer,
     })
 }

@@ -214,6 +214,10 @@ async fn without_a_confirmation_no_client_hears_of_a_success_or_of_a_rollback() 
 
     let (code, _, said) = primary.node.run(&["put", "d", "1", "--json"]);
     assert!(code == 3 && said.contains(r#""code":"unconfirmed""#), "{said}");
+    let file = dir.path().join("pairs.ndjson");
+    std::fs::write(&file, r#"{"key":"e","value":"1"}"#).unwrap();
+    let (code, _, said) = primary.node.run(&["load", file.to_str().unwrap()]);
+    assert!(code == 3 && said.contains("later ones may be on the primary only"), "{said}");
     let gateway = Gateway::start(&primary.node);
     assert!(gateway.connect().ask("INCR n").starts_with("-UNCONFIRMED the transaction is committed at "));
     assert_eq!(gateway.connect().ask("GET n"), "1");
@@ -229,6 +233,42 @@ async fn without_a_confirmation_no_client_hears_of_a_success_or_of_a_rollback() 
     assert!(http.put_once().starts_with("HTTP/1.0 20"));
     for key in ["b", "c", "d"] {
         assert_eq!(primary.client.get(key).await.unwrap().unwrap(), "1");
+    }
+}
+
+/// `Client::mutate` of release 0.2 sends such a commit.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_primary_rolls_back_a_commit_whose_timestamp_is_older_than_its_locks() {
+    for has_standby in [false, true] {
+        let dir = TempDir::new().unwrap();
+        let primary = Primary::over(Node::start(dir.path(), &FLAGS)).await;
+        if has_standby {
+            primary.set(Mode::Asynchronous, 0).await;
+        }
+        let mut tikv = TikvClient::new(primary.channel.clone());
+        let (start_ts, early) = (primary.now().await, primary.now().await);
+        let prewrites = [primary.prewrite("b", "b", start_ts).await, primary.prewrite("c", "b", start_ts).await];
+        for prewrite in prewrites.clone() {
+            assert_eq!(tikv.kv_prewrite(prewrite).await.unwrap().into_inner(), Default::default());
+        }
+        for _ in 0..2 {
+            let error = tikv.kv_commit(commit_of(&prewrites[0], early)).await.unwrap().into_inner().error;
+            assert_eq!(
+                error.and_then(|error| errors::code_of(&error.abort)),
+                has_standby.then_some(ErrorCode::Refused)
+            );
+        }
+        assert_eq!(primary.client.batch_get(["b", "c"]).await.unwrap().len(), if has_standby { 0 } else { 2 });
+
+        // A late copy of a prewrite changes nothing, before the commit or after it.
+        let prewrite = primary.prewrite("d", "d", primary.now().await).await;
+        tikv.kv_prewrite(prewrite.clone()).await.unwrap();
+        let commit = commit_of(&prewrite, primary.now().await);
+        for _ in 0..2 {
+            tikv.kv_prewrite(prewrite.clone()).await.unwrap();
+            assert_eq!(tikv.kv_commit(commit.clone()).await.unwrap().into_inner(), Default::default());
+        }
+        assert_eq!(primary.client.get("d").await.unwrap().unwrap(), "1");
     }
 }
 

@@ -73,6 +73,14 @@ impl<E: Engine> Executor<E> {
         }
     }
 
+    /// Whether a commit at about `now` is sent to a standby; `None` if placement does not say.
+    pub(super) async fn is_replicated(&self, now: Timestamp) -> Option<bool> {
+        match &self.semi_sync.confirmations {
+            Some(confirmations) => confirmations.is_replicated(now).await,
+            None => Some(false),
+        }
+    }
+
     /// Whether the cluster has a standby. It asks at a new timestamp, because an old lease covers an old one.
     pub(crate) async fn has_standby(&self) -> Option<bool> {
         let Some(confirmations) = &self.semi_sync.confirmations else { return Some(false) };

@@ -19,6 +19,7 @@
 //! | `replica.rs` | reads where this store follows: [`Leaders`] |
 //! | `resolved_ts.rs` | stale reads, which ask nobody: [`ResolvedTs`] |
 //! | `confirmation.rs` | commits that wait for a semi-synchronous standby |
+//! | `commit_floors.rs` | commit timestamps that a standby could miss |
 //! | `sequence.rs` | the write sequence, from the latches to the reply |
 //! | `pending_writes.rs`, `pending_view.rs` | writes that are not applied yet, and a view that shows them |
 //! | `write.rs` | the commands that it runs: [`WriteCommand`] |
@@ -62,6 +63,7 @@ mod admit;
 mod authorized;
 mod budget;
 mod cluster_clock;
+mod commit_floors;
 mod confirmation;
 mod coprocessor;
 mod deadlocks;
@@ -223,6 +225,7 @@ pub struct Executor<E: Engine> {
     resolved: Arc<ResolvedTimestamps>,
     standby: Arc<standby::Standby>,
     semi_sync: Arc<SemiSync>,
+    commit_floors: Arc<commit_floors::CommitFloors>,
     safe_point_keeper: Option<Arc<dyn SafePointKeeper>>,
     deadlock_detector: Option<Arc<dyn DeadlockDetector>>,
     raw_endings: Arc<RawEndings>,
@@ -250,6 +253,7 @@ impl<E: Engine> Executor<E> {
             resolved: Arc::default(),
             standby: Arc::default(),
             semi_sync: Arc::default(),
+            commit_floors: Arc::default(),
             safe_point_keeper: None,
             deadlock_detector: None,
             raw_endings: Arc::default(),
@@ -349,6 +353,7 @@ impl<E: Engine> Clone for Executor<E> {
             resolved: self.resolved.clone(),
             standby: self.standby.clone(),
             semi_sync: self.semi_sync.clone(),
+            commit_floors: self.commit_floors.clone(),
             safe_point_keeper: self.safe_point_keeper.clone(),
             deadlock_detector: self.deadlock_detector.clone(),
             raw_endings: self.raw_endings.clone(),

@@ -4,12 +4,14 @@
 
 use std::collections::BTreeSet;
 
+use futures_util::future::{OptionFuture, join};
 use nokv_engine::Engine;
 use nokv_percolator::{
     Assertion, AssertionLevel, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Cleanup, Commit, CommitBy, Key,
     KeyError, KeyGuard, LockConstraints, Mutation, MutationOp, Prewrite, SecondaryLocks, StatusAction, Timestamp,
     TxnHeartBeat, TxnStatus,
 };
+use nokv_proto::errors::{self, ErrorCode};
 use nokv_proto::kvrpcpb::prewrite_request::PessimisticAction;
 use nokv_proto::kvrpcpb::{
     self, Action, BatchRollbackRequest, BatchRollbackResponse, CheckSecondaryLocksRequest, CheckSecondaryLocksResponse,
@@ -48,7 +50,9 @@ pub(crate) async fn prewrite<E: Engine>(
         declines_choice: awaits_standby != Some(false),
     };
     let (context, command) = prewrite_command(request)?;
-    let result = executor.prewrite_on(&context, command, &terms).await;
+    let (start_ts, primary) = (command.start_ts, wait.and_then(|_| primary_without_floor(&command)));
+    let floor = OptionFuture::from(primary.map(|primary| Box::pin(executor.set_commit_floor(start_ts, primary))));
+    let (result, _) = join(executor.prewrite_on(&context, command, &terms), floor).await;
     match &result {
         Ok(reply) if reply.errors.is_empty() => {
             hold(&executor, wait, reply.min_commit_ts.max(reply.commit_ts)).await?;
@@ -77,6 +81,14 @@ pub(crate) async fn prewrite<E: Engine>(
             ..Default::default()
         }
     })
+}
+
+/// The primary key, if `command` locks it for a commit at any timestamp that the client names. A client that sets
+/// `min_commit_ts` is ready to allocate another one, so it has not been given one.
+fn primary_without_floor(command: &Prewrite) -> Option<Key> {
+    let is_free = command.commit_by == CommitBy::TwoPhases && command.min_commit_ts.is_zero();
+    let primary = is_free.then(|| Key::encode(&command.primary))?;
+    command.mutations.iter().any(|mutation| mutation.key == primary).then_some(primary)
 }
 
 /// As [`prewrite`], for NoKV's Go client. It has allocated its commit timestamp already, and the change feed may pass
@@ -204,7 +216,11 @@ pub(crate) async fn commit_with<E: Engine>(
 ) -> Result<CommitResponse, Status> {
     let wait = StandbyWait::of(request.context.as_ref());
     let (context, command) = commit_command(request)?;
-    let result = executor.write(&context, &command).await;
+    let result = match executor.roll_back_below_floor(&context, &command).await {
+        Ok(false) => executor.write(&context, &command).await,
+        Ok(true) => return Ok(refusal_below_floor(command.commit_ts)),
+        Err(error) => Err(error),
+    };
     if matches!(result, Ok(Ok(()))) {
         hold(&executor, wait, command.commit_ts).await?;
     }
@@ -212,6 +228,15 @@ pub(crate) async fn commit_with<E: Engine>(
         error: reply.err().map(|error| Box::new(to_wire(error))),
         ..Default::default()
     })
+}
+
+fn refusal_below_floor(commit_ts: Timestamp) -> CommitResponse {
+    let text = format!(
+        "the transaction is rolled back: its commit timestamp {commit_ts} is older than its locks, so the standby \
+         could miss it; allocate the commit timestamp after the prewrite"
+    );
+    let error = kvrpcpb::KeyError { abort: errors::tag(ErrorCode::Refused, text), ..Default::default() };
+    CommitResponse { error: Some(Box::new(error)), ..Default::default() }
 }
 
 fn commit_command(request: CommitRequest) -> Result<(RequestContext, Commit), Status> {

@@ -80,6 +80,9 @@ impl GoClient {
             }
             // A narrow window makes some regions fall back to two phases.
             max_commit_ts = now.later(if random.chance(200) { random.between(1, 30) } else { 2_000 });
+        } else if self.workloads.scenario.has_sites() && random.chance(500) {
+            // As client-rust and TinySQL do. A primary then checks the commit timestamp against a floor of its own.
+            min_commit_ts = Timestamp::ZERO;
         }
         let txn_size = if random.chance(300) { u64::MAX } else { 1 };
         let request = |mutations: Vec<Mutation>| {

@@ -2,11 +2,13 @@
 //! The lag is counted by this cluster's clock, so it grows also while no replicator runs.
 
 use nokv_placement::state::{State, replication_lag_ms};
-use nokv_proto::nokvpb::replication_record::{Phase, Role};
+use nokv_proto::nokvpb::replication_record::{Mode, Phase, Role};
 use nokv_proto::nokvpb::{Holder, ReplicationRecord, ViewResponse};
 
 /// A lag above this is a problem, in milliseconds.
 const LAG_MS_MAX: u64 = 60_000;
+/// The same in the semi-synchronous mode, where every commit waits for the standby.
+const SEMI_SYNC_LAG_MS_MAX: u64 = 5_000;
 
 pub(super) fn add(state: &State, present_ms: u64, view: &mut ViewResponse) {
     let (record, hold) = (state.replication(), state.replication_hold(present_ms));
@@ -21,12 +23,16 @@ pub(super) fn add(state: &State, present_ms: u64, view: &mut ViewResponse) {
 }
 
 fn problem(record: &ReplicationRecord, lag_ms: u64, is_held: bool) -> Option<String> {
-    let lag_s = lag_ms / 1_000;
+    let (lag_s, is_semi_sync) = (lag_ms / 1_000, record.mode() == Mode::SemiSynchronous);
     Some(match (record.role(), record.phase()) {
         (_, Phase::Draining | Phase::Promoting | Phase::Opening) => {
             "a switchover or promotion is not finished, and writes are refused; if it was interrupted, run it again"
                 .to_owned()
         }
+        (Role::Primary, _) if is_semi_sync && lag_ms > SEMI_SYNC_LAG_MS_MAX => format!(
+            "commits are waiting for the standby, which is {lag_s} s behind; check that a replicator is running, \
+             or run `nokv replication mode async`"
+        ),
         (Role::Primary, _) if lag_ms > 0 && !is_held => format!(
             "the standby is {lag_s} s behind, and garbage collection no longer waits for it; it may need a new copy"
         ),
@@ -57,5 +63,14 @@ mod tests {
         assert!(text(Role::Primary, Phase::Streaming, 90_000, true).ends_with("a replicator is running"));
         assert!(text(Role::Primary, Phase::Streaming, 90_000, false).ends_with("a new copy"));
         assert!(text(Role::None, Phase::Opening, 0, false).contains("not finished"));
+    }
+
+    #[test]
+    fn a_semi_synchronous_primary_reports_within_seconds_that_commits_wait() {
+        let (mode, phase) = (Mode::SemiSynchronous.into(), Phase::Streaming.into());
+        let record = |role: Role| ReplicationRecord { role: role.into(), mode, phase, ..Default::default() };
+        assert_eq!(problem(&record(Role::Primary), 5_000, true), None);
+        assert!(problem(&record(Role::Primary), 5_001, true).unwrap().starts_with("commits are waiting"));
+        assert_eq!(problem(&record(Role::Standby), 5_001, false), None);
     }
 }

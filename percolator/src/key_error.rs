@@ -18,7 +18,10 @@ pub enum KeyError {
     Locked(LockInfo),
     /// The read, or the transaction, is older than the safe point: what it would have to see may be gone. Begin anew
     /// at a newer timestamp.
-    #[error("timestamp {ts} is below the safe point {safe_point}: garbage collection may have removed older versions")]
+    #[error(
+        "timestamp {ts} is below the safe point {safe_point}: older versions may have been garbage collected, or never \
+         replicated here"
+    )]
     BelowSafePoint {
         /// The read's version, or the transaction's start.
         ts: Timestamp,

@@ -34,7 +34,7 @@ pub fn tag(code: ErrorCode, message: impl Display) -> String {
 #[must_use]
 pub fn snapshot_too_old(version: u64, safe_point: u64) -> String {
     let message = format!(
-        "{}{version}{}{safe_point}: garbage collection may have removed older versions",
+        "{}{version}{}{safe_point}: older versions may have been garbage collected, or never replicated here",
         released::TIMESTAMP,
         released::BELOW_SAFE_POINT
     );

@@ -4,16 +4,20 @@
 use std::sync::atomic::AtomicU64;
 
 use futures_util::future::BoxFuture;
+use nokv_backup::{Locations, MemoryTarget, Run};
 use nokv_client::{OracleError, TimestampOracle};
 use nokv_engine::{Cf, WriteBatch};
 use nokv_percolator::{KeyError, Reply};
 use nokv_proto::nokvpb::standby_step_request::{State, Step};
-use nokv_proto::nokvpb::{StandbyChange, StandbyStepRequest, StandbyStepResponse};
+use nokv_proto::nokvpb::{
+    ExportRangeRequest, ExportRangeResponse, StandbyChange, StandbyStepRequest, StandbyStepResponse,
+};
 use nokv_proto::version::Version;
 use nokv_proto::{errorpb, kvrpcpb};
 use nokv_raftstore::{Proposal, RegionError};
 
 use super::*;
+use crate::backup::{ExportOptions, Exporter};
 use crate::executor::{DoomedRange, RangeKind, RawRange};
 use crate::standby::StandbySteps;
 
@@ -79,6 +83,13 @@ impl Site {
         let get = Get { key: Key::encode(key), read: ReadPoint::snapshot(Timestamp(version)) };
         Ok(self.rig.executor.get(&context(1), &get).await.unwrap()?.map(|found| found.value))
     }
+
+    async fn export(&self, timestamp: u64) -> ExportRangeResponse {
+        let locations = Locations::in_memory(MemoryTarget::default());
+        locations.open("").unwrap().begin(&Run { timestamp, ..Run::default() }).await.unwrap();
+        let exporter = Exporter::new(self.rig.executor.clone(), ExportOptions { locations, ..Default::default() });
+        exporter.export(&ExportRangeRequest { region_id: 1, timestamp, ..Default::default() }).await.unwrap()
+    }
 }
 
 #[tokio::test]
@@ -99,9 +110,9 @@ async fn a_standby_reads_up_to_its_resolved_timestamp_and_refuses_all_else() {
     assert_eq!([site.get(b"a", 21).await, site.get(b"a", 30).await], [Ok(Some("new".into())), Ok(None)]);
     let skipped = KeyError::BelowSafePoint { ts: Timestamp(22), safe_point: Timestamp(30) };
     assert_eq!(site.get(b"a", 22).await, Err(skipped));
-    let view = site.rig.raftstore.view(&context(1)).await.unwrap();
-    let missing = [9, 21, 22, 30].map(|at| site.rig.executor.missing_up_to(&view, None, Timestamp(at)).unwrap());
-    assert_eq!(missing, [Some(Timestamp(10)), None, Some(Timestamp(30)), None], "a backup must not read there either");
+    for (timestamp, missing_up_to) in [(9, 10), (21, 0), (22, 30), (30, 0)] {
+        assert_eq!(site.export(timestamp).await.safe_point, missing_up_to, "a backup at {timestamp}");
+    }
 
     let (executor, first) = (&site.rig.executor, &context(1));
     let all = DoomedRange { lower: Bytes::new(), upper: Bytes::new(), kind: RangeKind::Transactional };

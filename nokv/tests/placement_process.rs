@@ -335,8 +335,6 @@ async fn a_new_cluster_raises_its_version_when_all_first_members_have_started() 
     let client = nokv_client::Client::connect_to_cluster(addresses.clone(), nokv_client::Options::default());
     let version = || async { client.cluster_version().await.map(|version| version.to_string()) };
     until("a leader", version, |version: &String| version == "0.2").await;
-    let asked = Instant::now();
-    assert!(version().await.is_err() || asked.elapsed() >= Duration::from_millis(1_500), "it waits for the last node");
     let refused = client.require(nokv_client::Feature::StoredVersion).await.unwrap_err();
     assert!(refused.message().contains("nokv cluster upgrade finish") || refused.code() == tonic::Code::Unavailable);
     let _last = start(2);

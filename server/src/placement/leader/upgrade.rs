@@ -52,22 +52,30 @@ pub async fn keep_version<E: Engine>(placement: Placement<E>) {
     }
 }
 
+/// The version that `look` gives once it is no longer rising, or after [`SETTLE_MAX`].
+async fn settle(mut look: impl FnMut() -> Result<(Version, bool), PlacementError>) -> Result<Version, PlacementError> {
+    let deadline = Instant::now() + SETTLE_MAX;
+    loop {
+        let (version, is_rising) = look()?;
+        if !is_rising || Instant::now() >= deadline {
+            return Ok(version);
+        }
+        sleep(RETRY_EVERY / 4).await;
+    }
+}
+
 impl<E: Engine> Placement<E> {
     /// The durable cluster version. A new cluster raises it shortly after its last node is ready, and a program that
     /// starts then must not be told to finish an upgrade.
     pub(crate) async fn settled_version(&self) -> Result<Version, PlacementError> {
-        let deadline = Instant::now() + SETTLE_MAX;
-        loop {
-            let (version, is_rising) = self.look(|leader| {
+        let look = || {
+            self.look(|leader| {
                 let (durable, state) = (leader.durable_version, &leader.state);
                 let is_new = !state.is_bootstrapped() || state.finishes_automatically();
                 (durable, is_new || state.cluster_version() > durable)
-            })?;
-            if !is_rising || Instant::now() >= deadline {
-                return Ok(version);
-            }
-            sleep(RETRY_EVERY / 4).await;
-        }
+            })
+        };
+        settle(look).await
     }
 
     /// Declares that all first members of a new cluster run this release, so that it starts at this version without
@@ -126,5 +134,18 @@ impl<E: Engine> Placement<E> {
             }
         });
         Ok(join_all(calls).await.into_iter().flatten().collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_question_for_the_version_waits_while_it_rises_but_not_for_ever() {
+        let mut looks = [(Version::BASE, true), (Version::BASE, true), (Version::CURRENT, false)].into_iter();
+        assert_eq!(settle(|| Ok(looks.next().unwrap())).await.unwrap(), Version::CURRENT);
+        let never = timeout(2 * SETTLE_MAX, settle(|| Ok((Version::BASE, true))));
+        assert_eq!(never.await.unwrap().unwrap(), Version::BASE);
     }
 }

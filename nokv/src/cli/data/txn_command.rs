@@ -5,7 +5,8 @@
 use std::io::Read as _;
 
 use clap::Args;
-use nokv_client::{Client, Isolation, Space, Timestamp, saved_text};
+use nokv_client::{AbortReason, Client, Error, Isolation, Space, Timestamp, saved_text};
+use nokv_spaces::Layout;
 use nokv_topology::{KeyText, ValueText};
 use serde_json::json;
 
@@ -100,8 +101,19 @@ async fn execute(client: &Client, space: Option<&Space>, steps: Vec<Step>) -> Re
         }
         writes += 1;
     }
-    let commit_ts = transaction.commit().await?;
+    let commit_ts = transaction.commit().await.map_err(|error| with_typed_key(error, space.map(Space::layout)))?;
     Ok(Committed { start_ts, commit_ts, reads, writes })
+}
+
+/// An abort names the stored key, which in a space has a prefix.
+fn with_typed_key(mut error: Error, layout: Option<&Layout>) -> Error {
+    if let Error::Aborted { reason: AbortReason::Conflict { key, .. } | AbortReason::Locked { key, .. }, .. } =
+        &mut error
+        && let Some(typed) = layout.and_then(|layout| layout.strip(key))
+    {
+        *key = typed;
+    }
+    error
 }
 
 impl Committed {
@@ -136,4 +148,21 @@ fn read_script() -> Result<String, Failure> {
         return Err(Failure::usage(format!("the script is longer than {SCRIPT_BYTES_MAX} bytes")));
     }
     saved_text(&bytes).map_err(|not_text| Failure::usage(format!("invalid script on standard input: {not_text}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use nokv_client::Sharding;
+    use nokv_spaces::{AccountId, Kind, SpaceId};
+
+    use super::*;
+
+    #[test]
+    fn a_write_conflict_in_a_space_names_the_key_as_it_was_typed() {
+        let space = nokv_spaces::Space { account: AccountId::NONE, kind: Kind::Space, id: SpaceId(2) };
+        let layout = Layout { space, sharding: Some(Sharding::hash()) };
+        let reason = AbortReason::Conflict { key: layout.key(b"k17").unwrap(), by: Timestamp(1) };
+        let error = with_typed_key(Error::Aborted { start_ts: Timestamp(2), reason }, Some(&layout));
+        assert!(error.to_string().contains("key k17 was written"), "{error}");
+    }
 }

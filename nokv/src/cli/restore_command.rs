@@ -241,7 +241,7 @@ fn state(job: &RestoreJob) -> &'static str {
 fn describe(job: &RestoreJob) -> String {
     let RestoreJob { backup, location, timestamp, files, files_done, records, .. } = job;
     let (what, size) = (format!("backup {backup} from {location}"), HumanBytes(job.bytes_done));
-    let progress = format!("files: {files_done} of {files} ({size}), records: {records}");
+    let progress = format!("files: {files_done} of {files} ({size} uncompressed), records: {records}");
     match job.phase() {
         _ if job.id == 0 => "this cluster has run no restore".to_owned(),
         Phase::Done => format!("restored {what}\nas of timestamp {timestamp} ({})\n{progress}", date_of(*timestamp)),

@@ -1,5 +1,5 @@
 //! Sharded spaces get regions of their own: as many as it takes to spread each space evenly over the stores. They are
-//! split at shard boundaries, again when the cluster grows, and not merged across one while the space exists.
+//! split at shard boundaries, again when the stores change, and not merged across one while the space exists.
 //!
 //! The scheduler is told of the spaces by whoever reads the directory. It stores nothing, so a new leader is told anew.
 
@@ -100,8 +100,8 @@ impl ShardedSpace {
 
 /// The shard bounds at which to split a space that `is_cut` at some already.
 ///
-/// Writes are batched within a region, so there are few: at first one for each store. When the cluster grows, the parts
-/// are halved until every store can lead one, and none has to lead more than 1.25 times its share of them.
+/// Writes are batched within a region, so there are few: at first one for each store. When their number changes, the
+/// parts are halved until every store can lead one, and none has to lead more than 1.25 times its share of them.
 fn missing_cuts(is_cut: &[bool], stores: usize) -> impl Iterator<Item = usize> {
     let (shards, stores) = (is_cut.len().saturating_sub(1).max(1), stores.max(1));
     let cuts = move |parts: usize| (0..=parts).map(move |part| part * shards / parts);
@@ -194,6 +194,7 @@ mod tests {
         assert_eq!(regions([0, 1, 2, 3, 4]), [1, 1, 2, 8, 8]);
         assert_eq!(regions([3, 4, 6]), [3, 12, 12]);
         assert_eq!(regions([5, 6, 5, 100]), [5, 10, 10, 32]);
+        assert_eq!([regions([5, 4]), regions([6, 3]), regions([7, 6])], [[5, 10], [6, 6], [7, 28]]);
         assert!((1..=40).all(|stores| regions([stores]) == [stores.min(32)]));
     }
 }

@@ -9,7 +9,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use nokv_client::{ChangeEvent, Client, ErrorCode, MODE_LEASE_MS, Options, ScanRange};
-use nokv_proto::kvrpcpb::{CheckTxnStatusRequest, CommitRequest, Context, Mutation, PrewriteRequest};
+use nokv_proto::kvrpcpb::{
+    BatchRollbackRequest, CheckTxnStatusRequest, CommitRequest, Context, Mutation, PrewriteRequest,
+};
 use nokv_proto::nokvpb::replication_client::ReplicationClient;
 use nokv_proto::nokvpb::replication_record::{Mode, Role};
 use nokv_proto::nokvpb::{AdvanceReplicationRequest, ChangeReplicationRequest, GetReplicationRequest};
@@ -52,11 +54,16 @@ impl Primary {
         let primary = Self::over(Node::start(dir.path(), &FLAGS)).await;
         assert_eq!(primary.node.run(&["region", "split", "1", "m"]).0, 0);
         primary.set(Mode::SemiSynchronous, timeout_ms).await;
-        let in_force = primary.client.timestamp().await.unwrap().later(MODE_LEASE_MS);
-        while primary.client.timestamp().await.unwrap() <= in_force {
+        primary.outlast(MODE_LEASE_MS).await;
+        primary
+    }
+
+    /// Waits until the cluster's clock has advanced by `ms`.
+    async fn outlast(&self, ms: u64) {
+        let end = self.client.timestamp().await.unwrap().later(ms);
+        while self.client.timestamp().await.unwrap() <= end {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        primary
     }
 
     async fn set(&self, mode: Mode, timeout_ms: u64) {
@@ -239,37 +246,43 @@ async fn without_a_confirmation_no_client_hears_of_a_success_or_of_a_rollback() 
 /// `Client::mutate` of release 0.2 sends such a commit.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_primary_rolls_back_a_commit_whose_timestamp_is_older_than_its_locks() {
-    for has_standby in [false, true] {
-        let dir = TempDir::new().unwrap();
-        let primary = Primary::over(Node::start(dir.path(), &FLAGS)).await;
-        if has_standby {
-            primary.set(Mode::Asynchronous, 0).await;
-        }
-        let mut tikv = TikvClient::new(primary.channel.clone());
-        let (start_ts, early) = (primary.now().await, primary.now().await);
-        let prewrites = [primary.prewrite("b", "b", start_ts).await, primary.prewrite("c", "b", start_ts).await];
-        for prewrite in prewrites.clone() {
-            assert_eq!(tikv.kv_prewrite(prewrite).await.unwrap().into_inner(), Default::default());
-        }
-        for _ in 0..2 {
-            let error = tikv.kv_commit(commit_of(&prewrites[0], early)).await.unwrap().into_inner().error;
-            assert_eq!(
-                error.and_then(|error| errors::code_of(&error.abort)),
-                has_standby.then_some(ErrorCode::Refused)
-            );
-        }
-        assert_eq!(primary.client.batch_get(["b", "c"]).await.unwrap().len(), if has_standby { 0 } else { 2 });
+    let dir = TempDir::new().unwrap();
+    let primary = Primary::over(Node::start(dir.path(), &FLAGS)).await;
+    let tikv = || TikvClient::new(primary.channel.clone());
+    let locks = async |it: &PrewriteRequest| tikv().kv_prewrite(it.clone()).await.unwrap().get_ref().errors.is_empty();
+    let refusal = async |prewrite: &PrewriteRequest, commit_ts| {
+        let error = tikv().kv_commit(commit_of(prewrite, commit_ts)).await.unwrap().into_inner().error;
+        error.map(|error| errors::code_of(&error.abort).unwrap())
+    };
+    let (plain, early) = (primary.prewrite("a", "a", primary.now().await).await, primary.now().await);
+    assert!(locks(&plain).await && refusal(&plain, early).await.is_none(), "there is no standby yet");
 
-        // A late copy of a prewrite changes nothing, before the commit or after it.
-        let prewrite = primary.prewrite("d", "d", primary.now().await).await;
-        tikv.kv_prewrite(prewrite.clone()).await.unwrap();
-        let commit = commit_of(&prewrite, primary.now().await);
-        for _ in 0..2 {
-            tikv.kv_prewrite(prewrite.clone()).await.unwrap();
-            assert_eq!(tikv.kv_commit(commit.clone()).await.unwrap().into_inner(), Default::default());
-        }
-        assert_eq!(primary.client.get("d").await.unwrap().unwrap(), "1");
+    // It begins under the store's lease from before the standby, and its first prewrite meets a lock.
+    let (other, start_ts) = (primary.prewrite("b", "b", primary.now().await).await, primary.now().await);
+    let [first, second] = [primary.prewrite("b", "b", start_ts).await, primary.prewrite("c", "b", start_ts).await];
+    assert!(locks(&other).await);
+    primary.set(Mode::Asynchronous, 0).await;
+    primary.outlast(2 * MODE_LEASE_MS).await;
+    assert!(!locks(&first).await);
+    let (context, keys, start_version) = (other.context, vec![other.primary_lock], other.start_version);
+    tikv()
+        .kv_batch_rollback(BatchRollbackRequest { context, keys, start_version, ..Default::default() })
+        .await
+        .unwrap();
+    let early = primary.now().await;
+    assert!(locks(&first).await && locks(&second).await);
+    assert_eq!([refusal(&first, early).await, refusal(&first, early).await], [Some(ErrorCode::Refused); 2]);
+    assert!(primary.client.batch_get(["b", "c"]).await.unwrap().is_empty());
+
+    // A late copy of a prewrite changes nothing, before the commit or after it.
+    let correct = primary.prewrite("d", "d", primary.now().await).await;
+    assert!(locks(&correct).await);
+    let commit_ts = primary.now().await;
+    for _ in 0..2 {
+        locks(&correct).await;
+        assert_eq!(refusal(&correct, commit_ts).await, None);
     }
+    assert_eq!(primary.client.get("d").await.unwrap().unwrap(), "1");
 }
 
 #[tokio::test(flavor = "multi_thread")]

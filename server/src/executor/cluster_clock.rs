@@ -99,7 +99,7 @@ impl ClusterClock {
     }
 
     /// The newest millisecond that it may have come to, if anything is known.
-    fn now(&self) -> Option<Timestamp> {
+    pub(super) fn now(&self) -> Option<Timestamp> {
         let us = u64::try_from(self.come_to_us(Instant::now())?).ok()?;
         Some(Timestamp::compose(us / 1_000, 0))
     }

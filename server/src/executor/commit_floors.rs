@@ -1,9 +1,9 @@
 //! Refuses, on a primary, a commit timestamp that was allocated before the transaction locked its keys. The change feed
 //! may have passed it by then, and the standby would miss the transaction or a part of it.
 //!
-//! The prewrite of the primary key allocates a timestamp, its floor. A correct client allocates its commit timestamp
-//! after the response, so above the floor. The floor is not in the lock: readers push a lock's `min_commit_ts`, and not
-//! every client can then commit later. It is in memory, so a new leader does not know it. For that reason a refused
+//! Once the primary key is locked, the store allocates a timestamp, the floor. A correct client allocates its commit
+//! timestamp after the response, so above it. The floor is not in the lock: readers push a lock's `min_commit_ts`, and
+//! not every client can then commit later. It is in memory, so a new leader does not know it. For that reason a refused
 //! transaction is rolled back first: a delayed copy of its commit must not succeed elsewhere.
 
 use std::collections::HashMap;
@@ -52,9 +52,11 @@ impl CommitFloors {
 }
 
 impl<E: Engine> Executor<E> {
-    /// Sets the floor of a transaction, if the cluster has a standby. It must end before the prewrite is answered.
+    /// Sets the floor of a transaction, if the cluster has a standby. For the time between its lock and the response.
     pub(crate) async fn set_commit_floor(&self, start_ts: Timestamp, primary: Key) {
-        if self.is_replicated(start_ts).await == Some(true)
+        // A lease from before the standby would cover an old start timestamp.
+        let now = self.max_ts_sync.clock().now().unwrap_or_default().max(start_ts);
+        if self.is_replicated(now).await == Some(true)
             && let Some(floor) = self.max_ts_sync.timestamp().await
         {
             self.commit_floors.note(start_ts, primary, floor);

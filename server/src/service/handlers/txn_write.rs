@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 
-use futures_util::future::{OptionFuture, join};
 use nokv_engine::Engine;
 use nokv_percolator::{
     Assertion, AssertionLevel, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Cleanup, Commit, CommitBy, Key,
@@ -51,10 +50,12 @@ pub(crate) async fn prewrite<E: Engine>(
     };
     let (context, command) = prewrite_command(request)?;
     let (start_ts, primary) = (command.start_ts, wait.and_then(|_| primary_without_floor(&command)));
-    let floor = OptionFuture::from(primary.map(|primary| Box::pin(executor.set_commit_floor(start_ts, primary))));
-    let (result, _) = join(executor.prewrite_on(&context, command, &terms), floor).await;
+    let result = executor.prewrite_on(&context, command, &terms).await;
     match &result {
         Ok(reply) if reply.errors.is_empty() => {
+            if let Some(primary) = primary {
+                Box::pin(executor.set_commit_floor(start_ts, primary)).await;
+            }
             hold(&executor, wait, reply.min_commit_ts.max(reply.commit_ts)).await?;
         }
         Err(ExecuteError::ClockUnknown { .. }) if awaits_standby == Some(true) => {

@@ -10,7 +10,8 @@ usage() {
   cat <<'END'
 Usage: scripts/scenarios/sharding.sh [--only PART] [--nodes N] [--clients N] [--workdir DIR] [--release]
   --only PART    spread: the shares of the writes, and the data that one more node moves (default)
-                 rate: puts and gets a second, hashed over range; use a release build and an idle machine
+                 rate: puts and gets a second, hashed over range, in one region and in several; use a release
+                 build and an idle machine
   --nodes N      nodes at the start (default: 5)
   --clients N    clients in the part "rate" (default: 64)
   --workdir DIR  working directory, new or empty (default: a new one under artifacts/sharding)
@@ -27,7 +28,7 @@ scenario_arguments --only ONLY --nodes NODE_COUNT --clients CLIENTS --workdir WO
 scenario_workdir sharding
 # Replicas may move, however full this machine's disk is.
 NODE_FLAGS=(--replicas 3 --min-free-percent 0 --block-cache-mib 64)
-readonly ROOT WORKDIR PROFILE NODE_COUNT NODE_FLAGS CONFIG="" NODE_SPARES=1 SETTLE_SECONDS=300
+readonly ROOT WORKDIR PROFILE NODE_COUNT NODE_FLAGS CONFIG="" NODE_SPARES=1 SETTLE_SECONDS=300 RATE_KEYS=20000
 # shellcheck source=scripts/lib/nodes.sh
 source "$ROOT/scripts/lib/nodes.sh"
 # shellcheck source=scripts/lib/build.sh
@@ -91,18 +92,79 @@ spread() {
   holds "$BUSIEST <= 1.5" "a store leads more than 1.5 times its share"
 }
 
-rate() {
-  local workload load=() result status=0
-  say "hashed over range on $NODE_COUNT nodes, $CLIENTS clients, median of three turns"
+# Prints a line for each region that holds one of the keys $2... in the space $1: its id, leader and stores.
+layout() {
+  nokv locate --json --space "$@" | jq --raw-output 'unique_by(.region_id)[]
+    | "\(.region_id) \(.leader.store_id) \([.replicas[].store_id] | sort | join(","))"'
+}
+
+# Splits the space "split" into as many regions as the hashed one has, and puts them on the same stores.
+split_like_hashed() {
+  local id cuts stored region key leader stores
+  nokv cluster set balance-paused true >/dev/null
+  settle "$NODE_COUNT"
+  layout hashed "${KEYS[@]}" >"$WORKDIR/hashed.layout"
+  mapfile -t cuts < <(nokv scan --space split --limit "$RATE_KEYS" 2>/dev/null | cut -f 1 |
+    sed -n "1~$((RATE_KEYS / $(wc -l <"$WORKDIR/hashed.layout") + 1))p")
+  id=$(nokv space list | awk '$1 == "split" { print $2 }')
+  read -r region _ < <(layout split "${cuts[0]}")
+  # The stored keys of a space: docs/design/on-disk.md.
+  mapfile -t stored < <(printf '%s\n' "${cuts[@]:1}" | while read -r key; do
+    printf 'hex:ff4e4b01%08x%s\n' "$id" "$(printf %s "$key" | od -An -tx1 | tr -d ' \n')"
+  done)
+  nokv region split "$region" "${stored[@]}" >/dev/null
+  settle "$NODE_COUNT"
+  while read -r key _ leader stores; do
+    move_region "$key" "$leader" "$stores"
+  done < <(printf '%s\n' "${cuts[@]}" | paste - "$WORKDIR/hashed.layout")
+  settle "$NODE_COUNT"
+}
+
+# Moves the region of the key $1 in the space "split" to the leader $2 and the stores $3. Placement also removes a
+# replica that is one too many, so a step may fail or be undone.
+move_region() {
+  local region leader have store
+  for _ in {1..30}; do
+    read -r region leader have < <(layout split "$1")
+    [[ $leader != "$2" || $have != "$3" ]] || return 0
+    for store in ${3//,/ }; do
+      [[ ,$have, == *,$store,* ]] || { nokv region add-peer "$region" "$store" || true; break; }
+    done
+    nokv region transfer-leader "$region" "$2" || true
+    for store in ${have//,/ }; do
+      [[ ,$3, == *,$store,* ]] || { nokv region remove-peer "$region" "$store" || true; break; }
+    done
+  done >>"$WORKDIR/moves.log" 2>&1
+  say "region $region did not move to the stores $3: see $WORKDIR/moves.log" && return 1
+}
+
+# Compares the hashed space with the space $1, and fails below 0.9 of its rate.
+compare_with() {
+  local workload result status=0
   for workload in get txn-put; do
-    result=$WORKDIR/$workload.json
-    "$NOKV" bench run --target "$(target hashed)" --vs "$(target range)" --workload "$workload" --keys 20000 \
-      --clients "$CLIENTS" --turns 3 --seconds 2 --warmup-seconds 1 --json "${load[@]}" >"$result"
-    load=(--no-load)
-    jq --raw-output '(.targets | map(.per_second | round)) as [$hashed, $range] | "\(.targets[0].workload): hashed "
-      + "\($hashed)/s, range \($range)/s, ratio \(.ratios[0].throughput * 100 | round / 100)"' "$result"
+    result=$WORKDIR/$1-$workload.json
+    "$NOKV" bench run --target "$(target hashed)" --vs "$(target "$1")" --workload "$workload" --keys "$RATE_KEYS" \
+      --no-load --clients "$CLIENTS" --turns 3 --seconds 2 --warmup-seconds 1 --json >"$result"
+    jq --raw-output --arg other "$1" '(.targets | map(.per_second | round)) as [$hashed, $rate]
+      | "\(.targets[0].workload): hashed \($hashed)/s, \($other) \($rate)/s, "
+      + "ratio \(.ratios[0].throughput * 100 | round / 100)"' "$result"
     holds "$(jq '.ratios[0].throughput' "$result") >= 0.9" "$workload keeps less than 0.9 of the rate" || status=1
   done
+  return "$status"
+}
+
+# The first comparison shows the cost of several leaders as well as that of hashing; the second only that of hashing.
+rate() {
+  local space status=0
+  nokv space create split
+  for space in range hashed split; do
+    "$NOKV" bench run --target "$(target "$space")" --workload get --keys "$RATE_KEYS" --seconds 1 >/dev/null
+  done
+  say "$NODE_COUNT nodes, $CLIENTS clients, medians of three turns; against a plain space in one region"
+  compare_with range || status=1
+  split_like_hashed
+  say "against a plain space in as many regions, on the same stores"
+  compare_with split || status=1
   return "$status"
 }
 

@@ -16,7 +16,7 @@ END
 }
 
 # The commit of the release from which a rolling upgrade must work.
-readonly PREVIOUS_RELEASE=6e9c5a3
+readonly PREVIOUS_RELEASE=9d4e2dd8
 ALL=(advisories seeds serializable gateways mutations recoveries damage wire redis-suite http-suite compat-tls)
 ALL+=(redis-differential restores embedded-isolation large-flush coprocessor hot-keys sites)
 for script in scripts/scenarios/*.sh; do

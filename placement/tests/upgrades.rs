@@ -231,3 +231,27 @@ fn a_member_that_registered_with_an_old_leader_prevents_an_automatic_finish() {
     world.elect(StoreId(1));
     assert!(!world.state.finishes_automatically());
 }
+
+#[test]
+fn a_new_cluster_of_two_releases_waits_for_an_administrator() {
+    for (founder, member) in [(Version::CURRENT, NEW), (NEW, Version::CURRENT)] {
+        let mut world = World::new(founder, true, None);
+        assert!(world.join(StoreId(50), member));
+        for id in [StoreId(1), StoreId(50)] {
+            world.restart(id, Some(Version::CURRENT));
+            assert!(world.join(id, Version::CURRENT) && !world.state.finishes_automatically());
+        }
+        assert_eq!(world.finish(), Ok(Version::CURRENT));
+    }
+}
+
+#[test]
+fn an_upgrade_to_this_release_is_finished_from_every_cluster_version() {
+    for earlier in [OLD, NEW] {
+        let mut world = World::new(earlier, false, None);
+        world.restart(StoreId(1), Some(Version::CURRENT));
+        assert!(world.join(StoreId(1), Version::CURRENT));
+        assert_eq!(world.state.cluster_version(), earlier);
+        assert_eq!(world.finish(), Ok(Version::CURRENT));
+    }
+}

@@ -15,7 +15,7 @@
 use std::fmt;
 
 /// The version of this program. It equals the version of the package `nokv`.
-pub const RELEASE: &str = "0.3.0";
+pub const RELEASE: &str = "0.4.0";
 
 /// A release without its patch number. Patch releases do not change formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -83,6 +83,8 @@ features! {
     Standby = (0, 3, "replication to a standby cluster"),
     /// The option `03` of a space's directory record, the value flag `04`, and the records of two-way replication.
     TwoWay = (0, 3, "a two-way space"),
+    /// Transactions that the stores commit above the commit timestamp that their caller gave.
+    LaterCommit = (0, 4, "committing later than the given commit timestamp"),
 }
 
 /// A feature was used before the upgrade was finished. Nothing was changed.
@@ -102,7 +104,7 @@ impl Version {
     /// The cluster version where none is stored, and in every cluster without placement.
     pub const BASE: Version = Version::new(0, 2);
     /// The release of this program.
-    pub const CURRENT: Version = Version::new(0, 3);
+    pub const CURRENT: Version = Version::new(0, 4);
 
     /// The release `major.minor`.
     pub const fn new(major: u16, minor: u16) -> Self {
@@ -145,11 +147,13 @@ impl Version {
     }
 
     /// Checks that a node of release `node` fits this cluster version: it is the same, or one minor version ahead.
+    /// The releases up to this one also fit every earlier cluster version, because they still write its formats.
     ///
     /// # Errors
     /// [`Incompatible`].
     pub fn admit(self, node: Version) -> Result<(), Incompatible> {
-        let fits = node.major == self.major && matches!(node.minor.checked_sub(self.minor), Some(0 | 1));
+        let next = Self::new(self.major, self.minor.saturating_add(1));
+        let fits = (self..=next.max(Self::CURRENT)).contains(&node);
         if fits { Ok(()) } else { Err(Incompatible { node, cluster: self }) }
     }
 }
@@ -212,9 +216,17 @@ mod tests {
 
     #[test]
     fn a_cluster_admits_its_own_version_and_the_next() {
-        let admitted = |major, minor| Version::new(0, 3).admit(Version::new(major, minor)).is_ok();
-        assert_eq!([2, 3, 4, 5].map(|minor| admitted(0, minor)), [false, true, true, false]);
-        assert!(!admitted(1, 3));
+        let admitted = |major, minor| Version::new(0, 4).admit(Version::new(major, minor)).is_ok();
+        assert_eq!([3, 4, 5, 6].map(|minor| admitted(0, minor)), [false, true, true, false]);
+        assert!(!admitted(1, 4));
+    }
+
+    #[test]
+    fn every_earlier_cluster_version_admits_this_release_but_no_later_one() {
+        let later = Version::new(0, Version::CURRENT.minor + 1);
+        for cluster in (Version::BASE.minor..Version::CURRENT.minor).map(|minor| Version::new(0, minor)) {
+            assert_eq!([Version::CURRENT, later].map(|node| cluster.admit(node).is_ok()), [true, false], "{cluster}");
+        }
     }
 
     #[test]

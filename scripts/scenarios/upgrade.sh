@@ -100,8 +100,10 @@ restart() {
 }
 
 expect_refused_finish() {
+  local markers
+  markers=$(cat "$WORKDIR"/store-?/NOKV)
   ! cluster upgrade finish 2>&1 || fail "the upgrade was finished although $1"
-  ! grep -q requires "$WORKDIR"/store-?/NOKV || fail "a refused finish closed a directory to the old binary"
+  [[ $(cat "$WORKDIR"/store-?/NOKV) == "$markers" ]] || fail "a refused finish closed a directory to the old binary"
 }
 
 finish_upgrade() {
@@ -167,6 +169,8 @@ touch "$LEDGER" "$RAW"
 NOKV=$OLD
 nodes_open
 nodes_start_all >/dev/null
+# A rolling upgrade begins at the cluster version of the old release.
+finish_upgrade
 NOKV=$NEW
 write_raw_keys 9>&- &
 RAW_PID=$!

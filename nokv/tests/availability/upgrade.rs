@@ -7,12 +7,12 @@ use crate::cluster::{Cluster, until};
 fn a_new_cluster_starts_at_this_release_and_so_does_a_store_that_joins() {
     let mut cluster = Cluster::new();
     cluster.add(&[]);
-    assert_eq!(cluster.until_status("a leader", |_| true)["cluster_version"], "0.3");
+    assert_eq!(cluster.until_status("a leader", |_| true)["cluster_version"], "0.4");
     cluster.add(&[]);
     for store in ["store-1", "store-2"] {
         until("the directory is closed to release 0.2", || {
             let marker = std::fs::read_to_string(cluster.path(store).join("NOKV")).unwrap();
-            if marker.contains("requires NoKV 0.3") { Ok(()) } else { Err(marker) }
+            if marker.contains("requires NoKV 0.4") { Ok(()) } else { Err(marker) }
         });
     }
 }

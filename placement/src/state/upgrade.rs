@@ -86,14 +86,17 @@ impl State {
         Version::from_number(self.version.number)
     }
 
-    /// True if the cluster is new and no older store has registered: its version is raised without an administrator,
+    /// True if the cluster is new and all its stores have one release: its version is raised without an administrator,
     /// as soon as all of its first members have confirmed theirs.
     pub fn finishes_automatically(&self) -> bool {
-        self.version.is_automatic && !self.stores.values().any(|record| self.is_previous_release(&record.store))
+        self.version.is_automatic && self.stores.values().next().is_none_or(|first| self.is_new_release(&first.store))
     }
 
-    fn is_previous_release(&self, store: &Store) -> bool {
-        Version::of_field(&store.version) <= self.cluster_version()
+    /// True if the release of `store` is above the cluster version, and every registered store has it.
+    fn is_new_release(&self, store: &Store) -> bool {
+        let release = Version::of_field(&store.version);
+        release > self.cluster_version()
+            && self.stores.values().all(|record| Version::of_field(&record.store.version) == release)
     }
 
     /// Sets the version of a cluster that was just bootstrapped by a node of release `founder`. If `has_others`, the
@@ -114,10 +117,10 @@ impl State {
         Version::parse(&store.version).map_or(Ok(()), |node| self.cluster_version().admit(node))
     }
 
-    /// A new cluster with a store of the previous release keeps that version until the upgrade is finished. Called
+    /// A new cluster with stores of different releases keeps its version until the upgrade is finished. Called
     /// before the store's record is replaced: an older leader may have written that record, and left the flag set.
     pub(super) fn note_release(&mut self, store: &Store, batch: &mut WriteBatch) {
-        if self.version.is_automatic && (self.is_previous_release(store) || !self.finishes_automatically()) {
+        if self.version.is_automatic && !self.is_new_release(store) {
             self.version.is_automatic = false;
             Records(batch).settings(&self.settings, &self.version);
         }

@@ -52,7 +52,8 @@ pub struct Config {
     pub apply_backlog_bytes_max: usize,
     /// Messages waiting in a raft loop's mailbox before more are refused. Default 65,536.
     pub mailbox_messages_max: usize,
-    /// Bytes of recent log entries of one region kept in memory to feed its followers. Default 4 MiB.
+    /// Bytes of recent log entries of one region kept in memory to feed its followers. All regions together keep at
+    /// most 16 times as much, besides entries that are not applied yet. Default 4 MiB.
     pub cache_bytes_max: usize,
     /// Entries applied by every replica that may stay in the log before it is compacted. Default 4,096.
     pub log_entries_slack: u64,
@@ -129,6 +130,11 @@ impl Config {
         fail_point!(LEASE_TOO_LONG, return self.tick.saturating_mul(25));
         let ticks = u32::try_from(self.election_ticks_min.saturating_sub(1)).unwrap_or(u32::MAX);
         self.tick.saturating_mul(ticks).mul_f64(0.9)
+    }
+
+    /// Bytes of applied log entries that all regions together keep in memory.
+    pub(crate) fn store_cache_bytes_max(&self) -> usize {
+        self.cache_bytes_max.saturating_mul(16)
     }
 
     /// Ticks after which a quiet region hibernates when so many replicas are active; 0 = never.

@@ -110,6 +110,12 @@ impl<E: Engine> Raftstore<E> {
         Self { shared: Arc::new(Shared { config, engine, delegates, mailboxes, clock, metrics }) }
     }
 
+    /// Bytes of log entries that the store keeps in memory.
+    #[doc(hidden)]
+    pub fn log_cache_bytes(&self) -> usize {
+        self.shared.delegates.cached_bytes().get()
+    }
+
     /// This store.
     pub fn store_id(&self) -> StoreId {
         self.shared.delegates.store()

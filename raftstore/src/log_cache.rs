@@ -1,18 +1,49 @@
 //! The newest entries of one region's log, in memory: followers are fed and committed entries are applied from here,
-//! without reading the disk. Bounded in bytes; what falls out is read from the raft log.
+//! without reading the disk. Bounded in bytes, for the region and for the store; what falls out is read from the raft
+//! log.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use raft::eraftpb::Entry;
+
+/// Bytes in all log caches of a store. Clones share the count.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct CachedBytes(Arc<AtomicUsize>);
+
+impl CachedBytes {
+    pub(crate) fn get(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
+}
 
 /// Consecutive newest entries. Invariant: indexes rise by one without a gap.
 #[derive(Debug, Default)]
 pub struct LogCache {
     entries: VecDeque<Entry>,
     bytes: usize,
+    /// Includes `bytes`.
+    total: CachedBytes,
+}
+
+impl Drop for LogCache {
+    fn drop(&mut self) {
+        self.clear();
+    }
 }
 
 impl LogCache {
+    /// An empty cache that counts towards `total`.
+    pub(crate) fn part_of(total: CachedBytes) -> Self {
+        Self { entries: VecDeque::new(), bytes: 0, total }
+    }
+
+    /// Bytes that the store's other caches leave of `total_max`.
+    pub(crate) fn room(&self, total_max: usize) -> usize {
+        total_max.saturating_sub(self.total.get().saturating_sub(self.bytes))
+    }
+
     /// Index of the first entry held, or `None` if there is none.
     pub fn first_index(&self) -> Option<u64> {
         self.entries.front().map(|entry| entry.index)
@@ -32,10 +63,10 @@ impl LogCache {
         if self.entries.back().is_some_and(|last| last.index + 1 != first.index) {
             self.clear();
         }
-        for entry in entries {
-            self.bytes += entry_bytes(entry);
-            self.entries.push_back(entry.clone());
-        }
+        let bytes: usize = entries.iter().map(entry_bytes).sum();
+        self.bytes += bytes;
+        self.total.0.fetch_add(bytes, Ordering::Relaxed);
+        self.entries.extend(entries.iter().cloned());
     }
 
     /// The entry at `index`, if it is held.
@@ -68,20 +99,26 @@ impl LogCache {
         }
     }
 
-    fn clear(&mut self) {
+    /// Drops all entries.
+    pub(crate) fn clear(&mut self) {
         self.entries.clear();
-        self.bytes = 0;
+        self.release(self.bytes);
+    }
+
+    fn release(&mut self, bytes: usize) {
+        self.bytes -= bytes;
+        self.total.0.fetch_sub(bytes, Ordering::Relaxed);
     }
 
     fn pop_front(&mut self) {
         if let Some(entry) = self.entries.pop_front() {
-            self.bytes -= entry_bytes(&entry);
+            self.release(entry_bytes(&entry));
         }
     }
 
     fn pop_back(&mut self) {
         if let Some(entry) = self.entries.pop_back() {
-            self.bytes -= entry_bytes(&entry);
+            self.release(entry_bytes(&entry));
         }
     }
 }
@@ -115,6 +152,20 @@ mod tests {
         assert_eq!(cache.bytes(), 400);
         cache.append(&entries(20..22, 3));
         assert_eq!(cache.first_index(), Some(20));
+    }
+
+    #[test]
+    fn the_total_is_the_sum_of_the_caches_that_exist() {
+        let total = CachedBytes::default();
+        let [mut one, mut other] = [(); 2].map(|()| LogCache::part_of(total.clone()));
+        one.append(&entries(1..6, 1));
+        one.append(&entries(4..5, 2));
+        other.append(&entries(1..4, 1));
+        other.shrink(1, 0);
+        assert_eq!((total.get(), one.room(300), other.room(300)), (600, 100, 0));
+        other.append(&entries(9..10, 2));
+        drop(one);
+        assert_eq!(total.get(), 100);
     }
 
     #[test]

@@ -11,9 +11,9 @@ use protobuf::Message as _;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
-use crate::log_cache::{LogCache, entry_bytes};
+use crate::log_cache::{CachedBytes, LogCache, entry_bytes};
 use crate::records::{ApplyRecord, INITIAL_INDEX, decode_hard_state, encode_hard_state, initial_hard_state};
-use crate::{RegionExt, StoreError};
+use crate::{Config, RegionExt, StoreError};
 
 /// The log of one region, over the store's raft log.
 ///
@@ -92,6 +92,11 @@ impl LogStorage {
         Ok(storage)
     }
 
+    /// The same log, just loaded, with a cache that counts towards `total`.
+    pub(crate) fn cached_within(self, total: CachedBytes) -> Self {
+        Self { cache: LogCache::part_of(total), ..self }
+    }
+
     /// Stops the node if the log has a hole: it would acknowledge what it does not have.
     fn check(&self) {
         let (first, last) = (self.truncated_index + 1, self.last_index);
@@ -151,7 +156,7 @@ impl LogStorage {
         (self.last_index, self.last_term) = (metadata.index, metadata.term);
         self.disk_first = metadata.index + 1;
         self.conf_state = metadata.get_conf_state().clone();
-        self.cache = LogCache::default();
+        self.cache.clear();
         self.bytes = 0;
         self.snapshot = None;
     }
@@ -186,6 +191,11 @@ impl LogStorage {
     /// Frees cached entries up to `up_to` beyond `bytes_max`.
     pub fn shrink_cache(&mut self, up_to: u64, bytes_max: usize) {
         self.cache.shrink(up_to, bytes_max);
+    }
+
+    /// Bytes that the cache may keep, by the bounds of the region and of the store.
+    pub(crate) fn cache_room(&self, config: &Config) -> usize {
+        self.cache.room(config.store_cache_bytes_max()).min(config.cache_bytes_max)
     }
 
     /// First and last entry that may be on disk.

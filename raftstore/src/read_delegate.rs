@@ -21,6 +21,7 @@ use crate::admission::Admissions;
 use crate::apply::Observers;
 use crate::cluster_version::ClusterVersion;
 use crate::digests::Digests;
+use crate::log_cache::CachedBytes;
 use crate::low_disks::LowDisks;
 use crate::marks::MarksTable;
 use crate::recovery::Retirements;
@@ -324,6 +325,7 @@ pub struct ReadDelegates {
     cluster_version: ClusterVersion,
     digests: Digests,
     disks: Arc<LowDisks>,
+    cached_bytes: CachedBytes,
     observers: Observers,
     retirements: Retirements,
     table: RwLock<Table>,
@@ -351,6 +353,7 @@ impl ReadDelegates {
             cluster_version: ClusterVersion::default(),
             digests: Digests::default(),
             disks: Arc::default(),
+            cached_bytes: CachedBytes::default(),
             observers: Observers::default(),
             retirements: Retirements::default(),
             table: RwLock::default(),
@@ -382,6 +385,11 @@ impl ReadDelegates {
     /// Stores that are short of disk space.
     pub fn disks(&self) -> &Arc<LowDisks> {
         &self.disks
+    }
+
+    /// The size of all log caches.
+    pub(crate) fn cached_bytes(&self) -> &CachedBytes {
+        &self.cached_bytes
     }
 
     /// The observers of applied writes.

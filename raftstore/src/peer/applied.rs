@@ -59,7 +59,7 @@ impl Peer {
         self.reads.release(self.apply.index());
         self.publish_lease();
         self.publish_progress();
-        let cache_bytes_max = self.config.cache_bytes_max;
+        let cache_bytes_max = self.raw.store().cache_room(&self.config);
         self.raw.mut_store().shrink_cache(report.index, cache_bytes_max);
         self.check_indexes();
     }

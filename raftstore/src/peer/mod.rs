@@ -158,6 +158,7 @@ impl Peer {
     ) -> Result<Self, StoreError> {
         let (config, id) = (context.config.clone(), region.region_id());
         let storage = LogStorage::load(context.log.clone(), &region, apply)?;
+        let storage = storage.cached_within(context.delegates.cached_bytes().clone());
         let fault = |error: raft::Error| StoreError::Raft { region: id, reason: error.to_string() };
         let logger = context.logger.new(slog::o!("region" => Logged(id), "peer" => me.id));
         let raw = RawNode::new(&raft_config(&config, me.id, apply.applied_index), storage, &logger).map_err(fault)?;

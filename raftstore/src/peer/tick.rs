@@ -34,8 +34,8 @@ impl Peer {
         self.propose_compact_log();
         let bytes_max =
             if self.apply.index() == self.raw.raft.raft_log.last_index() { 0 } else { self.config.cache_bytes_max };
-        let held_by_all = self.held_by_all();
-        self.raw.mut_store().shrink_cache(held_by_all, bytes_max);
+        let held_by_heard = self.held_by_heard();
+        self.raw.mut_store().shrink_cache(held_by_heard, bytes_max);
         (true, self.tick_active(hibernate_after))
     }
 
@@ -73,12 +73,14 @@ impl Peer {
         }
     }
 
-    /// The last entry that is applied here and, as far as a leader knows, held by every replica.
-    fn held_by_all(&self) -> u64 {
+    /// The last entry that is applied here and, as far as a leader knows, held by every replica that answers. One
+    /// that is absent gets its entries from the disk when it returns.
+    fn held_by_heard(&self) -> u64 {
         let applied = self.apply.index();
         if !self.leads() {
             return applied;
         }
-        self.raw.raft.prs().iter().map(|(_, progress)| progress.matched).min().unwrap_or(0).min(applied)
+        let heard = self.raw.raft.prs().iter().filter(|(id, progress)| self.is_heard(**id, progress));
+        heard.map(|(_, progress)| progress.matched).fold(applied, u64::min)
     }
 }

@@ -137,7 +137,7 @@ fn shrink_queues(options: &mut NodeOptions, limit: usize) {
     options.grpc.queue_bytes_max = options.grpc.queue_bytes_max.min(queue);
     raft.uncommitted_bytes_max = raft.uncommitted_bytes_max.min(queue as u64);
     raft.apply_backlog_bytes_max = raft.apply_backlog_bytes_max.min(queue);
-    // This one is per region.
+    // This one is per region; all together keep 1/64 of the limit.
     raft.cache_bytes_max = raft.cache_bytes_max.min(limit / 1_024);
 }
 

@@ -128,6 +128,7 @@ impl<E: Engine> Store<E> {
             if let (Some(reads), Some(recent)) = (read.reads(), &committer.recent) {
                 let checked = recent.check(reads, read.timestamp());
                 checked.and_then(|()| reads.check_expiry(|| self.present())).inspect_err(|_| self.count_conflict())?;
+                reads.check_spaces(|space| self.check_not_dropped(&view, space))?;
             }
         }
         self.check_spaces(&view, &mutations)?;
@@ -230,18 +231,23 @@ impl<E: Engine> Store<E> {
         Ok(())
     }
 
-    /// Refuses entries for a space that has been dropped: nobody would ever see them. Whoever writes to it has opened
-    /// it in this process, so an earlier record is none of its drop.
+    /// Refuses entries for a space that has been dropped: nobody would ever see them.
     fn check_spaces(&self, view: &E::View, mutations: &[Mutation]) -> Result<()> {
-        let (known, mut checked) = (self.newest.known(), None);
+        let mut checked = None;
         for Mutation { key, op, .. } in mutations {
             let (MutationOp::Put(_), Some(prefix)) = (op, key.as_encoded().first_chunk()) else { continue };
             let Some(space) = Space::of_prefix(prefix).filter(|space| checked != Some(*space)) else { continue };
-            let record = Key::encode(&Dropped { space, dropped_at_ms: 0 }.key());
-            if known.may_reach(&record, self.opened_at.next()) && newest_commit(view, &record)?.is_some() {
-                return Err(Error::SpaceDropped { name: self.spaces.name_of_dropped(space) });
-            }
+            self.check_not_dropped(view, space)?;
             checked = Some(space);
+        }
+        Ok(())
+    }
+
+    /// Whoever uses a space has opened it in this process, so an earlier record is none of its drop.
+    fn check_not_dropped(&self, view: &E::View, space: Space) -> Result<()> {
+        let record = Key::encode(&Dropped { space, dropped_at_ms: 0 }.key());
+        if self.newest.known().may_reach(&record, self.opened_at.next()) && newest_commit(view, &record)?.is_some() {
+            return Err(Error::SpaceDropped { name: self.spaces.name_of_dropped(space) });
         }
         Ok(())
     }

@@ -16,7 +16,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use nokv_engine::KeyRange;
 use nokv_percolator::{Key, Mutation, MutationOp, Timestamp};
-use nokv_spaces::Lifetime;
+use nokv_spaces::{Lifetime, Space};
 use parking_lot::Mutex;
 
 use crate::expiries::space_of;
@@ -44,6 +44,8 @@ struct Read {
     ranges: Vec<(Bytes, Bytes)>,
     /// Of the live entries that were read, the one that expires first: the time in milliseconds, and its key.
     first_expiry: Option<(u64, Key)>,
+    /// Dropping one of them changes what was read, without a commit of those keys.
+    spaces: BTreeSet<Space>,
 }
 
 impl Reads {
@@ -57,6 +59,15 @@ impl Reads {
             read.keys.insert(key.clone());
             read.bound();
         }
+    }
+
+    pub(crate) fn note_space(&self, space: Space) {
+        self.read.lock().spaces.insert(space);
+    }
+
+    /// Calls `check` for each space that was used, up to the first error.
+    pub(crate) fn check_spaces(&self, check: impl FnMut(Space) -> Result<()>) -> Result<()> {
+        self.read.lock().spaces.iter().copied().try_for_each(check)
     }
 
     /// Notes when an entry that was read at `now` expires, if it is in a space.

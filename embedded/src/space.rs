@@ -281,13 +281,16 @@ impl<E: Engine> Space<E> {
         self.db.store().spaces.expiries.are_all_live(self.layout.space, read_at, now)
     }
 
-    /// The time by which its entries are judged in a snapshot.
+    /// The time by which its entries are judged in a snapshot. A serializable transaction then depends on the space.
     pub(crate) fn judged_at(&self, snapshot: &Snapshot<E>) -> Result<Timestamp> {
         let store = self.db.store();
         if !snapshot.is_of(&store.readers) {
             return Err(InvalidInput::OtherStore.into());
         }
         self.check(snapshot.timestamp())?;
+        if let Some(reads) = snapshot.reads() {
+            reads.note_space(self.layout.space);
+        }
         Ok(store.spaces.judge(snapshot.present()))
     }
 }

@@ -35,6 +35,7 @@ use crate::error::{Error, InvalidInput, Result};
 use crate::read::scan::{Pair, ScanRange};
 use crate::refusal::{Refusal, THIS_CLIENT};
 use crate::txn::mutation::Mutation;
+use crate::txn::transaction::Transaction;
 
 /// Time for which a handle is used before it looks again whether its space is still there. Whoever drops one has all
 /// that was written to it meanwhile removed as well.
@@ -50,6 +51,8 @@ pub struct Space {
     name: Arc<str>,
     pub(crate) layout: Arc<Layout>,
     is_two_way: bool,
+    /// Its record in the directory, which differs from that of any other space of this name.
+    opened_as: Bytes,
     /// The last time that it was there.
     seen: Arc<Mutex<Instant>>,
 }
@@ -258,14 +261,32 @@ impl Space {
         if self.is_trusted() {
             return Ok(());
         }
-        let now = Instant::now();
-        let record = self.client.get(Directory::SPACES.key(&self.name)).await?;
-        let there = record.map(|record| open::decode(&self.name, &record)).transpose()?;
-        if there.map(|(space, _)| space) != Some(self.layout.space) {
-            return Err(Refusal::SpaceDropped { name: self.name.to_string() }.into());
+        self.record().await.map(drop)
+    }
+
+    /// Like [`Space::check`], before a read of `transaction`. A drop deletes the entries only after it has taken
+    /// effect, so a serializable transaction reads and validates the space's record too.
+    async fn check_for(&self, transaction: &Transaction) -> Result<()> {
+        let Some(reads) = &transaction.reads else { return self.check().await };
+        let key = Directory::SPACES.key(&self.name);
+        if !reads.lock().lacks(&key, &self.opened_as) {
+            return self.check().await;
         }
-        *self.seen.lock() = now;
+        let record = self.record().await?;
+        transaction.record(|reads| reads.add_key(&key, Some(&record), None));
         Ok(())
+    }
+
+    /// Its newest record in the directory.
+    async fn record(&self) -> Result<Bytes> {
+        let now = Instant::now();
+        match self.client.get(Directory::SPACES.key(&self.name)).await? {
+            Some(record) if open::decode(&self.name, &record)?.0 == self.layout.space => {
+                *self.seen.lock() = now;
+                Ok(record)
+            }
+            _ => Err(Refusal::SpaceDropped { name: self.name.to_string() }.into()),
+        }
     }
 }
 

@@ -149,6 +149,7 @@ impl Client {
             name: name.into(),
             layout,
             is_two_way,
+            opened_as: Bytes::copy_from_slice(record),
             seen: Arc::new(Mutex::new(Instant::now())),
         })
     }

@@ -133,7 +133,7 @@ impl SpaceTransaction<'_> {
     /// As [`Space::get`].
     pub async fn get_with_ttl(&self, key: impl AsRef<[u8]>) -> Result<Option<WithTtl>> {
         let whole_key = self.space.checked_key(key.as_ref())?;
-        self.space.check().await?;
+        self.space.check_for(self.transaction).await?;
         let at = self.transaction.read_ts().await?;
         let Some(bytes) = self.transaction.get_as_of(&whole_key, at).await? else { return Ok(None) };
         self.transaction.read_entry(key.as_ref(), &whole_key, &bytes, at)
@@ -145,7 +145,7 @@ impl SpaceTransaction<'_> {
     /// As [`Space::get`], and as [`Transaction::get_for_update`].
     pub async fn get_for_update(&mut self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         let whole_key = self.space.checked_key(key.as_ref())?;
-        self.space.check().await?;
+        self.space.check_for(self.transaction).await?;
         let Some(bytes) = self.transaction.get_for_update(&whole_key).await? else { return Ok(None) };
         // A pessimistic transaction may have waited, and sees what is there now.
         let locked_at = self.transaction.held.as_ref().map_or(Timestamp::ZERO, |held| held.for_update_ts);
@@ -158,7 +158,7 @@ impl SpaceTransaction<'_> {
     /// # Errors
     /// As [`Transaction::scan`].
     pub async fn scan<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>, limit: usize) -> Result<Vec<Pair>> {
-        self.space.check().await?;
+        self.space.check_for(self.transaction).await?;
         let range = span_of(bounds);
         entries(self.space, Source::Transaction(self.transaction), range, limit, false).await
     }
@@ -168,7 +168,7 @@ impl SpaceTransaction<'_> {
     /// # Errors
     /// As [`Transaction::scan_reverse`].
     pub async fn scan_reverse<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>, limit: usize) -> Result<Vec<Pair>> {
-        self.space.check().await?;
+        self.space.check_for(self.transaction).await?;
         let range = span_of(bounds);
         entries(self.space, Source::Transaction(self.transaction), range, limit, true).await
     }

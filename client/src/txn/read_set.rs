@@ -77,6 +77,11 @@ impl ReadSet {
         self.hasher.build_hasher()
     }
 
+    /// True if reads are still recorded, and none is of `key` with this value.
+    pub(crate) fn lacks(&self, key: &[u8], value: &Bytes) -> bool {
+        self.overflow.is_none() && self.keys.get(key).is_none_or(|read| read.digest != self.value_digest(Some(value)))
+    }
+
     pub(crate) fn add_key(&mut self, key: &[u8], value: Option<&Bytes>, version: Option<Timestamp>) {
         if let Some(read) = self.keys.get_mut(key) {
             read.version = read.version.or(version);

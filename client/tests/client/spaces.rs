@@ -306,3 +306,24 @@ async fn a_serializable_scan_past_expired_entries_does_not_depend_on_what_follow
         assert_eq!(transaction.commit().await.is_ok(), commits, "{written}, reverse: {reverse}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_serializable_transaction_notices_a_drop_before_the_entries_are_deleted() {
+    let client = Cluster::new().client().with_isolation(nokv_client::Isolation::Serializable);
+    let mut earlier = client.begin().await.unwrap();
+    let space = client.space("cache").await.unwrap();
+    earlier.space(&space).insert("key", "1").await.unwrap();
+    earlier.commit().await.expect("a space may be newer than the transaction");
+
+    let (mut getting, mut scanning) = (client.begin().await.unwrap(), client.begin().await.unwrap());
+    assert_eq!(getting.space(&space).get("key").await.unwrap().unwrap(), "1");
+    assert_eq!(shown(&scanning.space(&space).scan::<&str>(.., 9).await.unwrap()), ["key=1"]);
+    // The first step of a drop.
+    client.delete(nokv_spaces::Directory::SPACES.key("cache")).await.unwrap();
+    for (mut transaction, copy) in [(getting, "one"), (scanning, "other")] {
+        transaction.put(copy, "1").unwrap();
+        assert!(matches!(transaction.commit().await, Err(Error::Aborted { .. })), "{copy}");
+    }
+    let refused = client.begin().await.unwrap().space(&space).get("key").await.unwrap_err();
+    assert_eq!(refused.refusal(), Some(Refusal::SpaceDropped { name: "cache".to_owned() }));
+}

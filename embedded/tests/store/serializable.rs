@@ -76,3 +76,23 @@ fn who_began_before_what_is_remembered_has_to_begin_again() {
     assert!(matches!(refused, Error::TransactionTooOld { .. }) && refused.is_retryable(), "{refused}");
     db.update(|txn| txn.get("key").and_then(|_| txn.put("one", ""))).unwrap();
 }
+
+#[test]
+fn a_space_that_was_read_must_not_have_been_dropped() {
+    for (scans, dropped) in [(false, "read"), (true, "read"), (false, "other")] {
+        let db = open();
+        let [space, _other] = ["read", "other"].map(|name| db.space(name).unwrap());
+        space.put("key", "value").unwrap();
+        let mut txn = db.begin();
+        let within = txn.space(&space);
+        let value = if scans { within.iter().next().unwrap().unwrap().1 } else { within.get("key").unwrap().unwrap() };
+        assert!(db.drop_space(dropped).unwrap());
+        txn.put("copy", value).unwrap();
+        match txn.commit() {
+            Ok(_) => assert_eq!(dropped, "other"),
+            Err(Error::SpaceDropped { name }) => assert_eq!((name.as_str(), dropped), ("read", "read")),
+            // The background sweep has already deleted the entry.
+            Err(error) => assert_eq!((Err(error), dropped), (conflict("key"), "read")),
+        }
+    }
+}

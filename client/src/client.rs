@@ -206,7 +206,9 @@ impl Client {
             let reason = "a token requires a cluster with placement and TLS; omit the token".to_owned();
             return Err(Error::Refused { address: THIS_CLIENT.to_owned(), reason });
         };
+        let cluster_id = link.cluster_id();
         let link = PlacementLink::new(link.addresses()).with_tls(Some(tls.with_token(Some(token))));
+        link.is_of_cluster(cluster_id);
         let options = Options { tls: None, token: None, seed: rand::random(), ..self.inner.options.clone() };
         Ok(Client { inner: Client::connect_to_placement(link, options).inner, ..*self })
     }

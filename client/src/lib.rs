@@ -126,6 +126,8 @@ pub use routing::asking::AskingDirectory;
 pub use routing::directory::{DirectoryError, Located, RegionDirectory, StaticDirectory};
 pub use routing::discover::DiscoveringDirectory;
 pub use routing::topology::Topology;
+#[doc(hidden)]
+pub use rpc::CLUSTER_ID_HEADER;
 pub use rpc::grpc::{GrpcOptions, GrpcRpc};
 pub use rpc::near_store::NearStore;
 pub use rpc::stream_rpc::{StreamOptions, StreamRpc};

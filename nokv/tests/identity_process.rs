@@ -12,6 +12,10 @@ use std::process::{Child, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
+use futures_util::StreamExt as _;
+use nokv_client::{Client, GrpcRpc, Options, Rpc as _, Transport};
+use nokv_proto::kvrpcpb::{Context, GcRequest, GetRequest};
+use nokv_proto::nokvpb::{RegionAtRequest, StandbyStepRequest, SubscribeRequest};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -347,4 +351,53 @@ fn a_store_that_has_left_says_so_and_takes_no_part() {
     assert!(second.says("placement rejected this store").contains("permanently removed"));
     second.says("no longer a member of the cluster");
     drop(first);
+}
+
+/// Both clusters have a store 1 that leads a region 1, so only the cluster id tells them apart.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_is_refused_by_another_cluster_at_its_address_and_finds_its_own() {
+    let ([address, moved], [ours, theirs]) = (free_addresses(), folders());
+    Node::start(&address, theirs.path(), &ANY_DISK).does(&["put", "--raw", "apple", "theirs"]);
+    let node = Node::start(&address, ours.path(), &ANY_DISK);
+    let clients = [Transport::Unary, Transport::Stream].map(|transport| {
+        let options = Options { transport, deadline: TIMEOUT, ..Options::default() };
+        Client::connect_to_cluster([address.clone(), moved.clone()], options)
+    });
+    for client in &clients {
+        client.raw_put("apple", "ours").await.unwrap();
+    }
+    let cluster_id = node.status().unwrap()["cluster_id"].as_u64().unwrap();
+    drop(node);
+
+    let stranger = Node::start(&address, theirs.path(), &ANY_DISK);
+    assert_eq!(stranger.does(&["get", "--raw", "apple"]), "theirs\n");
+    for client in clients.iter().map(|client| client.with_deadline(Duration::from_secs(2))) {
+        let (read, written) = tokio::join!(client.raw_get("apple"), client.raw_put("apple", "misplaced"));
+        assert!(read.is_err() && written.is_err(), "{read:?}, {written:?}");
+    }
+    assert_eq!(stranger.does(&["get", "--raw", "apple"]), "theirs\n");
+    assert_every_service_refuses(&address, cluster_id).await;
+
+    let _node = Node::start(&moved, ours.path(), &ANY_DISK);
+    for client in &clients {
+        assert_eq!(client.raw_get("apple").await.unwrap().unwrap(), "ours");
+    }
+}
+
+async fn assert_every_service_refuses(address: &str, cluster_id: u64) {
+    let (rpc, context) = (GrpcRpc::default(), || Some(Context { cluster_id, ..Default::default() }));
+    let get = rpc.kv_get(address, GetRequest { context: context(), ..Default::default() });
+    let gc = rpc.kv_gc(address, GcRequest { context: context(), ..Default::default() });
+    let step = rpc.standby_step(address, StandbyStepRequest { context: context(), ..Default::default() });
+    let mut feed = rpc.subscribe(address, 1, SubscribeRequest { context: context(), ..Default::default() });
+    for error in [
+        get.await.unwrap().region_error,
+        gc.await.unwrap().region_error,
+        step.await.unwrap().region_error,
+        feed.next().await.unwrap().unwrap().region_error,
+    ] {
+        assert!(error.as_ref().is_some_and(|error| error.store_not_match.is_some()), "{error:?}");
+    }
+    let refused = rpc.region_in_cluster(address, cluster_id, RegionAtRequest::default()).await.unwrap_err();
+    assert!(refused.to_string().contains("cluster id mismatch"), "{refused}");
 }

@@ -54,7 +54,8 @@ impl PlacementDirectory {
             Ok(answer) => Ok(answer.region.map(|region| Located { region, leader: answer.leader })),
             Err(status) => {
                 let addresses: Vec<String> = self.stores().values().cloned().collect();
-                let asked = ask(self.rpc.as_ref(), addresses.iter().map(String::as_str), key).await;
+                let asked =
+                    ask(self.rpc.as_ref(), self.link.cluster_id(), addresses.iter().map(String::as_str), key).await;
                 asked.ok_or_else(|| unreached(status))
             }
         }

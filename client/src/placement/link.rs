@@ -195,6 +195,11 @@ impl PlacementLink {
         }
     }
 
+    /// The id of the cluster; 0 until a node has reported it.
+    pub(crate) fn cluster_id(&self) -> u64 {
+        self.known.lock().cluster_id
+    }
+
     /// The highest recovery number that placement has reported; 0 if the cluster was never recovered.
     pub fn recovery_number(&self) -> u64 {
         self.known.lock().recovery_number
@@ -406,10 +411,13 @@ async fn current_members(link: &Weak<Mutex<Known>>) -> Option<GetMembersResponse
         (known.leader.clone(), known.addresses(), known.expected(), known.tls.clone())
     };
     if let Some(leader) = leader {
+        // A node of another cluster may have taken over its address.
+        let is_ours = |members: &GetMembersResponse| {
+            let cluster_id = members.header.as_ref().map_or(0, |header| header.cluster_id);
+            expected.check(&leader.address, cluster_id, members).is_ok()
+        };
         match timeout(QUESTION_MAX, leader.client().get_members(GetMembersRequest::default())).await {
-            Ok(Ok(answer)) if answer.get_ref().nokv_recovery_number >= expected.recovery_number => {
-                return Some(answer.into_inner());
-            }
+            Ok(Ok(answer)) if is_ours(answer.get_ref()) => return Some(answer.into_inner()),
             Ok(Err(status)) if !may_have_moved(&status) => return None,
             _ => {}
         }

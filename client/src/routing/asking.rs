@@ -32,7 +32,7 @@ impl RegionDirectory for AskingDirectory {
     fn region<'a>(&'a self, key: &'a [u8]) -> BoxFuture<'a, Result<Option<Located>, DirectoryError>> {
         Box::pin(async move {
             let addresses = self.topology.stores().map(|(_, address)| address);
-            match ask(self.rpc.as_ref(), addresses, key).await {
+            match ask(self.rpc.as_ref(), 0, addresses, key).await {
                 Some(found) => Ok(found),
                 None => Ok(self.topology.region(key).cloned()),
             }
@@ -46,13 +46,16 @@ impl RegionDirectory for AskingDirectory {
 
 /// Region of `key` (encoded as region bounds are) by the stores at `addresses`: the leader's response at once, else the
 /// newest of all. `None` if none of them can be asked; `Some(None)` if none of those that can holds the key.
+/// Stores of other clusters do not count, unless `cluster_id` is 0.
 pub(crate) async fn ask<'a>(
     rpc: &dyn Rpc,
+    cluster_id: u64,
     addresses: impl Iterator<Item = &'a str>,
     key: &[u8],
 ) -> Option<Option<Located>> {
     let request = RegionAtRequest { key: bytes::Bytes::copy_from_slice(key) };
-    let question = |address| tokio::time::timeout(ANSWER_TIMEOUT, rpc.region_at(address, request.clone()));
+    let question =
+        |address| tokio::time::timeout(ANSWER_TIMEOUT, rpc.region_in_cluster(address, cluster_id, request.clone()));
     let mut answers: FuturesUnordered<_> = addresses.map(question).collect();
     let (mut asked, mut newest) = (false, None);
     while let Some(answer) = answers.next().await {

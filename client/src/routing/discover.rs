@@ -101,7 +101,7 @@ impl DiscoveringDirectory {
         if let Some(found) = regions.find(key) {
             return Ok(Some(found.located()));
         }
-        if let Some(found) = ask(self.rpc.as_ref(), self.addresses.iter().map(String::as_str), key).await {
+        if let Some(found) = ask(self.rpc.as_ref(), 0, self.addresses.iter().map(String::as_str), key).await {
             return Ok(found);
         }
         self.learn_stores(stores).await;

@@ -89,11 +89,12 @@ impl Client {
     async fn ask_peer(&self, route: &Route, peer: Peer) -> Found {
         let (rpc, request) = (&self.inner.rpc, RegionAtRequest { key: route.region.start_key.clone() });
         if peer.store_id == route.peer.store_id {
-            return rpc.region_at(&route.address, request).await.map_or(Found::Nothing, |_| Found::Alive);
+            let response = rpc.region_in_cluster(&route.address, route.cluster_id, request).await;
+            return response.map_or(Found::Nothing, |_| Found::Alive);
         }
         let Ok(Some(address)) = self.inner.router.address(peer.store_id).await else { return Found::Nothing };
         loop {
-            match rpc.region_at(&address, request.clone()).await {
+            match rpc.region_in_cluster(&address, route.cluster_id, request.clone()).await {
                 Ok(response)
                     if response.leads && response.region.as_ref().is_some_and(|it| it.id == route.region.id) =>
                 {

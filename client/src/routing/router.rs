@@ -27,6 +27,8 @@ pub(crate) struct Route {
     pub(crate) region: Arc<metapb::Region>,
     pub(crate) peer: metapb::Peer,
     pub(crate) address: Arc<str>,
+    /// The cluster that the store at `address` must belong to; 0 without placement.
+    pub(crate) cluster_id: u64,
     /// Kind of the read: by the leader, or by a peer that may be a follower.
     pub(crate) read_from: ReadFrom,
 }
@@ -35,6 +37,7 @@ impl Route {
     /// Request context for the store.
     pub(crate) fn context(&self) -> kvrpcpb::Context {
         kvrpcpb::Context {
+            cluster_id: self.cluster_id,
             region_id: self.region.id,
             region_epoch: self.region.region_epoch,
             peer: Some(self.peer),
@@ -160,7 +163,8 @@ impl Router {
                     for peer in self.in_order(&cached, read_from != ReadFrom::Leader) {
                         match self.address(peer.store_id).await {
                             Ok(Some(address)) => {
-                                return Ok(Route { region: cached.region, peer, address, read_from });
+                                let cluster_id = self.placement.as_ref().map_or(0, PlacementLink::cluster_id);
+                                return Ok(Route { region: cached.region, peer, address, cluster_id, read_from });
                             }
                             Ok(None) => budget.note(format!("the address of store {} is unknown", peer.store_id)),
                             Err(reason) => {

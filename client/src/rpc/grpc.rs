@@ -21,7 +21,7 @@ use tonic::{Code, ConnectError, Request, Response, Status};
 use super::feed_stream::FeedChannels;
 use super::foreign_text::{certificate_alert, is_http2_error};
 use super::tinykv_compat;
-use crate::rpc::{FeedStream, Reply, Rpc, RpcError, unserved};
+use crate::rpc::{CLUSTER_ID_HEADER, FeedStream, Reply, Rpc, RpcError, unserved};
 
 /// Options of connections.
 #[derive(Clone, Debug)]
@@ -134,7 +134,7 @@ pub(crate) fn classify(status: &Status) -> RpcError {
     }
     match status.code() {
         Code::Unimplemented => RpcError::Unimplemented(message),
-        Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated => {
+        Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated | Code::DataLoss => {
             RpcError::Refused(errors::of_status(status))
         }
         // A server that ends a connection because too much was asked of it says nothing of this request's size.
@@ -197,8 +197,19 @@ macro_rules! forward {
                 address: &'a str,
                 request: nokvpb::RegionAtRequest,
             ) -> Reply<'a, nokvpb::RegionAtResponse> {
+                self.region_in_cluster(address, 0, request)
+            }
+
+            fn region_in_cluster<'a>(
+                &'a self,
+                address: &'a str,
+                cluster_id: u64,
+                request: nokvpb::RegionAtRequest,
+            ) -> Reply<'a, nokvpb::RegionAtResponse> {
                 Box::pin(async move {
-                    let answer = AdminClient::new(self.channel(address)?).region_at(Request::new(request)).await;
+                    let mut request = Request::new(request);
+                    request.metadata_mut().insert(CLUSTER_ID_HEADER, cluster_id.into());
+                    let answer = AdminClient::new(self.channel(address)?).region_at(request).await;
                     answer.map(Response::into_inner).map_err(|status| classify(&status))
                 })
             }

@@ -28,6 +28,9 @@ use nokv_proto::{kvrpcpb, nokvpb, tinykvpb};
 /// The future of a response.
 pub type Reply<'a, T> = BoxFuture<'a, Result<T, RpcError>>;
 
+/// The metadata key under which a call without a context names its cluster.
+pub const CLUSTER_ID_HEADER: &str = "nokv-cluster-id";
+
 /// The responses of a change feed in one region.
 pub type FeedStream = BoxStream<'static, Result<nokvpb::SubscribeResponse, RpcError>>;
 
@@ -103,6 +106,17 @@ pub trait Rpc: Send + Sync + 'static {
     ) -> Reply<'a, nokvpb::RegionAtResponse> {
         let unknown = format!("{address}: region lookup for key {:?} is not supported", ShownKey::new(&request.key));
         Box::pin(std::future::ready(Err(RpcError::Unimplemented(unknown))))
+    }
+
+    /// [`Rpc::region_at`], which a store refuses unless it belongs to the cluster `cluster_id`; 0 = any cluster.
+    #[doc(hidden)]
+    fn region_in_cluster<'a>(
+        &'a self,
+        address: &'a str,
+        _cluster_id: u64,
+        request: nokvpb::RegionAtRequest,
+    ) -> Reply<'a, nokvpb::RegionAtResponse> {
+        self.region_at(address, request)
     }
 
     /// Phase one in TiKV's form, which can request one-phase and async commit. The default implementation, for stores

@@ -209,6 +209,15 @@ macro_rules! stream {
             ) -> Reply<'a, nokvpb::RegionAtResponse> {
                 self.unary.region_at(address, request)
             }
+
+            fn region_in_cluster<'a>(
+                &'a self,
+                address: &'a str,
+                cluster_id: u64,
+                request: nokvpb::RegionAtRequest,
+            ) -> Reply<'a, nokvpb::RegionAtResponse> {
+                self.unary.region_in_cluster(address, cluster_id, request)
+            }
         }
     };
 }

@@ -2,6 +2,7 @@
 //! The task ends with the stream, or when the node stops.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use nokv_client::Client;
@@ -19,7 +20,7 @@ use super::End;
 use super::outbox::Outbox;
 use super::subscription::Subscription;
 use crate::executor::Executor;
-use crate::service::{RequestScope, request_context};
+use crate::service::{ClusterCheck, RequestScope, request_context};
 
 /// The memory of one stream.
 #[derive(Clone, Copy, Debug)]
@@ -46,12 +47,18 @@ pub struct FeedService<E: Engine> {
     client: Option<Client>,
     stopping: watch::Receiver<bool>,
     limits: FeedLimits,
+    cluster: Arc<ClusterCheck>,
 }
 
 impl<E: Engine> FeedService<E> {
     /// Serves the regions of `executor` until `stopping` is true. `client` resolves locks that have expired.
     pub fn new(executor: Executor<E>, client: Option<Client>, stopping: watch::Receiver<bool>) -> Self {
-        Self { executor, client, stopping, limits: FeedLimits::default() }
+        Self { executor, client, stopping, limits: FeedLimits::default(), cluster: Arc::default() }
+    }
+
+    /// The same, refusing requests for other clusters.
+    pub(crate) fn of_cluster(self, cluster: Arc<ClusterCheck>) -> Self {
+        Self { cluster, ..self }
     }
 
     /// The same with other limits.
@@ -106,6 +113,12 @@ impl<E: Engine> ChangeFeed for FeedService<E> {
     type SubscribeStream = ReceiverStream<Result<SubscribeResponse, Status>>;
 
     async fn subscribe(&self, request: Request<SubscribeRequest>) -> Result<Response<Self::SubscribeStream>, Status> {
+        if let Err(error) = self.cluster.check(request.get_ref().context.as_ref()) {
+            let (sender, responses) = mpsc::channel(1);
+            let refusal = SubscribeResponse { region_error: Some(error), ..Default::default() };
+            sender.try_send(Ok(refusal)).expect("a new channel has room");
+            return Ok(Response::new(ReceiverStream::new(responses)));
+        }
         let scope = RequestScope::of(&request)?;
         let (responses, work) = self.stream(request.into_inner(), scope);
         let mut stopping = self.stopping.clone();

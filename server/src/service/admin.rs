@@ -1,6 +1,8 @@
 //! The service `nokvpb.Admin`: each call is checked for what it must carry and handed to [`RegionAdmin`].
 //! Regions are shown as this store has them; whoever wants the whole picture asks all stores.
 
+use std::sync::Arc;
+
 use nokv_engine::Engine;
 use nokv_proto::errors::ErrorCode;
 use nokv_proto::metapb::Region;
@@ -18,6 +20,7 @@ use nokv_raftstore::{
 };
 use tonic::{Request, Response, Status};
 
+use super::cluster_check::ClusterCheck;
 use crate::admin::{AdminError, RegionAdmin, SplitKey, StoreHandshake};
 
 /// Regions in one answer.
@@ -30,12 +33,13 @@ const BOUNDS_BYTES_MAX: usize = 2 << 20;
 pub struct AdminService<E: Engine> {
     admin: RegionAdmin<E>,
     handshake: StoreHandshake<E>,
+    cluster: ClusterCheck,
 }
 
 impl<E: Engine> AdminService<E> {
     /// The service on the regions of `admin`.
     pub fn new(admin: RegionAdmin<E>, handshake: StoreHandshake<E>) -> Self {
-        Self { admin, handshake }
+        Self { admin, cluster: ClusterCheck::new(Arc::new(handshake.clone())), handshake }
     }
 
     /// One region, with what only its leader knows.
@@ -89,6 +93,7 @@ impl<E: Engine> Admin for AdminService<E> {
     }
 
     async fn region_at(&self, request: Request<RegionAtRequest>) -> Answered<RegionAtResponse> {
+        self.cluster.check_header(request.metadata())?;
         let found = self.admin.raftstore().region_at(&request.into_inner().key);
         let found = found.map(|status| RegionAtResponse {
             region: Some(Region::clone(&status.state.region)),

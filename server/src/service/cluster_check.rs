@@ -1,47 +1,65 @@
-//! Refuses requests that are meant for another cluster. client-go names its cluster in every request; store and region
-//! ids alone do not show that an address has passed to a node of another one.
+//! Refuses requests that are meant for another cluster. nokv-client and client-go name theirs in every request; store
+//! and region ids alone do not show that an address has passed to a node of another one.
 
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use nokv_client::CLUSTER_ID_HEADER;
 use nokv_proto::{errorpb, kvrpcpb};
 use nokv_transport::{Doorkeeper, StoreId};
+use tonic::Status;
+use tonic::metadata::MetadataMap;
 
 /// Compares the cluster id of requests with that of this store.
 #[derive(Default)]
-pub(super) struct ClusterCheck {
+pub(crate) struct ClusterCheck {
     doorkeeper: Option<Arc<dyn Doorkeeper>>,
     /// The id of this store's cluster when it was last looked up; zero = not known.
     own: AtomicU64,
 }
 
 impl ClusterCheck {
-    pub(super) fn new(doorkeeper: Arc<dyn Doorkeeper>) -> Self {
+    pub(crate) fn new(doorkeeper: Arc<dyn Doorkeeper>) -> Self {
         Self { doorkeeper: Some(doorkeeper), own: AtomicU64::new(0) }
     }
 
-    /// Passes requests without a cluster id, and all requests while this store has none.
+    /// Passes requests without a cluster id. A store without one, as in a static cluster, passes no others.
     ///
     /// # Errors
     /// `store_not_match`, which makes clients look up the store's address again.
-    pub(super) fn check(&self, context: Option<&kvrpcpb::Context>) -> Result<(), Box<errorpb::Error>> {
-        let asked = context.map_or(0, |context| context.cluster_id);
+    pub(crate) fn check(&self, context: Option<&kvrpcpb::Context>) -> Result<(), Box<errorpb::Error>> {
+        context.map_or(Ok(()), |it| self.check_id(it.cluster_id, it.peer.map_or(0, |peer| peer.store_id)))
+    }
+
+    /// The same for a call without a context.
+    ///
+    /// # Errors
+    /// `FAILED_PRECONDITION`; `INVALID_ARGUMENT` if the id is not a number.
+    pub(super) fn check_header(&self, metadata: &MetadataMap) -> Result<(), Status> {
+        let Some(header) = metadata.get(CLUSTER_ID_HEADER) else { return Ok(()) };
+        let asked = header.to_str().ok().and_then(|text| text.parse().ok());
+        let asked = asked.ok_or_else(|| Status::invalid_argument(format!("{CLUSTER_ID_HEADER} must be a number")))?;
+        self.check_id(asked, 0).map_err(|error| Status::failed_precondition(error.message))
+    }
+
+    fn check_id(&self, asked: u64, request_store_id: u64) -> Result<(), Box<errorpb::Error>> {
         if asked == 0 || asked == self.own.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let hello = self.doorkeeper.as_ref().and_then(|doorkeeper| doorkeeper.introduce(StoreId(0)).ok());
-        let Some(hello) = hello else { return Ok(()) };
-        self.own.store(hello.cluster_id, Ordering::Relaxed);
-        if hello.cluster_id == 0 || hello.cluster_id == asked {
-            return Ok(());
-        }
-        let request_store_id = context.and_then(|context| context.peer).map_or(0, |peer| peer.store_id);
+        let Some(doorkeeper) = &self.doorkeeper else { return Ok(()) };
+        // A store that has left its cluster does not introduce itself.
+        let hello = doorkeeper.introduce(StoreId(0)).unwrap_or_default();
+        self.own.fetch_max(hello.cluster_id, Ordering::Relaxed);
+        let own = match hello.cluster_id {
+            own if own == asked => return Ok(()),
+            0 => "has not joined it".to_owned(),
+            own => format!("belongs to cluster {own}"),
+        };
         Err(Box::new(errorpb::Error {
             message: format!(
-                "cluster id mismatch: the request is for cluster {asked}, but this store belongs to cluster {}; check \
-                 the client's addresses",
-                hello.cluster_id
+                "cluster id mismatch: the request is for cluster {asked}, but this store {own}; check the client's \
+                 addresses"
             ),
             store_not_match: Some(errorpb::StoreNotMatch { request_store_id, actual_store_id: hello.store_id }),
             ..Default::default()
@@ -79,7 +97,7 @@ mod tests {
         let store = Arc::new(Store::default());
         let cluster = ClusterCheck::new(store.clone());
         let check = |cluster_id| cluster.check(Some(&kvrpcpb::Context { cluster_id, ..Default::default() }));
-        assert_eq!(check(8), Ok(()), "the store belongs to no cluster yet");
+        assert!(check(8).is_err() && check(0).is_ok(), "the store belongs to no cluster yet");
         store.0.store(7, Ordering::Relaxed);
         let refused = check(8).unwrap_err();
         assert!(refused.store_not_match.is_some() && refused.message.contains("cluster 8"), "{refused:?}");

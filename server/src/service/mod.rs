@@ -45,6 +45,7 @@ pub use self::server::{GrpcServer, MESSAGE_BYTES_MAX, SERVICE_NAMES};
 pub use self::tikv::near_store::ThisStore;
 pub use self::tikv::{Answers, TikvService};
 pub use self::tinykv::TinyKvService;
+pub(crate) use cluster_check::ClusterCheck;
 pub(crate) use handlers::context::request_context;
 pub(crate) use handlers::key_error::{lock_to_wire, wait_from_wire, wait_to_wire};
 pub(crate) use permissions::ScopeSource;

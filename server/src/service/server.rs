@@ -39,6 +39,7 @@ use tonic_health::server::HealthReporter;
 
 use super::admin::AdminService;
 use super::calls::Calls;
+use super::cluster_check::ClusterCheck;
 use super::nokv_go::placement::GoPlacementService;
 use super::nokv_go::store::GoClientService;
 use super::permissions::Admission;
@@ -83,6 +84,7 @@ const TCP_KEEPALIVE: Duration = Duration::from_secs(30);
 pub struct GrpcServer<E: Engine> {
     server: Server,
     router: Router<E>,
+    cluster: Arc<ClusterCheck>,
     health: HealthReporter,
     stall: StallWatch,
     /// Takes raft's connections from other nodes.
@@ -116,7 +118,9 @@ impl<E: Engine> GrpcServer<E> {
         let go_client = GoClientServer::new(GoClientService::new(executor.clone(), calls.clone()))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(LARGE_RESPONSE_BYTES_MAX);
-        let tinykv = TinyKvServer::new(TinyKvService::new(executor, raft.clone(), calls).behind_admission())
+        let cluster = Arc::new(ClusterCheck::new(Arc::new(handshake.clone())));
+        let tinykv = TinyKvService::new(executor, raft.clone(), calls).behind_admission();
+        let tinykv = TinyKvServer::new(tinykv.of_cluster(cluster.clone()))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(LARGE_RESPONSE_BYTES_MAX);
         let service = Arc::new(AdminService::new(admin, handshake));
@@ -143,7 +147,7 @@ impl<E: Engine> GrpcServer<E> {
         reflection(&listed)?;
         let (router, memory) =
             (Router { tinykv, tikv, go_client, others, admission: Arc::default() }, ResponseMemory::default());
-        Ok(Self { server, router, health, stall, raft, stopping, memory, listed })
+        Ok(Self { server, router, cluster, health, stall, raft, stopping, memory, listed })
     }
 
     /// The same for these users. `node` is this node as a client of its cluster: it finishes what users may not.
@@ -172,8 +176,8 @@ impl<E: Engine> GrpcServer<E> {
     #[must_use]
     pub fn with_change_feed(mut self, executor: Executor<E>, node: Option<Client>) -> Self {
         self.listed.push(CHANGE_FEED);
-        let feed = ChangeFeedServer::new(FeedService::new(executor, node, self.stopping.subscribe()))
-            .max_encoding_message_size(RESPONSE_BYTES_MAX);
+        let feed = FeedService::new(executor, node, self.stopping.subscribe()).of_cluster(self.cluster.clone());
+        let feed = ChangeFeedServer::new(feed).max_encoding_message_size(RESPONSE_BYTES_MAX);
         self.with_services(Routes::new(feed))
     }
 

@@ -1,6 +1,8 @@
 //! `nokvpb.Replication`, which placement's leader answers, and `nokvpb.Standby`, which every store does.
 //! Neither is served in a cluster without placement.
 
+use std::sync::Arc;
+
 use nokv_engine::Engine;
 use nokv_proto::nokvpb::replication_server::{Replication, ReplicationServer};
 use nokv_proto::nokvpb::standby_server::{Standby, StandbyServer};
@@ -16,11 +18,12 @@ use crate::admin::StoreHandshake;
 use crate::executor::Executor;
 use crate::placement::Placement;
 use crate::response_memory::RESPONSE_BYTES_MAX;
-use crate::service::MESSAGE_BYTES_MAX;
+use crate::service::{ClusterCheck, MESSAGE_BYTES_MAX};
 
 /// Both services of a node.
 pub fn routes<E: Engine>(executor: Executor<E>, placement: Placement<E>, handshake: StoreHandshake<E>) -> Routes {
-    let service = Service { executor, placement, handshake };
+    let cluster = Arc::new(ClusterCheck::new(Arc::new(handshake.clone())));
+    let service = Service { executor, placement, handshake, cluster };
     let steps = StandbyServer::new(service.clone())
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(RESPONSE_BYTES_MAX);
@@ -33,6 +36,7 @@ struct Service<E: Engine> {
     placement: Placement<E>,
     /// Knows the cluster's id also on a node that is no member of placement.
     handshake: StoreHandshake<E>,
+    cluster: Arc<ClusterCheck>,
 }
 
 type Answer<T> = Result<Response<T>, Status>;
@@ -55,6 +59,9 @@ impl<E: Engine> Replication for Service<E> {
 #[tonic::async_trait]
 impl<E: Engine> Standby for Service<E> {
     async fn step(&self, request: Request<StandbyStepRequest>) -> Answer<StandbyStepResponse> {
+        if let Err(error) = self.cluster.check(request.get_ref().context.as_ref()) {
+            return Ok(Response::new(StandbyStepResponse { region_error: Some(error), ..Default::default() }));
+        }
         let steps = StandbySteps::new(self.executor.clone(), self.handshake.ident().cluster);
         Ok(Response::new(steps.step(request.get_ref()).await))
     }

@@ -28,6 +28,8 @@ use nokv_transport::grpc::RaftTransportService;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::calls::Calls;
+use super::cluster_check::ClusterCheck;
+use super::handlers::answer::Answer;
 use super::handlers::raw;
 use super::handlers::raw_range;
 use super::handlers::txn_read;
@@ -41,18 +43,30 @@ pub struct TinyKvService<E: Engine> {
     scopes: ScopeSource,
     raft: RaftTransportService,
     calls: Arc<Calls>,
+    cluster: Arc<ClusterCheck>,
 }
 
 impl<E: Engine> TinyKvService<E> {
     /// The service on an executor; `raft` takes the streams of other nodes. Requests that are passed to it directly
     /// are unrestricted.
     pub fn new(executor: Executor<E>, raft: RaftTransportService, calls: Arc<Calls>) -> Self {
-        Self { executor: GuardedExecutor::new(executor), scopes: ScopeSource::Owner, raft, calls }
+        Self {
+            executor: GuardedExecutor::new(executor),
+            scopes: ScopeSource::Owner,
+            raft,
+            calls,
+            cluster: Arc::default(),
+        }
     }
 
     /// The same on a node's port, where a request that was not admitted is refused.
     pub(crate) fn behind_admission(self) -> Self {
         Self { scopes: ScopeSource::Admission, ..self }
+    }
+
+    /// The same, refusing requests for other clusters.
+    pub(crate) fn of_cluster(self, cluster: Arc<ClusterCheck>) -> Self {
+        Self { cluster, ..self }
     }
 }
 
@@ -67,6 +81,9 @@ type Answered<T> = Result<Response<T>, Status>;
 /// Runs `$handler` on behalf of the request's caller, and counts the request as `$call`.
 macro_rules! serve {
     ($service:ident, $call:ident, $request:ident, $handler:path) => {{
+        if let Err(error) = $service.cluster.check($request.get_ref().context.as_ref()) {
+            return Ok(Response::new(Answer::refused(error)));
+        }
         let scope = $service.scopes.scope_of(&$request)?;
         let served = $service.executor.serve_measured(&$service.calls.$call, &scope, $request.into_inner(), $handler);
         served.await.map(Response::new)

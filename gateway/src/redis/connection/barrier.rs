@@ -213,7 +213,7 @@ impl Connection {
                 Reply::Array(replies.into_iter().map(reply).collect())
             }
             Ok(None) => Reply::NilArray,
-            Err(error) => self.shared.failed(&error),
+            Err(failed) => failed,
         }
     }
 }

@@ -44,6 +44,8 @@ mod tests {
 
     use super::*;
     use crate::redis::exec::database::Databases;
+    use crate::redis::exec::key_locks::KeyLocks;
+    use crate::redis::exec::view::Key;
 
     /// If only the first command failed, the others would be committed without it once the cluster responds.
     #[tokio::test(start_paused = true)]
@@ -52,13 +54,29 @@ mod tests {
         let redis = InMemoryRedis::new(Gateway::new(client, slog::Logger::root(slog::Discard, slog::o!())));
         // With the time known, a transaction without commands needs no cluster, and would succeed.
         redis.0.clock.note(Timestamp(1));
+        assert_exec_fails(redis, "-ERR").await;
+    }
+
+    /// Clients take an array for the replies of a transaction that has run.
+    #[tokio::test(start_paused = true)]
+    async fn a_transaction_fails_as_a_whole_if_it_waits_too_long_for_a_key() {
+        let client = Client::connect_to_cluster([], Options::default());
+        let mut shared = Shared::new(Gateway::new(client, slog::Logger::root(slog::Discard, slog::o!())));
+        let databases = [SpaceId(1), SpaceId(2)].map(Database::new);
+        shared.databases = Databases::of(databases);
+        let (shared, key) = (Arc::new(shared), Key { database: databases[0], name: "b".into() });
+        let _turn = KeyLocks::take(&shared, [key].into(), shared.deadline()).await.unwrap();
+        assert_exec_fails(InMemoryRedis(shared), "-TRYAGAIN").await;
+    }
+
+    async fn assert_exec_fails(redis: InMemoryRedis, code: &str) {
         let (mut near, far) = tokio::io::duplex(4 << 10);
         near.write_all(b"MULTI\r\nSET a 1\r\nSET b 1\r\nEXEC\r\nQUIT\r\n").await.unwrap();
         redis.serve(far).await;
         let mut replies = String::new();
         near.read_to_string(&mut replies).await.unwrap();
         let codes: Vec<_> = replies.lines().filter_map(|line| line.split(' ').next()).collect();
-        assert_eq!(codes, ["+OK", "+QUEUED", "+QUEUED", "-ERR", "+OK"], "{replies}");
+        assert_eq!(codes, ["+OK", "+QUEUED", "+QUEUED", code, "+OK"], "{replies}");
     }
 
     #[tokio::test(start_paused = true)]

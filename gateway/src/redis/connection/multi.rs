@@ -70,20 +70,18 @@ impl Shared {
         Ok(Watched { key, version: version(found.as_ref(), now) })
     }
 
-    /// Runs all commands as one; `None` if a watched key has changed.
+    /// Runs all commands as one; `None` if a watched key has changed. An error is the reply to the whole block.
     pub(crate) async fn run_exactly(
         self: &Arc<Self>,
         calls: &[Call],
         watched: &[Watched],
-    ) -> Result<Option<Vec<Reply>>> {
+    ) -> std::result::Result<Option<Vec<Reply>>, Reply> {
         let all = calls.iter().flat_map(Call::keys).chain(watched.iter().map(|watched| watched.key.clone()));
         let keys: BTreeSet<Key> = all.filter(|_| calls.iter().any(|call| call.command.writes())).collect();
-        let Some(turns) = KeyLocks::take(self, keys, self.deadline()).await else {
-            return Ok(Some(calls.iter().map(|_| waited_too_long()).collect()));
-        };
+        let turns = KeyLocks::take(self, keys, self.deadline()).await.ok_or_else(waited_too_long)?;
         let outcome = self.transact_watched(Batch { watched, ..Batch::of(calls) }).await;
         drop(turns);
-        outcome
+        outcome.map_err(|error| self.failed(&error))
     }
 }
 

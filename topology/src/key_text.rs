@@ -125,11 +125,17 @@ pub(crate) fn write_text_or_hex(bytes: &[u8]) -> String {
     }
 }
 
-/// Only what a terminal shows as itself: no control or direction marks, no blanks that the eye would miss.
+/// Only what a terminal shows as itself, on one line and without blanks at its ends.
 fn is_plain(text: &str) -> bool {
-    !text.starts_with(HEX_PREFIX)
-        && text.trim() == text
-        && text.chars().all(|c| c == ' ' || c.is_ascii_graphic() || (!c.is_ascii() && c.is_alphanumeric()))
+    !text.starts_with(HEX_PREFIX) && text.trim() == text && !text.chars().any(is_hidden)
+}
+
+/// Control characters, line separators, direction marks and other invisible formatting. The joiners U+200C and U+200D
+/// are not among them: they are part of words and emoji.
+fn is_hidden(c: char) -> bool {
+    c.is_control()
+        || matches!(u32::from(c), 0xad | 0x61c | 0x200b | 0x200e | 0x200f | 0x2028..=0x202e | 0x2060..=0x206f)
+        || matches!(u32::from(c), 0xfeff | 0xfff9..=0xfffb | 0xfffe | 0xffff | 0xe_0000..=0xe_007f)
 }
 
 fn write_hex(bytes: &[u8]) -> String {
@@ -178,6 +184,18 @@ mod tests {
             ("a\u{202e}b".as_bytes(), "hex:61e280ae62"),
         ] {
             assert_eq!(KeyText::from_bytes(bytes).to_string(), text);
+        }
+    }
+
+    #[test]
+    fn everyday_text_is_printed_as_it_is() {
+        let printed = |text: &str| KeyText::from_bytes(text).to_string();
+        for text in ["5 €", "5\u{a0}€", "it’s", "20 °C", "你好，世界", "नमस्ते", "e\u{301}", "👩\u{200d}🔬"]
+        {
+            assert_eq!(printed(text), text);
+        }
+        for text in ["a\tb", "\u{1b}[2J", "\u{9b}2J", "a\u{2028}b", "a\u{200b}b", "\u{feff}a", "a\u{a0}"] {
+            assert!(printed(text).starts_with(HEX_PREFIX), "{text:?}");
         }
     }
 

@@ -36,6 +36,8 @@ pub(super) struct Layout {
     fields: [Option<usize>; 5],
     /// True if the value is the whole record.
     is_whole: bool,
+    /// True if options name the fields. Others are then ignored, unless they say that a named one is hexadecimal.
+    is_named: bool,
 }
 
 impl Layout {
@@ -45,7 +47,12 @@ impl Layout {
         if options.key.is_some() || options.value.is_some() {
             let key = require(names, options.key.as_deref().unwrap_or("key"), noun)?;
             let value = options.value.as_deref().map(|name| require(names, name, noun)).transpose()?;
-            layout.fields = [Some(key), None, value, None, None];
+            let base64_of = |at: usize| {
+                let name = names.get(at)?.as_ref();
+                names.iter().position(|other| other.as_ref().strip_suffix("_base64") == Some(name))
+            };
+            layout.fields = [Some(key), base64_of(key), value, value.and_then(base64_of), None];
+            layout.is_named = true;
             return Ok(layout);
         }
         for (field, name) in layout.fields.iter_mut().zip(PAIR_FIELDS) {
@@ -76,17 +83,28 @@ impl Layout {
         options: &Options,
     ) -> Result<Record> {
         let [key, key_base64, value, value_base64, ttl] = self.fields.map(|at| at.map_or(Ok(Cell::Null), &cell));
-        let (key, is_json) = bytes_of("key", key?, key_base64?)?;
+        let (key, is_json) = self.part("key", key?, key_base64?)?;
         if is_json && !key.first().is_some_and(|first| *first == b'-' || first.is_ascii_digit()) {
             return Err("the key must be a string or a number".into());
         }
         let (value, is_json) =
-            if self.is_whole { (whole()?.into(), true) } else { bytes_of("value", value?, value_base64?)? };
+            if self.is_whole { (whole()?.into(), true) } else { self.part("value", value?, value_base64?)? };
         let ttl = match ttl? {
             Cell::Text(text) | Cell::Json(text) if !text.trim().is_empty() => Some(parse_ttl(text.trim())?),
             _ => None,
         };
         finish(Record { key, value, ttl, is_json }, options)
+    }
+
+    /// As [`bytes_of`]. The command line prints bytes that are no text in both fields, as `hex:…` and as base64.
+    fn part(&self, what: &str, plain: Cell, base64: Cell) -> Result<(Bytes, bool)> {
+        if let (Cell::Text(text), Cell::Text(encoded)) = (&plain, &base64)
+            && let (Some(digits), Ok(bytes)) = (text.strip_prefix("hex:"), STANDARD.decode(encoded).map(Bytes::from))
+            && digits == format!("{bytes:x}")
+        {
+            return Ok((bytes, false));
+        }
+        bytes_of(what, plain, if self.is_named { Cell::Null } else { base64 })
     }
 }
 

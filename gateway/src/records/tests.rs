@@ -173,3 +173,15 @@ fn nothing_grows_beyond_its_limit() {
         assert!(error.as_ref().unwrap().contains("is longer than 27262976 bytes"), "{error:?}");
     }
 }
+
+#[test]
+fn hexadecimal_is_decoded_only_beside_the_same_bytes_in_base64() {
+    let both = r#"{"key":"hex:2d","key_base64":"LQ==","value":"hex:610a","value_base64":"YQo="}"#;
+    for query in ["", "key=key&value=value"] {
+        assert_eq!(shown(query, both), ["-=a\n"]);
+        assert_eq!(shown(query, r#"{"key":"k","value":"hex:610a"}"#), ["k=hex:610a"]);
+    }
+    let differing = both.replace("610a", "620a");
+    assert!(shown("", &differing)[0].contains("value and value_base64 are mutually exclusive"));
+    assert_eq!(shown("value=value", &differing), ["-=hex:620a"]);
+}

@@ -137,3 +137,21 @@ fn the_commands_of_the_manual_print_what_it_says() {
         assert_eq!(String::from_utf8_lossy(&output.stdout).trim_end(), expected, "{command}");
     }
 }
+
+#[test]
+fn the_pairs_of_a_scan_load_as_the_same_bytes() {
+    let served = Served::start(1);
+    let (cluster, dir) = (&served.node.address, TempDir::new().unwrap());
+    for (key, value) in [("a", "5 €"), ("b", "two\nlines"), ("c", "hex:6865783a3631"), ("hex:64ff", "hex:00ff")] {
+        assert_eq!(run(&["put", "--addr", cluster, key, value]).0, 0);
+    }
+    let pairs = |words: &[&str]| serde_json::from_str::<Value>(&run(words).1).unwrap()["pairs"].take();
+    let (scanned, db) = (pairs(&["scan", "--addr", cluster, "--json"]), dir.path().to_str().unwrap());
+    assert_eq!(scanned[0], json!({"key": "a", "value": "5 €"}));
+    assert_eq!(
+        scanned[3],
+        json!({"key": "hex:64ff", "key_base64": "ZP8=", "value": "hex:00ff", "value_base64": "AP8="})
+    );
+    assert_eq!(piped(&format!("db import --dir {db} -"), scanned.to_string()), (0, "4 pairs loaded\n".to_owned()));
+    assert_eq!(pairs(&["db", "scan", "--dir", db, "--json"]), scanned);
+}

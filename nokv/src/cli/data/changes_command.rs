@@ -9,6 +9,7 @@ use nokv_client::{Change, ChangeEvent, Changes, Client, NamedFeed, ScanRange, Ti
 use nokv_topology::{KeyText, ValueText};
 use serde_json::{Value, json};
 
+use super::read_command::with_base64;
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::connect::{ConnectArgs, Timestamps};
 use crate::cli::exit::{Answer, Failure};
@@ -183,12 +184,12 @@ fn change_text(change: &Change) -> String {
 }
 
 fn change_json(change: &Change) -> Value {
-    json!({
+    with_base64(json!({
         "type": if change.value.is_some() { "put" } else { "delete" },
         "key": KeyText::from_bytes(change.key.as_ref()),
         "value": change.value.as_ref().map(|value| ValueText::from_bytes(value.as_ref())),
         "timestamp": change.commit_ts.0,
         "start_ts": change.start_ts.0,
         "expires_at_ms": change.expires_at_ms,
-    })
+    }))
 }

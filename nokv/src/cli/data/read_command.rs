@@ -5,6 +5,8 @@
 
 use std::ops::Bound;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use clap::Args;
 use nokv_client::{Client, Pair, ScanRange, SpaceSnapshot, Timestamp};
@@ -109,7 +111,8 @@ pub(crate) fn value_answer(key: &KeyText, found: Option<Bytes>, as_bytes: bool, 
     let exit = if found.is_some() { Exit::Ok } else { Exit::Error };
     let value = found.as_ref().map(|bytes| ValueText::from_bytes(bytes.as_ref()));
     if json {
-        return Answer::json(&json!({ "key": key, "found": value.is_some(), "value": value })).with_exit(exit);
+        let pair = with_base64(json!({ "key": key, "found": value.is_some(), "value": value }));
+        return Answer::json(&pair).with_exit(exit);
     }
     match (found, value) {
         (Some(bytes), _) if as_bytes => Answer::ok(bytes),
@@ -171,5 +174,17 @@ pub(crate) fn row_text((key, value): &Pair) -> String {
 }
 
 pub(crate) fn row_json((key, value): &Pair) -> serde_json::Value {
-    json!({ "key": KeyText::from_bytes(key.as_ref()), "value": ValueText::from_bytes(value.as_ref()) })
+    with_base64(json!({ "key": KeyText::from_bytes(key.as_ref()), "value": ValueText::from_bytes(value.as_ref()) }))
+}
+
+/// Adds `key_base64` and `value_base64` where `key` and `value` are printed as `hex:…`, which `nokv load` would
+/// otherwise take for text.
+pub(super) fn with_base64(mut pair: serde_json::Value) -> serde_json::Value {
+    for name in ["key", "value"] {
+        let hex = pair.get(name).and_then(|field| field.as_str()).filter(|text| text.starts_with("hex:"));
+        if let (Some(Ok(bytes)), Some(fields)) = (hex.map(str::parse::<ValueText>), pair.as_object_mut()) {
+            fields.insert(format!("{name}_base64"), STANDARD.encode(bytes.into_bytes()).into());
+        }
+    }
+    pair
 }

@@ -10,6 +10,7 @@ use nokv_spaces::Layout;
 use nokv_topology::{KeyText, ValueText};
 use serde_json::json;
 
+use super::read_command::with_base64;
 use super::space_command::InSpace;
 use super::txn_script::{Step, from_arguments, from_lines};
 use super::write_command::refuse_reserved;
@@ -118,7 +119,8 @@ fn with_typed_key(mut error: Error, layout: Option<&Layout>) -> Error {
 
 impl Committed {
     fn json(&self) -> Answer {
-        let reads: Vec<_> = self.reads.iter().map(|(key, value)| json!({ "key": key, "value": value })).collect();
+        let reads: Vec<_> =
+            self.reads.iter().map(|(key, value)| with_base64(json!({ "key": key, "value": value }))).collect();
         let (start_ts, commit_ts) = (self.start_ts.0, self.commit_ts.0);
         Answer::json(&json!({ "start_ts": start_ts, "commit_ts": commit_ts, "writes": self.writes, "reads": reads }))
     }

@@ -60,5 +60,7 @@ pub use denials::Denial;
 pub use expiry::ExpiryTask;
 pub use gateway::Gateway;
 pub use limits::budget::limit_memory;
+#[doc(hidden)]
+pub use limits::budget::limit_requests;
 pub use limits::{LimitOptions, PerSecond};
 pub use listen::{ListenError, listen};

@@ -34,6 +34,13 @@ pub struct ProtocolArgs {
     #[arg(long, value_name = "SECONDS", default_value_t = 60,
           value_parser = clap::value_parser!(u64).range(1..=86_400))]
     expiry_interval: u64,
+    /// Memory for the values and replies of one gateway request, in MiB (at least 32) [default: 128, or less in a node
+    /// with a memory limit]
+    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u32).range(32..))]
+    request_memory_mib: Option<u32>,
+    /// Time from the first read of a gateway request to its last, in seconds [default: 60]
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    request_read_timeout: Option<u64>,
     #[command(flatten)]
     limits: LimitArgs,
 }
@@ -82,6 +89,12 @@ impl ProtocolArgs {
 
     pub(crate) fn expiry_interval(&self) -> Duration {
         Duration::from_secs(self.expiry_interval)
+    }
+
+    /// Applies the limits of one request to this process, including the gateway's services on a node's own port.
+    pub(crate) fn limit_requests(&self) {
+        let bytes_max = self.request_memory_mib.map(|mib| (mib as usize).saturating_mul(1 << 20));
+        nokv_gateway::limit_requests(bytes_max, self.request_read_timeout.map(Duration::from_secs));
     }
 
     /// Takes the ports; also those that others reach, if that is asked for, or if everybody has to be known.

@@ -24,9 +24,10 @@ use tokio::time::Instant;
 
 use super::memory::{Held, Pool};
 
-/// Bytes that one request holds: twice what a Redis command may read of collections, or a transaction may write.
+/// Default of the bytes that one request holds: twice what a Redis command may read of collections, or a transaction
+/// may write.
 const BYTES_MAX: usize = 128 << 20;
-/// Time from the first read of a request to its last.
+/// Default of the time from the first read of a request to its last.
 const TIME_MAX: Duration = Duration::from_secs(60);
 /// Time that a request waits for memory: less than the deadline of the read that waits.
 const WAIT_MAX: Duration = Duration::from_secs(5);
@@ -43,18 +44,32 @@ pub(crate) static DATA: Pool = Pool::new(128 << 20);
 /// frees its input and must not wait for that memory.
 pub(crate) static INPUT: Pool = Pool::new(128 << 20);
 
+/// What [`limit_requests`] has set.
+static GIVEN_BYTES_MAX: OnceLock<usize> = OnceLock::new();
+static GIVEN_TIME_MAX: OnceLock<Duration> = OnceLock::new();
+
 /// The error for a client whose request cannot be received.
 pub(crate) const NO_INPUT_MEMORY: &str = "the gateway has no memory for the request while it receives others; retry";
 
 /// Lowers each of the two memory pools that the gateways of this process share to `pool_bytes`, and the memory of one
-/// request to twice that.
+/// request to twice that, unless it has been set.
 pub fn limit_memory(pool_bytes: usize) {
     DATA.shrink(pool_bytes);
     INPUT.shrink(pool_bytes);
 }
 
+/// Sets the memory of one request and the time for its reads, for all gateways of this process. Each can be set once.
+pub fn limit_requests(bytes_max: Option<usize>, time_max: Option<Duration>) {
+    if let Some(bytes_max) = bytes_max {
+        GIVEN_BYTES_MAX.get_or_init(|| bytes_max);
+    }
+    if let Some(time_max) = time_max {
+        GIVEN_TIME_MAX.get_or_init(|| time_max);
+    }
+}
+
 fn request_bytes_max() -> usize {
-    BYTES_MAX.min(2 * DATA.bytes_max())
+    GIVEN_BYTES_MAX.get().copied().unwrap_or_else(|| BYTES_MAX.min(2 * DATA.bytes_max()))
 }
 
 tokio::task_local! {
@@ -77,7 +92,8 @@ impl Budget {
     /// The budget of an ordinary request.
     pub(crate) fn new() -> Self {
         let (began, reserved) = (OnceLock::new(), Mutex::new(DATA.open()));
-        Self { bytes_max: request_bytes_max(), time_max: TIME_MAX, waits: true, began, reserved }
+        let time_max = GIVEN_TIME_MAX.get().copied().unwrap_or(TIME_MAX);
+        Self { bytes_max: request_bytes_max(), time_max, waits: true, began, reserved }
     }
 
     /// The budget of several clients' requests that run together. Instead of waiting for memory it is exceeded, and

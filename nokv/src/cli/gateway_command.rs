@@ -68,6 +68,7 @@ async fn serve(
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), Failure> {
     let is_strict = tls.as_ref().is_some_and(|tls| tls.mode() == TlsMode::Require);
+    protocols.limit_requests();
     let listeners = protocols.listen(is_strict).await?;
     let mut gateway = Gateway::new(client.clone(), logger.clone());
     if let Some(tls) = tls {

@@ -36,6 +36,9 @@ pub(crate) async fn serve_with(
     let on_fatal = exit_at_once(options.store);
     let workdir = options.workdir.display().to_string();
     let protocols = options.protocols.clone();
+    if let Some(protocols) = &protocols {
+        protocols.limit_requests();
+    }
     let mut stop = pin!(stop);
     let started = tokio::select! {
         started = Node::start_with(options, backup, extra, log.clone(), on_fatal) => started,

@@ -93,6 +93,9 @@ fn one_request_is_refused_above_its_budget_and_a_pipeline_is_served_in_parts() {
         by splitting it into requests with fewer keys";
     let on_all = |command: &str| format!("{command} {}", keys.join(" "));
     assert!(connection.ask(&on_all("MGET")) == refused);
+    let larger = Gateway::with(&node, &["--request-memory-mib", "400"]);
+    assert!(larger.connect().ask(&on_all("MGET")).len() > 35 * 4_000_000);
+    drop(larger);
     connection.expect(&[("DBSIZE", ":35")]);
     // Replies that the gateway builds count as well, and the transaction that they end writes nothing.
     connection.expect(&[("MULTI", "+OK"), ("INCR n", "+QUEUED")]);
@@ -104,4 +107,17 @@ fn one_request_is_refused_above_its_budget_and_a_pipeline_is_served_in_parts() {
         assert_eq!([connection.reply(), connection.reply()], [format!(":{number}"), ":4000000".to_owned()]);
     }
     connection.expect(&[(&on_all("DEL"), ":35"), ("DBSIZE", ":1")]);
+}
+
+#[test]
+fn flags_lower_the_limits_of_a_request() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &["--status-addr", "off"]);
+    let small = Gateway::with(&node, &["--request-memory-mib", "32"]);
+    let mut connection = small.connect();
+    (0..9).for_each(|key| connection.expect(&[(&format!("SETRANGE {key} 3999999 x"), ":4000000")]));
+    assert!(connection.ask("MGET 0 1 2 3 4 5 6 7 8").starts_with("-ERR the request needs more than 32 MiB"));
+    let hasty = Gateway::with(&node, &["--request-read-timeout", "1"]);
+    let refused = hasty.connect().ask("EVAL \"for i = 1, 1e9 do redis.call('GET', 'k' .. i) end\" 0");
+    assert!(refused.starts_with("-TRYAGAIN") && refused.contains("time limit"), "{refused}");
 }

@@ -217,11 +217,6 @@ func (t *transactions) deleteRange(ctx context.Context) error {
 	if err := t.write(ctx, all...); err != nil {
 		return err
 	}
-	// The client commits secondary keys in the background, and that could write them after the deletion.
-	written, err := t.scan("range", "rangf", false)
-	if err := first(err, expect("what is written", written, all)); err != nil {
-		return err
-	}
 	if _, err := t.client.DeleteRange(ctx, t.key("range10"), t.key("range20"), 1); err != nil {
 		return err
 	}

@@ -10,12 +10,9 @@ pub enum Error {
     /// The engine failed. Do what [`nokv_engine::Error`] says: stop the peer or the node loudly.
     #[error(transparent)]
     Engine(#[from] nokv_engine::Error),
-    /// A record does not decode, or a value that a record names is missing. Stop, and keep the directory: there may
-    /// be no other replica. Never skip the record.
-    #[error(
-        "mvcc: corrupt {what}; keep the directory: it may hold the only copy. Replace this store only if other stores \
-         have replicas of all its regions (see \"Damaged files\" in docs/operations.md)"
-    )]
+    /// A record does not decode: stop, and keep the directory, since there may be no other replica. Or a value that a
+    /// record names is missing, which all replicas may share: fail the request. Never skip the record.
+    #[error("mvcc: corrupt {what}; {}", advice(.what))]
     Corrupt {
         /// The record, and its fault.
         what: &'static str,
@@ -29,6 +26,25 @@ pub enum Error {
         /// The tag as found.
         tag: u8,
     },
+}
+
+const NO_VALUE: &str = "value: a record refers to a value that is missing";
+pub(crate) const MISSING_VALUE: Error = Error::Corrupt { what: NO_VALUE };
+
+impl Error {
+    /// True if a record is intact, but its large value is missing.
+    #[doc(hidden)]
+    pub fn is_missing_value(&self) -> bool {
+        matches!(self, Error::Corrupt { what: NO_VALUE })
+    }
+}
+
+fn advice(what: &str) -> &'static str {
+    if what == NO_VALUE {
+        return "run `nokv region check --all` (see \"Missing values\" in docs/operations.md)";
+    }
+    "keep the directory: it may hold the only copy. Replace this store only if other stores have replicas of all its \
+     regions (see \"Damaged files\" in docs/operations.md)"
 }
 
 #[cfg(test)]

@@ -4,9 +4,8 @@
 use bytes::Bytes;
 use nokv_engine::{Cf, Change, Cursor, KeyRange, Lookup, ReadCache, ReadView};
 
+use crate::error::MISSING_VALUE;
 use crate::{Error, Key, Lock, LockKind, Result, Timestamp, WriteKind, WriteRecord};
-
-const MISSING_VALUE: Error = Error::Corrupt { what: "value: a record refers to a value that is missing" };
 
 /// A walk over the records of one key from the newest to the oldest.
 pub(crate) struct Versions<'v, V: ReadView + 'v> {

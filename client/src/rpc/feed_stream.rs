@@ -65,7 +65,6 @@ fn failure(status: &Status) -> RpcError {
     match status.code() {
         // The cluster version does not enable the call.
         Code::FailedPrecondition => RpcError::Unimplemented(status.message().to_owned()),
-        Code::DataLoss => RpcError::Refused(status.message().to_owned()),
         _ => classify(status),
     }
 }

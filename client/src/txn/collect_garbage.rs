@@ -72,8 +72,8 @@ impl Client {
         Ok(report)
     }
 
-    /// Resolves every lock whose primary key begins with one of `prefixes`, and rolls its transaction back if that has
-    /// not committed. For NoKV's own programs.
+    /// Resolves every lock whose key or primary key begins with one of `prefixes`, and rolls its transaction back if
+    /// that has not committed. For NoKV's own programs.
     #[doc(hidden)]
     pub async fn resolve_locks_of_primaries(&self, prefixes: &[Bytes]) -> Result<()> {
         let (now, mut next) = (self.timestamp().await?, Some(Bytes::new()));
@@ -84,7 +84,7 @@ impl Client {
     }
 
     /// Resolves locks of older transactions in a region, from the user key `from` on, as far as one request lists them,
-    /// if their primary key begins with one of `prefixes`. Returns the start of the rest.
+    /// if their key or primary key begins with one of `prefixes`. Returns the start of the rest.
     async fn end_older(
         &self,
         from: Bytes,
@@ -108,7 +108,7 @@ impl Client {
             _ => behind(&route.region),
         };
         let mut locks = answer.locks;
-        locks.retain(|lock| prefixes.iter().any(|prefix| lock.primary_lock.starts_with(prefix)));
+        locks.retain(|lock| prefixes.iter().any(|it| lock.primary_lock.starts_with(it) || lock.key.starts_with(it)));
         self.end_owners(locks, &mut budget, report).await?;
         Ok(next)
     }

@@ -139,10 +139,6 @@ impl Keys<'_> {
     async fn delete_range(&self) -> Outcome {
         let mut all = names("range", 30);
         self.write(&all).await?;
-        // The client commits secondary keys in the background, and that could write them after the deletion.
-        let mut reader = self.begin_optimistic().await?;
-        let found = reader.scan(self.key("range")..self.key("rangf"), 100).await.map_err(text)?;
-        expect("what is written", values(found), all.clone())?;
         self.client.unsafe_destroy_range(self.key("range10")..self.key("range20")).await.map_err(text)?;
         let mut reader = self.begin_optimistic().await?;
         let found = reader.scan(self.key("range")..self.key("rangf"), 100).await.map_err(text)?;

@@ -28,6 +28,8 @@ use tonic::Request;
 
 /// How long a leader is waited for: a little more than it may wait for its quorum.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
+/// The same for the deletion of a range, which reads the records of up to a region.
+const DELETION_MAX: Duration = Duration::from_secs(30);
 
 /// The other stores, found in the address book.
 pub(super) struct StoreLeaders {
@@ -112,7 +114,7 @@ impl Leaders for StoreLeaders {
                 notify_only: false,
             };
             let request = self.introduced(request, StoreId(leader.store_id)).map_err(|why| unreachable(&why))?;
-            let answer = tokio::time::timeout(ANSWER_MAX, TikvClient::new(channel).kv_delete_range(request)).await;
+            let answer = tokio::time::timeout(DELETION_MAX, TikvClient::new(channel).kv_delete_range(request)).await;
             let answer = answer.map_err(|_| unreachable("request timed out"))?;
             let answer = answer.map_err(|status| unreachable(status.message()))?.into_inner();
             match answer.region_error {

@@ -31,6 +31,7 @@ impl CheckArgs {
             interval: Duration::from_secs(self.check_interval.into()),
             bytes_per_s: u64::from(self.check_rate_mib) << 20,
             replaces: self.check_auto_replace,
+            verifies_values: true,
             ..CheckOptions::default()
         }
     }

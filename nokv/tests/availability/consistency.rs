@@ -107,3 +107,41 @@ fn a_periodic_check_replaces_the_replica_if_that_is_enabled() {
     });
     until_checked(&cluster, "consistent");
 }
+
+#[test]
+fn a_value_that_all_replicas_lack_fails_reads_until_it_is_repaired() {
+    let (mut cluster, region) = cluster(&["--check-interval", "0"]);
+    (1..=3).for_each(|store| damage(&mut cluster, store, None));
+    cluster.until_healthy();
+    for read in [&["get", "key"][..], &["scan", "--prefix", "k"]] {
+        let error = succeed(cluster.run(1, read)).unwrap_err();
+        assert!(error.contains("a value that is missing; run `nokv region check --all`"), "{error}");
+    }
+    until_problem(&cluster, &format!("run `nokv region check {region}`"));
+    until_checked(&cluster, "missing_values");
+    assert!(cluster.run(2, &["region", "check", &region]).1.contains("write or delete the keys"));
+    until_problem(&cluster, "on stores 1, 2, 3;");
+
+    until("a deletion", || succeed(cluster.run(1, &["delete", "key"])));
+    succeed(cluster.run(1, &["scan", "--prefix", "k"])).unwrap();
+    until("the record is collected", || {
+        succeed(cluster.run(1, &["gc", "--before", "1s"]))?;
+        succeed(cluster.run(2, &["cluster", "status"]))
+    });
+    until_checked(&cluster, "consistent");
+}
+
+#[test]
+fn a_leader_that_alone_lacks_a_value_gives_way_to_the_others() {
+    let (mut cluster, region) = cluster(&["--check-interval", "0"]);
+    damage(&mut cluster, 2, None);
+    until("store 2 fails a read", || {
+        succeed(cluster.run(2, &["region", "transfer-leader", &region, "2"]))?;
+        let (_, _, said) = cluster.run(1, &["get", "key"]);
+        if said.contains("a value that is missing") { Ok(()) } else { Err(said) }
+    });
+    until_problem(&cluster, &format!("region {region} failed the consistency check on store 2;"));
+    until("another store leads", || succeed(cluster.run(1, &["get", "key"])));
+    until("replacing", || succeed(cluster.run(2, &["region", "replace-peer", &region, "2"])));
+    cluster.until_healthy();
+}

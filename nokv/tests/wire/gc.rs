@@ -193,7 +193,7 @@ async fn ranges_that_nobody_uses_go_at_once() {
         notify_only: false,
     };
     assert_eq!(tikv.kv_delete_range(range(1, "b", "zzz")).await.unwrap().into_inner(), Default::default());
-    assert_eq!([rig.read(1, "b", 40).await, rig.read(1, "c", 40).await], ["-", "-"], "the lock is gone, too");
+    assert_eq!([rig.read(1, "b", 40).await, rig.read(1, "c", 40).await], ["-", "-"], "also what was prewritten");
     assert_eq!(rig.read(1, "a", 40).await.len(), 300);
     assert_eq!(rig.read(2, "n", 40).await.len(), 300, "a range is clipped to its region");
     // The last region has no end; and of the plain keys nothing went.

@@ -4,8 +4,9 @@
 use bytes::Bytes;
 use nokv_engine::{Cf, Cursor, KeyRange, ReadView};
 
+use crate::Result;
+use crate::error::MISSING_VALUE;
 use crate::versions::large_value;
-use crate::{Error, Result};
 
 /// Values that are passed before a seek. Older versions of a key lie in between, and may have to be read from blob
 /// files to be passed.
@@ -31,7 +32,7 @@ impl<'v, V: ReadView> LargeValues<'v, V> {
     /// The value at `versioned` (key and start timestamp), which a record refers to. Keys come in the scan's order.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if it is missing, and those of the engine.
+    /// [`crate::Error::Corrupt`] if it is missing, and those of the engine.
     pub fn load(&mut self, versioned: &[u8]) -> Result<Bytes> {
         if std::mem::take(&mut self.is_first) {
             return large_value(self.view, versioned);
@@ -56,9 +57,7 @@ impl<'v, V: ReadView> LargeValues<'v, V> {
             cursor.seek(versioned)?;
         }
         let found = cursor.value().filter(|_| cursor.key() == Some(versioned));
-        found
-            .map(Bytes::copy_from_slice)
-            .ok_or(Error::Corrupt { what: "value: a record refers to a value that is missing" })
+        found.map(Bytes::copy_from_slice).ok_or(MISSING_VALUE)
     }
 }
 

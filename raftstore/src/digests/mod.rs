@@ -11,7 +11,7 @@ mod format;
 mod propose;
 
 use std::any::Any;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
@@ -71,6 +71,7 @@ struct State {
     views: VecDeque<(DigestPoint, Arc<dyn Any + Send + Sync>)>,
     hasher: Option<Waker>,
     results: BTreeMap<RegionId, CheckResult>,
+    missing_values: BTreeSet<RegionId>,
     /// The last index of each region's log when the store started.
     logged_at_start: BTreeMap<RegionId, u64>,
 }
@@ -84,6 +85,23 @@ impl Digests {
     /// The regions whose replicas differed in their last check.
     pub fn failed_regions(&self) -> Vec<RegionId> {
         self.0.lock().results.iter().filter(|(_, result)| result.has_failed()).map(|(region, _)| *region).collect()
+    }
+
+    /// Notes whether this store's replica of `region` has records without their values.
+    #[doc(hidden)]
+    pub fn set_missing_values(&self, region: RegionId, are_missing: bool) {
+        let regions = &mut self.0.lock().missing_values;
+        if are_missing {
+            regions.insert(region);
+        } else {
+            regions.remove(&region);
+        }
+    }
+
+    /// The regions for which that was noted.
+    #[doc(hidden)]
+    pub fn regions_missing_values(&self) -> BTreeSet<RegionId> {
+        self.0.lock().missing_values.clone()
     }
 
     /// True if the view of the entry `id` is waiting or being hashed.

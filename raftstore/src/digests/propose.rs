@@ -46,6 +46,7 @@ impl<E: Engine> Raftstore<E> {
     }
 
     /// The regions whose replica on this store failed its last check: it differs from the majority, or there is none.
+    /// Also those in which values are missing.
     pub fn inconsistent_regions(&self) -> Vec<RegionId> {
         let is_suspect = |region: &RegionId| {
             let (Some(status), Some(result)) = (self.region(*region), self.digests().result(*region)) else {
@@ -53,7 +54,9 @@ impl<E: Engine> Raftstore<E> {
             };
             result.lacks_majority || result.minority.contains(&PeerId(status.state.peer.id))
         };
-        self.digests().failed_regions().into_iter().filter(is_suspect).collect()
+        let mut regions = self.digests().regions_missing_values();
+        regions.extend(self.digests().failed_regions().into_iter().filter(is_suspect));
+        regions.into_iter().collect()
     }
 
     /// The stores whose current replica of `region` differed from the majority in the last check.

@@ -112,11 +112,11 @@ impl<E: Engine> Exporter<E> {
         let bypass_locks = request.bypass_locks.iter().copied().collect();
         let read = RangeRead { start, end, timestamp, since, with_raw: request.since == 0, file_bytes, bypass_locks };
         let name = data_name(request.timestamp, &format!("{:x}-{}", request.coordinator, request.sequence));
-        let key = storage.key.clone();
+        let (key, executor, region) = (storage.key.clone(), self.executor.clone(), context.region_id);
         // The permit goes with the work, which continues if the request is cancelled.
         let work = move || {
-            let mut found =
-                read.execute(&Uncached(view.view)).map_err(|error| BackupError::Failed(error.to_string()))?;
+            let found = executor.noted(region, read.execute(&Uncached(view.view)).map_err(ExecuteError::Machine));
+            let mut found = found.map_err(|error| BackupError::Failed(error.to_string()))?;
             let file = Some(std::mem::take(&mut found.file)).filter(|file| !file.is_empty());
             Ok::<_, BackupError>((found, file.map(|file| file.finish(&name, key.as_ref())).transpose()?, permit))
         };

@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::Checker;
 
 /// Bytes that each record costs in addition to its size, so that small records are limited too.
-const RECORD_COST_BYTES: u64 = 64;
+pub(super) const RECORD_COST_BYTES: u64 = 64;
 
 /// The state of one view's hash.
 struct Hasher<'a, V> {
@@ -53,13 +53,18 @@ impl<E: Engine> Checker<E> {
                 let cost;
                 (cost, next) = hasher.step(cf, &start, self.options.step_bytes)?;
                 self.metrics.bytes.inc_by(hasher.totals.bytes - bytes_before);
-                match (cost * 1_000_000).checked_div(self.options.bytes_per_s) {
-                    Some(micros @ 1..) => tokio::time::sleep(Duration::from_micros(micros)).await,
-                    _ => tokio::task::yield_now().await,
-                }
+                self.pause(cost).await;
             }
         }
         Ok(())
+    }
+
+    /// Keeps the rate limit after a step that has read `cost` bytes.
+    pub(super) async fn pause(&self, cost: u64) {
+        match (cost * 1_000_000).checked_div(self.options.bytes_per_s) {
+            Some(micros @ 1..) => tokio::time::sleep(Duration::from_micros(micros)).await,
+            _ => tokio::task::yield_now().await,
+        }
     }
 }
 
@@ -85,7 +90,7 @@ impl<'a, V: ReadView> Hasher<'a, V> {
             (self.totals.records, self.totals.bytes) = (self.totals.records + 1, self.totals.bytes + bytes);
             cost += bytes + RECORD_COST_BYTES;
             if cf == Cf::Write && self.verifies_values {
-                match self.large_value_bytes(key, value)? {
+                match large_value_bytes(self.view, key, value)? {
                     Some(bytes) => cost += bytes,
                     None => self.totals.missing_values += 1,
                 }
@@ -94,16 +99,16 @@ impl<'a, V: ReadView> Hasher<'a, V> {
         }
         Ok((cost, None))
     }
+}
 
-    /// The size of the value that a write record refers to; `None` if the value is missing or the record invalid.
-    fn large_value_bytes(&self, key: &[u8], record: &[u8]) -> Result<Option<u64>, Error> {
-        let (Ok((key, _)), Ok(record)) = (Key::split_ts(key), WriteRecord::decode(record)) else { return Ok(None) };
-        if record.kind != WriteKind::Put || record.short_value.is_some() {
-            return Ok(Some(0));
-        }
-        let value_key = Key::from_encoded(key.to_vec()).append_ts(record.start_ts);
-        Ok(self.view.get(Cf::Default, &value_key)?.map(|value| value.len() as u64))
+/// The size of the value that a write record refers to; `None` if the value is missing or the record invalid.
+pub(super) fn large_value_bytes(view: &impl ReadView, key: &[u8], record: &[u8]) -> Result<Option<u64>, Error> {
+    let (Ok((key, _)), Ok(record)) = (Key::split_ts(key), WriteRecord::decode(record)) else { return Ok(None) };
+    if record.kind != WriteKind::Put || record.short_value.is_some() {
+        return Ok(Some(0));
     }
+    let value_key = Key::from_encoded(key.to_vec()).append_ts(record.start_ts);
+    Ok(view.get(Cf::Default, &value_key)?.map(|value| value.len() as u64))
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@
 //! | `check.rs` | one check, on the leader |
 //! | `compare.rs` | the verdict, by majority |
 //! | `schedule.rs` | periodic checks; leader transfer and replacement after a mismatch |
+//! | `missing_values.rs` | finds the records that lack their values, and notices their repair |
 //! | `service.rs`, `metrics.rs` | `nokvpb.Consistency`; metrics |
 //!
 //! Invariants: only hashes of the same log entry are compared; a replica that does not respond is never called
@@ -20,6 +21,7 @@ mod check;
 mod compare;
 mod hash;
 mod metrics;
+mod missing_values;
 mod schedule;
 mod service;
 
@@ -98,7 +100,8 @@ impl<E: Engine> Checker<E> {
 
     /// Hashes, checks and repairs until the task is cancelled.
     pub async fn run(self: Arc<Self>) {
-        futures_util::future::join3(self.keep_hashing(), self.keep_checking(), self.keep_repairing()).await;
+        let following = self.keep_following_missing_values();
+        futures_util::future::join4(self.keep_hashing(), self.keep_checking(), self.keep_repairing(), following).await;
     }
 
     /// Its metrics.
@@ -120,6 +123,9 @@ impl<E: Engine> Checker<E> {
         loop {
             let (point, view) = self.raftstore.next_digest().await;
             let hash = self.hash(&point, view.as_ref()).await;
+            if hash.missing_values > 0 {
+                self.raftstore.digests().set_missing_values(point.id.region, true);
+            }
             let mut hashes = self.hashes.lock();
             hashes.truncate(HASHES_MAX - 1);
             hashes.push_front((point.id, hash));

@@ -1,38 +1,31 @@
-//! Whole ranges go at once: one range deletion for each column family, replicated like any other write, so that
-//! replicas stay equal. No latches, no locks, no versions: whoever calls knows that nobody uses the range any more.
+//! Deletion of a range of one region, replicated like any other write and ordered with commands by a range latch.
+//! It leaves no version: readers at older timestamps lose the keys too.
 
 use bytes::Bytes;
-use nokv_engine::{Cf, Cursor as _, Engine, KeyRange, ReadView, WriteBatch};
-use nokv_percolator::Error as MvccError;
-use nokv_proto::metapb::Region;
+use nokv_engine::{Engine, KeyRange, WriteBatch, failpoint};
+use nokv_percolator::Timestamp;
 use nokv_proto::version::Feature;
-use nokv_raftstore::marks::{Instruction, Step};
-use nokv_raftstore::{Proposal, RequestContext};
+use nokv_raftstore::marks::{Instruction, Step, intersection};
+use nokv_raftstore::{Proposal, RegionView, RequestContext};
 
+use super::erasure::{Erasure, delete_all};
+use super::range_failpoints::DELETE_RANGE_UNORDERED;
 use super::raw_space::RawSpace;
-use super::read::clip;
 use super::{ExecuteError, Executor};
+
+/// Records and locks that lie further ahead of the cluster's clock are removed whole.
+const FAR_AHEAD_MS: u64 = 24 * 60 * 60 * 1_000;
 
 /// Which keys of a range go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RangeKind {
-    /// Transactional ones: values, locks and records of every version.
+    /// Transactional ones: the values of every version, prewritten ones included.
     Transactional,
     /// Raw ones.
     Raw(RawSpace),
 }
 
-impl RangeKind {
-    fn families(self) -> &'static [Cf] {
-        match self {
-            RangeKind::Transactional => &[Cf::Lock, Cf::Write, Cf::Default],
-            RangeKind::Raw(RawSpace::Plain) => &[Cf::Raw],
-            RangeKind::Raw(RawSpace::Encoded) => &[Cf::RawV2],
-        }
-    }
-}
-
-/// A range that nobody uses any more.
+/// A range to delete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DoomedRange {
     /// First key; empty = from the region's start.
@@ -44,55 +37,62 @@ pub struct DoomedRange {
 }
 
 impl<E: Engine> Executor<E> {
-    /// Removes a range, clipped to the region. What is written into it meanwhile may stay or go.
+    /// Removes a range, clipped to the region. No transaction's outcome changes by that.
     ///
     /// # Errors
-    /// See [`ExecuteError`]; [`nokv_raftstore::RegionError::StaleCommand`] = it may or may not take effect.
+    /// See [`ExecuteError`]. A part of the range may be deleted; the call can be repeated.
     pub async fn delete_range(&self, context: &RequestContext, range: &DoomedRange) -> Result<(), ExecuteError> {
-        let first = (!range.lower.is_empty()).then_some(range.lower.as_ref());
+        let (DoomedRange { lower, upper, kind }, region_id) = (range, context.region_id);
+        let first = (!lower.is_empty()).then_some(lower.as_ref());
         self.admit(context, first)?;
-        let (proposal, (lower, upper)) = {
-            let view = self.view(context, first).await?;
-            self.check_writable(context)?;
-            if let RangeKind::Raw(space) = range.kind {
-                space.check(&view.region)?;
-            }
-            view.check_open(KeyRange::new(&range.lower, &range.upper))?;
-            let batch = self.checked(doom(&view.view, &view.region, range))?;
-            if batch.is_empty() {
-                return Ok(());
-            }
-            let held = Box::new(self.charge(batch.encoded_bytes())?);
-            let proposal = Proposal { region_id: context.region_id, term: view.term, epoch: view.epoch(), batch, held };
-            (proposal, clip(&range.lower, &range.upper, &view.region))
+        let latch = match failpoint::is_on(DELETE_RANGE_UNORDERED) {
+            true => None,
+            false => Some(self.latch_range(region_id, lower.clone(), upper.clone()).await?),
         };
-        if range.kind != RangeKind::Transactional || self.raftstore.cluster_version().require(Feature::Restore).is_err()
-        {
-            return Ok(self.replicate(proposal).await?);
+        let view = self.view(context, first).await?;
+        self.check_writable(context)?;
+        if let RangeKind::Raw(space) = kind {
+            space.check(&view.region)?;
         }
-        // Backups learn of the deletion from the history number.
-        let range = KeyRange::new(&lower, &upper);
-        self.replicate_instructed(Instruction::of_range(Step::DeleteRange, 0, 0, range), proposal).await
+        let Some(range) = intersection(KeyRange::new(lower, upper), view.range()) else { return Ok(()) };
+        view.check_open(range)?;
+        let (term, epoch, latch) = (view.term, view.epoch(), &latch);
+        let replicate = |batch: WriteBatch| async move {
+            let held = Box::new((latch.clone(), self.charge(batch.encoded_bytes())?));
+            let proposal = Proposal { region_id, term, epoch, batch, held };
+            if *kind == RangeKind::Transactional && self.raftstore.cluster_version().require(Feature::Restore).is_ok() {
+                // Backups learn of the deletion from the history number.
+                self.replicate_instructed(Instruction::of_range(Step::DeleteRange, 0, 0, range), proposal).await
+            } else {
+                Ok(self.replicate(proposal).await?)
+            }
+        };
+        let RangeKind::Raw(space) = kind else { return self.erase(context, &view, range, replicate).await };
+        let mut batch = WriteBatch::new();
+        self.checked(delete_all(&view.view, space.cf(), range, &mut batch))?;
+        if batch.is_empty() { Ok(()) } else { replicate(batch).await }
     }
-}
 
-/// The deletions of those column families that hold something of the range. Their ends are those of the region or,
-/// where that has none, just behind the last key, since a range deletion has to end somewhere.
-fn doom<V: ReadView>(view: &V, region: &Region, range: &DoomedRange) -> nokv_percolator::Result<WriteBatch> {
-    let (lower, upper) = clip(&range.lower, &range.upper, region);
-    let mut batch = WriteBatch::new();
-    if !upper.is_empty() && lower >= upper {
-        return Ok(batch);
-    }
-    for cf in range.kind.families() {
-        let mut cursor = view.cursor(*cf, KeyRange::new(&lower, &upper)).map_err(MvccError::from)?;
-        cursor.seek_to_last().map_err(MvccError::from)?;
-        let Some(last) = cursor.key() else { continue };
-        if upper.is_empty() {
-            batch.delete_range(*cf, &lower, &[last, &[0]].concat());
-        } else {
-            batch.delete_range(*cf, &lower, &upper);
+    /// Deletes the transactional keys of `range` with `replicate`, a batch at a time. The caller has kept commands out
+    /// of the range since before `view`.
+    pub(crate) async fn erase<F: Future<Output = Result<(), ExecuteError>>>(
+        &self,
+        context: &RequestContext,
+        view: &RegionView<E::View>,
+        range: KeyRange<'_>,
+        replicate: impl Fn(WriteBatch) -> F,
+    ) -> Result<(), ExecuteError> {
+        let safe_point = self.safe_point();
+        let horizon = self.max_ts_sync.timestamp().await.map_or(Timestamp::MAX, |now| now.later(FAR_AHEAD_MS));
+        let (mut erasure, mut is_logged) =
+            (Erasure::new(&view.view, range, safe_point..=horizon), safe_point.is_zero());
+        while let Some(batch) = self.checked(erasure.next_batch().await)? {
+            if !std::mem::replace(&mut is_logged, true) {
+                // Every later leader must refuse the transactions whose records go.
+                self.raise_safe_point(context, safe_point).await?;
+            }
+            replicate(batch).await?;
         }
+        Ok(())
     }
-    Ok(batch)
 }

@@ -24,10 +24,10 @@ impl<E: Engine> Executor<E> {
     /// Removes a range of transactional keys from every region that has a replica here.
     ///
     /// # Errors
-    /// What a region answered to the last try, once `destroy_wait_max` is over: part of the range may be left, and
-    /// asking again goes on from there. See [`ExecuteError`].
+    /// What a region answered to the last try, after `destroy_wait_max` without progress: part of the range may be
+    /// left, and asking again goes on from there. See [`ExecuteError`].
     pub async fn destroy_range(&self, range: &DoomedRange) -> Result<(), ExecuteError> {
-        let deadline = Instant::now() + self.options.destroy_wait_max;
+        let mut deadline = Instant::now() + self.options.destroy_wait_max;
         let mut done: BTreeSet<(RegionId, u64)> = BTreeSet::new();
         loop {
             let regions = self.raftstore.regions().into_iter().map(|status| status.state.region.clone());
@@ -43,6 +43,7 @@ impl<E: Engine> Executor<E> {
                 match gone {
                     Ok(()) => {
                         done.insert((region, version));
+                        deadline = Instant::now() + self.options.destroy_wait_max;
                     }
                     Err(ExecuteError::Region(error)) if !error.is_read_only() => refused = Some(error),
                     Err(error) => return Err(error),

@@ -30,6 +30,7 @@ pub enum ExecuteError {
         region: RegionId,
     },
     /// This machine failed, and the node knows. The client finds another leader once this one is gone.
+    /// Or a record lacks its value: then the node goes on, and the client gives up.
     #[error(transparent)]
     Machine(MvccError),
 }

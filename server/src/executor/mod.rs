@@ -36,6 +36,8 @@
 //! | `safe_point.rs` | raising it as far as the cluster agrees, and refusing what comes from below it |
 //! | `gc.rs` | a region's garbage, a turn at a time |
 //! | `delete_range.rs`, `destroy_range.rs` | whole ranges at once: of one region, of all that are here |
+//! | `range_latches.rs`, `erasure.rs` | their order with commands; what stays of the transactions in them |
+//! | `range_failpoints.rs` | mistakes in deleting them, for tests |
 //! | `marks.rs` | writes that raise the history number, and the steps of a restore |
 //! | `standby.rs`, `standby_steps.rs` | what a standby refuses, and where it reads; the steps of a replicator |
 //! | `raw.rs`, `raw_batch.rs`, `raw_cas.rs` | raw keys: one or a range, many at once, compare-and-swap |
@@ -47,7 +49,7 @@
 //! | `activity.rs` | hot keys, counters of transactions, and the limit on writes per key |
 //! | `error.rs` | why there is no answer |
 //! | `tests/` | a store in memory: `order`, `bounds`, `latches`, `in_memory_locks`, `gc`, `counted`, |
-//! | | `destroy_range`, `full_disk`, `known_records`, `lock_waits`, `marks`, `raw_endings`, |
+//! | | `delete_range`, `destroy_range`, `full_disk`, `known_records`, `lock_waits`, `marks`, `raw_endings`, |
 //! | | `safe_point`, `unlocked_reads`, `activity`, `stages`, `long_reads`, `memory_pressure`, |
 //! | | `held_commits`, `hot_keys`, `pending_view`, `standby`, `standby_model` |
 //!
@@ -69,6 +71,7 @@ mod coprocessor;
 mod deadlocks;
 mod delete_range;
 mod destroy_range;
+mod erasure;
 mod error;
 mod export;
 mod foreign_locks;
@@ -82,6 +85,9 @@ mod memory_pressure;
 mod pending_view;
 mod pending_writes;
 mod prewrite;
+#[doc(hidden)]
+pub mod range_failpoints;
+mod range_latches;
 mod raw;
 mod raw_batch;
 mod raw_cas;
@@ -111,7 +117,7 @@ use std::time::{Duration, SystemTime};
 use nokv_client::{Confirmations, TimestampOracle};
 use nokv_engine::{Engine, Error as EngineError};
 use nokv_percolator::{Error as MvccError, InMemoryLocks, KnownRecords, Latches, NewestRecords};
-use nokv_raftstore::Raftstore;
+use nokv_raftstore::{Raftstore, RegionId};
 
 use self::activity::Activity;
 pub use self::activity::{ActivityTotals, TxnProgress};
@@ -122,6 +128,7 @@ use self::confirmation::SemiSync;
 pub use self::coprocessor::{Coprocess, CoprocessError, failpoints as coprocessor_failpoints};
 pub use self::deadlocks::DeadlockDetector;
 pub use self::delete_range::{DoomedRange, RangeKind};
+pub(crate) use self::erasure::delete_all;
 pub use self::error::ExecuteError;
 pub use self::gc::{GcTurn, GcTurnResult};
 pub(crate) use self::lock_waits::LockRequest;
@@ -213,6 +220,7 @@ impl Default for ExecutorOptions {
 pub struct Executor<E: Engine> {
     raftstore: Raftstore<E>,
     latches: Latches,
+    range_latches: Arc<range_latches::RangeLatches>,
     pending_writes: Arc<PendingWrites>,
     in_memory_locks: InMemoryLocks,
     newest_records: Arc<NewestRecords>,
@@ -241,6 +249,7 @@ impl<E: Engine> Executor<E> {
         Self {
             raftstore,
             latches: Latches::new(options.latch_slots),
+            range_latches: Arc::default(),
             pending_writes: Arc::default(),
             in_memory_locks: InMemoryLocks::default(),
             newest_records: Arc::new(NewestRecords::new(options.latch_slots)),
@@ -322,12 +331,21 @@ impl<E: Engine> Executor<E> {
     /// Passes a command's result on, and notifies the node first if this machine has failed.
     pub(crate) fn checked<T>(&self, result: nokv_percolator::Result<T>) -> Result<T, ExecuteError> {
         result.map_err(|error| {
-            // A closed engine is a node that is stopping, not one that has failed.
-            if !matches!(error, MvccError::Engine(EngineError::Closed)) {
+            // A closed engine is a node that is stopping, not one that has failed. A value may be missing on all
+            // replicas, and would stop one leader after the other.
+            if !matches!(error, MvccError::Engine(EngineError::Closed)) && !error.is_missing_value() {
                 (self.on_failure)(&error);
             }
             ExecuteError::Machine(error)
         })
+    }
+
+    /// Passes on the result of a command that reads values, and has `region` reported if one is missing.
+    pub(crate) fn noted<T>(&self, region: RegionId, result: Result<T, ExecuteError>) -> Result<T, ExecuteError> {
+        if matches!(&result, Err(ExecuteError::Machine(error)) if error.is_missing_value()) {
+            self.raftstore.digests().set_missing_values(region, true);
+        }
+        result
     }
 }
 
@@ -341,6 +359,7 @@ impl<E: Engine> Clone for Executor<E> {
         Self {
             raftstore: self.raftstore.clone(),
             latches: self.latches.clone(),
+            range_latches: self.range_latches.clone(),
             pending_writes: self.pending_writes.clone(),
             in_memory_locks: self.in_memory_locks.clone(),
             newest_records: self.newest_records.clone(),

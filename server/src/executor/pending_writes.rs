@@ -25,6 +25,7 @@ use nokv_raftstore::Pipelined;
 use parking_lot::Mutex;
 
 use super::max_ts_sync::Leadership;
+use super::range_latches::Pass;
 
 /// A write with more keys or bytes, or behind a longer queue, keeps its latches until it is applied. Each command
 /// reads all pending writes of its keys, and these bound that work.
@@ -87,6 +88,7 @@ pub(super) struct Place {
     rests_on: Vec<Arc<PendingWrite>>,
     keeps_latches: bool,
     is_applied: bool,
+    pass: Option<Pass>,
 }
 
 impl PendingWrites {
@@ -130,7 +132,7 @@ impl PendingWrites {
             queues.entry(key.clone()).or_default().writes.push_back(write.clone());
         }
         let rests_on = predecessors.newest().cloned().collect();
-        Place { table: self.clone(), write, keys, rests_on, keeps_latches: !is_small, is_applied: false }
+        Place { table: self.clone(), write, keys, rests_on, keeps_latches: !is_small, is_applied: false, pass: None }
     }
 
     #[cfg(test)]
@@ -186,6 +188,12 @@ impl Predecessors {
 }
 
 impl Place {
+    /// Keeps range deletions waiting until the write has left its queues, where it would hide them.
+    pub(super) fn holding(mut self, pass: Pass) -> Self {
+        self.pass = Some(pass);
+        self
+    }
+
     /// True if later commands do not find the write's effects, and have to wait until it is applied.
     pub(super) fn keeps_latches(&self) -> bool {
         self.keeps_latches

@@ -27,6 +27,7 @@ impl<E: Engine> Executor<E> {
         let key = write.key;
         self.admit_write(context, [key], write.value.is_some())?;
         self.check_writable(context)?;
+        let pass = self.pass_ranges(context.region_id, |range| range.contains(key)).await?;
         let latches = self.latch(once(key)).await?;
         let order = if space == RawSpace::Encoded { Some(self.raw_order(context).await?) } else { None };
         let (batch, ending) = self.raw_effects(context, space, &[write]);
@@ -48,7 +49,7 @@ impl<E: Engine> Executor<E> {
         // Under the term of the view: nobody has written in between.
         let (term, epoch) = (view.term, view.epoch());
         drop(view);
-        let held = Box::new((latches, order, ending, charge));
+        let held = Box::new((pass, latches, order, ending, charge));
         self.replicate(Proposal { region_id: context.region_id, term, epoch, batch, held }).await?;
         Ok((true, found))
     }

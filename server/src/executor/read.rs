@@ -119,7 +119,7 @@ impl<E: Engine> Executor<E> {
         if let Err(error) = self.check_view(&view, command.read.version)? {
             return Ok(Err(error));
         }
-        let mut reply = self.checked(command.execute(&view.view))?;
+        let mut reply = self.noted(context.region_id, self.checked(command.execute(&view.view)))?;
         let (bytes, part) = match &mut reply {
             Ok(Some(found)) => (found.value.len(), Some(&mut found.value)),
             Err(KeyError::Locked(lock)) => (lock.bytes(), Some(&mut lock.key)),
@@ -164,7 +164,8 @@ impl<E: Engine> Executor<E> {
         let mut pairs = Vec::new();
         let mut from = 0;
         loop {
-            let step = self.checked(command.step(&view.view, from, self.options.read_step_bytes))?;
+            let step = self.checked(command.step(&view.view, from, self.options.read_step_bytes));
+            let step = self.noted(context.region_id, step)?;
             answer.add(step.pairs.len(), step.pairs.iter().map(Pair::bytes).sum())?;
             pairs.extend(step.pairs);
             let Some(resume_at) = step.resume_at else { break };
@@ -197,7 +198,8 @@ impl<E: Engine> Executor<E> {
         let (lower, upper) = clip(&scan.lower, &scan.upper, &view.region);
         let rest = RegionScan { lower, upper, read: scan.read.clone(), ..*scan };
         let steps = Scanning { view, rest, step_bytes: self.options.read_step_bytes, pairs: Vec::new() };
-        let Scanning { view, rest, mut pairs, .. } = self.run_steps(steps, &mut answer).await?;
+        let scanned = self.run_steps(steps, &mut answer).await;
+        let Scanning { view, rest, mut pairs, .. } = self.noted(context.region_id, scanned)?;
         let set_out = if scan.reverse { &rest.upper } else { &rest.lower };
         view.load().scanned(pairs.len(), answer.bytes(), set_out);
         answer.finish(pairs.last_mut().map(|pair| &mut pair.key));

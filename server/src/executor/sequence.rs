@@ -82,6 +82,8 @@ impl<E: Engine> Authorized<'_, E> {
     ) -> Result<S::Reply, ExecuteError> {
         self.admit_write(context, encoded(steps.command()), steps.command().adds_data())?;
         let charge = self.charge(steps.command().bytes())?;
+        let command = steps.command();
+        let pass = self.pass_ranges(context.region_id, |range| encoded(command).any(|key| range.contains(key))).await?;
         let mut latches = Some(self.latch(encoded(steps.command())).await?);
         let basis = self.basis(context, steps).await?;
         let mark = self.raftstore.standby_mark(context.region_id);
@@ -90,7 +92,7 @@ impl<E: Engine> Authorized<'_, E> {
         let Decision { outcome: Outcome { batch, reply }, in_memory_locks, reply_after } =
             match self.refuse_foreign(&basis.view, steps.command())? {
                 Some(refusal) => Outcome::unchanged(refusal).into(),
-                None => steps.decide(self, &basis)?,
+                None => self.noted(context.region_id, steps.decide(self, &basis))?,
             };
         let progress = steps.command().progress(&basis.view, &reply);
         let Basis { view: PendingView { applied: view, pending }, leadership, epoch, .. } = basis;
@@ -98,7 +100,7 @@ impl<E: Engine> Authorized<'_, E> {
         drop(view);
         if batch.is_empty() {
             // Other commands must not wait while this one does.
-            drop((in_memory_locks, latches));
+            drop((in_memory_locks, latches, pass));
             self.confirm(context, &pending).await?;
             self.activity.unchanged(progress);
             drop(charge);
@@ -110,7 +112,7 @@ impl<E: Engine> Authorized<'_, E> {
         check_effects(&mark, steps.command().locks_for())?;
         self.limit_writes(KeyKind::Transactional, steps.command().changed_keys().map(Key::as_encoded))?;
         let shown = steps.command().keys().filter(|_| !failpoint::is_on(RELEASE_LATCHES_EARLY));
-        let place = self.pending_writes.enter(shown, &batch, leadership, &pending);
+        let place = self.pending_writes.enter(shown, &batch, leadership, &pending).holding(pass);
         drop(pending);
         let hands_over = self.lock_waits.released(encoded(steps.command())) && releases_lock(&batch);
         let held: Box<Held> = Box::new((in_memory_locks, latches.take_if(|_| place.keeps_latches()), charge));

@@ -69,8 +69,8 @@ pub trait Cluster: Sync {
     /// Stores `job` durably, if `expected` is what is stored.
     fn save(&self, expected: &RestoreJob, job: &RestoreJob) -> impl Future<Output = Result<()>> + Send;
 
-    /// Resolves the locks, anywhere in the cluster, whose primary key is in the ranges of `job`. Clearing the ranges
-    /// removes the commit records that decide them.
+    /// Resolves the locks, anywhere in the cluster, whose key or primary key is in the ranges of `job`. A restored
+    /// record may take the place of their commit records.
     fn resolve_locks(&self, job: &RestoreJob) -> impl Future<Output = Result<()>> + Send;
 
     /// Makes every timestamp that is allocated from now on greater than `timestamp`.

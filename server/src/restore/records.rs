@@ -8,7 +8,7 @@ use nokv_percolator::{Key, ReadPoint, Result, SHORT_VALUE_BYTES_MAX, Scan, Times
 use nokv_proto::nokvpb::RestoreMapping;
 use nokv_spaces::Sweeper;
 
-use crate::executor::RawValue;
+use crate::executor::{RawValue, delete_all};
 
 /// A read lets other tasks run after so many bytes.
 const STEP_BYTES: usize = 256 << 10;
@@ -33,17 +33,10 @@ pub(super) fn put(record: &Record, position: &Bytes, batch: &mut WriteBatch) {
     batch.put(Cf::Write, &key.append_ts(Timestamp(record.commit_ts)), &commit.encode());
 }
 
-/// The deletions of all versions in `range`.
-pub(super) fn clear(view: &impl ReadView, mapping: &RestoreMapping, range: KeyRange<'_>) -> Result<WriteBatch> {
+/// The deletions of the raw keys in `range`.
+pub(super) fn clear_raw(view: &impl ReadView, mapping: &RestoreMapping, range: KeyRange<'_>) -> Result<WriteBatch> {
     let mut batch = WriteBatch::new();
-    let of_txn = [Cf::Lock, Cf::Write, Cf::Default].into_iter().filter(|_| mapping.txn);
-    for cf in of_txn.chain(raw_families(mapping)) {
-        let mut cursor = view.cursor(cf, range)?;
-        cursor.seek_to_last()?;
-        if let Some(last) = cursor.key() {
-            batch.delete_range(cf, range.start, &[last, &[0]].concat());
-        }
-    }
+    raw_families(mapping).try_for_each(|cf| delete_all(view, cf, range, &mut batch))?;
     Ok(batch)
 }
 

@@ -136,10 +136,7 @@ impl<E: Engine> RestoreSteps<E> {
             Step::Inspect => response.found = records::any_key(&view().await?.view, part.mapping, part.range).await?,
             Step::Mark => self.propose(part, marks::Step::Begin, WriteBatch::new()).await?,
             Step::Unmark => self.propose(part, marks::Step::Finish, WriteBatch::new()).await?,
-            Step::Clear => {
-                let deletions = records::clear(&view().await?.view, part.mapping, part.range)?;
-                self.propose(part, marks::Step::Write, deletions).await?;
-            }
+            Step::Clear => self.clear(part).await?,
             Step::Write => {
                 let first = selected.records.partition_point(|it| it.position < part.range.start);
                 let end =
@@ -154,6 +151,18 @@ impl<E: Engine> RestoreSteps<E> {
             }
         }
         Ok(())
+    }
+
+    /// Deletes the keys of a part. Its mark keeps commands out.
+    async fn clear(&self, part: &Part<'_>) -> Result<()> {
+        let view = self.executor.raftstore().view(&part.context).await?;
+        if part.mapping.txn {
+            let step = (marks::Step::Write, part.request.restore);
+            let replicate =
+                |ops| async move { self.executor.restore_step(&part.context, step, part.range, &ops).await };
+            self.executor.erase(&part.context, &view, part.range, replicate).await?;
+        }
+        self.propose(part, marks::Step::Write, records::clear_raw(&view.view, part.mapping, part.range)?).await
     }
 
     async fn download(&self, request: &RestoreStepRequest, mapping: &RestoreMapping) -> Result<Selected> {

@@ -159,6 +159,12 @@ fn region_text((region, checked): &(u64, Checked)) -> String {
         }
         text.push_str(&format!("  store {store_id}: {line}\n"));
     }
+    if name == "missing_values" {
+        text.push_str(
+            "  write or delete the keys that these stores log with \"a commit record has no value\" (see \"Missing \
+             values\" in docs/operations.md)\n",
+        );
+    }
     text
 }
 

@@ -83,7 +83,7 @@ impl<E: Engine> Executor<E> {
     pub async fn coprocess(&self, context: &RequestContext, request: Coprocess) -> Result<Computed, ExecuteError> {
         let timeout = request.timeout;
         let computed = tokio::time::timeout(timeout, self.compute(context, request)).await;
-        computed.unwrap_or(Ok(Err(CoprocessError::Deadline(timeout))))
+        self.noted(context.region_id, computed.unwrap_or(Ok(Err(CoprocessError::Deadline(timeout)))))
     }
 
     async fn compute(&self, context: &RequestContext, mut request: Coprocess) -> Result<Computed, ExecuteError> {

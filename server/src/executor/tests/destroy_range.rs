@@ -10,6 +10,7 @@ use crate::executor::{DoomedRange, RangeKind};
 async fn a_region_that_does_not_let_go_of_its_part_is_an_error() {
     let options = ExecutorOptions {
         write_wait_max: Duration::from_millis(20),
+        latch_wait_max: Duration::from_millis(20),
         destroy_wait_max: Duration::from_millis(40),
         ..Default::default()
     };
@@ -18,7 +19,10 @@ async fn a_region_that_does_not_let_go_of_its_part_is_an_error() {
     let everything = DoomedRange { lower: Bytes::new(), upper: Bytes::new(), kind: RangeKind::Transactional };
     rig.log.hold();
     let refused = rig.executor.destroy_range(&everything).await.unwrap_err();
-    assert!(matches!(refused, ExecuteError::Region(RegionError::StaleCommand)), "{refused:?}");
+    // A further attempt waits for the range latch of the first.
+    let ExecuteError::Region(RegionError::StaleCommand | RegionError::ServerIsBusy { .. }) = refused else {
+        panic!("{refused:?}")
+    };
     rig.log.release();
     while rig.executor.destroy_range(&everything).await.is_err() {}
     assert_eq!(rig.lock_on("k").await, None);

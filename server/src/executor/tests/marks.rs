@@ -26,9 +26,10 @@ async fn a_range_deletion_raises_the_history_number_once_the_upgrade_is_finished
     let everything = DoomedRange { lower: Bytes::new(), upper: Bytes::new(), kind: RangeKind::Transactional };
     for (version, expected) in [(Version::BASE, 0), (Version::CURRENT, 1), (Version::CURRENT, 2)] {
         rig.raftstore.cluster_version().assume(version);
-        assert_eq!(rig.prewrite("k", 10).await.unwrap(), 0);
+        let key = format!("k{expected}");
+        assert_eq!(rig.prewrite(&key, 10).await.unwrap(), 0);
         rig.executor.destroy_range(&everything).await.unwrap();
-        assert_eq!((rig.lock_on("k").await, history(&rig, 1).await, history(&rig, 2).await), (None, expected, 0));
+        assert_eq!((rig.lock_on(&key).await, history(&rig, 1).await, history(&rig, 2).await), (None, expected, 0));
     }
     let new = NewRegion { id: RegionId(3), start_key: Key::encode(b"f").into_encoded(), peer_ids: vec![PeerId(103)] };
     let epoch = RegionEpoch { conf_ver: 1, version: 1 };

@@ -4,6 +4,7 @@
 mod activity;
 mod bounds;
 mod counted;
+mod delete_range;
 mod destroy_range;
 mod full_disk;
 mod gc;

@@ -30,6 +30,7 @@ pub(crate) fn to_wire(error: ExecuteError, keys: KeySpace) -> Result<Box<errorpb
             ..Default::default()
         })),
         ExecuteError::AnswerTooLarge { .. } => Err(Status::resource_exhausted(error.to_string())),
+        ExecuteError::Machine(error) if error.is_missing_value() => Err(Status::data_loss(error.to_string())),
         ExecuteError::Machine(error) => Err(Status::unavailable(format!("this node is unavailable: {error}"))),
     }
 }

@@ -1,0 +1,124 @@
+//! Latches on ranges, which order a range deletion with the commands that decide on its keys.
+//!
+//! A command holds a [`Pass`] of its region from before its latches until its write has an outcome. A deletion waits
+//! for all passes that exist, and no new one is given for keys of its range until it drops its [`RangeLatch`].
+//!
+//! Regions need no order between them: a write that was decided before a split or a merge is applied before it, or
+//! never.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use nokv_engine::{Engine, KeyRange};
+use nokv_raftstore::RegionError;
+use nokv_raftstore::marks::intersection;
+use nokv_transport::RegionId;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedRwLockReadGuard, RwLock, watch};
+
+use super::Executor;
+
+/// Number of regions at which those without a pass or a latch are forgotten.
+const REGIONS_MAX: usize = 1 << 16;
+
+type OfRegion = Arc<RwLock<Vec<Latched>>>;
+
+/// While it exists, no range of the region is latched anew.
+pub(super) type Pass = OwnedRwLockReadGuard<Vec<Latched>>;
+
+/// The range latches of one store.
+#[derive(Debug, Default)]
+pub(super) struct RangeLatches {
+    regions: Mutex<BTreeMap<RegionId, OfRegion>>,
+}
+
+/// A range that is latched, or was.
+#[derive(Debug)]
+pub(super) struct Latched {
+    lower: Bytes,
+    upper: Bytes,
+    /// Closed when the latch is dropped.
+    released: watch::Receiver<()>,
+}
+
+/// Keeps commands and other deletions out of a range, until its last clone is dropped.
+#[derive(Clone)]
+pub(super) struct RangeLatch {
+    _region: OfRegion,
+    _releases: watch::Sender<()>,
+}
+
+impl Latched {
+    fn range(&self) -> KeyRange<'_> {
+        KeyRange::new(&self.lower, &self.upper)
+    }
+
+    fn is_held(&self) -> bool {
+        self.released.has_changed().is_ok()
+    }
+}
+
+impl RangeLatches {
+    fn of(&self, region: RegionId) -> OfRegion {
+        let mut regions = self.regions.lock();
+        if regions.len() >= REGIONS_MAX {
+            regions.retain(|_, latched| Arc::strong_count(latched) > 1);
+        }
+        regions.entry(region).or_default().clone()
+    }
+
+    async fn pass(&self, region: RegionId, is_in_the_way: impl Fn(&Latched) -> bool) -> Pass {
+        loop {
+            let pass = self.of(region).read_owned().await;
+            let Some(latched) = pass.iter().find(|latched| is_in_the_way(latched)) else { return pass };
+            let mut released = latched.released.clone();
+            drop(pass);
+            let _ = released.changed().await;
+        }
+    }
+
+    async fn latch(&self, region: RegionId, lower: Bytes, upper: Bytes) -> RangeLatch {
+        let region = self.of(region);
+        loop {
+            let mut all = region.write().await;
+            all.retain(Latched::is_held);
+            let overlaps = |other: &&Latched| intersection(other.range(), KeyRange::new(&lower, &upper)).is_some();
+            let Some(mut released) = all.iter().find(overlaps).map(|other| other.released.clone()) else {
+                let (releases, released) = watch::channel(());
+                all.push(Latched { lower, upper, released });
+                return RangeLatch { _region: region.clone(), _releases: releases };
+            };
+            drop(all);
+            let _ = released.changed().await;
+        }
+    }
+}
+
+impl<E: Engine> Executor<E> {
+    /// Waits for the deletions of ranges in which a command `has_keys`.
+    pub(super) async fn pass_ranges(
+        &self,
+        region: RegionId,
+        has_keys: impl Fn(KeyRange<'_>) -> bool + Send + Sync,
+    ) -> Result<Pass, RegionError> {
+        let is_in_the_way = |latched: &Latched| latched.is_held() && has_keys(latched.range());
+        let at_once = self.range_latches.of(region).try_read_owned().ok();
+        if let Some(pass) = at_once.filter(|pass| !pass.iter().any(is_in_the_way)) {
+            return Ok(pass);
+        }
+        // In a box, so that other commands pay nothing for it.
+        self.wait_for_keys(self.range_latches.pass(region, is_in_the_way)).boxed().await
+    }
+
+    /// Latches a range. A view that is taken afterwards shows every write that was decided on its keys.
+    pub(super) async fn latch_range(
+        &self,
+        region: RegionId,
+        lower: Bytes,
+        upper: Bytes,
+    ) -> Result<RangeLatch, RegionError> {
+        self.wait_for_keys(self.range_latches.latch(region, lower, upper)).await
+    }
+}

@@ -63,6 +63,8 @@ if [[ $NODE_COUNT == 0 ]]; then
     PLACEMENT=0
   fi
 fi
+# All stores of a static cluster run this one binary.
+readonly LATER_COMMITS=1
 readonly ROOT CONFIG WORKDIR PROFILE NODE_COUNT PLACEMENT SECURE
 # shellcheck source=scripts/lib/nodes.sh
 source "$ROOT/scripts/lib/nodes.sh"

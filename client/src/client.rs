@@ -36,6 +36,7 @@ use crate::txn::background::Background;
 use crate::txn::isolation::Isolation;
 use crate::txn::known_outcomes::KnownOutcomes;
 use crate::txn::lock_keys::{NEWEST_LOCKS_PAUSE, WAITERS_MAX};
+use crate::txn::mutate::ReadTags;
 use crate::txn::own_timestamp::{NewestCommit, OWN_TIMESTAMP_PAUSE};
 
 /// A client of one cluster. Cheap to clone; clones share connections and the region cache.
@@ -49,6 +50,8 @@ pub struct Client {
     isolation: Isolation,
     /// False if its commits are acknowledged without the standby's confirmation.
     pub(crate) awaits_standby: bool,
+    /// True if its requests leave the wait for the standby to the stores.
+    pub(crate) lets_stores_wait: bool,
     pub(crate) read_limit: Option<&'static dyn ReadLimit>,
 }
 
@@ -63,6 +66,7 @@ pub(crate) struct Inner {
     pub(crate) own_timestamp_pause: Pause,
     pub(crate) newest_locks_pause: Pause,
     pub(crate) newest_commit: NewestCommit,
+    pub(crate) read_tags: ReadTags,
     pub(crate) background: Background,
     pub(crate) lock_waiters: Semaphore,
     pub(crate) shared: Arc<Shared>,
@@ -98,6 +102,7 @@ impl Client {
             own_timestamp_pause: Pause::of(OWN_TIMESTAMP_PAUSE),
             newest_locks_pause: Pause::of(NEWEST_LOCKS_PAUSE),
             newest_commit: NewestCommit::default(),
+            read_tags: ReadTags::new(),
             background: Background::new(options.background_max),
             lock_waiters: Semaphore::new(WAITERS_MAX),
             shared: Shared::new(options.seed, fault),
@@ -109,6 +114,7 @@ impl Client {
             deadline,
             isolation: Isolation::default(),
             awaits_standby: true,
+            lets_stores_wait: inner.confirmations.is_none(),
             read_limit: None,
             inner: Arc::new(inner),
         }
@@ -255,7 +261,10 @@ impl Client {
     /// # Errors
     /// [`crate::Error::Unavailable`] if the oracle does not respond by the deadline.
     pub async fn timestamp(&self) -> Result<Timestamp> {
-        self.draw(&mut self.budget("timestamp")).await
+        let tag = self.inner.read_tags.advance();
+        let timestamp = self.draw(&mut self.budget("timestamp")).await?;
+        self.inner.read_tags.remember(timestamp, tag);
+        Ok(timestamp)
     }
 
     /// Waits until all background work (commits of secondaries, clean-ups) is done. Await it before the process exits,

@@ -138,6 +138,8 @@ pub use space::{Space, WithTtl};
 pub use stats::Stats;
 pub use txn::collect_garbage::GarbageReport;
 pub use txn::isolation::{Isolation, UnknownIsolation};
+#[doc(hidden)]
+pub use txn::mutate::MUTATE_SOURCE;
 pub use txn::mutation::{Mutation, Write};
 #[doc(hidden)]
 pub use txn::run::ConflictRetry;

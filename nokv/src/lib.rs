@@ -41,4 +41,5 @@ mod tls_args;
 /// The programs in the README must compile. They use the client and the embedded store; this crate depends on both.
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]
+#[doc = include_str!("../../docs/mutate.md")]
 struct Readme;

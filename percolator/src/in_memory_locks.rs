@@ -10,6 +10,8 @@
 //! sees the lock, until the effects of the prewrite are in every view. So no transaction commits at or below a
 //! timestamp at which its keys were read without it. (TiKV keeps the same two things in its concurrency manager.)
 //!
+//! A reader of the newest version waits for every lock, also for one that is only announced and has no bound yet.
+//!
 //! Memory of one store only: a new leader of a range must first raise `max_ts` above all timestamps at which its
 //! earlier leaders may have read, by a fresh timestamp of the oracle.
 
@@ -25,6 +27,7 @@ use nokv_engine::KeyRange;
 use nokv_engine::failpoint::{self, HIDE_IN_MEMORY_LOCKS, READS_KEEP_MAX_TS};
 use parking_lot::Mutex;
 
+use crate::read_failpoints::NEWEST_PASSES_IN_MEMORY_LOCKS;
 use crate::{Isolation, Key, LockInfo, LockKind, MutationOp, Prewrite, ReadPoint, Result, Timestamp};
 
 /// The in-memory locks of one store. Cheap to clone: clones share them.
@@ -59,7 +62,8 @@ struct Owner {
     start_ts: Timestamp,
     ttl_ms: u64,
     txn_size: u64,
-    min_commit_ts: Timestamp,
+    /// [`Timestamp::MAX`] until it is chosen. Read and written under the mutex of the locks.
+    min_commit_ts: AtomicU64,
 }
 
 /// An in-memory lock in a reader's way.
@@ -129,8 +133,8 @@ impl InMemoryLocks {
 
     fn locks_to_heed(&self, read: &ReadPoint) -> Option<parking_lot::MutexGuard<'_, Locks>> {
         self.raise(read.version);
-        let passes = read.isolation == Isolation::ReadCommitted || read.version == Timestamp::MAX;
-        // A read at no particular timestamp sees whatever is applied; what is only locked in memory is not.
+        let passes = read.isolation == Isolation::ReadCommitted
+            || read.version == Timestamp::MAX && failpoint::is_on(NEWEST_PASSES_IN_MEMORY_LOCKS);
         if passes || self.shared.lock_count.load(Ordering::SeqCst) == 0 || failpoint::is_on(HIDE_IN_MEMORY_LOCKS) {
             return None;
         }
@@ -144,24 +148,25 @@ impl InMemoryLocks {
         prewrite: &Prewrite,
         max_commit_ts: Timestamp,
     ) -> Option<(Timestamp, InMemoryLockGuard)> {
+        let guard = self.announce(prewrite);
+        Some((guard.choose(prewrite, max_commit_ts)?, guard))
+    }
+
+    /// The first half of [`InMemoryLocks::lock_in_memory`], which needs no latches. Until
+    /// [`InMemoryLockGuard::choose`], the locks stop only readers of the newest version.
+    #[doc(hidden)]
+    pub fn announce(&self, prewrite: &Prewrite) -> InMemoryLockGuard {
         let shared = self.shared.clone();
         let written = prewrite.mutations.iter().filter_map(|mutation| Some((&mutation.key, kind_of(&mutation.op)?)));
-        let mut locks = shared.locks.lock();
-        shared.lock_count.fetch_add(prewrite.mutations.len(), Ordering::SeqCst);
-        let newest = self.max_ts().max(prewrite.start_ts).max(prewrite.for_update_ts);
-        let min_commit_ts = newest.next().max(prewrite.min_commit_ts);
-        if min_commit_ts == Timestamp::MAX || (!max_commit_ts.is_zero() && min_commit_ts > max_commit_ts) {
-            shared.lock_count.fetch_sub(prewrite.mutations.len(), Ordering::SeqCst);
-            return None;
-        }
         let owner = Arc::new(Owner {
             primary: prewrite.primary.clone(),
             start_ts: prewrite.start_ts,
             ttl_ms: prewrite.ttl_ms,
             txn_size: prewrite.txn_size,
-            min_commit_ts,
+            min_commit_ts: AtomicU64::new(Timestamp::MAX.0),
         });
         let mut keys = Vec::with_capacity(prewrite.mutations.len());
+        let mut locks = shared.locks.lock();
         for (key, kind) in written {
             let key = key.clone().into_encoded();
             let lock = InMemoryLock { kind, prewrite: owner.clone(), waiting: Vec::new() };
@@ -172,9 +177,25 @@ impl InMemoryLocks {
             }
             of_key.push(lock);
         }
-        shared.lock_count.fetch_sub(prewrite.mutations.len() - keys.len(), Ordering::SeqCst);
+        shared.lock_count.fetch_add(keys.len(), Ordering::SeqCst);
         drop(locks);
-        Some((min_commit_ts, InMemoryLockGuard { shared, owner, keys }))
+        InMemoryLockGuard { shared, owner, keys }
+    }
+}
+
+impl InMemoryLockGuard {
+    /// The second half of [`InMemoryLocks::lock_in_memory`]: chooses the bound of the announced `prewrite`.
+    #[doc(hidden)]
+    pub fn choose(&self, prewrite: &Prewrite, max_commit_ts: Timestamp) -> Option<Timestamp> {
+        // A reader raises `max_ts` and then takes this mutex: either it is counted here, or it sees the bound.
+        let _locks = self.shared.locks.lock();
+        let max_ts = Timestamp(self.shared.max_ts.load(Ordering::SeqCst));
+        let bound = max_ts.max(prewrite.start_ts).max(prewrite.for_update_ts).next().max(prewrite.min_commit_ts);
+        if bound == Timestamp::MAX || (!max_commit_ts.is_zero() && bound > max_commit_ts) {
+            return None;
+        }
+        self.owner.min_commit_ts.store(bound.0, Ordering::Relaxed);
+        Some(bound)
     }
 }
 
@@ -190,7 +211,8 @@ fn kind_of(op: &MutationOp) -> Option<LockKind> {
 impl InMemoryLock {
     /// True if it may become visible at the read's version or below.
     fn blocks(&self, read: &ReadPoint) -> bool {
-        self.prewrite.min_commit_ts <= read.version && !read.bypass_locks.contains(&self.prewrite.start_ts)
+        self.prewrite.min_commit_ts.load(Ordering::Relaxed) <= read.version.0
+            && !read.bypass_locks.contains(&self.prewrite.start_ts)
     }
 
     fn wait(&mut self, key: &[u8]) -> Result<Blocked> {
@@ -205,7 +227,7 @@ impl InMemoryLock {
             kind: self.kind,
             txn_size: *txn_size,
             for_update_ts: Timestamp::ZERO,
-            min_commit_ts: *min_commit_ts,
+            min_commit_ts: Timestamp(min_commit_ts.load(Ordering::Relaxed)),
             use_async_commit: false,
             secondaries: Vec::new(),
         };
@@ -289,6 +311,15 @@ mod tests {
     }
 
     #[test]
+    fn an_announced_lock_stops_only_readers_of_the_newest_version() {
+        let (in_memory_locks, prewrite) = (InMemoryLocks::default(), prewrite(&["a"], 5));
+        let guard = in_memory_locks.announce(&prewrite);
+        assert_eq!([9, u64::MAX].map(|version| get(&in_memory_locks, "a", &at(version))), [0, 1]);
+        assert_eq!(guard.choose(&prewrite, Timestamp::ZERO), Some(Timestamp(10)));
+        assert_eq!([9, 10, u64::MAX].map(|version| get(&in_memory_locks, "a", &at(version))), [0, 1, 1]);
+    }
+
+    #[test]
     fn each_of_the_pipelined_writes_of_a_key_keeps_its_own_lock() {
         let in_memory_locks = InMemoryLocks::default();
         let lock = |start_ts| in_memory_locks.lock_in_memory(&prewrite(&["a"], start_ts), Timestamp::ZERO).unwrap().1;
@@ -308,13 +339,14 @@ mod tests {
         two.mutations[3].op = MutationOp::Lock;
         let (bound, lock_guard) = in_memory_locks.lock_in_memory(&two, Timestamp::ZERO).unwrap();
         assert_eq!(bound.0, 6);
-        for (key, version, blocked) in [("a", 5, 0), ("a", 6, 1), ("b", 9, 1), ("c", 9, 0), ("d", 9, 0)] {
+        for (key, version, blocked) in
+            [("a", 5, 0), ("a", 6, 1), ("b", u64::MAX, 1), ("b", 9, 1), ("c", 9, 0), ("d", 9, 0)]
+        {
             assert_eq!(get(&in_memory_locks, key, &at(version)), blocked, "{key} at {version}");
         }
         let passing = [
             ReadPoint { isolation: Isolation::ReadCommitted, ..at(9) },
             ReadPoint { bypass_locks: vec![Timestamp(5)], ..at(9) },
-            ReadPoint::snapshot(Timestamp::MAX),
         ];
         for read in passing {
             assert_eq!(get(&in_memory_locks, "a", &read), 0, "{read:?}");

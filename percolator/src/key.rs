@@ -154,7 +154,8 @@ impl Key {
 
     /// The hash of an encoded key, for tables whose length is a power of two. FNV-1a with its standard seed: the same
     /// in every process, so that runs can be repeated.
-    pub(crate) fn hash(encoded: &[u8]) -> u64 {
+    #[doc(hidden)]
+    pub fn hash(encoded: &[u8]) -> u64 {
         let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
         for byte in encoded {
             hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);

@@ -103,6 +103,8 @@ pub use nokv_engine::{ShownKey, as_key, without_marks};
 pub use nokv_engine::{fail_point, failpoint};
 pub use outcome::Outcome;
 pub use own_writes::{OwnWrites, OwnWritesView, Span};
+#[doc(hidden)]
+pub use read_point::failpoints as read_failpoints;
 pub use read_point::{Isolation, ReadPoint};
 pub use timestamp::Timestamp;
 pub use versions::{Found, cached_value, newest_commit};

@@ -5,6 +5,14 @@ use nokv_engine::failpoint::{self, READ_THROUGH_LOCKS};
 
 use crate::{Key, KeyError, Lock, Reply, Result, Timestamp};
 
+/// Names of the bugs that the simulator plants in reads at [`Timestamp::MAX`].
+pub mod failpoints {
+    /// The lock on a primary key does not stop them.
+    pub const NEWEST_PASSES_PRIMARY_LOCK: &str = "read the newest past a primary lock";
+    /// They do not wait for in-memory locks.
+    pub const NEWEST_PASSES_IN_MEMORY_LOCKS: &str = "read the newest past in-memory locks";
+}
+
 /// Treatment of transactions that have not finished.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Isolation {
@@ -53,6 +61,10 @@ impl ReadPoint {
     /// below the version. That it cannot is known from the primary's `min_commit_ts`, because the primary decides,
     /// while a secondary's bound is only what its prewrite carried; where a transaction commits asynchronously, from
     /// any lock's, because it commits at the largest of them.
+    ///
+    /// A read of the newest version stops even at a primary's lock: its transaction may have a commit timestamp
+    /// already, below those of writes that were acknowledged before the read began. Counters have no such order,
+    /// and a reader that went on to resolve their lock would find it expired by its own clock.
     pub(crate) fn check_lock(&self, key: &Key, lock: &Lock) -> Result<Reply<()>> {
         if !self.respects_locks()
             || lock.start_ts > self.version
@@ -65,8 +77,11 @@ impl ReadPoint {
         if lock.min_commit_ts > self.version && (lock.async_commit.is_some() || lock.is_on_primary(key)) {
             return Ok(Ok(()));
         }
-        if self.version == Timestamp::MAX && lock.async_commit.is_none() && lock.is_on_primary(key) {
-            // The newest is what was there before: the transaction is not committed as long as this lock stands.
+        if (lock.start_ts.is_counter() || failpoint::is_on(failpoints::NEWEST_PASSES_PRIMARY_LOCK))
+            && self.version == Timestamp::MAX
+            && lock.async_commit.is_none()
+            && lock.is_on_primary(key)
+        {
             return Ok(Ok(()));
         }
         Ok(Err(KeyError::Locked(lock.info(key)?)))

@@ -38,6 +38,12 @@ impl Timestamp {
         self.0 == 0
     }
 
+    /// True if its physical part is before the year 2000: a program has counted it, and no clock has allocated it.
+    #[doc(hidden)]
+    pub const fn is_counter(self) -> bool {
+        self.physical_ms() < 946_684_800_000
+    }
+
     /// The next timestamp; [`Self::MAX`] stays.
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))

@@ -20,6 +20,7 @@
 //! | --- | --- |
 //! | [`handle`] | what the node holds: views, proposals, status |
 //! | [`read_delegate`] | what request threads know of a region; who may read now |
+//! | `new_leaders.rs` | the regions that this store has just come to lead |
 //! | [`notifier`] | how those who wait learn a proposal's outcome, all of a batch at once |
 //! | `write_times` | how long a write waited for the disk and for apply |
 //! | `pipelined` | a write that rests on earlier ones which are not applied yet |
@@ -88,6 +89,7 @@ pub mod marks;
 pub mod merge;
 pub mod message;
 pub mod metrics;
+mod new_leaders;
 pub mod notifier;
 mod open;
 pub mod peer;

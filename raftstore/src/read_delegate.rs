@@ -24,6 +24,7 @@ use crate::digests::Digests;
 use crate::log_cache::CachedBytes;
 use crate::low_disks::LowDisks;
 use crate::marks::MarksTable;
+use crate::new_leaders::NewLeaders;
 use crate::recovery::Retirements;
 use crate::region_load::{LoadTotals, RegionLoad};
 use crate::region_size::{RegionSize, SizeGauge};
@@ -88,6 +89,8 @@ pub struct ReadDelegate {
     lease_until: AtomicU64,
     /// Its raft loop's.
     wall_lead: Arc<WallLead>,
+    /// Its store's.
+    new_leaders: Arc<NewLeaders>,
     renewal_asked: AtomicBool,
     /// The region into which this one is being merged; 0 = none.
     merging_into: AtomicU64,
@@ -117,6 +120,7 @@ impl ReadDelegate {
             state: ArcSwap::from_pointee(state),
             lease_until: AtomicU64::new(0),
             wall_lead: Arc::default(),
+            new_leaders: Arc::default(),
             renewal_asked: AtomicBool::new(false),
             merging_into: AtomicU64::new(0),
             known_since: (AtomicU64::new(epoch.version), AtomicU64::new(epoch.conf_ver)),
@@ -180,7 +184,13 @@ impl ReadDelegate {
     /// Ends the lease, then replaces the state. For the raft loop only.
     pub fn set_state(&self, state: DelegateState) {
         self.lease_until.store(0, Ordering::SeqCst);
+        let led = (state.role == Role::Leader).then(|| state.region.region_id());
         self.state.store(Arc::new(state));
+        led.into_iter().for_each(|region| self.new_leaders.note(region));
+    }
+
+    pub(crate) fn reporting_to(self, new_leaders: Arc<NewLeaders>) -> Self {
+        Self { new_leaders, ..self }
     }
 
     /// Extends the lease until `until`; a time that has passed ends it. For the raft loop only.
@@ -328,6 +338,7 @@ pub struct ReadDelegates {
     cached_bytes: CachedBytes,
     observers: Observers,
     retirements: Retirements,
+    new_leaders: Arc<NewLeaders>,
     table: RwLock<Table>,
 }
 
@@ -355,6 +366,7 @@ impl ReadDelegates {
             disks: Arc::default(),
             cached_bytes: CachedBytes::default(),
             observers: Observers::default(),
+            new_leaders: Arc::default(),
             retirements: Retirements::default(),
             table: RwLock::default(),
         }
@@ -409,6 +421,10 @@ impl ReadDelegates {
     /// Adds a region.
     pub fn insert(&self, region: RegionId, delegate: Arc<ReadDelegate>) {
         self.table.write().delegates.insert(region, delegate);
+    }
+
+    pub(crate) fn new_leaders(&self) -> &Arc<NewLeaders> {
+        &self.new_leaders
     }
 
     /// The delegate of `region`.

@@ -117,7 +117,7 @@ nodes_command() {
     nodes_placement_command "$1"
     return
   fi
-  [[ $1 == tso ]] || words=(serve --store-id "$id")
+  [[ $1 == tso ]] || words=(serve --store-id "$id" ${LATER_COMMITS:+--later-commits})
   [[ -z $CONFIG ]] || words+=(--config "$CONFIG")
   [[ -n $CONFIG ]] || words+=(--addr "${NODE_LISTENS[$1]%% *}" "${NODE_FLAGS[@]}")
   if [[ -z $CONFIG ]] && ((id > NODE_COUNT)); then

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use futures_util::future::{BoxFuture, join};
+use futures_util::future::{BoxFuture, join4};
 use futures_util::stream::FuturesUnordered;
 use nokv_engine::Engine;
 use nokv_percolator::Timestamp;
@@ -58,7 +58,13 @@ impl<E: Engine> ResolvedTsWorker<E> {
     /// Runs until the task is aborted.
     pub async fn run(mut self) {
         let executor = self.executor.clone();
-        join(executor.watch_waiting_commits(), self.keep_turning()).await;
+        join4(
+            executor.watch_waiting_commits(),
+            executor.follow_mode(),
+            executor.date_leaderships(),
+            self.keep_turning(),
+        )
+        .await;
     }
 
     async fn keep_turning(&mut self) {

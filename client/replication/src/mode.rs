@@ -68,13 +68,19 @@ impl Site {
             return Ok(());
         }
         let last_lease = self.timestamp().await?.later(MODE_LEASE_MS);
+        self.await_confirmation(last_lease).await?;
+        // Only now is every region known to be marked. A store without placement has acknowledged commits until then.
+        self.await_confirmation(self.timestamp().await?).await
+    }
+
+    async fn await_confirmation(&self, timestamp: Timestamp) -> Result<()> {
         let (began, waited) = (Instant::now(), self.options.catch_up_max + Duration::from_millis(MODE_LEASE_MS));
         loop {
             let record = self.primary().await?.record;
             if Mode::of(&record) == Mode::Asynchronous {
                 return refuse(format!("the mode of {} was set to asynchronous meanwhile", self.name()));
             }
-            if Timestamp(record.resolved_ts) >= last_lease {
+            if Timestamp(record.resolved_ts) >= timestamp {
                 return Ok(());
             }
             if began.elapsed() >= waited {

@@ -155,6 +155,34 @@ impl Confirmations {
         Some(self.is_required(now).await? || self.known.borrow().has_standby)
     }
 
+    /// Asks placement for the mode and a new lease, unless a request is in progress. For stores.
+    #[doc(hidden)]
+    pub async fn refresh(&self) {
+        // Not in a turn of its own: a request that hangs must not delay those of commits.
+        let changes = self.known.subscribe();
+        let request = ConfirmationRequest { wait: Wait::None.into(), known_ts: 0 };
+        let is_idle = self.turn.try_lock().is_ok();
+        if is_idle
+            && let Ok(response) = self.send(request).await
+            && let Ok(_turn) = self.turn.try_lock()
+            && matches!(changes.has_changed(), Ok(false))
+        {
+            self.known.send_modify(|known| known.take(&response));
+        }
+    }
+
+    /// True if placement's last response said that commits wait.
+    #[doc(hidden)]
+    pub fn was_required(&self) -> bool {
+        self.known.borrow().required.is_some()
+    }
+
+    /// True if placement's last response came from a primary.
+    #[doc(hidden)]
+    pub fn had_standby(&self) -> bool {
+        self.known.borrow().has_standby
+    }
+
     /// True if a commit at `commit_ts` may be acknowledged without waiting.
     pub fn covers(&self, commit_ts: Timestamp) -> bool {
         matches!(self.known.borrow().outcome(commit_ts), Some(Ok(())))

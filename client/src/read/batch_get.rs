@@ -98,8 +98,8 @@ impl Client {
         let Batch { route, items, mut budget } = batch;
         let keys = || items.iter().map(|key| key.user.clone());
         let (version, need_commit_ts) = (point.at.0, point.with_version);
-        let request =
-            kvrpcpb::BatchGetRequest { keys: keys().collect(), version, need_commit_ts, ..Default::default() };
+        let context = self.inner.read_tags.context(point.at);
+        let request = kvrpcpb::BatchGetRequest { context, keys: keys().collect(), version, need_commit_ts };
         let response = match self.attempt(&route, request, &mut budget).await {
             Ok(Some(response)) => response,
             Ok(None) => return Ok(Step::Again(items, budget)),

@@ -2,6 +2,7 @@
 //! What is in the way of a read is resolved, or waited for.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_percolator::{Key, Timestamp};
@@ -14,6 +15,9 @@ use crate::refusal::THIS_CLIENT;
 use crate::routing::budget::Budget;
 use crate::txn::key_error;
 use crate::txn::known_outcomes::TxnOutcome;
+
+/// How long a read of the newest version tries to resolve a lock before it looks at the key again, at first.
+const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(500);
 
 /// A value, and when it was committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,9 +128,9 @@ impl Client {
     /// Reads one key, resolving or waiting for the locks in the way.
     pub(crate) async fn read(&self, key: Bytes, point: Point, budget: &mut Budget) -> Result<Option<Versioned>> {
         let encoded = Key::encode(&key);
-        let need_commit_ts = point.with_version;
-        let mut request = kvrpcpb::GetRequest { key, version: point.at.0, need_commit_ts, ..Default::default() };
-        let mut from = self.inner.options.read_from;
+        let (context, need_commit_ts) = (self.inner.read_tags.context(point.at), point.with_version);
+        let mut request = kvrpcpb::GetRequest { context, key, version: point.at.0, need_commit_ts };
+        let (mut from, mut first_owner) = (self.inner.options.read_from, None);
         loop {
             let (route, answer) = self.read_call(encoded.as_encoded(), &request, from, budget).await?;
             let Some(answer) = self.admit(answer).await? else { continue };
@@ -139,12 +143,27 @@ impl Client {
             let Some(lock) = error.locked else {
                 return Err(Error::Refused { address: route.address.to_string(), reason: key_error::words(&error) });
             };
-            if !self.read_past(&lock, &mut request) {
-                self.resolve(vec![lock], budget).await?;
+            // A lock that has replaced the first one is younger than this read, so a hot key cannot starve it.
+            let is_younger =
+                point.at == Timestamp::MAX && *first_owner.get_or_insert(lock.lock_version) != lock.lock_version;
+            let passed = &mut request.context.get_or_insert_default().resolved_locks;
+            if is_younger && !passed.contains(&lock.lock_version) {
+                passed.push(lock.lock_version);
+            } else if !self.read_past(&lock, &mut request) {
+                self.wait_for_lock(lock, point, budget).await?;
             }
             // A replica may have applied the lock, and not yet its end.
             from = ReadFrom::Leader;
         }
+    }
+
+    /// Resolving a lock takes a timestamp. A read that has none must not wait for the oracle once the lock is gone.
+    async fn wait_for_lock(&self, lock: kvrpcpb::LockInfo, point: Point, budget: &mut Budget) -> Result<()> {
+        let patience = LOOK_AGAIN_AFTER.max(budget.elapsed());
+        if point.at != Timestamp::MAX || patience >= budget.remaining() {
+            return self.resolve(vec![lock], budget).await.map(drop);
+        }
+        Box::pin(tokio::time::timeout(patience, self.resolve(vec![lock], budget))).await.unwrap_or(Ok(None)).map(drop)
     }
 
     /// Lets `request` read the value behind `lock` if it belongs to a transaction of this client that is committed and

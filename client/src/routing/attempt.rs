@@ -43,7 +43,7 @@ impl Client {
         budget.check()?;
         let full_timeout = inner.options.timeout_for(call.bytes());
         let timeout = budget.request_timeout(full_timeout);
-        let call = call.with_context(Context { nokv_awaits_standby: inner.confirmations.is_some(), ..route.context() });
+        let call = call.with_context(Context { nokv_awaits_standby: !self.lets_stores_wait, ..route.context() });
         let verdict = match self.response(route, call.send(inner.rpc.as_ref(), &route.address), timeout).await {
             Err(NoResponse::Replaced(leader)) => {
                 budget.note(format!(

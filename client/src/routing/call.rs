@@ -11,7 +11,7 @@ pub(crate) trait Call: Clone + Send + Sync + 'static {
     /// Its response.
     type Response: Send + 'static;
 
-    /// Sets region, epoch and peer. Lists of locks that the context has by then stay.
+    /// Sets region, epoch and peer. The context's lists of locks, its task id and its source stay.
     fn with_context(self, context: kvrpcpb::Context) -> Self;
 
     /// Its size on the wire.
@@ -30,9 +30,10 @@ macro_rules! call {
             type Response = $response;
 
             fn with_context(mut self, context: kvrpcpb::Context) -> Self {
-                let known = self.context.take().unwrap_or_default();
-                let (resolved_locks, committed_locks) = (known.resolved_locks, known.committed_locks);
-                self.context = Some(kvrpcpb::Context { resolved_locks, committed_locks, ..context });
+                let kvrpcpb::Context { resolved_locks, committed_locks, task_id, request_source, .. } =
+                    self.context.take().unwrap_or_default();
+                self.context =
+                    Some(kvrpcpb::Context { resolved_locks, committed_locks, task_id, request_source, ..context });
                 self
             }
 

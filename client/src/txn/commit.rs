@@ -76,6 +76,7 @@ impl Client {
             let route = self.inner.router.locate(transaction.primary.encoded(), budget).await?;
             let keys = self.primary_batch(transaction, &route);
             let request = kvrpcpb::CommitRequest {
+                context: transaction.commit_ts.context(),
                 start_version: start_ts.0,
                 commit_version: commit_ts.0,
                 keys: keys.clone(),
@@ -83,6 +84,8 @@ impl Client {
             };
             let Some(answer) = self.attempt(&route, request, budget).await? else { continue };
             let Some(error) = answer.error else {
+                // An earlier call of `mutate` with the same arguments may have been faster.
+                let commit_ts = if answer.commit_version > 0 { Timestamp(answer.commit_version) } else { commit_ts };
                 return Ok(PrimaryCommitted { commit_ts, keys: keys.into_iter().collect() });
             };
             if let Some(expired) = &error.commit_ts_expired
@@ -115,6 +118,8 @@ impl Client {
         let start_ts = transaction.start_ts;
         match transaction.commit_ts {
             CommitTs::Given(commit_ts) => Ok(commit_ts),
+            CommitTs::AtLeast { asked, .. } if !bound.is_zero() && bound <= asked => Ok(asked),
+            CommitTs::AtLeast { asked, .. } => Ok(self.draw_from(bound, 1, budget).await?.max(asked)),
             CommitTs::Drawn { .. } => match self.draw_from(bound, 1, budget).await? {
                 commit_ts if commit_ts > start_ts => Ok(commit_ts),
                 commit_ts => Err(Error::Protocol(format!("timestamp oracle: returned {commit_ts} after {start_ts}"))),

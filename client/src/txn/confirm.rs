@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::future::{Either, select};
 use futures_util::{StreamExt as _, stream};
 use nokv_percolator::failpoint::{self, ACKNOWLEDGE_UNCONFIRMED};
 use nokv_percolator::{Key, Timestamp};
@@ -13,11 +15,13 @@ use super::known_outcomes::TxnOutcome;
 use super::resolve::LockGroup;
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::refusal::THIS_CLIENT;
+use crate::oracle::confirmations::Confirmations;
 use crate::routing::budget::Budget;
 
 /// Transactions whose locks [`Client::finish_decided_locks`] resolves at a time.
 const TRANSACTIONS_AT_ONCE: usize = 32;
+/// How long placement may be silent about the replication mode before a store is asked instead.
+const ASK_STORE_AFTER: Duration = Duration::from_millis(250);
 
 impl Error {
     /// The commit timestamp, if the transaction is committed in this cluster but the standby has not confirmed it
@@ -63,10 +67,10 @@ impl Client {
         }
     }
 
-    /// The same for the transaction that began at `start_ts`. The default deadline does not shorten the wait.
+    /// The same for a transaction, given by start timestamp and primary. The default deadline does not shorten it.
     pub(super) async fn confirm_commit(
         &self,
-        start_ts: Option<Timestamp>,
+        transaction: Option<(Timestamp, &Bytes)>,
         commit_ts: Timestamp,
         budget: &Budget,
     ) -> Result<()> {
@@ -77,24 +81,30 @@ impl Client {
             return Ok(());
         }
         let at_most = if self.has_own_deadline() { budget.remaining() } else { Duration::MAX };
-        let waited = Box::pin(confirmations.wait(commit_ts, Duration::ZERO..=at_most)).await;
-        waited.map_err(|error| Error::Undetermined { operation: "commit", start_ts, last: error.to_string() })
+        let by_placement = Box::pin(confirmations.wait(commit_ts, Duration::ZERO..=at_most));
+        let by_store = Box::pin(self.confirmed_by_store(confirmations, transaction));
+        let Either::Left((Err(error), _)) = select(by_placement, by_store).await else { return Ok(()) };
+        let start_ts = transaction.map(|(start_ts, _)| start_ts);
+        Err(Error::Undetermined { operation: "commit", start_ts, last: error.to_string() })
     }
 
-    /// Refuses a commit whose timestamp precedes its locks, if the cluster has a standby: the change feed may have
-    /// passed that timestamp.
-    pub(super) async fn check_given_timestamp(&self) -> Result<()> {
-        let Some(confirmations) = &self.inner.confirmations else { return Ok(()) };
-        // An old lease covers an old timestamp, whatever the mode has become.
-        let reason = match confirmations.is_replicated(self.timestamp().await?).await {
-            Some(false) => return Ok(()),
-            Some(true) => "a commit at a given timestamp cannot be replicated to a standby: use two_phase_commit",
-            None => {
-                let last = "placement did not report the replication mode".to_owned();
-                return Err(Error::Unavailable { operation: "commit", waited: Duration::ZERO, last });
+    /// Returns if the primary's store acknowledges the commit as it would to a client that does not wait itself. Unlike
+    /// a client, a store knows without placement that there is no standby to wait for.
+    async fn confirmed_by_store(&self, confirmations: &Confirmations, transaction: Option<(Timestamp, &Bytes)>) {
+        let Some((Timestamp(lock_ts), primary)) = transaction else { return std::future::pending().await };
+        let (key, primary_key) = (Key::encode(primary), primary.clone());
+        let request = CheckTxnStatusRequest { primary_key, lock_ts, caller_start_ts: lock_ts, ..Default::default() };
+        let mut client = self.clone();
+        client.lets_stores_wait = true;
+        loop {
+            tokio::time::sleep(ASK_STORE_AFTER).await;
+            if !confirmations.was_required()
+                && let Ok((_, status)) = client.call(key.as_encoded(), &request, &mut self.budget("commit")).await
+                && status.commit_version > 0
+            {
+                return;
             }
-        };
-        Err(Error::Refused { address: THIS_CLIENT.to_owned(), reason: reason.to_owned() })
+        }
     }
 
     /// Resolves those of the prewritten `locks` that have expired by `now` or whose primary is committed. It waits for
@@ -108,10 +118,9 @@ impl Client {
     async fn finish_if_decided(&self, group: LockGroup, now: Timestamp) -> Result<()> {
         let (LockGroup { owner, primary, locks, .. }, mut budget) = (group, self.budget("resolve locks"));
         let has_primary = locks.iter().any(|lock| lock.key == primary);
-        // Nothing in this request ends the transaction, whose primary may not be locked yet.
-        let request = CheckTxnStatusRequest { primary_key: primary.clone(), lock_ts: owner.0, ..Default::default() };
         if !has_primary {
-            let (_, status) = self.call(Key::encode(&primary).as_encoded(), &request, &mut budget).await?;
+            // This does not end the transaction, whose primary may not be locked yet.
+            let status = self.primary_status(owner, &primary).await?;
             if status.commit_version > 0 {
                 let outcome = TxnOutcome::Committed(Timestamp(status.commit_version));
                 return self.finish(owner, outcome, &locks, &budget).await;

@@ -8,6 +8,7 @@
 //! | `autocommit.rs`, `delete_range.rs` | single writes; deletion of a range, page by page |
 //! | `two_phase.rs`, `prewrite.rs`, `commit.rs`, `rollback.rs` | the commit protocol |
 //! | `isolation.rs`, `read_set.rs`, `validate.rs` | isolation levels; serializable reads, recorded and validated |
+//! | `mutate.rs` | transactions whose caller brings the commit timestamp |
 //! | `confirm.rs` | the wait for a semi-synchronous standby |
 //! | `committed.rs` | validated reads for NoKV's own programs |
 //! | `own_timestamp.rs` | one-phase and async commit |
@@ -27,6 +28,7 @@ pub(crate) mod isolation;
 pub(crate) mod key_error;
 pub(crate) mod known_outcomes;
 pub(crate) mod lock_keys;
+pub(crate) mod mutate;
 pub(crate) mod mutation;
 pub(crate) mod own_timestamp;
 pub(crate) mod pessimistic;

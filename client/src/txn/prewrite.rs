@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use super::key_error;
 use super::mutation::LocatedMutation;
 use super::own_timestamp::OwnTimestamp;
-use super::two_phase::TwoPhase;
+use super::two_phase::{CommitTs, TwoPhase};
 use crate::client::Client;
 use crate::error::{AbortReason, Error, Result};
 use crate::routing::budget::Budget;
@@ -29,7 +29,7 @@ pub(crate) struct Prewritten {
     /// True if any of them was asked to decide that.
     pub(crate) could_decide: bool,
     /// Lower bound of the commit timestamp: the largest `min_commit_ts` of its locks. Readers below it were let past
-    /// them.
+    /// them. For [`CommitTs::AtLeast`], the lowest one that all stores report as safe; zero if one does not know.
     pub(crate) bound: Timestamp,
 }
 
@@ -44,6 +44,8 @@ struct Answers {
     bound: Timestamp,
     /// True if a region's locks are not of async commit.
     two_phases: bool,
+    /// True if a store did not report how far it has read the keys of a `mutate`.
+    is_bound_unknown: bool,
     /// True if a store was asked for more than locks.
     could_decide: bool,
 }
@@ -52,6 +54,17 @@ impl Answers {
     /// Commit timestamp, if that is decided once all have responded.
     fn decided(&self) -> Option<Timestamp> {
         self.committed.or((!self.two_phases).then_some(self.bound))
+    }
+
+    /// Takes a successful response to a prewrite of `mutate`: see [`super::mutate::MUTATE_SOURCE`].
+    fn take_safe_bound(&mut self, response: &kvrpcpb::PrewriteResponse) {
+        if response.min_commit_ts > 0 {
+            // The program repeats a call that has committed.
+            self.committed = Some(Timestamp(response.min_commit_ts));
+        }
+        self.two_phases = true;
+        self.is_bound_unknown |= response.one_pc_commit_ts == 0;
+        self.bound = self.bound.max(Timestamp(response.one_pc_commit_ts));
     }
 
     /// Removes keys that are certainly not locked.
@@ -79,7 +92,8 @@ impl Client {
         let outcome = self.spread(transaction.mutations.clone(), budget, OnError::Stop, send).await;
         let answers = answers.into_inner();
         let decided = outcome.as_ref().ok().and_then(|()| answers.decided());
-        let Answers { touched: keys, could_decide, bound, .. } = answers;
+        let Answers { touched: keys, could_decide, bound, is_bound_unknown, .. } = answers;
+        let bound = if is_bound_unknown { Timestamp::ZERO } else { bound };
         Prewritten { outcome, keys, decided, could_decide, bound }
     }
 
@@ -123,7 +137,9 @@ impl Client {
         };
         if answer.errors.is_empty() {
             let mut answers = answers.lock();
-            if answer.one_pc_commit_ts > 0 {
+            if matches!(transaction.commit_ts, CommitTs::AtLeast { .. }) {
+                answers.take_safe_bound(&answer);
+            } else if answer.one_pc_commit_ts > 0 {
                 answers.committed = Some(Timestamp(answer.one_pc_commit_ts));
                 if one_phase {
                     // Its keys were never locked.
@@ -190,6 +206,7 @@ fn prewrite_request(
 ) -> kvrpcpb::PrewriteRequest {
     let primary = &transaction.primary.user;
     let mut request = kvrpcpb::PrewriteRequest {
+        context: transaction.commit_ts.context(),
         mutations: items.iter().map(LocatedMutation::to_wire).collect(),
         primary_lock: primary.clone(),
         start_version: transaction.start_ts.0,

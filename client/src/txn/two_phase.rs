@@ -27,7 +27,13 @@ pub(crate) enum CommitTs {
         /// Timestamp that was drawn when the commit began, if there is one.
         floor: Option<Timestamp>,
     },
-    /// From the caller.
+    /// From the caller, if no store has read the keys at or above it; else from the oracle.
+    AtLeast {
+        asked: Timestamp,
+        /// See [`super::mutate::ReadTags`].
+        read_tag: u64,
+    },
+    /// From the caller, who counts timestamps itself.
     Given(Timestamp),
 }
 
@@ -96,35 +102,6 @@ impl Client {
         self.commit_mutations(primary.as_ref(), mutations, Begun::at(start_ts), budget).await
     }
 
-    /// Commits `mutations` with timestamps chosen by the caller. The locks expire `ttl_ms` milliseconds after the
-    /// physical part of `start_ts`.
-    ///
-    /// The caller is responsible for `commit_ts`: one that was allocated before the prewrites succeeded can make the
-    /// writes appear in snapshots that were already read. Prefer [`Client::two_phase_commit`]. The change feed, and
-    /// so a standby, can miss such a commit; in semi-synchronous replication it is refused.
-    ///
-    /// # Errors
-    /// As [`Client::two_phase_commit`].
-    pub async fn mutate(
-        &self,
-        primary: impl AsRef<[u8]>,
-        mutations: Vec<Mutation>,
-        start_ts: Timestamp,
-        commit_ts: Timestamp,
-        ttl_ms: u64,
-    ) -> Result<()> {
-        if start_ts.is_zero() || commit_ts <= start_ts {
-            return Err(InvalidInput::Timestamps { start_ts, commit_ts }.into());
-        }
-        let (primary, mutations, _) = self.prepare(primary.as_ref(), mutations)?;
-        self.check_given_timestamp().await?;
-        let commit_ts = CommitTs::Given(commit_ts);
-        let locked = LockedBefore::default();
-        let transaction =
-            TwoPhase { start_ts, commit_ts, ttl_ms, primary, mutations, locked, reads: None, is_blind: false };
-        self.run_protocol(transaction, self.budget("commit")).await.map(drop)
-    }
-
     /// As [`Client::two_phase_commit`], for a transaction that has `begun` before.
     pub(crate) async fn commit_mutations(
         &self,
@@ -148,7 +125,11 @@ impl Client {
     }
 
     /// Checks the bounds, sorts, and keeps the last mutation of each key.
-    fn prepare(&self, primary: &[u8], mutations: Vec<Mutation>) -> Result<(LocatedKey, Vec<LocatedMutation>, usize)> {
+    pub(super) fn prepare(
+        &self,
+        primary: &[u8],
+        mutations: Vec<Mutation>,
+    ) -> Result<(LocatedKey, Vec<LocatedMutation>, usize)> {
         let mut by_key = BTreeMap::new();
         for mutation in mutations {
             match &mutation.write {
@@ -176,11 +157,11 @@ impl Client {
 
     /// Runs the protocol in a task of its own: should the caller stop waiting, it still ends properly and no
     /// lock stays. Every commit ends here, however its outcome was found, so this is where it waits for the standby.
-    async fn run_protocol(&self, transaction: TwoPhase, budget: Budget) -> Result<Timestamp> {
+    pub(super) async fn run_protocol(&self, transaction: TwoPhase, budget: Budget) -> Result<Timestamp> {
         let client = self.clone();
         let start_ts = transaction.start_ts;
         let span = debug_span!("commit", start_ts = start_ts.0, keys = transaction.mutations.len());
-        let began = budget.clone();
+        let (began, primary) = (budget.clone(), transaction.primary.user.clone());
         let work = async move { client.run_here(transaction, budget).await };
         let outcome = self.to_its_end(start_ts, work.instrument(span).boxed()).await;
         if let Err(error @ Error::Aborted { reason, .. }) = &outcome {
@@ -190,7 +171,7 @@ impl Client {
             }
         }
         let commit_ts = outcome?;
-        self.confirm_commit(Some(start_ts), commit_ts, &began).await.map(|()| commit_ts)
+        self.confirm_commit(Some((start_ts, &primary)), commit_ts, &began).await.map(|()| commit_ts)
     }
 
     /// Runs a commit in a task of its own.

@@ -133,7 +133,7 @@ async fn a_read_waits_for_a_live_transaction_up_to_its_deadline() {
     let client = cluster.client();
     let start_ts = client.timestamp().await.unwrap();
     leave_locks(&cluster, &["apple"], start_ts, 60_000);
-    assert_eq!(client.get("apple").await.unwrap(), None, "the newest is what was there before");
+    assert!(matches!(client.get("apple").await, Err(Error::Locked { .. })), "it may have its commit timestamp already");
     let now = client.timestamp().await.unwrap();
     let began = Instant::now();
     let error = client.get_at("apple", now).await.unwrap_err();
@@ -225,4 +225,20 @@ async fn many_locks_of_one_transaction_cost_one_question_and_one_resolve_a_regio
     let trace = cluster.take_trace();
     let count = |call: &str| trace.iter().filter(|line| line.starts_with(call)).count();
     assert_eq!((count("KvCheckTxnStatus"), count("KvResolveLock")), (1, 1), "{trace:#?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_of_the_newest_waits_for_its_first_lock_only_and_needs_no_oracle_for_that() {
+    let cluster = Cluster::new();
+    let client = cluster.client();
+    let start_ts = client.timestamp().await.unwrap();
+    leave_locks(&cluster, &["apple"], start_ts, 600_000);
+    cluster.state.lock().oracle_down = true;
+    let writers = async {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        commit(&cluster, "apple", start_ts, start_ts.next());
+        leave_locks(&cluster, &["apple"], start_ts.later(1), 600_000);
+    };
+    assert_eq!(tokio::join!(client.get("apple"), writers).0.unwrap().unwrap(), "left");
+    assert_eq!(cluster.locked(), ["apple"]);
 }

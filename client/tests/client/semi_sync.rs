@@ -176,7 +176,10 @@ async fn the_asynchronous_mode_delays_no_commit_until_its_lease_ends() {
     placement.terms.send_replace(None);
     client.put("apple", "2").await.unwrap();
     sleep(Duration::from_millis(MODE_LEASE_MS)).await;
-    let error = client.put("apple", "3").await.unwrap_err();
+    // The store knows that there is no standby; one that does not know holds its response.
+    client.put("apple", "3").await.unwrap();
+    placement.cluster.fail(Fault::always("KvCheckTxnStatus", Effect::NeverReply));
+    let error = client.put("apple", "4").await.unwrap_err();
     assert!(error.unconfirmed_commit().is_some() && error.to_string().contains("no leader"), "{error}");
 }
 
@@ -209,23 +212,15 @@ async fn a_commit_from_before_a_promotion_is_never_confirmed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_at_a_given_timestamp_is_refused_in_both_modes() {
-    let placement = Placement::asynchronous();
+async fn mutate_waits_for_the_timestamp_at_which_it_has_committed() {
+    let placement = Placement::semi_synchronous();
     let client = placement.client(Options::default());
-    let leased = client.put("kiwi", "1").await.unwrap();
-    let mutate = || client.mutate("apple", vec![Mutation::put("apple", "1")], leased, leased.next(), 3_000);
-    placement.confirm(Timestamp::ZERO);
-    sleep(2 * TIMEOUT).await;
-    placement.cluster.take_trace();
-    assert_eq!(mutate().await.unwrap_err().code(), ErrorCode::Refused);
-    assert_eq!(placement.cluster.take_trace(), [""; 0]);
-    placement.terms.send_replace(Some(ConfirmationResponse { has_standby: true, ..Default::default() }));
-    sleep(TIMEOUT).await;
-    assert_eq!(mutate().await.unwrap_err().code(), ErrorCode::Refused);
-    placement.terms.send_replace(Some(ConfirmationResponse::default()));
-    // The lease of the asynchronous mode ends.
-    sleep(Duration::from_secs(10)).await;
-    mutate().await.unwrap();
+    let (start_ts, asked) = (client.timestamp().await.unwrap(), client.timestamp().await.unwrap());
+    placement.confirm(asked);
+    // These stores do not say how far they have read, so it commits at a new timestamp.
+    let error = client.mutate("apple", vec![Mutation::put("apple", "1")], start_ts, asked, 3_000).await.unwrap_err();
+    let commit_ts = client.get_with_version("apple").await.unwrap().unwrap().version;
+    assert!(commit_ts > asked && error.unconfirmed_commit() == Some(commit_ts), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

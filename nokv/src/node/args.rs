@@ -99,6 +99,10 @@ pub struct ServeArgs {
     /// limit
     #[arg(long, value_name = "N", default_value_t = 0)]
     max_writes_per_key: u32,
+    /// In a static cluster, commit a transaction of NoKV's Go client later if its commit timestamp has been read,
+    /// instead of rolling it back. Set it only when all nodes run release 0.4 or later
+    #[arg(long)]
+    later_commits: bool,
     /// Idle time after which a region hibernates, in seconds; 0 = never
     #[arg(long, value_name = "SECONDS", default_value_t = 10,
           value_parser = clap::value_parser!(u32).range(0..=86_400))]
@@ -202,6 +206,7 @@ impl ServeArgs {
             memory_limit_bytes: self.memory.limit(Path::new("/")).unwrap_or_default(),
             slow_request: Duration::from_millis(self.slow_request_ms.into()),
             writes_per_key_max: self.max_writes_per_key,
+            later_commits: self.later_commits,
         }
     }
 

@@ -31,6 +31,7 @@
 //! | `reclaim.rs` | space of what was deleted comes back |
 //! | `handshaker.rs` | handshakes with the other stores, first of all with a new directory |
 //! | `leaders.rs` | asking leaders on other stores, for reads where this one follows |
+//! | `store_client.rs` | reaching the keys that a transaction has on other stores |
 //! | `gateway.rs` | other protocols, served by a client of this node's cluster |
 //! | `notify.rs` | outcomes of writes are reported on the runtime, all at once |
 //! | `stop.rs` | bringing it down |
@@ -83,6 +84,7 @@ mod start;
 pub(crate) mod statistics;
 mod status;
 mod stop;
+mod store_client;
 mod store_settings;
 mod tasks;
 

@@ -49,6 +49,8 @@ pub(crate) struct ExtraOptions {
     pub(super) read_threads: u16,
     /// Writes of one key in a second; 0 = no limit.
     pub(super) writes_per_key_max: u32,
+    /// All stores of this static cluster run release 0.4 or later.
+    pub(super) later_commits: bool,
     /// Resident memory that the node stays below. The pools are sized for it in [`NodeOptions`].
     pub(super) memory_limit_bytes: Option<usize>,
 }
@@ -61,6 +63,7 @@ impl Default for ExtraOptions {
             memory_limit_bytes: None,
             slow_request: Duration::from_millis(SLOW_REQUEST_MS.into()),
             writes_per_key_max: 0,
+            later_commits: false,
         }
     }
 }

@@ -54,7 +54,7 @@ use super::replica_check;
 use super::statistics::Collector;
 use super::status::{Pages, StatusServer};
 use super::tasks::Tasks;
-use super::{NodeError, NodeOptions, OnFatal, advertise, gateway};
+use super::{NodeError, NodeOptions, OnFatal, advertise, gateway, store_client};
 use crate::stopped_node::remove_rest_mark;
 
 /// A node that serves. Dropping it does not stop it in order; [`Node::stop`] does.
@@ -224,7 +224,7 @@ impl Startup {
 
     /// Opens replication and placement, and builds the services on them.
     async fn assemble(&self, member: &Member) -> Result<Parts, NodeError> {
-        let Self { options, log, on_fatal, .. } = self;
+        let Self { options, log, .. } = self;
         let Member { disk, permissions, handshaker: Handshaker { handshake, .. }, .. } = member;
         let link = self.link.as_ref();
         let store = open_store(disk.engine.clone(), disk.log.clone(), options, log)?;
@@ -234,10 +234,7 @@ impl Startup {
         let (raft, arrivals) = network.attach(Arc::new(inboxes)).map_err(NodeError::Threads)?;
         let store = store.with_notifier(Arc::new(NotifyOnRuntime::here())).with_poller(Box::new(arrivals));
         let leaders = Arc::new(StoreLeaders::new(disk.book.clone(), Arc::new(handshake.clone()), options.tls.clone()));
-        let executor = Executor::new(store.handle.clone(), options.executor, command_failure(on_fatal));
-        let executor = executor.with_read_pool(ReadPool::start(self.extra.read_threads).map_err(NodeError::Threads)?);
-        let executor = executor.with_writes_per_key_max(self.extra.writes_per_key_max);
-        let executor = role::with_time(executor.with_leaders(leaders.clone()), member.oracle.clone(), link);
+        let executor = self.executor(member, &store.handle)?.with_leaders(leaders.clone());
         let admin = RegionAdmin::new(store.handle.clone(), member.ids.clone());
         let slow = Arc::new(SlowLog::new(self.extra.slow_request, log.clone()));
         let calls = Arc::new(Calls::with_slow_log(slow.clone()));
@@ -283,6 +280,21 @@ impl Startup {
             checker,
             dashboard,
         })
+    }
+
+    fn executor(
+        &self,
+        member: &Member,
+        raftstore: &Raftstore<RocksEngine>,
+    ) -> Result<Executor<RocksEngine>, NodeError> {
+        let (options, link) = (&self.options, self.link.as_ref());
+        let executor = Executor::new(raftstore.clone(), options.executor, command_failure(&self.on_fatal))
+            .with_read_pool(ReadPool::start(self.extra.read_threads).map_err(NodeError::Threads)?)
+            .with_writes_per_key_max(self.extra.writes_per_key_max)
+            .with_later_commits(self.extra.later_commits && link.is_none());
+        let connect = |oracle| store_client::connect(options, (raftstore, &member.disk.book), oracle, link);
+        let executor = member.oracle.clone().map(connect).into_iter().fold(executor, Executor::with_client);
+        Ok(role::with_time(executor, member.oracle.clone(), link))
     }
 
     fn store_settings(&self, raftstore: &Raftstore<RocksEngine>, permissions: &Permissions) -> tonic::service::Routes {

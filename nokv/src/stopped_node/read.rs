@@ -41,6 +41,10 @@ impl StoppedNode {
         loop {
             match (Get { key: key.clone(), read: read.clone() }).execute(&self.view).map_err(damaged)? {
                 Ok(found) => return Ok(Some(Seen::Decided(found.map(|found| found.value)))),
+                // A locked primary has not committed, and nothing commits in a stopped node.
+                Err(KeyError::Locked(lock)) if lock.key == lock.primary && !lock.use_async_commit => {
+                    read.bypass_locks.push(lock.start_ts);
+                }
                 Err(KeyError::Locked(lock)) => match self.outcome(&lock)? {
                     Some(TxnStatus::Committed(at)) if at <= version => read.committed_locks.push(lock.start_ts),
                     Some(_) => read.bypass_locks.push(lock.start_ts),

@@ -6,6 +6,7 @@
 
 mod advertise;
 mod changes;
+mod commit_order;
 mod directories;
 mod doctor;
 mod earlier_scripts;

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use nokv_client::{ChangeEvent, Client, ErrorCode, MODE_LEASE_MS, Options, ScanRange};
+use nokv_proto::errors;
 use nokv_proto::kvrpcpb::{
     BatchRollbackRequest, CheckTxnStatusRequest, CommitRequest, Context, Mutation, PrewriteRequest,
 };
@@ -19,12 +20,12 @@ use nokv_proto::tikvpb::BatchCommandsRequest;
 use nokv_proto::tikvpb::batch_commands_request::{Request, request};
 use nokv_proto::tikvpb::batch_commands_response::response;
 use nokv_proto::tikvpb::tikv_client::TikvClient;
-use nokv_proto::{errors, pb};
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
+use crate::commit_order::Go;
 use crate::gateway::Gateway;
 use crate::node::{Node, get, until};
 use crate::process;
@@ -181,13 +182,17 @@ async fn an_acknowledged_commit_has_reached_the_replicator() {
     let prewrite = primary.prewrite("f", "f", primary.now().await).await;
     let refused = tikv.kv_prewrite(PrewriteRequest { use_async_commit: true, max_commit_ts: 0, ..prewrite }).await;
     assert!(refused.unwrap_err().message().contains("async commit is not available"));
-    let request = pb::KvPrewriteRequest {
-        context: Some(pb::Context { region_id: primary.client.known_region("f").unwrap(), ..Default::default() }),
-        request: Some(pb::PrewriteRequest { start_version: primary.now().await, ..Default::default() }),
-    };
-    let refused = pb::tiny_kv_client::TinyKvClient::new(primary.channel.clone()).kv_prewrite(request).await;
-    assert_eq!(refused.unwrap_err().code(), Code::FailedPrecondition);
     assert_eq!(primary.client.get("f").await.unwrap(), None);
+
+    // The standby has passed the commit timestamp that these callers bring.
+    let (go, both) = (Go::of(&primary.node).await, ["h", "w"].map(|key| nokv_client::Mutation::put(key, "1")));
+    let (by_go, by_rust) = (go.timestamps().await, go.timestamps().await);
+    primary.client.put("b", "2").await.unwrap();
+    let commit_ts = go.mutate(&["g", "v"], by_go).await.unwrap().0;
+    assert!(has("g", commit_ts) && has("v", commit_ts));
+    let commit_ts =
+        primary.client.mutate_with_version("h", both.into(), by_rust.0, by_rust.1, 600_000).await.unwrap().0;
+    assert!(has("h", commit_ts) && has("w", commit_ts));
 }
 
 #[tokio::test(flavor = "multi_thread")]

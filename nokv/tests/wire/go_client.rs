@@ -84,10 +84,13 @@ async fn a_lock_ends_a_scan_as_an_error_and_is_resolved() {
     write(&mut client, start, vec![put("a", "1")]).await;
     assert_eq!(prewrite(&mut client, start + 2, vec![put("b", "2")]).await, []);
 
-    assert_eq!(scan(&mut client, "a", start + 9).await.unwrap(), ["a"]);
-    let refused = scan(&mut client, "b", start + 9).await.unwrap_err();
+    let refused = scan(&mut client, "a", start + 9).await.unwrap_err();
     assert_eq!(refused.code(), Code::Aborted);
     assert!(refused.message().contains("key \"b\" is locked"), "{refused}");
+
+    let request = Some(pb::BatchGetRequest { requests: vec![pb::GetRequest { key: key("b"), version: start + 9 }] });
+    let refused = client.kv_batch_get(pb::KvBatchGetRequest { context: context(1), request }).await.unwrap_err();
+    assert_eq!(refused.code(), Code::Aborted);
 
     let errors = prewrite(&mut client, start + 9, vec![put("b", "3")]).await;
     let lock = errors[0].locked.clone().unwrap();
@@ -103,8 +106,10 @@ async fn a_lock_ends_a_scan_as_an_error_and_is_resolved() {
         ..Default::default()
     });
     let asked = pb::KvCheckTxnStatusRequest { context: context(1), request };
-    let status = client.kv_check_txn_status(asked).await.unwrap().into_inner().response.unwrap();
+    let status = client.kv_check_txn_status(asked.clone()).await.unwrap().into_inner().response.unwrap();
     assert_eq!(status.action(), pb::CheckTxnStatusAction::CheckTxnStatusTtlExpireRollback);
+    let again = client.kv_check_txn_status(asked).await.unwrap().into_inner().response.unwrap();
+    assert_eq!(again.action(), pb::CheckTxnStatusAction::CheckTxnStatusLockNotExistRollback);
 
     let request = Some(pb::ResolveLockRequest { start_version: start + 2, commit_version: 0, keys: vec![key("b")] });
     let answer = client.kv_resolve_lock(pb::KvResolveLockRequest { context: context(1), request }).await.unwrap();

@@ -43,19 +43,20 @@ async fn a_commit_without_its_lock_is_called_as_tikv_calls_it() {
     rig.stop().await;
 }
 
-/// A client that died leaves its locks for as long as they live: who only wants the newest does not wait for that.
+/// The transaction may have a commit timestamp already, below that of a write which the reader knows of.
 #[tokio::test]
-async fn a_read_of_the_newest_passes_what_is_not_committed() {
+async fn a_read_of_the_newest_stops_at_every_lock() {
+    let ms = |since: u64| ms(1_790_000_000_000 + since);
     let mut rig = Rig::start().await;
     rig.write(1, ms(10), ms(11), &[("a", "old"), ("b", "old")]).await;
     rig.lock(1, ms(20), &[("a", "new"), ("b", "new")]).await;
-    assert_eq!(rig.read(1, "a", u64::MAX).await, "old", "its lock is the primary's");
+    assert_eq!(rig.read(1, "a", u64::MAX).await, "locked");
     assert_eq!(rig.read(1, "b", u64::MAX).await, "locked");
     let mut client = tikv(&rig).await;
     let asked = CheckTxnStatusRequest { caller_start_ts: u64::MAX, current_ts: ms(21), ..status("a", ms(20)) };
     let response = client.kv_check_txn_status(asked).await.unwrap().into_inner();
-    assert_eq!((response.action(), response.commit_version), (Action::MinCommitTsPushed, 0));
-    // What client-go does with that: it names the transaction as one to be passed.
+    assert_eq!((response.action(), response.commit_version), (Action::NoAction, 0));
+    // client-go names the second transaction that it meets as one to be passed.
     let context = Some(Context { resolved_locks: vec![ms(20)], ..context(1) });
     let get = GetRequest { context, key: key("b"), version: u64::MAX, ..Default::default() };
     assert_eq!(client.kv_get(get).await.unwrap().into_inner().value, key("old"));

@@ -18,8 +18,8 @@ pub struct CheckTxnStatus {
     pub primary: Key,
     /// The transaction.
     pub lock_ts: Timestamp,
-    /// Start timestamp of the reader, so that the transaction can be pushed past it; zero: do not push. A reader at
-    /// [`Timestamp::MAX`], which wants the newest values, may pass without: it does not ask for uncommitted ones.
+    /// Start timestamp of the reader, so that the transaction can be pushed past it; zero: do not push. Nothing
+    /// can be pushed past [`Timestamp::MAX`].
     pub caller_start_ts: Timestamp,
     /// Current timestamp, for the lock's time to live; [`Timestamp::MAX`] ends any lock.
     pub current_ts: Timestamp,
@@ -70,8 +70,8 @@ pub enum StatusAction {
     TtlExpirePessimisticRollback,
     /// Found nothing, and wrote nothing: who asks may release the pessimistic lock that it has met.
     LockNotExistDoNothing,
-    /// The transaction commits after the caller's version, by this push or an earlier one, or is not committed yet and
-    /// the caller reads the newest: the caller may pass its locks.
+    /// The transaction commits after the caller's version, by this push or an earlier one: the caller may pass its
+    /// locks.
     MinCommitTsPushed,
 }
 
@@ -149,11 +149,7 @@ impl CheckTxnStatus {
             return Ok(answer(batch, TxnStatus::RolledBack, StatusAction::TtlExpireRollback));
         }
         let mut action = StatusAction::None;
-        if self.caller_start_ts == Timestamp::MAX {
-            if is_primary && lock.async_commit.is_none() {
-                action = StatusAction::MinCommitTsPushed;
-            }
-        } else if !self.caller_start_ts.is_zero()
+        if !matches!(self.caller_start_ts, Timestamp::ZERO | Timestamp::MAX)
             && is_primary
             && !lock.min_commit_ts.is_zero()
             && lock.async_commit.is_none()

@@ -8,6 +8,7 @@
 //! | `scan_records.rs` | the cursor over records, which skips the history that earlier scans have passed |
 //! | `scan_visit.rs` | the same without copies, for a visitor |
 //! | `prewrite.rs`, `commit.rs` | the two phases |
+//! | `commit_at_least.rs` | the second phase for a caller that knows only a lower bound of the commit timestamp |
 //! | `pessimistic_lock.rs`, `pessimistic_rollback.rs` | locking keys before their values are known; releasing them |
 //! | `batch_rollback.rs`, `cleanup.rs` | rolling a transaction back; the same if its lock has expired |
 //! | `check_txn_status.rs`, `txn_heart_beat.rs` | status of a transaction, from its primary; extending its lock |
@@ -22,6 +23,7 @@ mod check_secondary_locks;
 mod check_txn_status;
 mod cleanup;
 mod commit;
+mod commit_at_least;
 mod gc;
 mod get;
 mod large_values;
@@ -43,6 +45,8 @@ pub use check_secondary_locks::{CheckSecondaryLocks, SecondaryLocks};
 pub use check_txn_status::{CheckTxnStatus, CheckTxnStatusReply, StatusAction, TxnStatus};
 pub use cleanup::Cleanup;
 pub use commit::Commit;
+#[doc(hidden)]
+pub use commit_at_least::{CommitAtLeast, Committing};
 pub use gc::{GcCommand, GcPosition, GcReply};
 pub use get::Get;
 pub use large_values::LargeValues;

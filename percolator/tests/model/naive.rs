@@ -337,12 +337,12 @@ impl Model {
                 self.roll_back(&BTreeSet::from([key]), start_ts)?;
                 return answer(TxnStatus::RolledBack, StatusAction::TtlExpireRollback);
             }
-            let wants_newest = ask.caller_start_ts == Timestamp::MAX;
             let pushes = is_primary
                 && lock.async_commit.is_none()
-                && (wants_newest || lock.min_commit_ts != Timestamp::ZERO)
+                && lock.min_commit_ts != Timestamp::ZERO
+                && ask.caller_start_ts != Timestamp::MAX
                 && ask.caller_start_ts != Timestamp::ZERO;
-            if pushes && !wants_newest && lock.min_commit_ts <= ask.caller_start_ts {
+            if pushes && lock.min_commit_ts <= ask.caller_start_ts {
                 lock.min_commit_ts = ask.caller_start_ts.next().max(ask.current_ts);
             }
             let info = LockInfo { ttl_ms: lock.ttl_ms.max(1), ..lock.info(key) };

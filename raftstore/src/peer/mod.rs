@@ -166,7 +166,8 @@ impl Peer {
         let region = Arc::new(region);
         let term = hard_state.term;
         let state = DelegateState { region: region.clone(), peer: me, role: Role::Follower, term, leader: None };
-        let delegate = Arc::new(ReadDelegate::new(context.slot, state).with_wall_lead(context.wall_lead.clone()));
+        let delegate = ReadDelegate::new(context.slot, state).with_wall_lead(context.wall_lead.clone());
+        let delegate = Arc::new(delegate.reporting_to(context.delegates.new_leaders().clone()));
         delegate.set_progress(apply.applied_index, hard_state.commit, raw.raft.raft_log.last_index());
         Ok(Self {
             apply: ApplyProgress::new(apply),

@@ -9,7 +9,7 @@ use nokv_access::{Action, KeySpace, Rights};
 use nokv_engine::Engine;
 use nokv_percolator::Key;
 
-use super::Executor;
+use super::{Executor, StandbyWait};
 
 /// The caller of a command, as far as the executor needs to know it.
 pub(crate) trait Caller: Sync {
@@ -50,12 +50,20 @@ impl WritableKeys {
 pub struct Authorized<'a, E: Engine> {
     executor: &'a Executor<E>,
     pub(super) caller: &'a dyn Caller,
+    pub(super) standby_wait: Option<StandbyWait>,
 }
 
 impl<E: Engine> Executor<E> {
     /// This executor on behalf of `caller`, who has been checked for the keys of the request.
     pub(crate) fn on_behalf_of<'a>(&'a self, caller: &'a dyn Caller) -> Authorized<'a, E> {
-        Authorized { executor: self, caller }
+        Authorized { executor: self, caller, standby_wait: None }
+    }
+}
+
+impl<E: Engine> Authorized<'_, E> {
+    /// The same, with every reply that reports a commit held until a semi-synchronous standby has it.
+    pub(crate) fn waiting(self, standby_wait: Option<StandbyWait>) -> Self {
+        Self { standby_wait, ..self }
     }
 }
 

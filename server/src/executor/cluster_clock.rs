@@ -11,12 +11,13 @@ use futures_util::future::{Either, select};
 use nokv_engine::Engine;
 use nokv_engine::failpoint::{self, SERVE_FUTURE_READS};
 use nokv_percolator::{KeyError, Reply, Timestamp};
-use nokv_raftstore::RegionError;
+use nokv_raftstore::{RegionError, RequestContext};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::Executor;
 use super::max_ts_sync::ORACLE_PAUSE;
+use super::read_timestamps::ReadTag;
 
 /// A version so far ahead is waited for: programs whose clock is a little fast.
 const AHEAD_MAX_MS: u64 = 100;
@@ -32,6 +33,10 @@ const AHEAD_WITHOUT_ORACLE_MS: u64 = 10_000;
 const ASKING_MAX: Duration = Duration::from_millis(800);
 /// How long the answer to a commit is held back for a clock that has not come so far. Clients give up long before.
 const PASSING_MAX: Duration = Duration::from_secs(10);
+/// How far the timestamp of a write may be ahead. Its keys can be neither read nor written until then.
+const WRITE_AHEAD_MAX_MS: u64 = 5_000;
+/// The same while the oracle does not respond, by this store's own clocks, which may be wrong.
+const WRITE_AHEAD_WITHOUT_ORACLE_MS: u64 = 24 * 3_600_000;
 /// Before anything is known.
 const UNKNOWN: i64 = i64::MIN;
 
@@ -141,12 +146,46 @@ impl<E: Engine> Executor<E> {
         Box::pin(self.await_clock(version)).await
     }
 
-    /// Records that a command which takes latches reads at `version`: no commit timestamp is chosen at or below it
-    /// afterwards. One that was chosen before belongs to a prewrite whose effects the command sees.
-    pub(super) async fn count_read(&self, version: Timestamp) -> Reply<()> {
+    /// Records that a command which takes latches reads `keys` at `version`: no commit timestamp is chosen at or below
+    /// it afterwards. One that was chosen before belongs to a prewrite whose effects the command sees.
+    pub(super) async fn count_read(&self, keys: impl IntoIterator<Item = &[u8]>, version: Timestamp) -> Reply<()> {
         self.check_given_out(version).await?;
         self.in_memory_locks.raise(version);
+        self.record_read(keys, version, ReadTag::default());
         Ok(())
+    }
+
+    /// Refuses a write whose timestamp is far ahead of the cluster's clock.
+    pub(super) async fn check_not_ahead(&self, context: &RequestContext, ts: Timestamp) -> Reply<()> {
+        let (sync, earlier) =
+            (&self.max_ts_sync, Timestamp::compose(ts.physical_ms().saturating_sub(WRITE_AHEAD_MAX_MS), 0));
+        if earlier <= self.in_memory_locks.max_ts()
+            || ts.is_counter()
+            || !sync.has_oracle()
+            || sync.clock().has_reached(earlier)
+        {
+            return Ok(());
+        }
+        // A standby's timestamps lag, and it has a better reason to refuse.
+        if !self.raftstore.standby_mark(context.region_id).is_open() {
+            return Ok(());
+        }
+        let own = || sync.clock().now().unwrap_or_default().max(Timestamp::compose((self.wall_clock_ms)(), 0));
+        let (newest, allowed_ms) = match Box::pin(sync.timestamp()).await {
+            Some(newest) => (newest, WRITE_AHEAD_MAX_MS),
+            None => (own(), WRITE_AHEAD_WITHOUT_ORACLE_MS),
+        };
+        if ts > newest.later(allowed_ms) { Err(KeyError::NotGivenOut { ts, newest }) } else { Ok(()) }
+    }
+
+    /// Waits for the clock if `ts` is a little ahead, but only for as long as the oracle responds.
+    pub(super) async fn try_to_reach(&self, ts: Timestamp) {
+        while !self.max_ts_sync.clock().has_reached(ts)
+            && let Some(newest) = self.max_ts_sync.timestamp().await
+            && let ahead_ms @ 1..=WRITE_AHEAD_MAX_MS = ts.physical_ms().saturating_sub(newest.physical_ms())
+        {
+            sleep(Duration::from_millis(ahead_ms)).await;
+        }
     }
 
     /// Asks the clock, and waits for it if `version` is a moment ahead.
@@ -220,11 +259,13 @@ impl<E: Engine> Executor<E> {
         Ok(())
     }
 
-    /// Looks at the clock once, if anybody relied on how far it has come since the last time.
+    /// Looks at the clock once, if anybody relied on how far it has come since the last time, or has read the newest
+    /// version.
     pub async fn look_at_clock(&self) {
         if self.max_ts_sync.clock().was_in_use() {
             self.max_ts_sync.timestamp().await;
         }
+        self.date_reads().await;
     }
 }
 

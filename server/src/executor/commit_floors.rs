@@ -1,49 +1,97 @@
-//! Refuses, on a primary, a commit timestamp that was allocated before the transaction locked its keys. The change feed
-//! may have passed it by then, and the standby would miss the transaction or a part of it.
+//! Guards against programs that commit at a timestamp from before their locks, through calls that take it literally.
 //!
-//! Once the primary key is locked, the store allocates a timestamp, the floor. A correct client allocates its commit
-//! timestamp after the response, so above it. The floor is not in the lock: readers push a lock's `min_commit_ts`, and
-//! not every client can then commit later. It is in memory, so a new leader does not know it. For that reason a refused
-//! transaction is rolled back first: a delayed copy of its commit must not succeed elsewhere.
+//! When keys are locked, the store notes how far they have been read: the floor. A correct client allocates its commit
+//! timestamp after the response, so above it. At or below it, a primary is rolled back. A secondary has to follow its
+//! primary; if a copy has passed that timestamp, the copy is invalidated first.
+//!
+//! The floor is not in the lock: readers push a lock's `min_commit_ts`, and not every client can then commit later. It
+//! is in memory, so a new leader does not know it. For that reason a refused transaction is rolled back first: a
+//! delayed copy of its commit must not succeed elsewhere.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use nokv_engine::Engine;
-use nokv_percolator::{BatchRollback, Commit, Key, Timestamp};
-use nokv_raftstore::RequestContext;
+use nokv_engine::{Engine, WriteBatch};
+use nokv_percolator::{BatchRollback, Holders, Key, KeyError, Prewrite, Timestamp};
+use nokv_proto::version::Feature;
+use nokv_raftstore::marks::Step;
+use nokv_raftstore::{RegionExt as _, RegionId, RequestContext};
 use parking_lot::Mutex;
 
-use super::{Authorized, ExecuteError, Executor};
+use super::max_ts_sync::Leadership;
+use super::read_timestamps::ReadTag;
+use super::sequence::encoded;
+use super::{Authorized, ExecuteError, Executor, PrewriteTerms};
 
 /// Floors in each of the two generations. A commit removes its floor, so only aborted transactions fill them.
 const GENERATION_MAX: usize = 4_096;
 
-/// The primary key and the floor of each transaction, by its start timestamp.
-type Generation = HashMap<Timestamp, (Key, Timestamp)>;
+/// Why a transaction was rolled back instead of committed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum CommitRefusal {
+    /// Its commit timestamp is far ahead of the cluster's clock.
+    InFuture(KeyError),
+    /// Its commit timestamp is older than its locks.
+    TooOld,
+    /// The same for a transaction that came with counters, beside a change feed or a standby.
+    Counter,
+    /// The same for one that would have been committed later, if all stores were known to follow.
+    NotUpgraded,
+}
 
-/// The floors of the transactions whose primary keys this store has locked: the newer generation, then the older.
+/// What a transaction has to commit above.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Floor {
+    primary: Key,
+    /// Its primary is refused up to here.
+    read: Timestamp,
+    /// Copies lack what commits up to here.
+    copied: Timestamp,
+    /// A repeated prewrite has been answered, so the client may have its commit timestamp.
+    is_final: bool,
+}
+
+/// The floors of the transactions that have locks on this store.
 #[derive(Debug, Default)]
-pub(super) struct CommitFloors(Mutex<[Generation; 2]>);
+pub(super) struct CommitFloors {
+    /// By start timestamp: the newer generation, then the older.
+    generations: Mutex<[HashMap<Timestamp, Floor>; 2]>,
+    late_commits: AtomicU64,
+    /// The last leadership of each region that has invalidated the copies of its predecessors.
+    invalidated: Mutex<HashMap<RegionId, Leadership>>,
+}
 
 impl CommitFloors {
-    /// The first floor stays: a repeated prewrite may arrive after its client has allocated the commit timestamp.
-    fn note(&self, start_ts: Timestamp, primary: Key, floor: Timestamp) {
-        let [newer, older] = &mut *self.0.lock();
-        if newer.contains_key(&start_ts) || older.contains_key(&start_ts) {
-            return;
+    fn note(&self, start_ts: Timestamp, mut floor: Floor) {
+        let [newer, older] = &mut *self.generations.lock();
+        if let Some(known) = newer.remove(&start_ts).or_else(|| older.remove(&start_ts)) {
+            (floor.read, floor.copied) = (floor.read.max(known.read), floor.copied.max(known.copied));
+            floor.is_final = known.is_final;
         }
         if newer.len() >= GENERATION_MAX {
             *older = std::mem::take(newer);
         }
-        newer.insert(start_ts, (primary, floor));
+        newer.insert(start_ts, floor);
     }
 
-    /// The primary key, if `commit` would commit it at or below its floor. That floor stays for a repeated request.
-    fn violated_by(&self, commit: &Commit) -> Option<Key> {
-        for generation in &mut *self.0.lock() {
-            match generation.get(&commit.start_ts).filter(|(primary, _)| commit.keys.contains(primary)) {
-                Some((primary, floor)) if commit.commit_ts <= *floor => return Some(primary.clone()),
-                Some(_) => drop(generation.remove(&commit.start_ts)),
+    fn update(&self, start_ts: Timestamp, change: impl FnOnce(&mut Floor)) {
+        let mut generations = self.generations.lock();
+        if let Some(floor) = generations.iter_mut().find_map(|it| it.get_mut(&start_ts)).filter(|it| !it.is_final) {
+            change(floor);
+        }
+    }
+
+    /// Keeps the first attempt of a prewrite from raising the floor after another attempt has been answered.
+    pub(super) fn settle(&self, start_ts: Timestamp) {
+        self.update(start_ts, |floor| floor.is_final = true);
+    }
+
+    /// The floor, if `commit_ts` is not above it. It stays then, for a repeated request and for other keys.
+    fn violated_by(&self, start_ts: Timestamp, commit_ts: Timestamp) -> Option<Floor> {
+        for generation in &mut *self.generations.lock() {
+            match generation.get(&start_ts) {
+                Some(floor) if commit_ts <= floor.read.max(floor.copied) => return Some(floor.clone()),
+                Some(_) => drop(generation.remove(&start_ts)),
                 None => {}
             }
         }
@@ -52,28 +100,152 @@ impl CommitFloors {
 }
 
 impl<E: Engine> Executor<E> {
-    /// Sets the floor of a transaction, if the cluster has a standby. For the time between its lock and the response.
-    pub(crate) async fn set_commit_floor(&self, start_ts: Timestamp, primary: Key) {
-        // A lease from before the standby would cover an old start timestamp.
-        let now = self.max_ts_sync.clock().now().unwrap_or_default().max(start_ts);
-        if self.is_replicated(now).await == Some(true)
-            && let Some(floor) = self.max_ts_sync.timestamp().await
-        {
-            self.commit_floors.note(start_ts, primary, floor);
+    /// How often a commit below a resolved or copied timestamp has invalidated the copies of a region.
+    #[doc(hidden)]
+    pub fn late_commits(&self) -> u64 {
+        self.commit_floors.late_commits.load(Ordering::Relaxed)
+    }
+
+    /// Counts a late commit, and raises the region's history number: feeds report `invalidated`, and the next
+    /// incremental backup and the standby copy the region again.
+    pub(crate) async fn invalidate_copies(&self, context: &RequestContext) -> Result<(), ExecuteError> {
+        self.commit_floors.late_commits.fetch_add(1, Ordering::Relaxed);
+        self.raise_history(context).await
+    }
+
+    async fn raise_history(&self, context: &RequestContext) -> Result<(), ExecuteError> {
+        // Below that version there are neither copies nor history numbers.
+        if self.raftstore.cluster_version().require(Feature::Restore).is_err() {
+            return Ok(());
         }
+        let region = self.admit(context, [])?.region;
+        let step = match self.raftstore.standby_mark(context.region_id) {
+            mark if mark.is_open() => (Step::DeleteRange, 0),
+            mark => (Step::Fenced, mark.epoch),
+        };
+        self.restore_step(context, step, region.range(), &WriteBatch::new()).await
     }
 }
 
 impl<E: Engine> Authorized<'_, E> {
-    /// Rolls the transaction back if `commit` is not above its floor. False if it is, or has taken effect before.
-    pub(crate) async fn roll_back_below_floor(
+    /// Sets the floor of a transaction, between its new locks and the response. Not for a repeated prewrite, which may
+    /// arrive after the client has allocated its commit timestamp.
+    pub(super) async fn set_commit_floor(&self, context: &RequestContext, command: &Prewrite, terms: &PrewriteTerms) {
+        // Without an oracle, all timestamps are the programs' own business.
+        if !self.max_ts_sync.has_oracle() {
+            return;
+        }
+        let (region, primary) = (context.region_id, Key::encode(&command.primary));
+        let copied = self.read_timestamps.copied(region);
+        let read = match command.start_ts.is_counter() {
+            true if self.resolved.has_feed(region) => copied,
+            true => Timestamp::ZERO,
+            false => self.read_timestamps.of(region, encoded(command), ReadTag::default()).at,
+        };
+        // The standby may have passed the commit timestamp on another store. A client that sets `min_commit_ts` is
+        // ready to allocate another one, and NoKV's own client, which waits for the standby, knows the rule.
+        let may_be_early = self.standby_wait.is_some() && command.min_commit_ts.is_zero() && !terms.learns_bound;
+        let has_passed = if command.start_ts.is_counter() {
+            Box::pin(self.learns_of_standby()).await
+        } else {
+            may_be_early && self.has_standby()
+        };
+        let needs_new = has_passed && command.keys().any(|key| *key == primary);
+        if needs_new || read.max(copied) > command.start_ts {
+            self.commit_floors.note(command.start_ts, Floor { primary, read, copied, is_final: false });
+        }
+        if needs_new && let Some(now) = Box::pin(self.max_ts_sync.timestamp()).await {
+            self.commit_floors.update(command.start_ts, |floor| floor.read = floor.read.max(now));
+        }
+    }
+
+    /// To be called before `keys` are committed at exactly `commit_ts`; zero stands for a rollback. Rolls the
+    /// transaction back if it must not commit there and has not yet.
+    pub(crate) async fn guard_commit(
         &self,
         context: &RequestContext,
-        commit: &Commit,
+        keys: &[Key],
+        (start_ts, commit_ts): (Timestamp, Timestamp),
+    ) -> Result<Option<CommitRefusal>, ExecuteError> {
+        if commit_ts <= start_ts {
+            return Ok(None);
+        }
+        if let Some(refusal) = self.refuse_future(context, keys, (start_ts, commit_ts)).await? {
+            return Ok(Some(refusal));
+        }
+        let floor = self.commit_floors.violated_by(start_ts, commit_ts);
+        if floor.as_ref().is_some_and(|floor| commit_ts <= floor.read && keys.contains(&floor.primary)) {
+            let refusal = if start_ts.is_counter() { CommitRefusal::Counter } else { CommitRefusal::TooOld };
+            return Ok(self.roll_back(context, keys, start_ts).await?.then_some(refusal));
+        }
+        if floor.is_some_and(|floor| commit_ts <= floor.copied) {
+            if Box::pin(self.has_lock(context, keys, start_ts, false)).await? {
+                Box::pin(self.invalidate_copies(context)).await?;
+            }
+        } else if commit_ts.is_counter() {
+            Box::pin(self.invalidate_earlier_copies(context, keys, start_ts)).await?;
+        }
+        Ok(None)
+    }
+
+    /// A counter lies below every copy, and those of earlier leaders are unknown here. So the first such commit of a
+    /// leadership invalidates them. It is not counted: there may be none.
+    async fn invalidate_earlier_copies(
+        &self,
+        context: &RequestContext,
+        keys: &[Key],
+        start_ts: Timestamp,
+    ) -> Result<(), ExecuteError> {
+        if !self.max_ts_sync.has_oracle() || self.raftstore.cluster_version().require(Feature::Restore).is_err() {
+            return Ok(());
+        }
+        let leadership = Leadership::of(&self.view(context, keys.iter().map(Key::as_encoded)).await?);
+        let is_done = self.commit_floors.invalidated.lock().get(&leadership.region) == Some(&leadership);
+        if !is_done && !leadership.is_first() && self.has_lock(context, keys, start_ts, false).await? {
+            self.raise_history(context).await?;
+            self.commit_floors.invalidated.lock().insert(leadership.region, leadership);
+        }
+        Ok(())
+    }
+
+    /// The part of [`Authorized::guard_commit`] for timestamps in the future. A decided transaction may finish.
+    pub(super) async fn refuse_future(
+        &self,
+        context: &RequestContext,
+        keys: &[Key],
+        (start_ts, commit_ts): (Timestamp, Timestamp),
+    ) -> Result<Option<CommitRefusal>, ExecuteError> {
+        let Err(error) = self.check_not_ahead(context, commit_ts).await else { return Ok(None) };
+        let decides = Box::pin(self.has_lock(context, keys, start_ts, true)).await?;
+        Ok((decides && self.roll_back(context, keys, start_ts).await?).then_some(CommitRefusal::InFuture(error)))
+    }
+
+    /// Rolls back `keys`, among which is the primary. False if the transaction has committed.
+    pub(super) async fn roll_back(
+        &self,
+        context: &RequestContext,
+        keys: &[Key],
+        start_ts: Timestamp,
     ) -> Result<bool, ExecuteError> {
-        let Some(primary) = self.commit_floors.violated_by(commit) else { return Ok(false) };
-        let rollback = BatchRollback { keys: vec![primary], start_ts: commit.start_ts };
-        Ok(Box::pin(self.write(context, &rollback)).await?.is_ok())
+        Ok(Box::pin(self.write(context, &BatchRollback { keys: keys.to_vec(), start_ts })).await?.is_ok())
+    }
+
+    /// True if the transaction has a lock on one of `keys`; if `deciding`, the one whose commit decides it.
+    async fn has_lock(
+        &self,
+        context: &RequestContext,
+        keys: &[Key],
+        start_ts: Timestamp,
+        deciding: bool,
+    ) -> Result<bool, ExecuteError> {
+        let view = self.view(context, keys.iter().map(Key::as_encoded)).await?;
+        for key in keys {
+            let lock = self.checked(Holders::load(&view.view, key))?.take(start_ts);
+            if lock.is_some_and(|lock| !deciding || lock.is_on_primary(key) && lock.async_commit.is_none()) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }
 
@@ -81,27 +253,36 @@ impl<E: Engine> Authorized<'_, E> {
 mod tests {
     use super::*;
 
-    fn commit(key: &str, start_ts: u64, commit_ts: u64) -> Commit {
-        let keys = vec![Key::encode(key.as_bytes())];
-        Commit { keys, start_ts: Timestamp(start_ts), commit_ts: Timestamp(commit_ts) }
+    fn floor(read: u64, copied: u64) -> Floor {
+        Floor { primary: Key::encode(b"p"), read: Timestamp(read), copied: Timestamp(copied), is_final: false }
     }
 
     #[test]
-    fn only_the_primary_key_has_a_floor_and_the_first_one_counts() {
-        let (floors, primary) = (CommitFloors::default(), Key::encode(b"p"));
-        floors.note(Timestamp(1), primary.clone(), Timestamp(10));
-        floors.note(Timestamp(1), primary.clone(), Timestamp(20));
-        let commits = [("s", 1, 5), ("p", 2, 5), ("p", 1, 10), ("p", 1, 10), ("p", 1, 11)];
-        let refused = commits.map(|(key, start_ts, commit_ts)| floors.violated_by(&commit(key, start_ts, commit_ts)));
-        assert_eq!(refused, [None, None, Some(primary.clone()), Some(primary), None]);
-        assert!(floors.0.lock().iter().all(HashMap::is_empty));
+    fn the_highest_floor_of_a_transaction_counts_until_it_commits_above() {
+        let floors = CommitFloors::default();
+        floors.note(Timestamp(1), floor(20, 5));
+        floors.note(Timestamp(1), floor(10, 7));
+        let commits = [(2, 5), (1, 20), (1, 20), (1, 21)];
+        let violated =
+            commits.map(|(start_ts, commit_ts)| floors.violated_by(Timestamp(start_ts), Timestamp(commit_ts)));
+        assert_eq!(violated, [None, Some(floor(20, 7)), Some(floor(20, 7)), None]);
+        assert!(floors.generations.lock().iter().all(HashMap::is_empty));
+    }
+
+    #[test]
+    fn a_floor_does_not_rise_after_a_repeated_prewrite() {
+        let (floors, start_ts) = (CommitFloors::default(), Timestamp(1));
+        floors.note(start_ts, floor(5, 0));
+        floors.settle(start_ts);
+        floors.update(start_ts, |floor| floor.read = Timestamp(20));
+        assert_eq!(floors.violated_by(start_ts, Timestamp(10)), None);
     }
 
     #[test]
     fn aborted_transactions_displace_the_oldest_floors() {
         let (floors, count) = (CommitFloors::default(), 3 * GENERATION_MAX as u64);
-        (0..count).for_each(|start_ts| floors.note(Timestamp(start_ts), Key::encode(b"p"), Timestamp::MAX));
-        let known = (0..count).filter(|start_ts| floors.violated_by(&commit("p", *start_ts, count)).is_some());
+        (0..count).for_each(|start_ts| floors.note(Timestamp(start_ts), floor(u64::MAX, 0)));
+        let known = (0..count).filter(|start_ts| floors.violated_by(Timestamp(*start_ts), Timestamp(count)).is_some());
         assert!(known.eq(count / 3..count));
     }
 }

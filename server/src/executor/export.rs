@@ -2,10 +2,11 @@
 //! It obeys the rules of a scan at the backup's timestamp; the caller looks at locks and at the versions that are gone.
 
 use bytes::Bytes;
-use nokv_engine::{Engine, KeyRange};
+use nokv_engine::{Engine, KeyRange, failpoint};
 use nokv_percolator::{ReadPoint, Timestamp};
 use nokv_raftstore::{RegionError, RegionView, RequestContext};
 
+use super::commit_failpoints::IGNORE_RANGE_READS;
 use super::read::clip;
 use super::{ExecuteError, Executor, RegionScan};
 
@@ -26,6 +27,9 @@ impl<E: Engine> Executor<E> {
         if self.resolved.is_changing_history(context.region_id) {
             let reason = "a range is being deleted or restored".to_owned();
             return Err(RegionError::ServerIsBusy { reason, backoff_ms: 100 }.into());
+        }
+        if !failpoint::is_on(IGNORE_RANGE_READS) {
+            self.read_timestamps.note_copy(context.region_id, version);
         }
         let scan = RegionScan { lower, upper, read: ReadPoint::snapshot(version), ..RegionScan::default() };
         let view = self.view_to_scan(context, &scan).await?;

@@ -327,10 +327,13 @@ impl<E: Engine> Authorized<'_, E> {
         let (deadline, mode) = (Instant::now() + request.wait_max, request.mode);
         let (mut wait, mut woken_from): (Option<Wait<'_>>, Option<LockInfo>) = (None, None);
         let command = &request.command;
+        if let Err(error) = self.check_not_ahead(context, command.start_ts.max(command.for_update_ts)).await {
+            return Ok(Err(error.into()));
+        }
         let reads = command.returns_values || command.keys.iter().any(|(_, must_not_exist)| *must_not_exist);
         if reads
             && !failpoint::is_on(LOCKING_READS_KEEP_MAX_TS)
-            && let Err(error) = self.count_read(command.for_update_ts).await
+            && let Err(error) = self.count_read(super::sequence::encoded(command), command.for_update_ts).await
         {
             return Ok(Err(error.into()));
         }

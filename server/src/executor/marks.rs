@@ -2,6 +2,7 @@
 //! The entry is checked again when it is applied; see [`nokv_raftstore::marks`].
 
 use nokv_engine::{Engine, KeyRange, WriteBatch};
+use nokv_percolator::Timestamp;
 use nokv_raftstore::marks::{Instruction, Step};
 use nokv_raftstore::{LeaderRegion, Proposal, RegionError, RegionExt as _, RequestContext};
 
@@ -41,6 +42,10 @@ impl<E: Engine> Executor<E> {
             let reason = "failed to get a timestamp from placement".to_owned();
             let drawn = self.max_ts_sync.timestamp().await;
             instruction.timestamp = drawn.ok_or(RegionError::ServerIsBusy { reason, backoff_ms: 100 })?.0;
+            // Copies order this entry by its timestamp, so what is locked after it has to commit above that.
+            let at = Timestamp(instruction.timestamp);
+            self.in_memory_locks.raise(at);
+            self.read_timestamps.note_range(proposal.region_id, instruction.range, self.read_at(at));
         }
         let ops = std::mem::replace(&mut proposal.batch, instruction.batch());
         proposal.batch.append(&ops);

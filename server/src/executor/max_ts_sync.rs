@@ -12,13 +12,17 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use nokv_client::TimestampOracle;
+use nokv_engine::Engine;
 use nokv_percolator::{InMemoryLocks, Timestamp};
-use nokv_raftstore::{RegionExt as _, RegionView};
+use nokv_raftstore::read_delegate::Role;
+use nokv_raftstore::records::INITIAL_TERM;
+use nokv_raftstore::{Raftstore, RegionExt as _, RegionView};
 use nokv_transport::RegionId;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::cluster_clock::ClusterClock;
+use super::turns::Turns;
 
 /// How long a prewrite waits for the oracle before it goes in two phases.
 const ORACLE_WAIT_MAX: Duration = Duration::from_millis(500);
@@ -38,6 +42,21 @@ impl Leadership {
     pub(super) fn of<V>(view: &RegionView<V>) -> Self {
         Leadership { region: view.region.region_id(), term: view.term, version: view.epoch().version }
     }
+
+    /// This store's leadership of `region`, if it believes to lead.
+    pub(super) fn here<E: Engine>(raftstore: &Raftstore<E>, region: RegionId) -> Option<Self> {
+        let state = raftstore.region(region)?.state;
+        (state.role == Role::Leader).then(|| Leadership {
+            region,
+            term: state.term,
+            version: state.region.epoch().version,
+        })
+    }
+
+    /// True if nobody has led these keys before.
+    pub(super) fn is_first(self) -> bool {
+        self.term == INITIAL_TERM + 1 && self.version <= 1
+    }
 }
 
 /// The timestamp that was drawn for a leadership, and when: all reads and all records before it lie at or below, and
@@ -55,11 +74,18 @@ pub(super) struct MaxTsSync {
     /// Set when the oracle did not answer.
     ask_again_at: Mutex<Option<Instant>>,
     clock: ClusterClock,
+    pub(super) turns: Turns,
 }
 
 impl MaxTsSync {
     pub(super) fn new(oracle: Option<Arc<dyn TimestampOracle>>) -> Self {
-        MaxTsSync { oracle, known: Mutex::default(), ask_again_at: Mutex::default(), clock: ClusterClock::new() }
+        MaxTsSync {
+            oracle,
+            known: Mutex::default(),
+            ask_again_at: Mutex::default(),
+            clock: ClusterClock::new(),
+            turns: Turns::default(),
+        }
     }
 
     /// How far the oracle's clock has come.
@@ -77,8 +103,16 @@ impl MaxTsSync {
     /// ask [`MaxTsSync::drawn`].
     pub(super) async fn draw(&self, leadership: Leadership, in_memory_locks: &InMemoryLocks) {
         if let Some(timestamp) = self.timestamp().await {
-            in_memory_locks.raise(timestamp);
-            self.known.lock().insert(leadership.region, (leadership, Drawn { timestamp, at: Instant::now() }));
+            self.note_drawn(leadership, timestamp, in_memory_locks);
+        }
+    }
+
+    /// Takes a timestamp that was requested after `leadership` had begun. The first one stays: it is the lowest.
+    pub(super) fn note_drawn(&self, leadership: Leadership, timestamp: Timestamp, in_memory_locks: &InMemoryLocks) {
+        in_memory_locks.raise(timestamp);
+        let mut known = self.known.lock();
+        if known.get(&leadership.region).is_none_or(|(known, _)| *known != leadership) {
+            known.insert(leadership.region, (leadership, Drawn { timestamp, at: Instant::now() }));
         }
     }
 
@@ -114,7 +148,7 @@ impl MaxTsSync {
 
     /// As [`MaxTsSync::timestamp`], but the last of `count` new ones.
     pub(super) async fn last_of(&self, count: u32) -> Option<Timestamp> {
-        let oracle = self.oracle.as_ref()?;
+        self.oracle.as_ref()?;
         let asked = Instant::now();
         if let Some(at) = self.ask_again_at.lock().as_mut() {
             if asked < *at {
@@ -123,11 +157,19 @@ impl MaxTsSync {
             // Once it did not answer, one asks, and the others go on.
             *at = asked + ORACLE_WAIT_MAX;
         }
-        let drawn = timeout(ORACLE_WAIT_MAX, oracle.timestamps(count)).await.ok().and_then(Result::ok);
-        let drawn = drawn.map(|first| Timestamp(first.0 + u64::from(count - 1)));
-        drawn.inspect(|given| self.clock.note(*given, asked));
+        let drawn = self.ask(count).await;
         *self.ask_again_at.lock() = if drawn.is_some() { None } else { Some(Instant::now() + ORACLE_PAUSE) };
         drawn
+    }
+
+    /// As [`MaxTsSync::last_of`], but it asks in any case, and its failure does not make requests give up.
+    pub(super) async fn ask(&self, count: u32) -> Option<Timestamp> {
+        let (oracle, asked, turn) = (self.oracle.as_ref()?, Instant::now(), self.turns.end());
+        let first = timeout(ORACLE_WAIT_MAX, oracle.timestamps(count)).await.ok()?.ok()?;
+        let last = Timestamp(first.0 + u64::from(count - 1));
+        self.clock.note(last, asked);
+        self.turns.note(turn, first);
+        Some(last)
     }
 }
 

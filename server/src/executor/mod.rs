@@ -19,7 +19,10 @@
 //! | `replica.rs` | reads where this store follows: [`Leaders`] |
 //! | `resolved_ts.rs` | stale reads, which ask nobody: [`ResolvedTs`] |
 //! | `confirmation.rs` | commits that wait for a semi-synchronous standby |
-//! | `commit_floors.rs` | commit timestamps that a standby could miss |
+//! | `read_timestamps.rs`, `turns.rs`, `read_bounds.rs` | how far each key has been read |
+//! | `later_commit.rs` | commits above those reads, for callers that bring their commit timestamp |
+//! | `commit_floors.rs` | commit timestamps that are refused, or that invalidate copies |
+//! | `commit_failpoints.rs` | mistakes in that order, for tests |
 //! | `sequence.rs` | the write sequence, from the latches to the reply |
 //! | `pending_writes.rs`, `pending_view.rs` | writes that are not applied yet, and a view that shows them |
 //! | `write.rs` | the commands that it runs: [`WriteCommand`] |
@@ -51,7 +54,7 @@
 //! | `tests/` | a store in memory: `order`, `bounds`, `latches`, `in_memory_locks`, `gc`, `counted`, |
 //! | | `delete_range`, `destroy_range`, `full_disk`, `known_records`, `lock_waits`, `marks`, `raw_endings`, |
 //! | | `safe_point`, `unlocked_reads`, `activity`, `stages`, `long_reads`, `memory_pressure`, |
-//! | | `held_commits`, `hot_keys`, `pending_view`, `standby`, `standby_model` |
+//! | | `commit_order`, `held_commits`, `hot_keys`, `pending_view`, `standby`, `standby_model` |
 //!
 //! What was read or is about to be written is counted at its region (`nokv_raftstore::RegionLoad`), right where it is.
 //!
@@ -65,6 +68,8 @@ mod admit;
 mod authorized;
 mod budget;
 mod cluster_clock;
+#[doc(hidden)]
+pub mod commit_failpoints;
 mod commit_floors;
 mod confirmation;
 mod coprocessor;
@@ -77,6 +82,7 @@ mod export;
 mod foreign_locks;
 mod forgotten_locks;
 mod gc;
+mod later_commit;
 mod lock_waits;
 mod locked_values;
 mod marks;
@@ -95,6 +101,8 @@ mod raw_checksum;
 mod raw_space;
 mod raw_ttl;
 mod read;
+mod read_bounds;
+mod read_timestamps;
 mod replica;
 mod resolve_lock;
 mod resolved_ts;
@@ -106,6 +114,7 @@ mod standby_steps;
 mod steps;
 #[cfg(test)]
 pub(crate) mod tests;
+mod turns;
 mod txn_status;
 mod unrestricted;
 mod write;
@@ -114,7 +123,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use nokv_client::{Confirmations, TimestampOracle};
+use nokv_client::{Client, Confirmations, TimestampOracle};
 use nokv_engine::{Engine, Error as EngineError};
 use nokv_percolator::{Error as MvccError, InMemoryLocks, KnownRecords, Latches, NewestRecords};
 use nokv_raftstore::{Raftstore, RegionId};
@@ -124,13 +133,16 @@ pub use self::activity::{ActivityTotals, TxnProgress};
 pub use self::authorized::Authorized;
 pub(crate) use self::authorized::{Caller, WritableKeys};
 use self::budget::Budget;
+pub(crate) use self::commit_floors::CommitRefusal;
 use self::confirmation::SemiSync;
+pub(crate) use self::confirmation::StandbyWait;
 pub use self::coprocessor::{Coprocess, CoprocessError, failpoints as coprocessor_failpoints};
 pub use self::deadlocks::DeadlockDetector;
 pub use self::delete_range::{DoomedRange, RangeKind};
 pub(crate) use self::erasure::delete_all;
 pub use self::error::ExecuteError;
 pub use self::gc::{GcTurn, GcTurnResult};
+pub(crate) use self::later_commit::NotCommitted;
 pub(crate) use self::lock_waits::LockRequest;
 use self::lock_waits::LockWaits;
 pub(crate) use self::locked_values::LockRefusal;
@@ -144,6 +156,8 @@ pub use self::raw_space::{RawSpace, RawValue};
 use self::raw_ttl::schedule::RawEndings;
 pub use self::raw_ttl::sweep::{RawEndedResult, RawEndedTurn};
 pub use self::read::RegionScan;
+pub(crate) use self::read_timestamps::ReadTag;
+use self::read_timestamps::ReadTimestamps;
 pub use self::replica::Leaders;
 pub use self::resolve_lock::ResolveRegion;
 use self::resolved_ts::ResolvedTimestamps;
@@ -225,6 +239,9 @@ pub struct Executor<E: Engine> {
     in_memory_locks: InMemoryLocks,
     newest_records: Arc<NewestRecords>,
     max_ts_sync: Arc<MaxTsSync>,
+    read_timestamps: Arc<ReadTimestamps>,
+    client: Option<Client>,
+    allows_later_commits: bool,
     lock_waits: Arc<LockWaits>,
     budget: Arc<Budget>,
     read_pool: ReadPool,
@@ -254,6 +271,9 @@ impl<E: Engine> Executor<E> {
             in_memory_locks: InMemoryLocks::default(),
             newest_records: Arc::new(NewestRecords::new(options.latch_slots)),
             max_ts_sync: Arc::new(MaxTsSync::new(None)),
+            read_timestamps: Arc::new(ReadTimestamps::new(options.latch_slots)),
+            client: None,
+            allows_later_commits: false,
             lock_waits: Arc::default(),
             budget,
             read_pool: ReadPool::default(),
@@ -277,6 +297,17 @@ impl<E: Engine> Executor<E> {
     pub fn with_oracle(self, oracle: Arc<dyn TimestampOracle>) -> Self {
         let semi_sync = Arc::new(SemiSync::new(oracle.confirmation_source().map(Confirmations::new)));
         Self { max_ts_sync: Arc::new(MaxTsSync::new(Some(oracle))), semi_sync, ..self }
+    }
+
+    /// The same, able to reach the other keys of a transaction: `client` is one of this cluster, with all permissions.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_client(self, client: Client) -> Self {
+        Self { client: Some(client), ..self }
+    }
+
+    pub(crate) fn client(&self) -> Option<&Client> {
+        self.client.as_ref()
     }
 
     /// The same, able to serve reads also where it follows: `leaders` asks those that lead.
@@ -364,6 +395,9 @@ impl<E: Engine> Clone for Executor<E> {
             in_memory_locks: self.in_memory_locks.clone(),
             newest_records: self.newest_records.clone(),
             max_ts_sync: self.max_ts_sync.clone(),
+            read_timestamps: self.read_timestamps.clone(),
+            client: self.client.clone(),
+            allows_later_commits: self.allows_later_commits,
             lock_waits: self.lock_waits.clone(),
             budget: self.budget.clone(),
             read_pool: self.read_pool.clone(),

@@ -9,20 +9,24 @@
 //!
 //! A *blind write* has read nothing, so it is as if it had begun right before its commit: in one phase it conflicts
 //! with no commit, and takes its place above the newest one of its keys.
+//!
+//! Reads of the newest version do not raise `max_ts`. So a prewrite announces its locks when it arrives, which makes
+//! later ones wait, and commits above a timestamp that was allocated after the earlier ones. That needs no latch.
 
 use nokv_engine::failpoint::{self, BOUND_FROM_CHECKED_KEYS, COMMIT_BLIND_WRITES_IN_ANY_ORDER, SERVE_FUTURE_READS};
 use nokv_engine::{Engine, ReadView};
 use nokv_percolator::{
-    CommitBy, Key, KeyError, KeyGuard, KnownRecords, LockConstraints, LockInfo, LockKind, Outcome, Prewrite,
-    PrewriteReply, Timestamp,
+    CommitBy, InMemoryLockGuard, Key, KeyError, KeyGuard, KnownRecords, LockConstraints, LockInfo, LockKind, Outcome,
+    Prewrite, PrewriteReply, Timestamp,
 };
 use nokv_raftstore::{RegionError, RequestContext};
 use tokio::time::Instant;
 
 use super::max_ts_sync::Leadership;
+use super::read_timestamps::ReadTag;
 use super::safe_point::check_at_least;
 use super::sequence::{Basis, Decision, LeaderView, Steps, encoded};
-use super::write::WriteCommand;
+use super::write::{Plain, WriteCommand};
 use super::{Authorized, ExecuteError, Executor, TxnProgress};
 
 /// Timestamps that are allocated at once, so that the blind writes which wait for a key can each take one.
@@ -37,8 +41,8 @@ pub(crate) struct PrewriteTerms {
     pub(crate) max_commit_ts: Timestamp,
     /// The transaction has read nothing, holds no locks, and asks for one phase.
     pub(crate) is_blind: bool,
-    /// The transaction must not choose its commit timestamp.
-    pub(crate) declines_choice: bool,
+    /// The transaction learns how far its keys have been read, and commits above that.
+    pub(crate) learns_bound: bool,
 }
 
 /// A prewrite with the constraints on its pessimistic locks.
@@ -71,6 +75,10 @@ impl WriteCommand for Constrained<'_> {
         self.0.progress(view, reply)
     }
 
+    fn reported_commit(&self, reply: &PrewriteReply) -> Option<Timestamp> {
+        self.0.reported_commit(reply)
+    }
+
     fn refuse_own(&self, lock: LockInfo) -> Option<PrewriteReply> {
         self.0.refuse_own(lock)
     }
@@ -92,6 +100,8 @@ impl WriteCommand for Constrained<'_> {
 struct Choosing<'a> {
     command: Prewrite,
     terms: &'a PrewriteTerms,
+    /// Its announced locks; `None` if it may not choose.
+    announced: Option<InMemoryLockGuard>,
     /// The lower bound that was chosen for the commit timestamp; `None` after a fallback to two phases.
     bound: Option<Timestamp>,
 }
@@ -119,9 +129,8 @@ impl<E: Engine> Steps<E> for Choosing<'_> {
             return Ok(Outcome::unchanged(refusal).into());
         }
         let known = executor.known_records(basis.drawn);
-        let drawn = basis.drawn.filter(|_| !self.terms.declines_choice);
-        let (bound, in_memory_locks) =
-            drawn.and_then(|_| executor.in_memory_locks.lock_in_memory(command, *max_commit_ts)).unzip();
+        let announced = self.announced.take().filter(|_| basis.drawn.is_some());
+        let (bound, in_memory_locks) = announced.and_then(|it| Some((it.choose(command, *max_commit_ts)?, it))).unzip();
         match bound {
             Some(bound) => command.min_commit_ts = bound,
             None => command.commit_by = CommitBy::TwoPhases,
@@ -175,9 +184,10 @@ impl<E: Engine> Authorized<'_, E> {
         command: Prewrite,
         terms: &PrewriteTerms,
     ) -> Result<PrewriteReply, ExecuteError> {
-        if command.mutations.iter().any(|mutation| mutation.op.wants_absence())
-            && let Err(error) = self.count_read(command.start_ts).await
-        {
+        let now = command.start_ts.max(command.for_update_ts).max(command.min_commit_ts);
+        let is_async = matches!(command.commit_by, CommitBy::Async { .. });
+        let may_choose = self.admit_beside_standby(context.region_id, now, is_async).await?;
+        if let Err(error) = self.check_timestamps(context, &command).await {
             return Ok(PrewriteReply { errors: vec![error], ..PrewriteReply::default() });
         }
         let chooses = match command.commit_by {
@@ -187,12 +197,29 @@ impl<E: Engine> Authorized<'_, E> {
             CommitBy::OnePhase => true,
         };
         if chooses {
-            self.run_in_turn(context, Choosing { command, terms, bound: None }).await
-        } else {
-            let reply = self.write(context, &Constrained(&command, &terms.constraints)).await?;
-            self.pass_unchecked_records(&command).await?;
-            Ok(reply)
+            return self
+                .run_in_turn(context, Choosing { command, terms, announced: None, bound: None }, may_choose)
+                .await;
         }
+        let constrained = Constrained(&command, &terms.constraints);
+        let mut steps = Plain::new(&constrained);
+        let reply = self.run_write(context, &mut steps).await?;
+        if steps.has_written {
+            self.set_commit_floor(context, &command, terms).await;
+        } else if reply.errors.is_empty() {
+            self.commit_floors.settle(command.start_ts);
+        }
+        self.pass_unchecked_records(&command).await?;
+        Ok(reply)
+    }
+
+    /// Refuses timestamps in the future, and counts the check that a key is absent as a read.
+    async fn check_timestamps(&self, context: &RequestContext, command: &Prewrite) -> Result<(), KeyError> {
+        self.check_not_ahead(context, command.start_ts.max(command.for_update_ts)).await?;
+        if command.mutations.iter().any(|mutation| mutation.op.wants_absence()) {
+            self.count_read(encoded(command), command.start_ts).await?;
+        }
+        Ok(())
     }
 
     /// Runs a prewrite. A blind write waits in the queue of a pessimistic lock that is in its way: locks are handed
@@ -201,9 +228,13 @@ impl<E: Engine> Authorized<'_, E> {
         &self,
         context: &RequestContext,
         mut steps: Choosing<'_>,
+        may_choose: bool,
     ) -> Result<PrewriteReply, ExecuteError> {
         let mut wait = None;
         loop {
+            if may_choose {
+                steps.announced = self.announce(context, &steps.command).await;
+            }
             let reply = self.run_write(context, &mut steps).await?;
             let may_wait = steps.terms.is_blind && steps.bound.is_some();
             match reply.errors.first() {
@@ -218,6 +249,16 @@ impl<E: Engine> Authorized<'_, E> {
 }
 
 impl<E: Engine> Executor<E> {
+    /// Makes readers of the newest version wait for `command`, and raises it above those that have come before. `None`
+    /// if there is no timestamp for that.
+    async fn announce(&self, context: &RequestContext, command: &Prewrite) -> Option<InMemoryLockGuard> {
+        let announced = self.in_memory_locks.announce(command);
+        let turn = self.read_timestamps.of(context.region_id, encoded(command), ReadTag::default()).turn;
+        // The bound is chosen above `max_ts`.
+        self.in_memory_locks.raise(self.timestamp_after(turn).await?);
+        Some(announced)
+    }
+
     /// A view, and what was drawn for its leadership, if the transaction may choose its commit timestamp.
     async fn view_after_all_reads(
         &self,

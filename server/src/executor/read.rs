@@ -1,13 +1,14 @@
 //! Reads: without latches, without a log entry. A long one is done in steps, by what it looks at and not by what it
 //! finds, and goes on only where there is memory for what it finds. Scans take their later steps in the read pool.
-//! A read waits for no write but those that chose their commit timestamp before it came and are not applied yet.
+//! A read waits for no write but those that choose their commit timestamp, came before it and are not applied yet.
 
 use bytes::Bytes;
 use nokv_engine::{Engine, KeyRange, ReadView};
-use nokv_percolator::{BatchGet, Blocked, Found, Get, KeyError, LockInfo, Pair, ReadPoint, Reply, Scan};
+use nokv_percolator::{BatchGet, Blocked, Found, Get, KeyError, LockInfo, Pair, ReadPoint, Reply, Scan, Timestamp};
 use nokv_proto::metapb::Region;
 use nokv_raftstore::{RegionError, RegionExt, RegionView, RequestContext};
 
+use super::read_timestamps::ReadTag;
 use super::steps::{Step, Steps};
 use super::{ExecuteError, Executor};
 use crate::response_memory::Growing;
@@ -93,6 +94,15 @@ impl<E: Engine> Executor<E> {
     /// # Errors
     /// See [`ExecuteError`].
     pub async fn get(&self, context: &RequestContext, command: &Get) -> Result<Reply<Option<Found>>, ExecuteError> {
+        self.get_tagged(context, command, ReadTag::default()).await
+    }
+
+    pub(crate) async fn get_tagged(
+        &self,
+        context: &RequestContext,
+        command: &Get,
+        tag: ReadTag,
+    ) -> Result<Reply<Option<Found>>, ExecuteError> {
         let capped = match self.before_read(context, &command.read).await? {
             Ok(read) => read.map(|read| Box::new(Get { read: *read, ..command.clone() })),
             Err(error) => return Ok(Err(error)),
@@ -106,12 +116,15 @@ impl<E: Engine> Executor<E> {
             Some(view) => view,
             None => {
                 self.admit(context, keys)?;
+                self.record_read(keys, command.read.version, tag);
                 let blocked = self.checked(self.in_memory_locks.before_get(&command.read, keys))?;
                 // Seldom anything is; in a box, so that every other get pays nothing for it.
                 if !blocked.is_empty()
                     && let Some(lock) = Box::pin(self.await_release(blocked)).await
                 {
-                    return Ok(Err(KeyError::Locked(lock)));
+                    // A reader of the newest version passes every lock but the first that it is shown.
+                    let is_newest = command.read.version == Timestamp::MAX;
+                    return if is_newest { Err(write_is_pending().into()) } else { Ok(Err(KeyError::Locked(lock))) };
                 }
                 self.view(context, keys).await?
             }
@@ -141,6 +154,15 @@ impl<E: Engine> Executor<E> {
         context: &RequestContext,
         command: &BatchGet,
     ) -> Result<Reply<Vec<Pair>>, ExecuteError> {
+        self.batch_get_tagged(context, command, ReadTag::default()).await
+    }
+
+    pub(crate) async fn batch_get_tagged(
+        &self,
+        context: &RequestContext,
+        command: &BatchGet,
+        tag: ReadTag,
+    ) -> Result<Reply<Vec<Pair>>, ExecuteError> {
         let capped = match self.before_read(context, &command.read).await? {
             Ok(read) => read.map(|read| Box::new(BatchGet { read: *read, ..command.clone() })),
             Err(error) => return Ok(Err(error)),
@@ -154,6 +176,7 @@ impl<E: Engine> Executor<E> {
             Some(view) => view,
             None => {
                 self.admit(context, keys())?;
+                self.record_read(keys(), command.read.version, tag);
                 self.pass(self.checked(self.in_memory_locks.before_get(&command.read, keys()))?).await?;
                 self.view(context, keys()).await?
             }
@@ -235,6 +258,7 @@ impl<E: Engine> Executor<E> {
             let admitted = self.admit_if(context, |region| scan.check(region))?;
             let (lower, upper) = clip(&scan.lower, &scan.upper, &admitted.region);
             let range = KeyRange::new(&lower, &upper);
+            self.read_timestamps.note_range(context.region_id, range, self.read_at(scan.read.version));
             self.pass(self.checked(self.in_memory_locks.before_scan(&scan.read, range))?).await?;
             let view = self.view(context, []).await?;
             // A region that has grown meanwhile has keys that were not looked at: again.
@@ -251,10 +275,7 @@ impl<E: Engine> Executor<E> {
         }
         match Box::pin(self.await_release(blocked)).await {
             None => Ok(()),
-            Some(_) => Err(RegionError::ServerIsBusy {
-                reason: "timed out waiting for a pending write that this read may depend on".to_owned(),
-                backoff_ms: 100,
-            }),
+            Some(_) => Err(write_is_pending()),
         }
     }
 
@@ -268,6 +289,11 @@ impl<E: Engine> Executor<E> {
         }
         None
     }
+}
+
+fn write_is_pending() -> RegionError {
+    let reason = "timed out waiting for a pending write that this read may depend on".to_owned();
+    RegionError::ServerIsBusy { reason, backoff_ms: 100 }
 }
 
 fn check_all<'k>(region: &Region, keys: impl IntoIterator<Item = &'k [u8]>) -> Result<(), RegionError> {

@@ -2,10 +2,10 @@
 //! write. Between two turns the latches are free, so that a large transaction's locks stop nobody for long.
 
 use nokv_engine::{Engine, KeyRange, fail_point};
-use nokv_percolator::{FindTxnLocks, Key, PessimisticRollback, Reply, ResolveLock, Timestamp};
+use nokv_percolator::{FindTxnLocks, Key, KeyError, PessimisticRollback, Reply, ResolveLock, Timestamp};
 use nokv_raftstore::RequestContext;
 
-use super::{Authorized, ExecuteError, WriteCommand};
+use super::{Authorized, CommitRefusal, ExecuteError};
 
 /// What became of a transaction, to be made true of all its locks in a region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,8 +29,8 @@ impl<E: Engine> Authorized<'_, E> {
         resolve: ResolveRegion,
         meant: impl Fn(&Key) -> bool,
     ) -> Result<Reply<()>, ExecuteError> {
-        let ResolveRegion { start_ts, commit_ts } = resolve;
-        self.write_in_turns(context, start_ts, meant, |keys| ResolveLock { keys, start_ts, commit_ts }).await
+        let turn = |context, keys| async move { self.resolve_keys(&context, resolve, keys).await };
+        self.write_in_turns(context, resolve.start_ts, meant, turn).await
     }
 
     /// Releases the transaction's pessimistic locks up to `for_update_ts` in the region, if the caller may write
@@ -42,17 +42,19 @@ impl<E: Engine> Authorized<'_, E> {
         for_update_ts: Timestamp,
     ) -> Result<Reply<()>, ExecuteError> {
         fail_point!(IGNORE_KEYLESS_ROLLBACK, return Ok(Ok(())));
-        let release = |keys| PessimisticRollback { keys, start_ts, for_update_ts };
+        let release = |context, keys| async move {
+            self.write(&context, &PessimisticRollback { keys, start_ts, for_update_ts }).await
+        };
         self.write_in_turns(context, start_ts, |_| true, release).await
     }
 
     /// Runs `command` on all keys that the transaction has locked in the region, a bounded number at a time.
-    async fn write_in_turns<C: WriteCommand<Reply = Reply<()>>>(
+    async fn write_in_turns<F: Future<Output = Result<Reply<()>, ExecuteError>>>(
         &self,
         context: &RequestContext,
         start_ts: Timestamp,
         meant: impl Fn(&Key) -> bool,
-        command: impl Fn(Vec<Key>) -> C,
+        command: impl Fn(RequestContext, Vec<Key>) -> F,
     ) -> Result<Reply<()>, ExecuteError> {
         let admitted = self.admit(context, [])?;
         // All turns are about one range: a split in between must not end in "done" for the half that went away.
@@ -64,7 +66,7 @@ impl<E: Engine> Authorized<'_, E> {
             let writable = self.caller.writable_keys();
             keys.retain(|key| meant(key) && writable.contains_encoded(key));
             if !keys.is_empty() {
-                let reply = self.write(&context, &command(keys)).await?;
+                let reply = command(context.clone(), keys).await?;
                 if reply.is_err() {
                     return Ok(reply);
                 }
@@ -88,7 +90,14 @@ impl<E: Engine> Authorized<'_, E> {
         keys: Vec<Key>,
     ) -> Result<Reply<()>, ExecuteError> {
         let ResolveRegion { start_ts, commit_ts } = resolve;
-        self.write(context, &ResolveLock { keys, start_ts, commit_ts }).await
+        match self.guard_commit(context, &keys, (start_ts, commit_ts)).await? {
+            None => self.write(context, &ResolveLock { keys, start_ts, commit_ts }).await,
+            Some(CommitRefusal::InFuture(error)) => Ok(Err(error)),
+            Some(_) => {
+                let key = self.checked(keys.first().map(Key::decode).transpose())?.unwrap_or_default().into();
+                Ok(Err(KeyError::RolledBack { start_ts, key }))
+            }
+        }
     }
 
     /// One turn's keys, and where the next turn begins.

@@ -12,6 +12,7 @@
 //!   its lock (or what became of it) is within I, and a reader meets it; if not, its timestamp lies above `ts`;
 //! * one that chooses its commit timestamp itself was locked in memory before `max_ts` was raised, and is waited for,
 //!   or lies above `ts`;
+//! * one whose caller brings the commit timestamp is locked within I, or learns of `ts` (`read_bounds.rs`);
 //! * a later leader's lie above a timestamp that it draws once it leads (`max_ts_sync.rs`), which is after `ts` was
 //!   drawn: a quorum was still in this leader's term then.
 //!
@@ -34,9 +35,12 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::Executor;
+use super::commit_failpoints::IGNORE_RESOLVED_READS;
 
 /// How long a region's timestamps are resolved after a read last had to ask its leader.
 const WANTED_FOR: Duration = Duration::from_secs(600);
+/// How long a region counts as having a change feed after one has last asked for its resolved timestamp.
+const FOLLOWED_FOR: Duration = Duration::from_secs(5);
 
 /// The resolved timestamp of a region: up to it, a replica may serve reads alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +67,8 @@ pub struct Claim {
 pub(super) struct ResolvedTimestamps {
     known: Mutex<BTreeMap<RegionId, ResolvedTs>>,
     wanted: Mutex<BTreeMap<RegionId, Instant>>,
+    /// When a change feed asked last.
+    followed: Mutex<BTreeMap<RegionId, Instant>>,
     /// Range deletions and restore steps in flight: a guard has a clone of its region's entry.
     history_changes: Mutex<BTreeMap<RegionId, Arc<()>>>,
     /// Notified when a feed cannot start until the next turn.
@@ -80,6 +86,10 @@ impl ResolvedTimestamps {
         let mut changes = self.history_changes.lock();
         changes.retain(|_, guards| Arc::strong_count(guards) > 1);
         changes.contains_key(&region)
+    }
+
+    pub(super) fn has_feed(&self, region: RegionId) -> bool {
+        self.followed.lock().get(&region).is_some_and(|at| at.elapsed() < FOLLOWED_FOR)
     }
 
     pub(super) fn is_wanted(&self) -> bool {
@@ -132,6 +142,7 @@ impl<E: Engine> Executor<E> {
     /// Otherwise the next turn begins at once.
     pub(crate) fn follow_resolved_ts(&self, region: RegionId, version: u64) -> Option<ResolvedTs> {
         self.resolved.want(region);
+        self.resolved.followed.lock().insert(region, Instant::now());
         let resolved = self.resolved_ts(region).filter(|resolved| resolved.version == version);
         if resolved.is_none() {
             self.resolved.awaited.notify_one();
@@ -161,6 +172,8 @@ impl<E: Engine> Executor<E> {
     /// Forgets regions that are not here any more.
     pub fn prune_resolved_ts(&self) {
         self.resolved.known.lock().retain(|region, _| self.raftstore.region(*region).is_some());
+        self.resolved.followed.lock().retain(|_, at| at.elapsed() < FOLLOWED_FOR);
+        self.read_timestamps.retain(|region| self.raftstore.region(region).is_some());
     }
 
     /// Somebody reads a region in the past that this store leads.
@@ -206,9 +219,13 @@ impl<E: Engine> Executor<E> {
                 return Vec::new();
             }
         }
+        let needs_mark = self.needs_marks_at(ts).await;
         let claim = |region| {
-            if self.resolved.is_changing_history(region) {
+            if self.resolved.is_changing_history(region) || needs_mark && !self.is_marked(region) {
                 return None;
+            }
+            if !failpoint::is_on(IGNORE_RESOLVED_READS) {
+                self.read_timestamps.note_copy(region, ts);
             }
             let standing = self.raftstore.standing(region)?;
             let (index, version) = (standing.applied_index, standing.state.region.epoch().version);

@@ -1,4 +1,4 @@
-//! The write sequence of every transactional command: admit, budget, latches, view, decision, proposal, reply.
+//! The write sequence of every transactional command: admit, budget, latches, view, decision, proposal, standby.
 //! Commands differ only in their [`Steps`]; the order of the steps, and what is held between them, is defined here.
 
 use futures_util::FutureExt as _;
@@ -76,6 +76,18 @@ impl<R> From<Outcome<R>> for Decision<R> {
 impl<E: Engine> Authorized<'_, E> {
     /// Runs a command through the sequence. Once proposed, it continues even if the future is dropped.
     pub(super) async fn run_write<S: Steps<E>>(
+        &self,
+        context: &RequestContext,
+        steps: &mut S,
+    ) -> Result<S::Reply, ExecuteError> {
+        let reply = self.decide_and_replicate(context, steps).await?;
+        if let Some(commit_ts) = steps.command().reported_commit(&reply) {
+            self.await_standby(context.region_id, commit_ts).await?;
+        }
+        Ok(reply)
+    }
+
+    async fn decide_and_replicate<S: Steps<E>>(
         &self,
         context: &RequestContext,
         steps: &mut S,

@@ -19,7 +19,13 @@ impl<E: Engine> Authorized<'_, E> {
     ) -> Result<Reply<CheckTxnStatusReply>, ExecuteError> {
         let seen = [command.caller_start_ts, command.current_ts].into_iter().filter(|ts| *ts != Timestamp::MAX).max();
         // A timestamp in the future is a way to force expiry. It is not refused, and raises nothing.
-        let _ = self.count_read(seen.unwrap_or_default()).await;
+        let _ = self.count_read([], seen.unwrap_or_default()).await;
+        // A reader of the newest version may pass a lock only if that commits after all that was acknowledged before.
+        if command.caller_start_ts == Timestamp::MAX
+            && let Some(now) = self.max_ts_sync.timestamp().await
+        {
+            return Box::pin(self.write(context, &CheckTxnStatus { caller_start_ts: now, ..command.clone() })).await;
+        }
         self.write(context, command).await
     }
 }

@@ -10,6 +10,7 @@ use nokv_percolator::{
     BatchRollback, CheckSecondaryLocks, CheckTxnStatus, CheckTxnStatusReply, Cleanup, CloseSharedLocks, Commit, Key,
     KeyError, KnownRecords, LatchGuard, LockConstraints, LockInfo, MutationOp, Outcome, PessimisticLock,
     PessimisticRollback, Prewrite, PrewriteReply, Reply, ResolveLock, SecondaryLocks, Timestamp, TxnHeartBeat,
+    TxnStatus,
 };
 use nokv_raftstore::{Pipelined, Proposal, RegionError, RequestContext};
 
@@ -54,6 +55,12 @@ pub trait WriteCommand: Send + Sync {
         TxnProgress::default()
     }
 
+    /// The commit timestamp, if `reply` tells a transaction that it has committed.
+    #[doc(hidden)]
+    fn reported_commit(&self, _reply: &Self::Reply) -> Option<Timestamp> {
+        None
+    }
+
     /// The reply that reports `lock` as being in the way, if it belongs to the command's own transaction.
     fn refuse_own(&self, _lock: LockInfo) -> Option<Self::Reply> {
         None
@@ -73,10 +80,18 @@ pub trait WriteCommand: Send + Sync {
 }
 
 /// The steps of a command that does not choose a commit timestamp.
-struct Plain<'a, C> {
+pub(super) struct Plain<'a, C> {
     command: &'a C,
     /// The view's leadership, if no timestamp was allocated for it yet: one is allocated during replication.
     undrawn: Option<Leadership>,
+    /// False if the command was refused, or had taken effect before.
+    pub(super) has_written: bool,
+}
+
+impl<'a, C> Plain<'a, C> {
+    pub(super) fn new(command: &'a C) -> Self {
+        Self { command, undrawn: None, has_written: false }
+    }
 }
 
 impl<E: Engine, C: WriteCommand> Steps<E> for Plain<'_, C> {
@@ -96,6 +111,7 @@ impl<E: Engine, C: WriteCommand> Steps<E> for Plain<'_, C> {
     fn decide(&mut self, executor: &Executor<E>, basis: &Basis<E>) -> Result<Decision<C::Reply>, ExecuteError> {
         self.undrawn = basis.drawn.is_none().then_some(basis.leadership);
         let decided = self.command.decide(&basis.view, executor.known_records(basis.drawn), executor.safe_point());
+        self.has_written = decided.as_ref().is_ok_and(|outcome| !outcome.batch.is_empty());
         executor.checked(decided).map(Decision::from)
     }
 
@@ -125,7 +141,7 @@ impl<E: Engine> Authorized<'_, E> {
         context: &RequestContext,
         command: &C,
     ) -> Result<C::Reply, ExecuteError> {
-        self.run_write(context, &mut Plain { command, undrawn: None }).await
+        self.run_write(context, &mut Plain::new(command)).await
     }
 }
 
@@ -198,6 +214,10 @@ impl WriteCommand for Prewrite {
         TxnProgress::of_prewrite(self, reply)
     }
 
+    fn reported_commit(&self, reply: &PrewriteReply) -> Option<Timestamp> {
+        Some(reply.min_commit_ts.max(reply.commit_ts)).filter(|commit_ts| !commit_ts.is_zero())
+    }
+
     fn refuse_own(&self, lock: LockInfo) -> Option<PrewriteReply> {
         let is_own = lock.start_ts == self.start_ts;
         is_own.then(|| PrewriteReply { errors: vec![KeyError::Locked(lock)], ..PrewriteReply::default() })
@@ -218,6 +238,14 @@ impl WriteCommand for CheckTxnStatus {
 
     fn keys(&self) -> impl Iterator<Item = &Key> + Send {
         std::iter::once(&self.primary)
+    }
+
+    /// A client that asks about its own transaction has lost the response to its commit.
+    fn reported_commit(&self, reply: &Self::Reply) -> Option<Timestamp> {
+        match reply.as_ref().ok()?.status {
+            TxnStatus::Committed(commit_ts) if self.caller_start_ts == self.lock_ts => Some(commit_ts),
+            _ => None,
+        }
     }
 
     fn refuse_own(&self, lock: LockInfo) -> Option<Self::Reply> {
@@ -249,6 +277,10 @@ impl WriteCommand for Commit {
 
     fn progress<V: ReadView>(&self, view: &V, _: &Reply<()>) -> TxnProgress {
         TxnProgress::of_commit(self, view)
+    }
+
+    fn reported_commit(&self, reply: &Reply<()>) -> Option<Timestamp> {
+        reply.is_ok().then_some(self.commit_ts)
     }
 
     fn refuse_own(&self, lock: LockInfo) -> Option<Reply<()>> {

@@ -24,6 +24,7 @@ pub(super) struct LockTable {
 struct Entry {
     /// The transaction commits above this.
     bound: Timestamp,
+    start_ts: Timestamp,
     stale_at: Timestamp,
     /// The turn in which the lock was written.
     turn: u64,
@@ -42,7 +43,7 @@ impl LockTable {
         let stale_at = lock.start_ts.later(lock.ttl_ms.saturating_add(STALE_AFTER_MS));
         let key = Bytes::copy_from_slice(key);
         self.by_bound.insert((bound, key.clone()));
-        self.locks.insert(key, Entry { bound, stale_at, turn: self.turn });
+        self.locks.insert(key, Entry { bound, start_ts: lock.start_ts, stale_at, turn: self.turn });
         Ok(())
     }
 
@@ -55,6 +56,11 @@ impl LockTable {
     pub(super) fn remove_range(&mut self, range: KeyRange<'_>) {
         self.locks.retain(|key, _| !range.contains(key));
         self.by_bound.retain(|(_, key)| !range.contains(key));
+    }
+
+    /// True if the transaction `start_ts` has the lock of `key`.
+    pub(super) fn is_held_by(&self, key: &[u8], start_ts: Timestamp) -> bool {
+        self.locks.get(key).is_some_and(|entry| entry.start_ts == start_ts)
     }
 
     /// No locked key commits at or below this.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use nokv_client::Client;
 use nokv_engine::failpoint::{self, FEED_RESOLVES_EARLY, FEED_VIEW_BEFORE_REGISTERING};
 use nokv_engine::{Cf, Engine, KeyRange, ReadView as _, WriteOp, raft_keys};
-use nokv_percolator::{Key, Lock, Timestamp};
+use nokv_percolator::{Key, Lock, Timestamp, WriteRecord};
 use nokv_proto::errors;
 use nokv_proto::nokvpb::feed_event::Kind;
 use nokv_raftstore::apply::{Observed, Observer};
@@ -53,9 +53,25 @@ struct Progress {
     locks: LockTable,
     /// The timestamp of the last pair whose entry has been reached.
     reached: Timestamp,
+    /// The highest resolved timestamp that this stream has computed. The subscriber may have started above it.
+    issued: Timestamp,
     /// A pair whose entry has not. It is not replaced, or a lagging stream would never reach one.
     awaited: Option<ResolvedTs>,
     resolving: Option<JoinHandle<()>>,
+}
+
+impl Progress {
+    /// True if a record of `Cf::Write` commits a lock at a timestamp that this stream has passed. An earlier
+    /// stream may have passed it, up to `resolved`: the executor has raised the history number then.
+    fn is_late(&self, versioned: &[u8], record: &[u8], resolved: Timestamp) -> Result<bool, End> {
+        let (key, commit_ts) = Key::split_ts(versioned)?;
+        let passed = if self.history > resolved.0 { resolved } else { self.issued };
+        if commit_ts > passed {
+            return Ok(false);
+        }
+        let record = WriteRecord::decode(record)?;
+        Ok(record.commits(record.start_ts) && self.locks.is_held_by(key, record.start_ts))
+    }
 }
 
 impl<E: Engine> Subscription<E> {
@@ -78,7 +94,8 @@ impl<E: Engine> Subscription<E> {
                 progress.locks.next_turn();
                 self.resolve_stale_locks(&mut progress)?;
             }
-            outbox.resolve(progress.reached.min(progress.locks.bound()));
+            progress.issued = progress.issued.max(progress.reached.min(progress.locks.bound()));
+            outbox.resolve(progress.issued);
             if observed.is_some() {
                 tokio::task::consume_budget().await;
                 continue;
@@ -126,9 +143,10 @@ impl<E: Engine> Subscription<E> {
         let locks = scan::load_locks(&view.view, self.range()).await?;
         scan::send_changes(&view.view, self.range(), history > from.0, outbox).await?;
         drop(view);
-        outbox.resolve(pair.ts.min(locks.bound()));
+        let issued = pair.ts.min(locks.bound());
+        outbox.resolve(issued);
         outbox.flush().await?;
-        let progress = Progress { index, history, locks, reached: pair.ts, awaited: None, resolving: None };
+        let progress = Progress { index, history, locks, reached: pair.ts, issued, awaited: None, resolving: None };
         Ok((observer.unwrap_or_else(observe), progress))
     }
 
@@ -158,6 +176,11 @@ impl<E: Engine> Subscription<E> {
         let (range, marks_key) = (self.range(), raft_keys::marks_key(self.context.region_id.0));
         for op in observed.batch.ops() {
             match op? {
+                WriteOp::Put { cf: Cf::Write, key, value }
+                    if range.contains(key) && progress.is_late(key, value, outbox.resolved())? =>
+                {
+                    self.report_late_commit(progress, outbox).await;
+                }
                 WriteOp::Put { cf: Cf::Write, key, value } if range.contains(key) => {
                     // The view of the next stream tells a range deletion from garbage collection and from a move.
                     let added = outbox.add_record(&self.executor.raftstore().engine().view(), key, value)?;
@@ -188,6 +211,17 @@ impl<E: Engine> Subscription<E> {
         }
         progress.index = observed.index;
         Ok(())
+    }
+
+    /// Tells the subscriber of a commit that it cannot be sent any more.
+    async fn report_late_commit(&self, progress: &mut Progress, outbox: &mut Outbox) {
+        // As a rule the executor has seen it coming, and has raised the history number for all copies.
+        if progress.history <= outbox.resolved().0 {
+            // If this fails, at least this subscriber is told.
+            drop(self.executor.invalidate_copies(&self.context).await);
+            progress.history = outbox.resolved().next().0;
+        }
+        outbox.add_range(Kind::Invalidated, self.range(), progress.history);
     }
 
     /// Resolves expired locks in the background: nobody else may ever read their keys. While commits wait for

@@ -187,7 +187,8 @@ impl<E: Engine> Run<'_, E> {
         let view = self.executor.view_to_copy(&context, (part.lower.clone(), part.upper.clone()), version).await??;
         let (range, read) = (part.range(), ReadPoint::snapshot(version));
         let scan = Scan { range, read, limit: self.limit, bytes_max: STEP_BYTES, key_only: false, reverse: false };
-        let reply = self.executor.noted(context.region_id, self.executor.checked(scan.execute(&Uncached(view.view))))?;
+        let reply =
+            self.executor.noted(context.region_id, self.executor.checked(scan.execute(&Uncached(view.view))))?;
         let last = reply.pairs.last().filter(|_| reply.pairs.len() == self.limit);
         let next = last.map(|last| Key::encode(&[&last.key[..], &[0]].concat()));
         let resume_at = reply.resume_at.or(next).filter(|key| range.contains(key.as_encoded()));

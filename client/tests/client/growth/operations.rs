@@ -111,6 +111,10 @@ operations! { |it, key, at|
     "Client::write_together" => one(it.client.write_together(put(LIVE[2])).await),
     "Client::two_phase_commit" => one(it.client.two_phase_commit(LIVE[3], put(LIVE[3]), at).await),
     "Client::mutate" => one(it.client.mutate(LIVE[4], put(LIVE[4]), at, it.client.timestamp().await?, 1_000).await),
+    "Client::mutate_with_version" => {
+        let start_ts = it.client.timestamp().await?;
+        one(it.client.mutate_with_version(LIVE[4], put(LIVE[4]), start_ts, start_ts.next(), 1_000).await)
+    },
     "Client::delete_range" => it.client.delete_range("k/m".."k/n").await.map(|deleted| deleted as usize),
     "Space::put" => one(it.space.put(KEY, "value").await),
     "Space::put_with_ttl" => one(it.space.put_with_ttl(KEY, "value", HOUR).await),
@@ -133,7 +137,9 @@ pub const UNMEASURED: &[&str] = &[
     "Client::list_snapshots",
     "Client::locate",
     "Client::named_snapshot",
+    "Client::primary_status",
     "Client::push_or_finish_locks",
+    "Client::push_primary",
     "Client::require_sharding",
     "Client::two_way_space",
     "Client::resolve_locks_of_primaries",

@@ -129,7 +129,8 @@ pub(super) async fn note_after(cluster: &ClusterArgs, newest: u64) -> Option<Str
 
 fn break_note(task: &LogBackupTask) -> String {
     format!(
-        "a key range was deleted or restored at {} ({}); restoring it to a later time needs a backup taken after that",
+        "a key range was deleted or restored, or had a late commit, at {} ({}); restoring it to a later time needs a \
+         backup taken after that",
         task.last_break_ts,
         date_of(task.last_break_ts)
     )

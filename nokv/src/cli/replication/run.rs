@@ -24,8 +24,8 @@ const NOT_REPLICATED: [&str; 6] = [
     "settings",
     "backup schedules",
 ];
-/// They allocate the commit timestamp before they lock, and the change feed may pass it in between.
-const LATE_WRITERS: &str = "the primary refuses writes of NoKV's Go client and of Client::mutate; use other clients";
+/// The change feed has passed such timestamps long ago.
+const COUNTERS: &str = "the primary refuses writes whose timestamps are not from the cluster";
 /// Failures are printed no more often than this; many requests fail together.
 const FAILURE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -48,9 +48,9 @@ pub(super) struct StartArgs {
 pub(super) async fn start(args: &StartArgs) -> Result<Answer, Failure> {
     let (link, json) = (args.link.link()?, args.link.cluster.output.json);
     link.start_with(Setup { overwrite: args.overwrite, hold_max: args.hold_max }).await?;
-    let text = format!("replication is set up\nnot replicated: {}\nwarning: {LATE_WRITERS}", NOT_REPLICATED.join("; "));
+    let text = format!("replication is set up\nnot replicated: {}\nwarning: {COUNTERS}", NOT_REPLICATED.join("; "));
     let answer =
-        said(json, text, &json!({ "event": "started", "not_replicated": NOT_REPLICATED, "warning": LATE_WRITERS }));
+        said(json, text, &json!({ "event": "started", "not_replicated": NOT_REPLICATED, "warning": COUNTERS }));
     if args.no_run {
         return Ok(answer);
     }
@@ -97,7 +97,9 @@ fn describe(event: Event) -> Option<(String, Value)> {
             format!("streaming: from {primary} to {standby}, resolved at {}", date_of(resolved.0)),
             json!({ "event": "streaming", "primary": primary, "standby": standby, "resolved_ts": resolved.0 }),
         ),
-        Event::RangeChanged => plain("range_changed", "syncing: a key range was deleted or restored on the primary"),
+        Event::RangeChanged => {
+            plain("range_changed", "syncing: a key range was deleted or restored on the primary, or had a late commit")
+        }
         Event::FellBehind => plain("fell_behind", "syncing: the standby is behind the primary's safe point"),
         Event::Waiting => plain("waiting", "waiting: a start, switchover, promotion or rejoin is in progress"),
         Event::Retrying(error) => {

@@ -67,6 +67,7 @@ impl Figures {
         self.add("writes_under_way", &[], commands as u64);
         self.add("writes_under_way_bytes", &[], bytes as u64);
         self.add("writes_limited_total", &[], pages.executor.activity().writes_limited);
+        self.add("late_commits_total", &[], pages.executor.late_commits());
         let (held, unconfirmed) = pages.executor.held_commits();
         self.add("semi_sync_held_commits", &[], held as u64);
         self.add("semi_sync_unconfirmed_total", &[], unconfirmed);

@@ -135,7 +135,7 @@ impl<E: Engine> Executor<E> {
         let (lower, upper) = span(&request.ranges);
         let mut scan = RegionScan { lower, upper, read: request.read.clone(), ..RegionScan::default() };
         if failpoint::is_on(failpoints::KEEP_MAX_TS) {
-            scan.read.version = nokv_percolator::Timestamp::MAX;
+            scan.read.version = nokv_percolator::Timestamp(1);
         }
         let view = if failpoint::is_on(failpoints::CLIP_TO_ANY_EPOCH) {
             self.view_of_scan(&RequestContext { epoch: None, ..context.clone() }, &scan).await?

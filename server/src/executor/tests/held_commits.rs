@@ -1,11 +1,12 @@
 //! Responses that wait for a standby are bounded: new transactions are refused first, and a response that finds no
-//! place is never a success.
+//! place is never a success. Where there is no standby, none waits.
 
 use futures_util::future::{BoxFuture, FutureExt as _};
 use nokv_client::{ConfirmationSource, OracleError, TimestampOracle};
 use nokv_proto::nokvpb::{ConfirmationRequest, ConfirmationResponse};
+use nokv_proto::version::Version;
 
-use super::super::confirmation::HELD_MAX;
+use super::super::confirmation::{HELD_MAX, StandbyWait};
 use super::*;
 
 /// Placement that does not respond.
@@ -45,4 +46,20 @@ async fn held_responses_are_bounded_and_leave_with_their_requests() {
     assert_eq!(executor.held_commits(), (HELD_MAX, 1));
     drop(held);
     assert!(executor.held_commits().0 == 0 && executor.admit_to_hold(Timestamp(5)).is_ok());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_placement_only_a_marked_region_holds_its_commits() {
+    let rig = Rig::start(ExecutorOptions::default()).await;
+    let owner = rig.executor.clone().with_oracle(Arc::new(Silent));
+    let executor = owner.unrestricted().waiting(StandbyWait::of(Some(&Default::default())));
+    let is_held = |region| executor.await_standby(RegionId(region), Timestamp(7)).now_or_never().is_none();
+    assert!(is_held(1), "a leader of an earlier release sets no mark");
+    rig.raftstore.cluster_version().assume(Version::CURRENT);
+    owner.mark(RegionId(2)).await.unwrap();
+    assert_eq!([1, 2, 3].map(is_held), [false, true, true]);
+
+    assert_eq!(executor.prewrite(&context(1), prewrite(&["a"], 5), Timestamp::ZERO).await.unwrap().errors, []);
+    let commit = Commit { keys: vec![Key::encode(b"a")], start_ts: Timestamp(5), commit_ts: Timestamp(7) };
+    executor.write(&context(1), &commit).await.unwrap().unwrap();
 }

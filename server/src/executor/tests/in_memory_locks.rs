@@ -36,7 +36,7 @@ pub(super) async fn commit(executor: &Executor<MemoryEngine>, key: &str, start_t
     executor.prewrite(&context(1), one_phase(key, start_ts), Timestamp(max)).await.unwrap()
 }
 
-async fn get(executor: &Executor<MemoryEngine>, key: &str, version: u64) -> Result<Option<u64>, KeyError> {
+pub(super) async fn get(executor: &Executor<MemoryEngine>, key: &str, version: u64) -> Result<Option<u64>, KeyError> {
     let read = ReadPoint::snapshot(Timestamp(version));
     let command = Get { key: Key::encode(key.as_bytes()), read };
     let reply = executor.get(&context(1), &command).await.unwrap();
@@ -147,7 +147,8 @@ async fn a_reader_waits_for_what_may_lie_below_its_version() {
     let write = tokio::spawn(async move { commit(&executor, "k", 300, 0).await });
     rig.log.until_waited_for().await;
     assert_eq!(get(&rig.executor, "k", 300).await, Ok(Some(101)), "it will commit above");
-    assert_eq!(get(&rig.executor, "k", u64::MAX).await, Ok(Some(101)), "it has not happened yet");
+    let mut newest = std::pin::pin!(get(&rig.executor, "k", u64::MAX));
+    assert!(futures_util::FutureExt::now_or_never(&mut newest).is_none(), "its commit timestamp is chosen");
     assert_eq!(get(&rig.executor, "j", 400).await, Ok(None));
     let executor = rig.executor.clone();
     let read = tokio::spawn(async move { get(&executor, "k", 400).await });
@@ -157,7 +158,7 @@ async fn a_reader_waits_for_what_may_lie_below_its_version() {
     assert!(!read.is_finished(), "what it reads is not decided");
     rig.log.release();
     assert_eq!(write.await.unwrap().commit_ts.0, 301);
-    assert_eq!(read.await.unwrap(), Ok(Some(301)));
+    assert_eq!((read.await.unwrap(), newest.await), (Ok(Some(301)), Ok(Some(301))));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

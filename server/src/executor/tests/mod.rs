@@ -3,6 +3,7 @@
 
 mod activity;
 mod bounds;
+mod commit_order;
 mod counted;
 mod delete_range;
 mod destroy_range;

@@ -5,7 +5,6 @@
 //! | --- | --- |
 //! | `context.rs` | what every request must carry; limits of keys |
 //! | `txn_read.rs`, `txn_write.rs`, `txn_lock.rs` | transactional keys |
-//! | `standby_wait.rs` | responses that wait for a semi-synchronous standby |
 //! | `raw.rs`, `raw_range.rs`, `raw_api.rs` | raw keys; where each API version stores them |
 //! | `gc.rs`, `delete_range.rs` | the safe point; deletion of ranges |
 //! | `split_region.rs`, `read_index.rs` | calls about regions |
@@ -22,7 +21,6 @@ pub(super) mod raw_range;
 pub(super) mod read_index;
 pub(super) mod region_error;
 pub(super) mod split_region;
-mod standby_wait;
 pub(super) mod txn_lock;
 pub(super) mod txn_read;
 pub(super) mod txn_write;

@@ -3,6 +3,7 @@
 
 use nokv_percolator::Key;
 use nokv_proto::errorpb;
+use nokv_proto::errors::{ErrorCode, code_of};
 use nokv_raftstore::RegionError;
 use tonic::Status;
 
@@ -23,6 +24,12 @@ pub(crate) enum KeySpace {
 /// The status to answer if it is none of the region's.
 pub(crate) fn to_wire(error: ExecuteError, keys: KeySpace) -> Result<Box<errorpb::Error>, Status> {
     match error {
+        // A client would repeat the request after a region error, and take a key error for a rollback.
+        ExecuteError::Region(RegionError::ServerIsBusy { reason, .. })
+            if code_of(&reason) == Some(ErrorCode::Unconfirmed) =>
+        {
+            Err(Status::unknown(reason))
+        }
         ExecuteError::Region(error) => Ok(Box::new(undetermined_alone(as_asked(error, keys).into()))),
         ExecuteError::ClockUnknown { .. } => Ok(Box::new(errorpb::Error {
             message: error.to_string(),

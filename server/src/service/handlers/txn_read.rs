@@ -15,12 +15,13 @@ use super::answer::answer;
 use super::context::{encoded_bound, read_point, request_context};
 use super::key_error;
 use super::region_error::KeySpace;
-use crate::executor::{Authorized, Executor, RegionLocks, RegionScan};
+use crate::executor::{Authorized, Executor, ReadTag, RegionLocks, RegionScan};
 
 pub(crate) async fn get<E: Engine>(executor: Authorized<'_, E>, request: GetRequest) -> Result<GetResponse, Status> {
     let with_commit_ts = request.need_commit_ts;
+    let tag = ReadTag::of(request.context.as_ref());
     let (context, command) = get_command(request)?;
-    let result = executor.get(&context, &command).await;
+    let result = executor.get_tagged(&context, &command, tag).await;
     answer(result, KeySpace::Transactional, |reply| match reply {
         Ok(Some(found)) => {
             let commit_ts = if with_commit_ts { found.commit_ts.0 } else { 0 };
@@ -45,7 +46,7 @@ pub(crate) async fn batch_get<E: Engine>(
     let context = request_context(request.context.as_ref())?;
     let read = read_point(request.context.as_ref(), request.version, request.need_commit_ts)?;
     let command = BatchGet { keys: request.keys.iter().map(|key| Key::encode(key)).collect(), read };
-    let result = executor.batch_get(&context, &command).await;
+    let result = executor.batch_get_tagged(&context, &command, ReadTag::of(request.context.as_ref())).await;
     let with_commit_ts = request.need_commit_ts;
     answer(result, KeySpace::Transactional, |reply| {
         let pairs = match reply {

@@ -4,11 +4,12 @@
 
 use std::collections::BTreeSet;
 
+use nokv_client::MUTATE_SOURCE;
 use nokv_engine::Engine;
 use nokv_percolator::{
     Assertion, AssertionLevel, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Cleanup, Commit, CommitBy, Key,
-    KeyError, KeyGuard, LockConstraints, Mutation, MutationOp, Prewrite, SecondaryLocks, StatusAction, Timestamp,
-    TxnHeartBeat, TxnStatus,
+    KeyError, KeyGuard, LockConstraints, Mutation, MutationOp, Prewrite, PrewriteReply, SecondaryLocks, StatusAction,
+    Timestamp, TxnHeartBeat, TxnStatus,
 };
 use nokv_proto::errors::{self, ErrorCode};
 use nokv_proto::kvrpcpb::prewrite_request::PessimisticAction;
@@ -25,45 +26,45 @@ use super::answer::answer;
 use super::context::{check_write_key, request_context, write_keys};
 use super::key_error;
 use super::region_error::KeySpace;
-use super::standby_wait::{StandbyWait, hold};
-use crate::executor::{Authorized, ExecuteError, PrewriteTerms, ResolveRegion};
+use crate::executor::{Authorized, CommitRefusal, ExecuteError, NotCommitted, PrewriteTerms, ReadTag, ResolveRegion};
 use crate::service::permissions::busy_with_foreign_lock;
 
 pub(crate) async fn prewrite<E: Engine>(
     executor: Authorized<'_, E>,
     request: PrewriteRequest,
 ) -> Result<PrewriteResponse, Status> {
-    let one_phase = request.try_one_pc;
-    let (wait, now) = (StandbyWait::of(request.context.as_ref()), request.start_version.max(request.for_update_ts));
-    if let Some(Err(busy)) = wait.map(|_| executor.admit_to_hold(Timestamp(now))) {
-        return answer(Err(busy.into()), KeySpace::Transactional, |()| PrewriteResponse::default());
-    }
-    // The locks of an async commit stay until all its prewrites are answered, and keep the standby from confirming it.
-    let is_async = wait.is_some() && request.use_async_commit && !one_phase;
-    let now = Timestamp(now.max(request.min_commit_ts));
-    let awaits_standby = if is_async { executor.awaits_standby(now).await } else { Some(false) };
+    let (one_phase, is_async) = (request.try_one_pc, request.use_async_commit);
+    let tag = ReadTag::of(request.context.as_ref());
     let terms = PrewriteTerms {
         constraints: lock_constraints(&request)?,
         max_commit_ts: Timestamp(request.max_commit_ts),
         is_blind: request.nokv_blind_write && one_phase && request.for_update_ts == 0,
-        declines_choice: awaits_standby != Some(false),
+        learns_bound: !one_phase && !is_async && is_of_mutate(request.context.as_ref()),
     };
     let (context, command) = prewrite_command(request)?;
-    let (start_ts, primary) = (command.start_ts, wait.and_then(|_| primary_without_floor(&command)));
-    let result = executor.prewrite_on(&context, command, &terms).await;
-    match &result {
-        Ok(reply) if reply.errors.is_empty() => {
-            if let Some(primary) = primary {
-                Box::pin(executor.set_commit_floor(start_ts, primary)).await;
-            }
-            hold(&executor, wait, reply.min_commit_ts.max(reply.commit_ts)).await?;
+    let keys: Option<Vec<_>> = terms.learns_bound.then(|| command.keys().cloned().collect());
+    match (executor.prewrite_on(&context, command, &terms).await, keys) {
+        (Ok(reply), Some(keys)) if reply == PrewriteReply::default() => {
+            let bound = Box::pin(executor.read_bound(&context, &keys, tag)).await;
+            answer(bound, KeySpace::Transactional, |bound| PrewriteResponse {
+                one_pc_commit_ts: bound.map_or(0, |bound| bound.next().0),
+                ..Default::default()
+            })
         }
-        Err(ExecuteError::ClockUnknown { .. }) if awaits_standby == Some(true) => {
+        (Err(ExecuteError::ClockUnknown { .. }), _) if !one_phase && executor.awaits_standby() => {
             let text = "async commit is not available in semi-synchronous replication; commit in one or two phases";
-            return Err(Status::invalid_argument(text));
+            Err(Status::invalid_argument(text))
         }
-        _ => {}
+        (result, _) => prewrite_response(result, one_phase),
     }
+}
+
+/// See [`MUTATE_SOURCE`].
+fn is_of_mutate(context: Option<&kvrpcpb::Context>) -> bool {
+    context.is_some_and(|context| context.request_source == MUTATE_SOURCE)
+}
+
+fn prewrite_response(result: Result<PrewriteReply, ExecuteError>, one_phase: bool) -> Result<PrewriteResponse, Status> {
     answer(result, KeySpace::Transactional, |mut reply| {
         // Clients report the first error. After a write conflict, a failed assertion says nothing about the data.
         reply.errors.sort_by_key(|error| matches!(error, KeyError::AssertionFailed { .. }));
@@ -82,29 +83,6 @@ pub(crate) async fn prewrite<E: Engine>(
             ..Default::default()
         }
     })
-}
-
-/// The primary key, if `command` locks it for a commit at any timestamp that the client names. A client that sets
-/// `min_commit_ts` is ready to allocate another one, so it has not been given one.
-fn primary_without_floor(command: &Prewrite) -> Option<Key> {
-    let is_free = command.commit_by == CommitBy::TwoPhases && command.min_commit_ts.is_zero();
-    let primary = is_free.then(|| Key::encode(&command.primary))?;
-    command.mutations.iter().any(|mutation| mutation.key == primary).then_some(primary)
-}
-
-/// As [`prewrite`], for NoKV's Go client. It has allocated its commit timestamp already, and the change feed may pass
-/// that before the locks are there: a standby would miss the transaction, or a part of it.
-pub(crate) async fn prewrite_late<E: Engine>(
-    executor: Authorized<'_, E>,
-    request: PrewriteRequest,
-) -> Result<PrewriteResponse, Status> {
-    match executor.has_standby().await {
-        Some(false) => prewrite(executor, request).await,
-        Some(true) => Err(Status::failed_precondition(
-            "NoKV's Go client cannot write to a cluster that has a standby; use TiKV's client or a gateway",
-        )),
-        None => Err(Status::unavailable("placement did not report the replication mode; retry")),
-    }
 }
 
 fn prewrite_command(request: PrewriteRequest) -> Result<(RequestContext, Prewrite), Status> {
@@ -206,6 +184,9 @@ pub(crate) async fn commit<E: Engine>(
     executor: Authorized<'_, E>,
     request: CommitRequest,
 ) -> Result<CommitResponse, Status> {
+    if is_of_mutate(request.context.as_ref()) {
+        return Box::pin(commit_at_least(executor, request, false, key_error::of_commit)).await;
+    }
     commit_with(executor, request, key_error::of_commit).await
 }
 
@@ -215,28 +196,57 @@ pub(crate) async fn commit_with<E: Engine>(
     request: CommitRequest,
     to_wire: fn(KeyError) -> kvrpcpb::KeyError,
 ) -> Result<CommitResponse, Status> {
-    let wait = StandbyWait::of(request.context.as_ref());
     let (context, command) = commit_command(request)?;
-    let result = match executor.roll_back_below_floor(&context, &command).await {
-        Ok(false) => executor.write(&context, &command).await,
-        Ok(true) => return Ok(refusal_below_floor(command.commit_ts)),
+    let result = match executor.guard_commit(&context, &command.keys, (command.start_ts, command.commit_ts)).await {
+        Ok(None) => executor.write(&context, &command).await.map(|reply| reply.map_err(NotCommitted::Key)),
+        Ok(Some(refusal)) => Ok(Err(NotCommitted::Refused(refusal))),
         Err(error) => Err(error),
     };
-    if matches!(result, Ok(Ok(()))) {
-        hold(&executor, wait, command.commit_ts).await?;
-    }
-    answer(result, KeySpace::Transactional, |reply| CommitResponse {
-        error: reply.err().map(|error| Box::new(to_wire(error))),
-        ..Default::default()
+    answer(result, KeySpace::Transactional, |reply| match reply {
+        Ok(()) => CommitResponse::default(),
+        Err(reason) => not_committed(reason, command.commit_ts, to_wire),
     })
 }
 
-fn refusal_below_floor(commit_ts: Timestamp) -> CommitResponse {
-    let text = format!(
-        "the transaction is rolled back: its commit timestamp {commit_ts} is older than its locks, so the standby \
-         could miss it; allocate the commit timestamp after the prewrite"
-    );
-    let error = kvrpcpb::KeyError { abort: errors::tag(ErrorCode::Refused, text), ..Default::default() };
+/// As [`commit_with`], for a caller whose commit timestamp is a lower bound. If it `resolves`, keys may lack a lock.
+pub(crate) async fn commit_at_least<E: Engine>(
+    executor: Authorized<'_, E>,
+    request: CommitRequest,
+    resolves: bool,
+    to_wire: fn(KeyError) -> kvrpcpb::KeyError,
+) -> Result<CommitResponse, Status> {
+    let (context, command) = commit_command(request)?;
+    let asked = command.commit_ts;
+    answer(executor.commit_at_least(&context, command, resolves).await, KeySpace::Transactional, |reply| match reply {
+        Ok(commit_ts) => CommitResponse { commit_version: commit_ts.0, ..Default::default() },
+        Err(reason) => not_committed(reason, asked, to_wire),
+    })
+}
+
+fn not_committed(reason: NotCommitted, asked: Timestamp, to_wire: fn(KeyError) -> kvrpcpb::KeyError) -> CommitResponse {
+    let refused = |why: &str| {
+        let text = format!("the transaction is rolled back: its commit timestamp {asked} {why}");
+        kvrpcpb::KeyError { abort: errors::tag(ErrorCode::Refused, text), ..Default::default() }
+    };
+    let error = match reason {
+        NotCommitted::Key(error) | NotCommitted::Refused(CommitRefusal::InFuture(error)) => to_wire(error),
+        NotCommitted::Refused(CommitRefusal::TooOld) => refused(
+            "is older than its locks, so a reader or a copy could miss it; allocate the commit timestamp after the \
+             prewrite",
+        ),
+        NotCommitted::Refused(CommitRefusal::Counter) => refused(
+            "is not from the cluster, so a change feed, log backup or standby would miss it; use the cluster's \
+             timestamps",
+        ),
+        NotCommitted::Refused(CommitRefusal::NotUpgraded) => refused(
+            "may have been read already; retry with new timestamps. To have such transactions committed later, run \
+             `nokv cluster upgrade finish`, or start all nodes of a static cluster with --later-commits",
+        ),
+        NotCommitted::Undecided => {
+            let retryable = "the transaction's primary key is not committed; commit it first".to_owned();
+            kvrpcpb::KeyError { retryable, ..Default::default() }
+        }
+    };
     CommitResponse { error: Some(Box::new(error)), ..Default::default() }
 }
 
@@ -281,13 +291,6 @@ pub(crate) async fn check_txn_status<E: Engine>(
         resolving_pessimistic_lock: request.resolving_pessimistic_lock,
     };
     let result = executor.check_txn_status(&context, &command).await;
-    // A client that asks about its own transaction has lost the response to its commit.
-    if let Ok(Ok(reply)) = &result
-        && let TxnStatus::Committed(commit_ts) = reply.status
-        && request.caller_start_ts == request.lock_ts
-    {
-        hold(&executor, StandbyWait::of(request.context.as_ref()), commit_ts).await?;
-    }
     answer(result, KeySpace::Transactional, |reply| {
         let reply = match reply {
             Ok(reply) => reply,

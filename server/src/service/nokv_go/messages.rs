@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use nokv_engine::{ShownKey, as_key};
-use nokv_percolator::Key;
+use nokv_percolator::{Key, Timestamp};
 use nokv_proto::{errorpb, kvrpcpb, metapb, pb};
 use tonic::Status;
 
@@ -40,10 +40,15 @@ pub(crate) fn mutation((at, mutation): (usize, pb::Mutation)) -> Result<kvrpcpb:
 }
 
 /// One answer for each key, in their order. TiKV's response leaves out what does not exist.
-pub(crate) fn by_position(keys: &[Bytes], served: kvrpcpb::BatchGetResponse) -> pb::BatchGetResponse {
-    if let Some(error) = optional_key_error(served.error) {
-        let refused = pb::GetResponse { error: Some(error), ..Default::default() };
-        return pb::BatchGetResponse { responses: vec![refused; keys.len()] };
+///
+/// # Errors
+/// The first error of a key. Only the lock of a counter stays in the response: no store can resolve it.
+pub(crate) fn by_position(keys: &[Bytes], served: kvrpcpb::BatchGetResponse) -> Result<pb::BatchGetResponse, Status> {
+    let is_of_counter =
+        |error: &kvrpcpb::KeyError| error.locked.as_ref().is_some_and(|lock| Timestamp(lock.lock_version).is_counter());
+    let mut errors = served.error.iter().chain(served.pairs.iter().flat_map(|pair| &pair.error));
+    if let Some(error) = errors.find(|error| !is_of_counter(error)) {
+        return Err(read_stopped(error));
     }
     let found: std::collections::HashMap<Bytes, kvrpcpb::KvPair> =
         served.pairs.into_iter().map(|pair| (pair.key.clone(), pair)).collect();
@@ -55,35 +60,41 @@ pub(crate) fn by_position(keys: &[Bytes], served: kvrpcpb::BatchGetResponse) -> 
         },
         None => pb::GetResponse { not_found: true, ..Default::default() },
     };
-    pb::BatchGetResponse { responses: keys.iter().map(response).collect() }
+    Ok(pb::BatchGetResponse { responses: keys.iter().map(response).collect() })
 }
 
-/// What a scan found before the first lock. The client asks on behind it, and meets the lock again.
+/// The page of a scan. The client takes a short one for the end of all keys that extend its last key, and reads no
+/// error in the response.
 ///
 /// # Errors
-/// The lock, if nothing comes before it.
-pub(crate) fn until_a_lock(pairs: Vec<kvrpcpb::KvPair>, version: u64) -> Result<pb::ScanResponse, Status> {
-    let mut kvs = Vec::with_capacity(pairs.len());
-    for pair in pairs {
-        match pair.error {
-            None => kvs.push(pb::Kv { key: pair.key, value: pair.value, version, ..Default::default() }),
-            Some(error) if kvs.is_empty() => return Err(scan_stopped(&error)),
-            Some(_) => break,
-        }
-    }
-    Ok(pb::ScanResponse { kvs, error: None })
+/// The first lock, or other error.
+pub(crate) fn whole_page(pairs: Vec<kvrpcpb::KvPair>, version: u64) -> Result<pb::ScanResponse, Status> {
+    let kv = |pair: kvrpcpb::KvPair| match pair.error {
+        None => Ok(pb::Kv { key: pair.key, value: pair.value, version, ..Default::default() }),
+        Some(error) => Err(read_stopped(&error)),
+    };
+    Ok(pb::ScanResponse { kvs: pairs.into_iter().map(kv).collect::<Result<_, _>>()?, error: None })
 }
 
-fn scan_stopped(error: &kvrpcpb::KeyError) -> Status {
+fn read_stopped(error: &kvrpcpb::KeyError) -> Status {
     match &error.locked {
         Some(lock) => Status::aborted(format!(
             "key {:?} is locked by transaction {} with primary key {:?}: get the key to obtain the lock, resolve it, \
-             and retry the scan",
+             and retry the read",
             ShownKey::new(&lock.key),
             lock.lock_version,
             ShownKey::new(&lock.primary_lock)
         )),
-        None => Status::aborted(format!("scan failed: {}{}", error.abort, error.retryable)),
+        None => Status::aborted(format!("read failed: {}{}", error.abort, error.retryable)),
+    }
+}
+
+/// Programs take `NoAction` without a commit timestamp for a transaction that is still running.
+pub(crate) fn status_action(served: &kvrpcpb::CheckTxnStatusResponse) -> kvrpcpb::Action {
+    let is_rolled_back = served.error.is_none() && served.lock_ttl == 0 && served.commit_version == 0;
+    match served.action() {
+        kvrpcpb::Action::NoAction if is_rolled_back => kvrpcpb::Action::LockNotExistRollback,
+        action => action,
     }
 }
 
@@ -165,6 +176,10 @@ pub(crate) fn region_error(error: errorpb::Error) -> Result<pb::RegionError, Sta
         // Without regions, the client forgets this one and asks placement.
         out.epoch_not_match = Some(pb::EpochNotMatch::default());
     } else if let Some(errorpb::RaftEntryTooLarge { region_id, .. }) = error.raft_entry_too_large {
+        // Without a region it stands for any final refusal, such as a standby's.
+        if region_id == 0 {
+            return Err(Status::failed_precondition(error.message));
+        }
         out.entry_too_large = Some(pb::RaftEntryTooLarge { region_id });
     } else if error.stale_command.is_some() {
         out.stale_command = Some(pb::StaleCommand {});

@@ -4,8 +4,11 @@
 //! | file | what |
 //! | --- | --- |
 //! | `store.rs`, `placement.rs` | `pb.TinyKv`; `pb.PD` |
+//! | `reads.rs`, `writes.rs` | done in the client's place: resolving locks; choosing the commit timestamp |
 //! | `messages.rs` | conversion of messages |
 
 pub(super) mod messages;
 pub(super) mod placement;
+mod reads;
 pub(super) mod store;
+mod writes;

@@ -1,8 +1,5 @@
 //! The service `pb.TinyKv` of NoKV's client in Go. Each call is turned into TiKV's, which serves it, and the answer is
 //! turned back.
-//!
-//! What that client does with an answer decides how it is given: it reads no error of a scan, so a lock that a scan
-//! meets first is a status; it takes both timestamps of a transaction before it writes.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,11 +9,9 @@ use nokv_proto::pb::tiny_kv_server::TinyKv;
 use nokv_proto::{errorpb, kvrpcpb, pb};
 use tonic::{Request, Response, Status};
 
-use super::messages;
+use super::{messages, reads, writes};
 use crate::executor::Executor;
 use crate::service::calls::Calls;
-use crate::service::handlers::key_error;
-use crate::service::handlers::txn_read;
 use crate::service::handlers::txn_write;
 use crate::service::permissions::{GuardedExecutor, RequestScope};
 
@@ -59,7 +54,7 @@ impl<E: Engine> TinyKv for GoClientService<E> {
         let pb::GetRequest { key, version } = present(request)?;
         let (context, version) = (context.map(messages::context), newest_if_zero(version));
         let request = kvrpcpb::GetRequest { context, key, version, ..Default::default() };
-        let served = self.executor.serve_measured(&self.calls.kv_get, &scope, request, txn_read::get);
+        let served = self.executor.serve_measured(&self.calls.kv_get, &scope, request, reads::get);
         respond!(KvGetResponse, served, |served: kvrpcpb::GetResponse| {
             let error = messages::optional_key_error(served.error);
             pb::GetResponse { value: served.value, not_found: served.not_found, error, expires_at: 0 }
@@ -77,8 +72,10 @@ impl<E: Engine> TinyKv for GoClientService<E> {
         let keys: Vec<_> = requests.into_iter().map(|each| each.key).collect();
         let (context, version) = (context.map(messages::context), newest_if_zero(version));
         let request = kvrpcpb::BatchGetRequest { context, keys: keys.clone(), version, ..Default::default() };
-        let served = self.executor.serve_measured(&self.calls.kv_batch_get, &scope, request, txn_read::batch_get);
-        respond!(KvBatchGetResponse, served, |served| messages::by_position(&keys, served))
+        let served = self.executor.serve_measured(&self.calls.kv_batch_get, &scope, request, reads::batch_get);
+        let mut served = served.await?;
+        let (response, region_error) = either(served.region_error.take(), || messages::by_position(&keys, served))?;
+        Ok(Response::new(pb::KvBatchGetResponse { response: response.transpose()?, region_error }))
     }
 
     async fn kv_scan(&self, request: Request<pb::KvScanRequest>) -> Answered<pb::KvScanResponse> {
@@ -96,8 +93,8 @@ impl<E: Engine> TinyKv for GoClientService<E> {
         };
         let (context, version) = (context.map(messages::context), newest_if_zero(version));
         let request = kvrpcpb::ScanRequest { context, start_key, limit: limit.max(1), version, ..Default::default() };
-        let served = self.executor.serve_measured(&self.calls.kv_scan, &scope, request, txn_read::scan).await?;
-        let (response, region_error) = either(served.region_error, || messages::until_a_lock(served.pairs, version))?;
+        let served = self.executor.serve_measured(&self.calls.kv_scan, &scope, request, reads::scan).await?;
+        let (response, region_error) = either(served.region_error, || messages::whole_page(served.pairs, version))?;
         Ok(Response::new(pb::KvScanResponse { response: response.transpose()?, region_error }))
     }
 
@@ -117,7 +114,7 @@ impl<E: Engine> TinyKv for GoClientService<E> {
             assertion_level: kvrpcpb::AssertionLevel::Strict.into(),
             ..Default::default()
         };
-        let served = self.executor.serve_measured(&self.calls.kv_prewrite, &scope, request, txn_write::prewrite_late);
+        let served = self.executor.serve_measured(&self.calls.kv_prewrite, &scope, request, writes::prewrite);
         respond!(KvPrewriteResponse, served, |served: kvrpcpb::PrewriteResponse| {
             pb::PrewriteResponse { errors: served.errors.into_iter().map(messages::key_error).collect() }
         })
@@ -129,9 +126,7 @@ impl<E: Engine> TinyKv for GoClientService<E> {
         let pb::CommitRequest { keys, start_version, commit_version } = present(request)?;
         let context = context.map(messages::context);
         let request = kvrpcpb::CommitRequest { context, keys, start_version, commit_version, ..Default::default() };
-        let served = self.executor.serve_measured(&self.calls.kv_commit, &scope, request, |executor, request| {
-            txn_write::commit_with(executor, request, key_error::to_wire)
-        });
+        let served = self.executor.serve_measured(&self.calls.kv_commit, &scope, request, writes::commit);
         respond!(KvCommitResponse, served, |served: kvrpcpb::CommitResponse| {
             pb::CommitResponse { error: messages::optional_key_error(served.error) }
         })
@@ -166,8 +161,7 @@ impl<E: Engine> TinyKv for GoClientService<E> {
         let context = context.map(messages::context);
         let request =
             kvrpcpb::ResolveLockRequest { context, keys, start_version, commit_version, ..Default::default() };
-        let served =
-            self.executor.serve_measured(&self.calls.kv_resolve_lock, &scope, request, txn_write::resolve_lock);
+        let served = self.executor.serve_measured(&self.calls.kv_resolve_lock, &scope, request, writes::resolve_lock);
         respond!(KvResolveLockResponse, served, |served: kvrpcpb::ResolveLockResponse| {
             let error = messages::optional_key_error(served.error);
             pb::ResolveLockResponse { resolved_locks: if error.is_none() { resolved } else { 0 }, error }
@@ -185,7 +179,8 @@ impl<E: Engine> TinyKv for GoClientService<E> {
             context: context.map(messages::context),
             primary_key: request.primary_key,
             lock_ts: request.lock_ts,
-            caller_start_ts: request.caller_start_ts,
+            // No read of this protocol can pass a lock, so a push would move a commit for nothing.
+            caller_start_ts: if request.caller_start_ts == request.lock_ts { request.lock_ts } else { 0 },
             current_ts: request.current_ts,
             rollback_if_not_exist: request.rollback_if_not_exist,
             ..Default::default()
@@ -194,11 +189,11 @@ impl<E: Engine> TinyKv for GoClientService<E> {
             self.executor.serve_measured(&self.calls.kv_check_txn_status, &scope, request, txn_write::check_txn_status);
         respond!(KvCheckTxnStatusResponse, served, |served: kvrpcpb::CheckTxnStatusResponse| {
             pb::CheckTxnStatusResponse {
+                // The numbers are the same; the others come with pessimistic locks alone.
+                action: messages::status_action(&served).into(),
                 error: messages::optional_key_error(served.error),
                 lock_ttl: served.lock_ttl,
                 commit_version: served.commit_version,
-                // The numbers are the same; the others come with pessimistic locks alone.
-                action: served.action,
             }
         })
     }

@@ -22,7 +22,7 @@ use super::looked_at::LookedAt;
 use super::principal::Principal;
 use super::requests::Guarded;
 use super::scope::RequestScope;
-use crate::executor::{Authorized, ExecuteError, Executor};
+use crate::executor::{Authorized, ExecuteError, Executor, StandbyWait};
 use crate::resolved_ts_worker::check_leader;
 use crate::service::calls::CallMetrics;
 use crate::service::handlers::answer::Answer;
@@ -127,7 +127,8 @@ impl<E: Engine> GuardedExecutor<E> {
         A: Revealing + Send + 'a,
         F: Future<Output = Result<A, Status>> + Send + 'a,
     {
-        let serve = move |request| handler(self.executor.on_behalf_of(scope), request);
+        let executor = self.executor.on_behalf_of(scope).waiting(StandbyWait::of(request.context()));
+        let serve = move |request| handler(executor, request);
         match admitted(scope, &request) {
             Ok(Visible::Everything) => Either::Left(serve(request)),
             Ok(Visible::Granted(principal, rights)) => {

@@ -19,8 +19,12 @@ pub(in crate::service) trait Guarded {
     /// `PERMISSION_DENIED` if a user with these rights may not ask for it.
     fn check(&self, rights: &LookedAt<'_>) -> Result<(), Status>;
 
+    fn context(&self) -> Option<&kvrpcpb::Context>;
+
     /// The region that it is about; 0 if it says none.
-    fn region(&self) -> u64;
+    fn region(&self) -> u64 {
+        self.context().map_or(0, |context| context.region_id)
+    }
 }
 
 /// What is done, to be asked about keys and ranges.
@@ -104,8 +108,8 @@ macro_rules! guarded {
                 $check
             }
 
-            fn region(&self) -> u64 {
-                self.context.as_ref().map_or(0, |context| context.region_id)
+            fn context(&self) -> Option<&kvrpcpb::Context> {
+                self.context.as_ref()
             }
         })*
     };
@@ -116,8 +120,8 @@ macro_rules! guarded {
                 May(rights, $kind.0, $kind.1).keys($keys)
             }
 
-            fn region(&self) -> u64 {
-                self.context.as_ref().map_or(0, |context| context.region_id)
+            fn context(&self) -> Option<&kvrpcpb::Context> {
+                self.context.as_ref()
             }
         })*)*
     };

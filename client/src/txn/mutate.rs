@@ -1,0 +1,139 @@
+//! Transactions whose caller brings both timestamps. Each store reports how far it had read the keys when it locked
+//! them, and the caller's commit timestamp is kept if it lies above all of that (`docs/design/commit-order.md`).
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use nokv_percolator::{Key, Timestamp};
+use nokv_proto::kvrpcpb::{CheckTxnStatusRequest, CheckTxnStatusResponse, Context, TxnHeartBeatRequest};
+use parking_lot::Mutex;
+
+use super::mutation::Mutation;
+use super::two_phase::{CommitTs, LockedBefore, TwoPhase};
+use crate::client::Client;
+use crate::error::{InvalidInput, Result};
+
+/// `Context.request_source` of the prewrites and the primary's commit of [`Client::mutate`]. Part of the protocol: the
+/// store returns the lowest safe commit timestamp in `PrewriteResponse.one_pc_commit_ts`, which is otherwise 0 in two
+/// phases, and the actual one in `CommitResponse.commit_version`.
+pub const MUTATE_SOURCE: &str = "nokv_mutate";
+
+/// Timestamps of which [`ReadTags`] knows the reads before them.
+const REMEMBERED_MAX: usize = 256;
+
+/// Orders this client's reads of the newest version with the timestamps that it returns to its program. A store cannot
+/// tell by itself that such a read came before a commit timestamp, and would commit later than asked.
+#[derive(Debug)]
+pub(crate) struct ReadTags {
+    /// Begins at a random number, and counts the requests for a timestamp.
+    current: AtomicU64,
+    /// Recent timestamps, each with the last tag of the reads that began before it was allocated.
+    recent: Mutex<VecDeque<(Timestamp, u64)>>,
+}
+
+impl ReadTags {
+    pub(crate) fn new() -> Self {
+        // Not from the options' seed, which several clients may share. All tags have one size on the wire.
+        Self { current: AtomicU64::new(1 << 62 | rand::random::<u64>() >> 3), recent: Mutex::default() }
+    }
+
+    /// The context of a read at `version` that begins now.
+    pub(crate) fn context(&self, version: Timestamp) -> Option<Context> {
+        let tagged = || Context { task_id: self.current.load(Ordering::SeqCst), ..Context::default() };
+        (version == Timestamp::MAX).then(tagged)
+    }
+
+    /// Ends the current tag and returns it. To be called before a timestamp is requested.
+    pub(crate) fn advance(&self) -> u64 {
+        self.current.fetch_add(1, Ordering::SeqCst)
+    }
+
+    pub(crate) fn remember(&self, timestamp: Timestamp, tag: u64) {
+        let mut recent = self.recent.lock();
+        if recent.len() == REMEMBERED_MAX {
+            recent.pop_front();
+        }
+        recent.push_back((timestamp, tag));
+    }
+
+    /// The last tag of the reads that certainly precede `timestamp`; 0 if none is known.
+    fn before(&self, timestamp: Timestamp) -> u64 {
+        self.recent.lock().iter().filter(|(at, _)| *at <= timestamp).map(|(_, tag)| *tag).max().unwrap_or(0)
+    }
+}
+
+impl CommitTs {
+    /// The context of the prewrites and of the primary's commit.
+    pub(super) fn context(self) -> Option<Context> {
+        let CommitTs::AtLeast { read_tag, .. } = self else { return None };
+        Some(Context { request_source: MUTATE_SOURCE.to_owned(), task_id: read_tag, ..Context::default() })
+    }
+}
+
+impl Client {
+    /// Commits `mutations` in one transaction, with timestamps that the caller has taken from [`Client::timestamp`].
+    /// The locks expire `ttl_ms` milliseconds after the physical part of `start_ts`.
+    ///
+    /// `commit_ts` is a lower bound. If a reader, a backup or a change feed may have passed it on one of the keys, the
+    /// transaction commits at a new timestamp, which [`Client::mutate_with_version`] returns.
+    ///
+    /// Small counters such as 100 and 150 are used exactly as given, and the program must order them itself.
+    ///
+    /// # Errors
+    /// As [`Client::two_phase_commit`].
+    pub async fn mutate(
+        &self,
+        primary: impl AsRef<[u8]>,
+        mutations: Vec<Mutation>,
+        start_ts: Timestamp,
+        commit_ts: Timestamp,
+        ttl_ms: u64,
+    ) -> Result<()> {
+        self.mutate_with_version(primary, mutations, start_ts, commit_ts, ttl_ms).await.map(drop)
+    }
+
+    /// Like [`Client::mutate`], and returns the timestamp at which the transaction has committed.
+    ///
+    /// # Errors
+    /// As [`Client::two_phase_commit`].
+    pub async fn mutate_with_version(
+        &self,
+        primary: impl AsRef<[u8]>,
+        mutations: Vec<Mutation>,
+        start_ts: Timestamp,
+        commit_ts: Timestamp,
+        ttl_ms: u64,
+    ) -> Result<Timestamp> {
+        if start_ts.is_zero() || commit_ts <= start_ts {
+            return Err(InvalidInput::Timestamps { start_ts, commit_ts }.into());
+        }
+        let (primary, mutations, _) = self.prepare(primary.as_ref(), mutations)?;
+        self.inner.confirmations.iter().for_each(|confirmations| confirmations.prepare(commit_ts));
+        let commit_ts = if start_ts.is_counter() {
+            CommitTs::Given(commit_ts)
+        } else {
+            CommitTs::AtLeast { asked: commit_ts, read_tag: self.inner.read_tags.before(commit_ts) }
+        };
+        let locked = LockedBefore::default();
+        let transaction =
+            TwoPhase { start_ts, commit_ts, ttl_ms, primary, mutations, locked, reads: None, is_blind: false };
+        self.run_protocol(transaction, self.budget("commit")).await
+    }
+
+    /// Makes a transaction commit at `min_commit_ts` or later. False if its primary is not locked. For stores.
+    #[doc(hidden)]
+    pub async fn push_primary(&self, start_ts: Timestamp, primary: &Bytes, min_commit_ts: Timestamp) -> Result<bool> {
+        let (primary_lock, start_version, min_commit_ts) = (primary.clone(), start_ts.0, min_commit_ts.0);
+        let request = TxnHeartBeatRequest { primary_lock, start_version, min_commit_ts, ..Default::default() };
+        let (_, response) = self.call(Key::encode(primary).as_encoded(), &request, &mut self.budget("push")).await?;
+        Ok(response.error.is_none())
+    }
+
+    /// The status of a transaction, which is neither pushed nor rolled back by asking. For stores.
+    #[doc(hidden)]
+    pub async fn primary_status(&self, start_ts: Timestamp, primary: &Bytes) -> Result<CheckTxnStatusResponse> {
+        let request = CheckTxnStatusRequest { primary_key: primary.clone(), lock_ts: start_ts.0, ..Default::default() };
+        Ok(self.call(Key::encode(primary).as_encoded(), &request, &mut self.budget("status check")).await?.1)
+    }
+}

@@ -1,0 +1,17 @@
+//! Names of the bugs that tests plant in the order of reads and commits.
+//! Each leaves out one of the rules of `docs/design/commit-order.md`.
+
+/// Reads of single keys are not recorded.
+pub const IGNORE_KEY_READS: &str = "commit below a read of the key";
+/// Scans, backups and follower reads are not recorded.
+pub const IGNORE_RANGE_READS: &str = "commit below a read of a range";
+/// Resolved timestamps are not recorded.
+pub const IGNORE_RESOLVED_READS: &str = "commit below a resolved timestamp";
+/// Reads of the newest version are not recorded.
+pub const IGNORE_NEWEST_READS: &str = "commit below a read of the newest version";
+/// The reads of earlier leaders are not counted.
+pub const IGNORE_EARLIER_LEADERS: &str = "commit below a read of an earlier leader";
+/// A secondary's store does not tell the primary how far it has read.
+pub const KEEP_BOUND_AT_SECONDARY: &str = "keep a secondary's bound from the primary";
+/// A scan of NoKV's Go client returns the keys before a lock.
+pub const CUT_PAGE_AT_LOCK: &str = "cut a page at a lock";

@@ -1,0 +1,204 @@
+//! How far each key has been read on this store, in bounded memory: single keys by hash, ranges by region. It errs only
+//! upwards. A reader is recorded before it takes its view, and a writer looks once readers can see its lock, so every
+//! reader is either counted or stopped.
+//!
+//! A read of the newest version has no timestamp. It is recorded with the current [`Turn`] instead.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use nokv_engine::{KeyRange, failpoint};
+use nokv_percolator::{Key, Timestamp};
+use nokv_proto::kvrpcpb::Context;
+use nokv_transport::RegionId;
+use parking_lot::Mutex;
+
+use super::commit_failpoints::{IGNORE_KEY_READS, IGNORE_RANGE_READS};
+use super::turns::Turn;
+
+/// Ranges of a region that are kept apart. Older ones count for the whole region.
+const RANGES_MAX: usize = 16;
+/// Tags of one client lie closer together than this.
+const TAGS_OF_A_CLIENT: u64 = 1 << 32;
+
+/// The latest of some reads.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Reads {
+    /// Of those with a timestamp.
+    pub(super) at: Timestamp,
+    /// Of those without.
+    pub(super) turn: Turn,
+}
+
+impl Reads {
+    pub(super) fn at(at: Timestamp) -> Self {
+        Self { at, turn: Turn::NONE }
+    }
+
+    fn add(&mut self, other: Reads) {
+        (self.at, self.turn) = (self.at.max(other.at), self.turn.max(other.turn));
+    }
+}
+
+/// Names a client's reads of the newest version, and rises with time. A writer that gives one says that these reads
+/// and the client's earlier ones came before its commit timestamp. 0 names nobody.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ReadTag(u64);
+
+impl ReadTag {
+    pub(crate) fn of(context: Option<&Context>) -> Self {
+        Self(context.map_or(0, |context| context.task_id))
+    }
+
+    fn includes(self, other: ReadTag) -> bool {
+        other.0 != 0 && self.0.checked_sub(other.0).is_some_and(|later| later < TAGS_OF_A_CLIENT)
+    }
+}
+
+/// The keys of one hash.
+#[derive(Debug, Default)]
+struct Slot {
+    reads: Reads,
+    /// The last client that has read the newest version; not a part of `reads`.
+    last: (ReadTag, Turn),
+}
+
+#[derive(Debug, Default)]
+struct OfRegion {
+    whole: Reads,
+    /// Encoded bounds; the oldest first.
+    ranges: VecDeque<(Bytes, Bytes, Reads)>,
+    /// How far a change feed, a backup or a standby may have copied it.
+    copied: Timestamp,
+}
+
+/// The reads of one store since it started.
+#[derive(Debug)]
+pub(super) struct ReadTimestamps {
+    slots: Box<[Mutex<Slot>]>,
+    regions: Mutex<BTreeMap<RegionId, OfRegion>>,
+}
+
+impl ReadTimestamps {
+    /// A table of at least `slots` slots, of 40 bytes each.
+    pub(super) fn new(slots: usize) -> Self {
+        Self { slots: (0..slots.next_power_of_two()).map(|_| Mutex::default()).collect(), regions: Mutex::default() }
+    }
+
+    pub(super) fn note_key(&self, key: &[u8], read: Reads, tag: ReadTag) {
+        if failpoint::is_on(IGNORE_KEY_READS) {
+            return;
+        }
+        let Slot { reads, last: (last_tag, last_turn) } = &mut *self.slot(key).lock();
+        if read.turn == Turn::NONE {
+            reads.add(read);
+        } else if tag.includes(*last_tag) || last_tag.includes(tag) {
+            (last_tag.0, *last_turn) = (last_tag.0.max(tag.0), read.turn.max(*last_turn));
+        } else {
+            reads.turn = reads.turn.max(*last_turn);
+            (*last_tag, *last_turn) = (tag, read.turn);
+        }
+    }
+
+    pub(super) fn note_range(&self, region: RegionId, range: KeyRange<'_>, read: Reads) {
+        if failpoint::is_on(IGNORE_RANGE_READS) {
+            return;
+        }
+        let mut regions = self.regions.lock();
+        let OfRegion { whole, ranges, .. } = regions.entry(region).or_default();
+        if let Some((.., reads)) = ranges.iter_mut().find(|(lower, upper, _)| KeyRange::new(lower, upper) == range) {
+            return reads.add(read);
+        }
+        if ranges.len() == RANGES_MAX
+            && let Some((.., oldest)) = ranges.pop_front()
+        {
+            whole.add(oldest);
+        }
+        ranges.push_back((Bytes::copy_from_slice(range.start), Bytes::copy_from_slice(range.end), read));
+    }
+
+    /// Records a read of the whole region whose result is kept elsewhere.
+    pub(super) fn note_copy(&self, region: RegionId, at: Timestamp) {
+        let mut regions = self.regions.lock();
+        let OfRegion { whole, copied, .. } = regions.entry(region).or_default();
+        whole.add(Reads::at(at));
+        *copied = at.max(*copied);
+    }
+
+    pub(super) fn copied(&self, region: RegionId) -> Timestamp {
+        self.regions.lock().get(&region).map_or(Timestamp::ZERO, |of_region| of_region.copied)
+    }
+
+    /// The reads of `keys`, except those that `own` includes.
+    pub(super) fn of<'k>(&self, region: RegionId, keys: impl Iterator<Item = &'k [u8]>, own: ReadTag) -> Reads {
+        let mut found = Reads::default();
+        for key in keys {
+            let Slot { reads, last: (tag, turn) } = *self.slot(key).lock();
+            found.add(reads);
+            if !own.includes(tag) {
+                found.turn = found.turn.max(turn);
+            }
+            if let Some(OfRegion { whole, ranges, .. }) = self.regions.lock().get(&region) {
+                found.add(*whole);
+                let around = ranges.iter().filter(|(lower, upper, _)| KeyRange::new(lower, upper).contains(key));
+                around.for_each(|(.., reads)| found.add(*reads));
+            }
+        }
+        found
+    }
+
+    /// Forgets regions that have left this store. One that returns has a new leadership.
+    pub(super) fn retain(&self, is_here: impl Fn(RegionId) -> bool) {
+        let regions: Vec<_> = self.regions.lock().keys().copied().collect();
+        for region in regions {
+            let mut regions = self.regions.lock();
+            if !is_here(region) {
+                regions.remove(&region);
+            }
+        }
+    }
+
+    fn slot(&self, key: &[u8]) -> &Mutex<Slot> {
+        let index = Key::hash(key) as usize & (self.slots.len() - 1);
+        self.slots.get(index).expect("it is masked to the table's length")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng as _, SeedableRng as _};
+
+    use super::*;
+
+    const REGION: RegionId = RegionId(1);
+
+    /// Against a list of all reads: never too low, and exact while there is room.
+    #[test]
+    fn no_read_is_forgotten() {
+        for seed in 0..400 {
+            let (mut random, has_room) = (StdRng::seed_from_u64(seed), seed % 2 == 0);
+            let (table, mut all) = (ReadTimestamps::new(if has_room { 1 << 12 } else { 2 }), Vec::new());
+            let tag =
+                |random: &mut StdRng| ReadTag((random.random_range(0..3u64) << 40) + random.random_range(0..3u64));
+            for _ in 0..if has_room { RANGES_MAX } else { 100 } {
+                let (number, from, count) =
+                    (random.random_range(1..999), random.random_range(0..8u8), random.random_range(0..4u8));
+                let newest = Reads { at: Timestamp::ZERO, turn: Turn(number) };
+                let read = if random.random() { Reads::at(Timestamp(number)) } else { newest };
+                let reader = if count == 0 && read == newest { tag(&mut random) } else { ReadTag(0) };
+                match count {
+                    0 => table.note_key(&[from], read, reader),
+                    _ => table.note_range(REGION, KeyRange::new(&[from], &[from + count]), read),
+                }
+                all.push((from..from + count.max(1), read, reader));
+                let (key, own, mut expected) = (random.random_range(0..8u8), tag(&mut random), Reads::default());
+                let counted = all.iter().filter(|(keys, _, reader)| keys.contains(&key) && !own.includes(*reader));
+                counted.for_each(|(_, read, _)| expected.add(*read));
+                let found = table.of(REGION, [&[key][..]].into_iter(), own);
+                assert!(found.at >= expected.at && found.turn >= expected.turn, "seed {seed}: {found:?} {expected:?}");
+                assert!(!has_room || found.at == expected.at, "seed {seed}: {found:?} {expected:?}");
+            }
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! No commit falls below a read of its keys: of the newest version, or before a caller's own commit timestamp.
+//! The oracle's timestamps begin at 100.
+
+use nokv_engine::failpoint;
+use nokv_percolator::{CheckTxnStatus, StatusAction, TxnStatus};
+
+use super::super::commit_failpoints::IGNORE_NEWEST_READS;
+use super::super::{CommitRefusal, NotCommitted};
+use super::in_memory_locks::{commit, get, with_oracle};
+use super::*;
+
+/// A write with old timestamps arrives after a read that began when another store had committed at 500.
+async fn commit_after_a_read_of_the_newest() -> (u64, u64) {
+    let (rig, oracle) = with_oracle(ExecutorOptions::default()).await;
+    commit(&rig.executor, "first", 10, 0).await;
+    oracle.0.store(400, Ordering::SeqCst);
+    assert_eq!(get(&rig.executor, "a", u64::MAX).await, Ok(None));
+    (commit(&rig.executor, "a", 20, 0).await.commit_ts.0, 500)
+}
+
+#[tokio::test]
+async fn a_write_that_a_read_of_the_newest_has_missed_commits_after_all_that_preceded_the_read() {
+    let (commit_ts, elsewhere) = commit_after_a_read_of_the_newest().await;
+    assert!(commit_ts > elsewhere, "{commit_ts}");
+    failpoint::set(Some(IGNORE_NEWEST_READS));
+    let (commit_ts, elsewhere) = commit_after_a_read_of_the_newest().await;
+    failpoint::set(None);
+    assert!(commit_ts < elsewhere, "{commit_ts}");
+}
+
+#[tokio::test]
+async fn a_reader_of_the_newest_pushes_a_lock_to_a_new_timestamp() {
+    let (rig, oracle) = with_oracle(ExecutorOptions::default()).await;
+    let pushable = Prewrite { min_commit_ts: Timestamp(11), ..prewrite(&["a"], 10) };
+    rig.executor.write(&context(1), &pushable).await.unwrap();
+    oracle.0.store(400, Ordering::SeqCst);
+    let command = CheckTxnStatus {
+        primary: Key::encode(b"a"),
+        lock_ts: Timestamp(10),
+        caller_start_ts: Timestamp::MAX,
+        // client-go sends one from a cache.
+        current_ts: Timestamp(20),
+        rollback_if_not_exist: false,
+        verify_is_primary: true,
+        force_sync_commit: false,
+        resolving_pessimistic_lock: false,
+    };
+    let reply = rig.executor.unrestricted().check_txn_status(&context(1), &command).await.unwrap().unwrap();
+    assert_eq!(reply.action, StatusAction::MinCommitTsPushed);
+    assert!(matches!(&reply.status, TxnStatus::Alive(lock) if lock.min_commit_ts.0 > 500), "{reply:?}");
+}
+
+#[tokio::test]
+async fn a_commit_is_moved_only_where_all_stores_follow_the_primary() {
+    for (all_follow, read_at) in [(false, 19), (true, 19), (false, 20), (true, 20)] {
+        let (rig, _) = with_oracle(ExecutorOptions::default()).await;
+        let owner = rig.executor.clone().with_later_commits(all_follow);
+        let (executor, at, keys) = (owner.unrestricted(), context(1), vec![Key::encode(b"a")]);
+        assert_eq!(get(&owner, "a", read_at).await, Ok(None));
+        let locks = Prewrite { min_commit_ts: Timestamp(11), ..prewrite(&["a"], 10) };
+        executor.write(&at, &locks).await.unwrap();
+        assert!(executor.push_above_reads(&at, &keys, (locks.start_ts, &locks.primary)).await.unwrap());
+        let asked = Commit { keys, start_ts: locks.start_ts, commit_ts: Timestamp(20) };
+        let (reply, found) = (executor.commit_at_least(&at, asked, false).await.unwrap(), get(&owner, "a", 900).await);
+        match (reply, found.unwrap(), all_follow, read_at) {
+            (Ok(Timestamp(20)), Some(20), _, 19) => {}
+            (Ok(Timestamp(later @ 100..)), Some(found), true, 20) if found == later => {}
+            (Err(NotCommitted::Refused(CommitRefusal::NotUpgraded)), None, false, 20) => {}
+            wrong => panic!("{wrong:?}"),
+        }
+    }
+}

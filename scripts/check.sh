@@ -129,6 +129,9 @@ fault_tests_the_other_way() {
 # Programs on the clients that TiKV publishes, against the binary that the tests' step has built.
 clients_of_tikv() { NOKV_BIN="${CARGO_TARGET_DIR:-target}/debug/nokv" scripts/compat.sh; }
 
+# Each fault once; scripts/check_long.sh runs it for ten minutes.
+short_history() { NOKV_BIN="${CARGO_TARGET_DIR:-target}/debug/nokv" scripts/scenarios/history.sh --seconds 0; }
+
 # The same commands on a gateway and on Redis, and data copied between them.
 against_redis() {
   if has_redis_server; then
@@ -155,6 +158,7 @@ step "documentation" documentation
 step "tests" tests
 step "fault tests, other cores" fault_tests_the_other_way
 step "TiKV's clients" clients_of_tikv
+step "history under faults" short_history
 step "comparison with Redis" against_redis
 step "simulated seeds" simulated_seeds
 ((LONG == 0)) || step "long checks" scripts/check_long.sh

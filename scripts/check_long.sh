@@ -50,6 +50,7 @@ obstacle() {
     dashboard) programs=(node npm chromium) ;;
     backup_s3) programs=(weed ip) ;;
     doctor) programs=(jq cc) ;;
+    history) programs=(go) ;;
     sharding) programs=(jq) ;;
     gateway_memory | memory_limit) programs=(curl) ;;
     recover | restore | restore_point_in_time | standby) programs=(jq ip) ;;

@@ -26,7 +26,7 @@ fn start() -> (Cluster, String) {
 }
 
 /// Runs a command with `--json`; `command` is separated from its arguments by two blanks.
-fn try_run(cluster: &Cluster, line: &str) -> Result<Value, String> {
+pub fn try_run(cluster: &Cluster, line: &str) -> Result<Value, String> {
     let words: Vec<_> = line.split_whitespace().chain(["--json", "--timeout", "60"]).collect();
     let (code, out, said) = cluster.run(line.split("  ").next().unwrap().split(' ').count(), &words);
     if code == 0 { Ok(serde_json::from_str(&out).unwrap()) } else { Err(out + &said) }

@@ -8,6 +8,7 @@ mod cluster;
 mod consistency;
 mod health;
 mod members;
+mod mutate;
 #[allow(dead_code, reason = "each test program uses another part of it")]
 #[path = "../process/mod.rs"]
 mod process;

@@ -37,7 +37,7 @@
 //! | | `feed_link`: streams of changes; `distance`: the way from another site |
 //! | | to placement: `placement_way`, `reporting`, `lock_waits`; at the addresses of others: `stranger` |
 //! | [`faults`] | one file a kind of fault |
-//! | [`workloads`] | registers, bank, ledgers, lists, inserts, raw keys, long reads; our client and client-go |
+//! | [`workloads`] | registers, bank, ledgers, lists, inserts, raw keys, long reads, races; three kinds of client |
 //! | [`gateways`] | real gateways as the clients, with Redis and HTTP users |
 //! | [`backups`] | full and incremental backups, each compared with a read at its timestamp |
 //! | [`checkers`] | checkers of their histories; pure, each tested with an anomaly of its kind |

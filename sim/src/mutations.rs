@@ -2,17 +2,20 @@
 //! the simulator finds each. A simulator that does not find them would not find real ones either.
 //!
 //! The mistakes are the failpoints of the crates under test, compiled in by the feature `failpoints` only; their names
-//! are in [`failpoint`], and those of the client's validation and of the gateway in those crates. Some are seen by
-//! scripts of `raftstore` and `percolator` instead; the list stands there.
+//! are in [`failpoint`], or in the crate that has the mistake. Some are seen by scripts of `raftstore` and `percolator`
+//! instead; the list stands there.
 
 use std::process::ExitCode;
 
 use nokv_client::failpoints as validation;
 use nokv_engine::failpoint;
 use nokv_gateway::testing::failpoints as gateway;
+use nokv_percolator::read_failpoints as reads;
 use nokv_replication::failpoints as replicator;
 use nokv_replication::two_way::failpoints as two_way;
-use nokv_server::executor::coprocessor_failpoints as coprocessor;
+use nokv_server::executor::{
+    commit_failpoints as commits, coprocessor_failpoints as coprocessor, range_failpoints as ranges,
+};
 
 /// A mistake to find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +33,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 106] = [
+pub const MUTATIONS: [Mutation; 120] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -89,6 +92,20 @@ pub const MUTATIONS: [Mutation; 106] = [
     mutation(failpoint::FEED_RESOLVES_EARLY, "server: feed", 30),
     mutation(failpoint::FEED_IGNORES_MIN_COMMIT_TS, "server: feed", 30),
     mutation(failpoint::FEED_VIEW_BEFORE_REGISTERING, "server: feed", 30),
+    mutation(commits::IGNORE_KEY_READS, "server: mutate", 40),
+    mutation(commits::IGNORE_RANGE_READS, "server: mutate", 40),
+    mutation(commits::IGNORE_RANGE_READS, "server: backup", 40),
+    mutation(commits::IGNORE_RESOLVED_READS, "server: feed", 40),
+    mutation(commits::IGNORE_RESOLVED_READS, "sites_standby", 40),
+    mutation(commits::IGNORE_RESOLVED_READS, "sites_semi_sync", 40),
+    mutation(commits::IGNORE_NEWEST_READS, "server: single reads", 40),
+    mutation(commits::IGNORE_EARLIER_LEADERS, "server: mutate", 200),
+    mutation(commits::KEEP_BOUND_AT_SECONDARY, "server: mutate", 40),
+    mutation(commits::CUT_PAGE_AT_LOCK, "server: Go scans", 40),
+    mutation(reads::NEWEST_PASSES_PRIMARY_LOCK, "percolator: read point", 40),
+    mutation(reads::NEWEST_PASSES_IN_MEMORY_LOCKS, "percolator: in-memory locks", 40),
+    mutation(ranges::DELETE_RANGE_UNORDERED, "server: range deletion", 40),
+    mutation(ranges::DELETE_UNRESOLVED_PRIMARIES, "server: range deletion", 40),
     mutation(coprocessor::IGNORE_LOCKS, "server: coprocessor", 6),
     mutation(coprocessor::CLIP_TO_ANY_EPOCH, "server: coprocessor", 6),
     mutation(coprocessor::KEEP_MAX_TS, "server: coprocessor", 30),

@@ -38,6 +38,26 @@ fn replication_between_two_clusters_holds_for_a_few_seeds() {
     }
 }
 
+/// No checker would notice if they were always refused, or never kept their commit timestamp.
+#[test]
+fn callers_of_mutate_commit_and_ranges_are_deleted_beside_every_kind_of_copy() {
+    for name in ["many_clients", "feeds", "backups", "sites_standby", "sites_semi_sync"] {
+        let mut missing =
+            vec!["Go, as asked", "Go, later", "Rust, as asked", "Rust, later", "deleted: Some", "race: get"];
+        let is_complete = (0..40).any(|seed| {
+            let report = run(&RunOptions { seed, scenario: scenario(name), seconds: 3, sink: Sink::Keep(Vec::new()) });
+            assert_eq!(report.violation, None, "{report}");
+            // With two clusters, only what follows the operator's command counts.
+            let begin = ["mode has ended", "start has ended"]
+                .iter()
+                .find_map(|it| report.trace.iter().position(|line| line.contains(it)));
+            missing.retain(|event| !report.trace.iter().skip(begin.unwrap_or(0)).any(|line| line.contains(event)));
+            missing.is_empty()
+        });
+        assert!(is_complete, "{name} never has {missing:?}");
+    }
+}
+
 #[test]
 fn every_scenario_has_a_name_of_its_own() {
     for scenario in Scenario::all() {

@@ -41,6 +41,8 @@ mod tinykv;
 
 pub use self::admin::AdminService;
 pub use self::calls::Calls;
+#[doc(hidden)]
+pub use self::nokv_go::store::GoClientService;
 pub use self::server::{GrpcServer, MESSAGE_BYTES_MAX, SERVICE_NAMES};
 pub use self::tikv::near_store::ThisStore;
 pub use self::tikv::{Answers, TikvService};

@@ -28,6 +28,7 @@ use self::cluster::SimCluster;
 use crate::checkers::snapshot::difference;
 use crate::random::Random;
 use crate::scenario::Scenario;
+use crate::workloads::episodes::is_doomed;
 use crate::workloads::{Workloads, connect};
 
 /// The number of the client that the backups use.
@@ -152,7 +153,7 @@ async fn create(
 }
 
 /// Compares a chain with a read, which is made afterwards so that it resolves no lock for the backup. Keys with the
-/// prefix `unsure` were deleted by range meanwhile, which changes the past.
+/// prefix `unsure` were deleted by range meanwhile, which changes the past; those of episodes may have been.
 async fn judge(client: &Client, storage: &Storage, id: u64, unsure: Option<String>) -> Result<(), String> {
     let (mut backed_up, raw) = content(storage, id).await.map_err(|error| error.to_string())?;
     let mut read: Pairs = loop {
@@ -163,7 +164,9 @@ async fn judge(client: &Client, storage: &Storage, id: u64, unsure: Option<Strin
         }
     };
     for pairs in [&mut backed_up, &mut read] {
-        pairs.retain(|key, _| unsure.as_ref().is_none_or(|prefix| !key.starts_with(prefix.as_bytes())));
+        pairs.retain(|key, _| {
+            !is_doomed(key) && unsure.as_ref().is_none_or(|prefix| !key.starts_with(prefix.as_bytes()))
+        });
     }
     if let Some(key) = RAW_KEYS.into_iter().find(|key| !raw.contains_key(key.as_bytes())) {
         return Err(format!("backup {id} lacks the raw key {key:?}"));

@@ -1,7 +1,7 @@
 //! The model of the change feed: every commit record and range deletion that any replica applies. A subscriber, and
 //! the files of a log backup, must show exactly these.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use nokv_client::{Change, ChangeEvent, ScanRange};
@@ -17,9 +17,13 @@ pub type Commits = BTreeMap<(Bytes, u64), (u64, Option<Bytes>)>;
 pub struct History {
     /// Puts and deletions.
     pub commits: Commits,
+    /// Commit timestamps by start timestamp, also of transactions whose values a range deletion has removed.
+    pub outcomes: BTreeMap<u64, u64>,
     large_values: BTreeMap<Vec<u8>, Bytes>,
     /// By history number and first key: the end of the range.
     range_deletions: BTreeMap<(u64, Bytes), Bytes>,
+    /// The history numbers of all range deletions, also of those that found only locks.
+    pub deleted_at: BTreeSet<u64>,
 }
 
 /// What one subscriber has received, over all its resumptions.
@@ -56,8 +60,12 @@ impl History {
                 WriteOp::Put { cf: Cf::Raft, key, value } if *key == raft_keys::marks_key(region) => {
                     history = RegionMarks::decode(value).map_or(0, |marks| marks.history);
                 }
-                WriteOp::DeleteRange { cf: Cf::Write, start, end } => {
-                    self.range_deletions.insert((history, Key::first_from(start).into()), Key::first_from(end).into());
+                WriteOp::DeleteRange { cf, start, end } => {
+                    self.deleted_at.insert(history);
+                    if cf == Cf::Write {
+                        let [start, end] = [start, end].map(|bound| Bytes::from(Key::first_from(bound)));
+                        self.range_deletions.insert((history, start), end);
+                    }
                 }
                 _ => {}
             }
@@ -66,6 +74,9 @@ impl History {
 
     fn commit(&mut self, versioned: &[u8], record: &[u8]) -> Option<()> {
         let ((key, commit_ts), record) = (Key::split_ts(versioned).ok()?, WriteRecord::decode(record).ok()?);
+        if record.kind != WriteKind::Rollback {
+            self.outcomes.entry(record.start_ts.0).or_insert(commit_ts.0);
+        }
         let large = || self.large_values.get(&Key::from_encoded(key.to_vec()).append_ts(record.start_ts)).cloned();
         let value = match record.kind {
             WriteKind::Put => Some(record.short_value.map(Bytes::copy_from_slice).or_else(large)?),
@@ -79,7 +90,8 @@ impl History {
     /// Compares what was received up to its resolved timestamp with what was applied.
     ///
     /// # Errors
-    /// A change that was made up or is missing, or a range deletion that was not reported.
+    /// A change that was made up or is missing, a range deletion that was not reported, or a range that was
+    /// invalidated without one, as it is after a commit below a resolved timestamp.
     pub fn check(&self, received: &Received) -> Result<(), String> {
         let Received { range, from, resolved, commits, ranges, .. } = received;
         let is_due = |key: &[u8], ts: u64| contains(range, key) && *from < ts && ts <= *resolved;
@@ -87,8 +99,12 @@ impl History {
         if let Some((id, change)) = commits.iter().find(|(id, change)| self.commits.get(*id) != Some(change)) {
             return Err(format!("{id:?} was received as {change:?}, but applied as {:?}", self.commits.get(id)));
         }
+        if let Some((range, at)) = ranges.iter().find(|(_, at)| !self.deleted_at.contains(at)) {
+            return Err(format!("invalidated at {at} without a range deletion: {range:?}"));
+        }
+        let is_deleted = |key: &Bytes| self.range_deletions.iter().any(|((_, start), end)| start <= key && key < end);
         for id @ (key, commit_ts) in self.commits.keys() {
-            if is_due(key, *commit_ts) && !commits.contains_key(id) && !is_reported(key, 0) {
+            if is_due(key, *commit_ts) && !commits.contains_key(id) && !(is_reported(key, 0) && is_deleted(key)) {
                 return Err(format!("{id:?} is missing from ({from}, {resolved}]"));
             }
         }

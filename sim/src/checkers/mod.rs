@@ -19,6 +19,8 @@
 //! | `snapshot.rs` | does a snapshot stay as it was |
 //! | `linearizable.rs` | is a history linearizable with respect to a model |
 //! | `redis.rs`, `bucket.rs`, `expiring.rs` | models of a Redis database and of a bucket, whose keys may expire |
+//! | `flags.rs` | a model of several keys that are set once |
+//! | `range_deletion.rs` | does a range deletion leave a transaction whole outside the range |
 //! | `two_way.rs` | does a key of a two-way space end as the write that should win |
 //! | `layout.rs` | do heads match elements, and indexes values; is nothing left of what was dropped |
 
@@ -27,9 +29,11 @@ pub mod bank;
 pub mod bucket;
 pub mod expiring;
 pub mod feed;
+pub mod flags;
 pub mod layout;
 pub mod ledger;
 pub mod linearizable;
+pub mod range_deletion;
 pub mod raw;
 pub mod redis;
 pub mod register;

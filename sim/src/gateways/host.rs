@@ -151,13 +151,18 @@ pub(super) fn reserved() -> ScanRange {
 /// Resolves the locks that killed gateways have left. Reads pass pessimistic locks, so those keys are locked again.
 pub(crate) async fn clear_locks(world: &World, client: &Client) -> Result<(), Error> {
     client.scan(reserved(), usize::MAX).await?;
+    lock_again(world, client, |_| true).await
+}
+
+/// Locks and releases the keys whose lock records are `chosen`, and so resolves those.
+pub(crate) async fn lock_again(world: &World, client: &Client, chosen: fn(&[u8]) -> bool) -> Result<(), Error> {
     let mut keys = std::collections::BTreeSet::new();
     for node in world.nodes() {
         let view = node.engine.view();
         let Ok(mut cursor) = view.cursor(Cf::Lock, KeyRange::ALL) else { continue };
         let mut moved = cursor.seek_to_first();
-        while let Some(key) = cursor.key().filter(|_| moved.is_ok()) {
-            keys.extend(Key::decode_encoded(key));
+        while let Some((key, record)) = cursor.item().filter(|_| moved.is_ok()) {
+            keys.extend(Key::decode_encoded(key).ok().filter(|_| chosen(record)));
             moved = cursor.next();
         }
     }

@@ -39,7 +39,7 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use self::host::Host;
-pub(crate) use self::host::clear_locks;
+pub(crate) use self::host::{clear_locks, lock_again};
 pub use self::scenarios::GATEWAYS;
 pub(crate) use self::scenarios::{first_splits, stored_key_within};
 use crate::random::Random;

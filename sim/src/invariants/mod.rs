@@ -7,7 +7,7 @@
 //! | `log_matching.rs`, `acknowledged_on_quorum.rs` | the logs |
 //! | `applied_prefix.rs`, `same_state.rs`, `own_range.rs` | the applied state of replicas |
 //! | `regions_tile.rs`, `epochs.rs`, `tombstones.rs` | changes of regions and their members |
-//! | `no_lock_left.rs`, `timestamps.rs` | transactions, and their time |
+//! | `no_lock_left.rs`, `whole_records.rs`, `timestamps.rs` | transactions, and their time |
 //! | `bounds.rs` | queues |
 //! | `healed.rs` | conditions at the end |
 
@@ -25,11 +25,12 @@ mod regions_tile;
 mod same_state;
 mod timestamps;
 mod tombstones;
+mod whole_records;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use nokv_engine::Engine as _;
+use nokv_engine::{Engine as _, KeyRange};
 use nokv_raftstore::apply::{Applied, ApplyTask, Change};
 use nokv_raftstore::message::StoreMessage;
 use nokv_raftstore::store::Store;
@@ -66,7 +67,7 @@ pub struct Invariants {
     pub tombstones: Tombstones,
     /// Last logs of removed replicas.
     pub last_logs: LastLogs,
-    /// Everything that was committed, in runs with change feeds.
+    /// Everything that was committed, in runs whose checkers need it.
     pub history: parking_lot::Mutex<Option<crate::checkers::feed::History>>,
 }
 
@@ -146,6 +147,9 @@ impl World {
     pub fn check_from_time_to_time(&self) {
         let nodes = self.nodes();
         nodes.iter().for_each(|node| crate::replica_checks::expect_no_alarm(self, node));
+        if let Some(node) = nodes.iter().find(|node| node.executor.late_commits() > 0) {
+            self.expect("no commit lies below a copy", Err(format!("store {} has counted one", node.store)));
+        }
         for region in self.atlas.current() {
             self.expect("logs match", log_matching::check(&nodes, region.id));
         }
@@ -179,7 +183,25 @@ impl World {
                 self.expect("equally applied replicas are equal", held);
             }
         }
+        self.check_values(&[], &[]);
         self.check_from_time_to_time();
+    }
+
+    /// Checks that the records between two encoded keys have their values. An empty `end` is no limit.
+    pub fn check_values(&self, start: &[u8], end: &[u8]) {
+        for node in self.nodes() {
+            let view = node.engine.view();
+            for region in node.delegates().iter().filter_map(|(id, _)| self.invariants.same_state.settled(&view, *id)) {
+                let start = start.max(&region.start_key[..]);
+                let end = [end, &region.end_key[..]].into_iter().filter(|end| !end.is_empty()).min();
+                if end.is_none_or(|end| start < end)
+                    && let Ok(Some(record)) =
+                        whole_records::first_broken(&view, KeyRange::new(start, end.unwrap_or_default()))
+                {
+                    self.expect("a record has its value", Err(format!("store {}: {record}", node.store)));
+                }
+            }
+        }
     }
 }
 

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use nokv_engine::Engine as _;
+use nokv_engine::{Engine as _, ReadView};
 use nokv_proto::metapb::Region;
-use nokv_raftstore::records::{Liveness, RegionRecord};
+use nokv_raftstore::records::{ApplyRecord, Liveness, RegionRecord};
 use nokv_raftstore::{RegionDigest, digest};
 use nokv_transport::{RegionId, StoreId};
 use parking_lot::Mutex;
@@ -46,15 +46,16 @@ impl SameState {
     /// Another replica held something else at the same applied index.
     pub fn look(&self, node: &Node, region: RegionId) -> Result<(), String> {
         let view = node.engine.view();
-        let Ok(record) = RegionRecord::load(&view, region) else { return Ok(()) };
-        if !matches!(record.liveness, Liveness::Normal | Liveness::Merging(_)) {
-            return Ok(());
-        }
-        let Ok(digest) = digest(&view, &record.region) else { return Ok(()) };
-        if self.reached.lock().get(&region).is_some_and(|reached| digest.applied_index < *reached) {
-            return Ok(());
-        }
-        self.holds(region, node.store, &record.region, digest)
+        let Some(settled) = self.settled(&view, region) else { return Ok(()) };
+        let Ok(digest) = digest(&view, &settled) else { return Ok(()) };
+        self.holds(region, node.store, &settled, digest)
+    }
+
+    /// The region of the replica `id` in `view`, if its data is exactly that of its applied index.
+    pub fn settled(&self, view: &impl ReadView, id: RegionId) -> Option<Region> {
+        let (record, applied) = (RegionRecord::load(view, id).ok()?, ApplyRecord::load(view, id).ok()?.applied_index);
+        let is_replaying = self.reached.lock().get(&id).is_some_and(|reached| applied < *reached);
+        (matches!(record.liveness, Liveness::Normal | Liveness::Merging(_)) && !is_replaying).then_some(record.region)
     }
 
     fn holds(&self, id: RegionId, store: StoreId, region: &Region, now: RegionDigest) -> Result<(), String> {

@@ -13,6 +13,7 @@ use super::traffic::{DOOMED, LEDGERS, SPACE, Traffic};
 use crate::checkers::ledger::Entries;
 use crate::checkers::replicated::{Call, Read};
 use crate::random::Random;
+use crate::workloads::episodes::is_doomed;
 use crate::workloads::go::GoClient;
 use crate::workloads::ledgers::{entries, keys};
 
@@ -63,13 +64,13 @@ impl Traffic {
     }
 
     fn seen_all(&self, call: Call, version: Timestamp, all: &Pairs) {
-        let ledgers = (0..LEDGERS).map(|ledger| (ledger, entries(ledger, all))).collect();
+        let ledgers = (0..=LEDGERS).map(|ledger| (ledger, entries(ledger, all))).collect();
         let mut pairs = all.clone();
-        pairs.retain(|key, _| !key.starts_with(DOOMED.as_bytes()));
+        pairs.retain(|key, _| !key.starts_with(DOOMED.as_bytes()) && !is_doomed(key));
         self.seen(Read { call, version: version.0, ledgers, pairs: Some(pairs) });
     }
 
-    fn seen(&self, read: Read) {
+    pub(super) fn seen(&self, read: Read) {
         self.sites.world(read.call.side).note(format_args!("read at {}: {:?}", read.version, read.ledgers));
         self.history.lock().reads.push(read);
     }

@@ -276,6 +276,27 @@ impl Story {
             Ok::<(), String>(())
         };
         sites.eventually("every request is answered", answers).await??;
+        // A range deletion that arrives late changes the primary's past, and the standby's only with the next copy.
+        let primary = sites.world(self.primary);
+        let deletions = || primary.invariants.history.lock().as_ref().map(|history| history.deleted_at.len());
+        loop {
+            let (before, compared) = (deletions(), self.compare(has_standby).await);
+            if deletions() == before {
+                break compared?;
+            }
+        }
+        if let Some(Err(error)) = self.services.try_join_next() {
+            return Err(format!("nothing panics: {error}"));
+        }
+        self.services.abort_all();
+        self.traffic.history.lock().check(ACCOUNTS * OPENING.balance)?;
+        let writable = if has_standby { vec![self.primary] } else { Side::BOTH.to_vec() };
+        sites.heal(&writable, &mut self.random).await
+    }
+
+    /// Commits at the primary, and reads everything at both sites once the standby has that commit.
+    async fn compare(&mut self, has_standby: bool) -> Result<(), String> {
+        let sites = self.sites.clone();
         let client = self.client(self.primary);
         let last = sites.eventually("the primary accepts writes", until_done(|| client.put("last", "write"))).await?;
         let version = if has_standby { self.catch_up(last).await? } else { last };
@@ -288,13 +309,7 @@ impl Story {
             same_pairs((self.primary, &pairs), (standby, &copy))
                 .map_err(|it| format!("the standby catches up: {it}"))?;
         }
-        if let Some(Err(error)) = self.services.try_join_next() {
-            return Err(format!("nothing panics: {error}"));
-        }
-        self.services.abort_all();
-        self.traffic.history.lock().check(ACCOUNTS * OPENING.balance)?;
-        let writable = if has_standby { vec![self.primary] } else { Side::BOTH.to_vec() };
-        sites.heal(&writable, &mut self.random).await
+        Ok(())
     }
 
     /// Waits until the standby has passed `last`, and client-go can read there. Returns the standby's timestamp.

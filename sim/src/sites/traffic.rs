@@ -18,7 +18,7 @@ use crate::checkers::replicated::{Call, Commit, History};
 use crate::random::Random;
 use crate::workloads::Ended;
 
-/// Number of ledgers.
+/// Number of ledgers that all writers share. Callers of `mutate` have one more.
 pub(super) const LEDGERS: u64 = 2;
 /// The name of the sharded space.
 pub(super) const SPACE: &str = "sharded";
@@ -56,6 +56,7 @@ impl Traffic {
         for _ in 0..WRITERS {
             tasks.spawn(self.clone().write(side, random.fork()));
         }
+        tasks.spawn(self.clone().run_episodes(side, random.fork()));
         tasks.spawn(self.clone().read(side, random.fork()));
         if random.chance(500) {
             tasks.spawn(self.clone().delete_ranges(side, random.fork()));

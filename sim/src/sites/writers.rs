@@ -1,5 +1,6 @@
 //! Writers: transfers of our client, optimistic and pessimistic, and of client-go; blind writes; entries that expire in
 //! a sharded space, and sweeps; range deletions. Some transactions wait before they commit, while the roles may change.
+//! One more program runs the episodes of `workloads/episodes/`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +15,13 @@ use tokio::time::{sleep, timeout};
 use super::Side;
 use super::traffic::{DOOMED, LEDGERS, SPACE, Traffic};
 use crate::checkers::ledger::Entries;
-use crate::checkers::replicated::Call;
+use crate::checkers::replicated::{Call, Read};
 use crate::faults::collections::{context_of, holder, on};
 use crate::random::Random;
+use crate::workloads::episodes::Program;
 use crate::workloads::go::{GoClient, Outcome};
-use crate::workloads::ledgers::{ACCOUNTS, Transfer};
-use crate::workloads::{Ended, letter, value_of};
+use crate::workloads::ledgers::{ACCOUNTS, Transfer, entries};
+use crate::workloads::{Ended, connect, letter, value_of};
 
 /// Keys of each kind beside the ledgers.
 const KEYS: u64 = 6;
@@ -107,12 +109,49 @@ impl Traffic {
     }
 
     async fn transfer_as_go(&self, call: Call, go: &GoClient, transfer: Transfer, random: &mut Random) {
-        let record = |_, outcome, entries| match outcome {
+        go.transfer_and(transfer, random, |_, outcome, entries| self.record_transfer(call, transfer, outcome, entries))
+            .await;
+    }
+
+    /// One program with callers of `mutate`, single reads and range deletions, until the traffic stops.
+    pub(super) async fn run_episodes(self: Arc<Self>, side: Side, mut random: Random) {
+        let (number, world) = (self.sites.number(side, side), self.sites.world(side));
+        let (client, link) = connect(world, number, &mut random);
+        link.set_jitter(true);
+        let program = Program::new(self.sites.cluster(side), number, (client.clone(), link));
+        while !self.is_stopping() {
+            let call = self.call(side);
+            // Otherwise, its reads may lag, and its writes may be undone when it rejoins.
+            let is_only_primary = || self.was_closed(Call { side: side.other(), ..call });
+            if !is_only_primary() || random.chance(500) {
+                self.mutate(call, &program, &mut random).await;
+            } else if let Err((rule, what)) = program.episode(call.at, &mut random).await
+                && is_only_primary()
+            {
+                world.violate(rule, what);
+            }
+            self.think(if self.is_closed(side) { 700 } else { 150 }, &mut random).await;
+        }
+        client.drain().await;
+    }
+
+    async fn mutate(&self, call: Call, program: &Program, random: &mut Random) {
+        // Half of the time on a ledger of its own, where a late transaction meets no conflict.
+        let ledger = if random.chance(500) { LEDGERS } else { random.below(LEDGERS) };
+        let mut transfer = Transfer::any(ledger, random.below(ACCOUNTS), random);
+        transfer.writer = Some(call.at);
+        let record = |_, outcome, entries| self.record_transfer(call, transfer, outcome, entries);
+        if let Some((Timestamp(version), values)) = program.transfer(transfer, random, record).await {
+            self.seen(Read { call, version, ledgers: [(ledger, entries(ledger, &values))].into(), pairs: None });
+        }
+    }
+
+    fn record_transfer(&self, call: Call, transfer: Transfer, outcome: Outcome, entries: Entries) {
+        match outcome {
             Outcome::Committed(commit_ts) => self.committed(call, commit_ts, true, Some((transfer.ledger, entries))),
             Outcome::Failed => self.history.lock().failed.push((transfer.ledger, call.at)),
             Outcome::Unknown => {}
-        };
-        go.transfer_and(transfer, random, record).await;
+        }
     }
 
     fn record(&self, call: Call, outcome: Result<Timestamp, Error>, transfer: Option<(u64, Entries)>) {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use nokv_client::{Client, Options, ReadFrom};
 use tokio::task::JoinHandle;
 
+use super::episodes::Program;
 use super::go::GoClient;
 use super::{TikvClient, Workloads, think};
 use crate::random::Random;
@@ -15,6 +16,12 @@ use crate::world::{ClientLink, NodesDirectory, OracleLink, World};
 
 /// A client of `world`, and its links.
 pub fn connect(world: &Arc<World>, number: u64, random: &mut Random) -> (Client, Arc<ClientLink>) {
+    let link = ClientLink::new(world, number);
+    (client_on(world, number, link.clone(), random), link)
+}
+
+/// A client with random options on `link`.
+pub(super) fn client_on(world: &Arc<World>, number: u64, link: Arc<ClientLink>, random: &mut Random) -> Client {
     let options = Options {
         deadline: Duration::from_secs(random.between(4, 10)),
         request_timeout: random.millis(300, 1_500),
@@ -33,9 +40,7 @@ pub fn connect(world: &Arc<World>, number: u64, random: &mut Random) -> (Client,
         _ => ReadFrom::ResolvedTs,
     };
     let options = Options { read_from, ..options };
-    let link = ClientLink::new(world, number);
-    let client = Client::new(link.clone(), OracleLink::new(world, number), NodesDirectory::new(world), options);
-    (client, link)
+    Client::new(link, OracleLink::new(world, number), NodesDirectory::new(world), options)
 }
 
 /// A client at work.
@@ -61,6 +66,7 @@ impl Actor {
         let workloads = workloads.clone();
         let other = Arc::new(TikvClient::new(&workloads.world, link.clone(), number));
         let go = workloads.scenario.has_go_clients().then(|| GoClient::new(workloads.clone(), other.clone()));
+        let program = Program::new(&workloads, number, (client.clone(), link.clone()));
         let own_link = link.clone();
         let task = tokio::spawn(async move {
             while !workloads.stopping.load(Ordering::Relaxed) {
@@ -70,6 +76,8 @@ impl Actor {
                     workloads.operate_on_table(&client, &own_link, &mut random).await;
                 } else if workloads.scenario.has_hot_keys() {
                     workloads.operate_on_hot_keys(&client, &mut random).await;
+                } else if !workloads.only_reads() && random.chance(200) {
+                    workloads.operate_in_episode(&program, &mut random).await;
                 } else if let Some(go) = go.as_ref().filter(|_| random.chance(900)) {
                     workloads.operate_beside_go(&client, go, &mut random).await;
                 } else if random.chance(100) {

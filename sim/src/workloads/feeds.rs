@@ -42,7 +42,6 @@ pub struct Feeds {
 impl Feeds {
     /// Starts them.
     pub fn begin(workloads: &Arc<Workloads>, random: &mut Random) -> Arc<Self> {
-        *workloads.world.invariants.history.lock() = Some(Default::default());
         let (received, checkpoint) = Default::default();
         let feeds =
             Arc::new(Self { workloads: workloads.clone(), received, target: MemoryTarget::default(), checkpoint });

@@ -1,16 +1,17 @@
 //! Small ledgers that client-go's transactions (`go/`) and the production client share. Each client resolves the locks
 //! that the other leaves, and the production client also collects garbage. There are several ledgers, so that locks
-//! often expire before a reader comes by.
+//! often expire before a reader comes by. Callers of `mutate` (`episodes/`) transfer on them too.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use nokv_client::{Client, Error, ScanRange};
+use nokv_client::{Client, Error};
 use nokv_percolator::Timestamp;
 use parking_lot::Mutex;
 
-use super::go::GoClient;
-use super::{Ended, LETTERS, Workloads, letter, locking};
+use super::episodes::Program;
+use super::go::{GoClient, Outcome};
+use super::{Ended, Workloads, letter, locking};
 use crate::checkers::ledger::{Entries, Entry, History, check};
 use crate::random::Random;
 
@@ -123,6 +124,20 @@ impl Ledgers {
         }
     }
 
+    /// One transfer of a caller that brings its commit timestamp.
+    pub(super) async fn mutate(&self, program: &Program, random: &mut Random) {
+        let ledger = random.below(LEDGERS);
+        let transfer = Transfer::any(ledger, random.below(ACCOUNTS), random);
+        let record = |start_ts, outcome, entries| match outcome {
+            Outcome::Committed(commit_ts) => self.committed(ledger, commit_ts, entries),
+            Outcome::Failed => self.failed(ledger, start_ts),
+            Outcome::Unknown => {}
+        };
+        if let Some((version, values)) = program.transfer(transfer, random, record).await {
+            self.seen(ledger, version, &values);
+        }
+    }
+
     async fn transfer(
         &self,
         workloads: &Workloads,
@@ -187,9 +202,6 @@ impl Ledgers {
         }
         if workloads.scenario.has_shared_locks() {
             locking::clear(client, (0..AUDITORS).map(auditor_key)).await?;
-        }
-        for letter in LETTERS {
-            client.scan(ScanRange::new(format!("{letter}k"), format!("{letter}l")), 10_000).await?;
         }
         Ok(())
     }

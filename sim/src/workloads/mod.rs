@@ -15,12 +15,14 @@
 //! | `long_reads.rs` | snapshots that are kept for long |
 //! | `pushes.rs`, `tikv_client.rs` | operations of TiKV's clients alone, and one of them; readers whose clock is fast |
 //! | `ledgers.rs`, `go/` | transfers of a client that behaves as client-go does, and of the production client |
+//! | `episodes/` | `mutate`, NoKV's client in Go, reads without a timestamp and range deletions, each in a race |
 //! | `feeds.rs` | subscribers of the change feed, a log backup, range deletions |
 //! | `client.rs` | the clients, which may die of it |
 
 mod append;
 mod bank;
 mod client;
+pub(crate) mod episodes;
 mod feeds;
 pub(crate) mod go;
 mod hot_keys;
@@ -40,9 +42,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use nokv_client::{Client, Error};
+use nokv_percolator::{Lock, LockKind};
 use nokv_proto::errors::ErrorCode;
 
-use crate::gateways::{Gateways, clear_locks};
+use crate::gateways::{Gateways, clear_locks, lock_again};
 use crate::random::Random;
 use crate::scenario::Scenario;
 use crate::world::{ClientLink, World};
@@ -119,15 +122,15 @@ impl Workloads {
     /// # Errors
     /// The client's.
     pub async fn prepare(&self, client: &Client) -> Result<(), Error> {
-        if self.scenario.isolation().is_some() {
-            *self.world.invariants.history.lock() = Some(Default::default());
-            return Ok(());
-        }
         if self.gateways.is_some() || self.scenario.has_hot_keys() {
             return Ok(());
         }
         if self.scenario.has_coprocessor() {
             return table::Table::create(client).await;
+        }
+        *self.world.invariants.history.lock() = Some(Default::default());
+        if self.scenario.isolation().is_some() {
+            return Ok(());
         }
         self.bank.open_accounts(client).await
     }
@@ -160,6 +163,12 @@ impl Workloads {
         } else {
             pushes::operate(self, other, random).await;
         }
+        self.world.counts.operations.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// One of the [`episodes`].
+    async fn operate_in_episode(&self, program: &episodes::Program, random: &mut Random) {
+        program.operate(random).await;
         self.world.counts.operations.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -222,13 +231,12 @@ impl Workloads {
         self.bank.read_all(self, client).await?;
         self.lists.read_all(self, client).await?;
         self.inserts.read_all(self, client).await?;
-        pushes::read_all(client).await?;
-        if self.scenario.has_go_clients() {
-            self.ledgers.read_all(self, client).await?;
-        }
-        if self.scenario.has_backups() {
-            client.scan(nokv_client::ScanRange::all(), 100_000).await?;
-        }
+        self.ledgers.read_all(self, client).await?;
+        client.scan(nokv_client::ScanRange::all(), 100_000).await?;
+        // A range deletion takes the values out of locks, and reads pass what is left.
+        let is_emptied =
+            |record: &[u8]| Lock::decode(&record.to_vec().into()).is_ok_and(|it| it.kind == LockKind::Lock);
+        lock_again(&self.world, client, is_emptied).await?;
         self.raw_keys.read_all(self, client).await
     }
 

@@ -4,11 +4,11 @@
 
 use std::time::Duration;
 
-use nokv_client::{Client, Error, ScanRange};
+use nokv_client::Client;
 use nokv_percolator::Timestamp;
 
 use super::tikv_client::TikvClient;
-use super::{LETTERS, Workloads, letter, number_in};
+use super::{Workloads, letter, number_in};
 use crate::random::Random;
 
 const PAIRS: u64 = 3;
@@ -104,14 +104,6 @@ async fn come_again(workloads: &Workloads, client: &TikvClient, random: &mut Ran
     };
     workloads.world.expect("who was rolled back stays so", held);
     Some(())
-}
-
-/// Meets every lock that is left, so that it is resolved.
-pub(super) async fn read_all(client: &Client) -> Result<(), Error> {
-    for letter in LETTERS {
-        client.scan(ScanRange::new(format!("{letter}t"), format!("{letter}v")), 10_000).await?;
-    }
-    Ok(())
 }
 
 /// A client whose clock is fast reads as of its own present.

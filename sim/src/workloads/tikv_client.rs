@@ -1,5 +1,5 @@
 //! A client that behaves as TiKV's published ones, where the production client does otherwise: it lets readers push its
-//! locks, pushes those that it meets and reads past them. Calls only; `pushes.rs` and `go/` use them.
+//! locks, pushes those that it meets and reads past them. Calls only; other workloads use them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use nokv_percolator::{Key, Timestamp};
 use nokv_proto::errorpb;
 use nokv_proto::errors::{self, ErrorCode};
 use nokv_proto::kvrpcpb::{self, Action, Context, KeyError, LockInfo, Mutation};
+use nokv_proto::metapb::{Peer, Region};
 
 use crate::world::{ClientLink, NodesDirectory, OracleLink, World};
 
@@ -58,6 +59,13 @@ enum Status {
     Alive,
 }
 
+/// The context and address of a request to `peer`.
+pub(super) fn way_to(region: &Region, peer: Peer) -> (Context, String) {
+    let context =
+        Context { region_id: region.id, region_epoch: region.region_epoch, peer: Some(peer), ..Default::default() };
+    (context, format!("store-{}", peer.store_id))
+}
+
 impl TikvClient {
     pub(crate) fn new(world: &Arc<World>, link: Arc<ClientLink>, number: u64) -> Self {
         let (oracle, directory) = (OracleLink::distinct(world, number), NodesDirectory::new(world));
@@ -66,7 +74,12 @@ impl TikvClient {
 
     /// A timestamp; `None` if the oracle does not respond.
     pub(super) async fn draw(&self) -> Option<Timestamp> {
-        tokio::time::timeout(TIMEOUT, self.oracle.timestamps(1)).await.ok()?.ok()
+        self.draw_many(1).await
+    }
+
+    /// The first of `count` consecutive timestamps.
+    pub(super) async fn draw_many(&self, count: u32) -> Option<Timestamp> {
+        tokio::time::timeout(TIMEOUT, self.oracle.timestamps(count)).await.ok()?.ok()
     }
 
     /// Sends a call to the leader of the region of `key` until there is a response. `None`: the outcome of the call is
@@ -100,12 +113,27 @@ impl TikvClient {
 
     /// The context and address of the supposed leader of the region of `key`.
     pub(super) async fn route(&self, key: &[u8]) -> Option<(Context, String)> {
+        self.locate(key).await.map(|(region, peer)| way_to(&region, peer))
+    }
+
+    /// The region of `key`, and its supposed leader.
+    pub(super) async fn locate(&self, key: &[u8]) -> Option<(Region, Peer)> {
         let located = self.directory.region(Key::encode(key).as_encoded()).await.ok()??;
-        let region = located.region;
-        let peer = located.leader.or_else(|| region.peers.first().copied())?;
-        let context =
-            Context { region_id: region.id, region_epoch: region.region_epoch, peer: Some(peer), ..Default::default() };
-        Some((context, format!("store-{}", peer.store_id)))
+        let peer = located.leader.or_else(|| located.region.peers.first().copied())?;
+        Some((located.region, peer))
+    }
+
+    /// `items` by the region of their keys, the region of the first one first.
+    pub(super) async fn by_region<T>(&self, items: Vec<T>, key: impl Fn(&T) -> &[u8]) -> Option<Vec<Vec<T>>> {
+        let mut batches: Vec<(u64, Vec<T>)> = Vec::new();
+        for item in items {
+            let (context, _) = self.route(key(&item)).await?;
+            match batches.iter_mut().find(|(region, _)| *region == context.region_id) {
+                Some((_, batch)) => batch.push(item),
+                None => batches.push((context.region_id, vec![item])),
+            }
+        }
+        Some(batches.into_iter().map(|(_, batch)| batch).collect())
     }
 
     /// Locks `key` in two phases, so that readers may push the transaction. Returns the conflicts.

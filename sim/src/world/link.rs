@@ -24,6 +24,10 @@ use crate::random::Random;
 
 /// Maximum delay of a late request behind the others.
 const LATE_MS_MAX: u64 = 6_000;
+/// Maximum delay of a request under [`ClientLink::set_jitter`]: the time of a few commits.
+const JITTER_MS_MAX: u64 = 25;
+/// A store's own client has this number plus the store's id.
+pub(super) const STORE_CLIENTS: u64 = 3_000_000;
 
 /// One client's links.
 pub struct ClientLink {
@@ -32,6 +36,7 @@ pub struct ClientLink {
     random: Mutex<Random>,
     dead: AtomicBool,
     allows_pushes: AtomicBool,
+    has_jitter: AtomicBool,
     /// Time until which no request leaves the client.
     still_until: Mutex<Option<Instant>>,
 }
@@ -64,6 +69,7 @@ impl ClientLink {
             random,
             dead: AtomicBool::new(false),
             allows_pushes: AtomicBool::new(false),
+            has_jitter: AtomicBool::new(false),
             still_until: Mutex::default(),
         })
     }
@@ -82,6 +88,11 @@ impl ClientLink {
     /// do. The client never asks for that, but has to handle a store that refuses its commit timestamp.
     pub fn allow_pushes(&self) {
         self.allows_pushes.store(true, Ordering::Relaxed);
+    }
+
+    /// Delays some requests, so that others overtake them even without faults.
+    pub fn set_jitter(&self, has_jitter: bool) {
+        self.has_jitter.store(has_jitter, Ordering::Relaxed);
     }
 
     /// TinyKV's `Coprocessor`, which the production client does not call.
@@ -111,9 +122,15 @@ impl ClientLink {
         if name == "txn_commit" && self.allows_pushes.load(Ordering::Relaxed) && random.chance(300) {
             there += random.millis(0, 40);
         }
+        if self.has_jitter.load(Ordering::Relaxed) && random.chance(250) {
+            there += random.millis(0, JITTER_MS_MAX);
+        }
         let distance = self.world.distance_of(self.client);
         let (there, back) = (there + distance.delay, back + distance.delay);
-        let partitioned = distance.is_cut || weather.client_partitions.contains(&(self.client, store.0));
+        let own_store = self.client.checked_sub(STORE_CLIENTS).map(StoreId);
+        let partitioned = distance.is_cut
+            || own_store.is_some_and(|own| self.world.network.is_partitioned(own, store))
+            || weather.client_partitions.contains(&(self.client, store.0));
         let drop_permille = u64::from(faults.drop_permille);
         let (lost, answer_lost) = (random.chance(drop_permille), random.chance(drop_permille));
         // No connection hands a request over twice; that copies come is harder than it must be, and nothing guards a
@@ -129,7 +146,7 @@ impl ClientLink {
     }
 
     /// Sends `request` to the store at `address`, where `serve` answers it.
-    async fn call<Q, A, F>(
+    pub(crate) async fn call<Q, A, F>(
         &self,
         address: &str,
         name: &'static str,

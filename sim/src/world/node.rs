@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use nokv_client::PlacementLink;
+use nokv_client::{Client, Options, PlacementLink};
 use nokv_engine::{Engine as _, Error as EngineError, MemoryEngine, RaftLog};
 use nokv_percolator::Error as MvccError;
 use nokv_placement::clock::ClockReading;
@@ -25,7 +25,7 @@ use nokv_server::executor::{Executor, ExecutorOptions};
 use nokv_server::gc_worker::{GcOptions, GcWorker};
 use nokv_server::placement::{Deciding, Machine, Placement, PlacementOptions, keep_members};
 use nokv_server::resolved_ts_worker::ResolvedTsWorker;
-use nokv_server::service::{Calls, TikvService, TinyKvService};
+use nokv_server::service::{Calls, GoClientService, TikvService, TinyKvService};
 use nokv_transport::grpc::{GrpcNetwork, GrpcOptions};
 use nokv_transport::memory::MemoryEndpoint;
 use nokv_transport::{AddressBook, Inbox, RegionId, SnapshotSink, StoreId};
@@ -34,11 +34,12 @@ use protobuf::Message as _;
 use raft::eraftpb::Message;
 
 use super::apply_task::{ApplyQueue, ApplyTaskLoop};
+use super::link::STORE_CLIENTS;
 use super::lock_waits::LockWaitsLink;
 use super::raft_task::RaftTask;
 use super::reporting::Reporting;
 use super::stranger::ident_of;
-use super::{Loss, OracleLink, PlacementWay, Process, SimClock, Slot, StoreLink, World};
+use super::{ClientLink, Loss, NodesDirectory, OracleLink, PlacementWay, Process, SimClock, Slot, StoreLink, World};
 use crate::random::Random;
 
 /// A store that is up.
@@ -55,6 +56,10 @@ pub struct Node {
     pub service: TinyKvService<MemoryEngine>,
     /// Service of TiKV's calls.
     pub tikv: TikvService<MemoryEngine>,
+    /// Service of NoKV's client in Go.
+    pub go: GoClientService<MemoryEngine>,
+    /// The links of its own client of the cluster.
+    pub(super) link: Arc<ClientLink>,
     /// Placement, if it is hosted here.
     pub placement: Option<Placement<MemoryEngine>>,
     /// Its executor.
@@ -115,17 +120,8 @@ impl Node {
             store,
         });
         world.network.attach(store, inbox.clone());
-        let fatal = world.clone();
-        let on_failure = move |error: &MvccError| fatal.command_failed(store, error);
-        let options =
-            ExecutorOptions { latch_slots: 64, ahead_of_clock_max: Duration::ZERO, ..ExecutorOptions::default() };
-        let executor = Executor::new(opened.handle.clone(), options, Arc::new(on_failure));
-        let stores = StoreLink::new(world, store);
-        let executor = executor.with_oracle(OracleLink::new(world, u64::MAX - store.0)).with_leaders(stores.clone());
-        let executor = match PlacementWay::new(world, u64::MAX / 4 - store.0) {
-            Some(way) => executor.with_deadlock_detector(Arc::new(LockWaitsLink { store, way })),
-            None => executor,
-        };
+        let (stores, link) = (StoreLink::new(world, store), ClientLink::new(world, STORE_CLIENTS + store.0));
+        let executor = executor_of(world, store, &opened.handle, &stores, &link);
         // Serves the calls of TinyKv's own nodes, which nobody makes here; it dials nothing.
         let unused = GrpcNetwork::start(
             store,
@@ -140,7 +136,7 @@ impl Node {
         let admin = RegionAdmin::new(opened.handle.clone(), None);
         let tikv = TikvService::new(executor.clone(), admin, calls.clone(), stopping);
         let (raft, _) = unused.attach(inbox).map_err(|error| StoreError::Mismatch(error.to_string()))?;
-        let service = TinyKvService::new(executor.clone(), raft, calls);
+        let service = TinyKvService::new(executor.clone(), raft, calls.clone());
         let parts = opened.loops.into_iter().next().ok_or(StoreError::Mismatch("no raft loop".to_owned()))?;
         let applied = applied_indexes(&engine)?;
         let hosted =
@@ -155,6 +151,8 @@ impl Node {
             handle: opened.handle,
             service,
             tikv,
+            go: GoClientService::new(executor.clone(), calls),
+            link,
             placement,
             executor,
             clock: slot.clock.clone(),
@@ -263,6 +261,31 @@ impl Node {
             }
         }
     }
+}
+
+/// The executor of `store`, with its links to the rest of the cluster.
+fn executor_of(
+    world: &Arc<World>,
+    store: StoreId,
+    handle: &Raftstore<MemoryEngine>,
+    stores: &Arc<StoreLink>,
+    link: &Arc<ClientLink>,
+) -> Executor<MemoryEngine> {
+    let fatal = world.clone();
+    let on_failure = move |error: &MvccError| fatal.command_failed(store, error);
+    let options = ExecutorOptions { latch_slots: 64, ahead_of_clock_max: Duration::ZERO, ..ExecutorOptions::default() };
+    let executor = Executor::new(handle.clone(), options, Arc::new(on_failure));
+    let executor = executor.with_oracle(OracleLink::new(world, u64::MAX - store.0)).with_leaders(stores.clone());
+    let executor = match PlacementWay::new(world, u64::MAX / 4 - store.0) {
+        Some(way) => executor.with_deadlock_detector(Arc::new(LockWaitsLink { store, way })),
+        None => executor,
+    };
+    if world.options.hosts.is_some() {
+        return executor;
+    }
+    let options = Options { seed: world.random().number(), ..Options::default() };
+    let oracle = OracleLink::new(world, STORE_CLIENTS + store.0);
+    executor.with_client(Client::new(link.clone(), oracle, NodesDirectory::new(world), options))
 }
 
 /// Enables every feature: all simulated nodes run this release.

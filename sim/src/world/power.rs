@@ -55,6 +55,7 @@ impl World {
         let Some(slot) = self.slot(store) else { return };
         let Some(node) = slot.node.lock().take() else { return };
         node.process.kill();
+        node.link.die();
         self.invariants.same_state.stopped(&node);
         self.network.crash(store);
         self.crash_disk(slot, loss);

@@ -68,6 +68,14 @@ impl RequestScope {
         }
     }
 
+    /// A request with this scope, for the simulator, which calls services without a server.
+    #[doc(hidden)]
+    pub fn request<T>(self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        self.attach_to(request.extensions_mut());
+        request
+    }
+
     /// Passes the scope to the service that receives the request with these extensions.
     pub(in crate::service) fn attach_to(self, extensions: &mut Extensions) {
         match self.0 {

@@ -69,7 +69,7 @@ impl GoClient {
         random: &mut Random,
     ) -> Option<Vec<PrewriteRequest>> {
         let secondaries: Vec<Bytes> = keys_with_locks(&mutations).filter(|key| *key != txn.primary).collect();
-        let batches = self.by_region(mutations, |mutation| &mutation.key).await?;
+        let batches = self.calls.by_region(mutations, |mutation| &mutation.key).await?;
         let (use_async_commit, try_one_pc) = (random.chance(550), batches.len() == 1 && random.chance(500));
         let (mut min_commit_ts, mut max_commit_ts) = (txn.start_ts.max(txn.for_update_ts).next(), Timestamp::ZERO);
         if use_async_commit || try_one_pc {

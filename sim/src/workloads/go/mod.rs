@@ -61,19 +61,6 @@ impl GoClient {
         None
     }
 
-    /// `items` by the region of their keys, the region of the first one first.
-    async fn by_region<T>(&self, items: Vec<T>, key: impl Fn(&T) -> &[u8]) -> Option<Vec<Vec<T>>> {
-        let mut batches: Vec<(u64, Vec<T>)> = Vec::new();
-        for item in items {
-            let (context, _) = self.calls.route(key(&item)).await?;
-            match batches.iter_mut().find(|(region, _)| *region == context.region_id) {
-                Some((_, batch)) => batch.push(item),
-                None => batches.push((context.region_id, vec![item])),
-            }
-        }
-        Some(batches.into_iter().map(|(_, batch)| batch).collect())
-    }
-
     /// Releases pessimistic locks in the region of `at`: those on `keys`, or all if there are none.
     async fn release(&self, at: &[u8], start_ts: u64, for_update_ts: u64, keys: Vec<Bytes>) -> Option<()> {
         let request = |context| kvrpcpb::PessimisticRollbackRequest {

@@ -176,7 +176,7 @@ impl GoClient {
             txn.primary = keys.first()?.clone();
         }
         let mut values = BTreeMap::new();
-        for keys in self.by_region(keys, |key| key).await? {
+        for keys in self.calls.by_region(keys, |key| key).await? {
             let answer = self.lock_batch(txn, &keys, is_fair).await?;
             if let (Some(result), Some(key)) = (answer.results.first(), keys.first()) {
                 txn.locked.insert(key.clone(), Some(txn.for_update_ts.0.max(result.locked_with_conflict_ts)));

@@ -20,6 +20,7 @@
 //! | `accept.rs` | the accept loop of all protocols: connection limit, handshake, graceful shutdown |
 //! | `metrics.rs` | what is counted of connections and requests |
 //! | `expiry.rs` | deletes expired entries, under one lease for the cluster |
+//! | `waits.rs` | how long caches are trusted, and the waits that outlast them |
 //! | `threads.rs`, `testing.rs` | threads for scripts; entry points and failpoints for the simulator |
 //! | `records/` | reads the files that users load: NDJSON, JSON arrays, CSV and exports |
 //! | `bulk_load.rs` | writes such records to a cluster, for `nokv load` |
@@ -54,6 +55,7 @@ pub mod redis;
 #[doc(hidden)]
 pub mod testing;
 mod threads;
+mod waits;
 
 pub use bulk_load::{BulkLoad, LoadError, bucket_layout};
 pub use denials::Denial;

@@ -18,6 +18,7 @@
 //! | `doorkeeper.rs` | admission of other nodes: [`Doorkeeper`] (feature `grpc`) |
 //! | `rate.rs` | what one who asks may take in a second: [`Rate`] |
 //! | `seldom.rs` | rate limit of repeated log lines: [`Seldom`] |
+//! | `test_waits.rs` | fixed times that tests shorten |
 //! | `buffered.rs` | TCP connections that gather small writes, for both ends of gRPC (feature `connect`) |
 //! | `channel.rs` | a channel for gRPC that shows a token, if there is one (feature `connect`) |
 //! | `tls/` | certificates, and the connections that they protect (feature `connect`) |
@@ -83,6 +84,8 @@ mod network;
 mod rate;
 mod seldom;
 mod snapshot;
+#[doc(hidden)]
+pub mod test_waits;
 #[cfg(feature = "connect")]
 pub mod tls;
 #[cfg(feature = "connect")]

@@ -3,7 +3,6 @@
 //! client of its own, which shows who it is with every request.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -16,14 +15,13 @@ use super::problem::{Problem, Result};
 use super::routes::{Api, router};
 use crate::callers as kept;
 use crate::entrance::Identity;
+use crate::waits::WAITS;
 
 /// All paths, served as somebody.
 pub(super) type Service = TowerToHyperService<Router>;
 
 /// Paths that show nothing of the cluster's data, for those who look after gateways.
 const PUBLIC: [&str; 3] = ["/healthz", "/metrics", "/openapi.json"];
-/// Time for which a token that counts is not asked about again.
-const TRUSTED: Duration = Duration::from_secs(5);
 
 /// What serves whom.
 pub(super) struct Callers {
@@ -101,7 +99,7 @@ impl Callers {
 impl Known {
     /// The user. Refuses a token that does not count: where nobody needs permissions, the cluster would not.
     async fn user(&self) -> Result<Arc<str>> {
-        if let Some((_, user)) = self.seen.lock().as_ref().filter(|(seen, _)| seen.elapsed() < TRUSTED) {
+        if let Some((_, user)) = self.seen.lock().as_ref().filter(|(seen, _)| seen.elapsed() < WAITS.trusted) {
             return Ok(user.clone());
         }
         let user: Arc<str> = self.client.who_am_i().await?.user.into();

@@ -8,9 +8,8 @@ use nokv_spaces::{AccountId, Database, Directory, Dropped, Kind, Lifetime, Space
 
 use super::error::{KvError, Result};
 use super::range::behind;
+use crate::waits::WAITS;
 
-/// Time before the entries of what was removed go: longer than anybody trusts its name.
-pub(crate) const REMOVED_AFTER: std::time::Duration = std::time::Duration::from_secs(6);
 /// Rows of a Redis database that are read at once.
 const ROWS: usize = 256;
 /// Characters of a name.
@@ -139,7 +138,7 @@ pub(crate) async fn remove(client: &Client, account: &str) -> Result<bool> {
         })
     });
     let Some(part) = removed.await? else { return Ok(false) };
-    tokio::time::sleep(REMOVED_AFTER).await;
+    tokio::time::sleep(WAITS.removed_after()).await;
     let (start, end) = part.prefix_range(&[]);
     client.delete_range(ScanRange { start, end }).await?;
     Ok(true)

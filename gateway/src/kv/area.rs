@@ -8,9 +8,10 @@ use bytes::Bytes;
 use nokv_client::{Client, ScanRange, Timestamp, Versioned};
 use nokv_spaces::{AccountId, RESERVED, RESERVED_END, Type, Value, end_of, is_reserved};
 
-use super::bucket::{Bucket, TRUSTED, WRITE_TIME_MAX};
+use super::bucket::Bucket;
 use super::buckets::read_record;
 use super::error::{KvError, Result};
+use crate::waits::WAITS;
 
 /// The keys that a request is about.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -125,7 +126,7 @@ impl Area {
     /// then miss a new index, or write into a deleted bucket.
     pub(crate) async fn current(&self, client: &Client) -> Result<Self> {
         match self {
-            Self::Bucket(known) if known.read_at.elapsed() >= TRUSTED => {
+            Self::Bucket(known) if known.read_at.elapsed() >= WAITS.trusted => {
                 let bucket =
                     read_record(client, &known.name).await?.filter(|bucket| bucket.layout.space == known.layout.space);
                 bucket.map(|bucket| Self::Bucket(bucket.into())).ok_or(KvError::BucketDeleted)
@@ -138,7 +139,7 @@ impl Area {
     pub(crate) fn writer(&self, client: &Client) -> Client {
         match self {
             Self::Plain => client.clone(),
-            Self::Bucket(_) => client.with_deadline(client.options().deadline.min(WRITE_TIME_MAX)),
+            Self::Bucket(_) => client.with_deadline(client.options().deadline.min(WAITS.write_time_max)),
         }
     }
 

@@ -6,23 +6,12 @@
 //!                             └ + 1 s: writers maintain it └ + 10 s: what was there before is added
 //! ```
 
-use std::time::Duration;
-
 use nokv_client::Timestamp;
 use nokv_spaces::{Index, IndexState, Layout};
 use tokio::time::Instant;
 
 use super::buckets::BucketName;
-
-/// Time for which a bucket is not looked up again.
-pub(crate) const TRUSTED: Duration = Duration::from_secs(5);
-/// Time in which a write to a bucket begins for the last time, and ends.
-pub(crate) const WRITE_TIME_MAX: Duration = Duration::from_secs(10);
-/// Time from an index's record until transactions that begin then maintain it: all know it, even those that were tried
-/// again and again.
-const MAINTAINED_AFTER_MS: u64 = 16_000;
-/// Time until all transactions have ended that do not.
-pub(crate) const COMPLETE_AFTER: Duration = Duration::from_secs(30);
+use crate::waits::WAITS;
 
 /// A gateway's cached view of a bucket: where its entries are, and its indexes. It may be a few seconds stale.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +44,7 @@ impl Bucket {
     pub(crate) fn maintained(&self, now: Timestamp) -> impl Iterator<Item = &Index> {
         self.indexes.iter().filter(move |index| match index.state {
             IndexState::Ready => true,
-            IndexState::Filling => now.physical_ms() >= self.since_ms(index) + MAINTAINED_AFTER_MS,
+            IndexState::Filling => now.physical_ms() >= self.since_ms(index) + WAITS.maintained_after_ms(),
             IndexState::Refused | IndexState::Dropped => false,
         })
     }

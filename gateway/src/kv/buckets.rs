@@ -10,11 +10,12 @@ use nokv_spaces::{Directory, Dropped, Index, Kind, Layout, Space, SpaceOptions, 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::accounts::{REMOVED_AFTER, add, check_name, earlier_buckets, find, find_or_add, to_its_end};
-use super::bucket::{Bucket, TRUSTED};
+use super::accounts::{add, check_name, earlier_buckets, find, find_or_add, to_its_end};
+use super::bucket::Bucket;
 use super::distribution::Distribution;
 use super::error::{KvError, Result};
 use super::make_indexes::{IndexWanted, check_wanted, first_indexes, next_indexes};
+use crate::waits::WAITS;
 
 /// Names that are remembered.
 const NAMES_MAX: usize = 10_000;
@@ -94,7 +95,7 @@ impl Buckets {
     /// Where a bucket's entries are, if there is one of this name.
     pub(crate) async fn find(&self, client: &Client, name: &BucketName) -> Result<Option<Arc<Bucket>>> {
         if let Some(bucket) = self.0.lock().get(name)
-            && bucket.read_at.elapsed() < TRUSTED
+            && bucket.read_at.elapsed() < WAITS.trusted
         {
             return Ok(Some(bucket.clone()));
         }
@@ -176,7 +177,7 @@ impl Buckets {
         });
         let Some(parts) = removed.await? else { return Ok(false) };
         self.0.lock().remove(name);
-        tokio::time::sleep(REMOVED_AFTER).await;
+        tokio::time::sleep(WAITS.removed_after()).await;
         for space in parts {
             let (start, end) = space.prefix_range(&[]);
             client.delete_range(ScanRange { start, end }).await?;

@@ -10,12 +10,13 @@ use nokv_percolator::failpoint;
 use nokv_spaces::{Index, IndexState};
 
 use super::area::Area;
-use super::bucket::{Bucket, COMPLETE_AFTER};
+use super::bucket::Bucket;
 use super::buckets::{BucketName, read_record};
 use super::error::{KvError, Result};
 use super::indexes::{Place, has, places};
 use super::range::behind;
 use crate::testing::failpoints::FILL_WITH_SHARD_NUMBERS;
+use crate::waits::WAITS;
 
 /// Indexes of a bucket.
 pub(crate) const INDEXES_MAX: usize = 8;
@@ -103,7 +104,7 @@ pub(crate) async fn finish_indexes(client: &Client, name: &BucketName) -> Result
         let is_open = |index: &&Index| matches!(index.state, IndexState::Filling | IndexState::Dropped);
         let Some(index) = bucket.indexes.iter().find(is_open) else { return Ok(()) };
         let now = client.timestamp().await?;
-        let due_ms = bucket.since_ms(index) + u64::try_from(COMPLETE_AFTER.as_millis()).unwrap_or(u64::MAX);
+        let due_ms = bucket.since_ms(index) + WAITS.complete_after_ms();
         let wait = Duration::from_millis(due_ms.saturating_sub(now.physical_ms()));
         if !wait.is_zero() {
             tokio::time::sleep(wait).await;

@@ -8,6 +8,7 @@ use nokv_client::PlacementLink;
 use nokv_proto::nokvpb::placement_client::PlacementClient;
 use nokv_proto::nokvpb::{AccessFollower, GetAccessRequest, GetAccessResponse, Revocations};
 use nokv_transport::StoreId;
+use nokv_transport::test_waits::shortened;
 use slog::{Logger, info, warn};
 use tonic::{Code, Status};
 
@@ -24,6 +25,7 @@ const OLDER_TABLE: &str = "placement's users and roles are older than this node'
 impl Access {
     /// Follows the cluster's table, for ever.
     pub async fn follow(self, link: PlacementLink, store: StoreId, requires_tls: bool, log: Logger) {
+        let every = shortened("NOKV_TEST_ACCESS_POLL_MS", EVERY);
         // What went wrong last is said once.
         let mut complaint = String::new();
         let revision = self.rules().revision();
@@ -59,7 +61,7 @@ impl Access {
             }
             // Placement learns soon that this node has the new table: somebody may wait for that.
             let is_known = self.rules().is_known() && !is_new;
-            tokio::time::sleep(if is_known { EVERY } else { EVERY_AT_FIRST }).await;
+            tokio::time::sleep(if is_known { every } else { EVERY_AT_FIRST }).await;
         }
     }
 

@@ -30,6 +30,12 @@ impl Tls {
     /// Looks after the connections of this identity, if nobody does. To be called within a tokio runtime, with which it
     /// ends; the next connection of another begins anew.
     pub(super) fn watch_revocations(&self) {
+        self.watch_revocations_every(LOOK);
+    }
+
+    /// Sets how often open connections are checked for revoked servers. For tests, before the first connection.
+    #[doc(hidden)]
+    pub fn watch_revocations_every(&self, interval: Duration) {
         if self.shared.is_watched.swap(true, Ordering::AcqRel) {
             return;
         }
@@ -37,7 +43,7 @@ impl Tls {
         let mut checked = self.now().clone();
         tokio::spawn(async move {
             loop {
-                sleep(LOOK).await;
+                sleep(interval).await;
                 let Some(tls) = watch.0.upgrade().map(Self::over) else { return };
                 let now = tls.now().clone();
                 if Arc::ptr_eq(&now, &checked) {

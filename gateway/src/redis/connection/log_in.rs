@@ -3,7 +3,6 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::http::HeaderValue;
 use bytes::Bytes;
@@ -22,6 +21,7 @@ use crate::kv::error::KvError;
 use crate::limits::{Asker, Share};
 use crate::redis::commands::table::{Action, Command};
 use crate::redis::protocol::reply::Reply;
+use crate::waits::WAITS;
 
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default user. Are you \
@@ -30,8 +30,6 @@ const UNKNOWN: &str = "NOAUTH Authentication required.";
 const NO_TLS: &str = "NOAUTH authentication is required, and is accepted only over TLS: connect with rediss://";
 /// The user of those who name none.
 pub(crate) const NOBODY: &str = "default";
-/// Time for which a token and an account are not looked up again: less than passes before an account's keys go.
-const TRUSTED: Duration = Duration::from_secs(5);
 
 /// Whose databases a connection sees, and by which right.
 pub(crate) struct Login {
@@ -275,7 +273,7 @@ impl Shared {
     /// Refuses what is asked in the name of an account that is gone.
     pub(crate) async fn check_login(&self) -> Result<(), Reply> {
         let Some(login) = self.login.as_ref().filter(|login| login.id != AccountId::NONE) else { return Ok(()) };
-        if login.seen.lock().elapsed() < TRUSTED {
+        if login.seen.lock().elapsed() < WAITS.trusted {
             return Ok(());
         }
         match Box::pin(find(self.gateway.client(), &login.account)).await {

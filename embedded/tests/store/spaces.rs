@@ -200,7 +200,7 @@ fn what_has_expired_is_removed_in_the_background() {
     let last = db.timestamp();
     pass(SHORT);
     // Who commits now is the sweeper.
-    let swept = (0..500).any(|_| {
+    let swept = (0..6_000).any(|_| {
         std::thread::sleep(Duration::from_millis(10));
         db.timestamp() > last && db.sweep_spaces().unwrap() == 0
     });

@@ -1,9 +1,10 @@
 //! An engine that takes no writes for a while, as RocksDB while flushes are behind: commits wait, and give up in time.
 //! Also the limit that users set themselves, on single keys.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex};
+use std::thread::{self, Thread, ThreadId};
+use std::time::Duration;
 
 use nokv_embedded::{Bytes, Db, Error};
 use nokv_engine::{Cf, Engine, Importer, KeyRange, MemoryEngine, MemoryView, RangeEstimate, Result, WriteBatch};
@@ -13,6 +14,14 @@ use nokv_engine::{Cf, Engine, Importer, KeyRange, MemoryEngine, MemoryView, Rang
 struct Stalling {
     engine: MemoryEngine,
     is_stalled: Arc<AtomicBool>,
+    /// The thread of each refused write: the store's own threads write too.
+    refused: Arc<Mutex<Vec<ThreadId>>>,
+}
+
+impl Stalling {
+    fn refusals(&self, thread: &Thread) -> usize {
+        self.refused.lock().unwrap().iter().filter(|id| **id == thread.id()).count()
+    }
 }
 
 impl Engine for Stalling {
@@ -31,7 +40,11 @@ impl Engine for Stalling {
     }
 
     fn try_write(&self, batch: &WriteBatch) -> Result<bool> {
-        if self.is_stalled.load(Ordering::SeqCst) { Ok(false) } else { self.engine.try_write(batch) }
+        if self.is_stalled.load(Ordering::SeqCst) {
+            self.refused.lock().unwrap().push(thread::current().id());
+            return Ok(false);
+        }
+        self.engine.try_write(batch)
     }
 
     fn importer(&self, name: &str) -> Result<Box<dyn Importer>> {
@@ -66,14 +79,25 @@ fn a_commit_waits_for_room_and_gives_up_in_time() {
     db.put("key", "1").unwrap();
     let before = db.timestamp();
     engine.is_stalled.store(true, Ordering::SeqCst);
-    let began = Instant::now();
     let refused = db.put("key", "2").unwrap_err();
     assert!(matches!(refused, Error::Busy { waited } if waited >= Duration::from_millis(300)), "{refused}");
-    assert!(refused.is_retryable() && began.elapsed() < Duration::from_secs(5));
+    assert!(refused.is_retryable());
+    // Pauses double from 1 ms, so nine of them use up the time. A slow machine makes fewer attempts, never more.
+    let attempts = engine.refusals(&thread::current());
+    assert!((1..=10).contains(&attempts), "{attempts} attempts");
     assert_eq!((db.get("key").unwrap().unwrap(), db.timestamp()), ("1".into(), before));
-    std::thread::scope(|scope| {
+    engine.is_stalled.store(false, Ordering::SeqCst);
+    db.put("key", "2").unwrap();
+    assert_eq!(db.get("key").unwrap().unwrap(), "2");
+
+    let engine = Stalling::default();
+    let db = Db::builder("").write_wait(Duration::from_secs(120)).over(engine.clone()).unwrap();
+    engine.is_stalled.store(true, Ordering::SeqCst);
+    thread::scope(|scope| {
         let waiting = scope.spawn(|| db.put("key", "3"));
-        std::thread::sleep(Duration::from_millis(50));
+        while engine.refusals(waiting.thread()) < 3 && !waiting.is_finished() {
+            thread::yield_now();
+        }
         engine.is_stalled.store(false, Ordering::SeqCst);
         waiting.join().unwrap().unwrap();
     });
@@ -105,6 +129,6 @@ fn a_key_that_is_committed_too_often_is_refused_and_others_are_not() {
     for number in 0..1_000 {
         db.put(format!("cold {number}"), "").unwrap();
     }
-    std::thread::sleep(Duration::from_secs(2));
+    thread::sleep(Duration::from_secs(2));
     db.put("hot", "").unwrap();
 }

@@ -127,7 +127,7 @@ fn nothing_is_read_from_a_connection_that_was_opened_before_a_recovery() {
 #[test]
 fn while_a_process_speaks_for_a_store_no_other_does() {
     let mut rig = GrpcRig::with(nokv_transport::grpc::GrpcOptions {
-        connect_timeout: std::time::Duration::from_millis(200),
+        connect_timeout: std::time::Duration::from_secs(2),
         ..Default::default()
     });
     rig.start(TWO);

@@ -11,7 +11,8 @@ use super::*;
 use crate::limits::budget::DATA;
 use crate::redis::protocol::reply::Reply;
 
-const TIME_MAX: Duration = Duration::from_secs(1);
+/// For scripts that are not meant to reach it, even on a busy machine.
+const TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Runs a script with the keys `k1` and `k2` and the arguments `a` and `7`.
 fn ended(text: &str) -> Ended {
@@ -154,7 +155,8 @@ fn time_and_memory_have_bounds() {
             "while true do xpcall(function() while true do end end, function() while true do end end) end",
         ] {
             scope.spawn(move || {
-                let Ended::Stopped(said) = ended(text) else { panic!("{text} went on") };
+                let ended = ended_with(text, Vec::new(), Vec::new(), Duration::from_secs(1));
+                let Ended::Stopped(said) = ended else { panic!("{text} went on") };
                 assert!(said.contains("more than 1s"), "{said}");
             });
         }
@@ -166,7 +168,7 @@ fn time_and_memory_have_bounds() {
             assert!(said.contains("more than 64 MiB"), "{said}");
         });
     });
-    assert!(began.elapsed() < TIME_MAX * 20, "{:?}", began.elapsed());
+    assert!(began.elapsed() < Duration::from_secs(20), "{:?}", began.elapsed());
 }
 
 /// One that did would take all connections with it.

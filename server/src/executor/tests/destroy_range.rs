@@ -15,7 +15,13 @@ async fn a_region_that_does_not_let_go_of_its_part_is_an_error() {
         ..Default::default()
     };
     let rig = Rig::start(options).await;
-    assert_eq!(rig.prewrite("k", 10).await.unwrap(), 0);
+    // The short waits apply to this write too, and it may be repeated.
+    while let Err(error) = rig.prewrite("k", 10).await {
+        let ExecuteError::Region(RegionError::StaleCommand | RegionError::ServerIsBusy { .. }) = error else {
+            panic!("{error:?}")
+        };
+    }
+    assert_eq!(rig.lock_on("k").await, Some(10));
     let everything = DoomedRange { lower: Bytes::new(), upper: Bytes::new(), kind: RangeKind::Transactional };
     rig.log.hold();
     let refused = rig.executor.destroy_range(&everything).await.unwrap_err();

@@ -36,14 +36,18 @@ PHRASE_READERS = (
     "proto/src/errors/released.rs", "client/src/rpc/foreign_text.rs", "engine/src/error.rs", "engine/src/rocks/",
     "nokv/src/certs/pem_file.rs",
 )
+MODULE = re.compile(r"^(?:#\[[^\]]*\]\s*)*(?:pub(?:\([^)]*\))? )?mod (\w+);", re.MULTILINE)
+TEST_PATH = re.compile(r'^\[\[test\]\]\n(?:[^\[\n].*\n)*?path = "(.*?)"', re.MULTILINE)
 STRAY_IGNORE = re.compile(r"#\[ignore\s*\]")
 
 
 def main(root):
     breaches = []
-    for path in source_files(root):
+    files = source_files(root)
+    for path in files:
         text = (root / path).read_text(encoding="utf-8")
         breaches += check_file(path, text)
+    breaches += check_reached(root, files)
     manifests = [*root.glob("*/Cargo.toml"), *root.glob("server/*/Cargo.toml"), *root.glob("engine/*/Cargo.toml")]
     for crate in sorted(p.parent for p in manifests):
         breaches += check_map(root, crate)
@@ -151,6 +155,50 @@ def check_map(root, crate):
         if not any(names(opening(m), stem) for m in maps if m.is_file()):
             breaches.append((file.relative_to(root), 1, f"the map in {crate.name}/src/lib.rs does not mention {stem}"))
     return breaches
+
+
+def check_reached(root: Path, files: list[Path]) -> list[tuple[Path, int, str]]:
+    """Every Rust file under a tests/ folder is compiled: cargo does not report one that nothing declares."""
+    rust = {(root / path).resolve(): path for path in files if path.suffix == ".rs"}
+    tests = {file: path for file, path in rust.items() if "tests" in path.parts}
+    crates = {root / folder for path in tests.values() for folder in path.parents}
+    pending = [(file, file.parent) for crate in crates for file in crate_roots(crate)]
+    reached = set()
+    while pending:
+        file, folder = pending.pop()
+        file = file.resolve()
+        if file in rust and file not in reached:
+            reached.add(file)
+            pending += declared_modules(file, folder)
+    return [(path, 1, UNREACHED_SAID) for file, path in tests.items() if file not in reached]
+
+
+UNREACHED_SAID = "this file is never compiled: declare it with `mod`, or as a [[test]] in Cargo.toml"
+
+
+def crate_roots(crate: Path) -> list[Path]:
+    """The files at which cargo begins, if the folder is a crate."""
+    if not (crate / "Cargo.toml").is_file():
+        return []
+    manifest = (crate / "Cargo.toml").read_text(encoding="utf-8")
+    roots = [crate / path for path in ("src/lib.rs", "src/main.rs", *TEST_PATH.findall(manifest))]
+    if not re.search(r"^autotests = false", manifest, re.MULTILINE):
+        roots += [*crate.glob("tests/*.rs"), *crate.glob("tests/*/main.rs")]
+    return roots
+
+
+def declared_modules(file: Path, folder: Path) -> list[tuple[Path, Path]]:
+    """The files that the `mod` lines of a file may mean, each with the folder of its own modules."""
+    text = file.read_text(encoding="utf-8")
+    code = blank_rust(text) if MODULE.search(text) else ""
+    found = []
+    for module in MODULE.finditer(code):
+        if path := re.search(r'#\[path = "(.*?)"', text[module.start():module.end()]):
+            found.append((file.parent / path[1], (file.parent / path[1]).parent))
+        else:
+            own = folder / module[1]
+            found += [(own.with_suffix(".rs"), own), (own / "mod.rs", own)]
+    return found
 
 
 def opening(file):

@@ -3,9 +3,6 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "a test may fail by panicking")]
 
-#[allow(dead_code, reason = "the scripts use the rest of it")]
-mod cluster;
-
 use std::time::Duration;
 
 use nokv_raftstore::{Config, MemberChange};

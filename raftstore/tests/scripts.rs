@@ -1,12 +1,6 @@
 //! Runs the scripts of `testscripts/`: each is one behaviour, race or mended fault of replication, with its full trace.
 //! Regenerate on purpose with UPDATE_GOLDENFILES=1, and read what changed.
 
-mod clocks;
-mod cluster;
-mod heard;
-mod lives;
-mod pipeline_full;
-
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::Write as _;
@@ -22,7 +16,8 @@ use nokv_raftstore::{Config, MemberChange, MonotonicTime, RegionError, RegionExt
 use nokv_transport::{PeerId, RegionId, StoreId};
 use test_each_file::test_each_path;
 
-use cluster::Cluster;
+use crate::cluster::Cluster;
+use crate::lives;
 
 test_each_path! { in "raftstore/testscripts" as scripts => run_script }
 
@@ -588,6 +583,7 @@ fn failpoints_are_seen() {
         (failpoint::WRITE_TO_FROZEN_REGION, "merge/merge_against_split_of_the_source"),
         (failpoint::FORGET_COMMIT_BEHIND_CONF_CHANGE, "members/members_change_twice_while_a_follower_stands_still"),
         (failpoint::SEND_CONF_CHANGE_BEFORE_DURABLE, "members/a_follower_remembers_that_members_changed"),
+        (failpoint::SEND_CONF_CHANGE_BEFORE_DURABLE, "members/the_last_member_needs_no_vote_of_a_removed_one"),
     ];
     for (name, script) in seen_by {
         let recorded = std::fs::read_to_string(format!("testscripts/{script}")).expect("the script is there");

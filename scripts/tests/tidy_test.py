@@ -118,5 +118,33 @@ class MapOfACrate(unittest.TestCase):
         self.assertEqual(self.breaches("//! peer/  the peer\n", *files), ["crate/src/peer/ready.rs"])
 
 
+class ReachedTests(unittest.TestCase):
+    MANIFEST = 'autotests = false\n\n[[test]]\nname = "a"\npath = "tests/main.rs"\n'
+
+    def unreached(self, files: dict[str, str], manifest: str = MANIFEST) -> list[str]:
+        with tempfile.TemporaryDirectory() as folder:
+            root, tests = Path(folder), Path("a/tests")
+            for name, text in files.items():
+                (root / tests / name).parent.mkdir(parents=True, exist_ok=True)
+                (root / tests / name).write_text(text)
+            (root / "a/Cargo.toml").write_text(manifest)
+            breaches = tidy.check_reached(root, [tests / name for name in files])
+            return [str(path.relative_to(tests)) for path, _, _ in breaches]
+
+    def test_modules_and_paths_are_followed(self) -> None:
+        main = 'mod b;\n#[path = "../tests/x/y.rs"]\n#[allow(dead_code)]\npub mod z;\n'
+        files = {"main.rs": main, "b.rs": "pub(crate) mod c;\n", "b/c/mod.rs": "", "x/y.rs": "mod w;\n", "x/w.rs": ""}
+        self.assertEqual(self.unreached(files), [])
+
+    def test_comments_and_unreached_files_declare_nothing(self) -> None:
+        files = {"main.rs": "// mod b;\n/*\nmod b;\n*/\n", "b.rs": "mod c;\n", "b/c.rs": ""}
+        self.assertEqual(self.unreached(files), ["b.rs", "b/c.rs"])
+
+    def test_cargo_finds_executables_unless_autotests_is_off(self) -> None:
+        files = {"b.rs": "", "c/main.rs": "", "c/d.rs": ""}
+        self.assertEqual(self.unreached(files, manifest=""), ["c/d.rs"])
+        self.assertEqual(self.unreached(files), list(files))
+
+
 if __name__ == "__main__":
     unittest.main()

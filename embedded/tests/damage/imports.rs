@@ -3,7 +3,7 @@
 
 use nokv_embedded::{Db, Error};
 
-use crate::files::Files;
+use super::files::Files;
 
 #[test]
 fn a_damaged_export_changes_nothing() {

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Mutex;
 
-use crate::files::{Files, kind_of};
-use crate::matrix::{Case, Damage, Ending};
+use super::files::{Files, kind_of};
+use super::matrix::{Case, Damage, Ending};
 
 /// The result of opening a directory and reading all of it.
 #[derive(Clone, Debug, PartialEq, Eq)]

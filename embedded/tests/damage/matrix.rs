@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 
-use crate::files::{Contents, Files, kind_of};
+use super::files::{Contents, Files, kind_of};
 
 /// How the last process ended.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq)]

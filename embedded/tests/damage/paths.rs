@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use nokv_embedded::{Db, Error, RocksOptions};
 
-use crate::files::Files;
+use super::files::Files;
 
 #[test]
 fn a_checkpoint_touches_nothing_beside_its_destination() {

@@ -9,7 +9,7 @@ use nokv_embedded::{Affected, Db, Error, Salvage, SalvageReport, salvage};
 use nokv_engine::{Cf, Cursor as _, EmbeddedRecord, Engine as _, KeyRange, ReadView as _, WriteBatch};
 use nokv_percolator::{Key, Timestamp, WriteRecord};
 
-use crate::files::Files;
+use super::files::Files;
 
 type Pairs = BTreeMap<Vec<u8>, Vec<u8>>;
 

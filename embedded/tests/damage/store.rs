@@ -6,9 +6,9 @@ use std::path::Path;
 
 use nokv_embedded::{Db, Error};
 
-use crate::files::Files;
-use crate::judge::{self, Outcome, Subject};
-use crate::matrix::{Case, Damage, Ending, History, draw};
+use super::files::Files;
+use super::judge::{self, Outcome, Subject};
+use super::matrix::{Case, Damage, Ending, History, draw};
 
 type Pairs = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -87,10 +87,10 @@ impl Subject for Store {
 
     fn salvage(&self, directory: &Path, to: &Path, _: &Case) -> Result<bool, String> {
         let report = nokv_embedded::salvage(directory, to).map_err(|error| error.to_string())?;
-        let found = crate::salvage::contents(to).map_err(|error| error.to_string())?;
+        let found = super::salvage::contents(to).map_err(|error| error.to_string())?;
         let is_damaged = found.iter().any(|(key, value)| self.all.get(key) != Some(value));
         let mut missing = self.all.keys().filter(|key| !found.contains_key(*key));
-        if is_damaged || missing.any(|key| !crate::salvage::is_reported(&report, key)) {
+        if is_damaged || missing.any(|key| !super::salvage::is_reported(&report, key)) {
             return Err(format!("{} of {} keys, damaged: {is_damaged}; {report:?}", found.len(), self.all.len()));
         }
         Ok(found == self.all)

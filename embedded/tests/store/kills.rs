@@ -11,6 +11,7 @@ use nokv_embedded::{Db, Durability};
 const DIRECTORY: &str = "NOKV_EMBEDDED_TEST_DIRECTORY";
 const ROUNDS: &str = "NOKV_EMBEDDED_TEST_KILLS";
 const THREADS: u8 = 4;
+const COMMITS_MIN: u64 = 10;
 
 /// The keys that a commit writes: a counter of its thread, the same number again, and a key of its own.
 fn keys(thread: u8, number: u64) -> [Vec<u8>; 3] {
@@ -44,15 +45,17 @@ fn number(value: &[u8]) -> u64 {
 }
 
 /// Lets a process commit for `time`, kills it, and returns the last number that each of its threads acknowledged.
-fn run(directory: &Path, time: Duration) -> [u64; THREADS as usize] {
+/// With `awaits_commits`, the time begins once a thread has more than [`COMMITS_MIN`].
+fn run(directory: &Path, time: Duration, awaits_commits: bool) -> [u64; THREADS as usize] {
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "kills::commit_until_killed", "--ignored", "--nocapture", "--test-threads", "1"])
+        .args(["--exact", "store::kills::commit_until_killed", "--ignored", "--nocapture", "--test-threads", "1"])
         .env(DIRECTORY, directory)
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
     let output = BufReader::new(child.stdout.take().unwrap());
+    let (committed, has_committed) = std::sync::mpsc::sync_channel(1);
     let reader = std::thread::spawn(move || {
         let mut last = [0; THREADS as usize];
         for line in output.lines().map_while(Result::ok) {
@@ -61,13 +64,18 @@ fn run(directory: &Path, time: Duration) -> [u64; THREADS as usize] {
                 && let (Ok(thread), Ok(number)) = (thread.parse::<usize>(), number.parse())
             {
                 last[thread] = number;
+                if number > COMMITS_MIN {
+                    let _ = committed.try_send(());
+                }
             }
         }
         last
     });
+    let is_stuck = awaits_commits && has_committed.recv_timeout(Duration::from_secs(120)).is_err();
     std::thread::sleep(time);
     child.kill().unwrap();
     child.wait().unwrap();
+    assert!(!is_stuck, "the process does not commit");
     reader.join().unwrap()
 }
 
@@ -77,7 +85,7 @@ fn a_directory_opens_whenever_the_process_that_made_it_was_killed() {
     let mut random = fastrand::Rng::with_seed(3);
     for _ in 0..30 {
         let folder = tempfile::tempdir().unwrap();
-        run(folder.path(), Duration::from_micros(random.u64(..80_000)));
+        run(folder.path(), Duration::from_micros(random.u64(..80_000)), false);
         Db::open(folder.path()).unwrap().put("key", "value").unwrap();
     }
 }
@@ -89,7 +97,8 @@ fn a_killed_process_loses_nothing_that_it_acknowledged() {
     let mut random = fastrand::Rng::with_seed(rounds);
     let mut total = 0;
     for round in 0..rounds {
-        let acknowledged = run(folder.path(), Duration::from_millis(random.u64(50..500)));
+        // In the other rounds, the kill may hit the recovery.
+        let acknowledged = run(folder.path(), Duration::from_millis(random.u64(50..500)), round % 2 == 0);
         let db = Db::open(folder.path()).unwrap();
         let snapshot = db.snapshot();
         for (thread, acknowledged) in (0..THREADS).zip(acknowledged) {
@@ -102,5 +111,5 @@ fn a_killed_process_loses_nothing_that_it_acknowledged() {
             total = total.max(acknowledged);
         }
     }
-    assert!(total > 10, "only {total} commits in {rounds} rounds");
+    assert!(total > COMMITS_MIN, "only {total} commits in {rounds} rounds");
 }

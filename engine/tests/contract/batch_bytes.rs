@@ -5,7 +5,7 @@ use nokv_engine::{Cf, Error, WriteBatch, WriteOp, WriteOps};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use crate::random::{Op, any_op, batch_of, for_each};
+use crate::contract::random::{Op, any_op, batch_of, for_each};
 
 fn owned(op: WriteOp<'_>) -> Op {
     match op {

@@ -3,7 +3,7 @@
 
 use nokv_engine::{Cf, Engine, KeyRange, ReadView, WriteBatch};
 
-use crate::fixture::{Fixture, pairs};
+use crate::contract::fixture::{Fixture, pairs};
 
 contract! {
     a_batch_spans_all_column_families,

@@ -7,9 +7,9 @@ use nokv_engine::{SharedRaftLog, WriteBatch};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use crate::fixture::pairs;
-use crate::model::{Model, apply, assert_holds};
-use crate::random::{Op, any_op, batch_of, for_each};
+use crate::contract::fixture::pairs;
+use crate::contract::model::{Model, apply, assert_holds};
+use crate::contract::random::{Op, any_op, batch_of, for_each};
 
 #[derive(Clone, Debug)]
 enum Step {

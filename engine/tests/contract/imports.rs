@@ -3,7 +3,7 @@
 
 use nokv_engine::{Cf, Engine, Error, KeyRange, WriteBatch};
 
-use crate::fixture::{Fixture, pairs};
+use crate::contract::fixture::{Fixture, pairs};
 
 contract! {
     an_import_replaces_what_was_in_the_cleared_ranges,

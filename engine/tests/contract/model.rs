@@ -9,8 +9,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
 
-use crate::fixture::{Fixture, pairs};
-use crate::random::{Op, any_cf, any_key, any_op, batch_of, for_each};
+use crate::contract::fixture::{Fixture, pairs};
+use crate::contract::random::{Op, any_cf, any_key, any_op, batch_of, for_each};
 
 contract! { random_histories_agree_with_sorted_maps }
 

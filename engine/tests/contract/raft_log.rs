@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use nokv_engine::{Cf, Engine, Error, KeyRange, LogBatch, LogEntry, LogOp, RaftLog, SharedRaftLog, raft_keys};
 
-use crate::fixture::{Fixture, pairs};
+use crate::contract::fixture::{Fixture, pairs};
 
 contract! {
     a_new_group_has_nothing,

@@ -3,7 +3,7 @@
 
 use nokv_engine::{Cf, Cursor, Engine, KeyRange, ReadView, WriteBatch};
 
-use crate::fixture::{Fixture, pairs};
+use crate::contract::fixture::{Fixture, pairs};
 
 contract! {
     a_view_does_not_see_later_writes,

@@ -39,7 +39,7 @@ impl Running {
         let limit = file_bytes_max.map_or(String::new(), |bytes| format!("ulimit -f {}; trap '' XFSZ; ", bytes / 512));
         let mut child = Command::new("sh")
             .arg("-c")
-            .arg(format!("{limit}exec \"$0\" --exact child::run --ignored --nocapture --test-threads 1"))
+            .arg(format!("{limit}exec \"$0\" --exact rocks::child::run --ignored --nocapture --test-threads 1"))
             .arg(std::env::current_exe().unwrap())
             .env(TASK, format!("{task:?}"))
             .env(DIRECTORY, directory)

@@ -10,7 +10,7 @@ use nokv_engine::{
 };
 use rocksdb::{DB, Options};
 
-use crate::child::{Running, Task};
+use crate::rocks::child::{Running, Task};
 
 fn open(directory: &Path) -> Result<RocksEngine, Error> {
     RocksEngine::open(directory, &RocksOptions::default())

@@ -3,7 +3,7 @@
 
 use nokv_engine::{Cf, Engine, KeyRange, ReadView, RocksEngine, RocksOptions, raft_keys};
 
-use crate::child::{Running, Task, VALUE_BYTES, key};
+use crate::rocks::child::{Running, Task, VALUE_BYTES, key};
 
 /// Opens the directory and returns how many numbers from 0 on are there; asserts that they are whole and without gap.
 fn written(directory: &std::path::Path) -> u64 {

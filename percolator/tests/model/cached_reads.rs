@@ -3,7 +3,7 @@
 
 use nokv_engine::{Engine, MemoryEngine};
 
-use crate::read_cache::{check, small_cache};
+use crate::model::read_cache::{check, small_cache};
 
 const SEEDS: u64 = 60;
 
@@ -27,7 +27,7 @@ fn reads_through_the_cache_find_what_the_records_say() {
 
 #[test]
 fn reads_do_not_grow_with_history() {
-    crate::history_costs::check(MemoryEngine::new);
+    crate::model::history_costs::check(MemoryEngine::new);
 }
 
 #[cfg(feature = "failpoints")]

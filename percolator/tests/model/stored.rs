@@ -7,7 +7,7 @@ use bytes::Bytes;
 use nokv_engine::{Cf, Cursor, Engine, KeyRange, ReadView};
 use nokv_percolator::*;
 
-use crate::naive::{Change, Model};
+use crate::model::naive::{Change, Model};
 
 /// Column family and engine key to bytes.
 pub type Stored = BTreeMap<(Cf, Vec<u8>), Vec<u8>>;

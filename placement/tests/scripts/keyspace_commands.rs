@@ -7,8 +7,8 @@ use nokv_placement::schedule::is_parted;
 use nokv_placement::state::{Command, KeyspaceRef};
 use nokv_proto::keyspacepb::KeyspaceState;
 
-use crate::arguments::Arguments;
-use crate::{Output, World, show};
+use crate::scripts::arguments::Arguments;
+use crate::scripts::{Output, World, show};
 
 impl World {
     pub fn run_on_keyspaces(&mut self, name: &str, arguments: &mut Arguments) -> Option<Output> {
@@ -48,7 +48,7 @@ impl World {
             return Ok("it has regions of its own\n".to_owned());
         }
         let steps = self.scheduler.part_keyspace(&self.state, id, self.now_ms);
-        Ok(steps.iter().map(crate::schedule_commands::show_step).collect())
+        Ok(steps.iter().map(crate::scripts::schedule_commands::show_step).collect())
     }
 }
 

@@ -12,8 +12,8 @@ use nokv_placement::state::{Command, Reply, Settings};
 use nokv_proto::metapb::{Peer, PeerRole, Region, Store};
 use nokv_raftstore::{PeerId, RegionId, StoreId};
 
-use crate::arguments::Arguments;
-use crate::{Output, World, show};
+use crate::scripts::arguments::Arguments;
+use crate::scripts::{Output, World, show};
 
 const MIB: u64 = 1 << 20;
 /// Peer ids that scripts see given to new peers.

@@ -8,8 +8,8 @@ use nokv_placement::state::{Command, RECORD_CF, State};
 use nokv_proto::metapb::{Region, Store};
 use nokv_raftstore::{RegionId, StoreId};
 
-use crate::arguments::{Arguments, duration_ms};
-use crate::{Output, World, show};
+use crate::scripts::arguments::{Arguments, duration_ms};
+use crate::scripts::{Output, World, show};
 
 const MIB: u64 = 1 << 20;
 

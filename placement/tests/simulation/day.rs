@@ -8,8 +8,8 @@ use nokv_placement::state::Command;
 use nokv_proto::metapb::StoreState;
 use nokv_raftstore::{RegionId, StoreId};
 
-use crate::figures::Spread;
-use crate::world::{MIB, TICK_MS, World};
+use crate::simulation::figures::Spread;
+use crate::simulation::world::{MIB, TICK_MS, World};
 
 pub struct Day {
     pub hour_ms: u64,

@@ -7,7 +7,7 @@ use nokv_placement::regions::{RegionInfo, RegionMap, load_bytes};
 use nokv_placement::schedule::{Kind, Outcome, Scheduler, Step};
 use nokv_raftstore::{RegionId, StoreId};
 
-use crate::world::World;
+use crate::simulation::world::World;
 
 /// All that was moved so far.
 #[derive(Default)]

@@ -8,7 +8,7 @@ use nokv_placement::schedule::{NextStep, OperatorStep};
 use nokv_proto::metapb::{PeerRole, Region, RegionEpoch};
 use nokv_raftstore::{PeerId, RegionId, StoreId};
 
-use crate::world::World;
+use crate::simulation::world::World;
 
 impl World {
     pub fn execute(&mut self, next: &NextStep) {

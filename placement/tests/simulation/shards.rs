@@ -9,7 +9,7 @@ use nokv_placement::schedule::ShardedSpace;
 use nokv_placement::state::{Command, Settings};
 use nokv_raftstore::StoreId;
 
-use crate::world::{MIB, World};
+use crate::simulation::world::{MIB, World};
 
 const SHARDS: u8 = 32;
 

@@ -10,7 +10,7 @@ use nokv_placement::state::{Command, Settings, State};
 use nokv_proto::metapb::{Peer, Region, RegionEpoch, Store, StoreLabel};
 use nokv_raftstore::{PeerId, RegionId, StoreId};
 
-use crate::figures::Moves;
+use crate::simulation::figures::Moves;
 
 pub const MIB: u64 = 1 << 20;
 /// Interval between ticks.

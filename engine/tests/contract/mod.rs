@@ -2,17 +2,18 @@
 //! [`fixture::Fixture`], and `contract!` makes one test of it for the in-memory engine and one for RocksDB.
 //! Promises of a single implementation (crashes in memory, processes and files of RocksDB) are beside it.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "a test may fail by panicking")]
-#![allow(missing_docs, reason = "nothing here is used from outside")]
 
 /// Makes a test of each named generic function for every implementation.
 macro_rules! contract {
     ($($test:ident),+ $(,)?) => {
         mod memory {
-            $(#[test] fn $test() { super::$test(<crate::fixture::MemoryFixture as crate::fixture::Fixture>::new()); })+
+            use crate::contract::fixture::{Fixture, MemoryFixture};
+            $(#[test] fn $test() { super::$test(<MemoryFixture as Fixture>::new()); })+
         }
         #[cfg(feature = "rocksdb")]
         mod rocks {
-            $(#[test] fn $test() { super::$test(<crate::fixture::RocksFixture as crate::fixture::Fixture>::new()); })+
+            use crate::contract::fixture::{Fixture, RocksFixture};
+            $(#[test] fn $test() { super::$test(<RocksFixture as Fixture>::new()); })+
         }
     };
 }

@@ -18,7 +18,6 @@
 //! | `reclaiming.rs` | disk space that comes back, files that stay few, and values that are not read |
 //! | `stalls.rs` | a disk that cannot keep up, and keys that are written too often |
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "a test may fail by panicking")]
-#![allow(missing_docs, reason = "nothing here is used from outside")]
 
 mod basics;
 mod copies;

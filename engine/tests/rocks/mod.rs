@@ -1,8 +1,7 @@
 //! Promises of RocksDB alone: clear refusals to open, figures, closing, and the remains of a killed process or of a
-//! full disk. Other processes are this test binary again, running the test `child::run`.
+//! full disk. Other processes are this test binary again, running the test `rocks::child::run`.
 #![cfg(feature = "rocksdb")]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "a test may fail by panicking")]
-#![allow(missing_docs, reason = "nothing here is used from outside")]
 
 mod child;
 mod closing;

@@ -1,5 +1,5 @@
 //! Runs every script under `testscripts/`: one behaviour each, with what each command answers and writes.
-//! Regenerate with `UPDATE_GOLDENFILES=1 cargo test -p nokv-placement --test scripts`, and read before committing.
+//! Regenerate with `UPDATE_GOLDENFILES=1 scripts/test.sh --test placement scripts::`, and read before committing.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic is how a test fails")]
 

@@ -2,7 +2,7 @@
 //! It must come to balance, by about as many moves as are needed, and nothing may go back and forth.
 //!
 //! A small cluster is a test of its own. The large one, of 100 stores and 100,000 regions, prints its figures:
-//! `cargo nextest run -p nokv-placement --test simulation --run-ignored only --no-capture`
+//! `scripts/test.sh --test placement --ignored --nocapture simulation::`
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic is how a test fails")]
 

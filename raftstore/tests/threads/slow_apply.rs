@@ -13,7 +13,7 @@ use nokv_raftstore::{Config, Proposal, RegionExt as _};
 use nokv_transport::RegionId;
 use nokv_transport::memory::MemoryNetwork;
 
-use crate::{RealClock, block_on, leader_of, start_on};
+use super::{RealClock, block_on, leader_of, start_on};
 
 /// Of the values in region 1. Those in region 2 are small.
 const VALUE_BYTES: usize = 64 << 10;

@@ -8,7 +8,6 @@
 //! | `salvage.rs` | salvage of damaged tables |
 //! | `imports.rs` | damaged exports |
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "a test may fail by panicking")]
-#![allow(missing_docs, reason = "nothing here is used from outside")]
 
 mod files;
 mod imports;

@@ -1,0 +1,22 @@
+//! The crate's integration tests, in one executable.
+//!
+//! | file | what |
+//! | --- | --- |
+//! | `cluster/` | stores on one thread and on virtual time |
+//! | `clocks/`, `heard/`, `lives/`, `pipeline_full/` | tests on that cluster that are not scripts |
+//! | `races.rs` | orders of events that random runs seldom reach |
+//! | `recovery.rs` | recovery after the loss of a majority |
+//! | `repair.rs` | many regions get a new replica at once |
+//! | `scripts.rs` | the scripts of `testscripts/` |
+//! | `threads/` | stores on real threads |
+
+mod clocks;
+mod cluster;
+mod heard;
+mod lives;
+mod pipeline_full;
+mod races;
+mod recovery;
+mod repair;
+mod scripts;
+mod threads;

@@ -1,0 +1,118 @@
+//! Orders of events that the simulator found once, and that random runs seldom reach.
+//! They need what scripts do not have: single messages, and an apply loop that stalls.
+
+use std::time::Duration;
+
+use nokv_proto::raft_serverpb::RaftMessage;
+use nokv_raftstore::apply::ApplyTask;
+use nokv_raftstore::message::StoreMessage;
+use nokv_raftstore::records::decode_hard_state;
+use nokv_raftstore::{Config, StoreError};
+use nokv_transport::RegionId;
+use protobuf::Message as _;
+use raft::eraftpb::{Message, MessageType};
+
+use crate::cluster::Cluster;
+
+/// Three stores with one region, led by store 1. Its log may have 20 entries.
+fn cluster() -> Cluster {
+    let config = Config {
+        seed: 7,
+        log_entries_slack: 4096,
+        log_entries_max: 20,
+        hibernate_after_ticks: 0,
+        follower_lag_max: Duration::ZERO,
+        ..Config::default()
+    };
+    let mut cluster = Cluster::new(3, &[], config);
+    cluster.node(1).parts.store.campaign_first(RegionId(1)).expect("it may campaign");
+    assert_eq!(cluster.elect(1), 1);
+    cluster
+}
+
+/// Puts a message of the peer on store `from` into the mailbox of store `to`.
+fn deliver(cluster: &mut Cluster, from: u64, to: u64, message: Message) {
+    let (from_state, to_state) = (cluster.node(from).state(1), cluster.node(to).state(1));
+    let message = Message { from: from_state.peer.id, to: to_state.peer.id, ..message };
+    cluster.node(to).send(StoreMessage::Raft(RaftMessage {
+        region_id: 1,
+        from_peer: Some(from_state.peer),
+        to_peer: Some(to_state.peer),
+        region_epoch: from_state.region.region_epoch,
+        message: message.write_to_bytes().expect("a valid message").into(),
+        ..RaftMessage::default()
+    }));
+}
+
+#[test]
+fn a_late_rejection_of_a_pre_vote_does_not_make_a_follower_forget_its_leader() {
+    let mut cluster = cluster();
+    let before = cluster.node(2).state(1);
+    let later = |msg_type| Message { msg_type, term: before.term + 1, ..Message::default() };
+    deliver(&mut cluster, 3, 2, Message { reject: true, ..later(MessageType::MsgRequestPreVoteResponse) });
+    cluster.stabilize();
+    let after = cluster.node(2).state(1);
+    assert_eq!((after.term, after.leader), (before.term, before.leader));
+
+    deliver(&mut cluster, 3, 2, later(MessageType::MsgHeartbeat));
+    cluster.stabilize();
+    assert_eq!(cluster.node(2).state(1).term, before.term + 1, "a leader of that term is followed");
+}
+
+/// Runs for `ms` while store 3 is held. Its raft loop works, but apply tasks from a snapshot on stay in `stalled`.
+fn run_stalled(cluster: &mut Cluster, ms: u64, stalled: &mut Vec<ApplyTask>) -> Result<(), StoreError> {
+    for _ in 0..ms {
+        cluster.run(Duration::from_millis(1));
+        let node = cluster.node(3);
+        node.take_in()?;
+        let mut batch = node.collect()?;
+        stalled.append(&mut batch.apply_first);
+        node.write(&batch)?;
+        stalled.extend(node.finish(&mut batch));
+        if !stalled.iter().any(|task| matches!(task, ApplyTask::Snapshot(..))) {
+            let reports = node.apply(std::mem::take(stalled))?;
+            node.report(reports)?;
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_peer_is_elected_while_it_applies_a_snapshot() {
+    let mut cluster = cluster();
+    cluster.crash(3, 0);
+    for key in 0..40 {
+        let _outcome = cluster.node(1).put(1, &[key], b"old");
+        cluster.run(Duration::from_millis(5));
+    }
+    cluster.run(Duration::from_millis(500));
+    cluster.start(3);
+    cluster.node(3).held = true;
+    let mut stalled = Vec::new();
+    run_stalled(&mut cluster, 2_000, &mut stalled).unwrap();
+    assert!(!stalled.is_empty(), "store 3 has received a snapshot");
+
+    let term = cluster.node(1).state(1).term;
+    deliver(&mut cluster, 1, 3, Message { msg_type: MessageType::MsgTimeoutNow, term, ..Message::default() });
+    run_stalled(&mut cluster, 50, &mut stalled).unwrap();
+    assert_eq!((cluster.leader(1), cluster.node(3).value(&[0])), (Some(3), None));
+
+    let reports = cluster.node(3).apply(stalled).unwrap();
+    cluster.node(3).report(reports).unwrap();
+    cluster.node(3).held = false;
+    assert_eq!(cluster.elect(1), 3);
+    assert_eq!(cluster.node(3).value(&[0]), Some(b"old".to_vec()));
+}
+
+/// A crash may keep the new region's log and lose the data that says that it exists.
+#[test]
+fn the_parents_log_alone_says_that_a_split_is_committed() {
+    let mut cluster = cluster();
+    let split_index = cluster.node(1).status(1).last_index + 1;
+    let _outcome = cluster.node(1).split(1, 2, b"m");
+    cluster.elect(2);
+    for node in cluster.up() {
+        let state = decode_hard_state(&node.log.state(1).unwrap().unwrap()).unwrap();
+        assert!(state.commit >= split_index, "store {}: {state:?}", node.store);
+    }
+}

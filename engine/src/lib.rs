@@ -30,6 +30,7 @@
 //! | `marker.rs`, `failure.rs` | whose directory it is; the first failure, which ends all writing |
 //! | `watermark.rs` | how much was synced: the difference between a damaged log and a power cut |
 //! | `failpoint.rs` | [`failpoint`]: mistakes for the simulator to find; not compiled in otherwise |
+//! | `coverage.rs` | marks by which a test shows that it reached a branch; likewise |
 //! | `raft_keys.rs` | every key of [`Cf::Raft`] |
 //! | `embedded_record.rs` | what a directory remembers that was written to without a server |
 //! | `memory/` | [`MemoryEngine`]: persistent maps, a journal of what is not synced, faults on demand |
@@ -77,6 +78,8 @@ mod shown_key;
 mod steps;
 mod watermark;
 
+#[doc(hidden)]
+pub mod coverage;
 pub mod failpoint;
 pub mod raft_keys;
 #[doc(hidden)]

@@ -48,6 +48,7 @@
 //! | [`salvage`] | replaying what is left of a single store's log |
 //! | [`recovery`] | replicas after the loss of a majority; with `store/recovery.rs` and `apply/replay.rs` |
 //! | [`ident`] | whose directory this is, and which ones the other stores have |
+//! | `coverage` | names of the branches that regression tests must reach |
 //! | [`inbox`] | where the network leaves messages |
 //! | [`region`], [`config`], [`error`], [`time`], [`metrics`] | what the others speak in |
 //! | [`region_size`], [`split_keys`] | about how large a region is; where to split one that is too large |
@@ -71,6 +72,8 @@ pub mod apply;
 mod bootstrap;
 mod cluster_version;
 pub mod config;
+#[doc(hidden)]
+pub mod coverage;
 mod digest;
 pub mod digests;
 pub mod entry;

@@ -143,6 +143,7 @@ impl LogStorage {
     pub fn compact_once_more(&mut self, batch: &mut LogBatch) {
         let first = self.truncated_index + 1;
         if self.disk_first < first {
+            nokv_engine::coverage::hit(crate::coverage::COMPACTION_LOST);
             batch.ops.push(LogOp::Compact { group: self.region.0, from: self.disk_first, to: first });
             self.disk_first = first;
         }

@@ -41,7 +41,7 @@ struct Args {
     /// Continue after a failure.
     #[arg(long)]
     keep_going: bool,
-    /// Print one line per seed.
+    /// Print one line per seed, and another with the coverage marks that it hit.
     #[arg(long)]
     verbose: bool,
     /// List the scenarios and exit.
@@ -118,6 +118,10 @@ fn run_all(args: &Args, scenarios: &[Scenario], first: u64, end: u64) -> Mutex<T
                     let failed = report.violation.is_some();
                     if failed || args.verbose || args.seed.is_some() {
                         println!("{report}");
+                    }
+                    let marks = Vec::from_iter(nokv_engine::coverage::take());
+                    if args.verbose && !marks.is_empty() {
+                        println!("marks of seed {seed} {}: {}", report.scenario, marks.join(" "));
                     }
                     totals.lock().add(&report);
                     stop.fetch_or(failed && !args.keep_going, Ordering::Relaxed);

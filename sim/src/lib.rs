@@ -19,10 +19,10 @@
 //! answers, every replica the same bytes, and no lock may be left.
 //!
 //! ```text
-//!   cargo run -p nokv-sim -- --seeds 0..1000 --jobs 2      many seeds, all scenarios in turn
-//!   cargo run -p nokv-sim -- --seed 7 --trace              one seed and what happened in it
-//!   cargo run -p nokv-sim -- --speed                       three quiet nodes against real time
-//!   cargo run -p nokv-sim --features failpoints -- --mutations       does it find what it is for?
+//!   scripts/sim.sh --seeds 0..1000 --jobs 2      many seeds, all scenarios in turn
+//!   scripts/sim.sh --seed 7 --trace              one seed and what happened in it
+//!   scripts/sim.sh --speed                       three quiet nodes against real time
+//!   scripts/sim.sh --mutations                   does it find what it is for?
 //! ```
 //!
 //! | file | what |

@@ -159,7 +159,7 @@ pub const MUTATIONS: [Mutation; 120] = [
 /// Without the feature there is nothing to switch on.
 #[cfg(not(feature = "failpoints"))]
 pub fn print_table(_only: Option<&str>, _seconds: u64) -> ExitCode {
-    eprintln!("the mistakes are not compiled in: cargo run -p nokv-sim --features failpoints -- --mutations");
+    eprintln!("the mistakes are not compiled in: scripts/sim.sh --mutations");
     ExitCode::from(2)
 }
 

@@ -110,10 +110,7 @@ impl Report {
 
     /// The command that repeats the run.
     pub fn replay(&self) -> String {
-        format!(
-            "cargo run -p nokv-sim -- --seed {} --scenario {} --seconds {} --trace",
-            self.seed, self.scenario, self.seconds
-        )
+        format!("scripts/sim.sh --seed {} --scenario {} --seconds {} --trace", self.seed, self.scenario, self.seconds)
     }
 }
 
@@ -336,10 +333,17 @@ async fn mend(world: Arc<World>) {
 /// Reads everything until that succeeds, then waits until nothing is left undone. Requests that clients sent before
 /// they died may come seconds late and leave locks behind the reading: then everything is read again.
 async fn heal(world: &Arc<World>, workloads: &Workloads, client: &nokv_client::Client) -> Result<(), String> {
+    read_until_healed(|| read_everything(world, workloads, client), || world.is_healed()).await
+}
+
+async fn read_until_healed<F: Future<Output = Result<(), String>>>(
+    read: impl Fn() -> F,
+    is_healed: impl Fn() -> Result<(), String>,
+) -> Result<(), String> {
     let begin = tokio::time::Instant::now();
     loop {
-        read_everything(world, workloads, client).await?;
-        match within(READ_AGAIN_AFTER, "replicas are level and no lock is left", || world.is_healed()).await {
+        read().await?;
+        match within(READ_AGAIN_AFTER, "replicas are level and no lock is left", &is_healed).await {
             Err(missing) if begin.elapsed() > HEALED_WITHIN => return Err(missing),
             Err(_) => {}
             Ok(()) => return Ok(()),
@@ -389,4 +393,31 @@ pub(crate) fn leaders(world: &World) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Three stores that are not started yet, with one region.
+#[cfg(test)]
+pub(crate) fn test_world() -> Arc<World> {
+    let scenario = Scenario { regions: 1, ..crate::scenario::QUIET };
+    let options = RunOptions { seed: 0, scenario, seconds: 0, sink: Sink::Hash };
+    World::new(WorldOptions { separate_log: false, ..world_options(&options, &mut Random::new(0, scenario.name)) })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lock_that_comes_after_the_last_read_is_read_again() {
+        let reads = Cell::new(0);
+        let read = || {
+            reads.set(reads.get() + 1);
+            std::future::ready(Ok(()))
+        };
+        let locked = || Err("a lock".to_owned());
+        assert_eq!(read_until_healed(read, || if reads.get() < 2 { locked() } else { Ok(()) }).await, Ok(()));
+        assert!(read_until_healed(read, locked).await.is_err(), "a lock that stays is a violation");
+    }
 }

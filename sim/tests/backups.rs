@@ -1,5 +1,5 @@
 //! Backups under faults: a few seeds of each scenario. `mutations.rs` looks for the planted bugs.
-//! More seeds: `nokv-sim --scenario backups_everything --seeds 0..1000`.
+//! More seeds: `scripts/sim.sh --scenario backups_everything --seeds 0..1000`.
 
 use nokv_sim::backups::scenarios;
 use nokv_sim::run::{RunOptions, run};

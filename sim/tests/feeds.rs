@@ -1,5 +1,5 @@
 //! The change feed and log backup against their model, under every kind of fault.
-//! More seeds: `cargo run -p nokv-sim -- --scenario feeds_everything --seeds 0..1000`.
+//! More seeds: `scripts/sim.sh --scenario feeds_everything --seeds 0..1000`.
 
 use nokv_sim::run::{RunOptions, run};
 use nokv_sim::scenario::FEEDS;

@@ -8,6 +8,9 @@ use nokv_sim::run::{Report, RunOptions, run};
 use nokv_sim::scenario::Scenario;
 use nokv_sim::trace::Sink;
 
+#[cfg(feature = "failpoints")]
+use crate::parts::{Part, in_parts};
+
 /// Virtual seconds under faults.
 const SECONDS: u64 = 3;
 
@@ -61,14 +64,15 @@ fn a_planted_bug_in_scans_over_own_deletions_is_found() {
     assert!(found.inspect(|report| println!("{report}")).is_some(), "not found in 10 seeds");
 }
 
+#[cfg(feature = "failpoints")]
+in_parts!(planted_bugs_in_validation_are_found: a b);
 /// Each must show as an anomaly that only validation prevents, not as a broken snapshot.
 #[cfg(feature = "failpoints")]
-#[test]
-fn planted_bugs_in_validation_are_found() {
+fn planted_bugs_in_validation_are_found(part: Part) {
     use nokv_client::failpoints::{SKIP_RANGE_VALIDATION, VALIDATE_ONCE, VALIDATE_WITHOUT_TIMESTAMP};
     use nokv_engine::failpoint::{self, READS_KEEP_MAX_TS};
 
-    for bug in [SKIP_RANGE_VALIDATION, VALIDATE_WITHOUT_TIMESTAMP, READS_KEEP_MAX_TS, VALIDATE_ONCE] {
+    for bug in part.of([SKIP_RANGE_VALIDATION, VALIDATE_WITHOUT_TIMESTAMP, READS_KEEP_MAX_TS, VALIDATE_ONCE]) {
         println!("{bug}");
         failpoint::set(Some(bug));
         assert_found(&SERIALIZABLE, 50, &["Phantom", "WriteSkew", "StaleRead"]);

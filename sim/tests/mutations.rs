@@ -2,27 +2,21 @@
 //! One that is not found any more means that the simulator has become blind to its kind.
 #![cfg(feature = "failpoints")]
 
-use nokv_sim::mutations::{MUTATIONS, find};
+use nokv_sim::mutations::{MUTATIONS, Mutation, find};
+
+use crate::parts::{Part, in_parts};
 
 /// Seeds that a test may take for one mistake.
 const SOON: u64 = 40;
 /// Virtual seconds under faults of each seed, as on the command line by default.
 const SECONDS: u64 = 20;
 
-#[test]
-fn mistakes_are_found() {
-    let soon = MUTATIONS.iter().filter(|mutation| mutation.within_seeds <= SOON);
-    for mutation in soon {
-        assert!(
-            find(mutation, SECONDS).is_some(),
-            "not found within {} seeds: {}",
-            mutation.within_seeds,
-            mutation.name
-        );
-    }
+pub fn assert_found(mutation: &Mutation) {
+    let Mutation { name, place, within_seeds } = mutation;
+    assert!(find(mutation, SECONDS).is_some(), "not found within {within_seeds} seeds: {name} ({place})");
 }
 
-#[test]
-fn there_are_mistakes_enough() {
-    assert!(MUTATIONS.len() >= 15);
+in_parts!(mistakes_are_found: a b c d e f g h i j k l);
+fn mistakes_are_found(part: Part) {
+    part.of(MUTATIONS.iter().filter(|mutation| mutation.within_seeds <= SOON)).for_each(assert_found);
 }

@@ -1,5 +1,5 @@
 //! Recovery after the loss of a majority keeps what the survivors held; and planted bugs make it fail.
-//! For more seeds: `cargo test -p nokv-sim --test recoveries -- --ignored --nocapture`; `SEEDS=A..B` chooses them, and
+//! For more seeds: `scripts/test.sh --test sim --ignored --nocapture recoveries::`; `SEEDS=A..B` chooses them, and
 //! `TRACE=1` prints what happens.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic is how a test fails")]
 
@@ -10,6 +10,9 @@ use nokv_sim::recoveries::{Seen, scenarios};
 use nokv_sim::run::RunOptions;
 use nokv_sim::scenario::Scenario;
 use nokv_sim::trace::Sink;
+
+#[cfg(feature = "failpoints")]
+use crate::parts::{Part, in_parts};
 
 fn run(seed: u64, seen: &mut Seen) -> Result<(), String> {
     let sink = if std::env::var_os("TRACE").is_some() { Sink::Print } else { Sink::Hash };
@@ -42,14 +45,15 @@ fn regions_are_recovered_for_many_seeds() {
 }
 
 #[cfg(feature = "failpoints")]
-#[test]
-fn planted_bugs_are_found() {
+in_parts!(planted_bugs_are_found: a b c);
+#[cfg(feature = "failpoints")]
+fn planted_bugs_are_found(part: Part) {
     use nokv_engine::failpoint::{self, RECOVER_BY_INDEX_ONLY, RECOVER_RAISES_EPOCH_FIRST, RECOVER_WITHOUT_RETIRING};
 
     let lost = "nothing is lost that a surviving log held";
     let bugs =
         [(RECOVER_RAISES_EPOCH_FIRST, lost), (RECOVER_BY_INDEX_ONLY, lost), (RECOVER_WITHOUT_RETIRING, "one survivor")];
-    for (bug, rule) in bugs {
+    for (bug, rule) in part.of(bugs) {
         failpoint::set(Some(bug));
         // Two replicas of a region survive most often where it has five.
         let mut seeds = (0..600).filter(|seed| Scenario::of(&scenarios(), *seed).replicas == 5);

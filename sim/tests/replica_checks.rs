@@ -1,5 +1,5 @@
 //! The consistency check under all faults: no false alarm, and a changed byte is found.
-//! For more seeds: `cargo run -p nokv-sim -- --scenario check_everything --seeds 0..1000`.
+//! For more seeds: `scripts/sim.sh --scenario check_everything --seeds 0..1000`.
 
 use nokv_sim::replica_checks::scenarios;
 use nokv_sim::run::{RunOptions, run};

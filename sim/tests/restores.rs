@@ -1,10 +1,13 @@
 //! A restore under faults, splits and merges equals the backup; and planted bugs make it differ.
-//! For more seeds: `cargo test -p nokv-sim --test restores -- --ignored`.
+//! For more seeds: `scripts/test.sh --test sim --ignored restores::`.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic is how a test fails")]
 
 use nokv_sim::run::RunOptions;
 use nokv_sim::scenario::Scenario;
 use nokv_sim::trace::Sink;
+
+#[cfg(feature = "failpoints")]
+use crate::parts::{Part, in_parts};
 
 const SCENARIOS: [&str; 3] =
     ["merges_members_images_unreliable_crashes", "merges_partitions_crashes", "images_disks_pauses_drift"];
@@ -26,11 +29,12 @@ fn a_restore_under_faults_equals_the_backup_for_many_seeds() {
 }
 
 #[cfg(feature = "failpoints")]
-#[test]
-fn planted_bugs_are_found() {
+in_parts!(planted_bugs_are_found: a b c);
+#[cfg(feature = "failpoints")]
+fn planted_bugs_are_found(part: Part) {
     use nokv_engine::failpoint::{self, RESTORE_WITHOUT_FENCE, SNAPSHOT_WITHOUT_MARKS, SPLIT_WITHOUT_MARKS};
 
-    for bug in [SPLIT_WITHOUT_MARKS, SNAPSHOT_WITHOUT_MARKS, RESTORE_WITHOUT_FENCE] {
+    for bug in part.of([SPLIT_WITHOUT_MARKS, SNAPSHOT_WITHOUT_MARKS, RESTORE_WITHOUT_FENCE]) {
         failpoint::set(Some(bug));
         let found = (0..40).find_map(|seed| Some((seed, run(seed).err()?)));
         failpoint::set(None);

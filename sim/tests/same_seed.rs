@@ -9,13 +9,15 @@ use nokv_sim::scenario::Scenario;
 use nokv_sim::sites;
 use nokv_sim::trace::Sink;
 
+use crate::parts::{Part, in_parts};
+
 fn options(seed: u64, sink: Sink) -> RunOptions {
     RunOptions { seed, scenario: Scenario::of_seed(seed), seconds: 8, sink }
 }
 
-#[test]
-fn the_same_seed_gives_the_same_trace() {
-    for seed in 0..48 {
+in_parts!(the_same_seed_gives_the_same_trace: a b);
+fn the_same_seed_gives_the_same_trace(part: Part) {
+    for seed in part.of(0..48) {
         let (first, second) = (run(&options(seed, Sink::Hash)), run(&options(seed, Sink::Hash)));
         assert_eq!(first, second, "replay: {}", first.replay());
     }

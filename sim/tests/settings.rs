@@ -1,5 +1,5 @@
 //! Settings that are changed under faults are kept, recorded and obeyed. More seeds:
-//! `cargo run -p nokv-sim -- --scenarios settings --seeds 0..500`.
+//! `scripts/sim.sh --scenarios settings --seeds 0..500`.
 
 use nokv_sim::run::{RunOptions, run};
 use nokv_sim::settings::scenarios;

@@ -1,5 +1,5 @@
 //! Writes go on without any one zone and without any minority of the nodes. More seeds:
-//! `cargo run -p nokv-sim -- --scenarios zones --seeds 0..500`.
+//! `scripts/sim.sh --scenarios zones --seeds 0..500`.
 
 use nokv_sim::run::{RunOptions, run};
 use nokv_sim::trace::Sink;

@@ -238,3 +238,21 @@ async fn nobody_is_lost_when_every_call_fails_now_and_then() {
     assert_eq!(client.scan(nokv_client::ScanRange::all(), 100).await.unwrap().len(), 12);
     assert_eq!(cluster.locked(), [""; 0]);
 }
+
+/// A late copy of a refused commit could still commit the primary, whose secondary must then be there.
+#[tokio::test(start_paused = true)]
+async fn secondaries_of_a_refused_commit_stay_until_the_primary_is_rolled_back() {
+    let cluster = Cluster::new();
+    let client = cluster.client();
+    let transaction = transaction(&client).await;
+    for call in ["KvCommit", "KvBatchRollback"] {
+        let no_leader = errorpb::Error { not_leader: Some(Default::default()), ..Default::default() };
+        cluster.fail(Fault::always(call, Effect::RegionError(Box::new(no_leader))).in_region(1));
+    }
+    let error = transaction.commit().await.unwrap_err();
+    assert!(!error.is_undetermined(), "{error}");
+    client.drain().await;
+    let trace = cluster.take_trace();
+    assert!(trace.iter().any(|line| line.starts_with("KvBatchRollback region 1")), "{trace:#?}");
+    assert_eq!(cluster.locked(), ["apple", "kiwi"]);
+}

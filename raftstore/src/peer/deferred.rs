@@ -50,6 +50,7 @@ impl Peer {
             return [None, Some(message)];
         }
         if !is_continuous(&message) {
+            nokv_engine::coverage::hit(crate::coverage::BROKEN_APPEND);
             // Joined to another, it would not be seen any more that raft-rs made it wrongly.
             return [None, None];
         }
@@ -149,9 +150,15 @@ fn join(before: Message, mut next: Message, bytes_max: u64) -> (Option<Message>,
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use nokv_engine::{MemoryEngine, SharedRaftLog};
+    use nokv_proto::metapb;
+    use nokv_transport::{RegionId, StoreId};
     use raft::eraftpb::Entry;
 
     use super::*;
+    use crate::{Clock, Config, bootstrap, open};
 
     fn append(term: u64, before: u64, count: u64, commit: u64) -> Message {
         let entry = |index| Entry { index, data: vec![0; 100].into(), ..Entry::default() };
@@ -179,5 +186,30 @@ mod tests {
         ] {
             assert_eq!(join(before.clone(), next.clone(), bytes_max), (Some(before.clone()), next));
         }
+    }
+
+    #[derive(Debug)]
+    struct Stopped;
+
+    impl Clock for Stopped {
+        fn now(&self) -> MonotonicTime {
+            MonotonicTime::default()
+        }
+    }
+
+    #[test]
+    fn a_broken_append_is_dropped_and_not_joined() {
+        let (engine, logger) = (MemoryEngine::new(), slog::Logger::root(slog::Discard, slog::o!()));
+        let log = Arc::new(SharedRaftLog::new(engine.clone()));
+        let peers = vec![metapb::Peer { id: 11, store_id: 1, ..Default::default() }];
+        let region_epoch = Some(metapb::RegionEpoch { conf_ver: 1, version: 1 });
+        let region = metapb::Region { id: 1, region_epoch, peers, ..Default::default() };
+        bootstrap(&engine, log.as_ref(), StoreId(1), &[region]).unwrap();
+        let mut opened = open(engine, log, StoreId(1), Config::default(), Arc::new(Stopped), &logger).unwrap();
+        let peer = opened.loops.iter_mut().find_map(|parts| parts.store.look_at(RegionId(1))).unwrap();
+        peer.deferred.kept.push(append(3, 7, 2, 7));
+        let broken = Message { index: 9, ..append(3, 7, 2, 7) };
+        assert_eq!(peer.keep_back(broken), [None, None]);
+        assert_eq!(peer.keep_back(append(3, 9, 1, 8)), [None, Some(append(3, 7, 3, 8))]);
     }
 }

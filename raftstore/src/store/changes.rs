@@ -67,6 +67,9 @@ impl Store {
             let record = ApplyRecord::initial();
             // Its delegate is there before the parent's shows a smaller range, so that the range never looks free.
             let mut peer = Peer::load(&self.context, region.clone(), &record, now)?;
+            if !peer.has_applied_all() {
+                nokv_engine::coverage::hit(crate::coverage::SPLIT_WITH_COMMITTED_LOG);
+            }
             self.tasks.push(ApplyTask::Insert(peer.region().clone(), record));
             if parent_leads && !peer.delegate().is_retired() {
                 peer.campaign()?;

@@ -301,7 +301,7 @@ impl Store {
     }
 
     /// The peer of `region`, because of something that may leave it more to do.
-    fn look_at(&mut self, region: RegionId) -> Option<&mut Peer> {
+    pub(crate) fn look_at(&mut self, region: RegionId) -> Option<&mut Peer> {
         let peer = self.peers.get_mut(&region)?;
         self.dirty.insert(region);
         Some(peer)

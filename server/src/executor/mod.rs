@@ -41,6 +41,7 @@
 //! | `delete_range.rs`, `destroy_range.rs` | whole ranges at once: of one region, of all that are here |
 //! | `range_latches.rs`, `erasure.rs` | their order with commands; what stays of the transactions in them |
 //! | `range_failpoints.rs` | mistakes in deleting them, for tests |
+//! | `coverage.rs` | names of the branches that regression tests must reach |
 //! | `marks.rs` | writes that raise the history number, and the steps of a restore |
 //! | `standby.rs`, `standby_steps.rs` | what a standby refuses, and where it reads; the steps of a replicator |
 //! | `raw.rs`, `raw_batch.rs`, `raw_cas.rs` | raw keys: one or a range, many at once, compare-and-swap |
@@ -73,6 +74,8 @@ pub mod commit_failpoints;
 mod commit_floors;
 mod confirmation;
 mod coprocessor;
+#[doc(hidden)]
+pub mod coverage;
 mod deadlocks;
 mod delete_range;
 mod destroy_range;

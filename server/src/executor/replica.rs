@@ -114,6 +114,7 @@ impl<E: Engine> Executor<E> {
         let shown = Raftstore::<E>::applied_index(view)?;
         let deadline = Instant::now() + self.options.replica_wait_max;
         while applied < shown {
+            nokv_engine::coverage::hit(super::coverage::REPLICA_AHEAD);
             if Instant::now() >= deadline {
                 let reason = format!("the leader of region {} is too far behind this replica", context.region_id);
                 return Err(RegionError::ServerIsBusy { reason, backoff_ms: 100 });

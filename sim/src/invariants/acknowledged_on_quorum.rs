@@ -104,3 +104,49 @@ fn holds(slot: &Slot, region: RegionId, index: u64, encoded: &[u8]) -> bool {
     let entries = slot.durable_log().entries(region.0, index, index + 1, u64::MAX).unwrap_or_default();
     entries.first().is_some_and(|entry| entry.encoded == encoded)
 }
+
+#[cfg(test)]
+mod tests {
+    use nokv_engine::LogEntry;
+    use nokv_proto::metapb::RegionEpoch;
+    use nokv_raftstore::entry::members_context;
+
+    use super::*;
+
+    const REGION: RegionId = RegionId(1);
+
+    /// Entry 6 removes the replica of store 3, which also has entry 7. `note` sees the entry and the removal of the
+    /// log before they take effect. Returns whether the store then counts for the entries 6, 7 and 8.
+    fn counts_after(note: impl Fn(&LastLogs, &Slot, &[Entry], &LogBatch)) -> [bool; 3] {
+        let world = crate::run::test_world();
+        let (slot, region) = (world.slot(StoreId(3)).unwrap(), world.atlas.region(REGION).unwrap());
+        let encoded = Bytes::from_static(b"entry");
+        let entries = [6, 7].map(|index| LogEntry { index, encoded: encoded.clone() }).to_vec();
+        let batch = |op| LogBatch { ops: vec![op], ..LogBatch::default() };
+        slot.raft_log().write(&batch(LogOp::Append { group: REGION.0, entries, stale_last: 0 }), true).unwrap();
+
+        let mut after = region.clone();
+        after.peers.retain(|peer| peer.store_id != 3);
+        after.region_epoch = Some(RegionEpoch { conf_ver: 2, version: 1 });
+        let context = members_context(region.epoch(), &after).into();
+        let change = [Entry { index: 6, entry_type: EntryType::EntryConfChangeV2, context, ..Entry::default() }];
+        world.atlas.applies(REGION, &change).unwrap();
+
+        let mut removal = batch(LogOp::Remove { group: REGION.0, first: 6, last: 7 });
+        RegionRecord { liveness: Liveness::Tombstone, region }.put(&mut removal.data);
+        note(&world.invariants.last_logs, slot, &change, &removal);
+        slot.raft_log().write(&removal, true).unwrap();
+        [6, 7, 8].map(|index| gone_with(&world, slot, REGION, index, &encoded))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_replica_that_applied_its_removal_counts_for_what_it_held() {
+        assert_eq!(counts_after(|_, _, _, _| {}), [true, false, false]);
+        assert_eq!(counts_after(|logs, slot, change, _| logs.note(slot, REGION, change)), [true, true, false]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_replica_that_was_notified_of_its_removal_counts_for_what_it_held() {
+        assert_eq!(counts_after(|logs, slot, _, removal| logs.note_removals(slot, removal)), [true, true, false]);
+    }
+}

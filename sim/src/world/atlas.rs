@@ -506,4 +506,16 @@ mod tests {
         assert!(!is_quorum(&joint, &stores(&[1, 4])));
         assert!(is_quorum(&joint, &stores(&[1, 3, 4])));
     }
+
+    #[test]
+    fn a_split_does_not_hide_the_membership_before_a_change() {
+        let at = |version, region| Region { region_epoch: Some(RegionEpoch { conf_ver: 2, version }), ..region };
+        let (before, after) = (region(1, "", "", 1, &[11, 12, 13]), at(1, region(1, "", "", 1, &[11, 12])));
+        let mut change = Entry { index: 6, entry_type: EntryType::EntryConfChangeV2, ..Entry::default() };
+        change.context = members_context(before.epoch(), &after).into();
+        let parts = [at(2, region(1, "", "m", 2, &[11, 12])), at(2, region(2, "m", "", 2, &[21, 22]))];
+        let world = atlas();
+        assert_eq!(world.applies(RegionId(1), &[change, entry(7, split(after.epoch(), &parts))]), Ok(()));
+        assert_eq!(world.memberships(RegionId(1), 8), [before, after, parts[0].clone()]);
+    }
 }

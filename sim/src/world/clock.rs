@@ -92,3 +92,19 @@ impl Clock for SimClock {
         passed.saturating_add(off).saturating_sub_unsigned(self.now().0)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_step_of_the_wall_clock_cannot_hide_a_stop() {
+        let clock = SimClock::new(Instant::now(), Duration::from_secs(1), 0);
+        let lead = clock.wall_lead();
+        clock.stop();
+        tokio::time::advance(Duration::from_secs(2)).await;
+        clock.set_wall_off(-2_000);
+        clock.go_on();
+        assert_eq!(clock.wall_lead() - lead, 2_000_000_000);
+    }
+}

@@ -316,3 +316,17 @@ nokv_proto::for_tiny_kv_calls! {
         kv_txn_heart_beat, kv_txn_heart_beat: kvrpcpb::TxnHeartBeatRequest => kvrpcpb::TxnHeartBeatResponse;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn raw_writes_are_never_repeated() {
+        let world = crate::run::test_world();
+        world.weather.lock().client_links.duplicate_permille = 1_000;
+        let link = ClientLink::new(&world, 1);
+        let is_repeated = |name| link.outcome(StoreId(1), name).again.is_some();
+        assert_eq!(["raw_get", "raw_put", "raw_delete"].map(is_repeated), [true, false, false]);
+    }
+}

@@ -147,3 +147,23 @@ impl World {
         });
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use nokv_engine::FaultPlan;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_whose_disk_fails_at_its_start_is_started_again() {
+        let world = crate::run::test_world();
+        let slot = world.slot(StoreId(1)).unwrap();
+        slot.set_faults(FaultPlan { fail_write: Some(1), ..FaultPlan::default() }, None);
+        world.start(slot.store);
+        assert!(slot.node().is_none());
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        assert!(slot.node().is_some());
+        assert_eq!(world.violation(), None);
+        world.end();
+    }
+}

@@ -1,6 +1,6 @@
 //! The growth suite of the Redis protocol: every command at one and ten times the live data, the history, and the size
 //! of its transaction. A cost that grows faster than the reply must be listed in `docs/redis.md`, and no other may be.
-//! `cargo test -p nokv-sim --test redis_growth -- --nocapture` prints all measurements.
+//! `scripts/test.sh --test redis_growth --nocapture` prints all measurements.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test may panic")]
 
 mod data;
@@ -11,6 +11,8 @@ mod sharing;
 use std::collections::BTreeSet;
 
 use nokv_growth::{Axis, Cost, CountingAllocator, Findings, Meter, SCALES};
+// Lets the compiler reuse the library's instances of the generic server code.
+use nokv_sim as _;
 
 use self::data::{FEW, History, fill};
 use self::node::Node;

@@ -248,3 +248,18 @@ async fn while_the_clock_is_unavailable_nothing_commits_ahead_of_it() {
     rig.executor.until_passed(Timestamp::compose(10_400, 0)).await.unwrap();
     assert!(rig.executor.max_ts_sync.clock().has_passed(Timestamp::compose(10_400, 0), tokio::time::Instant::now()));
 }
+
+/// The oracle comes back with a clock that is an hour ahead.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unavailable_oracle_is_asked_again_before_a_timestamp_is_refused() {
+    let mut rig = Rig::start(ExecutorOptions::default()).await;
+    let clock = Arc::new(SetClock::default());
+    rig.executor = rig.executor.clone().with_oracle(clock.clone());
+    clock.set(10_000);
+    assert!(rig.executor.max_ts_sync.timestamp().await.is_some());
+    clock.set(0);
+    let mut waiting = std::pin::pin!(rig.executor.await_clock(Timestamp::compose(3_600_000, 0)));
+    assert_eq!(futures_util::FutureExt::now_or_never(&mut waiting), None, "it is not refused at once");
+    clock.set(3_600_000);
+    assert_eq!(waiting.await, Ok(()));
+}

@@ -1,0 +1,29 @@
+//! The simulator's integration tests, in one executable. They start runs through functions of the library that are
+//! neither generic nor async, so the cluster's code is compiled only there.
+//!
+//! | file | what |
+//! | --- | --- |
+//! | `scenarios.rs`, `same_seed.rs` | a few seeds of every scenario; a seed decides everything |
+//! | `regressions.rs`, `mutations.rs` | bugs that were found; bugs that are planted |
+//! | `coprocessor.rs`, `gateways.rs`, `hot_keys.rs`, `isolation.rs` | kinds of request |
+//! | `backups.rs`, `feeds.rs`, `restores.rs`, `recoveries.rs` | copies of the data, and getting it back |
+//! | `replica_checks.rs`, `settings.rs`, `zones.rs` | operating a cluster |
+//! | `parts.rs` | splits a long test |
+//! | `redis_growth/` | an executable of its own, because it replaces the allocator |
+
+mod backups;
+mod coprocessor;
+mod feeds;
+mod gateways;
+mod hot_keys;
+mod isolation;
+mod mutations;
+mod parts;
+mod recoveries;
+mod regressions;
+mod replica_checks;
+mod restores;
+mod same_seed;
+mod scenarios;
+mod settings;
+mod zones;

@@ -1,22 +1,17 @@
 //! The command line client without a cluster: what is refused before anything is sent, and what an unreachable cluster
 //! looks like. With a cluster it is tested where a cluster is started.
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test that panics has failed, as it should")]
-
-#[expect(dead_code, reason = "the timestamp server is another test's")]
-mod process;
-
-use std::net::TcpListener;
 use std::path::Path;
 
-use process::{nokv, run};
 use serde_json::Value;
+
+use crate::harness::{nokv, reserved_address, run};
 
 /// A topology of one store at a port on which nobody listens, without a timestamp server.
 fn deserted(dir: &Path) -> String {
-    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let address = reserved_address();
     let text = format!(
-        r#"{{"stores":[{{"store_id":1,"addr":"127.0.0.1:{port}"}}],
+        r#"{{"stores":[{{"store_id":1,"addr":"{address}"}}],
             "regions":[{{"id":1,"peers":[{{"store_id":1,"peer_id":1}}]}}]}}"#
     );
     let path = dir.join("deserted.json");

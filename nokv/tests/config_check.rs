@@ -1,15 +1,11 @@
 //! `nokv config …` as a process: exit codes, and what goes to which output.
 //! What each mistake looks like is tested beside the checks themselves.
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test that panics has failed, as it should")]
-
-#[expect(dead_code, reason = "the timestamp server is another test's")]
-mod process;
-
 use std::path::{Path, PathBuf};
 
-use process::run;
 use serde_json::Value;
+
+use crate::harness::run;
 
 fn example() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../raft_config.example.json")

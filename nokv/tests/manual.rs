@@ -1,20 +1,14 @@
 //! The manual's references name what the program has, and nothing else: flags, keys of the topology file, metrics.
 //! Whoever adds one finds here which page lacks it.
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic is how a test fails")]
-
-#[expect(dead_code, reason = "the timestamp server is another test's")]
-mod process;
-
 use std::collections::BTreeSet;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Child, Stdio};
 
-use process::{nokv, run};
 use serde_json::Value;
 use tempfile::TempDir;
+
+use crate::harness::{ANY_PORT, Certificates, Node, get, run, until};
 
 type Names = BTreeSet<String>;
 
@@ -88,56 +82,21 @@ fn every_key_of_the_topology_file_is_documented() {
     assert_same("configuration.md", &documented, &real);
 }
 
-/// A node that is stopped when it is dropped.
-struct Node(Child);
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        crate::process::end(&mut self.0);
-    }
-}
-
-impl Node {
-    /// Starts one that looks for another store at `other`, with all that brings metrics of its own; also gives the
-    /// address of its status pages.
-    fn start(folder: &Path, other: &str) -> (Node, String) {
-        let [workdir, certificates, key, log] =
-            ["data", "certs", "ca.key", "audit.log"].map(|name| folder.join(name).to_str().unwrap().to_owned());
-        for command in [&["create-ca"][..], &["create-node", "127.0.0.1"]] {
-            let (code, _, said) =
-                run(&[&["cert"], command, &["--ca-key", &key, "--certs-dir", &certificates]].concat());
-            assert_eq!(code, 0, "{said}");
-        }
-        let mut command = nokv(&["serve", "--workdir", &workdir, "--store-id", "1", "--addr", "127.0.0.1:0"]);
-        command.args(["--peer", &format!("2={other}"), "--audit-log", &log]);
-        command.args(["--certs-dir", &certificates, "--tls", "accept"]);
-        let child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
-        let mut node = Node(child);
-        let mut lines = BufReader::new(node.0.stdout.take().unwrap()).lines().map(Result::unwrap);
-        let ready = lines.find(|line| line.starts_with("ready:")).expect("a ready line");
-        let status = ready.split("status on ").nth(1).unwrap().split('/').nth(2).unwrap().to_owned();
-        (node, status)
-    }
-}
-
-fn metrics(status: &str) -> String {
-    let mut stream = TcpStream::connect(status).unwrap();
-    write!(stream, "GET /metrics HTTP/1.0\r\nHost: {status}\r\n\r\n").unwrap();
-    let mut response = String::new();
-    stream.read_to_string(&mut response).unwrap();
-    response
-}
-
 #[test]
 fn every_metric_is_documented_and_explains_itself() {
     let folder = TempDir::new().unwrap();
     // Some metrics are about another store. This one is never heard of, which is enough.
     let other = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (_node, status) = Node::start(folder.path(), &other.local_addr().unwrap().to_string());
-    let mut text = metrics(&status);
-    while !text.contains("store=\"2\"") {
-        text = metrics(&status);
-    }
+    let peer = format!("2={}", other.local_addr().unwrap());
+    // An audit log and certificates bring metrics of their own.
+    let (certificates, log) = (Certificates::new(), folder.path().join("audit.log"));
+    let mut command = Node::command(&folder.path().join("data"), &["--store-id", "1", "--peer", &peer]);
+    command.args(["--certs-dir", &certificates.directory(), "--tls", "accept", "--audit-log"]).arg(log);
+    let node = Node::spawn(&mut command);
+    let text = until("metrics about store 2", || {
+        let (_, text) = get(&node.status, "/metrics");
+        if text.contains("store=\"2\"") { Ok(text) } else { Err(text) }
+    });
     let (_, of_nodes) = section(&page("metrics.md"), "Gateway");
     assert_metrics_are_documented(&text, &of_nodes);
 }
@@ -145,15 +104,12 @@ fn every_metric_is_documented_and_explains_itself() {
 #[test]
 fn every_metric_of_a_gateway_is_documented_and_explains_itself() {
     let folder = TempDir::new().unwrap();
-    let mut command = nokv(&["serve", "--workdir", folder.path().to_str().unwrap()]);
-    command.args(["--addr", "127.0.0.1:0", "--http", "127.0.0.1:0"]);
-    let mut node = Node(command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
-    let lines = process::ready_lines(&mut node.0);
-    let http = lines.iter().find_map(|line| line.split_once("http listening on ")).expect("the HTTP address").1;
+    let node = Node::start(folder.path(), &["--http", ANY_PORT]);
+    let metrics = || get(&node.serves("http"), "/metrics").1;
     // Metrics with labels appear after the first request.
-    metrics(http);
+    metrics();
     let (of_gateways, _) = section(&page("metrics.md"), "Gateway");
-    assert_metrics_are_documented(&metrics(http), &of_gateways);
+    assert_metrics_are_documented(&metrics(), &of_gateways);
 }
 
 #[track_caller]

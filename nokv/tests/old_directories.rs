@@ -7,30 +7,20 @@
 //!
 //! `data/sharded.tar.gz` is a stopped node of release 0.3 with a space for each method of sharding.
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic is how a test fails")]
-
-#[allow(dead_code, reason = "each test program uses another part of it")]
-mod process;
-
-#[allow(dead_code, reason = "each test program uses another part of it")]
-#[path = "operating/node.rs"]
-mod node;
-
 use std::path::Path;
 use std::process::Command;
 
 use bytes::Bytes;
-use node::Node;
 use nokv_proto::kvrpcpb::{ApiVersion, Context, RawGetRequest, RawGetResponse, RawPutRequest, RawPutResponse};
 use nokv_proto::pdpb::GetRegionRequest;
 use nokv_proto::tikvpb::tikv_client::TikvClient;
 use tonic::transport::Channel;
 
+use crate::harness::{Node, run, until};
+
 /// What a command says of the node's cluster; it must succeed.
 fn ask(node: &Node, words: &[&str]) -> String {
-    let (code, out, error) = node.run(words);
-    assert_eq!(code, 0, "{words:?}: {error}");
-    out.trim_end().to_owned()
+    node.does(words).trim_end().to_owned()
 }
 
 fn unpack(name: &str, dir: &Path) {
@@ -121,9 +111,9 @@ fn a_directory_of_release_0_2_keeps_its_format_until_the_upgrade_is_finished() {
     unpack("formats-2-3", dir.path());
     let workdir = dir.path().join("stopped");
     let marker = || std::fs::read_to_string(workdir.join("NOKV")).unwrap();
-    let check = || process::run(&["db", "check", "--dir", workdir.to_str().unwrap()]).0;
+    let check = || run(&["db", "check", "--dir", workdir.to_str().unwrap()]).0;
     let node = Node::start(&workdir, &["--status-addr", "off"]);
-    node::until("the store registers", || {
+    until("the store registers", || {
         let status = node.json(&["cluster", "upgrade", "status"]);
         assert_eq!(status["cluster_version"], "0.2");
         if status["upgrading_to"] == "0.4" { Ok(()) } else { Err(status) }
@@ -169,7 +159,7 @@ fn directories_of_formats_2_and_3_open_whole_and_go_on() {
     for name in ["stopped", "killed", "embedded"] {
         let workdir = dir.path().join(name);
         for _ in 0..2 {
-            let (code, _, error) = process::run(&["db", "check", "--dir", workdir.to_str().unwrap()]);
+            let (code, _, error) = run(&["db", "check", "--dir", workdir.to_str().unwrap()]);
             assert_eq!(code, 0, "{name}: {error}");
             let node = Node::start(&workdir, &["--status-addr", "off"]);
             assert_eq!(ask(&node, &["scan"]), rows, "{name}");

@@ -1,15 +1,8 @@
 //! Placement as real processes and as a stranger's client sees it: one node that is a whole cluster, and nodes that
 //! join it by one flag.
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic is how a test fails")]
-
-#[allow(dead_code, reason = "each test program uses another part of it")]
-mod process;
-
 use std::path::Path;
-use std::process::{Child, Stdio};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use nokv::node::NodeOptions;
@@ -23,55 +16,27 @@ use nokv_transport::StoreId;
 use tempfile::TempDir;
 use tonic::transport::Channel;
 
-/// Far beyond anything that should happen.
-const TIMEOUT: Duration = Duration::from_secs(90);
+use crate::harness::{Node, reserved_address, reserved_addresses, until_async};
 
-/// A node that serves, killed when it is dropped.
-struct Node {
-    child: Child,
-    address: String,
-}
-
-impl Node {
-    fn start(workdir: &Path, store: u64, flags: &[&str]) -> Node {
-        let id = store.to_string();
-        let mut all = vec!["serve", "--workdir", workdir.to_str().unwrap(), "--store-id", &id, "--status-addr", "off"];
-        all.extend(flags);
-        let mut child = process::nokv(&all).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
-        let address = process::grpc_address(&process::ready_line(&mut child));
-        Node { child, address }
-    }
-
-    async fn pd(&self) -> PdClient<Channel> {
-        PdClient::connect(format!("http://{}", self.address)).await.unwrap()
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        crate::process::end(&mut self.child);
-    }
+fn start(workdir: &Path, store: u64, flags: &[&str]) -> Node {
+    Node::start(workdir, &[&["--store-id", &store.to_string(), "--status-addr", "off"], flags].concat())
 }
 
 /// Asks again until there is an answer that `is_right`.
-async fn until<T: std::fmt::Debug, F>(what: &str, mut ask: impl FnMut() -> F, is_right: impl Fn(&T) -> bool) -> T
+async fn ask_until<T: std::fmt::Debug, F>(what: &str, mut ask: impl FnMut() -> F, is_right: impl Fn(&T) -> bool) -> T
 where
     F: Future<Output = Result<T, tonic::Status>>,
 {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        let answer = ask().await;
-        match answer {
-            Ok(answer) if is_right(&answer) => return answer,
-            answer if Instant::now() >= deadline => panic!("{what}: {answer:?}"),
-            _ => tokio::time::sleep(Duration::from_millis(50)).await,
-        }
-    }
+    until_async(what, async || match ask().await {
+        Ok(answer) if is_right(&answer) => Ok(answer),
+        answer => Err(format!("{answer:?}")),
+    })
+    .await
 }
 
 async fn members(node: &Node) -> GetMembersResponse {
     let ask = || async { Ok(node.pd().await.get_members(GetMembersRequest::default()).await?.into_inner()) };
-    until("members", ask, |it: &GetMembersResponse| it.leader.is_some()).await
+    ask_until("members", ask, |it: &GetMembersResponse| it.leader.is_some()).await
 }
 
 fn header(cluster_id: u64) -> Option<RequestHeader> {
@@ -101,14 +66,13 @@ async fn region_of(node: &Node, key: &'static [u8]) -> GetRegionResponse {
         let request = GetRegionRequest { region_key: key.into(), ..GetRegionRequest::default() };
         Ok(node.pd().await.get_region(request).await?.into_inner())
     };
-    until("the region's leader", ask, |it: &GetRegionResponse| it.leader.is_some()).await
+    ask_until("the region's leader", ask, |it: &GetRegionResponse| it.leader.is_some()).await
 }
 
 #[tokio::test]
 async fn a_node_alone_is_a_whole_cluster() {
     let folder = TempDir::new().unwrap();
-    let flags = ["--addr", "127.0.0.1:0"];
-    let node = Node::start(folder.path(), 1, &flags);
+    let node = start(folder.path(), 1, &[]);
     let found = members(&node).await;
     let cluster_id = found.header.as_ref().unwrap().cluster_id;
     assert_ne!(cluster_id, 0);
@@ -146,7 +110,7 @@ async fn a_node_alone_is_a_whole_cluster() {
 
     // Killed and started again, it is the same cluster, and time goes on.
     drop(node);
-    let node = Node::start(folder.path(), 1, &flags);
+    let node = start(folder.path(), 1, &[]);
     assert_eq!(members(&node).await.header.unwrap().cluster_id, cluster_id);
     assert!(timestamp(&mut node.pd().await, cluster_id, 1).await > first);
     assert_eq!(region_of(&node, b"").await.region, region.region);
@@ -157,13 +121,11 @@ async fn a_node_alone_is_a_whole_cluster() {
 #[tokio::test]
 async fn stores_join_by_one_flag_and_get_replicas() {
     let folders = [TempDir::new().unwrap(), TempDir::new().unwrap(), TempDir::new().unwrap()];
-    // However full the disk of this machine is.
-    let flags = ["--addr", "127.0.0.1:0", "--min-free-percent", "0"];
-    let first = Node::start(folders[0].path(), 1, &flags);
+    let first = start(folders[0].path(), 1, &[]);
     members(&first).await;
-    let joining = ["--addr", "127.0.0.1:0", "--join", &first.address];
-    let _second = Node::start(folders[1].path(), 2, &joining);
-    let _third = Node::start(folders[2].path(), 3, &joining);
+    let joining = ["--join", &first.address];
+    let _second = start(folders[1].path(), 2, &joining);
+    let _third = start(folders[2].path(), 3, &joining);
     let ask = || async {
         Ok(first.pd().await.get_region(GetRegionRequest::default()).await?.into_inner().region.unwrap_or_default())
     };
@@ -172,7 +134,7 @@ async fn stores_join_by_one_flag_and_get_replicas() {
         stores.sort_unstable();
         stores
     };
-    until("three replicas", ask, |region: &Region| voters(region) == [1, 2, 3]).await;
+    ask_until("three replicas", ask, |region: &Region| voters(region) == [1, 2, 3]).await;
 
     // The same id from another directory, and another id at the same address.
     let stores = first.pd().await.get_all_stores(GetAllStoresRequest::default()).await.unwrap().into_inner().stores;
@@ -199,7 +161,7 @@ async fn split(pd: &mut PdClient<Channel>, keys: &[&str]) -> SplitRegionsRespons
 #[tokio::test]
 async fn regions_are_split_where_asked_and_found_in_every_way() {
     let folder = TempDir::new().unwrap();
-    let node = Node::start(folder.path(), 1, &["--addr", "127.0.0.1:0"]);
+    let node = start(folder.path(), 1, &[]);
     let cluster_id = members(&node).await.header.unwrap().cluster_id;
     let first = region_of(&node, b"").await.region.unwrap().id;
     let mut pd = node.pd().await;
@@ -262,10 +224,10 @@ async fn regions_are_split_where_asked_and_found_in_every_way() {
 #[tokio::test]
 async fn regions_of_a_group_are_spread() {
     let folders = [TempDir::new().unwrap(), TempDir::new().unwrap()];
-    let one_replica = ["--addr", "127.0.0.1:0", "--min-free-percent", "0", "--replicas", "1", "--region-min-mib", "0"];
-    let first = Node::start(folders[0].path(), 1, &one_replica);
+    let one_replica = ["--replicas", "1", "--region-min-mib", "0"];
+    let first = start(folders[0].path(), 1, &one_replica);
     members(&first).await;
-    let _second = Node::start(folders[1].path(), 2, &["--addr", "127.0.0.1:0", "--join", &first.address]);
+    let _second = start(folders[1].path(), 2, &["--join", &first.address]);
     let pd = first.pd().await;
     let split_keys = ["d", "h", "m", "t"].map(bound).to_vec();
     let ask = || async {
@@ -273,7 +235,7 @@ async fn regions_of_a_group_are_spread() {
         Ok(pd.clone().split_and_scatter_regions(request).await?.into_inner())
     };
     let all = |it: &SplitAndScatterRegionsResponse| it.scatter_finished_percentage == 100;
-    let done = until("four regions to be spread", ask, all).await;
+    let done = ask_until("four regions to be spread", ask, all).await;
     assert_eq!((done.split_finished_percentage, done.regions_id.len()), (100, 4));
     let where_they_are = || async {
         let mut stores = Vec::new();
@@ -285,7 +247,7 @@ async fn regions_of_a_group_are_spread() {
         stores.sort_unstable();
         Ok(stores)
     };
-    until("two on each store", where_they_are, |stores: &Vec<u64>| stores[..] == [1, 1, 2, 2]).await;
+    ask_until("two on each store", where_they_are, |stores: &Vec<u64>| stores[..] == [1, 1, 2, 2]).await;
     let request = ScatterRegionRequest { regions_id: vec![999_999], ..Default::default() };
     let refused = pd.clone().scatter_region(request).await.unwrap().into_inner();
     assert_eq!(refused.failed_regions_id, [999_999]);
@@ -295,10 +257,10 @@ async fn regions_of_a_group_are_spread() {
 #[tokio::test]
 async fn a_node_of_another_version_is_refused_and_nothing_changes() {
     let folders = [TempDir::new().unwrap(), TempDir::new().unwrap()];
-    let first = Node::start(folders[0].path(), 1, &["--addr", "127.0.0.1:0"]);
+    let first = start(folders[0].path(), 1, &[]);
     members(&first).await;
     let newer = |version: &str| {
-        let mut options = NodeOptions::new(StoreId(0), folders[1].path(), "127.0.0.1:0");
+        let mut options = NodeOptions::new(StoreId(0), folders[1].path(), reserved_address());
         (options.join, options.version) = (vec![first.address.clone()], version.to_owned());
         nokv::node::Node::start(options, slog::Logger::root(slog::Discard, slog::o!()), Arc::new(|why| panic!("{why}")))
     };
@@ -317,28 +279,22 @@ async fn a_node_of_another_version_is_refused_and_nothing_changes() {
     node.stop().await;
 }
 
-/// Addresses that were free a moment ago: nodes that name each other cannot take any port.
-fn free_addresses(count: usize) -> Vec<String> {
-    let held: Vec<_> = (0..count).map(|_| std::net::TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    held.iter().map(|listener| listener.local_addr().unwrap().to_string()).collect()
-}
-
 #[tokio::test]
 async fn a_new_cluster_raises_its_version_when_all_first_members_have_started() {
     let folders = [TempDir::new().unwrap(), TempDir::new().unwrap(), TempDir::new().unwrap()];
-    let addresses = free_addresses(3);
+    let addresses = reserved_addresses::<3>();
     let cluster = format!("1={},2={},3={}", addresses[0], addresses[1], addresses[2]);
     let start = |at: usize| {
-        Node::start(folders[at].path(), at as u64 + 1, &["--addr", &addresses[at], "--initial-cluster", &cluster])
+        start(folders[at].path(), at as u64 + 1, &["--addr", &addresses[at], "--initial-cluster", &cluster])
     };
     let _majority = [start(0), start(1)];
     let client = nokv_client::Client::connect_to_cluster(addresses.clone(), nokv_client::Options::default());
     let version = || async { client.cluster_version().await.map(|version| version.to_string()) };
-    until("a leader", version, |version: &String| version == "0.2").await;
+    ask_until("a leader", version, |version: &String| version == "0.2").await;
     let refused = client.require(nokv_client::Feature::StoredVersion).await.unwrap_err();
     assert!(refused.message().contains("nokv cluster upgrade finish") || refused.code() == tonic::Code::Unavailable);
     let _last = start(2);
-    until("the new version", version, |version: &String| version == "0.4").await;
+    ask_until("the new version", version, |version: &String| version == "0.4").await;
     for folder in &folders {
         assert!(std::fs::read_to_string(folder.path().join("NOKV")).unwrap().contains("requires NoKV 0.4"));
     }
@@ -347,12 +303,12 @@ async fn a_new_cluster_raises_its_version_when_all_first_members_have_started() 
 #[tokio::test]
 async fn placement_survives_its_leader_and_time_never_goes_back() {
     let folders = [TempDir::new().unwrap(), TempDir::new().unwrap(), TempDir::new().unwrap()];
-    let addresses = free_addresses(3);
+    let addresses = reserved_addresses::<3>();
     let flag = |store: usize| format!("{}={}", store + 1, addresses[store]);
     let start = |store: usize| {
         let peers = [flag((store + 1) % 3), flag((store + 2) % 3)];
         let flags = ["--addr", &addresses[store], "--peer", &peers[0], "--peer", &peers[1]];
-        Node::start(folders[store].path(), store as u64 + 1, &flags)
+        start(folders[store].path(), store as u64 + 1, &flags)
     };
     let mut nodes: Vec<Option<Node>> = (0..3).map(|store| Some(start(store))).collect();
     let mut last = 0;
@@ -372,7 +328,7 @@ async fn placement_survives_its_leader_and_time_never_goes_back() {
         assert!(refused.unwrap_err().message().contains("not leader"));
         // Of etcd's members each answers for all.
         let value = Bytes::from(leader.to_string());
-        until("a value by way of a follower", || keep(follower, &value), |found| *found == value).await;
+        ask_until("a value by way of a follower", || keep(follower, &value), |found| *found == value).await;
         for _ in 0..20 {
             let Ok(highest) = try_timestamp(node, cluster_id).await else { break };
             assert!(highest > last, "{highest} after {last}");
@@ -387,7 +343,7 @@ async fn placement_survives_its_leader_and_time_never_goes_back() {
             let node = nodes[now].as_ref().ok_or_else(|| tonic::Status::unavailable("the dead one"))?;
             try_timestamp(node, cluster_id).await
         };
-        let highest = until("timestamps from another leader", ask, |highest: &u64| *highest > 0).await;
+        let highest = ask_until("timestamps from another leader", ask, |highest: &u64| *highest > 0).await;
         assert!(highest > last, "{highest} after {last}");
         last = highest;
         nodes[leader] = Some(start(leader));

@@ -1,16 +1,9 @@
 //! `nokv serve` as a process: what it prints, how it stops, and what it refuses. Nothing here outlives its test.
 //! Ports are given by the system, and every wait is for a line, an answer or an exit.
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test that panics has failed, as it should")]
-
-#[path = "process/end.rs"]
-mod end;
-
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::process::{Command, Stdio};
 
 use bytes::Bytes;
 use nokv_proto::kvrpcpb::{Context, RawGetRequest, RawPutRequest};
@@ -18,100 +11,41 @@ use nokv_proto::tinykvpb::tiny_kv_client::TinyKvClient;
 use tempfile::TempDir;
 use tonic::transport::Channel;
 
-/// Far beyond anything that should happen; only keeps a defect from hanging the tests.
-const TIMEOUT: Duration = Duration::from_secs(60);
+use crate::harness::{ANY_PORT, BINARY, Node, finish, get, nokv, request};
 
-/// A store of its own, until dropped.
-struct Serving {
-    child: Child,
-    /// Everything up to and with the ready line.
-    said: String,
+fn start(flags: &[&str]) -> Node {
+    Node::spawn(&mut serve(flags))
 }
 
-impl Serving {
-    fn start(flags: &[&str]) -> Serving {
-        Serving::run(serve(flags))
-    }
-
-    fn run(mut command: Command) -> Serving {
-        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let mut said = String::new();
-        let mut out = BufReader::new(child.stdout.as_mut().unwrap());
-        while !said.lines().any(|line| line.starts_with("ready:")) {
-            if out.read_line(&mut said).unwrap() == 0 {
-                let mut log = String::new();
-                child.stderr.as_mut().unwrap().read_to_string(&mut log).unwrap();
-                panic!("no ready line but {said:?}; log:\n{log}");
-            }
-        }
-        Serving { child, said }
-    }
-
-    /// A client of its gRPC port.
-    async fn client(&self) -> TinyKvClient<Channel> {
-        let address = self.said.split("gRPC on ").nth(1).unwrap().split(',').next().unwrap();
-        TinyKvClient::connect(format!("http://{address}")).await.unwrap()
-    }
-
-    /// Waits for its end; returns exit code and log.
-    fn ended(mut self) -> (Option<i32>, String) {
-        let mut log = String::new();
-        self.child.stderr.as_mut().unwrap().read_to_string(&mut log).unwrap();
-        (self.child.wait().unwrap().code(), log)
-    }
-
-    /// One GET on the status port: the status and the body.
-    fn get(&self, path: &str) -> (u16, String) {
-        let address = self.said.split("status on http://").nth(1).unwrap().split('/').next().unwrap();
-        let mut stream = TcpStream::connect(address).unwrap();
-        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-        write!(stream, "GET {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n").unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-        (head[9..12].parse().unwrap(), body.to_owned())
-    }
-
-    fn json(&self, path: &str) -> serde_json::Value {
-        let (status, body) = self.get(path);
-        assert_eq!(status, 200, "{body}");
-        serde_json::from_str(&body).unwrap()
-    }
-
-    /// Sends a signal by name; returns the exit code and the log.
-    fn end_by(self, signal: &str) -> (Option<i32>, String) {
-        let kill = format!("kill -{signal} {}", self.child.id());
-        assert!(Command::new("sh").args(["-c", &kill]).status().unwrap().success());
-        self.ended()
-    }
+async fn connect(store: &Node) -> TinyKvClient<Channel> {
+    TinyKvClient::connect(format!("http://{}", store.address)).await.unwrap()
 }
 
-impl Drop for Serving {
-    fn drop(&mut self) {
-        crate::end::end(&mut self.child);
-    }
+/// A page of the status port.
+fn page(store: &Node, path: &str) -> serde_json::Value {
+    let answer = request(&store.status, "GET", path, &["Host: test"], "");
+    assert_eq!(answer.status, 200, "{answer:?}");
+    answer.json()
 }
 
-/// The same on a disk that takes no file larger than `kib`: writing beyond is an error, as on a full disk.
+/// `nokv serve` on a disk that takes no file larger than `kib`: writing beyond is an error, as on a full disk.
 fn serve_on_small_disk(kib: u32, flags: &[&str]) -> Command {
     let mut command = Command::new("bash");
     // The shell counts in KiB; the signal that would end the process is ignored, and that is inherited.
     let script = format!("trap '' XFSZ; ulimit -f {kib}; exec \"$0\" serve \"$@\"");
-    command.args(["-c", &script, env!("CARGO_BIN_EXE_nokv")]).args(flags).stdin(Stdio::null());
+    command.args(["-c", &script, BINARY]).args(flags).stdin(Stdio::null());
     command
 }
 
 fn serve(flags: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_nokv"));
-    command.arg("serve").args(flags).stdin(Stdio::null());
-    command
+    nokv(&[&["serve"], flags].concat())
 }
 
 /// Runs to the end, which must be a refusal; returns exit code and standard error.
 fn refused(flags: &[&str]) -> (i32, String) {
-    let output = serve(flags).output().unwrap();
-    assert_eq!(String::from_utf8(output.stdout).unwrap(), "", "nothing is served");
-    (output.status.code().unwrap(), String::from_utf8(output.stderr).unwrap())
+    let (code, out, err) = finish(&mut serve(flags));
+    assert_eq!(out, "", "nothing is served");
+    (code, err)
 }
 
 fn says(refusal: (i32, String), code: i32, words: &[&str]) {
@@ -124,8 +58,6 @@ fn says(refusal: (i32, String), code: i32, words: &[&str]) {
 fn dir(folder: &TempDir) -> &str {
     folder.path().to_str().unwrap()
 }
-
-const ANY_PORT: &str = "127.0.0.1:0";
 
 /// A topology of one store with two regions; returns the file.
 fn topology(folder: &Path, store_id: u64, split: &str) -> PathBuf {
@@ -155,15 +87,15 @@ fn a_store_alone_serves_says_so_and_stops_on_a_signal() {
     for signal in ["TERM", "INT"] {
         let folder = TempDir::new().unwrap();
         let flags = ["--workdir", dir(&folder), "--store-id", "7", "--addr", ANY_PORT];
-        let store = Serving::start(&flags);
+        let store = start(&flags);
         assert!(store.said.contains("region 1: keys - .. -; peers 7 on store 7; here 7"), "{}", store.said);
         assert!(store.said.contains("ready: store 7 serves 1 region, gRPC on 127.0.0.1:"), "{}", store.said);
-        let status = store.json("/status");
+        let status = page(&store, "/status");
         assert_eq!((status["store_id"].as_u64(), status["regions"][0]["id"].as_u64()), (Some(7), Some(1)));
         let (code, log) = store.end_by(signal);
         assert_eq!(code, Some(0), "{log}");
         assert!(log.contains("store stopped"), "{log}");
-        drop(Serving::start(&flags));
+        drop(start(&flags));
     }
 }
 
@@ -173,13 +105,13 @@ fn the_status_port_shows_regions_metrics_health_and_digests() {
     let file = topology(folder.path(), 1, "m");
     let workdir = folder.path().join("store");
     let flags = configured(workdir.to_str().unwrap(), "1", &file);
-    let store = Serving::start(&flags.each_ref().map(String::as_str));
+    let store = start(&flags.each_ref().map(String::as_str));
     let leads_both = |status: &serde_json::Value| {
         status["regions"].as_array().unwrap().iter().all(|region| region["role"] == "leader")
     };
-    let mut status = store.json("/status");
+    let mut status = page(&store, "/status");
     while !leads_both(&status) {
-        status = store.json("/status");
+        status = page(&store, "/status");
     }
     let second = &status["regions"][1];
     assert_eq!((&second["start_key"], &second["end_key"]), (&"m".into(), &"-".into()));
@@ -188,13 +120,13 @@ fn the_status_port_shows_regions_metrics_health_and_digests() {
     assert_eq!(second["leader"], serde_json::json!({"store_id": 1, "peer_id": 102}));
     assert!(second["term"].as_u64().unwrap() > 5);
 
-    assert_eq!(store.json("/health")["status"], "ok");
-    let digest = store.json("/digest?region=2");
+    assert_eq!(page(&store, "/health")["status"], "ok");
+    let digest = page(&store, "/digest?region=2");
     assert_eq!((digest["region"].as_u64(), digest["records"].as_u64()), (Some(2), Some(0)));
     assert_eq!(digest["digest"].as_str().unwrap().len(), 16);
-    assert_eq!(store.get("/digest?region=9").0, 404);
-    assert_eq!(store.get("/nothing").0, 404);
-    let (code, metrics) = store.get("/metrics");
+    assert_eq!(get(&store.status, "/digest?region=9").0, 404);
+    assert_eq!(get(&store.status, "/nothing").0, 404);
+    let (code, metrics) = get(&store.status, "/metrics");
     assert_eq!(code, 200);
     for name in [
         "nokv_requests_total{call=\"KvGet\",outcome=\"ok\"} 0",
@@ -223,7 +155,7 @@ fn flags_that_cannot_be_are_mistakes_of_usage() {
 #[test]
 fn a_directory_of_another_store_is_refused() {
     let folder = TempDir::new().unwrap();
-    Serving::start(&["--workdir", dir(&folder), "--store-id", "1", "--addr", ANY_PORT]).end_by("TERM");
+    start(&["--workdir", dir(&folder), "--store-id", "1", "--addr", ANY_PORT]).end_by("TERM");
     let refusal = refused(&["--workdir", dir(&folder), "--store-id", "2", "--addr", ANY_PORT]);
     says(refusal, 1, &["belongs to store 1", "--store-id 1"]);
 }
@@ -232,9 +164,9 @@ fn a_directory_of_another_store_is_refused() {
 fn a_second_server_on_one_directory_is_refused() {
     let folder = TempDir::new().unwrap();
     let flags = ["--workdir", dir(&folder), "--store-id", "1", "--addr", ANY_PORT];
-    let first = Serving::start(&flags);
+    let first = start(&flags);
     says(refused(&flags), 1, &["in use by another process", dir(&folder)]);
-    assert_eq!(first.json("/health")["status"], "ok", "the first one goes on");
+    assert_eq!(page(&first, "/health")["status"], "ok", "the first one goes on");
 }
 
 #[test]
@@ -243,7 +175,7 @@ fn a_topology_that_does_not_fit_is_refused() {
     let workdir = folder.path().join("store");
     let workdir = workdir.to_str().unwrap();
     let made_with = topology(folder.path(), 1, "m");
-    let start = |file: &Path| Serving::start(&configured(workdir, "1", file).each_ref().map(String::as_str));
+    let start = |file: &Path| start(&configured(workdir, "1", file).each_ref().map(String::as_str));
     let run = |file: &Path, store: &str| refused(&configured(workdir, store, file).each_ref().map(String::as_str));
     start(&made_with).end_by("TERM");
     let other_split = topology(folder.path(), 1, "p");
@@ -281,7 +213,7 @@ fn a_peer_that_nobody_knows_is_refused() {
     let mut flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     flags.extend(["--peer", "55=127.0.0.1:5"]);
     says(refused(&flags), 2, &["--peer 55=127.0.0.1:5"]);
-    Serving::start(&["--workdir", workdir.to_str().unwrap(), "--store-id", "2", "--addr", ANY_PORT]);
+    start(&["--workdir", workdir.to_str().unwrap(), "--store-id", "2", "--addr", ANY_PORT]);
 }
 
 fn only_region() -> Option<Context> {
@@ -311,16 +243,16 @@ async fn write_until_it_breaks(client: &mut TinyKvClient<Channel>) -> u32 {
 async fn a_full_disk_ends_the_store_at_once_and_costs_nothing_that_was_acknowledged() {
     let folder = TempDir::new().unwrap();
     let flags = ["--workdir", dir(&folder), "--store-id", "1", "--addr", ANY_PORT, "--write-buffer-mib", "32"];
-    let store = Serving::run(serve_on_small_disk(16_384, &flags));
-    let acknowledged = write_until_it_breaks(&mut store.client().await).await;
-    let (code, log) = store.ended();
+    let store = Node::spawn(&mut serve_on_small_disk(16_384, &flags));
+    let acknowledged = write_until_it_breaks(&mut connect(&store).await).await;
+    let (code, log) = store.wait();
     assert_eq!(code, Some(1), "{log}");
     assert!(log.contains("fatal: store 1 cannot continue"), "{log}");
     assert!(log.contains("disk failed"), "{log}");
     assert!(acknowledged > 0);
 
-    let store = Serving::start(&flags);
-    let mut client = store.client().await;
+    let store = start(&flags);
+    let mut client = connect(&store).await;
     let mut next = 0;
     while next < acknowledged {
         let key = Bytes::from(format!("key-{next:06}"));

@@ -1,13 +1,9 @@
 //! `nokv tso` as a process: what it answers, and that nothing that ends it makes timestamps go back.
 //! Real files, real sockets, real signals; a free port each.
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test that panics has failed, as it should")]
-
-#[allow(dead_code, reason = "each test program uses another part of it")]
-mod process;
-
 use std::fs;
 use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::sync::mpsc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -15,8 +11,9 @@ use futures_util::stream;
 use nokv_client::{NetworkOracle, TimestampOracle as _};
 use nokv_proto::pdpb::TsoRequest;
 use nokv_proto::pdpb::pd_client::PdClient;
-use process::{Tso, run};
 use tonic::Code;
+
+use crate::harness::{ANY_PORT, PATIENCE, Tso, run};
 
 fn now_ms() -> u64 {
     u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap()
@@ -26,7 +23,7 @@ fn now_ms() -> u64 {
 fn answers_over_http() {
     let dir = tempfile::tempdir().unwrap();
     let before_ms = now_ms();
-    let tso = Tso::start(dir.path(), &[]);
+    let tso = Tso::spawn(ANY_PORT, &["--workdir", dir.path().to_str().unwrap()]);
     let first = tso.timestamps(10);
     // The server follows the steady clock, which the wall clock's milliseconds may miss by rounding and slewing.
     assert!((before_ms - 1_000..=now_ms() + 1_000).contains(&(first >> 18)), "{first} is not now");
@@ -51,7 +48,7 @@ fn answers_over_http() {
 async fn answers_over_a_stream_of_requests() {
     let dir = tempfile::tempdir().unwrap();
     let tso = Tso::start(dir.path(), &[]);
-    let url = format!("http://{}", tso.connect().peer_addr().unwrap());
+    let url = format!("http://{}", tso.address);
     let before = tso.timestamps(1);
     let mut client = PdClient::connect(url.clone()).await.unwrap();
     let request = |count| TsoRequest { count, ..Default::default() };
@@ -79,8 +76,8 @@ async fn answers_over_a_stream_of_requests() {
     assert!(tso.timestamps(1) > second, "one clock for both");
     // An open stream does not hold a stop up.
     tso.signal("TERM");
-    let (status, log) = tokio::task::spawn_blocking(|| tso.wait()).await.unwrap();
-    assert_eq!(status.code(), Some(0), "{log}");
+    let (code, log) = tokio::task::spawn_blocking(move || tso.wait()).await.unwrap();
+    assert_eq!(code, Some(0), "{log}");
     assert!(!log.contains("did not finish in time"), "{log}");
 }
 
@@ -132,7 +129,7 @@ fn kill_9_and_restart_never_goes_back() {
 fn a_damaged_record_is_refused_until_somebody_says_where_to_go_on() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path();
-    let mut tso = Tso::start(path, &[]);
+    let tso = Tso::start(path, &[]);
     let before = tso.timestamps(1);
     tso.kill();
     let record = path.join("tso.bound");
@@ -177,7 +174,7 @@ fn one_directory_one_server() {
 fn one_port_one_server() {
     let dirs = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let first = Tso::start(dirs.0.path(), &[]);
-    let address = first.connect().peer_addr().unwrap().to_string();
+    let address = first.address.clone();
     let (code, _, err) = run(&["tso", "--listen", &address, "--workdir", dirs.1.path().to_str().unwrap()]);
     assert_eq!(code, 1);
     assert!(err.contains(&format!("cannot listen on {address}")), "{err}");
@@ -189,14 +186,15 @@ fn signals_stop_it_in_order() {
         let dir = tempfile::tempdir().unwrap();
         let tso = Tso::start(dir.path(), &["--log-format", "json"]);
         // An idle connection that has been used once must not hold it up.
-        let mut idle = tso.connect();
+        let mut idle = TcpStream::connect(&tso.address).unwrap();
+        idle.set_read_timeout(Some(PATIENCE)).unwrap();
         write!(idle, "GET /healthz HTTP/1.1\r\nHost: test\r\n\r\n").unwrap();
         let mut head = [0; 15];
         idle.read_exact(&mut head).unwrap();
         assert_eq!(&head, b"HTTP/1.1 200 OK");
         tso.signal(name);
-        let (status, log) = tso.wait();
-        assert_eq!(status.code(), Some(0), "SIG{name}: {log}");
+        let (code, log) = tso.wait();
+        assert_eq!(code, Some(0), "SIG{name}: {log}");
         let last: serde_json::Value = serde_json::from_str(log.lines().last().unwrap()).unwrap();
         assert_eq!(last["msg"], "the timestamp server has stopped", "the log is complete");
         assert!(log.contains(&format!("SIG{name}")), "{log}");

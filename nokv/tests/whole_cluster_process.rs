@@ -1,91 +1,20 @@
 //! A cluster that runs itself, as its users see it: nodes join by one flag, commands need one address, stores leave,
 //! and who does not belong gets an error and changes nothing.
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic is how a test fails")]
-
-#[allow(dead_code, reason = "each test program uses another part of it")]
-mod process;
-
 use std::path::Path;
-use std::process::{Child, Stdio};
-use std::time::{Duration, Instant};
 
 use nokv_client::{Client, Options, PlacementLink};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// Far beyond anything that should happen.
-const TIMEOUT: Duration = Duration::from_secs(120);
-const ANY_PORT: &str = "127.0.0.1:0";
-
-/// A node that serves, killed when it is dropped.
-struct Node {
-    child: Child,
-    address: String,
-}
-
-fn command(address: &str, workdir: &Path, flags: &[&str]) -> std::process::Command {
-    let workdir = workdir.to_str().unwrap();
-    process::nokv(&[&["serve", "--workdir", workdir, "--addr", address, "--status-addr", "off"], flags].concat())
-}
-
-impl Node {
-    fn start(workdir: &Path, flags: &[&str]) -> Node {
-        Node::start_at(ANY_PORT, workdir, flags)
-    }
-
-    fn start_at(address: &str, workdir: &Path, flags: &[&str]) -> Node {
-        let mut child = command(address, workdir, flags).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let address = process::grpc_address(&process::ready_line(&mut child));
-        Node { child, address }
-    }
-
-    fn json(&self, words: &[&str]) -> Value {
-        let (code, out, err) = process::run(&[words, &["--addr", &self.address, "--json"]].concat());
-        assert!(!out.is_empty(), "{words:?}: {code} {err}");
-        serde_json::from_str(&out).unwrap()
-    }
-
-    /// A command that must do what it is asked.
-    fn does(&self, words: &[&str]) -> String {
-        let (code, out, err) = self.run(words);
-        assert_eq!(code, 0, "{words:?}: {out} {err}");
-        out
-    }
-
-    fn run(&self, words: &[&str]) -> (i32, String, String) {
-        let (command, operation) = words.split_at(words.iter().position(|it| *it == "put").unwrap_or(words.len()));
-        let (command, operation) = if command.is_empty() { (operation, command) } else { (command, operation) };
-        process::run(&[command, &["--addr", &self.address], operation].concat())
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        crate::process::end(&mut self.child);
-    }
-}
+use crate::harness::{Node, finish, until};
 
 /// A start that must be refused: exit code and what was said.
 fn refused(workdir: &Path, flags: &[&str]) -> (i32, String) {
-    let output = command(ANY_PORT, workdir, flags).output().unwrap();
-    assert!(output.stdout.is_empty(), "nothing is served");
-    (output.status.code().unwrap(), String::from_utf8(output.stderr).unwrap())
+    let (code, out, err) = finish(&mut Node::command(workdir, flags));
+    assert_eq!(out, "", "nothing is served");
+    (code, err)
 }
-
-fn until(what: &str, mut look: impl FnMut() -> Result<(), Value>) {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        match look() {
-            Ok(()) => return,
-            Err(seen) if Instant::now() >= deadline => panic!("{what}: {seen}"),
-            Err(_) => std::thread::sleep(Duration::from_millis(200)),
-        }
-    }
-}
-
-/// However full this machine's disk is.
-const ANY_DISK: [&str; 2] = ["--min-free-percent", "0"];
 
 #[test]
 fn one_address_is_enough_for_every_command() {
@@ -126,7 +55,7 @@ fn one_address_is_enough_for_every_command() {
 #[test]
 fn stores_come_get_data_and_leave_again() {
     let folders: Vec<TempDir> = (0..4).map(|_| TempDir::new().unwrap()).collect();
-    let first = Node::start(folders[0].path(), &[&ANY_DISK[..], &["--move-pause", "0"]].concat());
+    let first = Node::start(folders[0].path(), &["--move-pause", "0"]);
     first.does(&["txn", "put", "apple", "1"]);
     let join = ["--join", first.address.as_str()];
     let others: Vec<Node> = folders[1..].iter().map(|folder| Node::start(folder.path(), &join)).collect();
@@ -165,7 +94,7 @@ fn stores_come_get_data_and_leave_again() {
 #[test]
 fn placement_outlives_the_node_with_which_it_began() {
     let folders: Vec<TempDir> = (0..3).map(|_| TempDir::new().unwrap()).collect();
-    let first = Node::start(folders[0].path(), &ANY_DISK);
+    let first = Node::start(folders[0].path(), &[]);
     // A client that came when there was one node, and one address to know.
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let link = PlacementLink::new([first.address.clone()]);
@@ -188,21 +117,20 @@ fn placement_outlives_the_node_with_which_it_began() {
     drop(first);
     let two_up = |node: &Node| {
         until("the others to be heard of by another leader", || {
-            let (_, out, said) = node.run(&["cluster", "status", "--json"]);
-            let status: Value = serde_json::from_str(&out).map_err(|_| Value::String(said))?;
+            let status = node.try_json(&["cluster", "status"])?;
             let stores = status["stores"].as_array().unwrap().iter();
             let up = stores.filter(|store| store["state"] == "well" && id(store) != 1).count();
             if up == 2 { Ok(()) } else { Err(status) }
         });
     };
     two_up(&others[0]);
-    until("the client to go on", || runtime.block_on(put(&client, "2")).map_err(|error| error.to_string().into()));
+    until("the client to go on", || runtime.block_on(put(&client, "2")));
     assert_eq!(others[0].does(&["get", "apple"]), "2\n");
     // One starts again, though the only node that it is to join is gone for good.
     let again = others.pop().unwrap();
     let again_at = again.address.clone();
     drop(again);
-    let again = Node::start_at(&again_at, folders[2].path(), &join);
+    let again = Node::start(folders[2].path(), &["--addr", &again_at, "--join", &address]);
     two_up(&again);
     others[0].does(&["txn", "put", "apple", "3"]);
     assert_eq!(again.does(&["get", "apple"]), "3\n");
@@ -221,7 +149,7 @@ fn id(store: &Value) -> u64 {
 #[test]
 fn who_does_not_belong_gets_an_error_and_nothing_changes() {
     let folders: Vec<TempDir> = (0..4).map(|_| TempDir::new().unwrap()).collect();
-    let one = Node::start(folders[0].path(), &ANY_DISK);
+    let one = Node::start(folders[0].path(), &[]);
     one.does(&["txn", "put", "a", "1"]);
     let join = ["--join", one.address.as_str()];
     let second = Node::start(folders[1].path(), &[&join[..], &["--store-id", "2"]].concat());

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use nokv_backup::{DirectoryTarget, EncryptionKey, RecordKind, Storage};
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, until};
-use crate::process;
+use super::cluster::Cluster;
+use crate::harness::until;
 
 const KEY: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
 
@@ -88,9 +88,9 @@ fn a_chain_has_the_keys_of_the_cluster_and_damage_is_named() {
     let name = file.file_name().into_string().unwrap();
     refused(&cluster, &format!("backup verify  {}", second["id"]), &name);
     let offline = ["backup", "verify", "--offline", "--location", &location];
-    assert!(process::run(&offline).1.contains("--backup-key-file"));
+    assert!(crate::harness::run(&offline).1.contains("--backup-key-file"));
     let (code, out, _) =
-        process::run(&[&offline[..], &["--backup-key-file", cluster.path("key").to_str().unwrap()]].concat());
+        crate::harness::run(&[&offline[..], &["--backup-key-file", cluster.path("key").to_str().unwrap()]].concat());
     assert!(code == 1 && out.contains(&name), "{out}");
 
     let deleted = run(&cluster, &format!("backup delete  {} --cascade", full["id"]));
@@ -127,7 +127,7 @@ fn the_schedule_continues_on_the_next_leader_and_deletes_only_its_own_backups() 
             let shown = try_run(&cluster, "backup schedule show")?;
             shown["last_backup"].as_u64().filter(|&id| id > written).ok_or(shown.to_string())
         });
-        if list(&cluster)?.iter().any(|it| it["id"] == first) { Err("not expired".into()) } else { Ok(last) }
+        if list(&cluster)?.iter().any(|it| it["id"] == first) { Err("not expired".to_owned()) } else { Ok(last) }
     });
     assert_eq!(run(&cluster, "backup schedule remove")["schedule"], Value::Null);
     let backups = list(&cluster).unwrap();

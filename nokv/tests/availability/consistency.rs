@@ -4,7 +4,8 @@
 use nokv_engine::{Cf, Cursor as _, Engine as _, KeyRange, ReadView as _, RocksEngine, RocksOptions, WriteBatch};
 use serde_json::Value;
 
-use crate::cluster::{Cluster, until};
+use super::cluster::Cluster;
+use crate::harness::until;
 
 /// Three replicas that have one large value, and the id of its region.
 fn cluster(flags: &[&str]) -> (Cluster, String) {

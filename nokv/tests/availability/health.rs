@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::cluster::{Cluster, until};
+use super::cluster::Cluster;
+use crate::harness::until;
 
 fn three_nodes() -> Cluster {
     let mut cluster = Cluster::new();

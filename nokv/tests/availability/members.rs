@@ -4,7 +4,8 @@
 use nokv_client::{Client, Options, PlacementLink};
 use tokio::runtime::Runtime;
 
-use crate::cluster::{Cluster, until};
+use super::cluster::Cluster;
+use crate::harness::until;
 
 #[test]
 fn writes_go_on_without_the_zone_of_the_first_two_nodes() {

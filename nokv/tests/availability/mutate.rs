@@ -2,7 +2,6 @@
 //! is partial, and backups, the log backup and a standby have every transaction.
 
 use std::collections::BTreeSet;
-use std::process::{Child, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
@@ -11,9 +10,9 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::backup::try_run;
-use crate::cluster::{Cluster, until};
-use crate::process;
+use super::backup::try_run;
+use super::cluster::Cluster;
+use crate::harness::{Process, nokv, until};
 
 const USERS: usize = 30;
 const TTL_MS: u64 = 3_000;
@@ -121,17 +120,9 @@ impl Load {
     }
 }
 
-struct Replicator(Child);
-
-impl Drop for Replicator {
-    fn drop(&mut self) {
-        process::end(&mut self.0);
-    }
-}
-
 /// A primary with a log backup and a standby.
 struct Sites {
-    _replicator: Replicator,
+    _replicator: Process,
     primary: Cluster,
     standby: Cluster,
     location: String,
@@ -148,8 +139,8 @@ impl Sites {
         run(&primary, "backup log start  --flush-interval 1s");
         run(&primary, "backup create  --hold-for 1h");
         let [from, to] = [&primary, &standby].map(|it| it.node(1).proxy.address.as_str());
-        let mut command = process::nokv(&["replication", "start", "--addr", from, "--peer-addr", to]);
-        let replicator = Replicator(command.args(["--timeout", "60"]).stdout(Stdio::null()).spawn().unwrap());
+        let mut command = nokv(&["replication", "start", "--addr", from, "--peer-addr", to]);
+        let replicator = Process::spawn(command.args(["--timeout", "60"]));
         Self { _replicator: replicator, primary, standby, location }
     }
 

@@ -4,6 +4,8 @@
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
+use crate::harness::reserved_address;
+
 pub struct Proxy {
     /// Where it listens.
     pub address: String,
@@ -21,7 +23,7 @@ struct State {
 impl Proxy {
     /// A proxy that closes each connection until it has a target.
     pub fn new() -> Proxy {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let listener = TcpListener::bind(reserved_address()).unwrap();
         let proxy = Proxy { address: listener.local_addr().unwrap().to_string(), state: Arc::default() };
         let state = proxy.state.clone();
         std::thread::spawn(move || {
@@ -45,7 +47,7 @@ impl Proxy {
         self.state.lock().unwrap().target = Some(target.to_owned());
     }
 
-    /// The port of a node that has ended may be given to another process.
+    /// Closes new connections from now on, and leaves those that are open.
     pub fn forget_target(&self) {
         self.state.lock().unwrap().target = None;
     }

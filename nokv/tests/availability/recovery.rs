@@ -12,8 +12,8 @@ use nokv_proto::tikvpb::tikv_client::TikvClient;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
-use crate::cluster::{Cluster, until};
-use crate::process;
+use super::cluster::Cluster;
+use crate::harness::{nokv, run, until};
 
 const KEYS: [&str; 4] = ["apple", "kiwi", "plum", "zest"];
 
@@ -33,7 +33,7 @@ fn assert_refused(result: Result<Value, String>, text: &str) {
 fn recover_placement(cluster: &Cluster, store: usize, flags: &str) -> Result<Value, String> {
     let workdir = cluster.path(&format!("store-{store}"));
     let words = ["recover", "placement", "--json", "--workdir", workdir.to_str().unwrap()];
-    let (code, out, said) = process::run(&Vec::from_iter(words.into_iter().chain(flags.split(' '))));
+    let (code, out, said) = run(&Vec::from_iter(words.into_iter().chain(flags.split(' '))));
     if code == 0 { Ok(serde_json::from_str(&out).unwrap()) } else { Err(said) }
 }
 
@@ -176,7 +176,7 @@ fn one_node_of_three_is_recovered_and_the_lost_ones_are_stopped_when_they_return
     assert_eq!([1, 2].map(|store| cluster.until_exited(store)), [1, 1]);
     assert!(timestamp() > after);
     let workdir = cluster.path("store-1");
-    let (code, _, said) = process::run(&["serve", "--addr", "127.0.0.1:0", "--workdir", workdir.to_str().unwrap()]);
+    let (code, _, said) = run(&["serve", "--addr", "127.0.0.1:0", "--workdir", workdir.to_str().unwrap()]);
     assert!(code == 1 && said.contains("recovered without this store"), "{said}");
 
     let join = format!("--join={}", addresses[2]);
@@ -246,7 +246,7 @@ fn a_recovery_needs_a_lost_majority_and_a_decision_on_whatever_is_in_doubt() {
         let (certs, key) = (secure.path(name).display().to_string(), secure.path(name).with_extension("key"));
         for command in [&["create-ca"][..], &["create-node", "127.0.0.1"], &["create-client", "ann"]] {
             let flags = ["--certs-dir", &certs, "--ca-key", key.to_str().unwrap()];
-            assert_eq!(process::run(&[&["cert"], command, &flags].concat()).0, 0);
+            assert_eq!(run(&[&["cert"], command, &flags].concat()).0, 0);
         }
         certs
     });
@@ -278,7 +278,7 @@ fn a_recovery_needs_a_lost_majority_and_a_decision_on_whatever_is_in_doubt() {
 /// Sends SIGINT to `apply` after its first line of progress. It may have finished by then.
 fn interrupt(cluster: &Cluster, apply: &str) {
     let words: Vec<_> = apply.split(' ').chain(["--timeout", "60", "--addr", &cluster.node(3).proxy.address]).collect();
-    let mut child = process::nokv(&words).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut child = nokv(&words).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let (mut progress, mut said) = (BufReader::new(child.stderr.take().unwrap()), String::new());
     progress.read_line(&mut said).unwrap();
     assert!(Command::new("kill").args(["-INT", &child.id().to_string()]).status().unwrap().success());

@@ -3,7 +3,8 @@
 
 use serde_json::Value;
 
-use crate::cluster::{Cluster, until};
+use super::cluster::Cluster;
+use crate::harness::until;
 
 impl Cluster {
     /// The output of a command of two words and arguments that succeeds.

@@ -1,7 +1,8 @@
 //! The cluster version of a new cluster: it starts at this release, and every directory records that.
 //! `scripts/scenarios/upgrade.sh` tests the upgrade from a released binary.
 
-use crate::cluster::{Cluster, until};
+use super::cluster::Cluster;
+use crate::harness::until;
 
 #[test]
 fn a_new_cluster_starts_at_this_release_and_so_does_a_store_that_joins() {

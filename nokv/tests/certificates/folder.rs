@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::process::run;
+use crate::harness::run;
 
 pub struct Folder {
     root: TempDir,

@@ -4,7 +4,6 @@
 //!
 //! `NOKV_CERT_SEEDS=A..B` runs other seeds; `NOKV_CERT_BINARY=PATH` runs the commands of another build.
 
-use std::io::{BufRead as _, BufReader};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -17,6 +16,8 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
+
+use crate::harness::{BINARY, Node, Process};
 
 const STEPS: usize = 16;
 const DIRECTORIES_MAX: usize = 4;
@@ -59,7 +60,7 @@ impl World {
     }
 
     fn command(&self, line: &str) -> Command {
-        let binary = env::var_os("NOKV_CERT_BINARY").unwrap_or_else(|| env!("CARGO_BIN_EXE_nokv").into());
+        let binary = env::var_os("NOKV_CERT_BINARY").unwrap_or_else(|| BINARY.into());
         let mut command = Command::new(binary);
         command.args(line.split(' ')).current_dir(self.root.path()).stdin(Stdio::null());
         command
@@ -199,18 +200,8 @@ impl World {
     fn start_node(&mut self) -> Outcome {
         let flags = "--workdir data --addr 127.0.0.1:0 --status-addr off --min-free-percent 0";
         let line = format!("serve {flags} --certs-dir {}", self.directories.last().unwrap());
-        let log = fs::File::create(self.path("log")).unwrap();
-        let mut node = self.command(&line).stdout(Stdio::piped()).stderr(log).spawn().unwrap();
-        let mut lines = BufReader::new(node.stdout.take().unwrap()).lines().map_while(Result::ok);
-        let is_ready = lines.any(|line| line.starts_with("ready:"));
-        // It may have exited.
-        let _ = node.kill();
-        node.wait().unwrap();
-        if is_ready {
-            Ok(())
-        } else {
-            Err(format!("no node starts: {}", fs::read_to_string(self.path("log")).unwrap()))
-        }
+        let node = Node::try_ready(Process::spawn(&mut self.command(&line)));
+        node.map(drop).map_err(|ended| format!("no node starts: {}", ended.log()))
     }
 
     async fn run(&mut self) -> Outcome {

@@ -9,7 +9,7 @@ use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair, SigningKey as _};
 
 use super::folder::Folder;
-use super::process::run;
+use crate::harness::run;
 
 /// A DER element.
 fn element(tag: u8, content: &[u8]) -> Vec<u8> {

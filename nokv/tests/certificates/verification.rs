@@ -12,7 +12,7 @@ use time::{Duration, OffsetDateTime};
 
 use super::folder::Folder;
 use super::handshake::{End, assert_refused, shake_hands};
-use super::process::{nokv, run};
+use crate::harness::{nokv, run};
 
 #[test]
 fn nodes_are_accepted_by_the_names_they_were_given_and_on_their_own_machine() {

@@ -3,14 +3,15 @@
 
 use std::fs;
 
-use crate::node::{Certificates, Node, until};
+use super::node::Suspect;
+use crate::harness::{Certificates, until};
 
 #[test]
 fn permissions_stay_on_without_a_table_and_with_an_older_one() {
     let (folder, certificates) = (tempfile::tempdir().unwrap(), Certificates::new());
     let workdir = folder.path().join("first");
-    let start = |flags: &[&str]| Node::start(&workdir, Some(&certificates), flags).unwrap();
-    let mut node = start(&[]);
+    let start = |flags: &[&str]| Suspect::start(&workdir, Some(&certificates), flags).unwrap();
+    let node = start(&[]);
     node.ask(&["user", "create", "ann", "--role", "root"]).unwrap();
     node.follow();
     assert!(node.serves_anybody(), "permissions are still off");
@@ -21,7 +22,7 @@ fn permissions_stay_on_without_a_table_and_with_an_older_one() {
 
     for flags in [&[][..], &["--tls", "accept"]] {
         ["access", "access.copy"].iter().for_each(|name| drop(fs::remove_file(workdir.join(name))));
-        let mut node = start(flags);
+        let node = start(flags);
         assert!(!node.serves_anybody(), "{flags:?}");
         until("the table is back", || node.log().contains("updated permissions"));
         node.ask(&["put", "key", "value"]).unwrap();
@@ -30,7 +31,7 @@ fn permissions_stay_on_without_a_table_and_with_an_older_one() {
 
     let node = start(&[]);
     let flags = ["--tls", "accept", "--no-placement", "--join", &node.address];
-    assert!(!Node::start(&folder.path().join("second"), Some(&certificates), &flags).unwrap().serves_anybody());
+    assert!(!Suspect::start(&folder.path().join("second"), Some(&certificates), &flags).unwrap().serves_anybody());
     node.stop();
 
     fs::remove_dir_all(workdir.join("placement")).unwrap();

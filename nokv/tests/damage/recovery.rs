@@ -7,8 +7,9 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use crate::files::Files;
-use crate::node::{Node, binary, db, until};
+use super::files::Files;
+use super::node::{Suspect, binary, db};
+use crate::harness::until;
 
 fn flip(file: &Path, at: u64) {
     let (file, mut byte) = (fs::File::options().read(true).write(true).open(file).unwrap(), [0]);
@@ -19,7 +20,7 @@ fn flip(file: &Path, at: u64) {
 /// The error of a start, which must fail and change nothing.
 fn refusal(workdir: &Path) -> String {
     let before = Files::read(workdir);
-    let Err(error) = Node::start(workdir, None, &[]) else { panic!("it starts") };
+    let Err(error) = Suspect::start(workdir, None, &[]) else { panic!("it starts") };
     assert_eq!(before.differences(&Files::read(workdir)), [] as [&str; 0], "{error}");
     error
 }
@@ -31,13 +32,13 @@ fn the_data_of_a_node_that_does_not_start_is_exported_and_served_again() {
     // As on a new disk.
     fs::create_dir_all(workdir.join("lost+found")).unwrap();
     db(&workdir, &["put", "apple", "red"]).unwrap();
-    let mut node = Node::start(&workdir, None, &[]).unwrap();
+    let node = Suspect::start(&workdir, None, &[]).unwrap();
     node.ask(&["put", "pear", "green"]).unwrap();
     node.stop();
 
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let flags = ["serve", "--status-addr", "off", "--addr", &taken.local_addr().unwrap().to_string()];
-    assert!(crate::node::run(&[&flags[..], &["--workdir", workdir.to_str().unwrap()]].concat()).is_err());
+    assert!(super::node::run(&[&flags[..], &["--workdir", workdir.to_str().unwrap()]].concat()).is_err());
     assert_eq!(db(&workdir, &["get", "pear"]).unwrap(), "green\n", "a failed start is no crash");
 
     // In the head of the file, and in its first record.
@@ -58,7 +59,7 @@ fn the_data_of_a_node_that_does_not_start_is_exported_and_served_again() {
     assert!(db(&workdir, &words[..2]).unwrap_err().contains("--allow-incomplete"));
     db(&workdir, &words).unwrap();
     db(&restored, &["import", export.to_str().unwrap()]).unwrap();
-    assert_eq!(Node::start(&restored, None, &[]).unwrap().ask(&["scan"]).unwrap(), "apple\tred\npear\tgreen\n");
+    assert_eq!(Suspect::start(&restored, None, &[]).unwrap().ask(&["scan"]).unwrap(), "apple\tred\npear\tgreen\n");
 }
 
 #[test]
@@ -70,10 +71,10 @@ fn an_export_says_when_writes_are_only_in_the_raft_log() {
         let folder = tempfile::tempdir().unwrap();
         let workdir = folder.path().join("data");
         if is_flushed {
-            Node::start(&workdir, None, &[]).unwrap().stop();
+            Suspect::start(&workdir, None, &[]).unwrap().stop();
         }
         // It is killed when it is dropped.
-        Node::start(&workdir, None, &[]).unwrap().ask(&["put", "pear", "green"]).unwrap();
+        Suspect::start(&workdir, None, &[]).unwrap().ask(&["put", "pear", "green"]).unwrap();
         // The manual's repair of a damaged write-ahead log.
         for log in Files::read(&workdir).of_kind("*.log") {
             fs::write(workdir.join(log), []).unwrap();
@@ -106,7 +107,7 @@ fn a_directory_of_a_released_version_is_refused_without_any_of_its_parts() {
 fn a_low_limit_of_open_files_is_named_at_the_start() {
     let (folder, mut command) = (tempfile::tempdir().unwrap(), Command::new("sh"));
     command.args(["-c", "ulimit -n 200 && exec \"$0\" \"$@\"", &binary()]);
-    let node = Node::start_by(command, folder.path(), None, &[]).unwrap();
+    let node = Suspect::start_by(command, folder.path(), None, &[]).unwrap();
     until("the log is written", || node.log().contains("store started"));
     let log = node.log();
     assert!(log.lines().any(|line| line.contains("open file limit") && line.contains("200")), "{log}");

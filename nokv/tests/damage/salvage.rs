@@ -3,14 +3,15 @@
 
 use std::fs;
 
-use crate::files::Files;
-use crate::node::{Certificates, Node, db};
+use super::files::Files;
+use super::node::{Suspect, db};
+use crate::harness::Certificates;
 
 #[test]
 fn writes_that_are_only_in_the_raft_log_are_salvaged_across_a_split() {
     let folder = tempfile::tempdir().unwrap();
     let [workdir, new] = ["data", "new"].map(|name| folder.path().join(name));
-    let mut node = Node::start(&workdir, None, &[]).unwrap();
+    let node = Suspect::start(&workdir, None, &[]).unwrap();
     for words in
         ["put apple red", "put pear green", "put plum blue", "region split 1 m", "put pear ripe", "delete plum"]
     {
@@ -20,7 +21,7 @@ fn writes_that_are_only_in_the_raft_log_are_salvaged_across_a_split() {
     drop(node);
     Files::read(&workdir).of_kind("*.log").for_each(|log| fs::write(workdir.join(log), []).unwrap());
     println!("{}", db(&workdir, &["salvage", new.to_str().unwrap()]).unwrap());
-    let mut node = Node::start(&new, None, &[]).unwrap();
+    let node = Suspect::start(&new, None, &[]).unwrap();
     node.ask(&["put", "apple", "green"]).unwrap();
     assert_eq!(node.ask(&["scan"]).unwrap(), "apple\tgreen\npear\tripe\n");
 }
@@ -29,7 +30,7 @@ fn writes_that_are_only_in_the_raft_log_are_salvaged_across_a_split() {
 fn access_control_stays_enabled_when_every_copy_of_the_users_is_lost() {
     let (folder, certificates) = (tempfile::tempdir().unwrap(), Certificates::new());
     let [workdir, new] = ["data", "new"].map(|name| folder.path().join(name));
-    let mut node = Node::start(&workdir, Some(&certificates), &[]).unwrap();
+    let node = Suspect::start(&workdir, Some(&certificates), &[]).unwrap();
     for words in ["put key value", "user create ann --role root", "auth enable"] {
         node.ask(&words.split(' ').collect::<Vec<_>>()).unwrap();
         node.follow();
@@ -39,12 +40,12 @@ fn access_control_stays_enabled_when_every_copy_of_the_users_is_lost() {
     ["access", "access.copy", "SYNCED.placement"].iter().for_each(|name| drop(fs::remove_file(workdir.join(name))));
     let report = db(&workdir, &["salvage", new.to_str().unwrap()]).unwrap();
     assert!(report.contains("all users, roles and tokens are lost"), "{report}");
-    assert!(Node::start(&new, None, &[]).err().unwrap().contains("access control is enabled"));
-    let mut node = Node::start(&new, Some(&certificates), &[]).unwrap();
+    assert!(Suspect::start(&new, None, &[]).err().unwrap().contains("access control is enabled"));
+    let node = Suspect::start(&new, Some(&certificates), &[]).unwrap();
     assert!(!node.serves_anybody() && node.ask(&["get", "key"]).is_err());
     ["crt", "key"]
         .iter()
-        .for_each(|end| fs::remove_file(format!("{}/client.ann.{end}", certificates.directory)).unwrap());
-    let as_node = ["get", "key", "--addr", &node.address, "--certs-dir", &certificates.directory];
-    assert_eq!(crate::node::run(&as_node).unwrap(), "value\n");
+        .for_each(|end| fs::remove_file(format!("{}/client.ann.{end}", certificates.directory())).unwrap());
+    let as_node = ["get", "key", "--addr", &node.address, "--certs-dir", &certificates.directory()];
+    assert_eq!(super::node::run(&as_node).unwrap(), "value\n");
 }

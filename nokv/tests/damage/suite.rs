@@ -6,10 +6,11 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::files::{Files, kind_of};
-use crate::judge::{self, Outcome, Subject};
-use crate::matrix::{Case, Ending, History, draw};
-use crate::node::{Certificates, Node, db};
+use super::files::{Files, kind_of};
+use super::judge::{self, Outcome, Subject};
+use super::matrix::{Case, Ending, History, draw};
+use super::node::{Suspect, db};
+use crate::harness::Certificates;
 
 /// Cases that a short run always has, beside one for each kind of file.
 const ALWAYS: [&str; 14] = [
@@ -37,7 +38,7 @@ struct Cluster {
 }
 
 /// Writes a short value, a longer one, and one that goes to a blob file.
-fn put(node: &mut Node, step: usize, rows: &mut BTreeSet<String>) {
+fn put(node: &Suspect, step: usize, rows: &mut BTreeSet<String>) {
     for bytes in [10, 300, 5_000 + 100 * step] {
         let key = format!("key-{bytes}-{step}");
         let value: String = (0..bytes).map(|at| char::from(b'a' + (draw((step, at)) % 26) as u8)).collect();
@@ -48,20 +49,20 @@ fn put(node: &mut Node, step: usize, rows: &mut BTreeSet<String>) {
 
 fn history() -> (History, Cluster) {
     let (folder, certificates, mut all) = (tempfile::tempdir().unwrap(), Certificates::new(), BTreeSet::new());
-    let start = || Node::start(folder.path(), Some(&certificates), &[]).unwrap();
+    let start = || Suspect::start(folder.path(), Some(&certificates), &[]).unwrap();
     for step in 0..2 {
-        let mut node = start();
-        put(&mut node, step, &mut all);
+        let node = start();
+        put(&node, step, &mut all);
         node.stop();
     }
     let oldest = Files::read(folder.path());
-    let mut node = start();
-    put(&mut node, 2, &mut all);
+    let node = start();
+    put(&node, 2, &mut all);
     node.ask(&["user", "create", "ann", "--role", "root"]).unwrap();
     node.follow();
     let (older, earlier) = (node.files(folder.path()), all.clone());
     node.ask(&["auth", "enable"]).unwrap();
-    put(&mut node, 3, &mut all);
+    put(&node, 3, &mut all);
     node.ask(&["snapshot", "create", "latest"]).unwrap();
     node.follow();
     let killed = node.files(folder.path());
@@ -75,7 +76,7 @@ fn history() -> (History, Cluster) {
 
 impl Cluster {
     fn read(&self, directory: &Path) -> Result<Outcome, String> {
-        let mut node = Node::start(directory, Some(&self.certificates), &[])?;
+        let node = Suspect::start(directory, Some(&self.certificates), &[])?;
         if node.serves_anybody() {
             return Ok(Outcome::Wrong("permissions are off".to_owned()));
         }
@@ -106,13 +107,13 @@ impl Subject for Cluster {
         let report: Value =
             serde_json::from_str(&db(directory, &["salvage", to.to_str().unwrap(), "--json"])?).unwrap();
         db(to, &["check"])?;
-        let mut node = Node::start(to, Some(&self.certificates), &[])?;
+        let node = Suspect::start(to, Some(&self.certificates), &[])?;
         let was_open = node.serves_anybody();
         let rows: BTreeSet<String> = node.ask(&["scan"])?.lines().map(str::to_owned).collect();
         let has_snapshot = node.ask(&["snapshot", "list"])?.contains("latest");
         let findings = report["findings"].as_array().unwrap();
         let is_reported = |row: &String| findings.iter().any(|it| affects(it, row.split('\t').next().unwrap()));
-        if was_open || node.serves_anybody() || !is_enabled(&mut node)? {
+        if was_open || node.serves_anybody() || !is_enabled(&node)? {
             return Err(format!("permissions are off: {report}"));
         }
         if !rows.is_subset(&self.all) || !self.all.difference(&rows).all(is_reported) {
@@ -126,7 +127,7 @@ impl Subject for Cluster {
 }
 
 /// True if placement has access control enabled; the node would follow it otherwise.
-fn is_enabled(node: &mut Node) -> Result<bool, String> {
+fn is_enabled(node: &Suspect) -> Result<bool, String> {
     Ok(serde_json::from_str::<Value>(&node.ask(&["auth", "status", "--json"])?).unwrap()["enabled"] == true)
 }
 
@@ -146,11 +147,58 @@ fn shorten(mut cases: Vec<Case>) -> Vec<Case> {
     cases
 }
 
-#[test]
-fn a_damaged_directory_has_all_writes_or_is_refused() {
+/// The parts of a directory. Each has a test, so that they run side by side.
+#[derive(Clone, Copy, PartialEq)]
+enum Part {
+    Data,
+    RaftLog,
+    Placement,
+    Rest,
+}
+
+fn part_of(file: &str) -> Part {
+    match kind_of(file).as_str() {
+        "*.sst" | "*.blob" | "*.log" | "MANIFEST-*" | "CURRENT" => Part::Data,
+        kind if kind.starts_with("raft-log/") => Part::RaftLog,
+        kind if kind.starts_with("placement/") => Part::Placement,
+        _ => Part::Rest,
+    }
+}
+
+fn run_cases(part: Part) {
     let (history, cluster) = history();
     for kind in ["*.sst", "*.blob", "*.log", "access", "raft-log/*.raft", "placement/*.sst", "placement/*.log"] {
         assert!(history.killed.of_kind(kind).next().is_some(), "the sample has no {kind}");
     }
-    judge::run(&cluster, history.cases(shorten), 4);
+    let mut cases = history.cases(shorten);
+    assert!(!cases.is_empty(), "no case has such a name");
+    cases.retain(|case| part_of(&case.file) == part);
+    // `NOKV_DAMAGE` may name cases of other parts only.
+    if !cases.is_empty() {
+        judge::run(&cluster, cases, 2);
+    }
+}
+
+mod a_damaged_directory_has_all_writes_or_is_refused {
+    use super::{Part, run_cases};
+
+    #[test]
+    fn data() {
+        run_cases(Part::Data);
+    }
+
+    #[test]
+    fn raft_log() {
+        run_cases(Part::RaftLog);
+    }
+
+    #[test]
+    fn placement() {
+        run_cases(Part::Placement);
+    }
+
+    #[test]
+    fn other_files() {
+        run_cases(Part::Rest);
+    }
 }

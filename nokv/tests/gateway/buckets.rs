@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use nokv_client::{Client, Options};
 use serde_json::json;
 
-use crate::served::Served;
+use super::served::Served;
+use crate::harness::until;
 
 const CARTS: &str = "/accounts/shop/buckets/carts";
 
@@ -22,14 +23,11 @@ fn an_entry_comes_back_as_it_was_put_until_it_ends() {
     assert_eq!(got.header("etag"), first.header("etag"));
     assert_eq!(served.ask("GET", "/kv/alice", &[], "").status, 404, "plain keys are others");
 
-    assert_eq!(put("short?ttl=2", &["If-None-Match: *"], "1").status, 201);
     let began = Instant::now();
+    assert_eq!(put("short?ttl=2", &["If-None-Match: *"], "1").status, 201);
     let late = put("short?ttl=2", &["If-None-Match: *"], "2");
     assert!(late.status == 412 || began.elapsed() > Duration::from_secs(1), "{late:?}");
-    while served.ask("GET", &format!("{CARTS}/kv/short"), &[], "").status == 200 {
-        assert!(began.elapsed() < Duration::from_secs(30), "it does not end");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    until("the key expires", || served.ask("GET", &format!("{CARTS}/kv/short"), &[], "").status != 200);
     let keys = served.ask("GET", &format!("{CARTS}/kv?keys_only=true"), &[], "").json();
     assert_eq!(keys["items"], json!([{"key": "alice"}]));
     assert_eq!(put("short", &["If-None-Match: *"], "3").status, 201, "what has ended is not there");
@@ -46,16 +44,11 @@ fn a_transaction_puts_entries_that_end_and_have_a_type() {
     let lasting = json!({"key": "bob", "value": "1"});
     let answer = served.json(&format!("{CARTS}/txn"), &json!({"then": [{"put": put}, {"put": lasting}]}));
     assert_eq!(answer.status, 200, "{answer:?}");
-    let began = Instant::now();
-    loop {
+    until("the key expires", || {
         let got = served.ask("GET", &format!("{CARTS}/kv/alice"), &[], "");
-        if got.status == 404 {
-            break;
-        }
-        assert_eq!(got.header("content-type"), "application/json");
-        assert!(began.elapsed() < Duration::from_secs(30), "it does not end");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+        assert!(got.status == 404 || got.header("content-type") == "application/json", "{got:?}");
+        got.status == 404
+    });
     let export = served.ask("GET", &format!("{CARTS}/export"), &[], "").chunks();
     assert_eq!(export, b"{\"key\":\"bob\",\"value\":\"1\"}\n");
     let load = |path: &str| served.ask("POST", path, &["Content-Type: application/x-ndjson"], &export);

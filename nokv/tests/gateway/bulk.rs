@@ -5,7 +5,8 @@ use nokv_embedded::{Db, ExportWriter};
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::served::{Gateway, Served};
+use super::served::Served;
+use crate::harness::Gateway;
 
 const LINES: &str = "Content-Type: application/x-ndjson";
 const EXPORT: &str = "Content-Type: application/octet-stream";
@@ -97,7 +98,7 @@ fn without_temporary_space_an_export_loads_and_a_corrupt_one_reports_what_it_wro
     let (served, dir) = (Served::start(0), TempDir::new().unwrap());
     let mut command = Gateway::command(&served.node.address, &[]);
     command.env("TMPDIR", dir.path().join("missing"));
-    let gateway = Gateway::spawn(command);
+    let gateway = Gateway::spawn(&mut command);
     let export = export_of(25);
     let mut corrupt = export.clone();
     corrupt[100] ^= 1;

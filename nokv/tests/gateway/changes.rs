@@ -6,7 +6,8 @@ use std::net::TcpStream;
 
 use serde_json::Value;
 
-use crate::served::Served;
+use super::served::Served;
+use crate::harness::PATIENCE;
 
 const BUCKET: &str = "/accounts/shop/buckets/carts";
 
@@ -16,7 +17,7 @@ struct Events(BufReader<TcpStream>, String);
 impl Events {
     fn open(served: &Served, query: &str, header: &str) -> Self {
         let mut stream = TcpStream::connect(&served.gateways[0].address).unwrap();
-        stream.set_read_timeout(Some(std::time::Duration::from_secs(120))).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
         write!(stream, "GET {BUCKET}/changes{query} HTTP/1.0\r\nHost: localhost\r\n{header}\r\n").unwrap();
         let mut events = Events(BufReader::new(stream), String::new());
         let head = events.block().unwrap().join("\n");

@@ -12,7 +12,7 @@ use nokv_proto::gateway::{CreateAccountRequest, CreateBucketRequest, PutKeyReque
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::node::{Node, until};
+use crate::harness::{Gateway, Node, until};
 
 /// The key of the lease, as release 0.2 writes it.
 const LEASE: &[u8] = b"\xffNK\0\0\0\0\0\xfe";
@@ -98,7 +98,7 @@ fn a_cluster_without_spaces_gets_no_lease() {
     let (node, client) = start(&dir, "3600");
     client.put("plain", "1").unwrap();
     // A Redis listener makes its first attempt at once, and a graceful shutdown waits for that attempt.
-    let gateway = crate::served::Gateway::with(&node.address, &["--redis", "127.0.0.1:0"]);
+    let gateway = Gateway::with(&node.address, &["--redis", "127.0.0.1:0"]);
     assert_eq!(gateway.ask("GET", "/kv/plain", &[], "").status, 200);
     gateway.stop();
     assert_eq!(rows(&client), []);

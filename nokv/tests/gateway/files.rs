@@ -8,8 +8,8 @@ use std::process::{Command, Stdio};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::process::{nokv, run};
-use crate::served::Served;
+use super::served::Served;
+use crate::harness::{BINARY, nokv, run, until};
 
 const CSV: &str = "Content-Type: text/csv";
 const USERS: &str = "/accounts/shop/buckets/users";
@@ -117,21 +117,16 @@ fn a_table_in_a_bucket_is_indexed_and_expires() {
     served.ask("POST", &format!("{carts}/load?ttl=1"), &[CSV], "key,value,ttl\nlong,1,3600\nshort,2,\n");
     let load = format!("load --cluster {} - --bucket shop/carts --ttl 1", served.node.address);
     assert_eq!(piped(&load, "key,value\nshorter,3").0, 0);
-    let began = std::time::Instant::now();
-    while items(&served, &format!("{carts}/kv?keys_only")) != [json!({"key": "long"})] {
-        assert!(began.elapsed().as_secs() < 60, "{:?}", items(&served, &format!("{carts}/kv")));
-        std::thread::sleep(std::time::Duration::from_millis(100));
-    }
+    until("the short keys expire", || items(&served, &format!("{carts}/kv?keys_only")) == [json!({"key": "long"})]);
 }
 
 #[test]
 fn the_commands_of_the_manual_print_what_it_says() {
     let served = Served::start(0);
     let page = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/loading.md")).unwrap();
-    let examples = crate::manual_lines::examples(&page);
+    let examples = super::manual_lines::examples(&page);
     assert!(examples.len() >= 6);
-    let function =
-        format!("nokv() {{ '{}' \"$@\" --cluster {} 2>&1; }}", env!("CARGO_BIN_EXE_nokv"), served.node.address);
+    let function = format!("nokv() {{ '{}' \"$@\" --cluster {} 2>&1; }}", BINARY, served.node.address);
     for (command, expected) in examples {
         let output = Command::new("sh").args(["-c", &format!("{function}; {command}")]).output().unwrap();
         assert_eq!(String::from_utf8_lossy(&output.stdout).trim_end(), expected, "{command}");

@@ -10,7 +10,7 @@ use nokv_proto::gateway::{
 };
 use tonic::Code;
 
-use crate::served::Served;
+use super::served::Served;
 
 fn put(value: &'static str, condition: Option<Test>, session: Option<Session>) -> PutKeyRequest {
     let condition = condition.map(|test| Condition { test: Some(test) });

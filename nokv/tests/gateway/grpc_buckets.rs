@@ -13,7 +13,7 @@ use nokv_proto::tikvpb::tikv_client::TikvClient;
 use tonic::Code;
 use tonic::transport::Channel;
 
-use crate::served::Served;
+use super::served::Served;
 
 async fn channel(address: &str) -> Channel {
     Channel::from_shared(format!("http://{address}")).unwrap().connect().await.unwrap()

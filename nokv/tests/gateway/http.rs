@@ -1,11 +1,10 @@
 //! Each row of the manual's table: values of any bytes, versions, conditions, ranges as of one moment, transactions;
 //! and what is refused, with a reason.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
 
-use crate::served::Served;
+use super::served::Served;
+use crate::harness::until;
 
 #[test]
 fn a_value_is_bytes_and_its_version_guards_it() {
@@ -175,9 +174,8 @@ fn what_is_wrong_is_refused_with_a_reason() {
 fn figures_and_the_description_are_served() {
     let served = Served::start(1);
     served.ask("PUT", "/kv/a", &[], "1");
-    std::thread::sleep(Duration::from_millis(10));
-    let metrics = String::from_utf8(served.ask("GET", "/metrics", &[], "").body).unwrap();
-    assert!(metrics.contains("nokv_gateway_http_requests_total{operation=\"put\",status=\"204\"} 1"), "{metrics}");
+    let counted = "nokv_gateway_http_requests_total{operation=\"put\",status=\"204\"} 1";
+    until(counted, || served.ask("GET", "/metrics", &[], "").text().contains(counted));
     assert_eq!(served.ask("GET", "/openapi.json", &[], "").json()["openapi"], "3.1.0");
     assert_eq!(served.ask("GET", "/healthz", &[], "").status, 200);
 }

@@ -7,9 +7,9 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-use crate::indexes::{USERS, keys, with_indexes};
-use crate::node::until;
-use crate::served::Served;
+use super::indexes::{USERS, keys, with_indexes};
+use super::served::Served;
+use crate::harness::until;
 
 const SEEDS: u64 = 8;
 const ROUNDS: usize = 6;

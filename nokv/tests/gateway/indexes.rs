@@ -8,7 +8,8 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-use crate::served::Served;
+use super::served::Served;
+use crate::harness::until;
 
 pub const USERS: &str = "/accounts/shop/buckets/users";
 
@@ -77,11 +78,7 @@ fn keys_are_found_by_what_their_values_say() {
     // What has expired is not there, and holds no value.
     let short = json!({"email": "short@example.com", "age": 1});
     assert_eq!(served.ask("PUT", &format!("{USERS}/kv/short?ttl=1"), &[], short.to_string()).status, 204);
-    let began = Instant::now();
-    while put(&served, 0, "other", &short) == 409 {
-        assert!(began.elapsed() < Duration::from_secs(30), "it holds its value for ever");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    until("the expired key frees its value", || put(&served, 0, "other", &short) != 409);
     assert_eq!(keys(&served, "index=age&equals=1"), ["other"]);
 
     for (query, status) in [
@@ -101,7 +98,7 @@ fn keys_are_found_by_what_their_values_say() {
 /// Writers on two gateways go on while an index is made. In the end it has what a walk over all values gives.
 #[test]
 fn an_index_that_comes_later_misses_nothing_that_was_written_meanwhile() {
-    let served = Served::start(2);
+    let served = Served::for_new_indexes(2);
     served.ask("PUT", USERS, &[], "");
     let value = |random: &mut StdRng| json!({"group": random.random_range(0..5), "x": random.random::<u8>()});
     let mut random = StdRng::seed_from_u64(7);

@@ -15,8 +15,8 @@ use nokv_client::{Options, ScanRange};
 use nokv_spaces::{AccountId, Sweeper};
 use serde_json::{Value, json};
 
-use crate::node::until;
-use crate::served::{Gateway, Served};
+use super::served::Served;
+use crate::harness::{Gateway, until};
 
 /// A connection whose replies are JSON. An error reply fails the test.
 struct Redis(BufReader<TcpStream>);
@@ -92,7 +92,7 @@ fn start() -> Served {
         command.args(other.get_args());
         other = command;
     }
-    served.gateways = vec![Gateway::with(&served.node.address, &flags), Gateway::spawn(other)];
+    served.gateways = vec![Gateway::with(&served.node.address, &flags), Gateway::spawn(&mut other)];
     served
 }
 

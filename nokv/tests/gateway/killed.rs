@@ -1,12 +1,12 @@
 //! Clients count while gateways are killed, and repeat what gets no answer: the counter is what they were acknowledged.
 //! `scripts/scenarios/gateway.sh` does the same for longer, and kills nodes as well.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::served::{Answer, Gateway, Served};
+use super::served::Served;
+use crate::harness::{Answer, Gateway, try_request};
 
 /// Sends a request until somebody answers it.
 fn ask(addresses: &Mutex<Vec<String>>, turn: &mut usize, method: &str, headers: &[&str], body: &str) -> Answer {
@@ -16,9 +16,7 @@ fn ask(addresses: &Mutex<Vec<String>>, turn: &mut usize, method: &str, headers: 
             let addresses = addresses.lock().unwrap();
             addresses[*turn % addresses.len()].clone()
         };
-        // A connection that breaks is a panic there.
-        let answer = catch_unwind(AssertUnwindSafe(|| Gateway::ask_at(&address, method, "/kv/count", headers, body)));
-        match answer {
+        match try_request(&address, method, "/kv/count", headers, body.as_bytes()) {
             Ok(answer) if answer.status < 500 => return answer,
             _ => std::thread::sleep(Duration::from_millis(20)),
         }

@@ -3,13 +3,13 @@
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
 
 use nokv_proto::gateway::GetKeyRequest;
 use nokv_proto::gateway::kv_client::KvClient;
 use tonic::Code;
 
-use crate::served::{Gateway, Served};
+use super::served::Served;
+use crate::harness::{Gateway, until};
 
 #[test]
 fn an_account_gets_its_requests_a_second_and_others_theirs() {
@@ -19,11 +19,7 @@ fn an_account_gets_its_requests_a_second_and_others_theirs() {
     let refused = (0..200).map(|_| get("/accounts/shop/buckets")).find(|answer| answer.status != 200).unwrap();
     assert_eq!((refused.status, refused.header("retry-after")), (429, "1"), "{refused:?}");
     assert_eq!((get("/accounts/bank/buckets").status, get("/kv/a").status), (200, 404));
-    let began = Instant::now();
-    while get("/accounts/shop/buckets").status != 200 {
-        assert!(began.elapsed() < Duration::from_secs(30), "it waits for ever");
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    until("the account is served again", || get("/accounts/shop/buckets").status == 200);
 
     // One account has one limit for all protocols. The value uses up that of an hour.
     let gateway = Gateway::with(&served.node.address, &["--redis", "127.0.0.1:0", "--account-bytes", "10"]);

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::served::Served;
+use super::served::Served;
 
 fn matches(said: &str, expected: &str) -> bool {
     let mut parts = expected.split('…');

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use crate::served::Served;
+use super::served::Served;
 
 const JSON: &str = "Content-Type: application/json";
 

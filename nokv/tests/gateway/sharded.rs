@@ -11,8 +11,8 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 use tonic::Code;
 
-use crate::node::until;
-use crate::served::{Answer, Served};
+use super::served::Served;
+use crate::harness::{Answer, until};
 
 const BUCKETS: &str = "/accounts/shop/buckets";
 

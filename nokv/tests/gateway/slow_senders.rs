@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::indexes::{USERS, keys, put, with_indexes};
-use crate::node::until;
-use crate::served::Served;
+use super::indexes::{USERS, keys, put, with_indexes};
+use super::served::Served;
+use crate::harness::{PATIENCE, until};
 
 /// A request whose body is being sent in chunks.
 struct Sending(TcpStream);
@@ -19,7 +19,7 @@ impl Sending {
     /// Returns once the gateway has looked up the bucket and asks for the body.
     fn begin(served: &Served, method: &str, path: &str) -> Self {
         let mut stream = TcpStream::connect(&served.gateways[0].address).unwrap();
-        stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
         let headers = "Host: localhost\r\nConnection: close\r\nContent-Type: application/json\r\n\
                        Transfer-Encoding: chunked\r\nExpect: 100-continue";
         stream.write_all(format!("{method} {path} HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes()).unwrap();
@@ -86,7 +86,7 @@ fn a_request_does_not_write_into_a_bucket_that_was_deleted_meanwhile() {
 
 #[test]
 fn a_new_index_has_the_rest_of_a_load_and_expired_keys_that_are_put_again() {
-    let served = Served::start(1);
+    let served = Served::for_new_indexes(1);
     served.ask("PUT", USERS, &[], "");
     let expired = json!({"n": -1});
     assert_eq!(served.ask("PUT", &format!("{USERS}/kv/expired?ttl=1"), &[], expired.to_string()).status, 204);

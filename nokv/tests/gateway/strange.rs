@@ -11,7 +11,8 @@ use nokv_proto::gateway::{GetKeyRequest, PutKeyRequest};
 use serde_json::json;
 use tonic::Code;
 
-use crate::served::{Gateway, Served};
+use super::served::Served;
+use crate::harness::Gateway;
 
 const VALUE_BYTES_MAX: usize = 4 << 20;
 

@@ -6,7 +6,7 @@ use nokv_proto::etcdserverpb::cluster_client::ClusterClient;
 use nokv_proto::pdpb::{GetMembersRequest, GetStoreRequest};
 use tempfile::TempDir;
 
-use crate::node::{Node, serve, until};
+use crate::harness::{Node, serve, until};
 
 #[test]
 fn an_address_that_nobody_can_dial_is_refused() {

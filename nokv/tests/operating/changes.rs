@@ -10,7 +10,7 @@ use nokv_proto::tikvpb::tikv_client::TikvClient;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::node::Node;
+use crate::harness::Node;
 
 fn client_of(node: &Node) -> Client {
     let options = Options { deadline: Duration::from_secs(60), ..Options::default() };
@@ -151,7 +151,7 @@ async fn a_named_feed_resumes_after_garbage_collection_and_a_restart() {
     // An open stream does not delay a graceful shutdown.
     let mut open = client.changes(ScanRange::all(), deleted);
     drain(&mut open, &client).await;
-    tokio::task::spawn_blocking(|| node.stop()).await.unwrap();
+    tokio::task::spawn_blocking(move || node.stop()).await.unwrap();
 
     let node = Node::start(dir.path(), &["--gc-life", "0"]);
     assert_eq!(read(&node), [r#""put" "1""#, r#""delete" null"#]);

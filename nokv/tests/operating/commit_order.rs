@@ -11,7 +11,7 @@ use nokv_proto::{errors, kvrpcpb, pb};
 use tempfile::TempDir;
 use tonic::transport::Channel;
 
-use crate::node::{Node, get};
+use crate::harness::{Node, get};
 
 const FLAGS: [&str; 4] = ["--status-addr", "127.0.0.1:0", "--gc-life", "0"];
 /// No lock expires within a test.

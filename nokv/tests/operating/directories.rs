@@ -12,11 +12,10 @@ use nokv_proto::pdpb::{GetRegionRequest, TsoRequest};
 use nokv_proto::tikvpb::tikv_client::TikvClient;
 use tempfile::TempDir;
 
-use crate::node::Node;
-use crate::process;
+use crate::harness::{Node, nokv, run};
 
 fn db(dir: &Path, words: &[&str]) -> (i32, String, String) {
-    process::run(&[&["db"], words, &["--dir", dir.to_str().unwrap()]].concat())
+    run(&[&["db"], words, &["--dir", dir.to_str().unwrap()]].concat())
 }
 
 /// What it prints; it must succeed.
@@ -49,7 +48,7 @@ fn a_programs_directory_is_read_written_and_copied() {
     says(&dir, &["checkpoint", copy.to_str().unwrap()]);
     // A path need not be text.
     let odd = folder.path().join(OsStr::from_bytes(b"odd-\xff"));
-    let copied = process::nokv(&["db", "--dir", dir.to_str().unwrap(), "checkpoint"]).arg(&odd).output().unwrap();
+    let copied = nokv(&["db", "--dir", dir.to_str().unwrap(), "checkpoint"]).arg(&odd).output().unwrap();
     assert!(copied.status.success() && odd.exists(), "{copied:?}");
     says(&dir, &["delete", "apple"]);
     assert_eq!(db(&dir, &["get", "apple"]).0, 1);

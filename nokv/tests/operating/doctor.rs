@@ -12,8 +12,7 @@ use nokv_proto::tikvpb::tikv_client::TikvClient;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::node::Node;
-use crate::process;
+use crate::harness::{Node, nokv, run, until};
 
 /// The level and the message of a check's first finding.
 fn verdict(report: &Value, check: &str) -> String {
@@ -52,7 +51,7 @@ async fn doctor_finds_an_abandoned_lock_an_old_backup_and_a_single_replica() {
     let report = node.json(&["doctor"]);
     assert_verdict(&report, "backups", "ok: the last backup is");
     assert_verdict(&report, "locks", &format!("ok: transaction {start_version} "));
-    crate::node::until("the lock and the backup are too old", || {
+    until("the lock and the backup are too old", || {
         let report = node.json(&["doctor", "--max-backup-age", "0s", "--max-lock-age", "0s"]);
         let are_old = ["locks", "backups"].iter().all(|check| verdict(&report, check).starts_with("warning"));
         are_old.then_some(()).ok_or(report)
@@ -65,16 +64,16 @@ fn a_node_that_hangs_is_unhealthy_and_the_others_are_still_examined() {
     let first = Node::start(&folder.path().join("1"), &["--replicas", "1"]);
     let second = Node::start(&folder.path().join("2"), &["--join", &first.address, "--no-placement"]);
     let health = |timeout| {
-        let mut command = process::nokv(&["health", "--json", "--timeout", timeout]);
+        let mut command = nokv(&["health", "--json", "--timeout", timeout]);
         let output = command.env("NOKV_ADDR", &second.address).output().unwrap();
         (output.status.code().unwrap(), serde_json::from_slice::<Value>(&output.stdout).unwrap())
     };
-    crate::node::until("healthy", || Some(health("60")).filter(|(code, _)| *code != 0).map_or(Ok(()), |it| Err(it.1)));
-    assert!(std::process::Command::new("kill").args(["-STOP", &second.id().to_string()]).status().unwrap().success());
+    until("healthy", || Some(health("60")).filter(|(code, _)| *code != 0).map_or(Ok(()), |it| Err(it.1)));
+    second.signal("STOP");
     let (code, said) = health("1");
     assert_eq!((code, &said["nodes"][0]["status"]), (1, &json!("unreachable")));
     let (code, out, _) = first.run(&["doctor", "--timeout", "6", "--verbose"]);
-    assert!(std::process::Command::new("kill").args(["-CONT", &second.id().to_string()]).status().unwrap().success());
+    second.signal("CONT");
     assert!(code == 1 && out.contains(&format!("no answer from {}", second.address)), "{out}");
     assert!(out.contains("open-files on store 1:"), "{out}");
 }
@@ -83,7 +82,7 @@ fn a_node_that_hangs_is_unhealthy_and_the_others_are_still_examined() {
 fn offline_tells_a_stopped_a_running_and_a_damaged_directory_apart() {
     let folder = TempDir::new().unwrap();
     let offline = || {
-        let (code, out, said) = process::run(&["doctor", "--json", "--offline", folder.path().to_str().unwrap()]);
+        let (code, out, said) = run(&["doctor", "--json", "--offline", folder.path().to_str().unwrap()]);
         (code, serde_json::from_str::<Value>(&out).expect(&said))
     };
     assert_verdict(&offline().1, "directory", "ok: the directory is empty");
@@ -117,7 +116,7 @@ fn a_bundle_has_keys_only_on_request_and_never_from_a_node_that_redacts() {
         let node = Node::start(&folder.path().join("data"), &["--slow-request-ms", "1", "--redact-keys", redaction]);
         let (value, mut number) = (folder.path().join("value"), 0);
         fs::write(&value, "secret-value".repeat(200_000)).unwrap();
-        crate::node::until("a request is slow", || {
+        until("a request is slow", || {
             node.json(&["put", "secret-key", "--value-file", value.to_str().unwrap()]);
             let (_, slow, _) = node.run(&["slow"]);
             slow.contains("rewrite").then_some(()).ok_or(json!(slow))

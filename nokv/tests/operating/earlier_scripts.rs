@@ -9,8 +9,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::node::{Node, get, until};
-use crate::process::{Tso, run};
+use crate::harness::{Node, Tso, get, run, until};
 
 /// Each of them may stand alone, but for those that say where the store is and whom it joins.
 const SERVE_FLAGS: &str = "--store-id 1 --scope host --status-addr 127.0.0.1:0 --block-cache-mib 64 \
@@ -76,7 +75,7 @@ fn keys_are_read_and_written() {
     let tso = Tso::start(&folder.path().join("tso"), &["--log-format", "terminal", "--log-level", "debug"]);
     let file = folder.path().join("value");
     std::fs::write(&file, "from a file").unwrap();
-    let (file, tso) = (file.display(), tso.connect().peer_addr().unwrap());
+    let (file, tso) = (file.display(), &tso.address);
     let reach = format!("--addr {},{} --scope host --timeout 60", node.address, node.address);
     let done = |line: &str, fields: &str| script(line, &reach, 0, fields);
 
@@ -214,7 +213,7 @@ fn a_cluster_is_described_by_a_file() {
     let file = topology(folder.path(), &other, Some(&format!("http://{other}")));
     let recovered = "--recover-bound-ms 1000";
     let tso = Tso::start(&folder.path().join("tso"), &words(&format!("--config {file} {recovered}")));
-    let url = format!("http://{}", tso.connect().peer_addr().unwrap());
+    let url = format!("http://{}", tso.address);
     let start = |name: &str, flags: String| Node::start(&folder.path().join(name), &words(&flags));
     let node = start("1", format!("--config {file} --store-id 1 --scope docker --tso {url}"));
     let file = topology(folder.path(), &node.address, Some(&url));

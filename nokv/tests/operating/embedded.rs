@@ -8,8 +8,7 @@ use nokv_engine::{EmbeddedRecord, Engine as _, MemoryEngine, RocksEngine, RocksO
 use nokv_percolator::{CommitBy, Key, Mutation, MutationOp, Prewrite, Timestamp};
 use tempfile::TempDir;
 
-use crate::node::{Node, serve};
-use crate::process::Tso;
+use crate::harness::{Node, Tso, serve};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -67,7 +66,7 @@ fn what_could_lose_its_data_is_refused_and_changes_nothing() {
     let (workdir, clock) = (dir.path().join("data"), dir.path().join("tso"));
     let record = embedded(&workdir);
     let tso = Tso::start(&clock, &[]);
-    let behind = format!("http://{}", tso.connect().peer_addr().unwrap());
+    let behind = format!("http://{}", tso.address);
     for (flags, why) in [
         (&["--join", "127.0.0.1:1"][..], "without --join"),
         (&["--store-id", "1", "--initial-cluster", "1=127.0.0.1:1,2=127.0.0.1:2"], "join them to it"),

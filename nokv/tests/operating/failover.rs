@@ -1,19 +1,14 @@
 //! Many regions are copied to two new nodes under writes; then the node that leads placement is frozen, and thawed.
 //! No acknowledged write is lost. How long it takes is measured by `scripts/scenarios/repair.sh` and `failover.sh`.
 
-use std::process::Command;
 use std::time::Duration;
 
 use nokv_client::{Client, Options};
 use tempfile::TempDir;
 
-use crate::node::{Node, until};
+use crate::harness::{Node, until};
 
 const REGIONS: usize = 24;
-
-fn signal(node: &Node, name: &str) {
-    assert!(Command::new("kill").args([name, &node.id().to_string()]).status().unwrap().success());
-}
 
 fn key(region: usize) -> String {
     format!("key-{region:03}")
@@ -47,7 +42,7 @@ async fn expect_everywhere(client: &Client, value: &str) {
 #[test]
 fn new_replicas_take_over_from_a_frozen_node() {
     let folders = [(); 3].map(|()| TempDir::new().unwrap());
-    let first = Node::start(folders[0].path(), &["--min-free-percent", "0", "--region-min-mib", "0"]);
+    let first = Node::start(folders[0].path(), &["--region-min-mib", "0"]);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let options = Options { deadline: Duration::from_secs(60), ..Options::default() };
     let client = runtime.block_on(async { Client::connect_to_cluster([first.address.clone()], options) });
@@ -59,8 +54,7 @@ fn new_replicas_take_over_from_a_frozen_node() {
 
     let join = |folder: &TempDir| Node::start(folder.path(), &["--join", &first.address]);
     let (second, third) = (join(&folders[1]), join(&folders[2]));
-    let mut leader = 0;
-    until("three replicas of everything", || {
+    let leader = until("three replicas of everything", || {
         runtime.block_on(write_everywhere(&client, "joining"));
         let status = first.json(&["cluster", "status"]);
         let stores = status["stores"].as_array().unwrap();
@@ -70,8 +64,7 @@ fn new_replicas_take_over_from_a_frozen_node() {
         let leads = stores.iter().find(|store| store["store_id"] == status["placement"]["leader_store_id"]);
         let at =
             [&first, &second, &third].iter().position(|node| leads.is_some_and(|it| it["address"] == *node.address));
-        leader = at.filter(|_| is_whole).ok_or(status)?;
-        Ok(())
+        at.filter(|_| is_whole).ok_or(status)
     });
 
     let nodes = [&first, &second, &third];
@@ -79,10 +72,10 @@ fn new_replicas_take_over_from_a_frozen_node() {
     let options = Options { deadline: Duration::from_secs(60), ..Options::default() };
     let client = runtime.block_on(async { Client::connect_to_cluster(addresses, options) });
     runtime.block_on(expect_everywhere(&client, "joining"));
-    signal(nodes[leader], "-STOP");
+    nodes[leader].signal("STOP");
     runtime.block_on(expect_everywhere(&client, "joining"));
     runtime.block_on(write_everywhere(&client, "frozen"));
-    signal(nodes[leader], "-CONT");
+    nodes[leader].signal("CONT");
     runtime.block_on(expect_everywhere(&client, "frozen"));
     runtime.block_on(write_everywhere(&client, "thawed"));
 }

@@ -4,18 +4,14 @@
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use crate::node::Node;
-use crate::process::{nokv, run};
+use crate::harness::{self, ANY_PORT, Node, PATIENCE, nokv, run};
 
-pub(crate) struct Gateway {
-    child: Child,
-    address: String,
-}
+/// A gateway that serves the Redis protocol alone.
+pub(crate) struct Gateway(harness::Gateway);
 
 impl Gateway {
     pub(crate) fn start(node: &Node) -> Self {
@@ -23,37 +19,26 @@ impl Gateway {
     }
 
     pub(crate) fn with(node: &Node, flags: &[&str]) -> Self {
-        let mut command = nokv(&[&["gateway", "--cluster", &node.address, "--redis", "127.0.0.1:0"], flags].concat());
-        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
-        let mut line = String::new();
-        BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
-        let address = line.trim_end().strip_prefix("ready: redis listening on ").unwrap_or_else(|| panic!("{line:?}"));
-        Self { address: address.to_owned(), child }
+        Self(harness::Gateway::spawn(nokv(&["gateway", "--cluster", &node.address, "--redis", ANY_PORT]).args(flags)))
     }
 
     pub(crate) fn connect(&self) -> Connection {
-        let stream = TcpStream::connect(&self.address).unwrap();
-        stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+        let stream = TcpStream::connect(&self.0.redis).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
         Connection(BufReader::new(stream))
     }
 
     /// The most memory that the process has had, in MiB.
     #[cfg(target_os = "linux")]
     pub(crate) fn peak_mib(&self) -> usize {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap();
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.0.id())).unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
         line.trim_end_matches("kB").trim().parse::<usize>().unwrap() >> 10
     }
 
-    pub(crate) fn stop(mut self) {
-        let kill = Command::new("kill").args(["-TERM", &self.child.id().to_string()]).status().unwrap();
-        assert!(kill.success() && self.child.wait().unwrap().success());
-    }
-}
-
-impl Drop for Gateway {
-    fn drop(&mut self) {
-        crate::process::end(&mut self.child);
+    /// Shuts it down gracefully; returns its log.
+    pub(crate) fn stop(self) -> String {
+        self.0.stop()
     }
 }
 

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use crate::gateway::Gateway;
-use crate::node::Node;
+use super::gateway::Gateway;
+use crate::harness::Node;
 
 #[test]
 fn collections_are_the_same_over_all_gateways() {

@@ -3,8 +3,8 @@
 
 use tempfile::TempDir;
 
-use crate::gateway::Gateway;
-use crate::node::Node;
+use super::gateway::Gateway;
+use crate::harness::Node;
 
 /// `ECHO` in the form that libraries send, without the last line break.
 fn echo(text: &str) -> String {

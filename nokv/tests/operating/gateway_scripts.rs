@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use tempfile::TempDir;
 
-use crate::gateway::Gateway;
-use crate::node::Node;
+use super::gateway::Gateway;
+use crate::harness::Node;
 
 #[test]
 fn scripts_are_one_transaction_and_known_to_all_gateways() {

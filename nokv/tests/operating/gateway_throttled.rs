@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::gateway::{Connection, Gateway};
-use crate::node::Node;
+use super::gateway::{Connection, Gateway};
+use crate::harness::Node;
 
 /// A node, a gateway that allows so many bytes a second, and a gateway without a limit.
 fn start(dir: &TempDir, bytes: &str) -> (Node, Gateway, Gateway) {

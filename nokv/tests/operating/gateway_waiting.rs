@@ -5,16 +5,13 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use crate::gateway::{Connection, Gateway};
-use crate::node::Node;
+use super::gateway::{Connection, Gateway};
+use crate::harness::{Node, until};
 
 /// Waits until so many connections of a gateway wait.
 fn waiting(gateway: &Gateway, count: usize) {
-    let (mut connection, began) = (gateway.connect(), Instant::now());
-    while !connection.ask("INFO clients").contains(&format!("blocked_clients:{count}\r\n")) {
-        assert!(began.elapsed() < Duration::from_secs(60), "they do not");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    let (mut connection, line) = (gateway.connect(), format!("blocked_clients:{count}\r\n"));
+    until(&line, || connection.ask("INFO clients").contains(&line));
 }
 
 fn sent(gateway: &Gateway, line: &str) -> Connection {
@@ -85,8 +82,7 @@ fn nobody_waits_for_ever_or_takes_what_they_cannot_get() {
 
     let mut last = sent(&gateway, "BLPOP a 0");
     waiting(&gateway, 1);
-    let began = Instant::now();
-    gateway.stop();
+    let log = gateway.stop();
     assert_eq!(last.reply(), "", "it ends with the gateway");
-    assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
+    assert!(log.contains("listener stopped") && !log.contains("timed out waiting for connections"), "{log}");
 }

@@ -8,7 +8,7 @@ use nokv_proto::etcdserverpb::{PutRequest, RangeRequest};
 use nokv_proto::pdpb::*;
 use tempfile::TempDir;
 
-use crate::node::Node;
+use crate::harness::{Node, get};
 
 fn error(header: Option<ResponseHeader>) -> String {
     header.unwrap().error.map(|error| error.message).unwrap_or_default()
@@ -81,7 +81,7 @@ async fn barriers_and_snapshots_hold_the_safe_point_back() {
 fn tools_of_tikv_find_the_form_of_keys() {
     let folder = TempDir::new().unwrap();
     let node = Node::start(folder.path(), &["--status-addr", "127.0.0.1:0"]);
-    let (status, page) = crate::node::get(&node.status, "/config");
+    let (status, page) = get(&node.status, "/config");
     assert_eq!((status, page.as_str()), (200, r#"{"storage":{"api-version":1}}"#));
 }
 

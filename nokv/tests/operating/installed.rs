@@ -2,23 +2,22 @@
 //! `scripts/scenarios/package.sh` installs the package itself.
 
 use std::os::unix::net::UnixDatagram;
-use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::process::{end, nokv, run};
+use crate::harness::{PATIENCE, Process, nokv, run};
 
 #[test]
 fn a_node_tells_systemd_that_it_is_ready_alive_and_stopping() {
     let dir = TempDir::new().unwrap();
     let (path, workdir) = (dir.path().join("notify"), dir.path().join("data"));
     let systemd = UnixDatagram::bind(&path).unwrap();
-    systemd.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
+    systemd.set_read_timeout(Some(PATIENCE)).unwrap();
     let mut command =
         nokv(&["serve", "--addr", "overridden", "--addr", "127.0.0.1:0", "--workdir", workdir.to_str().unwrap()]);
     command.env("NOTIFY_SOCKET", &path).env("WATCHDOG_USEC", "400000");
-    let mut node = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    let node = Process::spawn(&mut command);
     let mut buffer = [0; 512];
     let mut messages = std::iter::from_fn(|| {
         systemd.recv(&mut buffer).ok().map(|size| String::from_utf8_lossy(&buffer[..size]).into_owned())
@@ -26,13 +25,11 @@ fn a_node_tells_systemd_that_it_is_ready_alive_and_stopping() {
 
     let (ready, alive) = (messages.next().unwrap_or_default(), messages.next());
     let put = ready.split_once("gRPC on ").map(|(_, address)| run(&["put", "--addr", address, "k", "v"]).0);
-    let signalled = Command::new("sh").args(["-c", &format!("kill -TERM {}", node.id())]).status();
+    node.signal("TERM");
     let last = messages.find(|message| message != "WATCHDOG=1");
-    end(&mut node);
 
     assert!(ready.starts_with("READY=1\nSTATUS=store 1"), "{ready}");
     assert_eq!((put, alive.as_deref()), (Some(0), Some("WATCHDOG=1")));
-    assert!(signalled.unwrap().success());
     assert_eq!(last.as_deref(), Some("STOPPING=1\nSTATUS=shutting down"));
 }
 

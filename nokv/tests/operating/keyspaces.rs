@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tonic::transport::Channel;
 
-use crate::node::{Node, until};
+use crate::harness::{Node, until};
 
 const OFF: [&str; 2] = ["--status-addr", "off"];
 

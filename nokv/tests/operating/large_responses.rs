@@ -10,7 +10,7 @@ use nokv_proto::tikvpb::{BatchCommandsRequest, tikv_client::TikvClient};
 use tempfile::TempDir;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::node::Node;
+use crate::harness::Node;
 
 /// Values of 1 MiB: nearly the 144 MiB at which a region is split.
 const VALUES: usize = 136;

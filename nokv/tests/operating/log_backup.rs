@@ -12,7 +12,7 @@ use nokv_proto::tikvpb::tikv_client::TikvClient;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::node::{Node, get, until};
+use crate::harness::{Node, get, until};
 
 fn client_of(node: &Node) -> Client {
     let options = Options { deadline: Duration::from_secs(60), ..Options::default() };
@@ -119,7 +119,7 @@ async fn a_log_backup_that_cannot_upload_holds_garbage_collection_only_up_to_its
     let status = status_when(&node, "the task fails", |status| status["state"] == "failed");
     assert!(status["error"].as_str().unwrap().contains("--log-hold-max") && status["checkpoint"] == start, "{status}");
     until("the lag is shown", || {
-        Some(metric(&node, "checkpoint_lag_seconds")).filter(|&lag| lag < 5).map_or(Ok(()), |lag| Err(lag.into()))
+        Some(metric(&node, "checkpoint_lag_seconds")).filter(|&lag| lag < 5).map_or(Ok(()), Err)
     });
     while client.collect_garbage(now).await.unwrap().safe_point < now {}
 }

@@ -5,14 +5,12 @@ use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Command, Stdio};
 use std::time::SystemTime;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::node::{Node, get, serve, until};
-use crate::process;
+use crate::harness::{ANY_PORT, Gateway, Node, get, nokv, serve, until};
 
 #[track_caller]
 fn does(node: &Node, line: &str) -> String {
@@ -30,14 +28,10 @@ fn now() -> f64 {
     SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs_f64()
 }
 
-fn hang_up(process: u32) {
-    assert!(Command::new("kill").args(["-HUP", &process.to_string()]).status().unwrap().success());
-}
-
 fn until_logged(file: &Path, words: &str) {
     until(words, || {
         let log = fs::read_to_string(file).unwrap_or_default();
-        if log.contains(words) { Ok(()) } else { Err(log.into()) }
+        if log.contains(words) { Ok(()) } else { Err(log) }
     });
 }
 
@@ -47,7 +41,7 @@ fn metrics_show_what_the_node_has_done() {
     let location = format!("file://{}", folder.path().join("backups").display());
     let node = Node::start(&folder.path().join("data"), &["--backup-location", &location, "--gc-life", "7200"]);
     // It has neither certificates nor a log file to reload.
-    hang_up(node.id());
+    node.signal("HUP");
     for line in ["put a 1 --raw", "put b 2 --raw", "get a --raw", "snapshot create before", "backup create"] {
         does(&node, line);
     }
@@ -89,17 +83,15 @@ fn a_slow_request_is_listed_and_logged_and_sighup_reopens_the_log() {
     let node = Node::start(&data, &flags);
     until_logged(&log, "store started");
     fs::rename(&log, &moved).unwrap();
-    hang_up(node.id());
+    node.signal("HUP");
     until_logged(&log, "reopened the log file");
 
     fs::write(&value, vec![b'v'; 1 << 20]).unwrap();
-    let mut found = Value::Null;
-    until("a write of a mebibyte takes a millisecond", || {
+    let found = until("a write of a mebibyte takes a millisecond", || {
         does(&node, &format!("put line\nbreak --raw --value-file {}", value.display()));
         let slow = node.json(&["slow", "--limit", "1000"]);
         let is_put = |it: &&Value| it["call"] == "RawPut" && it["outcome"] == "ok";
-        found = slow["requests"].as_array().unwrap().iter().find(is_put).cloned().ok_or(slow)?;
-        Ok(())
+        slow["requests"].as_array().unwrap().iter().find(is_put).cloned().ok_or(slow)
     });
     let fields = ["store_id", "key", "keys", "bytes", "user"].map(|field| found[field].clone());
     assert_eq!(json!(fields), json!([1, r"line\nbreak", 1, (1 << 20) + 10, ""]));
@@ -133,18 +125,13 @@ fn a_gateway_survives_sighup_and_counts_redis_commands() {
     let folder = TempDir::new().unwrap();
     let node = Node::start(folder.path(), &[]);
     does(&node, "put a 1");
-    let mut command = process::nokv(&["gateway", "--addr", &node.address, "--timeout", "60"]);
-    command.args(["--redis", "127.0.0.1:0", "--http", "127.0.0.1:0"]).stdout(Stdio::piped()).stderr(Stdio::null());
-    let mut gateway = Ended(command.spawn().unwrap());
-    let lines = std::io::BufRead::lines(std::io::BufReader::new(gateway.0.stdout.take().unwrap()));
-    let ready: Vec<String> = lines.take(2).map(Result::unwrap).collect();
-    let address =
-        |name: &str| ready.iter().find_map(|line| line.split_once(&format!("{name} listening on "))).unwrap().1;
-    hang_up(gateway.0.id());
-    let mut redis = TcpStream::connect(address("redis")).unwrap();
+    let mut command = nokv(&["gateway", "--addr", &node.address, "--timeout", "60"]);
+    let gateway = Gateway::spawn(command.args(["--redis", ANY_PORT, "--http", ANY_PORT]));
+    gateway.signal("HUP");
+    let mut redis = TcpStream::connect(&gateway.redis).unwrap();
     redis.write_all(b"SET k v\r\nINCR k\r\nNOSUCH\r\nQUIT\r\n").unwrap();
     redis.read_to_string(&mut String::new()).unwrap();
-    let text = get(address("http"), "/metrics").1;
+    let text = get(&gateway.address, "/metrics").1;
     for (series, expected) in [
         ("nokv_gateway_redis_commands_total{command=\"set\"}", 1.0),
         ("nokv_gateway_redis_commands_total{command=\"incr\"}", 1.0),
@@ -154,12 +141,4 @@ fn a_gateway_survives_sighup_and_counts_redis_commands() {
         assert_eq!(metric(&text, series), expected, "{series}");
     }
     assert!(metric(&text, "nokv_gateway_redis_seconds_count") > 0.0 && !text.contains("nosuch"), "{text}");
-}
-
-struct Ended(std::process::Child);
-
-impl Drop for Ended {
-    fn drop(&mut self) {
-        process::end(&mut self.0);
-    }
 }

@@ -10,7 +10,7 @@ use nokv_proto::pdpb::{
 use tempfile::TempDir;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::node::Node;
+use crate::harness::Node;
 
 /// Far beyond anything that should happen.
 const WAIT_MAX: Duration = Duration::from_secs(60);

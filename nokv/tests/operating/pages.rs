@@ -4,7 +4,7 @@
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::node::{Node, until};
+use crate::harness::{Node, until};
 
 #[test]
 fn any_node_gives_the_leaders_pages() {

@@ -1,12 +1,11 @@
 //! The number of cores is a setting: by flag, else by environment variable, and a wrong one is refused.
 //! The node's own log line shows what it runs with.
 
-use std::io::{BufRead as _, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::node::serve;
+use crate::harness::{Process, serve};
 
 fn command(folder: &TempDir, variables: [&str; 2], flags: &[&str]) -> Command {
     let mut command = serve(folder.path(), &[&["--addr", "127.0.0.1:0", "--status-addr", "off"], flags].concat());
@@ -17,12 +16,7 @@ fn command(folder: &TempDir, variables: [&str; 2], flags: &[&str]) -> Command {
 /// Request threads, raft loops and entries in flight.
 fn chosen(variables: [&str; 2], flags: &[&str]) -> [u32; 3] {
     let folder = TempDir::new().unwrap();
-    let mut node = command(&folder, variables, flags).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut log = BufReader::new(node.stderr.as_mut().unwrap()).lines().map_while(Result::ok);
-    let line = log.find(|line| line.contains("rpc_threads"));
-    node.kill().unwrap();
-    node.wait().unwrap();
-    let line = line.expect("the node logs its threads");
+    let line = Process::spawn(&mut command(&folder, variables, flags)).logs("rpc_threads");
     ["rpc_threads", "raft_loops", "entries_in_flight"].map(|name| {
         let behind = line.split(name).nth(1).unwrap();
         behind.split(|it: char| !it.is_ascii_digit()).find_map(|digits| digits.parse().ok()).unwrap()

@@ -10,7 +10,7 @@ use nokv_client::{Options, Timestamp};
 use nokv_proto::kvrpcpb::UnsafeDestroyRangeRequest;
 use nokv_proto::tikvpb::tikv_client::TikvClient;
 
-use crate::node::Node;
+use crate::harness::Node;
 
 const KEYS: u64 = 50;
 const VALUE_BYTES: u64 = 100_000;

@@ -4,7 +4,7 @@
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::node::{Node, serve, until};
+use crate::harness::{Node, serve, until};
 
 #[test]
 fn a_joined_node_without_regions_restarts_without_join() {

@@ -14,7 +14,7 @@ use nokv_proto::tikvpb::tikv_client::TikvClient;
 use tempfile::TempDir;
 use tonic::Code;
 
-use crate::node::Node;
+use crate::harness::Node;
 
 /// A cluster of one node in which `apple` was 1 when the snapshot `before` was taken, and is 2 since. Its safe point
 /// does not rise by itself.

@@ -2,9 +2,8 @@
 //! replicator: it follows the change feed, and confirms its resolved timestamps to the primary.
 
 use std::collections::BTreeSet;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::process::{Child, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -25,10 +24,9 @@ use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::commit_order::Go;
-use crate::gateway::Gateway;
-use crate::node::{Node, get, until};
-use crate::process;
+use super::commit_order::Go;
+use super::gateway::Gateway;
+use crate::harness::{self, Node, Process, get, nokv, until};
 
 const FLAGS: [&str; 2] = ["--status-addr", "127.0.0.1:0"];
 
@@ -233,16 +231,16 @@ async fn without_a_confirmation_no_client_hears_of_a_success_or_of_a_rollback() 
     let gateway = Gateway::start(&primary.node);
     assert!(gateway.connect().ask("INCR n").starts_with("-UNCONFIRMED the transaction is committed at "));
     assert_eq!(gateway.connect().ask("GET n"), "1");
-    let http = HttpGateway::start(&primary.node);
+    let http = harness::Gateway::start(&primary.node.address);
     for _ in 0..2 {
-        let response = http.put_once();
+        let response = put_once(&http);
         assert!(response.contains(" 504 ") && response.contains(r#""code":"unconfirmed""#), "{response}");
     }
     assert!(primary.metric("stalls_total") > 0);
 
     primary.set(Mode::Asynchronous, 0).await;
     assert_eq!(tikv.kv_commit(commit).await.unwrap().into_inner(), Default::default());
-    assert!(http.put_once().starts_with("HTTP/1.0 20"));
+    assert!(put_once(&http).starts_with("HTTP/1.0 20"));
     for key in ["b", "c", "d"] {
         assert_eq!(primary.client.get(key).await.unwrap().unwrap(), "1");
     }
@@ -301,11 +299,9 @@ async fn the_mode_outlasts_a_switchover_and_a_failover_loses_no_acknowledged_com
     };
     assert!(command(&west.node, "mode semi-sync").unwrap_err().contains("has no standby"));
     let sites = ["--addr", &west.node.address, "--peer-addr", &east.node.address];
-    let mut start = process::nokv(&[&["replication", "start"][..], &sites].concat());
-    let _replicator = Running(start.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
-    until("the mode is set", || {
-        command(&west.node, "mode semi-sync --commit-timeout 60s").map(drop).map_err(Into::into)
-    });
+    let mut start = nokv(&[&["replication", "start"][..], &sites].concat());
+    let _replicator = Process::spawn(&mut start);
+    until("the mode is set", || command(&west.node, "mode semi-sync --commit-timeout 60s"));
     assert!(command(&west.node, "mode semi-sync --commit-timeout 2m").unwrap_err().contains("between 1ms and 60s"));
     assert!(command(&east.node, "mode async").unwrap_err().contains("is a standby"));
     command(&west.node, &format!("switchover --catch-up 2m --peer-addr {}", east.node.address)).unwrap();
@@ -335,35 +331,11 @@ async fn the_mode_outlasts_a_switchover_and_a_failover_loses_no_acknowledged_com
     west.client.put("after", "1").await.unwrap();
 }
 
-/// A process that ends with the test.
-struct Running(Child);
-
-struct HttpGateway {
-    _process: Running,
-    address: String,
-}
-
-impl HttpGateway {
-    fn start(node: &Node) -> Self {
-        let mut command = process::nokv(&["gateway", "--cluster", &node.address, "--http", "127.0.0.1:0"]);
-        let mut gateway = Running(command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
-        let mut line = String::new();
-        BufReader::new(gateway.0.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
-        Self { _process: gateway, address: line.trim_end().split_once("listening on ").unwrap().1.to_owned() }
-    }
-
-    /// The response to the same idempotent request.
-    fn put_once(&self) -> String {
-        let (mut stream, mut response) = (TcpStream::connect(&self.address).unwrap(), String::new());
-        write!(stream, "PUT /kv/h HTTP/1.0\r\nHost: localhost\r\nIdempotency-Key: k\r\nContent-Length: 1\r\n\r\n1")
-            .unwrap();
-        stream.read_to_string(&mut response).unwrap();
-        response
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        process::end(&mut self.0);
-    }
+/// The response to the same idempotent request.
+fn put_once(gateway: &harness::Gateway) -> String {
+    let (mut stream, mut response) = (TcpStream::connect(&gateway.address).unwrap(), String::new());
+    write!(stream, "PUT /kv/h HTTP/1.0\r\nHost: localhost\r\nIdempotency-Key: k\r\nContent-Length: 1\r\n\r\n1")
+        .unwrap();
+    stream.read_to_string(&mut response).unwrap();
+    response
 }

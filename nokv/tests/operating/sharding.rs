@@ -6,8 +6,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::node::{Node, until};
-use crate::process;
+use crate::harness::{Node, run, until};
 
 #[track_caller]
 fn does(node: &Node, command: &str) -> String {
@@ -57,7 +56,7 @@ fn the_data_commands_work_in_a_sharded_space() {
     does(&node, "delete --space logs b");
     let script = "put f 3 -- delete a -- get c".split(' ');
     let words: Vec<&str> = ["txn", "--space", "logs", "--addr", &node.address].into_iter().chain(script).collect();
-    assert!(process::run(&words).1.starts_with("c\t1\ncommitted"));
+    assert!(run(&words).1.starts_with("c\t1\ncommitted"));
     assert_eq!(does(&node, "scan --space logs"), "c\t1\nd\t1\ne\t2\nf\t3\n");
     assert_eq!(does(&node, &format!("scan --space logs b e --at {before}")), "b\t1\nc\t1\nd\t1\n");
     assert_eq!(node.json(&["scan", "--space", "logs", "--limit", "2"])["next"], "e");

@@ -8,8 +8,7 @@ use nokv_client::{Options, Sharding};
 use nokv_embedded::Db;
 use tempfile::TempDir;
 
-use crate::node::Node;
-use crate::process;
+use crate::harness::{Node, run};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -52,7 +51,7 @@ fn a_directory_shows_the_same_spaces_as_the_cluster_that_it_becomes() {
     for change in ["delete hex:ff4e4b01", "put hex:ff4e4b01 1", "txn delete hex:ff4e4b01"] {
         let (command, rest) = change.split_once(' ').unwrap();
         let words: Vec<&str> = [command, "--addr", &node.address].into_iter().chain(rest.split(' ')).collect();
-        let (code, _, said) = process::run(&words);
+        let (code, _, said) = run(&words);
         assert!(code == 2 && said.contains("belong to spaces"), "{code} {said}");
     }
 
@@ -75,7 +74,7 @@ fn a_sharded_space_of_a_directory_is_served_by_the_cluster_that_it_becomes() {
         db.sharded_space("hashed", Sharding::hash()).unwrap().put(key, "2").unwrap();
     }
     db.close().unwrap();
-    let (code, out, said) = process::run(&["db", "check", "--dir", dir.path().to_str().unwrap()]);
+    let (code, out, said) = run(&["db", "check", "--dir", dir.path().to_str().unwrap()]);
     assert!(code == 0 && out.starts_with("6 keys verified"), "{out} {said}");
 
     let node = Node::start(dir.path(), &["--status-addr", "off"]);

@@ -12,8 +12,8 @@ use nokv_proto::nokvpb::{
 use nokv_proto::{kvrpcpb, pdpb};
 use tempfile::TempDir;
 
-use crate::gateway::Gateway;
-use crate::node::{Node, get};
+use super::gateway::Gateway;
+use crate::harness::{Node, get};
 
 /// Changes the record, and returns the cluster's id and the result.
 async fn change(node: &Node, edit: impl FnOnce(&mut ReplicationRecord)) -> (u64, ReplicationRecord) {

@@ -2,15 +2,12 @@
 //! Sizes are compared with the files on disk, and the fields with the manual.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead as _, BufReader};
 use std::path::Path;
-use std::process::Stdio;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::node::{Node, get, until};
-use crate::process::{end, nokv, run};
+use crate::harness::{Node, Process, get, nokv, run, until};
 
 #[track_caller]
 fn json_of(words: &[&str]) -> Value {
@@ -110,9 +107,8 @@ fn the_cluster_view_shows_load_hot_keys_and_a_store_that_is_down() {
     let first = Node::start(folders[0].path(), &["--max-writes-per-key", "1"]);
     does(&first, &["put", "<b>", "v"]);
     let mut command = nokv(&["stats", "--watch", "1", "--json", "--addr", &first.address]);
-    let mut watcher = command.stdout(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(watcher.stdout.take().unwrap()).lines();
-    let mut next = || serde_json::from_str::<Value>(&lines.next().unwrap().unwrap()).unwrap();
+    let watcher = Process::spawn(&mut command);
+    let next = || serde_json::from_str::<Value>(&watcher.prints("\n")).unwrap();
     until("a hot key, over its limit, in a busy region", || {
         // The client waits and retries.
         std::thread::scope(|all| (0..3).for_each(|_| drop(all.spawn(|| first.run(&["put", "<b>", "v", "--raw"])))));
@@ -128,13 +124,12 @@ fn the_cluster_view_shows_load_hot_keys_and_a_store_that_is_down() {
     assert!(vars(&first)["write"]["hot_key_limited"].as_u64() > Some(0));
 
     let second = Node::start(folders[1].path(), &["--join", &first.address]);
-    let mut wait_for = |what, is_so: fn(&Value) -> bool| {
+    let wait_for = |what, is_so: fn(&Value) -> bool| {
         until(what, || Some(next()).filter(|view| !is_so(&view["stores"][1])).map_or(Ok(()), Err));
     };
     wait_for("the new store", |store| store["reads"].is_object());
     drop(second);
     wait_for("the store that is down", |store| store["error"].is_string() && store["reads"].is_null());
-    end(&mut watcher);
 }
 
 #[test]

@@ -4,8 +4,7 @@
 use nokv_client::{NetworkOracle, TimestampOracle as _};
 use tempfile::TempDir;
 
-use crate::node::Node;
-use crate::process::Tso;
+use crate::harness::{Node, Tso};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_timestamps_of_placement_are_served_at_an_address_of_their_own() {
@@ -15,7 +14,7 @@ async fn the_timestamps_of_placement_are_served_at_an_address_of_their_own() {
     let before = committed("1");
     let tso = Tso::serving(&["--addr", &node.address]);
     let over_http = tso.timestamps(10);
-    let url = format!("http://{}", tso.connect().peer_addr().unwrap());
+    let url = format!("http://{}", tso.address);
     let on_a_stream = NetworkOracle::new(&url).unwrap().timestamps(1).await.unwrap().0;
     assert!(before < over_http && over_http + 9 < on_a_stream && on_a_stream < committed("2"));
 }

@@ -1,7 +1,6 @@
 //! A two-way space between two real clusters: the commands, conflicts, a killed replicator, lost positions, a merge
 //! function, and what is refused.
 
-use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,8 +12,7 @@ use nokv_spaces::parts_of;
 use nokv_spaces::two_way::Records;
 use tempfile::TempDir;
 
-use crate::node::Node;
-use crate::process::nokv;
+use crate::harness::{Node, Process, nokv, until_async};
 
 struct Site {
     node: Node,
@@ -48,28 +46,9 @@ impl Site {
 }
 
 /// `nokv two-way run`; dropping it is `kill -9`.
-struct Replicator(Child);
-
-impl Replicator {
-    fn start(one: &Site, other: &Site) -> Self {
-        let words = ["two-way", "run", "carts", "--addr", &one.node.address, "--peer-addr", &other.node.address];
-        Self(nokv(&words).stdout(Stdio::null()).stderr(Stdio::inherit()).spawn().unwrap())
-    }
-}
-
-impl Drop for Replicator {
-    fn drop(&mut self) {
-        let _ = (self.0.kill(), self.0.wait());
-    }
-}
-
-async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    let polled = async {
-        while !is_so().await {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(120), polled).await.unwrap_or_else(|_| panic!("never: {what}"));
+fn replicate(one: &Site, other: &Site) -> Process {
+    let words = ["two-way", "run", "carts", "--addr", &one.node.address, "--peer-addr", &other.node.address];
+    Process::spawn(&mut nokv(&words))
 }
 
 async fn until_both_hold(spaces: [&Space; 2], expected: &str) {
@@ -81,7 +60,7 @@ async fn until_both_hold(spaces: [&Space; 2], expected: &str) {
             }
             words.join(" ") == expected
         };
-        until(expected, holds).await;
+        until_async(expected, holds).await;
     }
 }
 
@@ -103,22 +82,24 @@ async fn the_last_write_wins_across_a_killed_replicator_a_lost_position_and_a_de
     let (code, _, error) = east.node.run(&["load", "--space", "carts", file.path().to_str().unwrap()]);
     assert!(code != 0 && error.contains("a two-way space cannot be loaded"), "{error}");
     let carts = TwoWay::new("carts", east.client.clone(), west.client.clone());
-    let replicator = Replicator::start(&east, &west);
+    let replicator = replicate(&east, &west);
     for key in ["ann", "bob", "eve"] {
         a.put(key, "1").await.unwrap();
     }
     until_both_hold([&a, &b], "ann=1 bob=1 eve=1").await;
-    until("a position", async || carts.status().await.iter().all(|it| it.as_ref().unwrap().lag.is_some())).await;
+    until_async("a position", async || carts.status().await.iter().all(|it| it.as_ref().unwrap().lag.is_some())).await;
     drop(replicator);
-    until("the lag is noted", async || east.run(&west, &["status", "carts"]).2.contains("a replicator is running"))
-        .await;
+    until_async("the lag is noted", async || {
+        east.run(&west, &["status", "carts"]).2.contains("a replicator is running")
+    })
+    .await;
 
     let mut changes = b.changes("bob", west.client.timestamp().await.unwrap());
     a.delete("ann").await.unwrap();
     a.put("bob", "2").await.unwrap();
     a.put_with_ttl("eve", "2", Duration::from_millis(1)).await.unwrap();
     let written = east.client.timestamp().await.unwrap().physical_ms();
-    until("a later moment", async || west.client.timestamp().await.unwrap().physical_ms() > written).await;
+    until_async("a later moment", async || west.client.timestamp().await.unwrap().physical_ms() > written).await;
     b.put("ann", "3").await.unwrap();
     b.delete("bob").await.unwrap();
     let deletion = loop {
@@ -132,12 +113,12 @@ async fn the_last_write_wins_across_a_killed_replicator_a_lost_position_and_a_de
         assert_eq!(site.client.sweep_spaces().await.unwrap(), 0);
         site.client.collect_garbage(site.client.timestamp().await.unwrap()).await.unwrap();
     }
-    let _replicators = [Replicator::start(&west, &east), Replicator::start(&east, &west)];
+    let _replicators = [replicate(&west, &east), replicate(&east, &west)];
     until_both_hold([&a, &b], "ann=3").await;
     for (site, space) in [(&east, a.layout().space), (&west, b.layout().space)] {
         let left =
             async || (site.stored(space.prefix_range(&[])).await, site.stored(Records::of(space).stamps()).await);
-        until("tombstones are removed", async || matches!(left().await, (1, 0 | 1))).await;
+        until_async("tombstones are removed", async || matches!(left().await, (1, 0 | 1))).await;
     }
     assert_eq!(conflicts(&carts).await, [2, 0]);
     let status: serde_json::Value = serde_json::from_str(&east.run(&west, &["status", "carts", "--json"]).1).unwrap();
@@ -197,14 +178,14 @@ async fn a_merge_is_committed_once_and_a_dropped_half_is_replaced() {
         }
     }
     let replicator = run();
-    until("other keys are replicated", async || b.get("k").await.unwrap().unwrap() == "kkabc").await;
+    until_async("other keys are replicated", async || b.get("k").await.unwrap().unwrap() == "kkabc").await;
     for space in [&a, &b] {
         for key in ["x", "y", "z"] {
             space.put(key, "").await.unwrap();
         }
     }
-    until("smaller values are merged", async || conflicts(&tags).await[1] >= 6).await;
-    until("all keys are copied", async || b.get("l").await.unwrap().is_some()).await;
+    until_async("smaller values are merged", async || conflicts(&tags).await[1] >= 6).await;
+    until_async("all keys are copied", async || b.get("l").await.unwrap().is_some()).await;
     replicator.abort();
 
     west.client.space("plain").await.unwrap();

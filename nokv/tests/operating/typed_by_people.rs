@@ -1,16 +1,12 @@
 //! What people type: moments, prefixes, wrong addresses, flags that come too late. Each is understood, or refused with
 //! a text that says what to write instead.
 
-use std::fs::File;
-use std::net::TcpListener;
-use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::node::{Node, serve, until};
-use crate::process::run;
+use crate::harness::{Node, run, until};
 
 const STATUS: [&str; 2] = ["--status-addr", "127.0.0.1:0"];
 
@@ -108,15 +104,9 @@ fn flags_of_a_new_cluster_that_come_too_late_are_named_in_the_log() {
     let first = Node::start(&workdir, &["--gc-life", "900", "--status-addr", "off"]);
     first.json(&["put", "apple", "1"]);
     drop(first);
-    let log = folder.path().join("log");
-    // The port of the first start is in the directory's address book, and may be taken by now.
-    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-    let flags = ["--addr", &port, "--status-addr", "off", "--gc-life", "60", "--replicas", "3"];
-    let mut child = serve(&workdir, &flags).stdout(Stdio::null()).stderr(File::create(&log).unwrap()).spawn().unwrap();
-    let text = || std::fs::read_to_string(&log).unwrap();
-    until("a warning", || if text().contains("ignoring flags") { Ok(()) } else { Err(text().into()) });
-    crate::process::end(&mut child);
-    let text = text();
+    let again = Node::start(&workdir, &["--status-addr", "off", "--gc-life", "60", "--replicas", "3"]);
+    again.logs("ignoring flags");
+    let text = again.stop();
     assert!(text.contains("--gc-life 60 (current value: 900)") && !text.contains("--replicas 3"), "{text}");
     assert!(text.contains("region: placement") && !text.contains("18446744073709551614"), "{text}");
     assert!(text.lines().all(|line| line.starts_with("20") && line.get(10..11) == Some("T")), "{text}");

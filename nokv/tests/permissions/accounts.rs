@@ -3,7 +3,6 @@
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
-use std::time::Duration;
 
 use nokv_client::PlacementLink;
 use nokv_proto::gateway::accounts_client::AccountsClient;
@@ -15,11 +14,14 @@ use serde_json::json;
 use tonic::Code;
 
 use super::Cluster;
-use crate::served::{Answer, Gateway};
+use crate::harness::{Answer, Gateway, PATIENCE};
 
 /// Permissions are on, and the gateway is an administrator's.
 fn guarded() -> (Cluster, Gateway) {
-    let cluster = Cluster::start();
+    guard(Cluster::start())
+}
+
+fn guard(cluster: Cluster) -> (Cluster, Gateway) {
     cluster.does("ann", "user create ann --role root");
     cluster.follow();
     cluster.does("ann", "auth enable");
@@ -161,7 +163,7 @@ fn who_has_not_logged_in_hears_that_they_have_to() {
 
 #[test]
 fn a_users_tokens_have_one_share() {
-    let (cluster, gateway) = guarded();
+    let (cluster, gateway) = guard(Cluster::with_default_poll());
     let first = account(&gateway, "shop").split_off("Authorization: Bearer ".len());
     let second = cluster.does("ann", "token create shop");
     let bank = account(&gateway, "bank").split_off("Authorization: Bearer ".len());
@@ -179,7 +181,7 @@ fn a_users_tokens_have_one_share() {
 /// The replies to commands on one connection; of a string, its text.
 fn redis(gateway: &Gateway, commands: &[&str]) -> Vec<String> {
     let mut stream = BufReader::new(TcpStream::connect(&gateway.redis).unwrap());
-    stream.get_ref().set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    stream.get_ref().set_read_timeout(Some(PATIENCE)).unwrap();
     let line = |stream: &mut BufReader<TcpStream>| {
         let mut line = String::new();
         stream.read_line(&mut line).unwrap();
@@ -195,7 +197,7 @@ fn redis(gateway: &Gateway, commands: &[&str]) -> Vec<String> {
 
 #[test]
 fn a_token_selects_the_databases_of_its_account() {
-    let (cluster, gateway) = guarded();
+    let (cluster, gateway) = guard(Cluster::with_default_poll());
     let [shop, bank] = ["shop", "bank"].map(|name| account(&gateway, name).split_off("Authorization: Bearer ".len()));
     let wrong = "-WRONGPASS invalid username-password pair or user is disabled.";
     let as_shop = format!("AUTH {shop}");

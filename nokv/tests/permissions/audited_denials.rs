@@ -9,9 +9,10 @@ use nokv_proto::pdpb::AllocIdRequest;
 use nokv_proto::pdpb::pd_client::PdClient;
 use serde_json::Value;
 
-use super::super::refusals::ask;
 use super::pages::page;
 use super::{Cluster, put_over_http};
+use crate::harness::Certificates;
+use crate::secure::refusals::ask;
 
 #[tokio::test]
 async fn denials_on_every_port_are_logged() {
@@ -22,7 +23,7 @@ async fn denials_on_every_port_are_logged() {
     cluster.add_users();
     cluster.enable();
     let node = cluster.node.as_ref().unwrap();
-    let (status, http, redis) = (node.status_address(), node.serves("http"), node.serves("redis"));
+    let (status, http, redis) = (node.status.clone(), node.serves("http"), node.serves("redis"));
     let ca = cluster.certificates.of_user("ann");
     // A port may close the connection without TLS's closing message, which is an error to this client.
     let anonymous =
@@ -35,7 +36,7 @@ async fn denials_on_every_port_are_logged() {
     anonymous(&http, &get("/kv/secret"));
     assert_eq!(put_over_http(&http, "").0, 403);
     anonymous(&redis, "GET secret\r\nAUTH secret\r\nHELLO 3\r\nQUIT\r\n");
-    let other_ca = super::Certificates::new();
+    let other_ca = Certificates::new();
     let stranger = other_ca.of_user("ann");
     ask(&http, "127.0.0.1", b"http/1.1", (&ca, Some(&stranger)), get("/").as_bytes()).unwrap_err();
     let bob = cluster.channel("bob").await;

@@ -2,7 +2,6 @@
 //! Only nodes may export a range.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use nokv_backup::{DirectoryTarget, Storage};
 use nokv_proto::nokvpb::ExportRangeRequest;
@@ -10,6 +9,7 @@ use nokv_proto::nokvpb::backup_client::BackupClient;
 use serde_json::Value;
 
 use super::Cluster;
+use crate::harness::until;
 
 #[tokio::test]
 async fn only_an_administrator_makes_backups() {
@@ -36,10 +36,6 @@ async fn only_an_administrator_makes_backups() {
         assert_eq!((metadata.access_enabled, metadata.access.map(|table| table.users.len())), (true, users));
         assert!(metadata.encodes_raw_v2 && metadata.keyspaces.iter().any(|keyspace| keyspace.name == "shop"));
     }
-    let began = Instant::now();
     let is_logged = |line: &str| ["CreateBackup", "\"ann\"", "allowed"].iter().all(|word| line.contains(word));
-    while !std::fs::read_to_string(&log).unwrap().lines().any(is_logged) {
-        assert!(began.elapsed() < Duration::from_secs(60), "the backup is not in the audit log");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    until("the backup is in the audit log", || std::fs::read_to_string(&log).unwrap().lines().any(is_logged));
 }

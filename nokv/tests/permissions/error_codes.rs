@@ -15,6 +15,7 @@ use nokv_raftstore::{RegionError, RegionId, StoreId};
 use serde_json::Value;
 
 use super::Cluster;
+use crate::harness::{run, until};
 
 /// The matching rules of release 0.2, from its client, command line and reporter. Never change them.
 fn release_0_2_reads(text: &str) -> String {
@@ -160,7 +161,7 @@ fn a_damaged_export_is_invalid_input() {
     let folder = tempfile::tempdir().unwrap();
     let [file, dir] = ["export", "db"].map(|name| folder.path().join(name).display().to_string());
     std::fs::write(&file, "this is not an export of a database").unwrap();
-    let (code, _, err) = super::run(&["db", "import", "--dir", &dir, &file, "--json"]);
+    let (code, _, err) = run(&["db", "import", "--dir", &dir, &file, "--json"]);
     assert!(code == 1 && err.contains(r#""code":"invalid_input""#), "{err}");
 }
 
@@ -168,13 +169,8 @@ fn a_damaged_export_is_invalid_input() {
 fn a_store_within_its_disk_reserve_is_a_problem() {
     let mut cluster = Cluster::start();
     cluster.restart(&["--disk-reserve-mib", "4000000000"]);
-    let began = std::time::Instant::now();
-    loop {
+    until("the full disk is reported", || {
         let (code, out, err) = cluster.ask("ann", "cluster status");
-        if code == 1 && out.contains("problem: store 1: its disk is almost full") {
-            return;
-        }
-        assert!(began.elapsed().as_secs() < 60, "{out}{err}");
-        std::thread::sleep(std::time::Duration::from_millis(100));
-    }
+        if code == 1 && out.contains("problem: store 1: its disk is almost full") { Ok(()) } else { Err(out + &err) }
+    });
 }

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::Cluster;
-use crate::served::Gateway;
+use crate::harness::Gateway;
 
 const REDIS_ENDS: &str = "QUIT\r\n";
 

@@ -1,14 +1,13 @@
 //! Every route of the gateway over HTTP, for a caller whose token stands for a user without roles. The routes are those
 //! that the gateway describes, so that one without a row here fails.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::process::Stdio;
 
 use serde_json::Value;
 
-use super::super::process::nokv;
 use super::Cluster;
+use crate::harness::Gateway;
 
 fn ask(address: &str, token: &str, request: &str, (kind, body): (&str, &str)) -> (u16, String) {
     let mut stream = TcpStream::connect(address).unwrap();
@@ -47,16 +46,13 @@ fn every_route_of_the_gateway_asks_what_its_caller_may() {
     cluster.enable();
     let tokens = ["ann", "bob"].map(|user| cluster.does("ann", &format!("token create {user}")).trim_end().to_owned());
     let (node, directory) = (&cluster.node.as_ref().unwrap().address, cluster.certificates.directory());
-    let words = ["gateway", "--cluster", node, "--http", "127.0.0.1:0", "--certs-dir", &directory, "--user", "ann"];
-    let mut gateway = nokv(&words).stdout(Stdio::piped()).spawn().unwrap();
-    let mut ready = String::new();
-    BufReader::new(gateway.stdout.as_mut().unwrap()).read_line(&mut ready).unwrap();
-    let address = ready.trim_end().rsplit(' ').next().unwrap().to_owned();
+    let gateway = Gateway::with(node, &["--certs-dir", &directory, "--user", "ann"]);
+    let address = &gateway.address;
     let [anns, bobs] = &tokens;
-    let described = ask(&address, bobs, "GET /openapi.json", ("text/plain", "")).1;
+    let described = ask(address, bobs, "GET /openapi.json", ("text/plain", "")).1;
     let described: Value = serde_json::from_str(described.split_once("\r\n\r\n").unwrap().1).unwrap();
     let mut wrong = Vec::new();
-    let made = ask(&address, anns, "PUT /accounts/shop/buckets/carts", ("text/plain", ""));
+    let made = ask(address, anns, "PUT /accounts/shop/buckets/carts", ("text/plain", ""));
     for (path, methods) in described["paths"].as_object().unwrap() {
         for method in methods.as_object().unwrap().keys().filter(|method| *method != "parameters") {
             let Some(body) = body_of(method, path) else {
@@ -64,16 +60,14 @@ fn every_route_of_the_gateway_asks_what_its_caller_may() {
                 continue;
             };
             let filled = path.replace("{account}", "shop").replace("{bucket}", "carts").replace("{key}", "a");
-            let (status, answer) = ask(&address, bobs, &format!("{} {filled}", method.to_uppercase()), body);
+            let (status, answer) = ask(address, bobs, &format!("{} {filled}", method.to_uppercase()), body);
             let is_open = ["/timestamp", "/healthz", "/metrics", "/openapi.json"].contains(&path.as_str());
             if answer.contains("secret") || (status == 200) != is_open || !(is_open || status == 403) {
                 wrong.push(format!("{method} {path}: {answer}"));
             }
         }
     }
-    let kept = ask(&address, anns, "GET /kv/a", ("text/plain", "")).1;
-    // Before anything can fail.
-    crate::process::end(&mut gateway);
+    let kept = ask(address, anns, "GET /kv/a", ("text/plain", "")).1;
     assert!(made.0 == 201 && kept.ends_with("secret"), "{made:?} {kept}");
     assert!(wrong.is_empty(), "{wrong:#?}");
 }

@@ -12,8 +12,8 @@ use nokv_transport::tls::Tls;
 use serde_json::Value;
 use tonic::transport::Endpoint;
 
-use super::super::process::run;
 use super::Cluster;
+use crate::harness::{run, until};
 
 /// Permissions are on: `ann` is an administrator, and `bob` may read and write what begins with `a`.
 fn guarded(flags: &[&str]) -> Cluster {
@@ -161,13 +161,6 @@ fn what_is_taken_away_ends_on_connections_that_are_open() {
     let get = || runtime.block_on(client.get("a1"));
     assert_eq!(get().unwrap().as_deref(), Some(&b"1"[..]));
     cluster.does("ann", "role revoke app readwrite --prefix a");
-    let began = std::time::Instant::now();
-    let refused = loop {
-        match get() {
-            Ok(_) => assert!(began.elapsed().as_secs() < 60, "it is served for too long"),
-            Err(error) => break error.to_string(),
-        }
-        std::thread::sleep(std::time::Duration::from_millis(50));
-    };
+    let refused = until("a refusal", || get().err().ok_or("it is served")).to_string();
     assert!(refused.contains("may not read"), "{refused}");
 }

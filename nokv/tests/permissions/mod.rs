@@ -20,11 +20,10 @@ mod revoked;
 mod settings;
 mod slow_requests;
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nokv_client::{Client, Options, Tls};
 use nokv_transport::{Channel, buffered};
@@ -32,8 +31,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tonic::transport::Endpoint;
 
-use super::process::{nokv, run};
-use super::{Certificates, Node};
+use crate::harness::{ACCESS_POLL, Certificates, Gateway, Node, run, until};
 
 /// One node behind TLS, and users who have certificates.
 struct Cluster {
@@ -41,13 +39,23 @@ struct Cluster {
     data: TempDir,
     /// Absent between two runs.
     node: Option<Node>,
+    has_default_poll: bool,
 }
 
 impl Cluster {
     fn start() -> Self {
+        Self::new(false)
+    }
+
+    /// Its node asks for users and roles as rarely as in production, so a command that fails to wait for it is noticed.
+    fn with_default_poll() -> Self {
+        Self::new(true)
+    }
+
+    fn new(has_default_poll: bool) -> Self {
         let (certificates, data) = (Certificates::new(), TempDir::new().unwrap());
         certificates.cert(&["create-client", "bob"]);
-        let mut cluster = Self { certificates, data, node: None };
+        let mut cluster = Self { certificates, data, node: None, has_default_poll };
         cluster.restart(&[]);
         cluster
     }
@@ -55,7 +63,11 @@ impl Cluster {
     fn restart(&mut self, flags: &[&str]) {
         self.node = None;
         let certificates = ["--certs-dir", &self.certificates.directory()];
-        self.node = Some(Node::start(self.data.path(), &[&certificates, flags].concat()));
+        let mut command = Node::command(self.data.path(), &[&certificates, flags].concat());
+        if self.has_default_poll {
+            command.env_remove(ACCESS_POLL);
+        }
+        self.node = Some(Node::spawn(&mut command));
     }
 
     /// Runs a command as a user.
@@ -116,15 +128,10 @@ impl Cluster {
 
     /// Waits until the node has the last table.
     fn follow(&self) {
-        let began = Instant::now();
-        loop {
+        until("the node has the table", || {
             let status: Value = serde_json::from_str(&self.does("ann", "auth status --json")).unwrap();
-            if status["nodes"][0]["revision"] == status["revision"] {
-                return;
-            }
-            assert!(began.elapsed() < Duration::from_secs(60), "{status}");
-            std::thread::sleep(Duration::from_millis(100));
-        }
+            if status["nodes"][0]["revision"] == status["revision"] { Ok(()) } else { Err(status) }
+        });
     }
 }
 
@@ -285,14 +292,8 @@ fn a_gateway_without_rights_asks_in_the_name_of_its_callers() {
     std::fs::write(&nobody, "nokv_0").unwrap();
     let address = &cluster.node.as_ref().unwrap().address;
     let identity = ["--certs-dir", bare.path().to_str().unwrap(), "--token-file", nobody.to_str().unwrap()];
-    let words = ["gateway", "--cluster", address, "--http", "127.0.0.1:0", "--timeout", "5"];
-    let mut gateway = nokv(&[&words[..], &identity].concat()).stdout(Stdio::piped()).spawn().unwrap();
-    let mut ready = String::new();
-    BufReader::new(gateway.stdout.as_mut().unwrap()).read_line(&mut ready).unwrap();
-    let listens = ready.trim_end().strip_prefix("ready: http listening on ").unwrap_or_else(|| panic!("{ready:?}"));
-    let answers = [token.trim_end(), "", "nokv_0", bobs.trim_end()].map(|token| put_over_http(listens, token));
-    // Before anything can fail.
-    crate::process::end(&mut gateway);
+    let gateway = Gateway::spawn(Gateway::command(address, &identity).args(["--timeout", "5"]));
+    let answers = [token.trim_end(), "", "nokv_0", bobs.trim_end()].map(|token| put_over_http(&gateway.address, token));
     let statuses = answers.each_ref().map(|(status, _)| *status);
     assert!(statuses[0] == 204 && statuses[1] >= 400 && statuses[2] >= 400 && statuses[3] == 403, "{answers:?}");
 }

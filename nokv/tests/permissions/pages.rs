@@ -3,8 +3,9 @@
 
 use serde_json::Value;
 
-use super::super::refusals::ask;
-use super::{Cluster, Node};
+use super::Cluster;
+use crate::harness::Tso;
+use crate::secure::refusals::ask;
 
 /// The status of a request by a user, and the answer.
 pub fn page(cluster: &Cluster, address: &str, user: &str, request: &str) -> (u16, String) {
@@ -39,7 +40,7 @@ fn cluster() -> Cluster {
 fn each_page_is_for_those_who_may_see_it() {
     let cluster = cluster();
     let node = cluster.node.as_ref().unwrap();
-    let status = node.status_address();
+    let status = node.status.clone();
     let (code, served) = page(&cluster, &status, "ann", "GET /nothing");
     assert_eq!(code, 404, "{served}");
     let served = served.split("available pages: ").nth(1).unwrap().split('\\').next().unwrap();
@@ -89,7 +90,7 @@ fn a_timestamp_server_of_a_cluster_with_permissions_serves_whom_the_cluster_know
     cluster.follow();
     let directory = cluster.certificates.directory();
     let nodes = &cluster.node.as_ref().unwrap().address;
-    let tso = Node::timestamps(&["--addr", nodes, "--certs-dir", &directory, "--tls-client-auth", "optional"]);
+    let tso = Tso::serving(&["--addr", nodes, "--certs-dir", &directory, "--tls-client-auth", "optional"]);
     for user in ["ann", "bob"] {
         let (code, answer) = page(&cluster, &tso.address, user, "GET /tso?batch=2");
         let body = answer.split("\\r\\n\\r\\n").nth(1).unwrap().replace("\\\"", "\"");

@@ -2,16 +2,12 @@
 //! splits and merges, errors, a restart, a gateway. Then all logs are searched for a word that every key is made of.
 
 use std::fs;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::super::process::{nokv, run};
-use super::super::{Certificates, Node};
+use crate::harness::{Certificates, Gateway, Node, Process, run};
 
 /// Every eight bytes of a key have this in them: stores keep keys in groups of eight.
 const WORD: &str = "zq7zq7";
@@ -36,7 +32,8 @@ impl Day {
         let audit = self.path(&format!("{name}.audit"));
         let fixed = ["--certs-dir", &directory, "--audit-log", audit.to_str().unwrap(), "--log-level", "debug"];
         let flags = [&fixed, &["--redact-keys", self.mode][..], flags].concat();
-        Node::logging_to(&self.path(&format!("{name}.stderr")), &self.path(name), &flags)
+        let mut command = Node::command(&self.path(name), &flags);
+        Node::ready(Process::logging_to(&self.path(&format!("{name}.stderr")), &mut command))
     }
 
     /// Runs a command, whatever comes of it.
@@ -85,12 +82,12 @@ impl Day {
         self.ask(&first, "ann", "txn --timeout 2 put KEYa 1 put KEYd 2");
         self.through_a_gateway(&first);
         self.does(&first, "gc --before 1s");
-        first.stop();
+        first.end_by("TERM");
         let again = self.node("1", &["--join", &second.address]);
         self.does(&again, "get KEYa");
         self.denies(&again);
-        again.stop();
-        second.stop();
+        again.end_by("TERM");
+        second.end_by("TERM");
     }
 
     /// Permissions count within seconds.
@@ -106,23 +103,13 @@ impl Day {
     /// A change that comes too late is refused with the key in the reason.
     fn through_a_gateway(&self, node: &Node) {
         let directory = self.certificates.directory();
-        let words = ["gateway", "--cluster", &node.address, "--http", "127.0.0.1:0", "--certs-dir", &directory];
-        let flags = ["--user", "ann", "--log-level", "debug", "--redact-keys", self.mode];
-        let log = fs::File::create(self.path("gateway.stderr")).unwrap();
-        let mut gateway = nokv(&[&words[..], &flags].concat()).stdout(Stdio::piped()).stderr(log).spawn().unwrap();
-        let mut ready = String::new();
-        BufReader::new(gateway.stdout.as_mut().unwrap()).read_line(&mut ready).unwrap();
-        let address = ready.trim_end().rsplit(' ').next().unwrap().to_owned();
-        let answers = ["If-None-Match: *", "If-Match: \"1\""].map(|condition| {
-            let mut stream = TcpStream::connect(&address).unwrap();
-            let head = format!("PUT /kv/{KEYS}a HTTP/1.1\r\nHost: localhost\r\n{condition}\r\nConnection: close\r\n");
-            stream.write_all(format!("{head}Content-Length: 1\r\n\r\n1").as_bytes()).unwrap();
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).unwrap();
-            answer
-        });
-        crate::process::end(&mut gateway);
-        assert!(answers.iter().all(|answer| answer.starts_with("HTTP/1.1 4")), "{answers:?}");
+        let flags = ["--certs-dir", &directory, "--user", "ann", "--log-level", "debug", "--redact-keys", self.mode];
+        let gateway = Gateway::with(&node.address, &flags);
+        for condition in ["If-None-Match: *", "If-Match: \"1\""] {
+            let answer = gateway.ask("PUT", &format!("/kv/{KEYS}a"), &[condition], "1");
+            assert!((400..500).contains(&answer.status), "{answer:?}");
+        }
+        fs::write(self.path("gateway.stderr"), gateway.stop()).unwrap();
     }
 
     /// Files that are logs, by name, with what is in them.

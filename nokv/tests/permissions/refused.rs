@@ -1,17 +1,15 @@
 //! Whoever is not served hears it at once, with what to do, and whoever fails all the time is held off, without harm to
 //! others at the same address.
 
-use std::io::Read as _;
 use std::path::Path;
-use std::process::Stdio;
 use std::time::{Duration, Instant, SystemTime};
 
 use nokv_client::{Client, Error, Options, Tls, Token};
 use nokv_transport::tls::{CertFiles, Protocol, dial};
 use tokio::net::TcpStream;
 
-use super::super::process::{nokv, run};
-use super::{Cluster, Node};
+use super::Cluster;
+use crate::harness::{Node, Process, run, until, until_async};
 
 const DAY: Duration = Duration::from_secs(86_400);
 /// Far less than the deadline of the operations here, and enough for a busy machine.
@@ -20,6 +18,17 @@ const AT_ONCE: Duration = Duration::from_secs(60);
 fn client(cluster: &Cluster, options: Options) -> Client {
     let address = cluster.node.as_ref().unwrap().address.clone();
     Client::connect_to_cluster([address], Options { deadline: 4 * AT_ONCE, ..options })
+}
+
+/// An identity whose certificate was valid when it was loaded, and is not any more.
+fn expired_since_loading(cluster: &Cluster) -> Tls {
+    let (tls, end) = until("a certificate is loaded before it expires", || {
+        let end = SystemTime::now() + Duration::from_secs(2);
+        Tls::load(cluster.certificates.issue("short", end - DAY, end)).map(|tls| (tls, end))
+    });
+    // A certificate is valid throughout its last second.
+    until("the certificate expires", || SystemTime::now() > end + Duration::from_secs(1));
+    tls
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -33,8 +42,7 @@ async fn who_is_nobody_hears_it_at_once() {
     std::fs::write(cluster.data.path().join("token"), "nokv_0").unwrap();
     // The file is checked when it is loaded; a program that runs has loaded it long ago.
     assert!(Tls::load(expired).is_err());
-    let short = Tls::load(cluster.certificates.issue("short", now, now + Duration::from_secs(3))).unwrap();
-    tokio::time::sleep(Duration::from_secs(4)).await;
+    let short = expired_since_loading(&cluster);
     let unknown = Token::read(&cluster.data.path().join("token")).unwrap();
     let ann = Tls::load(cluster.certificates.of_user("ann")).unwrap();
     for (options, why) in [
@@ -59,8 +67,8 @@ async fn who_is_nobody_hears_it_at_once() {
     let client = client(&cluster, Options { tls: Some(ann), token: Some(unknown), ..Options::default() });
     assert!(client.get("a").await.is_err());
     std::fs::write(cluster.data.path().join("token"), cluster.does("ann", "token create ann")).unwrap();
-    tokio::time::sleep(Duration::from_millis(1_100)).await;
-    assert_eq!(client.get("a").await.unwrap().as_deref(), Some(&b"1"[..]));
+    let value = until_async("the client reads its new token", async || client.get("a").await).await;
+    assert_eq!(value.as_deref(), Some(&b"1"[..]));
 }
 
 #[test]
@@ -91,9 +99,7 @@ fn without_placement_permissions_are_in_a_file() {
 async fn who_fails_all_the_time_is_held_off_for_a_moment() {
     let cluster = Cluster::start();
     cluster.does("ann", "put a 1");
-    let now = SystemTime::now();
-    let short = Tls::load(cluster.certificates.issue("short", now, now + Duration::from_secs(3))).unwrap();
-    tokio::time::sleep(Duration::from_secs(4)).await;
+    let short = expired_since_loading(&cluster);
     let address = &cluster.node.as_ref().unwrap().address;
     // That the certificate is not accepted shows with the server's first words.
     let fails = async || {
@@ -114,7 +120,7 @@ async fn who_fails_all_the_time_is_held_off_for_a_moment() {
     assert!((100..2_000).contains(&heard), "{heard} of 2000 were heard");
     // Others there are served at once.
     assert_eq!(cluster.does("ann", "get a"), "1\n");
-    let metrics = super::pages::page(&cluster, &cluster.node.as_ref().unwrap().status_address(), "ann", "GET /metrics");
+    let metrics = super::pages::page(&cluster, &cluster.node.as_ref().unwrap().status, "ann", "GET /metrics");
     let held_off = metrics.1.split("\\nnokv_tls_held_off_total ").nth(1).and_then(|rest| rest.split('\\').next());
     assert!(held_off.is_some_and(|count| count.parse::<u64>().unwrap() > 0), "{held_off:?}");
 }
@@ -122,26 +128,11 @@ async fn who_fails_all_the_time_is_held_off_for_a_moment() {
 #[test]
 fn a_node_does_not_start_where_it_would_serve_everybody() {
     let mut cluster = Cluster::start();
-    let workdir = cluster.data.path().to_owned();
-    let serve = || {
-        let words = ["serve", "--workdir", workdir.to_str().unwrap(), "--addr", "127.0.0.1:0", "--status-addr", "off"];
-        let mut node = nokv(&words).stderr(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
-        let began = Instant::now();
-        while node.try_wait().unwrap().is_none() {
-            if began.elapsed() > Duration::from_secs(30) {
-                // It serves.
-                node.kill().unwrap();
-            }
-            std::thread::sleep(Duration::from_millis(50));
-        }
-        let mut said = String::new();
-        node.stderr.take().unwrap().read_to_string(&mut said).unwrap();
-        said
-    };
     cluster.does("ann", "user create ann --role root");
     cluster.enable();
     cluster.node = None;
-    let said = serve();
+    let node = Process::spawn(&mut Node::command(cluster.data.path(), &[]));
+    let (_, said) = Node::try_ready(node).err().expect("it must not serve").wait();
     assert!(said.contains("access control is enabled") && said.contains("nokv auth disable"), "{said}");
     // With its certificates it goes on, and so do its other ports: they ask who comes (`gateway_ports.rs`).
     cluster.restart(&["--http", "127.0.0.1:0"]);
@@ -177,7 +168,6 @@ async fn a_stream_ends_to_be_served_with_its_token() {
     let client = client(&cluster, Options { tls: Some(tls), token, ..Options::default() });
     client.raw_put("a", "1").await.unwrap();
     cluster.does("ann", "token revoke ci");
-    tokio::time::sleep(Duration::from_millis(1_100)).await;
-    let refused = client.raw_get("a").await.unwrap_err();
+    let refused = until_async("a refusal", async || client.raw_get("a").await.err().ok_or("it is served")).await;
     assert!(refused.to_string().contains("authentication failed"), "{refused}");
 }

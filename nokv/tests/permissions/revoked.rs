@@ -2,26 +2,22 @@
 //! client names the certificate that it does not accept.
 
 use std::fs;
-use std::time::{Duration, Instant};
 
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{CertificateParams, DnType, Issuer, KeyPair};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{Cluster, Node};
+use super::Cluster;
+use crate::harness::{Node, until};
 
 /// Waits until two nodes report these numbers of revoked certificates.
 fn status_with(cluster: &Cluster, counts: [u64; 2]) -> Value {
-    let began = Instant::now();
-    loop {
+    until("the nodes have their revocation lists", || {
         let status: Value = serde_json::from_str(&cluster.does("ann", "auth status --json")).unwrap();
-        if [0, 1].iter().all(|at| status["nodes"][*at]["revoked"] == counts[*at]) {
-            return status;
-        }
-        assert!(began.elapsed() < Duration::from_secs(60), "{status}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+        let is_so = [0, 1].iter().all(|at| status["nodes"][*at]["revoked"] == counts[*at]);
+        if is_so { Ok(status) } else { Err(status) }
+    })
 }
 
 #[test]
@@ -35,12 +31,12 @@ fn auth_status_shows_nodes_whose_revocation_lists_differ() {
     let flags = ["--certs-dir", second.path().to_str().unwrap(), "--join", &first.address];
     let other = Node::start(&second.path().join("data"), &flags);
     cluster.certificates.cert(&["revoke", "bob"]);
-    first.hang_up();
+    first.signal("HUP");
     assert_eq!(status_with(&cluster, [1, 0])["revocations_differ"], true);
     let said = cluster.does("ann", "auth status");
     assert!(said.contains("the revocation lists differ (1 on store 1; 0 on store "), "{said}");
     copy("ca.crl");
-    other.hang_up();
+    other.signal("HUP");
     assert_eq!(status_with(&cluster, [1, 1])["revocations_differ"], false);
 }
 

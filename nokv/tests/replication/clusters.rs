@@ -1,22 +1,13 @@
 //! A cluster of one node, and a replicator as a process.
 //! Both are killed when they are dropped.
 
-use std::io::{BufRead as _, BufReader};
-use std::process::{Child, Stdio};
-use std::sync::mpsc::{Receiver, channel};
-use std::time::{Duration, Instant};
-
 use nokv_client::{Client, Options, Pair, ScanRange, Timestamp};
 use nokv_proto::kvrpcpb::UnsafeDestroyRangeRequest;
 use nokv_proto::tikvpb::tikv_client::TikvClient;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::node::Node;
-use crate::process::{end, nokv, run};
-
-/// Far beyond anything that should happen.
-pub const TIMEOUT: Duration = Duration::from_secs(120);
+use crate::harness::{Node, PATIENCE, Process, nokv, run, until_async};
 
 pub struct Cluster {
     pub node: Node,
@@ -27,8 +18,8 @@ pub struct Cluster {
 impl Cluster {
     pub fn start(flags: &[&str]) -> Self {
         let data = TempDir::new().unwrap();
-        let node = Node::logging_to(&data.path().join("log"), &data.path().join("node"), flags);
-        let options = Options { deadline: TIMEOUT, ..Options::default() };
+        let node = Node::start(&data.path().join("node"), flags);
+        let options = Options { deadline: PATIENCE, ..Options::default() };
         Self { client: Client::connect_to_cluster([node.address.clone()], options), node, _data: data }
     }
 
@@ -69,11 +60,12 @@ impl Cluster {
 
     /// Waits until this standby has passed the present of `primary`, and compares all data at its timestamp.
     pub async fn catches_up_with(&self, primary: &Cluster) {
-        let (now, began) = (primary.client.timestamp().await.unwrap(), Instant::now());
-        while self.status()["resolved_ts"].as_u64() < Some(now.0) {
-            assert!(began.elapsed() < TIMEOUT, "{}", self.status());
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+        let now = primary.client.timestamp().await.unwrap();
+        until_async("the standby catches up", async || {
+            let status = self.status();
+            if status["resolved_ts"].as_u64() >= Some(now.0) { Ok(()) } else { Err(status) }
+        })
+        .await;
         let at = self.client.timestamp().await.unwrap();
         assert!(at >= now && self.pairs_at(at).await == primary.pairs_at(at).await, "the clusters differ at {at}");
     }
@@ -101,39 +93,13 @@ pub fn refuses(command: &str, expected: &str) {
     assert!(code != 0 && err.contains(expected), "{command}: exit code {code}: {out}{err}");
 }
 
-pub struct Replicator {
-    child: Child,
-    lines: Receiver<String>,
+pub fn spawn(command: &str) -> Process {
+    Process::spawn(nokv(&[]).args(command.split(' ')))
 }
 
-impl Replicator {
-    pub fn spawn(command: &str) -> Self {
-        let mut child = nokv(&command.split(' ').collect::<Vec<_>>()).stdout(Stdio::piped()).spawn().unwrap();
-        let (out, (sender, lines)) = (BufReader::new(child.stdout.take().unwrap()), channel());
-        std::thread::spawn(move || out.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
-        Self { child, lines }
-    }
-
-    /// Waits for a line that contains `expected`, and returns the output up to it.
-    #[track_caller]
-    pub fn prints(&self, expected: &str) -> String {
-        let (mut output, deadline) = (String::new(), Instant::now() + TIMEOUT);
-        while !output.contains(expected) {
-            let line = self.lines.recv_timeout(deadline.saturating_duration_since(Instant::now()));
-            output += &(line.unwrap_or_else(|error| panic!("no {expected:?} ({error}) in:\n{output}")) + "\n");
-        }
-        output
-    }
-
-    #[track_caller]
-    pub fn ends(mut self) {
-        self.prints("ended:");
-        assert!(self.child.wait().unwrap().success());
-    }
-}
-
-impl Drop for Replicator {
-    fn drop(&mut self) {
-        end(&mut self.child);
-    }
+/// Waits until a replicator ends by itself.
+#[track_caller]
+pub fn ends(replicator: &Process) {
+    replicator.prints("ended:");
+    assert_eq!(replicator.wait().0, Some(0));
 }

@@ -1,7 +1,7 @@
 //! Commands that name the wrong cluster, or come at the wrong time.
 //! Each is refused with advice, and leaves the clusters as they were.
 
-use crate::clusters::{Cluster, Replicator, does, refuses};
+use super::clusters::{Cluster, does, refuses, spawn};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn mistakes_are_refused_and_change_nothing() {
@@ -27,7 +27,7 @@ async fn mistakes_are_refused_and_change_nothing() {
     refuses(&east.with(&north, "start"), "from an earlier replication");
     does(&east.command("replication stop"));
 
-    let replicator = Replicator::spawn(&east.with(&west, "start --overwrite"));
+    let replicator = spawn(&east.with(&west, "start --overwrite"));
     west.catches_up_with(&east).await;
     assert_eq!(west.keys().await, ["theirs"]);
     drop(replicator);

@@ -1,10 +1,8 @@
 //! Two clusters with certificate authorities and users of their own.
 //! The replicator has a certificate on one side and a token on the other, and just the rights that the manual names.
 
-use std::time::{Duration, Instant};
-
-use crate::certificates::Certificates;
-use crate::clusters::{Cluster, Replicator, TIMEOUT, does, json, refuses};
+use super::clusters::{Cluster, does, json, refuses, spawn};
+use crate::harness::{Certificates, until};
 
 struct Secured {
     cluster: Cluster,
@@ -31,15 +29,12 @@ impl Secured {
 
     /// Changes users or roles, and waits until the node knows.
     fn change(&self, command: &str) -> String {
-        let (out, began) = (does(&self.command("ann", command)), Instant::now());
-        loop {
+        let out = does(&self.command("ann", command));
+        until("the node has the table", || {
             let status = json(&self.command("ann", "auth status"));
-            if status["nodes"][0]["revision"] == status["revision"] {
-                return out;
-            }
-            assert!(began.elapsed() < TIMEOUT, "{status}");
-            std::thread::sleep(Duration::from_millis(100));
-        }
+            if status["nodes"][0]["revision"] == status["revision"] { Ok(()) } else { Err(status) }
+        });
+        out
     }
 }
 
@@ -57,7 +52,7 @@ fn each_side_has_its_own_certificates_and_rights() {
     east.change("role grant copy admin");
     refuses(&link("start"), &format!("cluster {address}: "));
     west.change("role grant copy admin");
-    let replicator = Replicator::spawn(&link(&format!("start --peer-token-file {}", token.display())));
+    let replicator = spawn(&link(&format!("start --peer-token-file {}", token.display())));
     replicator.prints("streaming:");
     assert_eq!(does(&west.command("ann", "get k")), "v\n");
     does(&link("switchover"));

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use nokv_client::{Client, ErrorCode, ScanRange, Sharding};
 
-use crate::clusters::{Cluster, Replicator, TIMEOUT, does, json, refuses};
+use super::clusters::{Cluster, does, ends, json, refuses, spawn};
+use crate::harness::PATIENCE;
 
 /// Moves 1 from `a` to `z`, which are in different regions, on whichever cluster accepts it. Returns how often that
 /// was acknowledged.
@@ -47,10 +48,10 @@ async fn a_standby_outlives_its_replicators_and_a_switchover_loses_nothing() {
     east.client.raw_put("raw", "v").await.unwrap();
     does(&east.command(&format!("region split {} m", json(&east.command("regions"))[0]["id"])));
 
-    let first = Replicator::spawn(&east.with(&west, "start"));
+    let first = spawn(&east.with(&west, "start"));
     first.prints("not replicated: raw keys");
     drop(first);
-    let second = Replicator::spawn(&east.with(&west, "start"));
+    let second = spawn(&east.with(&west, "start"));
     west.catches_up_with(&east).await;
     assert!(json(&west.command("regions")).as_array().unwrap().len() > 1, "the standby is split like the primary");
     assert_eq!(west.client.get_with_version("large").await.unwrap().unwrap().version, version);
@@ -60,7 +61,7 @@ async fn a_standby_outlives_its_replicators_and_a_switchover_loses_nothing() {
 
     let is_over = Arc::new(AtomicBool::new(false));
     let transfers = tokio::spawn(transfer([east.client.clone(), west.client.clone()], is_over.clone()));
-    let third = Replicator::spawn(&west.with(&east, "run"));
+    let third = spawn(&west.with(&east, "run"));
     third.prints("streaming:");
     east.client.delete("k7").await.unwrap();
     east.destroy("k1", "k2").await;
@@ -70,7 +71,7 @@ async fn a_standby_outlives_its_replicators_and_a_switchover_loses_nothing() {
 
     let (now, began) = (east.client.timestamp().await.unwrap(), Instant::now());
     while west.client.timestamp().await.unwrap() < now {
-        assert!(began.elapsed() < TIMEOUT, "frequent range deletions have stopped the standby");
+        assert!(began.elapsed() < PATIENCE, "frequent range deletions have stopped the standby");
         east.destroy("y", "z").await;
     }
 
@@ -95,7 +96,7 @@ async fn a_standby_holds_garbage_collection_and_is_copied_again_when_it_is_behin
     let (east, west) = (Cluster::start(&[]), Cluster::start(&[]));
     east.client.put("deleted", "v").await.unwrap();
     east.split("e");
-    let replicator = Replicator::spawn(&east.with(&west, "start"));
+    let replicator = spawn(&east.with(&west, "start"));
     west.catches_up_with(&east).await;
     drop(replicator);
     east.client.delete("deleted").await.unwrap();
@@ -106,10 +107,10 @@ async fn a_standby_holds_garbage_collection_and_is_copied_again_when_it_is_behin
     refuses(&west.command("replication stop"), "is a standby");
     assert_eq!(east.client.collect_garbage(written).await.unwrap().safe_point, written);
     assert_eq!(west.keys().await, ["deleted"]);
-    let replicator = Replicator::spawn(&east.with(&west, "start"));
+    let replicator = spawn(&east.with(&west, "start"));
     replicator.prints("behind the primary's safe point");
     west.catches_up_with(&east).await;
     assert_eq!(west.keys().await, ["new"]);
     does(&east.command("replication stop"));
-    replicator.ends();
+    ends(&replicator);
 }

@@ -2,7 +2,6 @@
 //! Its data is deleted when it is dropped.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use nokv_client::{Client, Options, Tls};
 use nokv_proto::kvrpcpb::Context;
@@ -17,12 +16,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tonic::transport::Endpoint;
 
-use crate::certificates::Certificates;
-use crate::node::Node;
-use crate::process::run;
-
-/// Keeps a defect from hanging the tests.
-pub const TIMEOUT: Duration = Duration::from_secs(120);
+use crate::harness::{Certificates, Node, PATIENCE, run, until};
 
 pub struct Cluster<'a> {
     pub certificates: &'a Certificates,
@@ -39,13 +33,12 @@ impl<'a> Cluster<'a> {
         let mut cluster = Self { certificates, nodes: Vec::new(), data: TempDir::new().unwrap() };
         let (directory, location) = (certificates.directory(), format!("file://{}", backups.display()));
         for number in 0..count {
-            let [workdir, log, audit] =
-                ["store", "log", "audit"].map(|it| cluster.data.path().join(format!("{it}{number}")));
+            let [workdir, audit] = ["store", "audit"].map(|it| cluster.data.path().join(format!("{it}{number}")));
             let mut flags = vec!["--certs-dir", &directory, "--backup-location", &location];
             flags.extend(["--http", "127.0.0.1:0", "--redis", "127.0.0.1:0", "--audit-log", audit.to_str().unwrap()]);
             flags.extend(cluster.nodes.first().iter().flat_map(|first| ["--join", &first.address]));
             flags.extend(more_flags);
-            let node = Node::logging_to(&log, &workdir, &flags);
+            let node = Node::start(&workdir, &flags);
             cluster.nodes.push(node);
         }
         cluster.await_permissions();
@@ -80,16 +73,11 @@ impl<'a> Cluster<'a> {
 
     /// Waits until every node has the current users and roles.
     pub fn await_permissions(&self) {
-        let began = Instant::now();
-        loop {
+        until("every node has the table", || {
             let status = self.json("auth status");
             let current = status["nodes"].as_array().unwrap().iter().filter(|it| it["revision"] == status["revision"]);
-            if current.count() == self.nodes.len() {
-                return;
-            }
-            assert!(began.elapsed() < TIMEOUT, "{status}");
-            std::thread::sleep(Duration::from_millis(200));
-        }
+            if current.count() == self.nodes.len() { Ok(()) } else { Err(status) }
+        });
     }
 
     pub fn tls(&self) -> Tls {
@@ -97,7 +85,7 @@ impl<'a> Cluster<'a> {
     }
 
     pub fn client(&self) -> Client {
-        let options = Options { tls: Some(self.tls()), deadline: TIMEOUT, ..Options::default() };
+        let options = Options { tls: Some(self.tls()), deadline: PATIENCE, ..Options::default() };
         Client::connect_to_cluster([self.nodes[0].address.clone()], options)
     }
 
@@ -106,7 +94,7 @@ impl<'a> Cluster<'a> {
         // It waits until the region has a leader.
         self.client().get("any").await.unwrap();
         let endpoint = Endpoint::from_shared(format!("http://{}", self.nodes[0].address)).unwrap();
-        let channel = buffered::connect_lazy(&endpoint, TIMEOUT, Some(&self.tls()));
+        let channel = buffered::connect_lazy(&endpoint, PATIENCE, Some(&self.tls()));
         let found = PdClient::new(channel.clone()).get_region(GetRegionRequest::default()).await.unwrap();
         let region = found.into_inner().region.unwrap();
         let (region_epoch, peer) = (region.region_epoch, region.peers.first().copied());
@@ -134,7 +122,7 @@ impl<'a> Cluster<'a> {
         stream.write_all(text.as_bytes()).await.unwrap();
         let mut answer = Vec::new();
         // The connection may be reset after the last byte.
-        let _ = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut answer)).await.unwrap();
+        let _ = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut answer)).await.unwrap();
         String::from_utf8(answer).unwrap()
     }
 }

@@ -11,8 +11,8 @@ use nokv_percolator::{Key, Timestamp};
 use nokv_proto::kvrpcpb::{CommitRequest, Mutation, Op, PrewriteRequest};
 use tempfile::TempDir;
 
-use crate::certificates::Certificates;
-use crate::cluster::Cluster;
+use super::cluster::Cluster;
+use crate::harness::Certificates;
 
 async fn file(storage: &Storage, name: &str, records: &[Record]) -> FileInfo {
     let mut file = DataFile::default();

@@ -10,8 +10,8 @@ use nokv_proto::kvrpcpb::{
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::certificates::Certificates;
-use crate::cluster::{Cluster, TIMEOUT};
+use super::cluster::Cluster;
+use crate::harness::{Certificates, PATIENCE, until};
 
 const DAY_S: u64 = 86_400;
 
@@ -43,7 +43,7 @@ async fn an_encrypted_backup_needs_its_key_and_raw_keys_keep_their_expiry() {
     source.does("backup create");
     let began = Instant::now();
     while raw_ttl(&source, short).await.is_some() {
-        assert!(began.elapsed() < TIMEOUT, "the key does not expire");
+        assert!(began.elapsed() < PATIENCE, "the key does not expire");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     let left = raw_ttl(&source, long).await.unwrap();
@@ -93,15 +93,10 @@ async fn a_backup_pushes_an_open_transaction_instead_of_waiting_for_it() {
 
 /// The output of `backup list`, once `holds` is true of it.
 fn list_when(cluster: &Cluster<'_>, holds: impl Fn(&Value) -> bool) -> Value {
-    let began = Instant::now();
-    loop {
+    until("the list of backups", || {
         let list = cluster.json("backup list");
-        if holds(&list) {
-            return list;
-        }
-        assert!(began.elapsed() < TIMEOUT, "{list}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
+        if holds(&list) { Ok(list) } else { Err(list) }
+    })
 }
 
 /// The output of `backup list`, once its last window reaches `timestamp`.

@@ -4,8 +4,8 @@
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::certificates::Certificates;
-use crate::cluster::Cluster;
+use super::cluster::Cluster;
+use crate::harness::{Certificates, PATIENCE};
 
 const BUCKETS: &str = "/accounts/shop/buckets";
 
@@ -47,7 +47,7 @@ async fn sharding_is_restored_and_the_copies_are_split() {
     let began = std::time::Instant::now();
     for place in ["--bucket shop/users", "--bucket shop/copy", "--space copy"] {
         while regions(&cluster, place) != 2 {
-            assert!(began.elapsed() < crate::cluster::TIMEOUT, "{place} is not split");
+            assert!(began.elapsed() < PATIENCE, "{place} is not split");
             tokio::time::sleep(std::time::Duration::from_millis(200)).await;
         }
     }

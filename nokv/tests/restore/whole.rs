@@ -13,9 +13,8 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tonic::transport::Endpoint;
 
-use crate::certificates::Certificates;
-use crate::cluster::{Cluster, TIMEOUT};
-use crate::node::Node;
+use super::cluster::Cluster;
+use crate::harness::{Certificates, Node, PATIENCE};
 
 const BUCKETS: &str = "/accounts/shop/buckets";
 const TTL_S: u64 = 100_000;
@@ -23,9 +22,9 @@ const TTL_S: u64 = 100_000;
 /// The time to live of a raw key of API V2, after writing it if `write`.
 async fn raw_ttl(cluster: &Cluster<'_>, key: &'static str, write: bool) -> u64 {
     let began = Instant::now();
-    for node in cluster.nodes.iter().cycle().take_while(|_| began.elapsed() < TIMEOUT) {
+    for node in cluster.nodes.iter().cycle().take_while(|_| began.elapsed() < PATIENCE) {
         let endpoint = Endpoint::from_shared(format!("http://{}", node.address)).unwrap();
-        let channel = buffered::connect_by(&endpoint, TIMEOUT, Some(&cluster.tls())).await.unwrap();
+        let channel = buffered::connect_by(&endpoint, PATIENCE, Some(&cluster.tls())).await.unwrap();
         let at = RegionAtRequest { key: Key::encode(key.as_bytes()).into_encoded() };
         let found = AdminClient::new(channel.clone()).region_at(at).await;
         let Some(region) = found.ok().and_then(|found| found.into_inner().region) else { continue };
@@ -129,7 +128,7 @@ async fn every_interface_answers_as_before_and_the_same_callers_are_refused() {
     let is_logged = |line: &str| ["Restore/Run", "\"ann\"", "allowed"].iter().all(|word| line.contains(word));
     let log = |number| std::fs::read_to_string(cluster.data.path().join(format!("audit{number}"))).unwrap();
     while !(0..2).any(|number| log(number).lines().any(is_logged)) {
-        assert!(began.elapsed() < TIMEOUT, "no restore is in the audit log");
+        assert!(began.elapsed() < PATIENCE, "no restore is in the audit log");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

@@ -16,9 +16,7 @@ use tempfile::TempDir;
 use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
-use crate::certificates::Certificates;
-use crate::node::Node;
-use crate::process::run;
+use crate::harness::{Certificates, Node, Tso, run};
 
 #[test]
 fn a_cluster_with_certificates_serves_whom_they_name() {
@@ -26,7 +24,7 @@ fn a_cluster_with_certificates_serves_whom_they_name() {
     let directory = certificates.directory();
     let secure = ["--certs-dir", &directory];
     let first = Node::start(&data.path().join("1"), &secure);
-    assert!(first.ready.contains("status on https://"), "{}", first.ready);
+    assert!(first.said.contains("status on https://"), "{}", first.said);
     let joins = Node::start(&data.path().join("2"), &[&secure[..], &["--join", &first.address]].concat());
     let ask = |args: &[&str], address: &str, flags: &[&str]| run(&[args, &["--addr", address], flags].concat());
     for (args, node) in [(&["put", "apple", "1"][..], &first), (&["get", "apple"], &joins), (&["regions"], &joins)] {
@@ -46,7 +44,7 @@ fn a_cluster_with_certificates_serves_whom_they_name() {
     certificates.cert(&["create-node", "127.0.0.1", "--overwrite"]);
     certificates.cert(&["create-client", "ann", "--overwrite"]);
     for node in [&first, &joins] {
-        node.hang_up();
+        node.signal("HUP");
     }
     let (code, out, err) = ask(&["put", "apple", "2"], &joins.address, &secure);
     assert_eq!(code, 0, "{out} {err}");
@@ -84,7 +82,7 @@ async fn a_timestamp_server_of_a_cluster_lends_its_certificate_to_nobody() {
     let (certificates, data) = (Certificates::new(), TempDir::new().unwrap());
     let directory = certificates.directory();
     let node = Node::start(data.path(), &["--certs-dir", &directory]);
-    let tso = Node::timestamps(&["--addr", &node.address, "--certs-dir", &directory]);
+    let tso = Tso::serving(&["--addr", &node.address, "--certs-dir", &directory]);
     let tls = Tls::load(certificates.of_user("ann")).unwrap();
     let oracle = NetworkOracle::new(&format!("https://{}", tso.address)).unwrap().with_tls(Some(tls.clone()));
     let served = async {

@@ -17,8 +17,7 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Endpoint;
 
-use crate::certificates::Certificates;
-use crate::node::Node;
+use crate::harness::{Certificates, Node};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const LIFE: Duration = Duration::from_secs(8);
@@ -46,9 +45,7 @@ async fn a_connection_and_a_stream_end_with_their_certificate_and_a_new_one_goes
     let idle = dial(Some(&short), &node.address, Protocol::Http2, connect).await.unwrap();
     let (_sender, idle) = h2::client::handshake(idle).await.unwrap();
     let mut status =
-        dial(Some(&short), &node.status_address(), Protocol::Http1, || TcpStream::connect(node.status_address()))
-            .await
-            .unwrap();
+        dial(Some(&short), &node.status, Protocol::Http1, || TcpStream::connect(&node.status)).await.unwrap();
 
     let is_over = Arc::new(AtomicBool::new(false));
     let writing = tokio::spawn(write_until(node.address.clone(), renewed, is_over.clone()));
@@ -86,7 +83,7 @@ async fn whose_certificate_is_revoked_is_disconnected_and_stays_out() {
     };
     let (ann, bob) = (dialled("ann").await.unwrap(), dialled("bob").await.unwrap());
     certificates.cert(&["revoke", "bob"]);
-    node.hang_up();
+    node.signal("HUP");
     let ended = timeout(MINUTE, bob.1).await;
     assert!(ended.is_ok(), "it lasts");
     assert!(dialled("bob").await.is_err());
@@ -104,6 +101,7 @@ async fn a_client_leaves_a_node_whose_certificate_was_revoked() {
     }
     let node = Node::start(&data.path().join("1"), &["--certs-dir", own.to_str().unwrap()]);
     let tls = Tls::load(certificates.of_user("ann")).unwrap();
+    tls.watch_revocations_every(Duration::from_millis(200));
     let connect = || TcpStream::connect(&node.address);
     let open = dial(Some(&tls), &node.address, Protocol::Http2, connect).await.unwrap();
     let (_sender, open) = h2::client::handshake(open).await.unwrap();

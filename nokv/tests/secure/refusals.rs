@@ -13,8 +13,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use tempfile::TempDir;
 
-use crate::certificates::Certificates;
-use crate::node::Node;
+use crate::harness::{Certificates, Node, Tso};
 
 const DAY: Duration = Duration::from_secs(86_400);
 const PAGE: &[u8] = b"GET /health HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n";
@@ -66,12 +65,12 @@ fn each_port_refuses_who_is_not_of_the_cluster_and_serves_the_others() {
     let (certificates, data, strangers) = (Certificates::new(), TempDir::new().unwrap(), Certificates::new());
     let directory = certificates.directory();
     let node = Node::start(&data.path().join("1"), &["--certs-dir", &directory]);
-    let tso = Node::tso(&data.path().join("tso"), &["--certs-dir", &directory]);
+    let tso = Tso::start(&data.path().join("tso"), &["--certs-dir", &directory]);
     let (ann, now) = (certificates.of_user("ann"), SystemTime::now());
     let expired = certificates.issue("old", now - 2 * DAY, now - DAY);
     let later = certificates.issue("later", now + DAY, now + 2 * DAY);
     let eve = strangers.of_user("ann");
-    for address in [node.address.clone(), node.status_address(), tso.address.clone()] {
+    for address in [node.address.clone(), node.status.clone(), tso.address.clone()] {
         let asked = |host: &str, own| ask(&address, host, b"http/1.1", (&ann, own), PAGE);
         let is_served = || assert!(asked("127.0.0.1", Some(&ann)).unwrap().starts_with("HTTP/1.1 "), "{address}");
         is_served();
@@ -93,7 +92,7 @@ fn each_port_refuses_who_is_not_of_the_cluster_and_serves_the_others() {
     let refused = ask(&node.address, "127.0.0.1", b"nokv-raft", (&ann, Some(&ann)), b"\0NoKV\0r1").unwrap();
     assert!(refused.contains("the certificate is not a node certificate"), "{refused}");
 
-    let (log, tso_log) = (node.log(), tso.log());
+    let (log, tso_log) = (node.stop(), tso.stop());
     assert!(log.contains("from: 127.0.0.1:") && !log.contains("Some("), "{log}");
     let reasons = ["does not speak TLS", "no certificates", "UnknownIssuer", "expired", "not valid yet"];
     for reason in reasons {
@@ -111,7 +110,7 @@ fn some_names_are_served_and_who_shows_none_hears_what_to_do() {
     let flags = ["--certs-dir", &directory, "--cert-allowed-cn", "ann", "--tls-client-auth", "optional"];
     let node = Node::start(data.path(), &flags);
     let (ann, bob) = (certificates.of_user("ann"), certificates.of_user("bob"));
-    for address in [node.address.clone(), node.status_address()] {
+    for address in [node.address.clone(), node.status.clone()] {
         let asked = |own| ask(&address, "127.0.0.1", b"http/1.1", (&ann, own), PAGE);
         assert!(asked(Some(&ann)).unwrap().starts_with("HTTP/1.1 "));
         let refused = asked(Some(&bob)).unwrap_err();

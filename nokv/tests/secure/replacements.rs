@@ -9,12 +9,22 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio::time::sleep;
 
-use crate::certificates::Certificates;
-use crate::endings::write_until;
-use crate::node::Node;
+use super::endings::write_until;
+use crate::harness::{Certificates, Node, until_async};
 
 const ROUNDS: usize = 20;
 const PAUSE: Duration = Duration::from_millis(100);
+const RELOADED: &str = "reloaded the certificates";
+const KEPT: &str = "keeping the previous ones";
+
+/// Has the node read its files, waits until it logs `outcome` once more, and lets the writer work in that state.
+async fn reload(node: &Node, outcome: &str) {
+    let count = || node.log().matches(outcome).count();
+    let before = count();
+    node.signal("HUP");
+    until_async(outcome, async || count() > before).await;
+    sleep(PAUSE).await;
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn certificates_are_replaced_twenty_times_and_no_operation_fails() {
@@ -32,29 +42,25 @@ async fn certificates_are_replaced_twenty_times_and_no_operation_fails() {
                 let file = certificates.path().join("node.crt");
                 let whole = fs::read(&file).unwrap();
                 fs::write(&file, &whole[..whole.len() / 2]).unwrap();
-                node.hang_up();
-                sleep(PAUSE).await;
+                reload(&node, KEPT).await;
                 fs::write(&file, whole).unwrap();
             }
             _ => {
                 key = format!("ca-{round}.key");
                 certificates.cert_by(&key, &["create-ca"]);
-                node.hang_up();
-                sleep(PAUSE).await;
+                reload(&node, RELOADED).await;
                 certificates.cert_by(&key, &["create-node", "127.0.0.1", "--overwrite"]);
                 certificates.cert_by(&key, &["create-client", "ann", "--overwrite"]);
-                node.hang_up();
-                sleep(PAUSE).await;
+                reload(&node, RELOADED).await;
                 certificates.run(&["drop-ca"]);
             }
         }
-        node.hang_up();
-        sleep(PAUSE).await;
+        reload(&node, RELOADED).await;
         assert!(!writing.is_finished(), "a write has failed in round {round}");
     }
     is_over.store(true, Ordering::Relaxed);
     let written = writing.await.unwrap();
     assert!(written > ROUNDS, "{written}");
-    let log = node.log();
-    assert!(log.contains("keeping the previous ones") && log.contains("closing connections"), "{log}");
+    let log = node.stop();
+    assert!(log.contains(KEPT) && log.contains("closing connections"), "{log}");
 }

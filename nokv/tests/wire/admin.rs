@@ -1,23 +1,20 @@
 //! Regions, changed while they live: by the command line of the built binary against nodes of this process, and by
 //! kvproto's own call. What cannot be done is refused with a reason, and nothing happens.
 
-use std::process::{Command, Stdio};
-
 use nokv_proto::kvrpcpb::SplitRegionRequest;
 use nokv_proto::tikvpb::tikv_client::TikvClient;
 use nokv_transport::RegionId;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, STORES};
-use crate::rig::{Rig, bytes_of, context, key};
+use super::cluster::{Cluster, STORES};
+use super::rig::{Rig, bytes_of, context, key};
+use crate::harness::{self, finish};
 
 /// Runs the binary on the cluster; exit code, standard output, standard error.
 pub async fn nokv(cluster: &Cluster, words: &[&str]) -> (i32, String, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_nokv"));
-    command.args(words).args(["--timeout", "120", "--config"]).arg(cluster.config()).stdin(Stdio::null());
-    let output = tokio::task::spawn_blocking(move || command.output()).await.unwrap().unwrap();
-    let text = |bytes| String::from_utf8(bytes).unwrap();
-    (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
+    let mut command = harness::nokv(words);
+    command.args(["--timeout", "120", "--config"]).arg(cluster.config());
+    tokio::task::spawn_blocking(move || finish(&mut command)).await.unwrap()
 }
 
 /// As [`nokv`], which must succeed and answer JSON.
@@ -155,7 +152,7 @@ async fn kvprotos_call_splits_at_user_keys() {
     assert_eq!(outside.key_not_in_region.unwrap().key, key("z"));
     let regions = client.split_region(request(&["h", "c", "h"])).await.unwrap().into_inner().regions;
     let ends: Vec<_> = regions.iter().map(|region| region.end_key.clone()).collect();
-    assert_eq!(ends, ["c", "h", "m"].map(crate::rig::bound));
+    assert_eq!(ends, ["c", "h", "m"].map(super::rig::bound));
     // The old epoch is answered with all that came of the region.
     let stale = client.split_region(request(&["b"])).await.unwrap().into_inner().region_error.unwrap();
     let current: Vec<u64> = stale.epoch_not_match.unwrap().current_regions.iter().map(|region| region.id).collect();

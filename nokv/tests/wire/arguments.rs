@@ -10,7 +10,7 @@ use nokv_proto::kvrpcpb::{
 use nokv_proto::tinykvpb::{CheckTxnStatusRequest, Mutation, PrewriteRequest, RawScanRequest};
 use tonic::{Code, Status};
 
-use crate::rig::{Rig, context, key, put};
+use super::rig::{Rig, context, key, put};
 
 fn says<T: std::fmt::Debug>(result: Result<T, Status>, words: &str) {
     let status = result.unwrap_err();

@@ -13,7 +13,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
-use crate::rig::{Rig, TTL_MS, bytes_of, context, key, ms, text};
+use super::rig::{Rig, TTL_MS, bytes_of, context, key, ms, text};
 
 /// A stream of batches to the rig's store.
 pub struct Batches {

@@ -13,7 +13,7 @@ use nokv_proto::tinykvpb::{CheckTxnStatusRequest, PrewriteRequest};
 use nokv_server::executor::ExecutorOptions;
 use nokv_server::response_memory::ResponseMemory;
 
-use crate::rig::{Counter, Rig, STORE, context, key, ms, put, region};
+use super::rig::{Counter, Rig, STORE, context, key, ms, put, region};
 
 pub fn client(rig: &Rig) -> Client {
     // Nothing here depends on how fast it is, so nothing may fail for being slow.

@@ -1,7 +1,7 @@
 //! KvCheckTxnStatus. Its answers are (lock_ttl, commit_version, action).
 //! A reader decides by them whether to wait, to roll forward or to roll back.
 
-use crate::rig::{Rig, TTL_MS, ms, put};
+use super::rig::{Rig, TTL_MS, ms, put};
 
 const START: u64 = 1_000;
 

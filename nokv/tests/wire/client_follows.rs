@@ -10,7 +10,7 @@ use nokv_proto::nokvpb;
 use nokv_proto::tikvpb::tikv_client::TikvClient;
 use parking_lot::Mutex;
 
-use crate::rig::{Counter, Rig, STORE, bytes_of, region};
+use super::rig::{Counter, Rig, STORE, bytes_of, region};
 
 /// Splits regions just before it passes certain calls on.
 struct Splitting {
@@ -30,7 +30,7 @@ impl Splitting {
         for key in keys {
             // One that was split a moment ago has its leader soon.
             let region = loop {
-                let at = nokvpb::RegionAtRequest { key: crate::rig::bound(key) };
+                let at = nokvpb::RegionAtRequest { key: super::rig::bound(key) };
                 let found = self.rpc.region_at(&self.address, at).await.unwrap();
                 if found.leads {
                     break found.region.unwrap();

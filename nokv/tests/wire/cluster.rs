@@ -15,7 +15,8 @@ use nokv_server::region_ids::RegionIds;
 use nokv_transport::{RegionId, StoreId};
 use tempfile::TempDir;
 
-use crate::rig::{Counter, connect, key, region, text};
+use super::rig::{Counter, connect, key, region, text};
+use crate::harness::reserved_address;
 
 pub const STORES: [u64; 3] = [1, 2, 3];
 
@@ -168,7 +169,7 @@ impl Cluster {
 }
 
 fn options(store: u64, folder: &Path, ids: RegionIds, others: &BTreeMap<u64, String>) -> NodeOptions {
-    let mut options = NodeOptions::new(StoreId(store), folder.join(store.to_string()), "127.0.0.1:0");
+    let mut options = NodeOptions::new(StoreId(store), folder.join(store.to_string()), reserved_address());
     options.regions = Some(regions());
     options.ids = Some(ids);
     let others = others.iter().filter(|(id, _)| **id != store);

@@ -4,7 +4,7 @@
 use nokv_proto::kvrpcpb::{self, Context};
 use nokv_proto::tikvpb::tikv_client::TikvClient;
 
-use crate::rig::{Rig, TTL_MS, put};
+use super::rig::{Rig, TTL_MS, put};
 
 #[tokio::test]
 async fn an_own_lock_is_committed_and_asking_again_is_fine() {

@@ -5,9 +5,9 @@ use nokv_client::{Client, ScanRange};
 use nokv_proto::kvrpcpb::UnsafeDestroyRangeRequest;
 use nokv_proto::tikvpb::tikv_client::TikvClient;
 
-use crate::cluster::Cluster;
-use crate::gc::client;
-use crate::rig::{Rig, key, text};
+use super::cluster::Cluster;
+use super::gc::client;
+use super::rig::{Rig, key, text};
 
 fn range(from: &str, to: &str) -> UnsafeDestroyRangeRequest {
     UnsafeDestroyRangeRequest { start_key: key(from), end_key: key(to), ..Default::default() }
@@ -55,7 +55,7 @@ async fn a_range_goes_also_where_the_store_that_is_asked_only_follows() {
     }
     client.drain().await;
     let leaders = [1, 2].map(|region| cluster.leader_of(region).unwrap());
-    let follower = crate::cluster::STORES.into_iter().find(|store| !leaders.contains(store)).unwrap();
+    let follower = super::cluster::STORES.into_iter().find(|store| !leaders.contains(store)).unwrap();
     let mut tikv = TikvClient::connect(format!("http://{}", cluster.node(follower).address())).await.unwrap();
     let answer = tikv.unsafe_destroy_range(range("b", "z")).await.unwrap().into_inner();
     assert_eq!(answer, Default::default());

@@ -3,8 +3,8 @@
 
 use serde_json::Value;
 
-use crate::admin::nokv;
-use crate::cluster::Cluster;
+use super::admin::nokv;
+use super::cluster::Cluster;
 
 const REGION: &str = "/id /start_key /end_key /epoch/version /epoch/conf_version /leader_store_id /approximate_bytes \
     /approximate_records /peers/0/store_id /peers/0/peer_id /peers/0/member /peers/0/state /peers/0/silent \

@@ -18,8 +18,8 @@ use nokv_proto::tikvpb::tikv_client::TikvClient;
 use nokv_proto::tinykvpb::PrewriteRequest;
 use tonic::Code;
 
-use crate::cluster::{self, Cluster, STORES, regions};
-use crate::rig::{Counter, Rig, connect, context, key, ms, put};
+use super::cluster::{self, Cluster, STORES, regions};
+use super::rig::{Counter, Rig, connect, context, key, ms, put};
 
 #[tokio::test]
 async fn reads_and_prewrites_below_the_safe_point_have_to_begin_anew() {

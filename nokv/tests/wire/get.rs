@@ -3,7 +3,7 @@
 
 use nokv_proto::kvrpcpb::{Context, GetRequest};
 
-use crate::rig::{Rig, TTL_MS, context, delete, key, lock_only, text};
+use super::rig::{Rig, TTL_MS, context, delete, key, lock_only, text};
 
 #[tokio::test]
 async fn the_newest_record_up_to_the_version_counts() {

@@ -6,7 +6,7 @@ use nokv_proto::pb::{self, mutation::Op};
 use tonic::Code;
 use tonic::transport::Channel;
 
-use crate::rig::{Rig, TTL_MS, key, ms};
+use super::rig::{Rig, TTL_MS, key, ms};
 
 const NOW: u64 = 1_790_000_000_000;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use nokv_transport::RegionId;
 
-use crate::cluster::{Cluster, STORES};
+use super::cluster::{Cluster, STORES};
 
 async fn until_hibernated(cluster: &Cluster, region: u64, stores: &[u64]) {
     let is_hibernated = |store: &u64| {

@@ -7,7 +7,7 @@ use nokv_proto::tinykvpb::PrewriteRequest;
 use nokv_server::service::MESSAGE_BYTES_MAX;
 use tonic::Code;
 
-use crate::rig::{Rig, context, key, put};
+use super::rig::{Rig, context, key, put};
 
 const MIB: usize = 1 << 20;
 

@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 use tonic::Code;
 use tonic::codegen::http;
 
-use crate::rig::{Rig, bytes_of, connect, context, key};
+use super::rig::{Rig, bytes_of, connect, context, key};
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use nokv_proto::kvrpcpb::{Context, GetRequest, RawGetRequest, RawPutRequest};
 
-use crate::cluster::{Cluster, STORES, context};
-use crate::rig::{connect, key, text};
+use super::cluster::{Cluster, STORES, context};
+use super::rig::{connect, key, text};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn followers_say_who_leads() {

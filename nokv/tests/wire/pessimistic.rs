@@ -11,7 +11,7 @@ use nokv_proto::tikvpb::tikv_client::TikvClient;
 use tokio::task::JoinHandle;
 use tonic::transport::Channel;
 
-use crate::rig::{Rig, TTL_MS, bytes_of, context, key};
+use super::rig::{Rig, TTL_MS, bytes_of, context, key};
 
 type Client = TikvClient<Channel>;
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use nokv_client::{AbortReason, Client, Error, Options};
 
-use crate::batch_client::{client, client_with};
-use crate::rig::{Counter, Rig};
+use super::batch_client::{client, client_with};
+use super::rig::{Counter, Rig};
 
 /// One more than the number at `name`.
 async fn count(client: Client, name: &str) -> Result<(), Error> {

@@ -1,7 +1,7 @@
 //! KvPrewrite.
 //! All of a request's keys are locked, or none is and each obstacle is returned.
 
-use crate::rig::{Rig, TTL_MS, delete, put};
+use super::rig::{Rig, TTL_MS, delete, put};
 
 #[tokio::test]
 async fn no_mutations_give_no_errors() {

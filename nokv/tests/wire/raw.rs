@@ -4,7 +4,7 @@
 use nokv_proto::kvrpcpb::{KvPair, RawDeleteRequest, RawGetRequest, RawGetResponse, RawPutRequest};
 use nokv_proto::tinykvpb::RawScanRequest;
 
-use crate::rig::{Rig, context, key, text};
+use super::rig::{Rig, context, key, text};
 
 impl Rig {
     async fn raw_put(&mut self, region: u64, name: &str, value: &str, cf: &str) -> String {

@@ -4,8 +4,8 @@
 use nokv_proto::kvrpcpb::*;
 use tonic::Code;
 
-use crate::batch::tikv;
-use crate::rig::{Rig, context, key};
+use super::batch::tikv;
+use super::rig::{Rig, context, key};
 
 fn of_v2(region: u64) -> Option<Context> {
     Some(Context { api_version: ApiVersion::V2.into(), ..context(region) })

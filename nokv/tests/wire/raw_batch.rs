@@ -9,8 +9,8 @@ use nokv_server::executor::ExecutorOptions;
 use nokv_server::response_memory::ResponseMemory;
 use tonic::Code;
 
-use crate::batch::{Batches, tikv};
-use crate::rig::{Rig, bytes_of, context, key, text};
+use super::batch::{Batches, tikv};
+use super::rig::{Rig, bytes_of, context, key, text};
 
 fn pairs(pairs: &[(&str, &str)]) -> Vec<KvPair> {
     pairs.iter().map(|(name, value)| KvPair { key: key(name), value: key(value), ..Default::default() }).collect()

@@ -11,8 +11,8 @@ use nokv_proto::tikvpb::tikv_client::TikvClient;
 use nokv_server::executor::crc64;
 use tonic::transport::Channel;
 
-use crate::batch::tikv;
-use crate::rig::{Rig, context, key, text};
+use super::batch::tikv;
+use super::rig::{Rig, context, key, text};
 
 /// The context for a region as it is.
 fn within(region: &Region) -> Option<Context> {

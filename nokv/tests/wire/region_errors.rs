@@ -6,7 +6,7 @@ use nokv_proto::kvrpcpb::{Context, GetRequest, RawPutRequest, ScanRequest};
 use nokv_proto::metapb::{Peer, RegionEpoch};
 use nokv_proto::tinykvpb::PrewriteRequest;
 
-use crate::rig::{Rig, bound, context, key, put, region};
+use super::rig::{Rig, bound, context, key, put, region};
 
 impl Rig {
     async fn get_refused(&mut self, context: Context, name: &str) -> errorpb::Error {

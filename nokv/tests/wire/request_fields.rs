@@ -4,9 +4,9 @@
 use nokv_proto::kvrpcpb::prewrite_request::ForUpdateTsConstraint;
 use nokv_proto::kvrpcpb::*;
 
-use crate::batch::{prewrite, tikv};
-use crate::pessimistic::{lock, locked};
-use crate::rig::{Rig, context, key};
+use super::batch::{prewrite, tikv};
+use super::pessimistic::{lock, locked};
+use super::rig::{Rig, context, key};
 
 #[tokio::test]
 async fn a_fair_lock_is_prewritten_only_with_its_own_timestamp() {

@@ -3,7 +3,7 @@
 
 use nokv_proto::kvrpcpb::{ResolveLockRequest, TxnInfo};
 
-use crate::rig::{Rig, bytes_of, context};
+use super::rig::{Rig, bytes_of, context};
 
 #[tokio::test]
 async fn zero_rolls_back_and_a_version_commits_every_lock_of_the_region() {

@@ -28,6 +28,8 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tonic::transport::Channel;
 
+use crate::harness::reserved_address;
+
 pub const STORE: u64 = 1;
 /// Locks live for this long, in milliseconds.
 pub const TTL_MS: u64 = 3_000;
@@ -116,7 +118,7 @@ impl Rig {
             .await
             .unwrap()
             .with_response_memory(memory);
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = tokio::net::TcpListener::bind(reserved_address()).await.unwrap();
         let address = listener.local_addr().unwrap();
         let (stop, stopped) = oneshot::channel();
         let serving = tokio::spawn(server.serve(listener, async {

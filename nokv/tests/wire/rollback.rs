@@ -1,7 +1,7 @@
 //! KvBatchRollback.
 //! It must be final: whatever of the transaction arrives later finds the mark.
 
-use crate::rig::{Rig, put};
+use super::rig::{Rig, put};
 
 #[tokio::test]
 async fn lock_and_value_go_and_the_mark_stays() {

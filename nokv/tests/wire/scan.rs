@@ -5,7 +5,7 @@ use nokv_proto::kvrpcpb::{BatchGetRequest, GcRequest, KvPair, ScanRequest};
 use nokv_proto::tikvpb::tikv_client::TikvClient;
 use tonic::Code;
 
-use crate::rig::{Rig, context, key, ms, text};
+use super::rig::{Rig, context, key, ms, text};
 
 fn seen(pairs: &[KvPair]) -> Vec<String> {
     let one = |pair: &KvPair| match &pair.error {

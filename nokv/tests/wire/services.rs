@@ -9,8 +9,8 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 use tonic_reflection::pb::{v1, v1alpha};
 
-use crate::cluster::{Cluster, STORES};
-use crate::rig::Rig;
+use super::cluster::{Cluster, STORES};
+use super::rig::Rig;
 
 async fn channel(rig: &Rig) -> Channel {
     Channel::from_shared(format!("http://{}", rig.address)).unwrap().connect().await.unwrap()

@@ -3,9 +3,9 @@
 
 use nokv_proto::kvrpcpb::{KeyError, Op, PessimisticLockRequest, ScanLockRequest};
 
-use crate::batch::{prewrite, tikv};
-use crate::pessimistic::{lock, locked, release, wait_for};
-use crate::rig::{Rig, context, key};
+use super::batch::{prewrite, tikv};
+use super::pessimistic::{lock, locked, release, wait_for};
+use super::rig::{Rig, context, key};
 
 fn share(start: u64, names: &[&str]) -> PessimisticLockRequest {
     let mut request = PessimisticLockRequest { primary_lock: key("a"), wait_timeout: -1, ..lock(start, start, names) };

@@ -1,41 +1,14 @@
 //! Stale reads, on three real nodes with a timestamp server: up to the resolved timestamp one replica serves them
 //! alone, though no other store is there.
 
-use std::io::{BufRead as _, BufReader};
-use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use nokv_client::{Client, Options, ReadFrom, Timestamp};
 use nokv_proto::kvrpcpb::{Context, GetRequest};
 
-use crate::cluster::{Cluster, STORES, context};
-use crate::rig::{connect, key, text};
-
-/// The binary's timestamp server, ended with the test.
-struct Tso {
-    process: Child,
-    url: String,
-    _directory: tempfile::TempDir,
-}
-
-impl Tso {
-    fn start() -> Tso {
-        let directory = tempfile::TempDir::new().unwrap();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_nokv"));
-        command.args(["tso", "--listen", "127.0.0.1:0", "--workdir"]).arg(directory.path());
-        let mut process = command.stdout(Stdio::piped()).stderr(Stdio::null()).stdin(Stdio::null()).spawn().unwrap();
-        let mut line = String::new();
-        BufReader::new(process.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
-        let url = line.trim_end().strip_prefix("ready: tso listening on ").unwrap().to_owned();
-        Tso { process, url, _directory: directory }
-    }
-}
-
-impl Drop for Tso {
-    fn drop(&mut self) {
-        crate::end::end(&mut self.process);
-    }
-}
+use super::cluster::{Cluster, STORES, context};
+use super::rig::{connect, key, text};
+use crate::harness::Tso;
 
 /// The value of the key `a` as of `version`, read at one store; `None` = the store does not know.
 async fn read(cluster: &Cluster, store: u64, version: Timestamp) -> Option<String> {
@@ -56,10 +29,12 @@ fn resolved_ts_reads(cluster: &Cluster, store: u64) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_replica_alone_serves_reads_up_to_the_resolved_timestamp() {
-    let tso = Tso::start();
-    let mut cluster = Cluster::start_with_tso(&tso.url).await;
+    let directory = tempfile::tempdir().unwrap();
+    let tso = Tso::start(directory.path(), &[]);
+    let url = format!("http://{}", tso.address);
+    let mut cluster = Cluster::start_with_tso(&url).await;
     let options = Options { read_from: ReadFrom::ResolvedTs, ..Options::default() };
-    let client = Client::connect_to(cluster.addresses(), &tso.url, options).unwrap();
+    let client = Client::connect_to(cluster.addresses(), &url, options).unwrap();
     let then = client.put("a", "1").await.unwrap();
     client.put("a", "2").await.unwrap();
     let remains = loop {

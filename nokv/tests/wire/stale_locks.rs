@@ -4,10 +4,10 @@
 use nokv_client::{Error, Timestamp};
 use nokv_proto::kvrpcpb::*;
 
-use crate::batch::{commit, prewrite, tikv};
-use crate::batch_client::client;
-use crate::pessimistic::{lock, locked, release};
-use crate::rig::{Rig, context, key, ms, text};
+use super::batch::{commit, prewrite, tikv};
+use super::batch_client::client;
+use super::pessimistic::{lock, locked, release};
+use super::rig::{Rig, context, key, ms, text};
 
 /// Commits `a` and `c` with the primary `c`, and leaves `a` locked. Expired locks on `stale` name `former_primary`.
 async fn commit_with_stale_locks(rig: &Rig, stale: &[&str], former_primary: &str) {

@@ -3,9 +3,9 @@
 
 use nokv_proto::kvrpcpb::*;
 
-use crate::batch::{commit, prewrite, status, tikv};
-use crate::cluster::{self, Cluster, STORES};
-use crate::rig::{Rig, context, key, ms};
+use super::batch::{commit, prewrite, status, tikv};
+use super::cluster::{self, Cluster, STORES};
+use super::rig::{Rig, context, key, ms};
 
 /// client-go ends its process if `one_pc_commit_ts` is set unasked.
 #[tokio::test]

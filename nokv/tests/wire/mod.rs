@@ -1,8 +1,6 @@
 //! The wire's page, row by row, through the real service over loopback: a tonic client asks, nothing is called
 //! directly. One store in memory serves two regions, split at m; `cluster` does the same with three nodes on disk.
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test that panics has failed, as it should")]
-
 mod admin;
 mod arguments;
 mod batch;
@@ -13,8 +11,6 @@ mod cluster;
 mod commit;
 mod destroy_range;
 mod earlier_region_commands;
-#[path = "../process/end.rs"]
-mod end;
 mod gc;
 mod get;
 mod go_client;

@@ -8,8 +8,6 @@
 //! | `recovery.rs` | saving the data of a node that does not start; directories of released versions; open files |
 //! | `salvage.rs` | salvage when several files are lost, which the suite does not try |
 //! | `permissions.rs` | permissions stay on when the table or placement's data is lost |
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "a test may fail by panicking")]
-#![allow(missing_docs, reason = "nothing here is used from outside")]
 
 #[path = "../../../embedded/tests/damage/files.rs"]
 mod files;

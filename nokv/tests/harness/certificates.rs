@@ -10,7 +10,7 @@ use nokv_transport::tls::CertFiles;
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair};
 use tempfile::TempDir;
 
-use crate::process::run;
+use super::run;
 
 pub struct Certificates {
     root: TempDir,

@@ -2,8 +2,6 @@
 //! where a node says that it is, when leaders hear of operators, what the pages say whichever node is asked, what
 //! outlives placement's leader, the gateway, and that scripts which were written before still do what they did.
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic is how a test fails")]
-
 mod advertise;
 mod changes;
 mod commit_order;
@@ -23,14 +21,10 @@ mod installed;
 mod keyspaces;
 mod large_responses;
 mod log_backup;
-mod node;
 mod observing;
 mod operators;
 mod pages;
 mod parallelism;
-#[allow(dead_code, reason = "each test program uses another part of it")]
-#[path = "../process/mod.rs"]
-mod process;
 mod reclaim;
 mod restart;
 mod safe_point;

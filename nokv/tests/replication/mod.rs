@@ -1,0 +1,8 @@
+//! Replication between clusters of real processes, with the commands of the manual.
+//! The simulator covers faults and interleavings; these tests cover the wire, the flags and the messages.
+
+mod clusters;
+mod failover;
+mod refusals;
+mod secure;
+mod streaming;

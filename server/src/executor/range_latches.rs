@@ -16,7 +16,7 @@ use nokv_raftstore::RegionError;
 use nokv_raftstore::marks::intersection;
 use nokv_transport::RegionId;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedRwLockReadGuard, RwLock, watch};
+use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
 use super::Executor;
 
@@ -39,15 +39,15 @@ pub(super) struct RangeLatches {
 pub(super) struct Latched {
     lower: Bytes,
     upper: Bytes,
-    /// Closed when the latch is dropped.
-    released: watch::Receiver<()>,
+    /// Locked until the latch is dropped. Unlike a `watch`, it wakes its waiters in order, so simulations replay.
+    released: Arc<RwLock<()>>,
 }
 
 /// Keeps commands and other deletions out of a range, until its last clone is dropped.
 #[derive(Clone)]
 pub(super) struct RangeLatch {
     _region: OfRegion,
-    _releases: watch::Sender<()>,
+    _releases: Arc<OwnedRwLockWriteGuard<()>>,
 }
 
 impl Latched {
@@ -56,7 +56,7 @@ impl Latched {
     }
 
     fn is_held(&self) -> bool {
-        self.released.has_changed().is_ok()
+        self.released.try_read().is_err()
     }
 }
 
@@ -73,9 +73,9 @@ impl RangeLatches {
         loop {
             let pass = self.of(region).read_owned().await;
             let Some(latched) = pass.iter().find(|latched| is_in_the_way(latched)) else { return pass };
-            let mut released = latched.released.clone();
+            let released = latched.released.clone();
             drop(pass);
-            let _ = released.changed().await;
+            drop(released.read().await);
         }
     }
 
@@ -85,13 +85,14 @@ impl RangeLatches {
             let mut all = region.write().await;
             all.retain(Latched::is_held);
             let overlaps = |other: &&Latched| intersection(other.range(), KeyRange::new(&lower, &upper)).is_some();
-            let Some(mut released) = all.iter().find(overlaps).map(|other| other.released.clone()) else {
-                let (releases, released) = watch::channel(());
+            let Some(released) = all.iter().find(overlaps).map(|other| other.released.clone()) else {
+                let released = Arc::new(RwLock::new(()));
+                let releases = Arc::new(released.clone().write_owned().await);
                 all.push(Latched { lower, upper, released });
                 return RangeLatch { _region: region.clone(), _releases: releases };
             };
             drop(all);
-            let _ = released.changed().await;
+            drop(released.read().await);
         }
     }
 }

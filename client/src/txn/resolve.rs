@@ -133,12 +133,6 @@ impl Client {
         Ok(())
     }
 
-    /// As [`Client::finish_locks`], but it does not wait for active transactions. For NoKV's own programs.
-    #[doc(hidden)]
-    pub async fn resolve_ended_locks(&self, locks: Vec<LockInfo>) -> Result<()> {
-        self.resolve(locks, &mut self.budget("resolve locks")).await.map(drop)
-    }
-
     /// Makes the active transactions of `locks` commit after `version`, and returns their start timestamps: a read at
     /// `version` may ignore their locks. If none allows that, it does what [`Client::finish_locks`] does. For NoKV's
     /// own programs.

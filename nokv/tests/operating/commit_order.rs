@@ -11,7 +11,7 @@ use nokv_proto::{errors, kvrpcpb, pb};
 use tempfile::TempDir;
 use tonic::transport::Channel;
 
-use crate::harness::{Node, get};
+use crate::harness::{Node, get, until_async};
 
 const FLAGS: [&str; 4] = ["--status-addr", "127.0.0.1:0", "--gc-life", "0"];
 /// No lock expires within a test.
@@ -318,5 +318,6 @@ async fn a_retry_passes_the_locks_of_a_failed_call_but_not_those_of_a_running_on
     }
     assert!(go.mutate(&["x"], go.timestamps().await).await.unwrap_err().locked.is_some());
     assert!(go.commit("a", (failed, failed.later(3_600_000))).await.is_some());
-    go.mutate(&["a", "x"], go.timestamps().await).await.unwrap();
+    let retry = async || go.mutate(&["x"], go.timestamps().await).await.map_err(|error| format!("{error:?}"));
+    until_async("the lock is resolved long before it expires", retry).await;
 }

@@ -16,7 +16,7 @@ use crate::service::handlers::context::request_context;
 use crate::service::handlers::region_error::KeySpace;
 use crate::service::handlers::{key_error, txn_write};
 
-/// How long a prewrite tries to resolve the locks in its way, before it reports them.
+/// How long a prewrite waits for the locks in its way, before it reports them.
 const RESOLVE_MAX: Duration = Duration::from_secs(1);
 
 pub(super) async fn prewrite<E: Engine>(
@@ -53,7 +53,7 @@ async fn prewrite_past_ended_locks<E: Engine>(
     let lock = |error: &KeyError| error.locked.clone().filter(|it| executor.orders_commit(Timestamp(it.lock_version)));
     let locks: Option<Vec<_>> = response.errors.iter().map(lock).collect();
     if let Some((client, locks)) = executor.client().zip(locks.filter(|locks| !locks.is_empty()))
-        && client.with_deadline(RESOLVE_MAX).resolve_ended_locks(locks).await.is_ok()
+        && client.with_deadline(RESOLVE_MAX).finish_locks(locks).await.is_ok()
     {
         return txn_write::prewrite(executor, request).await;
     }

@@ -80,7 +80,9 @@ impl Node {
 pub(super) async fn transfer_leaders(raftstore: &Raftstore<RocksEngine>, log: &Logger) {
     let deadline = Instant::now() + TRANSFER_MAX;
     let mut begun: BTreeSet<RegionId> = BTreeSet::new();
-    let transfers = stream::iter(raftstore.leader_regions())
+    let mut led = raftstore.leader_regions();
+    led.retain(|region| raftstore.region(*region).is_some_and(|status| status.state.region.peers.len() > 1));
+    let transfers = stream::iter(led)
         .map(async |region| (region, raftstore.transfer_leader(region, None).await))
         .buffer_unordered(TRANSFERS_AT_ONCE)
         .take_until(Box::pin(tokio::time::sleep_until(deadline)));
@@ -93,7 +95,12 @@ pub(super) async fn transfer_leaders(raftstore: &Raftstore<RocksEngine>, log: &L
             Err(error) => info!(log, "failed to transfer leadership"; "region" => region.0, "why" => %error),
         }
     }
-    let left = || raftstore.leader_regions().into_iter().filter(|region| begun.contains(region)).count();
+    // Stepping down is not enough: the successor may still need this store's vote.
+    let lacks_successor = |region: &&RegionId| {
+        let leader = raftstore.region(**region).map(|status| status.state.leader);
+        leader.is_some_and(|leader| leader.is_none_or(|peer| peer.store_id == raftstore.store_id().0))
+    };
+    let left = || begun.iter().filter(lacks_successor).count();
     while left() > 0 && Instant::now() < deadline {
         sleep(TRANSFER_POLL).await;
     }

@@ -108,6 +108,7 @@ fn flags_of_a_new_cluster_that_come_too_late_are_named_in_the_log() {
     again.logs("ignoring flags");
     let text = again.stop();
     assert!(text.contains("--gc-life 60 (current value: 900)") && !text.contains("--replicas 3"), "{text}");
+    assert!(!text.contains("failed to transfer"), "a single node has nobody to ask: {text}");
     assert!(text.contains("region: placement") && !text.contains("18446744073709551614"), "{text}");
     assert!(text.lines().all(|line| line.starts_with("20") && line.get(10..11) == Some("T")), "{text}");
 }

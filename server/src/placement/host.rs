@@ -103,6 +103,8 @@ pub(super) struct Inner<E: Engine> {
     pub(super) machine: Machine,
     /// See [`Placement::assume_one_release`].
     pub(super) has_one_release: AtomicBool,
+    /// Set by the gRPC server when it shuts down.
+    pub(super) stopping: tokio::sync::watch::Sender<bool>,
     cluster_id: AtomicU64,
     started: ClockReading,
 }
@@ -169,6 +171,7 @@ impl<E: Engine> Placement<E> {
             stall: StallWatch::default(),
             log,
             machine,
+            stopping: Default::default(),
             has_one_release: AtomicBool::new(false),
             cluster_id: AtomicU64::new(0),
             started,

@@ -109,7 +109,8 @@ impl<E: Engine> GrpcServer<E> {
         placement: Option<&Placement<E>>,
         options: &GrpcOptions,
     ) -> Result<Self, tonic_reflection::server::Error> {
-        let (stopping, stopped) = watch::channel(false);
+        let stopping = placement.map(Placement::stopping).unwrap_or_default();
+        let stopped = stopping.subscribe();
         let tikv = TikvService::new(executor.clone(), admin.clone(), calls.clone(), stopped).behind_admission();
         let stall = tikv.stall_watch();
         let tikv = TikvServer::new(tikv.guarded_by(Arc::new(handshake.clone())))

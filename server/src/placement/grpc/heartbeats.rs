@@ -3,14 +3,14 @@
 
 use std::pin::Pin;
 
-use futures_util::stream::{Stream, unfold};
+use futures_util::stream::{self, Stream, StreamExt as _, unfold};
 use nokv_engine::Engine;
 use nokv_placement::schedule::StoreReport;
 use nokv_placement::state::Refusal;
 use nokv_proto::metapb::NodeState;
 use nokv_proto::pdpb::*;
 use nokv_raftstore::StoreId;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tonic::{Status, Streaming};
 
 use super::calls::last_of;
@@ -104,17 +104,30 @@ impl<E: Engine> Placement<E> {
     }
 
     pub(crate) fn query_regions(self, incoming: Streaming<QueryRegionRequest>) -> Answers<QueryRegionResponse> {
-        answers(incoming, move |request| {
+        self.clone().until_shutdown(answers(incoming, move |request| {
             let placement = self.clone();
             async move { placement.query_region(&request).map(Some) }
-        })
+        }))
     }
 
     pub(crate) fn tso_stream(self, incoming: Streaming<TsoRequest>) -> Answers<TsoResponse> {
-        answers(incoming, move |request: TsoRequest| {
+        self.clone().until_shutdown(answers(incoming, move |request: TsoRequest| {
             let placement = self.clone();
             async move { placement.tso(&request).await.map(Some) }
-        })
+        }))
+    }
+
+    /// The signal by which the gRPC server ends streams.
+    pub(crate) fn stopping(&self) -> watch::Sender<bool> {
+        self.inner.stopping.clone()
+    }
+
+    /// Ends a stream that its client keeps open, and a graceful shutdown would wait for.
+    fn until_shutdown<A: Send + 'static>(self, responses: Answers<A>) -> Answers<A> {
+        let mut stopping = self.inner.stopping.subscribe();
+        let stopped = async move { drop(stopping.wait_for(|stopping| *stopping).await) };
+        let why = move || self.inner.stopping.borrow().then(|| Err(PlacementError::Stopping.into()));
+        Box::pin(responses.take_until(stopped).chain(stream::iter(std::iter::once_with(why).flatten())))
     }
 
     async fn tso(&self, request: &TsoRequest) -> Result<TsoResponse, Status> {

@@ -16,7 +16,7 @@ use crate::scenarios::{passes, scenario};
 /// Each mark, with the scenario and the seeds that are tried for it. `scripts/sim.sh --verbose` shows which hit it.
 const SEARCHES: [(&str, &str, Range<u64>); 4] = [
     (BROKEN_APPEND, "many_clients_unreliable", 0..400),
-    (SPLIT_WITH_COMMITTED_LOG, "splits_crashes", 0..400),
+    (SPLIT_WITH_COMMITTED_LOG, "splits_unreliable_crashes", 0..400),
     (REPLICA_AHEAD, "disks_crashes", 0..400),
     (COMPACTION_LOST, "images_crashes", 0..400),
 ];

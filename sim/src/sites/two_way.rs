@@ -87,7 +87,13 @@ pub(super) async fn story(sites: &Arc<Sites>, random: &mut Random) -> Result<(),
         collectors.iter().for_each(tokio::task::JoinHandle::abort);
         let mut last = String::new();
         let entries = sites.eventually("the sites converge", converged(&clients, &spaces, &mut last)).await;
-        Ok::<_, String>((histories, entries.map_err(|rule| format!("{rule}: {last}"))?))
+        let entries = entries.map_err(|rule| format!("{rule}: {last}"))?;
+        // A write with an unknown outcome may still arrive.
+        let writes = |key: u64| [&histories.0, &histories.1].into_iter().filter_map(move |it| it.get(&key)).flatten();
+        if let Some(key) = entries.keys().copied().find(|key| writes(*key).all(|write| write.commit_ts.is_some())) {
+            sites.eventually("a deletion reaches both sites", delete_settled(&clients, &spaces, key)).await??;
+        }
+        Ok::<_, String>((histories, entries))
     };
     let ((east, west), entries) = tokio::select! {
         biased;
@@ -100,6 +106,24 @@ pub(super) async fn story(sites: &Arc<Sites>, random: &mut Random) -> Result<(),
         judge(policy, writes, found).map_err(|wrong| format!("two-way key {key}: {wrong}"))?;
     }
     sites.heal(&Side::BOTH, random).await
+}
+
+/// Deletes a key that both sites have. Few of the writers' deletions are the last write of such a key.
+async fn delete_settled(clients: &[Client; 2], spaces: &[Space; 2], key: u64) -> Result<(), String> {
+    let [east, west] = Side::BOTH;
+    let side = if key.is_multiple_of(2) { east } else { west };
+    let delete = || async {
+        let mut transaction = side.of(clients).begin().await?;
+        transaction.space(side.of(spaces)).delete(key.to_be_bytes())?;
+        transaction.commit().await
+    };
+    while delete().await.is_err() {
+        sleep(STILL_FOR).await;
+    }
+    match converged(clients, spaces, &mut String::new()).await.get(&key) {
+        Some(value) => Err(format!("two-way key {key}: it is back as {value} after its deletion")),
+        None => Ok(()),
+    }
 }
 
 async fn create(policy: Policy, clients: &[Client; 2], sharding: Option<Sharding>) -> Result<[Space; 2], String> {

@@ -7,13 +7,14 @@ use nokv_client::{Client, Options, PlacementLink};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::harness::{Node, finish, until};
+use crate::harness::{Node, Process, until};
 
 /// A start that must be refused: exit code and what was said.
 fn refused(workdir: &Path, flags: &[&str]) -> (i32, String) {
-    let (code, out, err) = finish(&mut Node::command(workdir, flags));
-    assert_eq!(out, "", "nothing is served");
-    (code, err)
+    let process = Process::spawn(&mut Node::command(workdir, flags));
+    let (code, log) = process.wait();
+    assert_eq!(process.output(), "", "nothing is served");
+    (code.unwrap(), log)
 }
 
 #[test]
@@ -85,7 +86,8 @@ fn stores_come_get_data_and_leave_again() {
     assert_eq!(code, 1, "{said}");
     // And the id of the one that left is never used again.
     let at = ids.iter().position(|id| *id == leaves).unwrap();
-    drop(others);
+    // The others stay: it takes a majority of placement to say so.
+    others[at - 1].kill();
     let (code, said) = refused(folders[at].path(), &join);
     assert_eq!(code, 1);
     assert!(said.contains("permanently removed"), "{said}");

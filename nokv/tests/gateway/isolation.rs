@@ -276,7 +276,8 @@ fn a_long_http_transaction_gets_its_turn_beside_a_writer() {
     };
     beside(write, || {
         let txn = json!({"if": [{"key": "user0", "exists": true}], "then": then});
-        assert_eq!(served.json(&format!("{bucket}/txn"), &txn).json()["succeeded"], true);
+        let answer = served.json(&format!("{bucket}/txn"), &txn);
+        assert_eq!(answer.json()["succeeded"], true, "{answer:?}");
     });
     // The writer has replaced the value of `user0`, and with it the index entry.
     let put = |mail| served.ask("PUT", &format!("{bucket}/kv/new"), &[], json!({"mail": mail}).to_string()).status;

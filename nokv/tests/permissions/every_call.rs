@@ -177,6 +177,14 @@ impl Keys {
         let all = UnsafeDestroyRangeRequest { start_key: "a".into(), end_key: "c".into(), context: None };
         assert_eq!(tikv.unsafe_destroy_range(all).await.unwrap().into_inner(), Default::default());
         let context = Some(self.context(b"b").await);
+        // A range deletion ends no transaction.
+        let (start_key, end_key) = ("a".into(), "c".into());
+        let scan = ScanLockRequest { context: context.clone(), start_key, end_key, max_version: u64::MAX, limit: 100 };
+        for lock in tikv.kv_scan_lock(scan).await.unwrap().into_inner().locks {
+            let (context, start_version) = (context.clone(), lock.lock_version);
+            let rollback = ResolveLockRequest { context, start_version, ..Default::default() };
+            assert_eq!(tikv.kv_resolve_lock(rollback).await.unwrap().into_inner(), Default::default());
+        }
         for key in TARGETS.into_iter().chain([OWN_KEY]) {
             self.client.put(key, "committed").await.unwrap();
             let (key, value) = (key.into(), RAW_VALUE.into());

@@ -38,6 +38,8 @@ readonly FURTHER_ROWS=(
   "get-at-64-stream   throughput  3    6    etcd       nokv get-at raw-get 0"
   "raw-put-1          p50         1    0.6  etcd       nokv-unary raw-put raw-put 0 --clients 1"
   "txn-put-2ms-builds throughput  -    -    baseline   txn-put 2"
+  "txn-put-builds     throughput  -    -    baseline   txn-put 0"
+  "get-builds         throughput  -    -    baseline   get 0"
 )
 readonly QUICK_ROWS=raw-put-64,raw-get-64,txn-put-64
 

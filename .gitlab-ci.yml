@@ -6,7 +6,7 @@ default:
   cache:
     key:
       files: [Cargo.lock, rust-toolchain.toml]
-    paths: [artifacts/cache/ccache, artifacts/cache/tools]
+    paths: [artifacts/cache/ccache, artifacts/cache/rocksdb-*, artifacts/cache/tools]
   artifacts:
     when: on_failure
     paths: [artifacts/compat, artifacts/long]

@@ -8,8 +8,9 @@ usage() {
   cat <<'END'
 Usage: scripts/check.sh [--long]
   --long  then run scripts/check_long.sh: all fault scenarios, the outside test suites and the security advisories
-A step whose tool is not installed is skipped and listed at the end; scripts/install_check_tools.sh installs them.
-Environment: with CI set, a skipped step fails.
+Missing tools are installed first (scripts/install_check_tools.sh). A step that still lacks its tool is skipped, and
+listed at the end.
+Environment: NOKV_NO_INSTALL=1 installs no tool. With CI set, a skipped step fails.
 END
 }
 
@@ -52,7 +53,7 @@ finish() {
   printf '\n'
   sed 's/^/check: SKIPPED: /' "$NOKV_SKIPPED"
   if ((status == 0)) && [[ -s $NOKV_SKIPPED ]]; then
-    printf 'check: the other steps passed in %s s; scripts/install_check_tools.sh installs missing tools\n' "$SECONDS"
+    printf 'check: the other steps passed in %s s\n' "$SECONDS"
   elif ((status == 0)); then
     printf 'check: everything passed in %s s\n' "$SECONDS"
   else
@@ -70,6 +71,13 @@ finish() {
   rm -f "$test_log" "$NOKV_SKIPPED"
 }
 trap finish EXIT
+
+# The steps that need a tool report its absence.
+tools() {
+  local long=()
+  ((LONG == 0)) || long=(--long)
+  [[ ${NOKV_NO_INSTALL:-} == 1 ]] || scripts/install_check_tools.sh "${long[@]}" || true
+}
 
 shell_scripts() {
   local scripts script
@@ -103,27 +111,22 @@ dashboard_types() {
 
 tests_of_the_tools() { python3 -B -m unittest discover --start-directory scripts/tests --pattern '*_test.py'; }
 
-documentation() { RUSTDOCFLAGS="-D warnings" cargo doc --no-deps --quiet "${SCOPE[@]}"; }
+# With the example, the dependencies have the features with which clippy has checked them.
+documentation() {
+  RUSTDOCFLAGS="-D warnings" scripts/cargo.sh doc --no-deps --quiet "${SCOPE[@]}" --lib --example quickstart
+}
 
-# cargo-nextest (a process for each test, all crates at once; no doc tests) where it is installed, else cargo test:
-# the same tests either way.
 tests() {
-  if cargo nextest --version >/dev/null 2>&1; then
-    cargo test --doc --quiet "${SCOPE[@]}" 2>&1 | tee -a "$test_log"
-    cargo nextest run --no-fail-fast --hide-progress-bar --status-level slow --color never "${SCOPE[@]}" 2>&1 |
-      tee -a "$test_log"
-  else
-    cargo test --no-fail-fast "${SCOPE[@]}" 2>&1 | tee -a "$test_log"
-  fi
+  CARGO_TERM_COLOR=never scripts/test.sh 2>&1 | tee -a "$test_log"
+  scripts/cargo.sh test --doc --quiet "${SCOPE[@]}" 2>&1 | tee -a "$test_log"
 }
 
 # Tests that kill, freeze and replace nodes, once more on the code paths that this machine does not take by itself.
 fault_tests_the_other_way() {
   local cores=8
   (($(nproc) < 4)) || cores=2
-  local run=(env "NOKV_CORES=$cores" NOKV_RAFT_LOOPS=3 cargo test --no-fail-fast --quiet "${SCOPE[@]}")
-  "${run[@]}" --test whole_cluster_process --test placement_process --test identity_process
-  "${run[@]}" --test operating failover::
+  NOKV_CORES=$cores NOKV_RAFT_LOOPS=3 scripts/test.sh --test nokv \
+    whole_cluster_process:: placement_process:: identity_process:: operating::failover::
 }
 
 # Programs on the clients that TiKV publishes, against the binary that the tests' step has built.
@@ -145,6 +148,7 @@ against_redis() {
 # The binary that the tests' step has built; a failing seed prints the command that replays it.
 simulated_seeds() { "${CARGO_TARGET_DIR:-target}/debug/nokv-sim" --seeds 0..360 --jobs 2; }
 
+step "tools" tools
 step "tidy rules" scripts/tidy.py
 step "tests of the tools" tests_of_the_tools
 step "shell scripts" shell_scripts
@@ -153,8 +157,9 @@ step "JavaScript: tsc" dashboard_types
 step "format" cargo fmt --all --check
 step "who uses whom" scripts/crate_table.py
 step "dependencies" dependencies
-step "clippy" cargo clippy --quiet --all-targets "${SCOPE[@]}" -- -D warnings
+step "clippy" scripts/cargo.sh clippy --quiet --all-targets "${SCOPE[@]}" -- -D warnings
 step "documentation" documentation
+step "building the tests" scripts/cargo.sh test --no-run --quiet --tests "${SCOPE[@]}"
 step "tests" tests
 step "fault tests, other cores" fault_tests_the_other_way
 step "TiKV's clients" clients_of_tikv

@@ -88,11 +88,10 @@ run() {
     hot-keys) "${NOKV_BIN%/*}/nokv-sim" --scenarios hot_keys --seeds 0..4000 --seconds 6 --jobs "$(nproc)" ;;
     sites) "${NOKV_BIN%/*}/nokv-sim" --scenarios sites --seeds 0..5000 --seconds 3 --jobs "$(nproc)" ;;
     mutations) "${NOKV_BIN%/*}/nokv-sim" --mutations ;;
-    recoveries) cargo test --package nokv-sim --all-features --locked --test recoveries -- --ignored ;;
-    restores) cargo test --package nokv-sim --all-features --locked --test restores -- --ignored ;;
-    embedded-isolation) cargo test --package nokv-embedded --all-features --locked --lib isolation_tests -- --ignored ;;
-    large-flush) cargo test --workspace --all-features --locked --test gateway -- --ignored ;;
-    damage) NOKV_DAMAGE=all cargo test --workspace --all-features --locked --test damage ;;
+    recoveries | restores) scripts/test.sh --test sim --ignored "$1::" ;;
+    embedded-isolation) scripts/test.sh --lib --ignored isolation_tests ;;
+    large-flush) scripts/test.sh --test nokv --ignored gateway:: ;;
+    damage) NOKV_DAMAGE=all scripts/test.sh --test embedded --test nokv damage:: ;;
     wire) scripts/wire/conformance.sh ;;
     redis-suite) scripts/redis_suite.sh ;;
     redis-differential) python3 -B scripts/redis/differential.py "$NOKV_BIN" --seed 1 --commands 1000000 ;;

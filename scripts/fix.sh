@@ -6,5 +6,5 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # shellcheck source=scripts/setup.sh
 source scripts/setup.sh
 
-cargo clippy --fix --allow-dirty --allow-staged --workspace --all-targets --all-features
+scripts/cargo.sh clippy --fix --allow-dirty --allow-staged --workspace --all-targets --all-features
 cargo fmt --all

@@ -9,7 +9,20 @@ source scripts/setup.sh
 # shellcheck source=scripts/lib/redis.sh
 source scripts/lib/redis.sh
 
-readonly CARGO_DENY=0.19.0
+readonly CARGO_DENY=0.19.0 NEXTEST=0.9.132 SHELLCHECK=0.9.0
+status=0
+
+# from_conda PROGRAM PACKAGE: true if the program is installed, or conda-forge has provided it.
+from_conda() {
+  ! command -v "$1" >/dev/null || return 0
+  mkdir -p "$NOKV_CACHE/tools/bin" && nokv_conda_install "$NOKV_CACHE/tools/$1" "$2" &&
+    ln -sf "../$1/bin/$1" "$NOKV_CACHE/tools/bin/$1"
+}
+
+# Without nextest the same tests run, one executable after the other. Debian has shellcheck too.
+from_conda cargo-nextest "cargo-nextest=$NEXTEST" || true
+from_conda shellcheck "shellcheck=$SHELLCHECK" || true
+
 # The Debian package of each program.
 declare -A packages=([shellcheck]=shellcheck [go]=golang-go [mvn]=maven [javac]=default-jdk-headless
   [column]=bsdextrautils [redis-cli]=redis-tools [npm]=npm)
@@ -24,19 +37,14 @@ done
 python3 -c 'import ensurepip' 2>/dev/null || missing+=(python3-venv)
 if ((${#missing[@]} > 0)) && ! nokv_apt_install "${missing[@]}"; then
   nokv_say "failed to install ${missing[*]}; install them with your package manager"
-  exit 1
+  status=1
 fi
 
-# conda-forge has a binary; compiling it takes several minutes.
-if ! command -v cargo-deny >/dev/null && command -v micromamba >/dev/null; then
-  micromamba create --yes --quiet --prefix "$NOKV_CACHE/tools" --override-channels --channel conda-forge \
-    "cargo-deny=$CARGO_DENY" || nokv_say "conda-forge did not provide cargo-deny; compiling it"
-fi
-command -v cargo-deny >/dev/null ||
-  env -u CARGO_TARGET_DIR cargo install --locked --root "$NOKV_CACHE/tools" "cargo-deny@$CARGO_DENY"
+# Compiling it takes several minutes.
+from_conda cargo-deny "cargo-deny=$CARGO_DENY" ||
+  env -u CARGO_TARGET_DIR cargo install --locked --root "$NOKV_CACHE/tools" "cargo-deny@$CARGO_DENY" || status=1
 
-# After cargo-deny, because micromamba does not create its prefix in a folder that has other files.
-has_redis_server || install_redis_server "$NOKV_CACHE/tools/bin"
+has_redis_server || install_redis_server "$NOKV_CACHE/tools/bin" || status=1
 
 # Debian's Prometheus is only unpacked: installing it would start a service.
 if [[ $* == --long ]] && ! command -v promtool >/dev/null && command -v apt-get >/dev/null; then
@@ -46,8 +54,5 @@ if [[ $* == --long ]] && ! command -v promtool >/dev/null && command -v apt-get 
 fi
 
 # SeaweedFS is the S3 server of scripts/scenarios/backup_s3.sh.
-if [[ $* == --long ]] && ! command -v weed >/dev/null && command -v micromamba >/dev/null; then
-  micromamba create --yes --quiet --prefix "$NOKV_CACHE/seaweedfs" --override-channels --channel conda-forge seaweedfs
-  mkdir -p "$NOKV_CACHE/tools/bin"
-  ln -sf "$NOKV_CACHE/seaweedfs/bin/weed" "$NOKV_CACHE/tools/bin/weed"
-fi
+[[ $* != --long ]] || from_conda weed seaweedfs || nokv_say "SeaweedFS (weed) was not installed"
+exit "$status"

@@ -18,7 +18,7 @@ Usage: scripts/run_local_cluster.sh [--nodes N | --static | --config FILE] [--se
   --config FILE   run the static cluster that this topology file describes
   --secure        create certificates and require TLS on all ports (not with --static or --config)
   --workdir DIR   directory for data, logs and process ids (default: artifacts/cluster in the repository)
-  --release       build with full optimisation (default: the dev profile, which builds faster)
+  --release       build with full optimisation, to measure performance (default: a quicker development build)
 Environment: NOKV_BIN=FILE runs that binary instead of building one.
 END
 }

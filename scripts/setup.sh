@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Makes a machine ready to build NoKV. Run it on its own, or source it as the other scripts do: then it also
-# exports the environment that they share (one target folder, one compiler cache), so that RocksDB is compiled once.
+# exports the environment that they share (one target folder, one compiler cache).
 # Installs what is missing where it may (apt as root or through sudo); otherwise names what to install and fails.
 # NOKV_NO_INSTALL=1 makes it only look.
 
@@ -58,6 +58,17 @@ nokv_apt_install() {
   nokv_say "installing $* (apt)"
   "${as_root[@]}" apt-get update -qq >&2 || nokv_say "apt-get update failed; using the existing package lists"
   "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@" >&2
+}
+
+# Installs packages of conda-forge into the folder $1, which it replaces. Fails without a word if no program here can.
+nokv_conda_install() {
+  local prefix=$1 conda
+  shift
+  [[ ${NOKV_NO_INSTALL:-} != 1 ]] || return 1
+  conda=$(type -P micromamba || type -P mamba || type -P conda) || return 1
+  nokv_say "installing $* (conda-forge)"
+  rm -rf "$prefix"
+  "$conda" create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "$@" >&2
 }
 
 nokv_install_packages() {

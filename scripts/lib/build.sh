@@ -2,15 +2,15 @@
 # shellcheck shell=bash
 
 # Prints the path of the `nokv` binary, after building it unless NOKV_BIN names one. $1: the cargo profile. With
-# $2 = alone, nothing else is built: the quickest way to a running node, but the build is not shared with the tests.
+# $2 = alone, the simulator and the load programs are not built along.
 build_nokv() {
   if [[ -n ${NOKV_BIN:-} ]]; then
     realpath "$NOKV_BIN"
     return
   fi
-  printf 'building nokv (%s profile); the first build compiles RocksDB and takes about 25 minutes on two cores\n' \
-    "$1" >&2
-  if [[ ${2:-} == alone ]]; then
+  if [[ ${2:-} == alone && $1 == dev ]]; then
+    build_as_for_tests --bin nokv
+  elif [[ ${2:-} == alone ]]; then
     build_with_cargo --package nokv --bin nokv --profile "$1"
   else
     build_programs "$1" --bin nokv
@@ -27,23 +27,22 @@ build_example() {
   build_programs "$1" --example "$2" && build_output "$1" "examples/$2"
 }
 
-# In the tests' profile the examples are built along, whatever was asked for, and with all features: then cargo resolves
-# the features of every dependency as it does for the tests, and RocksDB, tokio and all others are compiled once for
-# both. A release has only what the program itself asks for, and so nothing that is there for tests.
+# In the dev profile, all programs and examples are built, whatever was asked for. A release has only what the program
+# itself asks for, and so nothing that is there for tests.
 build_programs() {
-  local profile=$1 targets=("${@:2}")
-  [[ $profile != dev ]] || targets=(--bins --examples --all-features)
-  build_with_cargo --workspace "${targets[@]}" --profile "$profile"
+  if [[ $1 == dev ]]; then
+    build_with_cargo --workspace --all-features --bins --examples
+  else
+    build_with_cargo --workspace "${@:2}" --profile "$1"
+  fi
 }
 
+# Builds these targets. With an example among them, cargo resolves the features of every dependency as it does for the
+# tests, so that all are compiled once for both.
+build_as_for_tests() { build_with_cargo --workspace --all-features --example quickstart "$@"; }
+
 # Runs `cargo build` with these arguments, in the environment that scripts/setup.sh provides.
-build_with_cargo() {
-  local root
-  root=$(cd "${BASH_SOURCE[0]%/*}/../.." && pwd)
-  # shellcheck source=scripts/setup.sh
-  source "$root/scripts/setup.sh" || return 1
-  (cd "$root" && cargo build --locked "$@") >&2
-}
+build_with_cargo() { "${BASH_SOURCE[0]%/*}/../cargo.sh" build --locked "$@" >&2; }
 
 # Where cargo puts a program. The profile `dev` has a folder of another name.
 build_output() {

@@ -63,7 +63,8 @@ trap 'exit 130' INT TERM HUP
 trap finish EXIT
 NOKV=$(build_nokv "$PROFILE")
 say "a program writes $KEYS keys without a server"
-(cd "$ROOT" && cargo run --quiet --locked -p nokv-embedded --example fill -- "$WORKDIR/store-1" "$KEYS")
+build_as_for_tests --example fill
+"$(build_output dev examples/fill)" "$WORKDIR/store-1" "$KEYS"
 awk -v keys="$KEYS" 'BEGIN { for (key = 0; key < keys; key++) printf "key %08d\tvalue of %d\n", key, key }' \
   >"$WORKDIR/written"
 say "a node serves its directory"

@@ -1,0 +1,55 @@
+"""Which RocksDB scripts/cargo.sh links, with stand-ins for cargo and micromamba."""
+
+import os
+import pathlib
+import re
+import subprocess
+import tempfile
+import unittest
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+VERSION = re.search(r'"librocksdb-sys"\nversion = ".*\+(.*)"', (ROOT / "Cargo.lock").read_text()).group(1)
+PROGRAMS = {
+    "cargo": 'env | grep -E "^ROCKSDB_|RUST(DOC)?FLAGS="; [[ $1 != metadata ]]',
+    "micromamba": 'echo "$*" >>"$NOKV_CACHE/asked"; mkdir -p "$5/lib"; touch "$5/lib/librocksdb.so"; exit $CONDA_EXIT',
+    "apt-get": "exit 1",
+    "sudo": "exit 1",
+}
+
+
+class Linking(unittest.TestCase):
+    def setUp(self):
+        folder = tempfile.TemporaryDirectory()
+        self.addCleanup(folder.cleanup)
+        self.folder = pathlib.Path(folder.name).resolve()
+        self.library = self.folder / f"rocksdb-{VERSION}" / "lib"
+        for name, text in PROGRAMS.items():
+            (self.folder / name).write_text(f"#!/usr/bin/env bash\n{text}\n")
+            (self.folder / name).chmod(0o755)
+
+    def cargo(self, arguments, **variables):
+        inherited = {name: value for name, value in os.environ.items() if not re.search("ROCKSDB|FLAGS|NOKV_", name)}
+        own = {"PATH": f"{self.folder}:{os.environ['PATH']}", "NOKV_CACHE": str(self.folder), "CONDA_EXIT": "0"}
+        command = [ROOT / "scripts/cargo.sh", *arguments.split()]
+        return subprocess.run(command, env=inherited | own | variables, capture_output=True, text=True, check=False)
+
+    def test_development_builds_share_one_library_of_the_crates_version(self):
+        for arguments in ["build", "build --profile dev", "run -- --release"]:
+            printed = self.cargo(arguments, RUSTFLAGS="-C mine").stdout
+            self.assertIn(f"ROCKSDB_LIB_DIR={self.library}\n", printed)
+            self.assertIn(f"RUSTFLAGS=-C mine -C link-arg=-Wl,-rpath,{self.library}\n", printed)
+        (asked,) = (self.folder / "asked").read_text().splitlines()
+        self.assertTrue(asked.endswith(f"--override-channels --channel conda-forge rocksdb=={VERSION}"), asked)
+
+    def test_optimised_builds_keep_the_bundled_source(self):
+        for arguments in ["build --release", "build --profile release", "build --profile=measure", "install", "bench"]:
+            done = self.cargo(arguments)
+            self.assertEqual(done.returncode, 0, done.stderr)
+            self.assertNotIn("rocksdb", done.stdout.lower(), arguments)
+
+    def test_a_failed_installation_is_not_used_and_is_repeated(self):
+        failed = self.cargo("build", CONDA_EXIT="1")
+        self.assertIn("compiling RocksDB", failed.stderr)
+        self.assertEqual((failed.returncode, failed.stdout), (1, ""))
+        self.assertIn("from conda-forge", self.cargo("build").stderr)
+        self.assertEqual(len((self.folder / "asked").read_text().splitlines()), 2)

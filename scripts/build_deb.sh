@@ -22,8 +22,13 @@ scenario_arguments --out OUT --revision REVISION -- "$@"
 command -v dpkg-shlibdeps >/dev/null || scenario_refuse "dpkg-shlibdeps is not installed: apt-get install dpkg-dev"
 # shellcheck source=scripts/setup.sh
 source "$ROOT/scripts/setup.sh"
+# shellcheck source=scripts/lib/build.sh
+source "$ROOT/scripts/lib/build.sh"
 
 NOKV=$(realpath "${NOKV_BIN:-$("$ROOT/scripts/build_release.sh")}")
+if needs_shared_rocksdb "$NOKV"; then
+  echo "build_deb: $NOKV needs a shared RocksDB library; package a release build, or unset NOKV_BIN" >&2 && exit 2
+fi
 VERSION=$("$NOKV" -V | cut -d' ' -f2)-$REVISION
 MAINTAINER="${DEBFULLNAME:-$(git -C "$ROOT" log -1 --format=%cn)} <${DEBEMAIL:-$(git -C "$ROOT" log -1 --format=%ce)}>"
 export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git -C "$ROOT" log -1 --format=%ct)}

@@ -8,14 +8,15 @@ source scripts/setup.sh
 # shellcheck source=scripts/lib/rocksdb.sh
 source scripts/lib/rocksdb.sh
 
-profile=dev previous=""
+profile=dev previous="" flag=--profile
+[[ ${1:-} != nextest ]] || flag=--cargo-profile
 [[ ${1:-} != bench && ${1:-} != install ]] || profile=release
 for argument in "$@"; do
-  [[ $previous != --profile && $previous != --cargo-profile ]] || profile=$argument
+  [[ $previous != "$flag" ]] || profile=$argument
   case $argument in
     --) break ;;
     --release | -r) profile=release ;;
-    --profile=* | --cargo-profile=*) profile=${argument#*=} ;;
+    "$flag"=*) profile=${argument#*=} ;;
   esac
   previous=$argument
 done

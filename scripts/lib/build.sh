@@ -44,6 +44,9 @@ build_as_for_tests() { build_with_cargo --workspace --all-features --example qui
 # Runs `cargo build` with these arguments, in the environment that scripts/setup.sh provides.
 build_with_cargo() { "${BASH_SOURCE[0]%/*}/../cargo.sh" build --locked "$@" >&2; }
 
+# True if the binary $1 runs only beside the RocksDB library of development builds.
+needs_shared_rocksdb() { [[ $(ldd "$1" 2>/dev/null) == *librocksdb* ]]; }
+
 # Where cargo puts a program. The profile `dev` has a folder of another name.
 build_output() {
   local folder=$1

@@ -10,6 +10,7 @@ Usage: scripts/scenarios/package.sh [--workdir DIR] [--release]
   --release       build with full optimisation (default: the test profile)
 Needs root, debootstrap, systemd-container, dpkg-dev, lintian and jq.
 Environment: NOKV_BIN=FILE packages that binary instead of building one.
+A binary that needs a shared RocksDB library is replaced by a release build.
 END
 }
 
@@ -22,6 +23,7 @@ scenario_arguments --workdir WORKDIR --release PROFILE=release -- "$@"
 # shellcheck source=scripts/lib/build.sh
 source "$ROOT/scripts/lib/build.sh"
 NOKV_BIN=$(build_nokv "$PROFILE")
+! needs_shared_rocksdb "$NOKV_BIN" || NOKV_BIN=$(NOKV_BIN="" build_nokv release)
 export NOKV_BIN
 scenario_workdir package
 # shellcheck source=scripts/lib/panics.sh

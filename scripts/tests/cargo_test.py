@@ -34,7 +34,7 @@ class Linking(unittest.TestCase):
         return subprocess.run(command, env=inherited | own | variables, capture_output=True, text=True, check=False)
 
     def test_development_builds_share_one_library_of_the_crates_version(self):
-        for arguments in ["build", "build --profile dev", "run -- --release"]:
+        for arguments in ["build", "build --profile dev", "run -- --release", "nextest run --profile default"]:
             printed = self.cargo(arguments, RUSTFLAGS="-C mine").stdout
             self.assertIn(f"ROCKSDB_LIB_DIR={self.library}\n", printed)
             self.assertIn(f"RUSTFLAGS=-C mine -C link-arg=-Wl,-rpath,{self.library}\n", printed)

@@ -74,6 +74,16 @@ impl<E: Engine> Handshaker<E> {
 
     /// Repeats the handshakes until `stopping`. If this store's part is over, it sees to it that it takes none.
     pub(super) async fn go_on(self, mut stopping: watch::Receiver<bool>, network: Arc<GrpcNetwork>, on_fatal: OnFatal) {
+        // Also in the middle of a round: its responses could arrive after the storage is closed.
+        tokio::select! {
+            biased;
+            // An error means that the node is gone.
+            _ = stopping.wait_for(|stop| *stop) => {}
+            () = self.repeat(&network, &on_fatal) => {}
+        }
+    }
+
+    async fn repeat(&self, network: &GrpcNetwork, on_fatal: &OnFatal) {
         loop {
             let answers = self.ask_all(0).await;
             if let Some((other, earlier)) = self.earlier(&answers) {
@@ -92,9 +102,7 @@ impl<E: Engine> Handshaker<E> {
             }
             let pause = if answers.len() < self.others() { PAUSE_AT_FIRST } else { PAUSE_LATER };
             tokio::select! {
-                // An error means that the node is gone.
-                _ = stopping.wait_for(|stop| *stop) => return,
-                ended = self.handshake.part_ended() => return self.end(&ended, &network, &on_fatal),
+                ended = self.handshake.part_ended() => return self.end(&ended, network, on_fatal),
                 () = self.handshake.doubted() => {}
                 () = sleep(pause) => {}
             }

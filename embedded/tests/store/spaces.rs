@@ -58,7 +58,9 @@ fn an_entry_has_expired_as_of_the_moment_that_is_read() {
     let db = Db::builder("").history(LONG).over(MemoryEngine::new()).unwrap();
     let sessions = db.space("sessions").unwrap();
     sessions.put_with_ttl("alice", "1", SHORT).unwrap();
-    let (then, ended) = (SystemTime::now(), SystemTime::now() + SHORT * 2);
+    // By the store's clock, which may be ahead of the system's.
+    let then = SystemTime::UNIX_EPOCH + Duration::from_millis(db.timestamp().physical_ms());
+    let ended = then + SHORT * 2;
     pass(SHORT * 3);
     db.put("plain", "later").unwrap();
     let at = |time| db.snapshot_at(time).unwrap().space(&sessions).get("alice").unwrap();

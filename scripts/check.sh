@@ -70,6 +70,8 @@ finish() {
     END { printf "tests: %d passed, %d failed, %d ignored\n", passed, failed, ignored }' "$test_log"
   rm -f "$test_log" "$NOKV_SKIPPED"
 }
+# After a signal without a trap, finish would see the status of the last command that ended.
+trap 'exit 130' INT TERM HUP
 trap finish EXIT
 
 # The steps that need a tool report its absence.

@@ -2,6 +2,7 @@
 
 import os
 import pathlib
+import signal
 import subprocess
 import tempfile
 import unittest
@@ -29,6 +30,16 @@ class Skipping(unittest.TestCase):
 
     def test_a_skipped_step_fails_in_ci(self):
         self.assertEqual(skip(ci="true"), (1, ""))
+
+
+class Interruption(unittest.TestCase):
+    def test_a_check_that_is_killed_has_not_passed(self):
+        environment = {**os.environ, "NOKV_NO_INSTALL": "1"}
+        options = {"env": environment, "stdout": subprocess.PIPE, "text": True, "start_new_session": True}
+        with subprocess.Popen([SCRIPTS / "check.sh"], **options) as check:
+            self.assertIn("== tidy rules\n", check.stdout)
+            os.killpg(check.pid, signal.SIGTERM)
+            self.assertIn("check: FAILED at: ", check.stdout.read())
 
 
 class LongCheck(unittest.TestCase):

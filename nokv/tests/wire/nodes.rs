@@ -34,8 +34,11 @@ async fn followers_say_who_leads() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_stops_hands_its_regions_over_and_comes_back() {
     let mut cluster = Cluster::start().await;
-    let leader = cluster.put(1, "a", "1").await;
+    cluster.put(1, "a", "1").await;
     cluster.put(2, "n", "1").await;
+    // Two stores were enough for that. A successor stays in office only if the third has joined.
+    cluster.alike(1, &STORES).await;
+    let leader = cluster.put(1, "a", "1").await;
     cluster.stop_node(leader).await;
     assert!(cluster.leader_of(1).is_some(), "another store leads already when the stop is done");
     cluster.put(1, "a", "2").await;

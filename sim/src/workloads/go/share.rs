@@ -51,11 +51,12 @@ impl GoClient {
         let mut accounts: Vec<Bytes> = keys(ledger).map(Bytes::from).collect();
         random.shuffle(&mut accounts);
         txn.shares = true;
-        let values = self.lock(txn, accounts.clone(), false).await?;
+        let mut values = self.lock(txn, accounts.clone(), false).await?;
         tokio::time::sleep(random.millis(0, 100)).await;
         if random.chance(200) {
             txn.shares = false;
-            self.lock(txn, vec![accounts.pop()?], false).await?;
+            // The shared lock may have expired. The store then grants a new lock, with the value that it protects.
+            values.extend(self.lock(txn, vec![accounts.pop()?], false).await?);
         }
         Some(values)
     }

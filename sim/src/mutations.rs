@@ -22,7 +22,7 @@ use nokv_server::executor::{
 pub struct Mutation {
     /// Name of its failpoint.
     pub name: &'static str,
-    /// The code that it is in, or the scenario with two clusters that finds it.
+    /// The code that it is in, or the scenario that finds it.
     pub place: &'static str,
     /// Seeds, of all scenarios in turn (of those with placement, if it is there), within which it must be found.
     pub within_seeds: u64,
@@ -99,7 +99,7 @@ pub const MUTATIONS: [Mutation; 120] = [
     mutation(commits::IGNORE_RESOLVED_READS, "sites_standby", 40),
     mutation(commits::IGNORE_RESOLVED_READS, "sites_semi_sync", 40),
     mutation(commits::IGNORE_NEWEST_READS, "server: single reads", 40),
-    mutation(commits::IGNORE_EARLIER_LEADERS, "server: mutate", 200),
+    mutation(commits::IGNORE_EARLIER_LEADERS, "locks_transfers", 40),
     mutation(commits::KEEP_BOUND_AT_SECONDARY, "server: mutate", 40),
     mutation(commits::CUT_PAGE_AT_LOCK, "server: Go scans", 40),
     mutation(reads::NEWEST_PASSES_PRIMARY_LOCK, "percolator: read point", 40),
@@ -205,7 +205,7 @@ pub fn find(mutation: &Mutation, seconds: u64) -> Option<(u64, String)> {
             "client: validate" | "client: scan" => Scenario::of(&crate::isolation::SERIALIZABLE, seed),
             place if place.starts_with("gateway") => Scenario::of(&crate::gateways::GATEWAYS, seed),
             place if place.starts_with("client-go") => Scenario::of(&GO_CLIENTS, seed),
-            place => Scenario::named(place).filter(Scenario::has_sites).unwrap_or_else(|| Scenario::of_seed(seed)),
+            place => Scenario::named(place).unwrap_or_else(|| Scenario::of_seed(seed)),
         };
         // Longer faults would only follow the end of the story.
         let seconds = if scenario.has_sites() { seconds.min(crate::sites::SECONDS) } else { seconds };

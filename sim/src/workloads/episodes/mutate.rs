@@ -2,11 +2,13 @@
 //! so long before that feeds, backups and a standby have passed them.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join;
 use nokv_client::{Mutation, ScanRange};
 use nokv_percolator::Timestamp;
+use nokv_raftstore::RegionId;
 use tokio::time::Instant;
 
 use super::ranges::keeps_history;
@@ -73,6 +75,16 @@ impl Program {
         let entries = transfer.apply(versions.start_ts, &values);
         let mut pairs = transfer.pairs(&entries);
         random.shuffle(&mut pairs);
+        // In half of the seeds only: a new leader's timestamp hides a read that was not recorded.
+        let moves_leaders = self.workloads.scenario.transfers && self.world().options.seed.is_multiple_of(2);
+        if moves_leaders && random.chance(400) {
+            let snapshot = self.read_slowly(transfer.ledger, random).await;
+            for (key, _) in &pairs {
+                self.move_leader(key).await;
+            }
+            record(versions.start_ts, self.mutate(&pairs, versions, random).await, entries);
+            return snapshot;
+        }
         // A late one has no reader, which would move the commit on behalf of feeds and backups too.
         let (is_late, mut of_reader) = (random.chance(350), random.fork());
         let write = async {
@@ -81,6 +93,17 @@ impl Program {
         };
         let read = async { if is_late { None } else { self.read_slowly(transfer.ledger, &mut of_reader).await } };
         join(write, read).await.1
+    }
+
+    /// Gives the region of `key` another leader, which has not seen the reads so far.
+    async fn move_leader(&self, key: &str) -> Option<()> {
+        let region = RegionId(self.tikv.locate(key.as_bytes()).await?.0.id);
+        let (node, _) = self.world().leader_of(region)?;
+        self.world().note(format_args!("store {} is to give region {region} away before a mutate", node.store));
+        let handle = node.handle.clone();
+        node.spawn(&self.workloads.world, async move { drop(handle.transfer_leader(region, None).await) });
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        Some(())
     }
 
     /// Reads a ledger key by key, so that only some keys of a transfer are read before they are locked.

@@ -246,6 +246,29 @@ async fn without_a_confirmation_no_client_hears_of_a_success_or_of_a_rollback() 
     }
 }
 
+/// client-rust's `rollback` after a failed `commit` sends such requests.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rollback_after_an_unconfirmed_commit_undoes_no_part_of_it() {
+    let dir = TempDir::new().unwrap();
+    let primary = Primary::semi_synchronous(&dir, 100).await;
+    let mut tikv = TikvClient::new(primary.channel.clone());
+    for (first, second, commits) in [("b", "x", true), ("c", "y", false)] {
+        let start_version = primary.now().await;
+        let prewrite = primary.prewrite(first, first, start_version).await;
+        let secondary = primary.prewrite(second, first, start_version).await;
+        for prewrite in [&prewrite, &secondary] {
+            assert_eq!(tikv.kv_prewrite(prewrite.clone()).await.unwrap().into_inner().errors, []);
+        }
+        if commits {
+            assert_unconfirmed(&tikv.kv_commit(commit_of(&prewrite, primary.now().await)).await.unwrap_err());
+        }
+        let (context, keys) = (secondary.context, vec![second.into()]);
+        let rollback = BatchRollbackRequest { context, keys, start_version, ..Default::default() };
+        let error = tikv.kv_batch_rollback(rollback).await.unwrap().into_inner().error;
+        assert_eq!((error.is_some(), primary.client.get(second).await.unwrap().is_some()), (commits, commits));
+    }
+}
+
 /// `Client::mutate` of release 0.2 sends such a commit.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_primary_rolls_back_a_commit_whose_timestamp_is_older_than_its_locks() {

@@ -12,7 +12,7 @@ use futures_util::{StreamExt as _, stream};
 use nokv_client::{Confirmations, Unconfirmed};
 use nokv_engine::failpoint::{self, ANSWER_UNCONFIRMED};
 use nokv_engine::{Engine, WriteBatch};
-use nokv_percolator::Timestamp;
+use nokv_percolator::{BatchRollback, Holders, Key, KeyError, LockKind, Reply, Timestamp};
 use nokv_proto::kvrpcpb::Context;
 use nokv_proto::version::Feature;
 use nokv_raftstore::marks::{Instruction, Step};
@@ -108,6 +108,39 @@ impl<E: Engine> Authorized<'_, E> {
         };
         self.admit_to_hold(now)?;
         Ok(!is_async || Box::pin(confirmations.is_required(now)).await == Some(false))
+    }
+
+    /// Serves a client's rollback. client-rust takes an unconfirmed commit for a failed one, and then rolls back in all
+    /// regions at once. So where commits are held, the locks of a committed primary stay.
+    pub(crate) async fn roll_back_uncommitted(
+        &self,
+        context: &RequestContext,
+        command: &BatchRollback,
+    ) -> Result<Reply<()>, ExecuteError> {
+        let holds_commits = self.standby_wait.is_some() && (self.awaits_standby() || self.is_marked(context.region_id));
+        if holds_commits && let Some(committed) = Box::pin(self.committed_primary(context, command)).await? {
+            return Ok(Err(committed));
+        }
+        self.write(context, command).await
+    }
+
+    /// The error for a rollback of secondary locks whose primary has committed.
+    async fn committed_primary(
+        &self,
+        context: &RequestContext,
+        &BatchRollback { ref keys, start_ts }: &BatchRollback,
+    ) -> Result<Option<KeyError>, ExecuteError> {
+        let view = self.view(context, keys.iter().map(Key::as_encoded)).await?;
+        for key in keys {
+            let lock = self.checked(Holders::load(&view.view, key))?.take(start_ts);
+            let Some(lock) = lock.filter(|lock| lock.kind != LockKind::Pessimistic) else { continue };
+            if keys.contains(&Key::encode(&lock.primary)) {
+                break;
+            }
+            let commit_ts = self.commit_ts_at(start_ts, lock.primary.clone()).await?.ok();
+            return Ok(commit_ts.map(|commit_ts| KeyError::Committed { start_ts, commit_ts, key: lock.primary }));
+        }
+        Ok(None)
     }
 
     /// `None` if this store certainly need not hold a commit at `commit_ts`.

@@ -171,7 +171,7 @@ impl<E: Engine> Authorized<'_, E> {
     }
 
     /// The commit timestamp of a transaction, from its primary.
-    async fn commit_ts_at(
+    pub(super) async fn commit_ts_at(
         &self,
         start_ts: Timestamp,
         primary: Bytes,

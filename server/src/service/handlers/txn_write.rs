@@ -267,7 +267,7 @@ pub(crate) async fn batch_rollback<E: Engine>(
     let context = request_context(request.context.as_ref())?;
     let keys = write_keys(&request.keys, "keys")?;
     let command = BatchRollback { keys, start_ts: Timestamp(request.start_version) };
-    let result = executor.write(&context, &command).await;
+    let result = executor.roll_back_uncommitted(&context, &command).await;
     answer(result, KeySpace::Transactional, |reply| BatchRollbackResponse {
         error: key_error::of_reply(reply),
         ..Default::default()

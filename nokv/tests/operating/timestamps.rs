@@ -2,7 +2,7 @@
 //! stream, wherever placement leads.
 
 use nokv_client::{NetworkOracle, TimestampOracle as _};
-use nokv_proto::pdpb::TsoRequest;
+use nokv_proto::pdpb::{TsoRequest, WatchGlobalConfigRequest};
 use tempfile::TempDir;
 use tokio_stream::StreamExt as _;
 
@@ -29,7 +29,13 @@ async fn a_graceful_shutdown_ends_an_open_stream_instead_of_waiting_for_it() {
     let requests = tokio_stream::once(TsoRequest { count: 1, ..Default::default() }).chain(tokio_stream::pending());
     let mut responses = node.pd().await.tso(requests).await.unwrap().into_inner();
     responses.message().await.unwrap().unwrap();
+    let mut watch =
+        node.pd().await.watch_global_config(WatchGlobalConfigRequest::default()).await.unwrap().into_inner();
+    watch.message().await.unwrap().unwrap();
+    let mut heartbeats = node.pd().await.region_heartbeat(tokio_stream::pending()).await.unwrap().into_inner();
     node.signal("TERM");
-    let end = responses.message().await.unwrap_err();
-    assert!(end.code() == tonic::Code::Unavailable && std::error::Error::source(&end).is_none(), "{end:?}");
+    for end in [responses.message().await.err(), watch.message().await.err(), heartbeats.message().await.err()] {
+        let end = end.unwrap();
+        assert!(end.code() == tonic::Code::Unavailable && std::error::Error::source(&end).is_none(), "{end:?}");
+    }
 }

@@ -92,7 +92,7 @@ impl<E: Engine> Placement<E> {
         self,
         incoming: Streaming<RegionHeartbeatRequest>,
     ) -> Answers<RegionHeartbeatResponse> {
-        pushed_between(|way| {
+        self.clone().until_shutdown(pushed_between(|way| {
             answers(incoming, move |request: RegionHeartbeatRequest| {
                 let placement = self.clone();
                 if let Some(leader) = &request.leader {
@@ -100,7 +100,7 @@ impl<E: Engine> Placement<E> {
                 }
                 async move { placement.region_beat(request).await }
             })
-        })
+        }))
     }
 
     pub(crate) fn query_regions(self, incoming: Streaming<QueryRegionRequest>) -> Answers<QueryRegionResponse> {
@@ -123,7 +123,7 @@ impl<E: Engine> Placement<E> {
     }
 
     /// Ends a stream that its client keeps open, and a graceful shutdown would wait for.
-    fn until_shutdown<A: Send + 'static>(self, responses: Answers<A>) -> Answers<A> {
+    pub(super) fn until_shutdown<A: Send + 'static>(self, responses: Answers<A>) -> Answers<A> {
         let mut stopping = self.inner.stopping.subscribe();
         let stopped = async move { drop(stopping.wait_for(|stopping| *stopping).await) };
         let why = move || self.inner.stopping.borrow().then(|| Err(PlacementError::Stopping.into()));

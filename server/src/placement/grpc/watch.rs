@@ -41,7 +41,7 @@ where
     A: Send + 'static,
 {
     let sent = Sent { all: BTreeMap::new(), of: None, rights: None };
-    Box::pin(unfold(Some((placement, all, answer, sent)), |watching| async move {
+    placement.clone().until_shutdown(Box::pin(unfold(Some((placement, all, answer, sent)), |watching| async move {
         let (placement, all, answer, mut sent) = watching?;
         loop {
             let looked = placement.look(|leader| {
@@ -62,7 +62,7 @@ where
             }
             sleep(LOOK).await;
         }
-    }))
+    })))
 }
 
 fn differences<K: Ord + Clone, V: PartialEq + Clone>(before: &BTreeMap<K, V>, after: &BTreeMap<K, V>) -> Changes<K, V> {

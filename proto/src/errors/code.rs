@@ -52,7 +52,7 @@ codes! {
         "The timestamp is below the garbage collection safe point, or a standby never received its versions",
         "Read at a later timestamp";
     TimestampInFuture, "timestamp_in_future", "The cluster has not allocated the timestamp yet",
-        "Read at an allocated timestamp";
+        "Use a timestamp that the cluster has allocated";
     Aborted, "aborted", "The transaction did not commit, usually because of a write conflict",
         "Run the transaction again";
     LockLost, "lock_lost", "A pessimistic lock of the transaction is gone", "Run the transaction again";

@@ -17,6 +17,7 @@
 //! | `cluster_check.rs` | refuses requests that are meant for another cluster |
 //! | `calls.rs` | counters and latencies of each call |
 //! | `router.rs`, `serve_each.rs` | which service a request goes to; connections that end with their certificate |
+//! | `tonic_service.rs` | implements a service so that it compiles quickly |
 //! | `server.rs` | everything put together, with its limits |
 //!
 //! Invariants: a gRPC status other than OK means that the request itself is wrong or too large, that this node is
@@ -38,6 +39,7 @@ mod serve_each;
 mod server;
 mod tikv;
 mod tinykv;
+mod tonic_service;
 
 pub use self::admin::AdminService;
 pub use self::calls::Calls;

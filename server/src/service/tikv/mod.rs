@@ -59,6 +59,7 @@ use super::handlers::txn_lock;
 use super::handlers::txn_read;
 use super::handlers::txn_write;
 use super::permissions::{GuardedExecutor, RequestScope, ScopeSource};
+use super::tonic_service::tonic_service;
 use crate::admin::RegionAdmin;
 use crate::executor::Executor;
 use crate::response_memory::{LARGE_RESPONSE_BYTES_MAX, Within, count_body, current};
@@ -258,8 +259,7 @@ macro_rules! service {
         batched { $($unserved:ident),* }
         refused { $($refused:ident($asked:ident) -> $answer:ident;)* }
     ) => {
-        #[tonic::async_trait]
-        impl<E: Engine> Tikv for TikvService<E> {
+        tonic_service! { impl<E: Engine> Tikv for TikvService<E> {
             type BatchCommandsStream = Answers;
             type CoprocessorStreamStream = tokio_stream::Empty<Result<coprocessor::Response, Status>>;
 
@@ -274,7 +274,7 @@ macro_rules! service {
             async fn batch_commands(
                 &self,
                 request: Request<Streaming<BatchCommandsRequest>>,
-            ) -> Replied<Self::BatchCommandsStream> {
+            ) -> Replied<Answers> {
                 let scope = self.scopes.scope_of(&request)?;
                 Ok(Response::new(self.serve(scope, request.into_inner())))
             }
@@ -370,7 +370,7 @@ macro_rules! service {
             async fn coprocessor_stream(
                 &self,
                 _: Request<coprocessor::Request>,
-            ) -> Replied<Self::CoprocessorStreamStream> {
+            ) -> Replied<tokio_stream::Empty<Result<coprocessor::Response, Status>>> {
                 unserved("CoprocessorStream")
             }
 
@@ -385,7 +385,7 @@ macro_rules! service {
             async fn snapshot(&self, _: Request<Streaming<SnapshotChunk>>) -> Replied<Done> {
                 unserved("Snapshot (TiKV's store-to-store call)")
             }
-        }
+        } }
     };
 }
 

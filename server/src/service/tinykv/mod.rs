@@ -35,6 +35,7 @@ use super::handlers::raw_range;
 use super::handlers::txn_read;
 use super::handlers::txn_write;
 use super::permissions::{GuardedExecutor, ScopeSource};
+use super::tonic_service::tonic_service;
 use crate::executor::Executor;
 
 /// Answers TinyKv's clients, and the streams that TinyKV's nodes would send.
@@ -90,61 +91,65 @@ macro_rules! serve {
     }};
 }
 
-#[tonic::async_trait]
-impl<E: Engine> TinyKv for TinyKvService<E> {
-    async fn kv_get(&self, request: Request<GetRequest>) -> Answered<GetResponse> {
-        serve!(self, kv_get, request, txn_read::get)
-    }
+tonic_service!(
+    impl<E: Engine> TinyKv for TinyKvService<E> {
+        async fn kv_get(&self, request: Request<GetRequest>) -> Answered<GetResponse> {
+            serve!(self, kv_get, request, txn_read::get)
+        }
 
-    async fn kv_scan(&self, request: Request<ScanRequest>) -> Answered<ScanResponse> {
-        serve!(self, kv_scan, request, txn_read::scan)
-    }
+        async fn kv_scan(&self, request: Request<ScanRequest>) -> Answered<ScanResponse> {
+            serve!(self, kv_scan, request, txn_read::scan)
+        }
 
-    async fn kv_prewrite(&self, request: Request<PrewriteRequest>) -> Answered<PrewriteResponse> {
-        serve!(self, kv_prewrite, request, compat::prewrite)
-    }
+        async fn kv_prewrite(&self, request: Request<PrewriteRequest>) -> Answered<PrewriteResponse> {
+            serve!(self, kv_prewrite, request, compat::prewrite)
+        }
 
-    async fn kv_commit(&self, request: Request<CommitRequest>) -> Answered<CommitResponse> {
-        serve!(self, kv_commit, request, compat::commit)
-    }
+        async fn kv_commit(&self, request: Request<CommitRequest>) -> Answered<CommitResponse> {
+            serve!(self, kv_commit, request, compat::commit)
+        }
 
-    async fn kv_check_txn_status(&self, request: Request<CheckTxnStatusRequest>) -> Answered<CheckTxnStatusResponse> {
-        serve!(self, kv_check_txn_status, request, compat::check_txn_status)
-    }
+        async fn kv_check_txn_status(
+            &self,
+            request: Request<CheckTxnStatusRequest>,
+        ) -> Answered<CheckTxnStatusResponse> {
+            serve!(self, kv_check_txn_status, request, compat::check_txn_status)
+        }
 
-    async fn kv_batch_rollback(&self, request: Request<BatchRollbackRequest>) -> Answered<BatchRollbackResponse> {
-        serve!(self, kv_batch_rollback, request, txn_write::batch_rollback)
-    }
+        async fn kv_batch_rollback(&self, request: Request<BatchRollbackRequest>) -> Answered<BatchRollbackResponse> {
+            serve!(self, kv_batch_rollback, request, txn_write::batch_rollback)
+        }
 
-    async fn kv_resolve_lock(&self, request: Request<ResolveLockRequest>) -> Answered<ResolveLockResponse> {
-        serve!(self, kv_resolve_lock, request, compat::resolve_lock)
-    }
+        async fn kv_resolve_lock(&self, request: Request<ResolveLockRequest>) -> Answered<ResolveLockResponse> {
+            serve!(self, kv_resolve_lock, request, compat::resolve_lock)
+        }
 
-    async fn raw_get(&self, request: Request<RawGetRequest>) -> Answered<RawGetResponse> {
-        serve!(self, raw_get, request, raw::get)
-    }
+        async fn raw_get(&self, request: Request<RawGetRequest>) -> Answered<RawGetResponse> {
+            serve!(self, raw_get, request, raw::get)
+        }
 
-    async fn raw_put(&self, request: Request<RawPutRequest>) -> Answered<RawPutResponse> {
-        serve!(self, raw_put, request, compat::raw_put)
-    }
+        async fn raw_put(&self, request: Request<RawPutRequest>) -> Answered<RawPutResponse> {
+            serve!(self, raw_put, request, compat::raw_put)
+        }
 
-    async fn raw_delete(&self, request: Request<RawDeleteRequest>) -> Answered<RawDeleteResponse> {
-        serve!(self, raw_delete, request, compat::raw_delete)
-    }
+        async fn raw_delete(&self, request: Request<RawDeleteRequest>) -> Answered<RawDeleteResponse> {
+            serve!(self, raw_delete, request, compat::raw_delete)
+        }
 
-    async fn raw_scan(&self, request: Request<RawScanRequest>) -> Answered<RawScanResponse> {
-        serve!(self, raw_scan, request, raw_range::scan_tiny)
-    }
+        async fn raw_scan(&self, request: Request<RawScanRequest>) -> Answered<RawScanResponse> {
+            serve!(self, raw_scan, request, raw_range::scan_tiny)
+        }
 
-    async fn raft(&self, request: Request<Streaming<RaftMessage>>) -> Answered<Done> {
-        self.raft.accept_raft_stream(request.into_inner()).await.map(Response::new)
-    }
+        async fn raft(&self, request: Request<Streaming<RaftMessage>>) -> Answered<Done> {
+            self.raft.accept_raft_stream(request.into_inner()).await.map(Response::new)
+        }
 
-    async fn snapshot(&self, _request: Request<Streaming<SnapshotChunk>>) -> Answered<Done> {
-        Err(self.raft.refuse_snapshot_stream())
-    }
+        async fn snapshot(&self, _request: Request<Streaming<SnapshotChunk>>) -> Answered<Done> {
+            Err(self.raft.refuse_snapshot_stream())
+        }
 
-    async fn coprocessor(&self, request: Request<CoprocessorRequest>) -> Answered<CoprocessorResponse> {
-        serve!(self, coprocessor, request, coprocessor::coprocess).or_else(coprocessor::in_response)
+        async fn coprocessor(&self, request: Request<CoprocessorRequest>) -> Answered<CoprocessorResponse> {
+            serve!(self, coprocessor, request, coprocessor::coprocess).or_else(coprocessor::in_response)
+        }
     }
-}
+);

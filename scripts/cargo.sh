@@ -23,6 +23,7 @@ done
 
 if [[ $profile == dev || $profile == test ]]; then
   rocksdb_link
+  export NOKV_RUSTC_WRAPPER=${NOKV_RUSTC_WRAPPER-${RUSTC_WRAPPER:-}} RUSTC_WRAPPER=$PWD/scripts/lib/rustc.sh
   [[ ${1:-} != build ]] || echo "development build, with $ROCKSDB_ORIGIN; measure performance only with --release" >&2
 elif [[ ${1:-} == build ]]; then
   echo "optimised build ($profile); the first one compiles RocksDB and takes much longer than a development build" >&2

@@ -47,6 +47,11 @@ class Linking(unittest.TestCase):
             self.assertEqual(done.returncode, 0, done.stderr)
             self.assertNotIn("rocksdb", done.stdout.lower(), arguments)
 
+    def test_only_tests_lose_their_optimisation_and_the_users_wrapper_still_runs(self):
+        (self.folder / "cargo").write_text('#!/usr/bin/env bash\n"$RUSTC_WRAPPER" rustc "${@:2}"\n')
+        self.assertEqual(self.cargo("build lib.rs", RUSTC_WRAPPER="echo").stdout, "rustc lib.rs\n")
+        self.assertEqual(self.cargo("build --test", RUSTC_WRAPPER="echo").stdout, "rustc --test -C opt-level=0\n")
+
     def test_a_failed_installation_is_not_used_and_is_repeated(self):
         failed = self.cargo("build", CONDA_EXIT="1")
         self.assertIn("compiling RocksDB", failed.stderr)

@@ -192,8 +192,7 @@ mod tests {
             _: &mut Context<'_>,
             bufs: &[IoSlice<'_>],
         ) -> Poll<io::Result<usize>> {
-            let mut bytes: Vec<u8> = bufs.iter().flat_map(|buf| buf.iter().copied()).collect();
-            bytes.truncate(self.most);
+            let bytes: Vec<u8> = bufs.iter().flat_map(|buf| buf.iter().copied()).take(self.most).collect();
             self.writes.push(bytes.clone());
             Poll::Ready(Ok(bytes.len()))
         }

@@ -31,21 +31,13 @@ source scripts/lib/skip.sh
 source scripts/lib/redis.sh
 # shellcheck source=scripts/lib/npm.sh
 source scripts/lib/npm.sh
+# shellcheck source=scripts/lib/steps.sh
+source scripts/lib/steps.sh
 
 readonly SCOPE=(--workspace --all-features --locked)
-current_step="" test_log=$(mktemp)
+test_log=$(mktemp)
 NOKV_SKIPPED=$(mktemp)
 export NOKV_SKIPPED
-
-# Runs a step under a heading. A failing command anywhere in it ends the check (set -e), through finish.
-step() {
-  local began=$SECONDS
-  current_step=$1
-  printf '\n== %s\n' "$1"
-  shift
-  "$@"
-  printf -- '-- %s: %s s\n' "$current_step" "$((SECONDS - began))"
-}
 
 # The last words, also after a failure: what failed, and how many tests ran (by the runner's own summaries).
 finish() {
@@ -57,7 +49,7 @@ finish() {
   elif ((status == 0)); then
     printf 'check: everything passed in %s s\n' "$SECONDS"
   else
-    printf 'check: FAILED at: %s\n' "$current_step"
+    printf 'check: FAILED at: %s\n' "$(current_step)"
     local free_mib
     free_mib=$(df --output=avail --block-size=M "${CARGO_TARGET_DIR:-.}" | tail -n 1 | tr -dc 0-9)
     ((free_mib > 500)) || printf 'check: the disk is full (%s MiB left in %s); a build from nothing takes 12 GiB\n' \
@@ -69,6 +61,7 @@ finish() {
       if ($i ~ /^timed/) failed += $(i - 1); if ($i ~ /^skipped/) ignored += $(i - 1) } }
     END { printf "tests: %d passed, %d failed, %d ignored\n", passed, failed, ignored }' "$test_log"
   rm -f "$test_log" "$NOKV_SKIPPED"
+  end_steps
 }
 # After a signal without a trap, finish would see the status of the last command that ended.
 trap 'exit 130' INT TERM HUP
@@ -148,9 +141,16 @@ against_redis() {
 }
 
 # The binary that the tests' step has built; a failing seed prints the command that replays it.
-simulated_seeds() { "${CARGO_TARGET_DIR:-target}/debug/nokv-sim" --seeds 0..360 --jobs 2; }
+simulated_seeds() { nice -n 19 "${CARGO_TARGET_DIR:-target}/debug/nokv-sim" --seeds 0..360 --jobs 2; }
+
+compile() {
+  step "clippy" scripts/cargo.sh clippy --quiet --all-targets "${SCOPE[@]}" -- -D warnings
+  step "documentation" documentation
+  step "building the tests" scripts/cargo.sh test --no-run --quiet --tests "${SCOPE[@]}"
+}
 
 step "tools" tools
+start_background compile
 step "tidy rules" scripts/tidy.py
 step "tests of the tools" tests_of_the_tools
 step "shell scripts" shell_scripts
@@ -159,13 +159,13 @@ step "JavaScript: tsc" dashboard_types
 step "format" cargo fmt --all --check
 step "who uses whom" scripts/crate_table.py
 step "dependencies" dependencies
-step "clippy" scripts/cargo.sh clippy --quiet --all-targets "${SCOPE[@]}" -- -D warnings
-step "documentation" documentation
-step "building the tests" scripts/cargo.sh test --no-run --quiet --tests "${SCOPE[@]}"
+step "building TiKV's clients" nice -n 10 scripts/compat.sh --build-only
+await_background
+start_background step "simulated seeds" simulated_seeds
 step "tests" tests
 step "fault tests, other cores" fault_tests_the_other_way
 step "TiKV's clients" clients_of_tikv
 step "history under faults" short_history
 step "comparison with Redis" against_redis
-step "simulated seeds" simulated_seeds
+await_background
 ((LONG == 0)) || step "long checks" scripts/check_long.sh

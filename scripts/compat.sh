@@ -6,21 +6,23 @@ set -euo pipefail
 
 usage() {
   cat <<'END'
-Usage: scripts/compat.sh [--addr HOST:PORT] [--only NAME] [--secure] [--workdir DIR] [--release]
+Usage: scripts/compat.sh [--addr HOST:PORT] [--only NAME] [--secure] [--workdir DIR] [--release] [--build-only]
   --addr HOST:PORT  use this node's cluster instead of starting one; keys under compat/ are written and deleted
   --only NAME       run only this program: rust, go, go-older, python or java
   --secure          require TLS on the nodes (Rust and Go clients only)
   --workdir DIR     working directory, new or empty (default: a new one under artifacts/compat)
   --release         build nokv with full optimisation (default: the test profile)
+  --build-only      compile the Rust and Go programs into the build caches, and run nothing
 Environment: NOKV_BIN=FILE runs that binary instead of building one.
 END
 }
 
 ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
-ADDRESS="" ONLY="" SECURE=0 WORKDIR="" PROFILE=dev
+ADDRESS="" ONLY="" SECURE=0 WORKDIR="" PROFILE=dev BUILD_ONLY=0
 # shellcheck source=scripts/lib/scenario.sh
 source "$ROOT/scripts/lib/scenario.sh"
-scenario_arguments --addr ADDRESS --only ONLY --secure SECURE=1 --workdir WORKDIR --release PROFILE=release -- "$@"
+scenario_arguments --addr ADDRESS --only ONLY --secure SECURE=1 --workdir WORKDIR --release PROFILE=release \
+  --build-only BUILD_ONLY=1 -- "$@"
 [[ -z $ONLY || " rust go go-older python java " == *" $ONLY "* ]] || scenario_refuse "unknown program $ONLY"
 scenario_workdir compat
 # Three nodes that run themselves; nodes.sh reads these.
@@ -132,6 +134,15 @@ finish() {
 
 FAILED=0
 mkdir -p "$WORKDIR/results" "$WORKDIR/programs"
+if ((BUILD_ONLY == 1)); then
+  build_rust
+  if command -v go >/dev/null; then
+    build_go
+    build_go_older
+  fi
+  rm -r "$WORKDIR"/{results,programs}
+  exit
+fi
 trap 'exit 130' INT TERM HUP
 trap finish EXIT
 if [[ -z $ADDRESS ]]; then

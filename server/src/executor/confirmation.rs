@@ -8,6 +8,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use nokv_client::{Confirmations, Unconfirmed};
 use nokv_engine::failpoint::{self, ANSWER_UNCONFIRMED};
@@ -117,28 +118,33 @@ impl<E: Engine> Authorized<'_, E> {
         context: &RequestContext,
         command: &BatchRollback,
     ) -> Result<Reply<()>, ExecuteError> {
-        let holds_commits = self.standby_wait.is_some() && (self.awaits_standby() || self.is_marked(context.region_id));
-        if holds_commits && let Some(committed) = Box::pin(self.committed_primary(context, command)).await? {
-            return Ok(Err(committed));
+        // The mark stays if the mode has changed since the commit.
+        let holds_commits = self.wait_in(context.region_id, command.start_ts).is_some()
+            || self.standby_wait.is_some() && self.is_marked(context.region_id);
+        if holds_commits
+            && let Some(key) = Box::pin(self.primary_elsewhere(context, command)).await?
+            && let Ok(commit_ts) = Box::pin(self.commit_ts_at(command.start_ts, key.clone())).await?
+        {
+            return Ok(Err(KeyError::Committed { start_ts: command.start_ts, commit_ts, key }));
         }
         self.write(context, command).await
     }
 
-    /// The error for a rollback of secondary locks whose primary has committed.
-    async fn committed_primary(
+    /// The primary of the prewritten locks that `command` would remove, unless it is among them.
+    async fn primary_elsewhere(
         &self,
         context: &RequestContext,
-        &BatchRollback { ref keys, start_ts }: &BatchRollback,
-    ) -> Result<Option<KeyError>, ExecuteError> {
-        let view = self.view(context, keys.iter().map(Key::as_encoded)).await?;
-        for key in keys {
-            let lock = self.checked(Holders::load(&view.view, key))?.take(start_ts);
-            let Some(lock) = lock.filter(|lock| lock.kind != LockKind::Pessimistic) else { continue };
-            if keys.contains(&Key::encode(&lock.primary)) {
-                break;
+        command: &BatchRollback,
+    ) -> Result<Option<Bytes>, ExecuteError> {
+        let view = self.view(context, command.keys.iter().map(Key::as_encoded)).await?;
+        if self.refuse_foreign(&view.view, command)?.is_some() {
+            return Ok(None);
+        }
+        for key in &command.keys {
+            let lock = self.checked(Holders::load(&view.view, key))?.take(command.start_ts);
+            if let Some(lock) = lock.filter(|lock| lock.kind != LockKind::Pessimistic) {
+                return Ok((!command.keys.contains(&Key::encode(&lock.primary))).then_some(lock.primary));
             }
-            let commit_ts = self.commit_ts_at(start_ts, lock.primary.clone()).await?.ok();
-            return Ok(commit_ts.map(|commit_ts| KeyError::Committed { start_ts, commit_ts, key: lock.primary }));
         }
         Ok(None)
     }

@@ -8,14 +8,27 @@ source scripts/setup.sh
 # shellcheck source=scripts/lib/rocksdb.sh
 source scripts/lib/rocksdb.sh
 
+# Cargo knows our crates by relative paths and modification times, and would take those of another checkout for ours.
+if [[ $(cat "$CARGO_TARGET_DIR/checkout" 2>/dev/null) != "$(pwd -P)" ]]; then
+  rm -rf "$CARGO_TARGET_DIR"/{,compat/}*/.fingerprint/nokv-*
+  pwd -P >"$CARGO_TARGET_DIR/checkout"
+fi
+
+command=""
+for argument in "$@"; do
+  [[ -n $command || $argument == [+-]* ]] || command=$argument
+done
 profile=dev previous="" flag=--profile
-[[ ${1:-} != nextest ]] || flag=--cargo-profile
-[[ ${1:-} != bench && ${1:-} != install ]] || profile=release
+case $command in
+  "" | clean | fmt | metadata | tree | update) exec cargo "$@" ;;
+  nextest) flag=--cargo-profile ;;
+  bench | install) profile=release ;;
+esac
 for argument in "$@"; do
   [[ $previous != "$flag" ]] || profile=$argument
   case $argument in
     --) break ;;
-    --release | -r) profile=release ;;
+    --release | -r* | -[qv]*r*) profile=release ;;
     "$flag"=*) profile=${argument#*=} ;;
   esac
   previous=$argument
@@ -24,8 +37,8 @@ done
 if [[ $profile == dev || $profile == test ]]; then
   rocksdb_link
   export NOKV_RUSTC_WRAPPER=${NOKV_RUSTC_WRAPPER-${RUSTC_WRAPPER:-}} RUSTC_WRAPPER=$PWD/scripts/lib/rustc.sh
-  [[ ${1:-} != build ]] || echo "development build, with $ROCKSDB_ORIGIN; measure performance only with --release" >&2
-elif [[ ${1:-} == build ]]; then
+  [[ $command != build ]] || echo "development build, with $ROCKSDB_ORIGIN; measure performance only with --release" >&2
+elif [[ $command == build ]]; then
   echo "optimised build ($profile); the first one compiles RocksDB and takes much longer than a development build" >&2
 fi
 exec cargo "$@"

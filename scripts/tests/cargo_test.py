@@ -9,6 +9,7 @@ import unittest
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 VERSION = re.search(r'"librocksdb-sys"\nversion = ".*\+(.*)"', (ROOT / "Cargo.lock").read_text()).group(1)
+OWN = "ROCKSDB|FLAGS|NOKV_|CARGO_TARGET_DIR"
 PROGRAMS = {
     "cargo": 'env | grep -E "^ROCKSDB_|RUST(DOC)?FLAGS="; [[ $1 != metadata ]]',
     "micromamba": 'echo "$*" >>"$NOKV_CACHE/asked"; mkdir -p "$5/lib"; touch "$5/lib/librocksdb.so"; exit $CONDA_EXIT',
@@ -28,7 +29,7 @@ class Linking(unittest.TestCase):
             (self.folder / name).chmod(0o755)
 
     def cargo(self, arguments, **variables):
-        inherited = {name: value for name, value in os.environ.items() if not re.search("ROCKSDB|FLAGS|NOKV_", name)}
+        inherited = {name: value for name, value in os.environ.items() if not re.search(OWN, name)}
         own = {"PATH": f"{self.folder}:{os.environ['PATH']}", "NOKV_CACHE": str(self.folder), "CONDA_EXIT": "0"}
         command = [ROOT / "scripts/cargo.sh", *arguments.split()]
         return subprocess.run(command, env=inherited | own | variables, capture_output=True, text=True, check=False)
@@ -42,7 +43,8 @@ class Linking(unittest.TestCase):
         self.assertTrue(asked.endswith(f"--override-channels --channel conda-forge rocksdb=={VERSION}"), asked)
 
     def test_optimised_builds_keep_the_bundled_source(self):
-        for arguments in ["build --release", "build --profile release", "build --profile=measure", "install", "bench"]:
+        builds = ["build --release", "build -qr", "build --profile release", "build --profile=measure"]
+        for arguments in [*builds, "install", "+stable install", "--locked bench", "clean"]:
             done = self.cargo(arguments)
             self.assertEqual(done.returncode, 0, done.stderr)
             self.assertNotIn("rocksdb", done.stdout.lower(), arguments)
@@ -51,6 +53,17 @@ class Linking(unittest.TestCase):
         (self.folder / "cargo").write_text('#!/usr/bin/env bash\n"$RUSTC_WRAPPER" rustc "${@:2}"\n')
         self.assertEqual(self.cargo("build lib.rs", RUSTC_WRAPPER="echo").stdout, "rustc lib.rs\n")
         self.assertEqual(self.cargo("build --test", RUSTC_WRAPPER="echo").stdout, "rustc --test -C opt-level=0\n")
+
+    def test_the_crates_of_another_checkout_are_compiled_again(self):
+        self.cargo("build")
+        ours, other = (self.folder / "target/debug/.fingerprint" / name for name in ["nokv-clock-1", "tokio-1"])
+        ours.mkdir(parents=True)
+        other.mkdir()
+        self.cargo("build")
+        self.assertTrue(ours.exists())
+        (self.folder / "target/checkout").write_text("/elsewhere\n")
+        self.cargo("build")
+        self.assertEqual((ours.exists(), other.exists()), (False, True))
 
     def test_a_failed_installation_is_not_used_and_is_repeated(self):
         failed = self.cargo("build", CONDA_EXIT="1")

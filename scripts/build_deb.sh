@@ -29,6 +29,7 @@ NOKV=$(realpath "${NOKV_BIN:-$("$ROOT/scripts/build_release.sh")}")
 if needs_shared_rocksdb "$NOKV"; then
   echo "build_deb: $NOKV needs a shared RocksDB library; package a release build, or unset NOKV_BIN" >&2 && exit 2
 fi
+[[ $NOKV != */debug/nokv ]] || echo "build_deb: warning: $NOKV is a development build; do not deploy this package" >&2
 VERSION=$("$NOKV" -V | cut -d' ' -f2)-$REVISION
 MAINTAINER="${DEBFULLNAME:-$(git -C "$ROOT" log -1 --format=%cn)} <${DEBEMAIL:-$(git -C "$ROOT" log -1 --format=%ce)}>"
 export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git -C "$ROOT" log -1 --format=%ct)}

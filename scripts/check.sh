@@ -10,7 +10,7 @@ Usage: scripts/check.sh [--long]
   --long  then run scripts/check_long.sh: all fault scenarios, the outside test suites and the security advisories
 Missing tools are installed first (scripts/install_check_tools.sh). A step that still lacks its tool is skipped, and
 listed at the end.
-Environment: NOKV_NO_INSTALL=1 installs no tool. With CI set, a skipped step fails.
+Environment: NOKV_NO_INSTALL=1 skips that installation. With CI set, a skipped step fails.
 END
 }
 
@@ -42,6 +42,7 @@ export NOKV_SKIPPED
 # The last words, also after a failure: what failed, and how many tests ran (by the runner's own summaries).
 finish() {
   local status=$?
+  stop_background
   printf '\n'
   sed 's/^/check: SKIPPED: /' "$NOKV_SKIPPED"
   if ((status == 0)) && [[ -s $NOKV_SKIPPED ]]; then
@@ -60,8 +61,7 @@ finish() {
       if ($i ~ /^passed/) passed += $(i - 1); if ($i ~ /^failed/) failed += $(i - 1)
       if ($i ~ /^timed/) failed += $(i - 1); if ($i ~ /^skipped/) ignored += $(i - 1) } }
     END { printf "tests: %d passed, %d failed, %d ignored\n", passed, failed, ignored }' "$test_log"
-  rm -f "$test_log" "$NOKV_SKIPPED"
-  end_steps
+  rm -rf "$test_log" "$NOKV_SKIPPED" "$STEPS"
 }
 # After a signal without a trap, finish would see the status of the last command that ended.
 trap 'exit 130' INT TERM HUP

@@ -49,6 +49,7 @@ readonly NOT_TO_BE_HAD=75
 build_rust() {
   # Its dependencies are not ours, and so do not share our folders.
   local target="${CARGO_TARGET_DIR:-${NOKV_CACHE:-$HOME/.cache/nokv}/target}/compat"
+  target=$(realpath -m "$target")
   (cd "$ROOT/compat/rust" && cargo build --quiet --locked --target-dir "$target") || return 1
   PROGRAM=("$target/debug/nokv-compat")
 }
@@ -140,7 +141,7 @@ if ((BUILD_ONLY == 1)); then
     build_go
     build_go_older
   fi
-  rm -r "$WORKDIR"/{results,programs}
+  rm -r "$WORKDIR"/{results,programs} && rmdir "$WORKDIR"
   exit
 fi
 trap 'exit 130' INT TERM HUP

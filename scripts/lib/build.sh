@@ -1,6 +1,9 @@
 # Building the programs that the scripts run, for the scripts that source this file.
 # shellcheck shell=bash
 
+# Cargo runs in another folder.
+[[ -z ${CARGO_TARGET_DIR:-} ]] || CARGO_TARGET_DIR=$(realpath -m "$CARGO_TARGET_DIR")
+
 # Prints the path of the `nokv` binary, after building it unless NOKV_BIN names one. $1: the cargo profile. With
 # $2 = alone, the simulator and the load programs are not built along.
 build_nokv() {

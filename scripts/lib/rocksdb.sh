@@ -41,7 +41,8 @@ rocksdb_provide() {
   if [[ $1 != *[[:space:],:]* ]] && nokv_conda_install "$1" "rocksdb==$version"; then
     echo "RocksDB $version from conda-forge" >"$1/origin"
   else
-    nokv_say "compiling RocksDB $version; with micromamba, mamba or conda, a prebuilt library is used instead"
+    nokv_say "compiling RocksDB $version; the prebuilt library needs micromamba, mamba or conda, access to" \
+      "conda-forge, and no space, comma or colon in $NOKV_CACHE"
     rocksdb_compile "$1" && echo "RocksDB $version from the bundled source" >"$1/origin"
   fi
 }

@@ -6,6 +6,7 @@ STEPS=$(mktemp -d) step_file=$STEPS/current background_pid=""
 
 # step NAME COMMAND...: runs a step under a heading. A failing command anywhere in it ends the check.
 step() {
+  [[ -z $background_pid ]] || kill -0 "$background_pid" 2>/dev/null || await_background
   local began=$SECONDS
   echo "$1" >"$step_file"
   printf '\n== %s\n' "$1"
@@ -27,6 +28,7 @@ start_background() {
 
 # Shows the output of those steps until they end, and fails if one of them has.
 await_background() {
+  [[ -n $background_pid ]] || return 0
   local status=0
   step_file=$STEPS/background
   tail --lines=+1 --follow --pid="$background_pid" --sleep-interval=0.1 "$STEPS/output" &
@@ -37,8 +39,10 @@ await_background() {
   step_file=$STEPS/current
 }
 
-# Stops what still runs in the background.
-end_steps() {
-  [[ -z $background_pid ]] || kill -- "-$background_pid" 2>/dev/null || true
-  rm -rf "$STEPS"
+# Stops what still runs in the background, and shows its output. To be called before anything else is printed: the
+# terminal may be gone.
+stop_background() {
+  [[ -n $background_pid ]] || return 0
+  kill -- "-$background_pid" 2>/dev/null || true
+  [[ $step_file == */background ]] || cat "$STEPS/output"
 }

@@ -4,7 +4,7 @@
 # Prints the path of a python that has these packages; the first time it makes the environment and fetches them.
 venv_python() {
   local venv="${NOKV_CACHE:-$HOME/.cache/nokv}/venv"
-  if [[ ! -x $venv/bin/python ]]; then
+  if [[ ! -x $venv/bin/python || ! -x $venv/bin/pip ]]; then
     printf 'making a Python environment in %s\n' "$venv" >&2
     if ! python3 -m venv "$venv" >&2; then
       echo "python3 failed to create a virtual environment (Debian: apt-get install python3-venv)" >&2

@@ -7,7 +7,9 @@ use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use nokv_client::{Client, GrpcRpc, Options, Rpc as _};
 use nokv_proto::kvrpcpb::*;
-use nokv_proto::nokvpb::RegionAtRequest;
+use nokv_proto::nokvpb::replication_client::ReplicationClient;
+use nokv_proto::nokvpb::replication_record::{Mode, Role};
+use nokv_proto::nokvpb::{ChangeReplicationRequest, GetReplicationRequest, RegionAtRequest};
 use nokv_proto::tikvpb::tikv_client::TikvClient;
 use nokv_transport::tls::Tls;
 use nokv_transport::{Channel, buffered};
@@ -75,6 +77,32 @@ async fn try_to_end_locks(bob: &TikvClient<Channel>, at: &Context, start: u64) -
     join_all(calls).await
 }
 
+/// Sets the semi-synchronous mode without a replicator, and waits until the store holds commits.
+async fn hold_commits(root: Channel, client: &Client, at: &Context) {
+    let mut placement = ReplicationClient::new(root.clone());
+    let found = placement.get_replication(GetReplicationRequest {}).await.unwrap().into_inner();
+    let mut record = found.record.unwrap_or_default();
+    (record.role, record.epoch, record.timeout_ms) = (Role::Primary.into(), 1, 100);
+    record.set_mode(Mode::SemiSynchronous);
+    let request = ChangeReplicationRequest { cluster_id: found.cluster_id, record: Some(record) };
+    assert_eq!(placement.change_replication(request).await.unwrap().into_inner().refused, "");
+    for _ in 0..1_000 {
+        let put = PrewriteRequest {
+            context: Some(at.clone()),
+            mutations: vec![Mutation { key: "b2".into(), value: "1".into(), ..Mutation::default() }],
+            primary_lock: "b2".into(),
+            start_version: client.timestamp().await.unwrap().0,
+            try_one_pc: true,
+            ..Default::default()
+        };
+        if TikvClient::new(root.clone()).kv_prewrite(put).await.is_err() {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    panic!("the store acknowledges commits without a standby");
+}
+
 #[tokio::test]
 async fn a_user_cannot_undo_a_transaction_over_keys_that_it_may_not_write() {
     let cluster = Cluster::start();
@@ -124,4 +152,13 @@ async fn a_user_cannot_undo_a_transaction_over_keys_that_it_may_not_write() {
     for response in responses {
         assert!(response.contains("blocked by a transaction") && !response.contains("b1"), "{response}");
     }
+
+    // Where commits are held, a rollback looks at the primary first.
+    hold_commits(cluster.channel("ann").await, &client, &at).await;
+    let (context, start_version, commit_version) = (Some(at), start, client.timestamp().await.unwrap().0);
+    let commit = CommitRequest { keys: vec!["b1".into()], start_version, commit_version, ..Default::default() };
+    ann.kv_commit(CommitRequest { context: context.clone(), ..commit }).await.unwrap_err();
+    let rollback = BatchRollbackRequest { context, keys: vec!["a1".into()], start_version, ..Default::default() };
+    let response = format!("{:?}", bob.clone().kv_batch_rollback(rollback).await);
+    assert!(!response.contains("b1"), "{response}");
 }

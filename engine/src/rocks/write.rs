@@ -207,13 +207,18 @@ impl Shared {
 mod tests {
     use crate::{Cf, Engine, Error, RocksEngine, RocksOptions, WriteBatch};
 
+    /// Makes RocksDB stop writes at this number of raw tables, which it does not compact.
+    fn stop_writes_at(engine: &RocksEngine, tables: &str) {
+        let options = [("level0_file_num_compaction_trigger", "1000"), ("level0_stop_writes_trigger", tables)];
+        engine.shared.db.set_options_cf(engine.shared.family(Cf::Raw), &options).unwrap();
+    }
+
     #[test]
-    fn a_write_that_may_not_wait_is_refused_whole_once_flushes_are_behind() {
+    fn a_write_that_may_not_wait_is_refused_whole_in_a_write_stall() {
         let directory = tempfile::tempdir().unwrap();
         let options = RocksOptions { write_buffer_bytes: 64 << 10, ..RocksOptions::default() };
         let engine = RocksEngine::open(directory.path(), &options).unwrap();
-        // From here on no write buffer is ever flushed.
-        engine.shared.db.cancel_all_background_work(true);
+        stop_writes_at(&engine, "1");
         let mut batch = WriteBatch::new();
         let mut refused = None;
         for number in 0..1_000u32 {
@@ -224,6 +229,7 @@ mod tests {
                 break;
             }
         }
+        stop_writes_at(&engine, "1000");
         let refused = refused.expect("4 MB do not fit into a few buffers of 64 KiB");
         assert!(refused > 0);
         assert_eq!(engine.get(Cf::Raw, &(refused - 1).to_be_bytes()).unwrap().map(|value| value.len()), Some(4 << 10));
@@ -237,7 +243,7 @@ mod tests {
         let mut engine = RocksEngine::open(directory.path(), &options).unwrap();
         // What RocksDB answers to those who wait, if an error stands in the way of flushes and compactions.
         std::sync::Arc::get_mut(&mut engine.shared).unwrap().unsynced.set_no_slowdown(true);
-        engine.shared.db.cancel_all_background_work(true);
+        stop_writes_at(&engine, "1");
         let mut batch = WriteBatch::new();
         let mut written = 0u32;
         let error = loop {
@@ -251,6 +257,7 @@ mod tests {
             }
             written += 1;
         };
+        stop_writes_at(&engine, "1000");
         assert!(matches!(error, Error::Disk(_)), "{error:?}");
         assert!(engine.write(&WriteBatch::new(), false).is_err(), "the first failure is the last");
     }

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use nokv_client::{PlacementLink, TimestampOracle};
 use nokv_engine::{EmbeddedRecord, Engine as _, FileLogOptions, FileRaftLog, RaftLog, RocksEngine, WriteBatch};
 use nokv_proto::metapb::Region;
-use nokv_raftstore::{RegionExt as _, StoreIdent, bootstrap_as, ident, load_regions, take_over};
+use nokv_proto::version::Version;
+use nokv_raftstore::{ClusterVersion, RegionExt as _, StoreIdent, bootstrap_as, ident, load_regions, take_over};
 use nokv_server::admin::{StoreHandshake, emptied};
 use nokv_server::fence::{DiskParts, StoreFence};
 use nokv_server::pd_client::KeptAddresses;
@@ -165,6 +166,16 @@ impl Disk {
         let ids = options.ids.as_ref().filter(|_| !has_placement);
         handshaker.before_first_part(&self.engine, self.log.as_ref(), ids).await?;
         Ok(handshaker)
+    }
+
+    /// A cluster that one store begins starts at this release. Placement's first heartbeat says so too, but until then
+    /// the store would serve as one of release 0.2, and tell clients to finish an upgrade.
+    pub(super) fn begin_version(&self, options: &NodeOptions) -> Result<(), NodeError> {
+        let has_others = self.regions.iter().flat_map(|it| &it.peers).any(|peer| peer.store_id != options.store.0);
+        if self.is_new && placement_role::bootstraps_alone(options) && !has_others {
+            ClusterVersion::default().raise(&self.engine, Version::CURRENT)?;
+        }
+        Ok(())
     }
 
     /// Says which members of this store's regions nobody gave an address for.

@@ -219,6 +219,7 @@ impl Startup {
         let handshaker = disk.introduce(options, address, log).await?;
         check_address(options, address, log);
         let permissions = Permissions::open(options, disk.is_new, link, log)?;
+        disk.begin_version(options)?;
         Ok((self, Member { disk, handshaker, permissions, oracle, ids }))
     }
 

@@ -69,12 +69,6 @@ fn a_stores_settings_last_until_it_restarts() {
     let location = format!("file://{}", cluster.path("backups").display());
     cluster.add(&["--block-cache-mib", "32", "--backup-location", &location]);
     cluster.until_written();
-    until("the store has learned the cluster version, and records events", || {
-        cluster.says("store set 1 log-level warning");
-        cluster.says("store set 1 log-level default");
-        let events = cluster.says("cluster events --kind setting");
-        if events.contains("log-level") { Ok(()) } else { Err(events) }
-    });
     for (name, first, value) in
         [("log-level", "info", "debug"), ("block-cache-mib", "32", "8"), ("backup-mib-per-second", "32", "0")]
     {

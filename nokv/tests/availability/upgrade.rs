@@ -2,7 +2,15 @@
 //! `scripts/scenarios/upgrade.sh` tests the upgrade from a released binary.
 
 use super::cluster::Cluster;
-use crate::harness::until;
+use crate::harness::{Node, until};
+
+#[test]
+fn the_first_store_has_the_cluster_version_before_it_serves() {
+    let dir = tempfile::tempdir().unwrap();
+    Node::start(dir.path(), &[]).kill();
+    let marker = std::fs::read_to_string(dir.path().join("NOKV")).unwrap();
+    assert!(marker.contains("requires NoKV 0.4"), "{marker}");
+}
 
 #[test]
 fn a_new_cluster_starts_at_this_release_and_so_does_a_store_that_joins() {

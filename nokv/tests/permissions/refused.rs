@@ -6,6 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use nokv_client::{Client, Error, Options, Tls, Token};
 use nokv_transport::tls::{CertFiles, Protocol, dial};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::Cluster;
@@ -93,6 +94,17 @@ fn without_placement_permissions_are_in_a_file() {
         let (code, _, err) = run(&[command, &["--addr", &node.address]].concat());
         assert!(code == 1 && err.contains("has no placement") && err.contains("--auth-file"), "{command:?}: {err}");
     }
+}
+
+#[tokio::test]
+async fn a_rejected_client_that_writes_first_learns_the_cause() {
+    let cluster = Cluster::start();
+    let (short, address) = (expired_since_loading(&cluster), &cluster.node.as_ref().unwrap().address);
+    let mut stream = dial(Some(&short), address, Protocol::Http2, || TcpStream::connect(address)).await.unwrap();
+    // More than the sockets buffer, so that the write outlasts the server's handshake.
+    stream.write_all(&vec![0; 8 << 20]).await.unwrap();
+    let error = stream.read_u8().await.unwrap_err().to_string();
+    assert!(error.contains("CertificateExpired"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

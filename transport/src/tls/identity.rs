@@ -14,6 +14,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -367,7 +368,10 @@ impl Tls {
             let _one_of_few = self.shared.handshakes.acquire().await.map_err(io::Error::other)?;
             // Many may have come at once.
             self.check_source(from)?;
-            TlsAcceptor::from(config).accept(stream).await
+            TlsAcceptor::from(config).accept(stream).into_fallible().await.map_err(|(error, stream)| {
+                tokio::spawn(timeout(HANDSHAKE_MAX, linger(stream)));
+                error
+            })
         };
         let shaken = timeout(HANDSHAKE_MAX, handshake).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         let is_failure = |error: &io::Error| !is_lost(error) && !error.get_ref().is_some_and(|it| it.is::<HeldOff>());
@@ -382,6 +386,13 @@ impl Tls {
     pub(crate) fn is_raft(stream: &Stream) -> bool {
         stream.protocol() == Some(super::load::RAFT)
     }
+}
+
+/// Reads until a rejected client closes. In TLS 1.3 it writes before it reads the alert, and a closed socket would fail
+/// that write with an error that names no cause.
+async fn linger(mut stream: TcpStream) -> io::Result<u64> {
+    stream.shutdown().await?;
+    tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
 }
 
 /// Too many handshakes with this address have failed just now.

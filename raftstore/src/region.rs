@@ -13,7 +13,9 @@ use crate::RegionError;
 pub const PLACEMENT_REGION: RegionId = RegionId(u64::MAX - 1);
 
 /// A region as logs show it.
-pub(crate) struct Logged(pub(crate) RegionId);
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Logged(pub RegionId);
 
 impl slog::Value for Logged {
     fn serialize(&self, _: &slog::Record<'_>, key: slog::Key, serializer: &mut dyn slog::Serializer) -> slog::Result {

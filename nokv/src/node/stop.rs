@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt as _};
 use nokv_engine::RocksEngine;
-use nokv_raftstore::{PLACEMENT_REGION, Raftstore};
+use nokv_raftstore::{Logged, Raftstore};
 use nokv_server::service::SERVICE_NAMES;
 use nokv_transport::RegionId;
 use slog::{Logger, info, warn};
@@ -92,10 +92,7 @@ pub(super) async fn transfer_leaders(raftstore: &Raftstore<RocksEngine>, log: &L
             Ok(()) => {
                 begun.insert(region);
             }
-            Err(error) if region == PLACEMENT_REGION => {
-                info!(log, "failed to transfer leadership"; "region" => "placement", "why" => %error);
-            }
-            Err(error) => info!(log, "failed to transfer leadership"; "region" => region.0, "why" => %error),
+            Err(error) => info!(log, "failed to transfer leadership"; "region" => Logged(region), "why" => %error),
         }
     }
     // Stepping down is not enough: the successor may still need this store's vote.

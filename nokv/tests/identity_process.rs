@@ -82,7 +82,8 @@ fn an_emptied_first_node_gives_no_acknowledged_write_away() {
 
     // The one that missed the last write, and the emptied one, by their old commands.
     let second = start(&at_two, two.path(), &join);
-    let first = start(&at_one, one.path(), &[]);
+    // It ends as soon as the second reaches it, which may be before its ready line.
+    let first = begin(&at_one, one.path(), &[]);
     assert!(first.logs("fatal:").contains("--join"));
     assert_eq!(first.wait().0, Some(1));
     // Neither data nor placement has a quorum.

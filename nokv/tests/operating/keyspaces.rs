@@ -13,6 +13,8 @@ use tonic::transport::Channel;
 use crate::harness::{Node, until};
 
 const OFF: [&str; 2] = ["--status-addr", "off"];
+/// A little less than the second for which placement waits for a keyspace's regions before it answers without them.
+const REGIONS_WAIT: Duration = Duration::from_millis(950);
 
 fn page(answer: (u16, String)) -> Value {
     assert_eq!(answer.0, 200, "{}", answer.1);
@@ -28,6 +30,17 @@ fn bounds(node: &Node) -> Vec<String> {
     starts
 }
 
+/// Regions begin at these keys after a call that `took` so long: at once, unless placement may have stopped waiting.
+#[track_caller]
+fn assert_split_at(node: &Node, keys: &[&str], took: Duration) {
+    until("the regions of the keyspace", || {
+        let found = bounds(node);
+        let is_split = keys.iter().all(|key| found.iter().any(|start| start == key));
+        assert!(is_split || took >= REGIONS_WAIT, "{keys:?} in {found:?} after {took:?}");
+        if is_split { Ok(()) } else { Err(format!("{keys:?} in {found:?}")) }
+    });
+}
+
 async fn keyspaces(node: &Node) -> KeyspaceClient<Channel> {
     KeyspaceClient::connect(format!("http://{}", node.address)).await.unwrap()
 }
@@ -39,12 +52,11 @@ async fn commands_pages_and_calls_show_the_same() {
     assert_eq!(node.json(&["keyspace", "list"])[0]["name"], "DEFAULT");
     assert!(bounds(&node).is_empty(), "a cluster that nobody opens by API V2 is as it was");
 
+    let began = Instant::now();
     let (code, out, said) = node.run(&["keyspace", "create", "shop"]);
     assert_eq!((code, out.as_str()), (0, "keyspace shop created with id 1\n"), "{said}");
-    let found = bounds(&node);
-    for bound in ["7200000100000000FB", "7200000200000000FB", "7800000100000000FB", "7800000200000000FB"] {
-        assert!(found.iter().any(|start| start == bound), "{bound} in {found:?}");
-    }
+    let keys = ["7200000100000000FB", "7200000200000000FB", "7800000100000000FB", "7800000200000000FB"];
+    assert_split_at(&node, &keys, began.elapsed());
     let (code, _, said) = node.run(&["keyspace", "create", "shop"]);
     assert!(code == 1 && said.contains("already"), "{code} {said}");
 
@@ -80,9 +92,10 @@ async fn commands_pages_and_calls_show_the_same() {
 
     // The default one is parted when a client loads it.
     let request = LoadKeyspaceRequest { name: "DEFAULT".to_owned(), ..Default::default() };
+    let began = Instant::now();
     let loaded = keyspaces(&node).await.load_keyspace(request).await.unwrap().into_inner();
     assert_eq!(loaded.keyspace.unwrap().id, Some(0));
-    assert!(bounds(&node).contains(&"7800000000000000FB".to_owned()), "{:?}", bounds(&node));
+    assert_split_at(&node, &["7800000000000000FB"], began.elapsed());
     let lost = LoadKeyspaceRequest { name: "lost".to_owned(), ..Default::default() };
     let refused = keyspaces(&node).await.load_keyspace(lost).await.unwrap().into_inner().header.unwrap().error.unwrap();
     assert_eq!(refused.r#type(), ErrorType::EntryNotFound);

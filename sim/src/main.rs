@@ -5,6 +5,9 @@ use std::process::ExitCode;
 
 use nokv_sim::cli;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     cli::main()
 }

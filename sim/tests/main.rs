@@ -9,7 +9,7 @@
 //! | `backups.rs`, `feeds.rs`, `restores.rs`, `recoveries.rs` | copies of the data, and getting it back |
 //! | `replica_checks.rs`, `settings.rs`, `zones.rs` | operating a cluster |
 //! | `parts.rs` | splits a long test |
-//! | `redis_growth/` | an executable of its own, because it replaces the allocator |
+//! | `redis_growth/` | an executable of its own, because its allocator counts |
 
 mod backups;
 mod coprocessor;
@@ -27,3 +27,6 @@ mod same_seed;
 mod scenarios;
 mod settings;
 mod zones;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -106,9 +106,14 @@ dashboard_types() {
 
 tests_of_the_tools() { python3 -B -m unittest discover --start-directory scripts/tests --pattern '*_test.py'; }
 
-# With the example, the dependencies have the features with which clippy has checked them.
+clippy() { CARGO_INCREMENTAL=0 scripts/cargo.sh clippy --quiet --all-targets "${SCOPE[@]}" -- -Dwarnings; }
+
+# Rustdoc needs every library checked. With the variables that `cargo clippy` sets, and the features that the example
+# selects, it finds them in the cache.
 documentation() {
-  RUSTDOCFLAGS="-D warnings" scripts/cargo.sh doc --no-deps --quiet "${SCOPE[@]}" --lib --example quickstart
+  RUSTC_WORKSPACE_WRAPPER="$(rustc --print sysroot)/bin/clippy-driver" CLIPPY_ARGS=-Dwarnings__CLIPPY_HACKERY__ \
+    CARGO_INCREMENTAL=0 RUSTDOCFLAGS="-D warnings" \
+    scripts/cargo.sh doc --no-deps --quiet "${SCOPE[@]}" --lib --example quickstart
 }
 
 tests() {
@@ -144,9 +149,16 @@ against_redis() {
 simulated_seeds() { nice -n 19 "${CARGO_TARGET_DIR:-target}/debug/nokv-sim" --seeds 0..360 --jobs 2; }
 
 compile() {
-  step "clippy" scripts/cargo.sh clippy --quiet --all-targets "${SCOPE[@]}" -- -D warnings
+  step "clippy" clippy
   step "documentation" documentation
   step "building the tests" scripts/cargo.sh test --no-run --quiet --tests "${SCOPE[@]}"
+}
+
+# These use the time in which the tests wait.
+beside_the_tests() {
+  step "building client-go" nice -n 19 scripts/compat.sh --build-only --only go --workdir "$STEPS/go"
+  step "building the older client-go" nice -n 19 scripts/compat.sh --build-only --only go-older --workdir "$STEPS/go"
+  step "simulated seeds" simulated_seeds
 }
 
 step "tools" tools
@@ -159,9 +171,9 @@ step "JavaScript: tsc" dashboard_types
 step "format" cargo fmt --all --check
 step "who uses whom" scripts/crate_table.py
 step "dependencies" dependencies
-step "building TiKV's clients" nice -n 10 scripts/compat.sh --build-only
+step "building TiKV's Rust client" nice -n 10 scripts/compat.sh --build-only --only rust
 await_background
-start_background step "simulated seeds" simulated_seeds
+start_background beside_the_tests
 step "tests" tests
 step "fault tests, other cores" fault_tests_the_other_way
 step "TiKV's clients" clients_of_tikv

@@ -56,16 +56,17 @@ build_rust() {
 
 version_rust() { sed -n '/^name = "tikv-client"$/{n;s/^version = "\(.*\)"$/\1/p}' "$ROOT/compat/rust/Cargo.lock"; }
 
+# GOGC makes the compiler collect its garbage less often.
 build_go() {
   PROGRAM=("$WORKDIR/programs/go")
-  (cd "$ROOT/compat/go" && go build -o "${PROGRAM[0]}" .)
+  (cd "$ROOT/compat/go" && GOGC=400 go build -o "${PROGRAM[0]}" .)
 }
 
 version_go() { sed -n 's/.*tikv\/client-go\/v2 \(v[^ ]*\).*/\1/p' "$ROOT/compat/go/${1:-go}.mod"; }
 
 build_go_older() {
   PROGRAM=("$WORKDIR/programs/go-older")
-  (cd "$ROOT/compat/go" && go build -modfile=older.mod -tags older -o "${PROGRAM[0]}" .)
+  (cd "$ROOT/compat/go" && GOGC=400 go build -modfile=older.mod -tags older -o "${PROGRAM[0]}" .)
 }
 
 version_go_older() { version_go older; }
@@ -90,11 +91,13 @@ build_java() {
 
 version_java() { sed -n '/tikv-client-java/{n;s/.*<version>\(.*\)<.*/\1/p}' "$ROOT/compat/java/pom.xml"; }
 
+is_chosen() { [[ -z $ONLY || $ONLY == "$1" ]]; }
+
 # program NAME CLIENT TOOL: builds and runs a program, and notes how it went for the table.
 program() {
   local name=$1 said="$WORKDIR/results/$1" status=0 result=passed PROGRAM=()
   local build="build_${name//-/_}"
-  [[ -z $ONLY || $ONLY == "$name" ]] || return 0
+  is_chosen "$name" || return 0
   : >"$said"
   if ! command -v "$3" >/dev/null; then
     result="skipped: $3 is not installed"
@@ -136,10 +139,10 @@ finish() {
 FAILED=0
 mkdir -p "$WORKDIR/results" "$WORKDIR/programs"
 if ((BUILD_ONLY == 1)); then
-  build_rust
+  if is_chosen rust; then build_rust; fi
   if command -v go >/dev/null; then
-    build_go
-    build_go_older
+    if is_chosen go; then build_go; fi
+    if is_chosen go-older; then build_go_older; fi
   fi
   rm -r "$WORKDIR"/{results,programs} && rmdir "$WORKDIR"
   exit

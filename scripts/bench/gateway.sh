@@ -26,10 +26,9 @@ programs=(redis-server wrk curl etcd)
 for program in redis-benchmark "${programs[@]}"; do
   command -v "$program" >/dev/null || { echo "$program not found: install it, or add it to PATH" >&2; exit 2; }
 done
-if [[ -z ${NOKV_BIN:-} ]]; then
-  cargo build --release --locked --bin nokv
-  NOKV_BIN=${CARGO_TARGET_DIR:-target}/release/nokv
-fi
+# shellcheck source=scripts/lib/build.sh
+source scripts/lib/build.sh
+NOKV_BIN=$(build_nokv release alone)
 
 dir=$(mktemp -d)
 pids=()

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsStream};
 
@@ -33,6 +33,8 @@ use super::token::Token;
 /// Longest time that a handshake may take, and handshakes of accepted connections that run at once.
 pub(crate) const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 const HANDSHAKES_MAX: usize = 256;
+/// Rejected connections that stay open until their clients close them. Further ones are closed at once.
+const LINGERING_MAX: usize = 64;
 /// First byte of every connection that speaks TLS.
 const HANDSHAKE_BYTE: u8 = 22;
 
@@ -94,6 +96,7 @@ pub(super) struct Shared {
     last_look: Mutex<Look>,
     reload_failures: AtomicU64,
     handshakes: Semaphore,
+    lingering: Arc<Semaphore>,
     /// Failed handshakes of those who have dialled, and how many were not even begun for that.
     failures: Failures,
     held_off: AtomicU64,
@@ -155,6 +158,7 @@ impl Tls {
             last_look: Mutex::new(Look { seen, refusal: None }),
             reload_failures: AtomicU64::new(0),
             handshakes: Semaphore::new(HANDSHAKES_MAX),
+            lingering: Arc::new(Semaphore::new(LINGERING_MAX)),
             failures: Failures::default(),
             held_off: AtomicU64::new(0),
             listener: OnceLock::new(),
@@ -369,7 +373,9 @@ impl Tls {
             // Many may have come at once.
             self.check_source(from)?;
             TlsAcceptor::from(config).accept(stream).into_fallible().await.map_err(|(error, stream)| {
-                tokio::spawn(timeout(HANDSHAKE_MAX, linger(stream)));
+                if let Ok(permit) = self.shared.lingering.clone().try_acquire_owned() {
+                    tokio::spawn(timeout(HANDSHAKE_MAX, linger(stream, permit)));
+                }
                 error
             })
         };
@@ -390,7 +396,7 @@ impl Tls {
 
 /// Reads until a rejected client closes. In TLS 1.3 it writes before it reads the alert, and a closed socket would fail
 /// that write with an error that names no cause.
-async fn linger(mut stream: TcpStream) -> io::Result<u64> {
+async fn linger(mut stream: TcpStream, _permit: OwnedSemaphorePermit) -> io::Result<u64> {
     stream.shutdown().await?;
     tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
 }

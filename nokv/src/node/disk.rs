@@ -173,7 +173,7 @@ impl Disk {
     pub(super) fn begin_version(&self, options: &NodeOptions) -> Result<(), NodeError> {
         let has_others = self.regions.iter().flat_map(|it| &it.peers).any(|peer| peer.store_id != options.store.0);
         if self.is_new && placement_role::bootstraps_alone(options) && !has_others {
-            ClusterVersion::default().raise(&self.engine, Version::CURRENT)?;
+            ClusterVersion::default().raise(&self.engine, Version::of_field(&options.version).min(Version::CURRENT))?;
         }
         Ok(())
     }

@@ -217,9 +217,9 @@ impl Startup {
         let (oracle, ids) = (role::oracle(options, link)?, role::ids(options, link));
         let disk = directory.begin(options, (link, oracle.as_ref()), address, log).await?;
         let handshaker = disk.introduce(options, address, log).await?;
+        disk.begin_version(options)?;
         check_address(options, address, log);
         let permissions = Permissions::open(options, disk.is_new, link, log)?;
-        disk.begin_version(options)?;
         Ok((self, Member { disk, handshaker, permissions, oracle, ids }))
     }
 

@@ -2,12 +2,15 @@
 //! `scripts/scenarios/upgrade.sh` tests the upgrade from a released binary.
 
 use super::cluster::Cluster;
-use crate::harness::{Node, until};
+use crate::harness::{Node, Process, until};
 
 #[test]
 fn the_first_store_has_the_cluster_version_before_it_serves() {
     let dir = tempfile::tempdir().unwrap();
-    Node::start(dir.path(), &[]).kill();
+    // This start fails before any heartbeat, which would store the version too.
+    let log = dir.path().join("missing/audit.log");
+    let (code, said) = Process::spawn(&mut Node::command(dir.path(), &["--audit-log", log.to_str().unwrap()])).wait();
+    assert!(code != Some(0) && said.contains("audit"), "{said}");
     let marker = std::fs::read_to_string(dir.path().join("NOKV")).unwrap();
     assert!(marker.contains("requires NoKV 0.4"), "{marker}");
 }

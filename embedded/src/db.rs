@@ -217,6 +217,12 @@ impl<E: Engine> Db<E> {
         self.store().collect_all()
     }
 
+    /// Ends the background thread, for tests that count what a sweep or a read finds.
+    #[doc(hidden)]
+    pub fn stop_background_work(&self) {
+        self.owner.keeper.stop();
+    }
+
     /// Stops writes on every clone and syncs everything to disk. Dropping the last handle does the same, but cannot
     /// report an error. The directory is unlocked once the last handle, transaction and snapshot is dropped.
     ///

@@ -155,6 +155,7 @@ fn errors_and_figures_name_an_entry_by_its_key_in_the_space() {
 #[test]
 fn a_dropped_space_is_gone_for_everybody_and_its_name_begins_anew() {
     let db = Db::in_memory().unwrap();
+    db.stop_background_work();
     let old = db.space("cache").unwrap();
     let other = db.space("other").unwrap();
     other.put("key", "stays").unwrap();

@@ -65,14 +65,14 @@ pub struct Fixture {
 impl Fixture {
     pub fn new(case: Case, size: usize, is_sharded: bool) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        // Nothing is collected, swept or compacted in the background.
-        let builder = Db::builder("").durability(Durability::Buffered).sweep_interval(HOUR);
+        let builder = Db::builder("").durability(Durability::Buffered);
         // The cache is what lets reads skip lock records. Elsewhere it would hide what an uncached read costs.
         let builder = if matches!(case, Case::LockRecords(_)) { builder } else { builder.newest_versions_bytes(0) };
         let builder = builder.history(if case == Case::Collected { Duration::ZERO } else { HOUR });
         let builder =
             builder.isolation(if case == Case::Reads { Isolation::Serializable } else { Isolation::Snapshot });
         let db = builder.over(RocksEngine::open_embedded(folder.path(), &RocksOptions::default()).unwrap()).unwrap();
+        db.stop_background_work();
         let pile = (0..size).map(|number| format!("k/{}{number:05}", ["a", "m", "z"][number % 3])).collect();
         if is_sharded {
             db.sharded_space("space", Sharding::hash().with_shards(3)).unwrap();
@@ -120,9 +120,11 @@ impl Fixture {
         }
     }
 
-    /// True if the background thread started so late that its first sweep found the expired entries. Removes them.
-    pub fn was_swept(&self) -> bool {
-        self.case == Case::Expired && self.db.sweep_spaces().unwrap() < self.pile.len() as u64
+    /// Checks that the expired entries have been there until now. Removes them.
+    pub fn assert_unswept(&self) {
+        if self.case == Case::Expired {
+            assert_eq!(self.db.sweep_spaces().unwrap(), self.pile.len() as u64);
+        }
     }
 
     /// A new snapshot, unless the case is about an old one.

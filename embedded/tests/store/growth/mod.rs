@@ -56,12 +56,10 @@ fn check(axis: Axis) {
 }
 
 fn costs(case: Case, scale: usize, is_sharded: bool, operations: &[&Operation]) -> Vec<Cost> {
-    let attempt = |_| {
-        let mut fixture = Fixture::new(case, BASE_SIZE * scale, is_sharded);
-        let costs = operations.iter().map(|operation| measure(&mut fixture, operation)).collect();
-        (!fixture.was_swept()).then_some(costs)
-    };
-    (0..20).find_map(attempt).expect("the expired entries were swept each time")
+    let mut fixture = Fixture::new(case, BASE_SIZE * scale, is_sharded);
+    let costs = operations.iter().map(|operation| measure(&mut fixture, operation)).collect();
+    fixture.assert_unswept();
+    costs
 }
 
 #[test]

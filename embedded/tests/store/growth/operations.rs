@@ -89,6 +89,7 @@ pub const UNMEASURED: &[&str] = &[
     "Db::over",
     "Db::persist",
     "Db::stats",
+    "Db::stop_background_work",
     "Db::sweep_spaces",
     "Db::timestamp",
     "Db::verify",

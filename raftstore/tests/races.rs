@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use nokv_proto::metapb::{Peer, RegionEpoch};
 use nokv_proto::raft_serverpb::RaftMessage;
 use nokv_raftstore::apply::ApplyTask;
 use nokv_raftstore::message::StoreMessage;
@@ -57,6 +58,37 @@ fn a_late_rejection_of_a_pre_vote_does_not_make_a_follower_forget_its_leader() {
     deliver(&mut cluster, 3, 2, later(MessageType::MsgHeartbeat));
     cluster.stabilize();
     assert_eq!(cluster.node(2).state(1).term, before.term + 1, "a leader of that term is followed");
+}
+
+/// It has heard of a later membership, but does not know who is in it.
+#[test]
+fn a_peer_without_data_tells_nobody_that_it_was_removed() {
+    let mut cluster = cluster();
+    cluster.join(4);
+    let node = cluster.node(4);
+    let mut answers = |store: u64, conf_ver| {
+        let [from, to] = [store, 4].map(|store_id| Peer { id: 10 + store_id, store_id, ..Peer::default() });
+        let message =
+            Message { msg_type: MessageType::MsgHeartbeat, from: from.id, to: to.id, term: 9, ..Message::default() };
+        node.send(StoreMessage::Raft(RaftMessage {
+            region_id: 1,
+            from_peer: Some(from),
+            to_peer: Some(to),
+            region_epoch: Some(RegionEpoch { conf_ver, version: 1 }),
+            message: message.write_to_bytes().unwrap().into(),
+            ..RaftMessage::default()
+        }));
+        node.take_in().unwrap();
+        let (mut batch, now) = (Default::default(), node.now());
+        node.parts.store.collect(now, &mut batch).unwrap();
+        let sent = batch.first_messages.iter().chain(&batch.last_messages);
+        let are_tombstones: Vec<bool> = sent.map(|(_, message)| message.is_tombstone).collect();
+        node.write(&batch).unwrap();
+        node.finish(&mut batch);
+        are_tombstones
+    };
+    assert_eq!(answers(1, 2), [false], "the leader's heartbeat creates the peer");
+    assert!(!answers(3, 0).contains(&true));
 }
 
 /// Runs for `ms` while store 3 is held. Its raft loop works, but apply tasks from a snapshot on stay in `stalled`.

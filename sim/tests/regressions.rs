@@ -82,6 +82,7 @@ fn a_region_created_again_is_known_before_its_entries() {
 fn a_member_that_lags_is_not_taken_for_removed() {
     passes(226, scenario("members_unreliable_crashes"), 20);
     scripted("members/a_removed_peers_store_says_nothing_of_members_that_lag");
+    tested("raftstore/tests/races.rs", "a_peer_without_data_tells_nobody_that_it_was_removed");
 }
 
 /// A replica that had applied more than its leader served a read of now from that, and the leader the next one without.

@@ -288,7 +288,7 @@ impl Node {
         self.engine.get(Cf::Raw, key).expect("a sound disk").map(|value| value.to_vec())
     }
 
-    fn now(&self) -> MonotonicTime {
+    pub fn now(&self) -> MonotonicTime {
         nokv_raftstore::Clock::now(self.clock.as_ref())
     }
 }

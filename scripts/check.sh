@@ -146,7 +146,7 @@ against_redis() {
 }
 
 # The binary that the tests' step has built; a failing seed prints the command that replays it.
-simulated_seeds() { nice -n 19 "${CARGO_TARGET_DIR:-target}/debug/nokv-sim" --seeds 0..360 --jobs 2; }
+simulated_seeds() { nice -n 5 "${CARGO_TARGET_DIR:-target}/debug/nokv-sim" --seeds 0..360 --jobs 2; }
 
 compile() {
   step "clippy" clippy
@@ -154,10 +154,10 @@ compile() {
   step "building the tests" scripts/cargo.sh test --no-run --quiet --tests "${SCOPE[@]}"
 }
 
-# These use the time in which the tests wait.
+# These use the time in which the tests wait. At a still lower priority, they would never end on a busy machine.
 beside_the_tests() {
-  step "building client-go" nice -n 19 scripts/compat.sh --build-only --only go --workdir "$STEPS/go"
-  step "building the older client-go" nice -n 19 scripts/compat.sh --build-only --only go-older --workdir "$STEPS/go"
+  step "building client-go" nice -n 5 scripts/compat.sh --build-only --only go --workdir "$STEPS/go"
+  step "building the older client-go" nice -n 5 scripts/compat.sh --build-only --only go-older --workdir "$STEPS/go"
   step "simulated seeds" simulated_seeds
 }
 
@@ -171,7 +171,7 @@ step "JavaScript: tsc" dashboard_types
 step "format" cargo fmt --all --check
 step "who uses whom" scripts/crate_table.py
 step "dependencies" dependencies
-step "building TiKV's Rust client" nice -n 10 scripts/compat.sh --build-only --only rust
+step "building TiKV's Rust client" nice -n 5 scripts/compat.sh --build-only --only rust
 await_background
 start_background beside_the_tests
 step "tests" tests

@@ -121,15 +121,21 @@ async fn who_fails_all_the_time_is_held_off_for_a_moment() {
             Err(error) => error.to_string(),
         }
     };
-    let fails_often = async || {
-        let mut heard = 0;
-        for _ in 0..200 {
-            heard += usize::from(fails().await.contains("CertificateExpired"));
-        }
-        heard
+    for _ in 0..100 {
+        let error = fails().await;
+        assert!(error.contains("CertificateExpired"), "{error}");
+    }
+    // The node forgets fifty failures a second, and a slow machine completes fewer handshakes. These fail at once.
+    let is_answered = async || {
+        let empty_client_hello = [22, 3, 3, 0, 4, 1, 0, 0, 0];
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        stream.write_all(&empty_client_hello).await.unwrap();
+        stream.read_u8().await.is_ok()
     };
-    let heard: usize = futures_util::future::join_all((0..10).map(|_| fails_often())).await.into_iter().sum();
-    assert!((100..2_000).contains(&heard), "{heard} of 2000 were heard");
+    until_async("a connection is closed without an alert", async || {
+        futures_util::future::join_all((0..200).map(|_| is_answered())).await.contains(&false)
+    })
+    .await;
     // Others there are served at once.
     assert_eq!(cluster.does("ann", "get a"), "1\n");
     let metrics = super::pages::page(&cluster, &cluster.node.as_ref().unwrap().status, "ann", "GET /metrics");

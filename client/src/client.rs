@@ -70,7 +70,7 @@ pub(crate) struct Inner {
     pub(crate) background: Background,
     pub(crate) lock_waiters: Semaphore,
     pub(crate) shared: Arc<Shared>,
-    /// Numbers the change feeds.
+    /// Numbers the change feeds and the owners of jobs.
     pub(crate) feeds: AtomicU64,
 }
 

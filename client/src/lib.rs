@@ -48,6 +48,7 @@
 //! | `routing/` | finds regions and leaders, retries under a deadline |
 //! | `rpc/`, `oracle/`, `placement/` | connections to stores, to the timestamp oracle and to placement |
 //! | `access`, `standby` | users, roles and tokens, and steps of replication, for NoKV's own programs |
+//! | `jobs/` | retries, walks over regions and owners of long operations, also for NoKV's own programs |
 //! | `blocking/` | the same API without async |
 //!
 //! # Invariants
@@ -75,6 +76,8 @@ pub mod blocking;
 mod changes;
 mod client;
 mod error;
+#[doc(hidden)]
+pub mod jobs;
 mod options;
 mod options_builder;
 mod oracle;

@@ -13,7 +13,7 @@ use nokv_percolator::{Holders, Key, Lock, LockKind, Timestamp, WriteKind, WriteR
 use nokv_proto::accesspb::{AccessTable, Grant, Operation, Role, User};
 use nokv_proto::metapb::{Peer, Region, RegionEpoch};
 use nokv_proto::nokvpb::{Fence, FencedStore};
-use nokv_raftstore::marks::{Instruction, RegionMarks, RestoreMark, StandbyMark, StandbyState, Step};
+use nokv_raftstore::marks::{Instruction, MarksRecord, RegionMarks, RestoreMark, StandbyMark, StandbyState, Step};
 use nokv_raftstore::merge::{Prepared, Successor};
 use nokv_raftstore::records::{
     ApplyRecord, Arrival, Liveness, RegionRecord, decode_hard_state, encode_hard_state, initial_hard_state,
@@ -202,38 +202,38 @@ pub fn store_record_examples() -> Vec<Vec<u8>> {
 
 /// A region's marks, and the log entries that change them: whatever an entry makes of the marks can be stored.
 pub fn marks(input: &[u8]) {
-    if let Some(marks) = RegionMarks::decode(input) {
+    if let Some(marks) = MarksRecord::decode(input) {
         assert_eq!(marks.encode(), input);
         assert!(marks.standby.readable_from(45) >= 45);
     }
     if let Some((instruction, ops)) = Instruction::of(input) {
         assert_eq!([instruction.batch().as_slice(), ops].concat(), input);
         for before in mark_states() {
-            let Ok(Some(after)) = instruction.check(&before) else { continue };
+            let Ok(Some(after)) = before.after(&instruction, KeyRange::ALL) else { continue };
             assert!(after.history >= before.history && after.standby.epoch >= before.standby.epoch);
-            assert_eq!(RegionMarks::decode(&after.encode()), Some(after));
+            assert_eq!(MarksRecord::decode(&after.encode()), Some(after));
         }
     }
 }
 
 /// Examples of [`marks`].
 pub fn mark_examples() -> Vec<Vec<u8>> {
-    let restore = [Step::Begin, Step::Finish].map(|step| Instruction::of_range(step, 7, 90, KeyRange::new(b"c", b"x")));
+    let restore = [Step::Begin, Step::Finish, Step::Erase, Step::Close, Step::Hide, Step::HideRaw, Step::Seal]
+        .map(|step| Instruction::of_range(step, 7, 90, KeyRange::new(b"c", b"x")));
     let standby = [Step::MarkOpen, Step::MarkStandby, Step::Copy].map(|step| Instruction::of_standby(step, 2, 90));
     let sync = Instruction { after_ts: 60, ..Instruction::of_standby(Step::Sync, 2, 90) };
     let entries = restore.into_iter().chain(standby).chain([sync]).map(|it| it.batch().as_slice().to_vec());
-    entries.chain(mark_states().iter().map(RegionMarks::encode)).collect()
+    entries.chain(mark_states().iter().map(MarksRecord::encode)).collect()
 }
 
-fn mark_states() -> [RegionMarks; 3] {
+fn mark_states() -> [MarksRecord; 4] {
     let restoring = vec![RestoreMark { restore: 7, start: "a".into(), end: "m".into() }];
     let skipped = [(40, 50), (0, 0), (0, 0), (0, 0)];
     let standby = StandbyMark { epoch: 2, state: StandbyState::Standby, opened_at: 9, copied_at: 30, skipped };
-    [
-        RegionMarks::default(),
-        RegionMarks { history: 20, finished: 3, restoring, ..RegionMarks::default() },
-        RegionMarks { history: 50, standby, ..RegionMarks::default() },
-    ]
+    let closed = MarksRecord::from(RegionMarks { history: 20, finished: 3, restoring, ..RegionMarks::default() });
+    let hide = Instruction::of_range(Step::Hide, 7, 0, KeyRange::new(b"a", b"f"));
+    let hidden = closed.after(&hide, KeyRange::ALL).ok().flatten().expect("the range is marked by this restore");
+    [MarksRecord::default(), closed, hidden, RegionMarks { history: 50, standby, ..RegionMarks::default() }.into()]
 }
 
 /// A region with two members.

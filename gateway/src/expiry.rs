@@ -5,23 +5,29 @@
 //!   acquire the lease ──▶ renew it ─────────────────────────────────────▶ release it at shutdown
 //!                         redis/sweep.rs   every interval       Redis databases
 //!                         kv/sweep.rs      every ten intervals  buckets, spaces, idempotency records
+//!                         kv/sweep.rs      every interval       index builds without an owner
 //! ```
 //!
 //! The lease only avoids duplicate work. Entries are deleted in transactions that conflict with a write that renews
 //! them, so two runners at once are safe, and so is a pass that is cancelled. The record is the one that Redis gateways
 //! of release 0.2 take; HTTP gateways of that release ignore it and sweep buckets as well.
+//! Earlier releases know no jobs, so the job in placement only shows the holder and its errors.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nokv_client::{Error, Refusal, Result, ScanRange};
+use nokv_client::ScanRange;
+use nokv_client::jobs::{Owner, beside};
+use nokv_proto::nokvpb::{Job, job};
 use nokv_spaces::{RESERVED, RESERVED_END, Sweeper};
 use slog::{debug, info, warn};
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
+use crate::kv::error::{KvError, Result};
 use crate::{Gateway, kv, redis};
 
 /// Default time between two passes over the Redis databases.
@@ -92,8 +98,12 @@ impl Gateway {
 
     pub(crate) fn start_expiry_after(&self, delay: Duration) -> ExpiryTask {
         let (stopping, stopped) = watch::channel(());
+        let (start_key, end_key) = (Bytes::from_static(RESERVED), Bytes::from_static(RESERVED_END));
+        let (kind, subject, owner) = (job::Kind::Expiry.into(), "expired entries".to_owned(), "gateway".to_owned());
+        let job = self.client().job_owner(Job { kind, start_key, end_key, subject, owner, ..Job::default() });
+        let errors = parking_lot::Mutex::default();
         // Zero is not a holder.
-        let runner = Runner { gateway: self.clone(), holder: fastrand::u64(1..), stopped };
+        let runner = Runner { gateway: self.clone(), holder: fastrand::u64(1..), job, errors, stopped };
         ExpiryTask { stopping, task: tokio::spawn(runner.run(delay)) }
     }
 }
@@ -101,6 +111,9 @@ impl Gateway {
 struct Runner {
     gateway: Gateway,
     holder: u64,
+    job: Owner,
+    /// The errors of the passes that keep failing, and whether they are permanent.
+    errors: parking_lot::Mutex<BTreeMap<&'static str, (String, bool)>>,
     /// Closed at shutdown.
     stopped: watch::Receiver<()>,
 }
@@ -110,7 +123,7 @@ enum Lease {
     Held,
     /// Another runner holds it for this long.
     Taken(Duration),
-    /// The cluster has no spaces, so nothing is written: its users may own the whole key space.
+    /// Nothing is written: the cluster is a standby, or has no spaces, so that its users may own the whole key space.
     NotNeeded,
 }
 
@@ -126,7 +139,7 @@ impl Runner {
             // Not cancelled at shutdown: a lease that was acquired must be released.
             let pause = match self.hold_lease().await {
                 Ok(pause) => pause,
-                Err(error) if is_denied(&error) => {
+                Err(error) if error.is_forbidden() => {
                     warn!(
                         log,
                         "permission denied to delete expired entries; unless a node or another gateway deletes them, \
@@ -135,8 +148,11 @@ impl Runner {
                     );
                     DENIED_PAUSE
                 }
+                // An incomplete standby has no timestamps, and runners that start together conflict.
+                Err(_) if self.gateway.client().is_standby() => expiry.interval,
+                Err(KvError::Client(nokv_client::Error::Aborted { .. })) => expiry.interval,
                 Err(error) => {
-                    debug!(log, "failed to acquire the expiry lease"; "error" => %error);
+                    warn!(log, "failed to acquire the expiry lease"; "error" => %error);
                     expiry.interval
                 }
             };
@@ -162,14 +178,20 @@ impl Runner {
         let interval = self.gateway.expiry().interval;
         match self.acquire().await? {
             Lease::Held => {}
-            // A gateway of release 0.2 lets its lease lapse only briefly, and does not sweep buckets under it.
-            Lease::Taken(left) => return Ok(left.max(RETRY_MIN).min(interval)),
+            Lease::Taken(left) => {
+                // The holder may be of an earlier release, and have replaced one that was killed.
+                self.until_stopped(self.job.end_if_abandoned()).await;
+                // A gateway of release 0.2 lets its lease lapse only briefly, and does not sweep buckets under it.
+                return Ok(left.max(RETRY_MIN).min(interval));
+            }
             Lease::NotNeeded => return Ok(interval),
         }
-        let ended = self.until_stopped(self.work()).await;
+        let ended = self.until_stopped(beside(std::slice::from_ref(&self.job), Box::pin(self.work()))).await;
         if let Err(error) = self.release().await {
             debug!(self.gateway.log(), "failed to release the expiry lease"; "error" => %error);
         }
+        self.errors.lock().clear();
+        self.job.finish().await;
         ended.unwrap_or(Ok(())).map(|()| interval)
     }
 
@@ -179,15 +201,17 @@ impl Runner {
         let databases = self.repeat("redis", expiry.interval, move || async move {
             let removed = redis::sweep_databases(client).await;
             expiry.counted.send_replace(());
-            removed
+            Ok(removed?)
         });
         let bucket_interval = expiry.interval.saturating_mul(BUCKET_INTERVALS);
         let buckets = self.repeat("buckets", bucket_interval, || kv::sweep::sweep_buckets(client, log));
+        let resume = move || async move { kv::sweep::resume_indexes(client, log).await.map(|()| 0) };
         tokio::select! {
             biased;
             lost = self.renew() => lost,
             Err(denied) = databases => Err(denied),
             Err(denied) = buckets => Err(denied),
+            Err(denied) = self.repeat("indexes", expiry.interval, resume) => Err(denied),
         }
     }
 
@@ -196,22 +220,36 @@ impl Runner {
     where
         F: Future<Output = Result<u64>>,
     {
-        let log = self.gateway.log();
+        let (log, mut has_failed) = (self.gateway.log(), false);
         loop {
-            let pause = match pass().await {
-                Ok(0) => pause,
-                Ok(entries) => {
+            let outcome = pass().await;
+            let error = outcome.as_ref().err().filter(|_| !self.gateway.client().is_standby());
+            // An error stays until the next pass, so a single one that may not recur would become a problem.
+            self.report(name, error.filter(|error| has_failed || error.is_permanent()));
+            has_failed = error.is_some();
+            let pause = match outcome {
+                Ok(entries @ 1..) => {
                     info!(log, "deleted expired entries"; "kind" => name, "entries" => entries);
                     pause
                 }
-                Err(error) if is_denied(&error) => return Err(error),
-                Err(error) => {
-                    debug!(log, "failed to delete expired entries, will retry"; "kind" => name, "error" => %error);
-                    self.gateway.expiry().interval
+                Err(error) if error.is_forbidden() => return Err(error),
+                Err(error) if has_failed => {
+                    warn!(log, "failed to delete expired entries, will retry"; "kind" => name, "error" => %error);
+                    if error.is_permanent() { pause } else { self.gateway.expiry().interval }
                 }
+                _ => pause,
             };
             sleep(pause).await;
         }
+    }
+
+    /// Sets or clears the error of one pass. The job shows one of those that remain.
+    fn report(&self, name: &'static str, error: Option<&KvError>) {
+        let mut errors = self.errors.lock();
+        errors.remove(name);
+        errors.extend(error.map(|error| (name, (format!("{name}: {}", error.without_keys()), error.is_permanent()))));
+        let (text, is_permanent) = errors.values().next().cloned().unwrap_or_default();
+        self.job.set_error(text, is_permanent);
     }
 
     /// Renews the lease until another runner has it, or permission is denied.
@@ -221,14 +259,18 @@ impl Runner {
             match self.acquire().await {
                 Ok(Lease::Held) => {}
                 Ok(Lease::Taken(_) | Lease::NotNeeded) => return Ok(()),
-                Err(error) if is_denied(&error) => return Err(error),
-                Err(error) => debug!(self.gateway.log(), "failed to renew the expiry lease"; "error" => %error),
+                Err(error) if error.is_forbidden() => return Err(error),
+                Err(_) if self.gateway.client().is_standby() => return Ok(()),
+                Err(error) => warn!(self.gateway.log(), "failed to renew the expiry lease"; "error" => %error),
             }
         }
     }
 
     async fn acquire(&self) -> Result<Lease> {
         let mut transaction = self.gateway.client().begin().await?;
+        if self.gateway.client().is_standby() {
+            return Ok(Lease::NotNeeded);
+        }
         let now_ms = transaction.start_ts().physical_ms();
         let record = transaction.get(Sweeper::lease_key()).await?;
         let other = record.as_ref().and_then(Sweeper::decode).filter(|lease| lease.holder != self.holder);
@@ -241,11 +283,11 @@ impl Runner {
         }
         let lease = Sweeper { holder: self.holder, until_ms: now_ms + LEASE.as_secs() * 1_000 };
         transaction.put(Sweeper::lease_key(), lease.record())?;
-        transaction.commit().await.map(|_| Lease::Held)
+        Ok(transaction.commit().await.map(|_| Lease::Held)?)
     }
 
     /// Lets another runner take over without waiting for the lease to expire.
-    async fn release(&self) -> Result<()> {
+    async fn release(&self) -> nokv_client::Result<()> {
         let mut transaction = self.gateway.client().begin().await?;
         let lease = transaction.get(Sweeper::lease_key()).await?.as_ref().and_then(Sweeper::decode);
         if lease.is_some_and(|lease| lease.holder == self.holder) {
@@ -253,8 +295,4 @@ impl Runner {
         }
         transaction.commit().await.map(drop)
     }
-}
-
-fn is_denied(error: &Error) -> bool {
-    matches!(error.refusal(), Some(Refusal::NotPermitted { .. }))
 }

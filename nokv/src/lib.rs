@@ -12,6 +12,7 @@
 //! * `stopped_node/`: the directory of one that does not run, read without changing it.
 //! * `certs/`: the directory with a cluster's certificates.
 //! * `replication_view.rs`: a cluster's part in replication, as its status and the dashboard show it.
+//! * `job_view.rs`: the same for a job. `key_view.rs`: the keys of spaces in tables.
 //! * `auth_text.rs`: roles, users and tokens as JSON, in files and in what commands print.
 //! * `log_level.rs`: the minimum severity of the log, which can be changed.
 //! * `log_file.rs`: the log in a file, with rotation.
@@ -28,6 +29,8 @@
 mod auth_text;
 mod certs;
 pub mod cli;
+mod job_view;
+mod key_view;
 mod log_file;
 mod log_level;
 pub mod logging;

@@ -4,6 +4,7 @@ import { ApiError, get, hasToken, setToken } from "./api.js";
 import { addressOf, fill, h, here } from "./dom.js";
 import { counted } from "./format.js";
 import { events } from "./pages/events.js";
+import { jobs } from "./pages/jobs.js";
 import { keyMap } from "./pages/key_map.js";
 import { overview } from "./pages/overview.js";
 import { regions } from "./pages/regions.js";
@@ -11,7 +12,7 @@ import { settings } from "./pages/settings.js";
 import { signIn } from "./pages/sign_in.js";
 import { slow } from "./pages/slow.js";
 import { stores } from "./pages/stores.js";
-import { badge, icon, muted, notice } from "./widgets.js";
+import { badge, icon, muted, notice, toneOf } from "./widgets.js";
 
 /** @type {[name: string, title: string, build: (parameters: Record<string, string>) => Page, icon: string][]} */
 const PAGES = [
@@ -20,6 +21,7 @@ const PAGES = [
   ["regions", "Regions", regions, "M8 2l6 3l-6 3l-6-3zM2 8l6 3l6-3M2 11l6 3l6-3"],
   ["key-map", "Key map", keyMap, "M2 2h12v12H2zM2 6h12M2 10h12M6 2v12M10 2v12"],
   ["slow", "Slow requests", slow, "M8 3.5a5.5 5.5 0 1 0 0 11a5.5 5.5 0 0 0 0-11M8 6.2V9l1.8 1.2M6.3 1.3h3.4"],
+  ["jobs", "Jobs", jobs, "M2 5h12v8.5H2zM5.5 5V2.5h5V5M2 9h12"],
   ["events", "Events", events, "M5.5 3.5H14M5.5 8H14M5.5 12.5H14M2.2 3.5h.1M2.2 8h.1M2.2 12.5h.1"],
   ["settings", "Settings and backups", settings, "M2 4.5h12M2 11.5h12M5.5 2.3v4.4M10.5 9.3v4.4"],
 ];
@@ -45,12 +47,12 @@ function showFrame() {
   const [cluster, errors] = [lastCluster, [...failures.values()]];
   const messages = new Set(errors.map((error) => error.message));
   fill(slot("failure"), [...messages].map((message) => notice("bad", message)));
-  const problems = cluster?.view?.problems.length;
+  const problems = cluster?.view?.problems;
   const health = failures.has("cluster") ? badge("bad", "Not connected")
     : !cluster ? null
     : cluster.is_static ? badge("neutral", "Static cluster")
     : problems === undefined ? badge("bad", "Placement unavailable")
-    : problems ? badge("warning", counted(problems, "problem")) : badge("good", "Healthy");
+    : problems.length ? badge(toneOf(problems), counted(problems.length, "problem")) : badge("good", "Healthy");
   fill(slot("summary"),
     muted(cluster?.view && `Cluster ${cluster.view.cluster_id}`),
     health && h("a", { id: "health", href: addressOf("overview") }, health),

@@ -9,10 +9,11 @@ interface Store {
   capacity_bytes: number; available_bytes: number; drain_left: number; drain_from: number;
 }
 interface Operator { region_id: number; kind: string; reason: string; steps: string[]; at: number; age_ms: number }
+interface Problem { check: string; cause: string; remedy: string; is_failure: boolean }
 interface View {
   cluster_id: string; cluster_version: string; leader_store_id: number; member_store_ids: number[]; stores: Store[];
   regions: number; regions_without_leader: number; regions_lacking_replicas: number; operators: Operator[];
-  safe_point_ms: number; holds: { name: string; time_ms: number }[]; problems: string[];
+  safe_point_ms: number; holds: { name: string; time_ms: number }[]; problems: Problem[];
   replication: { role: string; peer_cluster_id: string; phase: string; mode: string; lag_ms: number } | null;
 }
 interface Cluster {
@@ -45,6 +46,10 @@ interface ClusterEvent {
   sequence: number; time_ms: number; kind: string; message: string; is_warning: boolean;
   store_id: number; region_id: number; user: string;
 }
+interface Job {
+  id: number; kind: string; state: string; subject: string; started_ms: number;
+  owner: string | null; progress: string | null; error: string | null;
+}
 interface Setting {
   name: string; value: string; default_value: string; description: string; changed_ms: number; changed_by: string;
 }
@@ -67,6 +72,7 @@ interface Routes {
   regions: { regions: Region[]; matching: number; page_size: number };
   "key-map": KeyMap;
   slow: { requests: SlowRequest[]; thresholds_ms: number[]; unavailable: string[] };
+  jobs: { jobs: Job[] };
   events: { events: ClusterEvent[]; has_more: boolean };
   settings: { settings: Setting[] };
   backups: Backups;

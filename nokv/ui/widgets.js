@@ -1,7 +1,7 @@
 // The parts that pages are made of. A state is shown by a symbol and a word, and by colour only in addition.
 
 import { addressOf, changed, h, here, svg } from "./dom.js";
-import { sentence } from "./format.js";
+import { counted, sentence } from "./format.js";
 
 /** @typedef {"good" | "warning" | "bad" | "neutral"} Tone */
 
@@ -27,12 +27,21 @@ export const notice = (tone, headline, ...details) =>
   h("div", { class: `notice ${tone}` }, icon(SYMBOLS[tone]),
     h("div", {}, h("strong", {}, message(sentence(headline))), details));
 
+/** @param {Problem[]} problems @returns {Tone} */
+export const toneOf = (problems) => (problems.some((problem) => problem.is_failure) ? "bad" : "warning");
+
+/** @param {string} beginning Of the headline. @param {Problem[]} problems @param {Child[]} details */
+export const problemNotice = (beginning, problems, ...details) =>
+  notice(toneOf(problems), `${beginning} ${counted(problems.length, "problem")}`,
+    h("ul", {}, problems.map(({ cause, remedy }) =>
+      h("li", {}, message(sentence(cause)), remedy && h("div", {}, muted("Remedy: ", message(remedy)))))), details);
+
 /** The stores that are missing from a page. @param {string[]} reasons */
 export const incomplete = (reasons) =>
   reasons.length > 0 && notice("warning", "Some stores are not included", list(reasons));
 
 /** @param {string[]} sentences */
-export const list = (sentences) => h("ul", {}, sentences.map((text) => h("li", {}, message(sentence(text)))));
+const list = (sentences) => h("ul", {}, sentences.map((text) => h("li", {}, message(sentence(text)))));
 
 /** @param {string} title @param {Child} aside @param {Child[]} content */
 export const card = (title, aside, ...content) =>

@@ -40,6 +40,7 @@
 //! | `nokvpb_diagnostics` | what a node reports about itself and its machine |
 //! | `nokvpb_recovery` | recovery of regions that have lost a majority |
 //! | `nokvpb_settings` | settings of the cluster and of stores; the event log |
+//! | `nokvpb_jobs` | long operations, and the problems of a cluster |
 //! | `nokvpb_feed` | the change feed and log backup |
 //! | `pdpb`, `pdpb_region`, `pdpb_heartbeat`, `pdpb_gc` | placement: basics, lookups, heartbeats, safe points |
 //! | `pdpb_service` | placement's service |
@@ -51,8 +52,10 @@
 //!
 //! `src/codec.rs` reads and writes them, within bounds of memory.
 //! `src/errors/` has the error codes, and how each protocol carries them.
+//! `src/jobs.rs` names the kinds and states of jobs.
 //! `src/tiny_kv_calls.rs` lists the calls of TinyKV's service, for code that treats them alike.
 //! `src/version.rs` has the releases, and the table of features that the cluster version gates.
+//! `src/view.rs` reads the states in placement's view.
 //!
 //! A package is a module here, however many files it has. `build.rs` compiles them with a compiler that is a crate,
 //! so no `protoc` is needed. The feature `grpc` adds clients and servers (`tinykvpb::tiny_kv_server`, …); without it
@@ -82,8 +85,14 @@
 #[cfg(feature = "grpc")]
 pub mod codec;
 pub mod errors;
+#[cfg(feature = "grpc")]
+#[doc(hidden)]
+pub mod jobs;
 mod tiny_kv_calls;
 pub mod version;
+#[cfg(feature = "grpc")]
+#[doc(hidden)]
+pub mod view;
 
 /// Declares the module of one protobuf package. What the generator writes is not held to this workspace's lints.
 macro_rules! package {

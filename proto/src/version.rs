@@ -85,6 +85,10 @@ features! {
     TwoWay = (0, 3, "a two-way space"),
     /// Transactions that the stores commit above the commit timestamp that their caller gave.
     LaterCommit = (0, 4, "committing later than the given commit timestamp"),
+    /// Placement's record `16`.
+    Jobs = (0, 4, "storing jobs"),
+    /// The key ranges of a region's recent history numbers.
+    RangeHistory = (0, 4, "history numbers of key ranges"),
 }
 
 /// A feature was used before the upgrade was finished. Nothing was changed.

@@ -156,10 +156,10 @@ nodes_exec() {
   exec python3 -IS -c 'import os, sys; os.setpgid(0, 0); os.execvp(sys.argv[1], sys.argv[1:])' "$@"
 }
 
-# Starts a node. It writes to a file, so that nothing it does can depend on who reads along.
+# nodes_start NAME [COMMAND…]: starts a node. It writes to a file, so that nothing depends on who reads along.
 nodes_start() {
-  local name=$1 logs="$WORKDIR/logs/$1" command
-  mapfile -t command < <(nodes_command "$name")
+  local name=$1 logs="$WORKDIR/logs/$1" command=("${@:2}")
+  (($# > 1)) || mapfile -t command < <(nodes_command "$name")
   touch "$logs.out"
   NODE_OUT_START[$name]=$(stat --format=%s "$logs.out")
   (cd "$WORKDIR" && nodes_exec "${command[@]}") >>"$logs.out" 2>>"$logs.log" 9>&- &

@@ -116,8 +116,9 @@ eventually has_state unfinished
 kill -9 "${PID[command]}" && unset 'PID[command]'
 id=$(newest id)
 echo slow >mode
-nokv backup create --resume "$id"
+eventually has_state complete
 echo ok >mode
+[[ $(newest id) == "$id" ]] || fail "the backup did not go on"
 expect_backup "$KEYS"
 
 say "the server is slow, and the coordinator is killed"

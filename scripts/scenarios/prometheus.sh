@@ -129,21 +129,28 @@ all_return_numbers() {
 # The alerts in the result of a query, each with its instance.
 alerts_in() { query "$1" | jq --raw-output '[.data.result[].metric | "\(.alertname) \(.instance)"] | unique[]'; }
 
+# NokvClusterProblem accompanies the others.
+readonly SPECIFIC='ALERTS{alertstate="firing", alertname!="NokvClusterProblem"}'
+
+problem_fires() { [[ -n $(alerts_in "ALERTS{alertstate=\"firing\", check=\"$1\"}") ]]; }
+
 firing_is() {
   local firing
-  firing=$(alerts_in 'ALERTS{alertstate="firing"}') && echo "firing: $firing" && [[ $firing == "$1" ]]
+  firing=$(alerts_in "${2:-$SPECIFIC}") && echo "firing: $firing" && [[ $firing == "$1" ]]
 }
 
-# provoke ALERT STORE FAULT REPAIR: from the fault until it is resolved, this alert and no other fires.
+# provoke ALERT STORE FAULT REPAIR [CHECK]: from the fault until it is resolved, this alert and no other specific one
+# fires, and NokvClusterProblem does for CHECK.
 provoke() {
   local expected began=$SECONDS fired
   expected="$1 $(status_of "$2")"
   "$3" "$2"
   await "$expected alone" firing_is "$expected"
   echo "firing after $((SECONDS - began)) s: $expected"
+  [[ -z ${5:-} ]] || await "the problem $5" problem_fires "$5"
   "$4" "$2"
-  await "$1 to resolve" firing_is ""
-  fired=$(alerts_in "max_over_time(ALERTS{alertstate=\"firing\"}[$((SECONDS - began))s])")
+  await "$1 to resolve" firing_is "" 'ALERTS{alertstate="firing"}'
+  fired=$(alerts_in "max_over_time(${SPECIFIC}[$((SECONDS - began))s])")
   [[ $fired == "$expected" ]] || fail "other alerts have fired: $fired"
   echo "resolved, and no other alert has fired"
   # The last sample of this alert must not fall into the range of the next.
@@ -189,7 +196,7 @@ main() {
   [[ -z $(alerts_in 'max_over_time(ALERTS{alertstate="firing"}[1h])') ]] || fail "a healthy cluster has fired an alert"
   echo "no alert has fired"
   say "A node is killed"
-  provoke NokvNodeDown store-3 nodes_kill restart_with_fake_clock
+  provoke NokvNodeDown store-3 nodes_kill restart_with_fake_clock stores
   say "A disk is nearly full"
   provoke NokvDiskAlmostFull store-2 fill_disk free_disk
   say "A clock is one second ahead"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Backs up three nodes with TLS, users, a keyspace, an indexed bucket and every Redis type, deletes them, and restores
-# the backup onto four new ones. The restore is interrupted by killing the command and then the coordinator. Ends with
+# the backup onto four new ones. The restore goes on although its command and then its owner are killed. Ends with
 # 0 only if every interface answers as before and the same callers are refused.
 set -euo pipefail
 
@@ -37,6 +37,7 @@ redis() {
 }
 all_follow() { manage auth status --json | jq -e "[.revision == .nodes[].revision] | all and length == $1"; }
 is_writing() { nokv restore --status --json | jq -e '.files_done > 0 or .state == "writing"'; }
+is_done() { nokv restore --status --json | jq -e '.state == "done"'; }
 
 start_cluster() {
   local node
@@ -94,14 +95,9 @@ PID[command]=$!
 eventually is_writing
 kill_process command
 nokv restore --status
-# A small restore may be done already.
-{ nokv restore --status --json | jq -e '.state == "done"' >/dev/null || nokv restore; } &
-PID[command]=$!
-sleep 1
 kill_process 1
 start_node 1 "${GATEWAY[@]}"
-wait "${PID[command]}" || fail "the restore did not continue"
-unset 'PID[command]'
+eventually is_done
 answers >after.txt
 diff before.txt after.txt || fail "the answers differ"
 manage regions

@@ -7,6 +7,7 @@
 //!                    └──▶ placement ◀── pd_client (heartbeats), here or on another node
 //! ```
 //!
+//! * `node/`: the services and tasks of a node, put together; `blocking.rs`: work that waits for the disk.
 //! * `service/`: the gRPC side; `executor/`: where the two cores meet.
 //! * `auto_split/`: regions that grow too large are split by themselves.
 //! * `backup/`: full and incremental backups, and their schedule.
@@ -14,8 +15,11 @@
 //! * `audit/`: who has done what, in a file.
 //! * `admin/`: what is done to regions on request; `region_ids.rs`: ids that were never used before.
 //! * `dashboard/`: the samples and the key map that the dashboard shows.
+//! * `doctor/`: the verdicts of `nokv doctor`.
 //! * `feed/`: the change feed of a region, and log backup.
 //! * `fence/`: recovery from a lost majority: the recovery number, and the services that `nokv recover` calls.
+//! * `maintenance/`: the decisions of `nokv recover` and `nokv store can-stop`.
+//! * `jobs/`: running and following long operations on placement's leader.
 //! * `gc_worker/`: garbage collection by itself, a turn at a time.
 //! * `consistency/`: the consistency check between the replicas of a region.
 //! * `newest_commit.rs`: the newest commit in a range, for the report of a recovery.
@@ -44,16 +48,25 @@ pub mod admin;
 pub mod audit;
 pub mod auto_split;
 pub mod backup;
+#[doc(hidden)]
+pub mod blocking;
 pub mod boot_clock;
 pub mod consistency;
 pub mod dashboard;
 pub mod disk_space;
+#[doc(hidden)]
+pub mod doctor;
 pub mod executor;
 pub mod feed;
 pub mod fence;
 pub mod gc_worker;
+mod jobs;
 mod low_priority;
+#[doc(hidden)]
+pub mod maintenance;
 pub mod newest_commit;
+#[doc(hidden)]
+pub mod node;
 pub mod oldest_lock;
 pub mod pd_client;
 pub mod placement;
@@ -71,3 +84,6 @@ pub mod statistics;
 pub mod store_settings;
 pub mod tso;
 mod uncached;
+
+#[doc(hidden)]
+pub use placement::problem_failpoints;

@@ -31,11 +31,13 @@
 //! | [`restores`] | a run that restores a backup into an empty cluster, under the faults of a scenario |
 //! | [`recoveries`] | a run that loses a majority of the stores, and recovers the regions |
 //! | [`sites`] | a run with two clusters, and replication between them |
+//! | [`jobs`] | a run with pairs of jobs, or with lasting damage |
+//! | `status` | the list of problems against what works, in every run with placement |
 //! | [`scenario`] | the scenarios, as a table |
 //! | [`world`] | `node`, `raft_task`, `apply_task` in a `process`, on a `slot`; `clock`, `disk`, `power` |
 //! | | between them: `link`, `store_link`, `oracle`, `directory`, `network_task`; `admin_requests`; `atlas`: regions |
 //! | | `feed_link`: streams of changes; `distance`: the way from another site |
-//! | | to placement: `placement_way`, `reporting`, `lock_waits`; at the addresses of others: `stranger` |
+//! | | `assembly`: a node's tasks; `calls`: gRPC to its services; `placement_way`; `stranger`: other directories |
 //! | [`faults`] | one file a kind of fault |
 //! | [`workloads`] | registers, bank, ledgers, lists, inserts, raw keys, long reads, races; three kinds of client |
 //! | [`gateways`] | real gateways as the clients, with Redis and HTTP users |
@@ -59,8 +61,8 @@
 //!
 //! Stand-ins for production code, which must be kept like it: `world/raft_task.rs` for `RaftLoop::run`,
 //! `world/apply_task.rs` for `run_apply_loop`, `world/link.rs` and `world/store_link.rs` for gRPC, `world/oracle.rs`
-//! for the oracle's HTTP service, `world/directory.rs` for the region directory, `world/reporting.rs` and
-//! `world/placement_way.rs` for placement's streams.
+//! for the oracle's HTTP service, `world/directory.rs` for the region directory, `world/placement_way.rs` for
+//! the stream of timestamps. A node's background tasks are those of `nokv_server::node`.
 //!
 //! Absent, until the code under test has it: reads that fail on demand (the in-memory engine has none). Absent
 //! on purpose: RocksDB and sockets (real processes are hurt elsewhere); timers finer than tokio's millisecond.
@@ -74,6 +76,7 @@ pub mod gateways;
 pub mod hot_keys;
 pub mod invariants;
 pub mod isolation;
+pub mod jobs;
 pub mod mutations;
 pub mod placement_world;
 pub mod random;
@@ -84,6 +87,7 @@ pub mod run;
 pub mod scenario;
 pub mod settings;
 pub mod sites;
+mod status;
 pub mod trace;
 pub mod workloads;
 pub mod world;

@@ -11,11 +11,13 @@ use nokv_client::failpoints as validation;
 use nokv_engine::failpoint;
 use nokv_gateway::testing::failpoints as gateway;
 use nokv_percolator::read_failpoints as reads;
+use nokv_placement::state::job_failpoints as jobs;
 use nokv_replication::failpoints as replicator;
 use nokv_replication::two_way::failpoints as two_way;
 use nokv_server::executor::{
     commit_failpoints as commits, coprocessor_failpoints as coprocessor, range_failpoints as ranges,
 };
+use nokv_server::problem_failpoints as problems;
 
 /// A mistake to find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,13 +35,14 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 120] = [
+pub const MUTATIONS: [Mutation; 128] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
     mutation(failpoint::BACK_UP_THROUGH_LOCKS, "server: backup", 12),
     mutation(failpoint::BACK_UP_WITHOUT_DELETIONS, "server: backup", 12),
     mutation(failpoint::BACK_UP_WITHOUT_HISTORY, "server: backup", 12),
+    mutation(nokv_server::maintenance::can_stop::COUNT_FAILED_VOTERS, "zones_aabc", 2),
     mutation(failpoint::FORGET_VOTE, "raftstore: ready", 60),
     mutation(failpoint::VOTE_RIGHT_AFTER_RESTART, "raftstore: peer", 500),
     mutation(failpoint::LEASE_TOO_LONG, "raftstore: config", 30),
@@ -154,6 +157,13 @@ pub const MUTATIONS: [Mutation; 120] = [
     mutation(failpoint::STANDBY_ACCEPTS_OLD_EPOCH, "sites_promotion", 200),
     mutation(failpoint::ACKNOWLEDGE_UNCONFIRMED, "sites_semi_sync", 40),
     mutation(failpoint::ANSWER_UNCONFIRMED, "sites_semi_sync", 40),
+    mutation(jobs::KEEP_HOLDS_OF_ENDED_JOBS, "jobs", 20),
+    mutation(jobs::HIDE_UNFINISHED_RESTORE, "jobs_damage", 11),
+    mutation(jobs::HIDE_UNRESTORABLE_BACKUPS, "jobs_damage", 11),
+    mutation(problems::HIDE_UNAVAILABLE_REGIONS, "jobs_damage", 11),
+    mutation(problems::HIDE_STUCK_GARBAGE, "jobs_damage", 11),
+    mutation(problems::HIDE_INCOMPLETE_STANDBY, "sites_stalled", 6),
+    mutation(problems::KEEP_SOLVED_PROBLEMS, "jobs_damage", 11),
 ];
 
 /// Without the feature there is nothing to switch on.

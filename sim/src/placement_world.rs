@@ -23,7 +23,7 @@ const IDS_OF_SPLITS_MAX: u64 = 1_000_000;
 /// Sets its seed apart from that of the data's world.
 const SALT: u64 = 0x706c_6163_656d_656e;
 
-/// Placement's world. It delivers messages from now on; its nodes are down.
+/// Placement's world. It delivers messages from now on; its nodes may start once the data's world exists.
 pub fn world(options: &RunOptions) -> Arc<World> {
     let seed = options.seed ^ SALT;
     let mut random = Random::new(seed, options.scenario.name);
@@ -32,26 +32,27 @@ pub fn world(options: &RunOptions) -> Arc<World> {
     let layout = Layout::of(&options.scenario);
     let members = layout.map_or_else(|| (1..=HOSTS).map(StoreId).collect(), |it| it.first_members(&mut random));
     let settings = layout.iter().fold(settings(options, &mut random), |settings, layout| layout.settings(settings));
+    let hosts = PlacementOptions {
+        members,
+        first_region: first_region(options),
+        highest_id: highest_id(&options.scenario),
+        cluster_id: seed | 1,
+        directory: 0,
+        settings,
+        stated: Vec::new(),
+        timestamps_from_ms: 0,
+    };
     let world = World::new(WorldOptions {
         seed,
         stores: if layout.is_some() { options.scenario.stores } else { HOSTS },
         spares: 0,
         separate_log: false,
-        regions: vec![region_of(&members)],
+        regions: vec![region_of(&hosts.members)],
         config,
         drift_ppm_max: if options.scenario.drift { 45_000 } else { 100 },
         sink: options.sink.clone(),
         placement: None,
-        hosts: Some(PlacementOptions {
-            members,
-            first_region: first_region(options),
-            highest_id: highest_id(&options.scenario),
-            cluster_id: if options.scenario.has_sites() { seed | 1 } else { 0 },
-            directory: 0,
-            settings,
-            stated: Vec::new(),
-            timestamps_from_ms: 0,
-        }),
+        hosts: Some(hosts),
     });
     world.set_layout(layout);
     tokio::spawn(world.clone().deliver());
@@ -60,7 +61,7 @@ pub fn world(options: &RunOptions) -> Arc<World> {
 
 /// The id above which placement allocates.
 fn highest_id(scenario: &Scenario) -> u64 {
-    if scenario.has_sites() {
+    if scenario.has_sites() || scenario.has_jobs() {
         return IDS_OF_SPLITS_MAX;
     }
     regions(scenario).iter().flat_map(|it| &it.peers).map(|it| it.id).max().unwrap_or(0)
@@ -72,16 +73,16 @@ fn first_region(options: &RunOptions) -> Region {
     Region { start_key: Default::default(), end_key: Default::default(), ..first }
 }
 
-/// Times as short as a run is.
+/// Times as short as a run is. Stores report once a second.
 fn settings(options: &RunOptions, random: &mut Random) -> Settings {
     Settings {
-        store_disconnected_ms: random.between(700, 2_000),
+        store_disconnected_ms: random.between(1_300, 2_000),
         store_down_ms: random.between(2_000, 6_000),
         cooldown_ms: random.between(0, 3_000),
         merge_bytes_max: if options.scenario.merges { 1 << 20 } else { 0 },
         merge_after_split_ms: random.between(0, 3_000),
         hot_bytes_min: 0,
-        gc_life_ms: 0,
+        gc_life_ms: if options.scenario.has_jobs() { random.between(200, 3_000) } else { 0 },
         ..Settings::initial()
     }
 }

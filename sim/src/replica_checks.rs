@@ -9,13 +9,13 @@ use nokv_engine::{Cf, Cursor as _, Engine as _, MemoryEngine, ReadView as _, Wri
 use nokv_percolator::{Key, WriteRecord};
 use nokv_proto::metapb::{PeerRole, Region};
 use nokv_proto::nokvpb::check_region_response::Verdict;
-use nokv_raftstore::{PeerId, Raftstore, RegionExt as _, StoreId};
-use nokv_server::consistency::{CheckOptions, Checker};
+use nokv_raftstore::{PeerId, RegionExt as _, StoreId};
+use nokv_server::consistency::CheckOptions;
 
 use crate::random::Random;
 use crate::run::within;
 use crate::scenario::Scenario;
-use crate::world::{Node, SimClock, StoreLink, World};
+use crate::world::{Node, World};
 
 /// Virtual time within which a changed replica is found, and within which it is then removed.
 const FOUND_WITHIN: Duration = Duration::from_secs(60);
@@ -53,19 +53,12 @@ impl ReplicaChecks {
     }
 }
 
-/// The checker of a node that starts, if checks are enabled.
-pub(crate) fn checker(
-    world: &Arc<World>,
-    handle: &Raftstore<MemoryEngine>,
-    clock: &Arc<SimClock>,
-) -> Option<Arc<Checker<MemoryEngine>>> {
+/// The options of a node that starts, if checks are enabled.
+pub(crate) fn options(world: &World) -> Option<CheckOptions> {
     world.checks.is_enabled.load(Ordering::Relaxed).then(|| {
-        let (mut random, clock) = (world.random(), clock.clone());
+        let mut random = world.random();
         let (interval, step_bytes) = (random.millis(20, 400), random.between(200, 20_000));
-        let options =
-            CheckOptions { interval, bytes_per_s: 4 << 20, step_bytes, replaces: true, verifies_values: true };
-        let (stores, log) = (StoreLink::new(world, handle.store_id()), slog::Logger::root(slog::Discard, slog::o!()));
-        Checker::new(handle.clone(), stores, options, Box::new(move || clock.wall_ms()), log)
+        CheckOptions { interval, bytes_per_s: 4 << 20, step_bytes, replaces: true, verifies_values: true }
     })
 }
 

@@ -16,6 +16,7 @@ use crate::placement_world;
 use crate::random::Random;
 use crate::scenario::Scenario;
 use crate::settings::Administrators;
+use crate::status::StatusWatch;
 use crate::trace::Sink;
 use crate::workloads::{Actor, Feeds, Workloads, connect, watch_waiters};
 use crate::world::{Node, World, WorldOptions};
@@ -154,6 +155,7 @@ pub fn run(options: &RunOptions) -> Report {
         let world = World::new(WorldOptions { placement: placement.clone(), ..world_options(options, &mut random) });
         world.set_layout(Layout::of(&options.scenario));
         world.checks.begin(&options.scenario);
+        crate::jobs::prepare(&world, &options.scenario);
         tokio::spawn(world.clone().deliver());
         let violation = tokio::select! {
             biased;
@@ -260,6 +262,9 @@ async fn phases(world: &Arc<World>, options: &RunOptions, random: &mut Random) -
     }
     world.start_all();
     within(LEADERS_WITHIN, "every region has a leader", || leaders(world)).await?;
+    if options.scenario.has_jobs() {
+        return crate::jobs::run(world, options, random).await;
+    }
     let workloads = Workloads::new(world.clone(), options.scenario);
     if options.scenario.clients == 0 {
         tokio::time::sleep(Duration::from_secs(options.seconds)).await;
@@ -276,6 +281,7 @@ async fn phases(world: &Arc<World>, options: &RunOptions, random: &mut Random) -
         None => None,
     };
     let administrators = Administrators::begin(world, &options.scenario);
+    let status = StatusWatch::begin(world, None);
     let faults = Faults::begin(&workloads, &options.scenario, actors, random);
     if options.scenario.locks && options.scenario.is_still() {
         tokio::spawn(watch_waiters(world.clone()));
@@ -296,18 +302,12 @@ async fn phases(world: &Arc<World>, options: &RunOptions, random: &mut Random) -
     if let Some(users) = users {
         users.end().await?;
     }
-    let answers = async {
-        for actor in actors {
-            actor.ended().await?;
-        }
-        Ok::<(), String>(())
-    };
-    match tokio::time::timeout(ANSWERS_WITHIN, answers).await {
-        Ok(ended) => ended?,
-        Err(_) => return Err(format!("every request is answered: not within {ANSWERS_WITHIN:?}")),
-    }
+    await_answers(actors).await?;
     if let Some(backups) = backups {
         backups.end().await?;
+    }
+    if let Some(status) = status {
+        status.expect_clear().await?;
     }
     heal(world, &workloads, &client).await?;
     world.check_replicas();
@@ -320,6 +320,17 @@ async fn phases(world: &Arc<World>, options: &RunOptions, random: &mut Random) -
         feeds.judge(random).await?;
     }
     crate::replica_checks::damage_one(world, random).await
+}
+
+async fn await_answers(actors: Vec<Actor>) -> Result<(), String> {
+    let answers = async {
+        for actor in actors {
+            actor.ended().await?;
+        }
+        Ok(())
+    };
+    let answered = tokio::time::timeout(ANSWERS_WITHIN, answers).await;
+    answered.map_err(|_| format!("every request is answered: not within {ANSWERS_WITHIN:?}"))?
 }
 
 /// An administrator after a loss of machines: their peers are removed, until none is left.

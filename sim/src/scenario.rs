@@ -345,6 +345,7 @@ impl Scenario {
             .chain(crate::zones::scenarios())
             .chain(crate::settings::scenarios())
             .chain(crate::replica_checks::scenarios())
+            .chain(crate::jobs::JOBS)
             .chain(crate::sites::scenarios())
     }
 

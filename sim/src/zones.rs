@@ -3,16 +3,17 @@
 //!
 //! The run waits until placement reports no problem, as an operator would. Then it kills one set of machines, and
 //! requires a write to every region to succeed in time. It repeats that for each set that the cluster should survive.
+//! Last, it kills every machine that `nokv store can-stop` allows, and requires the same.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nokv_client::{Client, Options};
+use nokv_client::{Client, Options, PlacementLink};
 use nokv_placement::state::{Command, Settings};
-use nokv_proto::nokvpb::ViewRequest;
-use nokv_proto::nokvpb::placement_server::Placement as _;
-use nokv_server::placement::{PlacementError, ViewService};
+use nokv_proto::nokvpb::placement_client::PlacementClient;
+use nokv_proto::nokvpb::{ViewRequest, ViewResponse};
+use nokv_server::maintenance::{Error, can_stop};
 use nokv_transport::StoreId;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -106,7 +107,9 @@ impl Layout {
 /// Writes did not go on, or the cluster did not become healthy.
 pub async fn lose_each(world: &Arc<World>) -> Result<(), String> {
     let (Some(layout), Some(placement)) = (world.layout(), &world.options.placement) else { return Ok(()) };
-    let Some(way) = PlacementWay::new(world, CLIENT) else { return Ok(()) };
+    let (Some(way), Some(cluster)) = (PlacementWay::new(world, CLIENT), world.placement_link(CLIENT)) else {
+        return Ok(());
+    };
     let mut random = Random::new(world.options.seed, "zones");
     let options = Options { request_timeout: Duration::from_millis(500), seed: random.number(), ..Options::default() };
     let (link, oracle) = (ClientLink::new(world, CLIENT), OracleLink::new(world, CLIENT));
@@ -116,7 +119,7 @@ pub async fn lose_each(world: &Arc<World>) -> Result<(), String> {
     let mut losses = Vec::from_iter(layout.losses());
     random.shuffle(&mut losses);
     for lost in losses {
-        until_healthy(&way).await?;
+        until_healthy(&cluster).await?;
         world.note(format_args!("fault: the machines of stores {lost:?} are lost"));
         for store in &lost {
             world.kill(*store, Loss::Everything, None);
@@ -132,8 +135,49 @@ pub async fn lose_each(world: &Arc<World>) -> Result<(), String> {
         placement.start_all();
         world.start_all();
     }
-    until_healthy(&way).await?;
+    until_healthy(&cluster).await?;
+    let mut stores = Vec::from_iter(layout.stores());
+    random.shuffle(&mut stores);
+    let stopped = timeout(HEALTHY_WITHIN, stop_all_allowed(world, &cluster, &stores)).await;
+    let stopped = stopped.map_err(|_| "can-stop allows one stop, and leaves placement a majority: no answer")??;
+    if timeout(WRITES_WITHIN, writer.write_everywhere()).await.is_err() {
+        return Err(format!("can-stop leaves every majority: writes fail without stores {stopped:?}"));
+    }
+    placement.start_all();
+    world.start_all();
+    until_healthy(&cluster).await?;
     writer.resolve_locks().await
+}
+
+/// Asks about each store, and kills its machine if the answer is yes. The next question follows at once, while the
+/// killed store still looks healthy.
+async fn stop_all_allowed(world: &Arc<World>, link: &PlacementLink, stores: &[StoreId]) -> Result<Vec<u64>, String> {
+    let view = async || loop {
+        match view(link).await {
+            Some(view) => return Ok::<_, Error>(view),
+            None => sleep(Duration::from_millis(100)).await,
+        }
+    };
+    let mut stopped = Vec::new();
+    while stopped.is_empty() {
+        for store in stores {
+            let reasons = can_stop::check(store.0, link, Duration::from_millis(500), &view).await;
+            let reasons = reasons.map_err(|error| format!("can-stop answers: {error}"))?;
+            world.note(format_args!("can-stop {store}: {reasons:?}"));
+            if reasons.is_empty() {
+                world.kill(*store, Loss::Everything, None);
+                world.options.placement.iter().for_each(|placement| placement.kill(*store, Loss::Everything, None));
+                stopped.push(store.0);
+            }
+        }
+    }
+    Ok(stopped)
+}
+
+async fn view(link: &PlacementLink) -> Option<ViewResponse> {
+    link.ask(|leader| async move { PlacementClient::new(leader.channel()).view(ViewRequest::default()).await })
+        .await
+        .ok()
 }
 
 async fn set_replicas(way: &PlacementWay, settings: Settings) -> Result<(), String> {
@@ -149,16 +193,12 @@ async fn set_replicas(way: &PlacementWay, settings: Settings) -> Result<(), Stri
 }
 
 /// Waits until placement reports no problem, has heard of every store since the call, and moves nothing.
-async fn until_healthy(way: &PlacementWay) -> Result<(), String> {
+async fn until_healthy(link: &PlacementLink) -> Result<(), String> {
     let (began, mut last) = (Instant::now(), None);
     while began.elapsed() < HEALTHY_WITHIN {
         sleep(Duration::from_millis(250)).await;
         let waited_ms = began.elapsed().as_millis();
-        let asked = way.ask(|placement| async move {
-            let view = ViewService::new(placement).view(tonic::Request::new(ViewRequest::default())).await;
-            view.map(tonic::Response::into_inner).map_err(|_| PlacementError::NotLeader)
-        });
-        let Some(view) = asked.await else { continue };
+        let Some(view) = view(link).await else { continue };
         let is_current = |store: &nokv_proto::nokvpb::StoreView| {
             u128::from(store.heartbeat_age_ms) < waited_ms && store.pending_peers == 0
         };

@@ -7,7 +7,7 @@
 //! | `regressions.rs`, `mutations.rs` | bugs that were found; bugs that are planted |
 //! | `coprocessor.rs`, `gateways.rs`, `hot_keys.rs`, `isolation.rs` | kinds of request |
 //! | `backups.rs`, `feeds.rs`, `restores.rs`, `recoveries.rs` | copies of the data, and getting it back |
-//! | `replica_checks.rs`, `settings.rs`, `zones.rs` | operating a cluster |
+//! | `jobs.rs`, `replica_checks.rs`, `settings.rs`, `zones.rs` | operating a cluster |
 //! | `parts.rs` | splits a long test |
 //! | `redis_growth/` | an executable of its own, because its allocator counts |
 
@@ -17,6 +17,7 @@ mod feeds;
 mod gateways;
 mod hot_keys;
 mod isolation;
+mod jobs;
 mod mutations;
 mod parts;
 mod recoveries;

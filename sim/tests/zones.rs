@@ -23,3 +23,12 @@ fn members_that_ignore_the_rules_of_regions_are_found() {
     assert_eq!(found.len(), 2);
     assert!(found.iter().all(|it| it.as_ref().is_some_and(|(_, by)| by.contains("writes go on"))), "{found:?}");
 }
+
+#[cfg(feature = "failpoints")]
+#[test]
+fn a_can_stop_that_counts_failed_voters_is_found() {
+    use nokv_sim::mutations::{MUTATIONS, find};
+
+    let found = MUTATIONS.iter().find(|it| it.name.starts_with("can-stop")).and_then(|mutation| find(mutation, 1));
+    assert!(found.as_ref().is_some_and(|(_, by)| by.contains("can-stop")), "{found:?}");
+}

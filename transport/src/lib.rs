@@ -20,7 +20,7 @@
 //! | `seldom.rs` | rate limit of repeated log lines: [`Seldom`] |
 //! | `test_waits.rs` | fixed times that tests shorten |
 //! | `buffered.rs` | TCP connections that gather small writes, for both ends of gRPC (feature `connect`) |
-//! | `channel.rs` | a channel for gRPC that shows a token, if there is one (feature `connect`) |
+//! | `channel.rs` | a channel for gRPC that shows a token, if there is one, and its dialer (feature `connect`) |
 //! | `tls/` | certificates, and the connections that they protect (feature `connect`) |
 //! | `unary.rs` | a channel for unary gRPC calls, directly on HTTP/2 (feature `connect`) |
 //! | `network.rs` | the interface: [`Network`], [`Inbox`], [`Poller`], [`SendRefused`] |
@@ -94,7 +94,7 @@ pub mod unary;
 pub use address::{PeerId, RegionId, StoreId};
 pub use address_book::{AddressBook, BadAddress};
 #[cfg(feature = "connect")]
-pub use channel::Channel;
+pub use channel::{Carrier, Channel, Dialer, Patience};
 #[cfg(feature = "grpc")]
 pub use doorkeeper::Doorkeeper;
 pub use network::{Inbox, Network, Poller, SendRefused};

@@ -1,13 +1,11 @@
 //! Makes ranges of the standby equal to the primary's at one timestamp: the initial copy, and the repair after a range
 //! deletion, a restore or a loss of changes. Readers see nothing of it until the resolved timestamp reaches the copy's.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
 use nokv_client::Timestamp;
+use nokv_client::jobs::Walk;
 use nokv_percolator::Key;
 use nokv_proto::nokvpb::replication_record::{Phase, Role};
 use nokv_proto::nokvpb::standby_step_request::Step;
@@ -22,10 +20,8 @@ use crate::site::Side;
 /// How often the progress is stored.
 const CHECKPOINT: Duration = Duration::from_secs(2);
 
-/// A page that was copied from the beginning of `part`.
+/// The size of a page that was copied.
 struct Page {
-    part: Range,
-    resume_key: Option<Bytes>,
     keys: u64,
     bytes: u64,
 }
@@ -55,28 +51,12 @@ impl Session<'_> {
         let mut standby = self.standby.clone();
         let ReplicationRecord { copy_ts, copy_ranges, copied_keys: mut keys, copied_bytes: mut bytes, .. } =
             standby.record.clone();
-        let (mut waiting, mut begun) = (VecDeque::from(copy_ranges), BTreeMap::new());
-        let (mut running, mut stored) = (FuturesUnordered::new(), Instant::now());
-        loop {
-            while running.len() < standby.site.options.in_flight
-                && let Some(mut part) = waiting.pop_front()
-            {
-                if let Some(rest) = self.primary.site.split_off(&mut part).await? {
-                    waiting.push_front(rest);
-                }
-                begun.insert(part.start_key.clone(), part.clone());
-                running.push(self.copy_page(part, true));
-            }
-            let Some(page) = running.next().await.transpose()? else { break };
+        let walk = Walk::new(copy_ranges, standby.site.options.in_flight, |part, first| self.copy_page(part, first));
+        let (mut walk, mut stored) = (walk.divided_by(|key| self.primary.site.behind_region(key)), Instant::now());
+        while let Some(page) = walk.next().await? {
             (keys, bytes) = (keys + page.keys, bytes + page.bytes);
-            begun.remove(&page.part.start_key);
-            if let Some(start_key) = page.resume_key {
-                let rest = Range { start_key, ..page.part };
-                begun.insert(rest.start_key.clone(), rest.clone());
-                running.push(self.copy_page(rest, false));
-            }
-            if stored.elapsed() >= CHECKPOINT && !(begun.is_empty() && waiting.is_empty()) {
-                let left: Vec<Range> = begun.values().chain(&waiting).cloned().collect();
+            let left = walk.left();
+            if stored.elapsed() >= CHECKPOINT && !left.is_empty() {
                 standby.change(|record| set_progress(record, &left, keys, bytes)).await?;
                 (self.report)(Event::Copying { at: Timestamp(copy_ts), keys, bytes });
                 stored = Instant::now();
@@ -99,7 +79,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    async fn copy_page(&self, part: Range, is_first: bool) -> Result<Page> {
+    async fn copy_page(&self, part: Range, is_first: bool) -> Result<(Page, Option<Bytes>)> {
         let (primary, standby, copy_ts) = (&self.primary, &self.standby, self.standby.record.copy_ts);
         if is_first {
             if !standby.is_complete() && !part.end_key.is_empty() {
@@ -123,7 +103,7 @@ impl Session<'_> {
         let range = Range { end_key: resume_key.clone().unwrap_or_else(|| part.end_key.clone()), ..part.clone() };
         let after_ts = if standby.is_complete() { standby.record.resolved_ts } else { 0 };
         standby.step(StandbyStepRequest { changes, after_ts, ..standby.request(Step::Sync, range, copy_ts) }).await?;
-        Ok(Page { part, resume_key, keys, bytes })
+        Ok((Page { keys, bytes }, resume_key))
     }
 }
 

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use nokv_client::ErrorCode;
+use nokv_client::jobs::{Owner, without_keys};
 
 /// Result of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -44,6 +45,14 @@ impl Error {
             Error::Lagging { .. } | Error::Superseded => true,
             Error::Refused(_) => false,
         }
+    }
+
+    pub(crate) fn report_to(&self, jobs: &[Owner]) {
+        let text = match self {
+            Error::Cluster { site, source } => format!("cluster {site}: {}", without_keys(source)),
+            _ => self.to_string(),
+        };
+        jobs.iter().for_each(|job| job.set_error(text.clone(), self.code().is_permanent()));
     }
 
     /// The stable code of this error.

@@ -8,18 +8,18 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesOrdered;
+use nokv_client::jobs::{Backoff, Owner};
 use nokv_client::{Change, ChangeEvent, ScanRange, Timestamp};
 use nokv_percolator::failpoint;
 use nokv_proto::nokvpb::replication_record::Phase;
 use nokv_proto::nokvpb::{ReplicationRecord, StandbyChange};
 use tokio::sync::watch::{self, Receiver, Sender};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::error::{Error, Result};
 use crate::failpoints::{IGNORE_RANGE_EVENTS, RESOLVE_BEFORE_APPLY};
 use crate::ranges::{self, Range};
 use crate::run::{Event, Session};
-use crate::site::PAUSE;
 
 /// Each cluster is called at least this often, which shows if its record has changed.
 const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -132,12 +132,13 @@ impl Session<'_> {
     /// Returns the batch's resolved timestamp. It outlasts an outage, since a new subscription reads all records again.
     async fn apply_batch(&self, mut batch: Batch) -> Result<u64> {
         batch.changes.sort_by(|a, b| a.key.cmp(&b.key));
+        let mut backoff = Backoff::default();
         loop {
             match self.standby.apply(&batch.changes).await {
                 Err(error @ Error::Cluster { .. }) if error.is_retryable() => (self.report)(Event::Retrying(error)),
                 outcome => return outcome.map(|()| batch.resolved),
             }
-            sleep(PAUSE).await;
+            backoff.wait().await;
         }
     }
 
@@ -166,7 +167,9 @@ impl Session<'_> {
             }
             if standby.phase() == Phase::Streaming {
                 let stored = standby.record.resolved_ts;
-                durable.send_if_modified(|known| std::mem::replace(known, stored) != stored);
+                if durable.send_if_modified(|known| std::mem::replace(known, stored) != stored) && resolved != 0 {
+                    self.jobs.iter().for_each(Owner::clear_error);
+                }
                 if resolved != 0 && !std::mem::replace(&mut is_reported, true) {
                     let (primary, standby) = (self.primary.to_string(), standby.to_string());
                     (self.report)(Event::Streaming { primary, standby, resolved: Timestamp(stored) });

@@ -1,12 +1,15 @@
 //! Two clusters. Each operation reads both records, and continues from the phases that it finds there.
 //! The operations are `impl Link` blocks in the files named after them.
 
+use futures_util::future::join_all;
+use nokv_client::jobs::{Owner, beside};
+use nokv_proto::nokvpb::job::Kind;
 use nokv_proto::nokvpb::replication_record::Role;
 use tokio::time::sleep;
 
 use crate::error::{Error, Result, refuse};
 use crate::options::Options;
-use crate::site::{PAUSE, Side, Site};
+use crate::site::{POLL, Side, Site};
 
 /// How often an operation begins again because a record has changed under it.
 const ATTEMPTS_MAX: u32 = 20;
@@ -30,6 +33,10 @@ impl Link {
     #[must_use]
     pub fn with_options(self, options: Options) -> Self {
         Link { first: self.first.with_options(options), second: self.second.with_options(options) }
+    }
+
+    pub(crate) fn jobs(&self, kind: Kind, owner: &str) -> [Owner; 2] {
+        [self.first.job(kind, owner), self.second.job(kind, owner)]
     }
 
     /// Both records, in epochs and phases that they had at the same moment.
@@ -90,11 +97,23 @@ pub(crate) async fn require_close_clocks(primary: &Side<'_>, standby: &Side<'_>)
     Ok(())
 }
 
+/// Runs an operation as the owner of `jobs`, and leaves its error in them.
+pub(crate) async fn owning<T>(jobs: &[Owner], operation: impl Future<Output = Result<T>>) -> Result<T> {
+    let outcome = beside(jobs, Box::pin(operation)).await;
+    // A refused operation may have named the wrong cluster, whose jobs are not its own.
+    if let Err(error @ (Error::Cluster { .. } | Error::Lagging { .. })) = &outcome {
+        error.report_to(jobs);
+        let reports: Vec<_> = jobs.iter().map(Owner::give_up).collect();
+        join_all(reports).await;
+    }
+    outcome
+}
+
 /// Repeats an operation while it is superseded.
 pub(crate) async fn settle<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
     for _ in 1..ATTEMPTS_MAX {
         match attempt().await {
-            Err(Error::Superseded) => sleep(PAUSE).await,
+            Err(Error::Superseded) => sleep(POLL).await,
             outcome => return outcome,
         }
     }

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::error::{Error, Result, refuse};
 use crate::link::settle;
-use crate::site::{PAUSE, Side, Site};
+use crate::site::{POLL, Side, Site};
 
 /// When a commit on the primary is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,7 +86,7 @@ impl Site {
             if began.elapsed() >= waited {
                 return Err(Error::Lagging { site: record.peer_address, waited });
             }
-            sleep(PAUSE).await;
+            sleep(POLL).await;
         }
     }
 

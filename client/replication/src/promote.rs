@@ -2,12 +2,13 @@
 //! It needs the standby only. Once the phase is PROMOTING, the resolved timestamp is final and replicators are fenced.
 
 use nokv_client::Timestamp;
+use nokv_proto::nokvpb::job::Kind;
 use nokv_proto::nokvpb::replication_record::{Mode, Phase, Role};
 use nokv_proto::nokvpb::standby_step_request::{State, Step};
 use nokv_proto::nokvpb::{ReplicationRecord, StandbyStepRequest};
 
 use crate::error::{Result, refuse};
-use crate::link::settle;
+use crate::link::{owning, settle};
 use crate::ranges::Range;
 use crate::site::{Side, Site, newest};
 
@@ -21,7 +22,7 @@ impl Site {
     /// # Errors
     /// [`crate::Error::Refused`] if it is no standby, or if its initial copy is incomplete.
     pub async fn promote(&self) -> Result<Timestamp> {
-        settle(|| self.try_promote()).await
+        owning(&[self.job(Kind::Switchover, "promote command")], settle(|| self.try_promote())).await
     }
 
     async fn try_promote(&self) -> Result<Timestamp> {

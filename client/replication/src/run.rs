@@ -4,18 +4,18 @@
 use std::time::Duration;
 
 use futures_util::future::join;
+use nokv_client::jobs::{Backoff, Owner};
 use nokv_client::{ErrorCode, Timestamp};
+use nokv_proto::nokvpb::job::Kind;
 use nokv_proto::nokvpb::replication_record::{Phase, Role};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::error::{Error, Result};
-use crate::link::Link;
+use crate::link::{Link, owning};
 use crate::ranges::Range;
-use crate::site::{PAUSE, Side};
+use crate::site::Side;
 
-/// The pause after a failure doubles up to this.
-const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// How often the records are read while another operation is at work.
 const WAIT: Duration = Duration::from_millis(200);
 
@@ -58,6 +58,7 @@ pub(crate) struct Session<'a> {
     pub(crate) primary: Side<'a>,
     pub(crate) standby: Side<'a>,
     pub(crate) report: Report<'a>,
+    pub(crate) jobs: &'a [Owner],
 }
 
 enum Outcome {
@@ -75,17 +76,27 @@ impl Link {
     /// [`Error::Refused`] if the clusters do not belong together; [`Error::Cluster`] if one does not accept the
     /// client's address, credentials or permissions.
     pub async fn run(&self, report: impl Fn(Event) + Send + Sync) -> Result<()> {
-        let (mut pause, mut was_waiting) = (PAUSE, false);
+        let jobs = self.jobs(Kind::Replication, "replicator");
+        let report = |event: Event| {
+            match &event {
+                Event::Retrying(error) => error.report_to(&jobs),
+                _ => jobs.iter().for_each(Owner::clear_error),
+            }
+            report(event);
+        };
+        owning(&jobs, self.repeat(&report, &jobs)).await
+    }
+
+    async fn repeat(&self, report: Report<'_>, jobs: &[Owner]) -> Result<()> {
+        let (mut backoff, mut was_waiting) = (Backoff::default(), false);
         loop {
             let began = Instant::now();
-            let outcome = self.work(&report).await;
+            let outcome = self.work(report, jobs).await;
             let is_waiting = matches!(outcome, Ok(Outcome::Waiting));
-            if began.elapsed() > PAUSE_MAX {
-                pause = PAUSE;
-            }
+            backoff.reset_if_lasted(began);
             match outcome {
                 Ok(Outcome::Ended) => return Ok(()),
-                Ok(Outcome::Progressed) => pause = PAUSE,
+                Ok(Outcome::Progressed) => backoff.reset(),
                 Ok(Outcome::Waiting) => {
                     if !was_waiting {
                         report(Event::Waiting);
@@ -95,18 +106,17 @@ impl Link {
                 Err(error) if needs_operator(&error) => return Err(error),
                 Err(error) => {
                     // A switchover ends the feed with `read_only`, once.
-                    if error != Error::Superseded && (error.code() != ErrorCode::ReadOnly || pause > PAUSE) {
+                    if error != Error::Superseded && (error.code() != ErrorCode::ReadOnly || backoff.failures() > 0) {
                         report(Event::Retrying(error));
                     }
-                    sleep(pause).await;
-                    pause = PAUSE_MAX.min(pause * 2);
+                    backoff.wait().await;
                 }
             }
             was_waiting = is_waiting;
         }
     }
 
-    async fn work(&self, report: Report<'_>) -> Result<Outcome> {
+    async fn work(&self, report: Report<'_>, jobs: &[Owner]) -> Result<Outcome> {
         // A promotion ends the run even if the former primary never responds again.
         match join(self.first.side(), self.second.side()).await {
             (Ok(side), Err(_)) | (Err(_), Ok(side)) if side.role() == Role::None && side.record.link_id != 0 => {
@@ -126,18 +136,17 @@ impl Link {
         if !matches!(standby.phase(), Phase::Copying | Phase::Syncing | Phase::Streaming) {
             return Ok(Outcome::Waiting);
         }
-        Session { primary, standby, report }.run().await.map(|()| Outcome::Progressed)
+        Session { primary, standby, report, jobs }.run().await.map(|()| Outcome::Progressed)
     }
 }
 
 fn needs_operator(error: &Error) -> bool {
-    use ErrorCode::{CertificateRejected, PermissionDenied, Unauthenticated};
     matches!(error, Error::Refused(_))
         || matches!(
             error,
             Error::Cluster { source: nokv_client::Error::InvalidInput(nokv_client::InvalidInput::Address { .. }), .. }
         )
-        || matches!(error.code(), CertificateRejected | PermissionDenied | Unauthenticated)
+        || error.code().is_denial()
 }
 
 impl Session<'_> {

@@ -5,18 +5,22 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nokv_client::jobs::{Backoff, Owner};
 use nokv_client::{Client, Timestamp};
 use nokv_proto::errors;
+use nokv_proto::nokvpb::job::Kind;
 use nokv_proto::nokvpb::replication_record::{Phase, Role};
-use nokv_proto::nokvpb::{AdvanceReplicationRequest, ChangeReplicationRequest, ReplicationRecord, ReplicationResponse};
-use tokio::time::{Instant, sleep, timeout_at};
+use nokv_proto::nokvpb::{
+    AdvanceReplicationRequest, ChangeReplicationRequest, Job, ReplicationRecord, ReplicationResponse,
+};
+use tokio::time::{Instant, timeout_at};
 
 use crate::control::{Call, Control, GrpcControl};
 use crate::error::{Error, Result};
 use crate::options::Options;
 
-/// The pause before a call is repeated, or a record is read again.
-pub(crate) const PAUSE: Duration = Duration::from_millis(50);
+/// How often a record is read while a command waits for it to change.
+pub(crate) const POLL: Duration = Duration::from_millis(50);
 
 /// One of the two clusters. Cheap to clone.
 #[derive(Clone)]
@@ -72,15 +76,21 @@ impl Site {
         self.client.timestamp().await.map_err(|error| self.error(error))
     }
 
+    /// The job that placement derives from the record. It only shows who is at work: the record's epoch fences.
+    pub(crate) fn job(&self, kind: Kind, owner: &str) -> Owner {
+        self.client.job_owner(Job { kind: kind.into(), owner: owner.to_owned(), ..Job::default() })
+    }
+
     async fn call(&self, call: Call) -> Result<ReplicationResponse> {
         let waited = self.client.deadline();
         let deadline = Instant::now() + waited;
         // A control that retries by itself has the same deadline, and knows better what went wrong.
-        let patience = deadline + Duration::from_secs(1);
+        let (patience, mut backoff) = (deadline + Duration::from_secs(1), Backoff::default());
         loop {
+            let pause = Backoff::pause_after(backoff.failures() + 1);
             match timeout_at(patience, self.control.call(call.clone())).await {
                 Ok(Ok(response)) => return self.accepted(&response.code, &response.refused).map(|()| response),
-                Ok(Err(error)) if error.is_retryable() && Instant::now() + PAUSE < deadline => sleep(PAUSE).await,
+                Ok(Err(error)) if error.is_retryable() && Instant::now() + pause < deadline => backoff.wait().await,
                 Ok(Err(error)) => return Err(self.error(error)),
                 Err(_) => {
                     let (operation, last) = ("request to placement", "no response".to_owned());

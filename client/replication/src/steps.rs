@@ -1,11 +1,11 @@
-//! Steps across the regions of a cluster, several regions at once. The work is divided by the cached regions, and each
-//! part goes on by keys until it is done, so splits and merges need no pause.
+//! The steps that stores run for a replicator: in one region, on a range, and in all regions of a cluster.
+//! Each can be repeated, and is fenced by the epoch of the cluster's record.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
+use futures_util::TryFutureExt as _;
+use nokv_client::jobs::Walk;
 use nokv_percolator::Key;
 use nokv_proto::metapb::Region;
 use nokv_proto::nokvpb::standby_step_request::{State, Step};
@@ -28,10 +28,9 @@ pub(crate) struct Findings {
 }
 
 impl Findings {
-    fn add(&mut self, other: Findings) {
-        self.found = self.found.take().or(other.found);
-        self.highest_ts = self.highest_ts.max(other.highest_ts);
-        self.intact_from = self.intact_from.max(other.intact_from);
+    fn and(self, other: Findings) -> Findings {
+        let (found, highest_ts) = (self.found.or(other.found), self.highest_ts.max(other.highest_ts));
+        Findings { found, highest_ts, intact_from: self.intact_from.max(other.intact_from) }
     }
 }
 
@@ -47,11 +46,9 @@ impl Site {
         self.client().region_holding(bound).await.map_err(|error| self.error(error))
     }
 
-    /// Shortens `range` to the region in which it begins, and returns the rest.
-    pub(crate) async fn split_off(&self, range: &mut Range) -> Result<Option<Range>> {
-        let region = self.region(Key::encode(&range.start_key).as_encoded()).await?;
-        let Some(behind) = cut(&region, &range.end_key) else { return Ok(None) };
-        Ok(Some(Range { start_key: behind.clone(), end_key: std::mem::replace(&mut range.end_key, behind) }))
+    /// The first user key behind the region that holds `key`.
+    pub(crate) async fn behind_region(&self, key: Bytes) -> Result<Option<Bytes>> {
+        Ok(cut(&*self.region(Key::encode(&key).as_encoded()).await?, &[]))
     }
 
     /// Fills the client's cache of regions.
@@ -115,7 +112,7 @@ impl Side<'_> {
         loop {
             let mut response = self.step_once(&request).await?;
             let next = response.resume_key.take();
-            findings.add(response.into());
+            findings = findings.and(response.into());
             let has_found = findings.found.is_some() || (1..findings.highest_ts).contains(&request.highest_ts);
             let Some(mut next) = next.filter(|_| !has_found) else { return Ok(findings) };
             request.changes.retain(|change| change.key >= next);
@@ -129,68 +126,46 @@ impl Side<'_> {
 
     /// Runs a step without changes on all keys.
     pub(crate) async fn step_everywhere(&self, request: StandbyStepRequest) -> Result<Findings> {
-        let (mut findings, mut rest, mut running) =
-            (Findings::default(), Some(Range::default()), FuturesUnordered::new());
-        loop {
-            while running.len() < REGIONS_AT_ONCE
-                && let Some(mut part) = rest.take()
-            {
-                rest = self.site.split_off(&mut part).await?;
-                let Range { start_key, end_key } = part;
-                running.push(self.step(StandbyStepRequest { start_key, end_key, ..request.clone() }));
-            }
-            let Some(part) = running.next().await else { return Ok(findings) };
-            findings.add(part?);
-        }
+        let step = |Range { start_key, end_key }, _| {
+            self.step(StandbyStepRequest { start_key, end_key, ..request.clone() }).map_ok(|found| (found, None))
+        };
+        let walk = Walk::new(vec![Range::default()], REGIONS_AT_ONCE, step);
+        walk.divided_by(|key| self.site.behind_region(key)).fold(Findings::default(), Findings::and).await
     }
 
     /// Writes changes, which are sorted by key.
-    pub(crate) async fn apply(&self, mut changes: &[StandbyChange]) -> Result<()> {
-        let mut running = FuturesUnordered::new();
-        loop {
-            while running.len() < REGIONS_AT_ONCE
-                && let Some(first) = changes.first()
-            {
-                let mut range = Range { start_key: first.key.clone(), end_key: Bytes::new() };
-                let rest = self.site.split_off(&mut range).await?;
-                let count = changes.partition_point(|it| rest.as_ref().is_none_or(|rest| it.key < rest.start_key));
-                let (part, behind) = changes.split_at(count.min(self.site.options.step_keys as usize));
-                changes = behind;
-                let request = self.request(Step::Apply, range, 0);
-                running.push(self.step(StandbyStepRequest { changes: part.to_vec(), ..request }));
+    pub(crate) async fn apply(&self, changes: &[StandbyChange]) -> Result<()> {
+        let limit = self.site.options.step_keys as usize;
+        let position = move |key: &Bytes| changes.partition_point(|change| change.key < *key);
+        let key_at = move |position: usize| changes.get(position).map(|change| change.key.clone());
+        // Every part starts at a change, so that regions without one are skipped.
+        let divide = |key: Bytes| async move {
+            let behind = self.site.behind_region(key.clone()).await?.map_or(changes.len(), |end| position(&end));
+            Ok(key_at(behind.min(position(&key) + limit).max(changes.partition_point(|change| change.key <= key))))
+        };
+        let step = |part: Range, _| async move {
+            let end = if part.end_key.is_empty() { changes.len() } else { position(&part.end_key) };
+            for changes in changes.get(position(&part.start_key)..end).unwrap_or_default().chunks(limit) {
+                let request = self.request(Step::Apply, part.clone(), 0);
+                self.step(StandbyStepRequest { changes: changes.to_vec(), ..request }).await?;
             }
-            let Some(part) = running.next().await else { return Ok(()) };
-            part?;
-        }
+            Ok(((), None))
+        };
+        let all = Vec::from_iter(key_at(0).map(|start_key| Range { start_key, end_key: Bytes::new() }));
+        Walk::<(), Error>::new(all, REGIONS_AT_ONCE, step).divided_by(divide).run().await
     }
 
     /// Sets the mark of every region. It walks by region bounds, since a region of raw keys may hold no user key.
     pub(crate) async fn mark(&self, state: State, timestamp: u64) -> Result<Findings> {
         let request =
-            StandbyStepRequest { state: state.into(), ..self.request(Step::Mark, Range::default(), timestamp) };
-        let (mut findings, mut next, mut running) = (Findings::default(), Some(Bytes::new()), FuturesUnordered::new());
-        loop {
-            while running.len() < REGIONS_AT_ONCE
-                && let Some(start) = next.take()
-            {
-                let end = self.site.region(&start).await?.end_key.clone();
-                next = (!end.is_empty()).then(|| end.clone());
-                running.push(self.mark_between(start, end, &request));
-            }
-            let Some(part) = running.next().await else { return Ok(findings) };
-            findings.add(part?);
-        }
-    }
-
-    async fn mark_between(&self, mut start: Bytes, end: Bytes, request: &StandbyStepRequest) -> Result<Findings> {
-        let mut findings = Findings::default();
-        loop {
-            let (region, response) = self.send(&start, |_| request.clone()).await?;
-            findings.add(response.into());
-            start = region.end_key.clone();
-            if start.is_empty() || (!end.is_empty() && start >= end) {
-                return Ok(findings);
-            }
-        }
+            &StandbyStepRequest { state: state.into(), ..self.request(Step::Mark, Range::default(), timestamp) };
+        let end_of = |region: Arc<Region>| Some(region.end_key.clone()).filter(|end| !end.is_empty());
+        let step = |part: Range, _| async move {
+            let (region, response) = self.send(&part.start_key, |_| request.clone()).await?;
+            Ok((Findings::from(response), end_of(region)))
+        };
+        let divide = |bound: Bytes| async move { self.site.region(&bound).await.map(end_of) };
+        let walk = Walk::new(vec![Range::default()], REGIONS_AT_ONCE, step).divided_by(divide);
+        walk.fold(Findings::default(), Findings::and).await
     }
 }

@@ -8,14 +8,15 @@ use bytes::Bytes;
 use nokv_client::Timestamp;
 use nokv_percolator::failpoint;
 use nokv_proto::nokvpb::ReplicationRecord;
+use nokv_proto::nokvpb::job::Kind;
 use nokv_proto::nokvpb::replication_record::{Phase, Role};
 use nokv_proto::nokvpb::standby_step_request::State;
 use tokio::time::{Instant, sleep};
 
 use crate::error::{Error, Result, refuse};
 use crate::failpoints::SWITCH_WITHOUT_CATCHING_UP;
-use crate::link::{Link, settle};
-use crate::site::{PAUSE, Side, Site, newest};
+use crate::link::{Link, owning, settle};
+use crate::site::{POLL, Side, Site, newest};
 
 /// Time for prewritten transactions to commit by themselves, before the rest are rolled back.
 const GRACE: Duration = Duration::from_millis(200);
@@ -31,7 +32,7 @@ impl Link {
     /// if the switchover is aborted meanwhile.
     pub async fn switchover(&self, to: &Site) -> Result<Timestamp> {
         let (to, has_begun) = (to.side().await?.cluster_id, AtomicBool::new(false));
-        settle(|| self.try_switchover(to, &has_begun)).await
+        owning(&self.jobs(Kind::Switchover, "switchover command"), settle(|| self.try_switchover(to, &has_begun))).await
     }
 
     async fn try_switchover(&self, to: u64, has_begun: &AtomicBool) -> Result<Timestamp> {
@@ -132,7 +133,7 @@ impl Side<'_> {
             if began.elapsed() >= waited {
                 return Err(Error::Lagging { site: self.to_string(), waited });
             }
-            sleep(PAUSE).await;
+            sleep(POLL).await;
             let now = self.site.side().await?;
             if now.role() != Role::Standby
                 || now.phase() == Phase::Promoting

@@ -45,9 +45,9 @@ pub enum ChangeEvent {
         /// The time of the deletion.
         timestamp: Timestamp,
     },
-    /// A range deletion or a restore may have changed keys in the range while the feed was not connected. Discard what
-    /// is known of the range, and read it again. A range deletion in a sharded space is reported this way too, unless
-    /// it covers all shards at once.
+    /// A restore, or a range deletion while the feed was not connected, may have changed keys in the range. Discard
+    /// what is known of the range, and read it again. A range deletion in a sharded space is reported this way too,
+    /// unless it covers all shards at once.
     Invalidated {
         /// The keys.
         range: ScanRange,

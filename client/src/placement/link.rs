@@ -14,12 +14,10 @@ use nokv_percolator::Timestamp;
 use nokv_proto::errors;
 use nokv_proto::pdpb::pd_client::PdClient;
 use nokv_proto::pdpb::{GetMembersRequest, GetMembersResponse, Member, RequestHeader, UpdateGcSafePointRequest};
-use nokv_transport::Channel;
-use nokv_transport::buffered;
 use nokv_transport::tls::Tls;
+use nokv_transport::{Carrier, Channel, Dialer, Patience};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
-use tonic::transport::Endpoint;
 use tonic::{Code, Response, Status};
 
 use crate::error::InvalidInput;
@@ -31,6 +29,7 @@ use crate::rpc::grpc::words;
 const QUESTION_MAX: Duration = Duration::from_secs(1);
 /// Timeout of one request to the leader.
 const REQUEST_MAX: Duration = Duration::from_secs(2);
+const PATIENCE: Patience = Patience { connect: QUESTION_MAX, ping_every: REQUEST_MAX, ping: QUESTION_MAX };
 /// Number of tries of a request, each time with the current leader, and the pause before the next try.
 const TRIES: u32 = 3;
 const PAUSE: Duration = Duration::from_millis(100);
@@ -74,8 +73,7 @@ struct Known {
     last_members: Option<GetMembersResponse>,
     /// True while a task refreshes them from time to time.
     is_kept_new: bool,
-    /// Identity towards all of them.
-    tls: Option<Tls>,
+    dialer: Dialer,
     /// An address that was given with `https://`.
     secure: Option<String>,
 }
@@ -164,21 +162,40 @@ impl PlacementLink {
     pub fn with_tls(self, tls: Option<Tls>) -> Self {
         {
             let mut known = self.known.lock();
-            known.tls = if known.secure.is_some() { tls.map(|tls| tls.never_plain()) } else { tls };
+            known.dialer.tls = if known.secure.is_some() { tls.map(|tls| tls.never_plain()) } else { tls };
         }
         self
     }
 
     /// The TLS identity presented to placement's nodes.
     pub fn tls(&self) -> Option<Tls> {
-        self.known.lock().tls.clone()
+        self.dialer().tls
+    }
+
+    /// Has `carrier` take all calls. Call it before the link is used.
+    #[doc(hidden)]
+    pub fn with_carrier(self, carrier: Arc<dyn Carrier>) -> Self {
+        self.known.lock().dialer.carrier = Some(carrier);
+        self
+    }
+
+    /// How it reaches nodes.
+    #[doc(hidden)]
+    pub fn dialer(&self) -> Dialer {
+        self.known.lock().dialer.clone()
+    }
+
+    /// A channel to the store at HOST:PORT; see [`Dialer::dial`].
+    #[doc(hidden)]
+    pub fn dial(&self, address: &str) -> Result<Channel, Status> {
+        self.dialer().dial(address, Patience::STORE)
     }
 
     /// Fault of the known addresses, if there are any, and none of them can be one.
     pub(crate) fn fault(&self) -> Option<InvalidInput> {
         {
             let known = self.known.lock();
-            if let (Some(address), None) = (&known.secure, &known.tls) {
+            if let (Some(address), None) = (&known.secure, &known.dialer.tls) {
                 let reason = "TLS requires certificates (`Options::tls`, --certs-dir)".to_owned();
                 return Some(InvalidInput::Address { address: address.clone(), reason });
             }
@@ -351,15 +368,15 @@ impl PlacementLink {
 /// Finds the leader of a link that is in use.
 async fn search(link: Weak<Mutex<Known>>) -> Result<PlacementLeader, Status> {
     let gone = search_ended;
-    let (addresses, expected, tls) = {
+    let (addresses, expected, dialer) = {
         let link = link.upgrade().ok_or_else(gone)?;
         let known = link.lock();
-        (known.addresses(), known.expected(), known.tls.clone())
+        (known.addresses(), known.expected(), known.dialer.clone())
     };
     let found: Result<_, Status> = async {
-        let members = failover::ask_until_elected(&addresses, expected, tls.as_ref()).await?;
+        let members = failover::ask_until_elected(&addresses, expected, &dialer).await?;
         let (url, cluster_id) = leader_url(&members).ok_or_else(|| Status::unavailable("placement has no leader"))?;
-        let channel = channel(&url, tls.as_ref())?;
+        let channel = dialer.dial(&url, PATIENCE)?;
         Ok((members, PlacementLeader { address: url.as_str().into(), cluster_id, channel }))
     }
     .await;
@@ -405,10 +422,10 @@ async fn keep_new(link: Weak<Mutex<Known>>) {
 /// The members according to the leader or, if that is unknown or does not answer, to any known node: an idle client has
 /// to follow them, too.
 async fn current_members(link: &Weak<Mutex<Known>>) -> Option<GetMembersResponse> {
-    let (leader, addresses, expected, tls) = {
+    let (leader, addresses, expected, dialer) = {
         let link = link.upgrade()?;
         let known = link.lock();
-        (known.leader.clone(), known.addresses(), known.expected(), known.tls.clone())
+        (known.leader.clone(), known.addresses(), known.expected(), known.dialer.clone())
     };
     if let Some(leader) = leader {
         // A node of another cluster may have taken over its address.
@@ -422,7 +439,7 @@ async fn current_members(link: &Weak<Mutex<Known>>) -> Option<GetMembersResponse
             _ => {}
         }
     }
-    ask_all(&addresses, expected, tls.as_ref()).await.ok()
+    ask_all(&addresses, expected, &dialer).await.ok()
 }
 
 /// True if another node may serve the request that this one does not.
@@ -435,9 +452,9 @@ pub(crate) fn may_have_moved(status: &Status) -> bool {
 async fn ask_all(
     addresses: &BTreeSet<String>,
     expected: Expected,
-    tls: Option<&Tls>,
+    dialer: &Dialer,
 ) -> Result<GetMembersResponse, Status> {
-    let mut answers: FuturesUnordered<_> = addresses.iter().map(|address| ask_one(address, tls)).collect();
+    let mut answers: FuturesUnordered<_> = addresses.iter().map(|address| ask_one(address, dialer)).collect();
     let mut failed = Status::unavailable("no node of the cluster is known");
     let mut hearsay = None;
     while let Some((address, answer)) = answers.next().await {
@@ -458,9 +475,9 @@ async fn ask_all(
     hearsay.ok_or(failed)
 }
 
-async fn ask_one<'a>(address: &'a str, tls: Option<&Tls>) -> (&'a str, Result<GetMembersResponse, Status>) {
+async fn ask_one<'a>(address: &'a str, dialer: &Dialer) -> (&'a str, Result<GetMembersResponse, Status>) {
     let asking = async {
-        let mut client = PdClient::new(channel(address, tls)?);
+        let mut client = PdClient::new(dialer.dial(address, PATIENCE)?);
         let answer = client.get_members(GetMembersRequest::default()).await;
         answer.map(Response::into_inner).map_err(or_no_grpc)
     };
@@ -504,13 +521,6 @@ fn host_and_port(address: &str) -> String {
     let scheme = [HTTP, HTTPS].into_iter().find(|scheme| has_scheme(address, scheme)).map_or(0, str::len);
     let address = address.get(scheme..).unwrap_or_default();
     address.trim_end_matches('/').to_owned()
-}
-
-fn channel(address: &str, tls: Option<&Tls>) -> Result<Channel, Status> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|error| Status::invalid_argument(format!("{address}: {error}")))?;
-    let endpoint = endpoint.http2_keep_alive_interval(REQUEST_MAX).keep_alive_timeout(QUESTION_MAX);
-    Ok(buffered::connect_lazy(&endpoint, QUESTION_MAX, tls))
 }
 
 #[cfg(test)]

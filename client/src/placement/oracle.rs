@@ -179,7 +179,9 @@ impl LeaderWay {
         match asked.map_err(late).and_then(|answer| answer) {
             Ok(answer) => {
                 self.open = Some((leader, stream));
-                self.has_repeated.store(answer.repeated, Ordering::Relaxed);
+                // A standby that has no timestamp yet says so in the header.
+                let has_none = self.accepts_repeat && answer.header.as_ref().is_some_and(|it| it.error.is_some());
+                self.has_repeated.store(answer.repeated || has_none, Ordering::Relaxed);
                 Ok(first_of(&answer, count))
             }
             Err(status) => {

@@ -28,7 +28,7 @@ async fn ask_version(leader: PlacementLeader) -> Result<Response<Version>, Statu
 }
 
 impl Client {
-    /// True if the cluster was a read-only standby when this client last got a timestamp from it. Call
+    /// True if the cluster was a read-only standby when this client last asked it for a timestamp. Call
     /// [`Client::timestamp`] first for a current answer.
     pub fn is_standby(&self) -> bool {
         self.inner.oracle.is_standby()

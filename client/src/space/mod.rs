@@ -78,7 +78,7 @@ impl Client {
     pub async fn drop_space(&self, name: impl AsRef<str>) -> Result<bool> {
         let name: Arc<str> = name.as_ref().into();
         let key = self.key_of_name(&name)?;
-        let dropped = self.run(move |transaction, _attempt| {
+        let dropped = self.run(|transaction, _attempt| {
             let (name, key) = (name.clone(), key.clone());
             Box::pin(async move {
                 let Some(record) = transaction.get(&key).await? else { return Ok::<_, Error>(None) };
@@ -93,6 +93,9 @@ impl Client {
             })
         });
         let Some(dropped) = dropped.await? else { return Ok(false) };
+        if let [entries, _replicators_records] = dropped.as_slice() {
+            self.two_way_job(&name, entries.space).end().await;
+        }
         for part in &dropped {
             self.remove_dropped(part).await?;
         }

@@ -9,7 +9,7 @@ use futures_util::{StreamExt as _, stream};
 use nokv_percolator::failpoint::{self, ACKNOWLEDGE_UNCONFIRMED};
 use nokv_percolator::{Key, Timestamp};
 use nokv_proto::errors::{ErrorCode, Tagged};
-use nokv_proto::kvrpcpb::{CheckTxnStatusRequest, LockInfo};
+use nokv_proto::kvrpcpb::{Action, CheckTxnStatusRequest, LockInfo};
 
 use super::known_outcomes::TxnOutcome;
 use super::resolve::LockGroup;
@@ -107,7 +107,7 @@ impl Client {
         }
     }
 
-    /// Resolves those of the prewritten `locks` that have expired by `now` or whose primary is committed. It waits for
+    /// Resolves those of the prewritten `locks` that have expired by `now` or whose primary is decided. It waits for
     /// no transaction, and skips what fails. For the change feed.
     #[doc(hidden)]
     pub async fn finish_decided_locks(&self, locks: Vec<LockInfo>, now: Timestamp) {
@@ -124,6 +124,9 @@ impl Client {
             if status.commit_version > 0 {
                 let outcome = TxnOutcome::Committed(Timestamp(status.commit_version));
                 return self.finish(owner, outcome, &locks, &budget).await;
+            }
+            if status.error.is_none() && status.lock_ttl == 0 && status.action() == Action::NoAction {
+                return self.finish(owner, TxnOutcome::RolledBack, &locks, &budget).await;
             }
         }
         self.resolve_without_waiting(locks, now, &mut budget).await.map(drop)

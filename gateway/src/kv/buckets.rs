@@ -2,6 +2,7 @@
 //! bucket waits for longer than that, so that nothing is written into one that is reported as removed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::mem::take;
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use super::accounts::{add, check_name, earlier_buckets, find, find_or_add, to_it
 use super::bucket::Bucket;
 use super::distribution::Distribution;
 use super::error::{KvError, Result};
-use super::make_indexes::{IndexWanted, check_wanted, first_indexes, next_indexes};
+use super::make_indexes::{IndexWanted, check_wanted, first_indexes, is_unfinished, job_of, next_indexes};
 use crate::waits::WAITS;
 
 /// Names that are remembered.
@@ -75,6 +76,12 @@ impl BucketName {
         let options = SpaceOptions { sharding: layout.sharding.clone(), ..SpaceOptions::default() };
         let options = SpaceOptions { indexes, ..options };
         Ok(transaction.put(directory.key(&self.bucket), Directory::record_of(layout.space.id, &options))?)
+    }
+}
+
+impl fmt::Display for BucketName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.account, self.bucket)
     }
 }
 
@@ -172,11 +179,16 @@ impl Buckets {
                     let dropped = Dropped { space: *space, dropped_at_ms: transaction.start_ts().physical_ms() };
                     transaction.put(dropped.key(), dropped.record())?;
                 }
-                Ok(Some(parts))
+                Ok(Some((bucket, parts)))
             })
         });
-        let Some(parts) = removed.await? else { return Ok(false) };
+        let Some((bucket, parts)) = removed.await? else { return Ok(false) };
         self.0.lock().remove(name);
+        for index in &bucket.indexes {
+            if is_unfinished(index) {
+                job_of(client, &bucket, index).end().await;
+            }
+        }
         tokio::time::sleep(WAITS.removed_after()).await;
         for space in parts {
             let (start, end) = space.prefix_range(&[]);

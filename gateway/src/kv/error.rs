@@ -2,6 +2,7 @@
 //! something was written is said in all of them.
 
 use bytes::Bytes;
+use nokv_client::jobs::without_keys;
 use nokv_client::{ErrorCode, Refusal, ShownKey, TransactionError};
 use nokv_spaces::Damage;
 
@@ -97,6 +98,20 @@ impl KvError {
             Self::NotReady { .. } => Some(ErrorCode::Unavailable),
             Self::TooEarly { .. } => Some(ErrorCode::SnapshotTooOld),
             Self::Damaged { .. } => None,
+        }
+    }
+
+    /// True if a job should report it at once, and not retry.
+    pub(crate) fn is_permanent(&self) -> bool {
+        self.code().is_none_or(ErrorCode::is_permanent)
+    }
+
+    /// The text for a job's record.
+    pub(crate) fn without_keys(&self) -> String {
+        match self {
+            Self::Client(error) => without_keys(error),
+            Self::Damaged { damage, .. } => format!("an entry cannot be read: {damage}; the gateway's log has its key"),
+            _ => "a bucket or an entry is invalid; see the gateway's log".to_owned(),
         }
     }
 

@@ -1,12 +1,14 @@
-//! Making and removing indexes of a bucket while it is used. Its record says what is to be done; whoever is there does
-//! it, and may stop at any moment: the next one begins anew.
+//! Making and removing indexes of a bucket while it is used. Its record says what is to be done; the owner of the
+//! index's job does it, and may stop at any moment: the next one resumes at the job's checkpoint.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nokv_client::{Client, Error, ScanRange, Transaction};
+use nokv_client::jobs::{Backoff, Owner};
+use nokv_client::{Client, ScanRange, Transaction};
 use nokv_percolator::failpoint;
+use nokv_proto::nokvpb::{Job, job};
 use nokv_spaces::{Index, IndexState};
 
 use super::area::Area;
@@ -25,8 +27,7 @@ const NAME_BYTES_MAX: usize = 63;
 const PATH_BYTES_MAX: usize = 255;
 /// Entries that are added in one transaction, and times that it is tried.
 const PAGE_ROWS: usize = 64;
-const ATTEMPTS: u32 = 20;
-const PAUSE: Duration = Duration::from_millis(50);
+const ATTEMPTS: usize = 20;
 
 /// An index that a bucket is to have.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,27 +98,120 @@ fn new(wanted: &IndexWanted, id: u64, state: IndexState) -> Index {
     Index { id, name, path, is_unique, state, since_ms: 0 }
 }
 
-/// Does all that is to be done for the indexes of a bucket, one after the other.
+/// True if the index has yet to be built or removed.
+pub(super) fn is_unfinished(index: &Index) -> bool {
+    matches!(index.state, IndexState::Filling | IndexState::Dropped)
+}
+
+/// The job of an index. Its range is that of the index's entries, so only who may write them can set its checkpoint.
+pub(super) fn job_of(client: &Client, bucket: &Bucket, index: &Index) -> Owner {
+    let (kind, (start_key, end_key)) = (job::Kind::IndexBuild.into(), index.entries(bucket.layout.space));
+    let (subject, owner) = (format!("index {:?} of {}", index.name, bucket.name), "gateway".to_owned());
+    client.job_owner(Job { kind, object_id: index.id, start_key, end_key, subject, owner, ..Job::default() })
+}
+
+/// Does all that is to be done for the indexes of a bucket, one after the other, unless another process is at it.
 pub(crate) async fn finish_indexes(client: &Client, name: &BucketName) -> Result<()> {
     loop {
-        let Some(bucket) = read_record(client, name).await? else { return Ok(()) };
-        let is_open = |index: &&Index| matches!(index.state, IndexState::Filling | IndexState::Dropped);
-        let Some(index) = bucket.indexes.iter().find(is_open) else { return Ok(()) };
-        let now = client.timestamp().await?;
-        let due_ms = bucket.since_ms(index) + WAITS.complete_after_ms();
-        let wait = Duration::from_millis(due_ms.saturating_sub(now.physical_ms()));
-        if !wait.is_zero() {
-            tokio::time::sleep(wait).await;
-            continue;
+        let Some(bucket) = read_record(client, name).await?.filter(|_| !client.is_standby()) else { return Ok(()) };
+        let Some(index) = bucket.indexes.iter().find(|index| is_unfinished(index)).cloned() else { return Ok(()) };
+        let job = job_of(client, &bucket, &index);
+        let Some(checkpoint) = job.acquire().await else { return Ok(()) };
+        let (start, end) = bucket.layout.space.prefix_range(&[]);
+        let left = ScanRange { start: if start < checkpoint && checkpoint < end { checkpoint } else { start }, end };
+        let build = Build { client, job: &job, bucket, index: &index, left, keys: 0 };
+        match job.until_fenced(Box::pin(build.run())).await {
+            Some(Ok(step)) => {
+                // In this order, a crash in between repeats the build, and leaves no job that nobody would end.
+                if let (true, Step::Becomes(next)) = (job.finish().await, step) {
+                    replace(client, name, &index, next).await?;
+                }
+            }
+            Some(Err(error)) => {
+                job.give_up().await;
+                return Err(error);
+            }
+            None => {}
         }
-        let next = if index.state == IndexState::Dropped {
-            let (start, end) = index.entries(bucket.layout.space);
+    }
+}
+
+/// One owner's work on an index.
+struct Build<'a> {
+    client: &'a Client,
+    job: &'a Owner,
+    bucket: Bucket,
+    index: &'a Index,
+    /// The keys that may be missing in the index.
+    left: ScanRange,
+    keys: usize,
+}
+
+enum Step {
+    GoesOn,
+    /// The index is ready for its next state, or to be forgotten.
+    Becomes(Option<IndexState>),
+    /// The index has changed its state meanwhile, or the bucket is gone.
+    Unwanted,
+}
+
+impl Build<'_> {
+    async fn run(mut self) -> Result<Step> {
+        let mut backoff = Backoff::default();
+        loop {
+            match self.step().await {
+                Ok(Step::GoesOn) => backoff.reset(),
+                Ok(step) => return Ok(step),
+                Err(error) => {
+                    // A single write conflict is usual.
+                    if error.is_permanent() || backoff.failures() > 0 {
+                        self.job.set_error(error.without_keys(), error.is_permanent());
+                    }
+                    if error.is_permanent() || backoff.failures() == ATTEMPTS {
+                        return Err(error);
+                    }
+                    backoff.wait().await;
+                }
+            }
+        }
+    }
+
+    /// Writers maintain the index meanwhile, so it does not matter that the pages are of different moments.
+    async fn step(&mut self) -> Result<Step> {
+        let Self { client, job, index, .. } = *self;
+        if self.bucket.read_at.elapsed() >= WAITS.trusted {
+            let is_wanted = |now: &Bucket| {
+                let has_index = now.indexes.iter().any(|it| (it.id, it.state) == (index.id, index.state));
+                has_index && now.layout == self.bucket.layout && !client.is_standby()
+            };
+            let Some(now) = read_record(client, &self.bucket.name).await?.filter(is_wanted) else {
+                return Ok(Step::Unwanted);
+            };
+            self.bucket.read_at = now.read_at;
+        }
+        if self.keys == 0 {
+            let due_ms = self.bucket.since_ms(index) + WAITS.complete_after_ms();
+            let wait = Duration::from_millis(due_ms.saturating_sub(client.timestamp().await?.physical_ms()));
+            if !wait.is_zero() {
+                job.set_progress(self.left.start.clone(), "waiting for earlier writes to end".to_owned());
+                tokio::time::sleep(wait.min(WAITS.trusted)).await;
+                return Ok(Step::GoesOn);
+            }
+        }
+        if index.state == IndexState::Dropped {
+            let (start, end) = index.entries(self.bucket.layout.space);
             client.delete_range(ScanRange { start, end }).await?;
-            None
-        } else {
-            Some(if fill(client, &bucket, index).await? { IndexState::Ready } else { IndexState::Refused })
-        };
-        replace(client, name, index, next).await?;
+            return Ok(Step::Becomes(None));
+        }
+        Ok(match fill_page(client, &self.bucket, index, self.left.clone()).await? {
+            Some(next) if next < self.left.end => {
+                (self.left.start, self.keys) = (next.clone(), self.keys + PAGE_ROWS);
+                job.set_progress(next, format!("{} keys read by this owner", self.keys));
+                Step::GoesOn
+            }
+            Some(_) => Step::Becomes(Some(IndexState::Ready)),
+            None => Step::Becomes(Some(IndexState::Refused)),
+        })
     }
 }
 
@@ -139,25 +233,6 @@ async fn replace(client: &Client, name: &BucketName, index: &Index, next: Option
         })
     });
     changed.await
-}
-
-/// Adds the entries of all that is in the bucket. Whoever writes meanwhile does so as well, so it does not matter that
-/// the pages are of different moments. False if the index cannot take what is there.
-async fn fill(client: &Client, bucket: &Bucket, index: &Index) -> Result<bool> {
-    let (mut start, end) = bucket.layout.space.prefix_range(&[]);
-    let mut attempts = 0;
-    while start < end {
-        match fill_page(client, bucket, index, ScanRange { start: start.clone(), end: end.clone() }).await {
-            Ok(Some(next)) => (start, attempts) = (next, 0),
-            Ok(None) => return Ok(false),
-            Err(KvError::Client(Error::Aborted { .. })) if attempts < ATTEMPTS => {
-                attempts += 1;
-                tokio::time::sleep(PAUSE).await;
-            }
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(true)
 }
 
 /// Adds the entries of the first page of `range`; returns where the rest begins, or `None` if they cannot be.

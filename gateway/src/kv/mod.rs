@@ -12,7 +12,7 @@
 //! | `error.rs` | what can go wrong, by what the caller must do |
 //! | `request.rs` | a transaction in one request: conditions, operations, and their results |
 //! | `transact.rs` | its execution; `replay.rs`: so that it may be sent twice |
-//! | `sweep.rs` | removal of what has expired |
+//! | `sweep.rs` | removal of what has expired; resumption of index builds |
 //! | `read.rs` | one key, many keys |
 //! | `range.rs` | keys in order, a page at a time |
 //! | `json_text.rs` | JSON as people save it |

@@ -1,50 +1,51 @@
 //! One expiry pass over buckets and spaces: deletes expired entries with their index entries, the data of deleted
-//! buckets, and expired idempotency records. It also finishes index builds that were interrupted.
+//! buckets, and expired idempotency records. Another pass resumes index builds that were interrupted.
 
 use bytes::Bytes;
 use nokv_client::{Client, Error, ScanRange};
-use nokv_spaces::{AccountId, Directory, Lifetime};
-use slog::{Logger, debug};
+use nokv_spaces::{AccountId, Directory, Index, Lifetime};
+use slog::{Logger, warn};
 
 use super::area::Area;
-use super::bucket::Bucket;
 use super::buckets::{BucketName, read_record};
 use super::error::KvError;
-use super::make_indexes::finish_indexes;
+use super::make_indexes::{finish_indexes, is_unfinished, job_of};
 use super::range::behind;
 use super::request::{Condition, Operation, Request, Test};
 use super::transact::transact;
 
 /// Entries that are read at once.
 const ROWS: usize = 256;
+/// Time after a build in which a sweep looks for its job. A leader of release 0.3 audits each such call.
+const JOB_WATCH_MS: u64 = 30 * 60_000;
 
 /// Sweeps the buckets of all accounts once, and returns the number of entries deleted. It may be cancelled at any time.
-pub(crate) async fn sweep_buckets(client: &Client, log: &Logger) -> Result<u64, Error> {
-    let removed = client.sweep_spaces().await?;
-    Ok(removed + sweep_indexed(client, log).await?)
+pub(crate) async fn sweep_buckets(client: &Client, log: &Logger) -> Result<u64, KvError> {
+    let mut removed = Ok(client.sweep_spaces().await?);
+    // The client skips the buckets that have indexes. One that fails does not stop the others.
+    for name in buckets_with(client, |indexes| indexes.is_none_or(|indexes| !indexes.is_empty())).await? {
+        let swept = remove_expired(client, &name).await;
+        if let Err(error) = &swept {
+            warn!(log, "failed to sweep a bucket, will retry"; "bucket" => %name, "error" => %error);
+        }
+        removed = removed.and_then(|before| swept.map(|entries| before + entries));
+    }
+    removed
 }
 
-/// Sweeps the buckets that have indexes, which the client skips.
-async fn sweep_indexed(client: &Client, log: &Logger) -> Result<u64, Error> {
-    let mut removed = 0;
-    for name in all_buckets(client).await? {
-        let swept = async {
-            let Some(bucket) = read_record(client, &name).await?.filter(|bucket| !bucket.indexes.is_empty()) else {
-                return Ok(0);
-            };
-            finish_indexes(client, &name).await?;
-            remove_expired(client, bucket).await
-        };
-        match swept.await {
-            Ok(entries) => removed += entries,
-            Err::<_, KvError>(error) => debug!(log, "failed to sweep a bucket, will retry"; "error" => %error),
+/// Takes over the index builds that have no owner. Each reports its errors in its own job.
+pub(crate) async fn resume_indexes(client: &Client, log: &Logger) -> Result<(), KvError> {
+    for name in buckets_with(client, |indexes| indexes.unwrap_or_default().iter().any(is_unfinished)).await? {
+        if let Err(error) = finish_indexes(client, &name).await {
+            warn!(log, "failed to finish building an index; will retry"; "bucket" => %name, "error" => %error);
         }
     }
-    Ok(removed)
+    Ok(())
 }
 
-/// The buckets of all accounts. Those from before accounts had a part of their own are named in the common one.
-async fn all_buckets(client: &Client) -> Result<Vec<BucketName>, Error> {
+/// The buckets with such indexes, which are `None` if the record cannot be read.
+/// Those from before accounts had a part of their own are named in the common one.
+async fn buckets_with(client: &Client, are_such: fn(Option<&[Index]>) -> bool) -> Result<Vec<BucketName>, Error> {
     let pairs = async |(start, end)| client.scan(ScanRange { start, end }, usize::MAX).await;
     let mut parts = vec![(AccountId::NONE, String::new())];
     for (key, record) in pairs(Directory::ACCOUNTS.names()).await? {
@@ -55,7 +56,11 @@ async fn all_buckets(client: &Client) -> Result<Vec<BucketName>, Error> {
     }
     let mut buckets = Vec::new();
     for (part, owner) in parts {
-        for (key, _) in pairs(Directory::all_spaces(part)).await? {
+        for (key, record) in pairs(Directory::all_spaces(part)).await? {
+            let indexes = Directory::SPACES.space_with_options(&record).ok().map(|(_, options)| options.indexes);
+            if !are_such(indexes.as_deref()) {
+                continue;
+            }
             let Some((account, bucket)) = Directory::account_and_name(&key) else { continue };
             // Spaces without an account have no indexes.
             let account = if part == AccountId::NONE { &account } else { &owner };
@@ -66,7 +71,15 @@ async fn all_buckets(client: &Client) -> Result<Vec<BucketName>, Error> {
 }
 
 /// Removes expired entries as any writer does, unless they are written anew.
-async fn remove_expired(client: &Client, bucket: Bucket) -> Result<u64, KvError> {
+async fn remove_expired(client: &Client, name: &BucketName) -> Result<u64, KvError> {
+    let Some(bucket) = read_record(client, name).await? else { return Ok(0) };
+    // A gateway of an earlier release finishes the build of a dead owner without ending its job.
+    let now_ms = client.timestamp().await?.physical_ms();
+    for index in &bucket.indexes {
+        if !is_unfinished(index) && now_ms < bucket.since_ms(index) + JOB_WATCH_MS {
+            job_of(client, &bucket, index).end_if_abandoned().await;
+        }
+    }
     let (start, end) = bucket.layout.space.prefix_range(&[]);
     let (area, mut range, mut removed) = (Area::Bucket(bucket.into()), ScanRange { start, end }, 0);
     loop {

@@ -385,3 +385,18 @@ tests:
         eval_time: 15m
         exp_samples:
           - { labels: '{alertname="NokvStandbyLagging"}', value: 1 }
+
+  - name: a problem that lasts, under two leaders, and one that passes
+    interval: 1m
+    input_series:
+      - series: nokv_placement_problems{job="nokv", instance="a", check="restore", severity="critical"}
+        values: 1 1 1 stale
+      - series: nokv_placement_problems{job="nokv", instance="b", check="restore", severity="critical"}
+        values: _ _ _ 1x10
+      - series: nokv_placement_problems{job="nokv", instance="b", check="stores", severity="warning"}
+        values: _ _ _ 1 1 1 1 0x6
+    promql_expr_test:
+      - expr: count by (alertname, check, severity) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{alertname="NokvClusterProblem", check="restore", severity="critical"}', value: 1 }

@@ -1,6 +1,16 @@
 # Alerting rules for NoKV. Scrape each cluster as one job whose name begins with "nokv".
 # The runbooks are in docs/monitoring.md. Every expression ends with its threshold.
 groups:
+  - name: nokv-problems
+    rules:
+      # Whatever `nokv cluster status` reports. The severity is the problem's.
+      - alert: NokvClusterProblem
+        expr: max by (job, check, severity) (nokv_placement_problems) > 0
+        for: 5m
+        annotations:
+          summary: "{{ $labels.job }} fails the check {{ $labels.check }}; run nokv cluster status"
+          runbook: docs/monitoring.md#nokvclusterproblem
+
   - name: nokv-nodes
     rules:
       - alert: NokvNodeDown

@@ -35,6 +35,7 @@ use super::doctor::command::DoctorArgs;
 use super::doctor::health::HealthArgs;
 use super::exit::EXIT_CODES;
 use super::gateway_command::GatewayArgs;
+use super::job_command::JobCommand;
 use super::recover::command::RecoverArgs;
 use super::reference_command::{CompletionsArgs, ManArgs};
 use super::region::args::RegionArgs;
@@ -132,9 +133,12 @@ pub(super) enum Command {
     Backup(BackupCommandArgs),
     /// Restore a backup into an empty cluster, or a part of it into an unused name
     ///
-    /// Clients get an error for the restored keys until the restore is complete. An interrupted restore continues when
-    /// the same command is run again.
+    /// Clients get an error for the restored keys until the restore is complete. Ctrl+C pauses the restore, and the
+    /// same command continues it. If the terminal is lost, it goes on by itself.
     Restore(Box<RestoreArgs>),
+    /// List, pause, resume or cancel long operations, such as backups and restores
+    #[command(subcommand)]
+    Job(JobCommand),
     /// Recover a cluster that has permanently lost a majority of its nodes
     ///
     /// Acknowledged writes may be lost. Use it only if the alternative is to restore a backup.
@@ -240,6 +244,7 @@ impl Command {
             Command::Backup(args) => args.json(),
             Command::Keyspace(args) => args.json(),
             Command::Restore(args) => args.cluster.output.json,
+            Command::Job(command) => command.json(),
             Command::Recover(args) => args.json(),
             Command::Replication(args) => args.json(),
             Command::TwoWay(args) => args.json(),

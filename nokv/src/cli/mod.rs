@@ -10,6 +10,7 @@
 //! | `serve_command.rs`, `tso_command.rs`, `gateway_command.rs` | the servers |
 //! | `data/`, `region/`, `cluster/`, `auth/`, `backup/`, `bench_command.rs` | the other commands |
 //! | `restore_command.rs`, `recover/` | `nokv restore`; `nokv recover` |
+//! | `job_command.rs` | `nokv job` |
 //! | `replication/` | `nokv replication` and `nokv two-way` |
 //! | `stats/` | `nokv stats`, `nokv manifest` and `nokv vlog` |
 //! | `doctor/` | `nokv doctor`, `nokv health`, `nokv support-bundle` |
@@ -30,6 +31,7 @@ mod doctor;
 mod exit;
 mod find_args;
 mod gateway_command;
+mod job_command;
 mod moment;
 mod recover;
 mod reference_command;
@@ -83,6 +85,7 @@ pub fn run() -> ExitCode {
         Command::Backup(args) => backup::command::run(&args),
         Command::Keyspace(args) => cluster::keyspace_command::run(&args),
         Command::Restore(args) => restore_command::run(&args),
+        Command::Job(command) => job_command::run(&command),
         Command::Recover(args) => recover::command::run(&args),
         Command::Replication(args) => replication::command::run(&args),
         Command::TwoWay(args) => replication::two_way::run(&args),

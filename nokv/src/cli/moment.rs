@@ -5,6 +5,7 @@ use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
 use nokv_client::{Client, Error, Timestamp};
+pub(super) use nokv_server::doctor::words::date_of;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -108,13 +109,6 @@ fn parse_date(text: &str) -> Option<u64> {
     date.push_str(if zone.is_empty() { "Z" } else { &zone });
     let date = OffsetDateTime::parse(&date, &Rfc3339).ok()?;
     u64::try_from(date.unix_timestamp_nanos() / 1_000_000).ok()
-}
-
-/// The date of a timestamp, to the second; empty if it has none.
-pub(super) fn date_of(timestamp: u64) -> String {
-    let seconds = i64::try_from(Timestamp(timestamp).physical_ms() / 1_000).unwrap_or(i64::MAX);
-    let date = OffsetDateTime::from_unix_timestamp(seconds).ok().and_then(|date| date.format(&Rfc3339).ok());
-    date.unwrap_or_default()
 }
 
 #[cfg(test)]

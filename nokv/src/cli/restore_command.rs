@@ -1,12 +1,16 @@
 //! `nokv restore`: asks the placement leader to restore a backup, and shows the progress.
-//! If the leader changes or a node is unavailable, it asks again, and the restore continues.
+//! The restore is a job: it goes on without this command, unless a signal has the command pause it.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
+use nokv_client::jobs::Backoff;
 use nokv_client::{PlacementLink, Timestamp};
 use nokv_engine::ShownKey;
+use nokv_proto::errors::{self, ErrorCode};
+use nokv_proto::jobs::detached;
 use nokv_proto::nokvpb::restore_client::RestoreClient;
 use nokv_proto::nokvpb::restore_job::Phase;
 use nokv_proto::nokvpb::restore_request::Action;
@@ -15,7 +19,7 @@ use nokv_proto::nokvpb::{RestoreJob, RestoreRequest, RestoreSource, ShowRestoreR
 use nokv_server::restore::END_OF_LOG;
 use nokv_topology::KeyText;
 use serde_json::json;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::cluster::placement_calls::said;
@@ -29,7 +33,6 @@ use super::signals::interruption;
 
 /// The least time for which a restore that has begun is retried without progress.
 const PATIENCE: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_millis(200);
 const UNFINISHED: &str = "the restore is unfinished, and its keys stay closed to clients; run `nokv restore --resume` \
                           or `nokv restore --abort`";
 const INTERRUPTED: &str = "see `nokv restore --status`: the keys of an unfinished restore stay closed to clients until \
@@ -101,9 +104,14 @@ pub(super) fn run(args: &RestoreArgs) -> Result<Answer, Failure> {
         };
         let request = RestoreRequest { action: action.into(), source: Some(args.source()?), ..Default::default() };
         let interrupted = interruption()?;
+        // The same for a command that is typed again, although an age stands for another timestamp then.
+        let typed = (&args.to, request.action, request.source.clone().map(|source| RestoreSource { to: 0, ..source }));
+        let request_id = BuildHasherDefault::<DefaultHasher>::default().hash_one(format!("{typed:?}")) | 1;
+        let timeout = Duration::from_secs(args.cluster.stores.timeout);
         tokio::select! {
-            job = follow(placement.link(), request, Duration::from_secs(args.cluster.stores.timeout)) => job,
+            job = follow(placement.link(), request, request_id, timeout) => job,
             _ = interrupted => {
+                super::job_command::pause(&args.cluster, request_id).await;
                 Err(Failure { exit: Exit::Undetermined, ..Failure::error("interrupted") }.with_advice(INTERRUPTED))
             }
         }
@@ -177,29 +185,44 @@ fn timestamp_of(moment: &Moment) -> Result<u64, Failure> {
 }
 
 /// Runs `request` until the restore is done or aborted.
-async fn follow(link: &PlacementLink, request: RestoreRequest, timeout: Duration) -> Result<RestoreJob, Failure> {
+async fn follow(
+    link: &PlacementLink,
+    request: RestoreRequest,
+    request_id: u64,
+    timeout: Duration,
+) -> Result<RestoreJob, Failure> {
     let style = ProgressStyle::with_template("{msg} {wide_bar} {bytes}/{total_bytes}, {eta} left");
     let bar = ProgressBar::new(0).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
     let (mut job, mut progressed) = (RestoreJob::default(), Instant::now());
+    let mut backoff = Backoff::default();
     let status = loop {
         let request = RestoreRequest { id: job.id, ..request.clone() };
-        let result = call(link, request, |new| {
+        let result = call(link, request, request_id, |new| {
             if new != job {
                 bar.set_message(state(&new));
                 bar.set_length(new.bytes);
                 bar.set_position(new.bytes_done);
                 (job, progressed) = (new, Instant::now());
+                backoff.reset();
             }
         });
         let status = result.await.err().unwrap_or_else(|| Status::unavailable("the node ended the stream"));
         let patience = if job.id == 0 { timeout } else { timeout.max(PATIENCE) };
-        let is_final = matches!(status.code(), Code::FailedPrecondition | Code::InvalidArgument | Code::Unimplemented);
-        if is_final || is_over(&job) || PlacementLink::is_refused(&status) || progressed.elapsed() > patience {
+        if errors::is_permanent(&status)
+            || is_over(&job)
+            || PlacementLink::is_refused(&status)
+            || progressed.elapsed() > patience
+        {
             break status;
         }
-        sleep(PAUSE).await;
+        backoff.wait().await;
     };
     bar.finish_and_clear();
+    if errors::code_of(status.message()) == Some(ErrorCode::Unconfirmed) {
+        let (exit, reason) = (Exit::Undetermined, Some(ErrorCode::Unconfirmed.name()));
+        let advice = "do not repeat the restore; see `nokv replication status`";
+        return Err(Failure { exit, reason, ..Failure::error(status.message()) }.with_advice(advice));
+    }
     let failure = match status.code() {
         Code::FailedPrecondition | Code::InvalidArgument => Failure::refused(status.message()),
         _ if is_over(&job) => return Ok(job),
@@ -210,10 +233,15 @@ async fn follow(link: &PlacementLink, request: RestoreRequest, timeout: Duration
     Err(if job.id == 0 || is_over(&job) { failure } else { failure.with_advice(UNFINISHED) })
 }
 
-async fn call(link: &PlacementLink, request: RestoreRequest, mut seen: impl FnMut(RestoreJob)) -> Result<(), Status> {
+async fn call(
+    link: &PlacementLink,
+    request: RestoreRequest,
+    request_id: u64,
+    mut seen: impl FnMut(RestoreJob),
+) -> Result<(), Status> {
     let jobs = link.ask(|leader| {
         let request = RestoreRequest { cluster_id: leader.cluster_id, ..request.clone() };
-        async move { RestoreClient::new(leader.channel()).run(request).await }
+        async move { RestoreClient::new(leader.channel()).run(detached(request, request_id)).await }
     });
     let mut jobs = jobs.await?;
     while let Some(job) = jobs.message().await? {

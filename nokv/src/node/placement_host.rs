@@ -12,10 +12,10 @@ use nokv_raftstore::{
 };
 use nokv_server::boot_clock::BootClock;
 use nokv_server::fence::DiskParts;
+use nokv_server::node::PlacementHalf;
 use nokv_server::placement::{Deciding, Machine, Placement, PlacementOptions, region_of};
 use nokv_transport::{AddressBook, Network, StoreId};
 use slog::Logger;
-use tokio::task::JoinHandle;
 
 use super::NodeError;
 
@@ -23,6 +23,9 @@ use super::NodeError;
 pub(super) const DIRECTORY: &str = "placement";
 /// Placement's memory is small: its records are, and the map is held decoded.
 const CACHE_BYTES: usize = 8 << 20;
+
+/// Placement on this node, and its Raft loops.
+pub type RunningPlacement = (Placement<RocksEngine>, RunningStore);
 
 /// Placement before its threads run.
 pub struct PlacementHost {
@@ -80,7 +83,7 @@ impl PlacementHost {
         self.opened.inbox.clone()
     }
 
-    /// Gives it its threads, and the task that decides.
+    /// Gives it its threads, and returns what its tasks need.
     ///
     /// # Errors
     /// If the system gives no thread.
@@ -88,9 +91,8 @@ impl PlacementHost {
         self,
         network: &Arc<dyn Network>,
         on_failure: &Arc<dyn Fn(StoreError) + Send + Sync>,
-    ) -> std::io::Result<(Placement<RocksEngine>, RunningStore, JoinHandle<()>)> {
+    ) -> std::io::Result<(RunningPlacement, PlacementHalf<RocksEngine>)> {
         let running = self.opened.start(network, on_failure)?;
-        let deciding = tokio::spawn(self.deciding.run(on_failure.clone()));
-        Ok((self.placement, running, deciding))
+        Ok(((self.placement, running), PlacementHalf { deciding: self.deciding, on_failure: on_failure.clone() }))
     }
 }

@@ -6,47 +6,34 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nokv_client::{Client, NetworkOracle, Options, PlacementLink, PlacementOracle, TimestampOracle};
-use nokv_engine::{Engine, RocksEngine};
+use nokv_client::{NetworkOracle, PlacementLink, PlacementOracle, TimestampOracle};
+use nokv_engine::RocksEngine;
 use nokv_proto::metapb::{Region, Store, StoreLabel};
-use nokv_raftstore::{RunningStore, StoreIdent};
-use nokv_server::admin::RegionAdmin;
-use nokv_server::executor::Executor;
-use nokv_server::pd_client::{AgreedSafePoint, PlacementDetector, PlacementIds, Reporter, ShutdownNotice};
-use nokv_server::placement::{
-    HOSTS_LABEL, Placement, PlacementOptions, keep_members, keep_probing, keep_safe_point, keep_shards, keep_version,
-};
+use nokv_raftstore::StoreIdent;
+use nokv_server::pd_client::{PlacementIds, ShutdownNotice};
+use nokv_server::placement::{HOSTS_LABEL, Placement, PlacementOptions};
 use nokv_server::region_ids::RegionIds;
 use nokv_server::stall_watch::StallWatch;
-use nokv_transport::{AddressBook, StoreId};
+use nokv_transport::StoreId;
 use slog::{Logger, warn};
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::disk::Disk;
-use super::placement_host::PlacementHost;
+use super::placement_host::{PlacementHost, RunningPlacement};
 use super::quiet_raft::raft_log;
 use super::stop::{rest, transfer_leaders};
-use super::tasks::Tasks;
 use super::{NodeError, NodeOptions, layout};
-
-pub(super) use nokv_server::pd_client::StoreSelf;
 
 /// How long placement's loops may take to end.
 const LOOPS_END_MAX: Duration = Duration::from_secs(5);
 
-/// Placement on this node, its Raft loops, and the task that decides its commands.
-type RunningPlacement = (Placement<RocksEngine>, RunningStore, JoinHandle<()>);
-
 /// This node's part in placement: it hosts placement, only reports its regions to it, or neither.
 #[derive(Default)]
 pub(super) struct PlacementRole {
-    hosted: Option<RunningPlacement>,
-    /// The heartbeats, the safe point and placement's members; aborted when the node stops.
-    background_tasks: Tasks,
+    pub(super) hosted: Option<RunningPlacement>,
     /// Watches the raft loops of the data and of placement.
     pub(super) stall: StallWatch,
-    notice: Option<ShutdownNotice<RocksEngine>>,
+    pub(super) notice: Option<ShutdownNotice<RocksEngine>>,
 }
 
 /// Whether the flags describe a whole cluster of this store alone.
@@ -89,21 +76,6 @@ pub(super) fn oracle(
     Ok(link.map(|link| Arc::new(PlacementOracle::new(link.clone())) as Arc<dyn TimestampOracle>))
 }
 
-/// An executor that knows the time, if anything names it, and asks placement, if there is one, how far the safe point
-/// may rise, and which transactions wait for each other.
-pub(super) fn with_time<E: Engine>(
-    executor: Executor<E>,
-    oracle: Option<Arc<dyn TimestampOracle>>,
-    link: Option<&PlacementLink>,
-) -> Executor<E> {
-    let executor = oracle.into_iter().fold(executor, Executor::with_oracle);
-    let Some(link) = link else { return executor };
-    let detector = PlacementDetector::new(link.clone(), executor.raftstore().store_id());
-    executor
-        .with_safe_point_keeper(Arc::new(AgreedSafePoint::new(link.clone())))
-        .with_deadlock_detector(Arc::new(detector))
-}
-
 impl PlacementRole {
     /// Opens placement's directory, if it is hosted here.
     pub(super) fn open(
@@ -136,37 +108,7 @@ impl PlacementRole {
 
     /// Placement, if this node hosts it.
     pub(super) fn placement(&self) -> Option<Placement<RocksEngine>> {
-        self.hosted.as_ref().map(|(placement, _, _)| placement.clone())
-    }
-
-    /// Starts the heartbeats of this node, and placement's own tasks if it runs here.
-    pub(super) fn start(
-        hosted: Option<RunningPlacement>,
-        link: Option<PlacementLink>,
-        me: StoreSelf<RocksEngine>,
-        admin: RegionAdmin<RocksEngine>,
-        book: &AddressBook,
-        stall: StallWatch,
-        log: &Logger,
-    ) -> Self {
-        let here = hosted.as_ref().map(|(placement, _, _)| placement.clone());
-        let raftstores = here.iter().map(Placement::raftstore).chain([admin.raftstore()]).cloned().collect();
-        let mut background_tasks = Tasks::default();
-        background_tasks.spawn(stall.clone().run(raftstores));
-        let Some(link) = link else { return Self { hosted, background_tasks, stall, notice: None } };
-        if let Some((placement, _, _)) = &hosted {
-            let client = Client::connect_to_placement(link.clone(), Options::default());
-            background_tasks.spawn(keep_shards(placement.clone(), client.clone()));
-            background_tasks.spawn(keep_safe_point(placement.clone(), client, log.clone()));
-            background_tasks.spawn(keep_members(placement.clone()));
-            background_tasks.spawn(keep_probing(placement.clone()));
-            background_tasks.spawn(keep_version(placement.clone()));
-        }
-        let reporter = Reporter::new(me, admin, book.clone(), link, log.clone());
-        let reporter = reporter.beside(here).with_stall_watch(stall.clone());
-        let notice = Some(reporter.shutdown_notice());
-        background_tasks.spawn(reporter.run());
-        Self { hosted, background_tasks, stall, notice }
+        self.hosted.as_ref().map(|(placement, _)| placement.clone())
     }
 
     /// Marks this node's heartbeats as those of one that is shutting down.
@@ -177,7 +119,7 @@ impl PlacementRole {
     /// Gives placement's leadership to another node, if there is one that can take it, and reports the shutdown to the
     /// leader.
     pub(super) async fn transfer_leaders(&self, log: &Logger) {
-        if let Some((placement, _, _)) = &self.hosted {
+        if let Some((placement, _)) = &self.hosted {
             transfer_leaders(placement.raftstore(), log).await;
         }
         if let Some(notice) = &self.notice {
@@ -185,11 +127,9 @@ impl PlacementRole {
         }
     }
 
-    /// Ends the heartbeats, then placement here, then brings its disk to rest.
+    /// Ends placement here, then brings its disk to rest.
     pub(super) async fn stop(self, log: &Logger) {
-        self.background_tasks.stop();
-        let Some((placement, running, deciding)) = self.hosted else { return };
-        deciding.abort();
+        let Some((placement, running)) = self.hosted else { return };
         placement.raftstore().stop();
         let joined = tokio::task::spawn_blocking(move || running.join());
         if timeout(LOOPS_END_MAX, joined).await.is_err() {

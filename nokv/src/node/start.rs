@@ -10,21 +10,20 @@ use nokv_client::{PlacementLink, TimestampOracle};
 use nokv_engine::{Engine, RaftLog, RocksEngine};
 use nokv_raftstore::{Clock, OpenStore, Raftstore, RunningStore, StoreError, open};
 use nokv_server::access::Access;
-use nokv_server::admin::{RegionAdmin, StoreHandshake};
-use nokv_server::auto_split::{AutoSplit, AutoSplitState};
-use nokv_server::backup::{BackupService, ExportOptions};
+use nokv_server::admin::StoreHandshake;
+use nokv_server::backup::ExportOptions;
 use nokv_server::boot_clock::BootClock;
 use nokv_server::consistency::Checker;
 use nokv_server::executor::{Executor, OnFailure};
-use nokv_server::fence::{FenceService, RecoveryService, StoreDisk, announce_fence, discard_retired};
-use nokv_server::gc_worker::{GcMetrics, GcWorker};
-use nokv_server::placement::{BothInboxes, keep_log_backup};
+use nokv_server::fence::StoreDisk;
+use nokv_server::node::{Assembly, Foundation, StoreHalf, StoreTasks};
+use nokv_server::pd_client::RealMachine;
+use nokv_server::placement::BothInboxes;
 use nokv_server::read_pool::ReadPool;
 use nokv_server::region_ids::RegionIds;
-use nokv_server::resolved_ts_worker::ResolvedTsWorker;
-use nokv_server::restore::RestoreService;
 use nokv_server::service::{Calls, GrpcServer, ThisStore};
 use nokv_server::slow_log::SlowLog;
+use nokv_server::stall_watch::StallWatch;
 use nokv_transport::grpc::GrpcNetwork;
 use nokv_transport::tls::{Tls, TlsMode};
 use nokv_transport::{AddressBook, Network, StoreId};
@@ -73,7 +72,6 @@ pub struct Node {
     pub(super) stopping: watch::Sender<bool>,
     pub(super) serving: JoinHandle<Result<(), tonic::transport::Error>>,
     pub(super) status: Option<JoinHandle<()>>,
-    /// Cancelled when shutdown begins.
     pub(super) tasks: Tasks,
     pub(super) permissions: Permissions,
     /// Its data, for clients in this process, and the address by which they know it.
@@ -198,12 +196,8 @@ struct Parts {
     network: Arc<GrpcNetwork>,
     hosted: Option<PlacementHost>,
     leaders: Arc<StoreLeaders>,
-    executor: Executor<RocksEngine>,
-    admin: RegionAdmin<RocksEngine>,
-    backups: BackupService<RocksEngine>,
-    restores: RestoreService<RocksEngine>,
+    assembly: Assembly<RocksEngine>,
     calls: Arc<Calls>,
-    gc_metrics: Arc<GcMetrics>,
     near: Arc<ThisStore<RocksEngine>>,
     grpc: GrpcServer<RocksEngine>,
     checker: Arc<Checker<RocksEngine>>,
@@ -235,52 +229,37 @@ impl Startup {
         let (raft, arrivals) = network.attach(Arc::new(inboxes)).map_err(NodeError::Threads)?;
         let store = store.with_notifier(Arc::new(NotifyOnRuntime::here())).with_poller(Box::new(arrivals));
         let leaders = Arc::new(StoreLeaders::new(disk.book.clone(), Arc::new(handshake.clone()), options.tls.clone()));
-        let executor = self.executor(member, &store.handle)?.with_leaders(leaders.clone());
-        let admin = RegionAdmin::new(store.handle.clone(), member.ids.clone());
+        let placement = hosted.as_ref().map(|host| host.placement.clone());
+        let checker = replica_check::checker(&store.handle, &leaders, self.extra.check, log);
+        let (data, of_placement) = ((disk.engine.clone(), disk.log.clone()), hosted.as_ref().map(|it| it.disk.clone()));
+        let assembly = Assembly::new(Foundation {
+            executor: self.executor(member, &store.handle)?.with_leaders(leaders.clone()),
+            ids: member.ids.clone(),
+            handshake: handshake.clone(),
+            disk: StoreDisk { workdir: options.workdir.clone(), data, placement: of_placement },
+            checker: checker.clone(),
+            placement: placement.clone(),
+            link: self.link.clone(),
+            client: permissions.client.clone(),
+            backup: self.backup.clone(),
+            log: log.clone(),
+        });
+        let executor = assembly.executor();
         let slow = Arc::new(SlowLog::new(self.extra.slow_request, log.clone()));
         let calls = Arc::new(Calls::with_slow_log(slow.clone()));
-        let placement = hosted.as_ref().map(|host| host.placement.clone());
-        let services = (executor.clone(), admin.clone(), handshake.clone());
+        let services = (executor.clone(), assembly.admin.clone(), handshake.clone());
         let grpc = GrpcServer::new(services, raft, calls.clone(), placement.as_ref(), &options.grpc).await?;
-        let grpc = grpc.with_change_feed(executor.clone(), permissions.client.clone());
+        let grpc = assembly.add_to(grpc);
         let grpc = gateway::with_services(permissions.guard(grpc), permissions.client.as_ref(), options);
         let grpc = grpc.with_services(slow.routes(options.store));
-        let checker = replica_check::checker(&store.handle, &leaders, self.extra.check, log);
-        let grpc = grpc.with_services(checker.routes(Arc::new(handshake.clone())));
-        let backups = BackupService::new(executor.clone(), placement.clone(), self.backup.clone(), log.clone());
-        let grpc = grpc.with_services(backups.routes());
-        let host = placement.clone().zip(permissions.client.clone());
-        let restores = RestoreService::new(executor.clone(), self.backup.locations.clone(), host, log.clone());
-        let grpc = grpc.with_services(restores.routes());
-        let standby = placement.clone().map(|it| nokv_server::standby::routes(executor.clone(), it, handshake.clone()));
-        let grpc = standby.into_iter().fold(grpc, GrpcServer::with_services);
         let statistics = Collector::new(executor.clone(), calls.clone());
         let grpc = grpc.with_services(statistics.routes());
         let sources = Sources::new(options, self.link.clone(), &disk.book, &leaders, &permissions.access);
         let dashboard = Dashboard::new(sources, statistics, placement.clone());
         let grpc = grpc.with_services(dashboard.routes());
-        let (data, of_placement) = ((disk.engine.clone(), disk.log.clone()), hosted.as_ref().map(|it| it.disk.clone()));
-        let on_disk = StoreDisk { workdir: options.workdir.clone(), data, placement: of_placement };
-        let grpc = grpc.with_services(FenceService::routes(handshake.clone(), on_disk, placement.clone()));
-        let grpc = grpc.with_services(RecoveryService::routes(store.handle.clone(), handshake.clone()));
         let grpc = grpc.with_services(self.store_settings(&store.handle, permissions));
-        let near = ThisStore::with_placement(executor.clone(), calls.clone(), placement);
-        Ok(Parts {
-            store,
-            network,
-            hosted,
-            leaders,
-            executor,
-            admin,
-            backups,
-            restores,
-            calls,
-            gc_metrics: Arc::default(),
-            near,
-            grpc,
-            checker,
-            dashboard,
-        })
+        let near = ThisStore::with_placement(executor, calls.clone(), placement);
+        Ok(Parts { store, network, hosted, leaders, assembly, calls, near, grpc, checker, dashboard })
     }
 
     fn executor(
@@ -295,7 +274,7 @@ impl Startup {
             .with_later_commits(self.extra.later_commits && link.is_none());
         let connect = |oracle| store_client::connect(options, (raftstore, &member.disk.book), oracle, link);
         let executor = member.oracle.clone().map(connect).into_iter().fold(executor, Executor::with_client);
-        Ok(role::with_time(executor, member.oracle.clone(), link))
+        Ok(member.oracle.clone().into_iter().fold(executor, Executor::with_oracle))
     }
 
     fn store_settings(&self, raftstore: &Raftstore<RocksEngine>, permissions: &Permissions) -> tonic::service::Routes {
@@ -304,12 +283,12 @@ impl Startup {
         nokv_server::store_settings::routes(settings, raftstore.clone(), access, link, self.log.clone())
     }
 
-    /// Starts replication, then placement, then serving, then the background tasks and the status pages.
+    /// Starts replication, then placement, then the background tasks, serving and the status pages.
     fn run(self, member: Member, parts: Parts, recent_log: RecentLog) -> Result<Node, NodeError> {
-        let Self { options, backup, extra, ports, link, log, on_fatal, .. } = self;
-        let Member { disk: Disk { book, addresses, .. }, handshaker, permissions, .. } = member;
-        let Parts { store, network, hosted, leaders, executor, admin, calls, gc_metrics, backups, checker, .. } = parts;
-        let (address, handshake, raftstore) = (ports.address, handshaker.handshake.clone(), store.handle.clone());
+        let Self { options, extra, ports, log, on_fatal, .. } = self;
+        let Member { handshaker, permissions, .. } = member;
+        let Parts { store, network, hosted, leaders, assembly, calls, checker, .. } = parts;
+        let (address, executor, raftstore) = (ports.address, assembly.executor(), store.handle.clone());
         let (health, (stopping, stopped)) = (parts.grpc.health(), watch::channel(false));
         tokio::spawn(handshaker.go_on(stopping.subscribe(), network.clone(), on_fatal.clone()));
 
@@ -317,39 +296,31 @@ impl Startup {
         remove_rest_mark(&options.workdir)?;
         let running = store.start(&as_network, &on_failure).map_err(NodeError::Threads)?;
         let hosted = hosted.map(|host| host.start(&as_network, &on_failure)).transpose().map_err(NodeError::Threads)?;
-        let (store, workdir) = (role::myself(&options, options.store, address), options.workdir.clone());
-        let (fencing, stall) = (link.clone().map(|link| (handshake.clone(), link)), parts.grpc.stall_watch());
-        let me = role::StoreSelf { store, handshake, workdir, addresses };
-        let placement_role = PlacementRole::start(hosted, link, me, admin.clone(), &book, stall, &log);
+        let ((hosted, half), stall) = (hosted.unzip(), parts.grpc.stall_watch());
+        let half_of_store = store_half(&options, address, &member.disk, leaders, &stall, stopping.subscribe());
+        let StoreTasks { tasks, notice, auto_split } = assembly.store_tasks(half_of_store);
+        let of_placement = half.into_iter().flat_map(|half| assembly.placement_tasks(half));
+        let mut tasks = Tasks::start(tasks.into_iter().chain(of_placement));
+        let (placement_role, book) = (PlacementRole { hosted, stall, notice }, member.disk.book);
         let condition = (stopping.subscribe(), placement_role.stall.clone());
         let diagnostics = Diagnostics::new((&options, &extra), (&executor, &book), condition.clone(), recent_log);
         let serving = tokio::spawn(diagnostics.add_to(parts.grpc).serve(ports.listener, until(stopped)));
-        let auto_split = spawn_splitter(AutoSplit::new(admin, options.auto_split, log.clone()), stopping.subscribe());
 
-        // One line for each background task; all are cancelled when shutdown begins.
-        let mut tasks = Tasks::default();
-        tasks.spawn(GcWorker::new(executor.clone(), options.gc, gc_metrics.clone()).run());
-        tasks.spawn(backups.clone().keep_schedule());
-        if let (Some(placement), Some(client)) = (placement_role.placement(), permissions.client.clone()) {
-            tasks.spawn(keep_log_backup(placement, client, backup, backups.log_metrics()));
-        }
-        fencing.into_iter().for_each(|fencing| spawn_fencing(&mut tasks, fencing, &raftstore, &log));
+        // Only what looks after the machine; tasks with cluster logic belong to the assembly.
         tasks.spawn(reclaim(raftstore.clone(), log.clone()));
-        tasks.spawn(ResolvedTsWorker::new(executor.clone(), leaders, options.resolved_ts_interval).run());
-        tasks.spawn(executor.clone().refuse_deadlocks());
-        tasks.spawn(checker.clone().run());
         tasks.spawn(parts.dashboard.clone().record());
         tasks.spawn(DiskWatch::of(&options).run(raftstore.clone(), on_fatal, log.clone()));
         let memory = MemoryWatch::new(extra.memory_limit_bytes);
         tasks.spawn(memory.clone().run(executor.clone(), log.clone()));
         options.tls.iter().for_each(|tls| tasks.spawn(keep_current(tls.clone(), log.clone())));
 
+        let Assembly { backups, restores, gc_metrics, .. } = assembly;
         let status = ports.status_listener.map(|listener| {
             let pages = Pages::new(executor, network.clone(), &calls, &gc_metrics, address, condition, auto_split);
             let pages = pages.with_checks(checker.metrics()).with_placement(placement_role.placement());
             let pages = pages.with_machine(&options.workdir, &mut tasks);
             backups.collectors().into_iter().chain(memory.collectors()).for_each(|metric| pages.show(metric));
-            pages.count(parts.restores.records());
+            pages.count(restores.records());
             let server = StatusServer::new(diagnostics.share(pages), &permissions).with_dashboard(parts.dashboard);
             tokio::spawn(server.serve(listener, options.tls.clone(), log.clone()))
         });
@@ -376,21 +347,26 @@ impl Startup {
     }
 }
 
-fn spawn_splitter(splitter: AutoSplit<RocksEngine>, stopping: watch::Receiver<bool>) -> AutoSplitState {
-    let state = splitter.state();
-    tokio::spawn(splitter.run(stopping));
-    state
-}
-
-/// The tasks that follow a recovery from a lost majority.
-fn spawn_fencing(
-    tasks: &mut Tasks,
-    (handshake, link): (StoreHandshake<RocksEngine>, PlacementLink),
-    raftstore: &Raftstore<RocksEngine>,
-    log: &Logger,
-) {
-    tasks.spawn(announce_fence(handshake, link.clone()));
-    tasks.spawn(discard_retired(raftstore.clone(), link, log.clone()));
+fn store_half(
+    options: &NodeOptions,
+    address: SocketAddr,
+    disk: &Disk,
+    followers: Arc<StoreLeaders>,
+    stall: &StallWatch,
+    stopping: watch::Receiver<bool>,
+) -> StoreHalf<RocksEngine> {
+    StoreHalf {
+        store: role::myself(options, options.store, address),
+        book: disk.book.clone(),
+        addresses: disk.addresses.clone(),
+        followers,
+        machine: Box::new(RealMachine),
+        stall: stall.clone(),
+        stopping,
+        auto_split: options.auto_split,
+        gc: options.gc,
+        resolved_ts_interval: options.resolved_ts_interval,
+    }
 }
 
 /// Where a node listens.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::stream::{self, StreamExt as _};
 use nokv_engine::RocksEngine;
 use nokv_raftstore::{Logged, Raftstore};
+use nokv_server::node::Until;
 use nokv_server::service::SERVICE_NAMES;
 use nokv_transport::RegionId;
 use slog::{Logger, info, warn};
@@ -42,7 +43,7 @@ impl Node {
         for name in SERVICE_NAMES.into_iter().chain([""]) {
             self.health.set_service_status(name, ServingStatus::NotServing).await;
         }
-        self.tasks.stop();
+        self.tasks.stop(Until::Shutdown);
         self.placement_role.begin_shutdown();
         transfer_leaders(&self.raftstore, &self.log).await;
         self.placement_role.transfer_leaders(&self.log).await;
@@ -54,6 +55,7 @@ impl Node {
             warn!(self.log, "timed out waiting for requests to finish; cancelling them");
             serving.abort();
         }
+        self.tasks.stop(Until::Drained);
         self.placement_role.stop(&self.log).await;
         self.raftstore.stop();
         let running = self.running;

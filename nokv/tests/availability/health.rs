@@ -90,6 +90,7 @@ fn no_second_node_can_be_stopped_until_the_first_is_back() {
     cluster.kill(3);
     assert_cannot_stop(&cluster, 2, 3);
     until_state(&cluster, 3, &["silent", "not heard of yet"]);
+    cluster.until_status("its replica is missed", |status| status["regions_lacking_replicas"] == 1);
     let (code, _, said) = cluster.run(2, &["store", "can-stop", "9"]);
     assert!(code == 1 && said.contains("store 9 not found"), "{said}");
 }

@@ -9,10 +9,12 @@ use nokv_client::{Options, ScanRange};
 use nokv_proto::gateway::accounts_client::AccountsClient;
 use nokv_proto::gateway::kv_client::KvClient;
 use nokv_proto::gateway::{CreateAccountRequest, CreateBucketRequest, PutKeyRequest};
+use nokv_proto::nokvpb::{Job, job};
+use nokv_spaces::{AccountId, Directory, Kind};
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::harness::{Gateway, Node, until};
+use crate::harness::{Gateway, Node, request, until};
 
 /// The key of the lease, as release 0.2 writes it.
 const LEASE: &[u8] = b"\xffNK\0\0\0\0\0\xfe";
@@ -102,4 +104,38 @@ fn a_cluster_without_spaces_gets_no_lease() {
     assert_eq!(gateway.ask("GET", "/kv/plain", &[], "").status, 200);
     gateway.stop();
     assert_eq!(rows(&client), []);
+}
+
+#[test]
+fn a_bucket_that_cannot_be_swept_is_logged_and_shown_in_the_job() {
+    let dir = TempDir::new().unwrap();
+    let (node, client) = start(&dir, "3600");
+    put_over_grpc(&node, &[]);
+    let (key, _) = rows(&client).into_iter().find(|(key, _)| key.ends_with(b"carts")).unwrap();
+    client.put(key, "damaged").unwrap();
+    let gateway = Gateway::with(&node.address, &["--redis", "127.0.0.1:0"]);
+    gateway.logs("failed to sweep a bucket");
+    node.until_job("expiry", |job| job["error"].is_string() && job["owner"].is_string());
+    gateway.stop();
+    node.until_job("expiry", |job| job["state"] == "done");
+}
+
+#[tokio::test]
+async fn a_sweep_ends_the_abandoned_job_of_a_finished_index() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &["--expiry-interval", "3600", "--http", "127.0.0.1:0"]);
+    let (json, body) = (["Content-Type: application/json"], r#"{"indexes": [{"name": "all", "path": ""}]}"#);
+    assert_eq!(request(&node.serves("http"), "PUT", "/accounts/shop/buckets/carts", &json, body).status, 201);
+    let client = nokv_client::Client::connect_to_cluster([node.address.clone()], Options::default());
+    let account = client.get(Directory::ACCOUNTS.key("shop")).await.unwrap().unwrap();
+    let directory = Directory::of(AccountId(Directory::ACCOUNTS.space(&account).unwrap().id.0), Kind::Space);
+    let record = client.get(directory.key("carts")).await.unwrap().unwrap();
+    let (space, indexes) = directory.space_with_indexes(&record).unwrap();
+    let (kind, (start_key, end_key)) = (job::Kind::IndexBuild.into(), indexes[0].entries(space));
+    let job = Job { kind, object_id: indexes[0].id, start_key, end_key, owner: "test".to_owned(), ..Job::default() };
+    let owner = client.job_owner(job);
+    owner.acquire().await.unwrap();
+    owner.give_up().await;
+    let _gateway = Gateway::with(&node.address, &["--expiry-interval", "1"]);
+    node.until_job("index-build", |job| job["state"] != "running");
 }

@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use nokv_client::blocking::Client;
+use nokv_client::{Options, ScanRange};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
@@ -190,4 +192,37 @@ fn large_values_are_found_through_an_index() {
         let page = served.ask("GET", &format!("{USERS}/kv?index=n&keys_only=true&{query}"), &[], "").json();
         assert_eq!(page["items"], expected.iter().map(|key| json!({"key": key})).collect::<Value>(), "{page}");
     }
+}
+
+#[test]
+fn a_build_shows_its_error_resumes_at_its_checkpoint_and_ends_with_its_bucket() {
+    let served = Served::for_new_indexes(2);
+    served.ask("PUT", USERS, &[], "");
+    for number in 0..70 {
+        assert_eq!(put(&served, 0, &format!("key{number:02}"), &json!({"group": 1})), 204);
+    }
+    let client = Client::connect_to_cluster([served.node.address.clone()], Options::default()).unwrap();
+    let rows = client.scan(ScanRange::all(), usize::MAX).unwrap();
+    let [early, late] = [b"key03", b"key68"].map(|end| rows.iter().find(|(key, _)| key.ends_with(end)).unwrap());
+    client.put(&late.0, "damaged").unwrap();
+    let index = json!({"name": "group", "path": "/group"});
+    assert_eq!(with_indexes(&served, &json!([index])), 204);
+    let failed = served.node.until_job("index-build", |job| job["error"].is_string());
+    assert!(!failed.to_string().contains("key68"), "{failed}");
+    until("it is a problem", || served.node.run(&["cluster", "status"]).1.contains("an entry cannot be read"));
+
+    // A build from the first key would fail here.
+    client.put(&early.0, "damaged").unwrap();
+    client.put(&late.0, late.1.clone()).unwrap();
+    assert_eq!(with_indexes(&served, &json!([index])), 204);
+    until("the index is ready", || served.ask("GET", USERS, &[], "").json()["indexes"][0]["state"] == "ready");
+    served.node.until_job("index-build", |job| job["state"] == "done" && job["error"].is_null());
+    client.put(&early.0, early.1.clone()).unwrap();
+    assert_eq!(keys(&served, "index=group&equals=1").len(), 70);
+
+    assert_eq!(with_indexes(&served, &json!([index, {"name": "other", "path": "/other"}])), 204);
+    served.node.until_job("index-build", |job| job["state"] == "running");
+    served.gateways[0].kill();
+    assert_eq!(served.gateways[1].ask("DELETE", USERS, &[], "").status, 204);
+    served.node.until_job("index-build", |job| job["state"] != "running");
 }

@@ -119,3 +119,15 @@ impl Deref for Node {
         &self.process
     }
 }
+
+impl Node {
+    /// Waits until the newest job of a kind meets a condition, and returns it.
+    #[track_caller]
+    pub fn until_job(&self, kind: &str, is_met: impl Fn(&Value) -> bool) -> Value {
+        super::until(kind, || {
+            let jobs = self.json(&["job", "list"]);
+            let newest = jobs["jobs"].as_array().unwrap().iter().rfind(|job| job["kind"] == kind).cloned();
+            newest.filter(&is_met).ok_or(jobs)
+        })
+    }
+}

@@ -72,7 +72,7 @@ async fn a_feed_shows_transactions_across_a_split_and_misses_no_range_deletion()
     destroy(&node, "h", "zz").await;
     assert_eq!(drain(&mut changes, &client).await, ["deleted h..n"]);
     let mut resumed = client.changes(ScanRange::new("a", "n"), before);
-    assert_eq!(drain(&mut resumed, &client).await, ["invalid g..n"]);
+    assert_eq!(drain(&mut resumed, &client).await, ["invalid h..n"]);
 
     client.collect_garbage(client.timestamp().await.unwrap()).await.unwrap();
     let mut late = client.changes(ScanRange::all(), from);

@@ -107,8 +107,8 @@ async fn a_log_backup_that_cannot_upload_holds_garbage_collection_only_up_to_its
     std::fs::create_dir_all(&log).unwrap();
     std::fs::write(log.join("segments"), "a file where the folder belongs").unwrap();
     let start = node.json(&["backup", "log", "start", "--flush-interval", "1s"])["start"].as_u64().unwrap();
-    let status = status_when(&node, "the error is shown", |status| status["error"].is_string());
-    assert!(status["error"].as_str().unwrap().contains("could not access log/"), "{status}");
+    let is_shown = |status: &Value| status["error"].as_str().is_some_and(|it| it.starts_with("could not access log/"));
+    let status = status_when(&node, "the error is shown", is_shown);
     assert_eq!((&status["state"], node.run(&["backup", "log", "status"]).0), (&"running".into(), 1));
     assert!(metric(&node, "errors_total") > 0);
     let now = client.timestamp().await.unwrap();

@@ -25,6 +25,7 @@ mod observing;
 mod operators;
 mod pages;
 mod parallelism;
+mod problems;
 mod reclaim;
 mod restart;
 mod safe_point;

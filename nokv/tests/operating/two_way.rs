@@ -82,12 +82,16 @@ async fn the_last_write_wins_across_a_killed_replicator_a_lost_position_and_a_de
     let (code, _, error) = east.node.run(&["load", "--space", "carts", file.path().to_str().unwrap()]);
     assert!(code != 0 && error.contains("a two-way space cannot be loaded"), "{error}");
     let carts = TwoWay::new("carts", east.client.clone(), west.client.clone());
+    east.assert_refused(&west, &["status", "carts", "--json"], "the lag is unknown");
     let replicator = replicate(&east, &west);
     for key in ["ann", "bob", "eve"] {
         a.put(key, "1").await.unwrap();
     }
     until_both_hold([&a, &b], "ann=1 bob=1 eve=1").await;
     until_async("a position", async || carts.status().await.iter().all(|it| it.as_ref().unwrap().lag.is_some())).await;
+    for site in [&east, &west] {
+        site.node.until_job("two-way", |job| job["subject"] == "space carts" && job["owner"].is_string());
+    }
     drop(replicator);
     until_async("the lag is noted", async || {
         east.run(&west, &["status", "carts"]).2.contains("a replicator is running")
@@ -113,7 +117,7 @@ async fn the_last_write_wins_across_a_killed_replicator_a_lost_position_and_a_de
         assert_eq!(site.client.sweep_spaces().await.unwrap(), 0);
         site.client.collect_garbage(site.client.timestamp().await.unwrap()).await.unwrap();
     }
-    let _replicators = [replicate(&west, &east), replicate(&east, &west)];
+    let replicators = [replicate(&west, &east), replicate(&east, &west)];
     until_both_hold([&a, &b], "ann=3").await;
     for (site, space) in [(&east, a.layout().space), (&west, b.layout().space)] {
         let left =
@@ -128,6 +132,11 @@ async fn the_last_write_wins_across_a_killed_replicator_a_lost_position_and_a_de
     let mut tikv = TikvClient::connect(format!("http://{}", west.node.address)).await.unwrap();
     tikv.unsafe_destroy_range(UnsafeDestroyRangeRequest { start_key, end_key, context: None }).await.unwrap();
     until_both_hold([&b, &a], "ann=3").await;
+
+    drop(replicators);
+    east.client.drop_space("carts").await.unwrap();
+    east.node.until_job("two-way", |job| job["state"] != "running");
+    west.node.until_job("two-way", |job| job["state"] == "running");
 }
 
 #[tokio::test]
@@ -161,6 +170,8 @@ async fn a_merge_is_committed_once_and_a_dropped_half_is_replaced() {
         let error = replicator.await.unwrap().to_string();
         assert!(error.contains("was dropped") || error.contains("\"tags\" not found"), "{error}");
     }
+    east.node.until_job("two-way", |job| job["state"] != "running");
+    assert_eq!(a.get("k").await.unwrap().unwrap(), "kab", "the drop has changed the other cluster");
     west.client.sweep_spaces().await.unwrap();
     for part in parts_of(b.layout().space) {
         assert_eq!(west.stored(part.prefix_range(&[])).await, 0);

@@ -74,6 +74,7 @@ const ROWS: &[(&str, Effect, &str)] = &[
     ("nokvpb.ChangeFeed", Watches, "Subscribe"),
     ("nokvpb.Confirmation", Keeps, "GetConfirmation"),
     ("nokvpb.FeedState", Keeps, "GetFeed StartLogBackup StopLogBackup GetLogBackup"),
+    ("nokvpb.Jobs", Keeps, "ListJobs ControlJob ClaimJob UpdateJob"),
     // These nodes have no backup location. With one, an administrator can fill an empty range.
     ("nokvpb.Restore", Keeps, "Run Show Step"),
     // This cluster is no standby. On one, an administrator's steps write.

@@ -12,6 +12,7 @@ mod foreign_locks;
 mod gateway_ports;
 mod gateway_routes;
 mod holds;
+mod jobs;
 mod keys;
 mod pages;
 mod redaction;

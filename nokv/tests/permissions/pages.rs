@@ -55,7 +55,8 @@ fn each_page_is_for_those_who_may_see_it() {
             assert_eq!(code != 403, may, "{user} {path}: {answer}");
         }
     }
-    for route in ["cluster", "samples", "store", "regions", "key-map", "slow", "events", "settings", "backups"] {
+    for route in ["cluster", "samples", "store", "regions", "key-map", "slow", "jobs", "events", "settings", "backups"]
+    {
         for (user, expected) in [("mon", 200), ("bob", 403), ("eve", 403)] {
             let (code, answer) = page(&cluster, &status, user, &format!("GET /ui/api/{route}"));
             assert_eq!(code, expected, "{user} {route}: {answer}");

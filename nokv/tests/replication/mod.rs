@@ -3,6 +3,8 @@
 
 mod clusters;
 mod failover;
+mod other_keys;
 mod refusals;
+mod reports;
 mod secure;
 mod streaming;

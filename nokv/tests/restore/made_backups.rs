@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use super::cluster::Cluster;
 use crate::harness::Certificates;
 
-async fn file(storage: &Storage, name: &str, records: &[Record]) -> FileInfo {
+pub async fn file(storage: &Storage, name: &str, records: &[Record]) -> FileInfo {
     let mut file = DataFile::default();
     records.iter().for_each(|record| file.push(record));
     storage.write_data(name, file).await.unwrap()

@@ -1,9 +1,9 @@
 // Overview: whether the cluster is healthy and why not, its main figures, and its activity.
 
 import { addressOf, fill, h } from "../dom.js";
-import { bytes, count, counted, duration, latency, rate, sentence } from "../format.js";
+import { bytes, count, duration, latency, rate, sentence } from "../format.js";
 import { activityCharts, chartSection, newest, samples } from "../samples.js";
-import { bar, card, list, muted, notice, regionLink, table, tile } from "../widgets.js";
+import { bar, card, muted, notice, problemNotice, regionLink, table, tile } from "../widgets.js";
 import { storeTable, withoutPlacement } from "./stores.js";
 
 /** @returns {Page} */
@@ -31,10 +31,10 @@ export function overview() {
 function healthNotice({ problems }) {
   if (problems.length === 0) {
     return notice("good", "The cluster is healthy",
-      h("p", {}, "Placement reports no problem with any store or region."));
+      h("p", {}, "Placement reports no problem with any store, region or job."));
   }
-  return notice("warning", `The cluster has ${counted(problems.length, "problem")}`, list(problems),
-    problems.some((problem) => /region|store/i.test(problem)) &&
+  return problemNotice("The cluster has", problems,
+    problems.some((problem) => ["regions", "stores", "placement"].includes(problem.check)) &&
       h("a", { href: addressOf("regions", { unhealthy: true }) }, "Show unhealthy regions"));
 }
 

@@ -66,12 +66,12 @@ function regionTable(regions, current) {
       title, order === current && (order === "key" ? " ↑" : " ↓"));
   return table("Regions", regions, [
     ["Region", (it) => it.region_id],
-    [sorting("Start key", "key"), (it) => key(it.start, "first key")],
-    ["End key", (it) => key(it.end, "no end")],
+    [sorting("Start key", "key"), (it) => key(it.start, "first key"), "bound"],
+    ["End key", (it) => key(it.end, "no end"), "bound"],
     ["Stores (★ leader)", (it) => it.replicas.toSorted((a, b) => a.store_id - b.store_id).map(replica)],
     [sorting("Size", "size"), (it) => bytes(it.size_bytes), "number"],
     [sorting("Keys read/s", "reads"), (it) => rate(it.keys_read), "number"],
     [sorting("Records written/s", "writes"), (it) => rate(it.keys_written), "number"],
-    ["Health", health],
+    ["Health", health, "wrap"],
   ]);
 }

@@ -7,7 +7,9 @@ import { promisify } from "node:util";
 
 import { chromium } from "playwright-core";
 
-export const PAGES = ["overview", "stores", "stores?store=1", "regions", "key-map", "slow", "events", "settings"];
+export const PAGES = [
+  "overview", "stores", "stores?store=1", "regions", "key-map", "slow", "jobs", "events", "settings",
+];
 
 /** @param {string} name A variable that the script sets. */
 export const given = (name) =>

@@ -108,6 +108,21 @@ test("slow requests, hot keys, events, settings and backups are shown", async ()
   });
 });
 
+test("jobs are listed with their remedies, and their texts stay text", async () => {
+  await visit("jobs");
+  assert.deepEqual((await cells(page, "Jobs"))[0].slice(1, 3), ["backup", "Done"]);
+  await page.route(/api\/(jobs|cluster)/, async (route) => {
+    const json = await (await route.fetch()).json();
+    json.view?.problems.push({ check: "jobs", cause: MARKUP, remedy: MARKUP, is_failure: true });
+    Object.assign(json.jobs?.[0] ?? {}, { subject: MARKUP, owner: MARKUP, progress: MARKUP, error: MARKUP });
+    await route.fulfill({ json });
+  });
+  await page.getByText(`Remedy: ${MARKUP}`).waitFor();
+  await page.getByText(`Error: ${MARKUP}`).waitFor();
+  assert.equal(await page.locator("main script, main img").count(), 0);
+  await page.unrouteAll({ behavior: "wait" });
+});
+
 test("every page works in light and dark mode, and fits 390 pixels", async () => {
   /** @type {["light" | "dark", number][]} */
   const looks = [["light", 390], ["dark", 1440], ["light", 1440]];
@@ -137,4 +152,6 @@ test("a killed store appears within ten seconds, and its regions say why they ar
   await page.getByRole("link", { name: "Show unhealthy regions" }).click();
   await page.getByText("1–32 of 32").waitFor();
   assert.ok((await cells(page, "Regions")).every((row) => row[7].includes("Store 3 is disconnected")));
+  await page.setViewportSize({ width: 1366, height: 768 });
+  assert.equal(await page.locator(".scroll").evaluate((it) => it.scrollWidth - it.clientWidth), 0);
 });

@@ -145,7 +145,7 @@ impl State {
 }
 
 /// `text` without control characters, cut to `bytes_max` with an ellipsis.
-fn one_line(text: &str, bytes_max: usize) -> String {
+pub(super) fn one_line(text: &str, bytes_max: usize) -> String {
     let mut line = String::new();
     for character in text.chars().map(|it| if it.is_control() { ' ' } else { it }) {
         if line.len() + character.len_utf8() + '…'.len_utf8() > bytes_max {

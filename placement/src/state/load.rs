@@ -8,7 +8,7 @@ use bytes::Bytes;
 use nokv_engine::{Cursor as _, KeyRange, ReadView};
 use nokv_proto::keyspacepb::KeyspaceMeta;
 use nokv_proto::metapb::Region;
-use nokv_proto::nokvpb::Event;
+use nokv_proto::nokvpb::{Event, Job};
 use prost::Message;
 
 use super::ids::Ids;
@@ -87,6 +87,7 @@ impl State {
             Kind::Recovery => self.recovery = Message::decode(value).ok()?,
             Kind::Restore => self.restore = Message::decode(value).ok()?,
             Kind::Replication => self.replication = Message::decode(value).ok()?,
+            Kind::Job => self.jobs.load(Job::decode(value).ok().filter(|it| number(rest) == Some(it.id))?),
             Kind::Event => self.events.push(Event::decode(value).ok().filter(|it| number(rest) == Some(it.sequence))?),
             Kind::SettingChange => insert(&mut self.setting_changes, rest, Event::decode(value).ok()?)?,
             Kind::Access => {

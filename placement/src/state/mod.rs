@@ -18,7 +18,7 @@
 //! * `records.rs`: every key and value in bytes. `load.rs`: a state from its records, and records from a state.
 //! * `access.rs`: users, roles and tokens. `settings.rs`: settings that administrators may change.
 //! * `change_setting.rs`: changing one by its name (`setting_names.rs`) and a text (`setting_values.rs`).
-//! * `events.rs`: the event log.
+//! * `events.rs`: the event log. `jobs/`: long operations. `log_backup.rs`: the log backup task.
 //! * `upgrade.rs`: the cluster version, and what it gates. `backup_schedule.rs`: when backups are made.
 //!
 //! Invariants: a state read from its records is the state that wrote them; a refused command writes nothing; nothing
@@ -34,9 +34,11 @@ mod drain;
 mod events;
 mod ids;
 mod initialize;
+mod jobs;
 mod keyspace_bounds;
 mod keyspaces;
 mod load;
+mod log_backup;
 mod map;
 mod records;
 mod recovery;
@@ -65,9 +67,13 @@ pub use change_setting::{DEFAULT_VALUE, InvalidSetting};
 pub use command::{Command, Reply};
 pub use events::{EVENTS_MAX, EventKind};
 pub use ids::IDS_MAX;
+#[doc(hidden)]
+pub use jobs::{AUTOMATIC_HOLD, JobRefusal, Ownership, SCHEDULE_HOLD, backup_hold, job_failpoints, recent_ms};
 pub use keyspace_bounds::{KEYSPACE_ID_MAX, keyspace_bounds};
 pub use keyspaces::{DEFAULT_KEYSPACE, KeyspaceRef};
 pub use load::LoadError;
+#[doc(hidden)]
+pub use log_backup::LOG_BACKUP_KEYS;
 pub use records::{AccessRecord, ClusterRecord, HolderRecord, RECORD_CF, SnapshotRecord, StoreRecord};
 pub use recovery::RecoveryChange;
 pub use refusal::Refusal;
@@ -105,6 +111,7 @@ pub struct State {
     replication: ReplicationRecord,
     access: Arc<AccessTable>,
     backup_schedule: Option<nokv_proto::nokvpb::BackupSchedule>,
+    jobs: jobs::Jobs,
     revision: u64,
 }
 

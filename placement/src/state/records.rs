@@ -21,6 +21,7 @@
 //!   13 · sequence u64be   an event              nokvpb.Event
 //!   14 · name             a setting's last change                    nokvpb.Event
 //!   15                    replication           nokvpb.ReplicationRecord
+//!   16 · id u64be         a job                 nokvpb.Job
 //! ```
 //!
 //! The first byte is kind and format: another format of one kind takes another byte. Records are protobuf.
@@ -30,7 +31,7 @@ use nokv_engine::{Cf, WriteBatch};
 use nokv_proto::accesspb::{Role, Token, User};
 use nokv_proto::keyspacepb::KeyspaceMeta;
 use nokv_proto::metapb::{Region, Store, StoreState};
-use nokv_proto::nokvpb::{Event, FenceRecord, ReplicationRecord, RestoreJob};
+use nokv_proto::nokvpb::{Event, FenceRecord, Job, ReplicationRecord, RestoreJob};
 use nokv_proto::version::Feature;
 use nokv_raftstore::{RegionId, StoreId};
 use prost::Message;
@@ -65,6 +66,7 @@ pub(super) enum Kind {
     Event = 0x13,
     SettingChange = 0x14,
     Replication = 0x15,
+    Job = 0x16,
 }
 
 impl Kind {
@@ -91,6 +93,7 @@ impl Kind {
             Kind::Restore => Feature::Restore,
             Kind::Event | Kind::SettingChange => Feature::Events,
             Kind::Replication => Feature::Standby,
+            Kind::Job => Feature::Jobs,
         }
     }
 
@@ -117,6 +120,7 @@ impl Kind {
             Kind::Event,
             Kind::SettingChange,
             Kind::Replication,
+            Kind::Job,
         ];
         ALL.iter().copied().find(|kind| *kind as u8 == byte)
     }
@@ -306,6 +310,13 @@ impl Records<'_> {
         }
     }
 
+    pub(super) fn job(&mut self, id: u64, job: Option<&Job>) {
+        match job {
+            Some(job) => self.put(Kind::Job, &id.to_be_bytes(), &job.encode_to_vec()),
+            None => self.0.delete(RECORD_CF, &key(Kind::Job, &id.to_be_bytes())),
+        }
+    }
+
     pub(super) fn setting_change(&mut self, name: &str, event: &Event) {
         self.put(Kind::SettingChange, name.as_bytes(), &event.encode_to_vec());
     }
@@ -362,6 +373,7 @@ impl State {
         if self.replication.revision != 0 {
             records.replication(&self.replication);
         }
+        self.jobs().filter(|_| self.stores_jobs()).for_each(|job| records.job(job.id, Some(job)));
         self.events().for_each(|event| records.event(event.sequence, Some(event)));
         self.setting_changes.iter().for_each(|(name, event)| records.setting_change(name, event));
         let access = &self.access;

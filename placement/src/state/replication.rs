@@ -5,7 +5,7 @@ use nokv_engine::WriteBatch;
 use nokv_engine::failpoint::{self, STANDBY_FORGETS_HIGHEST_TS};
 use nokv_proto::errors::ErrorCode;
 use nokv_proto::nokvpb::replication_record::{Mode, Phase, Role};
-use nokv_proto::nokvpb::{AdvanceReplicationRequest, ReplicationRecord, restore_job};
+use nokv_proto::nokvpb::{AdvanceReplicationRequest, ReplicationRecord};
 use nokv_proto::version::{Disabled, Feature};
 use prost::Message as _;
 
@@ -190,8 +190,8 @@ impl State {
         if record.encoded_len() > RECORD_BYTES_MAX {
             return invalid("it exceeds the limit of 1 MiB");
         }
-        let has_ended = matches!(self.restore.phase(), restore_job::Phase::Done | restore_job::Phase::Aborted);
-        if role == Role::Standby && !continues && self.restore.id != 0 && !has_ended {
+        let begins_switchover = record.phase() == Phase::Draining && self.replication.phase() != Phase::Draining;
+        if self.is_restoring() && (begins_switchover || role == Role::Standby && !continues) {
             return Err(ReplicationRefusal::Restoring);
         }
         Ok(())

@@ -4,6 +4,8 @@
 use nokv_engine::WriteBatch;
 use nokv_proto::keyspacepb::KeyspaceMeta;
 use nokv_proto::nokvpb::RestoreJob;
+use nokv_proto::nokvpb::replication_record::{Phase as LinkPhase, Role};
+use nokv_proto::nokvpb::restore_job::Phase;
 use nokv_proto::version::Feature;
 
 use super::records::Records;
@@ -25,6 +27,10 @@ impl State {
         &self.restore
     }
 
+    pub(super) fn is_restoring(&self) -> bool {
+        self.restore.id != 0 && !matches!(self.restore.phase(), Phase::Done | Phase::Aborted)
+    }
+
     /// True if no other keyspace has the id or the name of `keyspace`.
     pub fn may_restore_keyspace(&self, keyspace: &KeyspaceMeta) -> bool {
         let known = [KeyspaceRef::Id(keyspace.id()), KeyspaceRef::Name(keyspace.name.clone())];
@@ -42,6 +48,12 @@ impl State {
                 let [expected, job] = *jobs;
                 if self.restore != expected && self.restore != job {
                     return Err(Refusal::Wrong("another command has continued the restore"));
+                }
+                let link = &self.replication;
+                if job.id != self.restore.id && (link.role() == Role::Standby || link.phase() == LinkPhase::Draining) {
+                    return Err(Refusal::Wrong(
+                        "this cluster is a standby, or is being switched over: restore into the primary",
+                    ));
                 }
                 Records(batch).restore(&job);
                 self.restore = job;

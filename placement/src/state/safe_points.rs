@@ -58,9 +58,7 @@ impl State {
         }
         self.expire(now_ms, batch);
         if ttl_s <= 0 {
-            if self.holders.remove(&holder).is_some() {
-                Records(batch).holder(&holder, None);
-            }
+            self.release_hold(&holder, batch);
         } else if safe_point >= self.safe_point {
             let ttl_ms = u64::try_from(ttl_s).unwrap_or(0).saturating_mul(1_000);
             let record = HolderRecord { safe_point, until_ms: now_ms.saturating_add(ttl_ms) };
@@ -89,6 +87,12 @@ impl State {
             safe_point,
         });
         services.chain(snapshots).chain(standby).min_by_key(|holder| holder.safe_point).unwrap_or(nobody)
+    }
+
+    pub(super) fn release_hold(&mut self, name: &str, batch: &mut WriteBatch) {
+        if self.holders.remove(name).is_some() {
+            Records(batch).holder(name, None);
+        }
     }
 
     fn expire(&mut self, now_ms: u64, batch: &mut WriteBatch) {

@@ -122,6 +122,33 @@ pub fn of_status(status: &tonic::Status) -> String {
     }
 }
 
+/// True if a job should report this failure of a call at once, because repeating the call cannot help.
+#[cfg(feature = "grpc")]
+#[doc(hidden)]
+#[must_use]
+pub fn is_permanent(status: &tonic::Status) -> bool {
+    use tonic::Code::{Aborted, Cancelled, DeadlineExceeded, Internal, ResourceExhausted, Unavailable, Unknown};
+    // A broken connection can appear as any of the last three.
+    let code = status.code();
+    !matches!(code, Unavailable | DeadlineExceeded | Aborted | ResourceExhausted | Cancelled | Unknown | Internal)
+}
+
+impl ErrorCode {
+    /// True if the cause remains until somebody changes a job's arguments or credentials. A full disk does not count.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_permanent(self) -> bool {
+        self.is_denial() || matches!(self, Self::InvalidInput | Self::Protocol)
+    }
+
+    /// True if the cluster does not accept the caller's credentials or permissions.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_denial(self) -> bool {
+        matches!(self, Self::Unauthenticated | Self::CertificateRejected | Self::PermissionDenied)
+    }
+}
+
 /// The fields `code` and `refused` of a response of `nokvpb.Placement`, as a tagged text.
 #[must_use]
 pub fn of_placement(code: &str, refused: &str) -> String {

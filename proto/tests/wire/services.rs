@@ -169,6 +169,7 @@ fn servers_answer_under_the_names_that_clients_call() {
         nokvpb::statistics_server::SERVICE_NAME,
         nokvpb::store_settings_server::SERVICE_NAME,
         nokvpb::feed_state_server::SERVICE_NAME,
+        nokvpb::jobs_server::SERVICE_NAME,
         nokvpb::recovery_server::SERVICE_NAME,
         nokvpb::recovery_fence_server::SERVICE_NAME,
         nokvpb::restore_server::SERVICE_NAME,

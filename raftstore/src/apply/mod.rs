@@ -32,7 +32,7 @@ use raft::eraftpb::{Entry, EntryType};
 
 use crate::digests::{DigestEntry, Digests, DueDigest};
 use crate::entry::{Payload, begins_write};
-use crate::marks::{MarksTable, RegionMarks};
+use crate::marks::{MarksRecord, MarksTable};
 use crate::merge::Prepared;
 use crate::message::StoreMessage;
 use crate::notifier::Outcomes;
@@ -181,7 +181,7 @@ struct Replica {
     /// Bytes and records written since the last report.
     written: RegionSize,
     /// Its entry in `marks_table`.
-    marks: Arc<RegionMarks>,
+    marks: Arc<MarksRecord>,
     marks_table: MarksTable,
 }
 

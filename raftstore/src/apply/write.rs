@@ -6,7 +6,7 @@ use nokv_engine::{KeyRange, WriteBatch, WriteOp, WriteOps};
 use nokv_proto::metapb::Region;
 
 use super::Replica;
-use crate::marks::{Instruction, RegionMarks, Step};
+use crate::marks::{Instruction, MarksRecord, Step};
 use crate::{RegionError, RegionExt, RegionSize, StoreError};
 
 impl Replica {
@@ -19,7 +19,7 @@ impl Replica {
         if instruction.step == Step::Fenced {
             self.check_open(rest)?;
         }
-        if let Some(marks) = instruction.check(&self.marks)? {
+        if let Some(marks) = self.marks.after(&instruction, self.region.range())? {
             self.set_marks(marks, batch);
         }
         Ok(rest)
@@ -50,18 +50,18 @@ impl Replica {
     /// Gives the new regions of a split the marks of this one.
     pub(super) fn pass_marks_on(&self, regions: &[Region], batch: &mut WriteBatch) {
         for region in regions.iter().skip(1).filter(|_| !failpoint::is_on(SPLIT_WITHOUT_MARKS)) {
-            self.marks_table.set(region.region_id(), RegionMarks::clone(&self.marks), batch);
+            self.marks_table.set(region.region_id(), MarksRecord::clone(&self.marks), batch);
         }
     }
 
     /// Adds the marks of a frozen source to this region's, before its range grows.
     pub(super) fn merge_marks(&mut self, source: &Region, batch: &mut WriteBatch) {
         let of_source = self.marks_table.get(source.region_id());
-        self.set_marks(RegionMarks::merged((&self.marks, self.region.range()), (&of_source, source.range())), batch);
+        self.set_marks(MarksRecord::merged((&self.marks, self.region.range()), (&of_source, source.range())), batch);
         self.marks_table.remove(source.region_id());
     }
 
-    fn set_marks(&mut self, marks: RegionMarks, batch: &mut WriteBatch) {
+    fn set_marks(&mut self, marks: MarksRecord, batch: &mut WriteBatch) {
         self.marks_table.set(self.region.region_id(), marks, batch);
         self.marks = self.marks_table.get(self.region.region_id());
     }

@@ -35,9 +35,32 @@ pub enum Step {
     Copy = 9,
     /// The same for a part of a later copy, which skips the versions between `after_ts` and its timestamp.
     Sync = 10,
+    /// As [`Step::DeleteRange`], but other keys keep their history numbers. With an id, under that restore's mark.
+    Erase = 11,
+    /// As [`Step::Begin`], but the history number stays, and copies go on reading the range.
+    Close = 12,
+    /// The same for a range without transactional keys. Copies take it to have none until it opens.
+    Hide = 13,
+    /// The same for raw keys of API V2.
+    HideRaw = 14,
+    /// Ends the restore's hiding: copies wait until the range opens.
+    Seal = 15,
 }
 
-const STEPS: [Step; 10] = [
+impl Step {
+    /// True for the steps that need `Feature::RangeHistory`.
+    pub(super) fn records_ranges(self) -> bool {
+        matches!(self, Step::Erase | Step::Close | Step::Hide | Step::HideRaw | Step::Seal)
+    }
+
+    /// True if the step leaves every history number as it is, and so needs no timestamp.
+    #[doc(hidden)]
+    pub fn keeps_history(self) -> bool {
+        matches!(self, Step::Write | Step::Close | Step::Hide | Step::HideRaw | Step::Seal)
+    }
+}
+
+const STEPS: [Step; 15] = [
     Step::DeleteRange,
     Step::Begin,
     Step::Write,
@@ -48,6 +71,11 @@ const STEPS: [Step; 10] = [
     Step::Fenced,
     Step::Copy,
     Step::Sync,
+    Step::Erase,
+    Step::Close,
+    Step::Hide,
+    Step::HideRaw,
+    Step::Seal,
 ];
 
 /// What an entry does to a region's [`RegionMarks`].
@@ -111,7 +139,8 @@ impl<'a> Instruction<'a> {
         let is_superseded =
             self.restore <= marks.finished || marks.within(self.range).any(|it| it.restore > self.restore);
         let refuse = |reason: &str| Err(RegionError::ServerIsBusy { reason: reason.to_owned(), backoff_ms: 200 });
-        if matches!(self.step, Step::DeleteRange | Step::Begin | Step::Write) {
+        let closes = matches!(self.step, Step::Begin | Step::Close | Step::Hide | Step::HideRaw);
+        if closes || matches!(self.step, Step::DeleteRange | Step::Erase | Step::Write) {
             marks.standby.check_open()?;
         }
         let mut next = marks.clone();
@@ -130,10 +159,16 @@ impl<'a> Instruction<'a> {
                 return Ok((next != *marks).then_some(next));
             }
             Step::DeleteRange => marks.check_open(self.range)?,
-            Step::Begin | Step::Write if marks.covers(self.restore, self.range) => return Ok(None),
-            Step::Write => return refuse("the key range is not marked for this restore"),
-            Step::Begin if is_superseded => return refuse("this step of the restore has ended"),
-            Step::Begin => next.set(self.range, Some(self.restore)),
+            Step::Erase if self.restore == 0 => marks.check_open(self.range)?,
+            Step::Write | Step::Erase if !marks.covers(self.restore, self.range) => {
+                return refuse("the key range is not marked for this restore");
+            }
+            Step::Write => return Ok(None),
+            Step::Erase => {}
+            _ if closes && marks.covers(self.restore, self.range) => return Ok(None),
+            _ if closes && is_superseded => return refuse("this step of the restore has ended"),
+            Step::Begin | Step::Close | Step::Hide | Step::HideRaw => next.set(self.range, Some(self.restore)),
+            Step::Seal => next.finished = marks.finished.max(self.restore),
             Step::Finish => {
                 for own in marks.within(self.range).filter(|mark| mark.restore <= self.restore) {
                     next.set(own.range(), None);
@@ -144,7 +179,9 @@ impl<'a> Instruction<'a> {
                 }
             }
         }
-        next.history = marks.history.saturating_add(1).max(self.timestamp);
+        if !self.step.keeps_history() {
+            next.history = marks.history.saturating_add(1).max(self.timestamp);
+        }
         Ok(Some(next))
     }
 

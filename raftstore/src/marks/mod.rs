@@ -6,8 +6,12 @@
 //! combine two, and snapshots carry it in their head.
 //!
 //! `instruction.rs` has the entries that change it, `standby.rs` the standby mark, `table.rs` its copy in memory.
+//! `record.rs` adds the history numbers of key ranges, which `model_tests.rs` compares with a model.
 
 mod instruction;
+#[cfg(test)]
+mod model_tests;
+mod record;
 mod standby;
 mod table;
 
@@ -16,6 +20,8 @@ use nokv_engine::{Cf, KeyRange, ReadView, WriteBatch, raft_keys};
 use nokv_transport::RegionId;
 
 pub use self::instruction::{Instruction, Step};
+#[doc(hidden)]
+pub use self::record::{MarksRecord, Span, Stage};
 pub use self::standby::{StandbyMark, StandbyState};
 pub(crate) use self::table::MarksTable;
 use crate::{RegionError, StoreError};
@@ -92,12 +98,19 @@ impl RegionMarks {
         self.restoring.iter().any(|mark| mark.restore == restore && intersection(mark.range(), range) == Some(range))
     }
 
+    /// The parts of `range` that are not being restored, in key order.
+    #[doc(hidden)]
+    pub fn open_parts<'a>(&'a self, range: KeyRange<'a>) -> Vec<KeyRange<'a>> {
+        self.restoring.iter().fold(vec![range], |parts, mark| {
+            let cut = |part| outside(mark.range()).map(|side| intersection(part, side?));
+            parts.into_iter().flat_map(cut).flatten().collect()
+        })
+    }
+
     /// Replaces the marks within `range` by one of `restore`, or by none.
     fn set(&mut self, range: KeyRange<'_>, restore: Option<u64>) {
-        let before = (!range.start.is_empty()).then_some(KeyRange::new(&[], range.start));
-        let after = (!range.end.is_empty()).then_some(KeyRange::new(range.end, &[]));
         let (start, end) = (Bytes::copy_from_slice(range.start), Bytes::copy_from_slice(range.end));
-        let outside = before.into_iter().chain(after).flat_map(|side| self.within(side));
+        let outside = outside(range).into_iter().flatten().flat_map(|side| self.within(side));
         self.restoring = joined(outside.chain(restore.map(|restore| RestoreMark { restore, start, end })));
     }
 
@@ -133,7 +146,8 @@ impl RegionMarks {
     }
 
     /// Reads the stored form; `None` if it is corrupt or of a later release.
-    pub fn decode(mut bytes: &[u8]) -> Option<Self> {
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let (_, mut bytes) = record::split_spans(bytes)?;
         let standby = match bytes.try_get_u8().ok()? {
             FORMAT => StandbyMark::default(),
             FORMAT_WITH_STANDBY => StandbyMark::decode(&mut bytes).filter(|mark| mark.epoch != 0)?,
@@ -163,6 +177,12 @@ pub fn intersection<'a>(one: KeyRange<'a>, other: KeyRange<'a>) -> Option<KeyRan
     let start = one.start.max(other.start);
     let end = [one.end, other.end].into_iter().filter(|end| !end.is_empty()).min().unwrap_or_default();
     (end.is_empty() || start < end).then_some(KeyRange::new(start, end))
+}
+
+/// The keys before `range`, and those after it.
+fn outside(range: KeyRange<'_>) -> [Option<KeyRange<'_>>; 2] {
+    let before = (!range.start.is_empty()).then_some(KeyRange::new(&[], range.start));
+    [before, (!range.end.is_empty()).then_some(KeyRange::new(range.end, &[]))]
 }
 
 /// Sorts marks, and joins adjacent ones of the same restore.

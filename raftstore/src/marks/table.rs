@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use nokv_engine::{Engine, KeyRange, ReadView, WriteBatch};
+use nokv_engine::{Cf, Engine, KeyRange, ReadView, WriteBatch, raft_keys};
 use nokv_transport::RegionId;
 use parking_lot::RwLock;
 
-use super::{RegionMarks, StandbyMark, intersection};
+use super::{MarksRecord, RegionMarks, StandbyMark, intersection};
 use crate::{Raftstore, RegionError, RegionExt as _, RegionView, StoreError};
 
 /// The marks of all regions that have any. It is ahead of the engine by at most the batch being written.
@@ -18,7 +18,7 @@ pub(crate) struct MarksTable(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
-    regions: RwLock<BTreeMap<RegionId, Arc<RegionMarks>>>,
+    regions: RwLock<BTreeMap<RegionId, Arc<MarksRecord>>>,
     /// Set before the first restore mark is written, and never cleared. Until then requests look nothing up.
     has_seen_restore: AtomicBool,
     /// The same for standby marks.
@@ -26,7 +26,7 @@ struct Shared {
 }
 
 impl MarksTable {
-    pub(crate) fn get(&self, region: RegionId) -> Arc<RegionMarks> {
+    pub(crate) fn get(&self, region: RegionId) -> Arc<MarksRecord> {
         self.0.regions.read().get(&region).cloned().unwrap_or_default()
     }
 
@@ -48,12 +48,12 @@ impl MarksTable {
 
     /// Reads a region's record at the start.
     pub(crate) fn load(&self, view: &impl ReadView, region: RegionId) -> Result<(), StoreError> {
-        self.set(region, RegionMarks::load(view, region)?, &mut WriteBatch::new());
+        self.set(region, MarksRecord::load(view, region)?, &mut WriteBatch::new());
         Ok(())
     }
 
     /// Sets a region's marks, and adds their record to `batch`. Writes nothing for a region that never had any.
-    pub(crate) fn set(&self, region: RegionId, marks: RegionMarks, batch: &mut WriteBatch) {
+    pub(crate) fn set(&self, region: RegionId, marks: MarksRecord, batch: &mut WriteBatch) {
         if !marks.restoring.is_empty() {
             self.0.has_seen_restore.store(true, Ordering::SeqCst);
         }
@@ -61,8 +61,8 @@ impl MarksTable {
             self.0.has_seen_standby.store(true, Ordering::SeqCst);
         }
         let mut regions = self.0.regions.write();
-        if marks != RegionMarks::default() || regions.contains_key(&region) {
-            marks.put(region, batch);
+        if marks != MarksRecord::default() || regions.contains_key(&region) {
+            batch.put(Cf::Raft, &raft_keys::marks_key(region.0), &marks.encode());
             regions.insert(region, Arc::new(marks));
         }
     }
@@ -77,7 +77,7 @@ impl<E: Engine> Raftstore<E> {
     /// The latest marks of a region, for refusing early; `None` if this store has seen no restore.
     pub fn restore_marks(&self, region: RegionId) -> Option<Arc<RegionMarks>> {
         let table = self.delegates().marks();
-        table.has_seen_restore().then(|| table.get(region))
+        table.has_seen_restore().then(|| table.get(region).marks.clone())
     }
 
     /// The latest standby mark of a region. Only apply orders a write against a change of it.
@@ -102,8 +102,13 @@ impl<V: ReadView> RegionView<V> {
     /// # Errors
     /// [`RegionError::ServerIsBusy`] if the record cannot be read.
     pub fn marks(&self) -> Result<RegionMarks, RegionError> {
-        RegionMarks::load(&self.view, self.region.region_id())
-            .map_err(|error| RegionError::ServerIsBusy { reason: error.to_string(), backoff_ms: 100 })
+        RegionMarks::load(&self.view, self.region.region_id()).map_err(unreadable)
+    }
+
+    /// The same with the history numbers of its ranges.
+    #[doc(hidden)]
+    pub fn marks_record(&self) -> Result<MarksRecord, RegionError> {
+        MarksRecord::load(&self.view, self.region.region_id()).map_err(unreadable)
     }
 
     /// The region's history number as of the view.
@@ -132,4 +137,8 @@ impl<V: ReadView> RegionView<V> {
             _ => Ok(()),
         }
     }
+}
+
+fn unreadable(error: StoreError) -> RegionError {
+    RegionError::ServerIsBusy { reason: error.to_string(), backoff_ms: 100 }
 }

@@ -4,14 +4,14 @@
 //! Version 2 is for regions that keep raw keys of API V2 encoded. Programs from before that refuse it, so they never
 //! get a replica whose raw keys they would look for in the wrong place.
 //!
-//! If the region has a history number, `03` and its [`RegionMarks`] with their length come first.
+//! If the region has a history number, `03` and its [`MarksRecord`] with their length come first.
 
 use bytes::{Buf, BufMut, Bytes};
 use nokv_proto::metapb::Region;
 use prost::Message as _;
 use raft::eraftpb::Snapshot;
 
-use crate::marks::{RegionMarks, get_part, put_part};
+use crate::marks::{MarksRecord, get_part, put_part};
 
 const VERSION: u8 = 1;
 const VERSION_OF_ENCODED_RAW_KEYS: u8 = 2;
@@ -43,13 +43,13 @@ impl SnapshotHead {
     }
 
     /// The marks in the head of `snapshot`; `None` if they cannot be read.
-    pub(crate) fn marks_of(snapshot: &Snapshot) -> Option<RegionMarks> {
+    pub(crate) fn marks_of(snapshot: &Snapshot) -> Option<MarksRecord> {
         Some(split_marks(&snapshot.data)?.0)
     }
 
     /// Its bytes, for a region with these marks.
-    pub(crate) fn encode_with(&self, marks: &RegionMarks) -> Bytes {
-        if *marks == RegionMarks::default() {
+    pub(crate) fn encode_with(&self, marks: &MarksRecord) -> Bytes {
+        if *marks == MarksRecord::default() {
             return self.encode();
         }
         let mut out = vec![MARKS_FIRST];
@@ -66,9 +66,9 @@ impl SnapshotHead {
     }
 }
 
-fn split_marks(data: &[u8]) -> Option<(RegionMarks, &[u8])> {
-    let Some(mut rest) = data.strip_prefix(&[MARKS_FIRST]) else { return Some((RegionMarks::default(), data)) };
-    Some((RegionMarks::decode(get_part(&mut rest)?)?, rest))
+fn split_marks(data: &[u8]) -> Option<(MarksRecord, &[u8])> {
+    let Some(mut rest) = data.strip_prefix(&[MARKS_FIRST]) else { return Some((MarksRecord::default(), data)) };
+    Some((MarksRecord::decode(get_part(&mut rest)?)?, rest))
 }
 
 fn version_for(region: &Region) -> u8 {

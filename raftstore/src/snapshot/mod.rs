@@ -36,7 +36,7 @@ use nokv_transport::{Network, OutgoingSnapshot, PeerId, RegionId, SnapshotReport
 use raft::eraftpb::Snapshot;
 
 use crate::log_storage::conf_state;
-use crate::marks::RegionMarks;
+use crate::marks::MarksRecord;
 use crate::message::{Mailbox, StoreMessage};
 use crate::records::{ApplyRecord, RegionRecord};
 use crate::{RegionExt, SafePoint, StoreError};
@@ -78,7 +78,7 @@ impl RegionSnapshot {
         // The view has what the region's log said of the safe point before anything went below it.
         let safe_point = SafePoint::load(&view)?.get();
         let is_forgotten = failpoint::is_on(SNAPSHOT_WITHOUT_MARKS);
-        let marks = if is_forgotten { RegionMarks::default() } else { RegionMarks::load(&view, region)? };
+        let marks = if is_forgotten { MarksRecord::default() } else { MarksRecord::load(&view, region)? };
         description.data = SnapshotHead { region: record.region.clone(), safe_point }.encode_with(&marks);
         Ok(Self { description, content: std::sync::Arc::new(ViewContent::new(view, record.region)) })
     }

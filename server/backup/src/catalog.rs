@@ -3,9 +3,16 @@
 
 use std::collections::BTreeSet;
 
+use nokv_percolator::Timestamp;
+
 use crate::run::run_folder;
 use crate::storage::BACKUPS;
 use crate::{Error, Manifest, Result, Run, Storage, manifest_name};
+
+/// Has a file for each backup that was deleted while it was unfinished: its uploads may still arrive.
+const CANCELLED: &str = "cancelled";
+/// Such a file goes when a backup is deleted that is this much newer.
+const CANCELLED_KEEP_MS: u64 = 24 * 3_600_000;
 
 /// One backup of a location.
 #[derive(Clone, Debug, PartialEq)]
@@ -23,7 +30,7 @@ pub enum State {
     Complete(Summary),
     /// It is running, was interrupted, or has failed.
     Unfinished(Run),
-    /// Its deletion was interrupted.
+    /// Its deletion was interrupted, or an upload has arrived after it.
     Deleting,
     /// Its manifest is missing or cannot be read.
     Damaged(Error),
@@ -50,13 +57,6 @@ pub struct Summary {
     pub records: u64,
     /// The raw pairs among those.
     pub raw_pairs: u64,
-}
-
-impl Summary {
-    /// True if the log of `cluster_id` can be restored on top of it.
-    pub(crate) fn is_base_of(&self, cluster_id: u64) -> bool {
-        self.cluster_id == cluster_id && !self.overlapped
-    }
 }
 
 /// The result of verifying backups.
@@ -93,8 +93,7 @@ impl Manifest {
     /// Its totals.
     pub fn summary(&self) -> Summary {
         let Self { parent, cluster_id, scheduled, automatic, .. } = *self;
-        // History numbers are timestamps. A range deletion removes old versions too, also from a running backup.
-        let overlapped = self.parts.iter().any(|part| part.history > self.timestamp);
+        let overlapped = self.consistent_from() > self.timestamp;
         let empty = Summary { parent, cluster_id, scheduled, automatic, overlapped, ..Summary::default() };
         self.files().fold(empty, |sum, file| Summary {
             files: sum.files + 1,
@@ -162,12 +161,14 @@ fn deleting_name(id: u64) -> String {
 }
 
 impl Storage {
+    pub(crate) async fn backup_ids(&self) -> Result<BTreeSet<u64>> {
+        Ok(self.target.list(BACKUPS).await?.folders.iter().filter_map(|folder| folder.parse().ok()).collect())
+    }
+
     /// All backups, oldest first.
     pub async fn backups(&self) -> Result<Vec<Entry>> {
-        let folders = self.target.list(BACKUPS).await?.folders;
-        let ids: BTreeSet<u64> = folders.iter().filter_map(|folder| folder.parse().ok()).collect();
         let mut entries = Vec::new();
-        for id in ids {
+        for id in self.backup_ids().await? {
             entries.extend(self.state(id).await?.map(|state| Entry { id, state }));
         }
         Ok(entries)
@@ -190,11 +191,17 @@ impl Storage {
         match self.run(id).await {
             Ok(run) => Ok(Some(State::Unfinished(run))),
             // Some servers keep empty folders.
-            Err(Error::NotFound { .. }) if self.data_files(id).await?.is_empty() => {
-                self.manifest(id).await.map_or(Ok(None), |manifest| of(Ok(manifest)))
-            }
+            Err(Error::NotFound { .. }) if self.data_files(id).await?.is_empty() => match self.manifest(id).await {
+                Err(Error::NotFound { .. }) => Ok(None),
+                manifest => of(manifest),
+            },
             // It may have been completed meanwhile.
-            Err(Error::NotFound { .. }) => of(self.manifest(id).await),
+            Err(Error::NotFound { .. }) => match self.manifest(id).await {
+                Err(Error::NotFound { .. }) if self.target.list(CANCELLED).await?.files.contains(&id.to_string()) => {
+                    Ok(Some(State::Deleting))
+                }
+                manifest => of(manifest),
+            },
             Err(error) => of(Err(error)),
         }
     }
@@ -248,11 +255,23 @@ impl Storage {
     }
 
     async fn expired_among(&self, mut entries: Vec<Entry>, cluster_id: u64, cutoff: u64) -> Result<Vec<u64>> {
+        let is_whole =
+            |it: &&Entry| matches!(it.state, State::Complete(it) if it.cluster_id == cluster_id && !it.overlapped);
+        let last_whole = entries.iter().rfind(is_whole).map(|entry| entry.id);
+        // A backup that overlapped a range deletion counts from that on: no earlier one leads past the deletion.
+        for entry in entries.iter_mut().filter(|entry| entry.id <= cutoff) {
+            if let State::Complete(Summary { overlapped: overlapped @ true, .. }) = &mut entry.state {
+                *overlapped = self.manifest(entry.id).await?.consistent_from() > cutoff;
+            }
+        }
         loop {
             let ids = expired(&entries, cluster_id, cutoff);
-            let Some(base) = self.needed_by_log(&entries, &ids.iter().copied().collect(), cutoff).await? else {
-                return Ok(ids);
+            let needed = match last_whole.filter(|id| ids.contains(id)) {
+                // Without a log, the later ones are restored only by name.
+                Some(id) if self.log(cluster_id).await?.end() <= cutoff => Some(id),
+                _ => self.needed_by_log(&entries, &ids.iter().copied().collect(), cutoff).await?,
             };
+            let Some(base) = needed else { return Ok(ids) };
             // It is kept like a manual backup, with all that it depends on.
             for entry in entries.iter_mut().filter(|entry| entry.id == base) {
                 if let State::Complete(backup) = &mut entry.state {
@@ -265,16 +284,23 @@ impl Storage {
     /// The newest backup in `doomed` from which an interval of a log can be restored, if no other would remain for it.
     /// Intervals that end at or before `cutoff` are ignored.
     async fn needed_by_log(&self, entries: &[Entry], doomed: &BTreeSet<u64>, cutoff: u64) -> Result<Option<u64>> {
-        let complete = entries.iter().rev().filter_map(|entry| match &entry.state {
-            State::Complete(backup) if !backup.overlapped => Some((entry.id, backup.cluster_id)),
+        let complete = Vec::from_iter(entries.iter().rev().filter_map(|entry| match entry.state {
+            State::Complete(backup) => Some((entry.id, backup)),
             _ => None,
-        });
-        let (deleted, kept): (Vec<_>, Vec<_>) = complete.partition(|(id, _)| doomed.contains(id));
-        for cluster_id in deleted.iter().map(|&(_, cluster_id)| cluster_id).collect::<BTreeSet<_>>() {
+        }));
+        let clusters =
+            BTreeSet::from_iter(complete.iter().filter(|it| doomed.contains(&it.0)).map(|it| it.1.cluster_id));
+        for cluster_id in clusters {
+            let mut bases =
+                BTreeSet::from_iter(complete.iter().filter(|it| it.1.cluster_id == cluster_id).map(|it| it.0));
+            if complete.iter().any(|(_, backup)| backup.overlapped) {
+                let windows = self.bases(entries, cluster_id).await?;
+                bases = windows.iter().filter(|(_, it)| it.from <= it.to.max(cutoff)).map(|&(id, _)| id).collect();
+            }
             for (from, to) in self.log(cluster_id).await?.extent().into_iter().filter(|&(_, to)| to > cutoff) {
-                let is_base = |&&(id, cluster): &&(u64, u64)| cluster == cluster_id && (from..to).contains(&id);
-                if let (Some(&(id, _)), None) = (deleted.iter().find(is_base), kept.iter().find(is_base)) {
-                    return Ok(Some(id));
+                let within = Vec::from_iter(bases.iter().copied().filter(|id| (from..to).contains(id)));
+                if !within.is_empty() && within.iter().all(|id| doomed.contains(id)) {
+                    return Ok(within.last().copied());
                 }
             }
         }
@@ -320,15 +346,39 @@ impl Storage {
                  and wait until the log's checkpoint passes it, or stop the log backup and use --with-log"
             )));
         }
-        for &id in doomed.iter().rev() {
-            let (folder, marker) = (format!("{BACKUPS}/{id}"), deleting_name(id));
-            self.write(&marker, &[]).await?;
-            self.target.delete(&manifest_name(id)).await?;
-            self.delete_files(&run_folder(id), |_| false).await?;
-            self.delete_files(&format!("{folder}/data"), |_| false).await?;
-            self.delete_files(&folder, |name| name == marker).await?;
-            self.target.delete(&marker).await?;
+        let is_needed = |of: u64| id < Timestamp(of).later(CANCELLED_KEEP_MS).0 || entries.iter().any(|it| it.id == of);
+        self.delete_files(CANCELLED, |name| {
+            name.rsplit('/').next().and_then(|of| of.parse().ok()).is_none_or(is_needed)
+        })
+        .await?;
+        for entry in entries.iter().rev().filter(|entry| doomed.contains(&entry.id)) {
+            self.delete_entry(entry).await?;
         }
         Ok(doomed.into_iter().rev().collect())
+    }
+
+    async fn delete_entry(&self, Entry { id, state }: &Entry) -> Result<()> {
+        let (folder, marker) = (format!("{BACKUPS}/{id}"), deleting_name(*id));
+        if matches!(state, State::Unfinished(_)) {
+            self.mark(&format!("{CANCELLED}/{id}")).await?;
+        }
+        let is_marked = self.mark(&marker).await?;
+        self.target.delete(&manifest_name(*id)).await?;
+        if !is_marked {
+            // Without the marker, an interruption leaves a backup that is listed as damaged.
+            self.mark(&marker).await?;
+        }
+        self.delete_files(&run_folder(*id), |_| false).await?;
+        self.delete_files(&format!("{folder}/data"), |_| false).await?;
+        self.delete_files(&folder, |name| name == marker).await?;
+        self.target.delete(&marker).await
+    }
+
+    /// Writes an empty file. False if the location is full, which must not prevent a deletion.
+    async fn mark(&self, name: &str) -> Result<bool> {
+        match self.write(name, &[]).await {
+            Err(error) if error.needs_operator() => Ok(false),
+            written => written.map(|()| true),
+        }
     }
 }

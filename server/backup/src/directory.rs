@@ -2,41 +2,48 @@
 //! Files are readable by their owner and group only.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
 use crate::target::check_name;
+use crate::threads::{Progress, Threads};
 use crate::{Error, Listing, Result, Target};
 
 /// Ends the name of a file that is being written.
 const TEMPORARY: &str = ".tmp";
-/// A file is written in pieces of this size, with a pause between them.
+/// A file is read and written in pieces of this size, and written with a pause between them.
 const PIECE_BYTES: usize = 128 << 10;
 const PIECE_PAUSE: Duration = Duration::from_micros(500);
 
-/// The target of a `file://` URL. Its calls need a tokio runtime.
+/// The target of a `file://` URL. A call that makes no progress for 15 seconds fails.
 #[derive(Clone, Debug)]
-pub struct DirectoryTarget(PathBuf);
+pub struct DirectoryTarget(PathBuf, Arc<Threads>);
 
 impl DirectoryTarget {
     /// The target in `directory`, which is created by the first write.
     pub fn new(directory: impl Into<PathBuf>) -> Self {
-        Self(directory.into())
+        Self(directory.into(), Threads::new())
     }
 
     async fn call<T: Send + 'static>(
         &self,
         name: &str,
-        operation: impl FnOnce(&Path, &Path) -> io::Result<T> + Send + 'static,
+        operation: impl FnOnce(&Path, &Path, Progress<'_>) -> io::Result<T> + Send + 'static,
     ) -> Result<T> {
         let (root, path) = (self.0.clone(), self.0.join(check_name(name)?));
-        let done = tokio::task::spawn_blocking(move || operation(&root, &path)).await;
-        done.map_err(|error| Error::unavailable(name, error))?.map_err(|error| Error::unavailable(name, error))
+        self.1.run(name, move |progress| operation(&root, &path, progress)).await.map_err(|error| match error.kind() {
+            ErrorKind::PermissionDenied
+            | ErrorKind::ReadOnlyFilesystem
+            | ErrorKind::StorageFull
+            | ErrorKind::QuotaExceeded => Error::unusable(name, error),
+            _ => Error::unavailable(name, error),
+        })
     }
 }
 
@@ -56,17 +63,27 @@ fn create_folder(folder: &Path) -> io::Result<()> {
     }
 }
 
-fn write(root: &Path, path: &Path, content: &[u8]) -> io::Result<()> {
+fn read(path: &Path, progress: Progress<'_>) -> io::Result<Vec<u8>> {
+    let (file, mut content) = (File::open(path)?, Vec::new());
+    content.try_reserve_exact(usize::try_from(file.metadata()?.len()).unwrap_or(usize::MAX))?;
+    while (&file).take(PIECE_BYTES as u64).read_to_end(&mut content)? == PIECE_BYTES {
+        progress()?;
+    }
+    Ok(content)
+}
+
+fn write(root: &Path, path: &Path, content: &[u8], progress: Progress<'_>) -> io::Result<()> {
     create_folder(path.parent().unwrap_or(root))?;
+    progress()?;
     // Two nodes may write the same name at once.
     let unique = u64::from_le_bytes(crate::envelope::random().map_err(io::Error::other)?);
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(format!(".{unique:016x}{TEMPORARY}"));
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o640).open(&temporary)?;
-    let written =
-        write_paced(&mut file, content).and_then(|()| file.sync_all()).and_then(|()| fs::rename(&temporary, path));
+    let synced = write_paced(&mut file, content, progress).and_then(|()| file.sync_all());
+    let written = synced.and_then(|()| progress()).and_then(|()| fs::rename(&temporary, path));
     if written.is_err() {
-        let _ = fs::remove_file(&temporary);
+        let _ = delete(root, Path::new(&temporary));
     }
     written?;
     // Another writer may have created a folder without having synced it yet.
@@ -75,13 +92,14 @@ fn write(root: &Path, path: &Path, content: &[u8]) -> io::Result<()> {
 
 /// Sends `content` to the disk in small pieces. The disk may also hold a raft log, whose syncs would otherwise wait for
 /// the whole file.
-fn write_paced(file: &mut File, content: &[u8]) -> io::Result<()> {
+fn write_paced(file: &mut File, content: &[u8], progress: Progress<'_>) -> io::Result<()> {
     for (number, piece) in content.chunks(PIECE_BYTES).enumerate() {
         if number > 0 {
             write_back(file)?;
             std::thread::sleep(PIECE_PAUSE);
         }
         file.write_all(piece)?;
+        progress()?;
     }
     Ok(())
 }
@@ -106,11 +124,17 @@ fn write_back(file: &File) -> io::Result<()> {
     file.sync_data()
 }
 
-fn list(folder: &Path) -> io::Result<Listing> {
+fn list(folder: &Path, progress: Progress<'_>) -> io::Result<Listing> {
     let mut listing = Listing::default();
     for entry in if_found(fs::read_dir(folder))?.into_iter().flatten() {
         let entry = entry?;
-        let names = if entry.path().is_dir() { &mut listing.folders } else { &mut listing.files };
+        progress()?;
+        let is_folder = match if_found(entry.file_type())? {
+            Some(kind) if kind.is_symlink() => if_found(fs::metadata(entry.path()))?.is_some_and(|it| it.is_dir()),
+            Some(kind) => kind.is_dir(),
+            None => continue,
+        };
+        let names = if is_folder { &mut listing.folders } else { &mut listing.files };
         names.extend(entry.file_name().into_string());
     }
     listing.files.sort();
@@ -131,21 +155,21 @@ fn delete(root: &Path, path: &Path) -> io::Result<()> {
 
 impl Target for DirectoryTarget {
     fn put<'a>(&'a self, name: &'a str, content: Bytes) -> BoxFuture<'a, Result<()>> {
-        Box::pin(self.call(name, move |root, path| write(root, path, &content)))
+        Box::pin(self.call(name, move |root, path, progress| write(root, path, &content, progress)))
     }
 
     fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Bytes>> {
         Box::pin(async move {
-            let content = self.call(name, |_, path| if_found(fs::read(path))).await?;
+            let content = self.call(name, |_, path, progress| if_found(read(path, progress))).await?;
             content.map(Bytes::from).ok_or_else(|| Error::NotFound { file: name.to_owned() })
         })
     }
 
     fn list<'a>(&'a self, folder: &'a str) -> BoxFuture<'a, Result<Listing>> {
-        Box::pin(self.call(folder, |_, path| list(path)))
+        Box::pin(self.call(folder, |_, path, progress| list(path, progress)))
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
-        Box::pin(self.call(name, delete))
+        Box::pin(self.call(name, |root, path, _| delete(root, path)))
     }
 }

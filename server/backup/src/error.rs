@@ -4,6 +4,9 @@
 /// The result of an operation on backups.
 pub type Result<T> = std::result::Result<T, Error>;
 
+/// Marks the reason of an error that needs an operator. Released code matches on all variants and fields.
+const REPAIR: &str = "; check the location's permissions and free space";
+
 /// Why an operation on backups failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -50,6 +53,18 @@ impl Error {
 
     pub(crate) fn unavailable(file: &str, reason: impl ToString) -> Self {
         Self::Unavailable { file: file.to_owned(), reason: reason.to_string() }
+    }
+
+    /// [`Self::Unavailable`] for a location that is full, read-only or denies access.
+    #[doc(hidden)]
+    pub fn unusable(file: &str, reason: impl ToString) -> Self {
+        Self::unavailable(file, reason.to_string() + REPAIR)
+    }
+
+    /// True if it lasts until someone repairs the location. It is retryable too, since it says nothing about the file.
+    #[doc(hidden)]
+    pub fn needs_operator(&self) -> bool {
+        matches!(self, Self::Unavailable { reason, .. } if reason.ends_with(REPAIR))
     }
 
     /// True if the same request may succeed later.

@@ -14,6 +14,7 @@
 //! | --- | --- |
 //! | `error.rs` | errors, which name the file |
 //! | `target.rs`, `memory.rs`, `directory.rs`, `s3.rs` | the trait [`Target`] and its implementations |
+//! | `threads.rs` | the threads of a directory, and the deadline of its calls |
 //! | `location.rs` | URLs, and which of them a node may use |
 //! | `envelope.rs` | compression, encryption and checksum of every file |
 //! | `record.rs`, `data_file.rs` | records, and files of them |
@@ -23,6 +24,7 @@
 //! | `catalog.rs`, `chain.rs` | list, verify, delete; a backup with those that it depends on |
 //! | `log.rs`, `log_catalog.rs` | the files of a log backup; restorable windows, verifying and deleting them |
 //! | `log_markers.rs` | what a log is supposed to contain, so that lost segments are noticed |
+//! | `restorable.rs` | the latest moment that can be restored |
 //!
 //! # Invariants
 //! 1. No byte of a file is returned before its checksum, which covers its name, is verified.
@@ -47,11 +49,14 @@ mod log_markers;
 mod manifest;
 mod memory;
 mod record;
+mod restorable;
 mod run;
 #[cfg(feature = "targets")]
 mod s3;
 mod storage;
 mod target;
+#[cfg(feature = "targets")]
+mod threads;
 
 pub use catalog::{Entry, State, Summary, Verified, expired};
 pub use chain::{Chain, Piece};
@@ -65,6 +70,7 @@ pub use log_catalog::{StoppedLog, Window};
 pub use manifest::{ClusterMetadata, Manifest, Part, gaps, is_before_end, overlap};
 pub use memory::MemoryTarget;
 pub use record::{Checksum, Record, RecordKind};
+pub use restorable::Restorable;
 pub use run::Run;
 #[cfg(feature = "targets")]
 pub use s3::{S3Settings, S3Target};

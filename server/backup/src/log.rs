@@ -9,9 +9,10 @@
 //! A segment is complete by itself. Segments of different runs may overlap.
 
 use bytes::Bytes;
+use nokv_percolator::Key;
 use prost::Message;
 
-use crate::{Error, FileInfo, Result, Storage};
+use crate::{Error, FileInfo, Manifest, Result, Storage};
 
 pub(crate) const LOGS: &str = "log";
 /// Ends the name of a segment with breaks, so that they are found without reading every segment.
@@ -49,6 +50,31 @@ pub struct Break {
     /// The time of the operation.
     #[prost(uint64, tag = "4")]
     pub timestamp: u64,
+}
+
+/// A further field of a [`Segment`], which release 0.3 ignores.
+#[derive(Clone, PartialEq, Message)]
+struct Deletions {
+    /// The breaks that are known to have left their ranges empty.
+    #[prost(message, repeated, tag = "5")]
+    breaks: Vec<Break>,
+}
+
+impl Break {
+    /// Its range as region bounds.
+    #[doc(hidden)]
+    pub fn bounds(&self) -> [Bytes; 2] {
+        [&self.start, &self.end].map(|key| if key.is_empty() { Bytes::new() } else { Key::encode(key).into_encoded() })
+    }
+
+    /// False if the log continues `base` past it: it is older, or a deletion after which `base` has read its range.
+    pub(crate) fn blocks(&self, base: &Manifest, is_deletion: bool) -> bool {
+        let is_in_base = || {
+            let [start, end] = self.bounds();
+            base.parts_in((&start, &end)).all(|part| part.history >= self.timestamp)
+        };
+        self.timestamp > base.timestamp && !(is_deletion && is_in_base())
+    }
 }
 
 /// What a restore reads to get from a backup to a later time.
@@ -112,6 +138,18 @@ pub(crate) fn merged(parts: impl Iterator<Item = (u64, u64)>) -> Vec<(u64, u64)>
     intervals
 }
 
+/// The segments that a restore reads for (`after`, `to`], up to the first gap.
+pub(crate) fn path(listed: &[Listed], after: u64, to: u64) -> Vec<&Listed> {
+    let (mut path, mut reached, mut rest) = (Vec::new(), after, listed);
+    while reached < to {
+        let (begun, later) = rest.split_at(rest.partition_point(|segment| segment.from <= reached));
+        let Some(next) = begun.iter().filter(|it| it.to > reached).max_by_key(|it| it.to) else { break };
+        path.push(next);
+        (reached, rest) = (next.to, later);
+    }
+    path
+}
+
 /// The gaps between the [`intervals`].
 pub(crate) fn gaps(cluster_id: u64, listed: &[Listed]) -> Vec<Gap> {
     let intervals = intervals(listed);
@@ -126,9 +164,22 @@ pub(crate) fn gaps(cluster_id: u64, listed: &[Listed]) -> Vec<Gap> {
 impl Storage {
     /// Writes a segment whose data files are written.
     pub async fn write_segment(&self, cluster_id: u64, run: u64, segment: &Segment) -> Result<()> {
+        self.write_segment_with_deletions(cluster_id, run, segment, &[]).await
+    }
+
+    /// The same, and records which of its breaks have left their ranges empty.
+    #[doc(hidden)]
+    pub async fn write_segment_with_deletions(
+        &self,
+        cluster_id: u64,
+        run: u64,
+        segment: &Segment,
+        deletions: &[Break],
+    ) -> Result<()> {
+        let deletions = Deletions { breaks: deletions.to_vec() };
         let mut name = segment_name(cluster_id, (segment.from, segment.to), run);
         name.extend((!segment.breaks.is_empty()).then_some(BREAKS));
-        self.write(&name, &segment.encode_to_vec()).await
+        self.write(&name, &[segment.encode_to_vec(), deletions.encode_to_vec()].concat()).await
     }
 
     /// The intervals (from, to] that the log covers without a gap, oldest first.
@@ -139,10 +190,7 @@ impl Storage {
     /// The latest timestamp that was written to the log, even if its segment is lost; at least `after`.
     pub async fn log_end(&self, cluster_id: u64, after: u64) -> Result<u64> {
         let log = self.log(cluster_id).await?;
-        if let Some(error) = log.tasks.iter().find_map(|(_, marker)| marker.as_ref().err()) {
-            return Err(error.clone());
-        }
-        Ok(log.extent().last().map_or(after, |&(_, end)| end.max(after)))
+        log.check_markers().map(|()| log.end().max(after))
     }
 
     /// The files that hold the commits in (`after`, `to`].
@@ -150,31 +198,42 @@ impl Storage {
     /// # Errors
     /// [`Error::Refused`] if the log has a gap in the interval, or ends before `to`; errors of reading a segment.
     pub async fn log_plan(&self, cluster_id: u64, after: u64, to: u64) -> Result<Plan> {
-        let listed = self.segments(cluster_id).await?;
-        let (mut plan, mut reached, mut rest) = (Plan::default(), after, listed.as_slice());
-        while reached < to {
-            let (begun, later) = rest.split_at(rest.partition_point(|segment| segment.from <= reached));
-            let Some(next) = begun.iter().filter(|segment| segment.to > reached).max_by_key(|segment| segment.to)
-            else {
-                let until = later.first().map_or(to, |segment| segment.from.min(to));
-                let gap = gaps(cluster_id, &listed).into_iter().find(|gap| (gap.from..gap.to).contains(&reached));
-                let cause = gap.and_then(|gap| gap.missing).map(|file| format!(" ({})", Error::NotFound { file }));
-                return Err(Error::Refused(format!(
-                    "the log backup does not cover the timestamps from {reached} to {until}{}; restore to an earlier \
-                     time, or from a later backup (see `nokv backup list`)",
-                    cause.unwrap_or_default()
-                )));
-            };
-            let segment = self.segment(next).await?;
-            plan.files
-                .extend(segment.files.into_iter().filter(|it| it.commit_ts_max > after && it.commit_ts_min <= to));
-            plan.breaks.extend(segment.breaks.into_iter().filter(|it| it.timestamp > after && it.after < to));
-            (reached, rest) = (next.to, later);
+        Ok(self.log_plan_from(&Manifest::empty(cluster_id, after), to).await?.0)
+    }
+
+    /// [`Storage::log_plan`] on top of a backup. The range deletions that it overlapped are no breaks, and are returned
+    /// newest first: a restore must skip the commits in their ranges up to their timestamps.
+    #[doc(hidden)]
+    pub async fn log_plan_from(&self, base: &Manifest, to: u64) -> Result<(Plan, Vec<Break>)> {
+        let (after, listed) = (base.timestamp, self.segments(base.cluster_id).await?);
+        let path = path(&listed, after, to);
+        let reached = path.last().map_or(after, |segment| segment.to);
+        if reached < to {
+            let until = listed.iter().find(|segment| segment.from > reached).map_or(to, |segment| segment.from.min(to));
+            let gap = gaps(base.cluster_id, &listed).into_iter().find(|gap| (gap.from..gap.to).contains(&reached));
+            let cause = gap.and_then(|gap| gap.missing).map(|file| format!(" ({})", Error::NotFound { file }));
+            return Err(Error::Refused(format!(
+                "the log backup does not cover the timestamps from {reached} to {until}{}; restore to an earlier time, \
+                 or from a later backup (see `nokv backup list`)",
+                cause.unwrap_or_default()
+            )));
         }
+        let (mut plan, mut deleted) = (Plan::default(), Vec::new());
+        for listed in path {
+            let (Segment { files, breaks, .. }, deletions) = self.segment_with_deletions(listed).await?;
+            plan.files.extend(files.into_iter().filter(|it| it.commit_ts_max > after && it.commit_ts_min <= to));
+            for it in breaks.into_iter().filter(|it| it.timestamp > after && it.after < to) {
+                match it.timestamp > to || it.blocks(base, deletions.contains(&it)) {
+                    true => plan.breaks.push(it),
+                    false => deleted.push(it),
+                }
+            }
+        }
+        deleted.sort_by_key(|it| std::cmp::Reverse(it.timestamp));
         plan.files.sort_by(|one, other| one.name.cmp(&other.name));
         plan.files.dedup_by(|one, other| one.name == other.name);
         plan.breaks.dedup();
-        Ok(plan)
+        Ok((plan, deleted))
     }
 
     /// Ordered by `from`. Other files in the folder are ignored.
@@ -192,12 +251,17 @@ impl Storage {
     }
 
     pub(crate) async fn segment(&self, listed: &Listed) -> Result<Segment> {
-        let damaged = |reason: String| Error::damaged(&listed.name, reason);
-        let segment = Segment::decode(self.read(&listed.name).await?).map_err(|error| damaged(error.to_string()))?;
+        Ok(self.segment_with_deletions(listed).await?.0)
+    }
+
+    pub(crate) async fn segment_with_deletions(&self, listed: &Listed) -> Result<(Segment, Vec<Break>)> {
+        let (payload, damaged) =
+            (self.read(&listed.name).await?, |reason: String| Error::damaged(&listed.name, reason));
+        let segment = Segment::decode(payload.clone()).map_err(|error| damaged(error.to_string()))?;
         if (segment.from, segment.to) != (listed.from, listed.to) {
             return Err(damaged("it describes another interval".to_owned()));
         }
-        Ok(segment)
+        Ok((segment, Deletions::decode(payload).map_err(|error| damaged(error.to_string()))?.breaks))
     }
 }
 

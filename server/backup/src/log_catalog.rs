@@ -6,14 +6,14 @@ use std::collections::BTreeSet;
 use crate::catalog::Tally;
 use crate::log::{Break, LOGS, Listed, data_folder, gaps};
 use crate::log_markers::{Log, floor_name, lost_segments, task_name};
-use crate::{Entry, Error, Result, State, Storage};
+use crate::{Entry, Error, Manifest, Result, State, Storage};
 
 /// An interval of timestamps to which all keys can be restored. Both ends are included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
     /// The cluster.
     pub cluster_id: u64,
-    /// The timestamp of a backup.
+    /// The timestamp of a backup, or of the last range deletion that it overlapped.
     pub from: u64,
     /// The end of the log, the start of a gap, or the last timestamp before a range deletion.
     pub to: u64,
@@ -39,29 +39,51 @@ impl Storage {
     pub async fn windows(&self, entries: &[Entry]) -> Result<Vec<Window>> {
         let mut windows: Vec<Window> = Vec::new();
         for cluster_id in self.log_clusters().await? {
-            let listed = self.segments(cluster_id).await?;
-            let (intervals, mut breaks) = (crate::log::intervals(&listed), Vec::new());
-            for listed in listed.iter().filter(|listed| listed.has_breaks) {
-                match self.segment(listed).await {
-                    Ok(segment) => breaks.extend(segment.breaks),
-                    Err(error) if error.is_retryable() => return Err(error),
-                    Err(_) => breaks.push(Break { after: listed.from, timestamp: listed.to, ..Break::default() }),
-                }
-            }
-            let is_base = |entry: &&Entry| matches!(entry.state, State::Complete(it) if it.is_base_of(cluster_id));
-            for from in entries.iter().filter(is_base).map(|entry| entry.id) {
-                let Some(&(_, end)) = intervals.iter().find(|(start, end)| (*start..*end).contains(&from)) else {
-                    continue;
-                };
-                let to = breaks.iter().filter(|it| it.timestamp > from).fold(end, |to, it| to.min(it.after));
-                match windows.last_mut().filter(|last| last.cluster_id == cluster_id && from <= last.to) {
-                    Some(last) => last.to = last.to.max(to),
-                    None => windows.extend((to > from).then_some(Window { cluster_id, from, to })),
+            let mut bases = self.bases(entries, cluster_id).await?;
+            bases.sort_by_key(|(_, window)| window.from);
+            for (id, window) in bases.into_iter().filter(|(_, window)| window.from <= window.to) {
+                match windows.last_mut().filter(|last| last.cluster_id == cluster_id && window.from <= last.to) {
+                    Some(last) => last.to = last.to.max(window.to),
+                    None => windows.extend((window.to > id).then_some(window)),
                 }
             }
         }
         windows.sort_by_key(|window| window.from);
         Ok(windows)
+    }
+
+    /// The complete backups of a cluster, each with the moments that can be restored from it. If there is none, the
+    /// window ends before it begins.
+    pub(crate) async fn bases(&self, entries: &[Entry], cluster_id: u64) -> Result<Vec<(u64, Window)>> {
+        let listed = self.segments(cluster_id).await?;
+        let (intervals, mut breaks, mut bases) = (crate::log::intervals(&listed), Vec::new(), Vec::new());
+        for listed in listed.iter().filter(|listed| listed.has_breaks) {
+            match self.segment_with_deletions(listed).await {
+                Ok((it, deletions)) => breaks.extend(it.breaks.into_iter().map(|it| (deletions.contains(&it), it))),
+                Err(error) if error.is_retryable() => return Err(error),
+                Err(_) => breaks.push((false, Break { after: listed.from, timestamp: listed.to, ..Break::default() })),
+            }
+        }
+        for &Entry { id, ref state } in entries {
+            let base = match state {
+                State::Complete(it) if it.cluster_id != cluster_id => continue,
+                State::Complete(it) if !it.overlapped => Manifest::empty(cluster_id, id),
+                State::Complete(_) => match self.manifest(id).await {
+                    Err(Error::NotFound { .. }) => continue,
+                    manifest => manifest?,
+                },
+                _ => continue,
+            };
+            let from = base.consistent_from();
+            let end = intervals.iter().find(|(start, end)| (*start..*end).contains(&id)).map_or(id, |&(_, end)| end);
+            let blocking =
+                breaks.iter().filter(|(is_deletion, it)| it.timestamp > from || it.blocks(&base, *is_deletion));
+            bases.push((
+                id,
+                Window { cluster_id, from, to: blocking.fold(end, |to, (_, it)| to.min(it.after)).max(id) },
+            ));
+        }
+        Ok(bases)
     }
 
     /// Reads the markers, and reports the segments that are lost.

@@ -62,6 +62,16 @@ impl Log {
         merged(self.promised().chain(intervals(&self.segments)))
     }
 
+    /// The latest timestamp that was written, even if its segment is lost.
+    pub(crate) fn end(&self) -> u64 {
+        self.extent().last().map_or(0, |&(_, end)| end)
+    }
+
+    /// An error if a marker is damaged, so that the end is unknown.
+    pub(crate) fn check_markers(&self) -> Result<()> {
+        self.tasks.iter().try_for_each(|(_, marker)| marker.clone().map(drop))
+    }
+
     /// The intervals whose segments are lost.
     pub(crate) fn lost(&self) -> Vec<(u64, u64)> {
         let (present, mut lost) = (intervals(&self.segments), Vec::new());

@@ -101,6 +101,11 @@ impl Part {
 }
 
 impl Manifest {
+    /// Stands for any backup at `timestamp` that has overlapped nothing.
+    pub(crate) fn empty(cluster_id: u64, timestamp: u64) -> Self {
+        Self { timestamp, cluster_id, parts: vec![Part::default()], ..Self::default() }
+    }
+
     /// Decodes and checks the payload of the file `name`.
     pub fn from_payload(name: &str, payload: &[u8]) -> Result<Self> {
         let manifest = Self::decode(payload).map_err(|_| Error::damaged(name, "invalid manifest"))?;
@@ -122,6 +127,14 @@ impl Manifest {
             return Err(Error::damaged(name, "invalid parent"));
         }
         Ok(())
+    }
+
+    /// Its timestamp, or that of the last range deletion or restore that it overlapped. Those remove old versions too,
+    /// so it is no base for an earlier moment.
+    #[doc(hidden)]
+    pub fn consistent_from(&self) -> u64 {
+        // History numbers are timestamps.
+        self.parts.iter().fold(self.timestamp, |from, part| from.max(part.history))
     }
 
     /// Its data files.

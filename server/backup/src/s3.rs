@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::client::{HttpError, HttpErrorKind};
 use object_store::path::Path;
 use object_store::{ClientOptions, ObjectStore, ObjectStoreExt, RetryConfig};
 
@@ -20,6 +21,7 @@ const SESSION_TOKEN: &str = "AWS_SESSION_TOKEN";
 const REGION: &str = "AWS_REGION";
 const ENDPOINT: &str = "AWS_ENDPOINT_URL";
 const NAMES: [&str; 5] = [KEY_ID, SECRET_KEY, SESSION_TOKEN, REGION, ENDPOINT];
+const RETRIES_MAX: usize = 4;
 
 /// The server and the credentials for `s3://` URLs.
 #[derive(Clone, Default)]
@@ -96,7 +98,8 @@ impl S3Target {
     /// The target below `prefix` in `bucket`. Nothing is sent yet.
     pub fn new(bucket: &str, prefix: &str, settings: &S3Settings) -> Result<Self> {
         let value = |name| settings.values.get(name);
-        let retry = RetryConfig { max_retries: 4, retry_timeout: Duration::from_secs(30), ..RetryConfig::default() };
+        let retry =
+            RetryConfig { max_retries: RETRIES_MAX, retry_timeout: Duration::from_secs(30), ..RetryConfig::default() };
         let options = ClientOptions::new()
             .with_timeout(Duration::from_secs(120))
             .with_allow_http(value(ENDPOINT).is_some_and(|endpoint| endpoint.starts_with("http://")));
@@ -146,12 +149,33 @@ impl S3Target {
     fn failure(&self, name: &str, error: &object_store::Error) -> Error {
         use object_store::Error::{NotFound, PermissionDenied, Unauthenticated};
         let reason = self.settings.redact(error.to_string());
+        // The library has no variant for a full server, or for a listing that was refused.
+        let has_status = |status| reason.contains(&format!("status code: {status} "));
         match error {
             NotFound { .. } | PermissionDenied { .. } | Unauthenticated { .. } => {
-                Error::Refused(format!("the S3 server refused access to {name}: {reason}"))
+                Error::unusable(name, format!("the S3 server refused access: {reason}"))
             }
+            _ if [401, 403, 404, 507].into_iter().any(has_status) => Error::unusable(name, reason),
             _ => Error::unavailable(name, reason),
         }
+    }
+}
+
+/// Repeats a read whose response breaks off. The library does so neither for a listing nor for "not found".
+async fn read<T, F: Future<Output = object_store::Result<T>>>(request: impl Fn() -> F) -> object_store::Result<T> {
+    for _ in 0..RETRIES_MAX {
+        match request().await {
+            Err(error) if has_broken_off(&error) => {}
+            result => return result,
+        }
+    }
+    request().await
+}
+
+fn has_broken_off(error: &(dyn std::error::Error + 'static)) -> bool {
+    match error.downcast_ref::<HttpError>() {
+        Some(error) => !matches!(error.kind(), HttpErrorKind::Connect | HttpErrorKind::Timeout),
+        None => error.source().is_some_and(has_broken_off),
     }
 }
 
@@ -165,7 +189,8 @@ impl Target for S3Target {
 
     fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Bytes>> {
         Box::pin(async move {
-            match self.store.0.get(&self.path(name)?).await {
+            let path = self.path(name)?;
+            match read(|| self.store.0.get(&path)).await {
                 Ok(response) => response.bytes().await.map_err(|error| self.failure(name, &error)),
                 Err(object_store::Error::NotFound { .. }) => Err(Error::NotFound { file: name.to_owned() }),
                 Err(error) => Err(self.failure(name, &error)),
@@ -175,7 +200,8 @@ impl Target for S3Target {
 
     fn list<'a>(&'a self, folder: &'a str) -> BoxFuture<'a, Result<Listing>> {
         Box::pin(async move {
-            let found = self.store.0.list_with_delimiter(Some(&self.path(folder)?)).await;
+            let path = self.path(folder)?;
+            let found = read(|| self.store.0.list_with_delimiter(Some(&path))).await;
             let found = found.map_err(|error| self.failure(folder, &error))?;
             let name = |path: &Path| path.filename().map(str::to_owned);
             let mut listing = Listing {

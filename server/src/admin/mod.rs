@@ -35,6 +35,7 @@ use tokio::time::{Instant, sleep};
 pub use self::belonging::emptied;
 pub use self::error::AdminError;
 pub use self::handshake::{PartEnded, StoreHandshake};
+pub(crate) use self::shake_hands::meet;
 pub use self::shake_hands::shake_hands;
 pub use self::split::SplitKey;
 pub(crate) use self::upgrade::upgrade_store;

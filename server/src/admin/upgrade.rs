@@ -22,7 +22,7 @@ pub(crate) async fn upgrade_store<E: Engine>(
     }
     let step = Step::try_from(request.step).map_err(|_| Status::invalid_argument("unknown upgrade step"))?;
     let version = Version::parse(&request.version).ok_or_else(|| Status::invalid_argument("invalid version"))?;
-    let done = tokio::task::spawn_blocking(move || match step {
+    let done = crate::blocking::run(move || match step {
         Step::Report => Ok(()),
         Step::Fence => ClusterVersion::fence(raftstore.engine(), version),
         Step::Activate => raftstore.cluster_version().raise(raftstore.engine(), version),

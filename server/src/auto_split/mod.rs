@@ -35,6 +35,11 @@ use self::bounds::bound_of;
 use self::by_load::{Verdict, split_key_by_load};
 use crate::admin::{AdminError, RegionAdmin, SplitKey};
 
+/// A smaller region is counted, because the engine's estimate may include the write buffers of all regions.
+const SMALL: RegionSize = RegionSize { bytes: 256 << 10, records: 1_024 };
+/// A walk that ends at that size.
+const COUNTED: SizeLimits = SizeLimits { max: SMALL, target: SMALL, split_keys_max: 0 };
+
 /// When regions are split, and how often it is looked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AutoSplitOptions {
@@ -114,8 +119,9 @@ impl<E: Engine> AutoSplit<E> {
                 let _ = stopping.wait_for(|stop| *stop).await;
             };
             tokio::select! {
-                () = tokio::time::sleep(self.options.interval) => {}
+                biased;
                 () = stopped => return,
+                () = tokio::time::sleep(self.options.interval) => {}
             }
             self.look().await;
         }
@@ -173,7 +179,13 @@ impl<E: Engine> AutoSplit<E> {
     async fn estimate(&self, region: &Region) -> Result<RegionSize, StoreError> {
         let (engine, of) = (self.admin.raftstore().engine().clone(), region.clone());
         let estimate = blocking(move || Ok(engine.estimate(of.range())?)).await?;
-        let size = RegionSize { bytes: estimate.bytes, records: estimate.records };
+        let mut size = RegionSize { bytes: estimate.bytes, records: estimate.records };
+        if COUNTED.exceeded_by(size)
+            && let Ok(found) = self.walk(region, COUNTED).await
+            && !COUNTED.exceeded_by(found.walked)
+        {
+            size = found.walked;
+        }
         self.admin.raftstore().correct_size(region.region_id(), region.epoch(), size);
         Ok(size)
     }
@@ -241,7 +253,7 @@ async fn middle_of_data<E: Engine>(admin: &RegionAdmin<E>, region: &Region) -> R
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
-    match tokio::task::spawn_blocking(work).await {
+    match crate::blocking::run(work).await {
         Ok(outcome) => outcome,
         Err(error) => Err(StoreError::Mismatch(format!("the scan for split keys failed: {error}"))),
     }

@@ -21,7 +21,18 @@ pub async fn list(storage: &Storage) -> Result<ListBackupsResponse> {
         }
     }
     let windows = storage.windows(&entries).await?.iter().map(|window| interval(&(window.from, window.to))).collect();
-    Ok(ListBackupsResponse { backups: entries.into_iter().map(info).collect(), windows })
+    let mut backups = Vec::new();
+    for entry in entries {
+        let overlapped_until = match entry.state {
+            State::Complete(it) if it.overlapped => match storage.manifest(entry.id).await {
+                Err(Error::NotFound { .. }) => continue,
+                manifest => manifest?.consistent_from(),
+            },
+            _ => 0,
+        };
+        backups.push(BackupInfo { overlapped_until, ..info(entry) });
+    }
+    Ok(ListBackupsResponse { backups, windows })
 }
 
 fn interval(&(from_ts, to_ts): &(u64, u64)) -> BackupInterval {

@@ -2,25 +2,24 @@
 //! It keeps nothing that is not also in the location, so another coordinator can resume at any step.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use nokv_backup::{Manifest, Run, State, Storage};
+use nokv_client::jobs::Backoff;
 use nokv_engine::failpoint::{self, BACK_UP_BELOW_SAFE_POINT};
+use nokv_placement::state::{AUTOMATIC_HOLD, SCHEDULE_HOLD, backup_hold};
 use nokv_proto::kvrpcpb::LockInfo;
 use nokv_proto::nokvpb::{BackupProgress, CreateBackupRequest, ExportRangeRequest, ExportRangeResponse};
-use tokio::time::{Instant, sleep};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::BackupError;
 use super::copy::Copy;
 
 pub(super) type Result<T> = std::result::Result<T, BackupError>;
-
-/// The hold that the schedule leaves for its next backup.
-pub(super) const SCHEDULE_HOLD: &str = "backup/schedule";
-/// The hold that an automatic backup leaves for the next one.
-const AUTOMATIC_HOLD: &str = "backup/automatic";
 
 /// What started a backup.
 #[derive(Clone, Copy, PartialEq)]
@@ -49,6 +48,16 @@ pub trait Cluster: Send + Sync {
     /// Pushes running transactions above `timestamp`, and returns their start timestamps. If there is none to push, it
     /// resolves the locks, waiting for a while for transactions that are still running.
     fn resolve(&self, locks: Vec<LockInfo>, timestamp: u64) -> BoxFuture<'_, Result<Vec<u64>>>;
+
+    /// The lock that keeps deletions out of `location` while a backup begins.
+    #[doc(hidden)]
+    fn catalog(&self, _location: &str) -> Arc<Mutex<()>> {
+        Arc::default()
+    }
+
+    /// Hears of an error that is being retried; an empty one is over.
+    #[doc(hidden)]
+    fn retrying(&self, _error: &str) {}
 }
 
 /// The intervals of a coordinator.
@@ -85,10 +94,6 @@ pub struct Coordinator<'a> {
     pub report: &'a (dyn Fn(&BackupProgress) + Sync),
 }
 
-fn running_hold(id: u64) -> String {
-    format!("backup/{id}")
-}
-
 impl Coordinator<'_> {
     /// Makes or resumes a backup, and returns its last progress. The schedule builds only on its own backups.
     ///
@@ -100,12 +105,15 @@ impl Coordinator<'_> {
 
     pub(super) async fn create_as(&self, request: &CreateBackupRequest, origin: Origin) -> Result<BackupProgress> {
         let (scheduled, automatic) = (origin == Origin::Schedule, origin == Origin::Automatic);
+        let catalog = self.cluster.catalog(&self.location).lock_owned().await;
         let now = self.retry(&|_| {}, |_| self.cluster.now()).await?;
         let (coordinator, id) = (now.timestamp, request.resume_id);
         let state = match id {
             0 => Some(State::Unfinished(self.begin(Run { scheduled, automatic, ..now.clone() }, request).await?)),
-            _ => self.stored(|| self.storage.state(id)).await?,
+            _ => None,
         };
+        drop(catalog);
+        let state = if id == 0 { state } else { self.stored(|| self.storage.state(id)).await? };
         let manifest = match state {
             Some(State::Unfinished(run)) if run.cluster_id == now.cluster_id => self.copy(run, coordinator).await?,
             Some(State::Complete(it)) if it.cluster_id == now.cluster_id => {
@@ -123,7 +131,7 @@ impl Coordinator<'_> {
             };
             self.hold(&name, id, Duration::from_secs(request.hold_for_s)).await?;
         }
-        self.hold(&running_hold(id), id, Duration::ZERO).await?;
+        self.hold(&backup_hold(id), id, Duration::ZERO).await?;
         let (parent, records, bytes) = (summary.parent, summary.records, summary.size);
         Ok(BackupProgress { id, parent, records, bytes, complete: true, ..BackupProgress::default() })
     }
@@ -135,7 +143,7 @@ impl Coordinator<'_> {
     pub async fn delete(&self, id: u64, cascade: bool, log_cutoff: u64) -> Result<Vec<u64>> {
         let deleted = self.storage.delete_before(id, cascade, log_cutoff).await?;
         for &id in &deleted {
-            self.hold(&running_hold(id), id, Duration::ZERO).await?;
+            self.hold(&backup_hold(id), id, Duration::ZERO).await?;
         }
         if self.storage.backups().await?.is_empty() {
             self.hold(&self.successor_hold(), id, Duration::ZERO).await?;
@@ -150,7 +158,7 @@ impl Coordinator<'_> {
 
     async fn begin(&self, mut run: Run, request: &CreateBackupRequest) -> Result<Run> {
         run.cluster.access.take_if(|_| request.without_users);
-        let name = running_hold(run.timestamp);
+        let name = backup_hold(run.timestamp);
         // Before the hold, so that an unreachable location holds nothing back.
         let entries = self.storage.backups().await?;
         // A standby repeats its timestamp while replication is stalled. The backup of that id must not be rewritten.
@@ -203,14 +211,14 @@ impl Coordinator<'_> {
     /// Sets or renews the hold of a running backup.
     pub(super) async fn renew(&self, run: &Run) -> Result<()> {
         let oldest = if run.parent == 0 { run.timestamp } else { run.parent };
-        let is_held = self.hold(&running_hold(run.timestamp), oldest, self.timing.hold).await?;
+        let is_held = self.hold(&backup_hold(run.timestamp), oldest, self.timing.hold).await?;
         if !is_held && !failpoint::is_on(BACK_UP_BELOW_SAFE_POINT) {
             return Err(BackupError::HoldLost { id: run.timestamp });
         }
         Ok(())
     }
 
-    async fn hold(&self, name: &str, timestamp: u64, ttl: Duration) -> Result<bool> {
+    pub(super) async fn hold(&self, name: &str, timestamp: u64, ttl: Duration) -> Result<bool> {
         self.retry(&|_| {}, |_| self.cluster.hold(name, timestamp, ttl)).await
     }
 
@@ -228,18 +236,20 @@ impl Coordinator<'_> {
         on_error: &(dyn Fn(&BackupError) + Sync),
         step: impl Fn(usize) -> F,
     ) -> Result<T> {
-        let (deadline, mut failures) = (Instant::now() + self.timing.retry_max, 0);
+        let (deadline, mut backoff) = (Instant::now() + self.timing.retry_max, Backoff::default());
         loop {
-            match step(failures).await {
-                Err(error) if error.is_retryable() && Instant::now() < deadline => on_error(&error),
-                Err(error) if error.is_retryable() => {
-                    let seconds = self.timing.retry_max.as_secs();
-                    return Err(BackupError::Failed(format!("no progress for {seconds} seconds: {error}")));
-                }
-                result => return result,
+            let error = match step(backoff.failures()).await {
+                Err(error) if error.is_retryable() => error,
+                result if backoff.failures() == 0 => return result,
+                result => return result.inspect(|_| self.cluster.retrying("")),
+            };
+            if Instant::now() >= deadline {
+                let seconds = self.timing.retry_max.as_secs();
+                return Err(BackupError::Failed(format!("no progress for {seconds} seconds: {error}")));
             }
-            sleep(Duration::from_millis(20 << failures.min(6))).await;
-            failures += 1;
+            on_error(&error);
+            self.cluster.retrying(&error.to_string());
+            backoff.wait().await;
         }
     }
 }

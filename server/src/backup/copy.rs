@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use bytes::Bytes;
 use nokv_backup::{Part, Run, gaps, is_before_end, overlap};
+use nokv_client::jobs::{KeyRange, Walk};
 use nokv_proto::nokvpb::{BackupProgress, ExportRangeRequest};
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -57,7 +58,7 @@ impl State {
 }
 
 /// Cuts ranges at `bounds`.
-fn cut(ranges: Vec<Range>, bounds: &BTreeSet<Vec<u8>>) -> Vec<Range> {
+fn cut(ranges: Vec<Range>, bounds: &BTreeSet<Vec<u8>>) -> Vec<KeyRange> {
     let mut pieces = Vec::new();
     for (mut start, end) in ranges {
         for bound in bounds.range(start.clone()..).take_while(|bound| is_before_end(bound, &end)) {
@@ -67,7 +68,7 @@ fn cut(ranges: Vec<Range>, bounds: &BTreeSet<Vec<u8>>) -> Vec<Range> {
         }
         pieces.push((start, end));
     }
-    pieces
+    pieces.into_iter().map(|(start, end)| KeyRange { start_key: start.into(), end_key: end.into() }).collect()
 }
 
 impl<'a> Copy<'a> {
@@ -115,11 +116,9 @@ impl<'a> Copy<'a> {
             let missing = cut(gaps(self.state.lock().parts.values()), &bounds);
             let ranges = all.len().max(missing.len()) as u64;
             self.report(|progress| (progress.ranges, progress.ranges_done) = (ranges, ranges - missing.len() as u64));
-            let copies = stream::iter(missing).map(|range| self.walk(range, false));
-            copies.buffer_unordered(RANGES_MAX).try_collect::<()>().await?;
+            Walk::new(missing, RANGES_MAX, |range, _| self.step(range, false)).run().await?;
             if repeat < REPEATS_MAX {
-                let checks = stream::iter(all).map(|range| self.walk(range, true));
-                checks.buffer_unordered(RANGES_MAX).try_collect::<()>().await?;
+                Walk::new(all, RANGES_MAX, |range, _| self.step(range, true)).run().await?;
             }
             if gaps(self.state.lock().parts.values()).is_empty() {
                 break;
@@ -128,28 +127,24 @@ impl<'a> Copy<'a> {
         Ok(())
     }
 
-    /// Copies a range, or only discards its parts whose history number is not the current one.
-    async fn walk(&self, (mut start, end): Range, history_only: bool) -> Result<()> {
+    /// Copies the beginning of a range, or only discards the parts there whose history number is not the current one.
+    async fn step(&self, range: KeyRange, history_only: bool) -> Result<((), Option<Bytes>)> {
         let on_error = |error: &BackupError| self.report(|progress| progress.waiting_for = error.to_string());
-        loop {
-            let step = |failures| self.export(&start, &end, history_only, failures);
-            let part = self.coordinator.retry(&on_error, step).await?;
-            start.clone_from(&part.end);
-            if history_only {
-                self.discard_outdated(&part);
-            } else {
-                let mut state = self.state.lock();
-                state.unrecorded.push(part.clone());
-                state.insert(part);
-            }
-            self.report(|progress| {
-                progress.waiting_for.clear();
-                progress.ranges_done += u64::from(start == end && !history_only);
-            });
-            if start == end {
-                return Ok(());
-            }
+        let export = |failures| self.export(&range.start_key, &range.end_key, history_only, failures);
+        let part = self.coordinator.retry(&on_error, export).await?;
+        let resume_key = (part.end != range.end_key).then(|| Bytes::from(part.end.clone()));
+        if history_only {
+            self.discard_outdated(&part);
+        } else {
+            let mut state = self.state.lock();
+            state.unrecorded.push(part.clone());
+            state.insert(part);
         }
+        self.report(|progress| {
+            progress.waiting_for.clear();
+            progress.ranges_done += u64::from(resume_key.is_none() && !history_only);
+        });
+        Ok(((), resume_key))
     }
 
     /// The next part of a range.

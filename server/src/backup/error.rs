@@ -1,9 +1,11 @@
 //! Why a backup, or a step of it, has failed.
 //! Between nodes the gRPC code says whether to retry.
 
+use nokv_placement::state::JobRefusal;
 use tonic::{Code, Status};
 
 use crate::executor::ExecuteError;
+use crate::jobs::JobError;
 use crate::placement::PlacementError;
 
 /// An error of a backup.
@@ -36,7 +38,7 @@ impl BackupError {
     pub(super) fn is_retryable(&self) -> bool {
         match self {
             Self::Unavailable(_) => true,
-            Self::Storage(error) => error.is_retryable(),
+            Self::Storage(error) => error.is_retryable() && !error.needs_operator(),
             Self::NotLeader | Self::HoldLost { .. } | Self::Failed(_) => false,
         }
     }
@@ -58,12 +60,22 @@ impl From<PlacementError> for BackupError {
     }
 }
 
+impl From<JobError> for BackupError {
+    fn from(error: JobError) -> Self {
+        match error {
+            JobError::Placement(error) => error.into(),
+            JobError::Refused(JobRefusal::NotOwner) => Self::NotLeader,
+            JobError::Refused(why) => Self::Failed(why.to_string()),
+        }
+    }
+}
+
 impl From<BackupError> for Status {
     fn from(error: BackupError) -> Self {
         let code = match &error {
             BackupError::NotLeader | BackupError::Unavailable(_) => Code::Unavailable,
             // Not UNAVAILABLE, on which clients look for another leader.
-            BackupError::Storage(error) if error.is_retryable() => Code::Aborted,
+            BackupError::Storage(_) if error.is_retryable() => Code::Aborted,
             _ => Code::FailedPrecondition,
         };
         Status::new(code, error.to_string())

@@ -4,11 +4,12 @@
 use std::sync::Arc;
 
 use nokv_backup::{FILE_BYTES, Locations, Part, Storage, data_name};
-use nokv_engine::Engine;
 use nokv_engine::failpoint::{self, BACK_UP_BELOW_SAFE_POINT, BACK_UP_WITHOUT_HISTORY};
+use nokv_engine::{Engine, KeyRange};
 use nokv_percolator::Timestamp;
 use nokv_proto::nokvpb::{ExportRangeRequest, ExportRangeResponse};
 use nokv_proto::version::Feature;
+use nokv_raftstore::marks::{Span, Stage};
 use nokv_raftstore::{RegionId, RequestContext, StoreIdent};
 use prometheus::IntCounter;
 use prost::Message as _;
@@ -110,7 +111,10 @@ impl<E: Engine> Exporter<E> {
         }
         let (start, file_bytes) = (request.start.clone(), self.options.file_bytes);
         let bypass_locks = request.bypass_locks.iter().copied().collect();
-        let read = RangeRead { start, end, timestamp, since, with_raw: request.since == 0, file_bytes, bypass_locks };
+        let hidden = |span: &Span| matches!(span.stage, Stage::Hidden | Stage::HiddenRaw).then_some(span.stage);
+        let (hidden, end) = Executor::<E>::leading_spans(&view, KeyRange::new(&start, &end), hidden)?;
+        let read =
+            RangeRead { start, end, timestamp, since, with_raw: request.since == 0, hidden, file_bytes, bypass_locks };
         let name = data_name(request.timestamp, &format!("{:x}-{}", request.coordinator, request.sequence));
         let (key, executor, region) = (storage.key.clone(), self.executor.clone(), context.region_id);
         // The permit goes with the work, which continues if the request is cancelled.

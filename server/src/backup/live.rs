@@ -1,37 +1,36 @@
 //! The cluster as the node that leads placement reaches it: the map and the holds directly, the stores by gRPC.
 //! Every call fails with [`BackupError::NotLeader`] once another node leads.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use nokv_backup::{ClusterMetadata, Run};
-use nokv_client::{Client, Options, Timestamp};
+use nokv_client::jobs::without_keys;
+use nokv_client::{Client, Timestamp};
 use nokv_engine::Engine;
 use nokv_placement::state::{Command, Reply, State};
+use nokv_proto::errors::is_permanent;
 use nokv_proto::kvrpcpb::LockInfo;
 use nokv_proto::nokvpb::backup_client::BackupClient;
 use nokv_proto::nokvpb::{ExportRangeRequest, ExportRangeResponse};
-use tonic::Code;
 
 use super::coordinator::Result;
 use super::stores::{Route, Stores};
 use super::{BackupError, Cluster};
+use crate::jobs::JobContext;
 use crate::placement::Placement;
 
 /// For one file, including the wait for the rate limit and the upload.
 const EXPORT_MAX: Duration = Duration::from_secs(300);
 
+#[derive(Clone)]
 pub(super) struct LiveCluster<E: Engine> {
-    placement: Placement<E>,
-    client: Client,
-    stores: Stores,
-}
-
-impl<E: Engine> LiveCluster<E> {
-    pub(super) fn new(placement: Placement<E>) -> Self {
-        let client = Client::connect_to_placement(placement.link(), Options::default());
-        Self { placement, client, stores: Stores::default() }
-    }
+    pub(super) placement: Placement<E>,
+    pub(super) client: Client,
+    pub(super) stores: Arc<Stores>,
+    /// The job to which holds and errors belong.
+    pub(super) job: Option<JobContext<E>>,
 }
 
 impl<E: Engine> Cluster for LiveCluster<E> {
@@ -53,9 +52,23 @@ impl<E: Engine> Cluster for LiveCluster<E> {
     fn hold<'a>(&'a self, name: &'a str, timestamp: u64, ttl: Duration) -> BoxFuture<'a, Result<bool>> {
         Box::pin(async move {
             let ttl_s = i64::try_from(ttl.as_secs()).unwrap_or(i64::MAX);
+            if let Some(job) = &self.job {
+                let hold = (name.to_owned(), timestamp, ttl_s);
+                return Ok(job
+                    .change(|state, owner, now_ms, batch| state.hold_for_job(owner, hold, now_ms, batch))
+                    .await?);
+            }
             let hold = Command::HoldSafePoint { holder: name.to_owned(), safe_point: timestamp, ttl_s };
             Ok(matches!(self.placement.decide(hold).await?, Reply::Holder(least) if least.safe_point <= timestamp))
         })
+    }
+
+    fn catalog(&self, location: &str) -> Arc<tokio::sync::Mutex<()>> {
+        self.placement.job_host().catalog(location)
+    }
+
+    fn retrying(&self, error: &str) {
+        self.job.iter().for_each(|job| job.retrying(error));
     }
 
     fn bounds(&self) -> Vec<Vec<u8>> {
@@ -74,8 +87,7 @@ impl<E: Engine> Cluster for LiveCluster<E> {
                 Ok(Ok(response)) => Ok(response.into_inner()),
                 Ok(Err(status)) => {
                     let text = format!("store {store}: {}", status.message());
-                    let is_final = matches!(status.code(), Code::FailedPrecondition | Code::PermissionDenied);
-                    Err(if is_final { BackupError::Failed(text) } else { BackupError::Unavailable(text) })
+                    Err(if is_permanent(&status) { BackupError::Failed(text) } else { BackupError::Unavailable(text) })
                 }
                 Err(_) => Err(BackupError::Unavailable(format!("store {store}: request timed out"))),
             }
@@ -85,7 +97,7 @@ impl<E: Engine> Cluster for LiveCluster<E> {
     fn resolve(&self, locks: Vec<LockInfo>, timestamp: u64) -> BoxFuture<'_, Result<Vec<u64>>> {
         Box::pin(async move {
             let pushed = self.client.push_or_finish_locks(locks, Timestamp(timestamp)).await;
-            pushed.map_err(|error| BackupError::Unavailable(error.to_string()))
+            pushed.map_err(|error| BackupError::Unavailable(without_keys(&error)))
         })
     }
 }

@@ -13,6 +13,8 @@
 //! | `exporter.rs`, `read_range.rs` | a node's part: one file at a time, at a limited rate; the records of a range |
 //! | `rate.rs` | the rate limit, which can be changed |
 //! | `schedule.rs` | when a backup is due, by the schedule or after a range deletion; retention |
+//! | `jobs.rs`, `log.rs` | the jobs: a backup, the schedule, automatic backups; the log backup |
+//! | `restorable.rs` | whether a recent moment can be restored from a job's location |
 //! | `metrics.rs` | the metrics of the log backup |
 //! | `live.rs`, `stores.rs` | [`Cluster`] over placement and gRPC; connections to stores, also for restores |
 //! | `service.rs`, `catalog.rs` | `nokvpb.Backup`; listing and verifying, also without a cluster |
@@ -26,10 +28,13 @@ mod coordinator;
 mod copy;
 mod error;
 mod exporter;
+mod jobs;
 mod live;
+pub(crate) mod log;
 mod metrics;
 mod rate;
 mod read_range;
+mod restorable;
 mod schedule;
 mod service;
 pub(crate) mod stores;

@@ -8,6 +8,7 @@ use nokv_backup::{DataFile, Record, is_before_end};
 use nokv_engine::failpoint::{self, BACK_UP_THROUGH_LOCKS, BACK_UP_WITHOUT_DELETIONS};
 use nokv_engine::{Cf, Cursor, KeyRange, ReadView};
 use nokv_percolator::{Key, LargeValues, Lock, LockInfo, Result, Timestamp, WriteKind, WriteRecord};
+use nokv_raftstore::marks::Stage;
 
 use crate::executor::RawValue;
 
@@ -26,6 +27,8 @@ pub(super) struct RangeRead {
     /// Only changes after this, including deletions; `None` for all keys that exist.
     pub(super) since: Option<Timestamp>,
     pub(super) with_raw: bool,
+    /// Which keys a restore is writing in the range. They are left out.
+    pub(super) hidden: Option<Stage>,
     pub(super) file_bytes: usize,
     /// Start timestamps of transactions that are known to commit later.
     pub(super) bypass_locks: BTreeSet<u64>,
@@ -55,19 +58,21 @@ fn open<'v, V: ReadView>(view: &'v V, cf: Cf, start: &[u8], end: &[u8]) -> Resul
 
 impl RangeRead {
     pub(super) fn execute<V: ReadView>(&self, view: &V) -> Result<Found> {
-        let locks = self.locks(view)?;
+        let with_txn = self.hidden != Some(Stage::Hidden);
+        let locks = if with_txn { self.locks(view)? } else { Vec::new() };
         let end = locks.first().map_or(self.end.clone(), |lock| Key::encode(&lock.key).into_encoded());
         if !locks.is_empty() && end == self.start {
             return Ok(Found { locks, ..Found::default() });
         }
         let (first, last) = (encoded_from(&self.start), encoded_from(&end));
-        let mut writes = open(view, Cf::Write, &first, &last)?;
+        let mut writes = with_txn.then(|| open(view, Cf::Write, &first, &last)).transpose()?;
         let mut values = LargeValues::new(view, KeyRange::new(&first, &last), false);
         let raw_cursor = |cf| self.with_raw.then(|| open(view, cf, &self.start, &end)).transpose();
-        let (mut raw, mut raw_v2) = (raw_cursor(Cf::Raw)?, raw_cursor(Cf::RawV2)?);
+        let mut raw = raw_cursor(Cf::Raw)?;
+        let mut raw_v2 = raw_cursor(Cf::RawV2)?.filter(|_| self.hidden != Some(Stage::HiddenRaw));
         let (mut found, mut key) = (Found::default(), Vec::new());
         loop {
-            let written = writes.key().map(Key::split_ts).transpose()?.map(|(key, _)| key);
+            let written = writes.as_ref().and_then(Cursor::key).map(Key::split_ts).transpose()?.map(|(key, _)| key);
             let raw_keys = [&raw, &raw_v2].map(|cursor| cursor.as_ref().and_then(Cursor::key));
             let next = raw_keys.into_iter().chain([written]).flatten().min();
             let Some(next) = next.filter(|next| is_before_end(next, &end)) else {
@@ -77,7 +82,9 @@ impl RangeRead {
                 return Ok(Found { end: Some(Bytes::copy_from_slice(next)), ..found });
             }
             next.clone_into(&mut key);
-            self.read_versions(&mut values, &mut writes, &key, &mut found)?;
+            if let Some(writes) = &mut writes {
+                self.read_versions(&mut values, writes, &key, &mut found)?;
+            }
             read_raw(raw.as_mut(), &key, &mut found, |value| Ok(Record::raw(key.clone(), value.to_vec())))?;
             read_raw(raw_v2.as_mut(), &key, &mut found, |stored| {
                 let RawValue { value, expires_at_ms } = RawValue::decode(stored)?;

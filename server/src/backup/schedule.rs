@@ -182,9 +182,14 @@ impl Coordinator<'_> {
             if current_cutoff() < cutoff {
                 break;
             }
-            self.delete(id, false, cutoff).await?;
+            match self.delete(id, false, cutoff).await {
+                // An administrator has deleted it meanwhile.
+                Ok(_) | Err(BackupError::Storage(Error::NotFound { .. })) => {}
+                Err(error) => return Err(error),
+            }
         }
         if schedule.is_some() || !expired.is_empty() {
+            let _catalog = restores.starting.lock().await;
             self.storage.prune_logs(&[]).await?;
         }
         Ok(())

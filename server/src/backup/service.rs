@@ -1,46 +1,45 @@
-//! The service `nokvpb.Backup`, and the task that follows the schedule and the log backup.
-//! The router has checked the caller's right and written the audit log. One backup or deletion runs at a time.
+//! The service `nokvpb.Backup`. A request for a backup starts a job, and follows it.
+//! The router has checked the caller's right and written the audit log.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::stream::{self, BoxStream, StreamExt as _};
+use futures_util::{FutureExt as _, TryFutureExt as _};
 use nokv_backup::{Locations, Run, State, StoppedLog, Summary};
+use nokv_client::jobs::Backoff;
+use nokv_client::{Client, Options};
 use nokv_engine::{Engine, for_log};
-use nokv_placement::state::EventKind;
+use nokv_placement::state::{EventKind, JobRefusal, SCHEDULE_HOLD};
 use nokv_proto::nokvpb::backup_server::{Backup, BackupServer};
+use nokv_proto::nokvpb::job::{Kind, State as JobState};
 use nokv_proto::nokvpb::restore_job::Phase;
 use nokv_proto::nokvpb::{
     BackupProgress, BackupSchedule, BackupScheduleResponse, CreateBackupRequest, DeleteBackupRequest,
     DeleteBackupResponse, Event, ExportRangeRequest, ExportRangeResponse, GetBackupScheduleRequest, ListBackupsRequest,
-    ListBackupsResponse, LogBackupTask, SetBackupScheduleRequest, VerifyBackupRequest, VerifyBackupResponse,
+    ListBackupsResponse, SetBackupScheduleRequest, VerifyBackupRequest, VerifyBackupResponse,
 };
 use nokv_proto::version::Feature;
-use parking_lot::Mutex;
 use prometheus::core::Collector;
 use prometheus::{IntCounter, IntGauge};
+use prost::Message as _;
 use slog::{Logger, info, warn};
-use tokio::sync::{MutexGuard, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
-use super::coordinator::{Result, SCHEDULE_HOLD};
+use super::coordinator::Result;
 use super::exporter::counter;
 use super::live::LiveCluster;
-use super::schedule::{Pace, Restores, later};
-use super::{BackupError, Cluster as _, Coordinator, ExportOptions, Exporter, LogMetrics, Timing};
+use super::restorable::check_again;
+use super::schedule::later;
+use super::{BackupError, Cluster as _, Coordinator, ExportOptions, Exporter, LogMetrics, Timing, jobs};
 use crate::executor::Executor;
+use crate::jobs::{Follower, JobError, Updates, keep_running, stopped, updates};
 use crate::placement::Placement;
 
 /// How long a request waits for a running backup to end. One that was just interrupted needs a moment.
 const BUSY_WAIT: Duration = Duration::from_secs(3);
-/// How often the schedule is looked at.
-const LOOK: Duration = Duration::from_secs(1);
-/// The longest pause after a scheduled backup has failed.
-const RETRY_S: u64 = 60;
-/// How often automatic backups are checked for expiry in a location without a schedule.
-const EXPIRE_EVERY: Duration = Duration::from_secs(3_600);
 /// The log of another cluster is taken for stopped if it ends this long ago.
 const FOREIGN_LOG_IDLE_S: u64 = 600;
 
@@ -49,10 +48,8 @@ pub struct BackupService<E: Engine>(Arc<Inner<E>>);
 
 struct Inner<E: Engine> {
     exporter: Exporter<E>,
-    placement: Option<(Placement<E>, LiveCluster<E>)>,
-    running: tokio::sync::Mutex<()>,
-    /// The newest scheduled backup, and the error of the last turn.
-    last_turn: Mutex<(u64, String)>,
+    cluster: Option<LiveCluster<E>>,
+    runs_jobs: AtomicBool,
     completed: IntCounter,
     failed: IntCounter,
     last_success: IntGauge,
@@ -75,11 +72,27 @@ impl<E: Engine> std::fmt::Debug for BackupService<E> {
 impl<E: Engine> BackupService<E> {
     /// The service of a node; it coordinates only if it hosts `placement`.
     pub fn new(executor: Executor<E>, placement: Option<Placement<E>>, options: ExportOptions, log: Logger) -> Self {
+        let connect = |it: Placement<E>| (it.clone(), Client::connect_to_placement(it.link(), Options::default()));
+        Self::hosted(executor, placement.map(connect), options, log)
+    }
+
+    /// The same with a client that has the node's identity.
+    #[doc(hidden)]
+    pub fn hosted(
+        executor: Executor<E>,
+        host: Option<(Placement<E>, Client)>,
+        options: ExportOptions,
+        log: Logger,
+    ) -> Self {
         Self(Arc::new(Inner {
             exporter: Exporter::new(executor, options),
-            placement: placement.map(|placement| (placement.clone(), LiveCluster::new(placement))),
-            running: tokio::sync::Mutex::default(),
-            last_turn: Mutex::default(),
+            cluster: host.map(|(placement, client)| LiveCluster {
+                placement,
+                client,
+                stores: Arc::default(),
+                job: None,
+            }),
+            runs_jobs: AtomicBool::new(false),
             completed: counter("nokv_backups_completed_total", "Backups that this node has coordinated to the end"),
             failed: counter("nokv_backups_failed_total", "Backups and turns of the schedule that have failed"),
             last_success: IntGauge::new(
@@ -112,121 +125,59 @@ impl<E: Engine> BackupService<E> {
         self.0.log_metrics.clone()
     }
 
-    /// Makes the backups that are due, while this node leads placement. It may be cancelled at any point.
+    /// Makes the backups that are due or requested, while this node leads placement. It may be cancelled at any point.
     pub async fn keep_schedule(self) {
-        tokio::join!(self.follow_schedules(), self.follow_log(), self.expire_automatic());
+        self.0.runs_jobs.store(true, Ordering::Relaxed);
+        let Some(placement) = self.0.cluster.as_ref().map(|it| it.placement.clone()) else {
+            return std::future::pending().await;
+        };
+        let resume = move |context| jobs::resume(self.clone(), context).err_into().boxed();
+        keep_running(placement, &jobs::KINDS, Box::new(resume)).await;
     }
 
-    /// Applies retention to the automatic backups in the log's location, unless the schedule does.
-    async fn expire_automatic(&self) {
-        let mut due = Instant::now();
-        loop {
-            sleep(Duration::from_secs(RETRY_S)).await;
-            let Some(task) = self.running_log().ok().flatten().filter(|_| due <= Instant::now()) else { continue };
-            due = Instant::now() + EXPIRE_EVERY;
-            let expired = async {
-                let _running = self.0.running.lock().await;
-                if self.schedule()?.is_some_and(|schedule| schedule.location == task.target) {
-                    return Ok(());
-                }
-                let coordinator = self.coordinator(&task.target, &|_| {})?;
-                let restores =
-                    Restores { starting: self.leader()?.0.backups_in_use(), backup: &|| self.restoring(&task.target) };
-                coordinator.delete_expired(None, &coordinator.cluster.now().await?, &restores).await
-            };
-            if let Err(error) = expired.await {
-                self.count(&task.target, Err(&error));
+    /// Starts the job of `request`, and follows it to its end.
+    async fn create(
+        &self,
+        mut request: CreateBackupRequest,
+        mut follower: Follower<E>,
+        report: &(dyn Fn(&BackupProgress) + Sync),
+    ) -> std::result::Result<BackupProgress, Status> {
+        let Coordinator { location, storage, .. } = self.coordinator(&request.location)?;
+        // A location that does not respond gets no job.
+        storage.state(request.resume_id).await.map_err(BackupError::from)?;
+        request.location = location;
+        let (placement, request_id) = (&self.leader()?.placement, follower.request_id);
+        let (began, mut backoff) = (Instant::now(), Backoff::default());
+        let id = loop {
+            let request = request.clone();
+            match placement
+                .change_jobs(move |state, now_ms, batch| state.start_backup(&request, request_id, now_ms, batch))
+                .await
+            {
+                Err(JobError::Refused(JobRefusal::Busy)) if began.elapsed() < BUSY_WAIT => backoff.wait().await,
+                started => break started?.id,
             }
-        }
-    }
-
-    /// Starts a backup after range deletions in the log.
-    async fn follow_log(&self) {
-        let (mut handled, mut pace) = ((0, 0), Pace::default());
+        };
         loop {
-            sleep(LOOK).await;
-            let is_new = |task: &LogBackupTask| task.last_break_ts != 0 && (task.id, task.last_break_ts) != handled;
-            let Some(task) = self.running_log().ok().flatten().filter(is_new) else { continue };
-            let turn = async {
-                let cluster = &self.leader()?.1;
-                if !pace.is_due(task.last_break_ts, cluster.now().await?.timestamp) {
-                    return Ok(());
-                }
-                let _running = self.0.running.lock().await;
-                let schedule = self.schedule()?.filter(|schedule| schedule.location == task.target);
-                let (coordinator, start) = (self.coordinator(&task.target, &|_| {})?, cluster.now().await?.timestamp);
-                let created = coordinator.create_after(task.last_break_ts, schedule.as_ref()).await?;
-                created.inspect(|&id| self.count(&task.target, Ok(id)));
-                // A backup that was resumed may be older than the deletion.
-                if created.is_none_or(|id| id >= task.last_break_ts) {
-                    let end = cluster.now().await?.timestamp;
-                    pace.finish(created.map(|_| (start, end)));
-                    handled = (task.id, task.last_break_ts);
-                }
-                Ok(())
-            };
-            match turn.await {
-                Ok(()) | Err(BackupError::NotLeader) => {}
-                Err(error) => {
-                    self.count(&task.target, Err(&error));
-                    sleep(Duration::from_secs(RETRY_S)).await;
-                }
+            let job = follower.next(id).await?;
+            let progress = BackupProgress::decode(job.checkpoint.clone()).unwrap_or_default();
+            if job.state() == JobState::Done {
+                return Ok(progress);
             }
-        }
-    }
-
-    async fn follow_schedules(&self) {
-        loop {
-            sleep(LOOK).await;
-            let Ok(Some(schedule)) = self.schedule() else { continue };
-            let has_changed = async {
-                while self.schedule().is_ok_and(|now| now.as_ref() == Some(&schedule)) {
-                    sleep(LOOK).await;
-                }
-            };
-            tokio::select! {
-                () = has_changed => *self.0.last_turn.lock() = Default::default(),
-                () = self.follow(&schedule) => {}
+            if progress.id != 0 && !progress.complete {
+                report(&BackupProgress { waiting_for: job.error.clone(), ..progress });
             }
-        }
-    }
-
-    async fn follow(&self, schedule: &BackupSchedule) {
-        loop {
-            let turn = async {
-                let _running = self.0.running.lock().await;
-                let coordinator = self.coordinator(&schedule.location, &|_| {})?;
-                let backup = &|| self.restoring(&schedule.location);
-                let restores = Restores { starting: self.leader()?.0.backups_in_use(), backup };
-                let (id, is_new) = coordinator.follow(schedule, &restores).await?;
-                Ok((id, is_new, coordinator.cluster.now().await?.timestamp))
-            };
-            let turn: Result<_> = turn.await;
-            let pause = match turn {
-                Ok((id, is_new, now)) => {
-                    *self.0.last_turn.lock() = (id, String::new());
-                    self.note_complete(id);
-                    if is_new {
-                        self.count(&schedule.location, Ok(id));
-                    }
-                    let left = nokv_percolator::Timestamp(later(id, schedule.every_s).saturating_sub(now));
-                    Duration::from_millis(left.physical_ms() + 1)
-                }
-                Err(error) => {
-                    self.0.last_turn.lock().1 = error.to_string();
-                    self.count(&schedule.location, Err(&error));
-                    Duration::from_secs(schedule.every_s.min(RETRY_S))
-                }
-            };
-            sleep(pause).await;
+            if !job.is_active() {
+                return Err(stopped(&job));
+            }
         }
     }
 
     fn note_event(&self, event: Event) {
-        self.0.placement.iter().for_each(|(placement, _)| placement.note_event(event.clone()));
+        self.0.cluster.iter().for_each(|cluster| cluster.placement.note_event(event.clone()));
     }
 
-    fn count(&self, location: &str, outcome: std::result::Result<u64, &BackupError>) {
+    pub(super) fn count(&self, location: &str, outcome: std::result::Result<u64, &BackupError>) {
         match outcome {
             Ok(id) => {
                 self.0.completed.inc();
@@ -234,7 +185,6 @@ impl<E: Engine> BackupService<E> {
                 info!(self.0.log, "completed a backup"; "id" => id, "location" => location);
                 self.note_event(EventKind::Backup.event(format!("backup {id} to {location} completed")));
             }
-            Err(BackupError::NotLeader) => {}
             Err(error) => {
                 self.0.failed.inc();
                 warn!(self.0.log, "backup failed"; "location" => location, "error" => %error);
@@ -245,43 +195,41 @@ impl<E: Engine> BackupService<E> {
     }
 
     /// The id of a backup is its timestamp.
-    fn note_complete(&self, id: u64) {
+    pub(super) fn note_complete(&self, id: u64) {
         let seconds = i64::try_from(nokv_percolator::Timestamp(id).physical_ms() / 1_000).unwrap_or(i64::MAX);
         self.0.last_success.set(seconds.max(self.0.last_success.get()));
     }
 
-    fn locations(&self) -> &Locations {
+    pub(super) fn locations(&self) -> &Locations {
         &self.0.exporter.options.locations
     }
 
     /// Placement, if this node leads it and the cluster version has backups.
-    fn leader(&self) -> Result<&(Placement<E>, LiveCluster<E>)> {
-        let leader = self.0.placement.as_ref().ok_or(BackupError::NotLeader)?;
-        let allowed = leader.0.read_state(|state| state.cluster_version().require(Feature::Backup))?;
+    pub(super) fn leader(&self) -> Result<&LiveCluster<E>> {
+        let leader = self.0.cluster.as_ref().ok_or(BackupError::NotLeader)?;
+        let allowed = leader.placement.read_state(|state| state.cluster_version().require(Feature::Backup))?;
         allowed.map(|()| leader).map_err(|disabled| BackupError::Failed(disabled.to_string()))
     }
 
-    fn schedule(&self) -> Result<Option<BackupSchedule>> {
-        Ok(self.leader()?.0.read_state(|state| state.backup_schedule().cloned())?)
-    }
-
-    fn running_log(&self) -> Result<Option<LogBackupTask>> {
-        Ok(self.leader()?.0.log_backup()?.filter(|task| !task.stopped))
+    pub(super) fn schedule(&self) -> Result<Option<BackupSchedule>> {
+        Ok(self.leader()?.placement.read_state(|state| state.backup_schedule().cloned())?)
     }
 
     /// The backup in `location` that an unfinished restore of this cluster still has to read.
-    fn restoring(&self, location: &str) -> Option<u64> {
-        let job = self.leader().ok()?.0.read_state(|state| state.restore().clone()).ok()?;
+    pub(super) fn restoring(&self, location: &str) -> Option<u64> {
+        let job = self.leader().ok()?.placement.read_state(|state| state.restore().clone()).ok()?;
         (job.location == location && matches!(job.phase(), Phase::Checking | Phase::Writing)).then_some(job.backup)
     }
 
     /// The log that `--with-log` deletes with the backup `id`: that of the backup's cluster, which must not be running.
     async fn stopped_log(&self, coordinator: &Coordinator<'_>, id: u64) -> Result<StoppedLog> {
-        let (placement, storage) = (&self.leader()?.0, &coordinator.storage);
-        let Some(at) = placement.log_stopped_at(&coordinator.location).await? else {
+        let (placement, storage) = (&self.leader()?.placement, &coordinator.storage);
+        // A start allocates its id and stores its task under the catalog's lock, so a later one is above this.
+        let at = placement.timestamps(1).await?;
+        if placement.running_log_in(&coordinator.location)?.is_some() {
             let text = "cannot delete the log while it is being written: run `nokv backup log stop` first";
             return Err(BackupError::Failed(text.to_owned()));
-        };
+        }
         let cluster_id = match storage.state(id).await? {
             Some(State::Complete(Summary { cluster_id, .. }) | State::Unfinished(Run { cluster_id, .. })) => cluster_id,
             _ => placement.cluster_id(),
@@ -296,65 +244,59 @@ impl<E: Engine> BackupService<E> {
         Ok(StoppedLog { cluster_id, at })
     }
 
-    /// Refuses a deletion that would break a restore.
-    async fn check_deletion(&self, coordinator: &Coordinator<'_>, id: u64) -> Result<()> {
-        let Some(restoring) = self.restoring(&coordinator.location) else { return Ok(()) };
-        // If the chain cannot be read, the restore cannot continue in any case.
-        let chain = match coordinator.storage.chain(restoring).await {
-            Err(error) if error.is_retryable() => return Err(error.into()),
-            chain => chain.map(|chain| chain.manifests).unwrap_or_default(),
-        };
-        if chain.iter().any(|manifest| manifest.timestamp == id) {
-            return Err(BackupError::Failed(format!(
-                "cannot delete backup {id}: an unfinished restore needs it; run `nokv restore --resume` or \
-                 `nokv restore --abort` first"
-            )));
+    /// Refuses a deletion that would break a restore, or a backup that is being written.
+    pub(super) async fn check_deletion(&self, coordinator: &Coordinator<'_>, id: u64) -> Result<()> {
+        let Coordinator { storage, location, .. } = coordinator;
+        let mut needed = Vec::new();
+        if let Some(backup) = self.restoring(location) {
+            let why = "an unfinished restore needs it; run `nokv restore --resume` or `nokv restore --abort` first";
+            needed.push((backup, why.to_owned()));
+        }
+        if let Some(job) = self.leader()?.placement.read_state(|state| state.writer_of(location).cloned())? {
+            let why = format!("job {0} is writing a backup that needs it; wait, or run `nokv job cancel {0}`", job.id);
+            let is_own = |run: &Run| match job.kind() {
+                Kind::Backup => run.timestamp == job.object_id,
+                _ => run.scheduled || run.automatic,
+            };
+            for entry in storage.backups().await? {
+                if let State::Unfinished(run) = &entry.state
+                    && is_own(run)
+                {
+                    needed.extend([run.timestamp, run.parent].map(|backup| (backup, why.clone())));
+                }
+            }
+        }
+        for (backup, why) in needed.into_iter().filter(|(backup, _)| *backup != 0) {
+            // If a chain cannot be read, its user cannot continue in any case.
+            let chain = match storage.chain(backup).await {
+                Err(error) if error.is_retryable() => return Err(error.into()),
+                chain => chain.map(|chain| chain.manifests).unwrap_or_default(),
+            };
+            if backup == id || chain.iter().any(|manifest| manifest.timestamp == id) {
+                return Err(BackupError::Failed(format!("cannot delete backup {id}: {why}")));
+            }
         }
         Ok(())
     }
 
     fn schedule_response(&self) -> Answered<BackupScheduleResponse> {
-        let (last_backup, last_error) = self.0.last_turn.lock().clone();
+        let placement = &self.leader()?.placement;
+        let job = placement.read_state(|state| state.unfinished_jobs(Kind::BackupSchedule).next().cloned())?;
+        let job = job.unwrap_or_default();
+        let last_error = if job.error_due_ms <= placement.present_ms()? { job.error } else { String::new() };
+        let last_backup = u64::decode(job.checkpoint).unwrap_or_default();
         Ok(Response::new(BackupScheduleResponse { schedule: self.schedule()?, last_backup, last_error }))
     }
 
-    fn coordinator<'a>(&'a self, url: &str, report: &'a (dyn Fn(&BackupProgress) + Sync)) -> Result<Coordinator<'a>> {
-        let (cluster, location) = (&self.leader()?.1, self.locations().resolve(url)?.to_string());
-        Ok(Coordinator { cluster, storage: self.locations().open(url)?, location, timing: Timing::default(), report })
-    }
-
-    async fn exclusively(&self) -> Result<MutexGuard<'_, ()>> {
-        let busy = "another backup or deletion is running; try again when it has ended (see `nokv backup list`)";
-        timeout(BUSY_WAIT, self.0.running.lock()).await.map_err(|_| BackupError::Failed(busy.to_owned()))
+    /// A coordinator that belongs to no job.
+    pub(super) fn coordinator(&self, url: &str) -> Result<Coordinator<'_>> {
+        let (cluster, location) = (self.leader()?, self.locations().resolve(url)?.to_string());
+        let storage = self.locations().open(url)?;
+        Ok(Coordinator { cluster, storage, location, timing: Timing::default(), report: &|_| {} })
     }
 }
 
 type Answered<T> = std::result::Result<Response<T>, Status>;
-type Updates<T> = BoxStream<'static, std::result::Result<T, Status>>;
-
-/// Runs `work` until it ends or the stream is dropped. The stream has its latest progress, then its result; a slow
-/// reader skips messages and does not slow the work down.
-fn with_progress<T, F>(work: impl FnOnce(Box<dyn Fn(&T) + Send + Sync>) -> F) -> Updates<T>
-where
-    T: Clone + Default + Send + Sync + 'static,
-    F: Future<Output = Result<T>> + Send + 'static,
-{
-    let (sender, receiver) = watch::channel(Ok(T::default()));
-    let progress = sender.clone();
-    let work = work(Box::new(move |update| drop(progress.send_replace(Ok(update.clone())))));
-    tokio::spawn(async move {
-        tokio::select! {
-            result = work => drop(sender.send_replace(result)),
-            () = sender.closed() => {}
-        }
-    });
-    let next = |mut receiver: watch::Receiver<Result<T>>| async move {
-        receiver.changed().await.ok()?;
-        let update = receiver.borrow_and_update().clone();
-        Some((update.map_err(Status::from), receiver))
-    };
-    stream::unfold(receiver, next).boxed()
-}
 
 #[tonic::async_trait]
 impl<E: Engine> Backup for BackupService<E> {
@@ -362,25 +304,25 @@ impl<E: Engine> Backup for BackupService<E> {
     type VerifyBackupStream = Updates<VerifyBackupResponse>;
 
     async fn create_backup(&self, request: Request<CreateBackupRequest>) -> Answered<Self::CreateBackupStream> {
-        let (service, request) = (self.clone(), request.into_inner());
-        Ok(Response::new(with_progress(|report| async move {
-            let coordinator = service.coordinator(&request.location, &report)?;
-            let _running = service.exclusively().await?;
-            let created = coordinator.create(&request, false).await;
-            service.count(&coordinator.location, created.as_ref().map(|progress| progress.id));
-            created
-        })))
+        let (service, follower) = (self.clone(), Follower::of(&self.leader()?.placement, &request));
+        // For programs that serve these calls without running the task.
+        if !self.0.runs_jobs.swap(true, Ordering::Relaxed) {
+            tokio::spawn(self.clone().keep_schedule());
+        }
+        Ok(Response::new(updates(
+            |report| async move { service.create(request.into_inner(), follower, &report).await },
+        )))
     }
 
     async fn list_backups(&self, request: Request<ListBackupsRequest>) -> Answered<ListBackupsResponse> {
-        let storage = self.coordinator(&request.get_ref().location, &|_| {})?.storage;
+        let storage = self.coordinator(&request.get_ref().location)?.storage;
         Ok(Response::new(super::list(&storage).await.map_err(BackupError::from)?))
     }
 
     async fn verify_backup(&self, request: Request<VerifyBackupRequest>) -> Answered<Self::VerifyBackupStream> {
         let VerifyBackupRequest { location, id } = request.into_inner();
-        let Coordinator { storage, location, .. } = self.coordinator(&location, &|_| {})?;
-        let placement = &self.leader()?.0;
+        let Coordinator { storage, location, .. } = self.coordinator(&location)?;
+        let placement = &self.leader()?.placement;
         let task = placement.running_log_in(&location).map_err(BackupError::from)?.filter(|_| id == 0);
         // The markers in the location cannot show that it was rolled back, or that they are lost too.
         let log_problem = match task {
@@ -391,7 +333,7 @@ impl<E: Engine> Backup for BackupService<E> {
             return Err(BackupError::from(error).into());
         }
         let runtime = tokio::runtime::Handle::current();
-        Ok(Response::new(with_progress(|report| async move {
+        Ok(Response::new(updates(|report| async move {
             // Decoding takes too long for a thread that serves requests. Dropping `_running` ends it.
             let (_running, cancelled) = tokio::sync::oneshot::channel::<()>();
             let verified = tokio::task::spawn_blocking(move || {
@@ -414,9 +356,10 @@ impl<E: Engine> Backup for BackupService<E> {
 
     async fn delete_backup(&self, request: Request<DeleteBackupRequest>) -> Answered<DeleteBackupResponse> {
         let DeleteBackupRequest { location, id, cascade, with_log } = request.into_inner();
-        let coordinator = self.coordinator(&location, &|_| {})?;
-        let _running = self.exclusively().await?;
-        let _in_use = self.leader()?.0.backups_in_use().lock().await;
+        let coordinator = self.coordinator(&location)?;
+        let placement = &self.leader()?.placement;
+        let catalog = timeout(BUSY_WAIT, placement.job_host().catalog(&coordinator.location).lock_owned()).await;
+        let catalog = catalog.map_err(|_| JobError::from(JobRefusal::Busy))?;
         self.check_deletion(&coordinator, id).await?;
         let stopped = if with_log { Some(self.stopped_log(&coordinator, id).await?) } else { None };
         let deleted = coordinator.delete(id, cascade, if with_log { u64::MAX } else { 0 }).await?;
@@ -424,7 +367,11 @@ impl<E: Engine> Backup for BackupService<E> {
         for id in &deleted {
             self.note_event(EventKind::Backup.event(format!("backup {id} in {} deleted", coordinator.location)));
         }
+        let (ids, now_ms) = (deleted.clone(), placement.present_ms()?);
+        placement.with_state(move |state, batch| state.forget_backups(&ids, now_ms, batch)).await?;
         let log_files = coordinator.storage.prune_logs(stopped.as_slice()).await.map_err(BackupError::from)?;
+        drop(catalog);
+        check_again(placement, self.locations(), &coordinator.location).await;
         Ok(Response::new(DeleteBackupResponse { deleted, log_files }))
     }
 
@@ -436,14 +383,14 @@ impl<E: Engine> Backup for BackupService<E> {
         &self,
         request: Request<SetBackupScheduleRequest>,
     ) -> Answered<BackupScheduleResponse> {
-        let ((placement, cluster), mut schedule) = (self.leader()?, request.into_inner().schedule);
+        let (cluster, mut schedule) = (self.leader()?, request.into_inner().schedule);
         if let Some(schedule) = &mut schedule {
-            let coordinator = self.coordinator(&schedule.location, &|_| {})?;
+            let coordinator = self.coordinator(&schedule.location)?;
             coordinator.storage.backups().await.map_err(BackupError::from)?;
             schedule.location = coordinator.location;
         }
         let has_increments = schedule.as_ref().is_some_and(|it| it.full_every_s > it.every_s);
-        placement.set_backup_schedule(schedule).await?;
+        cluster.placement.change_jobs(|state, _, batch| Ok(state.set_backup_schedule(schedule, batch)?)).await?;
         if !has_increments {
             cluster.hold(SCHEDULE_HOLD, 0, Duration::ZERO).await?;
         }

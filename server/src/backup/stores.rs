@@ -2,20 +2,14 @@
 //! It runs on placement's leader, and so reads the region map directly.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use nokv_engine::Engine;
 use nokv_placement::state::State;
 use nokv_raftstore::StoreId;
-use nokv_transport::{Channel, buffered};
+use nokv_transport::Channel;
 use parking_lot::Mutex;
-use tonic::transport::Endpoint;
 
 use crate::placement::{Placement, PlacementError};
-
-const CONNECT_MAX: Duration = Duration::from_secs(3);
-/// A call may take minutes. Pings notice a node that is paused or cut off long before that.
-const PING: Duration = Duration::from_secs(5);
 
 /// Where to send a request.
 pub(crate) struct Route {
@@ -38,10 +32,10 @@ impl Stores {
     ) -> Result<Option<Route>, PlacementError> {
         let found = placement.read_state(|state| choose(state, key, failures))?;
         Ok(found.and_then(|(region_id, store, address)| {
-            let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
-            let endpoint = endpoint.http2_keep_alive_interval(PING).keep_alive_timeout(3 * PING);
-            let connect = || buffered::connect_lazy(&endpoint, CONNECT_MAX, placement.link().tls().as_ref());
-            Some(Route { region_id, store, channel: self.0.lock().entry(address).or_insert_with(connect).clone() })
+            let mut channels = self.0.lock();
+            let channel = channels.get(&address).cloned().or_else(|| placement.link().dial(&address).ok())?;
+            channels.insert(address, channel.clone());
+            Some(Route { region_id, store, channel })
         }))
     }
 }

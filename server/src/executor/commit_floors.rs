@@ -119,8 +119,10 @@ impl<E: Engine> Executor<E> {
             return Ok(());
         }
         let region = self.admit(context, [])?.region;
+        let marks = self.raftstore.restore_marks(context.region_id);
+        let is_restoring = marks.is_some_and(|marks| marks.check_open(region.range()).is_err());
         let step = match self.raftstore.standby_mark(context.region_id) {
-            mark if mark.is_open() => (Step::DeleteRange, 0),
+            mark if mark.is_open() && !is_restoring => (Step::DeleteRange, 0),
             mark => (Step::Fenced, mark.epoch),
         };
         self.restore_step(context, step, region.range(), &WriteBatch::new()).await

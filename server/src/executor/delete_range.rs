@@ -60,9 +60,11 @@ impl<E: Engine> Executor<E> {
         let replicate = |batch: WriteBatch| async move {
             let held = Box::new((latch.clone(), self.charge(batch.encoded_bytes())?));
             let proposal = Proposal { region_id, term, epoch, batch, held };
-            if *kind == RangeKind::Transactional && self.raftstore.cluster_version().require(Feature::Restore).is_ok() {
+            let version = self.raftstore.cluster_version().get();
+            if *kind == RangeKind::Transactional && version.enables(Feature::Restore) {
                 // Backups learn of the deletion from the history number.
-                self.replicate_instructed(Instruction::of_range(Step::DeleteRange, 0, 0, range), proposal).await
+                let step = if version.enables(Feature::RangeHistory) { Step::Erase } else { Step::DeleteRange };
+                self.replicate_instructed(Instruction::of_range(step, 0, 0, range), proposal).await
             } else {
                 Ok(self.replicate(proposal).await?)
             }

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use nokv_engine::{Engine, KeyRange, failpoint};
 use nokv_percolator::{ReadPoint, Timestamp};
+use nokv_raftstore::marks::Span;
 use nokv_raftstore::{RegionError, RegionView, RequestContext};
 
 use super::commit_failpoints::IGNORE_RANGE_READS;
@@ -12,7 +13,8 @@ use super::{ExecuteError, Executor, RegionScan};
 
 impl<E: Engine> Executor<E> {
     /// A leader's view in which every transaction that commits at or below `version` is present, as commit records or
-    /// as locks, and the end of the range within the region.
+    /// as locks, and the end of the range within the region. The caller leaves out what a restore hides: see
+    /// [`Executor::leading_spans`].
     pub(crate) async fn view_to_export(
         &self,
         context: &RequestContext,
@@ -34,10 +36,22 @@ impl<E: Engine> Executor<E> {
         let scan = RegionScan { lower, upper, read: ReadPoint::snapshot(version), ..RegionScan::default() };
         let view = self.view_to_scan(context, &scan).await?;
         let (lower, upper) = clip(&scan.lower, &scan.upper, &view.region);
-        view.check_open(KeyRange::new(&lower, &upper))?;
+        view.marks_record()?.spans_to_copy(KeyRange::new(&lower, &upper))?;
         // Of the answer only the region's error counts: the caller asks `missing_up_to`.
         let _ = self.check_view(&view, version)?;
         Ok((view, upper))
+    }
+
+    /// What `class` says of the first span of `range`, and the key up to which it says the same.
+    pub(crate) fn leading_spans<T: Default + PartialEq>(
+        view: &RegionView<E::View>,
+        range: KeyRange<'_>,
+        class: impl Fn(&Span) -> T,
+    ) -> Result<(T, Bytes), ExecuteError> {
+        let spans = view.marks_record()?.spans(range);
+        let first = spans.first().map(&class).unwrap_or_default();
+        let other = spans.into_iter().find(|span| class(span) != first);
+        Ok((first, other.map_or_else(|| Bytes::copy_from_slice(range.end), |span| span.start)))
     }
 
     /// If `view` lacks versions that an export of the changes from `since` to `version` needs: the timestamp at which

@@ -3,7 +3,7 @@
 //!
 //! No latches: no command decides by what lies below the safe point (see [`GcCommand`]), and what lies above stays.
 
-use nokv_engine::Engine;
+use nokv_engine::{Engine, KeyRange};
 use nokv_percolator::{GcCommand, GcPosition, Outcome, Timestamp};
 use nokv_raftstore::{Proposal, RegionExt as _, RequestContext};
 use nokv_transport::RegionId;
@@ -51,6 +51,15 @@ impl<E: Engine> Executor<E> {
     /// # Errors
     /// See [`ExecuteError`]; the position has not moved, and the turn can be done again.
     pub async fn gc(&self, turn: &mut GcTurn) -> Result<GcTurnResult, ExecuteError> {
+        self.gc_within(turn, None).await
+    }
+
+    /// The same for a `part` of the region.
+    pub(crate) async fn gc_within(
+        &self,
+        turn: &mut GcTurn,
+        part: Option<KeyRange<'_>>,
+    ) -> Result<GcTurnResult, ExecuteError> {
         let context = RequestContext { region_id: turn.region, ..RequestContext::default() };
         let (outcome, proposal) = {
             let view = self.view(&context, []).await?;
@@ -58,10 +67,11 @@ impl<E: Engine> Executor<E> {
                 let current = vec![view.region.as_ref().clone()];
                 return Err(nokv_raftstore::RegionError::EpochNotMatch { current }.into());
             }
+            let range = part.unwrap_or(view.region.range());
             // A deletion that is restored before the older put would be removed, and the key would come back.
-            view.check_open(view.range())?;
+            view.check_open(range)?;
             let command = GcCommand {
-                range: view.region.range(),
+                range,
                 safe_point: turn.safe_point,
                 position: turn.position.clone(),
                 records_max: turn.records_max,

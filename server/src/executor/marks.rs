@@ -37,7 +37,7 @@ impl<E: Engine> Executor<E> {
         mut instruction: Instruction<'_>,
         mut proposal: Proposal,
     ) -> Result<(), ExecuteError> {
-        if instruction.step != Step::Write && self.max_ts_sync.has_oracle() {
+        if !instruction.step.keeps_history() && self.max_ts_sync.has_oracle() {
             proposal.held = Box::new((proposal.held, self.pause_resolved_ts(proposal.region_id)));
             let reason = "failed to get a timestamp from placement".to_owned();
             let drawn = self.max_ts_sync.timestamp().await;

@@ -8,9 +8,6 @@ use nokv_engine::KeyRange;
 use nokv_engine::failpoint::{self, FEED_IGNORES_MIN_COMMIT_TS};
 use nokv_percolator::{Lock, Timestamp};
 
-/// How long after its time to live a lock is resolved on behalf of a feed.
-const STALE_AFTER_MS: u64 = 10_000;
-
 /// Locks by encoded key.
 #[derive(Debug, Default)]
 pub(super) struct LockTable {
@@ -25,7 +22,6 @@ struct Entry {
     /// The transaction commits above this.
     bound: Timestamp,
     start_ts: Timestamp,
-    stale_at: Timestamp,
     /// The turn in which the lock was written.
     turn: u64,
 }
@@ -40,10 +36,9 @@ impl LockTable {
         }
         let min_commit_ts = if failpoint::is_on(FEED_IGNORES_MIN_COMMIT_TS) { 0 } else { lock.min_commit_ts.0 };
         let bound = lock.start_ts.max(Timestamp(min_commit_ts.saturating_sub(1)));
-        let stale_at = lock.start_ts.later(lock.ttl_ms.saturating_add(STALE_AFTER_MS));
         let key = Bytes::copy_from_slice(key);
         self.by_bound.insert((bound, key.clone()));
-        self.locks.insert(key, Entry { bound, start_ts: lock.start_ts, stale_at, turn: self.turn });
+        self.locks.insert(key, Entry { bound, start_ts: lock.start_ts, turn: self.turn });
         Ok(())
     }
 
@@ -68,22 +63,14 @@ impl LockTable {
         self.by_bound.first().map_or(Timestamp::MAX, |(bound, _)| *bound)
     }
 
-    /// The keys whose locks expired well before `now`, those that hold the feed back most first.
-    pub(super) fn stale(&self, now: Timestamp) -> impl Iterator<Item = &Bytes> {
-        self.below(now, move |entry| entry.stale_at < now)
-    }
-
-    /// The keys whose locks hold the feed below `now` and have outlasted a whole turn, in the same order.
+    /// The keys whose locks hold the feed below `now` and have outlasted a whole turn, those that hold it back most
+    /// first. The locks of an ordinary commit are gone before that.
     pub(super) fn lingering(&self, now: Timestamp) -> impl Iterator<Item = &Bytes> {
-        self.below(now, |entry| entry.turn + 1 < self.turn)
+        let keys = self.by_bound.iter().take_while(move |(bound, _)| *bound < now).map(|(_, key)| key);
+        keys.filter(|key| self.locks.get(*key).is_some_and(|entry| entry.turn + 1 < self.turn))
     }
 
     pub(super) fn next_turn(&mut self) {
         self.turn += 1;
-    }
-
-    fn below(&self, now: Timestamp, is_wanted: impl Fn(&Entry) -> bool) -> impl Iterator<Item = &Bytes> {
-        let keys = self.by_bound.iter().take_while(move |(bound, _)| *bound < now).map(|(_, key)| key);
-        keys.filter(move |key| self.locks.get(*key).is_some_and(&is_wanted))
     }
 }

@@ -37,6 +37,8 @@ pub struct LogWriter {
     due: Instant,
     /// The next segment so far; `to` is the feed's resolved timestamp.
     segment: Segment,
+    /// Those of its breaks that left their ranges empty.
+    deletions: Vec<Break>,
     /// Changes that are in no file yet, and their memory.
     records: Vec<Record>,
     bytes: usize,
@@ -66,6 +68,7 @@ impl LogWriter {
             interval,
             due: Instant::now(),
             segment: Segment { from: checkpoint, to: checkpoint, ..Segment::default() },
+            deletions: Vec::new(),
             records: Vec::new(),
             bytes: 0,
             files_written: 0,
@@ -110,7 +113,7 @@ impl LogWriter {
         }
         self.upload().await?;
         Self::check_location(&self.storage, self.cluster_id, self.task).await?;
-        self.storage.write_segment(self.cluster_id, self.run, &self.segment).await?;
+        self.storage.write_segment_with_deletions(self.cluster_id, self.run, &self.segment, &self.deletions).await?;
         if let Some(task) = self.task {
             self.storage.advance_log(self.cluster_id, task, self.segment.to).await?;
         }
@@ -118,12 +121,14 @@ impl LogWriter {
         let Segment { to, files, breaks, .. } = &self.segment;
         let files = files.iter().filter(|file| file.commit_ts_max > *to).cloned().collect();
         let breaks = breaks.iter().filter(|known| known.timestamp > *to).cloned().collect();
+        self.deletions.retain(|known| known.timestamp > *to);
         let next = Segment { from: *to, to: *to, files, breaks };
         self.due = Instant::now() + self.interval;
         Ok(std::mem::replace(&mut self.segment, next))
     }
 
     fn add(&mut self, event: ChangeEvent) -> Result<(), nokv_client::Error> {
+        let is_deletion = matches!(event, ChangeEvent::RangeDeleted { .. });
         match event {
             ChangeEvent::Resolved(resolved) => {
                 self.segment.to = resolved.0;
@@ -143,7 +148,9 @@ impl LogWriter {
                 let ScanRange { start, end } = range;
                 let is_known = |it: &Break| it.timestamp == timestamp.0 && it.start == start && it.end == end;
                 if !self.segment.breaks.iter().any(is_known) {
-                    self.segment.breaks.push(Break { start, end, after: self.segment.to, timestamp: timestamp.0 });
+                    let new = Break { start, end, after: self.segment.to, timestamp: timestamp.0 };
+                    self.deletions.extend(is_deletion.then(|| new.clone()));
+                    self.segment.breaks.push(new);
                 }
             }
             _ => return Err(nokv_client::Error::Protocol("the change feed sent an unexpected event".to_owned())),

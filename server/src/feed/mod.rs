@@ -19,7 +19,8 @@
 //! | `log_writer.rs` | log backup: the feed of all keys, written to a backup location |
 //!
 //! Invariants: applying never waits for a feed; a stream ends with any change of leader or range; a range deletion or
-//! restore that a subscriber has not seen has a history number above the subscriber's R.
+//! restore that a subscriber has not seen has a history number above the subscriber's R; nothing is sent of
+//! a range that a restore hides, and a stream ends before that range opens.
 
 mod lock_table;
 mod log_writer;

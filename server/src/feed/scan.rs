@@ -2,6 +2,9 @@
 //! Records are read backwards, which is the order of commits within each key.
 
 use nokv_engine::{Cf, Cursor as _, KeyRange, ReadView};
+use nokv_percolator::Key;
+use nokv_proto::nokvpb::feed_event::Kind;
+use nokv_raftstore::marks::{Span, Stage};
 use tonic::Status;
 
 use super::End;
@@ -26,19 +29,23 @@ pub(super) async fn load_locks(view: &impl ReadView, range: KeyRange<'_>) -> Res
     Ok(locks)
 }
 
-/// Sends the changes in `view`. If the range `is_invalidated`, a missing value belongs to a commit that raced with a
-/// range deletion, and is skipped.
-pub(super) async fn send_changes(
-    view: &impl ReadView,
-    range: KeyRange<'_>,
-    is_invalidated: bool,
-    outbox: &mut Outbox,
-) -> Result<(), End> {
+/// Sends what has happened in `span` since the resolved timestamp. If it is invalidated, a missing value belongs to a
+/// commit that raced with a range deletion, and is skipped.
+pub(super) async fn send_changes(view: &impl ReadView, span: &Span, outbox: &mut Outbox) -> Result<(), End> {
+    let (is_invalidated, is_hidden) = (span.history > outbox.resolved().0, span.stage == Stage::Hidden);
+    if is_invalidated {
+        // A hidden range is empty, and cannot be read again.
+        outbox.add_range(if is_hidden { Kind::RangeDeleted } else { Kind::Invalidated }, span.range(), span.history);
+    }
+    if is_hidden {
+        return Ok(());
+    }
     let mut records = 0;
-    let mut cursor = view.cursor(Cf::Write, range)?;
+    let mut cursor = view.cursor(Cf::Write, span.range())?;
     cursor.seek_to_last()?;
     while let Some((key, record)) = cursor.item() {
-        if outbox.add_record(view, key, record)?.is_err() && !is_invalidated {
+        let is_restored = span.stage == Stage::Restored && Key::split_ts(key)?.1.0 <= span.history;
+        if !is_restored && outbox.add_record(view, key, record)?.is_err() && !is_invalidated {
             return Err(Status::data_loss("a commit record has no value; run `nokv region check`").into());
         }
         cursor.prev()?;

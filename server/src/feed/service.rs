@@ -51,7 +51,7 @@ pub struct FeedService<E: Engine> {
 }
 
 impl<E: Engine> FeedService<E> {
-    /// Serves the regions of `executor` until `stopping` is true. `client` resolves locks that have expired.
+    /// Serves the regions of `executor` until `stopping` is true. `client` resolves locks that were left.
     pub fn new(executor: Executor<E>, client: Option<Client>, stopping: watch::Receiver<bool>) -> Self {
         Self { executor, client, stopping, limits: FeedLimits::default(), cluster: Arc::default() }
     }

@@ -12,7 +12,7 @@ use nokv_percolator::{Key, Lock, Timestamp, WriteRecord};
 use nokv_proto::errors;
 use nokv_proto::nokvpb::feed_event::Kind;
 use nokv_raftstore::apply::{Observed, Observer};
-use nokv_raftstore::marks::{RegionMarks, StandbyMark, StandbyState};
+use nokv_raftstore::marks::{MarksRecord, Span, Stage, StandbyMark, StandbyState, intersection};
 use nokv_raftstore::{Raftstore, RegionError, RegionView, RequestContext};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
@@ -26,16 +26,18 @@ use crate::service::lock_to_wire;
 
 /// How long a stream waits for its region's first resolved timestamp.
 const START_MAX: Duration = Duration::from_secs(3);
-/// Expired locks that are resolved at a time.
+/// How long after its time to live an undecided transaction is rolled back, unless commits wait for it.
+const GRACE_MS: u64 = 10_000;
+/// Locks that are looked at in a turn. A store that is told of many of one transaction resolves all in its region.
 const RESOLVE_LOCKS_MAX: usize = 1_024;
 /// The same for locks that delay a semi-synchronous commit, and the pause before the next ones.
 const HURRIED_LOCKS_MAX: usize = 256;
-const HURRIED_PAUSE: Duration = Duration::from_millis(5);
+const RESOLVE_PAUSE: Duration = Duration::from_millis(5);
 
 /// What a stream is for.
 pub(super) struct Subscription<E: Engine> {
     pub(super) executor: Executor<E>,
-    /// Resolves expired locks.
+    /// Resolves locks that were left.
     pub(super) client: Option<Client>,
     /// With the term and epoch under which the stream began.
     pub(super) context: RequestContext,
@@ -46,10 +48,15 @@ pub(super) struct Subscription<E: Engine> {
 }
 
 /// How far a stream has come.
+#[derive(Default)]
 struct Progress {
     /// The last entry whose changes are in the outbox, and whose locks are in the table.
     index: u64,
+    /// The region's history number, and the lowest one in the range.
     history: u64,
+    history_min: u64,
+    /// Where a restore is writing.
+    hidden: Vec<Span>,
     locks: LockTable,
     /// The timestamp of the last pair whose entry has been reached.
     reached: Timestamp,
@@ -61,11 +68,24 @@ struct Progress {
 }
 
 impl Progress {
+    /// Takes in the region's marks, and returns the spans of `range`.
+    fn set_marks(&mut self, marks: &MarksRecord, range: KeyRange<'_>) -> Result<Vec<Span>, End> {
+        let (spans, is_hidden) = (marks.spans_to_copy(range)?, |span: &Span| span.stage == Stage::Hidden);
+        if !self.hidden.iter().all(|span| marks.spans(span.range()).iter().all(is_hidden)) {
+            // The next stream reports it, as to any subscriber that was away.
+            return Err(End::retry("a restore has ended"));
+        }
+        self.hidden = spans.iter().filter(|span| is_hidden(span)).cloned().collect();
+        self.history = marks.history;
+        self.history_min = spans.iter().map(|span| span.history).min().unwrap_or(marks.history);
+        Ok(spans)
+    }
+
     /// True if a record of `Cf::Write` commits a lock at a timestamp that this stream has passed. An earlier
     /// stream may have passed it, up to `resolved`: the executor has raised the history number then.
     fn is_late(&self, versioned: &[u8], record: &[u8], resolved: Timestamp) -> Result<bool, End> {
         let (key, commit_ts) = Key::split_ts(versioned)?;
-        let passed = if self.history > resolved.0 { resolved } else { self.issued };
+        let passed = if self.history_min > resolved.0 { resolved } else { self.issued };
         if commit_ts > passed {
             return Ok(false);
         }
@@ -92,7 +112,7 @@ impl<E: Engine> Subscription<E> {
             if let Some(pair) = progress.awaited.take_if(is_reached).filter(|pair| pair.ts > progress.reached) {
                 progress.reached = pair.ts;
                 progress.locks.next_turn();
-                self.resolve_stale_locks(&mut progress)?;
+                self.resolve_lingering_locks(&mut progress)?;
             }
             progress.issued = progress.issued.max(progress.reached.min(progress.locks.bound()));
             outbox.resolve(progress.issued);
@@ -129,24 +149,23 @@ impl<E: Engine> Subscription<E> {
         let view: RegionView<E::View> = raftstore
             .replica_view(&self.context, pair.index)?
             .ok_or_else(|| End::retry("the replica has not applied its log yet"))?;
-        view.check_open(self.range())?;
+        let mut progress =
+            Progress { index: Raftstore::<E>::applied_index(&view)?, reached: pair.ts, ..Progress::default() };
+        let spans = progress.set_marks(&view.marks_record()?, self.range())?;
         let mark = raftstore.standby_mark_of(&view)?;
         check_not_standby(&mark)?;
         let safe_point = self.executor.safe_point().max(Timestamp(mark.copied_at));
         if from < safe_point {
             return Err(Status::invalid_argument(errors::snapshot_too_old(from.0, safe_point.0)).into());
         }
-        let (index, history) = (Raftstore::<E>::applied_index(&view)?, view.history()?);
-        if history > from.0 {
-            outbox.add_range(Kind::Invalidated, self.range(), history);
+        progress.locks = scan::load_locks(&view.view, self.range()).await?;
+        for span in spans.iter().rev() {
+            scan::send_changes(&view.view, span, outbox).await?;
         }
-        let locks = scan::load_locks(&view.view, self.range()).await?;
-        scan::send_changes(&view.view, self.range(), history > from.0, outbox).await?;
         drop(view);
-        let issued = pair.ts.min(locks.bound());
-        outbox.resolve(issued);
+        progress.issued = pair.ts.min(progress.locks.bound());
+        outbox.resolve(progress.issued);
         outbox.flush().await?;
-        let progress = Progress { index, history, locks, reached: pair.ts, issued, awaited: None, resolving: None };
         Ok((observer.unwrap_or_else(observe), progress))
     }
 
@@ -175,7 +194,17 @@ impl<E: Engine> Subscription<E> {
         }
         let (range, marks_key) = (self.range(), raft_keys::marks_key(self.context.region_id.0));
         for op in observed.batch.ops() {
-            match op? {
+            let mut hidden = progress.hidden.iter().map(Span::range);
+            let op = op?;
+            let is_hidden = match op {
+                WriteOp::Put { cf: Cf::Write, key, .. } => hidden.any(|it| it.contains(key)),
+                WriteOp::DeleteRange { cf: Cf::Write, start, end } => {
+                    hidden.any(|it| intersection(it, KeyRange::new(start, end)).is_some())
+                }
+                _ => false,
+            };
+            match op {
+                _ if is_hidden => {}
                 WriteOp::Put { cf: Cf::Write, key, value }
                     if range.contains(key) && progress.is_late(key, value, outbox.resolved())? =>
                 {
@@ -190,10 +219,9 @@ impl<E: Engine> Subscription<E> {
                 WriteOp::Delete { cf: Cf::Lock, key } => progress.locks.remove(key),
                 // It precedes the range deletions of its entry.
                 WriteOp::Put { cf: Cf::Raft, key, value } if *key == marks_key => {
-                    let marks = RegionMarks::decode(value).ok_or_else(|| End::retry("unreadable region marks"))?;
-                    marks.check_open(range)?;
+                    let marks = MarksRecord::decode(value).ok_or_else(|| End::retry("unreadable region marks"))?;
                     check_not_standby(&marks.standby)?;
-                    progress.history = marks.history;
+                    progress.set_marks(&marks, range)?;
                 }
                 WriteOp::DeleteRange { cf: Cf::Lock, start, end } => {
                     progress.locks.remove_range(KeyRange::new(start, end));
@@ -216,25 +244,25 @@ impl<E: Engine> Subscription<E> {
     /// Tells the subscriber of a commit that it cannot be sent any more.
     async fn report_late_commit(&self, progress: &mut Progress, outbox: &mut Outbox) {
         // As a rule the executor has seen it coming, and has raised the history number for all copies.
-        if progress.history <= outbox.resolved().0 {
+        if progress.history_min <= outbox.resolved().0 {
             // If this fails, at least this subscriber is told.
             drop(self.executor.invalidate_copies(&self.context).await);
-            progress.history = outbox.resolved().next().0;
+            progress.history_min = outbox.resolved().next().0;
         }
-        outbox.add_range(Kind::Invalidated, self.range(), progress.history);
+        outbox.add_range(Kind::Invalidated, self.range(), progress.history_min);
     }
 
-    /// Resolves expired locks in the background: nobody else may ever read their keys. While commits wait for
-    /// the standby, also those of committed transactions: a client whose response is held has not sent their commits.
-    fn resolve_stale_locks(&self, progress: &mut Progress) -> Result<(), End> {
+    /// Resolves the locks of decided and of expired transactions in the background: their clients may be gone, or wait
+    /// for the standby before they send the commits, and nobody else may ever read their keys.
+    fn resolve_lingering_locks(&self, progress: &mut Progress) -> Result<(), End> {
         let is_idle = progress.resolving.as_ref().is_none_or(JoinHandle::is_finished);
         let Some(client) = self.client.as_ref().filter(|_| is_idle) else { return Ok(()) };
         let (is_hurried, now, mut locks) = (self.executor.is_hurried(), progress.reached, Vec::new());
-        let keys: Vec<_> = match is_hurried {
-            true => progress.locks.lingering(now).take(HURRIED_LOCKS_MAX).collect(),
-            false => progress.locks.stale(now).take(RESOLVE_LOCKS_MAX).collect(),
+        let (locks_max, expired_by) = match is_hurried {
+            true => (HURRIED_LOCKS_MAX, now),
+            false => (RESOLVE_LOCKS_MAX, Timestamp::compose(now.physical_ms().saturating_sub(GRACE_MS), 0)),
         };
-        for key in keys {
+        for key in progress.locks.lingering(now).take(locks_max) {
             if let Some(record) = self.executor.raftstore().engine().view().get(Cf::Lock, key)? {
                 locks.push(lock_to_wire(Lock::decode(&record)?.info(&Key::from_encoded(key.clone()))?));
             }
@@ -243,12 +271,8 @@ impl<E: Engine> Subscription<E> {
             let client = client.clone();
             // What fails is tried again with a later pair.
             progress.resolving = Some(tokio::spawn(async move {
-                if is_hurried {
-                    client.finish_decided_locks(locks, now).await;
-                    tokio::time::sleep(HURRIED_PAUSE).await;
-                } else {
-                    drop(client.finish_locks(locks).await);
-                }
+                client.finish_decided_locks(locks, expired_by).await;
+                tokio::time::sleep(RESOLVE_PAUSE).await;
             }));
         }
         Ok(())

@@ -8,10 +8,8 @@ use nokv_client::PlacementLink;
 use nokv_engine::Engine;
 use nokv_proto::nokvpb::Fence;
 use nokv_proto::nokvpb::recovery_fence_client::RecoveryFenceClient;
-use nokv_transport::buffered;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
-use tonic::transport::Endpoint;
 
 use crate::admin::{PartEnded, StoreHandshake};
 
@@ -40,8 +38,7 @@ pub async fn announce_fence<E: Engine>(handshake: StoreHandshake<E>, link: Place
 }
 
 async fn exchange(address: &str, fence: Fence, link: &PlacementLink) -> Option<Fence> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
-    let mut client = RecoveryFenceClient::new(buffered::connect_lazy(&endpoint, ANSWER_MAX, link.tls().as_ref()));
+    let mut client = RecoveryFenceClient::new(link.dial(address).ok()?);
     Some(timeout(ANSWER_MAX, client.exchange_fence(fence)).await.ok()?.ok()?.into_inner())
 }
 
@@ -56,7 +53,7 @@ pub(super) async fn learn<E: Engine>(handshake: &StoreHandshake<E>, fence: Fence
         return Ok(());
     }
     let handshake = handshake.clone();
-    let learning = tokio::task::spawn_blocking(move || {
+    let learning = crate::blocking::run(move || {
         let learned = handshake.fence().learn(&handshake.ident(), &fence);
         if let Some(why) = handshake.fence().refusal() {
             handshake.end_part(PartEnded::Mistaken(why));

@@ -33,7 +33,7 @@ impl<E: Engine> FenceService<E> {
 impl<E: Engine> RecoveryFence for FenceService<E> {
     async fn inspect_store(&self, request: Request<InspectStoreRequest>) -> Result<Response<StoreInspection>, Status> {
         let (disk, with_watermarks) = (self.disk.clone(), request.get_ref().with_watermarks);
-        let inspected = tokio::task::spawn_blocking(move || disk.inspect(with_watermarks)).await;
+        let inspected = crate::blocking::run(move || disk.inspect(with_watermarks)).await;
         let inspected = inspected.map_err(|error| Status::internal(error.to_string()))?;
         inspected.map(Response::new).map_err(|error| Status::internal(error.to_string()))
     }

@@ -71,7 +71,7 @@ impl<E: Engine> Recovery for RecoveryService<E> {
     ) -> Result<Response<GetNewestCommitResponse>, Status> {
         let (engine, range) = (self.raftstore.engine().clone(), request.into_inner().range.unwrap_or_default());
         let scan = move || newest_commit(&engine, KeyRange::new(&range.start_key, &range.end_key));
-        let found = tokio::task::spawn_blocking(scan).await.map_err(|error| Status::internal(error.to_string()))?;
+        let found = crate::blocking::run(scan).await.map_err(|error| Status::internal(error.to_string()))?;
         let commit_ts = found.map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(GetNewestCommitResponse { commit_ts }))
     }

@@ -167,7 +167,7 @@ impl<E: Engine> GcWorker<E> {
         }
     }
 
-    /// Removes a region's garbage, turn by turn.
+    /// Removes a region's garbage, turn by turn, except where it is being restored.
     async fn gc(&mut self, status: &RegionStatus, safe_point: Timestamp) -> Result<(), ExecuteError> {
         let region = &status.state.region;
         let mut turn = GcTurn {
@@ -180,15 +180,16 @@ impl<E: Engine> GcWorker<E> {
             batch_bytes_max: self.options.batch_bytes_max.max(1),
         };
         let (mut quiet_up_to, mut removed) = (Timestamp::MAX, 0);
-        let mut last_restore = None;
-        loop {
+        let marks = self.executor.raftstore().restore_marks(turn.region).unwrap_or_default();
+        let (mut parts, mut last_restore) = (marks.open_parts(region.range()), None);
+        while let Some(&part) = parts.last() {
             let began = Instant::now();
             // A position within a key's versions is invalid once a restore has replaced them.
             let restore = self.executor.raftstore().restore_marks(turn.region).map(|marks| marks.finished);
             if std::mem::replace(&mut last_restore, restore) != restore {
                 turn.position = GcPosition::default();
             }
-            let result = self.executor.gc(&mut turn).await?;
+            let result = self.executor.gc_within(&mut turn, Some(part)).await?;
             self.metrics.seen.inc_by(result.seen);
             self.metrics.removed.inc_by(result.removed);
             self.metrics.batch_bytes.inc_by(result.batch_bytes);
@@ -198,7 +199,7 @@ impl<E: Engine> GcWorker<E> {
                 sleep(self.rest_after(began.elapsed())).await;
             }
             if result.is_done {
-                break;
+                parts.pop();
             }
         }
         if removed == 0 {

@@ -7,11 +7,11 @@ use nokv_client::PlacementLeader;
 use nokv_proto::nokvpb::HandshakeRequest;
 use nokv_proto::pdpb::GetStoreRequest;
 use nokv_raftstore::StoreIdent;
-use nokv_transport::StoreId;
 use nokv_transport::tls::Tls;
+use nokv_transport::{Dialer, StoreId};
 use tokio::time::timeout;
 
-use crate::admin::shake_hands;
+use crate::admin::meet;
 
 /// Timeout of placement's answer.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -20,9 +20,19 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// is a copy. `process` is this one's number, or 0 before it serves.
 pub async fn runs_elsewhere(
     leader: &PlacementLeader,
-    (me, process): (&StoreIdent, u64),
+    me: (&StoreIdent, u64),
     address: &str,
     tls: Option<&Tls>,
+) -> Option<String> {
+    find_copy(leader, me, address, &Dialer { tls: tls.cloned(), carrier: None }).await
+}
+
+/// The same through `dialer`.
+pub(super) async fn find_copy(
+    leader: &PlacementLeader,
+    (me, process): (&StoreIdent, u64),
+    address: &str,
+    dialer: &Dialer,
 ) -> Option<String> {
     let request = GetStoreRequest { header: Some(leader.header()), store_id: me.store.0 };
     let known = timeout(ANSWER_MAX, leader.client().get_store(request)).await.ok()?.ok()?.into_inner().store?.address;
@@ -30,7 +40,7 @@ pub async fn runs_elsewhere(
         return None;
     }
     let hello = HandshakeRequest { store_id: me.store.0, cluster_id: me.cluster, ..HandshakeRequest::default() };
-    let answer = shake_hands(&known, hello, tls).await?;
+    let answer = meet(dialer, &known, hello).await?;
     let is_this_store = answer.store_id == me.store.0 && answer.directory_id == me.directory && me.directory != 0;
     // One node may be known by several addresses.
     let is_this_node = process != 0 && answer.process_id == process;

@@ -37,6 +37,8 @@ pub use agreed::AgreedSafePoint;
 pub use copies::{is_a_copy, runs_elsewhere};
 pub use ids::PlacementIds;
 pub use lock_waits::PlacementDetector;
-pub use operator_steps::execute;
+pub use operator_steps::{describe, execute};
+#[doc(hidden)]
+pub use reporter::{RealMachine, StoreMachine};
 pub use reporter::{Reporter, StoreSelf, beat};
 pub use shutdown_notice::ShutdownNotice;

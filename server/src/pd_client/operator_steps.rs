@@ -53,7 +53,8 @@ pub async fn execute<E: Engine>(admin: &RegionAdmin<E>, step: RegionHeartbeatRes
 }
 
 /// What a step changes, and why, for the log.
-pub(super) fn describe(step: &RegionHeartbeatResponse) -> String {
+#[doc(hidden)]
+pub fn describe(step: &RegionHeartbeatResponse) -> String {
     let change = change_of(step);
     // Placement of an earlier version gives no reason.
     if step.nokv_reason.is_empty() { change } else { format!("{change}: {}", step.nokv_reason) }

@@ -5,18 +5,19 @@
 //! again after an error, and wait no longer than that.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use futures_util::future::BoxFuture;
 use nokv_client::{PlacementLeader, PlacementLink};
 use nokv_engine::Engine;
 use nokv_proto::errors::{self, ErrorCode};
 use nokv_proto::metapb::{Peer, Region, Store};
 use nokv_proto::pdpb::pd_client::PdClient;
 use nokv_proto::pdpb::{
-    Error, ErrorType, GetAllStoresRequest, PeerStats, PutStoreRequest, RegionHeartbeatRequest, RequestHeader,
-    StoreHeartbeatRequest, StoreStats,
+    Error, ErrorType, GetAllStoresRequest, PeerStats, PutStoreRequest, RegionHeartbeatRequest, RegionHeartbeatResponse,
+    RequestHeader, StoreHeartbeatRequest, StoreStats,
 };
 use nokv_proto::version::Version;
 use nokv_raftstore::{
@@ -30,16 +31,16 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
-use tonic::{Code, Request, Status};
+use tonic::{Code, Request, Status, Streaming};
 
 use super::addresses::KeptAddresses;
-use super::copies::{is_a_copy, runs_elsewhere};
+use super::copies::{find_copy, is_a_copy};
 use super::loads::{Counted, StoreLoad, sample, stop_sampling};
 use super::own_health::{HealthReport, OwnHealth};
 use super::shutdown_notice::ShutdownNotice;
 use super::step_runner::StepRunner;
 use super::version::VersionWriter;
-use crate::admin::{PartEnded, RegionAdmin, StoreHandshake};
+use crate::admin::{AdminError, PartEnded, RegionAdmin, StoreHandshake};
 use crate::disk_space::disk_space;
 use crate::placement::{DIRECTORY_HEADER, PLACEMENT_REGION, Placement};
 use crate::stall_watch::StallWatch;
@@ -76,14 +77,38 @@ pub struct StoreSelf<E: Engine> {
 
 impl<E: Engine> StoreSelf<E> {
     /// The store's heartbeat, without its load.
-    pub(super) fn stats(&self, peers: usize, health: &HealthReport) -> StoreStats {
-        let (capacity, available) = disk_space(&self.workdir);
+    pub(super) fn stats(&self, (capacity, available): (u64, u64), peers: usize, health: &HealthReport) -> StoreStats {
         let region_count = u32::try_from(peers).unwrap_or(u32::MAX);
         let mut stats = StoreStats { store_id: self.store.id, capacity, available, region_count, ..Default::default() };
         health.add_to_stats(&mut stats);
         stats
     }
 }
+
+/// What the simulator replaces or observes of a store that reports.
+pub trait StoreMachine<E: Engine>: Send + Sync {
+    /// The size of its disk and the free part, in bytes.
+    fn disk_space(&self, workdir: &Path) -> (u64, u64) {
+        disk_space(workdir)
+    }
+
+    /// Executes an operator step.
+    fn execute<'a>(
+        &'a self,
+        admin: &'a RegionAdmin<E>,
+        step: RegionHeartbeatResponse,
+    ) -> BoxFuture<'a, Result<bool, AdminError>> {
+        Box::pin(super::execute(admin, step))
+    }
+}
+
+/// The machine that this process runs on.
+#[derive(Debug)]
+pub struct RealMachine;
+
+impl<E: Engine> StoreMachine<E> for RealMachine {}
+
+type Steps = Streaming<RegionHeartbeatResponse>;
 
 /// Reports to placement, until it is dropped.
 pub struct Reporter<E: Engine> {
@@ -98,6 +123,7 @@ pub struct Reporter<E: Engine> {
     hosted: Option<Placement<E>>,
     health: OwnHealth,
     version: VersionWriter,
+    machine: Box<dyn StoreMachine<E>>,
 }
 
 /// The last report of a region.
@@ -132,6 +158,7 @@ impl<E: Engine> Reporter<E> {
             hosted: None,
             health: OwnHealth::default(),
             version: VersionWriter::default(),
+            machine: Box::new(RealMachine),
         }
     }
 
@@ -139,6 +166,10 @@ impl<E: Engine> Reporter<E> {
     #[must_use]
     pub fn beside(self, hosted: Option<Placement<E>>) -> Self {
         Self { hosted, ..self }
+    }
+
+    pub(crate) fn on(self, machine: Box<dyn StoreMachine<E>>) -> Self {
+        Self { machine, ..self }
     }
 
     /// Reports the stalls that `watch` detects.
@@ -163,16 +194,16 @@ impl<E: Engine> Reporter<E> {
     pub async fn run(self) {
         let hosted = self.hosted.iter().map(|hosted| hosted.raftstore().clone());
         let raftstores = hosted.chain([self.admin.raftstore().clone()]).collect();
-        tokio::join!(self.keep_reporting(), self.health.watch_followers(raftstores));
+        tokio::join!(biased; self.keep_reporting(), self.health.watch_followers(raftstores));
     }
 
     async fn keep_reporting(&self) {
         let mut complained = false;
         loop {
             let ended = match self.connect().await {
-                Ok(mut session) => {
+                Ok((mut session, steps)) => {
                     complained = false;
-                    let ended = self.report(&mut session).await;
+                    let ended = self.report(&mut session, steps).await;
                     self.link.lost(&session.leader);
                     ended
                 }
@@ -190,7 +221,7 @@ impl<E: Engine> Reporter<E> {
     }
 
     /// Finds the leader, registers this store, and opens the stream for regions.
-    async fn connect(&self) -> Result<Session, Status> {
+    async fn connect(&self) -> Result<(Session, Steps), Status> {
         let leader = self.link.leader().await?;
         let registered = self.register(leader.clone()).await;
         if registered.is_err() {
@@ -199,7 +230,7 @@ impl<E: Engine> Reporter<E> {
         registered
     }
 
-    async fn register(&self, leader: PlacementLeader) -> Result<Session, Status> {
+    async fn register(&self, leader: PlacementLeader) -> Result<(Session, Steps), Status> {
         if !self.me.handshake.may_belong_to(leader.cluster_id) {
             let ours = self.me.handshake.ident().cluster;
             if self.refusals.is_due(&leader.address) {
@@ -209,14 +240,8 @@ impl<E: Engine> Reporter<E> {
             return Err(Status::failed_precondition("placement belongs to another cluster"));
         }
         let ident = self.me.handshake.ident();
-        if let Some(elsewhere) = runs_elsewhere(
-            &leader,
-            (&ident, self.me.handshake.process()),
-            &self.me.store.address,
-            self.link.tls().as_ref(),
-        )
-        .await
-        {
+        let me = (&ident, self.me.handshake.process());
+        if let Some(elsewhere) = find_copy(&leader, me, &self.me.store.address, &self.link.dialer()).await {
             let why = is_a_copy(ident.store, &elsewhere);
             self.me.handshake.end_part(PartEnded::Mistaken(why.clone()));
             return Err(Status::failed_precondition(why));
@@ -236,14 +261,11 @@ impl<E: Engine> Reporter<E> {
         self.link.is_of_cluster(leader.cluster_id);
         let (beats, waiting) = mpsc::channel(WAITING_MAX);
         let steps = client.region_heartbeat(ReceiverStream::new(waiting));
-        let admin = self.admin.clone();
-        let log = self.log.clone();
         let steps = timeout(TIMEOUT, steps)
             .await
             .map_err(|_| Status::deadline_exceeded("placement is not accepting heartbeats"))??
             .into_inner();
-        tokio::spawn(StepRunner::new(admin, header.clone(), beats.downgrade(), log).run(steps));
-        Ok(Session { leader, header, beats, reported: BTreeMap::new() })
+        Ok((Session { leader, header, beats, reported: BTreeMap::new() }, steps))
     }
 
     /// Placement does not take this store. Where it never will, the store's part in raft is over: what it promised is
@@ -268,15 +290,20 @@ impl<E: Engine> Reporter<E> {
     }
 
     /// The store's heartbeats do not wait for those of its regions, which wait for the raft loops.
-    async fn report(&self, session: &mut Session) -> Result<(), Status> {
+    async fn report(&self, session: &mut Session, steps: Steps) -> Result<(), Status> {
         let (mut client, header) = (session.leader.client(), session.header.clone());
         let mut load = StoreLoad::default();
         // Placement hears of the store before it decides anything about its regions.
         self.report_store(&mut client, &header, &mut load, &self.health.report()).await?;
         self.learn_stores(&mut client, &header).await?;
+        let (admin, machine, beats) = (&self.admin, self.machine.as_ref(), session.beats.clone());
+        let runner =
+            StepRunner { admin, machine, header: &header, beats, changing: Default::default(), log: &self.log };
         tokio::select! {
+            biased;
             ended = self.keep_reporting_store(client, &header, load) => ended,
             ended = self.keep_reporting_regions(session) => ended,
+            why = runner.run(steps) => Err(why),
         }
     }
 
@@ -319,7 +346,7 @@ impl<E: Engine> Reporter<E> {
         health: &HealthReport,
     ) -> Result<(), Status> {
         let regions = self.admin.raftstore().regions();
-        let mut stats = self.me.stats(regions.len(), health);
+        let mut stats = self.me.stats(self.machine.disk_space(&self.me.workdir), regions.len(), health);
         // Placement does not know this node's reserve. Space within the reserve is not available for data.
         if self.admin.raftstore().is_disk_low() {
             stats.available = 0;
@@ -354,7 +381,7 @@ impl<E: Engine> Reporter<E> {
             // A sync that hangs must stop neither the heartbeats nor a request thread. If the write fails, the
             // addresses still differ at the next call, and the engine refuses the store's next write.
             let addresses = self.me.addresses.clone();
-            drop(tokio::task::spawn_blocking(move || addresses.keep(kept)));
+            drop(crate::blocking::run(move || addresses.keep(kept)));
         }
         for store in others {
             let id = StoreId(store.id);

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use super::own_health::OwnHealth;
 use super::reporter::StoreSelf;
+use crate::disk_space::disk_space;
 
 /// The longest time by which the notice delays a shutdown.
 const SEND_MAX: Duration = Duration::from_secs(1);
@@ -37,7 +38,8 @@ impl<E: Engine> ShutdownNotice<E> {
             return;
         }
         let header = Some(RequestHeader { cluster_id, ..RequestHeader::default() });
-        let stats = Some(self.me.stats(self.raftstore.regions().len(), &self.health.report()));
+        let stats =
+            Some(self.me.stats(disk_space(&self.me.workdir), self.raftstore.regions().len(), &self.health.report()));
         let request = StoreHeartbeatRequest { header, stats, ..StoreHeartbeatRequest::default() };
         let sent = self.link.ask(|leader| {
             let request = request.clone();

@@ -2,9 +2,9 @@
 //! each is reported as soon as the next step can follow, so that a repair does not wait for the periodic heartbeat.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use nokv_engine::Engine;
 use nokv_proto::eraftpb::ConfChangeType;
 use nokv_proto::pdpb::{RegionHeartbeatRequest, RegionHeartbeatResponse, RequestHeader};
@@ -13,10 +13,10 @@ use parking_lot::Mutex;
 use slog::{Logger, info};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
-use tonic::Streaming;
+use tonic::{Status, Streaming};
 
-use super::operator_steps::{describe, execute};
-use super::reporter::beat;
+use super::operator_steps::describe;
+use super::reporter::{StoreMachine, beat};
 use crate::admin::RegionAdmin;
 
 /// Time for which a new learner is watched. Beside a longer transfer, the wait for the periodic heartbeat is small.
@@ -25,33 +25,36 @@ const WATCH_MAX: Duration = Duration::from_secs(2);
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 
 /// The steps of one connection to placement's leader.
-pub(super) struct StepRunner<E: Engine> {
-    admin: RegionAdmin<E>,
-    header: RequestHeader,
-    /// Weak, since the stream of heartbeats must end with the reporter's session.
-    beats: mpsc::WeakSender<RegionHeartbeatRequest>,
+pub(super) struct StepRunner<'a, E: Engine> {
+    pub(super) admin: &'a RegionAdmin<E>,
+    pub(super) machine: &'a dyn StoreMachine<E>,
+    pub(super) header: &'a RequestHeader,
+    pub(super) beats: mpsc::Sender<RegionHeartbeatRequest>,
     /// Regions with a membership change in flight. Placement repeats a step with every heartbeat until it is done.
-    changing: Mutex<BTreeSet<RegionId>>,
-    log: Logger,
+    pub(super) changing: Mutex<BTreeSet<RegionId>>,
+    pub(super) log: &'a Logger,
 }
 
-impl<E: Engine> StepRunner<E> {
-    pub(super) fn new(
-        admin: RegionAdmin<E>,
-        header: RequestHeader,
-        beats: mpsc::WeakSender<RegionHeartbeatRequest>,
-        log: Logger,
-    ) -> Arc<Self> {
-        Arc::new(Self { admin, header, beats, changing: Mutex::default(), log })
-    }
-
-    /// Runs until the stream ends, which it does with the session that feeds it.
-    pub(super) async fn run(self: Arc<Self>, mut steps: Streaming<RegionHeartbeatResponse>) {
-        while let Ok(Some(step)) = steps.message().await {
+impl<E: Engine> StepRunner<'_, E> {
+    /// Runs until the stream ends, and returns the reason.
+    pub(super) async fn run(&self, mut steps: Streaming<RegionHeartbeatResponse>) -> Status {
+        let (mut changes, mut other) = (FuturesUnordered::new(), FuturesUnordered::new());
+        loop {
+            let step = tokio::select! {
+                biased;
+                Some(()) = changes.next() => continue,
+                Some(_) = other.next() => continue,
+                step = steps.message(), if other.is_empty() => step,
+            };
+            let step = match step {
+                Ok(Some(step)) => step,
+                Ok(None) => return Status::unavailable("the heartbeat stream was closed"),
+                Err(status) => return status,
+            };
             if step.change_peer.is_none() {
-                self.execute(step).await;
+                other.push(self.execute(step));
             } else if self.changing.lock().insert(RegionId(step.region_id)) {
-                tokio::spawn(self.clone().change_members(step));
+                changes.push(self.change_members(step));
             }
         }
     }
@@ -59,7 +62,7 @@ impl<E: Engine> StepRunner<E> {
     /// Returns true if the step was executed.
     async fn execute(&self, step: RegionHeartbeatResponse) -> bool {
         let (region, change) = (step.region_id, describe(&step));
-        let executed = execute(&self.admin, step).await;
+        let executed = self.machine.execute(self.admin, step).await;
         match &executed {
             Ok(true) => info!(self.log, "operator step executed"; "region" => region, "change" => change),
             Ok(false) => info!(self.log, "ignored an operator step of an unknown kind"; "region" => region),
@@ -69,7 +72,7 @@ impl<E: Engine> StepRunner<E> {
         matches!(executed, Ok(true))
     }
 
-    async fn change_members(self: Arc<Self>, step: RegionHeartbeatResponse) {
+    async fn change_members(&self, step: RegionHeartbeatResponse) {
         let region = RegionId(step.region_id);
         let added = step.change_peer.as_ref().filter(|it| it.change_type() == ConfChangeType::AddLearnerNode);
         let learner = added.and_then(|it| it.peer).map(|peer| peer.id);
@@ -99,10 +102,8 @@ impl<E: Engine> StepRunner<E> {
     async fn report(&self, region: RegionId) {
         let raftstore = self.admin.raftstore();
         let Some(status) = raftstore.region(region).filter(|status| status.state.role == Role::Leader) else { return };
-        let beat = beat(raftstore, &self.header, &status).await;
-        if let Some(beats) = self.beats.upgrade() {
-            // If the stream is full or has ended, the periodic heartbeat reports the same.
-            let _ = beats.try_send(beat);
-        }
+        let beat = beat(raftstore, self.header, &status).await;
+        // If the stream is full or has ended, the periodic heartbeat reports the same.
+        let _ = self.beats.try_send(beat);
     }
 }

@@ -22,10 +22,10 @@ use super::leader::deadlocks::Deadlocks;
 use super::leader::health::StoreHealth;
 use super::leader::leader_loop::{Job, LeaderLoop};
 use super::leader::leader_state::LeaderState;
-use super::leader::log_backup::LogBackupHost;
 use super::leader::pushes::Pushes;
 use super::machine::Machine;
 use super::metrics::TimestampMetrics;
+use crate::jobs::JobHost;
 use crate::stall_watch::StallWatch;
 
 /// A store whose last word is older has something the matter with it, in milliseconds.
@@ -90,7 +90,7 @@ pub(super) struct Inner<E: Engine> {
     pub(super) timestamp_metrics: TimestampMetrics,
     /// Locked while a user's hold of the safe point is counted and decided.
     pub(super) user_holds: tokio::sync::Mutex<()>,
-    pub(super) log_backup: LogBackupHost,
+    pub(super) job_host: JobHost,
     /// Reads the directory of spaces, once the node has started.
     pub(super) directory_reader: OnceLock<Client>,
     /// When a client last polled the safe point here.
@@ -105,6 +105,7 @@ pub(super) struct Inner<E: Engine> {
     pub(super) has_one_release: AtomicBool,
     /// Set by the gRPC server when it shuts down.
     pub(super) stopping: tokio::sync::watch::Sender<bool>,
+    first_store: OnceLock<Store>,
     cluster_id: AtomicU64,
     started: ClockReading,
 }
@@ -164,7 +165,7 @@ impl<E: Engine> Placement<E> {
             confirmation: ConfirmationHost::default(),
             timestamp_metrics: TimestampMetrics::default(),
             user_holds: tokio::sync::Mutex::default(),
-            log_backup: LogBackupHost::default(),
+            job_host: JobHost::default(),
             directory_reader: OnceLock::new(),
             safe_point_polled: Mutex::default(),
             health: Mutex::default(),
@@ -173,11 +174,23 @@ impl<E: Engine> Placement<E> {
             machine,
             stopping: Default::default(),
             has_one_release: AtomicBool::new(false),
+            first_store: OnceLock::new(),
             cluster_id: AtomicU64::new(0),
             started,
         };
         let placement = Self { inner: Arc::new(inner) };
         (placement.clone(), Deciding { placement, jobs })
+    }
+
+    /// Has a new cluster begin with `store`. For simulations, in which placement's nodes hold no data.
+    #[doc(hidden)]
+    pub fn begin_with(&self, store: Store) {
+        self.inner.first_store.get_or_init(|| store);
+    }
+
+    /// The store with which a new cluster begins.
+    pub(super) fn first_store(&self) -> Store {
+        self.inner.first_store.get().unwrap_or(&self.inner.store).clone()
     }
 
     /// A time for all that is decided here: it begins at the wall clock's and never goes back.

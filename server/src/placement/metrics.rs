@@ -6,16 +6,15 @@ use std::time::Duration;
 
 use nokv_engine::Engine;
 use nokv_percolator::Timestamp;
-use nokv_placement::regions::RegionInfo;
 use nokv_placement::schedule::{Condition, Outcome};
 use nokv_placement::state::{StoreRecord, replication_lag_ms};
 use nokv_proto::nokvpb::replication_record::Role;
-use nokv_raftstore::StoreId;
 use prometheus::core::Collector;
 use prometheus::{Histogram, HistogramOpts, IntCounter, exponential_buckets};
 
 use super::Placement;
 use super::leader::leader_state::LeaderState;
+use super::problems::regions::RegionCounts;
 
 /// Holds of the safe point that are reported, oldest first: users choose their names.
 const HOLDS_MAX: usize = 32;
@@ -83,7 +82,8 @@ impl<E: Engine> Placement<E> {
         let (now_ms, reading) = (self.now_ms(), self.reading());
         let figures = self.look(|leader| {
             let present_ms = leader.allocator.present_ms(reading);
-            ClusterFigures::of(leader, now_ms, present_ms)
+            let counts = RegionCounts::of(leader, &self.inner.health.lock(), now_ms);
+            ClusterFigures::of(leader, &counts, now_ms, present_ms)
         });
         figures.ok()
     }
@@ -91,25 +91,23 @@ impl<E: Engine> Placement<E> {
 
 impl ClusterFigures {
     /// `now_ms` is placement's own time, `present_ms` that of its timestamps.
-    fn of(LeaderState { state, scheduler, .. }: &LeaderState, now_ms: u64, present_ms: u64) -> Self {
+    fn of(
+        LeaderState { state, scheduler, .. }: &LeaderState,
+        counts: &RegionCounts,
+        now_ms: u64,
+        present_ms: u64,
+    ) -> Self {
         let mut stores = BTreeMap::from(["up", "disconnected", "down", "removing", "tombstone"].map(|it| (it, 0)));
-        let mut connected: Vec<StoreId> = Vec::new();
         for store in state.stores().map(StoreRecord::id) {
-            let (name, is_connected) = match scheduler.condition(state, store, now_ms) {
-                Condition::Tombstone => ("tombstone", false),
-                Condition::Down => ("down", false),
-                Condition::Disconnected => ("disconnected", false),
-                Condition::Removing => ("removing", true),
-                Condition::Up => ("up", true),
+            let name = match scheduler.condition(state, store, now_ms) {
+                Condition::Tombstone => "tombstone",
+                Condition::Down => "down",
+                Condition::Disconnected => "disconnected",
+                Condition::Removing => "removing",
+                Condition::Up => "up",
             };
             *stores.entry(name).or_default() += 1;
-            connected.extend(is_connected.then_some(store));
         }
-        connected.sort_unstable();
-        let wanted = usize::try_from(state.settings().replicas).unwrap_or(usize::MAX).min(state.stores_up().count());
-        let is_lacking = |region: &&RegionInfo| {
-            region.voters().filter(|peer| connected.binary_search(&StoreId(peer.store_id)).is_ok()).count() < wanted
-        };
         let ended = |wanted: Outcome| -> u64 {
             scheduler.counts().iter().filter(|((_, outcome), _)| *outcome == wanted).map(|(_, count)| count).sum()
         };
@@ -132,7 +130,7 @@ impl ClusterFigures {
             stores,
             replication: role.map(|role| (role, lag)),
             regions: state.regions().len() as u64,
-            regions_under_replicated: state.regions().iter().filter(is_lacking).count() as u64,
+            regions_under_replicated: counts.lacking_replicas,
             operators: scheduler.operators().count() as u64,
             operators_ended: outcomes.map(|(name, outcome)| (name, ended(outcome))).into(),
             gc_life: Duration::from_millis(state.settings().gc_life_ms),

@@ -15,6 +15,7 @@
 //! | `host.rs`, `machine.rs`, `inboxes.rs` | the region and its handle; its clocks; one network for both raftstores |
 //! | `leader/` | what the leader decides and keeps in memory |
 //! | `grpc/`, `http/` | the services and pages |
+//! | `problems/` | what is wrong with the cluster |
 //! | `metrics.rs` | timestamps, and the cluster in numbers |
 //! | `error.rs` | why placement did not answer |
 //!
@@ -30,11 +31,13 @@ mod inboxes;
 mod leader;
 mod machine;
 mod metrics;
+mod problems;
 
 pub use error::PlacementError;
 pub(crate) use grpc::confirmation::ConfirmationService;
 pub use grpc::etcd::EtcdService;
 pub use grpc::feed_state::FeedStateService;
+pub(crate) use grpc::jobs::JobsService;
 pub use grpc::keyspaces::KeyspaceService;
 pub use grpc::services::{DIRECTORY_HEADER, PdService, SchedulerService};
 pub(crate) use grpc::settings::SettingsService;
@@ -48,7 +51,6 @@ pub(crate) use http::pages::{pages, unknown_path};
 pub use inboxes::BothInboxes;
 pub use leader::garbage::keep_safe_point;
 pub(crate) use leader::health::{SCORE_HEALTHY, SCORE_LAGGING, SCORE_STALLED, SCORE_UNRESPONSIVE};
-pub use leader::log_backup::keep_log_backup;
 pub use leader::members::{HOSTS_LABEL, keep_members};
 pub use leader::probes::keep_probing;
 pub(crate) use leader::region_list::shown_bound;
@@ -58,6 +60,11 @@ pub use leader::upgrade::keep_version;
 pub use machine::Machine;
 pub use metrics::ClusterFigures;
 pub use nokv_raftstore::PLACEMENT_REGION;
+pub(crate) use problems::garbage::{late_service, late_snapshot};
+pub(crate) use problems::regions::{FOLLOW_REPAIR, FREE_SPACE, START_NODES};
+pub use problems::{CHECKS, problem_failpoints};
+
+pub use crate::backup::log::keep_log_backup;
 
 // Their first place, for programs that name it.
 #[doc(no_inline)]

@@ -9,16 +9,19 @@ use nokv_backup::ClusterMetadata;
 use nokv_client::{Client, Timestamp};
 use nokv_engine::Engine;
 use nokv_placement::state::RestoreChange;
+use nokv_proto::errors::is_permanent;
 use nokv_proto::nokvpb::replication_record::Role;
 use nokv_proto::nokvpb::restore_client::RestoreClient;
 use nokv_proto::nokvpb::restore_source::Scope;
 use nokv_proto::nokvpb::{RestoreJob, RestoreSource, RestoreStepRequest, RestoreStepResponse};
 use nokv_proto::pdpb::{RequestHeader, SplitAndScatterRegionsRequest};
+use nokv_proto::version::Feature;
 use tokio::time::timeout;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::{Cluster, Plan, RestoreError, Result, refused, whole_cluster};
 use crate::backup::stores::{Route, Stores};
+use crate::jobs::{JobContext, JobError};
 use crate::placement::{Placement, PlacementError};
 
 /// Timeout of a step on a store, which may wait for other files and download one.
@@ -31,12 +34,29 @@ pub(super) struct Hosted<E: Engine> {
     pub(super) placement: Placement<E>,
     /// This node as a client of its cluster.
     pub(super) client: Client,
+    /// `None` until the restore is stored.
+    job: Option<JobContext<E>>,
     stores: Stores,
 }
 
 impl<E: Engine> Hosted<E> {
-    pub(super) fn new(placement: Placement<E>, client: Client) -> Self {
-        Self { placement, client, stores: Stores::default() }
+    pub(super) fn new(placement: Placement<E>, client: &Client, job: Option<JobContext<E>>) -> Self {
+        // The caller waits for the standby once, at the end.
+        Self { placement, client: client.without_standby_wait(), job, stores: Stores::default() }
+    }
+
+    async fn change(&self, change: RestoreChange) -> Result<()> {
+        match &self.job {
+            Some(job) => job.change(|state, _, _, batch| Ok(state.change_restore(change, batch)?)).await?,
+            None => self.placement.change_jobs(|state, _, batch| Ok(state.change_restore(change, batch)?)).await?,
+        };
+        Ok(())
+    }
+
+    /// True if a name is written after its range has opened, so that no copy of the cluster has it without the
+    /// entries. A leader of release 0.3 would not write it then.
+    fn publishes_last(&self) -> Result<bool> {
+        Ok(self.placement.read_state(|state| state.cluster_version().enables(Feature::RangeHistory))?)
     }
 
     /// The job for `source`, after checking that it can be completed.
@@ -69,15 +89,24 @@ impl<E: Engine> Cluster for Hosted<E> {
             return Ok(not_done("placement does not know the region yet".to_owned()));
         };
         let request = RestoreStepRequest { cluster_id: self.placement.cluster_id(), ..request };
-        Ok(match timeout(STEP_MAX, RestoreClient::new(channel).step(request)).await {
+        let response = match timeout(STEP_MAX, RestoreClient::new(channel).step(request)).await {
             Ok(Ok(response)) => response.into_inner(),
+            Ok(Err(status)) if is_permanent(&status) => return refused(format!("store {store}: {}", status.message())),
             Ok(Err(status)) => not_done(format!("store {store}: {}", status.message())),
             Err(_) => not_done(format!("store {store}: request timed out")),
-        })
+        };
+        if !response.done.is_empty() || !response.unavailable.is_empty() {
+            self.job.iter().for_each(|job| job.retrying(&response.unavailable));
+        }
+        Ok(response)
     }
 
     async fn save(&self, expected: &RestoreJob, job: &RestoreJob) -> Result<()> {
-        Ok(self.placement.change_restore(RestoreChange::Job(Box::new([expected.clone(), job.clone()]))).await?)
+        if let Some(context) = &self.job {
+            let phase = job.phase().as_str_name().to_lowercase();
+            context.progress(format!("backup {}: {phase}, {} of {} files", job.backup, job.files_done, job.files));
+        }
+        self.change(RestoreChange::Job(Box::new([expected.clone(), job.clone()]))).await
     }
 
     async fn resolve_locks(&self, job: &RestoreJob) -> Result<()> {
@@ -99,15 +128,19 @@ impl<E: Engine> Cluster for Hosted<E> {
         }
     }
 
+    async fn publish(&self, job: &RestoreJob) -> Result<()> {
+        if self.publishes_last()? { self.publish_name(job, true).await } else { Ok(()) }
+    }
+
     async fn install(&self, job: &RestoreJob, metadata: &ClusterMetadata) -> Result<()> {
         let source = job.source.clone().unwrap_or_default();
         let is_whole = source.scope() == Scope::Cluster;
         self.install_users(metadata, is_whole && !source.skip_users).await?;
         if !is_whole {
-            return self.publish_name(job).await;
+            return self.publish_name(job, !self.publishes_last()?).await;
         }
         for keyspace in &metadata.keyspaces {
-            self.placement.change_restore(RestoreChange::Keyspace(keyspace.clone())).await?;
+            self.change(RestoreChange::Keyspace(keyspace.clone())).await?;
         }
         // Older versions are missing.
         self.client.collect_garbage(Timestamp(job.backup)).await?;
@@ -125,10 +158,15 @@ impl From<PlacementError> for RestoreError {
     }
 }
 
+impl From<JobError> for RestoreError {
+    fn from(error: JobError) -> Self {
+        Status::from(error).into()
+    }
+}
+
 impl From<Status> for RestoreError {
     fn from(status: Status) -> Self {
-        let is_final = matches!(status.code(), Code::InvalidArgument | Code::FailedPrecondition);
-        (if is_final { Self::Refused } else { Self::Unavailable })(status.message().to_owned())
+        (if is_permanent(&status) { Self::Refused } else { Self::Unavailable })(status.message().to_owned())
     }
 }
 

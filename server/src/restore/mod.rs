@@ -9,12 +9,12 @@
 //!
 //! | file | what |
 //! | --- | --- |
-//! | `plan.rs` | which backup and which files |
+//! | `plan.rs`, `plan_model.rs` | which backup and which files; their test against a model |
 //! | `mapping.rs` | which keys, and under which prefix |
 //! | `phases.rs` | the coordinator: [`Restore`] |
 //! | `spread.rs` | one step in all regions of a range, with retries |
 //! | `steps.rs`, `records.rs` | a store's side: [`RestoreSteps`], and what it reads and writes |
-//! | `service.rs`, `hosted.rs` | gRPC, and [`Cluster`] on the placement leader |
+//! | `service.rs`, `hosted.rs` | gRPC and the job, and [`Cluster`] on the placement leader |
 //! | `names.rs`, `users.rs` | spaces, buckets and keyspaces; users, roles and tokens |
 //!
 //! Invariants: a phase is stored in placement before its first step; every step can be repeated; each phase that
@@ -81,11 +81,21 @@ pub trait Cluster: Sync {
 
     /// Installs what is not in the restored ranges: names, keyspaces, permissions and the safe point.
     fn install(&self, job: &RestoreJob, metadata: &ClusterMetadata) -> impl Future<Output = Result<()>> + Send;
+
+    /// Makes known what was restored, once its ranges are open.
+    #[doc(hidden)]
+    fn publish(&self, _job: &RestoreJob) -> impl Future<Output = Result<()>> + Send {
+        async { Ok(()) }
+    }
 }
 
 impl From<nokv_backup::Error> for RestoreError {
     fn from(error: nokv_backup::Error) -> Self {
-        if error.is_retryable() { Self::Unavailable(error.to_string()) } else { Self::Refused(error.to_string()) }
+        if error.is_retryable() && !error.needs_operator() {
+            Self::Unavailable(error.to_string())
+        } else {
+            Self::Refused(error.to_string())
+        }
     }
 }
 

@@ -98,14 +98,17 @@ impl<E: Engine> Hosted<E> {
         Ok(RestoreJob { mappings, directory_key, directory_record, ..RestoreJob::default() })
     }
 
-    /// Writes the name of a restored space or bucket.
-    pub(super) async fn publish_name(&self, job: &RestoreJob) -> Result<()> {
+    /// Checks that the name of a restored space or bucket is free, and writes it if it `is_due`.
+    pub(super) async fn publish_name(&self, job: &RestoreJob, is_due: bool) -> Result<()> {
         if job.directory_key.is_empty() {
             return Ok(());
         }
         let mut transaction = self.client.begin().await?;
         if transaction.get(&job.directory_key).await?.is_some_and(|record| record != job.directory_record) {
-            return refused("a space or bucket with the new name was created during the restore; drop it, or abort");
+            return refused("a space or bucket with the new name was created during the restore; drop it, and resume");
+        }
+        if !is_due {
+            return Ok(());
         }
         transaction.put(job.directory_key.clone(), job.directory_record.clone())?;
         transaction.commit().await?;

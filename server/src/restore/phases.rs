@@ -9,7 +9,7 @@ use nokv_engine::failpoint::{self, RESTORE_WITHOUT_FENCE};
 use nokv_proto::nokvpb::restore_job::Phase;
 use nokv_proto::nokvpb::restore_source::Scope;
 use nokv_proto::nokvpb::restore_step_request::Step;
-use nokv_proto::nokvpb::{RestoreJob, RestoreStepRequest};
+use nokv_proto::nokvpb::{RestoreJob, RestoreMapping, RestoreStepRequest};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -146,24 +146,36 @@ impl<'a, C: Cluster> Restore<'a, C> {
             Phase::Releasing => Phase::Aborted,
             _ => return Ok(()),
         };
+        if end == Phase::Done {
+            // Seals the ranges: copies wait from here to the opening, so that none has only a part of them.
+            self.everywhere(&self.job, Step::Inspect).await?;
+        }
         self.everywhere(&self.job, Step::Unmark).await?;
+        if end == Phase::Done {
+            self.cluster.publish(&self.job).await?;
+        }
         self.enter(end).await
     }
 
     /// Runs a step in all ranges of `job`.
     async fn everywhere(&self, job: &RestoreJob, step: Step) -> Result<()> {
+        let seals = step == Step::Inspect && job.phase() == Phase::Opening;
         for mapping in &job.mappings {
             let request = RestoreStepRequest {
                 step: step.into(),
                 restore: mark_id(job),
                 ranges: vec![prefix_range(&mapping.to)],
-                mapping: Some(mapping.clone()),
+                mapping: Some(if seals { RestoreMapping::default() } else { mapping.clone() }),
+                phase: Some(job.phase),
                 ..RestoreStepRequest::default()
             };
             if let Some(key) = spread(self.cluster, request).await?.found {
-                let (what, key) = (if mapping.to.is_empty() { "cluster" } else { "key range" }, ShownKey::new(&key));
+                let what = if mapping.to.is_empty() { "cluster" } else { "key range" };
+                // The error of a stored job is shown to users who may not read keys.
+                let key =
+                    if job.id == self.job.id { "a new key".to_owned() } else { format!("key {}", ShownKey::new(&key)) };
                 return refused(format!(
-                    "the {what} is not empty: key {key} exists; restore into a new cluster, or restore a prefix, \
+                    "the {what} is not empty: {key} exists; restore into a new cluster, or restore a prefix, \
                      space, bucket or keyspace under an unused name with --as"
                 ));
             }

@@ -4,7 +4,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use nokv_backup::{Chain, ClusterMetadata, Error, FileInfo, Piece, Record, RecordKind, State, Storage, overlap};
+use nokv_backup::log::{self, Break};
+use nokv_backup::{
+    Chain, ClusterMetadata, Error, FileInfo, Manifest, Piece, Record, RecordKind, State, Storage, overlap,
+};
 use nokv_engine::KeyRange;
 use nokv_percolator::{Key, Timestamp};
 use nokv_proto::keyspacepb::{KeyspaceMeta, KeyspaceState};
@@ -14,7 +17,7 @@ use prost::Message as _;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::mapping::{of_prefix, prefix_range, restored_range};
+use super::mapping::{of_prefix, owned, prefix_range, restored_range, without};
 use super::{Result, refused};
 
 /// As the timestamp to restore: the latest one that the log backup covers.
@@ -29,7 +32,9 @@ const LATER_KEYSPACES_MAX: u32 = 4_096;
 pub struct Plan {
     storage: Storage,
     chain: Chain,
-    log: nokv_backup::log::Plan,
+    log: log::Plan,
+    /// The range deletions that the backup overlapped, newest first.
+    deleted: Vec<Break>,
     timestamp: u64,
 }
 
@@ -43,6 +48,7 @@ pub(super) struct Task {
 
 impl Plan {
     /// The plan for timestamp `to`, or the backup's own if that is 0. If `backup` is 0, the newest one is used.
+    /// If that has overlapped a range deletion, the log has to bring it to the timestamp of the deletion at least.
     ///
     /// # Errors
     /// There is no such backup, a manifest is damaged, or the log does not reach `to`.
@@ -50,24 +56,33 @@ impl Plan {
         let is_named = backup != 0;
         let backup = if is_named { backup } else { newest(&storage, to).await? };
         let chain = storage.chain(backup).await?;
-        if !is_named && chain.newest().summary().overlapped {
+        let cluster = chain.newest().cluster_id;
+        let earliest = if is_named { backup } else { chain.newest().consistent_from() };
+        let timestamp = match to {
+            0 => earliest,
+            END_OF_LOG => storage.log_end(cluster, backup).await?,
+            to if to < backup => return refused(format!("backup {backup} is newer than timestamp {to}")),
+            to => to,
+        };
+        let is_logged = |&(from, to): &(u64, u64)| from <= backup && earliest <= to;
+        if earliest > backup && (timestamp < earliest || !storage.log_intervals(cluster).await?.iter().any(is_logged)) {
             return refused(format!(
                 "keys were deleted by range or restored while backup {backup} was running, so it may lack them; name \
                  an earlier backup with --backup ID, or accept this one with --backup {backup}"
             ));
         }
-        let cluster = chain.newest().cluster_id;
-        let timestamp = match to {
-            0 => backup,
-            END_OF_LOG => storage.log_end(cluster, backup).await?,
-            to if to < backup => return refused(format!("backup {backup} is newer than timestamp {to}")),
-            to => to,
+        let (log, deleted) = match timestamp > backup {
+            true => log_plan(&storage, chain.newest(), timestamp).await?,
+            false => Default::default(),
         };
-        let log = match timestamp > backup {
-            true => log_plan(&storage, cluster, backup, timestamp).await?,
-            false => nokv_backup::log::Plan::default(),
-        };
-        Ok(Self { storage, chain, log, timestamp })
+        Ok(Self { storage, chain, log, deleted, timestamp })
+    }
+
+    /// True if commits of the log are skipped under these mappings, which a coordinator of release 0.3 would write.
+    #[doc(hidden)]
+    pub fn skips_deleted_keys(&self, mappings: &[RestoreMapping]) -> bool {
+        let mut ranges = self.deleted.iter().map(Break::bounds);
+        ranges.any(|[start, end]| mappings.iter().any(|it| it.txn && restored_range(it, (&start, &end)).is_some()))
     }
 
     /// The newest backup that is used.
@@ -111,15 +126,18 @@ impl Plan {
     /// Checks that the log has every change of the keys below `prefix`.
     pub(super) fn check_log(&self, prefix: &[u8]) -> Result<()> {
         let range = prefix_range(prefix);
-        let bound = |key: &[u8]| if key.is_empty() { Bytes::new() } else { Key::encode(key).into_encoded() };
-        let breaks = self.log.breaks.iter();
-        let breaks =
-            breaks.filter(|it| overlap((&bound(&it.start), &bound(&it.end)), (&range.start, &range.end)).is_some());
+        let breaks = self.log.breaks.iter().filter(|it| {
+            let [start, end] = it.bounds();
+            overlap((&start, &end), (&range.start, &range.end)).is_some()
+        });
         let Some(at) = breaks.map(|it| it.after).min() else { return Ok(()) };
+        let accept = (self.backup() < self.timestamp && self.timestamp == self.chain.newest().consistent_from())
+            .then(|| format!(", or accept a backup that may lack those keys with --backup {}", self.backup()));
         refused(format!(
             "cannot restore to timestamp {}: keys were deleted by range or restored after timestamp {at}; restore to \
-             that timestamp or an earlier one, or from a later backup",
-            self.timestamp
+             that timestamp or an earlier one, or from a later backup{}",
+            self.timestamp,
+            accept.unwrap_or_default()
         ))
     }
 
@@ -127,7 +145,7 @@ impl Plan {
     pub(super) fn tasks(&self, mappings: &[RestoreMapping]) -> Vec<Task> {
         let pieces = self.chain.pieces();
         let of_backups = pieces.iter().flat_map(|piece| mappings.iter().filter_map(|it| self.piece_task(piece, it)));
-        let of_log = self.log.files.iter().flat_map(|file| mappings.iter().filter_map(|it| self.log_task(file, it)));
+        let of_log = self.log.files.iter().flat_map(|file| mappings.iter().flat_map(|it| self.log_tasks(file, it)));
         of_backups.chain(of_log).collect()
     }
 
@@ -149,15 +167,24 @@ impl Plan {
         Some(Task { request, file: piece.file.clone(), checksum })
     }
 
-    fn log_task(&self, file: &FileInfo, mapping: &RestoreMapping) -> Option<Task> {
-        let request = RestoreStepRequest {
-            ranges: vec![prefix_range(&mapping.to)],
-            mapping: Some(mapping.clone()),
-            after_ts: self.backup(),
-            up_to_ts: self.timestamp,
-            ..write(file)
+    /// In a range that was deleted, only the commits after its last deletion are written.
+    fn log_tasks(&self, file: &FileInfo, mapping: &RestoreMapping) -> Vec<Task> {
+        let (mut rest, mut parts) = (vec![prefix_range(&mapping.to)], Vec::new());
+        for deletion in self.deleted.iter().filter(|it| it.timestamp >= file.commit_ts_min) {
+            let [start, end] = deletion.bounds();
+            let Some(range) = restored_range(mapping, (&start, &end)) else { continue };
+            let inside = rest.iter().filter_map(|it| overlap((&it.start, &it.end), (&range.start, &range.end)));
+            parts.push((Vec::from_iter(inside.map(owned)), deletion.timestamp));
+            rest = without(rest, &range);
+        }
+        parts.push((rest, self.backup()));
+        parts.retain(|(ranges, after_ts)| mapping.txn && !ranges.is_empty() && *after_ts < file.commit_ts_max);
+        let task = |(ranges, after_ts)| {
+            let (mapping, up_to_ts) = (Some(mapping.clone()), self.timestamp);
+            let request = RestoreStepRequest { ranges, mapping, after_ts, up_to_ts, ..write(file) };
+            Task { request, file: file.clone(), checksum: None }
         };
-        mapping.txn.then(|| Task { request, file: file.clone(), checksum: None })
+        parts.into_iter().map(task).collect()
     }
 
     /// The value of a transactional key in the restored state.
@@ -207,10 +234,10 @@ fn moment(timestamp: u64) -> String {
 }
 
 /// [`Storage::log_plan`], with advice if `to` is past the end of the log.
-async fn log_plan(storage: &Storage, cluster: u64, backup: u64, to: u64) -> Result<nokv_backup::log::Plan> {
-    let plan = storage.log_plan(cluster, backup, to).await;
+async fn log_plan(storage: &Storage, base: &Manifest, to: u64) -> Result<(log::Plan, Vec<Break>)> {
+    let plan = storage.log_plan_from(base, to).await;
     if let Err(Error::Refused(_)) = plan
-        && let Some(end) = storage.log_end(cluster, backup).await.ok().filter(|&end| end < to)
+        && let Some(end) = storage.log_end(base.cluster_id, base.timestamp).await.ok().filter(|&end| end < to)
     {
         return refused(format!(
             "the log backup does not cover {}: the latest moment is {}; use --to latest, or see `nokv backup list`",
@@ -222,12 +249,15 @@ async fn log_plan(storage: &Storage, cluster: u64, backup: u64, to: u64) -> Resu
 }
 
 /// The newest complete backup that is not after `to`. A damaged one is an error, not a reason to use an older one.
-/// For a given moment, one that overlapped a range deletion is returned only if there is no other.
+/// For a given moment, one that overlapped a later range deletion is returned only if there is no other.
 async fn newest(storage: &Storage, to: u64) -> Result<u64> {
     let mut overlapped = None;
     for entry in storage.backups().await?.into_iter().rev().filter(|entry| to == 0 || entry.id <= to) {
         match entry.state {
             State::Complete(it) if it.overlapped && to != 0 && to != END_OF_LOG => {
+                if storage.manifest(entry.id).await?.consistent_from() <= to {
+                    return Ok(entry.id);
+                }
                 overlapped = overlapped.or(Some(entry.id));
             }
             State::Complete(_) => return Ok(entry.id),
@@ -246,10 +276,14 @@ async fn newest(storage: &Storage, to: u64) -> Result<u64> {
 }
 
 #[cfg(test)]
+#[path = "plan_model.rs"]
+mod model;
+
+#[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
-    use nokv_backup::{DataFile, Manifest, MemoryTarget, Part};
+    use nokv_backup::{DataFile, MemoryTarget, Part};
 
     use super::*;
 
@@ -262,7 +296,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_backup_that_overlapped_a_range_deletion_is_used_only_by_name() {
+    async fn a_backup_that_overlapped_a_range_deletion_needs_the_log_or_its_name() {
         assert!(Plan::read(storage(99).await, 0, 0).await.is_ok());
         let error = Plan::read(storage(101).await, 0, 0).await.unwrap_err();
         assert!(error.to_string().contains("--backup 100"), "{error}");

@@ -3,22 +3,21 @@
 
 use std::time::Duration;
 
+use nokv_client::jobs::Backoff;
 use nokv_proto::nokvpb::{RestoreStepRequest, RestoreStepResponse};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::mapping::without;
 use super::{Cluster, RestoreError, Result, refused};
 
 /// How long a step is retried without progress.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The pause after the first attempt that did nothing; it grows up to twenty times that.
-const PAUSE: Duration = Duration::from_millis(25);
 
 /// Returns the totals of the responses. Ends early when a key is found.
 pub(super) async fn spread(cluster: &impl Cluster, mut request: RestoreStepRequest) -> Result<RestoreStepResponse> {
-    let (mut total, mut attempt, mut progressed) = (RestoreStepResponse::default(), 0, Instant::now());
+    let (mut total, mut backoff, mut progressed) = (RestoreStepResponse::default(), Backoff::default(), Instant::now());
     while let Some(first) = request.ranges.first() {
-        let response = cluster.step(&first.start, attempt as usize, request.clone()).await?;
+        let response = cluster.step(&first.start, backoff.failures(), request.clone()).await?;
         if !response.refused.is_empty() {
             return refused(response.refused);
         }
@@ -29,7 +28,7 @@ pub(super) async fn spread(cluster: &impl Cluster, mut request: RestoreStepReque
         total.checksum = total.checksum.wrapping_add(response.checksum);
         request.ranges = response.done.iter().fold(request.ranges, without);
         if !response.done.is_empty() {
-            (attempt, progressed) = (0, Instant::now());
+            (backoff, progressed) = (Backoff::default(), Instant::now());
             continue;
         }
         if !response.unavailable.is_empty() {
@@ -39,8 +38,7 @@ pub(super) async fn spread(cluster: &impl Cluster, mut request: RestoreStepReque
             let reason = if total.unavailable.is_empty() { "a region has no leader" } else { &total.unavailable };
             return Err(RestoreError::Unavailable(reason.to_owned()));
         }
-        attempt += 1;
-        sleep(PAUSE * u32::min(attempt, 20)).await;
+        backoff.wait().await;
     }
     Ok(total)
 }

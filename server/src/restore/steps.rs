@@ -8,8 +8,11 @@ use nokv_backup::{Checksum, FileInfo, Locations, Record, RecordKind, overlap};
 use nokv_engine::{Engine, KeyRange, WriteBatch};
 use nokv_percolator::{Error as MvccError, Key, Timestamp};
 use nokv_proto::metapb::Region;
+use nokv_proto::nokvpb::restore_job::Phase;
 use nokv_proto::nokvpb::restore_step_request::Step;
 use nokv_proto::nokvpb::{RestoreMapping, RestoreRange, RestoreStepRequest, RestoreStepResponse};
+use nokv_proto::version::Feature;
+use nokv_raftstore::marks::Stage;
 use nokv_raftstore::{RegionError, RegionExt as _, RequestContext, Role, marks};
 use prost::Message;
 use tokio::sync::{Mutex, OwnedMutexGuard, Semaphore};
@@ -133,8 +136,9 @@ impl<E: Engine> RestoreSteps<E> {
     async fn in_region(&self, part: &Part<'_>, selected: &Selected, response: &mut RestoreStepResponse) -> Result<()> {
         let view = || self.executor.raftstore().view(&part.context);
         match part.request.step() {
+            Step::Inspect if part.request.phase() == Phase::Opening => self.seal(part).await?,
             Step::Inspect => response.found = records::any_key(&view().await?.view, part.mapping, part.range).await?,
-            Step::Mark => self.propose(part, marks::Step::Begin, WriteBatch::new()).await?,
+            Step::Mark => self.propose(part, self.closing_step(part), WriteBatch::new()).await?,
             Step::Unmark => self.propose(part, marks::Step::Finish, WriteBatch::new()).await?,
             Step::Clear => self.clear(part).await?,
             Step::Write => {
@@ -153,11 +157,39 @@ impl<E: Engine> RestoreSteps<E> {
         Ok(())
     }
 
+    /// The step that marks a part. Copies wait for the restore of a whole cluster: a backup made meanwhile would be
+    /// empty, and the newest in its location.
+    fn closing_step(&self, Part { request, mapping, .. }: &Part<'_>) -> marks::Step {
+        let is_enabled = self.executor.raftstore().cluster_version().require(Feature::RangeHistory).is_ok();
+        let is_partial = !mapping.to.is_empty() && !mapping.raw && mapping.txn != mapping.raw_v2;
+        match request.phase() {
+            _ if !is_enabled || !is_partial || request.phase.is_none() => marks::Step::Begin,
+            Phase::Checking => marks::Step::Close,
+            _ if mapping.txn => marks::Step::Hide,
+            _ => marks::Step::HideRaw,
+        }
+    }
+
+    /// Makes copies wait for a hidden part, so that none has only those regions that open first.
+    async fn seal(&self, part: &Part<'_>) -> Result<()> {
+        let spans = self.executor.raftstore().view(&part.context).await?.marks_record()?.spans(part.range);
+        if spans.iter().any(|span| matches!(span.stage, Stage::Hidden | Stage::HiddenRaw)) {
+            self.propose(part, marks::Step::Seal, WriteBatch::new()).await?;
+        }
+        Ok(())
+    }
+
     /// Deletes the keys of a part. Its mark keeps commands out.
     async fn clear(&self, part: &Part<'_>) -> Result<()> {
         let view = self.executor.raftstore().view(&part.context).await?;
         if part.mapping.txn {
-            let step = (marks::Step::Write, part.request.restore);
+            // Copies that read the range must learn that its versions go. They do so only from cluster version 0.4 on.
+            let record = view.marks_record()?;
+            if !record.covers(part.request.restore, part.range) {
+                return Err(not_marked());
+            }
+            let is_read = record.spans(part.range).iter().any(|it| matches!(it.stage, Stage::Plain | Stage::Restored));
+            let step = (if is_read { marks::Step::Erase } else { marks::Step::Write }, part.request.restore);
             let replicate =
                 |ops| async move { self.executor.restore_step(&part.context, step, part.range, &ops).await };
             self.executor.erase(&part.context, &view, part.range, replicate).await?;
@@ -187,7 +219,7 @@ impl<E: Engine> RestoreSteps<E> {
         if !self.has_threads {
             return select();
         }
-        tokio::task::spawn_blocking(select).await.map_err(|error| RestoreError::Unavailable(error.to_string()))?
+        crate::blocking::run(select).await.map_err(|error| RestoreError::Unavailable(error.to_string()))?
     }
 
     async fn write(&self, part: &Part<'_>, placed: &[Placed]) -> Result<()> {
@@ -214,7 +246,7 @@ impl<E: Engine> RestoreSteps<E> {
         pairs.for_each(|record| expected.add(&record.key, &record.value));
         let view = self.executor.raftstore().view(&part.context).await?;
         if !view.marks()?.covers(part.request.restore, part.range) {
-            return Err(RestoreError::Unavailable("the key range is not marked for this restore".to_owned()));
+            return Err(not_marked());
         }
         let found =
             records::checksum(&Uncached(view.view), part.mapping, part.range, Timestamp(part.request.up_to_ts)).await?;
@@ -227,6 +259,10 @@ impl<E: Engine> RestoreSteps<E> {
     async fn propose(&self, part: &Part<'_>, step: marks::Step, ops: WriteBatch) -> Result<()> {
         Ok(self.executor.restore_step(&part.context, (step, part.request.restore), part.range, &ops).await?)
     }
+}
+
+fn not_marked() -> RestoreError {
+    RestoreError::Unavailable("the key range is not marked for this restore".to_owned())
 }
 
 fn place(mapping: &RestoreMapping, record: Record) -> Option<Placed> {

@@ -46,6 +46,7 @@ pub use self::calls::Calls;
 #[doc(hidden)]
 pub use self::nokv_go::store::GoClientService;
 pub use self::server::{GrpcServer, MESSAGE_BYTES_MAX, SERVICE_NAMES};
+pub(crate) use self::server::{cluster_routes, merged};
 pub use self::tikv::near_store::ThisStore;
 pub use self::tikv::{Answers, TikvService};
 pub use self::tinykv::TinyKvService;

@@ -14,6 +14,7 @@ use nokv_proto::nokvpb::cluster_settings_server::ClusterSettingsServer;
 use nokv_proto::nokvpb::confirmation_server::ConfirmationServer;
 use nokv_proto::nokvpb::event_log_server::EventLogServer;
 use nokv_proto::nokvpb::feed_state_server::{FeedStateServer, SERVICE_NAME as FEED_STATE};
+use nokv_proto::nokvpb::jobs_server::JobsServer;
 use nokv_proto::nokvpb::placement_server::PlacementServer;
 use nokv_proto::nokvpb::raft_transport_server::SERVICE_NAME as RAFT_TRANSPORT;
 use nokv_proto::nokvpb::sharding_server::ShardingServer;
@@ -54,8 +55,8 @@ use crate::executor::Executor;
 use crate::feed::FeedService;
 use crate::placement::pages;
 use crate::placement::{
-    ConfirmationService, EtcdService, FeedStateService, KeyspaceService, PdService, Placement, SchedulerService,
-    SettingsService, ShardingService, UpgradeService, ViewService, unknown_path,
+    ConfirmationService, EtcdService, FeedStateService, JobsService, KeyspaceService, PdService, Placement,
+    SchedulerService, SettingsService, ShardingService, UpgradeService, ViewService, unknown_path,
 };
 use crate::response_memory::{ClosableStream, LARGE_RESPONSE_BYTES_MAX, RESPONSE_BYTES_MAX, ResponseMemory};
 use crate::stall_watch::StallWatch;
@@ -124,11 +125,7 @@ impl<E: Engine> GrpcServer<E> {
         let tinykv = TinyKvServer::new(tinykv.of_cluster(cluster.clone()))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(LARGE_RESPONSE_BYTES_MAX);
-        let service = Arc::new(AdminService::new(admin, handshake));
-        let admin = AdminServer::from_arc(service.clone())
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(RESPONSE_BYTES_MAX);
-        let (health, health_service) = tonic_health::server::health_reporter();
+        let (others, health) = cluster_routes(admin, handshake, placement);
         for name in SERVICE_NAMES {
             health.set_service_status(name, ServingStatus::Serving).await;
         }
@@ -136,14 +133,8 @@ impl<E: Engine> GrpcServer<E> {
             .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
             .http2_max_pending_accept_reset_streams(Some(RESETS_PENDING_MAX))
             .accept_http1(placement.is_some());
-        let others = placement
-            .map(placement_routes)
-            .unwrap_or_default()
-            .add_service(admin)
-            .add_service(StoreUpgradeServer::from_arc(service))
-            .add_service(raft.clone().into_server())
-            .add_service(health_service)
-            .prepare();
+        let others = placement.into_iter().fold(others, with_foreign_names);
+        let others = others.add_service(raft.clone().into_server()).prepare();
         let listed = placement.map(|_| PLACEMENT_NAMES.to_vec()).unwrap_or_default();
         reflection(&listed)?;
         let (router, memory) =
@@ -167,9 +158,7 @@ impl<E: Engine> GrpcServer<E> {
     /// The same with more services, whose paths nobody else has.
     #[must_use]
     pub fn with_services(mut self, services: Routes) -> Self {
-        let served = std::mem::take(self.router.others.axum_router_mut());
-        let more = services.into_axum_router().reset_fallback();
-        self.router.others = Routes::from(served.merge(more)).prepare();
+        self.router.others = merged(std::mem::take(&mut self.router.others), services).prepare();
         self
     }
 
@@ -229,20 +218,34 @@ impl<E: Engine> std::fmt::Debug for GrpcServer<E> {
     }
 }
 
-/// Placement under all of its names, and its pages.
-fn placement_routes<E: Engine>(placement: &Placement<E>) -> Routes {
-    let pd = PdServer::new(PdService::new(placement.clone()).behind_admission())
+/// The services of both, which have no path in common.
+pub(crate) fn merged(served: Routes, more: Routes) -> Routes {
+    Routes::from(served.into_axum_router().merge(more.into_axum_router().reset_fallback()))
+}
+
+/// What other nodes and operators call: Admin, upgrades, health, and placement if it is hosted.
+pub(crate) fn cluster_routes<E: Engine>(
+    admin: RegionAdmin<E>,
+    handshake: StoreHandshake<E>,
+    placement: Option<&Placement<E>>,
+) -> (Routes, HealthReporter) {
+    let service = Arc::new(AdminService::new(admin, handshake));
+    let admin = AdminServer::from_arc(service.clone())
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(RESPONSE_BYTES_MAX);
-    let scheduler = SchedulerServer::new(SchedulerService::new(placement.clone()))
+    let (health, health_service) = tonic_health::server::health_reporter();
+    let routes = placement.map(placement_routes).unwrap_or_default();
+    (routes.add_service(admin).add_service(StoreUpgradeServer::from_arc(service)).add_service(health_service), health)
+}
+
+fn placement_routes<E: Engine>(placement: &Placement<E>) -> Routes {
+    let pd = PdServer::new(PdService::new(placement.clone()).behind_admission())
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(RESPONSE_BYTES_MAX);
     let view = PlacementServer::new(ViewService::new(placement.clone()))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(RESPONSE_BYTES_MAX);
-    let etcd = EtcdService::new(placement.clone()).behind_admission();
-    let mut routes = Routes::new(pd)
-        .add_service(scheduler)
+    Routes::new(pd)
         .add_service(view)
         .add_service(ClusterSettingsServer::new(SettingsService(placement.clone())))
         .add_service(ConfirmationServer::new(ConfirmationService(placement.clone())))
@@ -250,6 +253,17 @@ fn placement_routes<E: Engine>(placement: &Placement<E>) -> Routes {
         .add_service(UpgradeServer::new(UpgradeService(placement.clone())))
         .add_service(EventLogServer::new(SettingsService(placement.clone())))
         .add_service(FeedStateServer::new(FeedStateService::new(placement.clone())))
+        .add_service(JobsServer::new(JobsService(placement.clone())))
+}
+
+/// Adds placement under the names that other projects' clients know, and its pages.
+fn with_foreign_names<E: Engine>(routes: Routes, placement: &Placement<E>) -> Routes {
+    let scheduler = SchedulerServer::new(SchedulerService::new(placement.clone()))
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(RESPONSE_BYTES_MAX);
+    let etcd = EtcdService::new(placement.clone()).behind_admission();
+    let mut routes = routes
+        .add_service(scheduler)
         .add_service(GoPlacementServer::new(GoPlacementService::new(placement.link())))
         .add_service(ClusterServer::new(etcd.clone()))
         .add_service(KvServer::new(etcd))

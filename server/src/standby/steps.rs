@@ -10,7 +10,7 @@ use nokv_proto::metapb::Region;
 use nokv_proto::nokvpb::standby_step_request::{State, Step};
 use nokv_proto::nokvpb::{StandbyChange, StandbyStepRequest, StandbyStepResponse};
 use nokv_proto::version::Feature;
-use nokv_raftstore::marks::{self, Instruction, StandbyMark, StandbyState};
+use nokv_raftstore::marks::{self, Instruction, Span, Stage, StandbyMark, StandbyState};
 use nokv_raftstore::{RegionError, RegionExt as _, RegionView, RequestContext};
 
 use super::versions::{self, STEP_BYTES, SyncRange};
@@ -185,13 +185,23 @@ impl<E: Engine> Run<'_, E> {
             return Ok(());
         }
         let view = self.executor.view_to_copy(&context, (part.lower.clone(), part.upper.clone()), version).await??;
-        let (range, read) = (part.range(), ReadPoint::snapshot(version));
+        // Restored keys have old commit timestamps, but belong to the copy that the feed asks for when they appear.
+        let is_empty =
+            |span: &Span| span.stage == Stage::Hidden || span.stage == Stage::Restored && version.0 < span.history;
+        let (is_empty, end) = Executor::<E>::leading_spans(&view, part.range(), is_empty)?;
+        let behind = (end != part.upper).then(|| Key::encode(&Key::first_from(&end)));
+        let behind = behind.filter(|key| part.range().contains(key.as_encoded()));
+        if is_empty {
+            self.response.resume_key = part.resume_key(behind);
+            return Ok(());
+        }
+        let (range, read) = (KeyRange::new(&part.lower, &end), ReadPoint::snapshot(version));
         let scan = Scan { range, read, limit: self.limit, bytes_max: STEP_BYTES, key_only: false, reverse: false };
         let reply =
             self.executor.noted(context.region_id, self.executor.checked(scan.execute(&Uncached(view.view))))?;
         let last = reply.pairs.last().filter(|_| reply.pairs.len() == self.limit);
         let next = last.map(|last| Key::encode(&[&last.key[..], &[0]].concat()));
-        let resume_at = reply.resume_at.or(next).filter(|key| range.contains(key.as_encoded()));
+        let resume_at = reply.resume_at.or(next).filter(|key| range.contains(key.as_encoded())).or(behind);
         let mut changes = Vec::with_capacity(reply.pairs.len());
         for pair in reply.pairs {
             match pair.result {

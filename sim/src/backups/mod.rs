@@ -38,7 +38,7 @@ const COMPLETE_WITHIN: Duration = Duration::from_secs(120);
 /// Raw keys that are written once. They lie between transactional keys, so files end at them.
 const RAW_KEYS: [&str; 4] = ["d/1", "d/3\0\0\0\0\0\u{7f}", "d/5", "r/"];
 
-type Pairs = BTreeMap<Vec<u8>, Vec<u8>>;
+pub(crate) type Pairs = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// The scenarios with backups.
 pub fn scenarios() -> Vec<Scenario> {
@@ -175,7 +175,7 @@ async fn judge(client: &Client, storage: &Storage, id: u64, unsure: Option<Strin
 }
 
 /// The transactional and the raw pairs of a chain.
-async fn content(storage: &Storage, id: u64) -> nokv_backup::Result<(Pairs, Pairs)> {
+pub(crate) async fn content(storage: &Storage, id: u64) -> nokv_backup::Result<(Pairs, Pairs)> {
     let (mut txn, mut raw) = (Pairs::new(), Pairs::new());
     for piece in storage.chain(id).await?.pieces() {
         for record in storage.read_data(&piece.file).await?.into_iter().filter(|record| piece.contains(record)) {

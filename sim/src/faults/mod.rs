@@ -86,7 +86,7 @@ impl Faults {
             tasks.spawn(pauses::come_and_go(world.clone(), random.fork()));
             tasks.spawn(clients::stand_still(workloads.clone(), actors.clone()));
         }
-        if random.chance(500) && !scenario.has_backups() && !scenario.has_sites() {
+        if random.chance(500) && !scenario.has_backups() && !scenario.has_sites() && !scenario.has_jobs() {
             tasks.spawn(collections::raise(world.clone(), random.fork()));
         }
         if scenario.transfers {
@@ -96,7 +96,7 @@ impl Faults {
             // It decides what becomes of regions.
             Some(placement) => {
                 placement::begin(&mut tasks, placement, scenario);
-                if scenario.splits && scenario.has_sites() {
+                if scenario.splits && (scenario.has_sites() || scenario.has_jobs()) {
                     tasks.spawn(splits::request(world.clone(), true, random.fork()));
                 }
                 if scenario.spares > 0 {

@@ -8,7 +8,6 @@ use std::time::Duration;
 use nokv_engine::{FaultPlan, KeyRange};
 use nokv_placement::recovery::Cluster;
 use nokv_placement::regions::RegionMap;
-use nokv_placement::state::{Command, Reply};
 use nokv_proto::metapb::Region;
 use nokv_proto::nokvpb::recovery_step::Action;
 use nokv_proto::nokvpb::{RecoveryRange, RecoveryStep, StoreReport};
@@ -21,7 +20,7 @@ use tokio::time::{sleep, timeout};
 use super::Seen;
 use super::loss::pending_changes;
 use crate::random::Random;
-use crate::world::{Loss, Node, PlacementWay, Slot, World};
+use crate::world::{Loss, Node, Slot, World};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -30,7 +29,6 @@ pub(super) struct SimCluster {
     /// Placement's map, as if it had heard of everything that the lost stores did.
     pub(super) map: Mutex<RegionMap>,
     pub(super) seen: Mutex<Seen>,
-    placement: Option<Arc<PlacementWay>>,
     random: Mutex<Random>,
     faults_left: Mutex<u64>,
 }
@@ -57,14 +55,12 @@ pub(super) async fn send(world: &Arc<World>, step: RecoveryStep) -> Result<(), S
 
 impl SimCluster {
     pub(super) fn new(world: &Arc<World>, random: Random, seen: Seen) -> Self {
-        let (placement, faults_left) = (PlacementWay::new(world, 9_100), Mutex::new(0));
         Self {
             world: world.clone(),
             map: Mutex::default(),
             seen: seen.into(),
-            placement,
             random: random.into(),
-            faults_left,
+            faults_left: Mutex::new(0),
         }
     }
 
@@ -95,6 +91,23 @@ impl SimCluster {
             Some(Action::Create(_)) => seen.created += 1,
             _ => {}
         }
+    }
+
+    /// Sends a step with `deliver`, unless it meets a fault.
+    pub(super) async fn execute_by(
+        &self,
+        step: RecoveryStep,
+        deliver: impl AsyncFnOnce(RecoveryStep) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let mut random = self.random.lock().fork();
+        sleep(random.millis(0, 10)).await;
+        self.observe(&step);
+        let is_retire = matches!(step.action, Some(Action::Retire(_)));
+        if *self.faults_left.lock() == 0 || !random.chance(if is_retire { 100 } else { 300 }) {
+            return deliver(step).await;
+        }
+        *self.faults_left.lock() -= 1;
+        self.execute_with_fault(step, random).await
     }
 
     async fn execute_with_fault(&self, step: RecoveryStep, mut random: Random) -> Result<(), String> {
@@ -142,15 +155,7 @@ impl Cluster for SimCluster {
     }
 
     async fn execute(&self, step: RecoveryStep) -> Result<(), String> {
-        let mut random = self.random.lock().fork();
-        sleep(random.millis(0, 10)).await;
-        self.observe(&step);
-        let is_retire = matches!(step.action, Some(Action::Retire(_)));
-        if *self.faults_left.lock() == 0 || !random.chance(if is_retire { 100 } else { 300 }) {
-            return send(&self.world, step).await;
-        }
-        *self.faults_left.lock() -= 1;
-        self.execute_with_fault(step, random).await
+        self.execute_by(step, async |step| send(&self.world, step).await).await
     }
 
     async fn newest_commit(&self, store: u64, range: RecoveryRange) -> Result<u64, String> {
@@ -161,14 +166,7 @@ impl Cluster for SimCluster {
     }
 
     async fn allocate_id(&self) -> Result<u64, String> {
-        let Some(way) = &self.placement else { return Ok(self.world.next_id()) };
-        for _ in 0..100 {
-            let asked = way.ask(|placement| async move { placement.decide(Command::AllocateIds { count: 1 }).await });
-            if let Some(Reply::Ids { first, .. }) = asked.await {
-                return Ok(first);
-            }
-        }
-        Err("placement does not answer".to_owned())
+        Ok(self.world.next_id())
     }
 
     async fn timestamp(&self) -> Result<u64, String> {

@@ -70,7 +70,8 @@ pub(super) async fn replicate(world: &Arc<World>) -> Result<(), String> {
         let regions = serving(world).await?;
         let mut missing = leader_regions(world).iter().try_for_each(|(leader, region)| is_whole(world, leader, region));
         for node in world.nodes() {
-            let released = node.handle.released_replicas();
+            // With placement, the nodes discard them.
+            let released = if world.options.placement.is_some() { Vec::new() } else { node.handle.released_replicas() };
             if node.delegates().iter().any(|(_, delegate)| delegate.is_retired()) {
                 missing = missing.and(Err(format!("store {} has a retired replica", node.store)));
             }

@@ -6,8 +6,10 @@
 //! all stores restart.
 //!
 //! `loss.rs` picks the moment, `cluster.rs` carries the calls, `writes.rs` is the workload, `judge.rs` the checks.
+//! Where there is placement, `command.rs` runs the whole of `nokv recover plan` and `apply`.
 
 mod cluster;
+mod command;
 mod judge;
 mod loss;
 mod writes;
@@ -31,6 +33,8 @@ use crate::world::{Loss, World, WorldOptions};
 
 /// Virtual time within which each part of a run ends.
 const ENDS_WITHIN: Duration = Duration::from_secs(240);
+/// Number of the client that runs the commands.
+const OPERATOR: u64 = 9_100;
 
 /// Names of the scenarios, of those whose faults they have, and their stores and replicas.
 const SCENARIOS: [(&str, &str, u64, u64); 8] = [
@@ -150,6 +154,9 @@ async fn recover_all(cluster: &SimCluster, lost: &[u64], random: &mut Random) ->
     let mut recovery = Recovery { stores, lost: lost.to_vec(), accept_loss: random.chance(500) };
     cluster.set_faults(if random.chance(700) { random.between(1, 6) } else { 0 });
     let attempts = async {
+        if let Some(link) = world.placement_link(OPERATOR) {
+            return command::recover(cluster, link, lost, random).await;
+        }
         loop {
             match recover(cluster, &recovery).await {
                 Ok(outcome) if outcome.lost_ranges.is_empty() => return Ok(outcome),

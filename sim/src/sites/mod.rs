@@ -6,12 +6,14 @@
 //! | `pair.rs` | the two clusters: clients near and far, faults, healing |
 //! | `standby.rs` | the stories of a standby: following, switchover, forced promotion, rejoining |
 //! | `traffic.rs`, `writers.rs`, `readers.rs` | the clients of a primary and its standby |
+//! | `restore.rs` | a restore at the primary |
 //! | `control.rs` | a replicator's calls to placement |
 //! | `two_way.rs` | the story of a two-way space |
 
 mod control;
 mod pair;
 mod readers;
+mod restore;
 mod standby;
 mod traffic;
 mod two_way;
@@ -44,9 +46,17 @@ const HURT: Scenario = Scenario {
 
 /// The scenarios with two clusters.
 pub fn scenarios() -> Vec<Scenario> {
-    ["sites_standby", "sites_switchover", "sites_promotion", "sites_semi_sync", "sites_two_way"]
-        .map(|name| Scenario { name, ..HURT })
-        .into()
+    [
+        "sites_standby",
+        "sites_switchover",
+        "sites_promotion",
+        "sites_semi_sync",
+        "sites_two_way",
+        "sites_restore",
+        "sites_stalled",
+    ]
+    .map(|name| Scenario { name, ..HURT })
+    .into()
 }
 
 impl Scenario {
@@ -61,6 +71,8 @@ async fn story(name: &str, sites: &Arc<Sites>, random: &mut Random) -> Result<()
         "sites_switchover" => standby::story(sites, Plot::Switchover, random).await,
         "sites_promotion" => standby::story(sites, Plot::Promotion, random).await,
         "sites_semi_sync" => standby::story(sites, Plot::SemiSynchronous, random).await,
+        "sites_restore" => standby::story(sites, Plot::Restore, random).await,
+        "sites_stalled" => standby::story(sites, Plot::Stalled, random).await,
         "sites_two_way" => two_way::story(sites, random).await,
         _ => standby::story(sites, Plot::Nothing, random).await,
     }

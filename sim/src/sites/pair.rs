@@ -18,6 +18,7 @@ use crate::placement_world;
 use crate::random::Random;
 use crate::run::{RunOptions, leaders, within, world_options};
 use crate::scenario::Scenario;
+use crate::status::StatusWatch;
 use crate::workloads::go::GoClient;
 use crate::workloads::{TikvClient, Workloads, connect};
 use crate::world::{ClientLink, FAR_CLIENTS, PlacementWay, World, WorldOptions};
@@ -132,6 +133,12 @@ impl Sites {
         self.clusters.iter().flat_map(|cluster| cluster.world.options.placement.iter().chain([&cluster.world]))
     }
 
+    /// Watches the status of both clusters.
+    pub(super) fn watch_status(&self) -> Vec<(Side, StatusWatch)> {
+        let watch = |side: Side| Some((side, StatusWatch::begin(self.world(side), Some(self.world(side.other())))?));
+        Side::BOTH.into_iter().filter_map(watch).collect()
+    }
+
     pub(super) async fn violated(&self) -> String {
         select_all(self.worlds().map(|world| Box::pin(world.violated()))).await.0
     }
@@ -244,9 +251,15 @@ impl Sites {
         F: Future<Output = T>,
     {
         let longest_ms = random.between(300, 4_000);
+        // Otherwise the programs report no jobs, as those of release 0.3.
+        let owns_jobs = self.world(Side::East).options.seed.is_multiple_of(2);
         loop {
             let at = Side::any(&mut random);
-            let [(east, east_link), (west, west_link)] = Side::BOTH.map(|side| self.connect(side, at, &mut random));
+            let [(east, east_link), (west, west_link)] = Side::BOTH.map(|side| {
+                let plain = self.connect(side, at, &mut random);
+                let options = owns_jobs.then(|| plain.0.options().clone());
+                options.and_then(|it| self.world(side).placement_client(self.number(side, at), it)).unwrap_or(plain)
+            });
             let lifetime = random.millis(1, longest_ms);
             let killed = async {
                 sleep(lifetime).await;

@@ -9,6 +9,7 @@ use nokv_client::{Client, Error, ScanRange};
 use nokv_percolator::Timestamp;
 
 use super::Side;
+use super::restore::RESTORED;
 use super::traffic::{DOOMED, LEDGERS, SPACE, Traffic};
 use crate::checkers::ledger::Entries;
 use crate::checkers::replicated::{Call, Read};
@@ -66,7 +67,7 @@ impl Traffic {
     fn seen_all(&self, call: Call, version: Timestamp, all: &Pairs) {
         let ledgers = (0..=LEDGERS).map(|ledger| (ledger, entries(ledger, all))).collect();
         let mut pairs = all.clone();
-        pairs.retain(|key, _| !key.starts_with(DOOMED.as_bytes()) && !is_doomed(key));
+        pairs.retain(|key, _| ![DOOMED, RESTORED].iter().any(|it| key.starts_with(it.as_bytes())) && !is_doomed(key));
         self.seen(Read { call, version: version.0, ledgers, pairs: Some(pairs) });
     }
 

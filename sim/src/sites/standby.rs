@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use nokv_client::Client;
 use nokv_percolator::Timestamp;
+use nokv_proto::nokvpb::replication_record::Phase::Draining;
 use nokv_proto::nokvpb::replication_record::Role::Primary;
 use nokv_replication::{Error, Link, Mode, Setup, Site};
 use tokio::sync::watch;
@@ -15,10 +16,12 @@ use tokio::time::{sleep, timeout};
 
 use super::control::site;
 use super::traffic::{Role, Traffic};
-use super::{Side, Sites};
+use super::{Side, Sites, restore};
 use crate::checkers::Moment;
 use crate::checkers::replicated::{Promotion, same_pairs};
+use crate::jobs::judge_restore;
 use crate::random::Random;
+use crate::status::{LASTING, StatusWatch};
 use crate::workloads::ledgers::{ACCOUNTS, OPENING};
 
 /// Pause before something is tried again.
@@ -32,6 +35,10 @@ pub(super) enum Plot {
     Promotion,
     /// A promotion in semi-synchronous mode.
     SemiSynchronous,
+    /// A restore of one prefix, and then a switchover.
+    Restore,
+    /// Nothing, but the initial copy has stood still for long.
+    Stalled,
 }
 
 struct Story {
@@ -49,6 +56,10 @@ pub(super) async fn story(sites: &Arc<Sites>, plot: Plot, random: &mut Random) -
     let (clients, services) = (JoinSet::new(), JoinSet::new());
     let (sites, traffic) = (sites.clone(), Traffic::new(sites));
     let mut story = Story { sites, traffic, random: random.fork(), primary: Side::East, clients, services };
+    let status = story.sites.watch_status();
+    if plot == Plot::Stalled {
+        story.stall().await?;
+    }
     // A short run cannot have faults in every part.
     let hurts_start = random.chance(if plot == Plot::Nothing { 600 } else { 100 });
     if hurts_start {
@@ -58,15 +69,22 @@ pub(super) async fn story(sites: &Arc<Sites>, plot: Plot, random: &mut Random) -
     if plot == Plot::SemiSynchronous {
         story.make_semi_synchronous().await?;
     }
+    let restore = match plot {
+        Plot::Restore => {
+            restore::begin(&story.sites.world(Side::East).clone(), &story.client(Side::East), random).await?
+        }
+        _ => 0,
+    };
     if !hurts_start {
         story.sites.begin_faults(random);
     }
     let has_standby = match plot {
-        Plot::Nothing => story.stop_and_resume().await.map(|()| true)?,
+        Plot::Restore => story.end_restore_and_switch_over(restore).await.map(|()| true)?,
+        Plot::Nothing | Plot::Stalled => story.stop_and_resume().await.map(|()| true)?,
         Plot::Switchover => story.switch_over_and_back().await.map(|()| true)?,
         Plot::Promotion | Plot::SemiSynchronous => story.promote_and_rejoin(plot == Plot::SemiSynchronous).await?,
     };
-    story.end(has_standby).await
+    story.end(has_standby, status).await
 }
 
 impl Story {
@@ -120,6 +138,40 @@ impl Story {
             self.services.spawn(replicate(self.sites.clone(), number, self.random.fork()));
         }
         self.readable().await.map(drop)
+    }
+
+    /// The only replicator dies, as a rule before the initial copy is complete.
+    async fn stall(&mut self) -> Result<(), String> {
+        self.command("start", |primary, standby| async { Link::new(primary, standby).start().await }).await?;
+        let _ = timeout(self.random.millis(0, 300), replicate(self.sites.clone(), 0, self.random.fork())).await;
+        sleep(LASTING).await;
+        Ok(())
+    }
+
+    async fn end_restore_and_switch_over(&mut self, job: u64) -> Result<(), String> {
+        let (sites, [east, west]) = (self.sites.clone(), Side::BOTH.map(|side| self.client(side)));
+        let passed = async {
+            let paused = timestamp(&east).await;
+            while timestamp(&west).await < paused {
+                sleep(PAUSE).await;
+            }
+        };
+        sites.eventually("a paused restore does not stop the standby", passed).await?;
+        if self.random.chance(300) {
+            let refused = |primary: Site, standby: Site| async move {
+                match Link::new(primary.clone(), standby.clone()).switchover(&standby).await {
+                    Err(error) if error.is_retryable() => Err(error),
+                    _ => Ok(primary.status().await?.record.unwrap_or_default()),
+                }
+            };
+            let record = self.command("switchover during a restore", refused).await?;
+            if record.role() != Primary || record.phase() == Draining {
+                return Err(format!("a switchover during a restore is refused before it stops writes: {record:?}"));
+            }
+        }
+        let restore = restore::end(sites.world(Side::East), job, &mut self.random).await?;
+        self.switch_over().await?;
+        judge_restore(sites.world(Side::East), &west, &restore).await
     }
 
     /// A timestamp of the standby, once it has one.
@@ -265,7 +317,7 @@ impl Story {
     }
 
     /// After the faults: the primary commits, the standby catches up, and the history is judged.
-    async fn end(mut self, has_standby: bool) -> Result<(), String> {
+    async fn end(mut self, has_standby: bool, status: Vec<(Side, StatusWatch)>) -> Result<(), String> {
         let sites = self.sites.clone();
         sites.calm().await;
         self.traffic.stop();
@@ -284,6 +336,10 @@ impl Story {
             if deletions() == before {
                 break compared?;
             }
+        }
+        // A former primary that has not rejoined has lost its standby for good.
+        for (_, status) in status.into_iter().filter(|(side, _)| has_standby || *side == self.primary) {
+            status.expect_clear().await?;
         }
         if let Some(Err(error)) = self.services.try_join_next() {
             return Err(format!("nothing panics: {error}"));

@@ -82,6 +82,7 @@ pub(super) async fn story(sites: &Arc<Sites>, random: &mut Random) -> Result<(),
         write(Writer { sites, side, client, space, policy, keys }, random.fork())
     });
     let work = async {
+        let status = sites.watch_status();
         let histories = join(east, west).await;
         sites.calm().await;
         collectors.iter().for_each(tokio::task::JoinHandle::abort);
@@ -92,6 +93,9 @@ pub(super) async fn story(sites: &Arc<Sites>, random: &mut Random) -> Result<(),
         let writes = |key: u64| [&histories.0, &histories.1].into_iter().filter_map(move |it| it.get(&key)).flatten();
         if let Some(key) = entries.keys().copied().find(|key| writes(*key).all(|write| write.commit_ts.is_some())) {
             sites.eventually("a deletion reaches both sites", delete_settled(&clients, &spaces, key)).await??;
+        }
+        for (_, status) in status {
+            status.expect_clear().await?;
         }
         Ok::<_, String>((histories, entries))
     };

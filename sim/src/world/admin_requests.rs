@@ -11,7 +11,7 @@ use nokv_raftstore::{MemberChange, MembersRequest, MergeRequest, RegionError, Re
 use nokv_transport::{PeerId, RegionId, StoreId};
 use tokio::sync::oneshot;
 
-use super::{Node, Standing, World, merge_of};
+use super::{Merge, Node, Standing, World, merge_of};
 
 /// Timeout of a request of an administrator.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -76,14 +76,23 @@ impl World {
         }
     }
 
-    /// Requests a merge; returns with the response, or after a while. One of unknown outcome may be executed long
-    /// after: while there may be such, a refusal of another that is like it proves nothing.
+    /// Requests a merge; returns with the response, or after a while.
     pub async fn request_merge(self: &Arc<Self>, node: &Arc<Node>, request: MergeRequest) {
         let (handle, source) = (node.handle.clone(), request.source);
         let merge = merge_of(source, request.source_epoch, request.target, request.target_epoch);
+        self.merge_begins(merge);
+        let outcome = self.answer_to(node, async move { handle.merge(request).await }).await;
+        self.merge_ends(source, merge, outcome);
+    }
+
+    pub(super) fn merge_begins(&self, merge: Merge) {
         *self.merges_open.lock().entry(merge).or_default() += 1;
         self.atlas.ask_merge(merge);
-        let outcome = self.answer_to(node, async move { handle.merge(request).await }).await;
+    }
+
+    /// A merge of unknown outcome may be executed long after: while there may be such, a refusal of another that is
+    /// like it proves nothing.
+    pub(super) fn merge_ends(&self, source: RegionId, merge: Merge, outcome: Option<Result<(), RegionError>>) {
         self.note(format_args!("merge {merge:?}: {outcome:?}"));
         match outcome {
             Some(Ok(())) => {

@@ -4,12 +4,50 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use nokv_client::{DirectoryError, Located, RegionDirectory};
+use nokv_client::{
+    Client, DirectoryError, Located, Options, PlacementDirectory, PlacementLink, RegionDirectory, Timestamp,
+};
 use nokv_raftstore::{RegionExt as _, Role};
 use parking_lot::Mutex;
 
-use super::World;
+use super::{ClientLink, OracleLink, World};
 use crate::random::Random;
+
+impl World {
+    /// Client number `who` with the production directory; `None` without placement.
+    pub fn placement_client(self: &Arc<Self>, who: u64, options: Options) -> Option<(Client, Arc<ClientLink>)> {
+        let link = ClientLink::new(self, who);
+        Some((link.client_of(link.placement_link()?, options), link))
+    }
+}
+
+impl ClientLink {
+    pub(super) fn client_of(self: &Arc<Self>, placement: PlacementLink, options: Options) -> Client {
+        let directory = Observed(PlacementDirectory::new(placement, self.clone()), self.world.clone());
+        Client::new(self.clone(), OracleLink::new(&self.world, self.client), Arc::new(directory), options)
+    }
+}
+
+/// The production directory. The checkers learn of a safe point before any transaction is ended for it.
+struct Observed(PlacementDirectory, Arc<World>);
+
+impl RegionDirectory for Observed {
+    fn region<'a>(&'a self, key: &'a [u8]) -> BoxFuture<'a, Result<Option<Located>, DirectoryError>> {
+        self.0.region(key)
+    }
+
+    fn address(&self, store_id: u64) -> BoxFuture<'_, Result<Option<String>, DirectoryError>> {
+        self.0.address(store_id)
+    }
+
+    fn raise_safe_point(&self, target: Timestamp) -> BoxFuture<'_, Result<Option<Timestamp>, DirectoryError>> {
+        Box::pin(async move { Ok(self.0.raise_safe_point(target).await?.inspect(|to| self.1.raise_safe_point(*to))) })
+    }
+
+    fn placement(&self) -> Option<PlacementLink> {
+        self.0.placement()
+    }
+}
 
 /// Directory of one client.
 pub struct NodesDirectory {

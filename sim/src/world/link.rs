@@ -23,17 +23,19 @@ use super::{Node, World};
 use crate::random::Random;
 
 /// Maximum delay of a late request behind the others.
-const LATE_MS_MAX: u64 = 6_000;
+pub(super) const LATE_MS_MAX: u64 = 6_000;
 /// Maximum delay of a request under [`ClientLink::set_jitter`]: the time of a few commits.
 const JITTER_MS_MAX: u64 = 25;
 /// A store's own client has this number plus the store's id.
 pub(super) const STORE_CLIENTS: u64 = 3_000_000;
+/// The same for a node of placement.
+pub(super) const PLACEMENT_CLIENTS: u64 = 2_500_000;
 
 /// One client's links.
 pub struct ClientLink {
-    world: Arc<World>,
-    client: u64,
-    random: Mutex<Random>,
+    pub(super) world: Arc<World>,
+    pub(super) client: u64,
+    pub(super) random: Mutex<Random>,
     dead: AtomicBool,
     allows_pushes: AtomicBool,
     has_jitter: AtomicBool,
@@ -105,11 +107,30 @@ impl ClientLink {
         self.call(address, "coprocessor", request, serve).await
     }
 
-    fn is_dead(&self) -> bool {
+    pub(super) fn is_dead(&self) -> bool {
         self.dead.load(Ordering::Relaxed)
     }
 
+    /// Waits while the client stands still, and for ever if it is dead.
+    pub(super) async fn may_send(&self) {
+        if self.is_dead() {
+            return std::future::pending().await;
+        }
+        let still_until = self.still_until.lock().filter(|until| *until > Instant::now());
+        if let Some(until) = still_until {
+            tokio::time::sleep_until(until).await;
+        }
+    }
+
+    pub(super) fn is_cut_from(&self, store: StoreId) -> bool {
+        let own_store = self.client.checked_sub(STORE_CLIENTS).map(StoreId);
+        self.world.distance_of(self.client).is_cut
+            || own_store.is_some_and(|own| self.world.network.is_partitioned(own, store))
+            || self.world.weather.lock().client_partitions.contains(&(self.client, store.0))
+    }
+
     fn outcome(&self, store: StoreId, name: &str) -> Outcome {
+        let partitioned = self.is_cut_from(store);
         let weather = self.world.weather.lock();
         let mut random = self.random.lock();
         let faults = weather.client_links;
@@ -127,10 +148,6 @@ impl ClientLink {
         }
         let distance = self.world.distance_of(self.client);
         let (there, back) = (there + distance.delay, back + distance.delay);
-        let own_store = self.client.checked_sub(STORE_CLIENTS).map(StoreId);
-        let partitioned = distance.is_cut
-            || own_store.is_some_and(|own| self.world.network.is_partitioned(own, store))
-            || weather.client_partitions.contains(&(self.client, store.0));
         let drop_permille = u64::from(faults.drop_permille);
         let (lost, answer_lost) = (random.chance(drop_permille), random.chance(drop_permille));
         // No connection hands a request over twice; that copies come is harder than it must be, and nothing guards a
@@ -158,13 +175,7 @@ impl ClientLink {
         A: Send + 'static,
         F: Future<Output = Result<Response<A>, Status>> + Send + 'static,
     {
-        if self.is_dead() {
-            return std::future::pending().await;
-        }
-        let still_until = self.still_until.lock().filter(|until| *until > Instant::now());
-        if let Some(until) = still_until {
-            tokio::time::sleep_until(until).await;
-        }
+        self.may_send().await;
         let store = store_at(address)?;
         let outcome = self.outcome(store, name);
         if let Some(again) = outcome.again {
@@ -223,7 +234,7 @@ impl ClientLink {
 
 /// The store with this address.
 fn store_at(address: &str) -> Result<StoreId, RpcError> {
-    let number = address.strip_prefix("store-").and_then(|number| number.parse().ok());
+    let number = address.trim_end_matches(":1").strip_prefix("store-").and_then(|number| number.parse().ok());
     number.map(StoreId).ok_or_else(|| RpcError::Unreachable(format!("{address} is no address")))
 }
 
@@ -255,6 +266,9 @@ macro_rules! calls {
     ) => {
         impl Rpc for ClientLink {
             fn subscribe(&self, address: &str, _feed: u64, request: SubscribeRequest) -> FeedStream {
+                if self.is_dead() {
+                    return Box::pin(futures_util::stream::pending());
+                }
                 let store = store_at(address).unwrap_or(StoreId(0));
                 super::feed_link::subscribe(&self.world, self.client, store, request)
             }
@@ -264,8 +278,7 @@ macro_rules! calls {
                 address: &'a str,
                 request: StandbyStepRequest,
             ) -> Reply<'a, StandbyStepResponse> {
-                let hosts = self.world.options.placement.as_ref().and_then(|it| it.options.hosts.as_ref());
-                let cluster_id = hosts.map_or(0, |hosts| hosts.cluster_id);
+                let cluster_id = self.world.cluster_id();
                 Box::pin(self.call(address, "standby_step", request, move |node: Arc<Node>, request| async move {
                     Ok(Response::new(StandbySteps::new(node.executor.clone(), cluster_id).step(&request).await))
                 }))

@@ -3,14 +3,15 @@
 
 mod admin_requests;
 mod apply_task;
+mod assembly;
 mod atlas;
+mod calls;
 mod clock;
 mod directory;
 mod disk;
 mod distance;
 mod feed_link;
 mod link;
-mod lock_waits;
 mod network_task;
 mod node;
 mod oracle;
@@ -18,16 +19,16 @@ mod placement_way;
 mod power;
 mod process;
 mod raft_task;
-mod reporting;
 mod slot;
 mod store_link;
 mod stranger;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use nokv_backup::MemoryTarget;
 use nokv_percolator::Timestamp;
 use nokv_proto::metapb::Region;
 use nokv_raftstore::Config;
@@ -44,6 +45,7 @@ use crate::random::Random;
 use crate::trace::{Sink, Trace};
 use crate::zones::Layout;
 
+pub use assembly::Tuning;
 pub use atlas::{Atlas, Merge, have_same_members, is_quorum, merge_of};
 pub use clock::SimClock;
 pub use directory::NodesDirectory;
@@ -61,6 +63,9 @@ pub use stranger::Directory;
 
 /// Ids of regions and peers that come later begin here.
 const FIRST_NEW_ID: u64 = 1_000;
+
+/// The id of a cluster without placement.
+const CLUSTER_ID: u64 = 7;
 
 /// The rules of [`World::expect`] that hold across a recovery.
 const RULES_WITHOUT_HISTORY: [&str; 3] =
@@ -133,6 +138,11 @@ pub struct World {
     pub checks: crate::replica_checks::ReplicaChecks,
     /// Lock of changes of members, also held to prevent them.
     pub members_change: tokio::sync::Mutex<()>,
+    /// Options of the nodes that start from now on, those of placement included.
+    pub tuning: Mutex<Tuning>,
+    backup_target: MemoryTarget,
+    /// In placement's world, that of the data.
+    data: OnceLock<Weak<World>>,
     /// Requests to merge that are not known to be refused, by what they ask for.
     merges_open: Mutex<BTreeMap<Merge, u64>>,
     ids: AtomicU64,
@@ -193,7 +203,12 @@ impl World {
             faults: LinkFaults::delay(Duration::from_micros(200), Duration::from_millis(1)),
             ..MemoryOptions::default()
         });
-        Arc::new(World {
+        nokv_server::blocking::run_inline();
+        let backup_target = MemoryTarget::default();
+        let world = Arc::new(World {
+            tuning: Mutex::new(Tuning::new(&backup_target, options.seed)),
+            backup_target,
+            data: OnceLock::new(),
             trace: Trace::new(options.sink.clone()),
             network,
             weather: Mutex::default(),
@@ -221,7 +236,22 @@ impl World {
             violated: Notify::new(),
             random: Mutex::new(random),
             options,
-        })
+        });
+        if let Some(placement) = &world.options.placement {
+            placement.data.get_or_init(|| Arc::downgrade(&world));
+        }
+        world
+    }
+
+    /// The id of the cluster.
+    pub fn cluster_id(&self) -> u64 {
+        let placement = self.options.placement.as_deref().unwrap_or(self);
+        placement.options.hosts.as_ref().map_or(CLUSTER_ID, |hosts| hosts.cluster_id)
+    }
+
+    /// The files at the nodes' backup location, `file:///backups`.
+    pub fn backup_target(&self) -> MemoryTarget {
+        self.backup_target.clone()
     }
 
     /// Puts the stores into zones; to be called before they start.

@@ -4,27 +4,19 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
-use nokv_client::{Client, Options, PlacementLink};
 use nokv_engine::{Engine as _, Error as EngineError, MemoryEngine, RaftLog};
 use nokv_percolator::Error as MvccError;
-use nokv_placement::clock::ClockReading;
-use nokv_proto::metapb::Store as StoreSelf;
 use nokv_proto::raft_serverpb::RaftMessage;
 use nokv_raftstore::read_delegate::ReadDelegate;
 use nokv_raftstore::records::{ApplyRecord, Liveness};
 use nokv_raftstore::store::Store;
-use nokv_raftstore::{
-    Clock as _, Config, LoopParts, Raftstore, StoreError, StoreInbox, bootstrap_as, load_regions, open,
-};
-use nokv_server::admin::RegionAdmin;
-use nokv_server::executor::{Executor, ExecutorOptions};
-use nokv_server::gc_worker::{GcOptions, GcWorker};
-use nokv_server::placement::{Deciding, Machine, Placement, PlacementOptions, keep_members};
-use nokv_server::resolved_ts_worker::ResolvedTsWorker;
+use nokv_raftstore::{Config, LoopParts, Raftstore, StoreError, StoreInbox, bootstrap_as, load_regions, open};
+use nokv_server::executor::Executor;
+use nokv_server::node::{Assembly, Task};
+use nokv_server::placement::Placement;
 use nokv_server::service::{Calls, GoClientService, TikvService, TinyKvService};
 use nokv_transport::grpc::{GrpcNetwork, GrpcOptions};
 use nokv_transport::memory::MemoryEndpoint;
@@ -32,14 +24,14 @@ use nokv_transport::{AddressBook, Inbox, RegionId, SnapshotSink, StoreId};
 use parking_lot::Mutex;
 use protobuf::Message as _;
 use raft::eraftpb::Message;
+use tokio::sync::watch;
+use tonic::service::Routes;
 
 use super::apply_task::{ApplyQueue, ApplyTaskLoop};
-use super::link::STORE_CLIENTS;
-use super::lock_waits::LockWaitsLink;
+use super::assembly::{Assembled, assemble, no_log};
 use super::raft_task::RaftTask;
-use super::reporting::Reporting;
 use super::stranger::ident_of;
-use super::{ClientLink, Loss, NodesDirectory, OracleLink, PlacementWay, Process, SimClock, Slot, StoreLink, World};
+use super::{ClientLink, Loss, Process, SimClock, Slot, World};
 use crate::random::Random;
 
 /// A store that is up.
@@ -64,7 +56,7 @@ pub struct Node {
     pub placement: Option<Placement<MemoryEngine>>,
     /// Its executor.
     pub executor: Executor<MemoryEngine>,
-    /// Its consistency checker, in the scenarios that have one.
+    /// Its consistency checker, in the scenarios that watch it.
     pub checker: Option<Arc<nokv_server::consistency::Checker<MemoryEngine>>>,
     /// Its clock.
     pub clock: Arc<SimClock>,
@@ -78,6 +70,10 @@ pub struct Node {
     pub applied: Mutex<BTreeMap<RegionId, u64>>,
     /// Steps until it is killed, counted down; 0 = it is not going to be.
     pub steps_to_live: AtomicU64,
+    assembly: Assembly<MemoryEngine>,
+    routes: OnceLock<Routes>,
+    /// Never set: a simulated node is killed.
+    _stopping: watch::Sender<bool>,
     waiting: Mutex<Option<Parts>>,
 }
 
@@ -86,8 +82,7 @@ struct Parts {
     parts: LoopParts,
     endpoint: Arc<MemoryEndpoint>,
     random: Random,
-    stores: Arc<StoreLink>,
-    deciding: Option<Deciding<MemoryEngine>>,
+    tasks: Vec<Task>,
 }
 
 /// Applied index of each replica when this life began.
@@ -106,11 +101,15 @@ impl Node {
         let store = slot.store;
         let engine = slot.engine();
         let log = slot.raft_log();
-        bootstrap_as(&engine, log.as_ref(), &ident_of(store), &world.options.regions)?;
+        bootstrap_as(&engine, log.as_ref(), &ident_of(world, store), &world.options.regions)?;
         let mut random = world.random();
         let config = Config { seed: random.number(), ..world.options.config.clone() };
-        let logger = slog::Logger::root(slog::Discard, slog::o!());
+        let logger = no_log();
         let opened = open(engine.clone(), log.clone(), store, config, slot.clock.clone(), &logger).map(upgraded)?;
+        let (_stopping, stopping) = watch::channel(false);
+        let Assembled { assembly, tasks, link, placement, checker } =
+            assemble(world, slot, &opened.handle, stopping.clone())?;
+        let executor = assembly.executor();
         let endpoint = world.network.endpoint(store);
         let process = Arc::new(Process::default());
         let inbox = Arc::new(WakingInbox {
@@ -120,8 +119,6 @@ impl Node {
             store,
         });
         world.network.attach(store, inbox.clone());
-        let (stores, link) = (StoreLink::new(world, store), ClientLink::new(world, STORE_CLIENTS + store.0));
-        let executor = executor_of(world, store, &opened.handle, &stores, &link);
         // Serves the calls of TinyKv's own nodes, which nobody makes here; it dials nothing.
         let unused = GrpcNetwork::start(
             store,
@@ -131,23 +128,17 @@ impl Node {
             &logger,
         );
         let calls = Arc::new(Calls::default());
-        // It has streams, which nobody opens here.
-        let (_, stopping) = tokio::sync::watch::channel(false);
-        let admin = RegionAdmin::new(opened.handle.clone(), None);
-        let tikv = TikvService::new(executor.clone(), admin, calls.clone(), stopping);
+        let tikv = TikvService::new(executor.clone(), assembly.admin.clone(), calls.clone(), stopping);
         let (raft, _) = unused.attach(inbox).map_err(|error| StoreError::Mismatch(error.to_string()))?;
         let service = TinyKvService::new(executor.clone(), raft, calls.clone());
         let parts = opened.loops.into_iter().next().ok_or(StoreError::Mismatch("no raft loop".to_owned()))?;
         let applied = applied_indexes(&engine)?;
-        let hosted =
-            world.options.hosts.as_ref().map(|options| host(slot, &opened.handle, options, &mut random, logger));
-        let (placement, deciding) = hosted.unzip();
         world.note(format_args!("store {store} is up, life {life}"));
         Ok(Arc::new(Node {
             store,
             life,
             process,
-            checker: crate::replica_checks::checker(world, &opened.handle, &slot.clock),
+            checker,
             handle: opened.handle,
             service,
             tikv,
@@ -161,13 +152,16 @@ impl Node {
             engine,
             applied: Mutex::new(applied),
             steps_to_live: AtomicU64::new(0),
-            waiting: Mutex::new(Some(Parts { parts, endpoint, random, stores, deciding })),
+            assembly,
+            routes: OnceLock::new(),
+            _stopping,
+            waiting: Mutex::new(Some(Parts { parts, endpoint, random, tasks })),
         }))
     }
 
     /// Starts its tasks.
     pub(super) fn run(self: &Arc<Self>, world: &Arc<World>) {
-        let Some(Parts { parts, endpoint, mut random, stores, deciding }) = self.waiting.lock().take() else { return };
+        let Some(Parts { parts, endpoint, mut random, tasks }) = self.waiting.lock().take() else { return };
         let queue = Arc::new(ApplyQueue::default());
         let apply = ApplyTaskLoop {
             world: world.clone(),
@@ -187,29 +181,16 @@ impl Node {
             queue,
             random: random.fork(),
         };
-        let (records_max, batch_bytes_max) = (1 + random.index(100), 1 + random.index(4_000));
-        let pace = random.millis(20, 500);
-        let options = GcOptions { poll: pace, revisit: pace * 4, busy_percent: 100, records_max, batch_bytes_max };
-        let gc_worker = GcWorker::new(self.executor.clone(), options, Arc::default());
         let (a, b) = (world.clone(), world.clone());
         let store = self.store;
-        self.spawn_part(false, world, async move { a.ended(store, raft.run().await) });
-        self.spawn_part(true, world, async move { b.ended(store, apply.run().await) });
-        if let Some(deciding) = deciding {
-            let failing = world.clone();
-            self.spawn(world, deciding.run(Arc::new(move |error| failing.store_failed(store, &error))));
-            if let (Some(placement), Some(_)) = (&self.placement, world.layout()) {
-                self.spawn(world, keep_members(placement.clone()));
-            }
-            return;
-        }
-        if let Some(way) = PlacementWay::new(world, u64::MAX / 2 - store.0) {
-            self.spawn(world, Reporting { world: world.clone(), node: self.clone(), way }.run());
-        }
-        self.spawn(world, gc_worker.run());
-        self.checker.iter().for_each(|checker| self.spawn(world, checker.clone().run()));
-        self.spawn(world, self.executor.clone().refuse_deadlocks());
-        self.spawn(world, ResolvedTsWorker::new(self.executor.clone(), stores, pace).run());
+        self.spawn_part("raft loop", false, world, async move { a.ended(store, raft.run().await) });
+        self.spawn_part("apply loop", true, world, async move { b.ended(store, apply.run().await) });
+        tasks.into_iter().for_each(|task| self.spawn_part(task.name, true, world, task.work));
+    }
+
+    /// The services that other nodes and operators call.
+    pub(super) fn routes(&self) -> Routes {
+        self.routes.get_or_init(|| self.assembly.routes()).clone()
     }
 
     /// The delegates of its replicas, those included that wait for their first snapshot.
@@ -229,12 +210,18 @@ impl Node {
 
     /// Runs `work`, which serves a request, in this node's process.
     pub fn spawn(&self, world: &Arc<World>, work: impl Future<Output = ()> + Send + 'static) {
-        self.spawn_part(true, world, work);
+        self.spawn_part("request", true, world, work);
     }
 
-    fn spawn_part(&self, wakes: bool, world: &Arc<World>, work: impl Future<Output = ()> + Send + 'static) {
+    fn spawn_part(
+        &self,
+        name: &'static str,
+        wakes: bool,
+        world: &Arc<World>,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) {
         let (world, store) = (world.clone(), self.store);
-        let on_panic = move |text| world.violate("nothing panics", format!("store {store}: {text}"));
+        let on_panic = move |text| world.violate("nothing panics", format!("store {store}, {name}: {text}"));
         self.process.spawn(wakes, work, on_panic);
     }
 
@@ -263,63 +250,10 @@ impl Node {
     }
 }
 
-/// The executor of `store`, with its links to the rest of the cluster.
-fn executor_of(
-    world: &Arc<World>,
-    store: StoreId,
-    handle: &Raftstore<MemoryEngine>,
-    stores: &Arc<StoreLink>,
-    link: &Arc<ClientLink>,
-) -> Executor<MemoryEngine> {
-    let fatal = world.clone();
-    let on_failure = move |error: &MvccError| fatal.command_failed(store, error);
-    let options = ExecutorOptions { latch_slots: 64, ahead_of_clock_max: Duration::ZERO, ..ExecutorOptions::default() };
-    let executor = Executor::new(handle.clone(), options, Arc::new(on_failure));
-    let executor = executor.with_oracle(OracleLink::new(world, u64::MAX - store.0)).with_leaders(stores.clone());
-    let executor = match PlacementWay::new(world, u64::MAX / 4 - store.0) {
-        Some(way) => executor.with_deadlock_detector(Arc::new(LockWaitsLink { store, way })),
-        None => executor,
-    };
-    if world.options.hosts.is_some() {
-        return executor;
-    }
-    let options = Options { seed: world.random().number(), ..Options::default() };
-    let oracle = OracleLink::new(world, STORE_CLIENTS + store.0);
-    executor.with_client(Client::new(link.clone(), oracle, NodesDirectory::new(world), options))
-}
-
 /// Enables every feature: all simulated nodes run this release.
 fn upgraded(opened: nokv_raftstore::OpenStore<MemoryEngine>) -> nokv_raftstore::OpenStore<MemoryEngine> {
     opened.handle.cluster_version().assume(nokv_proto::version::Version::CURRENT);
     opened
-}
-
-/// Placement on this slot's clocks.
-fn host(
-    slot: &Slot,
-    handle: &Raftstore<MemoryEngine>,
-    options: &PlacementOptions,
-    random: &mut Random,
-    logger: slog::Logger,
-) -> (Placement<MemoryEngine>, Deciding<MemoryEngine>) {
-    let clock = slot.clock.clone();
-    let reading = move || ClockReading { wall_ms: clock.wall_ms(), steady_ms: clock.now().0 / 1_000_000 };
-    let draws = Mutex::new(random.fork());
-    let draw = move || draws.lock().number();
-    let machine = Machine { reading: Box::new(reading), draw: Box::new(draw), has_slow_disk: false };
-    // The store with which the cluster begins: one that has a peer of its first region.
-    let id = options.first_region.peers.first().map_or(slot.store.0, |peer| peer.store_id);
-    let store = StoreSelf {
-        id,
-        address: format!("store-{id}:1"),
-        version: nokv_proto::version::RELEASE.to_owned(),
-        ..StoreSelf::default()
-    };
-    // It is asked nothing here: clients reach the hosts through `PlacementWay`.
-    let link = PlacementLink::new([]);
-    let hosted = Placement::over(handle.clone(), store, options.clone(), (AddressBook::new(), link), machine, logger);
-    hosted.0.assume_one_release();
-    hosted
 }
 
 fn delegates_of(store: &Store) -> Vec<(RegionId, Arc<ReadDelegate>)> {
@@ -334,7 +268,7 @@ impl World {
         }
     }
 
-    fn command_failed(self: &Arc<Self>, store: StoreId, error: &MvccError) {
+    pub(super) fn command_failed(self: &Arc<Self>, store: StoreId, error: &MvccError) {
         match error {
             MvccError::Engine(EngineError::Closed) => {}
             MvccError::Engine(error) => self.store_failed(store, &StoreError::Engine(error.clone())),

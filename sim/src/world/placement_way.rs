@@ -1,5 +1,5 @@
 //! The link to placement, which runs on nodes and a network of its own: for clients of its timestamps, and for the
-//! heartbeats of stores. Stands in for gRPC: requests and responses are late and lost as those of clients are; without
+//! checks of scenarios. Stands in for gRPC: requests and responses are late and lost as those of clients are; without
 //! a response, or after one that names another leader, the next node is asked.
 
 use std::future::Future;

@@ -25,8 +25,7 @@ use nokv_transport::{
 
 use super::{Loss, Process, SimClock, Slot, Standing, World};
 
-/// The cluster of a run, and another.
-const OURS: u64 = 7;
+/// Another cluster than that of the run, whose id is odd.
 const THEIRS: u64 = 8;
 
 /// Directory at the address.
@@ -41,8 +40,8 @@ pub enum Directory {
 }
 
 /// Identity of a store of a run.
-pub(super) fn ident_of(store: StoreId) -> StoreIdent {
-    StoreIdent { cluster: OURS, is_known: true, ..StoreIdent::new(store, 1_000 + store.0) }
+pub(super) fn ident_of(world: &World, store: StoreId) -> StoreIdent {
+    StoreIdent { cluster: world.cluster_id(), is_known: true, ..StoreIdent::new(store, 1_000 + store.0) }
 }
 
 impl World {
@@ -269,7 +268,7 @@ fn drives(world: &World, at: StoreId, directory: Directory, seed: u64) -> Result
                 Some(log) => Arc::new(SeparateRaftLog::new(copy(&log)?, data.clone())),
                 None => Arc::new(SharedRaftLog::new(data.clone())),
             };
-            Ok((data, log, ident_of(store)))
+            Ok((data, log, ident_of(world, store)))
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Why two-way replication fails.
 //! The replicator retries whatever can pass by itself, and returns the rest.
 
-use nokv_client::ErrorCode;
+use nokv_client::jobs::{Owner, without_keys};
 
 /// Result of two-way replication.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -27,14 +27,14 @@ impl Error {
     /// False if the cause remains until somebody changes the arguments, the credentials or the spaces. A full disk, for
     /// example, does not count as that.
     pub fn is_retryable(&self) -> bool {
-        let Self::Cluster { source, .. } = self else { return false };
-        !matches!(
-            source.code(),
-            ErrorCode::InvalidInput
-                | ErrorCode::Protocol
-                | ErrorCode::Unauthenticated
-                | ErrorCode::PermissionDenied
-                | ErrorCode::CertificateRejected
-        )
+        matches!(self, Self::Cluster { source, .. } if !source.code().is_permanent())
+    }
+
+    pub(super) fn report_to(&self, jobs: &[Owner]) {
+        let text = match self {
+            Self::Cluster { cluster, source } => format!("{cluster}: {}", without_keys(source)),
+            Self::Refused(_) => "the replicator has stopped at an entry that it cannot read; see its log".to_owned(),
+        };
+        jobs.iter().for_each(|job| job.set_error(text.clone(), !self.is_retryable()));
     }
 }

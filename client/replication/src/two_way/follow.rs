@@ -14,6 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{Either, select, try_join, try_join_all};
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use nokv_client::jobs::{Backoff, Owner, beside};
 use nokv_client::{ChangeEvent, Changes, Client, ErrorCode, ScanRange, ShownKey};
 use nokv_percolator::{Timestamp, failpoint};
 use nokv_spaces::two_way::{Pass, Progress, Side};
@@ -36,15 +37,10 @@ const WAITING_KEYS_MAX: usize = 4 * ROUND_KEYS_MAX;
 /// Keys in a batch, by how often their steps have failed: one busy key fails its whole batch.
 const BATCH_KEYS: [usize; 3] = [256, 8, 1];
 const BATCHES_IN_FLIGHT: usize = 16;
-/// A key that fails in a batch of its own waits so much longer each time, up to a limit.
-const BACKOFF: Duration = Duration::from_millis(100);
-const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// Time for which a round waits for more keys; and the same if it has keys to retry.
 const LINGER: Duration = Duration::from_millis(5);
 const LINGER_BEFORE_RETRY: Duration = Duration::from_millis(50);
 const STORE_INTERVAL: Duration = Duration::from_millis(500);
-/// The pause after an error.
-const PAUSE: Duration = Duration::from_secs(1);
 
 /// What a running replicator reports. Its `Display` is a line for a log.
 #[derive(Clone, Debug)]
@@ -109,19 +105,46 @@ impl TwoWay {
     /// # Errors
     /// Those that are not [retryable](Error::is_retryable). It reports the others to `report`, and resumes.
     pub async fn run(&self, mut report: impl FnMut(Event) + Send) -> Result<Infallible> {
-        loop {
-            match self.follow(&mut report).await {
-                Ok(()) => {}
-                Err(error) if error.is_retryable() => report(Event::Retrying(error)),
-                Err(error) => return Err(error),
+        let (mut jobs, mut spaces, mut backoff) = (Vec::new(), None, Backoff::default());
+        let spaces_of = |halves: &[Half; 2]| halves.each_ref().map(|half| half.layout.space);
+        let error = loop {
+            let began = Instant::now();
+            let outcome = async {
+                let halves = beside(&jobs, self.open()).await?;
+                let opened = spaces_of(&halves);
+                if spaces.replace(opened) != Some(opened) {
+                    let job = |half: &Half| half.cluster.client.two_way_job(&self.name, half.layout.space);
+                    end(&jobs).await;
+                    jobs = halves.each_ref().map(job).into();
+                }
+                beside(&jobs, Box::pin(self.follow(halves, &jobs, &mut report))).await
+            };
+            if let Err(error) = outcome.await {
+                error.report_to(&jobs);
+                if !error.is_retryable() {
+                    break error;
+                }
+                report(Event::Retrying(error));
             }
-            sleep(PAUSE).await;
+            backoff.reset_if_lasted(began);
+            beside(&jobs, backoff.wait()).await;
+        };
+        if matches!(error, Error::Refused(_))
+            && !jobs.is_empty()
+            && self.open().await.ok().map(|it| spaces_of(&it)) != spaces
+        {
+            // The space was dropped, or paired with another cluster.
+            end(&jobs).await;
+        } else {
+            for job in &jobs {
+                job.give_up().await;
+            }
         }
+        Err(error)
     }
 
     /// Returns if a feed cannot continue, or another replicator has ordered a comparison.
-    async fn follow(&self, report: &mut (impl FnMut(Event) + Send)) -> Result<()> {
-        let halves = self.open().await?;
+    async fn follow(&self, halves: [Half; 2], jobs: &[Owner], report: &mut (impl FnMut(Event) + Send)) -> Result<()> {
         let mut session = Session::resume(self, &halves).await?;
         let mut next_store = Instant::now();
         // A replicator that was killed may have left counts.
@@ -131,6 +154,7 @@ impl TwoWay {
             report(Event::Comparing(half.cluster.name.to_string()));
         }
         let mut is_comparing = session.gathered.each_ref().map(Progress::is_comparing);
+        let resumed = session.gathered.clone();
         for round in 0.. {
             if let Some(side) = session.gather(round).await? {
                 return session.lose_position(side).await;
@@ -152,6 +176,9 @@ impl TwoWay {
                 return Ok(());
             }
             has_counts |= had_conflicts;
+            if position.iter().zip(&resumed).all(|(now, then)| now != then) {
+                jobs.iter().for_each(Owner::clear_error);
+            }
             if is_due {
                 for side in Side::BOTH.into_iter().filter(|side| !side.of(&position).is_comparing()) {
                     if std::mem::take(side.of_mut(&mut is_comparing)) {
@@ -287,8 +314,7 @@ impl<'t> Session<'t> {
         for key in outcomes.iter().flat_map(|outcome| &outcome.left) {
             if let Some(waiting) = tried.remove(key) {
                 let failures = waiting.failures + 1;
-                let alone = u32::try_from(failures.saturating_sub(BATCH_KEYS.len() - 1)).unwrap_or(u32::MAX);
-                let retry_at = Instant::now() + BACKOFF.saturating_mul(alone).min(BACKOFF_MAX);
+                let retry_at = Instant::now() + Backoff::pause_after(failures.saturating_sub(BATCH_KEYS.len() - 1));
                 self.waiting.insert(key.clone(), Waiting { failures, retry_at, ..waiting });
             }
         }
@@ -304,6 +330,12 @@ impl<'t> Session<'t> {
         // Only the other cluster knows the keys that this one has lost. After a crash in between, the feed fails again.
         side.other().of(self.halves).order_comparison().await?;
         side.of(self.halves).order_comparison().await.map(drop)
+    }
+}
+
+async fn end(jobs: &[Owner]) {
+    for job in jobs {
+        job.end().await;
     }
 }
 

@@ -106,6 +106,21 @@ impl TwoWay {
 }
 
 impl Half {
+    pub(super) fn directory_key(&self) -> Bytes {
+        Directory::SPACES.key(&self.name)
+    }
+
+    /// False if the directory's record shows that the space was dropped.
+    pub(super) fn is_named_by(&self, record: Option<&Bytes>) -> bool {
+        let named = record.and_then(|record| Directory::SPACES.space_with_options(record).ok());
+        named.is_some_and(|(space, _)| space == self.layout.space)
+    }
+
+    pub(super) fn gone(&self) -> Error {
+        let Self { name, cluster, .. } = self;
+        Error::Refused(format!("space {name:?} in {} was dropped or paired with another cluster", cluster.name))
+    }
+
     /// The stored position, unless it was reached with another peer.
     pub(super) async fn progress(&self) -> Result<Option<Progress>> {
         let record = self.cluster.client.get(self.records.progress_key()).await.map_err(self.cluster.failed())?;
@@ -122,17 +137,12 @@ impl Half {
     /// since. Fails if the space was dropped or paired anew.
     pub(super) async fn store(&self, progress: &Progress) -> Result<bool> {
         let failed = self.cluster.failed();
-        let keys = [Directory::SPACES.key(&self.name), self.records.pairing_key(), self.records.progress_key()];
+        let keys = [self.directory_key(), self.records.pairing_key(), self.records.progress_key()];
         let mut transaction = self.cluster.client.begin().await.map_err(&failed)?;
         let found = transaction.batch_get(keys.clone()).await.map_err(&failed)?;
         let [named, pairing, stored] = keys.each_ref().map(|key| found.get(key));
-        let space = named.and_then(|record| Directory::SPACES.space_with_options(record).ok()).map(|(space, _)| space);
-        if space != Some(self.layout.space) || pairing != Some(&self.pairing.encode()) {
-            let Self { name, cluster, .. } = self;
-            return Err(Error::Refused(format!(
-                "space {name:?} in {} was dropped or paired with another cluster",
-                cluster.name
-            )));
+        if !self.is_named_by(named) || pairing != Some(&self.pairing.encode()) {
+            return Err(self.gone());
         }
         let order = |progress: &Progress| (progress.compared, progress.resolved);
         if let Some(later) = self.decode_progress(stored)?.filter(|stored| order(stored) > order(progress)) {

@@ -115,10 +115,16 @@ impl<'h> Snapshot<'h> {
     async fn read(half: &'h Half, keys: &[Bytes]) -> Result<Option<Self>> {
         let (client, failed) = (&half.cluster.client, half.cluster.failed());
         let at = client.timestamp().await.map_err(&failed)?;
-        let stored: Vec<_> =
+        let mut stored: Vec<_> =
             keys.iter().flat_map(|key| [half.layout.space.key(key), half.records.stamp_key(key)]).collect();
+        stored.push(half.directory_key());
         let read = |client: Client| async move { client.batch_get_with_versions_at(stored, at).await };
-        Ok(bounded(client, keys.len(), read).await.map_err(&failed)?.map(|found| Self { half, at, found }))
+        let Some(mut found) = bounded(client, keys.len(), read).await.map_err(&failed)? else { return Ok(None) };
+        // A dropped space loses entries and stamps at different moments. An entry without its stamp looks like a write.
+        if !half.is_named_by(found.remove(&half.directory_key()).as_ref().map(|record| &record.value)) {
+            return Err(half.gone());
+        }
+        Ok(Some(Self { half, at, found }))
     }
 
     fn replica(&self, key: &[u8], now: Timestamp) -> Result<Replica> {

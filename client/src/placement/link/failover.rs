@@ -9,11 +9,11 @@ use futures_util::future::{Either, select};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use nokv_proto::pdpb::pd_client::PdClient;
 use nokv_proto::pdpb::{GetMembersRequest, GetMembersResponse};
-use nokv_transport::tls::Tls;
+use nokv_transport::Dialer;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
-use super::{Expected, PlacementLeader, PlacementLink, ask_all, channel, leader_url};
+use super::{Expected, PATIENCE, PlacementLeader, PlacementLink, ask_all, leader_url};
 use crate::routing::leader_watch::{ASK_EVERY, LATE};
 
 impl PlacementLink {
@@ -40,12 +40,12 @@ impl PlacementLink {
         // One request asks for all that wait.
         let asking = self.known.lock().asking.clone();
         let _turn = asking.lock().await;
-        let (mut others, recovery_number, tls) = {
+        let (mut others, recovery_number, dialer) = {
             let known = self.known.lock();
             if known.leader.as_ref().is_some_and(|leader| leader.address != late.address) {
                 return;
             }
-            (known.members.clone(), known.recovery_number, known.tls.clone())
+            (known.members.clone(), known.recovery_number, known.dialer.clone())
         };
         // No other node is dialled for a leader that is only busy, or for a request that waits on purpose.
         while still_leads(late).await {
@@ -53,8 +53,8 @@ impl PlacementLink {
         }
         others.remove(&*late.address);
         let expected = Expected { cluster_id: late.cluster_id, recovery_number };
-        let (address, members) = elected(&others, expected, tls.as_ref()).await;
-        let Ok(channel) = channel(address, tls.as_ref()) else { return };
+        let (address, members) = elected(&others, expected, &dialer).await;
+        let Ok(channel) = dialer.dial(address, PATIENCE) else { return };
         let mut known = self.known.lock();
         known.take_in(members);
         known.leader = Some(PlacementLeader { address: address.into(), cluster_id: late.cluster_id, channel });
@@ -72,9 +72,9 @@ async fn still_leads(leader: &PlacementLeader) -> bool {
 pub(super) async fn ask_until_elected(
     addresses: &BTreeSet<String>,
     expected: Expected,
-    tls: Option<&Tls>,
+    dialer: &Dialer,
 ) -> Result<GetMembersResponse, Status> {
-    let mut all = pin!(ask_all(addresses, expected, tls));
+    let mut all = pin!(ask_all(addresses, expected, dialer));
     // A single node has nobody to take its place.
     if addresses.len() < 2 {
         return all.await;
@@ -82,7 +82,7 @@ pub(super) async fn ask_until_elected(
     if let Ok(result) = timeout(LATE, &mut all).await {
         return result;
     }
-    match select(all, pin!(elected(addresses, expected, tls))).await {
+    match select(all, pin!(elected(addresses, expected, dialer))).await {
         Either::Left((result, _)) => result,
         Either::Right(((_, members), _)) => Ok(members),
     }
@@ -92,9 +92,9 @@ pub(super) async fn ask_until_elected(
 async fn elected<'a>(
     addresses: &'a BTreeSet<String>,
     expected: Expected,
-    tls: Option<&Tls>,
+    dialer: &Dialer,
 ) -> (&'a str, GetMembersResponse) {
-    let mut asked: FuturesUnordered<_> = addresses.iter().map(|it| until_it_leads(it, expected, tls)).collect();
+    let mut asked: FuturesUnordered<_> = addresses.iter().map(|it| until_it_leads(it, expected, dialer)).collect();
     while let Some(found) = asked.next().await {
         if let Some(found) = found {
             return found;
@@ -107,9 +107,9 @@ async fn elected<'a>(
 async fn until_it_leads<'a>(
     address: &'a str,
     expected: Expected,
-    tls: Option<&Tls>,
+    dialer: &Dialer,
 ) -> Option<(&'a str, GetMembersResponse)> {
-    let mut client = PdClient::new(channel(address, tls).ok()?);
+    let mut client = PdClient::new(dialer.dial(address, PATIENCE).ok()?);
     let is_it = |members: &GetMembersResponse| {
         let named = leader_url(members);
         named.is_some_and(|(leader, cluster)| leader == address && expected.check(address, cluster, members).is_ok())

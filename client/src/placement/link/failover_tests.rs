@@ -127,11 +127,12 @@ async fn a_leader_that_is_elected_later_is_found_while_a_node_hangs() {
         drop(seen.wait_for(|state| state.asked[1] >= 2).await);
         state.send_modify(|state| state.leader = 1);
     };
-    let both = async { tokio::join!(elected(&addresses, of_cluster(7), None), elect) };
+    let dialer = Dialer::default();
+    let both = async { tokio::join!(elected(&addresses, of_cluster(7), &dialer), elect) };
     let ((found, _), ()) = timeout(TIMEOUT, both).await.unwrap();
     assert_eq!(found, state.borrow().addresses[1]);
     assert!(
-        timeout(3 * ASK_EVERY, elected(&addresses, of_cluster(8), None)).await.is_err(),
+        timeout(3 * ASK_EVERY, elected(&addresses, of_cluster(8), &dialer)).await.is_err(),
         "it leads another cluster"
     );
 }

@@ -49,6 +49,7 @@ fn to_json(it: &BackupInfo) -> Value {
         "parent": Some(it.parent).filter(|&id| id != 0), "cluster_id": it.cluster_id, "scheduled": it.scheduled,
         "files": it.files, "bytes": it.bytes, "records": it.records, "raw_pairs": it.raw_pairs,
         "problem": Some(&it.problem).filter(|text| !text.is_empty()),
+        "overlapped_until": Some(it.overlapped_until).filter(|&timestamp| timestamp != 0),
     })
 }
 
@@ -80,7 +81,8 @@ pub(super) async fn list(args: &ReadArgs) -> Result<Answer, Failure> {
         let parent = if it.parent == 0 { String::new() } else { it.parent.to_string() };
         let totals =
             (it.state() == State::Complete).then(|| [it.records.to_string(), HumanBytes(it.bytes).to_string()]);
-        let cells = [it.id.to_string(), date_of(it.id), kind(it).unwrap_or_default().to_owned(), parent, state(it)];
+        let state = state(it) + if it.overlapped_until == 0 { "" } else { ",overlapped" };
+        let cells = [it.id.to_string(), date_of(it.id), kind(it).unwrap_or_default().to_owned(), parent, state];
         table.row(cells.into_iter().chain(totals.unwrap_or_default()));
     }
     let mut notes: Vec<_> = backups.iter().map(|it| it.problem.as_str()).filter(|text| !text.is_empty()).collect();
@@ -91,6 +93,12 @@ pub(super) async fn list(args: &ReadArgs) -> Result<Answer, Failure> {
     notes.extend(backups.is_empty().then_some(none.as_str()));
     if backups.iter().any(|it| it.raw_pairs > 0) {
         notes.push("raw keys are only in full backups, each region as of the moment when it was read");
+    }
+    if backups.iter().any(|it| it.overlapped_until != 0) {
+        notes.push(
+            "an overlapped backup ran during a range deletion or a restore, and may lack those keys; it needs the log \
+             backup, or `nokv restore --backup ID`",
+        );
     }
     let newest = backups.iter().filter(|it| it.state() == State::Complete).map(|it| it.id).max().unwrap_or(0);
     let of_log = if args.offline { None } else { super::log::note_after(&args.at.cluster, newest).await };

@@ -1,7 +1,8 @@
-//! `nokv backup create`. If placement's leader fails, the command resumes the backup on the next one.
-//! If the command itself is interrupted, it says how to resume.
+//! `nokv backup create`. The backup is a job: it goes on without this command, and on placement's next leader.
+//! A signal has the command pause it, and say how to resume.
 
 use indicatif::HumanBytes;
+use nokv_proto::jobs::detached;
 use nokv_proto::nokvpb::CreateBackupRequest;
 use serde_json::json;
 
@@ -20,10 +21,10 @@ pub(super) async fn run(args: &CreateArgs) -> Result<Answer, Failure> {
         without_users: args.without_users,
         resume_id: args.resume.unwrap_or(0),
     };
-    let stop = interruption()?;
+    let (stop, request_id) = (interruption()?, rand::random::<u64>() | 1);
     let bar = progress_bar("{bar:30} {pos}/{len} ranges, {elapsed}, {wide_msg}");
     let created = on_leader(&args.at.cluster, async |mut client| {
-        let mut updates = client.create_backup(request.clone()).await?.into_inner();
+        let mut updates = client.create_backup(detached(request.clone(), request_id)).await?.into_inner();
         loop {
             let progress = updates.message().await?.ok_or_else(interrupted)?;
             if progress.complete {
@@ -37,7 +38,12 @@ pub(super) async fn run(args: &CreateArgs) -> Result<Answer, Failure> {
     });
     let created = tokio::select! {
         created = created => created,
-        signal = stop => Err(Failure::error(format!("interrupted by {signal}"))),
+        signal = stop => {
+            if let Some(job) = crate::cli::job_command::pause(&args.at.cluster, request_id).await {
+                request.resume_id = job.object_id;
+            }
+            Err(Failure::error(format!("interrupted by {signal}")))
+        }
     };
     let done = created.map_err(|failure| match request.resume_id {
         id if id == 0 || args.resume.is_some() => failure,

@@ -1,5 +1,5 @@
 //! `nokv backup log start|status|stop`. The task runs on the node that leads placement, without this command.
-//! `status` is meant for monitoring: its exit code is 1 unless the task is running without errors.
+//! `status` is meant for monitoring: its exit code is 1 unless a recent moment can be restored from the log.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub(super) enum LogCommand {
     Start(StartArgs),
     /// Show the checkpoint, up to which commits are in the location
     ///
-    /// The exit code is 1 unless the log backup is running without errors.
+    /// The exit code is 1 unless the log backup is running without errors, and a recent moment can be restored.
     Status(ClusterArgs),
     /// Stop the log backup and release garbage collection; its files are kept
     Stop(ClusterArgs),

@@ -4,6 +4,7 @@
 use clap::{Args, Subcommand};
 use nokv_proto::nokvpb::ViewResponse;
 use nokv_proto::version::Version;
+use nokv_server::doctor::words::{counted, printable};
 use serde_json::{Value, json};
 
 use super::events_command::{self, EventsArgs};
@@ -64,16 +65,12 @@ pub(crate) fn run(args: &ClusterCommandArgs) -> Result<Answer, Failure> {
     Ok(if view.problems.is_empty() { answer } else { answer.with_exit(Exit::Error) })
 }
 
-fn counted(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}
-
 fn text(view: &ViewResponse) -> String {
     let members: Vec<_> = view.member_store_ids.iter().map(ToString::to_string).collect();
     let mut text = format!(
         "cluster {}: {}, {}\nplacement: led by store {}, hosted by stores {}\nsafe point: {} ({})\n",
         view.cluster_id,
-        counted(view.stores.iter().filter(|store| store.condition != "gone").count() as u64, "store"),
+        counted(view.stores.iter().filter(|store| !store.is_removed()).count() as u64, "store"),
         counted(view.regions, "region"),
         view.leader_store_id,
         members.join(", "),
@@ -109,7 +106,7 @@ fn text(view: &ViewResponse) -> String {
     if view.problems.is_empty() {
         text.push_str("no problems found\n");
     }
-    view.problems.iter().for_each(|problem| text.push_str(&format!("problem: {problem}\n")));
+    view.problems.iter().for_each(|problem| text.push_str(&format!("problem: {}\n", printable(problem))));
     text
 }
 
@@ -132,5 +129,8 @@ pub(crate) fn status_json(view: &ViewResponse) -> Value {
             .collect::<Vec<_>>(),
         "replication": replication_json(view),
         "problems": view.problems,
+        "problem_details": view.has_problem_details.then(|| view.problem_details.iter().map(|it| json!({
+            "check": it.check, "cause": it.cause, "remedy": it.remedy, "is_failure": it.is_failure }))
+            .collect::<Vec<_>>()),
     })
 }

@@ -4,7 +4,7 @@
 //! | file | what |
 //! | --- | --- |
 //! | `cluster_command.rs`, `operator_command.rs` | `cluster`, `operator` |
-//! | `store_command.rs`, `can_stop.rs`, `stop_verdict.rs` | `store`; the evidence and the decision of `can-stop` |
+//! | `store_command.rs`, `can_stop.rs` | `store`, `store can-stop` |
 //! | `keyspace_command.rs`, `keyspace_calls.rs` | `keyspace` |
 //! | `settings_command.rs`, `events_command.rs` | `cluster settings`, `cluster set` and those of stores; events |
 //! | `upgrade_command.rs` | `cluster upgrade` |
@@ -22,6 +22,5 @@ pub(super) mod operator_command;
 pub(super) mod placement_calls;
 mod settings_command;
 pub(super) mod slow_command;
-pub(super) mod stop_verdict;
 pub(super) mod store_command;
 mod upgrade_command;

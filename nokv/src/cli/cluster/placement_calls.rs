@@ -9,6 +9,7 @@ use nokv_proto::nokvpb::placement_client::PlacementClient;
 use nokv_proto::nokvpb::{
     ChangeSnapshotRequest, ChangeStoreRequest, OperatorView, PlacementChangeResponse, ViewRequest, ViewResponse,
 };
+pub(crate) use nokv_server::doctor::words::mib;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Response, Status};
 
@@ -169,11 +170,6 @@ pub(crate) fn operator_json(operator: &OperatorView) -> serde_json::Value {
         "at": operator.at, "age_ms": operator.age_ms, "left_ms": operator.left_ms, "outcome": operator.outcome,
         "why": operator.why,
     })
-}
-
-/// Bytes as people read them.
-pub(crate) fn mib(bytes: u64) -> String {
-    format!("{} MiB", bytes.div_ceil(1 << 20))
 }
 
 /// What a change comes to, in the form asked for.

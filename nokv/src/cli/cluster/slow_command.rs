@@ -18,6 +18,7 @@ use crate::cli::moment::date_of;
 use crate::cli::region::args::ClusterArgs;
 use crate::cli::region::cluster_admin::whole_story;
 use crate::cli::table::Table;
+use crate::key_view::slow_key;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct SlowArgs {
@@ -79,7 +80,7 @@ fn table(requests: &[(u64, SlowRequest)]) -> String {
         let what = [time, store.to_string(), it.call.clone(), it.outcome.clone(), it.region_id.to_string()];
         let times = [it.total_us, it.latch_us, it.quorum_us, it.disk_us, it.apply_us];
         let times = times.map(|us| format!("{:.1}", us as f64 / 1_000.0));
-        let rest = [it.keys.to_string(), it.bytes.to_string(), it.user.clone(), it.key.clone()];
+        let rest = [it.keys.to_string(), it.bytes.to_string(), it.user.clone(), slow_key(&it.key)];
         table.row(what.into_iter().chain(times).chain(rest));
     }
     table.render()

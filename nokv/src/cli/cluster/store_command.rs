@@ -8,6 +8,7 @@ use clap::{Args, Subcommand};
 use nokv_proto::errors::released;
 use nokv_proto::nokvpb::OperatorView;
 use nokv_proto::nokvpb::{StoreView, ViewResponse};
+use nokv_proto::view::StoreCondition;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -103,7 +104,7 @@ pub(crate) fn run(args: &StoreCommandArgs) -> Result<Answer, Failure> {
 
 async fn list(args: &ListArgs) -> Result<Answer, Failure> {
     let mut stores = args.cluster.placement()?.view(0).await?.stores;
-    stores.retain(|store| args.all || store.condition != "gone");
+    stores.retain(|store| args.all || !store.is_removed());
     Ok(if args.cluster.output.json {
         Answer::json(&stores.iter().map(store_json).collect())
     } else {
@@ -195,9 +196,9 @@ impl fmt::Display for Left {
 
 fn what_is_left(view: &ViewResponse, store: u64) -> Result<Left, Failure> {
     let now = find(&view.stores, store)?;
-    Ok(match now.condition.as_str() {
-        "gone" if view.member_store_ids.contains(&store) => Left::Placement,
-        "gone" => Left::Nothing,
+    Ok(match now.state() {
+        StoreCondition::Tombstone if view.member_store_ids.contains(&store) => Left::Placement,
+        StoreCondition::Tombstone => Left::Nothing,
         _ => Left::Replicas { left: now.drain_left, from: now.drain_from },
     })
 }
@@ -219,7 +220,7 @@ pub(crate) fn store_table(stores: &[StoreView]) -> String {
         Table::new(&["STORE", "ADDRESS", "STATE", "HEARD", "PEERS", "LEADERS", "DATA", "FREE", "OF", "LEAVING"]);
     for view in stores {
         let store = view.store.clone().unwrap_or_default();
-        let removing = view.drain_from > 0 && view.condition != "gone";
+        let removing = view.drain_from > 0 && !view.is_removed();
         table.row([
             store.id.to_string(),
             store.address,
@@ -242,13 +243,13 @@ fn of_disk(view: &StoreView, bytes: u64) -> Option<u64> {
 }
 
 /// The usual word for a store's state. `state` itself keeps the word that scripts compare.
-fn standard_word(state: &str) -> &str {
-    match state {
-        "well" => "up",
-        "silent" => "disconnected",
-        "leaving" => "removing",
-        "gone" => "tombstone",
-        other => other,
+fn standard_word(view: &StoreView) -> &str {
+    match view.state() {
+        StoreCondition::Up => "up",
+        StoreCondition::Disconnected => "disconnected",
+        StoreCondition::Removing => "removing",
+        StoreCondition::Tombstone => "tombstone",
+        _ => &view.condition,
     }
 }
 
@@ -258,7 +259,7 @@ pub(crate) fn store_json(view: &StoreView) -> Value {
     json!({
         "store_id": store.id, "address": store.address, "version": store.version,
         "labels": store.labels.iter().map(|it| json!({ "key": it.key, "value": it.value })).collect::<Vec<_>>(),
-        "state": view.condition, "condition": standard_word(&view.condition), "heartbeat_age_ms": view.heartbeat_age_ms,
+        "state": view.condition, "condition": standard_word(view), "heartbeat_age_ms": view.heartbeat_age_ms,
         "silent_ms": view.heartbeat_age_ms, "peers": view.peers, "leaders": view.leaders,
         "bytes": view.bytes, "pending_peers": view.pending_peers,
         "capacity_bytes": of_disk(view, view.capacity_bytes),

@@ -5,6 +5,7 @@ use clap::Subcommand;
 use nokv_proto::nokvpb::upgrade_client::UpgradeClient;
 use nokv_proto::nokvpb::{ClusterVersionRequest, FinishUpgradeResponse, StoreView, ViewResponse};
 use nokv_proto::version::Version;
+use nokv_proto::view::StoreCondition;
 use serde_json::json;
 use tonic::{Code, Response};
 
@@ -40,7 +41,7 @@ pub(super) fn run(command: &UpgradeCommand) -> Result<Answer, Failure> {
 /// The stores that are not removed, each with the release that it last registered with.
 fn releases(view: &ViewResponse) -> impl Iterator<Item = (&StoreView, Version)> {
     let release = |view: &StoreView| Version::of_field(view.store.as_ref().map_or("", |store| &store.version));
-    view.stores.iter().filter(|store| store.condition != "gone").map(move |store| (store, release(store)))
+    view.stores.iter().filter(|store| !store.is_removed()).map(move |store| (store, release(store)))
 }
 
 /// The release that the cluster is being upgraded to, and the number of stores that are still older.
@@ -54,7 +55,7 @@ fn progress(view: &ViewResponse) -> Option<(Version, usize)> {
 pub(super) fn version_line(view: &ViewResponse) -> String {
     let state = match progress(view) {
         None => String::new(),
-        Some((newest, 0)) if releases(view).all(|(store, _)| store.condition == "well") => {
+        Some((newest, 0)) if releases(view).all(|(store, _)| store.state() == StoreCondition::Up) => {
             format!(" (all stores run {newest}: run `nokv cluster upgrade finish`)")
         }
         Some((newest, 0)) => format!(" (all stores were upgraded to {newest}: wait until every store is well)"),

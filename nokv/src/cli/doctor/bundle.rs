@@ -12,14 +12,16 @@ use nokv_proto::nokvpb::diagnostics_client::DiagnosticsClient;
 use nokv_proto::nokvpb::event_log_client::EventLogClient;
 use nokv_proto::nokvpb::slow_log_client::SlowLogClient;
 use nokv_proto::nokvpb::{CollectRequest, Event, ListEventsRequest, ListSlowRequestsRequest};
+use nokv_server::doctor::facts::{Facts, Placement, Store};
+use nokv_server::doctor::judge;
+use nokv_server::doctor::words::counted;
 use serde_json::json;
 use tempfile::NamedTempFile;
 use tonic::Status;
 
-use super::command::judge;
-use super::data_checks::AgeLimits;
-use super::findings::counted;
-use super::gather::{Caller, Facts, Placement, Store, gather};
+use super::command::AgeArgs;
+use super::gather::{Caller, gather};
+use super::report;
 use crate::cli::cluster::cluster_command::status_json;
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::connect::block_on;
@@ -37,7 +39,7 @@ pub(crate) struct BundleArgs {
     #[arg(long)]
     with_keys: bool,
     #[command(flatten)]
-    limits: AgeLimits,
+    limits: AgeArgs,
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
 }
@@ -80,8 +82,16 @@ async fn collect(args: &BundleArgs) -> Result<(Facts, Vec<Part>), Failure> {
         let scheduled = placement.schedule.iter_mut().map(|it| &mut it.last_error);
         let logged = placement.log_backup.iter_mut().filter_map(|it| Some(&mut it.task.as_mut()?.failure));
         scheduled.chain(logged).filter(|text| !text.is_empty()).for_each(|text| "?".clone_into(text));
+        for (problem, text) in placement.view.problem_details.iter_mut().zip(&mut placement.view.problems) {
+            if let Some((before, _)) = problem.cause.split_once(": ")
+                && !matches!(problem.check.as_str(), "stores" | "disk-space")
+            {
+                problem.cause = format!("{before}: ?");
+                *text = problem.text();
+            }
+        }
     }
-    let mut parts = vec![("doctor.txt".to_owned(), Ok(judge(&facts, args.limits).text(true)))];
+    let mut parts = vec![("doctor.txt".to_owned(), Ok(report::text(&judge(&facts, args.limits.into()), true)))];
     match &facts.placement {
         Placement::Answered(placement) => {
             parts.push(("status.json".to_owned(), Ok(format!("{:#}\n", status_json(&placement.view)))));

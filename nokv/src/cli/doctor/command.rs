@@ -1,16 +1,18 @@
-//! `nokv doctor`: its flags, the order of the checks, and the exit code.
+//! `nokv doctor`: its flags and the exit code.
 //! The worst finding decides the exit code.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
+use nokv_server::doctor::findings::Level;
+use nokv_server::doctor::{AgeLimits, judge};
 
-use super::data_checks::AgeLimits;
-use super::findings::{Findings, Level};
-use super::gather::{Facts, gather};
-use super::{data_checks, machine_checks, offline, store_checks};
+use super::gather::gather;
+use super::{offline, report};
 use crate::cli::connect::block_on;
 use crate::cli::exit::{Answer, Exit, Failure};
+use crate::cli::moment::parse_age;
 use crate::cli::region::args::ClusterArgs;
 
 #[derive(Clone, Debug, Args)]
@@ -25,28 +27,42 @@ pub(crate) struct DoctorArgs {
     #[arg(long)]
     strict: bool,
     #[command(flatten)]
-    limits: AgeLimits,
+    limits: AgeArgs,
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
+}
+
+/// Ages from which something is reported.
+#[derive(Clone, Copy, Debug, Args)]
+pub(super) struct AgeArgs {
+    /// Age from which the last backup is too old, such as 12h [default: two intervals of the schedule, else 24h]
+    #[arg(long, value_name = "AGE", value_parser = parse_age)]
+    max_backup_age: Option<Duration>,
+    /// Time for which a snapshot or a service may delay garbage collection
+    #[arg(long, value_name = "AGE", value_parser = parse_age, default_value = "1h")]
+    max_gc_delay: Duration,
+    /// Age from which a transaction's lock is too old
+    #[arg(long, value_name = "AGE", value_parser = parse_age, default_value = "30m")]
+    max_lock_age: Duration,
+}
+
+impl From<AgeArgs> for AgeLimits {
+    fn from(AgeArgs { max_backup_age, max_gc_delay, max_lock_age }: AgeArgs) -> Self {
+        Self { max_backup_age, max_gc_delay, max_lock_age }
+    }
 }
 
 pub(crate) fn run(args: &DoctorArgs) -> Result<Answer, Failure> {
     let findings = match &args.offline {
         Some(directory) => offline::examine(directory)?,
-        None => judge(&block_on(gather(&args.cluster))??, args.limits),
+        None => judge(&block_on(gather(&args.cluster))??, args.limits.into()),
     };
     let is_json = args.cluster.output.json;
-    let answer = if is_json { Answer::json(&findings.json()) } else { Answer::ok(findings.text(args.verbose)) };
+    let answer = if is_json {
+        Answer::json(&report::json(&findings))
+    } else {
+        Answer::ok(report::text(&findings, args.verbose))
+    };
     let fails = findings.worst() >= if args.strict { Level::Warning } else { Level::Failure };
     Ok(if fails { answer.with_exit(Exit::Error) } else { answer })
-}
-
-pub(super) fn judge(facts: &Facts, limits: AgeLimits) -> Findings {
-    let mut findings = Findings::default();
-    for (id, node) in facts.nodes() {
-        machine_checks::check(&node.report, node.ping.stalled_ms, Some(id), &mut findings);
-    }
-    store_checks::check(facts, &mut findings);
-    data_checks::check(facts, limits, &mut findings);
-    findings
 }

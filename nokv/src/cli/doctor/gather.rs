@@ -12,90 +12,25 @@ use nokv_proto::nokvpb::cluster_settings_client::ClusterSettingsClient;
 use nokv_proto::nokvpb::diagnostics_client::DiagnosticsClient;
 use nokv_proto::nokvpb::feed_state_client::FeedStateClient;
 use nokv_proto::nokvpb::{
-    BackupInfo, BackupScheduleResponse, ExamineRequest, GetBackupScheduleRequest, GetSettingsRequest,
-    ListBackupsRequest, LogBackupRequest, LogBackupResponse, NodeReport, PingRequest, PingResponse, ViewResponse,
+    ExamineRequest, GetBackupScheduleRequest, GetSettingsRequest, ListBackupsRequest, LogBackupRequest, PingRequest,
+    ViewResponse,
 };
+use nokv_server::doctor::facts::{Facts, Node, Placement, PlacementFacts, Store};
+use nokv_server::doctor::machine_checks::DISK_WAIT_MAX;
 use nokv_transport::tls::Tls;
 use nokv_transport::{Channel, buffered};
 use tokio::time::{Instant, timeout};
 use tonic::transport::Endpoint;
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
 use crate::cli::exit::Failure;
 use crate::cli::find_args::{NO_PLACEMENT, not_served};
+use crate::cli::moment::parse_age;
 use crate::cli::region::args::ClusterArgs;
-use crate::node::diagnostics::machine::DISK_WAIT_MAX;
 use crate::node::diagnostics::unix_ms;
 
 /// The clock is read by the fastest of so many calls.
 const PINGS: usize = 3;
-
-#[derive(Clone, Debug)]
-pub(super) struct Facts {
-    /// This machine's clock, in milliseconds since 1970.
-    pub(super) now_ms: i64,
-    pub(super) placement: Placement,
-    pub(super) stores: Vec<Store>,
-}
-
-#[derive(Clone, Debug)]
-pub(super) enum Placement {
-    /// A static cluster.
-    Absent,
-    Unavailable(String),
-    Answered(Box<PlacementFacts>),
-}
-
-#[derive(Clone, Debug)]
-pub(super) struct PlacementFacts {
-    pub(super) view: ViewResponse,
-    /// By name; empty if the leader does not report them.
-    pub(super) settings: BTreeMap<String, String>,
-    pub(super) schedule: Result<BackupScheduleResponse, Status>,
-    pub(super) backups: Result<Vec<BackupInfo>, Status>,
-    pub(super) log_backup: Result<LogBackupResponse, Status>,
-}
-
-#[derive(Clone, Debug)]
-pub(super) struct Store {
-    /// Unknown for an address from the command line at which nobody answers.
-    pub(super) id: Option<u64>,
-    pub(super) address: String,
-    pub(super) node: Result<Node, Status>,
-}
-
-#[derive(Clone, Debug, Default)]
-pub(super) struct Node {
-    pub(super) ping: PingResponse,
-    /// How far its clock is ahead of this machine's, give or take `clock_error_ms`.
-    pub(super) clock_ahead_ms: i64,
-    pub(super) clock_error_ms: u64,
-    pub(super) report: NodeReport,
-}
-
-impl Facts {
-    /// The stores that have answered.
-    pub(super) fn nodes(&self) -> impl Iterator<Item = (u64, &Node)> {
-        self.stores.iter().filter_map(|store| store.node.as_ref().ok()).map(|node| (node.ping.store_id, node))
-    }
-
-    pub(super) fn placement(&self) -> Option<&PlacementFacts> {
-        if let Placement::Answered(facts) = &self.placement { Some(facts) } else { None }
-    }
-
-    /// How far the cluster's time is ahead of this machine's: the median of the stores' clocks. This machine's own
-    /// clock breaks a tie.
-    pub(super) fn cluster_ahead_ms(&self) -> i64 {
-        let mut clocks: Vec<i64> = self.nodes().map(|(_, node)| node.clock_ahead_ms).collect();
-        clocks.extend(clocks.len().is_multiple_of(2).then_some(0));
-        clocks.sort_unstable();
-        clocks.get(clocks.len() / 2).copied().unwrap_or_default()
-    }
-
-    pub(super) fn cluster_now_ms(&self) -> u64 {
-        u64::try_from(self.now_ms.saturating_add(self.cluster_ahead_ms())).unwrap_or_default()
-    }
-}
 
 /// How nodes are called.
 pub(super) struct Caller {
@@ -172,14 +107,12 @@ impl Caller {
             self.call(backup.list_backups(ListBackupsRequest { location: location.unwrap_or_default() })),
             self.call(feeds.get_log_backup(LogBackupRequest {})),
         );
-        let settings = settings.into_iter().flat_map(|it| it.settings).map(|it| (it.name, it.value)).collect();
-        PlacementFacts { view, settings, schedule, backups: backups.map(|it| it.backups), log_backup }
+        let settings: BTreeMap<_, _> =
+            settings.into_iter().flat_map(|it| it.settings).map(|it| (it.name, it.value)).collect();
+        let life = |text: &String| if text == "0" { Some(Duration::ZERO) } else { parse_age(text).ok() };
+        let gc_life = settings.get("gc-life").and_then(life);
+        PlacementFacts { view, settings, gc_life, schedule, backups: backups.map(|it| it.backups), log_backup }
     }
-}
-
-/// True if the node is of a release that does not have the call.
-pub(super) fn is_unsupported(status: &Status) -> bool {
-    status.code() == Code::Unimplemented
 }
 
 /// # Errors
@@ -193,7 +126,7 @@ pub(super) async fn gather(cluster: &ClusterArgs) -> Result<Facts, Failure> {
     });
     let (placement, stores) = match asked.await.unwrap_or_else(|_| Err(Failure::error("request timed out"))) {
         Ok((view, leader)) => {
-            let members = view.stores.iter().filter(|it| it.condition != "gone").filter_map(|it| it.store.as_ref());
+            let members = view.stores.iter().filter(|it| !it.is_removed()).filter_map(|it| it.store.as_ref());
             let addresses: Vec<_> = members.map(|store| (Some(store.id), store.address.clone())).collect();
             let (facts, stores) = tokio::join!(caller.placement(&leader, view), caller.stores(addresses.into_iter()));
             (Placement::Answered(Box::new(facts)), stores)

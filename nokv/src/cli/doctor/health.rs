@@ -8,11 +8,12 @@ use futures_util::future::join_all;
 use nokv_client::PlacementLink;
 use nokv_proto::nokvpb::diagnostics_client::DiagnosticsClient;
 use nokv_proto::nokvpb::{PingRequest, PingResponse};
+use nokv_server::doctor::facts::is_unsupported;
+use nokv_server::doctor::words::{counted, duration};
 use serde_json::json;
 use tonic::Status;
 
-use super::findings::{counted, duration};
-use super::gather::{Caller, is_unsupported};
+use super::gather::Caller;
 use crate::cli::args::OutputArgs;
 use crate::cli::connect::block_on;
 use crate::cli::exit::{Answer, Exit, Failure};

@@ -5,9 +5,10 @@ use std::path::Path;
 
 use nokv_engine::{Error as EngineError, RocksOptions};
 use nokv_proto::nokvpb::{MemoryReport, NodeReport};
+use nokv_server::doctor::findings::{Findings, Verdict, failure, note, ok, skipped};
+use nokv_server::doctor::machine_checks;
+use nokv_server::doctor::words::counted;
 
-use super::findings::{Findings, Verdict, counted, failure, note, ok, skipped};
-use super::machine_checks;
 use crate::cli::connect::block_on;
 use crate::cli::exit::Failure;
 use crate::node::NodeError;

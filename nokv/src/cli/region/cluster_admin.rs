@@ -16,6 +16,7 @@ use nokv_proto::nokvpb::{
     ChangeResponse, CheckRegionRequest, CheckRegionResponse, GetStoreStatisticsRequest, ListSlowRequestsRequest,
     ListSlowRequestsResponse, RaftRole, RegionOnStore, RegionsRequest, StoreStatistics,
 };
+use nokv_server::maintenance::can_stop::replicas;
 use nokv_server::response_memory::RESPONSE_BYTES_MAX;
 use nokv_topology::Topology;
 use nokv_transport::Channel;
@@ -25,7 +26,6 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
-use crate::cli::cluster::stop_verdict::Replicas;
 use crate::cli::connect::StoreArgs;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::find_args::not_served;
@@ -33,7 +33,7 @@ use crate::cli::find_args::not_served;
 /// The pause between two looks at a cluster that is busy with something.
 const PAUSE: Duration = Duration::from_millis(100);
 /// The longest time that one store is given to answer one question.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// The longest time that a change is given: its log entry has to be applied.
 const CHANGE_MAX: Duration = Duration::from_secs(20);
 
@@ -177,37 +177,9 @@ impl ClusterAdmin {
     /// # Errors
     /// As [`ClusterAdmin::look`].
     pub(crate) async fn all_regions(&self) -> Result<Vec<metapb::Region>, Failure> {
-        let replicas = self.replicas().await?.into_values().flat_map(BTreeMap::into_values);
+        let clients = self.stores.iter().map(|(id, store)| (*id, store.client.clone())).collect();
+        let replicas = replicas(&clients, self.answer_max).await?.into_values().flat_map(BTreeMap::into_values);
         Ok(replicas.filter_map(|replica| replica.region).collect())
-    }
-
-    /// All replicas of each store that answers.
-    ///
-    /// # Errors
-    /// As [`ClusterAdmin::look`].
-    pub(crate) async fn replicas(&self) -> Result<Replicas, Failure> {
-        let answers = join_all(self.stores.iter().map(|(id, store)| self.all_of(*id, store))).await;
-        let mut replicas = Replicas::new();
-        for (id, answer) in self.stores.keys().zip(answers) {
-            match answer {
-                Ok(found) => drop(replicas.insert(*id, found)),
-                Err(status) if PlacementLink::is_refused(&status) => return Err(not_served(&status)),
-                Err(_) => {}
-            }
-        }
-        Ok(replicas)
-    }
-
-    async fn all_of(&self, id: u64, store: &Store) -> Result<BTreeMap<u64, RegionOnStore>, Status> {
-        let mut found = BTreeMap::new();
-        loop {
-            let after_region_id = found.keys().next_back().copied().unwrap_or(0);
-            let (regions, more) = self.ask(id, store, RegionsRequest { region_id: 0, after_region_id }).await.1?;
-            found.extend(regions.into_iter().filter_map(|said| Some((said.region.as_ref()?.id, said))));
-            if !more {
-                return Ok(found);
-            }
-        }
     }
 
     async fn ask(

@@ -15,6 +15,8 @@ use crate::cli::moment::{date_of, parse_age};
 use crate::cli::region::args::ClusterArgs;
 use crate::cli::signals::interruption;
 
+const BACKUPS_STAY: &str = "a log backup and a backup schedule do not move; start them on the new primary";
+
 #[derive(Clone, Debug, Args)]
 pub(super) struct SwitchoverArgs {
     /// Longest wait for the standby to catch up; after that the switchover is aborted
@@ -56,7 +58,7 @@ pub(super) async fn switchover(args: &SwitchoverArgs) -> Result<Answer, Failure>
     };
     let text = format!("{} is the primary, and {} is its standby", new.name(), old.name());
     let value = json!({ "primary": new.name(), "standby": old.name(), "switched_at": (last != 0).then_some(last) });
-    Ok(said(args.link.cluster.output.json, text, &value))
+    Ok(said(args.link.cluster.output.json, text, &value).with_note(BACKUPS_STAY.to_owned()))
 }
 
 /// Aborts the switchover if possible, and says whether writes may still be refused. `None`: a signal came.

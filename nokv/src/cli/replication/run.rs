@@ -16,13 +16,14 @@ use crate::cli::exit::{Answer, Failure};
 use crate::cli::moment::{date_of, parse_age};
 use crate::cli::signals::interruption;
 
-const NOT_REPLICATED: [&str; 6] = [
+const NOT_REPLICATED: [&str; 7] = [
     "raw keys",
     "users, roles and tokens",
     "keyspace names",
     "named snapshots and feeds",
     "settings",
     "backup schedules",
+    "the log backup",
 ];
 /// The change feed has passed such timestamps long ago.
 const COUNTERS: &str = "the primary refuses writes whose timestamps are not from the cluster";

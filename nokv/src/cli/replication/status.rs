@@ -24,7 +24,7 @@ pub(super) async fn status(cluster: &ClusterArgs) -> Result<Answer, Failure> {
         let text = format!("role:      none{}", since.unwrap_or_default());
         return Ok(said(cluster.output.json, text, &json!({ "role": role, "complete_up_to": promoted })));
     }
-    let (state, resolved) = (word(phase(&record).as_str_name()), resolved(&record));
+    let (state, resolved) = (word(record.shown_phase().as_str_name()), resolved(&record));
     let mode = (record.role() == Role::Primary).then(|| word(record.mode().as_str_name()));
     let (peer, address) = (record.peer_cluster_id, record.peer_address.escape_debug());
     let mut text = format!("role:      {role}\nstate:     {state}\npeer:      {address} (cluster {peer})");
@@ -45,14 +45,8 @@ pub(super) async fn status(cluster: &ClusterArgs) -> Result<Answer, Failure> {
 
 /// The record says `streaming` whether or not a replicator runs.
 fn warning(record: &ReplicationRecord, lag_ms: u64) -> Option<&'static str> {
-    (phase(record) == Phase::Streaming && lag_ms > LAG_MS_USUAL_MAX)
+    (record.shown_phase() == Phase::Streaming && lag_ms > LAG_MS_USUAL_MAX)
         .then_some("the standby is behind; check that a replicator is running and reaches both clusters")
-}
-
-/// A primary has no phase of its own for a copy: the standby has not confirmed the copy's timestamp yet.
-fn phase(record: &ReplicationRecord) -> Phase {
-    let is_copying = record.role() == Role::Primary && record.copy_ts >= record.resolved_ts;
-    if is_copying && record.phase() == Phase::Streaming { Phase::Copying } else { record.phase() }
 }
 
 /// The timestamp up to which a promotion would keep the data, if it is known.

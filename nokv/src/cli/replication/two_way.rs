@@ -46,6 +46,8 @@ enum TwoWayCommand {
     /// Conflicts are settled by last write wins. It resumes where it stopped, and may run on several machines at once.
     Run(SpaceArgs),
     /// Show the lag of each cluster and the number of conflicts
+    ///
+    /// Exits with 1 if a lag is unknown: a cluster is unreachable, or no replicator has compared all keys yet.
     Status(SpaceArgs),
 }
 
@@ -128,7 +130,7 @@ async fn replicate(space: &TwoWay, json: bool) -> Result<Answer, Failure> {
     }
 }
 
-/// A cluster that cannot be read gets a note, and makes the exit code 1.
+/// A cluster whose lag is unknown gets a note, and makes the exit code 1.
 async fn status(space: &TwoWay, names: [&str; 2], json: bool) -> Result<Answer, Failure> {
     let both = match space.status().await {
         [Err(error), Err(_)] => return Err(error.into()),
@@ -150,6 +152,10 @@ async fn status(space: &TwoWay, names: [&str; 2], json: bool) -> Result<Answer, 
     };
     Ok(match both.iter().find_map(|status| status.as_ref().err()) {
         Some(error) => answer.with_note(error.to_string()).with_exit(Exit::Error),
+        None if known().any(|(_, status)| status.lag.is_none()) => {
+            let note = "the lag is unknown until all keys are compared; check that a replicator is running";
+            answer.with_note(note.to_owned()).with_exit(Exit::Error)
+        }
         None if !json && known().any(|(_, status)| status.lag > Some(Duration::from_millis(LAG_MS_USUAL_MAX))) => {
             answer.with_note("replication is behind; check that a replicator is running".to_owned())
         }

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use crate::cli::cluster::placement_calls::mib;
 use crate::cli::region::show::{bound, short_bound, shortened};
 use crate::cli::table::Table;
+use crate::key_view::in_space;
 use crate::node::statistics::expvar::{hot_key, key_text};
 
 /// Rows of the tables of regions and of keys.
@@ -157,7 +158,7 @@ impl Load<'_> {
         let mut table = Table::new(&["HOTTEST KEY", "ACCESS", "PER SECOND", "REGION", "STORE"]);
         for (per_second, access, store, hot) in keys.iter().take(ROWS) {
             let access = if hot.is_raw { format!("raw {access}") } else { (*access).to_owned() };
-            let key = shortened(key_text(hot));
+            let key = shortened(in_space(&hot.key).unwrap_or_else(|| key_text(hot)));
             table.row([key, access, format!("{per_second:.1}"), hot.region_id.to_string(), store.to_string()]);
         }
         (!keys.is_empty()).then(|| table.render())

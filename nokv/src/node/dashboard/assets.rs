@@ -36,6 +36,7 @@ const ASSETS: &[(&str, &[u8])] = assets![
     "samples.js",
     "widgets.js",
     "pages/events.js",
+    "pages/jobs.js",
     "pages/key_map.js",
     "pages/overview.js",
     "pages/regions.js",

@@ -1,4 +1,4 @@
-//! What the placement leader knows of the whole cluster: its state, events, settings and backups.
+//! What the placement leader knows of the whole cluster: its state, jobs, events, settings and backups.
 //! Timestamps are given as times in milliseconds, and the cluster id as text: JavaScript's numbers have 53 bits.
 
 use axum::Json;
@@ -11,10 +11,11 @@ use nokv_proto::nokvpb::backup_client::BackupClient;
 use nokv_proto::nokvpb::cluster_settings_client::ClusterSettingsClient;
 use nokv_proto::nokvpb::event_log_client::EventLogClient;
 use nokv_proto::nokvpb::feed_state_client::FeedStateClient;
+use nokv_proto::nokvpb::jobs_client::JobsClient;
 use nokv_proto::nokvpb::placement_client::PlacementClient;
 use nokv_proto::nokvpb::{
-    GetBackupScheduleRequest, GetSettingsRequest, ListBackupsRequest, ListEventsRequest, LogBackupRequest, StoreView,
-    ViewRequest, ViewResponse,
+    GetBackupScheduleRequest, GetSettingsRequest, ListBackupsRequest, ListEventsRequest, ListJobsRequest,
+    LogBackupRequest, Problem, StoreView, ViewRequest, ViewResponse,
 };
 use nokv_proto::version::{RELEASE, Version};
 use nokv_server::access::now_ms;
@@ -22,6 +23,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::sources::{Answer, Failure, Sources};
+use crate::job_view::job_json;
 
 /// Events of a page.
 const EVENTS_MAX: u32 = 100;
@@ -39,7 +41,7 @@ pub(super) async fn cluster(State(sources): State<Sources>) -> Json<Value> {
     });
     let view = view.await;
     if let Ok(view) = &view {
-        let removed = view.stores.iter().filter(|store| store.condition == "gone");
+        let removed = view.stores.iter().filter(|store| store.is_removed());
         *sources.removed.lock() = removed.filter_map(|it| it.store.as_ref()).map(|store| store.id).collect();
     }
     Json(json!({
@@ -55,6 +57,12 @@ fn view_json(view: &ViewResponse) -> Value {
     });
     let snapshots = view.snapshots.iter().map(|it| (it.timestamp, format!("snapshot {}", it.name)));
     let holds = snapshots.chain(view.holders.iter().map(|it| (it.safe_point, it.name.clone())));
+    // A leader of release 0.3 sends only texts.
+    let texts = view.problems.iter().filter(|_| !view.has_problem_details);
+    let problems = texts.map(|text| Problem::warning("placement", text, "")).chain(view.problem_details.clone());
+    let problems = problems.map(|it| {
+        json!({ "check": it.check, "cause": for_log(&it.cause), "remedy": it.remedy, "is_failure": it.is_failure })
+    });
     json!({
         "cluster_id": view.cluster_id.to_string(),
         "cluster_version": Version::of_field(&view.cluster_version).to_string(),
@@ -66,7 +74,7 @@ fn view_json(view: &ViewResponse) -> Value {
         "replication": crate::replication_view::replication_json(view),
         "safe_point_ms": time_ms(view.safe_point),
         "holds": holds.map(|(at, name)| json!({ "name": name, "time_ms": time_ms(at) })).collect::<Value>(),
-        "problems": view.problems.iter().map(|problem| for_log(problem)).collect::<Value>(),
+        "problems": problems.collect::<Value>(),
     })
 }
 
@@ -108,6 +116,19 @@ pub(super) async fn events(
                 "is_warning": it.is_warning, "store_id": it.store_id, "region_id": it.region_id, "user": it.user })
     });
     Ok(Json(json!({ "events": events.collect::<Value>(), "has_more": listed.has_more })))
+}
+
+/// Unfinished jobs first, then newest first.
+pub(super) async fn jobs(State(sources): State<Sources>) -> Answer {
+    let listed = sources.ask_leader(|leader| async move {
+        JobsClient::new(leader.channel()).list_jobs(ListJobsRequest { cluster_id: leader.cluster_id }).await
+    });
+    let mut listed = listed.await?;
+    listed.jobs.sort_by_key(|job| (!job.has_ended(), job.id));
+    for text in listed.jobs.iter_mut().flat_map(|job| [&mut job.error, &mut job.unrestorable, &mut job.progress]) {
+        *text = for_log(text).into_owned();
+    }
+    Ok(Json(json!({ "jobs": listed.jobs.iter().rev().map(|job| job_json(job, listed.now_ms)).collect::<Value>() })))
 }
 
 pub(super) async fn settings(State(sources): State<Sources>) -> Answer {
@@ -158,7 +179,7 @@ async fn log_backup(sources: &Sources) -> Result<Option<Value>, Failure> {
 
 /// Newest first.
 async fn backup_list(sources: &Sources, location: &str) -> Result<Value, Failure> {
-    let listed = sources.ask_leader(|leader| {
+    let listed = sources.ask_through_leader("the backup location", |leader| {
         let request = ListBackupsRequest { location: location.to_owned() };
         async move { BackupClient::new(leader.channel()).list_backups(request).await }
     });

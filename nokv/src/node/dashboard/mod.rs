@@ -63,6 +63,7 @@ impl Dashboard {
         Router::new()
             .route("/ui/api/cluster", get(cluster::cluster))
             .route("/ui/api/events", get(cluster::events))
+            .route("/ui/api/jobs", get(cluster::jobs))
             .route("/ui/api/settings", get(cluster::settings))
             .route("/ui/api/backups", get(cluster::backups))
             .route("/ui/api/regions", get(regions::regions))

@@ -81,9 +81,21 @@ impl Sources {
     where
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
+        self.ask_through_leader("the placement leader", call).await
+    }
+
+    /// `source` is named if the call fails.
+    pub(super) async fn ask_through_leader<T, F>(
+        &self,
+        source: &str,
+        call: impl Fn(PlacementLeader) -> F,
+    ) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<tonic::Response<T>, Status>>,
+    {
         let without = "this is a static cluster; only clusters with placement have this information";
         let link = self.link.as_ref().ok_or_else(|| Failure(StatusCode::NOT_IMPLEMENTED, without.to_owned()))?;
-        in_time("the placement leader", link.ask(call)).await
+        in_time(source, link.ask(call)).await
     }
 
     /// Calls all stores at once, or only one. Returns the outcomes by store id.
@@ -115,7 +127,7 @@ async fn in_time<T>(source: &str, call: impl Future<Output = Result<T, Status>>)
         Err(_) => format!("{source} did not respond within {} s", RESPONSE_WAIT.as_secs()),
         Ok(Err(status)) => match status.code() {
             Code::Unimplemented => format!("{source} runs an earlier release, which does not have this information"),
-            Code::FailedPrecondition | Code::InvalidArgument => status.message().to_owned(),
+            Code::FailedPrecondition | Code::InvalidArgument | Code::Aborted => status.message().to_owned(),
             _ => format!("{source} is unavailable: {}", PlacementLink::reason(&status)),
         },
     };

@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 
 use super::keys::{redacted, shown};
 use super::sources::{Answer, Failure, Sources};
+use crate::key_view::{in_space, slow_key};
 
 /// Slow requests that are listed.
 const SLOW_MAX: u32 = 200;
@@ -66,8 +67,9 @@ pub(super) async fn slow(State(sources): State<Sources>, query: Parameters) -> A
     let requests = requests.into_iter().take(SLOW_MAX as usize).map(|(store, it)| {
         json!({
             "store_id": store, "time_ms": it.unix_ms, "call": it.call, "outcome": it.outcome, "region_id": it.region_id,
-            "key": redacted(&it.key), "keys": it.keys, "bytes": it.bytes, "user": it.user, "total_us": it.total_us,
-            "latch_us": it.latch_us, "quorum_us": it.quorum_us, "disk_us": it.disk_us, "apply_us": it.apply_us,
+            "key": redacted(&slow_key(&it.key)), "keys": it.keys, "bytes": it.bytes, "user": it.user,
+            "total_us": it.total_us, "latch_us": it.latch_us, "quorum_us": it.quorum_us, "disk_us": it.disk_us,
+            "apply_us": it.apply_us,
         })
     });
     Ok(Json(json!({
@@ -84,8 +86,9 @@ pub(super) async fn store(State(sources): State<Sources>, query: Parameters) -> 
     let outcome = sources.ask_stores(Some(store), call).await.pop();
     let statistics = outcome.ok_or_else(|| Failure(StatusCode::NOT_FOUND, format!("store {store} not found")))?.1?;
     let hot = |it: &HotKey| {
+        let key = in_space(&it.key).map(|key| redacted(&key)).or_else(|| shown(&it.key, it.is_truncated));
         // A store that redacts keys returns none.
-        json!({ "key": shown(&it.key, it.is_truncated).unwrap_or_else(|| "?".to_owned()), "is_raw": it.is_raw,
+        json!({ "key": key.unwrap_or_else(|| "?".to_owned()), "is_raw": it.is_raw,
                 "region_id": it.region_id, "per_second": it.count as f64 * 1_000.0 / it.window_ms.max(1) as f64 })
     };
     Ok(Json(json!({

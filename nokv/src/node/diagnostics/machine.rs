@@ -10,13 +10,12 @@ use std::time::{Duration, Instant};
 use nix::sys::resource::{Resource, getrlimit};
 use nokv_proto::nokvpb::{MachineReport, SyncReport};
 use nokv_server::disk_space::disk_space;
+use nokv_server::doctor::machine_checks::DISK_WAIT_MAX;
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::timeout;
 
 use crate::node::memory::available::{Mount, available_bytes, field_bytes};
 
-/// Time after which the disk counts as stalled.
-pub(crate) const DISK_WAIT_MAX: Duration = Duration::from_secs(4);
 /// The measurement ends after so many syncs, or after this time.
 const SYNCS_MAX: usize = 21;
 const SYNCS_TIME_MAX: Duration = Duration::from_millis(300);

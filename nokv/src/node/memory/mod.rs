@@ -18,6 +18,5 @@ mod plan;
 mod watch;
 
 pub(super) use self::plan::MemoryArgs;
-pub(crate) use self::plan::needed_bytes;
 pub(super) use self::watch::MemoryWatch;
 pub use self::watch::release_free_memory_with;

@@ -19,8 +19,6 @@ const RESPONSES_PERCENT: usize = 10;
 const QUEUE_PERCENT: usize = 5;
 /// A queue holds at least the largest request.
 const QUEUE_BYTES_MIN: usize = 16 * MIB;
-/// What a node under load needs besides its block cache: write buffers, responses, queues and the program.
-const OTHER_BYTES: u64 = 768 << 20;
 
 /// The value of `--memory-limit`.
 #[derive(Clone, Copy, Debug)]
@@ -72,11 +70,6 @@ fn share(limit: usize, percent: usize) -> usize {
 /// The most that one queue may hold under this limit.
 pub(super) fn queue_bytes(limit: usize) -> usize {
     share(limit, QUEUE_PERCENT).max(QUEUE_BYTES_MIN)
-}
-
-/// The memory that a node without a limit may need.
-pub(crate) fn needed_bytes(block_cache_bytes: u64) -> u64 {
-    block_cache_bytes.saturating_add(OTHER_BYTES)
 }
 
 impl MemoryArgs {

@@ -2,12 +2,24 @@
 //! the other nodes list their names.
 
 use nokv_engine::RocksEngine;
-use nokv_server::placement::Placement;
+use nokv_server::placement::{CHECKS, Placement};
 
 use super::help::names;
 use super::metrics::Figures;
 
 impl Figures {
+    pub(super) async fn problems(&mut self, placement: Option<&Placement<RocksEngine>>) {
+        let Some(placement) = placement else { return };
+        let Ok(problems) = placement.problems().await else { return };
+        for check in CHECKS {
+            for (severity, is_failure) in [("critical", true), ("warning", false)] {
+                let labels = [("check", check.to_owned()), ("severity", severity.to_owned())];
+                let count = problems.iter().filter(|it| it.check == check && it.is_failure == is_failure).count();
+                self.add("placement_problems", &labels, count);
+            }
+        }
+    }
+
     pub(super) fn cluster(&mut self, placement: Option<&Placement<RocksEngine>>) {
         names().filter(|name| name.starts_with("nokv_placement_")).for_each(|name| self.declare(name));
         let Some(figures) = placement.map(Placement::cluster_figures) else { return };

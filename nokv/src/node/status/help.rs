@@ -35,6 +35,7 @@ const HELP: &[(&str, &str)] = &[
     ("nokv_placement_leader", "Whether this node leads placement."),
     ("nokv_placement_operators", "Running operators."),
     ("nokv_placement_operators_ended_total", "Operators that have ended under this leader, by outcome."),
+    ("nokv_placement_problems", "Problems that `nokv cluster status` reports, by check and severity."),
     ("nokv_placement_regions", "Regions of the cluster."),
     ("nokv_placement_regions_under_replicated", "Regions with too few voters on connected stores."),
     ("nokv_placement_replication_lag_seconds", "Age of the standby's resolved timestamp, by this cluster's role."),

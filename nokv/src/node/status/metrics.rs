@@ -26,6 +26,7 @@ pub(super) async fn metrics(State(pages): State<Pages<RocksEngine>>) -> Response
     }
     figures.node(&pages);
     figures.cluster(pages.placement.as_ref());
+    figures.problems(pages.placement.as_ref()).await;
     figures.network(&pages);
     figures.connections(&pages);
     if let Err(error) = figures.rocks(pages.executor.raftstore().engine()) {

@@ -26,6 +26,23 @@ async fn a_backup_that_others_may_need_is_not_deleted() {
     target.set_file(&manifest_name(20), manifest);
     assert_eq!(target.names(), before);
     assert_eq!(storage.delete(10, true).await.unwrap(), [30, 20, 10]);
+    assert_eq!(target.names(), ["cancelled/30"]);
+}
+
+#[tokio::test]
+async fn an_upload_that_arrives_after_its_backup_was_cancelled_is_no_damage() {
+    let ((target, storage), much_later) = (in_memory(None), 1 << 50);
+    write_sample(&storage).await;
+    storage.begin(&Run { timestamp: 30, ..Run::default() }).await.unwrap();
+    storage.delete(30, false).await.unwrap();
+    storage.write("backups/30/data/late", &[]).await.unwrap();
+    assert_eq!(storage.restorable(7).await.unwrap().obstacle, "");
+    for (remains, deleted) in [(vec![30], 30), (vec![], 10)] {
+        write(&storage, (much_later, 0), &[(vec![], true)], &[]).await;
+        storage.delete(much_later, false).await.unwrap();
+        assert_eq!(storage.expired(7, 0).await.unwrap(), remains);
+        storage.delete(deleted, true).await.unwrap();
+    }
     assert!(target.names().is_empty());
 }
 

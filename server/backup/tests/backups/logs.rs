@@ -162,7 +162,7 @@ async fn a_running_task_notices_an_empty_or_outdated_location() {
 }
 
 #[tokio::test]
-async fn a_backup_that_overlapped_a_range_deletion_is_no_base() {
+async fn a_backup_that_overlapped_a_break_of_an_unknown_kind_is_no_base() {
     let (_, storage) = in_memory(None);
     write_sample_log(&storage).await;
     let parts = vec![Part { history: 47, replaces: true, ..Part::default() }];
@@ -173,6 +173,63 @@ async fn a_backup_that_overlapped_a_range_deletion_is_no_base() {
     assert!(storage.delete(25, false).await.unwrap_err().to_string().contains("without backup 25"));
     write(&storage, (48, 0), &[(vec![], true)], &[]).await;
     assert_eq!([storage.expired(7, 40).await, storage.expired(7, 48).await], [Ok(vec![]), Ok(vec![35, 25])]);
+}
+
+#[tokio::test]
+async fn retention_is_bounded_although_every_backup_overlaps_a_range_deletion() {
+    // Without a log, with breaks of an unknown kind, and with deletions.
+    for deletions in [None, Some(0), Some(1)] {
+        let (target, storage) = in_memory(None);
+        write(&storage, (10, 0), &[(vec![], true)], &[]).await;
+        for id in (20..200).step_by(10) {
+            let parts = vec![Part { history: id + 2, replaces: true, ..Part::default() }];
+            let manifest = Manifest { timestamp: id, cluster_id: 7, scheduled: true, parts, ..Manifest::default() };
+            storage.write_manifest(&manifest).await.unwrap();
+            let breaks = vec![Break { after: id, timestamp: id + 2, ..Break::default() }];
+            let segment = Segment { from: if id == 20 { 5 } else { id - 5 }, to: id + 5, breaks, files: vec![] };
+            if let Some(count) = deletions {
+                storage.write_segment_with_deletions(7, 1, &segment, &segment.breaks[..count]).await.unwrap();
+            }
+            for expired in storage.expired(7, id - 9).await.unwrap() {
+                storage.delete_before(expired, false, id - 9).await.unwrap();
+            }
+            storage.prune_logs(&[]).await.unwrap();
+        }
+        let entries = storage.backups().await.unwrap();
+        let last_whole = deletions.is_none().then_some(10);
+        let kept = Vec::from_iter(last_whole.into_iter().chain([170, 180, 190]));
+        assert_eq!(Vec::from_iter(entries.iter().map(|entry| entry.id)), kept, "{deletions:?}");
+        assert!(target.names().len() <= 7, "{:?}", target.names());
+        let found = storage.restorable(7).await.unwrap();
+        if deletions != Some(1) {
+            assert!(
+                found.to == last_whole.unwrap_or(0) && found.obstacle.contains("backup 190 overlapped"),
+                "{found:?}"
+            );
+            continue;
+        }
+        let windows = Vec::from_iter(storage.windows(&entries).await.unwrap().iter().map(|it| (it.from, it.to)));
+        assert_eq!((windows, found.to), (vec![(172, 180), (182, 190), (192, 195)], 195));
+        for (id, is_needed) in [(170, false), (180, false), (190, true)] {
+            assert_eq!(storage.delete(id, false).await.is_err(), is_needed);
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_latest_moment_is_found_with_few_requests_and_a_failed_one_is_no_verdict() {
+    let (target, storage) = in_memory(None);
+    for from in 1..200 {
+        write(&storage, (from.min(100), 0), &[(vec![], true)], &[Record::put("a", "", 0, 1)]).await;
+        storage.write_segment(7, 1, &Segment { from, to: from + 1, ..Segment::default() }).await.unwrap();
+    }
+    for calls in 0..=30 {
+        target.set_down_after(calls);
+        match storage.restorable(7).await {
+            Ok(found) => assert_eq!((found.backup, found.to, found.obstacle.as_str()), (100, 200, "")),
+            Err(error) => assert!(calls < 30 && error.is_retryable() && !error.needs_operator()),
+        }
+    }
 }
 
 #[tokio::test]

@@ -7,6 +7,8 @@ use nokv_engine::{Cf, Cursor as _, Engine as _, KeyRange, MemoryEngine, ReadView
 use nokv_percolator::{
     BatchGet, CheckTxnStatus, Commit, CommitBy, Get, Key, KeyError, Prewrite, ReadPoint, Timestamp, TxnStatus,
 };
+use nokv_proto::nokvpb::{restore_job::Phase, restore_step_request::Step};
+use nokv_proto::version::Version;
 
 use super::super::RegionScan;
 use super::context;
@@ -139,4 +141,17 @@ async fn a_quiet_region_is_not_looked_through_again() {
     assert_eq!(visit(50).await, 1, "it removed something, so that one more look is due");
     assert_eq!(visit(60).await, 0);
     assert_eq!(rig.last_index(2), last, "the quiet region's log is left alone");
+}
+
+#[tokio::test]
+async fn garbage_is_collected_around_a_range_that_is_being_restored() {
+    let rig = Rig::start(ExecutorOptions::default()).await;
+    rig.raftstore.cluster_version().assume(Version::CURRENT);
+    for (key, start_ts) in [("a", 10), ("a", 20), ("c", 30), ("c", 40), ("e", 50), ("e", 60)] {
+        rig.write(key, start_ts).await;
+    }
+    super::hidden::restore(&rig, Step::Mark, Phase::Writing).await;
+    rig.executor.raise_safe_point(&context(1), Timestamp(70)).await.unwrap();
+    gc_worker(&rig).visit().await;
+    assert_eq!(rig.records(), [21, 41, 31, 61]);
 }

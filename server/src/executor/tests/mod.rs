@@ -10,6 +10,7 @@ mod destroy_range;
 mod full_disk;
 mod gc;
 mod held_commits;
+mod hidden;
 mod hot_keys;
 mod in_memory_locks;
 mod known_records;

@@ -13,6 +13,7 @@ use tonic::{Request, Status};
 
 use super::wire::{header, refusal, refusal_in_header, refused};
 use crate::placement::Placement;
+use crate::placement::problems::recovery_problem;
 use crate::service::RequestScope;
 use crate::store_settings::requester;
 
@@ -146,7 +147,7 @@ impl<E: Engine> Placement<E> {
     pub(crate) async fn alloc_id(&self, request: AllocIdRequest) -> Result<AllocIdResponse, Status> {
         let cluster_id = self.check_cluster(request.header.as_ref())?;
         let count = request.count.max(1);
-        if let Some(why) = self.recovery_problem() {
+        if let Ok(Some(why)) = self.look(|leader| recovery_problem(&leader.state).map(|it| it.text())) {
             let header = Some(refused(cluster_id, ErrorType::Unknown, why));
             return Ok(AllocIdResponse { header, ..AllocIdResponse::default() });
         }

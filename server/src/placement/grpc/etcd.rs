@@ -85,7 +85,7 @@ impl<E: Engine> EtcdService<E> {
 
 /// Global configuration needs the right that its own calls need.
 fn check_global(scope: &RequestScope, call: &str, key: &[u8], right: Right) -> Result<(), Status> {
-    if key.starts_with(crate::placement::leader::log_backup::KEYS) {
+    if key.starts_with(nokv_placement::state::LOG_BACKUP_KEYS) {
         return Err(Status::invalid_argument("the key is reserved for the log backup"));
     }
     if !key.starts_with(ROOT.as_bytes()) && key != ROOT.trim_end_matches('/').as_bytes() {

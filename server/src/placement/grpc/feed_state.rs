@@ -4,6 +4,7 @@
 use nokv_engine::Engine;
 use nokv_proto::errors::{self, ErrorCode};
 use nokv_proto::nokvpb::feed_state_server::FeedState;
+use nokv_proto::nokvpb::job::Kind;
 use nokv_proto::nokvpb::replication_record::Role;
 use nokv_proto::nokvpb::{
     GetFeedRequest, GetFeedResponse, LogBackupRequest, LogBackupResponse, LogBackupTask, StartLogBackupRequest,
@@ -13,7 +14,7 @@ use nokv_proto::version::Feature;
 use tonic::{Request, Response, Status};
 
 use super::holds::USER_TTL_MAX_S;
-use crate::placement::{Placement, PlacementError};
+use crate::placement::Placement;
 use crate::service::RequestScope;
 
 /// The longest interval between uploads.
@@ -34,9 +35,8 @@ impl<E: Engine> FeedStateService<E> {
         Self(placement)
     }
 
-    async fn start(&self, asked: LogBackupTask) -> Result<Result<(), Refusal>, PlacementError> {
-        let (placement, host) = (&self.0, &self.0.inner.log_backup);
-        let _changing = host.changing.lock().await;
+    async fn start(&self, asked: LogBackupTask) -> Result<Result<(), Refusal>, Status> {
+        let (placement, host) = (&self.0, self.0.job_host());
         let (version, safe_point) = placement.look(|it| (it.state.cluster_version(), it.state.safe_point()))?;
         if placement.look(|it| it.state.replication().role() == Role::Standby)? {
             return Ok(Err((ErrorCode::ReadOnly, "a standby has no log backup; start it on the primary".to_owned())));
@@ -48,44 +48,50 @@ impl<E: Engine> FeedStateService<E> {
             (_, Err(error)) => return Ok(Err((ErrorCode::Refused, error.to_string()))),
             (Ok(()), Ok(target)) => target,
         };
+        let catalog = host.catalog(&target);
+        let _catalog = catalog.lock().await;
         let (previous, id) = (placement.log_backup()?, placement.timestamps(1).await?);
         if let Err(refusal) = check_start(&asked, previous.as_ref(), id) {
             return Ok(Err(refusal));
         }
         let LogBackupTask { flush_ms, hold_max_ms, .. } = asked;
         let start_ts = if asked.start_ts == 0 { id } else { asked.start_ts };
-        // A stopped log is continued without a gap if its changes are still there.
-        let begun = previous
-            .filter(|it| asked.start_ts == 0 && it.target == target && it.checkpoint >= safe_point)
-            .unwrap_or(LogBackupTask { start_ts, checkpoint: start_ts, ..LogBackupTask::default() });
+        let mut begun = LogBackupTask { start_ts, checkpoint: start_ts, ..LogBackupTask::default() };
+        // A stopped log is continued without a gap if its changes are still there, also after its files were moved.
+        if let Some(stopped) = previous.filter(|it| asked.start_ts == 0 && it.checkpoint >= safe_point) {
+            match storage.check_log_task(placement.cluster_id(), stopped.id).await {
+                Err(error) if error.is_retryable() => return Ok(Err((ErrorCode::Refused, error.to_string()))),
+                Err(_) if stopped.target != target => {}
+                _ => begun = stopped,
+            }
+        }
         let task = LogBackupTask { id, target, flush_ms, hold_max_ms, stopped: false, failure: String::new(), ..begun };
-        if !placement.hold_log(&task).await? {
-            let safe_point = placement.look(|leader| leader.state.safe_point())?;
-            let text = errors::snapshot_too_old(task.checkpoint, safe_point);
-            return Ok(Err((ErrorCode::SnapshotTooOld, text)));
+        if task.checkpoint < safe_point {
+            return Ok(Err((ErrorCode::SnapshotTooOld, errors::snapshot_too_old(task.checkpoint, safe_point))));
         }
         if let Err(error) = storage.begin_log(placement.cluster_id(), id, task.checkpoint).await {
-            placement.release_log(&task).await?;
             return Ok(Err((ErrorCode::Refused, error.to_string())));
         }
-        host.last_error.lock().clear();
-        placement.store_log_task(&task).await.map(Ok)
+        let started = placement.change_jobs(move |state, now_ms, batch| {
+            let checked = check_start(&asked, state.log_backup().as_ref(), id);
+            Ok(checked
+                .and_then(|()| state.put_log_task(&task, now_ms, batch).map_err(|why| (why.code(), why.wire_text()))))
+        });
+        Ok(started.await?)
     }
 
-    async fn stop(&self) -> Result<Result<(), Refusal>, PlacementError> {
-        let _changing = self.0.inner.log_backup.changing.lock().await;
-        let Some(task) = self.0.log_backup()? else {
-            return Ok(Err((ErrorCode::NotFound, "no log backup has been started".to_owned())));
-        };
-        self.0.store_log_task(&LogBackupTask { stopped: true, ..task.clone() }).await?;
-        self.0.release_log(&task).await.map(Ok)
+    async fn stop(&self) -> Result<Result<(), Refusal>, Status> {
+        let stopped = self.0.change_jobs(|state, now_ms, batch| match state.log_backup() {
+            Some(task) => Ok(Ok(state.put_log_task(&LogBackupTask { stopped: true, ..task }, now_ms, batch)?)),
+            None => Ok(Err((ErrorCode::NotFound, "no log backup has been started".to_owned()))),
+        });
+        Ok(stopped.await?)
     }
 
     async fn respond(&self, outcome: Result<(), Refusal>) -> Result<Response<LogBackupResponse>, Status> {
         let (code, refused) = outcome.err().map(|(code, text)| (code.name().to_owned(), text)).unwrap_or_default();
         let (now, task) = (self.0.timestamps(1).await?, self.0.log_backup()?);
-        let last_error = self.0.inner.log_backup.last_error.lock().clone();
-        Ok(Response::new(LogBackupResponse { task, now, last_error, code, refused }))
+        Ok(Response::new(LogBackupResponse { task, now, last_error: String::new(), code, refused }))
     }
 }
 
@@ -131,6 +137,12 @@ impl<E: Engine> FeedState for FeedStateService<E> {
     }
 
     async fn get_log_backup(&self, _: Request<LogBackupRequest>) -> Result<Response<LogBackupResponse>, Status> {
-        self.respond(Ok(())).await
+        let (response, now_ms) = (self.respond(Ok(())).await?, self.0.present_ms()?);
+        let error = self.0.read_state(|state| {
+            let job = state.unfinished_jobs(Kind::LogBackup).next()?;
+            let problem = || state.job_problem(job, now_ms).map(|it| format!("{}; {}", it.cause, it.remedy));
+            Some(job.error.clone()).filter(|error| !error.is_empty()).or_else(problem)
+        })?;
+        Ok(response.map(|response| LogBackupResponse { last_error: error.unwrap_or_default(), ..response }))
     }
 }

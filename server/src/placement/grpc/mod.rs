@@ -12,8 +12,8 @@
 //! | `upgrade.rs` | `nokvpb.Upgrade`: the cluster version |
 //! | `confirmation.rs` | `nokvpb.Confirmation`: commits that wait for a standby |
 //! | `feed_state.rs` | `nokvpb.FeedState`: named feeds and the log backup task |
+//! | `jobs.rs` | `nokvpb.Jobs` |
 //! | `settings.rs` | `nokvpb.ClusterSettings` and `nokvpb.EventLog` |
-//! | `replication_view.rs` | replication in the view of the cluster |
 //! | `view.rs`, `access.rs` | `nokvpb.Placement`; users, roles and tokens |
 
 pub(super) mod access;
@@ -26,10 +26,10 @@ pub(super) mod gc_states;
 pub(super) mod global_config;
 pub(super) mod heartbeats;
 pub(super) mod holds;
+pub(super) mod jobs;
 pub(super) mod keyspace_safe_points;
 pub(super) mod keyspaces;
 pub(super) mod lookups;
-mod replication_view;
 pub(super) mod services;
 pub(super) mod settings;
 pub(super) mod sharding;

@@ -5,28 +5,25 @@ use std::collections::BTreeMap;
 
 use nokv_engine::Engine;
 use nokv_percolator::WaitFor;
-use nokv_placement::clock::ClockReading;
-use nokv_placement::regions::{RegionInfo, regions_not_spread};
-use nokv_placement::schedule::{Condition, Ended, Operator};
-use nokv_placement::state::{Command, HolderRecord, State, StoreRecord, seconds_left};
+use nokv_placement::schedule::{Ended, Operator};
+use nokv_placement::state::{Command, HolderRecord, State, StoreRecord, replication_lag_ms, seconds_left};
 use nokv_proto::nokvpb::placement_server::Placement as PlacementCalls;
+use nokv_proto::nokvpb::replication_record::Role;
 use nokv_proto::nokvpb::{
     ChangeAccessRequest, ChangeSnapshotRequest, ChangeStoreRequest, CreateKeyspaceRequest, CreateKeyspaceResponse,
     GetAccessRequest, GetAccessResponse, Holder, LockWaitCircle, OperatorCount, OperatorView, PlacementChangeResponse,
-    ReportLockWaitsRequest, ReportLockWaitsResponse, Snapshot, StoreView, ViewRequest, ViewResponse, WhoAmIRequest,
-    WhoAmIResponse,
+    ReplicationRecord, ReportLockWaitsRequest, ReportLockWaitsResponse, Snapshot, StoreView, ViewRequest, ViewResponse,
+    WhoAmIRequest, WhoAmIResponse,
 };
 use nokv_proto::pdpb::RequestHeader;
-use nokv_raftstore::{RegionId, StoreId};
+use nokv_raftstore::StoreId;
 use nokv_transport::tls::Peer;
 use tonic::{Request, Response, Status};
 
 use super::access::Followers;
-use super::replication_view;
 use super::wire::change_refused;
 use crate::audit::AuditedChange;
-use crate::disk_space::default_reserve;
-use crate::placement::leader::health::{StoreHealth, Trouble};
+use crate::placement::leader::health::StoreHealth;
 use crate::placement::leader::leader_state::LeaderState;
 use crate::placement::{Placement, PlacementError};
 use crate::service::{wait_from_wire, wait_to_wire};
@@ -54,15 +51,11 @@ impl<E: Engine> PlacementCalls for ViewService<E> {
         let ended_max = usize::try_from(request.ended_max).unwrap_or(usize::MAX);
         self.0.check_not_stalled()?;
         let (members, leader) = self.0.members();
-        let (now_ms, reading) = (self.0.now_ms(), self.0.reading());
-        let mut view = self.0.look(|leader| {
-            let holders = holders(leader, reading);
-            let mut view = ViewResponse { holders, ..view(leader, &self.0.inner.health.lock(), now_ms, ended_max) };
-            replication_view::add(&leader.state, leader.allocator.present_ms(reading), &mut view);
-            view
-        })?;
-        view.problems.extend(self.0.recovery_problem());
-        view.problems.extend(self.0.members_problem().await);
+        let view = self.0.judged(|leader, health, now_ms| {
+            let present_ms = leader.allocator.present_ms(self.0.reading());
+            view(leader, health, now_ms, present_ms, ended_max)
+        });
+        let mut view = view.await?;
         view.cluster_id = cluster_id;
         view.leader_store_id = leader.map_or(0, |leader| leader.0);
         view.member_store_ids = members.into_iter().map(|member| member.0).collect();
@@ -161,18 +154,16 @@ impl<E: Engine> ViewService<E> {
     }
 }
 
-fn view(leader: &LeaderState, health: &StoreHealth, now_ms: u64, ended_max: usize) -> ViewResponse {
-    let state = &leader.state;
-    let (stores, troubles): (Vec<StoreView>, Vec<Option<String>>) =
-        state.stores().map(|record| store(leader, health, record, now_ms)).unzip();
-    let wanted = usize::try_from(state.settings().replicas).unwrap_or(usize::MAX).min(state.stores_up().count());
-    let regions = state.regions();
-    let without_leader = regions.iter().filter(|info| info.leader.is_none()).count() as u64;
-    let lacking = regions.iter().filter(|info| info.voters().count() < wanted).count() as u64;
-    let mut view = ViewResponse {
-        regions: regions.len() as u64,
-        regions_without_leader: without_leader,
-        regions_lacking_replicas: lacking,
+/// `now_ms` is placement's own time, `present_ms` that of its timestamps.
+fn view(leader: &LeaderState, health: &StoreHealth, now_ms: u64, present_ms: u64, ended_max: usize) -> ViewResponse {
+    let (state, link) = (&leader.state, leader.state.replication());
+    let mut bytes = BTreeMap::<u64, u64>::new();
+    for info in state.regions().iter() {
+        info.region.peers.iter().for_each(|peer| *bytes.entry(peer.store_id).or_default() += info.size_bytes);
+    }
+    let store = |it: &StoreRecord| store(leader, health, it, bytes.remove(&it.store.id).unwrap_or(0), now_ms);
+    ViewResponse {
+        regions: state.regions().len() as u64,
         operators: leader.scheduler.operators().map(|it| operator(it, now_ms)).collect(),
         ended: leader.scheduler.ended().rev().take(ended_max).map(|it| ended(it, now_ms)).collect(),
         counts: counts(leader),
@@ -183,29 +174,24 @@ fn view(leader: &LeaderState, health: &StoreHealth, now_ms: u64, ended_max: usiz
             .iter()
             .map(|(name, record)| Snapshot { name: name.clone(), timestamp: record.timestamp })
             .collect(),
-        stores,
+        stores: state.stores().map(store).collect(),
+        holders: holders(state, present_ms),
+        replication: (link.role() != Role::None).then(|| ReplicationRecord { copy_ranges: Vec::new(), ..link.clone() }),
+        replication_lag_ms: replication_lag_ms(link, present_ms),
         ..ViewResponse::default()
-    };
-    view.problems = troubles.into_iter().flatten().chain(problems(&view, gap(regions.iter()))).collect();
-    view.problems.extend(majority_problem(leader, now_ms).into_iter().chain(replacement_problem(state)));
-    view.problems.extend(health.inconsistencies(|region, store| {
-        regions.get(RegionId(region)).is_some_and(|info| info.voters().any(|peer| peer.store_id == store.0))
-    }));
-    if let (uneven @ 1.., Some(label)) = (regions_not_spread(state), state.settings().location_labels.first()) {
-        view.problems.push(format!("{uneven} regions are not yet evenly distributed by label {label}"));
     }
-    view
 }
 
 /// Who holds the safe point back for a time, which is counted by the clock of timestamps.
-fn holders(leader: &mut LeaderState, reading: ClockReading) -> Vec<Holder> {
-    let present_ms = leader.allocator.present_ms(reading);
+fn holders(state: &State, present_ms: u64) -> Vec<Holder> {
     let holder = |(name, record): (&String, &HolderRecord)| Holder {
         name: name.clone(),
         safe_point: record.safe_point,
         ttl_s: seconds_left(record.until_ms, present_ms),
     };
-    leader.state.holders().iter().filter(|(_, record)| record.until_ms > present_ms).map(holder).collect()
+    let standby = |safe_point| Holder { name: "standby cluster".to_owned(), safe_point, ttl_s: i64::MAX };
+    let services = state.holders().iter().filter(|(_, record)| record.until_ms > present_ms).map(holder);
+    services.chain(state.replication_hold(present_ms).map(standby)).collect()
 }
 
 fn counts(leader: &LeaderState) -> Vec<OperatorCount> {
@@ -216,35 +202,20 @@ fn counts(leader: &LeaderState) -> Vec<OperatorCount> {
     leader.scheduler.counts().iter().map(count).collect()
 }
 
-/// A store, and its problem if it has one.
-fn store(leader: &LeaderState, health: &StoreHealth, record: &StoreRecord, now_ms: u64) -> (StoreView, Option<String>) {
+fn store(leader: &LeaderState, health: &StoreHealth, record: &StoreRecord, bytes: u64, now_ms: u64) -> StoreView {
     let id = record.id();
     let last = leader.scheduler.last_word(id, now_ms);
     let sums = leader.state.regions().on_store(id);
     let (drain_left, drain_from) = leader.state.drain_progress(id).unwrap_or_default();
-    let heartbeat_age_ms = leader.scheduler.heartbeat_age_ms(id, now_ms);
-    let trouble = health.trouble(&leader.scheduler, id, now_ms);
-    let disconnected = Some(Trouble::Disconnected(heartbeat_age_ms));
-    let (condition, trouble) = match (leader.scheduler.condition(&leader.state, id, now_ms), trouble) {
-        (Condition::Tombstone, _) => ("gone", None),
-        (Condition::Down, _) => ("down", disconnected),
-        (Condition::Disconnected, _) => ("silent", disconnected),
-        // Stores are often removed because they are dead; the progress of the removal stays visible.
-        (Condition::Removing, trouble @ (None | Some(Trouble::NotHeardOf(_) | Trouble::Disconnected(_)))) => {
-            ("leaving", trouble)
-        }
-        (_, Some(trouble)) => (trouble.state(), Some(trouble)),
-        (_, None) => ("well", None),
-    };
-    let view = StoreView {
+    StoreView {
         store: Some(record.store.clone()),
-        condition: condition.to_owned(),
-        heartbeat_age_ms,
+        condition: health.condition(leader, id, now_ms).0.word().to_owned(),
+        heartbeat_age_ms: leader.scheduler.heartbeat_age_ms(id, now_ms),
         capacity_bytes: last.map_or(0, |(report, _)| report.capacity_bytes),
         available_bytes: last.map_or(0, |(report, _)| report.available_bytes),
         peers: sums.peers() as u64,
         leaders: sums.leaders.len() as u64,
-        bytes: sums.load_bytes,
+        bytes,
         pending_peers: sums.pending as u64,
         drain_left,
         drain_from,
@@ -252,8 +223,7 @@ fn store(leader: &LeaderState, health: &StoreHealth, record: &StoreRecord, now_m
         cost: sums.cost,
         read_bytes: sums.read_bytes,
         lookups: sums.lookups,
-    };
-    (view, trouble.map(|trouble| trouble.describe(id, condition)))
+    }
 }
 
 fn operator(operator: &Operator, now_ms: u64) -> OperatorView {
@@ -277,64 +247,4 @@ fn ended(ended: &Ended, now_ms: u64) -> OperatorView {
         why: ended.why.to_owned(),
         ..operator(&ended.operator, now_ms)
     }
-}
-
-/// Whether there are keys that no known region holds.
-fn gap<'a>(regions: impl Iterator<Item = &'a RegionInfo>) -> bool {
-    let mut bounds: Vec<_> = regions.map(RegionInfo::bounds).collect();
-    bounds.sort_unstable();
-    let joined = bounds.windows(2).all(|pair| matches!(pair, [left, right] if left.1 == right.0));
-    let ends = bounds.first().zip(bounds.last()).is_some_and(|(first, last)| first.0.is_empty() && last.1.is_empty());
-    !joined || !ends
-}
-
-/// Regions of which at least half of the voters are on disconnected or removed stores.
-fn majority_problem(leader: &LeaderState, now_ms: u64) -> Option<String> {
-    let is_missing = |store: &StoreId| {
-        let condition = leader.scheduler.condition(&leader.state, *store, now_ms);
-        matches!(condition, Condition::Tombstone | Condition::Down | Condition::Disconnected)
-    };
-    let missing: Vec<StoreId> = leader.state.stores().map(StoreRecord::id).filter(is_missing).collect();
-    let lacks_majority = |info: &&RegionInfo| {
-        let absent = info.voters().filter(|peer| missing.contains(&StoreId(peer.store_id))).count();
-        absent > 0 && absent * 2 >= info.voters().count()
-    };
-    let count = leader.state.regions().iter().filter(lacks_majority).count();
-    (count > 0).then(|| {
-        format!(
-            "{count} regions have no majority and are unavailable; start the missing nodes, or see `nokv recover \
-             --help` if they are permanently lost"
-        )
-    })
-}
-
-/// A recovered cluster has fewer stores than before, and too few for its replicas.
-fn replacement_problem(state: &State) -> Option<String> {
-    let fence = state.recovery().fence.as_ref()?;
-    let before = fence.lost.len() + fence.surviving_store_ids.len();
-    let wanted = usize::try_from(state.settings().replicas).unwrap_or(usize::MAX).min(before);
-    let stores = state.stores_up().count();
-    (stores < wanted).then(|| {
-        format!("regions have at most {stores} of {wanted} replicas after the recovery; add nodes with --join")
-    })
-}
-
-fn problems(view: &ViewResponse, gap: bool) -> Vec<String> {
-    let mut problems = Vec::new();
-    for store in &view.stores {
-        let id = store.store.as_ref().map_or(0, |store| store.id);
-        if store.condition != "gone" && store.available_bytes < default_reserve(store.capacity_bytes) {
-            problems.push(format!("store {id}: its disk is almost full"));
-        }
-    }
-    if view.regions_without_leader > 0 {
-        problems.push(format!("{} regions have no known leader", view.regions_without_leader));
-    }
-    if view.regions_lacking_replicas > 0 {
-        problems.push(format!("{} regions have too few replicas", view.regions_lacking_replicas));
-    }
-    if gap {
-        problems.push("some key ranges are not covered by any known region".to_owned());
-    }
-    problems
 }

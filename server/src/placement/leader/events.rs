@@ -7,7 +7,7 @@ use nokv_engine::WriteBatch;
 use nokv_placement::changes::{Changes, HEALTHY};
 use nokv_placement::schedule::Condition;
 use nokv_placement::state::EventKind;
-use nokv_raftstore::{RegionId, StoreId};
+use nokv_raftstore::StoreId;
 use parking_lot::Mutex;
 
 use super::health::{StoreHealth, Trouble};
@@ -49,10 +49,7 @@ impl LeaderState {
             self.events.next_health_ms = now_ms + HEALTH_EVERY_MS;
             let health = health.lock();
             self.note_health(&health, now_ms);
-            let found = BTreeSet::from_iter(health.inconsistencies(|region, store| {
-                let info = self.state.regions().get(RegionId(region));
-                info.is_some_and(|info| info.voters().any(|peer| peer.store_id == store.0))
-            }));
+            let found = BTreeSet::from_iter(health.inconsistencies(self.state.regions()).iter().map(|it| it.text()));
             for problem in found.difference(&self.events.inconsistencies) {
                 self.state.record_event(EventKind::Consistency.warning(problem.clone()), wall_ms, batch);
             }
@@ -71,8 +68,10 @@ impl LeaderState {
                 (_, Some(Trouble::NotHeardOf(_) | Trouble::Disconnected(_))) => {
                     changes.note_health(store, "disconnected")
                 }
-                (_, Some(own @ (Trouble::Stopping | Trouble::Stalled))) => changes.note_health(store, own.state()),
-                (_, Some(reported)) => changes.note_reported_health(store, reported.state(), now_ms),
+                (_, Some(own @ (Trouble::Stopping | Trouble::Stalled))) => {
+                    changes.note_health(store, own.state().word())
+                }
+                (_, Some(reported)) => changes.note_reported_health(store, reported.state().word(), now_ms),
                 (_, None) => changes.note_health(store, HEALTHY),
             }
         }

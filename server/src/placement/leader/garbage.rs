@@ -17,6 +17,7 @@ use nokv_placement::state::{Command, Refusal, Reply};
 use slog::{Logger, info, warn};
 use tokio::time::Instant;
 
+use crate::placement::problems::garbage::Delivery;
 use crate::placement::{Placement, PlacementError};
 
 /// How often it is looked whether a turn is due.
@@ -37,6 +38,13 @@ impl<E: Engine> Placement<E> {
     fn notice(&self) -> Duration {
         let is_polled = self.inner.safe_point_polled.lock().is_some_and(|at| at.elapsed() < 2 * NOTICE);
         if is_polled { NOTICE } else { Duration::ZERO }
+    }
+
+    /// Records for the list of problems that a turn has failed, or else that nothing is left to send.
+    fn note_delivery(&self, error: Option<String>) {
+        let delivery = &mut self.inner.health.lock().delivery;
+        let done_ms = if error.is_some() { delivery.done_ms } else { Some(self.now_ms()) };
+        *delivery = Delivery { done_ms, notice_ms: 0, error };
     }
 
     /// Has the safe point rise to `target`, as far as no service and no named snapshot needs what is older; where it
@@ -61,7 +69,9 @@ impl<E: Engine> Placement<E> {
 pub async fn keep_safe_point<E: Engine>(placement: Placement<E>, client: Client, log: Logger) {
     let mut sent = Timestamp::ZERO;
     let mut last: Option<Instant> = None;
+    let mut error = None;
     loop {
+        placement.note_delivery(error.take());
         tokio::time::sleep(LOOK).await;
         let Ok(life_ms) = placement.look(|leader| leader.state.settings().gc_life_ms) else {
             // Another leader may get further than this one did; what it sent is sent again, once.
@@ -74,7 +84,10 @@ pub async fn keep_safe_point<E: Engine>(placement: Placement<E>, client: Client,
         }
         match turn(&placement, &client, sent, &log).await {
             Ok(safe_point) => (sent, last) = (safe_point, Some(Instant::now())),
-            Err(why) => warn!(log, "failed to send the safe point to every region; will retry"; "why" => why),
+            Err(why) => {
+                warn!(log, "failed to send the safe point to every region; will retry"; "why" => &why);
+                error = Some(why);
+            }
         }
     }
 }
@@ -102,7 +115,9 @@ async fn turn<E: Engine>(
     if safe_point.is_zero() || safe_point <= sent {
         return Ok(sent);
     }
-    tokio::time::sleep(placement.notice()).await;
+    let notice = placement.notice();
+    placement.inner.health.lock().delivery.notice_ms = notice.as_secs() * 1_000;
+    tokio::time::sleep(notice).await;
     let report = client.collect_garbage(safe_point).await.map_err(|error| error.to_string())?;
     info!(log, "advanced the safe point"; "to" => safe_point.0, "regions" => report.regions,
         "locks committed" => report.locks_committed, "locks rolled back" => report.locks_rolled_back);

@@ -4,8 +4,14 @@
 
 use std::collections::BTreeMap;
 
-use nokv_placement::schedule::Scheduler;
-use nokv_raftstore::StoreId;
+use nokv_placement::regions::RegionMap;
+use nokv_placement::schedule::{Condition, Scheduler};
+use nokv_proto::nokvpb::Problem;
+use nokv_proto::view::StoreCondition;
+use nokv_raftstore::{RegionId, StoreId};
+
+use super::leader_state::LeaderState;
+use crate::placement::problems::garbage::Delivery;
 
 /// `StoreStats::slow_score` of a healthy store. Earlier versions send 0.
 pub(crate) const SCORE_HEALTHY: u64 = 1;
@@ -17,7 +23,7 @@ pub(crate) const SCORE_LAGGING: u64 = 50;
 pub(crate) const SCORE_UNRESPONSIVE: u64 = 100;
 
 /// Age of the last heartbeat from which a store is disconnected, in milliseconds: three were missed.
-const DISCONNECTED_MS: u64 = 3_500;
+pub(crate) const DISCONNECTED_MS: u64 = 3_500;
 /// The same for earlier versions, which send one every three seconds.
 const EARLIER_DISCONNECTED_MS: u64 = 6_500;
 /// Time for which probes must fail before a store is unreachable, in milliseconds.
@@ -42,39 +48,37 @@ pub(crate) enum Trouble {
 
 impl Trouble {
     /// The state of such a store in `nokv cluster status`.
-    pub(crate) fn state(&self) -> &'static str {
+    pub(crate) fn state(&self) -> StoreCondition {
         match self {
-            Trouble::NotHeardOf(_) => "not heard of yet",
-            Trouble::Disconnected(_) => "silent",
-            Trouble::Stopping => "stopping",
-            Trouble::Stalled => "stalled",
-            Trouble::Unreachable(_) => "unreachable",
-            Trouble::Lagging(_) => "lagging",
+            Trouble::NotHeardOf(_) => StoreCondition::NotHeardOf,
+            Trouble::Disconnected(_) => StoreCondition::Disconnected,
+            Trouble::Stopping => StoreCondition::Stopping,
+            Trouble::Stalled => StoreCondition::Stalled,
+            Trouble::Unreachable(_) => StoreCondition::Unreachable,
+            Trouble::Lagging(_) => StoreCondition::Lagging,
         }
     }
 
-    /// The problem in words. `state` is the store's state as it is shown.
-    pub(crate) fn describe(&self, store: StoreId, state: &str) -> String {
-        match self {
+    /// `state` is the store's state as it is shown.
+    pub(crate) fn problem(self, store: StoreId, state: StoreCondition) -> Problem {
+        const START: &str = "start its node, or replace the store if its disk is lost";
+        let (cause, remedy) = match self {
             Trouble::NotHeardOf(ms) => {
-                format!(
-                    "store {store} has not sent a heartbeat since the placement leader was elected {} s ago",
-                    ms / 1_000
-                )
+                (format!("has not sent a heartbeat since the placement leader was elected {} s ago", ms / 1_000), START)
             }
-            Trouble::Disconnected(ms) => format!("store {store} is {state}: no heartbeat for {} s", ms / 1_000),
-            Trouble::Stopping => format!("store {store} is stopping: its node began a graceful shutdown"),
-            Trouble::Stalled => format!("store {store} is stalled: it cannot write its Raft log; check its disk"),
-            Trouble::Unreachable(from) => format!(
-                "store {store} is unreachable: it sends heartbeats, but does not answer {}; check the network and its \
-                 advertised address",
-                listed(from.iter().copied())
+            Trouble::Disconnected(ms) => (format!("is {}: no heartbeat for {} s", state.word(), ms / 1_000), START),
+            Trouble::Stopping => ("is stopping: its node began a graceful shutdown".to_owned(), "restart it"),
+            Trouble::Stalled => ("is stalled: it cannot write its Raft log".to_owned(), "check its disk"),
+            Trouble::Unreachable(from) => (
+                format!("is unreachable: it sends heartbeats, but does not answer {}", listed(from)),
+                "check the network and its advertised address",
             ),
-            Trouble::Lagging(behind) => format!(
-                "store {store} is lagging: it has replicas that stay behind their leaders on {}",
-                listed(behind.iter().copied())
+            Trouble::Lagging(behind) => (
+                format!("is lagging: it has replicas that stay behind their leaders on {}", listed(behind)),
+                "wait after a restart, or else check its disk and load",
             ),
-        }
+        };
+        Problem::warning("stores", format!("store {store} {cause}"), remedy)
     }
 }
 
@@ -93,6 +97,10 @@ pub(crate) struct StoreHealth {
     failing: BTreeMap<StoreId, (StoreId, u64)>,
     /// By store: the regions whose replica there failed its last consistency check.
     inconsistent: BTreeMap<StoreId, Vec<u64>>,
+    /// Whether they have the safe point.
+    pub(crate) delivery: Delivery,
+    /// For the planted bug `KEEP_SOLVED_PROBLEMS`.
+    pub(crate) solved: Option<Problem>,
 }
 
 impl StoreHealth {
@@ -110,16 +118,19 @@ impl StoreHealth {
         self.inconsistent.insert(store, regions);
     }
 
-    /// One problem for each region with replicas that failed the check and, according to `has_peer`, still exist.
-    pub(crate) fn inconsistencies(&self, has_peer: impl Fn(u64, StoreId) -> bool) -> Vec<String> {
+    /// One problem for each region with replicas that failed the check and still exist.
+    pub(crate) fn inconsistencies(&self, map: &RegionMap) -> Vec<Problem> {
+        let has_peer = |region, store: StoreId| {
+            map.get(RegionId(region)).is_some_and(|info| info.voters().any(|peer| peer.store_id == store.0))
+        };
         let mut by_region: BTreeMap<u64, Vec<StoreId>> = BTreeMap::new();
         for (store, regions) in &self.inconsistent {
             let current = regions.iter().filter(|region| has_peer(**region, *store));
             current.for_each(|region| by_region.entry(*region).or_default().push(*store));
         }
         let describe = |(region, stores): (u64, Vec<StoreId>)| {
-            let stores = listed(stores);
-            format!("region {region} failed the consistency check on {stores}; run `nokv region check {region}`")
+            let cause = format!("region {region} failed the consistency check on {}", listed(stores));
+            Problem::failure("consistency", cause, format!("run `nokv region check {region}`"))
         };
         by_region.into_iter().map(describe).collect()
     }
@@ -133,6 +144,28 @@ impl StoreHealth {
     pub(crate) fn on_probes_failed(&mut self, prober: StoreId, stores: &[StoreId], sent_ms: u64) {
         let since = |store: &StoreId| (*store, self.failing.get(store).copied().unwrap_or((prober, sent_ms)));
         self.failing = stores.iter().map(since).collect();
+    }
+
+    /// The state of a store as it is shown, and its trouble.
+    pub(crate) fn condition(
+        &self,
+        leader: &LeaderState,
+        id: StoreId,
+        now_ms: u64,
+    ) -> (StoreCondition, Option<Trouble>) {
+        let scheduler = &leader.scheduler;
+        let disconnected = Some(Trouble::Disconnected(scheduler.heartbeat_age_ms(id, now_ms)));
+        match (scheduler.condition(&leader.state, id, now_ms), self.trouble(scheduler, id, now_ms)) {
+            (Condition::Tombstone, _) => (StoreCondition::Tombstone, None),
+            (Condition::Down, _) => (StoreCondition::Down, disconnected),
+            (Condition::Disconnected, _) => (StoreCondition::Disconnected, disconnected),
+            // Stores are often removed because they are dead; the progress of the removal stays visible.
+            (Condition::Removing, trouble @ (None | Some(Trouble::NotHeardOf(_) | Trouble::Disconnected(_)))) => {
+                (StoreCondition::Removing, trouble)
+            }
+            (_, Some(trouble)) => (trouble.state(), Some(trouble)),
+            (_, None) => (StoreCondition::Up, None),
+        }
     }
 
     /// The worst trouble of a store, if it has any.
@@ -205,7 +238,7 @@ mod tests {
         assert_eq!(trouble(StoreReport::default(), 4_000), None, "an earlier version reports less often");
         assert_eq!(trouble(StoreReport::default(), 7_000), Some(Trouble::Disconnected(7_000)));
         let unheard = StoreHealth::default().trouble(&Scheduler::new(0, 1), TWO, 9_500).unwrap();
-        let said = unheard.describe(TWO, unheard.state());
+        let said = unheard.problem(TWO, StoreCondition::NotHeardOf).cause;
         assert_eq!(said, "store 2 has not sent a heartbeat since the placement leader was elected 9 s ago");
     }
 

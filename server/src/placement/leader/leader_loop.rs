@@ -9,7 +9,7 @@ use std::time::Duration;
 use nokv_engine::{Engine, WriteBatch};
 use nokv_placement::regions::Report;
 use nokv_placement::schedule::NextStep;
-use nokv_placement::state::{Command, IDS_MAX, LoadError, RecoveryChange, Reply, RestoreChange, Settings, State};
+use nokv_placement::state::{Command, IDS_MAX, LoadError, Reply, Settings, State};
 use nokv_proto::version::Version;
 use nokv_raftstore::{Proposal, RegionExt as _, Role, StoreError, StoreId};
 use slog::{info, warn};
@@ -41,13 +41,7 @@ type Answer<R> = oneshot::Sender<Result<R, PlacementError>>;
 pub(crate) enum Job {
     /// A command; answered when it is applied.
     Decide(Box<Command>, Answer<Reply>),
-    /// Sets or removes the schedule of backups; answered when it is applied.
-    BackupSchedule(Option<nokv_proto::nokvpb::BackupSchedule>, Answer<Reply>),
-    /// A change by a restore; answered when it is applied.
-    Restore(RestoreChange, Answer<Reply>),
-    /// The begin or end of a recovery; answered when it is applied.
-    Recovery(RecoveryChange, Answer<Reply>),
-    /// Reads or changes settings or events; answered when the batch is applied.
+    /// Reads or changes what has no command; answered when the batch is applied.
     Work(StateWork, Answer<Reply>),
     /// A region's leader is heard of; answered at once with what it is to do.
     Heartbeat(Box<Report>, Answer<Option<NextStep>>),
@@ -114,8 +108,11 @@ impl<E: Engine> LeaderLoop<E> {
         let Ok((term, durable, checked)) = self.placement.look(|leader| {
             let now_ms = self.placement.now_ms();
             let present_ms = leader.allocator.present_ms(self.placement.reading());
+            // A new leader below cluster version 0.4 has no jobs until now.
+            leader.state.derive_jobs(present_ms, &mut batch);
             jobs.into_iter()
                 .for_each(|job| decide(leader, job, (now_ms, present_ms), members, &mut batch, &mut pending));
+            leader.state.derive_jobs(present_ms, &mut batch);
             let durable = self.background_tasks(leader, now_ms, &mut batch);
             leader.record_events(&self.placement.inner.health, (now_ms, self.placement.reading().wall_ms), &mut batch);
             (leader.term, durable, leader.state.check_records(&batch))
@@ -258,7 +255,7 @@ impl<E: Engine> LeaderLoop<E> {
             0 => (inner.machine.draw)() >> 1 | 1,
             known => known,
         };
-        let (store, region) = (inner.store.clone(), Some(inner.options.first_region.clone()));
+        let (store, region) = (self.placement.first_store(), Some(inner.options.first_region.clone()));
         let settings = Command::PutSettings(inner.options.settings.clone());
         // From the first moment on, no other directory can come as this store.
         let shown = Command::PutStore { store: store.clone(), directory: inner.options.directory };
@@ -283,9 +280,6 @@ impl Job {
         // Whoever asked may have gone away.
         match self {
             Job::Decide(_, answer) => drop(answer.send(Err(error.clone()))),
-            Job::BackupSchedule(_, answer) => drop(answer.send(Err(error.clone()))),
-            Job::Restore(_, answer) => drop(answer.send(Err(error.clone()))),
-            Job::Recovery(_, answer) => drop(answer.send(Err(error.clone()))),
             Job::Work(_, answer) => drop(answer.send(Err(error.clone()))),
             Job::Heartbeat(_, answer) => drop(answer.send(Err(error.clone()))),
             Job::FinishUpgrade(_, answer) => drop(answer.send(Err(error.clone()))),
@@ -311,18 +305,6 @@ fn decide(
         }
         Job::FinishUpgrade(fenced, answer) => {
             pending.push(PendingReply::Finished(answer, leader.state.finish_upgrade(&members(), &fenced, batch)));
-        }
-        Job::BackupSchedule(schedule, answer) => {
-            let reply = leader.state.set_backup_schedule(schedule, batch).map_err(PlacementError::from);
-            pending.push(PendingReply::Decided(answer, reply));
-        }
-        Job::Restore(change, answer) => {
-            let reply = leader.state.change_restore(change, batch).map_err(PlacementError::from);
-            pending.push(PendingReply::Decided(answer, reply));
-        }
-        Job::Recovery(change, answer) => {
-            let reply = leader.state.change_recovery(change, batch).map_err(PlacementError::from);
-            pending.push(PendingReply::Decided(answer, reply));
         }
         Job::Work(StateWork(work), answer) => {
             work(leader, batch);

@@ -9,6 +9,7 @@ use nokv_placement::members::{Availability, Candidate, Group, MEMBERS_MIN, Membe
 use nokv_placement::schedule::Condition;
 use nokv_placement::state::{Command, EventKind, Reply, StoreRecord};
 use nokv_proto::metapb::{Peer, PeerRole, StoreState};
+use nokv_proto::nokvpb::Problem;
 use nokv_raftstore::{
     MemberChange, MembersRequest, PeerId, PeerProgress, ProgressState, RegionExt as _, RegionStatus, StoreId,
 };
@@ -95,12 +96,13 @@ impl<E: Engine> Placement<E> {
     }
 
     /// What is wrong with the membership, for `nokv cluster status`.
-    pub(crate) async fn members_problem(&self) -> Option<String> {
+    pub(crate) async fn members_problem(&self) -> Option<Problem> {
         let status = self.inner.raftstore.region(PLACEMENT_REGION)?;
-        match self.group(&status).await {
-            Some(group) => problem(&group),
-            None => Some("the placement leader cannot check its members at the moment".to_owned()),
-        }
+        let cause = match self.group(&status).await {
+            Some(group) => problem(&group)?,
+            None => "the placement leader cannot check its members at the moment".to_owned(),
+        };
+        Some(Problem::warning("placement", cause, "if it lasts, check the nodes with `nokv doctor`"))
     }
 
     /// The nodes that clients should know beside the `voters`: the learners and, in a cluster that still depends on one

@@ -6,8 +6,7 @@
 //! | `leader_loop.rs`, `leader_state.rs` | the one task that decides and proposes; its state |
 //! | `timestamps.rs`, `peer_ids.rs` | allocates timestamps and ids |
 //! | `garbage.rs` | advances the safe point |
-//! | `backup.rs` | the schedule of backups |
-//! | `log_backup.rs` | the log backup task |
+//! | `jobs.rs` | reading and changing jobs |
 //! | `confirmation.rs` | which commits a semi-synchronous standby has confirmed |
 //! | `members.rs` | the membership of placement's own Raft group |
 //! | `health.rs`, `probes.rs` | the health of each store; whether it is reachable |
@@ -21,15 +20,14 @@
 //! | `upgrade.rs` | raising the cluster version |
 
 pub(super) mod asked;
-mod backup;
 pub(super) mod confirmation;
 pub(super) mod deadlocks;
 mod events;
 pub(super) mod garbage;
 pub(super) mod health;
+mod jobs;
 pub(super) mod leader_loop;
 pub(super) mod leader_state;
-pub(super) mod log_backup;
 pub(super) mod members;
 pub(super) mod peer_ids;
 pub(super) mod probes;

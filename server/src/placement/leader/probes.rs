@@ -8,10 +8,9 @@ use futures_util::future::join_all;
 use nokv_engine::Engine;
 use nokv_placement::state::StoreRecord;
 use nokv_raftstore::StoreId;
-use nokv_transport::{Channel, buffered};
+use nokv_transport::Channel;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tonic::Code;
-use tonic::transport::Endpoint;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
@@ -39,7 +38,7 @@ pub async fn keep_probing<E: Engine>(placement: Placement<E>) {
             channels = placement.probe_stores(channels).await;
         }
     };
-    tokio::join!(placement.inner.stall.clone().run(vec![placement.raftstore().clone()]), probing);
+    tokio::join!(biased; placement.inner.stall.clone().run(vec![placement.raftstore().clone()]), probing);
 }
 
 impl<E: Engine> Placement<E> {
@@ -71,10 +70,7 @@ impl<E: Engine> Placement<E> {
 
     /// Returns the target, and the connection if the store has answered over it.
     async fn probe(&self, target: (StoreId, String), channel: Option<Channel>) -> ((StoreId, String), Option<Channel>) {
-        let channel = channel.or_else(|| {
-            let endpoint = Endpoint::from_shared(format!("http://{}", target.1)).ok()?;
-            Some(buffered::connect_lazy(&endpoint, PROBE_MAX, self.inner.link.tls().as_ref()))
-        });
+        let channel = channel.or_else(|| self.inner.link.dial(&target.1).ok());
         let Some(channel) = channel else { return (target, None) };
         let mut client = HealthClient::new(channel.clone());
         let has_answered = match timeout(PROBE_MAX, client.check(HealthCheckRequest::default())).await {

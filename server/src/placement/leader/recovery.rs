@@ -7,10 +7,8 @@ use nokv_proto::metapb::StoreState;
 use nokv_proto::nokvpb::change_recovery_request::Step;
 use nokv_proto::nokvpb::{ChangeRecoveryRequest, ChangeRecoveryResponse};
 use nokv_proto::version::Feature;
-use tokio::sync::oneshot;
 use tonic::Status;
 
-use super::leader_loop::Job;
 use crate::fence::remaining_stores;
 use crate::placement::host::context;
 use crate::placement::{Placement, PlacementError};
@@ -19,16 +17,6 @@ impl<E: Engine> Placement<E> {
     /// The recovery number as far as this replica has applied it.
     pub(crate) fn recovery_number(&self) -> Result<u64, Status> {
         State::recovery_number_in(&self.raftstore().engine().view()).map_err(|it| Status::internal(it.to_string()))
-    }
-
-    /// Says so if this node leads and a recovery is in progress.
-    pub(crate) fn recovery_problem(&self) -> Option<String> {
-        let number =
-            self.look(|leader| leader.state.is_recovering().then(|| leader.state.recovery_number())).ok()??;
-        Some(format!(
-            "recovery {number} is in progress, so scheduling, splits, merges and garbage collection are paused; finish \
-             it with `nokv recover plan` and `nokv recover apply`"
-        ))
     }
 
     /// Executes a step, and returns the state after it.
@@ -68,8 +56,7 @@ impl<E: Engine> Placement<E> {
     }
 
     async fn decide_recovery(&self, change: RecoveryChange) -> Result<(), PlacementError> {
-        let (answer, receiver) = oneshot::channel();
-        self.inner.jobs.send(Job::Recovery(change, answer)).await.map_err(|_| PlacementError::Stopping)?;
-        receiver.await.unwrap_or(Err(PlacementError::Stopping)).map(drop)
+        self.with_state(|state, batch| state.change_recovery(change, batch)).await??;
+        Ok(())
     }
 }

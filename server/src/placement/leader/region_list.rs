@@ -2,28 +2,25 @@
 //! all. The map is read in parts, so that timestamps and heartbeats do not wait for a large cluster to be listed.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use nokv_engine::Engine;
 use nokv_percolator::Key;
 use nokv_placement::regions::{Flow, RegionInfo, ScanBounds};
-use nokv_placement::schedule::Condition;
 use nokv_proto::metapb::{Peer, PeerRole};
 use nokv_proto::nokvpb::list_regions_request::Order;
 use nokv_proto::nokvpb::region_summary::Replica;
 use nokv_proto::nokvpb::{ListRegionsRequest, ListRegionsResponse, RegionSummary, ShownBound};
-use nokv_raftstore::{PeerId, RegionId, StoreId};
+use nokv_proto::view::StoreCondition;
+use nokv_raftstore::{PeerId, RegionId};
 
-use super::health::Trouble;
+use crate::placement::problems::regions::{REPORT_VALID_MS, Surroundings};
 use crate::placement::{Placement, PlacementError};
 
 /// Regions that are read while the leader's state is locked.
 const PART_REGIONS: usize = 1_024;
 /// Most regions of a page.
 const PAGE_REGIONS_MAX: u32 = 1_000;
-/// A region's load counts for this long after its heartbeat, in milliseconds: longer than a hibernated one pauses.
-const LOAD_VALID_MS: u64 = 25_000;
 /// Most bytes that are shown of a bound.
 const BOUND_BYTES_MAX: usize = 256;
 
@@ -33,14 +30,6 @@ pub(crate) struct RegionLoads {
     pub(crate) ids: Vec<RegionId>,
     pub(crate) starts: Vec<Bytes>,
     pub(crate) flows: Vec<Flow>,
-}
-
-/// What the health of a region depends on, beside its own report.
-#[derive(Debug, Default)]
-struct Surroundings {
-    /// The stores that do not serve, and the word for their state.
-    missing: BTreeMap<u64, &'static str>,
-    voters_wanted: usize,
 }
 
 impl<E: Engine> Placement<E> {
@@ -60,7 +49,8 @@ impl<E: Engine> Placement<E> {
     }
 
     pub(crate) fn list_regions(&self, request: &ListRegionsRequest) -> Result<ListRegionsResponse, PlacementError> {
-        let (around, now_ms) = (self.surroundings()?, self.now_ms());
+        let now_ms = self.now_ms();
+        let around = self.look(|leader| Surroundings::of(leader, &self.inner.health.lock(), now_ms))?;
         let mut found = Vec::new();
         self.each_region(|info| {
             if is_selected(info, request) && !(request.only_unhealthy && problems(info, &around).is_empty()) {
@@ -106,29 +96,10 @@ impl<E: Engine> Placement<E> {
             }
         }
     }
-
-    fn surroundings(&self) -> Result<Surroundings, PlacementError> {
-        let now_ms = self.now_ms();
-        self.look(|leader| {
-            let (state, scheduler, health) = (&leader.state, &leader.scheduler, self.inner.health.lock());
-            let trouble = |id| health.trouble(scheduler, id, now_ms);
-            let missing = |id: StoreId| match (scheduler.condition(state, id, now_ms), trouble(id)) {
-                (Condition::Tombstone, _) => Some((id.0, "removed")),
-                (Condition::Down, _) => Some((id.0, "down")),
-                (_, Some(Trouble::Disconnected(_) | Trouble::NotHeardOf(_))) => Some((id.0, "disconnected")),
-                (_, Some(trouble @ (Trouble::Stalled | Trouble::Unreachable(_)))) => Some((id.0, trouble.state())),
-                _ => None,
-            };
-            Surroundings {
-                missing: state.stores().filter_map(|record| missing(record.id())).collect(),
-                voters_wanted: (state.settings().replicas as usize).min(state.stores_up().count()),
-            }
-        })
-    }
 }
 
 fn current_flow(info: &RegionInfo, now_ms: u64) -> Flow {
-    if now_ms.saturating_sub(info.heard_ms) <= LOAD_VALID_MS { info.flow } else { Flow::default() }
+    if now_ms.saturating_sub(info.heard_ms) <= REPORT_VALID_MS { info.flow } else { Flow::default() }
 }
 
 fn is_selected(info: &RegionInfo, request: &ListRegionsRequest) -> bool {
@@ -141,6 +112,11 @@ fn is_selected(info: &RegionInfo, request: &ListRegionsRequest) -> bool {
 fn replica_problem(info: &RegionInfo, peer: &Peer, around: &Surroundings) -> Option<String> {
     let (store, id) = (peer.store_id, PeerId(peer.id));
     if let Some(state) = around.missing.get(&store) {
+        let state = match state {
+            StoreCondition::Tombstone => "removed",
+            StoreCondition::Disconnected => "disconnected",
+            other => other.word(),
+        };
         Some(format!("store {store} is {state}"))
     } else if let Some(down) = info.down.iter().find(|down| down.peer == id) {
         Some(format!("the replica on store {store} has not responded for {} s", down.seconds))
@@ -152,12 +128,11 @@ fn replica_problem(info: &RegionInfo, peer: &Peer, around: &Surroundings) -> Opt
 /// Why a region is unhealthy, the worst reason first.
 fn problems(info: &RegionInfo, around: &Surroundings) -> Vec<String> {
     let mut problems = Vec::new();
-    let voters = info.voters().count();
-    let serving = info.voters().filter(|peer| !around.missing.contains_key(&peer.store_id)).count();
-    if serving * 2 <= voters {
+    let (voters, serving) = (info.voters().count(), around.running_voters(info));
+    if !around.has_majority(info) {
         problems.push(format!("no majority: {serving} of {voters} voters are available"));
     }
-    if info.leader.is_none() {
+    if !around.has_leader(info) {
         problems.push("no known leader".to_owned());
     }
     if voters < around.voters_wanted {
@@ -218,13 +193,16 @@ mod tests {
     #[test]
     fn an_unhealthy_region_has_its_reasons_with_the_worst_first() {
         let around = |missing: &[u64], voters_wanted| Surroundings {
-            missing: missing.iter().map(|store| (*store, "down")).collect(),
+            missing: missing.iter().map(|store| (*store, StoreCondition::Down)).collect(),
+            now_ms: 25_000,
             voters_wanted,
         };
         let mut info = region();
         assert!(problems(&info, &around(&[4], 3)).is_empty());
         assert_eq!(problems(&info, &around(&[2], 5)), ["under-replicated: 3 of 5 replicas", "store 2 is down"]);
         assert_eq!(problems(&info, &around(&[2, 3], 3))[0], "no majority: 1 of 3 voters are available");
+        assert_eq!(problems(&info, &around(&[1], 3)), ["no known leader", "store 1 is down"]);
+        assert_eq!(problems(&info, &Surroundings { now_ms: 25_001, ..around(&[], 3) }), ["no known leader"]);
         info.report.leader = None;
         info.report.down.push(DownPeer { peer: PeerId(12), seconds: 40 });
         info.report.pending.push(PeerId(13));

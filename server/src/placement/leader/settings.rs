@@ -76,8 +76,12 @@ impl<E: Engine> Placement<E> {
 
     /// Appends an event without waiting. It is lost if this node does not lead, or stops leading now.
     pub(crate) fn note_event(&self, event: Event) {
-        let record = self.recording(event);
-        let work = StateWork(Box::new(move |leader, batch| record(&mut leader.state, batch)));
+        self.without_waiting(self.recording(event));
+    }
+
+    /// Runs `work` in the next batch, if there is room.
+    pub(super) fn without_waiting(&self, work: impl FnOnce(&mut State, &mut WriteBatch) + Send + 'static) {
+        let work = StateWork(Box::new(move |leader, batch| work(&mut leader.state, batch)));
         let _ = self.inner.jobs.try_send(Job::Work(work, oneshot::channel().0));
     }
 
@@ -89,7 +93,7 @@ impl<E: Engine> Placement<E> {
     }
 
     /// Runs `work` in the next batch, and returns its result when that is applied.
-    async fn with_state<R: Send + 'static>(
+    pub(crate) async fn with_state<R: Send + 'static>(
         &self,
         work: impl FnOnce(&mut State, &mut WriteBatch) -> R + Send + 'static,
     ) -> Result<R, PlacementError> {

@@ -16,12 +16,10 @@ use nokv_proto::nokvpb::store_upgrade_client::StoreUpgradeClient;
 use nokv_proto::nokvpb::upgrade_store_request::Step;
 use nokv_proto::version::Version;
 use nokv_raftstore::StoreId;
-use nokv_transport::buffered;
 use slog::info;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
-use tonic::transport::Endpoint;
 
 use super::leader_loop::Job;
 use crate::placement::{PLACEMENT_REGION, Placement, PlacementError};
@@ -126,8 +124,7 @@ impl<E: Engine> Placement<E> {
         let calls = stores.into_iter().map(|(store, address)| async move {
             let (cluster_id, version) = (self.cluster_id(), version.to_string());
             let request = UpgradeStoreRequest { cluster_id, store_id: store.0, step: step.into(), version };
-            let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
-            let channel = buffered::connect_lazy(&endpoint, CALL_MAX, self.inner.link.tls().as_ref());
+            let channel = self.inner.link.dial(&address).ok()?;
             match timeout(CALL_MAX, StoreUpgradeClient::new(channel).upgrade_store(request)).await.ok()? {
                 Ok(response) => Some((store, Version::of_field(&response.into_inner().release))),
                 Err(status) => (status.code() == Code::Unimplemented).then_some((store, Version::BASE)),

@@ -51,6 +51,7 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
             "StartLogBackup" | "StopLogBackup" | "GetLogBackup" => Some(ADMIN),
             _ => None,
         },
+        "nokvpb.Jobs" => jobs(method),
         "nokvpb.Statistics" => (method == "GetStoreStatistics").then_some(MONITOR),
         "nokvpb.Restore" => match method {
             "Run" | "Show" => Some(ADMIN),
@@ -245,6 +246,16 @@ fn backup(method: &str) -> Option<Needs> {
         "ExportRange" => Needs::Node,
         _ => return None,
     })
+}
+
+fn jobs(method: &str) -> Option<Needs> {
+    match method {
+        "ListJobs" => Some(MONITOR),
+        "ControlJob" => Some(ADMIN),
+        // A job without keys needs `admin`: see `placement/grpc/jobs.rs`.
+        "ClaimJob" | "UpdateJob" => Some(Needs::Keys),
+        _ => None,
+    }
 }
 
 fn consistency(method: &str) -> Option<Needs> {

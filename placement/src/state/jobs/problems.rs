@@ -1,0 +1,96 @@
+//! What is wrong with jobs: each has at most one problem, with its cause and a remedy.
+//! Backups are judged by what can be restored, which their owners find in the location.
+
+use nokv_engine::failpoint;
+use nokv_proto::nokvpb::job::{Kind, State as JobState};
+use nokv_proto::nokvpb::replication_record::Role;
+use nokv_proto::nokvpb::{Job, Problem};
+
+use super::control::{RESTART_LOG, how_to_continue};
+use super::job_failpoints::{HIDE_UNFINISHED_RESTORE, HIDE_UNRESTORABLE_BACKUPS};
+use crate::clock::LOGICAL_BITS;
+use crate::state::State;
+
+/// Time for a failover or a restart.
+const MARGIN_MS: u64 = 20_000;
+/// Gateways look for work once a minute.
+const GATEWAY_MARGIN_MS: u64 = 120_000;
+
+/// How old the latest restorable moment may be, if it is renewed at this interval.
+pub fn recent_ms(interval_ms: u64) -> u64 {
+    interval_ms.saturating_mul(2).saturating_add(MARGIN_MS)
+}
+
+#[doc(hidden)]
+impl State {
+    /// The problems of all jobs. The records of replication and recovery are judged elsewhere.
+    pub fn job_problems(&self, now_ms: u64) -> Vec<Problem> {
+        self.jobs().filter_map(|job| self.job_problem(job, now_ms)).collect()
+    }
+
+    /// The problem of one job.
+    pub fn job_problem(&self, job: &Job, now_ms: u64) -> Option<Problem> {
+        let (check, (cause, remedy)) = match job.kind() {
+            _ if job.has_ended() => return None,
+            Kind::Restore if failpoint::is_on(HIDE_UNFINISHED_RESTORE) => return None,
+            Kind::LogBackup | Kind::BackupSchedule if failpoint::is_on(HIDE_UNRESTORABLE_BACKUPS) => return None,
+            Kind::Restore => ("restore", self.restore_trouble(job, now_ms)?),
+            Kind::LogBackup => ("log-backup", self.log_trouble(job, now_ms)?),
+            Kind::Backup | Kind::BackupSchedule | Kind::AutomaticBackup => ("backups", trouble(job, now_ms)?),
+            _ => ("jobs", trouble(job, now_ms)?),
+        };
+        let cause = format!("job {} ({}, {}) {cause}", job.id, job.kind_name(), job.subject);
+        let is_failure = matches!(job.kind(), Kind::Restore | Kind::LogBackup | Kind::BackupSchedule | Kind::TwoWay);
+        Some(Problem { check: check.to_owned(), cause, remedy, is_failure })
+    }
+
+    fn restore_trouble(&self, job: &Job, now_ms: u64) -> Option<(String, String)> {
+        if !self.is_restoring() {
+            return None;
+        }
+        let running = || (format!("is {}", job.state_name()), "wait for it; see `nokv restore --status`".to_owned());
+        let (cause, remedy) = trouble(job, now_ms).unwrap_or_else(running);
+        Some((format!("keeps the restored keys closed to clients, and {cause}"), remedy))
+    }
+
+    fn log_trouble(&self, job: &Job, now_ms: u64) -> Option<(String, String)> {
+        if self.replication.role() == Role::Standby {
+            let remedy = "run `nokv backup log stop` here, and `nokv backup log start` on the primary";
+            return Some(("cannot continue, because this cluster is a standby".to_owned(), remedy.to_owned()));
+        }
+        let task = self.log_backup()?;
+        let lag_ms = now_ms.saturating_sub(task.checkpoint >> LOGICAL_BITS);
+        let late = (lag_ms > recent_ms(task.flush_ms)).then(|| {
+            let remedy = "look for a long transaction or an unavailable region with `nokv doctor`";
+            (format!("is {} s behind, and later commits cannot be restored", lag_ms / 1_000), remedy.to_owned())
+        });
+        trouble(job, now_ms).or(late)
+    }
+}
+
+/// What may be wrong with a job of any kind, and the remedy.
+fn trouble(job: &Job, now_ms: u64) -> Option<(String, String)> {
+    let Job { id, error, unrestorable, .. } = job;
+    let choice = || format!("run `nokv job resume {id}` or `nokv job cancel {id}`");
+    let margin_ms = if job.kind() == Kind::TwoWay { MARGIN_MS } else { GATEWAY_MARGIN_MS };
+    let has_left = (1..=now_ms).contains(&job.lease_until_ms);
+    Some(match job.state() {
+        JobState::Failed if job.kind() == Kind::LogBackup => (format!("has failed: {error}"), RESTART_LOG.to_owned()),
+        JobState::Failed => (format!("has failed: {error}"), format!("remove the cause, then {}", choice())),
+        JobState::Paused => ("is paused".to_owned(), choice()),
+        _ if job.is_leased() && job.lease_until_ms + margin_ms < now_ms => (
+            format!("has had no owner for {} s", (now_ms - job.lease_until_ms) / 1_000),
+            format!("{}; if it is no longer needed, run `nokv job cancel {id}`", how_to_continue(job.kind())?),
+        ),
+        // Another replicator, which does not report, may have taken over.
+        _ if has_left && !job.is_leased() => return None,
+        _ if !error.is_empty() && job.error_due_ms <= now_ms => {
+            (format!("keeps failing: {error}"), "remove the cause; the job is retried automatically".to_owned())
+        }
+        _ if !unrestorable.is_empty() => (
+            format!("has no recent moment that can be restored: {unrestorable}"),
+            "run `nokv backup create` and `nokv backup verify` for that location".to_owned(),
+        ),
+        _ => return None,
+    })
+}

@@ -1,0 +1,85 @@
+//! Typed readings of placement's view: the state of a store, of a standby, and problems.
+//! A store's state is a word on the wire, and only this file knows the words.
+
+use crate::nokvpb::replication_record::{Phase, Role};
+use crate::nokvpb::{Problem, ReplicationRecord, StoreView};
+
+/// The state of a store in `nokv cluster status`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StoreCondition {
+    Up,
+    NotHeardOf,
+    Disconnected,
+    Stopping,
+    Stalled,
+    Unreachable,
+    Lagging,
+    Down,
+    Removing,
+    Tombstone,
+    /// A word of a later release.
+    Unknown,
+}
+
+const WORDS: [(StoreCondition, &str); 10] = [
+    (StoreCondition::Up, "well"),
+    (StoreCondition::NotHeardOf, "not heard of yet"),
+    (StoreCondition::Disconnected, "silent"),
+    (StoreCondition::Stopping, "stopping"),
+    (StoreCondition::Stalled, "stalled"),
+    (StoreCondition::Unreachable, "unreachable"),
+    (StoreCondition::Lagging, "lagging"),
+    (StoreCondition::Down, "down"),
+    (StoreCondition::Removing, "leaving"),
+    (StoreCondition::Tombstone, "gone"),
+];
+
+impl StoreCondition {
+    /// The word in `StoreView::condition`.
+    pub fn word(self) -> &'static str {
+        WORDS.iter().find(|(state, _)| *state == self).map_or("unknown", |(_, word)| word)
+    }
+}
+
+#[doc(hidden)]
+impl StoreView {
+    pub fn state(&self) -> StoreCondition {
+        WORDS.iter().find(|(_, word)| *word == self.condition).map_or(StoreCondition::Unknown, |(state, _)| *state)
+    }
+
+    pub fn is_removed(&self) -> bool {
+        self.state() == StoreCondition::Tombstone
+    }
+
+    /// True if it is up, or is being removed.
+    pub fn is_serving(&self) -> bool {
+        matches!(self.state(), StoreCondition::Up | StoreCondition::Removing)
+    }
+}
+
+#[doc(hidden)]
+impl ReplicationRecord {
+    /// The phase for people. A primary stores none for a copy: the standby has confirmed nothing after it yet.
+    pub fn shown_phase(&self) -> Phase {
+        let is_copying = self.role() == Role::Primary && self.copy_ts >= self.resolved_ts;
+        if is_copying && self.phase() == Phase::Streaming { Phase::Copying } else { self.phase() }
+    }
+}
+
+#[doc(hidden)]
+impl Problem {
+    /// The cluster serves, but is at risk.
+    pub fn warning(check: &str, cause: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { check: check.to_owned(), cause: cause.into(), remedy: remedy.into(), is_failure: false }
+    }
+
+    /// Something does not work now.
+    pub fn failure(check: &str, cause: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { is_failure: true, ..Self::warning(check, cause, remedy) }
+    }
+
+    /// Its entry in `ViewResponse::problems`.
+    pub fn text(&self) -> String {
+        format!("{}; {}", self.cause, self.remedy)
+    }
+}

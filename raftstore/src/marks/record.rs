@@ -1,0 +1,269 @@
+//! A region's whole record `15`: its marks and, from cluster version 0.4 on, the history numbers of its key ranges.
+//! Only steps that release 0.3 lacks begin to record ranges, so apply never asks for the cluster version.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+use nokv_engine::{Cf, KeyRange, ReadView, failpoint, raft_keys};
+use nokv_transport::RegionId;
+
+use super::{Instruction, RegionMarks, StandbyState, Step};
+use super::{being_restored, get_part, intersection, outside, put_part};
+use crate::{RegionError, StoreError};
+
+/// The spans come first, then the marks in one of the earlier formats.
+const FORMAT_WITH_SPANS: u8 = 3;
+/// Beyond this, the spans with the oldest history numbers are joined.
+pub(super) const SPANS_MAX: usize = 32;
+/// A longer bound of a range deletion is recorded as the region's.
+const BOUND_BYTES_MAX: usize = 1_024;
+
+/// Planted bugs.
+pub(super) const JOIN_WITH_LOWER_HISTORY: &str = "history: joined ranges keep the lower number";
+pub(super) const OPEN_WITHOUT_HISTORY: &str = "history: a restored range keeps its number";
+
+/// How copies (change feeds, backups and a standby) treat a range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Stage {
+    /// They read it, even if it is closed to clients: no restore is writing there.
+    Plain = 0,
+    /// They wait.
+    Blocked = 1,
+    /// A restore has found no transactional keys and is writing them. They take it to have none.
+    Hidden = 2,
+    /// The same for raw keys of API V2.
+    HiddenRaw = 3,
+    /// It was hidden, and other regions may have opened their parts. They wait.
+    Sealed = 4,
+    /// It was hidden until its history number. They read it.
+    Restored = 5,
+}
+
+const STAGES: [Stage; 6] =
+    [Stage::Plain, Stage::Blocked, Stage::Hidden, Stage::HiddenRaw, Stage::Sealed, Stage::Restored];
+
+/// A range of encoded keys with one history number.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Span {
+    /// First key.
+    pub start: Bytes,
+    /// First key after the range; empty = unbounded.
+    pub end: Bytes,
+    /// Above this, its versions describe all that has happened to it.
+    pub history: u64,
+    /// How copies treat it.
+    pub stage: Stage,
+}
+
+/// The marks of a region, and its spans.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MarksRecord {
+    pub(super) marks: Arc<RegionMarks>,
+    /// They cover all keys in order, and mean nothing beyond the region. If there are none, every key has the region's
+    /// history number, and closed ranges are blocked.
+    spans: Vec<Span>,
+}
+
+impl Stage {
+    /// The stage under a higher history number.
+    fn raised(self) -> Self {
+        if self == Stage::Restored { Stage::Plain } else { self }
+    }
+}
+
+impl Span {
+    /// Its keys.
+    pub fn range(&self) -> KeyRange<'_> {
+        KeyRange::new(&self.start, &self.end)
+    }
+
+    fn within(&self, range: KeyRange<'_>) -> Option<Self> {
+        let KeyRange { start, end } = intersection(self.range(), range)?;
+        Some(Self { start: Bytes::copy_from_slice(start), end: Bytes::copy_from_slice(end), ..*self })
+    }
+}
+
+impl Deref for MarksRecord {
+    type Target = RegionMarks;
+
+    fn deref(&self) -> &RegionMarks {
+        &self.marks
+    }
+}
+
+impl From<RegionMarks> for MarksRecord {
+    fn from(marks: RegionMarks) -> Self {
+        Self { marks: Arc::new(marks), spans: Vec::new() }
+    }
+}
+
+impl MarksRecord {
+    /// With adjacent `spans` in key order.
+    fn new(marks: RegionMarks, mut spans: Vec<Span>) -> Self {
+        // The steps of a replicator concern the whole region, and are skipped if its number is high enough.
+        if marks.standby.state == StandbyState::Standby {
+            return marks.into();
+        }
+        spans.first_mut().into_iter().for_each(|first| first.start.clear());
+        spans.last_mut().into_iter().for_each(|last| last.end.clear());
+        spans.dedup_by(|next, last| {
+            let is_same = (next.history, next.stage) == (last.history, last.stage);
+            if is_same {
+                last.end = next.end.clone();
+            }
+            is_same
+        });
+        while spans.len() > SPANS_MAX && join_oldest(&mut spans).is_some() {}
+        Self { marks: Arc::new(marks), spans }
+    }
+
+    pub(crate) fn load(view: &impl ReadView, region: RegionId) -> Result<Self, StoreError> {
+        let Some(record) = view.get(Cf::Raft, &raft_keys::marks_key(region.0))? else { return Ok(Self::default()) };
+        Self::decode(&record).ok_or(StoreError::Unreadable { region, what: "its history number" })
+    }
+
+    /// The spans that make up `range`, in key order.
+    pub fn spans(&self, range: KeyRange<'_>) -> Vec<Span> {
+        if !self.spans.is_empty() {
+            return self.spans.iter().filter_map(|span| span.within(range)).collect();
+        }
+        let all = Span { start: Bytes::new(), end: Bytes::new(), history: self.history, stage: Stage::Plain };
+        let mut spans = Vec::from_iter(all.within(range));
+        self.restoring.iter().for_each(|mark| update(&mut spans, mark.range(), |span| span.stage = Stage::Blocked));
+        spans
+    }
+
+    /// The same for a copy.
+    ///
+    /// # Errors
+    /// [`RegionError::ServerIsBusy`] if it has to wait.
+    pub fn spans_to_copy(&self, range: KeyRange<'_>) -> Result<Vec<Span>, RegionError> {
+        let spans = self.spans(range);
+        let waits = spans.iter().any(|span| matches!(span.stage, Stage::Blocked | Stage::Sealed));
+        if waits { Err(being_restored()) } else { Ok(spans) }
+    }
+
+    /// The record of a region with the keys `region` after `instruction`; `None` if it stays as it is.
+    ///
+    /// # Errors
+    /// As [`Instruction::check`].
+    pub fn after(&self, instruction: &Instruction<'_>, region: KeyRange<'_>) -> Result<Option<Self>, RegionError> {
+        let (Instruction { step, restore, timestamp, range, .. }, changed) = (*instruction, instruction.check(self)?);
+        let is_plain_write = step == Step::Write || step == Step::Fenced && timestamp == 0;
+        if self.spans.is_empty() && !step.records_ranges() || is_plain_write {
+            return Ok(changed.map(Self::from));
+        }
+        let has_changed = changed.is_some();
+        let marks = changed.unwrap_or_else(|| RegionMarks::clone(self));
+        let (mut spans, history) = (self.spans(region), marks.history);
+        let raise = |span: &mut Span| (span.history, span.stage) = (history, span.stage.raised());
+        match step {
+            Step::Fenced | Step::Copy | Step::Sync => spans.iter_mut().for_each(raise),
+            Step::DeleteRange | Step::Erase => {
+                let [start, end] = [range.start, range.end].map(|it| if it.len() > BOUND_BYTES_MAX { &[] } else { it });
+                update(&mut spans, KeyRange::new(start, end), raise);
+            }
+            Step::Begin if has_changed => {
+                update(&mut spans, range, |span| (span.history, span.stage) = (history, Stage::Blocked));
+            }
+            // A delayed request must not undo the seal.
+            Step::Hide | Step::HideRaw if restore > self.finished => {
+                let stage = if step == Step::Hide { Stage::Hidden } else { Stage::HiddenRaw };
+                update(&mut spans, range, |span| span.stage = stage);
+            }
+            Step::Seal | Step::Finish => {
+                for own in self.within(range).filter(|mark| mark.restore <= restore) {
+                    update(&mut spans, own.range(), |span| end_stage(span, step, history));
+                }
+            }
+            _ => {}
+        }
+        Ok(Some(Self::new(marks, spans)).filter(|next| next != self))
+    }
+
+    /// The record of the region that results from merging two, each given with its range.
+    pub(crate) fn merged((one, of_one): (&Self, KeyRange<'_>), (other, of_other): (&Self, KeyRange<'_>)) -> Self {
+        let marks = RegionMarks::merged((one, of_one), (other, of_other));
+        if one.spans.is_empty() && other.spans.is_empty() {
+            return marks.into();
+        }
+        let mut spans = [one.spans(of_one), other.spans(of_other)].concat();
+        spans.sort_by(|one, other| one.start.cmp(&other.start));
+        Self::new(marks, spans)
+    }
+
+    /// The stored form.
+    pub fn encode(&self) -> Vec<u8> {
+        if self.spans.is_empty() {
+            return self.marks.encode();
+        }
+        let (mut out, mut spans) = (vec![FORMAT_WITH_SPANS], Vec::new());
+        for span in &self.spans {
+            spans.put_u8(span.stage as u8);
+            spans.put_u64_le(span.history);
+            put_part(&mut spans, &span.end);
+        }
+        put_part(&mut out, &spans);
+        [out, self.marks.encode()].concat()
+    }
+
+    /// Reads the stored form; `None` if it is corrupt or of a later release.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let (mut stored, mut spans, mut start) = (split_spans(bytes)?.0, Vec::new(), Bytes::new());
+        while !stored.is_empty() {
+            let stage = *STAGES.get(usize::from(stored.try_get_u8().ok()?))?;
+            let (history, end) = (stored.try_get_u64_le().ok()?, Bytes::copy_from_slice(get_part(&mut stored)?));
+            let is_in_order = if stored.is_empty() { end.is_empty() } else { start < end };
+            let start = std::mem::replace(&mut start, end.clone());
+            spans.push(is_in_order.then_some(Span { start, end, history, stage })?);
+        }
+        Some(Self { marks: Arc::new(RegionMarks::decode(bytes)?), spans })
+    }
+}
+
+/// The spans of a stored record, and the rest of it.
+pub(super) fn split_spans(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let Some(mut rest) = bytes.strip_prefix(&[FORMAT_WITH_SPANS]) else { return Some((&[], bytes)) };
+    Some((get_part(&mut rest).filter(|spans| !spans.is_empty())?, rest))
+}
+
+/// Seals a closed span, or opens it at `history`.
+fn end_stage(span: &mut Span, step: Step, history: u64) {
+    let history = if failpoint::is_on(OPEN_WITHOUT_HISTORY) { span.history } else { history };
+    (span.history, span.stage) = match (step, span.stage) {
+        (Step::Seal, Stage::Hidden) => (span.history, Stage::Sealed),
+        (Step::Seal, Stage::HiddenRaw) => (span.history, Stage::Blocked),
+        (Step::Finish, Stage::Hidden | Stage::Sealed) => (history, Stage::Restored),
+        (Step::Finish, Stage::HiddenRaw) => (span.history, Stage::Plain),
+        (Step::Finish, Stage::Blocked) => (history, Stage::Plain),
+        _ => return,
+    };
+}
+
+/// Changes the part of `spans` that lies in `range`.
+fn update(spans: &mut Vec<Span>, range: KeyRange<'_>, change: impl Fn(&mut Span)) {
+    for span in std::mem::take(spans) {
+        let Some(mut inside) = span.within(range) else {
+            spans.push(span);
+            continue;
+        };
+        change(&mut inside);
+        let [before, after] = outside(range).map(|side| span.within(side?));
+        spans.extend(before.into_iter().chain([inside]).chain(after));
+    }
+}
+
+/// Joins the two neighbours whose history numbers are the oldest, among those that copies treat alike.
+fn join_oldest(spans: &mut Vec<Span>) -> Option<()> {
+    let pairs = spans.iter().zip(spans.iter().skip(1)).enumerate();
+    let alike = pairs.filter(|(_, (one, next))| one.stage.raised() == next.stage.raised());
+    let (history, at) = alike.map(|(at, (one, next))| (one.history.max(next.history), at)).min()?;
+    let next = spans.remove(at + 1);
+    let one = spans.get_mut(at)?;
+    let history = if failpoint::is_on(JOIN_WITH_LOWER_HISTORY) { one.history.min(next.history) } else { history };
+    (one.end, one.history, one.stage) = (next.end, history, one.stage.raised());
+    Some(())
+}

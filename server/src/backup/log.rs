@@ -1,0 +1,137 @@
+//! The log backup as a job: it uploads a segment, then stores the checkpoint together with its hold.
+//! It is retried until garbage collection has passed the checkpoint, or may no longer wait for it.
+
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use nokv_client::Client;
+use nokv_client::jobs::Backoff;
+use nokv_engine::{Engine, for_log};
+use nokv_percolator::Timestamp;
+use nokv_placement::state::EventKind;
+use nokv_proto::errors::ErrorCode;
+use nokv_proto::nokvpb::LogBackupTask;
+use nokv_proto::nokvpb::job::{Kind, State as JobState};
+use slog::error;
+use tokio::time::sleep;
+use tonic::Status;
+
+use super::restorable::keep_checking;
+use super::{ExportOptions, LogMetrics};
+use crate::feed::{LogError, LogWriter};
+use crate::jobs::{JobContext, keep_running};
+use crate::placement::Placement;
+
+/// How often the age of the checkpoint is looked at.
+const LOOK: Duration = Duration::from_millis(500);
+
+/// Runs the log backup while this node leads placement, with the locations and the rate of `options`.
+pub async fn keep_log_backup<E: Engine>(
+    placement: Placement<E>,
+    client: Client,
+    options: ExportOptions,
+    metrics: LogMetrics,
+) {
+    *placement.job_host().locations.lock() = options.locations.clone();
+    let lag_seconds = metrics.lag_seconds.clone();
+    let resume = move |context| {
+        LogJob { context, client: client.clone(), options: options.clone(), metrics: metrics.clone() }.resume().boxed()
+    };
+    let measure = async {
+        loop {
+            lag_seconds.set(lag(&placement).unwrap_or(0));
+            sleep(LOOK).await;
+        }
+    };
+    tokio::join!(biased; keep_running(placement.clone(), &[Kind::LogBackup], Box::new(resume)), measure);
+}
+
+/// The age of the checkpoint in seconds, if this node leads and the task is running or has failed.
+fn lag<E: Engine>(placement: &Placement<E>) -> Option<i64> {
+    let task = placement.log_backup().ok()?.filter(|task| !task.stopped || !task.failure.is_empty())?;
+    i64::try_from(placement.present_ms().ok()?.saturating_sub(Timestamp(task.checkpoint).physical_ms()) / 1_000).ok()
+}
+
+struct LogJob<E: Engine> {
+    context: JobContext<E>,
+    client: Client,
+    options: ExportOptions,
+    metrics: LogMetrics,
+}
+
+impl<E: Engine> LogJob<E> {
+    async fn resume(self) -> Result<JobState, Status> {
+        let failure = tokio::select! {
+            biased;
+            failure = self.watch() => failure?,
+            failure = self.write() => failure.inspect_err(|_| self.metrics.errors.inc())?,
+            never = keep_checking(&self.context, &self.options.locations) => match never {},
+        };
+        error!(self.context.placement.log(), "log backup stopped; take a new backup and start it again";
+            "why" => &failure);
+        let task = LogBackupTask { stopped: true, failure, ..self.task()? };
+        let event = format!("log backup to {} failed: {}", task.target, for_log(&task.failure));
+        let stored = self.context.change(move |state, _, now_ms, batch| {
+            state.put_log_progress(&task, now_ms, batch)?;
+            state.record_event(EventKind::Backup.warning(event), now_ms, batch);
+            Ok(JobState::Failed)
+        });
+        Ok(stored.await?)
+    }
+
+    fn task(&self) -> Result<LogBackupTask, Status> {
+        let task = self.context.placement.log_backup()?.filter(|task| task.id == self.context.job.object_id);
+        task.ok_or_else(|| Status::unavailable("another log backup was started"))
+    }
+
+    /// Returns the reason when the checkpoint has fallen too far behind.
+    async fn watch(&self) -> Result<String, Status> {
+        loop {
+            let (task, now_ms) = (self.task()?, self.context.placement.present_ms()?);
+            if Timestamp(task.checkpoint.max(task.id)).later(task.hold_max_ms).physical_ms() < now_ms {
+                let why = self.context.current()?.error;
+                let why = if why.is_empty() { why } else { format!(": {why}") };
+                return Ok(format!("the checkpoint did not advance within --log-hold-max{why}"));
+            }
+            sleep(LOOK).await;
+        }
+    }
+
+    /// Returns the reason when the log cannot be continued.
+    async fn write(&self) -> Result<String, Status> {
+        let Self { context, client, options, metrics } = self;
+        let (mut task, mut backoff) = (self.task()?, Backoff::default());
+        let storage = options.locations.open(&task.target).map_err(super::BackupError::from)?;
+        let ids = (context.placement.cluster_id(), context.placement.timestamps(1).await?);
+        let mut writer = LogWriter::new(client, storage, ids, task.checkpoint, Duration::from_millis(task.flush_ms))
+            .of_task(task.id)
+            .metered(options.rate.clone(), metrics.clone());
+        loop {
+            match writer.advance().await {
+                Ok(segment) => {
+                    task.checkpoint = segment.to;
+                    task.last_break_ts = segment.breaks.iter().fold(task.last_break_ts, |ts, it| ts.max(it.timestamp));
+                    context.progress(format!("checkpoint {}", task.checkpoint));
+                    context.succeeded();
+                    backoff.reset();
+                    let task = task.clone();
+                    context
+                        .change(move |state, _, now_ms, batch| Ok(state.put_log_progress(&task, now_ms, batch)?))
+                        .await?;
+                    continue;
+                }
+                Err(LogError::Feed(error)) if error.code() == ErrorCode::SnapshotTooOld => return Ok(error.to_string()),
+                // The feed has ended: a new writer resumes from the stored checkpoint.
+                Err(LogError::Feed(error)) if !error.is_retryable() => {
+                    return Err(Status::failed_precondition(error.to_string()));
+                }
+                Err(LogError::Storage(error)) if error.needs_operator() || !error.is_retryable() => {
+                    context.failed(&error)
+                }
+                Err(error) => context.retrying(&error.to_string()),
+            }
+            metrics.errors.inc();
+            backoff.wait().await;
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Whether every range can be read and written, judged by the reports of stores and of regions' leaders.
+//! The list of problems, the metrics and the dashboard's regions share these verdicts.
+
+use std::collections::BTreeMap;
+
+use nokv_placement::regions::{RegionInfo, regions_not_spread};
+use nokv_placement::state::StoreRecord;
+use nokv_proto::nokvpb::Problem;
+use nokv_proto::view::StoreCondition;
+
+use crate::disk_space::default_reserve;
+use crate::placement::leader::health::{DISCONNECTED_MS, StoreHealth, Trouble};
+use crate::placement::leader::leader_state::LeaderState;
+
+/// A region's report counts for this long, in milliseconds: longer than a hibernated one pauses.
+pub(crate) const REPORT_VALID_MS: u64 = 25_000;
+pub(crate) const START_NODES: &str =
+    "start the missing nodes, or see `nokv recover --help` if they are permanently lost";
+pub(crate) const FOLLOW_REPAIR: &str =
+    "start the nodes that are down, or follow the repair with `nokv operator list`, which needs stores with free space";
+pub(crate) const FREE_SPACE: &str = "enlarge the disk, add a node, or delete data";
+
+/// What the health of a region depends on, beside its own report.
+#[derive(Debug, Default)]
+pub(crate) struct Surroundings {
+    /// The stores that do not serve.
+    pub(crate) missing: BTreeMap<u64, StoreCondition>,
+    pub(crate) voters_wanted: usize,
+    pub(crate) now_ms: u64,
+}
+
+impl Surroundings {
+    pub(crate) fn of(leader: &LeaderState, health: &StoreHealth, now_ms: u64) -> Self {
+        use StoreCondition::{Disconnected, Down, Stalled, Tombstone, Unreachable};
+        let missing = |record: &StoreRecord| match health.condition(leader, record.id(), now_ms) {
+            (state @ (Tombstone | Down | Stalled | Unreachable), _) => Some((record.store.id, state)),
+            (_, Some(Trouble::Disconnected(_) | Trouble::NotHeardOf(DISCONNECTED_MS..))) => {
+                Some((record.store.id, Disconnected))
+            }
+            _ => None,
+        };
+        let state = &leader.state;
+        let voters_wanted = (state.settings().replicas as usize).min(state.stores_up().count());
+        Self { missing: state.stores().filter_map(missing).collect(), voters_wanted, now_ms }
+    }
+
+    /// An unreachable store counts, because the one that reports it may be cut off itself.
+    fn runs(&self, store: u64) -> bool {
+        self.missing.get(&store).is_none_or(|state| *state == StoreCondition::Unreachable)
+    }
+
+    pub(crate) fn running_voters(&self, info: &RegionInfo) -> usize {
+        info.voters().filter(|peer| self.runs(peer.store_id)).count()
+    }
+
+    pub(crate) fn has_majority(&self, info: &RegionInfo) -> bool {
+        self.running_voters(info) * 2 > info.voters().count()
+    }
+
+    /// The map keeps the last leader that reported, and only leaders report.
+    pub(crate) fn has_leader(&self, info: &RegionInfo) -> bool {
+        info.leader.is_some_and(|leader| self.runs(leader.store_id))
+            && self.now_ms.saturating_sub(info.heard_ms) <= REPORT_VALID_MS
+    }
+}
+
+/// Unhealthy regions.
+#[derive(Debug, Default)]
+pub(crate) struct RegionCounts {
+    without_majority: u64,
+    pub(crate) without_leader: u64,
+    pub(crate) lacking_replicas: u64,
+}
+
+impl RegionCounts {
+    pub(crate) fn of(leader: &LeaderState, health: &StoreHealth, now_ms: u64) -> Self {
+        let (around, mut counts) = (Surroundings::of(leader, health, now_ms), Self::default());
+        for info in leader.state.regions().iter() {
+            counts.without_majority += u64::from(!around.has_majority(info));
+            counts.without_leader += u64::from(!around.has_leader(info));
+            counts.lacking_replicas += u64::from(around.running_voters(info) < around.voters_wanted);
+        }
+        counts
+    }
+}
+
+pub(super) fn problems(leader: &LeaderState, health: &StoreHealth, counts: &RegionCounts, now_ms: u64) -> Vec<Problem> {
+    const FIND: &str = "if it lasts, find them with `nokv regions`, and check their nodes with `nokv doctor`";
+    let (state, mut problems) = (&leader.state, Vec::new());
+    for id in state.stores().map(StoreRecord::id) {
+        let (condition, trouble) = health.condition(leader, id, now_ms);
+        problems.extend(trouble.map(|trouble| trouble.problem(id, condition)));
+        if let Some((report, _)) = leader.scheduler.last_word(id, now_ms)
+            && condition != StoreCondition::Tombstone
+            && report.available_bytes < default_reserve(report.capacity_bytes)
+        {
+            // A store that rejects writes reports no free space.
+            let full = Problem::warning("disk-space", format!("store {id}: its disk is almost full"), FREE_SPACE);
+            problems.push(Problem { is_failure: report.available_bytes == 0, ..full });
+        }
+    }
+    if let count @ 1.. = counts.without_majority {
+        let cause = format!("{count} regions have no majority and are unavailable");
+        problems.push(Problem::failure("regions", cause, START_NODES));
+    }
+    if let count @ 1.. = counts.without_leader {
+        problems.push(Problem::failure("regions", format!("{count} regions have no known leader"), FIND));
+    }
+    if let count @ 1.. = counts.lacking_replicas {
+        problems.push(Problem::warning("regions", format!("{count} regions have too few replicas"), FOLLOW_REPAIR));
+    }
+    // Every split leaves a gap for a moment.
+    if gap(state.regions().iter()) {
+        problems.push(Problem::warning("regions", "some key ranges are not covered by any known region", FIND));
+    }
+    if let (uneven @ 1.., Some(label)) = (regions_not_spread(state), state.settings().location_labels.first()) {
+        let cause = format!("{uneven} regions are not yet evenly distributed by label {label}");
+        problems.push(Problem::warning("regions", cause, "follow the moves with `nokv operator list`"));
+    }
+    problems.extend(health.inconsistencies(state.regions()));
+    problems
+}
+
+/// Whether there are keys that no known region holds.
+fn gap<'a>(regions: impl Iterator<Item = &'a RegionInfo>) -> bool {
+    let mut bounds: Vec<_> = regions.map(RegionInfo::bounds).collect();
+    bounds.sort_unstable();
+    let joined = bounds.windows(2).all(|pair| matches!(pair, [left, right] if left.1 == right.0));
+    let ends = bounds.first().zip(bounds.last()).is_some_and(|(first, last)| first.0.is_empty() && last.1.is_empty());
+    !joined || !ends
+}

@@ -1,0 +1,131 @@
+//! One kind of damage a run, in a cluster that has no other problem, for longer than the status may overlook it.
+//! The watch of [`crate::status`] is the judge. The damage is then repaired as the manual says.
+
+use std::time::Duration;
+
+use nokv_placement::state::Command;
+use nokv_proto::nokvpb::BackupSchedule;
+use tokio::time::{sleep, timeout};
+
+use super::{Story, eventually};
+use crate::faults::begins;
+use crate::random::Random;
+use crate::status::{LASTING, ask, problems};
+use crate::world::Loss;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Damage {
+    PausedRestore,
+    EmptiedLocation,
+    /// The stores reach placement, but not each other.
+    Partition,
+    StuckHold,
+    MajorityDown,
+    PausedRestoreBesideLog,
+    LostBackupFiles,
+    LostLogFiles,
+    LocationDown,
+    AbandonedJob,
+    StalledOwner,
+}
+
+/// The seeds take them in turn.
+const ALL: [Damage; 11] = [
+    Damage::PausedRestore,
+    Damage::EmptiedLocation,
+    Damage::Partition,
+    Damage::StuckHold,
+    Damage::MajorityDown,
+    Damage::PausedRestoreBesideLog,
+    Damage::LostBackupFiles,
+    Damage::LostLogFiles,
+    Damage::LocationDown,
+    Damage::AbandonedJob,
+    Damage::StalledOwner,
+];
+
+impl Story {
+    pub(super) async fn suffer(&self, seed: u64, random: &mut Random) -> Result<(), String> {
+        use Damage::{EmptiedLocation, LostBackupFiles, LostLogFiles, PausedRestoreBesideLog};
+        let Self { world, operator, .. } = self;
+        let index = usize::try_from(seed).unwrap_or(0) % ALL.len();
+        let damage = ALL.get(index).copied().unwrap_or(Damage::Partition);
+        if matches!(damage, EmptiedLocation | LostBackupFiles | LostLogFiles | PausedRestoreBesideLog) {
+            eventually("the log starts", async || operator.start_log(2_000).await).await?;
+        }
+        let backup = operator.complete_backup().await?;
+        self.write(random).await;
+        sleep(random.millis(3_000, 8_000)).await;
+        self.status.expect_clear().await?;
+        begins(world, format_args!("lasting damage: {damage:?}"));
+        match damage {
+            Damage::PausedRestore | PausedRestoreBesideLog => {
+                operator.pause_a_restore(backup, "h/", "p").await?;
+                sleep(LASTING).await;
+            }
+            EmptiedLocation => self.hide_files(|_| true).await,
+            LostBackupFiles => self.hide_files(|name| name.starts_with("backups/") && name.contains("/data/")).await,
+            LostLogFiles => self.hide_files(|name| name.starts_with("log/") && name.contains("/data/")).await,
+            Damage::Partition | Damage::MajorityDown => self.take_majority(damage == Damage::Partition).await,
+            Damage::StuckHold => self.hold_safe_point().await?,
+            Damage::LocationDown => {
+                let schedule = BackupSchedule { every_s: 3, full_every_s: 9, keep_s: 9, ..Default::default() };
+                eventually("a schedule is set", async || operator.set_schedule(Some(schedule.clone())).await).await?;
+                world.backup_target().set_down_after(random.below(100));
+                sleep(LASTING + Duration::from_secs(30)).await;
+                world.backup_target().set_down(false);
+            }
+            Damage::AbandonedJob => {
+                let _ = timeout(Duration::from_secs(1), self.own(random.number())).await;
+                let shown = async || {
+                    problems(world).await.into_iter().flatten().find(|it| it.check == "jobs").ok_or("it has no owner")
+                };
+                eventually("every job ends or is reported", shown).await?;
+            }
+            Damage::StalledOwner => self.outlast_lease(random).await,
+        }
+        Ok(())
+    }
+
+    /// Removes files from the location, and puts them back later.
+    async fn hide_files(&self, is_lost: fn(&str) -> bool) {
+        let target = self.world.backup_target();
+        let names = target.names().into_iter().filter(|name| is_lost(name));
+        let files: Vec<_> = names.map(|name| (target.file(&name), name)).collect();
+        self.world.note(format_args!("{} files are lost", files.len()));
+        files.iter().for_each(|(_, name)| target.set_file(name, None));
+        sleep(LASTING).await;
+        files.into_iter().for_each(|(content, name)| target.set_file(&name, content));
+    }
+
+    async fn take_majority(&self, stays_up: bool) {
+        let world = &self.world;
+        // The timer would fail too, and its problem could stand in for that of the regions.
+        ask(world, |it| async move { it.set_setting("gc-life".into(), "0".into(), String::new()).await }).await;
+        let stores: Vec<_> = world.slots().iter().map(|slot| slot.store).collect();
+        if stays_up {
+            for &from in &stores {
+                stores.iter().filter(|&&to| to != from).for_each(|&to| world.network.partition(from, to));
+            }
+        } else {
+            stores.iter().skip(1).for_each(|&store| world.kill(store, Loss::Everything, None));
+        }
+        sleep(LASTING).await;
+        world.network.heal();
+        world.start_all();
+    }
+
+    /// A service holds the safe point for ever, and has been gone for two hours.
+    async fn hold_safe_point(&self) -> Result<(), String> {
+        let safe_point = eventually("timestamps are allocated", async || self.client.timestamp().await).await?.0;
+        let hold = async |ttl_s| {
+            let command = Command::HoldSafePoint { holder: "forgotten".to_owned(), safe_point, ttl_s };
+            ask(&self.world, move |it| async move { it.decide(command).await }).await.ok_or("a hold is stored: no")
+        };
+        hold(i64::MAX).await?;
+        let hosts = self.world.options.placement.iter().flat_map(|hosts| hosts.slots());
+        hosts.for_each(|slot| slot.clock.set_wall_off(2 * 3_600_000));
+        sleep(LASTING).await;
+        Ok(hold(0).await.map(drop)?)
+    }
+}

@@ -18,7 +18,7 @@ END
 # The commit of the release from which a rolling upgrade must work.
 readonly PREVIOUS_RELEASE=9d4e2dd8
 ALL=(advisories seeds serializable gateways mutations recoveries damage wire redis-suite http-suite compat-tls)
-ALL+=(redis-differential restores embedded-isolation large-flush coprocessor hot-keys sites)
+ALL+=(redis-differential restores embedded-isolation large-flush coprocessor hot-keys sites jobs)
 for script in scripts/scenarios/*.sh; do
   ALL+=("$(basename "$script" .sh)")
 done
@@ -86,6 +86,7 @@ run() {
     gateways) "${NOKV_BIN%/*}/nokv-sim" --scenarios gateways --seeds 0..2000 --jobs "$(nproc)" ;;
     coprocessor) "${NOKV_BIN%/*}/nokv-sim" --scenarios coprocessor --seeds 0..2000 --jobs "$(nproc)" ;;
     hot-keys) "${NOKV_BIN%/*}/nokv-sim" --scenarios hot_keys --seeds 0..4000 --seconds 6 --jobs "$(nproc)" ;;
+    jobs) "${NOKV_BIN%/*}/nokv-sim" --scenarios jobs --seeds 0..5000 --seconds 8 --jobs "$(nproc)" ;;
     sites) "${NOKV_BIN%/*}/nokv-sim" --scenarios sites --seeds 0..5000 --seconds 3 --jobs "$(nproc)" ;;
     mutations) "${NOKV_BIN%/*}/nokv-sim" --mutations ;;
     recoveries | restores) scripts/test.sh --test sim --ignored "$1::" ;;
@@ -97,7 +98,10 @@ run() {
     redis-differential) python3 -B scripts/redis/differential.py "$NOKV_BIN" --seed 1 --commands 1000000 ;;
     http-suite) scripts/http_suite.sh ;;
     compat-tls) scripts/compat.sh --secure ;;
-    upgrade) old=$(previous_release) && scripts/scenarios/upgrade.sh "$old" "$NOKV_BIN" ;;
+    upgrade)
+      old=$(previous_release) && scripts/scenarios/upgrade.sh "$old" "$NOKV_BIN" &&
+        scripts/scenarios/upgrade.sh "$old" "$NOKV_BIN" --no-restore
+      ;;
     *) "scripts/scenarios/$1.sh" ;;
   esac
 }

@@ -1,29 +1,33 @@
 #!/usr/bin/env bash
 # Upgrades a cluster of three nodes under load, as docs/upgrades.md describes: node by node, back, up again, finish.
 # The load is transactions with a ledger, raw writes by both binaries, and region splits. Exits with 0 only if every
-# acknowledged write is there, no operation failed except during a leader change, and the old binary is then refused.
+# acknowledged write is there, no operation failed except during a leader change, the old binary is then refused, and
+# a backup schedule, a log backup, a standby and an unfinished restore of the old release all go on.
 set -euo pipefail
 
 usage() {
   cat <<'END'
-Usage: scripts/scenarios/upgrade.sh OLD NEW [--seconds N] [--workdir DIR]
+Usage: scripts/scenarios/upgrade.sh OLD NEW [--seconds N] [--no-restore] [--workdir DIR]
   OLD, NEW        the nokv binaries of the previous release and of the new one
   --seconds N     duration of the load for each of the ten steps (default: 10)
+  --no-restore    leave out the unfinished restore; the other jobs must then advance after every step
   --workdir DIR   new or empty (default: a new one under artifacts/upgrade)
+Needs jq. Environment: with NOKV_BIN=FILE nothing is built; the load is examples/recovery_load beside that file.
 END
 }
 
 ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
-SECONDS_OF_LOAD=10 WORKDIR="" SEED=1
+SECONDS_OF_LOAD=10 WORKDIR="" SEED=1 WITH_RESTORE=1
 # shellcheck source=scripts/lib/scenario.sh
 source "$ROOT/scripts/lib/scenario.sh"
 [[ ${1:-} != -h && ${1:-} != --help ]] || { usage && exit 0; }
 [[ -x ${1:-} && -x ${2:-} ]] || scenario_refuse "the first two arguments must be nokv binaries; see --help"
 OLD=$(realpath "$1") NEW=$(realpath "$2")
-scenario_arguments --seconds SECONDS_OF_LOAD --workdir WORKDIR -- "${@:3}"
+scenario_arguments --seconds SECONDS_OF_LOAD --no-restore WITH_RESTORE=0 --workdir WORKDIR -- "${@:3}"
 scenario_workdir upgrade
 CONFIG="" STANZAS="$WORKDIR/stanzas" LEDGER="$WORKDIR/ledger" EVENTS="$WORKDIR/events" RAW="$WORKDIR/raw"
-NODE_COUNT=3 NODE_SPARES=1 NODE_FLAGS=(--min-free-percent 0 --block-cache-mib 32 --write-buffer-mib 8)
+NODE_COUNT=3 NODE_SPARES=3 NODE_FLAGS=(--min-free-percent 0 --block-cache-mib 32 --write-buffer-mib 8)
+NODE_FLAGS+=(--backup-location "file://$WORKDIR/backups")
 PART=0 LOAD_PID="" RAW_PID=""
 # A leader change ends at most this long after a node has stopped, on a busy machine.
 readonly LEADER_CHANGE_MS=8000 PARTS=10
@@ -34,6 +38,8 @@ source "$ROOT/scripts/lib/nodes.sh"
 source "$ROOT/scripts/lib/build.sh"
 # shellcheck source=scripts/lib/load.sh
 source "$ROOT/scripts/lib/load.sh"
+# shellcheck source=scripts/lib/upgrade_jobs.sh
+source "$ROOT/scripts/lib/upgrade_jobs.sh"
 
 fail() { echo "FAILED: $*" >&2 && exit 1; }
 cluster() { "$NEW" cluster "$@" "${FIND[@]}"; }
@@ -54,7 +60,9 @@ write_raw_keys() {
 # Splits the last region, at a higher key in each step.
 split_region() {
   local region
-  region=$("$NEW" regions "${FIND[@]}" --json | python3 -c 'import json, sys; print(json.load(sys.stdin)[-1]["id"])')
+  # The listing fails while a leader is being transferred.
+  eventually "$NEW" regions "${FIND[@]}" --json
+  region=$(jq '.[-1].id' "$WORKDIR/answer")
   "$NEW" region split "$region" "key-$PART" "${FIND[@]}" >/dev/null
 }
 
@@ -73,6 +81,7 @@ under_load() {
   split_region
   wait "$LOAD_PID"
   PART=$((PART + 1)) LOAD_PID=""
+  jobs_check
 }
 
 # stop_node NAME SIGNAL
@@ -152,7 +161,7 @@ clean_up() {
   nodes_stop_all || status=1
   for pid in $RAW_PID $LOAD_PID; do wait "$pid" || true; done
   if ((status == 0)); then
-    rm -rf "$WORKDIR"/store-* "$STANZAS"
+    rm -rf "$WORKDIR"/store-* "$WORKDIR"/{backups,expected} "$STANZAS"
     say "all checks passed in $SECONDS s; ledger and logs: $WORKDIR"
   else
     say "FAILED; data, ledger and logs: $WORKDIR"
@@ -172,6 +181,8 @@ nodes_start_all >/dev/null
 # A rolling upgrade begins at the cluster version of the old release.
 finish_upgrade
 NOKV=$NEW
+mkdir -p "$WORKDIR/backups"
+jobs_begin
 write_raw_keys 9>&- &
 RAW_PID=$!
 
@@ -179,6 +190,7 @@ say "upgrade, node by node"
 under_load restart store-1 "$NEW" TERM
 cluster upgrade status
 expect_refused_finish "two nodes are old"
+jobs_use "$NEW"
 under_load restart store-2 "$NEW" TERM
 under_load restart store-3 "$NEW" TERM
 cluster upgrade status
@@ -186,11 +198,13 @@ cluster upgrade status
 say "downgrade"
 under_load restart store-3 "$OLD" TERM
 expect_refused_finish "store 3 was downgraded"
+jobs_use "$OLD"
 under_load restart store-2 "$OLD" KILL
 under_load restart store-1 "$OLD" TERM
 
 say "upgrade again"
 under_load restart store-1 "$NEW" TERM
+jobs_use "$NEW"
 under_load restart store-2 "$NEW" KILL
 under_load restart store-3 "$NEW" TERM
 
@@ -212,10 +226,13 @@ expect_old_refused store-3 "requires NoKV"
 start_node store-3 "$NEW"
 expect_old_refused store-4 "older than cluster version"
 
-say "every acknowledged write must be there"
+say "the jobs go on"
 touch "$WORKDIR/stop"
 wait "$RAW_PID"
 RAW_PID=""
+jobs_verify
+
+say "every acknowledged write must be there"
 echo "regions: $(($(nodes_wait_leaders 60 | wc -l) - 1))"
 loader verify
 verify_raw_keys

@@ -89,7 +89,7 @@ fn trouble(job: &Job, now_ms: u64) -> Option<(String, String)> {
         }
         _ if !unrestorable.is_empty() => (
             format!("has no recent moment that can be restored: {unrestorable}"),
-            "run `nokv backup create` and `nokv backup verify` for that location".to_owned(),
+            "check that every node can use the location, then run `nokv backup create` there".to_owned(),
         ),
         _ => return None,
     })

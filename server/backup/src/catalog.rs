@@ -255,9 +255,12 @@ impl Storage {
     }
 
     async fn expired_among(&self, mut entries: Vec<Entry>, cluster_id: u64, cutoff: u64) -> Result<Vec<u64>> {
-        let is_whole =
-            |it: &&Entry| matches!(it.state, State::Complete(it) if it.cluster_id == cluster_id && !it.overlapped);
-        let last_whole = entries.iter().rfind(is_whole).map(|entry| entry.id);
+        // A backup that overlapped a range deletion may restore no moment, and must not replace the last one that does.
+        let mut last_usable = None;
+        if entries.iter().any(|entry| matches!(entry.state, State::Complete(it) if it.overlapped)) {
+            let bases = self.bases(&entries, cluster_id).await?;
+            last_usable = bases.iter().rfind(|(_, window)| window.from <= window.to).map(|&(id, _)| id);
+        }
         // A backup that overlapped a range deletion counts from that on: no earlier one leads past the deletion.
         for entry in entries.iter_mut().filter(|entry| entry.id <= cutoff) {
             if let State::Complete(Summary { overlapped: overlapped @ true, .. }) = &mut entry.state {
@@ -266,10 +269,9 @@ impl Storage {
         }
         loop {
             let ids = expired(&entries, cluster_id, cutoff);
-            let needed = match last_whole.filter(|id| ids.contains(id)) {
-                // Without a log, the later ones are restored only by name.
-                Some(id) if self.log(cluster_id).await?.end() <= cutoff => Some(id),
-                _ => self.needed_by_log(&entries, &ids.iter().copied().collect(), cutoff).await?,
+            let needed = match last_usable.filter(|id| ids.contains(id)) {
+                Some(id) => Some(id),
+                None => self.needed_by_log(&entries, &ids.iter().copied().collect(), cutoff).await?,
             };
             let Some(base) = needed else { return Ok(ids) };
             // It is kept like a manual backup, with all that it depends on.

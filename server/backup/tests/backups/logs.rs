@@ -196,16 +196,14 @@ async fn retention_is_bounded_although_every_backup_overlaps_a_range_deletion() 
             storage.prune_logs(&[]).await.unwrap();
         }
         let entries = storage.backups().await.unwrap();
-        let last_whole = deletions.is_none().then_some(10);
+        let last_whole = (deletions != Some(1)).then_some(10);
         let kept = Vec::from_iter(last_whole.into_iter().chain([170, 180, 190]));
         assert_eq!(Vec::from_iter(entries.iter().map(|entry| entry.id)), kept, "{deletions:?}");
-        assert!(target.names().len() <= 7, "{:?}", target.names());
+        // The log is kept from the oldest backup on.
+        assert!(deletions == Some(0) || target.names().len() <= 7, "{:?}", target.names());
         let found = storage.restorable(7).await.unwrap();
         if deletions != Some(1) {
-            assert!(
-                found.to == last_whole.unwrap_or(0) && found.obstacle.contains("backup 190 overlapped"),
-                "{found:?}"
-            );
+            assert!(found.backup == 10 && found.obstacle.contains("backup 190 overlapped"), "{found:?}");
             continue;
         }
         let windows = Vec::from_iter(storage.windows(&entries).await.unwrap().iter().map(|it| (it.from, it.to)));

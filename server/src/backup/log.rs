@@ -12,6 +12,7 @@ use nokv_placement::state::EventKind;
 use nokv_proto::errors::ErrorCode;
 use nokv_proto::nokvpb::LogBackupTask;
 use nokv_proto::nokvpb::job::{Kind, State as JobState};
+use nokv_proto::version::Feature;
 use slog::error;
 use tokio::time::sleep;
 use tonic::Status;
@@ -107,6 +108,8 @@ impl<E: Engine> LogJob<E> {
             .of_task(task.id)
             .metered(options.rate.clone(), metrics.clone());
         loop {
+            writer.records_deletions =
+                context.placement.read_state(|state| state.cluster_version().enables(Feature::RangeHistory))?;
             match writer.advance().await {
                 Ok(segment) => {
                     task.checkpoint = segment.to;

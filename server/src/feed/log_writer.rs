@@ -39,6 +39,8 @@ pub struct LogWriter {
     segment: Segment,
     /// Those of its breaks that left their ranges empty.
     deletions: Vec<Break>,
+    /// Whether those are recorded. Retention relies on them, but only cluster version 0.4 can restore through one.
+    pub(crate) records_deletions: bool,
     /// Changes that are in no file yet, and their memory.
     records: Vec<Record>,
     bytes: usize,
@@ -69,6 +71,7 @@ impl LogWriter {
             due: Instant::now(),
             segment: Segment { from: checkpoint, to: checkpoint, ..Segment::default() },
             deletions: Vec::new(),
+            records_deletions: false,
             records: Vec::new(),
             bytes: 0,
             files_written: 0,
@@ -128,7 +131,7 @@ impl LogWriter {
     }
 
     fn add(&mut self, event: ChangeEvent) -> Result<(), nokv_client::Error> {
-        let is_deletion = matches!(event, ChangeEvent::RangeDeleted { .. });
+        let is_deletion = self.records_deletions && matches!(event, ChangeEvent::RangeDeleted { .. });
         match event {
             ChangeEvent::Resolved(resolved) => {
                 self.segment.to = resolved.0;
@@ -175,5 +178,23 @@ impl LogWriter {
         self.segment.files.push(written);
         (self.records, self.bytes) = (Vec::new(), 0);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_range_deletion_is_an_ordinary_break_until_the_upgrade_is_finished() {
+        let client = Client::connect_to_cluster([], nokv_client::Options::default());
+        let storage = Storage::new(std::sync::Arc::new(nokv_backup::MemoryTarget::default()), None);
+        let mut writer = LogWriter::new(&client, storage, (7, 1), 1, Duration::ZERO);
+        let deleted = |at| ChangeEvent::RangeDeleted { range: ScanRange::default(), timestamp: Timestamp(at) };
+        writer.add(deleted(2)).unwrap();
+        writer.records_deletions = true;
+        writer.add(deleted(3)).unwrap();
+        assert_eq!(writer.segment.breaks.len(), 2);
+        assert_eq!(Vec::from_iter(writer.deletions.iter().map(|it| it.timestamp)), [3]);
     }
 }

@@ -25,6 +25,10 @@ const PIECE_PAUSE: Duration = Duration::from_micros(500);
 #[derive(Clone, Debug)]
 pub struct DirectoryTarget(PathBuf, Arc<Threads>);
 
+// As in release 0.3. Its queue is never left half changed.
+impl std::panic::UnwindSafe for DirectoryTarget {}
+impl std::panic::RefUnwindSafe for DirectoryTarget {}
+
 impl DirectoryTarget {
     /// The target in `directory`, which is created by the first write.
     pub fn new(directory: impl Into<PathBuf>) -> Self {

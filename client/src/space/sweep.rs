@@ -1,6 +1,8 @@
 //! Removal of what nobody sees any more in spaces: expired entries, and what is left of dropped spaces. Page by page,
 //! each in a transaction, so that an entry which was written anew meanwhile is a conflict, and stays.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use nokv_spaces::{AccountId, Directory, Dropped, Kind, Lifetime, Replay, Space};
 
@@ -13,6 +15,8 @@ use crate::txn::isolation::Isolation;
 const PAGE_ROWS: usize = 512;
 /// Times that a page is read again because of others, before it is left for the next call.
 const ATTEMPTS: u32 = 5;
+/// Gateways serve a deleted bucket from their caches for less than this, and must not see its entries vanish.
+const BUCKET_CACHED_MS: u64 = 6_000;
 
 impl Client {
     /// Deletes expired entries of spaces, the data of dropped spaces, and the gateway's expired idempotency records, in
@@ -40,6 +44,10 @@ impl Client {
         for (key, record) in self.scan(ScanRange { start, end }, usize::MAX).await? {
             // What a newer version has written is its business.
             if let Ok(dropped) = Dropped::decode(&key, &record) {
+                if part != AccountId::NONE {
+                    let age_ms = self.timestamp().await?.physical_ms().saturating_sub(dropped.dropped_at_ms);
+                    tokio::time::sleep(Duration::from_millis(BUCKET_CACHED_MS.saturating_sub(age_ms))).await;
+                }
                 removed += self.remove_dropped(&dropped).await?;
             }
         }

@@ -327,3 +327,21 @@ async fn a_serializable_transaction_notices_a_drop_before_the_entries_are_delete
     let refused = client.begin().await.unwrap().space(&space).get("key").await.unwrap_err();
     assert_eq!(refused.refusal(), Some(Refusal::SpaceDropped { name: "cache".to_owned() }));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_sweep_leaves_a_deleted_bucket_alone_while_gateways_may_still_serve_it() {
+    use nokv_spaces::{AccountId, Directory, Dropped, Kind};
+    let cluster = Cluster::new();
+    let client = cluster.client_with(Options::default());
+    let id = Directory::next_id(None).unwrap().0;
+    client.put(Directory::ACCOUNTS.key("shop"), Directory::record_of(id, &Default::default())).await.unwrap();
+    let space = nokv_spaces::Space { account: AccountId(id.0), kind: Kind::Space, id };
+    client.put(space.key(b"key"), "1").await.unwrap();
+    let dropped = Dropped { space, dropped_at_ms: client.timestamp().await.unwrap().physical_ms() };
+    client.put(dropped.key(), dropped.record()).await.unwrap();
+    let read = async {
+        sleep(Duration::from_secs(5)).await;
+        client.get(space.key(b"key")).await
+    };
+    assert_eq!(tokio::join!(client.sweep_spaces(), read), (Ok(1), Ok(Some("1".into()))));
+}

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, Either, FutureExt as _};
+use futures_util::future::BoxFuture;
+#[cfg(feature = "carrier")]
+use futures_util::future::{Either, FutureExt as _};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::Service;
@@ -53,7 +55,7 @@ impl Patience {
 pub struct Dialer {
     /// The identity towards them.
     pub tls: Option<Tls>,
-    /// Replaces TCP.
+    /// Replaces TCP, with the feature `carrier`.
     pub carrier: Option<Arc<dyn Carrier>>,
 }
 
@@ -63,6 +65,7 @@ impl Dialer {
     /// # Errors
     /// `INVALID_ARGUMENT` if that is not an address.
     pub fn dial(&self, address: &str, patience: Patience) -> Result<Channel, Status> {
+        #[cfg(feature = "carrier")]
         if let Some(carrier) = self.carrier.clone() {
             let (address, silence_max) = (address.into(), patience.ping_every + patience.ping);
             return Ok(Channel { inner: Inner::InProcess { carrier, address, silence_max }, token: None });
@@ -84,7 +87,12 @@ pub struct Channel {
 #[derive(Clone, Debug)]
 enum Inner {
     Tcp(TonicChannel),
-    InProcess { carrier: Arc<dyn Carrier>, address: Arc<str>, silence_max: Duration },
+    #[cfg(feature = "carrier")]
+    InProcess {
+        carrier: Arc<dyn Carrier>,
+        address: Arc<str>,
+        silence_max: Duration,
+    },
 }
 
 impl Channel {
@@ -96,11 +104,16 @@ impl Channel {
 impl Service<Request<Body>> for Channel {
     type Response = Response<Body>;
     type Error = Error;
+    // Released programs may name this type.
+    #[cfg(not(feature = "carrier"))]
+    type Future = ResponseFuture;
+    #[cfg(feature = "carrier")]
     type Future = Either<ResponseFuture, BoxFuture<'static, Result<Response<Body>, Error>>>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
         match &mut self.inner {
             Inner::Tcp(channel) => channel.poll_ready(cx),
+            #[cfg(feature = "carrier")]
             Inner::InProcess { .. } => Poll::Ready(Ok(())),
         }
     }
@@ -110,7 +123,11 @@ impl Service<Request<Body>> for Channel {
             token.show(request.headers_mut());
         }
         match &mut self.inner {
+            #[cfg(not(feature = "carrier"))]
+            Inner::Tcp(channel) => channel.call(request),
+            #[cfg(feature = "carrier")]
             Inner::Tcp(channel) => Either::Left(channel.call(request)),
+            #[cfg(feature = "carrier")]
             Inner::InProcess { carrier, address, silence_max } => {
                 Either::Right(carrier.clone().send(address, *silence_max, request).map(Ok).boxed())
             }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_spaces::{AccountId, Directory, Dropped, Kind, Lifetime, Replay, Space};
+use tokio::time::{Instant, sleep_until};
 
 use crate::client::Client;
 use crate::error::{Error, Result};
@@ -16,7 +17,7 @@ const PAGE_ROWS: usize = 512;
 /// Times that a page is read again because of others, before it is left for the next call.
 const ATTEMPTS: u32 = 5;
 /// Gateways serve a deleted bucket from their caches for less than this, and must not see its entries vanish.
-const BUCKET_CACHED_MS: u64 = 6_000;
+const BUCKET_CACHED: Duration = Duration::from_secs(6);
 
 impl Client {
     /// Deletes expired entries of spaces, the data of dropped spaces, and the gateway's expired idempotency records, in
@@ -39,18 +40,7 @@ impl Client {
     }
 
     async fn sweep_part(&self, part: AccountId) -> Result<u64> {
-        let (start, end) = Dropped::all(part);
-        let mut removed = 0;
-        for (key, record) in self.scan(ScanRange { start, end }, usize::MAX).await? {
-            // What a newer version has written is its business.
-            if let Ok(dropped) = Dropped::decode(&key, &record) {
-                if part != AccountId::NONE {
-                    let age_ms = self.timestamp().await?.physical_ms().saturating_sub(dropped.dropped_at_ms);
-                    tokio::time::sleep(Duration::from_millis(BUCKET_CACHED_MS.saturating_sub(age_ms))).await;
-                }
-                removed += self.remove_dropped(&dropped).await?;
-            }
-        }
+        let mut removed = self.sweep_dropped(part).await?;
         let (mut start, behind) = Space::all_entries(part);
         for space in self.indexed_spaces(part).await? {
             let (end, next) = space.prefix_range(&[]);
@@ -60,6 +50,26 @@ impl Client {
         removed += self.sweep(ScanRange { start, end: behind }, false).await?;
         let (start, end) = Replay::all(part);
         removed += self.sweep(ScanRange { start, end }, false).await?;
+        Ok(removed)
+    }
+
+    async fn sweep_dropped(&self, part: AccountId) -> Result<u64> {
+        let (start, end) = Dropped::all(part);
+        let records = self.scan(ScanRange { start, end }, usize::MAX).await?;
+        // A record has the time at which its deletion began. It may have been committed only now.
+        let (forgotten, mut removed) = (Instant::now() + BUCKET_CACHED, 0);
+        for (key, record) in records {
+            // What a newer version has written is its business.
+            let Ok(dropped) = Dropped::decode(&key, &record) else { continue };
+            if !dropped.is_over(self.timestamp().await?) {
+                let (start, end) = dropped.space.prefix_range(&[]);
+                if self.scan(ScanRange { start, end }, 1).await?.is_empty() {
+                    continue;
+                }
+                sleep_until(forgotten).await;
+            }
+            removed += self.remove_dropped(&dropped).await?;
+        }
         Ok(removed)
     }
 

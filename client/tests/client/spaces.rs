@@ -335,13 +335,17 @@ async fn a_sweep_leaves_a_deleted_bucket_alone_while_gateways_may_still_serve_it
     let client = cluster.client_with(Options::default());
     let id = Directory::next_id(None).unwrap().0;
     client.put(Directory::ACCOUNTS.key("shop"), Directory::record_of(id, &Default::default())).await.unwrap();
-    let space = nokv_spaces::Space { account: AccountId(id.0), kind: Kind::Space, id };
-    client.put(space.key(b"key"), "1").await.unwrap();
-    let dropped = Dropped { space, dropped_at_ms: client.timestamp().await.unwrap().physical_ms() };
-    client.put(dropped.key(), dropped.record()).await.unwrap();
-    let read = async {
-        sleep(Duration::from_secs(5)).await;
-        client.get(space.key(b"key")).await
-    };
-    assert_eq!(tokio::join!(client.sweep_spaces(), read), (Ok(1), Ok(Some("1".into()))));
+    // The earliest buckets are outside their account's part.
+    for (account, commit_s) in [(AccountId(id.0), 0), (AccountId(id.0), 10), (AccountId::NONE, 0)] {
+        let space = nokv_spaces::Space { account, kind: Kind::Space, id };
+        client.put(space.key(b"key"), "1").await.unwrap();
+        let dropped = Dropped { space, dropped_at_ms: client.timestamp().await.unwrap().physical_ms() };
+        sleep(Duration::from_secs(commit_s)).await;
+        client.put(dropped.key(), dropped.record()).await.unwrap();
+        let read = async {
+            sleep(Duration::from_secs(5)).await;
+            client.get(space.key(b"key")).await
+        };
+        assert_eq!(tokio::join!(client.sweep_spaces(), read), (Ok(1), Ok(Some("1".into()))));
+    }
 }

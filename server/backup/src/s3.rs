@@ -165,7 +165,9 @@ impl S3Target {
 async fn read<T, F: Future<Output = object_store::Result<T>>>(request: impl Fn() -> F) -> object_store::Result<T> {
     for _ in 0..RETRIES_MAX {
         match request().await {
-            Err(error) if has_broken_off(&error) => {}
+            // Only the text tells whether the library has used up its own retries.
+            Err(error)
+                if has_broken_off(&error) && !error.to_string().contains(&format!("after {RETRIES_MAX} retries")) => {}
             result => return result,
         }
     }
@@ -235,6 +237,22 @@ mod tests {
         assert_eq!(settings.redact("403: <?xml?><Error><Code>Denied</Code><Token>t</Token>".into()), "403: Denied");
         assert!(!format!("{settings:?}").contains("s3cret"));
         assert!(!S3Settings::parse("s3cret").unwrap_err().to_string().contains("s3cret"));
+    }
+
+    #[tokio::test]
+    async fn a_read_that_the_library_has_repeated_is_not_repeated_again() {
+        use std::io::{BufRead as _, BufReader};
+        let (listener, (seen, requests)) =
+            (std::net::TcpListener::bind("127.0.0.1:0").unwrap(), std::sync::mpsc::channel());
+        let text = format!("{KEY_ID}=id\n{SECRET_KEY}=key\n{ENDPOINT}=http://{}", listener.local_addr().unwrap());
+        std::thread::spawn(move || {
+            for stream in listener.incoming().take(100).map(|it| it.unwrap()) {
+                seen.send(BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty())).unwrap();
+            }
+        });
+        let target = S3Target::new("bucket", "", &S3Settings::parse(&text).unwrap()).unwrap();
+        assert!(target.get("file").await.unwrap_err().is_retryable());
+        assert_eq!(requests.try_iter().count(), RETRIES_MAX + 1);
     }
 
     #[test]

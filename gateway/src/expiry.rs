@@ -191,7 +191,7 @@ impl Runner {
             debug!(self.gateway.log(), "failed to release the expiry lease"; "error" => %error);
         }
         self.errors.lock().clear();
-        self.job.finish().await;
+        self.job.finish("").await;
         ended.unwrap_or(Ok(())).map(|()| interval)
     }
 

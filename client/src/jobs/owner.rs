@@ -145,9 +145,9 @@ impl Owner {
         self.known.lock().claimed = None;
     }
 
-    /// Ends the job as its owner. False if it was fenced: its work may have been lost.
-    pub async fn finish(&self) -> bool {
-        self.set_progress(Bytes::new(), String::new());
+    /// Ends the job as its owner, with `outcome` as its progress. False if it was fenced: its work may have been lost.
+    pub async fn finish(&self, outcome: &str) -> bool {
+        self.set_progress(Bytes::new(), outcome.to_owned());
         let response = if self.has_claimed() { self.insist(|| self.update(State::Done, 0)).await } else { None };
         self.known.lock().claimed = None;
         response.and_then(|response| response.job).is_none_or(|job| job.state() == State::Done)

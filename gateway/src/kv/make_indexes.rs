@@ -122,8 +122,13 @@ pub(crate) async fn finish_indexes(client: &Client, name: &BucketName) -> Result
         let build = Build { client, job: &job, bucket, index: &index, left, keys: 0 };
         match job.until_fenced(Box::pin(build.run())).await {
             Some(Ok(step)) => {
+                let outcome = match step {
+                    Step::Becomes(Some(IndexState::Refused)) => "refused: a value is a duplicate, too long or invalid",
+                    Step::Unwanted => "the index is no longer needed",
+                    _ => "",
+                };
                 // In this order, a crash in between repeats the build, and leaves no job that nobody would end.
-                if let (true, Step::Becomes(next)) = (job.finish().await, step) {
+                if let (true, Step::Becomes(next)) = (job.finish(outcome).await, step) {
                     replace(client, name, &index, next).await?;
                 }
             }

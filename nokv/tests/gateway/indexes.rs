@@ -220,6 +220,9 @@ fn a_build_shows_its_error_resumes_at_its_checkpoint_and_ends_with_its_bucket() 
     client.put(&early.0, early.1.clone()).unwrap();
     assert_eq!(keys(&served, "index=group&equals=1").len(), 70);
 
+    assert_eq!(with_indexes(&served, &json!([index, {"name": "one", "path": "/group", "unique": true}])), 204);
+    served.node.until_job("index-build", |job| job["progress"].as_str().is_some_and(|it| it.starts_with("refused")));
+
     assert_eq!(with_indexes(&served, &json!([index, {"name": "other", "path": "/other"}])), 204);
     served.node.until_job("index-build", |job| job["state"] == "running");
     served.gateways[0].kill();

@@ -38,7 +38,7 @@ async fn a_job_is_owned_by_one_writer_of_its_keys_at_a_time() {
     assert_eq!(denied.acquire().await.unwrap(), "");
     denied.give_up().await;
     denied.end().await;
-    assert!(denied.finish().await);
+    assert!(denied.finish("").await);
     cluster.client("ann").job_owner(anns.clone()).end_if_abandoned().await;
     assert!(!ann.claim_job(claim(Job { request_id: 1, ..anns })).await.unwrap().into_inner().accepted);
 

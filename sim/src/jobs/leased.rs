@@ -52,7 +52,7 @@ impl Story {
                 sleep(STEP).await;
             }
         };
-        let is_done = owner.until_fenced(work).await.is_some() && owner.finish().await;
+        let is_done = owner.until_fenced(work).await.is_some() && owner.finish("").await;
         self.world.note(format_args!("owner {request_id} began at {checkpoint:?}; done: {is_done}"));
     }
 }

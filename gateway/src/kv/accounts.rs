@@ -140,7 +140,7 @@ pub(crate) async fn remove(client: &Client, account: &str) -> Result<bool> {
     let Some(part) = removed.await? else { return Ok(false) };
     tokio::time::sleep(WAITS.removed_after()).await;
     let (start, end) = part.prefix_range(&[]);
-    client.delete_range(ScanRange { start, end }).await?;
+    client.delete_range(ScanRange { start, end }).await.map_err(KvError::after_deletion)?;
     Ok(true)
 }
 

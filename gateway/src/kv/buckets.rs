@@ -192,7 +192,7 @@ impl Buckets {
         tokio::time::sleep(WAITS.removed_after()).await;
         for space in parts {
             let (start, end) = space.prefix_range(&[]);
-            client.delete_range(ScanRange { start, end }).await?;
+            client.delete_range(ScanRange { start, end }).await.map_err(KvError::after_deletion)?;
         }
         Ok(true)
     }

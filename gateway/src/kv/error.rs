@@ -85,6 +85,11 @@ pub(crate) enum KvError {
 }
 
 impl KvError {
+    /// For an error in removing the data of a bucket or an account whose deletion is committed. A sweep finishes it.
+    pub(crate) fn after_deletion(error: nokv_client::Error) -> Self {
+        Self::Client(nokv_client::Error::Undetermined { operation: "delete", start_ts: None, last: error.to_string() })
+    }
+
     /// The error code, unless the error is one that only the gateway has.
     pub(crate) fn code(&self) -> Option<ErrorCode> {
         match self {

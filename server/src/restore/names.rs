@@ -5,6 +5,7 @@ use bytes::Bytes;
 use nokv_engine::Engine;
 use nokv_placement::state::{Command, KeyspaceRef, Reply};
 use nokv_proto::keyspacepb::{KeyspaceMeta, KeyspaceState};
+use nokv_proto::nokvpb::restore_job::Phase;
 use nokv_proto::nokvpb::restore_source::Scope;
 use nokv_proto::nokvpb::{RestoreJob, RestoreMapping, RestoreSource};
 use nokv_spaces::{AccountId, Damage, Directory, Kind, RESERVED, Space, parts_of};
@@ -107,9 +108,18 @@ impl<E: Engine> Hosted<E> {
         if transaction.get(&job.directory_key).await?.is_some_and(|record| record != job.directory_record) {
             return refused("a space or bucket with the new name was created during the restore; drop it, and resume");
         }
+        // The deletion of an account removes this key, so it conflicts with the write below.
+        let last_key = Directory::last_id_key(AccountId::of_key(&job.directory_key));
+        let last_id = match transaction.get(&last_key).await? {
+            Some(last_id) => last_id,
+            // The restore was complete by then, and its bucket goes with the account.
+            None if job.phase() == Phase::Opening => return Ok(()),
+            None => return refused("the bucket's account was deleted during the restore; run `nokv restore --abort`"),
+        };
         if !is_due {
             return Ok(());
         }
+        transaction.put(last_key, last_id)?;
         transaction.put(job.directory_key.clone(), job.directory_record.clone())?;
         transaction.commit().await?;
         self.client.spread_space(&job.directory_key).await;

@@ -9,7 +9,7 @@ use nokv_backup::ClusterMetadata;
 use nokv_client::{Client, Timestamp};
 use nokv_engine::Engine;
 use nokv_placement::state::RestoreChange;
-use nokv_proto::errors::is_permanent;
+use nokv_proto::errors::{ErrorCode, is_permanent};
 use nokv_proto::nokvpb::replication_record::Role;
 use nokv_proto::nokvpb::restore_client::RestoreClient;
 use nokv_proto::nokvpb::restore_source::Scope;
@@ -172,7 +172,19 @@ impl From<Status> for RestoreError {
 
 impl From<nokv_client::Error> for RestoreError {
     fn from(error: nokv_client::Error) -> Self {
-        let is_temporary = error.is_retryable() || error.is_undetermined();
+        // Each attempt reads at a new timestamp.
+        let is_temporary = error.is_retryable() || error.is_undetermined() || error.code() == ErrorCode::SnapshotTooOld;
         (if is_temporary { Self::Unavailable } else { Self::Refused })(error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_that_garbage_collection_has_overtaken_is_retried() {
+        let refusal = nokv_client::Refusal::SnapshotTooOld { version: Timestamp(1), safe_point: Timestamp(2) };
+        assert!(matches!(nokv_client::Error::from(refusal).into(), RestoreError::Unavailable(_)));
     }
 }

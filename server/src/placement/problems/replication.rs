@@ -12,6 +12,8 @@ const STANDBY_LAG_MS_MAX: u64 = 60_000;
 const SEMI_SYNC_LAG_MS_MAX: u64 = 5_000;
 
 const RUN: &str = "check that a replicator is running";
+/// A primary does not learn that its standby was promoted.
+const PROMOTED: &str = "if the standby was promoted, keep clients away from here and see `nokv replication rejoin`";
 const COPY: &str = "check that `nokv replication run` is running, and see `nokv replication status` on the standby";
 const REPEAT: &str = "if it was interrupted, run it again";
 
@@ -20,7 +22,7 @@ pub(super) fn problem(record: &ReplicationRecord, lag_ms: u64, is_held: bool) ->
     let (lag_s, is_semi_sync) = (lag_ms / 1_000, record.mode() == Mode::SemiSynchronous);
     let failure = |cause: &str, remedy| Problem::failure("replication", cause, remedy);
     let warning = |cause: &str, remedy| Problem::warning("replication", cause, remedy);
-    Some(match (record.role(), record.shown_phase()) {
+    let mut problem = match (record.role(), record.shown_phase()) {
         (_, Phase::Draining | Phase::Demoting | Phase::Promoting | Phase::Opening) => {
             failure("a switchover or promotion is not finished, and writes are refused", REPEAT)
         }
@@ -46,7 +48,11 @@ pub(super) fn problem(record: &ReplicationRecord, lag_ms: u64, is_held: bool) ->
         (Role::Primary, Phase::Copying) => warning("the standby cannot take over until its copy is complete", COPY),
         (Role::Primary, _) if lag_ms > PRIMARY_LAG_MS_MAX => warning(&format!("the standby is {lag_s} s behind"), RUN),
         _ => return None,
-    })
+    };
+    if (record.role(), record.shown_phase()) == (Role::Primary, Phase::Streaming) {
+        problem.remedy = format!("{}; {PROMOTED}", problem.remedy);
+    }
+    Some(problem)
 }
 
 #[cfg(test)]
@@ -73,6 +79,7 @@ mod tests {
             assert!(text(record, lag_ms_max + 1).starts_with(beginning), "{beginning}");
         }
         assert!(problem(&streaming(Role::Primary), 90_000, false).unwrap().remedy.contains("a new copy"));
+        assert!(text(streaming(Role::Primary), 90_000).contains("nokv replication rejoin"));
         assert_eq!(problem(&ReplicationRecord::default(), 0, false), None);
     }
 

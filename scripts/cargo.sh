@@ -34,9 +34,12 @@ for argument in "$@"; do
   previous=$argument
 done
 
+wrap_rustc() { export NOKV_RUSTC_WRAPPER=${NOKV_RUSTC_WRAPPER-${RUSTC_WRAPPER:-}} RUSTC_WRAPPER=$PWD/scripts/lib/$1; }
+
+[[ $profile != measure ]] || wrap_rustc cached_lto.sh
 if [[ $profile == dev || $profile == test ]]; then
   rocksdb_link
-  export NOKV_RUSTC_WRAPPER=${NOKV_RUSTC_WRAPPER-${RUSTC_WRAPPER:-}} RUSTC_WRAPPER=$PWD/scripts/lib/rustc.sh
+  wrap_rustc rustc.sh
   [[ $command != build ]] || echo "development build, with $ROCKSDB_ORIGIN; measure performance only with --release" >&2
 elif [[ $command == build ]]; then
   echo "optimised build ($profile); the first one compiles RocksDB and takes much longer than a development build" >&2

@@ -113,6 +113,8 @@ list_expressions() {
   jq --raw-output '.panels[].targets[]?.expr | gsub("\\$job"; "nokv") | gsub("\\$instance"; ".*")
     | gsub("\\$__rate_interval"; "1m")' "$DEPLOY/grafana/nokv.json" >"$WORKDIR/panels"
   [[ -s $WORKDIR/alerts && -s $WORKDIR/panels ]] || fail "there are no expressions"
+  # Only a cluster with a standby has this metric; nokv/tests/operating/standby_node.rs checks it.
+  sed -i /nokv_placement_replication_lag_seconds/d "$WORKDIR/alerts" "$WORKDIR/panels"
   cat "$WORKDIR/alerts" "$WORKDIR/panels" >"$WORKDIR/empty"
 }
 

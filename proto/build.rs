@@ -37,7 +37,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut config = Config::new();
     config.bytes(["."]);
     // Placement keeps these as records, whose bytes must not differ from run to run.
-    config.btree_map([".keyspacepb"]);
+    config.btree_map([".keyspacepb", ".nokvpb.Job.damaged_files"]);
     BOXED_MEMBERS.iter().for_each(|path| {
         config.boxed(path);
     });

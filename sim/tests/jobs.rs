@@ -26,7 +26,7 @@ fn jobs_are_paused_cancelled_and_completed_under_faults() {
 
 #[test]
 fn the_status_shows_each_kind_of_lasting_damage_until_it_is_repaired() {
-    (0..11).for_each(|seed| passes(seed, scenario("jobs_damage"), SECONDS));
+    (0..13).for_each(|seed| passes(seed, scenario("jobs_damage"), SECONDS));
 }
 
 #[test]

@@ -65,6 +65,11 @@ pub(super) async fn pause(cluster: &ClusterArgs, request_id: u64) -> Option<Job>
     control(cluster, job.id, Action::Pause).await.ok()
 }
 
+/// True if the job of a command is known to have ended, so that it cannot be resumed.
+pub(super) async fn has_ended(cluster: &ClusterArgs, request_id: u64) -> bool {
+    list(cluster).await.is_ok_and(|list| list.jobs.iter().any(|job| job.request_id == request_id && job.has_ended()))
+}
+
 async fn list(cluster: &ClusterArgs) -> Result<ListJobsResponse, Failure> {
     let call = |leader: PlacementLeader| async move {
         let request = ListJobsRequest { cluster_id: leader.cluster_id };

@@ -134,6 +134,11 @@ async fn a_backup_is_paused_cancelled_or_finished_without_its_command() {
     fails(&node, "job cancel 987654", "987654").unwrap();
 
     let (command, job) = begin(&node, "backup create", "backup");
+    does(&node, &format!("job cancel {job}"));
+    let said = command.wait().1;
+    assert!(said.contains("was cancelled") && !said.contains("--resume"), "{said}");
+
+    let (command, job) = begin(&node, "backup create", "backup");
     command.kill();
     transaction.end().await;
     assert_eq!(until_state(&node, "backup", "done"), job);
@@ -210,6 +215,52 @@ fn a_log_is_healthy_only_if_it_can_be_restored_and_continues_in_a_moved_location
     fs::remove_dir_all(moved.join(format!("backups/{id}/data"))).unwrap();
     does(&node, &restart);
     until_reported(&node, &format!("backups/{id}/data/"));
+}
+
+#[test]
+fn damage_that_a_verification_finds_is_a_problem_and_no_backup_builds_on_it() {
+    let dir = TempDir::new().unwrap();
+    let node = start(dir.path());
+    does(&node, "backup log start --flush-interval 1s");
+    let id = does(&node, "backup create --hold-for 1h")["id"].clone();
+    let file = fs::read_dir(dir.path().join(format!("one/backups/{id}/data"))).unwrap().next().unwrap().unwrap().path();
+    let mut content = fs::read(&file).unwrap();
+    *content.last_mut().unwrap() ^= 1;
+    fs::write(&file, content).unwrap();
+    fails(&node, "backup verify", "is damaged").unwrap();
+    fails(&node, "cluster status", "is damaged").unwrap();
+    drop(node);
+    let node = start(dir.path());
+    until_logged(&node, put(&node, "k"));
+    fails(&node, "backup log status", "is damaged").unwrap();
+    let next = does(&node, "backup create --incremental --hold-for 1h");
+    assert_eq!(next["kind"], "full");
+    until_it_passes(&node, "cluster status");
+
+    // Earlier moments are recent still, but the log will never lead past this file.
+    until_logged(&node, put(&node, "k"));
+    let log = fs::read_dir(dir.path().join("one/log")).unwrap().next().unwrap().unwrap().path();
+    fs::remove_dir_all(log.join("data")).unwrap();
+    fails(&node, "backup verify", "backup file log/").unwrap();
+    fails(&node, "cluster status", "backup file log/").unwrap();
+
+    does(&node, "backup log stop");
+    fs::remove_dir_all(dir.path().join(format!("one/backups/{}/data", next["id"]))).unwrap();
+    assert_eq!(does(&node, "backup create --incremental")["kind"], "full");
+}
+
+#[test]
+fn each_restore_is_followed_by_a_backup_that_makes_the_log_restorable() {
+    let dir = TempDir::new().unwrap();
+    let node = start(dir.path());
+    does(&node, "backup log start --flush-interval 1s");
+    let id = does(&node, "backup create")["id"].clone();
+    for copy in ["p", "q"] {
+        let before = put(&node, "k");
+        does(&node, &format!("restore --backup {id} --prefix k --as {copy}"));
+        let is_later = |backup: &Value| backup["state"] == "complete" && backup["id"].as_u64() > Some(before);
+        until("the backup", || does(&node, "backup list")["backups"].as_array().unwrap().iter().any(is_later));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

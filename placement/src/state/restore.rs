@@ -27,7 +27,9 @@ impl State {
         &self.restore
     }
 
-    pub(super) fn is_restoring(&self) -> bool {
+    /// True while a restore is unfinished.
+    #[doc(hidden)]
+    pub fn is_restoring(&self) -> bool {
         self.restore.id != 0 && !matches!(self.restore.phase(), Phase::Done | Phase::Aborted)
     }
 

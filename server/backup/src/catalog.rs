@@ -3,16 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use nokv_percolator::Timestamp;
-
 use crate::run::run_folder;
 use crate::storage::BACKUPS;
 use crate::{Error, Manifest, Result, Run, Storage, manifest_name};
-
-/// Has a file for each backup that was deleted while it was unfinished: its uploads may still arrive.
-const CANCELLED: &str = "cancelled";
-/// Such a file goes when a backup is deleted that is this much newer.
-const CANCELLED_KEEP_MS: u64 = 24 * 3_600_000;
 
 /// One backup of a location.
 #[derive(Clone, Debug, PartialEq)]
@@ -167,15 +160,27 @@ impl Storage {
 
     /// All backups, oldest first.
     pub async fn backups(&self) -> Result<Vec<Entry>> {
-        let mut entries = Vec::new();
-        for id in self.backup_ids().await? {
-            entries.extend(self.state(id).await?.map(|state| Entry { id, state }));
+        let (ids, mut entries) = (self.backup_ids().await?, Vec::new());
+        for &id in &ids {
+            entries.extend(self.state_of_folder(id).await?.map(|state| Entry { id, state }));
         }
+        let cancelled = self.cancelled(&ids).await?;
+        entries
+            .iter_mut()
+            .filter(|entry| cancelled.contains(&entry.id))
+            .for_each(|entry| entry.state = State::Deleting);
         Ok(entries)
     }
 
     /// The state of the backup `id`; `None` if it has no file.
     pub async fn state(&self, id: u64) -> Result<Option<State>> {
+        match self.state_of_folder(id).await? {
+            Some(_) if self.cancelled(&[id].into()).await?.contains(&id) => Ok(Some(State::Deleting)),
+            state => Ok(state),
+        }
+    }
+
+    async fn state_of_folder(&self, id: u64) -> Result<Option<State>> {
         let of = |manifest: Result<Manifest>| match manifest {
             Ok(manifest) => Ok(Some(State::Complete(manifest.summary()))),
             Err(error) if error.is_retryable() => Err(error),
@@ -196,12 +201,7 @@ impl Storage {
                 manifest => of(manifest),
             },
             // It may have been completed meanwhile.
-            Err(Error::NotFound { .. }) => match self.manifest(id).await {
-                Err(Error::NotFound { .. }) if self.target.list(CANCELLED).await?.files.contains(&id.to_string()) => {
-                    Ok(Some(State::Deleting))
-                }
-                manifest => of(manifest),
-            },
+            Err(Error::NotFound { .. }) => of(self.manifest(id).await),
             Err(error) => of(Err(error)),
         }
     }
@@ -348,11 +348,7 @@ impl Storage {
                  and wait until the log's checkpoint passes it, or stop the log backup and use --with-log"
             )));
         }
-        let is_needed = |of: u64| id < Timestamp(of).later(CANCELLED_KEEP_MS).0 || entries.iter().any(|it| it.id == of);
-        self.delete_files(CANCELLED, |name| {
-            name.rsplit('/').next().and_then(|of| of.parse().ok()).is_none_or(is_needed)
-        })
-        .await?;
+        self.forget_cancelled(id, &entries).await?;
         for entry in entries.iter().rev().filter(|entry| doomed.contains(&entry.id)) {
             self.delete_entry(entry).await?;
         }
@@ -362,7 +358,7 @@ impl Storage {
     async fn delete_entry(&self, Entry { id, state }: &Entry) -> Result<()> {
         let (folder, marker) = (format!("{BACKUPS}/{id}"), deleting_name(*id));
         if matches!(state, State::Unfinished(_)) {
-            self.mark(&format!("{CANCELLED}/{id}")).await?;
+            self.cancel(*id).await?;
         }
         let is_marked = self.mark(&marker).await?;
         self.target.delete(&manifest_name(*id)).await?;
@@ -377,7 +373,7 @@ impl Storage {
     }
 
     /// Writes an empty file. False if the location is full, which must not prevent a deletion.
-    async fn mark(&self, name: &str) -> Result<bool> {
+    pub(crate) async fn mark(&self, name: &str) -> Result<bool> {
         match self.write(name, &[]).await {
             Err(error) if error.needs_operator() => Ok(false),
             written => written.map(|()| true),

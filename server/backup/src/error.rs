@@ -67,6 +67,15 @@ impl Error {
         matches!(self, Self::Unavailable { reason, .. } if reason.ends_with(REPAIR))
     }
 
+    /// The name of the file, if it is missing or damaged.
+    #[doc(hidden)]
+    pub fn damaged_file(&self) -> Option<&str> {
+        match self {
+            Self::NotFound { file } | Self::Damaged { file, .. } => Some(file),
+            _ => None,
+        }
+    }
+
     /// True if the same request may succeed later.
     pub fn is_retryable(&self) -> bool {
         matches!(self, Self::Unavailable { .. })

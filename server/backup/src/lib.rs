@@ -21,6 +21,7 @@
 //! | `manifest.rs` | what a backup consists of |
 //! | `storage.rs` | reading and writing the files of one location |
 //! | `run.rs` | the progress of an unfinished backup |
+//! | `cancelled.rs` | the backups that were given up while unfinished |
 //! | `catalog.rs`, `chain.rs` | list, verify, delete; a backup with those that it depends on |
 //! | `log.rs`, `log_catalog.rs` | the files of a log backup; restorable windows, verifying and deleting them |
 //! | `log_markers.rs` | what a log is supposed to contain, so that lost segments are noticed |
@@ -35,6 +36,7 @@
 //! # Deliberately absent
 //! Conditional writes and renames, which not every S3 server has. Multipart uploads: files are small.
 
+mod cancelled;
 mod catalog;
 mod chain;
 mod data_file;

@@ -1,18 +1,21 @@
 //! The latest moment that can be restored from a location, found cheaply enough to be asked every few seconds.
 //! It reads the newest chain of manifests and a few segments. Data files are looked for, but not read.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::log::{data_folder, path};
-use crate::{Error, Manifest, Result, State, Storage};
+use crate::{Error, FileInfo, Manifest, Result, State, Storage};
 
 /// The search ends after this many backups that cannot be used.
 const BACKUPS_MAX: usize = 8;
 /// The newest segments are read, and those with breaks. Of the others only the names are checked.
 const SEGMENTS_READ: usize = 16;
 
+/// Tells by its end whether an older segment is read as well.
+type Also<'a> = &'a (dyn Fn(u64) -> bool + Sync);
+
 /// What a restore that names no backup can reach.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Restorable {
     /// The backup from which `to` is restored; 0 if there is none.
@@ -21,6 +24,14 @@ pub struct Restorable {
     pub to: u64,
     /// Why that is not the end of the log, or the newest backup; empty if it is.
     pub obstacle: String,
+    /// The data files that are needed of the backup and its parents.
+    pub backup_files: Vec<FileInfo>,
+    /// Those of the segments that were read.
+    pub log_files: Vec<FileInfo>,
+    /// The end of the segment, by the names of those files and of the segments that could not be read.
+    pub segment_ends: BTreeMap<String, u64>,
+    /// The missing or damaged file that keeps the newest backup, or the end of the log, from being restored.
+    pub damage: Option<Error>,
 }
 
 impl Restorable {
@@ -29,27 +40,40 @@ impl Restorable {
             (self.to, self.obstacle) = (to, obstacle.to_string());
         }
     }
+
+    fn end_at_damage(&mut self, to: u64, error: Error) {
+        self.end_at(to, &error);
+        self.damage.get_or_insert(error);
+    }
 }
 
 impl Storage {
     /// The latest moment of this cluster that can be restored. Fails if the location is unavailable.
     #[doc(hidden)]
     pub async fn restorable(&self, cluster_id: u64) -> Result<Restorable> {
-        let (mut limit, mut obstacles) = (u64::MAX, Vec::new());
-        for id in self.backup_ids().await?.into_iter().rev() {
+        self.restorable_reading(cluster_id, &|_| false).await
+    }
+
+    /// The same, reading further segments.
+    #[doc(hidden)]
+    pub async fn restorable_reading(&self, cluster_id: u64, also: Also<'_>) -> Result<Restorable> {
+        let (ids, mut limit, mut obstacles) = (self.backup_ids().await?, u64::MAX, Vec::new());
+        let mut best =
+            Restorable { obstacle: "the location has no complete backup".to_owned(), ..Restorable::default() };
+        for id in (&ids - &self.cancelled(&ids).await?).into_iter().rev() {
             let manifest = match self.manifest(id).await {
                 Err(Error::NotFound { .. }) if !matches!(self.state(id).await?, Some(State::Damaged(_))) => continue,
                 manifest => manifest,
             };
             let from = manifest.as_ref().map_or(id, Manifest::consistent_from);
-            match async { self.restorable_from(&manifest?, cluster_id).await }.await {
+            match async { self.restorable_from(&manifest?, cluster_id, also).await }.await {
                 Ok(_) if from > limit => {}
-                Ok(Restorable { backup, to, obstacle }) => {
-                    let obstacle = obstacles.into_iter().next().unwrap_or(obstacle);
-                    return Ok(Restorable { backup, to: to.min(limit), obstacle });
+                Ok(found) => {
+                    best = Restorable { to: found.to.min(limit), ..found };
+                    break;
                 }
                 Err(error) if error.is_retryable() => return Err(error),
-                Err(error) => obstacles.push(error.to_string()),
+                Err(error) => obstacles.push(error),
             }
             // A restore of a later moment would choose this backup.
             limit = limit.min(from.saturating_sub(1));
@@ -57,22 +81,31 @@ impl Storage {
                 break;
             }
         }
-        let obstacle = obstacles.into_iter().next().unwrap_or_else(|| "the location has no complete backup".to_owned());
-        Ok(Restorable { obstacle, ..Restorable::default() })
+        if let Some(error) = obstacles.into_iter().next() {
+            best.obstacle = error.to_string();
+            best.damage = Some(error).filter(|it| !matches!(it, Error::Refused(_))).or(best.damage);
+        }
+        Ok(best)
     }
 
     /// Fails if no moment can be restored from `base`.
-    async fn restorable_from(&self, base: &Manifest, cluster_id: u64) -> Result<Restorable> {
+    async fn restorable_from(&self, base: &Manifest, cluster_id: u64, also: Also<'_>) -> Result<Restorable> {
         let id = base.timestamp;
         if base.cluster_id != cluster_id {
             return Err(Error::Refused(format!("a restore would use backup {id}, which is from another cluster")));
         }
-        let found = self.follow_log(base).await?;
+        let found = self.follow_log(base, also).await?;
         if found.to < base.consistent_from() {
             let why = if found.obstacle.is_empty() { "no log backup covers that time" } else { &found.obstacle };
             return Err(Error::Refused(format!("backup {id} overlapped a range deletion or a restore, and {why}")));
         }
-        let (mut listed, mut existing) = (0, BTreeSet::new());
+        Ok(Restorable { backup_files: self.needed_files(id).await?, ..found })
+    }
+
+    /// The data files that a restore of the backup `id` reads. Fails if one is missing.
+    #[doc(hidden)]
+    pub async fn needed_files(&self, id: u64) -> Result<Vec<FileInfo>> {
+        let (mut listed, mut existing, mut files) = (0, BTreeSet::new(), Vec::new());
         for piece in self.chain(id).await?.pieces() {
             if piece.backup != listed {
                 (listed, existing) = (piece.backup, self.data_files(piece.backup).await?);
@@ -80,28 +113,33 @@ impl Storage {
             if !existing.contains(&piece.file.name) {
                 return Err(Error::NotFound { file: piece.file.name });
             }
+            files.push(piece.file);
         }
-        Ok(found)
+        Ok(files)
     }
 
     /// How far the log continues `base`.
-    async fn follow_log(&self, base: &Manifest) -> Result<Restorable> {
+    async fn follow_log(&self, base: &Manifest, also: Also<'_>) -> Result<Restorable> {
         let (backup, log) = (base.timestamp, self.log(base.cluster_id).await?);
-        let mut found = Restorable { backup, to: log.end().max(backup), obstacle: String::new() };
+        let mut found = Restorable { backup, to: log.end().max(backup), ..Restorable::default() };
         found.obstacle.extend(log.check_markers().err().map(|error| error.to_string()));
         let (path, mut reached, mut files) = (path(&log.segments, backup, u64::MAX), backup, Vec::new());
         for (index, listed) in path.iter().enumerate() {
-            if reached < found.to && (listed.has_breaks || index + SEGMENTS_READ >= path.len()) {
+            if reached < found.to && (listed.has_breaks || index + SEGMENTS_READ >= path.len() || also(listed.to)) {
                 match self.segment_with_deletions(listed).await {
                     Ok((segment, deletions)) => {
                         for it in segment.breaks.iter().filter(|it| it.blocks(base, deletions.contains(it))) {
                             let why = format!("keys were deleted by range or restored at timestamp {}", it.timestamp);
                             found.end_at(it.after.max(reached), why);
                         }
+                        found.segment_ends.extend(segment.files.iter().map(|file| (file.name.clone(), listed.to)));
                         files.extend(segment.files.into_iter().map(|file| (reached, file)));
                     }
                     Err(error) if error.is_retryable() => return Err(error),
-                    Err(error) => found.end_at(reached, error),
+                    Err(error) => {
+                        found.segment_ends.insert(listed.name.clone(), listed.to);
+                        found.end_at_damage(reached, error);
+                    }
                 }
             }
             reached = listed.to;
@@ -112,8 +150,13 @@ impl Storage {
             let folder = data_folder(base.cluster_id);
             let existing = self.target.list(&folder).await?.files;
             let existing = BTreeSet::from_iter(existing.iter().map(|file| format!("{folder}/{file}")));
-            for (reached, file) in files.into_iter().filter(|(_, file)| !existing.contains(&file.name)) {
-                found.end_at(reached.max(file.commit_ts_min.saturating_sub(1)), Error::NotFound { file: file.name });
+            for (reached, file) in files {
+                if existing.contains(&file.name) {
+                    found.log_files.push(file);
+                } else {
+                    let before = reached.max(file.commit_ts_min.saturating_sub(1));
+                    found.end_at_damage(before, Error::NotFound { file: file.name });
+                }
             }
         }
         Ok(found)

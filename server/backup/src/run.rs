@@ -44,6 +44,7 @@ pub(crate) fn run_folder(id: u64) -> String {
 impl Storage {
     /// Records the start of a backup.
     pub async fn begin(&self, run: &Run) -> Result<()> {
+        self.reuse(run.timestamp).await?;
         self.write(&format!("{}/plan", run_folder(run.timestamp)), &run.encode_to_vec()).await
     }
 

@@ -72,6 +72,15 @@ pub async fn verify(
     id: u64,
     report: &(dyn Fn(&VerifyBackupResponse) + Sync),
 ) -> Result<VerifyBackupResponse> {
+    Ok(verify_with_errors(storage, id, report).await?.0)
+}
+
+/// The same, with the errors that the response has as texts.
+pub(super) async fn verify_with_errors(
+    storage: &Storage,
+    id: u64,
+    report: &(dyn Fn(&VerifyBackupResponse) + Sync),
+) -> Result<(VerifyBackupResponse, Vec<Error>)> {
     let mut ids = vec![id];
     if id == 0 {
         let is_finished = |entry: &Entry| matches!(entry.state, State::Complete(_) | State::Damaged(_));
@@ -85,8 +94,10 @@ pub async fn verify(
         damaged: verified.problems.len() as u64,
         ..VerifyBackupResponse::default()
     };
-    let verified = storage.verify_all(&ids, id == 0, &mut |so_far| report(&counts(so_far))).await?;
+    let mut verified = storage.verify_all(&ids, id == 0, &mut |so_far| report(&counts(so_far))).await?;
     let problems = verified.problems.iter().take(PROBLEMS_MAX).map(ToString::to_string).collect();
     let gaps = verified.gaps.iter().take(PROBLEMS_MAX).map(interval).collect();
-    Ok(VerifyBackupResponse { problems, gaps, complete: true, ..counts(&verified) })
+    let response = VerifyBackupResponse { problems, gaps, complete: true, ..counts(&verified) };
+    verified.problems.truncate(PROBLEMS_MAX);
+    Ok((response, verified.problems))
 }

@@ -55,6 +55,12 @@ pub trait Cluster: Send + Sync {
         Arc::default()
     }
 
+    /// True if this backup file was found damaged.
+    #[doc(hidden)]
+    fn is_damaged(&self, _file: &str) -> bool {
+        false
+    }
+
     /// Hears of an error that is being retried; an empty one is over.
     #[doc(hidden)]
     fn retrying(&self, _error: &str) {}
@@ -171,7 +177,8 @@ impl Coordinator<'_> {
             _ => false,
         });
         if let Some(parent) = newest.filter(|parent| request.incremental && parent.id < run.timestamp)
-            && self.storage.chain(parent.id).await.is_ok()
+            && let Ok(files) = self.storage.needed_files(parent.id).await
+            && !files.iter().any(|file| self.cluster.is_damaged(&file.name))
             && self.hold(&name, parent.id, self.timing.hold).await?
         {
             run.parent = parent.id;

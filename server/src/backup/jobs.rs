@@ -76,9 +76,11 @@ impl<E: Engine> BackupJob<'_, E> {
             let mut request = CreateBackupRequest::decode(context.job.arguments.clone()).unwrap_or_default();
             let begun = context.current()?.object_id;
             // The hold is stored before the plan is written.
-            if begun == request.resume_id || coordinator.stored(|| coordinator.storage.state(begun)).await?.is_some() {
+            let has_plan = |state| !matches!(state, None | Some(State::Deleting));
+            if begun == request.resume_id || has_plan(coordinator.stored(|| coordinator.storage.state(begun)).await?) {
                 request.resume_id = begun;
             } else {
+                coordinator.stored(|| coordinator.storage.cancel(begun)).await?;
                 coordinator.hold(&backup_hold(begun), 0, Duration::ZERO).await?;
             }
             coordinator.create(&request, false).await
@@ -114,7 +116,9 @@ impl<E: Engine> BackupJob<'_, E> {
                     coordinator.delete(id, false, 0).await?;
                 }
                 Some(State::Damaged(error)) => return Err(error.into()),
-                None => {}
+                None if id == 0 => {}
+                // Its plan may be on its way.
+                None => coordinator.storage.cancel(id).await?,
             }
             Ok(JobState::Cancelled)
         };
@@ -147,9 +151,14 @@ impl<E: Engine> BackupJob<'_, E> {
     async fn follow_log(&self) -> Result<JobState> {
         let Self { service, context, coordinator, restores } = self;
         let (retry, mut handled, mut pace) = (Duration::from_secs(RETRY_S), 0, Pace::default());
-        let mut expiry = Instant::now() + retry;
+        let (mut expiry, mut last_restore) = (Instant::now() + retry, None);
         loop {
             sleep(LOOK).await;
+            // The end of a restore does not wait for the pause after the backup that its start has caused.
+            let ended = context.placement.read_state(|state| (!state.is_restoring()).then_some(state.restore().id))?;
+            if ended > last_restore {
+                (pace, last_restore) = (Pace::default(), ended);
+            }
             let schedule = service.schedule()?.filter(|schedule| schedule.location == coordinator.location);
             if schedule.is_none() && expiry <= Instant::now() {
                 let expired =
@@ -200,6 +209,6 @@ impl<E: Engine> BackupJob<'_, E> {
     async fn completed(&self, id: u64) {
         self.context.progress(format!("backup {id} is complete"));
         self.service.count(&self.coordinator.location, Ok(id));
-        check_again(&self.context.placement, self.service.locations(), &self.coordinator.location).await;
+        check_again(&self.context.placement, self.service.locations(), &self.coordinator.location, &[]).await;
     }
 }

@@ -67,6 +67,11 @@ impl<E: Engine> Cluster for LiveCluster<E> {
         self.placement.job_host().catalog(location)
     }
 
+    fn is_damaged(&self, file: &str) -> bool {
+        let is_known = |state: &State| state.jobs().any(|job| job.damaged_files.contains_key(file));
+        self.placement.read_state(is_known).unwrap_or(false)
+    }
+
     fn retrying(&self, error: &str) {
         self.job.iter().for_each(|job| job.retrying(error));
     }

@@ -28,6 +28,7 @@ use tokio::time::{Instant, timeout};
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
+use super::catalog::verify_with_errors;
 use super::coordinator::Result;
 use super::exporter::counter;
 use super::live::LiveCluster;
@@ -253,7 +254,11 @@ impl<E: Engine> BackupService<E> {
             needed.push((backup, why.to_owned()));
         }
         if let Some(job) = self.leader()?.placement.read_state(|state| state.writer_of(location).cloned())? {
-            let why = format!("job {0} is writing a backup that needs it; wait, or run `nokv job cancel {0}`", job.id);
+            let advice = match job.kind() {
+                Kind::Backup => format!("wait, or run `nokv job cancel {}`", job.id),
+                _ => "try again when that backup is complete".to_owned(),
+            };
+            let why = format!("job {} is writing a backup that needs it; {advice}", job.id);
             let is_own = |run: &Run| match job.kind() {
                 Kind::Backup => run.timestamp == job.object_id,
                 _ => run.scheduled || run.automatic,
@@ -332,7 +337,7 @@ impl<E: Engine> Backup for BackupService<E> {
         if let Some(error) = log_problem.clone().filter(nokv_backup::Error::is_retryable) {
             return Err(BackupError::from(error).into());
         }
-        let runtime = tokio::runtime::Handle::current();
+        let (runtime, service, placement) = (tokio::runtime::Handle::current(), self.clone(), placement.clone());
         Ok(Response::new(updates(|report| async move {
             // Decoding takes too long for a thread that serves requests. Dropping `_running` ends it.
             let (_running, cancelled) = tokio::sync::oneshot::channel::<()>();
@@ -341,15 +346,17 @@ impl<E: Engine> Backup for BackupService<E> {
                     tokio::select! {
                         biased;
                         _ = cancelled => Err(BackupError::NotLeader),
-                        verified = super::verify(&storage, id, &report) => Ok(verified?),
+                        verified = verify_with_errors(&storage, id, &report) => Ok(verified?),
                     }
                 })
             });
-            let mut verified = verified.await.map_err(|error| BackupError::Unavailable(error.to_string()))??;
+            let (mut verified, errors) =
+                verified.await.map_err(|error| BackupError::Unavailable(error.to_string()))??;
             if let Some(problem) = log_problem.map(|it| it.to_string()).filter(|it| !verified.problems.contains(it)) {
                 verified.damaged += 1;
                 verified.problems.push(problem);
             }
+            check_again(&placement, service.locations(), &location, &errors).await;
             Ok(verified)
         })))
     }
@@ -371,7 +378,7 @@ impl<E: Engine> Backup for BackupService<E> {
         placement.with_state(move |state, batch| state.forget_backups(&ids, now_ms, batch)).await?;
         let log_files = coordinator.storage.prune_logs(stopped.as_slice()).await.map_err(BackupError::from)?;
         drop(catalog);
-        check_again(placement, self.locations(), &coordinator.location).await;
+        check_again(placement, self.locations(), &coordinator.location, &[]).await;
         Ok(Response::new(DeleteBackupResponse { deleted, log_files }))
     }
 

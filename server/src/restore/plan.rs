@@ -56,6 +56,9 @@ impl Plan {
         let is_named = backup != 0;
         let backup = if is_named { backup } else { newest(&storage, to).await? };
         let chain = storage.chain(backup).await?;
+        if is_named && storage.state(backup).await? == Some(State::Deleting) {
+            return refused(format!("backup {backup} was cancelled or deleted; see `nokv backup list`"));
+        }
         let cluster = chain.newest().cluster_id;
         let earliest = if is_named { backup } else { chain.newest().consistent_from() };
         let timestamp = match to {

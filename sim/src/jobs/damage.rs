@@ -27,10 +27,12 @@ enum Damage {
     LocationDown,
     AbandonedJob,
     StalledOwner,
+    DamagedBackupFiles,
+    DamagedLogFiles,
 }
 
 /// The seeds take them in turn.
-const ALL: [Damage; 11] = [
+const ALL: [Damage; 13] = [
     Damage::PausedRestore,
     Damage::EmptiedLocation,
     Damage::Partition,
@@ -42,15 +44,27 @@ const ALL: [Damage; 11] = [
     Damage::LocationDown,
     Damage::AbandonedJob,
     Damage::StalledOwner,
+    Damage::DamagedBackupFiles,
+    Damage::DamagedLogFiles,
 ];
 
 impl Story {
     pub(super) async fn suffer(&self, seed: u64, random: &mut Random) -> Result<(), String> {
-        use Damage::{EmptiedLocation, LostBackupFiles, LostLogFiles, PausedRestoreBesideLog};
+        use Damage::{
+            DamagedBackupFiles, DamagedLogFiles, EmptiedLocation, LostBackupFiles, LostLogFiles, PausedRestoreBesideLog,
+        };
         let Self { world, operator, .. } = self;
         let index = usize::try_from(seed).unwrap_or(0) % ALL.len();
         let damage = ALL.get(index).copied().unwrap_or(Damage::Partition);
-        if matches!(damage, EmptiedLocation | LostBackupFiles | LostLogFiles | PausedRestoreBesideLog) {
+        if matches!(
+            damage,
+            DamagedBackupFiles
+                | DamagedLogFiles
+                | EmptiedLocation
+                | LostBackupFiles
+                | LostLogFiles
+                | PausedRestoreBesideLog
+        ) {
             eventually("the log starts", async || operator.start_log(2_000).await).await?;
         }
         let backup = operator.complete_backup().await?;
@@ -63,9 +77,11 @@ impl Story {
                 operator.pause_a_restore(backup, "h/", "p").await?;
                 sleep(LASTING).await;
             }
-            EmptiedLocation => self.hide_files(|_| true).await,
-            LostBackupFiles => self.hide_files(|name| name.starts_with("backups/") && name.contains("/data/")).await,
-            LostLogFiles => self.hide_files(|name| name.starts_with("log/") && name.contains("/data/")).await,
+            EmptiedLocation => self.replace_files("", None).await,
+            LostBackupFiles => self.replace_files("backups/", None).await,
+            LostLogFiles => self.replace_files("log/", None).await,
+            DamagedBackupFiles => self.replace_files("backups/", Some("damaged")).await,
+            DamagedLogFiles => self.replace_files("log/", Some("damaged")).await,
             Damage::Partition | Damage::MajorityDown => self.take_majority(damage == Damage::Partition).await,
             Damage::StuckHold => self.hold_safe_point().await?,
             Damage::LocationDown => {
@@ -87,14 +103,15 @@ impl Story {
         Ok(())
     }
 
-    /// Removes files from the location, and puts them back later.
-    async fn hide_files(&self, is_lost: fn(&str) -> bool) {
+    /// Removes or overwrites the data files of a folder, or all files of the location, and puts them back later.
+    async fn replace_files(&self, folder: &str, content: Option<&'static str>) {
         let target = self.world.backup_target();
-        let names = target.names().into_iter().filter(|name| is_lost(name));
-        let files: Vec<_> = names.map(|name| (target.file(&name), name)).collect();
-        self.world.note(format_args!("{} files are lost", files.len()));
-        files.iter().for_each(|(_, name)| target.set_file(name, None));
-        sleep(LASTING).await;
+        let is_hit = |name: &String| folder.is_empty() || name.starts_with(folder) && name.contains("/data/");
+        let files: Vec<_> = target.names().into_iter().filter(is_hit).map(|name| (target.file(&name), name)).collect();
+        self.world.note(format_args!("{} files are replaced by {content:?}", files.len()));
+        files.iter().for_each(|(_, name)| target.set_file(name, content.map(Into::into)));
+        // The problem must last when the segments of those files are no longer the newest.
+        sleep(if folder == "log/" { LASTING * 2 } else { LASTING }).await;
         files.into_iter().for_each(|(content, name)| target.set_file(&name, content));
     }
 

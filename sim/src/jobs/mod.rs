@@ -127,6 +127,10 @@ impl Story {
             faults.end(world);
             world.backup_target().set_down(false);
             world.backup_target().fail_next(0);
+            if options.scenario == SLOW {
+                // A command that was given up may still be reading the location, and then start its job.
+                sleep(Duration::from_secs(5)).await;
+            }
         }
         self.settle(random).boxed_local().await?;
         // After a restore, the next automatic backup may be minutes away.

@@ -123,11 +123,15 @@ impl Rules {
             let job = jobs.values().rfind(|job| job.kind() == Kind::Backup && job.object_id == entry.id);
             // If it could not delete the backup, its error says so.
             let is_cancelled = job.is_some_and(|job| job.state() == State::Cancelled && job.error.is_empty());
-            // A write that arrives after the deletion must not make a usable or damaged backup.
-            let is_late = has_late_writes && matches!(entry.state, BackupState::Unfinished(_) | BackupState::Deleting);
+            let mut files = self.world.backup_target().names();
+            files.retain(|name| name.starts_with(&format!("backups/{}/", entry.id)));
+            // An export that was delayed uploads its file after the deletion. In a slow location any write may be late.
+            let is_late = match entry.state {
+                BackupState::Deleting => has_late_writes || files.iter().all(|name| name.contains("/data/")),
+                BackupState::Complete(backup) => has_late_writes && backup.files == 0,
+                _ => false,
+            };
             if (is_cancelled && !is_late) || matches!(entry.state, BackupState::Damaged(_)) {
-                let mut files = self.world.backup_target().names();
-                files.retain(|name| name.contains(&entry.id.to_string()));
                 return Err(format!("a cancelled or deleted backup leaves nothing: {files:?}: {:?}", entry.state));
             }
         }

@@ -10,6 +10,7 @@ use super::calls::{interrupted, on_leader, progress_bar};
 use super::command::CreateArgs;
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::exit::{Answer, Failure};
+use crate::cli::job_command;
 use crate::cli::moment::date_of;
 use crate::cli::signals::interruption;
 
@@ -39,14 +40,16 @@ pub(super) async fn run(args: &CreateArgs) -> Result<Answer, Failure> {
     let created = tokio::select! {
         created = created => created,
         signal = stop => {
-            if let Some(job) = crate::cli::job_command::pause(&args.at.cluster, request_id).await {
+            if let Some(job) = job_command::pause(&args.at.cluster, request_id).await {
                 request.resume_id = job.object_id;
             }
             Err(Failure::error(format!("interrupted by {signal}")))
         }
     };
+    let is_refused = created.as_ref().is_err_and(|failure| failure.reason == Some("refused"));
+    let has_ended = is_refused && request.resume_id != 0 && job_command::has_ended(&args.at.cluster, request_id).await;
     let done = created.map_err(|failure| match request.resume_id {
-        id if id == 0 || args.resume.is_some() => failure,
+        id if id == 0 || args.resume.is_some() || has_ended => failure,
         id => failure.with_advice(format!(
             "backup {id} is unfinished: repeat the command with --resume {id}, or run `nokv backup delete {id}`"
         )),
@@ -61,7 +64,7 @@ pub(super) async fn run(args: &CreateArgs) -> Result<Answer, Failure> {
     });
     let answer = said(args.at.cluster.output.json, text, &value);
     if args.incremental && parent.is_none() {
-        let note = "the backup is full: this location has no earlier backup whose versions are still held (--hold-for)";
+        let note = "the backup is full: this location has no intact backup whose versions are still held (--hold-for)";
         return Ok(answer.with_note(note.to_owned()));
     }
     Ok(answer)

@@ -74,7 +74,8 @@ impl State {
         let new = || Job { state: JobState::Running.into(), ..wanted.clone() };
         let Some(mut job) = current.or_else(|| self.create_job(new(), now_ms, batch).ok()) else { return };
         if (&job.subject, &job.arguments) != (&wanted.subject, &wanted.arguments) {
-            let changed = Job { id: job.id, epoch: job.epoch, holds: job.holds, started_ms: now_ms, ..wanted };
+            let Job { id, epoch, holds, damaged_files, .. } = job;
+            let changed = Job { id, epoch, holds, damaged_files, started_ms: now_ms, ..wanted };
             self.enter(changed, JobState::Running, now_ms, batch);
         } else if wanted.state() == JobState::Failed && job.is_active() {
             self.release_holds(&mut job, batch);

@@ -156,10 +156,11 @@ impl State {
     }
 
     /// Stores what a look at the location of `checked` has found, unless that job has changed its arguments since.
-    pub fn set_unrestorable(&mut self, checked: &Job, why: &str, batch: &mut WriteBatch) {
+    pub fn set_unrestorable(&mut self, checked: &Job, batch: &mut WriteBatch) {
         let is_same = |job: &&Job| job.is_active() && job.arguments == checked.arguments;
         if let Some(job) = self.job(checked.id).ok().filter(is_same).cloned() {
-            self.put_job(Job { unrestorable: one_line(why, ERROR_BYTES_MAX), ..job }, batch);
+            let unrestorable = one_line(&checked.unrestorable, ERROR_BYTES_MAX);
+            self.put_job(Job { unrestorable, damaged_files: checked.damaged_files.clone(), ..job }, batch);
         }
     }
 }

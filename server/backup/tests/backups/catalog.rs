@@ -47,6 +47,31 @@ async fn an_upload_that_arrives_after_its_backup_was_cancelled_is_no_damage() {
 }
 
 #[tokio::test]
+async fn a_late_plan_or_manifest_does_not_bring_a_cancelled_backup_back() {
+    for late in ["backups/30/run/plan", "backups/30/manifest"] {
+        let ((target, storage), run) = (in_memory(None), Run { timestamp: 30, ..Run::default() });
+        write_sample(&storage).await;
+        storage.begin(&run).await.unwrap();
+        write(&storage, (30, 0), &[(vec![], true)], &[Record::put("a", "1", 1, 2)]).await;
+        let content = target.file(late);
+        target.set_file(&manifest_name(30), None);
+        storage.delete(30, false).await.unwrap();
+        target.set_file(late, content);
+        assert_eq!(storage.state(30).await, Ok(Some(State::Deleting)), "{late}");
+        assert_eq!(storage.expired(7, 100).await.unwrap(), [30], "{late}");
+        assert_eq!(storage.restorable(7).await.unwrap().obstacle, "", "{late}");
+
+        storage.delete(30, false).await.unwrap();
+        storage.begin(&run).await.unwrap();
+        assert_eq!(storage.state(30).await, Ok(Some(State::Unfinished(run))));
+        // A leader of release 0.3 completes it after an interrupted deletion.
+        storage.cancel(30).await.unwrap();
+        write(&storage, (30, 0), &[(vec![], true)], &[Record::put("a", "1", 1, 2)]).await;
+        assert_eq!(storage.expired(7, 0).await.unwrap(), [0; 0]);
+    }
+}
+
+#[tokio::test]
 async fn an_interrupted_deletion_leaves_no_broken_backup_and_can_be_repeated() {
     for calls in 0.. {
         let (target, storage) = in_memory(None);

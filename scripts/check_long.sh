@@ -18,7 +18,7 @@ END
 # The commit of the release from which a rolling upgrade must work.
 readonly PREVIOUS_RELEASE=9d4e2dd8
 ALL=(advisories seeds serializable gateways mutations recoveries damage wire redis-suite http-suite compat-tls)
-ALL+=(redis-differential restores embedded-isolation large-flush coprocessor hot-keys sites jobs)
+ALL+=(redis-differential restores embedded-isolation large-flush coprocessor hot-keys sites jobs operator)
 for script in scripts/scenarios/*.sh; do
   ALL+=("$(basename "$script" .sh)")
 done
@@ -88,6 +88,7 @@ run() {
     hot-keys) "${NOKV_BIN%/*}/nokv-sim" --scenarios hot_keys --seeds 0..4000 --seconds 6 --jobs "$(nproc)" ;;
     jobs) "${NOKV_BIN%/*}/nokv-sim" --scenarios jobs --seeds 0..5000 --seconds 8 --jobs "$(nproc)" ;;
     sites) "${NOKV_BIN%/*}/nokv-sim" --scenarios sites --seeds 0..5000 --seconds 3 --jobs "$(nproc)" ;;
+    operator) "${NOKV_BIN%/*}/nokv-sim" --scenario operator --seeds 0..5000 --jobs "$(nproc)" ;;
     mutations) "${NOKV_BIN%/*}/nokv-sim" --mutations ;;
     recoveries | restores) scripts/test.sh --test sim --ignored "$1::" ;;
     embedded-isolation) scripts/test.sh --lib --ignored isolation_tests ;;

@@ -12,6 +12,7 @@ use nokv_transport::tls::Token;
 use tokio::sync::Semaphore;
 
 use crate::error::{Error, InvalidInput, Result};
+use crate::history_pin::HistoryPin;
 use crate::options::{DEFAULT_DEADLINE, DURATION_MAX, Options, Transport};
 use crate::oracle::TimestampOracle;
 use crate::oracle::confirmations::Confirmations;
@@ -53,6 +54,7 @@ pub struct Client {
     /// True if its requests leave the wait for the standby to the stores.
     pub(crate) lets_stores_wait: bool,
     pub(crate) read_limit: Option<&'static dyn ReadLimit>,
+    pub(crate) pin: Option<HistoryPin>,
 }
 
 pub(crate) struct Inner {
@@ -116,6 +118,7 @@ impl Client {
             awaits_standby: true,
             lets_stores_wait: inner.confirmations.is_none(),
             read_limit: None,
+            pin: None,
             inner: Arc::new(inner),
         }
     }
@@ -216,7 +219,7 @@ impl Client {
         let link = PlacementLink::new(link.addresses()).with_tls(Some(tls.with_token(Some(token))));
         link.is_of_cluster(cluster_id);
         let options = Options { tls: None, token: None, seed: rand::random(), ..self.inner.options.clone() };
-        Ok(Client { inner: Client::connect_to_placement(link, options).inner, ..*self })
+        Ok(Client { inner: Client::connect_to_placement(link, options).inner, pin: None, ..*self })
     }
 
     /// Creates a client of the same cluster for a process that hosts one of its stores. Requests for the store at
@@ -235,7 +238,7 @@ impl Client {
         let directory = PlacementDirectory::new(link.clone(), rpc.clone());
         let oracle = NearOracle { store, others: PlacementOracle::new(link) };
         let client = Client::new(rpc, Arc::new(oracle), Arc::new(directory), options);
-        Ok(Client { inner: client.inner, ..*self })
+        Ok(Client { inner: client.inner, pin: None, ..*self })
     }
 
     fn over_placement(link: PlacementLink, mut options: Options, fault: Option<InvalidInput>) -> Self {

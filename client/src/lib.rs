@@ -45,6 +45,7 @@
 //! | `error`, `refusal`, `stats` | errors; refusals that a program can act on; counters |
 //! | `read/`, `txn/`, `raw`, `space/` | reads at a timestamp; transactions; raw keys; spaces, shards, times to live |
 //! | `changes/` | the change feed |
+//! | `history_pin` | clients that stay in one history of the cluster, for callers that cache ids |
 //! | `routing/` | finds regions and leaders, retries under a deadline |
 //! | `rpc/`, `oracle/`, `placement/` | connections to stores, to the timestamp oracle and to placement |
 //! | `access`, `standby` | users, roles and tokens, and steps of replication, for NoKV's own programs |
@@ -76,6 +77,7 @@ pub mod blocking;
 mod changes;
 mod client;
 mod error;
+mod history_pin;
 #[doc(hidden)]
 pub mod jobs;
 mod options;
@@ -97,8 +99,11 @@ pub use access::Following;
 pub use changes::Changes;
 pub use changes::event::{Change, ChangeEvent};
 pub use changes::named::NamedFeed;
+pub use changes::position::FeedPosition;
 pub use client::Client;
 pub use error::{AbortReason, Error, InvalidInput, Result};
+#[doc(hidden)]
+pub use history_pin::HistoryPin;
 pub use nokv_percolator::{ShownKey, Timestamp};
 pub use nokv_proto::errors::ErrorCode;
 pub use nokv_proto::version::{Feature, Version};

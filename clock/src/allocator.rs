@@ -141,6 +141,19 @@ impl Allocator {
         Ok(Decision::Granted { first })
     }
 
+    /// A timestamp near `present_ms` that is above all those handed out, and not above any that will be.
+    #[doc(hidden)]
+    pub fn lowest_next(&self, present_ms: u64) -> u64 {
+        self.next.max(present_ms.min(self.bound_ms.saturating_sub(1)).min(PHYSICAL_MS_MAX) << LOGICAL_BITS)
+    }
+
+    /// Gives up the timestamps before the present, and returns the lowest one that may still be handed out.
+    #[doc(hidden)]
+    pub fn skip_to_present(&mut self, now: ClockReading) -> u64 {
+        self.next = self.next.max(self.now_ms(now).min(PHYSICAL_MS_MAX) << LOGICAL_BITS);
+        self.next
+    }
+
     /// The next bound, if it is time to make it durable so that nobody has to wait for it.
     pub fn bound_soon_needed(&self) -> Option<u64> {
         let physical_ms = self.next >> LOGICAL_BITS;

@@ -4,12 +4,15 @@
 
 use std::ops::RangeBounds;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_engine::{Engine, RocksEngine};
 use nokv_percolator::{Key, Timestamp};
-use nokv_spaces::{AccountId, Directory, Dropped, HEAD_BYTES_MAX, Layout, Sharding, SpaceOptions, Value, end_of};
+use nokv_spaces::{
+    AccountId, Directory, Dropped, HEAD_BYTES_MAX, IdSearch, Layout, Sharding, SpaceId, SpaceOptions, Value, end_of,
+};
 
 use crate::commit::Write;
 use crate::space_views::{SpaceRange, SpaceSnapshot};
@@ -96,18 +99,39 @@ impl<E: Engine> Db<E> {
     /// The record of the space, which another thread may have created first.
     fn create_space(&self, name: &str, key: &Bytes, sharding: Option<Sharding>) -> Result<Bytes> {
         let options = SpaceOptions { sharding, ..SpaceOptions::default() };
-        self.update(|txn| {
+        let has_checked_ids = &self.store().spaces.has_checked_ids;
+        let may_be_stale = !has_checked_ids.load(Ordering::Acquire);
+        let created = self.update(|txn| {
             if let Some(record) = txn.get_encoded(Key::encode(key))? {
                 return Ok(record);
             }
             let last_key = Directory::last_id_key(AccountId::NONE);
             let last = txn.get_encoded(Key::encode(&last_key))?;
-            let (id, last) = named(name, Directory::next_id(last.as_ref()))?;
+            let (id, last) = self.unused_id(name, last.as_ref(), may_be_stale)?;
             let record = Directory::record_of(id, &options);
             txn.write_reserved(&last_key, Write::Put(last))?;
             txn.write_reserved(key, Write::Put(record.clone()))?;
             Ok(record)
-        })
+        });
+        created.inspect(|_| has_checked_ids.store(true, Ordering::Release))
+    }
+
+    /// A new id and its counter. A salvage may have lost the counter, or brought an older one back.
+    fn unused_id(&self, name: &str, counter: Option<&Bytes>, may_be_stale: bool) -> Result<(SpaceId, Bytes)> {
+        let mut search = named(name, IdSearch::after(counter))?;
+        let pairs = |range| crate::Range::of_space(self.snapshot(), range);
+        if may_be_stale {
+            for pair in IdSearch::records(AccountId::NONE).into_iter().flat_map(pairs) {
+                let (key, record) = pair?;
+                search.pass_record(&key, &record);
+            }
+        }
+        loop {
+            let (id, counter) = named(name, search.candidate())?;
+            if pairs(nokv_spaces::Space::new(id).prefix_range(&[])).next().transpose()?.is_none() {
+                return Ok((id, counter));
+            }
+        }
     }
 
     /// The names of all spaces, in order.
@@ -317,4 +341,24 @@ fn decode(name: &str, record: &Bytes) -> Result<(nokv_spaces::Space, Option<Shar
 /// What the directory says about a space.
 fn named<T>(name: &str, record: nokv_spaces::Result<T>) -> Result<T> {
     record.map_err(|damage| Error::DamagedEntry { key: Bytes::copy_from_slice(name.as_bytes()), damage })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_space_is_empty_and_its_own_after_the_counter_was_lost() {
+        let folder = tempfile::tempdir().unwrap();
+        let db = Db::open(folder.path()).unwrap();
+        db.space("empty").unwrap();
+        db.space("salaries").unwrap().put("ann", "9000").unwrap();
+        for lost in [Directory::last_id_key(AccountId::NONE), Directory::SPACES.key("salaries")] {
+            db.update(|txn| txn.write_reserved(&lost, Write::Delete)).unwrap();
+        }
+        drop(db);
+        let db = Db::open(folder.path()).unwrap();
+        db.space("scratch").unwrap().put("own", "1").unwrap();
+        assert_eq!(["scratch", "empty"].map(|name| db.space(name).unwrap().iter().count()), [1, 0]);
+    }
 }

@@ -32,6 +32,8 @@ pub(crate) struct Spaces {
     covered_ms: AtomicU64,
     pub(crate) expiries: Expiries,
     has_unswept_drop: AtomicBool,
+    /// A space was created since the store was opened, so the id counter is ahead of every name.
+    pub(crate) has_checked_ids: AtomicBool,
     /// Spaces that were dropped since the store was opened, and when.
     dropped: Mutex<BTreeMap<Space, Timestamp>>,
     names: Mutex<BTreeMap<Space, String>>,
@@ -48,6 +50,7 @@ impl Spaces {
             expiries,
             // The last process may have left one.
             has_unswept_drop: AtomicBool::new(true),
+            has_checked_ids: AtomicBool::new(false),
             names: Mutex::default(),
             dropped: Mutex::default(),
             sharded: Mutex::default(),

@@ -10,9 +10,11 @@ use nokv_engine::{
     Cf, Engine as _, KeyRange, MemoryEngine, WriteBatch, WriteOps, decode_watermark, encode_watermark, raft_keys,
 };
 use nokv_percolator::{Holders, Key, Lock, LockKind, Timestamp, WriteKind, WriteRecord};
+use nokv_placement::state::MetadataEntries;
 use nokv_proto::accesspb::{AccessTable, Grant, Operation, Role, User};
 use nokv_proto::metapb::{Peer, Region, RegionEpoch};
 use nokv_proto::nokvpb::{Fence, FencedStore};
+use nokv_proto::nokvpb::{Metadata, MetadataEntry};
 use nokv_raftstore::marks::{Instruction, MarksRecord, RegionMarks, RestoreMark, StandbyMark, StandbyState, Step};
 use nokv_raftstore::merge::{Prepared, Successor};
 use nokv_raftstore::records::{
@@ -99,6 +101,7 @@ pub fn spaces(input: &[u8]) {
         two_way::Stamp::decode(&input).map(|(stamp, peer)| stamp.encode(peer)),
         two_way::Pairing::decode(&input).map(|pairing| pairing.encode()),
         two_way::Progress::decode(&input).map(|progress| progress.encode()),
+        two_way::Receipt::decode(&input).map(|receipt| receipt.encode()),
         two_way::decode_count(&input).map(two_way::encode_count),
     ];
     assert!(two_way.into_iter().flatten().all(|record| record == input));
@@ -120,6 +123,9 @@ pub fn spaces(input: &[u8]) {
     if let Ok(dropped) = Dropped::decode(&dropped.key(), &input) {
         assert_eq!(dropped.record(), input);
     }
+    if let Ok(mut search) = nokv_spaces::IdSearch::after(None) {
+        search.pass_record(&input, &input);
+    }
     let _ = (Directory::next_id(Some(&input)), Dropped::decode(&input, &dropped.record()));
 }
 
@@ -133,6 +139,7 @@ pub fn space_examples() -> Vec<Vec<u8>> {
     });
     let records = [
         two_way::tombstone(),
+        two_way::Receipt { histories: vec![Default::default()], ..Default::default() }.encode(),
         two_way::Stamp::default().encode(1),
         Directory::record(SpaceId(7)),
         dropped.key(),
@@ -282,6 +289,25 @@ pub fn access(input: &[u8]) {
         let ranges = rights.ranges(Action::Read, KeySpace::Txn);
         assert!(ranges.iter().all(|range| rights.covers(Action::Read, KeySpace::Txn, &range.start, &range.end)));
     }
+}
+
+/// Users and keyspaces, as a replicator sends them and the log backup stores them.
+pub fn metadata(input: &[u8]) {
+    let Ok(metadata) = Metadata::decode(input) else { return };
+    let mut entries = MetadataEntries::from_wire(&metadata.snapshot.unwrap_or_default().entries);
+    metadata.changes.iter().for_each(|change| drop(entries.apply(change)));
+    if let Some((table, _)) = entries.decode() {
+        assert!(table.users.is_sorted_by(|one, other| one.name < other.name));
+        access(&table.encode_to_vec());
+    }
+}
+
+/// Examples of [`metadata`].
+pub fn metadata_examples() -> Vec<Vec<u8>> {
+    let entries = [("\x0b\0\0\0\x01", "\x08\x01\x12\x01k"), ("\x0c", ""), ("\x0dr", "\n\x01r"), ("\x0eu", "\n\x01u")];
+    let changes =
+        entries.map(|(key, value)| MetadataEntry { key: key.into(), value: Some(value.into()), timestamp: 1 });
+    vec![Metadata { changes: changes.to_vec(), ..Metadata::default() }.encode_to_vec()]
 }
 
 /// Examples of [`access`].

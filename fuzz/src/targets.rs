@@ -15,7 +15,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 27] = [
+pub const TARGETS: [Target; 28] = [
     Target { name: "keys", run: disk::keys, examples: disk::key_examples },
     Target { name: "records", run: disk::records, examples: disk::record_examples },
     Target { name: "spaces", run: disk::spaces, examples: disk::space_examples },
@@ -24,6 +24,7 @@ pub const TARGETS: [Target; 27] = [
     Target { name: "marks", run: disk::marks, examples: disk::mark_examples },
     Target { name: "fence", run: disk::fence, examples: disk::fence_examples },
     Target { name: "access", run: disk::access, examples: disk::access_examples },
+    Target { name: "metadata", run: disk::metadata, examples: disk::metadata_examples },
     Target { name: "tso_bound", run: disk::tso_bound, examples: disk::tso_bound_examples },
     Target { name: "backup", run: backup::files, examples: backup::examples },
     Target { name: "log_backup", run: backup::log, examples: backup::log_examples },

@@ -8,7 +8,7 @@ use nokv_gateway::redis::{Decoder, Invalid, Request};
 use nokv_placement::state::{Command, State};
 use nokv_topology::{KeyText, Topology};
 
-/// A topology file, or a key.
+/// A topology file, a key, or the position of a feed.
 pub fn config(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     if let Err(error) = Topology::parse("raft_config.json", &text) {
@@ -16,6 +16,7 @@ pub fn config(input: &[u8]) {
     }
     let _ = ClientTopology::from_config_json(&text);
     let _ = ClientTopology::parse_key(&text);
+    let _ = text.parse::<nokv_client::FeedPosition>();
     if let Ok(key) = text.parse::<KeyText>() {
         let shown = KeyText::from_bytes(key.as_bytes()).to_string();
         assert_eq!(shown.parse::<KeyText>().ok().map(|again| again.as_bytes().to_vec()), Some(key.as_bytes().to_vec()));
@@ -25,7 +26,13 @@ pub fn config(input: &[u8]) {
 /// Examples of [`config`].
 pub fn config_examples() -> Vec<Vec<u8>> {
     let example = include_bytes!("../../raft_config.example.json");
-    vec![example.to_vec(), b"hex:6e6f6b76".to_vec(), b"plain".to_vec(), b"-".to_vec()]
+    vec![
+        example.to_vec(),
+        b"hex:6e6f6b76".to_vec(),
+        b"plain".to_vec(),
+        b"-".to_vec(),
+        b"20-00000000000000ab-1f-2".to_vec(),
+    ]
 }
 
 /// `NAME VALUE` of a cluster setting. A refusal writes nothing, and so does setting the value that is then shown.

@@ -3,6 +3,10 @@
 
 use nokv_spaces::{AccountId, Kind, Space, is_reserved};
 
+/// For the reports of a recovery and a salvage.
+pub(crate) const NAMES_LOST: &str = "Names of spaces, buckets, accounts or Redis databases may be lost. Their entries \
+                                     cannot be opened, and no new name receives them; restore them from a backup.\n";
+
 /// `None` for any other key. In a sharded space the user's part follows two bytes of its shard.
 pub(crate) fn in_space(key: &[u8]) -> Option<String> {
     let account = AccountId::of_key(key);

@@ -18,7 +18,7 @@ pub(crate) fn replication_line(view: &ViewResponse) -> String {
         Role::Standby => format!("read-only standby of cluster {peer}"),
         _ => format!("{} primary of cluster {peer}", word(record.mode().as_str_name())),
     };
-    format!("replication: {role}, {}, lag {lag_s:.1} s\n", word(record.shown_phase().as_str_name()))
+    format!("replication: {role}, {}, lag {lag_s:.1} s\n", record.shown_state())
 }
 
 /// The same for programs; null if the cluster has no role.
@@ -27,7 +27,7 @@ pub(crate) fn replication_json(view: &ViewResponse) -> Value {
     json!({
         "role": word(record.role().as_str_name()),
         "peer_cluster_id": record.peer_cluster_id.to_string(),
-        "phase": word(record.shown_phase().as_str_name()),
+        "phase": record.shown_state(),
         "mode": word(record.mode().as_str_name()),
         "resolved_ts": record.resolved_ts,
         "lag_ms": view.replication_lag_ms,

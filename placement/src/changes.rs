@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use nokv_engine::WriteBatch;
+use nokv_proto::history::Cause;
 use nokv_proto::metapb::{Store, StoreState};
 use nokv_proto::nokvpb::restore_job::Phase;
 use nokv_proto::nokvpb::{BackupSchedule, Event, ReplicationRecord, replication_record};
@@ -34,6 +35,7 @@ pub struct Changes {
     recovery: (u64, bool),
     /// Role, phase and mode.
     replication: (i32, i32, i32),
+    generation: u64,
     operators: u64,
 }
 
@@ -112,6 +114,13 @@ impl Changes {
             }));
         }
         self.compare_restore(state);
+        if let Some(history) = state.lineage().last_change().filter(|it| it.begin_ts != 0)
+            && std::mem::replace(&mut self.generation, history.id) != history.id
+            && history.cause() != Cause::Created
+        {
+            let message = format!("history {:016x} began: {}", history.id, history.cause().clause());
+            self.pending.push(EventKind::Placement.event(message));
+        }
         let record = state.replication();
         let now = (record.role, record.phase, record.mode);
         if std::mem::replace(&mut self.replication, now) != now {
@@ -152,13 +161,14 @@ fn replication_event(record: &ReplicationRecord) -> Event {
     let words = |name: &str| name.to_lowercase().replace('_', "-");
     let (peer, phase) = (record.peer_cluster_id, words(record.phase().as_str_name()));
     let message = match record.role() {
+        _ if record.fenced => format!("fenced: cluster {peer} has taken over"),
         replication_record::Role::None => format!("replication with cluster {peer} ended"),
         replication_record::Role::Standby => format!("standby of cluster {peer}: {phase}"),
         replication_record::Role::Primary => {
             format!("primary of cluster {peer}: {phase}, {}", words(record.mode().as_str_name()))
         }
     };
-    let is_warning = record.forced && record.phase() == replication_record::Phase::Promoting;
+    let is_warning = record.fenced || record.forced && record.phase() == replication_record::Phase::Promoting;
     Event { is_warning, ..EventKind::Replication.event(message) }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! | file | what |
 //! | --- | --- |
+//! | `histories.rs` | positions across elections, old disks, restores and recoveries |
 //! | `members.rs` | the members of placement's group |
 //! | `recovery.rs` | recovery after the loss of a majority |
 //! | `scripts/` | the scripts of `testscripts/` |
@@ -9,6 +10,7 @@
 //! | `simulation/` | scheduling of simulated stores |
 //! | `upgrades.rs` | cluster versions |
 
+mod histories;
 mod members;
 mod recovery;
 mod scripts;

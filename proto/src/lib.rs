@@ -34,6 +34,7 @@
 //! | `nokvpb_restore` | restoring backups |
 //! | `nokvpb_fence` | the recovery number, and the stores that were lost |
 //! | `nokvpb_access` | roles, users and tokens: package `accesspb` |
+//! | `nokvpb_metadata` | users and keyspaces, as a standby and the log backup copy them |
 //! | `nokvpb_consistency` | the consistency check between replicas |
 //! | `nokvpb_statistics` | the statistics of a store |
 //! | `nokvpb_slow` | a store's slow requests |
@@ -41,6 +42,7 @@
 //! | `nokvpb_recovery` | recovery of regions that have lost a majority |
 //! | `nokvpb_settings` | settings of the cluster and of stores; the event log |
 //! | `nokvpb_jobs` | long operations, and the problems of a cluster |
+//! | `nokvpb_history` | the histories of a cluster |
 //! | `nokvpb_feed` | the change feed and log backup |
 //! | `pdpb`, `pdpb_region`, `pdpb_heartbeat`, `pdpb_gc` | placement: basics, lookups, heartbeats, safe points |
 //! | `pdpb_service` | placement's service |
@@ -52,6 +54,7 @@
 //!
 //! `src/codec.rs` reads and writes them, within bounds of memory.
 //! `src/errors/` has the error codes, and how each protocol carries them.
+//! `src/history.rs` decides whether a position is in a cluster's past.
 //! `src/jobs.rs` names the kinds and states of jobs.
 //! `src/tiny_kv_calls.rs` lists the calls of TinyKV's service, for code that treats them alike.
 //! `src/version.rs` has the releases, and the table of features that the cluster version gates.
@@ -85,6 +88,9 @@
 #[cfg(feature = "grpc")]
 pub mod codec;
 pub mod errors;
+#[cfg(feature = "grpc")]
+#[doc(hidden)]
+pub mod history;
 #[cfg(feature = "grpc")]
 #[doc(hidden)]
 pub mod jobs;

@@ -89,6 +89,8 @@ features! {
     Jobs = (0, 4, "storing jobs"),
     /// The key ranges of a region's recent history numbers.
     RangeHistory = (0, 4, "history numbers of key ranges"),
+    /// Placement's records from `17` on, and all else that is stored with the identity of a history or a location.
+    Histories = (0, 4, "tracking histories"),
 }
 
 /// A feature was used before the upgrade was finished. Nothing was changed.

@@ -64,6 +64,30 @@ impl ReplicationRecord {
         let is_copying = self.role() == Role::Primary && self.copy_ts >= self.resolved_ts;
         if is_copying && self.phase() == Phase::Streaming { Phase::Copying } else { self.phase() }
     }
+
+    /// The state for people, in one word.
+    pub fn shown_state(&self) -> String {
+        match (self.fenced, self.diverged) {
+            (true, _) => "fenced".to_owned(),
+            (_, true) => "diverged".to_owned(),
+            _ => self.shown_phase().as_str_name().to_lowercase(),
+        }
+    }
+
+    /// Notes that the cluster has lost writes. Marks may have epochs that the record has lost, so the epoch leaps. A
+    /// standby becomes incomplete, and all its keys are to be copied again.
+    pub fn note_loss(&mut self) {
+        self.epoch = self.epoch.saturating_add(1 << 20);
+        match (self.role(), self.phase()) {
+            (Role::Standby, Phase::Promoting) if self.forced => self.readable_from_ts = 0,
+            (Role::None | Role::Primary, _) | (_, Phase::Preparing | Phase::Promoting) => {}
+            (Role::Standby, phase) => {
+                (self.readable_from_ts, self.copied_keys, self.copied_bytes) = (0, 0, 0);
+                (self.copy_ts, self.copy_ranges) = (self.copy_ts.max(self.resolved_ts), vec![Default::default()]);
+                self.set_phase(if phase == Phase::Rejoining { phase } else { Phase::Copying });
+            }
+        }
+    }
 }
 
 #[doc(hidden)]

@@ -98,7 +98,7 @@ main() {
   AGES=(--max-gc-delay 2s) && absent safe-point ""
   nokv snapshot create forgotten >/dev/null
   named safe-point "snapshot forgotten" "[]"
-  nokv snapshot drop forgotten >/dev/null
+  nokv snapshot drop forgotten --yes >/dev/null
   absent safe-point ""
   AGES=()
 

@@ -80,7 +80,7 @@ reads_and_deletes() {
 deletions_make_room() {
   local key deadline=$((SECONDS + 120))
   for ((key = 1; key < $1; key++)); do nokv delete "fill-$key" >/dev/null || fail "fill-$key is not deleted"; done
-  nokv gc --before 1s >/dev/null || fail "old versions were not garbage collected"
+  nokv gc --before 1s --yes >/dev/null || fail "old versions were not garbage collected"
   until nokv put again --value-file "$VALUE" >/dev/null 2>"$REFUSED"; do
     grep -q "nearly full" "$REFUSED" || fail "$(<"$REFUSED")"
     ((SECONDS < deadline)) || fail "the disks are still full two minutes after nearly all data was deleted"

@@ -113,7 +113,7 @@ say "a long reader at the version in the middle; the safe point advances to it"
 touch "$READING"
 load hold --at "$MIDDLE_TS" --number "$MIDDLE" --while "$READING" &
 reader=$!
-"$NOKV" gc --safe-point "$MIDDLE_TS" --config "$CONFIG" 9>&-
+"$NOKV" gc --yes --safe-point "$MIDDLE_TS" --config "$CONFIG" 9>&-
 printf 'reads meanwhile: ' && load read --count 2000
 wait_for_disk "$((full * 3 / 4))"
 read_below "$FIRST_TS"
@@ -121,7 +121,7 @@ rm -f "$READING"
 wait "$reader"
 
 say "the reader is done; the safe point advances to the current time"
-"$NOKV" gc --before 1s --config "$CONFIG" 9>&-
+"$NOKV" gc --yes --before 1s --config "$CONFIG" 9>&-
 wait_for_disk "$((full / 4))"
 printf 'reads after: ' && load read --count 2000 | tee "$WORKDIR/after"
 grep -q "^version $LAST:" "$WORKDIR/after"

@@ -79,12 +79,13 @@ lose_majority() {
 }
 
 recover_placement() {
-  "$NOKV_BIN" recover placement --workdir "store-$1" --lost "$(IFS=, && echo "${LOST[*]}")" --lost-are-off \
+  "$NOKV_BIN" recover placement --yes --workdir "store-$1" --lost "$(IFS=, && echo "${LOST[*]}")" --lost-are-off \
     --certs-dir certs --user ann
 }
 
 recover() {
-  local best node apply=("$NOKV_BIN" recover apply recovery-plan.json --lost-are-off --addr "$ADDR" --certs-dir certs)
+  local best node
+  local apply=("$NOKV_BIN" recover apply recovery-plan.json --yes --lost-are-off --addr "$ADDR" --certs-dir certs)
   manage recover status | grep -v unreachable
   best=$(manage recover status --json | jq .most_advanced_store_id)
   kill_process "$best"

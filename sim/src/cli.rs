@@ -9,6 +9,7 @@ use clap::Parser;
 use parking_lot::Mutex;
 
 use crate::mutations;
+use crate::operator::{self, Tally};
 use crate::run::{Report, RunOptions, run};
 use crate::scenario::{QUIET, Scenario};
 use crate::trace::Sink;
@@ -53,7 +54,7 @@ struct Args {
     /// Enable each planted bug in turn, print the number of seeds needed to detect it, and exit.
     #[arg(long)]
     mutations: bool,
-    /// With --mutations, run only those whose names contain this text.
+    /// With --mutations, run only those whose names contain this text, or whose place it is.
     #[arg(long, requires = "mutations")]
     only: Option<String>,
 }
@@ -89,9 +90,14 @@ pub fn main() -> ExitCode {
         return ExitCode::from(2);
     }
     let (first, end) = args.seed.map_or(args.seeds, |seed| (seed, seed.saturating_add(1)));
-    let totals = run_all(&args, &scenarios, first, end);
-    println!("{}", totals.lock());
-    if totals.lock().failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let totals = run_all(&args, &scenarios, first, end).into_inner();
+    println!("{}{totals}", totals.commands);
+    let missing = totals.commands.missing();
+    if scenarios == [operator::OPERATOR] && totals.runs >= operator::SEEDS_FOR_ALL && !missing.is_empty() {
+        println!("VIOLATION every command succeeds and is refused: never {missing:?}");
+        return ExitCode::FAILURE;
+    }
+    if totals.failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Runs the seeds in `scenarios`, or if there are none, in those that seeds have by themselves.
@@ -106,7 +112,7 @@ fn run_all(args: &Args, scenarios: &[Scenario], first: u64, end: u64) -> Mutex<T
                     if seed >= end {
                         return;
                     }
-                    let report = run(&RunOptions {
+                    let options = RunOptions {
                         seed,
                         scenario: match scenarios {
                             [] => Scenario::of_seed(seed),
@@ -114,7 +120,12 @@ fn run_all(args: &Args, scenarios: &[Scenario], first: u64, end: u64) -> Mutex<T
                         },
                         seconds: args.seconds,
                         sink: if args.trace { Sink::Print } else { Sink::Hash },
-                    });
+                    };
+                    let (report, commands) = match options.scenario.has_operator() {
+                        true => operator::run(&options),
+                        false => (run(&options), Tally::default()),
+                    };
+                    totals.lock().commands.add(&commands);
                     let failed = report.violation.is_some();
                     if failed || args.verbose || args.seed.is_some() {
                         println!("{report}");
@@ -142,13 +153,14 @@ struct Totals {
     operations: [u64; 3],
     faults: [u64; 3],
     changes: [u64; 4],
+    commands: Tally,
 }
 
 impl Totals {
     fn new() -> Self {
         let (operations, faults, changes) = ([0; 3], [0; 3], [0; 4]);
-        let virtual_time = Duration::ZERO;
-        Totals { begin: Instant::now(), runs: 0, failures: 0, virtual_time, operations, faults, changes }
+        let (virtual_time, commands) = (Duration::ZERO, Tally::default());
+        Totals { begin: Instant::now(), runs: 0, failures: 0, virtual_time, operations, faults, changes, commands }
     }
 
     fn add(&mut self, report: &Report) {

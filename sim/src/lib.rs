@@ -32,11 +32,12 @@
 //! | [`recoveries`] | a run that loses a majority of the stores, and recovers the regions |
 //! | [`sites`] | a run with two clusters, and replication between them |
 //! | [`jobs`] | a run with pairs of jobs, or with lasting damage |
+//! | [`operator`] | a run with random commands on several clusters and backup locations |
 //! | `status` | the list of problems against what works, in every run with placement |
 //! | [`scenario`] | the scenarios, as a table |
 //! | [`world`] | `node`, `raft_task`, `apply_task` in a `process`, on a `slot`; `clock`, `disk`, `power` |
 //! | | between them: `link`, `store_link`, `oracle`, `directory`, `network_task`; `admin_requests`; `atlas`: regions |
-//! | | `feed_link`: streams of changes; `distance`: the way from another site |
+//! | | `feed_link`: streams of changes; `distance`: the way from another site; `disk_copy`: old disks |
 //! | | `assembly`: a node's tasks; `calls`: gRPC to its services; `placement_way`; `stranger`: other directories |
 //! | [`faults`] | one file a kind of fault |
 //! | [`workloads`] | registers, bank, ledgers, lists, inserts, raw keys, long reads, races; three kinds of client |
@@ -78,6 +79,7 @@ pub mod invariants;
 pub mod isolation;
 pub mod jobs;
 pub mod mutations;
+pub mod operator;
 pub mod placement_world;
 pub mod random;
 pub mod recoveries;

@@ -35,7 +35,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 128] = [
+pub const MUTATIONS: [Mutation; 149] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -164,6 +164,27 @@ pub const MUTATIONS: [Mutation; 128] = [
     mutation(problems::HIDE_STUCK_GARBAGE, "jobs_damage", 11),
     mutation(problems::HIDE_INCOMPLETE_STANDBY, "sites_stalled", 6),
     mutation(problems::KEEP_SOLVED_PROBLEMS, "jobs_damage", 11),
+    mutation(replicator::SKIP_METADATA, "operator", 500),
+    mutation(replicator::SKIP_RIGHTS_CHECK, "operator", 500),
+    mutation(replicator::OVERWRITE_ANY_CLUSTER, "operator", 500),
+    mutation(replicator::IGNORE_RAW_KEYS, "operator", 500),
+    mutation(replicator::FOLLOW_ANY_HISTORY, "operator", 500),
+    mutation(replicator::REJOIN_AFTER_DRILL, "operator", 500),
+    mutation(replicator::SKIP_FENCE, "operator", 500),
+    mutation(nokv_placement::state::RECOVERED_STANDBY_IS_COMPLETE, "operator", 500),
+    mutation(two_way::IGNORE_HISTORIES, "operator", 500),
+    mutation(two_way::REVIVE_DELETED_KEYS, "operator", 500),
+    mutation(nokv_server::backup::LOG_WITHOUT_METADATA, "operator", 500),
+    mutation(nokv_server::backup::INCREMENT_WITHOUT_RAW_KEYS, "server: backup", 12),
+    mutation(nokv_backup::failpoints::IGNORE_OWNER, "operator", 500),
+    mutation(nokv_backup::failpoints::CONTINUE_ENDED_HISTORY, "operator", 500),
+    mutation(nokv_backup::failpoints::PREFER_LONGEST_SEGMENT, "operator", 500),
+    mutation(nokv_backup::failpoints::TRUST_MANIFESTS, "operator", 500),
+    mutation(nokv_server::restore::failpoints::CLEAR_BEFORE_CHECKING, "operator", 500),
+    mutation(nokv_server::restore::failpoints::MIX_HISTORIES, "operator", 500),
+    mutation(nokv_client::failpoints::KEEP_IDS_ACROSS_HISTORIES, "operator", 500),
+    mutation(nokv_client::failpoints::TRUST_ID_COUNTER, "operator", 500),
+    mutation(nokv_client::failpoints::FEED_IGNORES_HISTORY, "operator", 500),
 ];
 
 /// Without the feature there is nothing to switch on.
@@ -173,12 +194,16 @@ pub fn print_table(_only: Option<&str>, _seconds: u64) -> ExitCode {
     ExitCode::from(2)
 }
 
-/// Switches on each mistake (or the one whose name contains `only`), searches for it, and prints the number of seeds.
+/// Switches on each mistake (or those whose name contains `only`, or whose place it is), searches for it, and prints
+/// the number of seeds.
 #[cfg(feature = "failpoints")]
 pub fn print_table(only: Option<&str>, seconds: u64) -> ExitCode {
     println!("{:<46} {:<24} {:>6} {:>7}  found by", "mistake", "place", "seeds", "within");
     let mut missed = 0;
-    for mutation in MUTATIONS.iter().filter(|mutation| only.is_none_or(|only| mutation.name.contains(only))) {
+    for mutation in MUTATIONS
+        .iter()
+        .filter(|mutation| only.is_none_or(|only| mutation.name.contains(only) || mutation.place == only))
+    {
         let Mutation { name, place, within_seeds } = mutation;
         match find(mutation, seconds) {
             Some((seeds, by)) => println!("{name:<46} {place:<24} {seeds:>6} {within_seeds:>7}  {by}"),

@@ -30,7 +30,8 @@ pub fn world(options: &RunOptions) -> Arc<World> {
     let config = Config { log_entries_slack: random.between(4, 200), ..Config::default() };
     let config = if random.chance(500) { with_early_compaction(config, &mut random) } else { config };
     let layout = Layout::of(&options.scenario);
-    let members = layout.map_or_else(|| (1..=HOSTS).map(StoreId).collect(), |it| it.first_members(&mut random));
+    let count = if options.scenario.has_operator() { 1 } else { HOSTS };
+    let members = layout.map_or_else(|| (1..=count).map(StoreId).collect(), |it| it.first_members(&mut random));
     let settings = layout.iter().fold(settings(options, &mut random), |settings, layout| layout.settings(settings));
     let hosts = PlacementOptions {
         members,
@@ -44,7 +45,7 @@ pub fn world(options: &RunOptions) -> Arc<World> {
     };
     let world = World::new(WorldOptions {
         seed,
-        stores: if layout.is_some() { options.scenario.stores } else { HOSTS },
+        stores: if layout.is_some() { options.scenario.stores } else { count },
         spares: 0,
         separate_log: false,
         regions: vec![region_of(&hosts.members)],
@@ -61,7 +62,7 @@ pub fn world(options: &RunOptions) -> Arc<World> {
 
 /// The id above which placement allocates.
 fn highest_id(scenario: &Scenario) -> u64 {
-    if scenario.has_sites() || scenario.has_jobs() {
+    if scenario.has_sites() || scenario.has_jobs() || scenario.has_operator() {
         return IDS_OF_SPLITS_MAX;
     }
     regions(scenario).iter().flat_map(|it| &it.peers).map(|it| it.id).max().unwrap_or(0)
@@ -75,6 +76,9 @@ fn first_region(options: &RunOptions) -> Region {
 
 /// Times as short as a run is. Stores report once a second.
 fn settings(options: &RunOptions, random: &mut Random) -> Settings {
+    if options.scenario.has_operator() {
+        return crate::operator::settings(&options.scenario, random);
+    }
     Settings {
         store_disconnected_ms: random.between(1_300, 2_000),
         store_down_ms: random.between(2_000, 6_000),

@@ -144,6 +144,9 @@ impl fmt::Display for Report {
 /// If the system gives no runtime, or if a reference to a finished world remains: thousands of them would fill the
 /// memory.
 pub fn run(options: &RunOptions) -> Report {
+    if options.scenario.has_operator() {
+        return crate::operator::run(options).0;
+    }
     if options.scenario.has_sites() {
         return crate::sites::run(options);
     }

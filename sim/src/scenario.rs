@@ -347,6 +347,7 @@ impl Scenario {
             .chain(crate::replica_checks::scenarios())
             .chain(crate::jobs::JOBS)
             .chain(crate::sites::scenarios())
+            .chain([crate::operator::OPERATOR])
     }
 
     /// True for those of [`FEEDS`].

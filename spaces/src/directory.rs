@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use nokv_percolator::Timestamp;
 
+use crate::ids::IdSearch;
 use crate::index::Index;
 use crate::options::SpaceOptions;
 use crate::space::{AccountId, Kind, Space, SpaceId};
@@ -100,12 +101,7 @@ impl Directory<'_> {
     /// # Errors
     /// [`Damage`]; also if all ids have been used.
     pub fn next_id(last: Option<&Bytes>) -> Result<(SpaceId, Bytes)> {
-        let last = match last {
-            Some(bytes) => u32::from_be_bytes(bytes[..].try_into().map_err(|_| FOREIGN)?),
-            None => 0,
-        };
-        let next = last.checked_add(1).ok_or(FOREIGN)?;
-        Ok((SpaceId(next), Bytes::copy_from_slice(&next.to_be_bytes())))
+        IdSearch::after(last)?.candidate()
     }
 
     /// The record of a new space.

@@ -60,7 +60,7 @@
 //! | file | what |
 //! | --- | --- |
 //! | `space.rs` | a space: its keys, and ranges of them |
-//! | `directory.rs` | names and ids |
+//! | `directory.rs`, `ids.rs` | names and ids; the choice of a new id |
 //! | `options.rs` | what a directory record says besides the id |
 //! | `sharding.rs`, `layout.rs` | the shard of a key; stored keys and ranges of a space that may be sharded |
 //! | `database.rs` | keys of a Redis database, whose entries may have elements |
@@ -89,6 +89,7 @@ mod database;
 mod directory;
 mod error;
 mod export;
+mod ids;
 mod index;
 mod layout;
 mod lifetime;
@@ -107,6 +108,8 @@ pub use database::Database;
 pub use directory::{Directory, Dropped, Named};
 pub use error::{Damage, InvalidTtl, Result};
 pub use export::{ExportDecoder, ExportEncoder, ExportError};
+#[doc(hidden)]
+pub use ids::{IdSearch, may_hold_names};
 pub use index::{Index, IndexState, IndexedValue, parts_of};
 #[doc(hidden)]
 pub use layout::ONE_SHARD_FOR_ANY_RANGE;

@@ -8,6 +8,8 @@
 //! 00 00              → 01 · id u64be · peer's id u64be · side · name of the merge function
 //! 00 01              → 01 · peer's id u64be · compared u64be · resolved u64be · passed u64be · [compares · next key]
 //! 00 02 · u64be      → 01 · conflicts u64be
+//! 00 03              → 01 · peer's id · history · generation · peer's generation · peer's space · met · counter ·
+//!                      began · noticed · (peer's history · received)*, all u64be
 //! 01 · [shard] · key → 01 · peer's id u64be · own u64be · seen u64be · written u64be
 //! ```
 
@@ -25,6 +27,7 @@ const VERSION: u8 = 1;
 const PAIRING: &[u8] = &[0, 0];
 const PROGRESS: &[u8] = &[0, 1];
 const COUNTS: &[u8] = &[0, 2];
+const RECEIPT: &[u8] = &[0, 3];
 const STAMPS: &[u8] = &[1];
 
 const RECORD: &str = "two-way replication record";
@@ -83,6 +86,12 @@ impl Records {
     /// The key of the [`Progress`].
     pub fn progress_key(self) -> Bytes {
         self.0.key(PROGRESS)
+    }
+
+    /// The key of the [`Receipt`].
+    #[doc(hidden)]
+    pub fn receipt_key(self) -> Bytes {
+        self.0.key(RECEIPT)
     }
 
     /// The key under which the transaction with `start_ts` counts the conflicts that it settles.
@@ -219,6 +228,76 @@ impl Progress {
     }
 }
 
+/// Which writes of the other cluster have reached this one. Stored from cluster version 0.4.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Receipt {
+    /// The peer that has sent them.
+    pub peer: u64,
+    /// The history of this cluster. In a restored copy, it shows where the data is from.
+    pub history: u64,
+    /// The generation of this cluster. In another one, some of them may be lost.
+    pub generation: u64,
+    /// The generation of the peer.
+    pub peer_generation: u64,
+    /// The id of the peer's space.
+    pub peer_space: u64,
+    /// A timestamp of the peer, at which it had all that this cluster's [`Progress`] covers.
+    pub met: Timestamp,
+    /// The counter in the peer's lineage at that time.
+    pub counter: u64,
+    /// Set after the peer has gone back, until its keys are compared: the first timestamp of its new history, and the
+    /// timestamp of this cluster at which that was noticed.
+    pub rewind: Option<(Timestamp, Timestamp)>,
+    /// Histories of the peer, the current one last, each with the timestamp up to which its writes have arrived.
+    pub histories: Vec<(u64, Timestamp)>,
+}
+
+impl Receipt {
+    /// The timestamp up to which the writes of the peer's current history have arrived.
+    pub fn received(&self) -> Timestamp {
+        self.histories.last().map_or(Timestamp::ZERO, |(_, received)| *received)
+    }
+
+    /// The same for any history that it lists.
+    pub fn received_in(&self, history: u64) -> Option<Timestamp> {
+        self.histories.iter().find(|(id, _)| *id == history).map(|(_, received)| *received)
+    }
+
+    /// The receipt of a cluster that may have lost any key.
+    #[must_use]
+    pub fn voided(mut self) -> Self {
+        self.histories.iter_mut().for_each(|(_, received)| *received = Timestamp::ZERO);
+        self
+    }
+
+    /// The record.
+    pub fn encode(&self) -> Bytes {
+        let (began, noticed) = self.rewind.unwrap_or_default();
+        let Self { peer, history, generation, peer_generation, peer_space, met, counter, .. } = *self;
+        let mut numbers =
+            vec![peer, history, generation, peer_generation, peer_space, met.0, counter, began.0, noticed.0];
+        numbers.extend(self.histories.iter().flat_map(|(id, received)| [*id, received.0]));
+        encode(&numbers, &[])
+    }
+
+    /// What the record says.
+    ///
+    /// # Errors
+    /// [`Damage`].
+    pub fn decode(record: &Bytes) -> Result<Self> {
+        let ([peer, history, generation, peer_generation, peer_space, met, counter, began, noticed], rest) =
+            decode(record)?;
+        let (numbers, []) = rest.as_chunks::<8>() else { return Err(FOREIGN) };
+        let (pairs, []) = numbers.as_chunks::<2>() else { return Err(FOREIGN) };
+        let pairs = pairs.iter().map(|pair| pair.map(u64::from_be_bytes));
+        let histories = pairs.map(|[id, received]| (id, Timestamp(received))).collect();
+        let rewind = ((began, noticed) != (0, 0)).then_some((Timestamp(began), Timestamp(noticed)));
+        let met = Timestamp(met);
+        Ok(Self { peer, history, generation, peer_generation, peer_space, met, counter, rewind, histories })
+    }
+}
+
 /// The record of a number of conflicts.
 pub fn encode_count(conflicts: u64) -> Bytes {
     encode(&[conflicts], &[])
@@ -275,6 +354,12 @@ mod tests {
             assert_eq!(progress.encode(), numbers(&[6, 7, 8, 9], rest));
             assert_eq!(Progress::decode(&progress.encode()), Ok(progress));
         }
+        let (met, rewind, histories) = (Timestamp(6), Some((Timestamp(8), Timestamp(9))), vec![(10, Timestamp(11))]);
+        let [peer, history, generation, peer_generation, peer_space, counter] = [1, 2, 3, 4, 5, 7];
+        let receipt =
+            Receipt { peer, history, generation, peer_generation, peer_space, met, counter, rewind, histories };
+        assert_eq!(receipt.encode(), numbers(&Vec::from_iter(1..=11), b""));
+        assert_eq!(Receipt::decode(&receipt.encode()), Ok(receipt));
         assert_eq!((encode_count(7), decode_count(&encode_count(7))), (numbers(&[7], b""), Ok(7)));
         assert_eq!(tombstone(), b"\x10\x05\0\0\0\0\0\0\0\0"[..]);
         let (space, records) = (Space::new(SpaceId(7)), Records::of(Space::new(SpaceId(7))));
@@ -288,6 +373,7 @@ mod tests {
         assert!((0..stamp.len()).all(|end| Stamp::decode(&stamp.slice(..end)) == Err(FOREIGN)));
         assert_eq!(Stamp::decode(&numbers(&[1, 2, 3, 4], b"x")), Err(FOREIGN));
         assert_eq!(Pairing::decode(&numbers(&[1, 2], b"\x02")), Err(FOREIGN));
+        assert_eq!(Receipt::decode(&numbers(&[1; 10], b"")), Err(FOREIGN));
         assert!(matches!(decode_count(&b"\x02"[..].into()), Err(Damage::Newer { byte: 2, .. })));
     }
 

@@ -6,10 +6,14 @@ use futures_util::future::BoxFuture;
 use nokv_client::{Client, Result};
 use nokv_proto::nokvpb::replication_client::ReplicationClient;
 use nokv_proto::nokvpb::{
-    AdvanceReplicationRequest, ChangeReplicationRequest, GetReplicationRequest, ReplicationResponse,
+    AdvanceReplicationRequest, ApplyMetadataRequest, ApplyMetadataResponse, ChangeReplicationRequest,
+    GetReplicationRequest, ReadMetadataRequest, ReadMetadataResponse, ReplicationResponse,
 };
 use nokv_proto::pdpb::SplitAndScatterRegionsRequest;
 use nokv_proto::version::Version;
+
+/// Room for all users and keyspaces.
+const METADATA_BYTES_MAX: usize = 128 << 20;
 
 /// A call of the service `nokvpb.Replication`.
 #[derive(Clone, Debug, PartialEq)]
@@ -30,6 +34,32 @@ pub trait Control: Send + Sync + 'static {
     /// The cluster version, if it is known. It only lets a start fail before anything is stored.
     fn cluster_version(&self) -> BoxFuture<'_, Option<Version>> {
         Box::pin(std::future::ready(None))
+    }
+
+    /// Reads users and keyspaces; by default through the site's `client`.
+    fn read_metadata<'a>(
+        &'a self,
+        client: &'a Client,
+        request: ReadMetadataRequest,
+    ) -> BoxFuture<'a, Result<ReadMetadataResponse>> {
+        Box::pin(client.call_placement("request to placement", move |leader| async move {
+            ReplicationClient::new(leader.channel())
+                .max_decoding_message_size(METADATA_BYTES_MAX)
+                .read_metadata(request)
+                .await
+        }))
+    }
+
+    /// Applies the primary's users and keyspaces, likewise.
+    fn apply_metadata<'a>(
+        &'a self,
+        client: &'a Client,
+        request: ApplyMetadataRequest,
+    ) -> BoxFuture<'a, Result<ApplyMetadataResponse>> {
+        Box::pin(client.call_placement("request to placement", move |leader| {
+            let request = request.clone();
+            async move { ReplicationClient::new(leader.channel()).apply_metadata(request).await }
+        }))
     }
 
     /// Splits regions at `bounds`, and spreads them over the stores. It only makes the initial copy faster.

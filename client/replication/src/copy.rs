@@ -8,7 +8,7 @@ use nokv_client::Timestamp;
 use nokv_client::jobs::Walk;
 use nokv_percolator::Key;
 use nokv_proto::nokvpb::replication_record::{Phase, Role};
-use nokv_proto::nokvpb::standby_step_request::Step;
+use nokv_proto::nokvpb::standby_step_request::{State, Step};
 use nokv_proto::nokvpb::{ReplicationRecord, StandbyStepRequest};
 use tokio::time::Instant;
 
@@ -29,8 +29,13 @@ struct Page {
 impl Side<'_> {
     /// Stores that this standby has all changes up to `copy_ts` except in `ranges`. The new epoch fences changes and
     /// pages that are still on their way, which could bring deleted keys back.
-    pub(crate) async fn begin_copy(&mut self, copy_ts: u64, ranges: Vec<Range>) -> Result<()> {
+    pub(crate) async fn begin_copy(&mut self, primary: &Side<'_>, copy_ts: u64, ranges: Vec<Range>) -> Result<()> {
+        let receipt = primary.receipt().await?;
         let edit = |record: &mut ReplicationRecord| {
+            if record.source_history == primary.lineage.current() {
+                record.source_receipt = receipt;
+            }
+            record.repair_ranges.clear();
             (record.copy_ts, record.copy_ranges) = (copy_ts, ranges.clone());
             (record.copied_keys, record.copied_bytes) = (0, 0);
             record.set_phase(if record.readable_from_ts == 0 { Phase::Copying } else { Phase::Syncing });
@@ -39,9 +44,15 @@ impl Side<'_> {
         self.change(edit).await
     }
 
-    /// Makes this primary hold garbage collection for a copy of all keys.
-    pub(crate) async fn hold_for_copy(&mut self, copy_ts: u64) -> Result<()> {
-        self.change(|record| record.copy_ts = record.copy_ts.max(copy_ts)).await
+    /// The same for all keys, as they are now.
+    pub(crate) async fn begin_full_copy(&mut self, primary: &Side<'_>) -> Result<()> {
+        self.begin_copy(primary, primary.hold_for_copy().await?, vec![Range::default()]).await
+    }
+
+    /// Makes this primary hold garbage collection for a copy of all keys, and returns the timestamp of the copy.
+    pub(crate) async fn hold_for_copy(&self) -> Result<u64> {
+        let copy_ts = self.site.timestamp().await?.0;
+        self.clone().change(|record| record.copy_ts = record.copy_ts.max(copy_ts)).await.map(|()| copy_ts)
     }
 }
 
@@ -51,21 +62,25 @@ impl Session<'_> {
         let mut standby = self.standby.clone();
         let ReplicationRecord { copy_ts, copy_ranges, copied_keys: mut keys, copied_bytes: mut bytes, .. } =
             standby.record.clone();
+        // A recovery may have left regions without the mark.
+        standby.mark(State::Standby, 0).await?;
+        self.copy_metadata().await?;
         let walk = Walk::new(copy_ranges, standby.site.options.in_flight, |part, first| self.copy_page(part, first));
         let (mut walk, mut stored) = (walk.divided_by(|key| self.primary.site.behind_region(key)), Instant::now());
         while let Some(page) = walk.next().await? {
             (keys, bytes) = (keys + page.keys, bytes + page.bytes);
             let left = walk.left();
             if stored.elapsed() >= CHECKPOINT && !left.is_empty() {
-                standby.change(|record| set_progress(record, &left, keys, bytes)).await?;
+                let receipt = self.primary.receipt().await?;
+                standby.change(|record| set_progress(record, &left, keys, bytes, receipt)).await?;
                 (self.report)(Event::Copying { at: Timestamp(copy_ts), keys, bytes });
                 stored = Instant::now();
             }
         }
         // The new epoch fences another replicator's trims, which would remove the changes that follow.
-        let is_complete = standby.is_complete();
+        let (is_complete, receipt) = (standby.is_complete(), self.primary.receipt().await?);
         let finish = |record: &mut ReplicationRecord| {
-            set_progress(record, &[], keys, bytes);
+            set_progress(record, &[], keys, bytes, receipt);
             // Waiting for the feed, as the initial copy does, would never end while ranges keep being deleted.
             if is_complete {
                 (record.resolved_ts, record.readable_from_ts) = (copy_ts, copy_ts);
@@ -107,6 +122,7 @@ impl Session<'_> {
     }
 }
 
-fn set_progress(record: &mut ReplicationRecord, left: &[Range], keys: u64, bytes: u64) {
+fn set_progress(record: &mut ReplicationRecord, left: &[Range], keys: u64, bytes: u64, receipt: u64) {
+    record.source_receipt = receipt;
     (record.copy_ranges, record.copied_keys, record.copied_bytes) = (left.to_vec(), keys, bytes);
 }

@@ -7,6 +7,7 @@ use std::future::ready;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
+use futures_util::future::try_join;
 use futures_util::stream::FuturesOrdered;
 use nokv_client::jobs::{Backoff, Owner};
 use nokv_client::{Change, ChangeEvent, ScanRange, Timestamp};
@@ -18,6 +19,7 @@ use tokio::time::timeout;
 
 use crate::error::{Error, Result};
 use crate::failpoints::{IGNORE_RANGE_EVENTS, RESOLVE_BEFORE_APPLY};
+use crate::metadata::Follower;
 use crate::ranges::{self, Range};
 use crate::run::{Event, Session};
 
@@ -32,6 +34,10 @@ struct Progress {
     resolved: u64,
     /// The highest commit timestamp that the feed has delivered.
     highest: u64,
+    /// The primary's receipt for the changes up to `resolved`.
+    receipt: u64,
+    /// The last change of users or keyspaces when that was issued.
+    changed_ts: u64,
 }
 
 /// Changes, and the resolved timestamp that holds once they and all earlier ones are applied; 0 if none came.
@@ -74,14 +80,19 @@ impl Session<'_> {
             outdated = self.apply_changes(&applied) => outdated?,
         };
         (self.report)(Event::RangeChanged);
-        self.standby.clone().begin_copy(copy_ts, ranges).await
+        self.standby.clone().begin_copy(&self.primary, copy_ts, ranges).await
     }
 
     /// Returns a timestamp up to which all changes are applied, and the ranges that they do not describe.
     async fn apply_changes(&self, applied: &Sender<Progress>) -> Result<(u64, Vec<Range>)> {
         let (primary, options) = (self.primary.site, self.standby.site.options);
-        let mut feed = primary.client().changes(ScanRange::all(), Timestamp(self.position()));
+        let mut feed =
+            primary.client().changes(ScanRange::all(), Timestamp(self.standby.position())).failing_with_history();
         let (mut batch, mut running, mut outdated) = (Batch::default(), FuturesOrdered::new(), Outdated::default());
+        if !self.standby.record.repair_ranges.is_empty() {
+            (outdated.ranges, outdated.since) =
+                (self.standby.record.repair_ranges.clone(), self.standby.position() + 1);
+        }
         let mut highest = 0;
         loop {
             if let (Some(copy_ts), true) = (outdated.copy_ts, batch.is_empty() && running.is_empty()) {
@@ -89,13 +100,13 @@ impl Session<'_> {
             }
             let event = tokio::select! {
                 biased;
-                Some(resolved) = running.next(), if !running.is_empty() => {
-                    publish(applied, Progress { resolved: resolved?, highest });
+                Some(progress) = running.next(), if !running.is_empty() => {
+                    publish(applied, Progress { highest, ..progress? });
                     continue;
                 }
                 event = feed.next(), if batch.bytes < options.batch_bytes && outdated.copy_ts.is_none() => event,
                 () = ready(()), if !batch.is_empty() && running.len() < options.in_flight => {
-                    running.push_back(self.apply_batch(std::mem::take(&mut batch)));
+                    running.push_back(self.deliver(std::mem::take(&mut batch)));
                     continue;
                 }
             };
@@ -107,7 +118,7 @@ impl Session<'_> {
                 Ok(ChangeEvent::Resolved(Timestamp(resolved)))
                     if failpoint::is_on(RESOLVE_BEFORE_APPLY) && outdated.ranges.is_empty() =>
                 {
-                    publish(applied, Progress { resolved, highest });
+                    publish(applied, Progress { resolved, highest, ..Progress::default() });
                 }
                 Ok(ChangeEvent::Resolved(resolved)) if outdated.ranges.is_empty() => batch.resolved = resolved.0,
                 Ok(ChangeEvent::Resolved(resolved)) => {
@@ -129,6 +140,14 @@ impl Session<'_> {
         }
     }
 
+    /// Applies a batch, and meanwhile gets the receipt for its resolved timestamp.
+    async fn deliver(&self, batch: Batch) -> Result<Progress> {
+        let resolves = batch.resolved != 0;
+        let receipt = async { if resolves { self.primary.receipt_and_last_change().await } else { Ok((0, 0)) } };
+        let (resolved, (receipt, changed_ts)) = try_join(self.apply_batch(batch), receipt).await?;
+        Ok(Progress { resolved, receipt, changed_ts, highest: 0 })
+    }
+
     /// Returns the batch's resolved timestamp. It outlasts an outage, since a new subscription reads all records again.
     async fn apply_batch(&self, mut batch: Batch) -> Result<u64> {
         batch.changes.sort_by(|a, b| a.key.cmp(&b.key));
@@ -144,17 +163,21 @@ impl Session<'_> {
 
     /// Stores what is applied as the standby's resolved timestamp, until that fails.
     async fn raise(&self, mut applied: Receiver<Progress>, durable: &Sender<u64>) -> Error {
-        let (mut standby, mut is_reported) = (self.standby.clone(), false);
+        let (mut standby, mut metadata, mut is_reported) = (self.standby.clone(), Follower::default(), false);
         loop {
             let _ = timeout(HEARTBEAT, applied.changed()).await;
-            let Progress { resolved, highest } = *applied.borrow_and_update();
+            let Progress { resolved, highest, receipt, changed_ts } = *applied.borrow_and_update();
+            if let Err(error) = metadata.reach(self, resolved, changed_ts).await {
+                return error;
+            }
+            standby.record.source_receipt = receipt;
             let stored = if standby.phase() == Phase::Streaming {
                 standby.advance(resolved, highest).await
             } else if resolved != 0 && resolved >= standby.record.allocated_ts {
                 // The feed has shown that no range was deleted during the copy.
                 let edit = |record: &mut ReplicationRecord| {
                     record.set_phase(Phase::Streaming);
-                    record.readable_from_ts = record.copy_ts;
+                    (record.readable_from_ts, record.source_receipt) = (record.copy_ts, receipt);
                     record.resolved_ts = record.resolved_ts.max(resolved);
                     record.highest_ts = record.highest_ts.max(highest);
                 };
@@ -195,7 +218,7 @@ impl Session<'_> {
 fn publish(applied: &Sender<Progress>, progress: Progress) {
     applied.send_if_modified(|known| {
         let has_risen = progress.resolved > known.resolved;
-        *known = Progress { resolved: known.resolved.max(progress.resolved), highest: progress.highest };
+        *known = if has_risen { progress } else { Progress { highest: progress.highest, ..*known } };
         has_risen
     });
 }

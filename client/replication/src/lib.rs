@@ -10,7 +10,7 @@
 //!
 //!   start        standby: PREPARING ─▶ COPYING ─▶ STREAMING ◀─▶ SYNCING (range deletion, or behind the safe point)
 //!   switchover   primary: DRAINING ─▶ DEMOTING; then standby: PROMOTING ─▶ OPENING; then both: STREAMING
-//!   promote      standby: PROMOTING ─▶ OPENING ─▶ no role
+//!   promote      standby: PROMOTING ─▶ OPENING ─▶ no role; former primary: DRAINING
 //!   rejoin       former primary: REJOINING ─▶ COPYING ─▶ STREAMING
 //! ```
 //!
@@ -29,14 +29,19 @@
 //! | --- | --- |
 //! | `site`, `control`, `steps` | one cluster and its record; calls to its placement; steps across its regions |
 //! | `link`, `options`, `error`, `failpoints` | two clusters; settings; errors; planted bugs |
-//! | `start`, `mode` | setting replication up, and stopping it; whether commits wait for the standby |
+//! | `preflight`, `source` | the checks before a change, and previews; whether a cluster has lost data |
+//! | `start`, `stop`, `mode` | setting replication up, and stopping it; whether commits wait for the standby |
 //! | `run`, `copy`, `follow`, `ranges` | the replicator: its loop, copying ranges, applying the feed; sets of ranges |
-//! | `switchover`, `promote`, `rejoin` | changes of roles |
+//! | `switchover`, `promote`, `fence`, `rejoin` | changes of roles |
+//! | `discarded`, `names`, `replay` | saving what a rejoin discards; the spaces that it belongs to; writing it back |
+//! | `metadata` | copying users, roles, tokens and keyspaces |
+//! | `verify` | compares a standby with its primary, and orders a repair |
 //! | `two_way/` | spaces that both clusters write to; independent of the rest, which is about a standby |
 //!
 //! # Invariants
 //! - The standby's resolved timestamp W rises only after every change up to it is applied, and never past a range
 //!   deletion or restore whose range has not been copied again.
+//! - The standby's position moves only with a receipt from the history of the primary that was checked.
 //! - A phase is stored before its steps run. A change of the record that makes earlier steps harmful raises the epoch,
 //!   and a change is made only within the epoch in which it was decided.
 //! - In a switchover the primary is stored as a standby before the other cluster's promotion begins.
@@ -47,31 +52,46 @@
 
 mod control;
 mod copy;
+mod discarded;
 mod error;
 #[doc(hidden)]
 pub mod failpoints;
+mod fence;
 mod follow;
 mod link;
+mod metadata;
 mod mode;
+mod names;
 mod options;
+mod preflight;
 mod promote;
 mod ranges;
 mod rejoin;
+mod replay;
 mod run;
 mod site;
+mod source;
 mod start;
 mod steps;
+mod stop;
 mod switchover;
 pub mod two_way;
+mod verify;
 
 pub use control::{Call, Control};
+pub use discarded::{Archive, Discarded};
 pub use error::{Error, Result};
 pub use link::Link;
 pub use mode::Mode;
+pub use names::Shown;
 pub use options::Options;
+pub use preflight::Preview;
+pub use promote::{Failover, Promoted};
+pub use replay::Replayed;
 pub use run::Event;
 pub use site::Site;
 pub use start::Setup;
+pub use verify::{Difference, Verification};
 
 /// The program in the manual must compile.
 #[cfg(doctest)]

@@ -21,18 +21,25 @@ const CLOCK_STEP_MAX_MS: u64 = 60_000;
 pub struct Link {
     pub(crate) first: Site,
     pub(crate) second: Site,
+    pub(crate) confirmed: Option<u64>,
 }
 
 impl Link {
     /// The order matters only to [`Link::start`], which makes `first` the primary.
     pub fn new(first: Site, second: Site) -> Self {
-        Link { first, second }
+        Link { first, second, confirmed: None }
     }
 
     /// The same with other settings for both sites.
     #[must_use]
     pub fn with_options(self, options: Options) -> Self {
-        Link { first: self.first.with_options(options), second: self.second.with_options(options) }
+        Link { first: self.first.with_options(options), second: self.second.with_options(options), ..self }
+    }
+
+    /// Lets [`Link::start_with`] overwrite the cluster with this id even if it seems to have the better data.
+    #[must_use]
+    pub fn confirming(self, cluster_id: u64) -> Self {
+        Link { confirmed: Some(cluster_id), ..self }
     }
 
     pub(crate) fn jobs(&self, kind: Kind, owner: &str) -> [Owner; 2] {
@@ -58,13 +65,17 @@ impl Link {
     /// The same, of clusters that belong together.
     pub(crate) async fn linked_sides(&self) -> Result<(Side<'_>, Side<'_>)> {
         let (first, second) = self.sides().await?;
-        if first.is_linked_to(&second) {
-            return Ok((first, second));
-        }
-        require_no_other_peer(&first, &second)?;
-        require_no_other_peer(&second, &first)?;
-        refuse(format!("replication between {first} and {second} is not set up; run `nokv replication start`"))
+        require_linked(&first, &second).map(|()| (first, second))
     }
+}
+
+pub(crate) fn require_linked(first: &Side<'_>, second: &Side<'_>) -> Result<()> {
+    if first.is_linked_to(second) {
+        return Ok(());
+    }
+    require_no_other_peer(first, second)?;
+    require_no_other_peer(second, first)?;
+    refuse(format!("replication between {first} and {second} is not set up; run `nokv replication start`"))
 }
 
 pub(crate) fn require_no_other_peer(side: &Side<'_>, other: &Side<'_>) -> Result<()> {
@@ -77,9 +88,10 @@ pub(crate) fn require_no_other_peer(side: &Side<'_>, other: &Side<'_>) -> Result
     if peer == other.cluster_id {
         return Ok(());
     }
+    let command = if side.role() == Role::Standby && side.is_complete() { "promote" } else { "stop" };
     refuse(format!(
         "{side} is the {role} of cluster {peer} (last reached at {address}), not of {other}; check the addresses, or \
-         end that replication with `nokv replication stop`"
+         end that replication with `nokv replication {command}`"
     ))
 }
 

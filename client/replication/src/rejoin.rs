@@ -2,15 +2,31 @@
 //! clusters share. If its versions no longer show that state, all keys are copied again.
 
 use nokv_client::Timestamp;
+use nokv_percolator::failpoint;
+use nokv_proto::nokvpb::history::Cause;
 use nokv_proto::nokvpb::replication_record::{Phase, Role};
 use nokv_proto::nokvpb::standby_step_request::{State, Step};
 use nokv_proto::nokvpb::{ReplicationRecord, StandbyStepRequest};
 
+use crate::discarded::{Archive, save};
 use crate::error::{Result, refuse};
+use crate::failpoints::REJOIN_AFTER_DRILL;
 use crate::link::{Link, require_close_clocks, settle};
+use crate::metadata;
+use crate::preflight::Preview;
 use crate::ranges::Range;
 use crate::site::{Side, newest};
-use crate::start::beginning;
+use crate::start::{after_drill, beginning};
+
+/// Where the former primary is cut back.
+#[derive(Clone, Copy)]
+struct Cut {
+    shared: u64,
+    /// Its changes after this timestamp may be missing on the promoted cluster.
+    unique_after: u64,
+    /// One of the clusters has lost data, so they may differ at `shared`.
+    copies_all: bool,
+}
 
 impl Link {
     /// Makes the cluster that was not promoted the standby of the one that was; if both were, the second the standby of
@@ -20,14 +36,41 @@ impl Link {
     /// # Errors
     /// [`crate::Error::Refused`] if neither cluster was promoted by force, or if they do not belong together.
     pub async fn rejoin(&self) -> Result<Timestamp> {
-        settle(|| self.try_rejoin()).await
+        settle(|| self.try_rejoin(None)).await
     }
 
-    async fn try_rejoin(&self) -> Result<Timestamp> {
+    /// Like [`Link::rejoin`], but first fences the former primary and saves what will be discarded. `archive` is not
+    /// used if an earlier call has got past that.
+    ///
+    /// # Errors
+    /// As [`Link::rejoin`]; also if the archive fails, or below cluster version 0.4. Nothing was discarded then.
+    pub async fn rejoin_saving(&self, archive: &dyn Archive) -> Result<Timestamp> {
+        settle(|| self.try_rejoin(Some(archive))).await
+    }
+
+    /// Runs the checks of [`Link::rejoin`], and changes nothing.
+    ///
+    /// # Errors
+    /// As [`Link::rejoin`].
+    pub async fn preview_rejoin(&self) -> Result<Preview> {
+        let (new, old, cut) = settle(|| self.check_rejoin()).await?;
+        let mut preview = Preview::harmless(&old, format!("make {old} the standby of {new}"));
+        preview.kept_up_to = Some(Timestamp(cut.map_or(old.record.switch_ts, |cut| cut.shared)));
+        if let Some(cut) = cut.filter(|_| old.role() != Role::Standby) {
+            (preview.keys, preview.is_harmless) = (old.count_changes(cut.unique_after).await?, false);
+            if old.safe_point > cut.unique_after {
+                preview.notes.push("deletions that garbage collection has removed are not counted or saved".to_owned());
+            }
+        }
+        Ok(preview)
+    }
+
+    /// Returns the promoted cluster, the former primary, and the cut unless that is stored already.
+    async fn check_rejoin(&self) -> Result<(Side<'_>, Side<'_>, Option<Cut>)> {
         let (first, second) = self.linked_sides().await?;
-        let is_promoted = |side: &Side<'_>| side.role() == Role::None && side.record.forced;
+        let is_promoted = |side: &Side<'_>| side.role() == Role::None && side.record.forced && !side.record.fenced;
         let has_rejoined = |side: &Side<'_>| side.role() == Role::Standby && side.record.switch_ts != 0;
-        let (mut new, mut old) = match (first, second) {
+        let (new, old) = match (first, second) {
             (first, second) if is_promoted(&first) => (first, second),
             (first, second) if is_promoted(&second) => (second, first),
             (first, second) if first.role() == Role::Primary && has_rejoined(&second) => (first, second),
@@ -37,11 +80,33 @@ impl Link {
         if old.phase() == Phase::Promoting {
             return refuse(not_promoted(&new, &old));
         }
+        if new.record.drill && !failpoint::is_on(REJOIN_AFTER_DRILL) {
+            return refuse(after_drill(&new, &old));
+        }
+        new.require_ready(true).await?;
+        old.require_ready(true).await?;
+        metadata::check(&new, &old).await?;
+        if old.role() == Role::Standby {
+            old.require_source(&new).await?;
+        } else {
+            old.require_no_restore()?;
+            require_close_clocks(&new, &old).await?;
+        }
+        let is_stored = new.role() != Role::None || old.phase() == Phase::Rejoining;
+        let cut = if is_stored { None } else { Some(choose_cut(&new, &old).await?) };
+        Ok((new, old, cut))
+    }
+
+    async fn try_rejoin(&self, archive: Option<&dyn Archive>) -> Result<Timestamp> {
+        let (mut new, mut old, cut) = self.check_rejoin().await?;
+        if let Some(cut) = cut {
+            if let Some(archive) = archive.filter(|_| old.role() != Role::Standby) {
+                save(&mut old, cut.unique_after, archive).await?;
+            }
+            begin(&new, &mut old, cut).await?;
+        }
         if new.role() == Role::None {
             new.open().await?;
-            if old.phase() != Phase::Rejoining {
-                begin(&new, &mut old).await?;
-            }
             new.adopt(&old, old.record.resolved_ts).await?;
         }
         if old.phase() == Phase::Rejoining {
@@ -54,23 +119,41 @@ impl Link {
 fn not_promoted(first: &Side<'_>, second: &Side<'_>) -> String {
     match [first, second].into_iter().find(|side| side.phase() == Phase::Promoting) {
         Some(side) => format!("the promotion of {side} is unfinished; repeat `nokv replication promote`"),
+        None if first.role() == Role::Primary && second.role() == Role::Primary => format!(
+            "{first} and {second} are both primaries; run `nokv replication stop` on both, and then `nokv replication \
+             start --overwrite` from the one whose data you want to keep"
+        ),
         None => format!("neither {first} nor {second} was promoted by force, so there is nothing to rejoin"),
     }
 }
 
-/// Stores `old` as a standby that serves no reads.
-async fn begin(new: &Side<'_>, old: &mut Side<'_>) -> Result<()> {
+async fn choose_cut(new: &Side<'_>, old: &Side<'_>) -> Result<Cut> {
     let shared = match old.role() {
         // The promotion interrupted a switchover, in which neither cluster took writes.
         Role::Standby => old.record.resolved_ts,
         Role::None if old.record.forced => old.record.switch_ts.min(new.record.switch_ts),
         _ => new.record.switch_ts,
     };
-    if old.role() != Role::Standby {
-        require_close_clocks(new, old).await?;
+    let mut since_promotion = new.lineage.histories.iter().rev().take_while(|it| it.cause() != Cause::Promotion);
+    if since_promotion.any(|it| it.cause() == Cause::Recovery) {
+        return Ok(Cut { shared, unique_after: 0, copies_all: true });
     }
+    let copies_all = new.is_ahead_of(old).await? || old.role() == Role::Standby && !old.is_complete();
+    Ok(Cut { shared, unique_after: if copies_all { shared.min(old.record.resolved_ts) } else { shared }, copies_all })
+}
+
+/// Stores `old` as a standby that serves no reads.
+async fn begin(new: &Side<'_>, old: &mut Side<'_>, Cut { shared, copies_all, .. }: Cut) -> Result<()> {
+    let source_receipt = new.receipt().await?;
     let edit = |record: &mut ReplicationRecord| {
-        *record = ReplicationRecord { resolved_ts: shared, switch_ts: shared, ..beginning(record, new) };
+        let copy_ranges = Vec::from_iter(copies_all.then(Range::default));
+        *record = ReplicationRecord {
+            resolved_ts: shared,
+            switch_ts: shared,
+            copy_ranges,
+            source_receipt,
+            ..beginning(record, new)
+        };
     };
     old.enter(Role::Standby, Phase::Rejoining, edit).await
 }
@@ -81,10 +164,8 @@ async fn cut_back(new: &Side<'_>, old: &mut Side<'_>) -> Result<()> {
     let intact_from = old.mark(State::Standby, 0).await?.intact_from.max(old.safe_point);
     let history_ts = newest(&old.record);
     old.step_everywhere(StandbyStepRequest { history_ts, ..old.request(Step::Trim, Range::default(), shared) }).await?;
-    if intact_from <= shared {
-        return old.begin_copy(shared, Vec::new()).await;
+    if intact_from <= shared && old.record.copy_ranges.is_empty() {
+        return old.begin_copy(new, shared, Vec::new()).await;
     }
-    let copy_ts = new.site.timestamp().await?.0;
-    new.clone().hold_for_copy(copy_ts).await?;
-    old.begin_copy(copy_ts, vec![Range::default()]).await
+    old.begin_full_copy(new).await
 }

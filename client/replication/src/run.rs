@@ -12,8 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::error::{Error, Result};
-use crate::link::{Link, owning};
-use crate::ranges::Range;
+use crate::link::{Link, owning, require_linked};
 use crate::site::Side;
 
 /// How often the records are read while another operation is at work.
@@ -45,8 +44,13 @@ pub enum Event {
     RangeChanged,
     /// The primary no longer has the changes that the standby needs. All keys are copied again.
     FellBehind,
-    /// A start, switchover, promotion or rejoin is running, or was interrupted and has to be repeated.
+    /// A start, switchover, promotion, rejoin or recovery is running, or was interrupted and has to be repeated.
     Waiting,
+    /// The standby was promoted, and its former primary now refuses writes.
+    Fenced {
+        /// The name of the former primary's site.
+        site: String,
+    },
     /// Something failed, and is tried again.
     Retrying(Error),
 }
@@ -70,11 +74,12 @@ enum Outcome {
 
 impl Link {
     /// Copies what the standby lacks, then applies the primary's changes. It outlasts failures and switchovers, and
-    /// returns when replication is stopped or the standby is promoted. Dropping the future is as safe as a crash.
+    /// returns when replication is stopped, or when the standby is promoted and the former primary fenced.
+    /// Dropping the future is as safe as a crash.
     ///
     /// # Errors
-    /// [`Error::Refused`] if the clusters do not belong together; [`Error::Cluster`] if one does not accept the
-    /// client's address, credentials or permissions.
+    /// [`Error::Refused`] if the clusters do not belong together, or if the primary has lost data that the standby
+    /// has; [`Error::Cluster`] if one does not accept the client's address, credentials or permissions.
     pub async fn run(&self, report: impl Fn(Event) + Send + Sync) -> Result<()> {
         let jobs = self.jobs(Kind::Replication, "replicator");
         let report = |event: Event| {
@@ -117,24 +122,43 @@ impl Link {
     }
 
     async fn work(&self, report: Report<'_>, jobs: &[Owner]) -> Result<Outcome> {
-        // A promotion ends the run even if the former primary never responds again.
+        // A stop or a drill ends the run even if the other cluster never responds again.
         match join(self.first.side(), self.second.side()).await {
-            (Ok(side), Err(_)) | (Err(_), Ok(side)) if side.role() == Role::None && side.record.link_id != 0 => {
+            (Ok(side), Err(_)) | (Err(_), Ok(side))
+                if side.role() == Role::None && side.record.link_id != 0 && !side.demands_fence() =>
+            {
                 return Ok(Outcome::Ended);
             }
             (Err(error), _) | (_, Err(error)) => return Err(error),
             (Ok(_), Ok(_)) => {}
         }
-        let (first, second) = self.linked_sides().await?;
+        let (first, second) = self.sides().await?;
+        for (one, other) in [(&first, &second), (&second, &first)] {
+            if one.has_replaced(other) {
+                other.clone().fence().await?;
+                report(Event::Fenced { site: other.to_string() });
+                return Ok(Outcome::Ended);
+            }
+            if one.is_standby_of(other) {
+                one.judge_source(other).await?;
+            }
+        }
+        require_linked(&first, &second)?;
         let (primary, mut standby) = match (first.role(), second.role()) {
             (Role::Primary, Role::Standby) => (first, second),
             (Role::Standby, Role::Primary) => (second, first),
             (Role::None, _) | (_, Role::None) => return Ok(Outcome::Ended),
             _ => return Ok(Outcome::Waiting),
         };
-        standby.finish_demotion().await?;
+        if standby.is_recovering || primary.is_recovering {
+            return Ok(Outcome::Waiting);
+        }
+        standby.finish_demotion(&primary).await?;
         if !matches!(standby.phase(), Phase::Copying | Phase::Syncing | Phase::Streaming) {
             return Ok(Outcome::Waiting);
+        }
+        if standby.align_with(&primary).await? {
+            return Ok(Outcome::Progressed);
         }
         Session { primary, standby, report, jobs }.run().await.map(|()| Outcome::Progressed)
     }
@@ -150,11 +174,6 @@ fn needs_operator(error: &Error) -> bool {
 }
 
 impl Session<'_> {
-    /// The standby has every change up to this timestamp, outside of the ranges that are left to copy.
-    pub(crate) fn position(&self) -> u64 {
-        self.standby.record.resolved_ts.max(self.standby.record.copy_ts)
-    }
-
     async fn run(&self) -> Result<()> {
         let (durable, to_confirm) = watch::channel(0);
         let replicate = async {
@@ -166,9 +185,7 @@ impl Session<'_> {
             outcome = replicate => outcome,
         };
         match outcome {
-            Err(Error::Cluster { site, source })
-                if site == self.primary.site.name() && source.code() == ErrorCode::SnapshotTooOld =>
-            {
+            Err(error) if matches!(error.code(), ErrorCode::SnapshotTooOld | ErrorCode::HistoryEnded) => {
                 self.copy_everything_again().await
             }
             outcome => outcome,
@@ -182,9 +199,9 @@ impl Session<'_> {
         if (now.epoch, now.resolved_ts) != (then.epoch, then.resolved_ts) {
             return Err(Error::Superseded);
         }
+        // Only the next session can tell whether a primary with a new history may be copied.
+        self.primary.receipt().await?;
         (self.report)(Event::FellBehind);
-        let copy_ts = self.primary.site.timestamp().await?.0;
-        self.primary.clone().hold_for_copy(copy_ts).await?;
-        standby.begin_copy(copy_ts, vec![Range::default()]).await
+        standby.begin_full_copy(&self.primary).await
     }
 }

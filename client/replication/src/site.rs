@@ -3,6 +3,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nokv_client::jobs::{Backoff, Owner};
@@ -11,7 +12,7 @@ use nokv_proto::errors;
 use nokv_proto::nokvpb::job::Kind;
 use nokv_proto::nokvpb::replication_record::{Phase, Role};
 use nokv_proto::nokvpb::{
-    AdvanceReplicationRequest, ChangeReplicationRequest, Job, ReplicationRecord, ReplicationResponse,
+    AdvanceReplicationRequest, ChangeReplicationRequest, Job, Lineage, ReplicationRecord, ReplicationResponse,
 };
 use tokio::time::{Instant, timeout_at};
 
@@ -29,6 +30,8 @@ pub struct Site {
     client: Client,
     pub(crate) control: Arc<dyn Control>,
     pub(crate) options: Options,
+    /// Set before a change is sent.
+    has_changed: Arc<AtomicBool>,
 }
 
 impl Site {
@@ -40,7 +43,7 @@ impl Site {
 
     /// Like [`Site::connect`], over your own connection to placement.
     pub fn new(name: &str, client: Client, control: Arc<dyn Control>) -> Self {
-        Site { name: name.into(), client, control, options: Options::default() }
+        Site { name: name.into(), client, control, options: Options::default(), has_changed: Arc::default() }
     }
 
     /// The same with other settings.
@@ -67,9 +70,20 @@ impl Site {
         self.call(Call::Get).await
     }
 
+    /// False if no operation on this site or its clones can have changed the cluster so far.
+    pub fn has_changed(&self) -> bool {
+        self.has_changed.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_change(&self) {
+        self.has_changed.store(true, Ordering::Relaxed);
+    }
+
     pub(crate) async fn side(&self) -> Result<Side<'_>> {
-        let ReplicationResponse { record, cluster_id, safe_point, .. } = self.status().await?;
-        Ok(Side { site: self, cluster_id, safe_point, record: record.unwrap_or_default() })
+        let ReplicationResponse { record, cluster_id, safe_point, lineage, is_restoring, is_recovering, .. } =
+            self.status().await?;
+        let (record, lineage) = (record.unwrap_or_default(), Arc::new(lineage.unwrap_or_default()));
+        Ok(Side { site: self, cluster_id, safe_point, record, lineage, is_restoring, is_recovering })
     }
 
     pub(crate) async fn timestamp(&self) -> Result<Timestamp> {
@@ -81,15 +95,24 @@ impl Site {
         self.client.job_owner(Job { kind: kind.into(), owner: owner.to_owned(), ..Job::default() })
     }
 
-    async fn call(&self, call: Call) -> Result<ReplicationResponse> {
+    pub(crate) async fn call(&self, call: Call) -> Result<ReplicationResponse> {
+        let response = self.retried(|| self.control.call(call.clone())).await?;
+        self.accepted(&response.code, &response.refused).map(|()| response)
+    }
+
+    /// Repeats a call to placement after retryable errors, until the client's deadline.
+    pub(crate) async fn retried<T, F: Future<Output = nokv_client::Result<T>>>(
+        &self,
+        call: impl Fn() -> F,
+    ) -> Result<T> {
         let waited = self.client.deadline();
         let deadline = Instant::now() + waited;
         // A control that retries by itself has the same deadline, and knows better what went wrong.
         let (patience, mut backoff) = (deadline + Duration::from_secs(1), Backoff::default());
         loop {
             let pause = Backoff::pause_after(backoff.failures() + 1);
-            match timeout_at(patience, self.control.call(call.clone())).await {
-                Ok(Ok(response)) => return self.accepted(&response.code, &response.refused).map(|()| response),
+            match timeout_at(patience, call()).await {
+                Ok(Ok(response)) => return Ok(response),
                 Ok(Err(error)) if error.is_retryable() && Instant::now() + pause < deadline => backoff.wait().await,
                 Ok(Err(error)) => return Err(self.error(error)),
                 Err(_) => {
@@ -127,6 +150,9 @@ pub(crate) struct Side<'a> {
     pub(crate) cluster_id: u64,
     pub(crate) safe_point: u64,
     pub(crate) record: ReplicationRecord,
+    pub(crate) lineage: Arc<Lineage>,
+    pub(crate) is_restoring: bool,
+    pub(crate) is_recovering: bool,
 }
 
 impl Side<'_> {
@@ -147,6 +173,16 @@ impl Side<'_> {
         self.record.readable_from_ts != 0
     }
 
+    /// This standby has every change up to this timestamp, outside of the ranges that are left to copy.
+    pub(crate) fn position(&self) -> u64 {
+        self.record.resolved_ts.max(self.record.copy_ts)
+    }
+
+    /// True from cluster version 0.4 on.
+    pub(crate) fn has_histories(&self) -> bool {
+        self.lineage.current() != 0
+    }
+
     /// True if the two records name each other and the same link, which may have been stopped.
     pub(crate) fn is_linked_to(&self, other: &Side<'_>) -> bool {
         (self.record.peer_cluster_id, other.record.peer_cluster_id) == (other.cluster_id, self.cluster_id)
@@ -163,12 +199,14 @@ impl Side<'_> {
             let mut record = self.record.clone();
             edit(&mut record);
             let request = ChangeReplicationRequest { cluster_id: self.cluster_id, record: Some(record) };
+            self.site.note_change();
             let response = self.site.call(Call::Change(request)).await?;
             let record = response.record.unwrap_or_default();
             if response.stale && record.epoch != self.record.epoch {
                 return Err(Error::Superseded);
             }
             (self.record, self.safe_point) = (record, response.safe_point);
+            self.lineage = Arc::new(response.lineage.unwrap_or_default());
             if !response.stale {
                 return Ok(());
             }
@@ -194,16 +232,28 @@ impl Side<'_> {
     /// Raises the record's resolved and highest timestamps. A primary may have entered other epochs meanwhile.
     ///
     /// # Errors
-    /// [`Error::Superseded`] if the link, the role or a standby's epoch has changed.
+    /// [`Error::Superseded`] if the link, the role, a standby's epoch or a primary's history has changed.
     pub(crate) async fn advance(&mut self, resolved_ts: u64, highest_ts: u64) -> Result<()> {
+        let history = if self.role() == Role::Primary { self.lineage.current() } else { 0 };
+        let source_receipt = self.record.source_receipt;
         loop {
             let (cluster_id, ReplicationRecord { link_id, role, epoch, .. }) = (self.cluster_id, &self.record);
             let (link_id, role, epoch) = (*link_id, *role, *epoch);
-            let request = AdvanceReplicationRequest { cluster_id, link_id, role, epoch, resolved_ts, highest_ts };
+            let request = AdvanceReplicationRequest {
+                cluster_id,
+                link_id,
+                role,
+                epoch,
+                resolved_ts,
+                highest_ts,
+                history,
+                source_receipt,
+                wants_receipt: false,
+            };
             let response = self.site.call(Call::Advance(request)).await?;
             let record = response.record.unwrap_or_default();
             let is_still_primary = record.role() == Role::Primary && (record.link_id, record.role) == (link_id, role);
-            if response.stale && !is_still_primary {
+            if response.stale && (!is_still_primary || record.epoch == epoch) {
                 return Err(Error::Superseded);
             }
             self.record = record;

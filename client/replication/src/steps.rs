@@ -25,19 +25,23 @@ pub(crate) struct Findings {
     pub(crate) highest_ts: u64,
     /// Of the history numbers and safe points: a state before it cannot be recovered from the versions.
     pub(crate) intact_from: u64,
+    pub(crate) records: u64,
+    pub(crate) has_raw_keys: bool,
 }
 
 impl Findings {
     fn and(self, other: Findings) -> Findings {
         let (found, highest_ts) = (self.found.or(other.found), self.highest_ts.max(other.highest_ts));
-        Findings { found, highest_ts, intact_from: self.intact_from.max(other.intact_from) }
+        let (records, has_raw_keys) = (self.records + other.records, self.has_raw_keys || other.has_raw_keys);
+        Findings { found, highest_ts, records, has_raw_keys, intact_from: self.intact_from.max(other.intact_from) }
     }
 }
 
 impl From<StandbyStepResponse> for Findings {
     fn from(response: StandbyStepResponse) -> Self {
         let intact_from = response.history.max(response.safe_point);
-        Findings { found: response.found, highest_ts: response.highest_ts, intact_from }
+        let StandbyStepResponse { found, highest_ts, records, has_raw_keys, .. } = response;
+        Findings { found, highest_ts, intact_from, records, has_raw_keys }
     }
 }
 
@@ -155,10 +159,15 @@ impl Side<'_> {
         Walk::<(), Error>::new(all, REGIONS_AT_ONCE, step).divided_by(divide).run().await
     }
 
-    /// Sets the mark of every region. It walks by region bounds, since a region of raw keys may hold no user key.
+    /// Sets the mark of every region.
     pub(crate) async fn mark(&self, state: State, timestamp: u64) -> Result<Findings> {
-        let request =
-            &StandbyStepRequest { state: state.into(), ..self.request(Step::Mark, Range::default(), timestamp) };
+        self.site.note_change();
+        let request = self.request(Step::Mark, Range::default(), timestamp);
+        self.step_in_regions(&StandbyStepRequest { state: state.into(), ..request }).await
+    }
+
+    /// Runs a step once in every region. It walks by region bounds, since a region of raw keys may hold no user key.
+    pub(crate) async fn step_in_regions(&self, request: &StandbyStepRequest) -> Result<Findings> {
         let end_of = |region: Arc<Region>| Some(region.end_key.clone()).filter(|end| !end.is_empty());
         let step = |part: Range, _| async move {
             let (region, response) = self.send(&part.start_key, |_| request.clone()).await?;

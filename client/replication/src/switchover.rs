@@ -16,6 +16,8 @@ use tokio::time::{Instant, sleep};
 use crate::error::{Error, Result, refuse};
 use crate::failpoints::SWITCH_WITHOUT_CATCHING_UP;
 use crate::link::{Link, owning, settle};
+use crate::metadata;
+use crate::preflight::Preview;
 use crate::site::{POLL, Side, Site, newest};
 
 /// Time for prewritten transactions to commit by themselves, before the rest are rolled back.
@@ -35,8 +37,19 @@ impl Link {
         owning(&self.jobs(Kind::Switchover, "switchover command"), settle(|| self.try_switchover(to, &has_begun))).await
     }
 
-    async fn try_switchover(&self, to: u64, has_begun: &AtomicBool) -> Result<Timestamp> {
-        let (mut old, mut new) = match self.linked_sides().await? {
+    /// Runs the checks of [`Link::switchover`], and changes nothing.
+    ///
+    /// # Errors
+    /// As [`Link::switchover`].
+    pub async fn preview_switchover(&self, to: &Site) -> Result<Preview> {
+        let to = to.side().await?.cluster_id;
+        let (old, new) = settle(|| self.check_switchover(to)).await?;
+        Ok(Preview::harmless(&old, format!("make {new} the primary, and {old} its standby")))
+    }
+
+    /// Returns the former and the new primary.
+    async fn check_switchover(&self, to: u64) -> Result<(Side<'_>, Side<'_>)> {
+        let (old, mut new) = match self.linked_sides().await? {
             (first, second) if second.cluster_id == to => (first, second),
             (first, second) if first.cluster_id == to => (second, first),
             (first, second) => return refuse(format!("cluster {to} is neither {first} nor {second}")),
@@ -44,12 +57,50 @@ impl Link {
         if let Some(promoted) = [&old, &new].into_iter().find(|side| side.record.forced) {
             return refuse(format!("{promoted} was promoted by force; see `nokv replication rejoin`"));
         }
+        old.require_unfenced()?;
+        new.require_unfenced()?;
+        old.require_ready(true).await?;
+        new.require_ready(true).await?;
+        match (old.state(), new.role()) {
+            ((Role::Primary, phase), Role::Standby) => {
+                new.require_source(&old).await?;
+                if !new.is_complete() || new.has_gone_back(&old).await? {
+                    return refuse(format!("the copy on {new} is incomplete; let the replicator finish it"));
+                }
+                if phase != Phase::Draining {
+                    old.require_no_restore()?;
+                    metadata::check(&new, &old).await?;
+                    // Writes go on until the standby has shown that it keeps up.
+                    new.catch_up(old.site.timestamp().await?.0).await?;
+                }
+            }
+            ((Role::Standby, Phase::Demoting), Role::Standby) => {
+                old.require_source(&new).await?;
+                if !new.is_complete()
+                    || new.record.resolved_ts < old.record.switch_ts && !failpoint::is_on(SWITCH_WITHOUT_CATCHING_UP)
+                {
+                    return refuse(format!("{new} has lost data; run `nokv replication promote` on {old}"));
+                }
+            }
+            ((Role::Standby, _), Role::Primary) => old.require_source(&new).await?,
+            ((Role::Standby, _), Role::Standby) => {
+                return refuse(format!("a switchover to {old} is unfinished; repeat it"));
+            }
+            _ => {
+                return refuse(format!("replication between {old} and {new} is stopped; run `nokv replication start`"));
+            }
+        }
+        Ok((old, new))
+    }
+
+    async fn try_switchover(&self, to: u64, has_begun: &AtomicBool) -> Result<Timestamp> {
+        let (mut old, mut new) = self.check_switchover(to).await?;
         if (old.role(), new.role()) == (Role::Primary, Role::Standby) {
             if old.phase() != Phase::Draining {
                 if has_begun.load(Ordering::Relaxed) {
                     return refuse(format!("the switchover was aborted; {old} is the primary"));
                 }
-                begin(&mut old, &mut new).await?;
+                begin(&mut old, &new).await?;
             }
             has_begun.store(true, Ordering::Relaxed);
             drain(&mut old, &mut new).await?;
@@ -61,15 +112,8 @@ impl Link {
             }
             new.finish_promotion().await?;
         }
-        match (old.role(), new.role()) {
-            (Role::Standby, Role::Primary) => {}
-            (Role::Standby, Role::Standby) => return refuse(format!("a switchover to {old} is unfinished; repeat it")),
-            _ => {
-                return refuse(format!("replication between {old} and {new} is stopped; run `nokv replication start`"));
-            }
-        }
         new.open().await?;
-        old.finish_demotion().await?;
+        old.finish_demotion(&new).await?;
         Ok(Timestamp(new.record.switch_ts))
     }
 
@@ -83,16 +127,12 @@ impl Link {
     }
 }
 
-/// Stores that the primary is draining. Writes go on until the standby has shown that it keeps up.
-async fn begin(old: &mut Side<'_>, new: &mut Side<'_>) -> Result<()> {
-    if !new.is_complete() {
-        return refuse(format!("the initial copy to {new} is incomplete; let the replicator finish it"));
-    }
+/// Stores that the primary is draining.
+async fn begin(old: &mut Side<'_>, new: &Side<'_>) -> Result<()> {
     old.open().await?;
-    new.finish_demotion().await?;
     old.site.look_up_regions().await?;
     new.site.look_up_regions().await?;
-    new.catch_up(old.site.timestamp().await?.0).await?;
+    metadata::hand_over(old, new).await?;
     old.enter(Role::Primary, Phase::Draining, |_| {}).await
 }
 
@@ -110,10 +150,13 @@ async fn drain(old: &mut Side<'_>, new: &mut Side<'_>) -> Result<()> {
         new.catch_up(new.record.highest_ts).await?;
         last = new.record.resolved_ts;
     }
+    metadata::hand_over(old, new).await?;
+    let source = (new.lineage.current(), new.receipt().await?);
     // Semi-synchronous commits may still be waiting for this. The epoch to leave remains the one that was drained.
     old.clone().advance(last, 0).await?;
     let edit = |record: &mut ReplicationRecord| {
         (record.resolved_ts, record.readable_from_ts, record.switch_ts, record.copy_ts) = (last, last, last, 0);
+        (record.source_history, record.source_receipt) = source;
     };
     old.enter(Role::Standby, Phase::Demoting, edit).await
 }
@@ -147,11 +190,18 @@ impl Side<'_> {
     }
 
     /// The last step of a switchover, once the other cluster is the primary.
-    pub(crate) async fn finish_demotion(&mut self) -> Result<()> {
+    pub(crate) async fn finish_demotion(&mut self, primary: &Side<'_>) -> Result<()> {
         if self.phase() != Phase::Demoting {
             return Ok(());
         }
-        self.change(|record| record.set_phase(Phase::Streaming)).await
+        // Nothing was applied yet, so nothing has to be trimmed for the history that the promotion began.
+        let edit = |record: &mut ReplicationRecord| {
+            if record.phase() == Phase::Demoting {
+                record.source_history = primary.lineage.current();
+                record.set_phase(Phase::Streaming);
+            }
+        };
+        self.change(edit).await
     }
 }
 
@@ -166,6 +216,7 @@ impl Site {
 
     async fn try_abort_switchover(&self) -> Result<()> {
         let mut side = self.side().await?;
+        side.require_unfenced()?;
         match side.state() {
             (Role::Primary, Phase::Draining) => {
                 side.enter(Role::Primary, Phase::Opening, |record| record.switch_ts = 0).await?;

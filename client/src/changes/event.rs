@@ -47,7 +47,8 @@ pub enum ChangeEvent {
     },
     /// A restore, or a range deletion while the feed was not connected, may have changed keys in the range. Discard
     /// what is known of the range, and read it again. A range deletion in a sharded space is reported this way too,
-    /// unless it covers all shards at once.
+    /// unless it covers all shards at once. So is the feed's whole range if the cluster has lost commits that the
+    /// consumer may have seen, or if the space was dropped and created again.
     Invalidated {
         /// The keys.
         range: ScanRange,

@@ -8,11 +8,14 @@
 //! | `event.rs` | what a feed yields |
 //! | `part.rs` | the stream of one part: subscribing, splitting, retrying |
 //! | `transactions.rs` | whole transactions in commit order |
+//! | `position.rs`, `continuity.rs` | where a consumer stands; whether the cluster still has what it has seen |
 //! | `named.rs` | feeds whose position the cluster stores |
 
+mod continuity;
 pub(crate) mod event;
 pub(crate) mod named;
 mod part;
+pub(crate) mod position;
 mod transactions;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -20,22 +23,35 @@ use std::fmt;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use nokv_percolator::{Span, Timestamp};
+use futures_util::{FutureExt as _, StreamExt as _};
+use nokv_percolator::{Span, Timestamp, failpoint};
 use nokv_spaces::span_of_prefix;
 
+use self::continuity::Continuity;
 use self::event::ChangeEvent;
 use self::part::{Part, Step};
+use self::position::FeedPosition;
 use self::transactions::Transactions;
 use crate::client::Client;
 use crate::error::{Error, InvalidInput, Result};
+use crate::failpoints::FEED_IGNORES_HISTORY;
 use crate::read::scan::ScanRange;
+use crate::refusal::THIS_CLIENT;
 use crate::space::Space;
+
+/// The most responses that share one request for the lineage.
+const GATHERED_MAX: usize = 64;
 
 /// A subscription to the committed changes of a key range; see [`Client::changes`]. Dropping it unsubscribes.
 pub struct Changes {
+    client: Client,
+    /// The keys as the consumer names them, and as they are stored.
+    range: ScanRange,
+    stored: Vec<ScanRange>,
+    continuity: Continuity,
+    fails_with_history: bool,
     parts: FuturesUnordered<BoxFuture<'static, (Part, Result<Step>)>>,
     /// The resolved timestamp and the first key of each part.
     positions: BTreeSet<(Timestamp, Bytes)>,
@@ -67,7 +83,10 @@ impl Client {
     /// ```
     pub fn changes(&self, range: ScanRange, from: Timestamp) -> Changes {
         let is_empty = !range.end.is_empty() && range.end <= range.start;
-        Changes { failure: is_empty.then(|| InvalidInput::EmptyRange.into()), ..Changes::of(self, [range], from) }
+        Changes {
+            failure: is_empty.then(|| InvalidInput::EmptyRange.into()),
+            ..Changes::of(self, range.clone(), vec![range], from)
+        }
     }
 }
 
@@ -80,15 +99,23 @@ impl Space {
         // The shards of a whole space adjoin, and need no more streams than they have regions.
         let whole = start.is_empty().then(|| vec![self.layout.space.prefix_range(&[])]);
         let ranges = whole.unwrap_or_else(|| self.layout.ranges(&start, &end));
-        let ranges = ranges.into_iter().map(|(start, end)| ScanRange { start, end });
-        Changes { space: Some(self.clone()), ..Changes::of(&self.client, ranges, from) }
+        let ranges = ranges.into_iter().map(|(start, end)| ScanRange { start, end }).collect();
+        Changes {
+            space: Some(self.clone()),
+            ..Changes::of(&self.client, ScanRange::prefix(prefix.as_ref()), ranges, from)
+        }
     }
 }
 
 impl Changes {
     /// A feed of one or more ranges that do not overlap.
-    fn of(client: &Client, ranges: impl IntoIterator<Item = ScanRange>, from: Timestamp) -> Self {
+    fn of(client: &Client, range: ScanRange, stored: Vec<ScanRange>, from: Timestamp) -> Self {
         let mut changes = Changes {
+            client: client.clone(),
+            range,
+            stored,
+            continuity: Continuity::new(from.into()),
+            fails_with_history: false,
             parts: FuturesUnordered::new(),
             positions: BTreeSet::new(),
             resolved: from,
@@ -97,9 +124,42 @@ impl Changes {
             space: None,
             failure: None,
         };
-        let feed = client.inner.feeds.fetch_add(1, Ordering::Relaxed);
-        ranges.into_iter().for_each(|range| changes.follow(Part::new(client.clone(), feed, range, from)));
+        changes.start(from.into());
         changes
+    }
+
+    /// Discards all that was received, and subscribes from `position`.
+    fn start(&mut self, position: FeedPosition) {
+        self.parts.clear();
+        self.positions.clear();
+        self.ready.clear();
+        self.transactions.iter_mut().for_each(Transactions::clear);
+        (self.resolved, self.continuity) = (position.resolved, Continuity::new(position));
+        let feed = self.client.inner.feeds.fetch_add(1, Ordering::Relaxed);
+        for range in self.stored.clone() {
+            self.follow(Part::new(self.client.clone(), feed, range, position.resolved));
+        }
+    }
+
+    /// Starts from the [`Changes::position`] of an earlier feed of the same keys. If the cluster has lost anything that
+    /// this feed delivered, the first event is [`ChangeEvent::Invalidated`]. Call it before [`Changes::next`].
+    #[must_use]
+    pub fn resuming(mut self, position: FeedPosition) -> Self {
+        self.start(position);
+        self
+    }
+
+    /// Where to resume once the events that were returned so far are processed.
+    pub fn position(&self) -> FeedPosition {
+        self.continuity.position
+    }
+
+    /// Fails with `history_ended` instead of invalidating the range, and takes no receipts. For copies of a cluster,
+    /// which keep their own positions and may have the better data.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn failing_with_history(self) -> Self {
+        Changes { fails_with_history: true, ..self }
     }
 
     /// Yields [`ChangeEvent::Transaction`] instead of single changes: each transaction once, in commit order, with all
@@ -118,25 +178,64 @@ impl Changes {
     /// [`crate::Refusal::SnapshotTooOld`] when garbage collection has passed the feed's position.
     pub async fn next(&mut self) -> Result<ChangeEvent> {
         loop {
-            if let (Some(space), Some(ChangeEvent::Resolved(_))) = (&self.space, self.ready.front()) {
-                space.check().await?;
+            let has_failed = self.failure.is_some() && self.ready.is_empty();
+            if !has_failed
+                && self.continuity.is_due()
+                && let Some(timestamp) = Box::pin(self.check_history()).await?
+            {
+                return Ok(ChangeEvent::Invalidated { range: self.range.clone(), timestamp });
+            }
+            if let Some(&ChangeEvent::Resolved(resolved)) = self.ready.front() {
+                if let Some(space) = &self.space {
+                    space.check().await?;
+                }
+                self.continuity.position.resolved = resolved;
             }
             if let Some(event) = self.ready.pop_front() {
                 return Ok(event);
             }
-            if let Some(failure) = &self.failure {
-                return Err(failure.clone());
+            if let Some(failure) = self.failure.take_if(|it| it.is_retryable()).or_else(|| self.failure.clone()) {
+                return Err(failure);
             }
-            let (part, step) = self.parts.next().await.expect("a feed that has not failed has a part");
-            match self.take(part, step) {
-                Err(error) if error.is_retryable() => return Err(error),
-                Err(error) => {
-                    self.parts.clear();
-                    self.failure = Some(error);
-                }
-                Ok(()) => {}
+            let first = self.parts.next().await.expect("a feed that has not failed has a part");
+            self.failure = self.gather(first).err();
+            if self.failure.as_ref().is_some_and(|it| !it.is_retryable()) {
+                self.parts.clear();
             }
         }
+    }
+
+    /// Takes in one step, and those that are ready too if the lineage has to be read.
+    fn gather(&mut self, (part, step): (Part, Result<Step>)) -> Result<()> {
+        self.take(part, step)?;
+        for _ in 1..if self.continuity.is_due() { GATHERED_MAX } else { 1 } {
+            let Some((part, step)) = self.parts.next().now_or_never().flatten() else { break };
+            self.take(part, step)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the present if what the consumer has is void. It changes nothing before its last wait.
+    async fn check_history(&mut self) -> Result<Option<Timestamp>> {
+        let (lineage, horizon) = self.client.lineage_and_horizon(self.continuity.wants_receipt).await?;
+        if let Err(ended) = self.continuity.check(&lineage) {
+            if self.fails_with_history {
+                return Err(Error::Refused { address: THIS_CLIENT.to_owned(), reason: ended.tagged() });
+            }
+            let now = self.client.timestamp().await?;
+            self.start(FeedPosition::in_history(lineage.current(), now));
+            return Ok(Some(now));
+        }
+        let mut is_void = false;
+        if self.continuity.is_new() && !self.fails_with_history && !failpoint::is_on(FEED_IGNORES_HISTORY) {
+            is_void = self.continuity.is_doubtful(&lineage);
+            if let Some(space) = &self.space {
+                is_void |= space.is_replacement_since(self.resolved).await?;
+            }
+        }
+        let now = if is_void { Some(self.client.timestamp().await?) } else { None };
+        self.continuity.accept(lineage, horizon);
+        Ok(now)
     }
 
     fn follow(&mut self, mut part: Part) {
@@ -150,12 +249,16 @@ impl Changes {
     /// Takes in what a part has received, and lets the part go on.
     fn take(&mut self, mut part: Part, step: Result<Step>) -> Result<()> {
         self.positions.remove(&part.position());
-        if let Ok(Step::Received(response)) = &step {
+        if let Ok(Step::Received(response, is_first)) = &step {
+            // The timestamp of a range event need not be one that was allocated.
+            let commits = response.events.iter().filter(|event| event.start_ts != 0).map(|event| event.commit_ts);
+            let newest = commits.fold(response.resolved_ts, u64::max);
+            self.continuity.received(newest, !response.events.is_empty(), *is_first);
             part.resolve(Timestamp(response.resolved_ts));
         }
         self.follow(part);
         let response = match step? {
-            Step::Received(response) => response,
+            Step::Received(response, _) => response,
             Step::Split(rest) => {
                 self.follow(*rest);
                 return Ok(());
@@ -173,6 +276,9 @@ impl Changes {
             self.resolved = resolved;
             self.transactions.iter_mut().for_each(|transactions| transactions.release(resolved, &mut self.ready));
             self.ready.push_back(ChangeEvent::Resolved(resolved));
+            if !self.fails_with_history {
+                self.continuity.resolving();
+            }
         }
         Ok(())
     }

@@ -31,7 +31,8 @@ pub(super) struct Part {
 }
 
 pub(super) enum Step {
-    Received(SubscribeResponse),
+    /// A response, and whether it is the first of its stream.
+    Received(SubscribeResponse, bool),
     /// The part ends at a region's boundary; this is the rest of its former range.
     Split(Box<Part>),
 }
@@ -81,7 +82,7 @@ impl Part {
                         client.inner.router.succeeded(&route);
                     }
                     self.stream = Some((route, stream));
-                    return Ok(Step::Received(response));
+                    return Ok(Step::Received(response, budget.is_some()));
                 }
                 Ok(Some(Err(error))) => Failure::Rpc(error),
                 Ok(None) => Failure::Rpc(RpcError::Disconnected("the store closed the stream".to_owned())),

@@ -27,6 +27,10 @@ impl Transactions {
         Self { changes: BTreeMap::new(), ranges: Vec::new(), bytes: 0, bytes_max }
     }
 
+    pub(super) fn clear(&mut self) {
+        *self = Self::new(self.bytes_max);
+    }
+
     pub(super) fn add(&mut self, timestamp: Timestamp, event: ChangeEvent) -> Result<()> {
         let ChangeEvent::Change(change) = event else {
             if !self.ranges.iter().any(|(_, known)| *known == event) {

@@ -36,6 +36,12 @@ pub trait TimestampOracle: Send + Sync + 'static {
         false
     }
 
+    /// The id of the cluster's history as of the latest timestamp; 0 if there is none.
+    #[doc(hidden)]
+    fn history(&self) -> u64 {
+        0
+    }
+
     /// Why the latest try failed, for an oracle that retries by itself; `None` after a success. The client reports it
     /// when a call of [`Self::timestamps`] times out.
     fn last_failure(&self) -> Option<OracleError> {

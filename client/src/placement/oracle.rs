@@ -2,7 +2,7 @@
 //! fails is given up at once; the others know the new one.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -35,6 +35,7 @@ pub struct PlacementOracle {
     queue: OracleQueue<LeaderWay>,
     link: PlacementLink,
     has_repeated: Arc<AtomicBool>,
+    history: Arc<AtomicU64>,
     last_failure: Arc<Mutex<Option<OracleError>>>,
 }
 
@@ -50,12 +51,19 @@ impl PlacementOracle {
     }
 
     fn over(link: PlacementLink, accepts_repeat: bool) -> Self {
-        let way =
-            LeaderWay { link, open: None, last_failure: Arc::default(), accepts_repeat, has_repeated: Arc::default() };
+        let way = LeaderWay {
+            link,
+            open: None,
+            last_failure: Arc::default(),
+            accepts_repeat,
+            has_repeated: Arc::default(),
+            history: Arc::default(),
+        };
         Self {
             link: way.link.clone(),
             last_failure: way.last_failure.clone(),
             has_repeated: way.has_repeated.clone(),
+            history: way.history.clone(),
             queue: OracleQueue::new(way),
         }
     }
@@ -68,6 +76,10 @@ impl TimestampOracle for PlacementOracle {
 
     fn is_standby(&self) -> bool {
         self.has_repeated.load(Ordering::Relaxed)
+    }
+
+    fn history(&self) -> u64 {
+        self.history.load(Ordering::Relaxed)
     }
 
     fn last_failure(&self) -> Option<OracleError> {
@@ -113,6 +125,7 @@ struct LeaderWay {
     open: Option<(PlacementLeader, TsoStream)>,
     last_failure: Arc<Mutex<Option<OracleError>>>,
     accepts_repeat: bool,
+    history: Arc<AtomicU64>,
     has_repeated: Arc<AtomicBool>,
 }
 
@@ -123,6 +136,7 @@ impl Clone for LeaderWay {
             open: None,
             last_failure: self.last_failure.clone(),
             has_repeated: self.has_repeated.clone(),
+            history: self.history.clone(),
             ..*self
         }
     }
@@ -182,7 +196,7 @@ impl LeaderWay {
                 // A standby that has no timestamp yet says so in the header.
                 let has_none = self.accepts_repeat && answer.header.as_ref().is_some_and(|it| it.error.is_some());
                 self.has_repeated.store(answer.repeated || has_none, Ordering::Relaxed);
-                Ok(first_of(&answer, count))
+                Ok(first_of(&answer, count).inspect(|_| self.history.store(answer.nokv_history, Ordering::Relaxed)))
             }
             Err(status) => {
                 self.link.lost(&leader);

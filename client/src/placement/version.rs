@@ -1,8 +1,8 @@
-//! The cluster version, for callers that need a feature of a newer release.
-//! It is asked of placement's leader each time; a leader of release 0.2 does not know the call.
+//! The cluster version, for callers that need a feature of a newer release, and the cluster's histories.
+//! They are asked of placement's leader each time; a leader of release 0.2 does not know the call.
 
-use nokv_proto::nokvpb::ClusterVersionRequest;
 use nokv_proto::nokvpb::upgrade_client::UpgradeClient;
+use nokv_proto::nokvpb::{ClusterVersionRequest, ClusterVersionResponse, Lineage};
 use nokv_proto::version::{Feature, Version};
 use tonic::{Code, Response, Status};
 
@@ -20,7 +20,7 @@ impl PlacementLink {
 }
 
 async fn ask_version(leader: PlacementLeader) -> Result<Response<Version>, Status> {
-    let request = ClusterVersionRequest { cluster_id: leader.cluster_id };
+    let request = ClusterVersionRequest { cluster_id: leader.cluster_id, ..Default::default() };
     match UpgradeClient::new(leader.channel()).get_cluster_version(request).await {
         Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(Version::BASE)),
         response => Ok(response?.map(|response| Version::of_field(&response.version))),
@@ -43,6 +43,32 @@ impl Client {
             Some(link) => link.cluster_version().await,
             None => Ok(Version::BASE),
         }
+    }
+
+    /// The cluster's histories now; none below cluster version 0.4, or without placement.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] at the deadline.
+    #[doc(hidden)]
+    pub async fn lineage(&self) -> crate::Result<Lineage> {
+        Ok(self.lineage_and_horizon(false).await?.0)
+    }
+
+    /// The lineage, and the timestamp up to which no election can add to it.
+    #[doc(hidden)]
+    pub async fn lineage_and_horizon(&self, wants_receipt: bool) -> crate::Result<(Lineage, u64)> {
+        let ask = |leader: PlacementLeader| async move {
+            let request = ClusterVersionRequest { cluster_id: leader.cluster_id, wants_lineage: true, wants_receipt };
+            match UpgradeClient::new(leader.channel()).get_cluster_version(request).await {
+                Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(Default::default())),
+                response => response,
+            }
+        };
+        let ClusterVersionResponse { lineage, horizon_ts, .. } = match self.inner.router.placement() {
+            Some(_) => self.ask_placement(&mut self.budget("look up history"), ask).await?,
+            None => ClusterVersionResponse::default(),
+        };
+        Ok(lineage.map_or((Lineage::default(), u64::MAX), |lineage| (lineage, horizon_ts)))
     }
 
     /// Checks that the cluster version enables `feature`.

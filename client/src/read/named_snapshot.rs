@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use nokv_percolator::Timestamp;
 use nokv_proto::errors::{self, ErrorCode};
+use nokv_proto::history::Cause;
 use nokv_proto::nokvpb::placement_client::PlacementClient;
 use nokv_proto::nokvpb::{ChangeSnapshotRequest, ViewRequest};
 use tonic::{Code, Response, Status};
@@ -26,6 +27,14 @@ pub struct NamedSnapshot {
     pub name: String,
     /// Its timestamp.
     pub version: Timestamp,
+    ended_by: Option<Cause>,
+}
+
+impl NamedSnapshot {
+    /// False if a restore, a recovery, a salvage or replication may have removed or replaced its data.
+    pub fn is_intact(&self) -> bool {
+        self.ended_by.is_none()
+    }
 }
 
 impl Client {
@@ -51,11 +60,19 @@ impl Client {
     /// The keyspace as of the moment at which the snapshot `name` was created.
     ///
     /// # Errors
-    /// [`Error::Refused`] if the snapshot does not exist; otherwise as [`Client::create_snapshot`].
+    /// [`Error::Refused`] if the snapshot does not exist, or is not [intact](NamedSnapshot::is_intact); otherwise as
+    /// [`Client::create_snapshot`].
     pub async fn named_snapshot(&self, name: &str) -> Result<Snapshot> {
         let known = self.list_snapshots().await?.into_iter().find(|known| known.name == name);
         let missing = || refused(THIS_CLIENT, errors::tag(ErrorCode::NotFound, format!("snapshot {name:?} not found")));
-        known.map(|known| self.snapshot_of(known.version)).ok_or_else(missing)
+        let NamedSnapshot { version, ended_by, .. } = known.ok_or_else(missing)?;
+        let Some(cause) = ended_by else { return Ok(self.snapshot_of(version)) };
+        let (state, advice) = match cause.is_repair() {
+            true => ("may be incomplete", format!("to read what is left, use its timestamp {version}")),
+            false => ("has lost its data", "drop it".to_owned()),
+        };
+        let reason = format!("snapshot {name:?} {state}, because {}; {advice}", cause.clause());
+        Err(refused(THIS_CLIENT, errors::tag(ErrorCode::HistoryEnded, reason)))
     }
 
     /// All named snapshots, by name.
@@ -79,8 +96,11 @@ impl Client {
             let request = ViewRequest { cluster_id: leader.cluster_id, ended_max: 0 };
             PlacementClient::new(leader.channel()).view(request).await
         });
-        let named =
-            |it: nokv_proto::nokvpb::Snapshot| NamedSnapshot { name: it.name, version: Timestamp(it.timestamp) };
+        let named = |it: nokv_proto::nokvpb::Snapshot| NamedSnapshot {
+            ended_by: it.ended_by.map(|_| it.ended_by()),
+            name: it.name,
+            version: Timestamp(it.timestamp),
+        };
         let mut snapshots: Vec<_> = view.await?.snapshots.into_iter().map(named).collect();
         snapshots.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(snapshots)

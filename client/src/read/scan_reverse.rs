@@ -156,6 +156,8 @@ struct ReverseScan(kvrpcpb::ScanRequest);
 impl Call for ReverseScan {
     type Response = kvrpcpb::ScanResponse;
 
+    const NAMES_HISTORY: bool = true;
+
     fn with_context(self, context: kvrpcpb::Context) -> Self {
         ReverseScan(self.0.with_context(context))
     }

@@ -7,6 +7,8 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 use nokv_percolator::Timestamp;
 use nokv_percolator::failpoint::{self, SERVE_FUTURE_READS};
+use nokv_proto::errorpb;
+use nokv_proto::errors::{ErrorCode, code_of};
 use nokv_proto::kvrpcpb::Context;
 use nokv_proto::metapb::Peer;
 
@@ -19,6 +21,9 @@ use crate::error::{Error, Result};
 use crate::options::ReadFrom;
 use crate::oracle::OracleError;
 use crate::rpc::RpcError;
+
+/// Time for which wrong routes are taken for the effect of a split, a merge or a move.
+const MISROUTED_MAX: Duration = Duration::from_millis(250);
 
 /// Why a request has no response.
 enum NoResponse {
@@ -41,9 +46,11 @@ impl Client {
     ) -> Result<Option<C::Response>> {
         let inner = &self.inner;
         budget.check()?;
+        let nokv_history = if C::NAMES_HISTORY { self.pinned_history(budget).await? } else { 0 };
         let full_timeout = inner.options.timeout_for(call.bytes());
         let timeout = budget.request_timeout(full_timeout);
-        let call = call.with_context(Context { nokv_awaits_standby: !self.lets_stores_wait, ..route.context() });
+        let call =
+            call.with_context(Context { nokv_awaits_standby: !self.lets_stores_wait, nokv_history, ..route.context() });
         let verdict = match self.response(route, call.send(inner.rpc.as_ref(), &route.address), timeout).await {
             Err(NoResponse::Replaced(leader)) => {
                 budget.note(format!(
@@ -59,7 +66,7 @@ impl Client {
                 }
                 Some(error) => {
                     budget.note(format!("store {}: {}", route.peer.store_id, error.message));
-                    inner.router.region_failed(route, *error)
+                    Box::pin(self.region_refused(route, *error, nokv_history, budget)).await?
                 }
             },
             Err(NoResponse::Failed(error)) => {
@@ -94,6 +101,40 @@ impl Client {
                 Err(error)
             }
         }
+    }
+
+    /// Learns from the region error of a request that has named `history`.
+    async fn region_refused(
+        &self,
+        route: &Route,
+        error: errorpb::Error,
+        history: u64,
+        budget: &mut Budget,
+    ) -> Result<Verdict> {
+        if history != 0 && code_of(&error.message) == Some(ErrorCode::HistoryEnded) {
+            return self.history_refused(route, history, budget).await;
+        }
+        let (router, oracle) = (&self.inner.router, &self.inner.oracle);
+        let is_misrouted =
+            error.region_not_found.is_some() || error.epoch_not_match.is_some() || error.key_not_in_region.is_some();
+        let verdict = router.region_failed(route, error);
+        if is_misrouted && router.has_placement() && budget.elapsed() >= MISROUTED_MAX {
+            // Old disks bring older epochs back, which the cache rejects. A timestamp tells the current history.
+            let _ = tokio::time::timeout(MISROUTED_MAX.min(budget.remaining()), oracle.timestamps(1)).await;
+            router.forget_before(oracle.history());
+        }
+        Ok(verdict)
+    }
+
+    /// Finds out who is behind after a store has refused `history`. A timestamp moves this client's pin, or ends it.
+    async fn history_refused(&self, route: &Route, history: u64, budget: &mut Budget) -> Result<Verdict> {
+        self.draw(budget).await?;
+        if self.inner.oracle.history() != history {
+            return Ok(Verdict::Again { wait: Wait::Moved, at_least: Duration::ZERO, may_have_run: false });
+        }
+        // The store is cut off from placement, so another one may lead by now.
+        let not_leader = Some(Default::default());
+        Ok(self.inner.router.region_failed(route, errorpb::Error { not_leader, ..Default::default() }))
     }
 
     /// Waits for the response to a request that was `sent` by `route`: for `timeout`, or until another peer leads.
@@ -194,9 +235,15 @@ impl Client {
         loop {
             budget.check()?;
             let timeout = budget.request_timeout(self.inner.options.request_timeout);
+            let before = self.origin();
             match tokio::time::timeout(timeout, self.inner.oracle.timestamps(count)).await {
                 Ok(Ok(Timestamp::ZERO)) => return Err(Error::Protocol("timestamp oracle: returned 0".to_owned())),
-                Ok(Ok(timestamp)) => return Ok(timestamp),
+                Ok(Ok(timestamp)) => {
+                    if self.accepts(before, timestamp, budget).await? {
+                        return Ok(timestamp);
+                    }
+                    continue;
+                }
                 Ok(Err(error @ OracleError::Protocol(_))) => return Err(Error::Protocol(error.to_string())),
                 Ok(Err(error)) => budget.note_unreached(error.to_string()),
                 Err(_) => budget.note_unreached(match self.inner.oracle.last_failure() {

@@ -11,6 +11,9 @@ pub(crate) trait Call: Clone + Send + Sync + 'static {
     /// Its response.
     type Response: Send + 'static;
 
+    /// True if it reads or writes for the caller. What finishes a transaction is sent in any history.
+    const NAMES_HISTORY: bool;
+
     /// Sets region, epoch and peer. The context's lists of locks, its task id and its source stay.
     fn with_context(self, context: kvrpcpb::Context) -> Self;
 
@@ -26,8 +29,13 @@ pub(crate) trait Call: Clone + Send + Sync + 'static {
 
 macro_rules! call {
     ($request:ty, $response:ty, $method:ident) => {
+        call!($request, $response, $method, names_history = false);
+    };
+    ($request:ty, $response:ty, $method:ident, names_history = $names_history:expr) => {
         impl Call for $request {
             type Response = $response;
+
+            const NAMES_HISTORY: bool = $names_history;
 
             fn with_context(mut self, context: kvrpcpb::Context) -> Self {
                 let kvrpcpb::Context { resolved_locks, committed_locks, task_id, request_source, .. } =
@@ -52,10 +60,10 @@ macro_rules! call {
     };
 }
 
-call!(kvrpcpb::GetRequest, kvrpcpb::GetResponse, kv_get);
-call!(kvrpcpb::BatchGetRequest, kvrpcpb::BatchGetResponse, kv_batch_get);
-call!(kvrpcpb::ScanRequest, kvrpcpb::ScanResponse, kv_scan);
-call!(kvrpcpb::PrewriteRequest, kvrpcpb::PrewriteResponse, txn_prewrite);
+call!(kvrpcpb::GetRequest, kvrpcpb::GetResponse, kv_get, names_history = true);
+call!(kvrpcpb::BatchGetRequest, kvrpcpb::BatchGetResponse, kv_batch_get, names_history = true);
+call!(kvrpcpb::ScanRequest, kvrpcpb::ScanResponse, kv_scan, names_history = true);
+call!(kvrpcpb::PrewriteRequest, kvrpcpb::PrewriteResponse, txn_prewrite, names_history = true);
 call!(kvrpcpb::CommitRequest, kvrpcpb::CommitResponse, txn_commit);
 call!(kvrpcpb::CheckTxnStatusRequest, kvrpcpb::CheckTxnStatusResponse, txn_status);
 call!(kvrpcpb::CheckSecondaryLocksRequest, kvrpcpb::CheckSecondaryLocksResponse, check_secondary_locks);

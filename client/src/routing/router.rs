@@ -71,6 +71,8 @@ pub(crate) struct Router {
     placement: Option<PlacementLink>,
     /// The recovery number under which `regions` and `addresses` were filled.
     recovery_number: AtomicU64,
+    /// The history for which `regions` was last emptied.
+    history: AtomicU64,
     /// Counter for reads from replicas in turn.
     turn: AtomicUsize,
     pub(crate) watches: LeaderWatches,
@@ -81,6 +83,7 @@ impl Router {
         Router {
             placement: directory.placement(),
             recovery_number: AtomicU64::new(0),
+            history: AtomicU64::new(0),
             directory,
             regions: Mutex::default(),
             health: Mutex::default(),
@@ -221,6 +224,10 @@ impl Router {
         Verdict::Again { wait: Wait::Moved, at_least: Duration::ZERO, may_have_run: true }
     }
 
+    pub(crate) fn has_placement(&self) -> bool {
+        self.placement.is_some()
+    }
+
     /// Learns from a region error.
     ///
     /// Only errors that a store can return before it proposes anything, or that it returns because the entry was
@@ -270,6 +277,13 @@ impl Router {
             again(Wait::Moved, true)
         } else {
             again(Wait::Busy, true)
+        }
+    }
+
+    /// Empties the region cache, once for each history.
+    pub(crate) fn forget_before(&self, history: u64) {
+        if self.history.swap(history, Ordering::AcqRel) != history {
+            *self.regions.lock() = RegionCache::default();
         }
     }
 

@@ -27,6 +27,12 @@ pub trait NearStore: fmt::Debug + Send + Sync + 'static {
     fn timestamps(&self, _count: u32) -> BoxFuture<'_, Option<Timestamp>> {
         ready(None).boxed()
     }
+
+    /// The id of the cluster's history as of the latest of those timestamps.
+    #[doc(hidden)]
+    fn history(&self) -> u64 {
+        0
+    }
 }
 
 /// Timestamps of the own process while it leads placement, else of whoever does.
@@ -40,8 +46,8 @@ impl TimestampOracle for NearOracle {
     fn timestamps(&self, count: u32) -> BoxFuture<'_, Result<Timestamp, OracleError>> {
         let answered = async move {
             match self.store.timestamps(count).await {
-                // The others notice the end of a standby by answering once more.
-                Some(first) if !self.others.is_standby() => Ok(first),
+                // The others notice the end of a standby, or of a history, by answering once more.
+                Some(first) if !self.others.is_standby() && self.store.history() == self.history() => Ok(first),
                 _ => self.others.timestamps(count).await,
             }
         };
@@ -50,6 +56,10 @@ impl TimestampOracle for NearOracle {
 
     fn is_standby(&self) -> bool {
         self.others.is_standby()
+    }
+
+    fn history(&self) -> u64 {
+        self.others.history()
     }
 
     fn last_failure(&self) -> Option<OracleError> {

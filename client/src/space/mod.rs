@@ -4,12 +4,13 @@
 //!
 //! | file | what |
 //! | --- | --- |
-//! | `open.rs` | opens and creates them |
+//! | `open.rs`, `allocate.rs` | opens and creates them; chooses a new id |
 //! | `merge.rs`, `locate.rs` | ordered scans over shards; the shard, region and nodes of a key |
 //! | `views.rs` | spaces within a snapshot or a transaction |
 //! | `spread.rs` | has the regions of a new sharded space split |
 //! | `sweep.rs` | removes expired entries and the data of dropped spaces |
 
+mod allocate;
 pub(crate) mod locate;
 mod merge;
 mod open;
@@ -23,6 +24,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_percolator::{ShownKey, Timestamp};
+use nokv_proto::errors::ErrorCode;
 use nokv_spaces::{
     Directory, Dropped, HEAD_BYTES_MAX, Layout, Sharding, Value, end_of, parts_of, span_of, span_of_prefix, two_way,
 };
@@ -32,6 +34,7 @@ use tokio::time::Instant;
 use self::views::{SpaceRange, SpaceSnapshot};
 use crate::client::Client;
 use crate::error::{Error, InvalidInput, Result};
+use crate::history_pin::HistoryPin;
 use crate::read::scan::{Pair, ScanRange};
 use crate::refusal::{Refusal, THIS_CLIENT};
 use crate::txn::mutation::Mutation;
@@ -53,8 +56,8 @@ pub struct Space {
     is_two_way: bool,
     /// Its record in the directory, which differs from that of any other space of this name.
     opened_as: Bytes,
-    /// The last time that it was there.
-    seen: Arc<Mutex<Instant>>,
+    /// The last time that it was there, and in which history.
+    seen: Arc<Mutex<(Instant, HistoryPin)>>,
 }
 
 impl Client {
@@ -78,7 +81,8 @@ impl Client {
     pub async fn drop_space(&self, name: impl AsRef<str>) -> Result<bool> {
         let name: Arc<str> = name.as_ref().into();
         let key = self.key_of_name(&name)?;
-        let dropped = self.run(|transaction, _attempt| {
+        let client = self.in_one_history();
+        let dropped = client.run(|transaction, _attempt| {
             let (name, key) = (name.clone(), key.clone());
             Box::pin(async move {
                 let Some(record) = transaction.get(&key).await? else { return Ok::<_, Error>(None) };
@@ -93,11 +97,12 @@ impl Client {
             })
         });
         let Some(dropped) = dropped.await? else { return Ok(false) };
+        client.anchor_pin().await?;
         if let [entries, _replicators_records] = dropped.as_slice() {
             self.two_way_job(&name, entries.space).end().await;
         }
         for part in &dropped {
-            self.remove_dropped(part).await?;
+            client.remove_dropped(part).await?;
         }
         Ok(true)
     }
@@ -147,8 +152,8 @@ impl Space {
     /// As [`Space::get`].
     pub async fn get_with_ttl(&self, key: impl AsRef<[u8]>) -> Result<Option<WithTtl>> {
         let whole_key = self.checked_key(key.as_ref())?;
-        self.check().await?;
-        let Some(bytes) = self.client.get(whole_key).await? else { return Ok(None) };
+        let whole_key = &whole_key;
+        let Some(bytes) = self.run(|client| async move { client.get(whole_key).await }).await? else { return Ok(None) };
         // Only an entry that ends needs a timestamp.
         let ends = understood(key.as_ref(), Value::decode_entry(&bytes))?.ends_at_ms.is_some();
         let now = if ends { self.client.timestamp().await? } else { Timestamp::ZERO };
@@ -183,9 +188,8 @@ impl Space {
         let whole_key = self.checked_key(key)?;
         // What is wrong is said before anything is sent.
         self.new_value(key, value.clone(), ttl, Timestamp::ZERO)?;
-        self.check().await?;
         let make = |start_ts| Ok(Mutation::put(&whole_key, self.new_value(key, value.clone(), ttl, start_ts)?));
-        self.client.write_made("put", make).await
+        self.run(|client| async move { client.write_made("put", make).await }).await
     }
 
     /// Removes `key`, if it exists, in its own transaction.
@@ -194,11 +198,14 @@ impl Space {
     /// As [`Space::put`].
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<Timestamp> {
         let whole_key = self.checked_key(key.as_ref())?;
-        self.check().await?;
-        match self.tombstone() {
-            Some(tombstone) => self.client.put(whole_key, tombstone).await,
-            None => self.client.delete(whole_key).await,
-        }
+        let whole_key = &whole_key;
+        let deleted = self.run(|client| async move {
+            match self.tombstone() {
+                Some(tombstone) => client.put(whole_key, tombstone).await,
+                None => client.delete(whole_key).await,
+            }
+        });
+        deleted.await
     }
 
     /// The entries within `bounds` in key order, from a snapshot taken when the first entry is requested.
@@ -254,38 +261,81 @@ impl Space {
         self.layout.key(key).map_err(|error| open::invalid(&self.name, &error))
     }
 
-    /// True if the space was seen so recently that it need not be looked up.
-    pub(crate) fn is_trusted(&self) -> bool {
-        self.seen.lock().elapsed() < TRUSTED
+    /// The history in which its id was last confirmed.
+    pub(crate) fn pin(&self) -> HistoryPin {
+        self.seen.lock().1.clone()
     }
 
-    /// Refuses if the space was dropped, which is looked up every few seconds.
+    /// True if the space was seen recently and in the history that `user` is in, so that it need not be looked up.
+    pub(crate) fn is_trusted(&self, user: &Client) -> bool {
+        let seen = self.seen.lock();
+        seen.0.elapsed() < TRUSTED && user.is_in_history(&seen.1)
+    }
+
+    /// Refuses if the space was dropped or lost, which is looked up every few seconds and in every new history.
     pub(crate) async fn check(&self) -> Result<()> {
-        if self.is_trusted() {
+        self.check_with(&self.client).await
+    }
+
+    /// The same for a snapshot or a transaction, whose timestamp `user` has allocated.
+    pub(crate) async fn check_with(&self, user: &Client) -> Result<()> {
+        if self.is_trusted(user) {
             return Ok(());
         }
-        self.record().await.map(drop)
+        Box::pin(self.record()).await.map(drop)
+    }
+
+    /// Runs a single operation in the history in which the space was seen, or else in the next one that has it.
+    async fn run<T, F: Future<Output = Result<T>>>(&self, operation: impl Fn(Client) -> F) -> Result<T> {
+        loop {
+            self.check().await?;
+            let pin = self.pin();
+            match operation(self.client.pinned(&pin)).await {
+                Err(error) if error.code() == ErrorCode::HistoryEnded && pin.has_ended() => {}
+                outcome => return outcome,
+            }
+        }
     }
 
     /// Like [`Space::check`], before a read of `transaction`. A drop deletes the entries only after it has taken
     /// effect, so a serializable transaction reads and validates the space's record too.
     async fn check_for(&self, transaction: &Transaction) -> Result<()> {
-        let Some(reads) = &transaction.reads else { return self.check().await };
+        let Some(reads) = &transaction.reads else { return self.check_with(&transaction.client).await };
         let key = Directory::SPACES.key(&self.name);
         if !reads.lock().lacks(&key, &self.opened_as) {
-            return self.check().await;
+            return self.check_with(&transaction.client).await;
         }
         let record = self.record().await?;
         transaction.record(|reads| reads.add_key(&key, Some(&record), None));
         Ok(())
     }
 
+    /// True if its name was that of another space at `then`.
+    pub(crate) async fn is_replacement_since(&self, then: Timestamp) -> Result<bool> {
+        let earlier = match self.client.get_at(Directory::SPACES.key(&self.name), then.max(Timestamp(1))).await {
+            Err(error) if error.code() == ErrorCode::TimestampInFuture => None,
+            record => record?.map(|record| open::decode(&self.name, &record)).transpose()?,
+        };
+        if earlier == Some(open::decode(&self.name, &self.opened_as)?) {
+            return Ok(false);
+        }
+        self.record().await.map(|_| earlier.is_some())
+    }
+
     /// Its newest record in the directory.
     async fn record(&self) -> Result<Bytes> {
-        let now = Instant::now();
-        match self.client.get(Directory::SPACES.key(&self.name)).await? {
-            Some(record) if open::decode(&self.name, &record)?.0 == self.layout.space => {
-                *self.seen.lock() = now;
+        let (now, mut pin) = (Instant::now(), self.pin());
+        let record = loop {
+            match self.client.pinned(&pin).get(Directory::SPACES.key(&self.name)).await {
+                // The pin of a caller's client is the caller's to replace.
+                Err(_) if pin.has_ended() && self.client.pin.is_none() => pin = HistoryPin::default(),
+                record => break record?,
+            }
+        };
+        match record {
+            // Another cluster may have the same name and id with other options.
+            Some(record) if open::decode(&self.name, &record)? == open::decode(&self.name, &self.opened_as)? => {
+                *self.seen.lock() = (now, pin);
                 Ok(record)
             }
             _ => Err(Refusal::SpaceDropped { name: self.name.to_string() }.into()),

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use nokv_proto::errors::{ErrorCode, tag};
 use nokv_proto::version::Feature;
-use nokv_spaces::{AccountId, Directory, Layout, Sharding, ShardingError, SpaceOptions};
+use nokv_spaces::{AccountId, Directory, Kind, Layout, Sharding, ShardingError, SpaceOptions};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Space, refused, understood};
 use crate::client::Client;
 use crate::error::{Error, Result};
+use crate::history_pin::HistoryPin;
 
 impl Client {
     /// Opens the space with this name, creating it if it does not exist. Its keys are isolated from plain keys and from
@@ -77,16 +78,18 @@ impl Client {
     /// As [`Client::space`].
     pub async fn existing_space(&self, name: impl AsRef<str>) -> Result<Option<Space>> {
         let name = name.as_ref();
-        let record = self.get(self.key_of_name(name)?).await?;
-        record.map(|record| self.opened(name, &record, &SpaceOptions::default())).transpose()
+        let client = self.in_one_history();
+        let record = client.get_anchored(self.key_of_name(name)?).await?;
+        record.map(|record| self.opened(name, &record, client.history_pin(), &SpaceOptions::default())).transpose()
     }
 
     /// Opens a space, or creates it with the options that are `wanted`. One that exists must have those that are set.
     pub(crate) async fn open_space(&self, name: &str, wanted: &SpaceOptions) -> Result<Space> {
         let key = self.key_of_name(name)?;
         wanted.sharding.iter().try_for_each(Sharding::check).map_err(|error| invalid(name, &error))?;
-        if let Some(record) = self.get(&key).await? {
-            return self.opened(name, &record, wanted);
+        let client = self.in_one_history();
+        if let Some(record) = client.get_anchored(key.clone()).await? {
+            return self.opened(name, &record, client.history_pin(), wanted);
         }
         if wanted.is_two_way {
             self.require_with_placement(Feature::TwoWay).await?;
@@ -94,11 +97,12 @@ impl Client {
         if wanted.sharding.is_some() {
             self.require_sharding().await?;
         }
-        let record = self.create_space(name.into(), key.clone(), wanted.clone()).await?;
+        let record = client.create_space(key.clone(), wanted.clone()).await?;
+        client.anchor_pin().await?;
         if wanted.sharding.is_some() {
             self.spread_space(&key).await;
         }
-        self.opened(name, &record, wanted)
+        self.opened(name, &record, client.history_pin(), wanted)
     }
 
     /// Checks that the cluster version allows sharded spaces. A cluster without placement has no version to check.
@@ -111,18 +115,16 @@ impl Client {
     }
 
     /// The record of the space, which another client may have created first.
-    async fn create_space(&self, name: Arc<str>, key: Bytes, options: SpaceOptions) -> Result<Bytes> {
+    async fn create_space(&self, key: Bytes, options: SpaceOptions) -> Result<Bytes> {
         let created = self.run(move |transaction, _attempt| {
-            let (name, key, options) = (name.clone(), key.clone(), options.clone());
+            let (key, options) = (key.clone(), options.clone());
             Box::pin(async move {
                 if let Some(record) = transaction.get(&key).await? {
                     return Ok::<_, Error>(record);
                 }
-                let last_key = Directory::last_id_key(AccountId::NONE);
-                let last = transaction.get(&last_key).await?;
-                let (id, last) = understood(&*name, Directory::next_id(last.as_ref()))?;
+                let kinds: &[Kind] = if options.is_two_way { &[Kind::Space, Kind::Index] } else { &[Kind::Space] };
+                let id = transaction.allocate_id(AccountId::NONE, kinds).await?;
                 let record = Directory::record_of(id, &options);
-                transaction.put(&last_key, last)?;
                 transaction.put(&key, record.clone())?;
                 Ok(record)
             })
@@ -130,7 +132,7 @@ impl Client {
         created.await
     }
 
-    fn opened(&self, name: &str, record: &Bytes, wanted: &SpaceOptions) -> Result<Space> {
+    fn opened(&self, name: &str, record: &Bytes, pin: HistoryPin, wanted: &SpaceOptions) -> Result<Space> {
         let (space, stored) = decode(name, record)?;
         if let Some(wanted) = &wanted.sharding {
             wanted.check_same(stored.sharding.as_ref()).map_err(|error| invalid(name, &error))?;
@@ -150,7 +152,7 @@ impl Client {
             layout,
             is_two_way,
             opened_as: Bytes::copy_from_slice(record),
-            seen: Arc::new(Mutex::new(Instant::now())),
+            seen: Arc::new(Mutex::new((Instant::now(), pin))),
         })
     }
 }

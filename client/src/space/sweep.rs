@@ -30,11 +30,12 @@ impl Client {
     /// As [`Client::run`]. Entries that were deleted before the error stay deleted.
     pub async fn sweep_spaces(&self) -> Result<u64> {
         let (start, end) = Directory::ACCOUNTS.names();
-        let accounts = self.scan(ScanRange { start, end }, usize::MAX).await?;
+        let client = self.in_one_history();
+        let accounts = client.scan(ScanRange { start, end }, usize::MAX).await?;
         let accounts = accounts.iter().filter_map(|(_, record)| Directory::ACCOUNTS.space(record).ok());
         let mut removed = 0;
         for part in accounts.map(|part| AccountId(part.id.0)).chain([AccountId::NONE]) {
-            removed += self.sweep_part(part).await?;
+            removed += client.sweep_part(part).await?;
         }
         Ok(removed)
     }
@@ -56,6 +57,9 @@ impl Client {
     async fn sweep_dropped(&self, part: AccountId) -> Result<u64> {
         let (start, end) = Dropped::all(part);
         let records = self.scan(ScanRange { start, end }, usize::MAX).await?;
+        if !records.is_empty() {
+            self.anchor_pin().await?;
+        }
         // A record has the time at which its deletion began. It may have been committed only now.
         let (forgotten, mut removed) = (Instant::now() + BUCKET_CACHED, 0);
         for (key, record) in records {

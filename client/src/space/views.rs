@@ -80,7 +80,7 @@ impl SpaceSnapshot {
     /// As [`Space::get_with_ttl`].
     pub async fn get_with_ttl(&self, key: impl AsRef<[u8]>) -> Result<Option<WithTtl>> {
         let whole_key = self.space.checked_key(key.as_ref())?;
-        self.space.check().await?;
+        self.space.check_with(&self.snapshot.client).await?;
         let Some(bytes) = self.snapshot.get(whole_key).await? else { return Ok(None) };
         read(key.as_ref(), &bytes, self.snapshot.version())
     }
@@ -105,7 +105,7 @@ impl SpaceSnapshot {
     /// # Errors
     /// As [`Snapshot::scan_reverse`].
     pub async fn scan_reverse<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>, limit: usize) -> Result<Vec<Pair>> {
-        self.space.check().await?;
+        self.space.check_with(&self.snapshot.client).await?;
         let range = span_of(bounds);
         entries(&self.space, Source::Snapshot(&self.snapshot), range, limit, true).await
     }
@@ -391,11 +391,12 @@ impl SpaceRange {
     pub(crate) fn new(space: &Space, snapshot: Option<Snapshot>, span: Span) -> Self {
         let space = space.clone();
         let opened = async move {
-            space.check().await?;
-            let snapshot = match snapshot {
+            let mut snapshot = match snapshot {
                 Some(snapshot) => snapshot,
                 None => space.client.snapshot().await?,
             };
+            space.check_with(&snapshot.client).await?;
+            snapshot.client = snapshot.client.pinned(&space.pin());
             let at = snapshot.version();
             let pairs = stored_pairs(&space, snapshot, span)?;
             let seen = move |(key, bytes): Pair| std::future::ready(entry(&space, &key, &bytes, at));

@@ -224,14 +224,14 @@ impl Transaction {
     /// transaction has read more than can be validated.
     pub async fn commit(self) -> Result<Timestamp> {
         let Some(primary) = self.primary() else { return Ok(self.start_ts) };
-        if self.spaces.values().all(Space::is_trusted) {
+        if self.spaces.values().all(|space| space.is_trusted(&self.client)) {
             return self.commit_with(primary).await;
         }
         // Looking a space up waits for the cluster, so it belongs to the task that outlives a dropped future.
         let (client, start_ts) = (self.client.clone(), self.start_ts);
         let work = async move {
             for space in self.spaces.values() {
-                space.check().await?;
+                space.check_with(&self.client).await?;
             }
             self.commit_with(primary).await
         };
@@ -240,6 +240,10 @@ impl Transaction {
 
     /// Does not wait before the commit has a task of its own.
     async fn commit_with(mut self, primary: Bytes) -> Result<Timestamp> {
+        // The space with the highest id is the youngest: a cluster that goes back loses it first.
+        if let (None, Some(space)) = (&self.client.pin, self.spaces.values().next_back()) {
+            self.client = self.client.pinned(&space.pin());
+        }
         let reads = self.take_reads()?.map(Arc::new);
         if let Some(held) = self.held.take() {
             return self.client.commit_locked(held, primary, self.writes, reads).await;

@@ -32,12 +32,18 @@ use crate::routing::spread::{Batch, Located, OnError, Step};
 
 /// Names of the bugs that the simulator plants in validation.
 pub mod failpoints {
+    /// A change feed resumes in any history, and in a space that was created again.
+    pub const FEED_IGNORES_HISTORY: &str = "client: a feed ignores histories";
     /// Only single keys are validated.
     pub const SKIP_RANGE_VALIDATION: &str = "validation: skip ranges";
     /// Validation reads the newest versions, which does not raise `max_ts`.
     pub const VALIDATE_WITHOUT_TIMESTAMP: &str = "validation: read without a timestamp";
     /// A commit timestamp that replaces a refused one is not validated.
     pub const VALIDATE_ONCE: &str = "validation: only once";
+    /// Cached ids and times outlive the history of the cluster.
+    pub const KEEP_IDS_ACROSS_HISTORIES: &str = "keep ids across histories";
+    /// A new id follows the counter, whatever the cluster has lost.
+    pub const TRUST_ID_COUNTER: &str = "trust the id counter";
 }
 
 /// One validation at one timestamp.

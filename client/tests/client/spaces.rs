@@ -349,3 +349,18 @@ async fn a_sweep_leaves_a_deleted_bucket_alone_while_gateways_may_still_serve_it
         assert_eq!(tokio::join!(client.sweep_spaces(), read), (Ok(1), Ok(Some("1".into()))));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_space_is_empty_and_its_own_after_the_counter_was_lost() {
+    use nokv_spaces::{AccountId, Directory};
+    let cluster = Cluster::new();
+    let client = cluster.client_with(Options::default());
+    let empty = client.space("empty").await.unwrap();
+    client.space("salaries").await.unwrap().put("ann", "9000").await.unwrap();
+    for lost in [Directory::last_id_key(AccountId::NONE), Directory::SPACES.key("salaries")] {
+        client.delete(lost).await.unwrap();
+    }
+    let scratch = client.space("scratch").await.unwrap();
+    scratch.put("own", "1").await.unwrap();
+    assert_eq!((all(scratch.iter()).await, all(empty.iter()).await), (vec!["own=1".to_owned()], vec![]));
+}

@@ -13,6 +13,22 @@ pub struct SalvageReport {
     pub findings: Vec<Finding>,
 }
 
+impl SalvageReport {
+    /// True if a finding includes the names of spaces. Entries whose name is lost cannot be opened, and no new space
+    /// receives them.
+    pub fn may_have_lost_names(&self) -> bool {
+        let holds_names = |first: &[u8], last: &[u8]| {
+            nokv_spaces::may_hold_names(first, &if last.is_empty() { Vec::new() } else { [last, &[0]].concat() })
+        };
+        self.findings.iter().any(|finding| match &finding.affected {
+            Affected::AnyKey | Affected::LatestWrites => true,
+            Affected::Range { is_raw, first, last } => !is_raw && holds_names(first, last),
+            Affected::Key(key) => holds_names(key, key),
+            Affected::Metadata(_) => false,
+        })
+    }
+}
+
 /// One loss.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

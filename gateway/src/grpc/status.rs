@@ -27,6 +27,7 @@ pub(super) fn status(error: KvError) -> Status {
         KvError::TooEarly { .. } => Code::OutOfRange,
         KvError::Damaged { .. } => Code::DataLoss,
         KvError::Client(error) => match error {
+            _ if error.code() == nokv_client::ErrorCode::HistoryEnded => Code::Unavailable,
             _ if error.code() == nokv_client::ErrorCode::ReadOnly => Code::FailedPrecondition,
             Error::InvalidInput(InvalidInput::MessageTooLarge { .. }) => Code::ResourceExhausted,
             Error::InvalidInput(_) => Code::InvalidArgument,

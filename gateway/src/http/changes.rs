@@ -1,5 +1,5 @@
 //! `GET …/changes`: the change feed of a bucket as server-sent events.
-//! Only `resolved` events have an id, so `Last-Event-ID` is always a timestamp from which nothing is missed.
+//! An id is a resolved timestamp, or on request a whole position. Either way nothing after it is missed.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -8,11 +8,11 @@ use std::time::Duration;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::{HeaderMap, Uri, header};
+use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::stream::{StreamExt as _, iter, unfold};
-use nokv_client::{Change, ChangeEvent, Changes, ScanRange, Timestamp, Versioned};
+use nokv_client::{Change, ChangeEvent, Changes, FeedPosition, ScanRange, Timestamp, Versioned};
 use nokv_spaces::Layout;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -42,6 +42,8 @@ struct Feed {
     /// The user keys that were requested. In a sharded bucket the subscription covers others too.
     prefix: ScanRange,
     changes: Changes,
+    /// Every event has a position as its id.
+    has_positions: bool,
 }
 
 pub(super) async fn subscribe(
@@ -51,12 +53,14 @@ pub(super) async fn subscribe(
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response> {
-    let query = Query::parse(uri.query(), &["prefix", "from"])?;
+    let query = Query::parse(uri.query(), &["prefix", "from", "positions"])?;
     let (name, _) = bucket_of(uri.path())?.ok_or_else(missing)?;
-    let from = match last_event_id(&headers)?.or(query.version("from")?) {
-        Some(from) => check_past(api.client(), from).await.map(|()| from)?,
-        None => api.client().timestamp().await?,
+    let has_positions = query.flag("positions")?;
+    let position = match last_event_id(&headers)?.or(query.version("from")?.map(FeedPosition::from)) {
+        Some(position) => check_past(api.client(), position.timestamp()).await.map(|()| position)?,
+        None => api.client().timestamp().await?.into(),
     };
+    let from = position.timestamp();
     let prefix = ScanRange::prefix(query.bytes("prefix").unwrap_or_default());
     let Area::Bucket(bucket) = &area else { return Err(missing()) };
     let layout = bucket.layout.clone();
@@ -64,7 +68,14 @@ pub(super) async fn subscribe(
     let range = range.map(|(start, end)| ScanRange { start, end })?;
     // A missing permission and a timestamp below the safe point get their HTTP status.
     api.client().scan_at(range.clone(), 1, from).await?;
-    let feed = Feed { changes: api.client().changes(range, from), api, name, area, layout, prefix };
+    let is_replaced = name.space_at(api.client(), from).await?.is_some_and(|space| space != layout.space);
+    let replaced_at = if is_replaced { Some(api.client().timestamp().await?) } else { None };
+    let changes = api.client().changes(range.clone(), from).resuming(position);
+    let feed = Feed { changes, has_positions, api, name, area, layout, prefix };
+    let mut first = feed.with_id(resolved(from), true);
+    if let Some(now) = replaced_at {
+        first += &feed.range("invalidated", &range, now);
+    }
     let events = unfold(Some(feed), async |feed| {
         let mut feed = feed?;
         Some(match feed.next().await {
@@ -75,15 +86,36 @@ pub(super) async fn subscribe(
         })
     });
     let stopped = async move { drop(stopping.wait_for(|stopped| *stopped).await) };
-    let body = iter([resolved(from)]).chain(events).take_until(stopped).map(Ok::<_, Infallible>);
-    let headers = [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-store")];
-    Ok((headers, Body::from_stream(body)).into_response())
+    let body = iter([first]).chain(events).take_until(stopped).map(Ok::<_, Infallible>);
+    Ok(event_stream(Body::from_stream(body)))
 }
 
-fn last_event_id(headers: &HeaderMap) -> Result<Option<Timestamp>> {
+fn event_stream(body: Body) -> Response {
+    ([(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-store")], body).into_response()
+}
+
+/// True for the request of an `EventSource`.
+pub(super) fn is_event_source(uri: &Uri, headers: &HeaderMap) -> bool {
+    let accepts_events = headers.get(header::ACCEPT).is_some_and(|it| it == "text/event-stream");
+    (accepts_events || headers.contains_key("last-event-id"))
+        && matches!(bucket_of(uri.path()), Ok(Some((_, "/changes"))))
+}
+
+/// An `EventSource` gives up after any status but 200, and reconnects after a stream that ends.
+pub(super) fn keep_reconnecting(response: Response) -> Response {
+    let status = response.status();
+    if !matches!(status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS) {
+        return response;
+    }
+    let error = json!({ "status": status.as_u16(), "detail": "the feed is temporarily unavailable; reconnect" });
+    event_stream(event("error", &error).into())
+}
+
+fn last_event_id(headers: &HeaderMap) -> Result<Option<FeedPosition>> {
     let Some(id) = headers.get("last-event-id").filter(|id| !id.is_empty()) else { return Ok(None) };
-    let id = id.to_str().ok().and_then(number).filter(|id| *id != 0);
-    id.map(|id| Some(Timestamp(id))).ok_or_else(|| Problem::invalid("Last-Event-ID must be the id of an event"))
+    let parse = |id: &str| number(id).map(|id| FeedPosition::from(Timestamp(id))).or_else(|| id.parse().ok());
+    let id = id.to_str().ok().and_then(parse).filter(|id| !id.timestamp().is_zero());
+    id.map(Some).ok_or_else(|| Problem::invalid("Last-Event-ID must be the id of an event"))
 }
 
 impl Feed {
@@ -93,12 +125,24 @@ impl Feed {
             Ok(Ok(next)) => next,
             Ok(Err(_)) | Err(_) => return Ok(": waiting\n\n".to_owned()),
         };
-        match next {
+        let is_resolved = matches!(next, ChangeEvent::Resolved(_));
+        let text = match next {
             ChangeEvent::Change(change) => self.change(change),
             ChangeEvent::Resolved(timestamp) => self.check_bucket().await.map(|()| resolved(timestamp)),
             ChangeEvent::RangeDeleted { range, timestamp } => Ok(self.range("range_deleted", &range, timestamp)),
-            ChangeEvent::Invalidated { range, timestamp } => Ok(self.range("invalidated", &range, timestamp)),
+            ChangeEvent::Invalidated { range, timestamp } => {
+                self.check_bucket().await.map(|()| self.range("invalidated", &range, timestamp))
+            }
             _ => Err(nokv_client::Error::Protocol("the change feed sent an unexpected event".to_owned()).into()),
+        };
+        Ok(self.with_id(text?, is_resolved))
+    }
+
+    fn with_id(&self, event: String, is_resolved: bool) -> String {
+        match self.changes.position() {
+            position if self.has_positions => format!("id: {position}\n{event}"),
+            position if is_resolved => format!("id: {}\n{event}", position.timestamp()),
+            _ => event,
         }
     }
 
@@ -160,5 +204,5 @@ fn event(name: &str, data: &Value) -> String {
 }
 
 fn resolved(timestamp: Timestamp) -> String {
-    format!("id: {timestamp}\n{}", event("resolved", &json!({ "version": timestamp.to_string() })))
+    event("resolved", &json!({ "version": timestamp.to_string() }))
 }

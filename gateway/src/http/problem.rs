@@ -109,6 +109,7 @@ fn of_client(error: &Error) -> (StatusCode, &'static str) {
     match error {
         _ if error.code() == ErrorCode::DiskFull => (StatusCode::INSUFFICIENT_STORAGE, "disk_full"),
         _ if error.code() == ErrorCode::Unconfirmed => (StatusCode::GATEWAY_TIMEOUT, "unconfirmed"),
+        _ if error.code() == ErrorCode::HistoryEnded => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
         _ if error.code() == ErrorCode::ReadOnly => (StatusCode::CONFLICT, "read_only"),
         _ if error.code() == ErrorCode::TimestampInFuture => (StatusCode::BAD_REQUEST, "invalid"),
         Error::InvalidInput(

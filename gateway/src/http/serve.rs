@@ -169,6 +169,7 @@ pub(super) async fn answer(
         }
         problem
     };
+    let is_event_source = super::changes::is_event_source(request.uri(), request.headers());
     let service = match (share.as_ref().map(Share::take), allowed.and(shown)) {
         (Some(Err(wait)), _) => Err(too_many(request.headers(), wait)),
         (_, Err(problem)) => Err(refuse(problem).answer(request.headers())),
@@ -191,7 +192,7 @@ pub(super) async fn answer(
         callers.forget(&token);
     }
     api.gateway.metrics().answered(operation, response.status(), began.elapsed());
-    Ok(response)
+    Ok(if is_event_source { super::changes::keep_reconnecting(response) } else { response })
 }
 
 #[cfg(test)]

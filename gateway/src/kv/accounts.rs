@@ -66,11 +66,7 @@ pub(crate) async fn space(transaction: &Transaction, directory: Directory<'_>, n
 
 /// Puts a new space into a directory, under a name that is not there.
 pub(crate) async fn add(transaction: &mut Transaction, directory: Directory<'_>, name: &str) -> Result<SpaceId> {
-    let last_key = Directory::last_id_key(directory.part);
-    let last = transaction.get(&last_key).await?;
-    let (id, last) =
-        Directory::next_id(last.as_ref()).map_err(|damage| KvError::Damaged { key: last_key.clone(), damage })?;
-    transaction.put(last_key, last)?;
+    let id = transaction.allocate_id(directory.part, &[directory.kind]).await?;
     transaction.put(directory.key(name), Directory::record(id))?;
     Ok(id)
 }
@@ -138,6 +134,7 @@ pub(crate) async fn remove(client: &Client, account: &str) -> Result<bool> {
         })
     });
     let Some(part) = removed.await? else { return Ok(false) };
+    client.anchor_pin().await.map_err(KvError::after_deletion)?;
     tokio::time::sleep(WAITS.removed_after()).await;
     let (start, end) = part.prefix_range(&[]);
     client.delete_range(ScanRange { start, end }).await.map_err(KvError::after_deletion)?;

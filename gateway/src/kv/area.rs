@@ -127,19 +127,28 @@ impl Area {
     pub(crate) async fn current(&self, client: &Client) -> Result<Self> {
         match self {
             Self::Bucket(known) if known.read_at.elapsed() >= WAITS.trusted => {
-                let bucket =
-                    read_record(client, &known.name).await?.filter(|bucket| bucket.layout.space == known.layout.space);
+                let bucket = read_record(&self.client(client), &known.name)
+                    .await?
+                    .filter(|bucket| bucket.layout.space == known.layout.space);
                 bucket.map(|bucket| Self::Bucket(bucket.into())).ok_or(KvError::BucketDeleted)
             }
             _ => Ok(self.clone()),
         }
     }
 
-    /// `client`, with the time that a write may take here.
+    /// `client`, for as long as the history lasts in which the bucket was looked up.
+    pub(crate) fn client(&self, client: &Client) -> Client {
+        match self {
+            Self::Plain => client.clone(),
+            Self::Bucket(bucket) => client.pinned(&bucket.pin),
+        }
+    }
+
+    /// The same, with the time that a write may take here.
     pub(crate) fn writer(&self, client: &Client) -> Client {
         match self {
             Self::Plain => client.clone(),
-            Self::Bucket(_) => client.with_deadline(client.options().deadline.min(WAITS.write_time_max)),
+            Self::Bucket(_) => self.client(client).with_deadline(client.options().deadline.min(WAITS.write_time_max)),
         }
     }
 

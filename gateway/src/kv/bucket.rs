@@ -6,7 +6,7 @@
 //!                             └ + 1 s: writers maintain it └ + 10 s: what was there before is added
 //! ```
 
-use nokv_client::Timestamp;
+use nokv_client::{HistoryPin, Timestamp};
 use nokv_spaces::{Index, IndexState, Layout};
 use tokio::time::Instant;
 
@@ -19,6 +19,8 @@ pub(crate) struct Bucket {
     pub(crate) name: BucketName,
     /// A moment before its record was read.
     pub(crate) read_at: Instant,
+    /// The history in which it was read.
+    pub(crate) pin: HistoryPin,
     /// Where its entries are.
     pub(crate) layout: Layout,
     /// All that its record names.
@@ -32,7 +34,14 @@ impl Bucket {
     #[cfg(test)]
     pub(crate) fn of(space: nokv_spaces::Space, indexes: Vec<Index>) -> Self {
         let name = BucketName::new("account", "bucket").unwrap();
-        Self { name, read_at: Instant::now(), layout: Layout::plain(space), indexes, version: Timestamp::ZERO }
+        Self {
+            name,
+            read_at: Instant::now(),
+            pin: HistoryPin::default(),
+            layout: Layout::plain(space),
+            indexes,
+            version: Timestamp::ZERO,
+        }
     }
 
     /// When an index came into its state.

@@ -6,8 +6,8 @@ use std::fmt;
 use std::mem::take;
 use std::sync::Arc;
 
-use nokv_client::{Client, ScanRange, Transaction, Versioned};
-use nokv_spaces::{Directory, Dropped, Index, Kind, Layout, Space, SpaceOptions, parts_of};
+use nokv_client::{Client, HistoryPin, ScanRange, Timestamp, Transaction, Versioned};
+use nokv_spaces::{AccountId, Directory, Dropped, Index, Kind, Layout, Space, SpaceOptions, parts_of};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -60,7 +60,20 @@ impl BucketName {
             if options != SpaceOptions::default() {
                 return Err(KvError::Invalid("the space has options that only the client library supports".to_owned()));
             }
-            return Ok(Some((directory, Bucket { name: self.clone(), read_at, layout, indexes, version })));
+            let pin = HistoryPin::default();
+            return Ok(Some((directory, Bucket { name: self.clone(), read_at, pin, layout, indexes, version })));
+        }
+        Ok(None)
+    }
+
+    /// Where the entries of the bucket with this name were at `then`, if there was one.
+    pub(crate) async fn space_at(&self, client: &Client, then: Timestamp) -> Result<Option<Space>> {
+        let account = space_at(client, Directory::ACCOUNTS, &self.account, then).await?;
+        let own = account.map(|part| Directory::of(AccountId(part.id.0), Kind::Space));
+        for directory in own.into_iter().chain([earlier_buckets(&self.account)]) {
+            if let Some(space) = space_at(client, directory, &self.bucket, then).await? {
+                return Ok(Some(space));
+            }
         }
         Ok(None)
     }
@@ -85,10 +98,20 @@ impl fmt::Display for BucketName {
     }
 }
 
+async fn space_at(client: &Client, directory: Directory<'_>, name: &str, then: Timestamp) -> Result<Option<Space>> {
+    let key = directory.key(name);
+    let Some(record) = client.get_at(&key, then).await? else { return Ok(None) };
+    let (space, _) = directory.space_with_options(&record).map_err(|damage| KvError::Damaged { key, damage })?;
+    Ok(Some(space))
+}
+
 /// A bucket as its record is now, if there is one of this name.
 pub(super) async fn read_record(client: &Client, name: &BucketName) -> Result<Option<Bucket>> {
     let read_at = Instant::now();
-    Ok(name.find(&client.begin().await?).await?.map(|(_, bucket)| Bucket { read_at, ..bucket }))
+    let client = client.in_one_history();
+    let Some((_, bucket)) = name.find(&client.begin().await?).await? else { return Ok(None) };
+    client.anchor_pin_at(bucket.version).await?;
+    Ok(Some(Bucket { read_at, pin: client.history_pin(), ..bucket }))
 }
 
 /// For whoever names one that is not there.
@@ -103,6 +126,7 @@ impl Buckets {
     pub(crate) async fn find(&self, client: &Client, name: &BucketName) -> Result<Option<Arc<Bucket>>> {
         if let Some(bucket) = self.0.lock().get(name)
             && bucket.read_at.elapsed() < WAITS.trusted
+            && client.is_in_history(&bucket.pin)
         {
             return Ok(Some(bucket.clone()));
         }
@@ -163,7 +187,7 @@ impl Buckets {
     /// Removes a bucket with all its entries; false if there is none of this name. What is interrupted is ended by
     /// whoever sweeps.
     pub(crate) async fn remove(self: &Arc<Self>, client: &Client, name: BucketName) -> Result<bool> {
-        let (buckets, client) = (self.clone(), client.clone());
+        let (buckets, client) = (self.clone(), client.in_one_history());
         to_its_end(async move { buckets.remove_now(&client, &name).await }).await
     }
 
@@ -184,6 +208,7 @@ impl Buckets {
         });
         let Some((bucket, parts)) = removed.await? else { return Ok(false) };
         self.0.lock().remove(name);
+        client.anchor_pin().await.map_err(KvError::after_deletion)?;
         for index in &bucket.indexes {
             if is_unfinished(index) {
                 job_of(client, &bucket, index).end().await;

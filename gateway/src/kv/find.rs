@@ -46,6 +46,7 @@ pub(crate) async fn find(
     listing: &Listing,
     at: Timestamp,
 ) -> Result<Page> {
+    let client = &client.pinned(&bucket.pin);
     let index = usable(bucket, &search.index, at)?;
     let area = Area::Bucket(bucket.clone());
     let mut ranges = search.wanted.ranges(bucket, index);

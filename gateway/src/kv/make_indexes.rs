@@ -112,6 +112,7 @@ pub(super) fn job_of(client: &Client, bucket: &Bucket, index: &Index) -> Owner {
 
 /// Does all that is to be done for the indexes of a bucket, one after the other, unless another process is at it.
 pub(crate) async fn finish_indexes(client: &Client, name: &BucketName) -> Result<()> {
+    let client = &client.in_one_history();
     loop {
         let Some(bucket) = read_record(client, name).await?.filter(|_| !client.is_standby()) else { return Ok(()) };
         let Some(index) = bucket.indexes.iter().find(|index| is_unfinished(index)).cloned() else { return Ok(()) };

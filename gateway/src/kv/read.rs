@@ -16,6 +16,7 @@ pub(super) const KEYS_AT_ONCE: usize = 64;
 
 /// The entry of `key`: its newest, or as of `at`.
 pub(crate) async fn get(client: &Client, area: &Area, key: &Bytes, at: Option<Timestamp>) -> Result<Option<Entry>> {
+    let client = &area.client(client);
     let whole_key = area.key(key)?;
     if let Some(at) = at {
         check_past(client, at).await?;
@@ -35,6 +36,7 @@ pub(crate) async fn get_many(
     keys: &[Bytes],
     at: Timestamp,
 ) -> Result<BTreeMap<Bytes, Entry>> {
+    let client = &area.client(client);
     let mut entries = BTreeMap::new();
     let mut bytes = 0;
     for keys in keys.chunks(KEYS_AT_ONCE) {

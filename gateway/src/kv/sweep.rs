@@ -72,6 +72,7 @@ async fn buckets_with(client: &Client, are_such: fn(Option<&[Index]>) -> bool) -
 
 /// Removes expired entries as any writer does, unless they are written anew.
 async fn remove_expired(client: &Client, name: &BucketName) -> Result<u64, KvError> {
+    let client = &client.in_one_history();
     let Some(bucket) = read_record(client, name).await? else { return Ok(0) };
     // A gateway of an earlier release finishes the build of a dead owner without ending its job.
     let now_ms = client.timestamp().await?.physical_ms();

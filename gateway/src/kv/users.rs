@@ -8,7 +8,7 @@ use nokv_proto::accesspb::{AccessTable, Grant, KeySpaces, NewToken, Operation, R
 use nokv_spaces::{Directory, Space, parts_of};
 
 use super::accounts::{Account, earlier_buckets, to_its_end};
-use super::error::Result;
+use super::error::{KvError, Result};
 
 /// For whoever wants to remove one that is not there.
 pub(crate) const NO_ACCOUNT: &str = "account not found";
@@ -85,16 +85,20 @@ pub(crate) async fn create(client: &Client, name: &str, account: &Account) -> Re
 
 /// Removes an account with its user; false if there is none.
 pub(crate) async fn remove_account(client: &Client, name: &str) -> Result<bool> {
-    let (client, name) = (client.clone(), name.to_owned());
+    let (client, name) = (client.in_one_history(), name.to_owned());
     to_its_end(async move {
+        if client.knows_users() {
+            // A caller who may not remove the user is refused before the part is deleted.
+            client.edit_access(|_| None).await?;
+        }
         let had_part = super::accounts::remove(&client, &name).await?;
-        Ok(remove(&client, &name).await? || had_part)
+        Ok(remove(&client, &name, had_part).await? || had_part)
     })
     .await
 }
 
 /// Removes it; false if there is none. A user with other roles keeps these.
-async fn remove(client: &Client, name: &str) -> Result<bool> {
+async fn remove(client: &Client, name: &str, is_part_deleted: bool) -> Result<bool> {
     if !client.knows_users() {
         return Ok(false);
     }
@@ -105,8 +109,13 @@ async fn remove(client: &Client, name: &str) -> Result<bool> {
         was_there.fetch_or(change.is_some(), std::sync::atomic::Ordering::Relaxed);
         change
     };
-    client.edit_access(next).await?;
-    Ok(was_there.into_inner())
+    let edited = client.edit_access(next).await;
+    let was_there = was_there.into_inner();
+    match edited {
+        Ok(_) => Ok(was_there),
+        Err(error) if is_part_deleted || was_there => Err(KvError::after_deletion(error)),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// What the account's user may do: everything in the account's part, and look up where that is.

@@ -1,6 +1,7 @@
 //! One expiry pass over the Redis databases: deletes expired entries, and the elements of collections that were deleted
 //! or replaced. It is paced, and records the number of entries of each database for `DBSIZE` and `INFO`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,6 +29,7 @@ const COUNTS_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// Sweeps the databases of all accounts once, and returns the number of rows deleted. It may be cancelled at any time.
 pub(crate) async fn sweep_databases(client: &Client) -> Result<u64> {
+    let client = &client.in_one_history();
     let (mut pass, mut removed) = (Pass { client, orphans: Vec::new() }, 0);
     for database in Databases::of_all(client).await? {
         let (start, end) = database.prefix_range(&[]);
@@ -80,6 +82,10 @@ impl Pass<'_> {
             None => None,
         };
         let sorted = Sorted::new(database, &rows, head.as_ref(), transaction.start_ts());
+        if !sorted.orphans.is_empty() {
+            // They are deleted later, without another look at their entry.
+            self.client.anchor_pin().await?;
+        }
         if !sorted.expired.is_empty() {
             yield_to_pause(self.client, database.space().account).await?;
         }
@@ -103,10 +109,10 @@ impl Shared {
     }
 
     /// Keeps the numbers that `INFO` shows current, whichever process sweeps. It never returns.
-    pub(super) async fn follow_counts(&self, mut counted: watch::Receiver<()>) {
+    pub(super) async fn follow_counts(self: &Arc<Self>, mut counted: watch::Receiver<()>) {
         loop {
             let _ = timeout(COUNTS_AGE_MAX, counted.changed()).await;
-            if let Err(error) = self.read_counts().await {
+            if let Err(error) = self.current().read_counts().await {
                 debug!(self.gateway.log(), "failed to refresh the key counts of INFO"; "error" => %error);
             }
         }

@@ -11,6 +11,7 @@ use tonic::{Code, Status};
 
 use super::cluster::placement_calls::said;
 use super::connect::block_on;
+use super::consent::{ConsentArgs, Preview};
 use super::exit::{Answer, Failure};
 use super::moment::date_of;
 use super::region::args::ClusterArgs;
@@ -26,7 +27,12 @@ pub(super) enum JobCommand {
     /// Continue a job that is paused or has failed
     Resume(JobArgs),
     /// End a job: delete an unfinished backup, abort a restore, remove the schedule or stop the log backup
-    Cancel(JobArgs),
+    Cancel {
+        #[command(flatten)]
+        args: JobArgs,
+        #[command(flatten)]
+        consent: ConsentArgs,
+    },
 }
 
 #[derive(Clone, Debug, Args)]
@@ -41,7 +47,7 @@ impl JobCommand {
     pub(super) fn json(&self) -> bool {
         match self {
             Self::List(cluster) => cluster.output.json,
-            Self::Pause(args) | Self::Resume(args) | Self::Cancel(args) => args.cluster.output.json,
+            Self::Pause(args) | Self::Resume(args) | Self::Cancel { args, .. } => args.cluster.output.json,
         }
     }
 }
@@ -51,11 +57,26 @@ pub(super) fn run(command: &JobCommand) -> Result<Answer, Failure> {
         JobCommand::List(cluster) => return Ok(show(&block_on(list(cluster))??, command.json())),
         JobCommand::Pause(args) => (args, Action::Pause),
         JobCommand::Resume(args) => (args, Action::Resume),
-        JobCommand::Cancel(args) => (args, Action::Cancel),
+        JobCommand::Cancel { args, consent } => {
+            if consent.shows_preview()
+                && let Some(answer) = consent.confirm(&block_on(preview(args))??, command.json())?
+            {
+                return Ok(answer);
+            }
+            (args, Action::Cancel)
+        }
     };
     let job = block_on(control(&args.cluster, args.id, action))??;
     let text = format!("job {} ({}) is {}", job.id, job.kind_name(), job.state_name());
     Ok(said(command.json(), text, &job_json(&job, job.changed_ms)))
+}
+
+async fn preview(JobArgs { id, cluster }: &JobArgs) -> Result<Preview, Failure> {
+    let job = control(cluster, *id, Action::CheckCancel).await?;
+    let preview = cluster.placement()?.preview(format!("cancel job {id} ({})", job.kind_name())).await?;
+    let details = [("subject", job.subject.as_str()), ("progress", &job.progress)];
+    let details = details.into_iter().filter(|(_, text)| !text.is_empty());
+    Ok(details.fold(preview, |preview, (label, text)| preview.item(label, text)).harmless_if(job.has_ended()))
 }
 
 /// Pauses the job of a command that was interrupted, and returns it.

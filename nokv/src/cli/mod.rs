@@ -15,6 +15,7 @@
 //! | `stats/` | `nokv stats`, `nokv manifest` and `nokv vlog` |
 //! | `doctor/` | `nokv doctor`, `nokv health`, `nokv support-bundle` |
 //! | `find_args.rs`, `connect.rs`, `client_failure.rs` | finding the cluster; a client; its errors with advice |
+//! | `consent.rs` | `--dry-run`, `--yes` and the question before data is discarded |
 //! | `reference_command.rs` | shell completions and manual pages |
 //! | `moment.rs`, `table.rs` | `--at`, ages and dates; tables |
 //! | `signals.rs`, `runtime.rs` | SIGINT and SIGTERM; the runtime |
@@ -26,6 +27,7 @@ mod bench_command;
 mod client_failure;
 mod cluster;
 mod connect;
+mod consent;
 mod data;
 mod doctor;
 mod exit;

@@ -4,7 +4,7 @@
 use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
-use nokv_client::{Client, Error, Timestamp};
+use nokv_client::{Client, Error, ErrorCode, Timestamp};
 pub(super) use nokv_server::doctor::words::date_of;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -62,6 +62,7 @@ impl Moment {
             Self::Date(date_ms) => client.snapshot_at(UNIX_EPOCH + Duration::from_millis(*date_ms)).await?.version(),
             Self::Snapshot(name) => match connect.client_of_cluster()?.named_snapshot(name).await {
                 Ok(snapshot) => snapshot.version(),
+                Err(error) if error.code() == ErrorCode::HistoryEnded => return Err(error.into()),
                 Err(Error::Refused { reason, .. }) => {
                     let advice = "specify a timestamp, an age (10m), a date (2026-01-31T12:00Z) or a snapshot name; \
                         see `nokv snapshot list`";

@@ -1,14 +1,13 @@
 //! `nokv restore`: asks the placement leader to restore a backup, and shows the progress.
 //! The restore is a job: it goes on without this command, unless a signal has the command pause it.
 
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use nokv_client::jobs::Backoff;
-use nokv_client::{PlacementLink, Timestamp};
-use nokv_engine::ShownKey;
+use nokv_client::{PlacementLeader, PlacementLink, Timestamp};
 use nokv_proto::errors::{self, ErrorCode};
 use nokv_proto::jobs::detached;
 use nokv_proto::nokvpb::restore_client::RestoreClient;
@@ -16,7 +15,7 @@ use nokv_proto::nokvpb::restore_job::Phase;
 use nokv_proto::nokvpb::restore_request::Action;
 use nokv_proto::nokvpb::restore_source::Scope;
 use nokv_proto::nokvpb::{RestoreJob, RestoreRequest, RestoreSource, ShowRestoreRequest};
-use nokv_server::restore::END_OF_LOG;
+use nokv_server::restore::{END_OF_LOG, may_have_changed};
 use nokv_topology::KeyText;
 use serde_json::json;
 use tokio::time::Instant;
@@ -24,6 +23,7 @@ use tonic::{Code, Status};
 
 use super::cluster::placement_calls::said;
 use super::connect::block_on;
+use super::consent::{ConsentArgs, Preview};
 use super::data::write_command::definite;
 use super::exit::{Answer, Exit, Failure};
 use super::find_args::unreached;
@@ -37,15 +37,16 @@ const UNFINISHED: &str = "the restore is unfinished, and its keys stay closed to
                           or `nokv restore --abort`";
 const INTERRUPTED: &str = "see `nokv restore --status`: the keys of an unfinished restore stay closed to clients until \
                            `nokv restore --resume` or `nokv restore --abort`";
-const NO_BACKUPS: &str = "the backup schedule and the log backup are not restored; see `nokv backup schedule set` and \
-                          `nokv backup log start`";
+const ABORTED: &str = "the restored keys were removed; run the restore again to get them";
+const NO_BACKUPS: &str = "the backup schedule and the log backup are not restored; start them in a location of this \
+                          cluster's own with `nokv backup schedule set` and `nokv backup log start`";
 /// The year 2001. A smaller number is probably Unix time, which is easily mistaken for a timestamp.
 const TIMESTAMP_MS_MIN: u64 = 1_000_000_000_000;
 
 #[derive(Clone, Debug, Args)]
 #[command(group(ArgGroup::new("part").args(["prefix", "space", "bucket", "keyspace"])))]
 #[command(group(ArgGroup::new("other").args(["resume", "abort", "status"])
-    .conflicts_with_all(["part", "location", "backup", "to", "skip_users"])))]
+    .conflicts_with_all(["part", "location", "backup", "history", "to", "skip_users"])))]
 pub(super) struct RestoreArgs {
     /// Backup location, file:///DIR or s3://BUCKET/PREFIX [default: the nodes' first --backup-location]
     #[arg(value_name = "URL")]
@@ -53,6 +54,9 @@ pub(super) struct RestoreArgs {
     /// Id of the backup [default: the newest one that is not after --to]
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
     backup: Option<u64>,
+    /// History to restore from, if the location has several; see `nokv backup list`
+    #[arg(long, value_name = "ID", conflicts_with = "backup", value_parser = clap::value_parser!(u64).range(1..))]
+    history: Option<u64>,
     /// Point in time to restore with the log backup: a timestamp, a date (UTC unless it names a zone), an age such as
     /// 10m, or "latest"
     #[arg(long, value_name = "MOMENT")]
@@ -82,13 +86,43 @@ pub(super) struct RestoreArgs {
     #[arg(long)]
     abort: bool,
     /// Show the unfinished or last restore
-    #[arg(long)]
+    #[arg(long, conflicts_with = "dry_run")]
     status: bool,
+    #[command(flatten)]
+    consent: ConsentArgs,
     #[command(flatten)]
     pub(super) cluster: ClusterArgs,
 }
 
 pub(super) fn run(args: &RestoreArgs) -> Result<Answer, Failure> {
+    let (action, previewed) = match (args.resume, args.abort) {
+        (true, _) => (Action::Resume, Action::PreviewResume),
+        (_, true) => (Action::Abort, Action::PreviewAbort),
+        _ => (Action::Start, Action::PreviewStart),
+    };
+    let mut request = RestoreRequest {
+        action: action.into(),
+        source: Some(args.source()?),
+        history: args.history.unwrap_or(0),
+        read_files: args.consent.dry_run,
+        to_is_second: matches!(args.to, Some(Moment::Date(ms)) if ms.is_multiple_of(1_000)),
+        ..RestoreRequest::default()
+    };
+    let (request_id, timeout) = (rand::random::<u64>() | 1, Duration::from_secs(args.cluster.stores.timeout));
+    // A leader of release 0.3 would ignore the history, but refuses a preview.
+    if (args.consent.shows_preview() || args.history.is_some()) && !args.status {
+        let (job, leader) = block_on(async {
+            let (placement, action) = (args.cluster.placement()?, previewed.into());
+            let job =
+                follow(placement.link(), RestoreRequest { action, ..request.clone() }, request_id, timeout).await?;
+            Ok::<_, Failure>((job, placement.link().leader().await.map_err(|status| unreached(&status))?))
+        })??;
+        if let Some(answer) = args.consent.confirm(&preview(&job, args.abort, &leader), args.cluster.output.json)? {
+            return Ok(answer);
+        }
+        // The answer does not apply to a restore that has begun meanwhile.
+        request.id = job.id;
+    }
     let job = block_on(async {
         let placement = args.cluster.placement()?;
         if args.status {
@@ -97,41 +131,65 @@ pub(super) fn run(args: &RestoreArgs) -> Result<Answer, Failure> {
             });
             return show.await;
         }
-        let action = match (args.resume, args.abort) {
-            (true, _) => Action::Resume,
-            (_, true) => Action::Abort,
-            _ => Action::Start,
-        };
-        let request = RestoreRequest { action: action.into(), source: Some(args.source()?), ..Default::default() };
         let interrupted = interruption()?;
-        // The same for a command that is typed again, although an age stands for another timestamp then.
-        let typed = (&args.to, request.action, request.source.clone().map(|source| RestoreSource { to: 0, ..source }));
-        let request_id = BuildHasherDefault::<DefaultHasher>::default().hash_one(format!("{typed:?}")) | 1;
-        let timeout = Duration::from_secs(args.cluster.stores.timeout);
         tokio::select! {
             job = follow(placement.link(), request, request_id, timeout) => job,
             _ = interrupted => {
                 super::job_command::pause(&args.cluster, request_id).await;
-                Err(Failure { exit: Exit::Undetermined, ..Failure::error("interrupted") }.with_advice(INTERRUPTED))
+                Err(Failure::error("interrupted").after_change(INTERRUPTED))
             }
         }
     })??;
     if job.phase() == Phase::Aborted && !(args.abort || args.status) {
-        return Err(Failure::refused("the restore was aborted"));
+        return Err(Failure::refused("the restore was aborted").after_change(ABORTED));
     }
-    if let Some(prefix) = args.prefix.as_ref().filter(|_| job.records == 0) {
+    // A leader of release 0.3 does not look for a key first.
+    if args.prefix.is_some() && job.records == 0 {
         let advice = "nothing was restored; check the prefix, or choose another --backup or --to";
-        let prefix = ShownKey::new(&definite(prefix)?).to_string();
-        return Err(Failure::not_found(format!("a key with the prefix {prefix}")).with_advice(advice));
+        return Err(Failure::not_found("a key with this prefix").after_change(advice));
     }
+    Ok(answer(args, &job))
+}
+
+fn preview(job: &RestoreJob, aborts: bool, leader: &PlacementLeader) -> Preview {
+    let verb = match job.id {
+        0 => "restore",
+        _ if aborts => "abort the restore of",
+        _ => "continue the restore of",
+    };
+    let preview = Preview::new(format!("{verb} backup {} from {}", job.backup, job.location))
+        .cluster(leader.cluster_id, &leader.address)
+        .line(moments(job))
+        .field("raw_timestamp", Some(job.raw_ts).filter(|&ts| ts != 0))
+        .field("metadata_timestamp", Some(job.metadata_ts).filter(|&ts| ts != 0))
+        .field("location", job.location.as_str())
+        .field("backup", job.backup)
+        .field("timestamp", job.timestamp);
+    if aborts {
+        // Progress is stored from time to time.
+        let line = format!("restored records to discard: at least {}", job.records);
+        return preview.line(line).field("records_to_discard", job.records);
+    }
+    let old = job.preview.unwrap_or_default();
+    preview
+        .line(format!("files: {} ({} uncompressed)", job.files, HumanBytes(job.bytes)))
+        .line(format!("old versions to discard: {}{}", if old.incomplete { "at least " } else { "" }, old.count))
+        .field("files", job.files)
+        .field("bytes", job.bytes)
+        .field("old_versions_to_discard", old.count)
+        .harmless_if(old.count == 0 && !old.incomplete)
+}
+
+fn answer(args: &RestoreArgs, job: &RestoreJob) -> Answer {
     let value = json!({
-        "state": state(&job), "location": job.location, "backup": job.backup, "timestamp": job.timestamp,
+        "state": state(job), "location": job.location, "backup": job.backup, "timestamp": job.timestamp,
         "files": job.files, "files_done": job.files_done, "bytes": job.bytes, "bytes_done": job.bytes_done,
-        "records": job.records,
+        "records": job.records, "raw_timestamp": Some(job.raw_ts).filter(|&ts| ts != 0),
+        "metadata_timestamp": Some(job.metadata_ts).filter(|&ts| ts != 0),
     });
-    let answer = said(args.cluster.output.json, describe(&job), &value);
+    let answer = said(args.cluster.output.json, describe(job), &value);
     let is_whole = job.phase() == Phase::Done && job.mappings.iter().any(|mapping| mapping.to.is_empty());
-    Ok(if is_whole && !args.status { answer.with_note(NO_BACKUPS.to_owned()) } else { answer })
+    if is_whole && !args.status { answer.with_note(NO_BACKUPS.to_owned()) } else { answer }
 }
 
 impl RestoreArgs {
@@ -157,6 +215,7 @@ impl RestoreArgs {
             name: name.into(),
             new_name: new_name.into(),
             skip_users: self.skip_users,
+            age_s: if let Some(Moment::Ago(age)) = self.to { Some(age.as_secs()) } else { None },
         })
     }
 }
@@ -184,7 +243,7 @@ fn timestamp_of(moment: &Moment) -> Result<u64, Failure> {
     Ok(Timestamp::compose(ms, 0).0.max(1))
 }
 
-/// Runs `request` until the restore is done or aborted.
+/// Runs `request` until the restore is done or aborted, or has been previewed.
 async fn follow(
     link: &PlacementLink,
     request: RestoreRequest,
@@ -193,13 +252,14 @@ async fn follow(
 ) -> Result<RestoreJob, Failure> {
     let style = ProgressStyle::with_template("{msg} {wide_bar} {bytes}/{total_bytes}, {eta} left");
     let bar = ProgressBar::new(0).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
+    bar.set_message("checking");
     let (mut job, mut progressed) = (RestoreJob::default(), Instant::now());
-    let mut backoff = Backoff::default();
+    let (mut backoff, in_doubt) = (Backoff::default(), AtomicUsize::new(0));
     let status = loop {
-        let request = RestoreRequest { id: job.id, ..request.clone() };
-        let result = call(link, request, request_id, |new| {
+        let request = RestoreRequest { id: job.id.max(request.id), ..request.clone() };
+        let result = call(link, request, request_id, &in_doubt, |new| {
             if new != job {
-                bar.set_message(state(&new));
+                bar.set_message(if new.id == 0 { "checking" } else { state(&new) });
                 bar.set_length(new.bytes);
                 bar.set_position(new.bytes_done);
                 (job, progressed) = (new, Instant::now());
@@ -230,28 +290,40 @@ async fn follow(
         Code::Unimplemented => Failure::refused("the nodes run a release without restore; upgrade them first"),
         _ => Failure { reason: Some("unavailable"), ..Failure::error(PlacementLink::reason(&status)) },
     };
-    Err(if job.id == 0 || is_over(&job) { failure } else { failure.with_advice(UNFINISHED) })
+    Err(match job.id {
+        _ if !matches!(request.action(), Action::Start | Action::Resume | Action::Abort) => failure,
+        0 if in_doubt.into_inner() == 0 => failure,
+        0 => failure.after_change(INTERRUPTED),
+        _ => failure.after_change(if is_over(&job) { ABORTED } else { UNFINISHED }),
+    })
 }
 
+/// `in_doubt` counts the calls that were sent, and are not known to have changed nothing.
 async fn call(
     link: &PlacementLink,
     request: RestoreRequest,
     request_id: u64,
+    in_doubt: &AtomicUsize,
     mut seen: impl FnMut(RestoreJob),
 ) -> Result<(), Status> {
+    let settle = |status: &Status| {
+        let is_harmless = !may_have_changed(status) || PlacementLink::is_refused(status);
+        in_doubt.fetch_sub(is_harmless.into(), Ordering::Relaxed);
+    };
     let jobs = link.ask(|leader| {
+        in_doubt.fetch_add(1, Ordering::Relaxed);
         let request = RestoreRequest { cluster_id: leader.cluster_id, ..request.clone() };
-        async move { RestoreClient::new(leader.channel()).run(detached(request, request_id)).await }
+        async move { RestoreClient::new(leader.channel()).run(detached(request, request_id)).await.inspect_err(settle) }
     });
     let mut jobs = jobs.await?;
-    while let Some(job) = jobs.message().await? {
+    while let Some(job) = jobs.message().await.inspect_err(settle)? {
         seen(job);
     }
     Ok(())
 }
 
 fn is_over(job: &RestoreJob) -> bool {
-    matches!(job.phase(), Phase::Done | Phase::Aborted)
+    job.preview.is_some() || matches!(job.phase(), Phase::Done | Phase::Aborted)
 }
 
 fn state(job: &RestoreJob) -> &'static str {
@@ -266,13 +338,26 @@ fn state(job: &RestoreJob) -> &'static str {
     }
 }
 
+/// The moment that is restored, and a line for each part that is older.
+fn moments(job: &RestoreJob) -> String {
+    let mut text = format!("as of timestamp {} ({})", job.timestamp, date_of(job.timestamp));
+    let parts = [
+        ("raw keys: as of backup", job.raw_ts),
+        ("users, tokens, access control and keyspaces: as of timestamp", job.metadata_ts),
+    ];
+    for (what, timestamp) in parts.into_iter().filter(|(_, timestamp)| (1..job.timestamp).contains(timestamp)) {
+        text += &format!("\n{what} {timestamp} ({}); later changes are not restored", date_of(timestamp));
+    }
+    text
+}
+
 fn describe(job: &RestoreJob) -> String {
-    let RestoreJob { backup, location, timestamp, files, files_done, records, .. } = job;
+    let RestoreJob { backup, location, files, files_done, records, .. } = job;
     let (what, size) = (format!("backup {backup} from {location}"), HumanBytes(job.bytes_done));
     let progress = format!("files: {files_done} of {files} ({size} uncompressed), records: {records}");
     match job.phase() {
         _ if job.id == 0 => "this cluster has run no restore".to_owned(),
-        Phase::Done => format!("restored {what}\nas of timestamp {timestamp} ({})\n{progress}", date_of(*timestamp)),
+        Phase::Done => format!("restored {what}\n{}\n{progress}", moments(job)),
         Phase::Aborted => format!("aborted the restore of {what}"),
         _ => format!("the restore of {what} is unfinished ({})\n{progress}", state(job)),
     }

@@ -13,11 +13,11 @@ pub struct BackupKeyArgs {
     /// File with the AES-256 key by which backups are encrypted (64 hexadecimal digits)
     #[arg(long, value_name = "FILE")]
     pub backup_key_file: Option<PathBuf>,
-    /// Read AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN, AWS_REGION and AWS_ENDPOINT_URL from this
-    /// file (NAME=VALUE lines) instead of the environment
+    /// Read AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and other S3 settings from this file (NAME=VALUE lines) instead
+    /// of the environment. Renewed keys take effect at once
     #[arg(long, value_name = "FILE")]
     pub s3_credentials_file: Option<PathBuf>,
-    /// Without fixed keys, get S3 credentials from the cloud's instance metadata service
+    /// Without fixed keys, get S3 credentials from the role of the pod, container or machine
     #[arg(long)]
     pub s3_instance_credentials: bool,
 }
@@ -51,7 +51,7 @@ impl BackupKeyArgs {
     /// If a URL or a file is invalid, or S3 credentials are missing.
     pub fn locations(&self, urls: &[String]) -> Result<Locations> {
         let mut s3 = match &self.s3_credentials_file {
-            Some(path) => parse_file("--s3-credentials-file", path, S3Settings::parse)?,
+            Some(path) => S3Settings::from_file(path, |it| parse_file("--s3-credentials-file", it, S3Settings::parse))?,
             None => S3Settings::from_environment(),
         };
         s3.instance_credentials = self.s3_instance_credentials;

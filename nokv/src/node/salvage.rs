@@ -1,7 +1,7 @@
 //! Salvages the directory of a single node. The result is the first node of a new cluster, with one region: it has the
 //! old keys, users, keyspaces and named snapshots, and default settings.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::path::Path;
 
@@ -13,12 +13,15 @@ use nokv_engine::{
     salvage_raft_log,
 };
 use nokv_placement::state::{RECORD_CF, State};
+use nokv_proto::keyspacepb::{KeyspaceMeta, KeyspaceState};
 use nokv_proto::metapb::Region;
+use nokv_raftstore::marks::{RegionMarks, StandbyMark, StandbyState};
 use nokv_raftstore::records::{Liveness, RegionRecord};
 use nokv_raftstore::salvage::{Gap, Replay};
 use nokv_raftstore::{PLACEMENT_REGION, StoreIdent, bootstrap, load_regions, take_over};
 use nokv_server::access::salvage_table;
 use nokv_server::placement::region_of;
+use prost::Message as _;
 
 use super::consistency::RAFT_LOG_DIRECTORY;
 use super::identity::FIRST_STORE;
@@ -31,11 +34,17 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 /// named snapshots, clients' values, keyspaces).
 const TIMESTAMP_BOUND: u8 = 0x03;
 const SAFE_POINT: u8 = 0x06;
-const COPIED: [u8; 4] = [SAFE_POINT, 0x08, 0x0a, 0x0b];
+const KEYSPACE: u8 = 0x0b;
+const COPIED: [u8; 4] = [SAFE_POINT, 0x08, 0x0a, KEYSPACE];
 /// The log backup task is among the clients' values. It is not copied: the new cluster has no backup to continue.
 const LOG_BACKUP: &[u8] = b"\x0a\0log_backup/";
 
 const PLACEMENT_LOST: &str = "named snapshots, keyspaces and the latest changes of users may be missing or stale";
+const KEYSPACES_LOST: &str = "the names of keyspaces are lost; their keys are in disabled keyspaces named salvaged-ID";
+/// Most keyspaces that are made of keys. The highest ids count, since a new one follows them.
+const SALVAGED_KEYSPACES_MAX: usize = 1_000;
+const STANDBY_INCOMPLETE: &str = "the standby is incomplete; copy it again with `nokv replication start --overwrite`, \
+                                  or make it writable with `nokv replication stop`";
 const USERS_LOST: &str = "all users, roles and tokens are lost; access control is enabled, and only the node's own \
                           certificate has permissions";
 
@@ -85,6 +94,10 @@ fn salvage_node(from: &Path, salvage: &mut Salvage) -> Result<SalvagedNode> {
     let ident = StoreIdent { cluster: rand::random_range(1..1 << 53), ..StoreIdent::new(store, rand::random()) };
     let encodes_raw_v2 = old.values().all(|record| record.region.encodes_raw_v2);
     let (region, directory) = (Region { encodes_raw_v2, ..layout::whole_region(store, &[]) }, salvage.directory());
+    let mut batch = WriteBatch::new();
+    if let Some(epoch) = state.as_ref().and_then(|state| state.salvage_standby(&mut batch)) {
+        close_standby(region.id, epoch, salvage)?;
+    }
     let log = RecoveredLog::read(directory.join(RAFT_LOG_DIRECTORY))?;
     take_over(
         &FileRaftLog::resume(log, &FileLogOptions::default(), salvage.engine.clone())?,
@@ -93,7 +106,6 @@ fn salvage_node(from: &Path, salvage: &mut Salvage) -> Result<SalvagedNode> {
         &record,
     )?;
 
-    let mut batch = WriteBatch::new();
     for kind in COPIED {
         let copied = records(&placement, RECORD_CF, KeyRange::new(&[kind], &[kind + 1]))?;
         copied
@@ -101,6 +113,11 @@ fn salvage_node(from: &Path, salvage: &mut Salvage) -> Result<SalvagedNode> {
             .filter(|(key, _)| !key.starts_with(LOG_BACKUP))
             .for_each(|(key, value)| batch.put(RECORD_CF, key, value));
     }
+    if !is_placement_whole {
+        reserve_keyspaces(salvage, &placement, &mut batch)?;
+    }
+    let has_lost_keys = salvage.report.findings.iter().any(|it| !matches!(it.affected, Affected::Metadata(_)));
+    state.clone().unwrap_or_default().salvage_history(ident.cluster, rand::random(), has_lost_keys, &mut batch);
     let of_placement = state.filter(|_| is_placement_whole).map(|state| state.access().as_ref().clone());
     let table = salvage_table((from, &directory), of_placement, &mut batch)?;
     if table.is_none() {
@@ -112,6 +129,49 @@ fn salvage_node(from: &Path, salvage: &mut Salvage) -> Result<SalvagedNode> {
     engine.close()?;
     note_rest(&directory)?;
     Ok(SalvagedNode { store: store.0, has_access_control: table.is_none_or(|table| table.enabled) })
+}
+
+/// Adds a record for each keyspace that has keys and none, so that no new keyspace gets its id.
+fn reserve_keyspaces(salvage: &mut Salvage, placement: &MemoryEngine, batch: &mut WriteBatch) -> Result<()> {
+    let key_of = |id: u32| [&[KEYSPACE][..], &id.to_be_bytes()].concat();
+    let (view, mut ids) = (salvage.engine.view(), BTreeSet::new());
+    for (cf, mode) in [(Cf::Write, b'x'), (Cf::Lock, b'x'), (Cf::RawV2, b'r')] {
+        // From the tab on, keys are taken for plain text that begins with the same letter.
+        let (start, end) = ([mode, 0, 0, 1], [mode, b'\t']);
+        let mut cursor = view.cursor(cf, KeyRange::new(&start, &end))?;
+        cursor.seek_to_first()?;
+        while let Some(&[_, high, middle, low, ..]) = cursor.key() {
+            let id = u32::from_be_bytes([0, high, middle, low]);
+            if placement.get(RECORD_CF, &key_of(id))?.is_none() {
+                ids.insert(id);
+            }
+            cursor.seek(&(u32::from_be_bytes([mode, high, middle, low]) + 1).to_be_bytes())?;
+        }
+    }
+    for &id in ids.iter().rev().take(SALVAGED_KEYSPACES_MAX) {
+        let (name, state) = (format!("salvaged-{id}"), KeyspaceState::Disabled.into());
+        batch.put(
+            RECORD_CF,
+            &key_of(id),
+            &KeyspaceMeta { id: Some(id), name, state, ..KeyspaceMeta::default() }.encode_to_vec(),
+        );
+    }
+    if !ids.is_empty() {
+        salvage
+            .report
+            .findings
+            .push(Finding::new(Affected::Metadata(KEYSPACES_LOST), "placement/ has no record of them"));
+    }
+    Ok(())
+}
+
+/// A standby has parts of transactions above its resolved timestamp, so it stays closed to clients.
+fn close_standby(region: u64, epoch: u64, salvage: &mut Salvage) -> Result<()> {
+    let standby = StandbyMark { epoch, state: StandbyState::Standby, ..StandbyMark::default() };
+    let mut batch = WriteBatch::new();
+    batch.put(Cf::Raft, &raft_keys::marks_key(region), &RegionMarks { standby, ..RegionMarks::default() }.encode());
+    salvage.report.findings.push(Finding::new(Affected::Metadata(STANDBY_INCOMPLETE), "the node was a standby"));
+    Ok(salvage.engine.write(&batch, true)?)
 }
 
 /// Applies the writes that are only in the raft log.

@@ -95,7 +95,7 @@ fn a_chain_has_the_keys_of_the_cluster_and_damage_is_named() {
 
     let deleted = run(&cluster, &format!("backup delete  {} --cascade", full["id"]));
     assert_eq!(deleted["deleted"], json!([second["id"], full["id"]]));
-    assert_eq!(std::fs::read_dir(&directory).unwrap().count(), 0);
+    assert_eq!(Vec::from_iter(std::fs::read_dir(&directory).unwrap().map(|it| it.unwrap().file_name())), ["owners"]);
 
     // Without a hold, garbage collection makes the next backup full.
     run(&cluster, "backup create");

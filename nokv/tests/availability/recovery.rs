@@ -109,6 +109,7 @@ fn recover_on_store_3(cluster: &mut Cluster) {
     assert_refused(recover_placement(cluster, 3, "--lost 1 --lost-are-off"), "neither running nor named as lost");
     assert_refused(recover_placement(cluster, 3, "--lost 1,2,3 --lost-are-off"), "which is named as lost");
     assert_refused(recover_placement(cluster, 3, "--lost 1,2,9 --lost-are-off"), "store 9 not found");
+    assert_eq!(recover_placement(cluster, 3, "--lost 1,2 --dry-run").unwrap()["dry_run"], true);
     assert_eq!(recover_placement(cluster, 3, "--lost 1,2 --lost-are-off").unwrap()["recovery_number"], 1);
     assert_refused(recover_placement(cluster, 3, "--lost 1,2 --lost-are-off"), "needs no recovery");
     cluster.start(3);
@@ -205,6 +206,8 @@ fn a_range_without_a_replica_is_created_empty_only_on_request() {
     let apply = format!("recover apply {}", file.display());
     assert_refused(try_run(&cluster, 2, &apply), "--lost-are-off");
     assert_refused(try_run(&cluster, 2, &format!("{apply} --lost-are-off")), "--accept-loss");
+    let preview = try_run(&cluster, 2, &format!("{apply} --accept-loss --dry-run")).unwrap();
+    assert_eq!(preview["ranges_to_create_empty"], 1, "{preview}");
     let report = try_run(&cluster, 2, &format!("{apply} --lost-are-off --accept-loss")).unwrap();
     assert_eq!(report["regions"][0]["created_empty"], true, "{report}");
     put(&cluster, "other", "after");

@@ -49,3 +49,19 @@ fn access_control_stays_enabled_when_every_copy_of_the_users_is_lost() {
     let as_node = ["get", "key", "--addr", &node.address, "--certs-dir", &certificates.directory()];
     assert_eq!(super::node::run(&as_node).unwrap(), "value\n");
 }
+
+#[test]
+fn a_new_keyspace_does_not_receive_the_keys_of_one_whose_name_is_lost() {
+    let folder = tempfile::tempdir().unwrap();
+    let [workdir, new] = ["data", "new"].map(|name| folder.path().join(name));
+    let node = Suspect::start(&workdir, None, &[]).unwrap();
+    for words in ["keyspace create payroll", "put hex:7800000161 9000", "put xylophone 1"] {
+        node.ask(&words.split(' ').collect::<Vec<_>>()).unwrap();
+    }
+    node.stop();
+    fs::remove_dir_all(workdir.join("placement")).unwrap();
+    let report = db(&workdir, &["salvage", new.to_str().unwrap()]).unwrap();
+    assert!(report.contains("the names of keyspaces are lost"), "{report}");
+    let keyspaces = Suspect::start(&new, None, &[]).unwrap().ask(&["keyspace", "list"]).unwrap();
+    assert!(keyspaces.contains("salvaged-1") && keyspaces.matches("salvaged-").count() == 1, "{keyspaces}");
+}

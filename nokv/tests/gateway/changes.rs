@@ -72,6 +72,12 @@ fn a_bucket_is_watched_and_the_stream_resumes_after_its_last_event() {
     assert_eq!((name.as_str(), &error["status"], events.next()), ("error", &404.into(), None));
 
     assert_eq!(send("PUT", "", ""), 201);
+    let mut events = Events::open(&served, "?positions", &header);
+    assert_eq!(send("PUT", "/kv/new", "1"), 204);
+    assert_eq!([(); 2].map(|()| events.next_change().unwrap().0), ["invalidated", "put"]);
+    assert!(events.1.contains('-'), "{}", events.1);
+    Events::open(&served, "?positions", &format!("Last-Event-ID: {}\r\n", events.1));
+
     let mut events = Events::open(&served, "", "");
     served.gateways.remove(0).stop();
     assert_eq!(events.next_change(), None);
@@ -90,4 +96,13 @@ fn a_prefix_is_watched_in_all_shards() {
         keys.insert(events.next_change().unwrap().1["key"].as_str().unwrap().to_owned());
     }
     assert!(keys.iter().cloned().eq((0..8).map(|number| format!("b{number}"))), "{keys:?}");
+}
+
+#[test]
+fn a_reconnect_during_an_outage_gets_a_stream_that_ends() {
+    let served = Served::start(1);
+    served.node.kill();
+    let mut events = Events::open(&served, "", "Last-Event-ID: 5\r\n");
+    let (name, error) = events.next().unwrap();
+    assert_eq!((name.as_str(), &error["status"], events.next()), ("error", &503.into(), None));
 }

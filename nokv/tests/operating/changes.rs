@@ -1,6 +1,8 @@
 //! The change feed of a real node: through the client and `nokv changes`, across splits, range deletions, garbage
 //! collection and restarts.
 
+use std::io::Read as _;
+use std::process::Stdio;
 use std::time::Duration;
 
 use nokv_client::{ChangeEvent, Changes, Client, ErrorCode, Options, ScanRange, Sharding};
@@ -10,7 +12,7 @@ use nokv_proto::tikvpb::tikv_client::TikvClient;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::harness::Node;
+use crate::harness::{Node, nokv};
 
 fn client_of(node: &Node) -> Client {
     let options = Options { deadline: Duration::from_secs(60), ..Options::default() };
@@ -105,6 +107,9 @@ async fn a_space_shows_its_own_keys_and_values_until_it_is_dropped() {
         }
     };
     assert_eq!(ended.code(), ErrorCode::SpaceDropped);
+    client.space("carts").await.unwrap().put("bob", "1").await.unwrap();
+    let (_, resumed, _) = printed(&["--space", "carts"]);
+    assert_eq!(Vec::from_iter(resumed.lines().map(|it| it.split('\t').nth(1).unwrap())), ["invalidated", "put"]);
 }
 
 #[tokio::test]
@@ -154,6 +159,11 @@ async fn a_named_feed_resumes_after_garbage_collection_and_a_restart() {
     tokio::task::spawn_blocking(move || node.stop()).await.unwrap();
 
     let node = Node::start(dir.path(), &["--gc-life", "0"]);
+    // A consumer that fails within the last line.
+    let mut feed = nokv(&["changes", "--name", "mirror", "--no-follow", "--transactions", "--addr", &node.address]);
+    let mut feed = feed.stdout(Stdio::piped()).spawn().unwrap();
+    feed.stdout.take().unwrap().read_exact(&mut format!("{deleted}\tput\tk\t1\n4").into_bytes()).unwrap();
+    assert!(feed.wait().unwrap().success());
     assert_eq!(read(&node), [r#""put" "1""#, r#""delete" null"#]);
     assert_eq!(read(&node), [""; 0]);
     let forget = || node.run(&["changes", "--name", "mirror", "--forget"]).0;

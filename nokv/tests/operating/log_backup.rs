@@ -100,7 +100,7 @@ async fn a_log_backup_that_cannot_upload_holds_garbage_collection_only_up_to_its
     let node = Node::start(&dir.path().join("data"), &flags);
     let client = client_of(&node);
     client.put("k", "0").await.unwrap();
-    refused(&node, "backup log start", "could not access log/");
+    refused(&node, "backup log start", "could not access log");
     std::fs::remove_file(backups.join("log")).unwrap();
     node.json(&["backup", "create"]);
     let log = backups.join(format!("log/{}", node.json(&["backup", "list"])["backups"][0]["cluster_id"]));

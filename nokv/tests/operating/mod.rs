@@ -3,9 +3,11 @@
 //! outlives placement's leader, the gateway, and that scripts which were written before still do what they did.
 
 mod advertise;
+mod backup_locations;
 mod changes;
 mod commit_order;
 mod directories;
+mod discarding;
 mod doctor;
 mod earlier_scripts;
 mod embedded;

@@ -9,7 +9,7 @@ use nokv_proto::kvrpcpb::UnsafeDestroyRangeRequest;
 use nokv_proto::tikvpb::tikv_client::TikvClient;
 use nokv_replication::two_way::{Conflict, Entry, TwoWay};
 use nokv_spaces::parts_of;
-use nokv_spaces::two_way::Records;
+use nokv_spaces::two_way::{Progress, Records};
 use tempfile::TempDir;
 
 use crate::harness::{Node, Process, nokv, until_async};
@@ -137,6 +137,30 @@ async fn the_last_write_wins_across_a_killed_replicator_a_lost_position_and_a_de
     east.client.drop_space("carts").await.unwrap();
     east.node.until_job("two-way", |job| job["state"] != "running");
     west.node.until_job("two-way", |job| job["state"] == "running");
+}
+
+#[tokio::test]
+async fn a_write_that_the_position_has_passed_is_found_and_repaired() {
+    let (east, west) = (Site::start(), Site::start());
+    let carts = TwoWay::new("carts", east.client.clone(), west.client.clone());
+    carts.create(None).await.unwrap();
+    let (a, b) = (east.client.space("carts").await.unwrap(), west.client.space("carts").await.unwrap());
+    let replicator = replicate(&east, &west);
+    let verify = |flags: &[&str]| {
+        let words = ["replication", "verify", "--space", "carts", "--timeout", "60", "--peer-addr", &west.node.address];
+        east.node.run(&[&words, flags].concat())
+    };
+    carts.check_repair().await.unwrap();
+    drop(replicator);
+    // As release 0.3 leaves it after a failover.
+    a.put("lost", "4").await.unwrap();
+    let (key, resolved) = (Records::of(a.layout().space).progress_key(), east.client.timestamp().await.unwrap());
+    let progress = Progress::decode(&east.client.get(&key).await.unwrap().unwrap()).unwrap();
+    east.client.put(key, Progress { resolved, pass: None, ..progress }.encode()).await.unwrap();
+    let _replicator = replicate(&east, &west);
+    let (code, out, _) = verify(&[]);
+    assert!(code == 1 && out.contains("missing  lost"), "{out}");
+    assert_eq!((verify(&["--repair"]).0, b.get("lost").await.unwrap()), (0, Some("4".into())));
 }
 
 #[tokio::test]

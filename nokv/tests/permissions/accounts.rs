@@ -90,6 +90,12 @@ fn an_account_reaches_its_own_buckets_and_no_others() {
     assert!(from_before["detail"].as_str().unwrap().contains("already existed"), "{from_before}");
     assert_eq!(gateway.ask("DELETE", "/accounts/bank", &[], "").json()["type"], "in_use");
     assert_eq!(ask(&bank, "DELETE", own[0]).status, 204);
+    // Who may write every key, but not remove users, changes nothing.
+    cluster.does("ann", "role grant app readwrite --all");
+    let bob = format!("Authorization: Bearer {}", cluster.does("ann", "token create bob").trim());
+    cluster.follow();
+    assert_eq!(ask(&bob, "DELETE", "/accounts/bank").status, 403);
+    assert_eq!(gateway.ask("PUT", "/accounts/bank", &[], "").status, 200);
     assert_eq!(gateway.ask("DELETE", "/accounts/bank", &[], "").status, 204);
     assert!(!cluster.does("ann", "user list").contains("bank") && !cluster.does("ann", "role list").contains("bank"));
     cluster.follow();

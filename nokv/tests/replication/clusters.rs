@@ -12,7 +12,7 @@ use crate::harness::{Node, PATIENCE, Process, nokv, run, until_async};
 pub struct Cluster {
     pub node: Node,
     pub client: Client,
-    _data: TempDir,
+    pub data: TempDir,
 }
 
 impl Cluster {
@@ -20,7 +20,25 @@ impl Cluster {
         let data = TempDir::new().unwrap();
         let node = Node::start(&data.path().join("node"), flags);
         let options = Options { deadline: PATIENCE, ..Options::default() };
-        Self { client: Client::connect_to_cluster([node.address.clone()], options), node, _data: data }
+        Self { client: Client::connect_to_cluster([node.address.clone()], options), node, data }
+    }
+
+    /// Copies the directory of the running node, as a snapshot of its disk does.
+    pub fn copy_disk(&self, from: &str, to: &str) {
+        self.node.signal("STOP");
+        let copied = std::process::Command::new("cp").args(["-r", from, to]).current_dir(&self.data).status();
+        self.node.signal("CONT");
+        assert!(copied.unwrap().success());
+    }
+
+    /// Kills the node, and starts one at its address on the directory `name`.
+    pub fn restart_from(&mut self, name: &str) {
+        if !self.node.has_ended() {
+            self.node.kill();
+        }
+        self.node = Node::start(&self.data.path().join(name), &["--addr", &self.node.address]);
+        let options = Options { deadline: PATIENCE, ..Options::default() };
+        self.client = Client::connect_to_cluster([self.node.address.clone()], options);
     }
 
     /// The words of a command for this cluster.
@@ -90,7 +108,7 @@ pub fn json(command: &str) -> Value {
 #[track_caller]
 pub fn refuses(command: &str, expected: &str) {
     let (code, out, err) = ask(command);
-    assert!(code != 0 && err.contains(expected), "{command}: exit code {code}: {out}{err}");
+    assert!(matches!(code, 1 | 2) && err.contains(expected), "{command}: exit code {code}: {out}{err}");
 }
 
 pub fn spawn(command: &str) -> Process {

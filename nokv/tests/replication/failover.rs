@@ -1,9 +1,9 @@
 //! Forced promotion, and the return of the former primary.
-//! What the standby had not received is lost on both clusters, and nothing else.
+//! What the standby had not received is saved, and lost on both clusters until it is replayed.
 
 use nokv_client::{ErrorCode, Timestamp};
 
-use super::clusters::{Cluster, ends, json, refuses, spawn};
+use super::clusters::{Cluster, does, ends, json, refuses, spawn};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_promoted_standby_is_complete_up_to_a_moment_to_which_the_former_primary_returns() {
@@ -19,14 +19,18 @@ async fn a_promoted_standby_is_complete_up_to_a_moment_to_which_the_former_prima
     let complete = Timestamp(promoted["complete_up_to"].as_u64().unwrap());
     ends(&replicator);
     assert_eq!(json(&west.command("replication promote --accept-loss")), promoted);
+    assert_eq!((&promoted["fenced"], &east.status()["state"]), (&true.into(), &"fenced".into()));
+    assert_eq!(east.client.put("fenced", "v").await.unwrap_err().code(), ErrorCode::ReadOnly);
+    refuses(&east.command("replication abort-switchover"), "is fenced");
+    refuses(&east.with(&west, "start --overwrite"), "nokv replication stop");
+    does(&east.command("replication stop"));
     east.client.put("lost", "v").await.unwrap();
     east.client.delete("kept").await.unwrap();
     assert!(kept <= complete && west.client.put("new", "v").await.unwrap() > complete);
     assert_eq!(west.pairs_at(complete).await, east.pairs_at(complete).await);
-    refuses(&east.with(&west, "start"), "nokv replication rejoin");
     refuses(&east.with(&west, "switchover"), "nokv replication rejoin");
 
-    assert_eq!(json(&east.with(&west, "rejoin --accept-loss"))["kept_up_to"], complete.0);
+    assert_eq!(json(&east.with(&west, "rejoin --accept-loss --no-save"))["kept_up_to"], complete.0);
     assert_eq!(east.client.raw_put("refused", "v").await.unwrap_err().code(), ErrorCode::ReadOnly);
     let replicator = spawn(&east.with(&west, "run"));
     assert!(!replicator.prints("streaming:").contains("copying:"), "only the changes are sent");
@@ -36,10 +40,62 @@ async fn a_promoted_standby_is_complete_up_to_a_moment_to_which_the_former_prima
     // A range deletion after the promotion cannot be undone by removing versions.
     json(&east.command("replication promote --accept-loss"));
     ends(&replicator);
+    does(&west.command("replication stop"));
     west.destroy("k", "l").await;
     json(&east.with(&west, "rejoin --accept-loss"));
     let replicator = spawn(&east.with(&west, "run"));
     replicator.prints("copying: 2 keys");
     west.catches_up_with(&east).await;
     assert_eq!(west.keys().await, ["kept", "new"]);
+}
+
+fn redis(cluster: &Cluster, commands: &str) -> String {
+    use std::io::{Read as _, Write as _};
+
+    let (mut socket, mut reply) = (std::net::TcpStream::connect(cluster.node.serves("redis")).unwrap(), String::new());
+    socket.write_all(format!("{commands};QUIT;").replace(';', "\r\n").as_bytes()).unwrap();
+    socket.read_to_string(&mut reply).unwrap();
+    reply.replace("\r\n", " ")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_drill_spares_the_primary_and_a_rejoin_saves_what_it_discards() {
+    let [east, west] = [(); 2].map(|()| Cluster::start(&["--redis", "127.0.0.1:0"]));
+    does(&(east.command("txn") + " put deleted v -- put both v"));
+    assert_eq!(redis(&east, "SADD set a b"), ":2 +OK ");
+    for (start, key) in [("start", "junk"), ("start --overwrite", "both")] {
+        let replicator = spawn(&east.with(&west, start));
+        west.catches_up_with(&east).await;
+        assert_eq!(json(&west.command("replication promote --drill"))["fenced"], false);
+        ends(&replicator);
+        west.client.put(key, "west").await.unwrap();
+        east.client.put("both", start).await.unwrap();
+        refuses(&east.with(&west, "rejoin --accept-loss"), "end the drill with");
+    }
+    east.client.delete("deleted").await.unwrap();
+    east.client.put("large", vec![7; 2_000]).await.unwrap();
+    east.client.space("carts").await.unwrap().put("ann", "3").await.unwrap();
+    east.client.raw_put("raw", "v").await.unwrap();
+    assert_eq!(redis(&east, "HSET hash f 1;SADD set c") + &redis(&west, "SREM set a"), ":1 :1 +OK :1 +OK ");
+    assert_eq!(json(&west.command("replication promote --accept-loss"))["fenced"], true);
+
+    let file = east.data.path().join("saved").display().to_string();
+    let rejoin = east.with(&west, &format!("rejoin --accept-loss --save {file}"));
+    refuses(&rejoin.replace("saved", "missing/saved"), "failed to create");
+    let preview = json(&format!("{rejoin} --dry-run"));
+    assert!(preview["address"] == east.node.address && preview["notes"].to_string().contains("has raw keys"));
+    assert_eq!(east.status()["state"], "fenced");
+    assert_eq!(json(&rejoin)["saved_keys"], preview["keys_to_discard"]);
+    does(&rejoin);
+    assert!(std::fs::read_to_string(&file).unwrap().contains(r#""space":"carts""#));
+
+    let replay = west.command(&format!("replication replay {file}"));
+    refuses(&replay, "key \"both\"");
+    assert_eq!(west.client.get("large").await.unwrap(), None);
+    let [first, again] = [(); 2].map(|()| json(&format!("{replay} --skip-conflicts")));
+    assert_eq!((&again["written"], &again["present"]), (&0.into(), &first["written"]));
+    let found = west.client.batch_get(["both", "deleted", "junk", "large"]).await.unwrap();
+    assert_eq!(Vec::from_iter(found.into_values()), [b"west".to_vec(), vec![7; 2_000]]);
+    assert_eq!(west.client.space("carts").await.unwrap().get("ann").await.unwrap().unwrap(), "3");
+    assert_eq!(redis(&west, "HGET hash f;SCARD set;SISMEMBER set c"), "$1 1 :1 :0 +OK ");
 }

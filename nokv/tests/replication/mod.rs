@@ -3,8 +3,13 @@
 
 mod clusters;
 mod failover;
+mod ids;
+mod old_disks;
 mod other_keys;
+mod positions;
 mod refusals;
 mod reports;
+mod rewound_two_way;
 mod secure;
 mod streaming;
+mod verify;

@@ -44,17 +44,20 @@ async fn an_unfinished_restore_is_passed_and_its_range_is_copied_when_it_opens()
     let from = east.client.timestamp().await.unwrap();
     let subscribe = |from| east.client.changes(ScanRange::new("a", "o"), from);
     east.client.put("old/1", "1").await.unwrap();
-    does(&east.command("backup create --hold-for 1h"));
+    let id = &json(&east.command("backup create --hold-for 1h"))["id"];
     east.client.put("old/2", "2").await.unwrap();
-    let id = &json(&east.command("backup create --incremental"))["id"];
-    let (data, away) = (backups.path().join(format!("backups/{id}/data")), backups.path().join("away"));
+    does(&east.command("backup create --incremental"));
+    let mut files = std::fs::read_dir(backups.path().join(format!("backups/{id}/data"))).unwrap();
+    let (data, away) = (files.next().unwrap().unwrap().path(), backups.path().join("away"));
     std::fs::rename(&data, &away).unwrap();
+    std::fs::write(&data, "damaged").unwrap();
     west.catches_up_with(&east).await;
     does(&east.command("replication mode semi-sync --commit-timeout 30s"));
     let mut feed = subscribe(from);
     assert!(events(&mut feed, &east).await.is_empty());
 
-    refuses(&east.command("restore --prefix old/ --as copy/"), "unfinished");
+    let (code, _, error) = east.node.run(&["restore", "--prefix", "old/", "--as", "copy/"]);
+    assert!(code == 3 && error.contains("unfinished"), "{error}");
     east.client.put("a", "1").await.unwrap();
     assert_eq!(events(&mut feed, &east).await, ["a"]);
     east.split("copy/2");

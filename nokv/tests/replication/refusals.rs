@@ -1,13 +1,18 @@
 //! Commands that name the wrong cluster, or come at the wrong time.
 //! Each is refused with advice, and leaves the clusters as they were.
 
-use super::clusters::{Cluster, does, refuses, spawn};
+use super::clusters::{Cluster, does, json, refuses, spawn};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn mistakes_are_refused_and_change_nothing() {
     let (east, west, north) = (Cluster::start(&[]), Cluster::start(&[]), Cluster::start(&[]));
     east.client.put("theirs", "v").await.unwrap();
+    west.client.raw_put("raw", "v").await.unwrap();
+    refuses(&east.with(&west, "start"), "it has raw keys");
     west.client.put("own", "v").await.unwrap();
+    refuses(&north.with(&west, "start --overwrite"), "has no keys to replicate");
+    refuses(&east.with(&west, "start --overwrite --confirm-cluster 1"), "not 1;");
+    assert_eq!(json(&east.with(&west, "start --overwrite --dry-run"))["keys_to_discard"], 1);
     refuses(&east.with(&east, "start"), "the same cluster");
     refuses(&east.with(&west, "start"), "is not empty");
     refuses(&east.with(&west, "run"), "is not set up");
@@ -36,4 +41,8 @@ async fn mistakes_are_refused_and_change_nothing() {
     refuses(&east.with(&west, "switchover --catch-up 1s"), "is still the primary");
     east.client.put("later", "v").await.unwrap();
     assert_eq!([&east.status()["role"], &west.status()["role"]], ["primary", "standby"]);
+    assert_eq!(json(&west.command("replication promote --dry-run"))["keys_not_replicated"], 2);
+    does(&west.command("replication promote --accept-loss"));
+    refuses(&north.with(&west, "start --overwrite"), "is not its former primary");
+    assert_eq!(west.keys().await, ["theirs"]);
 }

@@ -23,7 +23,7 @@ async fn a_bucket_is_not_restored_into_an_account_that_was_deleted_meanwhile() {
         let response = cluster.http(&admin, &format!("PUT /accounts/{path}"), "").await;
         assert!(response.starts_with('2'), "{path}: {response}");
     }
-    // The names and the entry go into different files, and the restore stops for lack of the second.
+    // The names and the entry go into different files, and the restore stops at the second.
     let (key, _) = cluster.client().scan(ScanRange::all(), usize::MAX).await.unwrap().pop().unwrap();
     let key: Vec<_> = key.iter().map(|byte| format!("{byte:02x}")).collect();
     cluster.does(&format!("region split 1 hex:{}", key.concat()));
@@ -31,11 +31,12 @@ async fn a_bucket_is_not_restored_into_an_account_that_was_deleted_meanwhile() {
     let manifest = Storage::new(Arc::new(DirectoryTarget::new(backups.path())), None).manifest(id).await.unwrap();
     let [file, aside] = [&manifest.files().last().unwrap().name, "aside"].map(|name| backups.path().join(name));
     std::fs::rename(&file, &aside).unwrap();
-    cluster.refuses("restore --bucket shop/users --as other/copy", "not found");
+    std::fs::write(&file, "").unwrap();
+    cluster.stops("restore --bucket shop/users --as other/copy", "is damaged");
     std::fs::rename(&aside, &file).unwrap();
 
     let response = cluster.http(&admin, "DELETE /accounts/other", "").await;
     assert!(response.contains(r#""written":"unknown""#), "{response}");
-    cluster.refuses("restore --resume", "account was deleted");
+    cluster.stops("restore --resume", "account was deleted");
     cluster.does("restore --abort");
 }

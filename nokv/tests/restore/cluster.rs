@@ -66,6 +66,13 @@ impl<'a> Cluster<'a> {
         assert!(code == 1 && err.contains(reason), "{command}: exit code {code}: {out}{err}");
     }
 
+    /// For a command that fails after its first change.
+    #[track_caller]
+    pub fn stops(&self, command: &str, reason: &str) {
+        let (code, out, err) = self.ask("ann", command);
+        assert!(code == 3 && err.contains(reason), "{command}: exit code {code}: {out}{err}");
+    }
+
     #[track_caller]
     pub fn json(&self, command: &str) -> Value {
         serde_json::from_str(&self.does(&format!("{command} --json"))).unwrap()

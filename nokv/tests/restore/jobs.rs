@@ -32,13 +32,13 @@ fn start(folder: &Path) -> Node {
     node
 }
 
-fn words(line: &str) -> Vec<&str> {
+pub fn words(line: &str) -> Vec<&str> {
     line.split(' ').chain(["--timeout", "60"]).collect()
 }
 
 /// The JSON of a command that must succeed.
 #[track_caller]
-fn does(node: &Node, line: &str) -> Value {
+pub fn does(node: &Node, line: &str) -> Value {
     serde_json::from_str(&node.does(&words(&format!("{line} --json")))).unwrap()
 }
 
@@ -64,18 +64,19 @@ fn until_reported(node: &Node, text: &str) {
     assert!(out.contains(text), "{out}");
 }
 
-fn put(node: &Node, key: &str) -> u64 {
+pub fn put(node: &Node, key: &str) -> u64 {
     does(node, &format!("put {key} value"))["commit_ts"].as_u64().unwrap()
 }
 
-fn until_logged(node: &Node, timestamp: u64) {
+pub fn until_logged(node: &Node, timestamp: u64) {
     until("the checkpoint", || node.json(&words("backup log status"))["checkpoint"].as_u64() >= Some(timestamp));
 }
 
 /// Starts a command, and waits until its job of this kind has reached its first backup file or range.
 fn begin(node: &Node, line: &str, kind: &str) -> (Process, Value) {
     let command = Process::spawn(nokv(&words(line)).args(["--addr", &node.address]));
-    let has_begun = |job: &Value| job["progress"].as_str().is_some_and(|text| text.contains(" of 1 "));
+    let has_begun =
+        |job: &Value| job["progress"].as_str().is_some_and(|text| text.contains(" of ") && !text.contains(" of 0 "));
     (command, node.until_job(kind, |job| job["state"] == "running" && has_begun(job))["id"].clone())
 }
 
@@ -158,11 +159,12 @@ async fn a_restore_is_reported_while_it_is_paused_and_finishes_without_its_comma
     let data = file(&storage, &name, &[Record::put("p1", "old", from - 2, from - 1)]).await;
     let parts = vec![Part { replaces: true, file: Some(data), ..Part::default() }];
     storage.write_manifest(&Manifest { timestamp: from, parts, ..Manifest::default() }).await.unwrap();
-    storage.write_segment(0, 1, &Segment { from, to, ..Segment::default() }).await.unwrap();
-    // Reading a folder fails in a way that is retried.
+    let files = vec![file(&storage, "log/0/data/1-1", &[Record::put("p2", "new", from + 1, from + 2)]).await];
+    storage.write_segment(0, 1, &Segment { from, to, files, ..Segment::default() }).await.unwrap();
+    // Reading a socket fails in a way that is retried.
     let (path, aside) = (dir.path().join("one").join(name), dir.path().join("aside"));
     fs::rename(&path, &aside).unwrap();
-    std::os::unix::fs::symlink(dir.path(), &path).unwrap();
+    std::os::unix::net::UnixListener::bind(&path).unwrap();
 
     let (node, line) = (start(dir.path()), "restore --prefix p --as q --to 5s");
     let (command, job) = begin(&node, line, "restore");

@@ -21,7 +21,7 @@ pub async fn file(storage: &Storage, name: &str, records: &[Record]) -> FileInfo
 }
 
 /// Writes a backup of `a` and `z`, and a log in which `a` changes 10 later, is deleted 20 later, and the keys from `y`
-/// are deleted by range 30 later. Keyspace 1 gets a key in the log. Returns the backup's timestamp.
+/// are deleted by range 30 later. Keyspaces get keys in the log. Returns the backup's timestamp.
 async fn write_backup(folder: &Path) -> u64 {
     let storage = Storage::new(Arc::new(DirectoryTarget::new(folder)), None);
     let at = Timestamp::compose((UNIX_EPOCH.elapsed().unwrap().as_secs() + 86_400) * 1_000, 0).0;
@@ -35,6 +35,11 @@ async fn write_backup(folder: &Path) -> u64 {
         Record::delete("a", at + 19, at + 20),
         Record::put("a", "log", at + 9, at + 10),
         Record::put("x\0\0\x01k", "later", at + 9, at + 10),
+        Record::put("x\0\0\x04k", "deleted", at + 9, at + 10),
+        Record::delete("x\0\0\x04k", at + 11, at + 12),
+        Record::put("x\0\0\x05k", "too late", at + 19, at + 20),
+        Record::put("x\0\x01", "plain", at + 9, at + 10),
+        Record::put("xylophone", "plain", at + 9, at + 10),
     ];
     let files = vec![file(&storage, &log::data_name(7, 1, 1), &changes).await];
     let breaks = vec![Break { start: "y".into(), end: "".into(), after: at + 29, timestamp: at + 30 }];
@@ -58,12 +63,13 @@ async fn a_point_in_time_is_restored_only_where_the_log_is_complete() {
     assert_eq!([cluster.does("get a"), cluster.does("get z")], ["log\n", "backup\n"]);
     assert_eq!(cluster.does(&format!("get a --at {}", at + 9)), "backup\n");
     cluster.refuses(&format!("get a --at {}", at - 2), "safe point");
-    assert!(cluster.does("keyspace list").contains("restored-1"));
-    assert_eq!(cluster.json("keyspace create next")["id"], 2);
+    let list = cluster.does("keyspace list");
+    assert_eq!(Vec::from_iter(list.split_whitespace().filter_map(|it| it.strip_prefix("restored-"))), ["1", "4"]);
+    assert!(cluster.json("keyspace create next")["id"].as_u64() > Some(4));
     cluster.does("put a new");
     assert_eq!(cluster.does("get a"), "new\n");
-    assert_eq!(cluster.json("restore --prefix a --as b --to latest")["timestamp"], at + 40);
-    assert_eq!(cluster.client().get("b").await.unwrap(), None);
+    cluster.refuses("restore --prefix a --as b --to latest", "no key with the prefix");
+    assert_eq!(cluster.json("restore --prefix x --as b --to latest")["timestamp"], at + 40);
 }
 
 #[tokio::test]
@@ -82,13 +88,18 @@ async fn a_damaged_file_is_named_and_nothing_becomes_readable() {
             [None, Some(&intact[..intact.len() - 1]), Some(&flipped)].into_iter().skip((name == segment).into())
         {
             damaged.map_or_else(|| std::fs::remove_file(&path), |bytes| std::fs::write(&path, bytes)).unwrap();
-            cluster.refuses(&restore, &name);
+            cluster.refuses(&format!("{restore} --dry-run"), &name);
+            match damaged {
+                Some(_) if name.contains("/data/") => cluster.stops(&restore, &name),
+                _ => cluster.refuses(&restore, &name),
+            }
             let (code, out, _) = cluster.ask("ann", "backup verify");
             assert!(code == 1 && out.contains(&name), "{name}: {out}");
         }
         if name.contains("/data/") {
             cluster.refuses("get a --timeout 2", "being restored");
             cluster.refuses("restore --prefix a", "another restore is unfinished");
+            assert!(cluster.does("restore --abort --dry-run").starts_with("This would abort"));
             assert_eq!(cluster.json("restore --status")["state"], "writing");
         }
         std::fs::write(&path, intact).unwrap();
@@ -140,12 +151,12 @@ async fn only_another_cluster_can_delete_a_backup_that_is_being_restored_and_the
     let [cluster, other] = [(); 2].map(|()| Cluster::start(&certificates, backups.path(), 1));
     // It stops the restore halfway.
     std::fs::write(backups.path().join(data_name(at, "z")), "damaged").unwrap();
-    cluster.refuses("restore", "is damaged");
-    let delete = format!("backup delete {at} --with-log");
+    cluster.stops("restore", "is damaged");
+    let delete = format!("backup delete {at} --with-log --take-over");
     cluster.refuses(&delete, "an unfinished restore needs it");
     other.does(&delete);
-    assert_eq!(std::fs::read_dir(backups.path()).unwrap().count(), 0);
-    cluster.refuses("restore --resume", &format!("backup {at} was deleted"));
+    assert!(["backups", "log"].iter().all(|folder| !backups.path().join(folder).exists()));
+    cluster.stops("restore --resume", &format!("backup {at} was deleted"));
     assert_eq!(cluster.json("restore --abort")["state"], "aborted");
     assert_eq!(cluster.client().batch_get(["a", "z"]).await.unwrap().len(), 0);
 }

@@ -2,10 +2,14 @@
 //! points in time. `jobs` has backups and restores as jobs, and `s3` a server for them.
 
 mod accounts;
+mod checks;
 mod cluster;
 mod jobs;
 mod made_backups;
+mod metadata;
 mod real_backups;
+mod released;
 mod s3;
 mod sharded;
+mod storage;
 mod whole;

@@ -146,13 +146,16 @@ async fn a_range_deletion_starts_a_backup_and_the_log_goes_with_its_backups() {
 fn retention_keeps_the_backup_of_an_unfinished_restore() {
     let (certificates, backups) = (Certificates::new(), TempDir::new().unwrap());
     let cluster = Cluster::start(&certificates, backups.path(), 1);
-    cluster.does("put a 1");
+    cluster.does("keyspace create a");
+    cluster.does("put hex:780000016b 1");
     cluster.does("backup schedule set --every 1s --keep 1d");
     let list = list_when(&cluster, |list| list["backups"][3]["state"] == "complete");
     cluster.does("backup schedule remove");
     let [first, second] = [0, 1].map(|at| &list["backups"][at]["id"]);
-    std::fs::remove_dir_all(backups.path().join(format!("backups/{second}/data"))).unwrap();
-    cluster.refuses(&format!("restore --prefix a --as b --backup {second}"), "not found");
+    for file in std::fs::read_dir(backups.path().join(format!("backups/{second}/data"))).unwrap() {
+        std::fs::write(file.unwrap().path(), "").unwrap();
+    }
+    cluster.stops(&format!("restore --keyspace a --as b --backup {second}"), "is damaged");
     cluster.does("backup schedule set --every 1d --keep 1s");
     assert_eq!(&list_when(&cluster, |list| &list["backups"][0]["id"] != first)["backups"][0]["id"], second);
 }

@@ -2,23 +2,31 @@
 //! It checks no signature, and fails the requests that a test names.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::io::{self, BufRead as _, BufReader, Read, Write};
+use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-use crate::harness::{ANY_PORT, Node};
+use crate::harness::{ANY_PORT, Certificates, Node};
 
 /// The status with which a request fails, by its first line.
 type Fault = fn(&str) -> Option<u16>;
+/// A response in place of the usual one, by all of the request's head.
+type Rule = fn(&str) -> Option<(u16, String)>;
 /// As a fault: a listing or a "not found" breaks off.
 pub const CUT: u16 = 0;
 
 pub struct S3 {
-    endpoint: String,
-    objects: Mutex<BTreeMap<String, Vec<u8>>>,
+    pub endpoint: String,
+    /// The first line of each request.
+    pub requests: Mutex<Vec<String>>,
+    rule: Mutex<Option<Rule>>,
+    pub objects: Mutex<BTreeMap<String, Vec<u8>>>,
     fault: Mutex<Fault>,
 }
 
@@ -26,7 +34,13 @@ impl S3 {
     pub fn start() -> Arc<Self> {
         let (listener, fault): (_, Fault) = (TcpListener::bind(ANY_PORT).unwrap(), |_| None);
         let endpoint = format!("http://{}", listener.local_addr().unwrap());
-        let s3 = Arc::new(Self { endpoint, objects: Mutex::default(), fault: Mutex::new(fault) });
+        let s3 = Arc::new(Self {
+            endpoint,
+            requests: Mutex::default(),
+            rule: Mutex::default(),
+            objects: Mutex::default(),
+            fault: Mutex::new(fault),
+        });
         let server = s3.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
@@ -35,6 +49,26 @@ impl S3 {
             }
         });
         s3
+    }
+
+    /// A further endpoint, behind TLS.
+    pub fn with_tls(self: &Arc<Self>, certificates: &Certificates) -> String {
+        let chain = vec![CertificateDer::from_pem_file(certificates.path().join("node.crt")).unwrap()];
+        let key = PrivateKeyDer::from_pem_file(certificates.path().join("node.key")).unwrap();
+        #[allow(deprecated, reason = "the build has only one provider")]
+        let config = Arc::new(ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key).unwrap());
+        let (listener, server) = (TcpListener::bind(ANY_PORT).unwrap(), self.clone());
+        let endpoint = format!("https://{}", listener.local_addr().unwrap());
+        std::thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                let _ = server.serve(StreamOwned::new(ServerConnection::new(config.clone()).unwrap(), stream));
+            }
+        });
+        endpoint
+    }
+
+    pub fn rule(&self, rule: Rule) {
+        *self.rule.lock() = Some(rule);
     }
 
     pub fn fail(&self, fault: Fault) {
@@ -49,16 +83,20 @@ impl S3 {
         Node::spawn(Node::command(&folder.join("data"), &flags).env("NO_PROXY", "127.0.0.1"))
     }
 
-    fn serve(&self, mut stream: &TcpStream) -> io::Result<()> {
-        let mut reader = BufReader::new(stream);
+    fn serve(&self, mut stream: impl Read + Write) -> io::Result<()> {
+        let mut reader = BufReader::new(&mut stream);
         let head = Vec::from_iter((&mut reader).lines().map_while(Result::ok).take_while(|line| !line.is_empty()));
         let Some(request) = head.first() else { return Ok(()) };
         let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
         let mut body = vec![0; length.unwrap_or(0)];
         reader.read_exact(&mut body)?;
+        self.requests.lock().push(request.clone());
+        let ruled = self.rule.lock().and_then(|rule| rule(&head.join("\n")));
         let fault = self.fault.lock()(request);
         let (status, body) = match fault {
-            None | Some(CUT) => self.answer(request, body),
+            None | Some(CUT) => {
+                ruled.map_or_else(|| self.answer(request, body), |(status, text)| (status, text.into()))
+            }
             Some(status) => (status, Vec::new()),
         };
         let length = body.len() + usize::from(fault == Some(CUT) && (status == 404 || request.contains("prefix=")));

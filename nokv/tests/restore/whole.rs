@@ -20,22 +20,23 @@ const BUCKETS: &str = "/accounts/shop/buckets";
 const TTL_S: u64 = 100_000;
 
 /// The time to live of a raw key of API V2, after writing it if `write`.
-async fn raw_ttl(cluster: &Cluster<'_>, key: &'static str, write: bool) -> u64 {
+async fn raw_ttl(cluster: &Cluster<'_>, key: impl Into<bytes::Bytes>, write: bool) -> u64 {
+    let key = key.into();
     let began = Instant::now();
     for node in cluster.nodes.iter().cycle().take_while(|_| began.elapsed() < PATIENCE) {
         let endpoint = Endpoint::from_shared(format!("http://{}", node.address)).unwrap();
         let channel = buffered::connect_by(&endpoint, PATIENCE, Some(&cluster.tls())).await.unwrap();
-        let at = RegionAtRequest { key: Key::encode(key.as_bytes()).into_encoded() };
+        let at = RegionAtRequest { key: Key::encode(&key).into_encoded() };
         let found = AdminClient::new(channel.clone()).region_at(at).await;
         let Some(region) = found.ok().and_then(|found| found.into_inner().region) else { continue };
         let (region_id, region_epoch, api_version) = (region.id, region.region_epoch, ApiVersion::V2.into());
         let context = Some(Context { region_id, region_epoch, api_version, ..Context::default() });
         let mut tikv = TikvClient::new(channel);
-        let put = RawPutRequest { context: context.clone(), key: key.into(), ttl: TTL_S, ..Default::default() };
+        let put = RawPutRequest { context: context.clone(), key: key.clone(), ttl: TTL_S, ..Default::default() };
         if write && tikv.raw_put(put).await.unwrap().into_inner().region_error.is_some() {
             continue;
         }
-        let ttl = tikv.raw_get_key_ttl(RawGetKeyTtlRequest { context, key: key.into(), ..Default::default() });
+        let ttl = tikv.raw_get_key_ttl(RawGetKeyTtlRequest { context, key: key.clone(), ..Default::default() });
         let ttl = ttl.await.unwrap().into_inner();
         if ttl.region_error.is_none() {
             return ttl.ttl;
@@ -151,7 +152,11 @@ async fn restore_parts(cluster: &Cluster<'_>, shop: &str) {
     }
     assert_eq!(by_email(cluster, shop, "copy").await, by_email(cluster, shop, "users").await);
     assert_eq!(cluster.client().space("copy").await.unwrap().get("s").await.unwrap().unwrap(), "open");
-    assert!(raw_ttl(cluster, "r\0\0\x03k", false).await > 0);
-    let values = ["hex:780000036b", "old/le", "apple"].map(|key| cluster.does(&format!("get {key}")));
+    let list = cluster.does("keyspace list");
+    let mut row = list.lines().find(|line| line.contains("copy")).unwrap().split_whitespace();
+    let id: u32 = row.find_map(|word| word.parse().ok()).unwrap();
+    assert!(raw_ttl(cluster, [b"r", &id.to_be_bytes()[1..], b"k"].concat(), false).await > 0);
+    let values =
+        [format!("hex:78{id:06x}6b").as_str(), "old/le", "apple"].map(|key| cluster.does(&format!("get {key}")));
     assert_eq!(values, ["in-keyspace\n", "4\n", "5\n"]);
 }

@@ -10,15 +10,23 @@ use nokv_proto::accesspb::{AccessChange, AccessTable, NewToken, Role, Token, Use
 use prost::Message as _;
 
 use super::records::{AccessRecord, Records};
-use super::{Refusal, Reply, State};
+use super::{MetadataEntries, Refusal, Reply, State};
 
 /// The most bytes of the table: nodes fetch it whole, in one message.
-const TABLE_BYTES_MAX: usize = 2 << 20;
+pub(super) const TABLE_BYTES_MAX: usize = 2 << 20;
 
 impl State {
     /// Roles, users and tokens, each sorted by name.
     pub fn access(&self) -> &Arc<AccessTable> {
         &self.access
+    }
+
+    /// Checks a change of `table` by `caller`, for a dry run.
+    #[doc(hidden)]
+    pub fn check_access_change(table: AccessTable, change: Change, caller: &Caller) -> Result<(), Refusal> {
+        let mut state = Self { access: Arc::new(table), ..Self::default() };
+        let change = AccessChange { revision: None, change: Some(change) };
+        state.change_access(change, caller, 0, &mut WriteBatch::new()).map(drop)
     }
 
     /// Changes one role, user or token, or whether permissions count.
@@ -32,12 +40,14 @@ impl State {
         if change.revision.is_some_and(|revision| revision != self.access.revision) {
             return Err(Refusal::AccessChanged);
         }
-        let Some(change) = change.change else {
+        let Some(mut change) = change.change else {
             return Err(Refusal::Wrong("this change requires a newer version: upgrade the nodes first"));
         };
         if self.access.enabled {
             check_administrator(caller, &Rules::compile(&self.access)?)?;
         }
+        self.check_no_switchover()?;
+        self.restrict_on_standby(&mut change)?;
         let (mut table, mut written) = (AccessTable::clone(&self.access), WriteBatch::new());
         apply(&mut table, change, now_ms, &mut Records(&mut written))?;
         table.revision += 1;
@@ -49,11 +59,28 @@ impl State {
         if rules.is_enabled() {
             check_administrator(caller, &rules)?;
         }
+        self.journal(&MetadataEntries::of(&self.access, []), &MetadataEntries::of(&table, []), batch);
         Records(&mut written).access(&AccessRecord { revision: table.revision, enabled: table.enabled });
         batch.append(&written);
         self.access = Arc::new(table);
         Ok(Reply::Done)
     }
+
+    /// Replaces the table by a checked one.
+    pub(super) fn replace_access(&mut self, table: AccessTable, batch: &mut WriteBatch) {
+        let (old, mut records) = (&*self.access, Records(batch));
+        write_differences(&old.roles, &table.roles, |name, role| records.role(name, role));
+        write_differences(&old.users, &table.users, |name, user| records.user(name, user));
+        write_differences(&old.tokens, &table.tokens, |name, token| records.token(name, token));
+        records.access(&AccessRecord { revision: table.revision, enabled: table.enabled });
+        self.access = Arc::new(table);
+    }
+}
+
+fn write_differences<T: Named + PartialEq>(old: &[T], new: &[T], mut write: impl FnMut(&str, Option<&T>)) {
+    old.iter().filter(|it| find(new, it.name()).is_err()).for_each(|it| write(it.name(), None));
+    let is_new = |it: &&T| find(old, it.name()).ok().and_then(|at| old.get(at)) != Some(*it);
+    new.iter().filter(is_new).for_each(|it| write(it.name(), Some(it)));
 }
 
 fn check_administrator(caller: &Caller, rules: &Rules) -> Result<(), Refusal> {

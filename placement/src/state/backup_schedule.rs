@@ -17,6 +17,16 @@ impl State {
         self.backup_schedule.as_ref()
     }
 
+    /// Refuses a period that is out of range.
+    #[doc(hidden)]
+    pub fn check_backup_schedule(it: &BackupSchedule) -> Result<(), Refusal> {
+        let mut periods = [it.every_s, it.full_every_s, it.keep_s].into_iter();
+        if !periods.all(|seconds| (1..=PERIOD_S_MAX).contains(&seconds)) {
+            return Err(Refusal::Wrong("the periods of a backup schedule must be between 1 second and 100 years"));
+        }
+        Ok(())
+    }
+
     /// Sets or removes the schedule of backups.
     ///
     /// # Errors
@@ -27,10 +37,7 @@ impl State {
         batch: &mut WriteBatch,
     ) -> Result<Reply, Refusal> {
         self.cluster_version().require(Feature::Backup)?;
-        let mut periods = schedule.iter().flat_map(|it| [it.every_s, it.full_every_s, it.keep_s]);
-        if !periods.all(|seconds| (1..=PERIOD_S_MAX).contains(&seconds)) {
-            return Err(Refusal::Wrong("the periods of a backup schedule must be between 1 second and 100 years"));
-        }
+        schedule.iter().try_for_each(Self::check_backup_schedule)?;
         Records(batch).backup_schedule(schedule.as_ref());
         self.backup_schedule = schedule;
         Ok(Reply::Done)

@@ -24,7 +24,7 @@ const NAME_BYTES_MAX: usize = 128;
 pub enum EventKind {
     /// A store joins, leaves, moves, or changes its health.
     Store,
-    /// Placement's leader or members change.
+    /// Placement's leader or members change, or a history begins.
     Placement,
     /// An operator ends.
     Operator,

@@ -6,16 +6,24 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use nokv_engine::WriteBatch;
+use nokv_proto::accesspb::AccessTable;
 use nokv_proto::keyspacepb::{KeyspaceMeta, KeyspaceState};
+use nokv_proto::nokvpb::history::Cause;
+use nokv_proto::nokvpb::replication_record::Role;
 
 use super::keyspace_bounds::KEYSPACE_ID_MAX;
 use super::records::Records;
-use super::{Refusal, Reply, State};
+use super::{MetadataEntries, Refusal, Reply, State};
+use crate::clock::LOGICAL_BITS;
 
 /// Name of the keyspace that every cluster has, with id 0.
 pub const DEFAULT_KEYSPACE: &str = "DEFAULT";
 /// The most keyspaces that there ever were: each has up to four regions.
 const KEYSPACES_MAX: usize = 10_000;
+/// Ids that are skipped, at least, when the cluster may have lost keyspaces.
+const LOSS_GAP: u32 = 1 << 10;
+/// How far the clock that dated a keyspace may have been ahead of this one, in seconds.
+const CLOCK_SKEW_S: i64 = 60;
 /// The most characters in a name.
 const NAME_MAX: usize = 20;
 /// The most bytes of a keyspace's configuration.
@@ -96,15 +104,39 @@ impl State {
         check_name(&name)?;
         check_config(&config)?;
         if self.keyspaces.ids.contains_key(&name) {
+            // A script may create it in both clusters, and the replicator may be faster.
+            if self.replication.role() == Role::Standby {
+                return self.known_keyspace(&KeyspaceRef::Name(name)).map(Reply::Keyspace);
+            }
             return Err(Refusal::KeyspaceExists(name));
         }
-        let last = self.keyspaces.by_id.last_key_value().map_or(0, |(id, _)| *id);
-        if self.keyspaces.by_id.len() >= KEYSPACES_MAX || last >= KEYSPACE_ID_MAX {
+        let Some(id) = self.unused_keyspace_id().filter(|_| self.keyspaces.by_id.len() < KEYSPACES_MAX) else {
             return Err(Refusal::Full { what: "keyspaces", count: self.keyspaces.by_id.len() });
-        }
+        };
         let (state, now_s) = (KeyspaceState::Enabled.into(), seconds(now_ms));
         let (created_at, state_changed_at) = (now_s, now_s);
-        self.put_keyspace(KeyspaceMeta { id: Some(last + 1), name, state, created_at, state_changed_at, config }, batch)
+        self.put_keyspace(KeyspaceMeta { id: Some(id), name, state, created_at, state_changed_at, config }, batch)
+    }
+
+    /// The next id that has no grant, and that no keyspace of a lost part of the history had.
+    fn unused_keyspace_id(&self) -> Option<u32> {
+        let (last, newest) = self.keyspaces.by_id.last_key_value()?;
+        let loss = self.lineage().histories.iter().rfind(|it| !matches!(it.cause(), Cause::Created | Cause::Election));
+        let loss = loss.filter(|it| seconds(it.begin_ts >> LOGICAL_BITS) + CLOCK_SKEW_S >= newest.created_at);
+        // A script that creates a keyspace in both clusters expects the id that the primary has chosen.
+        let loss = loss.filter(|_| self.replication.role() != Role::Standby);
+        // The random part separates two histories that continue from the same keyspace.
+        let gap = loss.map_or(0, |it| LOSS_GAP + u32::try_from(it.id % u64::from(LOSS_GAP)).unwrap_or_default());
+        (last + 1 + gap..=KEYSPACE_ID_MAX).find(|id| {
+            let [_, high, middle, low] = id.to_be_bytes();
+            ![b'r', b'x'].into_iter().any(|mode| self.has_grant_within(&[mode, high, middle, low]))
+        })
+    }
+
+    /// True if a grant of some role begins among the keys with this prefix.
+    #[doc(hidden)]
+    pub fn has_grant_within(&self, prefix: &[u8]) -> bool {
+        self.access().roles.iter().flat_map(|role| &role.grants).any(|grant| grant.start.starts_with(prefix))
     }
 
     pub(super) fn set_keyspace_state(
@@ -163,7 +195,21 @@ impl State {
         self.keyspace(keyspace).cloned().ok_or_else(|| Refusal::KeyspaceNotFound(keyspace.clone()))
     }
 
+    /// Replaces all keyspaces by checked ones.
+    pub(super) fn replace_keyspaces(&mut self, keyspaces: Vec<KeyspaceMeta>, batch: &mut WriteBatch) {
+        let (old, mut records) = (std::mem::take(&mut self.keyspaces).by_id, Records(batch));
+        keyspaces.into_iter().for_each(|keyspace| self.keyspaces.insert(keyspace));
+        let new = &self.keyspaces.by_id;
+        old.keys().filter(|id| !new.contains_key(*id)).for_each(|id| records.no_keyspace(*id));
+        new.values().filter(|it| old.get(&it.id()) != Some(*it)).for_each(|it| records.keyspace(it));
+        self.revision += u64::from(old != *new);
+    }
+
     pub(super) fn put_keyspace(&mut self, keyspace: KeyspaceMeta, batch: &mut WriteBatch) -> Result<Reply, Refusal> {
+        let [old, new] = [self.keyspaces.by_id.get(&keyspace.id()), Some(&keyspace)]
+            .map(|keyspace| MetadataEntries::of(&AccessTable::default(), keyspace));
+        self.check_no_switchover()?;
+        self.journal(&old, &new, batch);
         Records(batch).keyspace(&keyspace);
         self.keyspaces.insert(keyspace.clone());
         self.revision += 1;

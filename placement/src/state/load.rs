@@ -87,9 +87,12 @@ impl State {
             Kind::Recovery => self.recovery = Message::decode(value).ok()?,
             Kind::Restore => self.restore = Message::decode(value).ok()?,
             Kind::Replication => self.replication = Message::decode(value).ok()?,
+            Kind::History if rest.is_empty() => self.history = Message::decode(value).ok()?,
+            Kind::History => self.history.lineage.receipts = number(value)?,
             Kind::Job => self.jobs.load(Job::decode(value).ok().filter(|it| number(rest) == Some(it.id))?),
             Kind::Event => self.events.push(Event::decode(value).ok().filter(|it| number(rest) == Some(it.sequence))?),
             Kind::SettingChange => insert(&mut self.setting_changes, rest, Event::decode(value).ok()?)?,
+            Kind::Metadata => self.metadata.load(rest, value)?,
             Kind::Access => {
                 let AccessRecord { revision, enabled } = Message::decode(value).ok()?;
                 let access = Arc::make_mut(&mut self.access);

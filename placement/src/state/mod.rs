@@ -14,24 +14,28 @@
 //!   `drain.rs` (a store leaves), `ids.rs`, `map.rs` (the regions), `safe_points.rs`, `snapshots.rs`, `values.rs`,
 //!   `keyspaces.rs`, with `keyspace_bounds.rs`: where the regions of a keyspace begin and end.
 //! * `restore.rs`: the unfinished or last restore. `recovery.rs`: the same for recovery from a lost majority.
-//! * `replication.rs`: this cluster's part in replication to a standby.
+//! * `replication.rs`: this cluster's part in replication to a standby. `history.rs`: its histories.
 //! * `records.rs`: every key and value in bytes. `load.rs`: a state from its records, and records from a state.
 //! * `access.rs`: users, roles and tokens. `settings.rs`: settings that administrators may change.
+//! * `metadata/`: the changes of users and keyspaces, for a standby and the log backup.
 //! * `change_setting.rs`: changing one by its name (`setting_names.rs`) and a text (`setting_values.rs`).
 //! * `events.rs`: the event log. `jobs/`: long operations. `log_backup.rs`: the log backup task.
 //! * `upgrade.rs`: the cluster version, and what it gates. `backup_schedule.rs`: when backups are made.
+//! * `backup_locations.rs`: the identities of backup locations.
 //!
 //! Invariants: a state read from its records is the state that wrote them; a refused command writes nothing; nothing
 //! here looks at a clock. The caller answers a command when its batch is applied, and not before: a leader whose batch
 //! fails throws its state away and reads it again when it leads again.
 
 mod access;
+mod backup_locations;
 mod backup_schedule;
 mod change_setting;
 mod command;
 mod decide;
 mod drain;
 mod events;
+mod history;
 mod ids;
 mod initialize;
 mod jobs;
@@ -40,6 +44,7 @@ mod keyspaces;
 mod load;
 mod log_backup;
 mod map;
+mod metadata;
 mod records;
 mod recovery;
 mod refusal;
@@ -74,10 +79,12 @@ pub use keyspaces::{DEFAULT_KEYSPACE, KeyspaceRef};
 pub use load::LoadError;
 #[doc(hidden)]
 pub use log_backup::LOG_BACKUP_KEYS;
+#[doc(hidden)]
+pub use metadata::MetadataEntries;
 pub use records::{AccessRecord, ClusterRecord, HolderRecord, RECORD_CF, SnapshotRecord, StoreRecord};
 pub use recovery::RecoveryChange;
 pub use refusal::Refusal;
-pub use replication::{ReplicationRefusal, replication_lag_ms};
+pub use replication::{RECOVERED_STANDBY_IS_COMPLETE, ReplicationRefusal, replication_lag_ms};
 pub use restore::RestoreChange;
 pub use safe_points::{ServiceSafePoint, seconds_left};
 pub use settings::Settings;
@@ -110,8 +117,10 @@ pub struct State {
     restore: RestoreJob,
     replication: ReplicationRecord,
     access: Arc<AccessTable>,
+    metadata: metadata::MetadataState,
     backup_schedule: Option<nokv_proto::nokvpb::BackupSchedule>,
     jobs: jobs::Jobs,
+    history: history::HistoryRecord,
     revision: u64,
 }
 

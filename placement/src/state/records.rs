@@ -22,6 +22,10 @@
 //!   14 · name             a setting's last change                    nokvpb.Event
 //!   15                    replication           nokvpb.ReplicationRecord
 //!   16 · id u64be         a job                 nokvpb.Job
+//!   17                    the histories         HistoryRecord
+//!   17 · 00               their receipts        u64be
+//!   18                    what a standby has received                Received
+//!   18 · number u64be     a user or keyspace before a change         nokvpb.MetadataEntry
 //! ```
 //!
 //! The first byte is kind and format: another format of one kind takes another byte. Records are protobuf.
@@ -36,6 +40,7 @@ use nokv_proto::version::Feature;
 use nokv_raftstore::{RegionId, StoreId};
 use prost::Message;
 
+use super::history::HistoryRecord;
 use super::{Settings, State};
 
 /// The column family of the records. Placement's region has an engine of its own, so they meet nobody's keys.
@@ -67,6 +72,8 @@ pub(super) enum Kind {
     SettingChange = 0x14,
     Replication = 0x15,
     Job = 0x16,
+    History = 0x17,
+    Metadata = 0x18,
 }
 
 impl Kind {
@@ -94,6 +101,8 @@ impl Kind {
             Kind::Event | Kind::SettingChange => Feature::Events,
             Kind::Replication => Feature::Standby,
             Kind::Job => Feature::Jobs,
+            Kind::History => Feature::Histories,
+            Kind::Metadata => Feature::Histories,
         }
     }
 
@@ -121,6 +130,8 @@ impl Kind {
             Kind::SettingChange,
             Kind::Replication,
             Kind::Job,
+            Kind::History,
+            Kind::Metadata,
         ];
         ALL.iter().copied().find(|kind| *kind as u8 == byte)
     }
@@ -271,12 +282,31 @@ impl Records<'_> {
         self.put(Kind::Keyspace, &keyspace.id().to_be_bytes(), &keyspace.encode_to_vec());
     }
 
+    pub(super) fn no_keyspace(&mut self, id: u32) {
+        self.0.delete(RECORD_CF, &key(Kind::Keyspace, &id.to_be_bytes()));
+    }
+
+    pub(super) fn metadata(&mut self, rest: &[u8], record: Option<&impl Message>) {
+        match record {
+            Some(record) => self.put(Kind::Metadata, rest, &record.encode_to_vec()),
+            None => self.0.delete(RECORD_CF, &key(Kind::Metadata, rest)),
+        }
+    }
+
     pub(super) fn restore(&mut self, job: &RestoreJob) {
         self.put(Kind::Restore, &[], &job.encode_to_vec());
     }
 
     pub(super) fn replication(&mut self, record: &ReplicationRecord) {
         self.put(Kind::Replication, &[], &record.encode_to_vec());
+    }
+
+    pub(super) fn history(&mut self, record: &HistoryRecord) {
+        self.put(Kind::History, &[], &record.encode_to_vec());
+    }
+
+    pub(super) fn receipts(&mut self, count: u64) {
+        self.put(Kind::History, &[0], &count.to_be_bytes());
     }
 
     pub(super) fn recovery(&mut self, record: &FenceRecord) {
@@ -373,9 +403,13 @@ impl State {
         if self.replication.revision != 0 {
             records.replication(&self.replication);
         }
+        if self.lineage().current() != 0 {
+            records.history(&self.history);
+        }
         self.jobs().filter(|_| self.stores_jobs()).for_each(|job| records.job(job.id, Some(job)));
         self.events().for_each(|event| records.event(event.sequence, Some(event)));
         self.setting_changes.iter().for_each(|(name, event)| records.setting_change(name, event));
+        self.metadata.store(&mut records);
         let access = &self.access;
         if access.revision != 0 {
             records.access(&AccessRecord { revision: access.revision, enabled: access.enabled });

@@ -1,10 +1,8 @@
 //! The last recovery from a lost majority: its fence, and whether it is still in progress.
 //! While it is, nothing is scheduled and the safe point does not advance.
 
-use std::sync::Arc;
-
 use nokv_engine::{ReadView, WriteBatch, WriteOp};
-use nokv_proto::accesspb::AccessTable;
+use nokv_proto::history::Cause;
 use nokv_proto::metapb::{Store, StoreState};
 use nokv_proto::nokvpb::{Fence, FenceRecord, FencedStore, StoreWatermarks};
 use nokv_proto::version::Feature;
@@ -13,7 +11,7 @@ use prost::Message as _;
 
 use super::records::{Kind, Records};
 use super::stores::set_state;
-use super::{AccessRecord, LoadError, RECORD_CF, Refusal, Reply, State, StoreRecord};
+use super::{LoadError, MetadataEntries, RECORD_CF, Refusal, Reply, State, StoreRecord};
 
 /// Timestamps continue this far above all that the survivors know, in milliseconds.
 const TIMESTAMP_MARGIN_MS: u64 = 60_000;
@@ -96,6 +94,10 @@ impl State {
         match change {
             RecoveryChange::Begin(fence) => {
                 self.check_fence(&fence)?;
+                if fence.number != self.recovery_number() {
+                    self.begin_history(Cause::Recovery, 0, batch);
+                }
+                self.recover_replication(batch);
                 fence.lost.iter().for_each(|lost| self.remove_lost(lost, batch));
                 self.recovery = FenceRecord { fence: Some(fence), in_progress: true };
             }
@@ -152,28 +154,18 @@ impl State {
         Records(batch).safe_point(self.safe_point);
         let newest = stores.iter().filter_map(|it| it.access.as_ref()).max_by_key(|table| table.revision);
         if let Some(table) = newest.filter(|table| table.revision > self.access.revision) {
+            self.set_metadata_clock(self.timestamp_bound_ms << LOGICAL_BITS);
+            self.journal(&MetadataEntries::of(&self.access, []), &MetadataEntries::of(table, []), batch);
             self.replace_access(table.clone(), batch);
         }
         Ok(())
-    }
-
-    fn replace_access(&mut self, table: AccessTable, batch: &mut WriteBatch) {
-        let mut records = Records(batch);
-        self.access.roles.iter().for_each(|role| records.role(&role.name, None));
-        self.access.users.iter().for_each(|user| records.user(&user.name, None));
-        self.access.tokens.iter().for_each(|token| records.token(&token.name, None));
-        records.access(&AccessRecord { revision: table.revision, enabled: table.enabled });
-        table.roles.iter().for_each(|role| records.role(&role.name, Some(role)));
-        table.users.iter().for_each(|user| records.user(&user.name, Some(user)));
-        table.tokens.iter().for_each(|token| records.token(&token.name, Some(token)));
-        self.access = Arc::new(table);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use nokv_engine::{Engine as _, MemoryEngine};
-    use nokv_proto::accesspb::User;
+    use nokv_proto::accesspb::{AccessTable, User};
     use nokv_proto::version::Version;
 
     use super::*;

@@ -20,6 +20,10 @@ const RECORD_BYTES_MAX: usize = 1 << 20;
 /// How far a timestamp may be ahead of this cluster's clock. The clock follows it, and can never be set back.
 const AHEAD_MS_MAX: u64 = 366 * 24 * 3_600_000;
 
+/// A planted bug: a recovery leaves the replication record as it is.
+#[doc(hidden)]
+pub const RECOVERED_STANDBY_IS_COMPLETE: &str = "placement: a recovered standby is complete";
+
 /// Why the record was not changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -103,6 +107,7 @@ impl State {
         record.revision += 1;
         record.allocated_ts = old.allocated_ts;
         if continues {
+            record.source_receipt = record.source_receipt.max(old.source_receipt);
             record.resolved_ts = record.resolved_ts.max(old.resolved_ts);
         }
         let is_standby = record.role() == Role::Standby;
@@ -120,11 +125,14 @@ impl State {
         if let Some(bound_ms) = clock_ms {
             self.raise_timestamp_bound(bound_ms, batch);
         }
+        self.prepare_metadata(&record, batch);
+        self.inherit_histories(&std::mem::take(&mut record.source_histories), batch);
+        self.follow_role(&record, batch);
         self.put_replication(record, batch);
         Ok(clock_ms)
     }
 
-    /// Raises the resolved timestamp.
+    /// Raises the resolved timestamp, or issues a receipt.
     ///
     /// # Errors
     /// [`ReplicationRefusal`]; nothing was changed.
@@ -137,12 +145,20 @@ impl State {
         let highest_ts = request.resolved_ts.max(request.highest_ts);
         self.check_replication(request.cluster_id, highest_ts, now_ms)?;
         let old = &self.replication;
+        if request.history != 0 && request.history != self.lineage().current() {
+            return Err(ReplicationRefusal::Stale);
+        }
+        if request.wants_receipt {
+            self.issue_receipt(batch);
+            return Ok(());
+        }
         let is_final = old.role() == Role::None || (old.role(), old.phase()) == (Role::Standby, Phase::Promoting);
         if is_final || (request.link_id, request.role, request.epoch) != (old.link_id, old.role, old.epoch) {
             return Err(ReplicationRefusal::Stale);
         }
         let (resolved_ts, highest_ts) = (old.resolved_ts.max(request.resolved_ts), old.highest_ts.max(highest_ts));
-        self.put_replication(ReplicationRecord { resolved_ts, highest_ts, ..old.clone() }, batch);
+        let source_receipt = old.source_receipt.max(request.source_receipt);
+        self.put_replication(ReplicationRecord { resolved_ts, highest_ts, source_receipt, ..old.clone() }, batch);
         Ok(())
     }
 
@@ -155,10 +171,34 @@ impl State {
         }
     }
 
-    fn put_replication(&mut self, record: ReplicationRecord, batch: &mut WriteBatch) {
+    /// A recovery may lose any write, so a standby becomes incomplete.
+    pub(super) fn recover_replication(&mut self, batch: &mut WriteBatch) {
+        let old = &self.replication;
+        if old.revision != 0 && !failpoint::is_on(RECOVERED_STANDBY_IS_COMPLETE) {
+            let mut record = ReplicationRecord { revision: old.revision + 1, ..old.clone() };
+            record.note_loss();
+            self.put_replication(record, batch);
+        }
+    }
+
+    /// If this is a standby, writes the record of the cluster that is salvaged from it, and returns its epoch.
+    #[doc(hidden)]
+    pub fn salvage_standby(&self, batch: &mut WriteBatch) -> Option<u64> {
+        let mut record = Some(self.replication.clone()).filter(|record| record.role() == Role::Standby)?;
+        record.note_loss();
+        Records(batch).replication(&record);
+        self.salvage_received(batch);
+        Some(record.epoch)
+    }
+
+    fn put_replication(&mut self, mut record: ReplicationRecord, batch: &mut WriteBatch) {
+        if self.cluster_version().require(Feature::Histories).is_err() {
+            (record.source_history, record.source_receipt) = (0, 0);
+        }
         if record != self.replication {
             Records(batch).replication(&record);
             self.replication = record;
+            self.follow_loss(batch);
         }
     }
 
@@ -191,7 +231,7 @@ impl State {
             return invalid("it exceeds the limit of 1 MiB");
         }
         let begins_switchover = record.phase() == Phase::Draining && self.replication.phase() != Phase::Draining;
-        if self.is_restoring() && (begins_switchover || role == Role::Standby && !continues) {
+        if self.is_restoring() && (begins_switchover && !record.fenced || role == Role::Standby && !continues) {
             return Err(ReplicationRefusal::Restoring);
         }
         Ok(())
@@ -277,6 +317,28 @@ mod tests {
         assert_eq!(cluster.0.replication().resolved_ts, at(5_000));
         assert_eq!((cluster.take(Role::None), cluster.0.timestamp_bound_ms()), (Ok(Some(5_001)), 5_001));
         assert_eq!(cluster.0.replication().promoted_ts, at(5_000));
+    }
+
+    #[test]
+    fn a_receipt_needs_the_current_history_and_a_recovery_makes_a_standby_incomplete() {
+        use nokv_proto::nokvpb::{Fence, FencedStore};
+
+        let mut cluster = Cluster::new(Version::CURRENT);
+        cluster.take(Role::Standby).unwrap();
+        let request = AdvanceReplicationRequest { cluster_id: CLUSTER, wants_receipt: true, ..Default::default() };
+        cluster.0.advance_replication(&request, NOW_MS, &mut cluster.1).unwrap();
+        let foreign = AdvanceReplicationRequest { history: !cluster.0.lineage().current(), ..request };
+        assert_eq!(cluster.0.advance_replication(&foreign, NOW_MS, &mut cluster.1), Err(ReplicationRefusal::Stale));
+        cluster.change(|it| (it.readable_from_ts, it.resolved_ts) = (at(1), at(9))).unwrap();
+        assert_eq!(cluster.0.lineage().receipts, 1);
+
+        let lost = vec![FencedStore { store_id: 2, ..Default::default() }];
+        let fence = Fence { cluster_id: CLUSTER, number: 1, lost, surviving_store_ids: vec![1] };
+        cluster.0.change_recovery(crate::state::RecoveryChange::Begin(fence), &mut cluster.1).unwrap();
+        let record = cluster.0.replication();
+        assert_eq!((record.readable_from_ts, record.phase()), (0, Phase::Copying));
+        assert_eq!((record.copy_ts, &record.copy_ranges), (at(9), &vec![Default::default()]));
+        assert_eq!(cluster.advance(1, at(10)), Err(ReplicationRefusal::Stale));
     }
 
     #[test]

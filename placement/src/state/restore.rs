@@ -2,10 +2,12 @@
 //! The record is replaced only by a caller that knows it, so that a former leader's coordinator cannot undo a phase.
 
 use nokv_engine::WriteBatch;
+use nokv_proto::history::Cause;
 use nokv_proto::keyspacepb::KeyspaceMeta;
 use nokv_proto::nokvpb::RestoreJob;
 use nokv_proto::nokvpb::replication_record::{Phase as LinkPhase, Role};
 use nokv_proto::nokvpb::restore_job::Phase;
+use nokv_proto::nokvpb::restore_source::Scope;
 use nokv_proto::version::Feature;
 
 use super::records::Records;
@@ -56,6 +58,10 @@ impl State {
                     return Err(Refusal::Wrong(
                         "this cluster is a standby, or is being switched over: restore into the primary",
                     ));
+                }
+                let is_whole = job.source.as_ref().is_some_and(|source| source.scope() == Scope::Cluster);
+                if is_whole && job.phase() == Phase::Opening && self.restore.phase() != Phase::Opening {
+                    self.begin_history(Cause::Restore, 0, batch);
                 }
                 Records(batch).restore(&job);
                 self.restore = job;

@@ -39,6 +39,7 @@ impl State {
             return Err(Refusal::SnapshotNotFound(name));
         }
         Records(batch).snapshot(&name, None);
+        self.forget_ended_snapshot(&name, batch);
         Ok(Reply::Done)
     }
 }

@@ -53,6 +53,9 @@ codes! {
         "Read at a later timestamp";
     TimestampInFuture, "timestamp_in_future", "The cluster has not allocated the timestamp yet",
         "Use a timestamp that the cluster has allocated";
+    HistoryEnded, "history_ended",
+        "The cluster's data was replaced or set back, for example by a restore or a failover",
+        "Discard what was read before, and read it again";
     Aborted, "aborted", "The transaction did not commit, usually because of a write conflict",
         "Run the transaction again";
     LockLost, "lock_lost", "A pessimistic lock of the transaction is gone", "Run the transaction again";

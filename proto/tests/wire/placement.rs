@@ -19,7 +19,7 @@ fn timestamps() {
     };
     assert_wire(&request, &[block(1, number(1, 1)), number(2, 2), block(3, "global")]);
     let timestamp = Some(pdpb::Timestamp { physical: 3, logical: 4, suffix_bits: 0 });
-    let answer = pdpb::TsoResponse { header: header(), count: 2, timestamp, repeated: false };
+    let answer = pdpb::TsoResponse { header: header(), count: 2, timestamp, repeated: false, nokv_history: 0 };
     let fields = [block(1, number(1, 1)), number(2, 2), block(3, [number(1, 3), number(2, 4)].concat())];
     assert_wire(&answer, &fields);
 }

@@ -46,6 +46,14 @@ impl MarksTable {
         self.0.regions.read().get(&region).map(|marks| marks.standby)
     }
 
+    /// The standby mark with the highest epoch on this store.
+    pub(crate) fn newest_standby(&self) -> StandbyMark {
+        self.0.regions.read().values().map(|marks| marks.standby).max_by_key(|mark| mark.epoch).map_or_else(
+            StandbyMark::default,
+            |StandbyMark { epoch, state, .. }| StandbyMark { epoch, state, ..StandbyMark::default() },
+        )
+    }
+
     /// Reads a region's record at the start.
     pub(crate) fn load(&self, view: &impl ReadView, region: RegionId) -> Result<(), StoreError> {
         self.set(region, MarksRecord::load(view, region)?, &mut WriteBatch::new());

@@ -8,7 +8,7 @@ use raft::eraftpb::HardState;
 
 use super::report::last_index;
 use super::{RecoveryError, require};
-use crate::marks::{RegionMarks, intersection};
+use crate::marks::{RegionMarks, StandbyMark, intersection};
 use crate::records::{ApplyRecord, Liveness, RegionRecord, delete_applied, encode_hard_state};
 use crate::{RegionExt as _, StoreError};
 
@@ -19,6 +19,8 @@ pub(super) struct Rewrite<'a> {
     pub(super) term: u64,
     /// The least history number; `None` = the numbers stay as they are.
     pub(super) timestamp: Option<u64>,
+    /// The mark of an empty region: on a standby it must refuse writes, as the others do.
+    pub(super) standby: StandbyMark,
 }
 
 impl Rewrite<'_> {
@@ -48,7 +50,7 @@ impl Rewrite<'_> {
     pub(super) fn write(&self, engine: &impl Engine, log: &dyn RaftLog, records: WriteBatch) -> Result<(), StoreError> {
         let view = engine.view();
         let (mut logs, mut batch) = (LogBatch::default(), LogBatch { data: records, ..LogBatch::default() });
-        let mut marks = RegionMarks::default();
+        let mut marks = RegionMarks { standby: self.standby, ..RegionMarks::default() };
         if let Some(old) = self.old {
             let id = old.region_id();
             let apply = ApplyRecord::load(&view, id)?;

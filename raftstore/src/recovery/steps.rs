@@ -224,8 +224,13 @@ impl<E: Engine> Step<'_, E> {
         require(step.epoch == old.region_epoch, self.region, "its epoch has changed")?;
         let is_barred = step.regions.iter().flat_map(|region| &region.peers).any(|peer| retirement.bars(peer.id));
         require(!is_barred, self.region, "the new peer id is too low")?;
-        let rewrite =
-            Rewrite { old: Some(&old), regions: &step.regions, term: step.term, timestamp: Some(step.timestamp) };
+        let rewrite = Rewrite {
+            old: Some(&old),
+            regions: &step.regions,
+            term: step.term,
+            timestamp: Some(step.timestamp),
+            standby: Default::default(),
+        };
         rewrite.check(&self.engine.view(), self.store.context().delegates.store(), self.region)?;
         self.write(&rewrite, retirement.peer_floor)
     }
@@ -236,7 +241,8 @@ impl<E: Engine> Step<'_, E> {
             return Ok(());
         }
         let delegates = self.store.context().delegates.clone();
-        let rewrite = Rewrite { old: None, regions, term: step.term, timestamp: Some(step.timestamp) };
+        let standby = delegates.marks().newest_standby();
+        let rewrite = Rewrite { old: None, regions, term: step.term, timestamp: Some(step.timestamp), standby };
         rewrite.check(&self.engine.view(), delegates.store(), self.region)?;
         let admit =
             |new: &Region| new.id == self.region.0 && delegates.admit(self.region, &new.start_key, &new.end_key);

@@ -42,7 +42,13 @@ pub fn recover_stopped(
     let epoch = RegionEpoch { version: old.epoch().version + LEAP, conf_ver: old.epoch().conf_ver + LEAP };
     let peers = vec![Peer { id: new_peer.0, store_id: store.0, ..Peer::default() }];
     let new = Region { region_epoch: Some(epoch), peers, ..old.clone() };
-    let rewrite = Rewrite { old: Some(&old), regions: std::slice::from_ref(&new), term: term + LEAP, timestamp: None };
+    let rewrite = Rewrite {
+        old: Some(&old),
+        regions: std::slice::from_ref(&new),
+        term: term + LEAP,
+        timestamp: None,
+        standby: Default::default(),
+    };
     rewrite.write(engine, log, WriteBatch::new())?;
     Ok(new)
 }

@@ -22,6 +22,12 @@ impl Storage {
         self.mark(&name(id)).await.map(drop)
     }
 
+    /// True if the backup `id` was given up.
+    #[doc(hidden)]
+    pub async fn is_cancelled(&self, id: u64) -> Result<bool> {
+        Ok(self.cancelled(&[id].into()).await?.contains(&id))
+    }
+
     /// Those of the backups `ids` that were given up.
     pub(crate) async fn cancelled(&self, ids: &BTreeSet<u64>) -> Result<BTreeSet<u64>> {
         let mut cancelled = BTreeSet::new();

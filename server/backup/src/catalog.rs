@@ -1,11 +1,15 @@
-//! The backups of a location: listing, verifying and deleting them, and which ones a retention period has expired.
+//! The backups of a location: listing and verifying them.
 //! The catalog is the folders themselves; there is no index that could be lost.
 
 use std::collections::BTreeSet;
 
-use crate::run::run_folder;
+use futures_util::future::try_join_all;
+
 use crate::storage::BACKUPS;
-use crate::{Error, Manifest, Result, Run, Storage, manifest_name};
+use crate::{Error, Manifest, Result, Run, Storage};
+
+/// Small files that are read at once.
+pub(crate) const READS_MAX: usize = 8;
 
 /// One backup of a location.
 #[derive(Clone, Debug, PartialEq)]
@@ -34,7 +38,7 @@ pub enum State {
 pub struct Summary {
     /// The parent; 0 in a full backup.
     pub parent: u64,
-    /// The cluster.
+    /// The cluster, or a later history of it.
     pub cluster_id: u64,
     /// True if the schedule made it.
     pub scheduled: bool,
@@ -99,58 +103,14 @@ impl Manifest {
 }
 
 impl Entry {
-    /// True if it needs one of `ids`, or may need one because its manifest cannot be read.
-    fn may_need(&self, ids: &BTreeSet<u64>) -> bool {
-        match &self.state {
-            State::Complete(Summary { parent, .. }) | State::Unfinished(Run { parent, .. }) => ids.contains(parent),
-            State::Deleting => false,
-            State::Damaged(_) => ids.first().is_some_and(|&oldest| oldest < self.id),
+    /// The history in which it lies, if that is known.
+    #[doc(hidden)]
+    pub fn history(&self) -> Option<u64> {
+        match self.state {
+            State::Complete(Summary { cluster_id, .. }) | State::Unfinished(Run { cluster_id, .. }) => Some(cluster_id),
+            State::Deleting | State::Damaged(_) => None,
         }
     }
-}
-
-/// The scheduled and automatic backups of `cluster_id` that are not needed to restore any moment from `cutoff` on,
-/// newest first. So the last backup before `cutoff` is kept, and all that a kept backup depends on.
-/// A scheduled backup is superseded only by a scheduled one, and an automatic backup by any.
-pub fn expired(entries: &[Entry], cluster_id: u64, cutoff: u64) -> Vec<u64> {
-    /// What the newer backups of some kind provide.
-    #[derive(Clone, Copy, Default)]
-    struct Newer {
-        has_complete: bool,
-        covers_cutoff: bool,
-    }
-    let (mut expired, mut needed) = (Vec::new(), BTreeSet::new());
-    let (mut scheduled, mut any) = (Newer::default(), Newer::default());
-    for entry in entries.iter().rev() {
-        let (is_expired, parent) = match &entry.state {
-            State::Complete(backup) if backup.cluster_id == cluster_id => {
-                let is_expired = backup.scheduled && scheduled.covers_cutoff || backup.automatic && any.covers_cutoff;
-                for newer in [&mut any].into_iter().chain(backup.scheduled.then_some(&mut scheduled)) {
-                    newer.has_complete = true;
-                    newer.covers_cutoff |= entry.id <= cutoff && !backup.overlapped;
-                }
-                (is_expired, backup.parent)
-            }
-            State::Complete(backup) => (false, backup.parent),
-            State::Unfinished(run) => {
-                let is_superseded = run.scheduled && scheduled.has_complete || run.automatic && any.has_complete;
-                (is_superseded && run.cluster_id == cluster_id, run.parent)
-            }
-            State::Deleting => (true, 0),
-            // It may depend on any older backup.
-            State::Damaged(_) => break,
-        };
-        if is_expired && !needed.contains(&entry.id) {
-            expired.push(entry.id);
-        } else {
-            needed.insert(parent);
-        }
-    }
-    expired
-}
-
-fn deleting_name(id: u64) -> String {
-    format!("{BACKUPS}/{id}/deleting")
 }
 
 impl Storage {
@@ -161,8 +121,10 @@ impl Storage {
     /// All backups, oldest first.
     pub async fn backups(&self) -> Result<Vec<Entry>> {
         let (ids, mut entries) = (self.backup_ids().await?, Vec::new());
-        for &id in &ids {
-            entries.extend(self.state_of_folder(id).await?.map(|state| Entry { id, state }));
+        for chunk in Vec::from_iter(ids.iter().copied()).chunks(READS_MAX) {
+            let reads = Vec::from_iter(chunk.iter().map(|&id| self.state_of_folder(id)));
+            let states = try_join_all(reads).await?;
+            entries.extend(chunk.iter().zip(states).filter_map(|(&id, state)| Some(Entry { id, state: state? })));
         }
         let cancelled = self.cancelled(&ids).await?;
         entries
@@ -172,10 +134,22 @@ impl Storage {
         Ok(entries)
     }
 
+    /// The newest backup that is `wanted`. Older ones are not read.
+    #[doc(hidden)]
+    pub async fn newest(&self, wanted: &(dyn Fn(&Entry) -> bool + Sync)) -> Result<Option<Entry>> {
+        for id in self.backup_ids().await?.into_iter().rev() {
+            let entry = self.state_of_folder(id).await?.map(|state| Entry { id, state });
+            if entry.as_ref().is_some_and(wanted) && !self.is_cancelled(id).await? {
+                return Ok(entry);
+            }
+        }
+        Ok(None)
+    }
+
     /// The state of the backup `id`; `None` if it has no file.
     pub async fn state(&self, id: u64) -> Result<Option<State>> {
         match self.state_of_folder(id).await? {
-            Some(_) if self.cancelled(&[id].into()).await?.contains(&id) => Ok(Some(State::Deleting)),
+            Some(_) if self.is_cancelled(id).await? => Ok(Some(State::Deleting)),
             state => Ok(state),
         }
     }
@@ -234,149 +208,5 @@ impl Storage {
             self.verify_logs(&mut tally).await?;
         }
         Ok(tally.verified)
-    }
-
-    /// The result of [`expired`], without the backups that a log needs to restore a moment after `cutoff`.
-    pub async fn expired(&self, cluster_id: u64, cutoff: u64) -> Result<Vec<u64>> {
-        self.expired_among(self.backups().await?, cluster_id, cutoff).await
-    }
-
-    /// As [`Storage::expired`], for a location without a schedule: the backups of an earlier schedule are kept.
-    pub async fn expired_automatic(&self, cluster_id: u64, cutoff: u64) -> Result<Vec<u64>> {
-        let mut entries = self.backups().await?;
-        for entry in &mut entries {
-            if let State::Complete(Summary { scheduled, .. }) | State::Unfinished(Run { scheduled, .. }) =
-                &mut entry.state
-            {
-                *scheduled = false;
-            }
-        }
-        self.expired_among(entries, cluster_id, cutoff).await
-    }
-
-    async fn expired_among(&self, mut entries: Vec<Entry>, cluster_id: u64, cutoff: u64) -> Result<Vec<u64>> {
-        // A backup that overlapped a range deletion may restore no moment, and must not replace the last one that does.
-        let mut last_usable = None;
-        if entries.iter().any(|entry| matches!(entry.state, State::Complete(it) if it.overlapped)) {
-            let bases = self.bases(&entries, cluster_id).await?;
-            last_usable = bases.iter().rfind(|(_, window)| window.from <= window.to).map(|&(id, _)| id);
-        }
-        // A backup that overlapped a range deletion counts from that on: no earlier one leads past the deletion.
-        for entry in entries.iter_mut().filter(|entry| entry.id <= cutoff) {
-            if let State::Complete(Summary { overlapped: overlapped @ true, .. }) = &mut entry.state {
-                *overlapped = self.manifest(entry.id).await?.consistent_from() > cutoff;
-            }
-        }
-        loop {
-            let ids = expired(&entries, cluster_id, cutoff);
-            let needed = match last_usable.filter(|id| ids.contains(id)) {
-                Some(id) => Some(id),
-                None => self.needed_by_log(&entries, &ids.iter().copied().collect(), cutoff).await?,
-            };
-            let Some(base) = needed else { return Ok(ids) };
-            // It is kept like a manual backup, with all that it depends on.
-            for entry in entries.iter_mut().filter(|entry| entry.id == base) {
-                if let State::Complete(backup) = &mut entry.state {
-                    (backup.scheduled, backup.automatic) = (false, false);
-                }
-            }
-        }
-    }
-
-    /// The newest backup in `doomed` from which an interval of a log can be restored, if no other would remain for it.
-    /// Intervals that end at or before `cutoff` are ignored.
-    async fn needed_by_log(&self, entries: &[Entry], doomed: &BTreeSet<u64>, cutoff: u64) -> Result<Option<u64>> {
-        let complete = Vec::from_iter(entries.iter().rev().filter_map(|entry| match entry.state {
-            State::Complete(backup) => Some((entry.id, backup)),
-            _ => None,
-        }));
-        let clusters =
-            BTreeSet::from_iter(complete.iter().filter(|it| doomed.contains(&it.0)).map(|it| it.1.cluster_id));
-        for cluster_id in clusters {
-            let mut bases =
-                BTreeSet::from_iter(complete.iter().filter(|it| it.1.cluster_id == cluster_id).map(|it| it.0));
-            if complete.iter().any(|(_, backup)| backup.overlapped) {
-                let windows = self.bases(entries, cluster_id).await?;
-                bases = windows.iter().filter(|(_, it)| it.from <= it.to.max(cutoff)).map(|&(id, _)| id).collect();
-            }
-            for (from, to) in self.log(cluster_id).await?.extent().into_iter().filter(|&(_, to)| to > cutoff) {
-                let within = Vec::from_iter(bases.iter().copied().filter(|id| (from..to).contains(id)));
-                if !within.is_empty() && within.iter().all(|id| doomed.contains(id)) {
-                    return Ok(within.last().copied());
-                }
-            }
-        }
-        Ok(None)
-    }
-
-    /// Deletes the backup `id`, and returns what was deleted, newest first. If others depend on it, they are deleted
-    /// first with `with_dependents`; otherwise nothing is. An interrupted deletion can be repeated.
-    /// The last backup from which an interval of a log can be restored is not deleted.
-    pub async fn delete(&self, id: u64, with_dependents: bool) -> Result<Vec<u64>> {
-        self.delete_before(id, with_dependents, 0).await
-    }
-
-    /// As [`Storage::delete`], but gives up the intervals of logs that end at or before `cutoff`.
-    pub async fn delete_before(&self, id: u64, with_dependents: bool, cutoff: u64) -> Result<Vec<u64>> {
-        let entries = self.backups().await?;
-        if entries.iter().all(|entry| entry.id != id) {
-            return Err(Error::NotFound { file: manifest_name(id) });
-        }
-        let mut doomed = BTreeSet::from([id]);
-        for entry in &entries {
-            match &entry.state {
-                _ if !entry.may_need(&doomed) => {}
-                State::Damaged(error) => {
-                    let other = entry.id;
-                    return Err(Error::Refused(format!(
-                        "cannot delete backup {id}: backup {other} may depend on it, and cannot be read ({error}); \
-                         repair or delete backup {other} first"
-                    )));
-                }
-                _ if with_dependents => drop(doomed.insert(entry.id)),
-                _ => {
-                    return Err(Error::Refused(format!(
-                        "cannot delete backup {id}: backup {} depends on it; delete that first, or use --cascade",
-                        entry.id
-                    )));
-                }
-            }
-        }
-        if let Some(base) = self.needed_by_log(&entries, &doomed, cutoff).await? {
-            return Err(Error::Refused(format!(
-                "cannot delete backup {id}: the log backup cannot be restored without backup {base}; create a backup \
-                 and wait until the log's checkpoint passes it, or stop the log backup and use --with-log"
-            )));
-        }
-        self.forget_cancelled(id, &entries).await?;
-        for entry in entries.iter().rev().filter(|entry| doomed.contains(&entry.id)) {
-            self.delete_entry(entry).await?;
-        }
-        Ok(doomed.into_iter().rev().collect())
-    }
-
-    async fn delete_entry(&self, Entry { id, state }: &Entry) -> Result<()> {
-        let (folder, marker) = (format!("{BACKUPS}/{id}"), deleting_name(*id));
-        if matches!(state, State::Unfinished(_)) {
-            self.cancel(*id).await?;
-        }
-        let is_marked = self.mark(&marker).await?;
-        self.target.delete(&manifest_name(*id)).await?;
-        if !is_marked {
-            // Without the marker, an interruption leaves a backup that is listed as damaged.
-            self.mark(&marker).await?;
-        }
-        self.delete_files(&run_folder(*id), |_| false).await?;
-        self.delete_files(&format!("{folder}/data"), |_| false).await?;
-        self.delete_files(&folder, |name| name == marker).await?;
-        self.target.delete(&marker).await
-    }
-
-    /// Writes an empty file. False if the location is full, which must not prevent a deletion.
-    pub(crate) async fn mark(&self, name: &str) -> Result<bool> {
-        match self.write(name, &[]).await {
-            Err(error) if error.needs_operator() => Ok(false),
-            written => written.map(|()| true),
-        }
     }
 }

@@ -1,7 +1,9 @@
 //! A backup with those that it depends on, and which of their records make up its content.
-//! Transactional keys come from the newest part that replaces their range and from all later backups.
+//! Transactional keys come from the newest part that replaces their range and from all later backups; raw keys
+//! from the newest part that has all of them.
 
-use crate::{Error, FileInfo, Manifest, Record, Result, Storage, is_before_end, manifest_name, overlap};
+use crate::raw::replaces_raw;
+use crate::{Error, FileInfo, Manifest, Part, Record, Result, Storage, is_before_end, manifest_name, overlap};
 
 /// A full backup and the incremental backups on top of it.
 #[derive(Clone, Debug)]
@@ -45,31 +47,55 @@ impl Chain {
     /// What a restore writes, oldest backup first. No record belongs to two pieces.
     pub fn pieces(&self) -> Vec<Piece> {
         let mut pieces = Vec::new();
-        // The ranges that no later backup replaces, in order.
-        let mut open = vec![(Vec::new(), Vec::new())];
+        let (mut open_txn, mut open_raw) = (Open::all(), Open::all());
         for manifest in self.manifests.iter().rev() {
-            let (mut still_open, mut here) = (Vec::<(Vec<u8>, Vec<u8>)>::new(), Vec::new());
+            let mut here = Vec::new();
             for part in &manifest.parts {
-                let piece = |(start, end): (&[u8], &[u8]), txn, raw| {
-                    let (backup, file) = (manifest.timestamp, part.file.clone()?);
-                    Some(Piece { backup, file, start: start.to_vec(), end: end.to_vec(), txn, raw })
-                };
-                let mut has_raw = part.file.as_ref().is_some_and(|file| file.raw.pairs > 0);
-                let first = open.partition_point(|(_, end)| !is_before_end(&part.start, end));
-                for range in open.iter().skip(first).map_while(|(start, end)| overlap((start, end), part.range())) {
-                    here.extend(piece(range, true, range == part.range() && std::mem::take(&mut has_raw)));
-                    match still_open.last_mut() {
-                        _ if part.replaces => {}
-                        Some((_, end)) if end == range.0 => *end = range.1.to_vec(),
-                        _ => still_open.push((range.0.to_vec(), range.1.to_vec())),
-                    }
-                }
-                here.extend(piece(part.range(), false, true).filter(|_| has_raw));
+                let Some(file) = &part.file else { continue };
+                let has_only_raw = manifest.parent != 0 && file.records == file.raw.pairs;
+                let txn = Vec::from_iter(open_txn.within(part).filter(|_| !has_only_raw));
+                let raw = Vec::from_iter(open_raw.within(part).filter(|_| file.raw.pairs > 0));
+                here.extend(txn.iter().chain(raw.iter().filter(|range| !txn.contains(range))).map(|range| Piece {
+                    backup: manifest.timestamp,
+                    file: file.clone(),
+                    start: range.0.to_vec(),
+                    end: range.1.to_vec(),
+                    txn: txn.contains(range),
+                    raw: raw.contains(range),
+                }));
             }
             pieces.push(here);
-            open = still_open;
+            open_txn = open_txn.only_in(manifest.parts.iter().filter(|part| !part.replaces));
+            open_raw = open_raw.only_in(manifest.parts.iter().filter(|part| !replaces_raw(part)));
         }
         pieces.into_iter().rev().flatten().collect()
+    }
+}
+
+type Range<'a> = (&'a [u8], &'a [u8]);
+
+/// The ranges that no later backup replaces, in order.
+struct Open<'a>(Vec<Range<'a>>);
+
+impl<'a> Open<'a> {
+    fn all() -> Self {
+        Self(vec![Range::default()])
+    }
+
+    fn within(&self, part: &'a Part) -> impl Iterator<Item = Range<'a>> {
+        let first = self.0.partition_point(|(_, end)| !is_before_end(&part.start, end));
+        self.0.iter().skip(first).map_while(move |&range| overlap(range, part.range()))
+    }
+
+    fn only_in(&self, parts: impl Iterator<Item = &'a Part>) -> Self {
+        let mut open = Vec::<Range<'a>>::new();
+        for range in parts.flat_map(|part| self.within(part)) {
+            match open.last_mut() {
+                Some((_, end)) if *end == range.0 => *end = range.1,
+                _ => open.push(range),
+            }
+        }
+        Self(open)
     }
 }
 

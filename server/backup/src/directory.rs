@@ -1,9 +1,9 @@
 //! A directory as a target. A file is synced before it gets its name, and its folders after that.
-//! Files are readable by their owner and group only.
+//! Files are readable by their owner and group only. A folder that is shared with its group hands that down.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +17,10 @@ use crate::{Error, Listing, Result, Target};
 
 /// Ends the name of a file that is being written.
 const TEMPORARY: &str = ".tmp";
+/// Begins the name that NFS gives to a deleted file while it is open.
+const DELETED_ON_NFS: &str = ".nfs";
+/// The mode bits of a shared folder: set-group-ID, and all rights for the group.
+const SHARED: u32 = 0o2070;
 /// A file is read and written in pieces of this size, and written with a pause between them.
 const PIECE_BYTES: usize = 128 << 10;
 const PIECE_PAUSE: Duration = Duration::from_micros(500);
@@ -41,7 +45,9 @@ impl DirectoryTarget {
         operation: impl FnOnce(&Path, &Path, Progress<'_>) -> io::Result<T> + Send + 'static,
     ) -> Result<T> {
         let (root, path) = (self.0.clone(), self.0.join(check_name(name)?));
-        self.1.run(name, move |progress| operation(&root, &path, progress)).await.map_err(|error| match error.kind() {
+        let result =
+            self.1.run(name, move |progress| operation(&root, &path, progress).map_err(|it| explain(it, &path)));
+        result.await.map_err(|error| match error.kind() {
             ErrorKind::PermissionDenied
             | ErrorKind::ReadOnlyFilesystem
             | ErrorKind::StorageFull
@@ -49,6 +55,25 @@ impl DirectoryTarget {
             _ => Error::unavailable(name, error),
         })
     }
+}
+
+/// Adds the owner and the mode to a denial.
+fn explain(error: io::Error, path: &Path) -> io::Error {
+    if error.kind() != ErrorKind::PermissionDenied {
+        return error;
+    }
+    let Some((path, found)) = path.ancestors().find_map(|it| Some((it, fs::metadata(it).ok()?))) else { return error };
+    let (path, user, group, mode) = (path.display(), found.uid(), found.gid(), found.mode() & 0o7777);
+    let advice = "nodes with different users need a common group, and folders with mode 2770";
+    io::Error::new(error.kind(), format!("{error}: {path} has user {user}, group {group} and mode {mode:o} ({advice})"))
+}
+
+/// A unique name next to `path`: two nodes may write the same name at once.
+fn temporary(path: &Path) -> io::Result<PathBuf> {
+    let unique = u64::from_le_bytes(crate::envelope::random().map_err(io::Error::other)?);
+    let mut name = path.as_os_str().to_owned();
+    name.push(format!(".{unique:016x}{TEMPORARY}"));
+    Ok(name.into())
 }
 
 fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
@@ -61,10 +86,22 @@ fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 fn create_folder(folder: &Path) -> io::Result<()> {
     let Some(parent) = folder.parent().filter(|_| !folder.is_dir()) else { return Ok(()) };
     create_folder(parent)?;
-    match fs::create_dir(folder) {
-        Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
+    let is_shared = fs::metadata(parent)?.mode() & SHARED == SHARED;
+    match if is_shared { create_shared(folder) } else { fs::create_dir(folder) } {
+        Err(error) if error.kind() != ErrorKind::AlreadyExists && !folder.is_dir() => Err(error),
         _ => File::open(parent)?.sync_all(),
     }
+}
+
+/// Overrides the umask before the folder gets its name, so that no other node is ever denied.
+fn create_shared(folder: &Path) -> io::Result<()> {
+    let temporary = temporary(folder)?;
+    fs::create_dir(&temporary)?;
+    let shared = fs::metadata(&temporary).and_then(|found| match found.mode() {
+        mode if mode & SHARED == SHARED => Ok(()),
+        mode => fs::set_permissions(&temporary, Permissions::from_mode(mode | SHARED)),
+    });
+    shared.and_then(|()| fs::rename(&temporary, folder)).inspect_err(|_| drop(fs::remove_dir(&temporary)))
 }
 
 fn read(path: &Path, progress: Progress<'_>) -> io::Result<Vec<u8>> {
@@ -79,15 +116,12 @@ fn read(path: &Path, progress: Progress<'_>) -> io::Result<Vec<u8>> {
 fn write(root: &Path, path: &Path, content: &[u8], progress: Progress<'_>) -> io::Result<()> {
     create_folder(path.parent().unwrap_or(root))?;
     progress()?;
-    // Two nodes may write the same name at once.
-    let unique = u64::from_le_bytes(crate::envelope::random().map_err(io::Error::other)?);
-    let mut temporary = path.as_os_str().to_owned();
-    temporary.push(format!(".{unique:016x}{TEMPORARY}"));
+    let temporary = temporary(path)?;
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o640).open(&temporary)?;
     let synced = write_paced(&mut file, content, progress).and_then(|()| file.sync_all());
     let written = synced.and_then(|()| progress()).and_then(|()| fs::rename(&temporary, path));
     if written.is_err() {
-        let _ = delete(root, Path::new(&temporary));
+        let _ = delete(root, &temporary);
     }
     written?;
     // Another writer may have created a folder without having synced it yet.
@@ -134,12 +168,18 @@ fn list(folder: &Path, progress: Progress<'_>) -> io::Result<Listing> {
         let entry = entry?;
         progress()?;
         let is_folder = match if_found(entry.file_type())? {
-            Some(kind) if kind.is_symlink() => if_found(fs::metadata(entry.path()))?.is_some_and(|it| it.is_dir()),
+            // A broken link may stand for a folder on a mount that is missing.
+            Some(kind) if kind.is_symlink() => match fs::metadata(entry.path()) {
+                Ok(found) => found.is_dir(),
+                Err(error) => {
+                    return Err(io::Error::new(error.kind(), format!("link {:?}: {error}", entry.file_name())));
+                }
+            },
             Some(kind) => kind.is_dir(),
             None => continue,
         };
         let names = if is_folder { &mut listing.folders } else { &mut listing.files };
-        names.extend(entry.file_name().into_string());
+        names.extend(entry.file_name().into_string().ok().filter(|name| !name.starts_with(DELETED_ON_NFS)));
     }
     listing.files.sort();
     listing.folders.sort();

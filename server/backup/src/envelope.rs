@@ -18,6 +18,8 @@ use crate::{Error, Result};
 
 const MAGIC: &[u8] = b"NoKVbak";
 const VERSION: u8 = 1;
+/// Of a file that replaces raw keys, so that release 0.3 refuses it. The form is the same.
+const VERSION_RAW: u8 = 2;
 const PLAIN: u8 = 0;
 const ENCRYPTED: u8 = 1;
 const ZSTD_LEVEL: i32 = 1;
@@ -82,7 +84,8 @@ pub fn seal(name: &str, payload: &[u8], key: Option<&EncryptionKey>) -> Result<V
     let mut body = zstd::bulk::compress(payload, ZSTD_LEVEL).map_err(|error| Error::unavailable(name, error))?;
     let mut file = Vec::with_capacity(body.len() + 64);
     file.extend(MAGIC);
-    file.extend([VERSION, if key.is_some() { ENCRYPTED } else { PLAIN }]);
+    let version = if crate::raw::is_replacement(name) { VERSION_RAW } else { VERSION };
+    file.extend([version, if key.is_some() { ENCRYPTED } else { PLAIN }]);
     if let Some(key) = key {
         let nonce: [u8; NONCE_LEN] = random().map_err(|error| Error::unavailable(name, error))?;
         file.extend(key.id.iter().chain(&nonce));
@@ -105,8 +108,8 @@ pub fn unseal(name: &str, file: &[u8], key: Option<&EncryptionKey>) -> Result<Ve
     }
     let decrypted;
     let frame = match rest {
-        [VERSION, PLAIN, frame @ ..] => frame,
-        [VERSION, ENCRYPTED, rest @ ..] => {
+        [VERSION | VERSION_RAW, PLAIN, frame @ ..] => frame,
+        [VERSION | VERSION_RAW, ENCRYPTED, rest @ ..] => {
             decrypted = decrypt(name, rest, key)?;
             &decrypted
         }

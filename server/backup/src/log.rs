@@ -6,12 +6,19 @@
 //!   log/CLUSTER/segments/FROM-TO-RUN-breaks     the same, if it has a range deletion or a restore
 //! ```
 //!
-//! A segment is complete by itself. Segments of different runs may overlap.
+//! A segment is complete by itself. Segments of different runs may overlap; each moment is read from the best one.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use futures_util::future::try_join_all;
+use nokv_engine::failpoint;
 use nokv_percolator::Key;
 use prost::Message;
 
+use crate::catalog::READS_MAX;
+use crate::failpoints::PREFER_LONGEST_SEGMENT;
 use crate::{Error, FileInfo, Manifest, Result, Storage};
 
 pub(crate) const LOGS: &str = "log";
@@ -52,12 +59,16 @@ pub struct Break {
     pub timestamp: u64,
 }
 
-/// A further field of a [`Segment`], which release 0.3 ignores.
+/// Further fields of a [`Segment`], which release 0.3 ignores.
+#[doc(hidden)]
 #[derive(Clone, PartialEq, Message)]
-struct Deletions {
+pub struct Extension {
     /// The breaks that are known to have left their ranges empty.
     #[prost(message, repeated, tag = "5")]
-    breaks: Vec<Break>,
+    pub deletions: Vec<Break>,
+    /// Users, roles, tokens and keyspaces, as the server encodes them; empty if they are not recorded.
+    #[prost(bytes = "bytes", tag = "15")]
+    pub metadata: Bytes,
 }
 
 impl Break {
@@ -138,16 +149,44 @@ pub(crate) fn merged(parts: impl Iterator<Item = (u64, u64)>) -> Vec<(u64, u64)>
     intervals
 }
 
-/// The segments that a restore reads for (`after`, `to`], up to the first gap.
-pub(crate) fn path(listed: &[Listed], after: u64, to: u64) -> Vec<&Listed> {
-    let (mut path, mut reached, mut rest) = (Vec::new(), after, listed);
-    while reached < to {
-        let (begun, later) = rest.split_at(rest.partition_point(|segment| segment.from <= reached));
-        let Some(next) = begun.iter().filter(|it| it.to > reached).max_by_key(|it| it.to) else { break };
-        path.push(next);
-        (reached, rest) = (next.to, later);
+/// An interval (from, to] that is read from one segment.
+pub(crate) struct Step<'a> {
+    pub(crate) from: u64,
+    pub(crate) to: u64,
+    pub(crate) listed: &'a Listed,
+}
+
+impl Step<'_> {
+    /// The last moment that a break of its segment leaves restorable. Earlier steps report their own breaks.
+    pub(crate) fn before(&self, it: &Break) -> u64 {
+        it.after.max(self.from)
     }
-    path
+}
+
+/// The best segment for each moment, in order: one without breaks, or else that of the earliest run. A run that starts
+/// after a range deletion finds the versions before it gone, which an earlier run may have read.
+pub(crate) fn steps(listed: &[Listed]) -> Vec<Step<'_>> {
+    let counts_breaks = !failpoint::is_on(PREFER_LONGEST_SEGMENT);
+    let rank = |it: &&Listed| ((it.has_breaks && counts_breaks).then_some(it.run), Reverse(it.to));
+    let bounds = BTreeSet::from_iter(listed.iter().flat_map(|it| [it.from, it.to]));
+    let (mut steps, mut open, mut rest) = (Vec::<Step<'_>>::new(), Vec::new(), listed.iter().peekable());
+    for (&from, &to) in bounds.iter().zip(bounds.iter().skip(1)) {
+        open.extend(std::iter::from_fn(|| rest.next_if(|it| it.from <= from)));
+        open.retain(|it| it.to > from);
+        let Some(listed) = open.iter().copied().min_by_key(rank) else { continue };
+        match steps.last_mut().filter(|last| last.listed.name == listed.name) {
+            Some(last) => last.to = to,
+            None => steps.push(Step { from, to, listed }),
+        }
+    }
+    steps
+}
+
+/// The steps that a restore reads for (`after`, `to`], up to the first gap.
+pub(crate) fn path(listed: &[Listed], after: u64, to: u64) -> Vec<Step<'_>> {
+    let mut reached = after;
+    let later = steps(listed).into_iter().skip_while(|step| step.to <= after);
+    later.take_while(|step| (step.from..to).contains(&std::mem::replace(&mut reached, step.to))).collect()
 }
 
 /// The gaps between the [`intervals`].
@@ -164,22 +203,21 @@ pub(crate) fn gaps(cluster_id: u64, listed: &[Listed]) -> Vec<Gap> {
 impl Storage {
     /// Writes a segment whose data files are written.
     pub async fn write_segment(&self, cluster_id: u64, run: u64, segment: &Segment) -> Result<()> {
-        self.write_segment_with_deletions(cluster_id, run, segment, &[]).await
+        self.write_segment_with(cluster_id, run, segment, &Extension::default()).await
     }
 
-    /// The same, and records which of its breaks have left their ranges empty.
+    /// The same, with further fields.
     #[doc(hidden)]
-    pub async fn write_segment_with_deletions(
+    pub async fn write_segment_with(
         &self,
         cluster_id: u64,
         run: u64,
         segment: &Segment,
-        deletions: &[Break],
+        extension: &Extension,
     ) -> Result<()> {
-        let deletions = Deletions { breaks: deletions.to_vec() };
         let mut name = segment_name(cluster_id, (segment.from, segment.to), run);
         name.extend((!segment.breaks.is_empty()).then_some(BREAKS));
-        self.write(&name, &[segment.encode_to_vec(), deletions.encode_to_vec()].concat()).await
+        self.write(&name, &[segment.encode_to_vec(), extension.encode_to_vec()].concat()).await
     }
 
     /// The intervals (from, to] that the log covers without a gap, oldest first.
@@ -202,9 +240,10 @@ impl Storage {
     }
 
     /// [`Storage::log_plan`] on top of a backup. The range deletions that it overlapped are no breaks, and are returned
-    /// newest first: a restore must skip the commits in their ranges up to their timestamps.
+    /// newest first: a restore must skip the commits in their ranges up to their timestamps. Last come the start
+    /// and the metadata of each segment.
     #[doc(hidden)]
-    pub async fn log_plan_from(&self, base: &Manifest, to: u64) -> Result<(Plan, Vec<Break>)> {
+    pub async fn log_plan_from(&self, base: &Manifest, to: u64) -> Result<(Plan, Vec<Break>, Vec<(u64, Bytes)>)> {
         let (after, listed) = (base.timestamp, self.segments(base.cluster_id).await?);
         let path = path(&listed, after, to);
         let reached = path.last().map_or(after, |segment| segment.to);
@@ -218,22 +257,30 @@ impl Storage {
                 cause.unwrap_or_default()
             )));
         }
-        let (mut plan, mut deleted) = (Plan::default(), Vec::new());
-        for listed in path {
-            let (Segment { files, breaks, .. }, deletions) = self.segment_with_deletions(listed).await?;
+        let mut segments = Vec::new();
+        for chunk in path.chunks(READS_MAX) {
+            let reads = Vec::from_iter(chunk.iter().map(|step| self.extended_segment(step.listed)));
+            segments.extend(try_join_all(reads).await?);
+        }
+        let (mut plan, mut deleted, mut logged) = (Plan::default(), Vec::new(), Vec::new());
+        for (step, (Segment { from, files, breaks, .. }, Extension { deletions, metadata })) in
+            path.iter().zip(segments)
+        {
+            logged.push((from, metadata));
             plan.files.extend(files.into_iter().filter(|it| it.commit_ts_max > after && it.commit_ts_min <= to));
             for it in breaks.into_iter().filter(|it| it.timestamp > after && it.after < to) {
                 match it.timestamp > to || it.blocks(base, deletions.contains(&it)) {
-                    true => plan.breaks.push(it),
+                    true => plan.breaks.push(Break { after: step.before(&it), ..it }),
                     false => deleted.push(it),
                 }
             }
         }
-        deleted.sort_by_key(|it| std::cmp::Reverse(it.timestamp));
+        deleted.sort_by_key(|it| Reverse(it.timestamp));
         plan.files.sort_by(|one, other| one.name.cmp(&other.name));
         plan.files.dedup_by(|one, other| one.name == other.name);
-        plan.breaks.dedup();
-        Ok((plan, deleted))
+        // A break is repeated in each segment up to its timestamp.
+        plan.breaks.dedup_by_key(|it| (it.start.clone(), it.end.clone(), it.timestamp));
+        Ok((plan, deleted, logged))
     }
 
     /// Ordered by `from`. Other files in the folder are ignored.
@@ -251,17 +298,17 @@ impl Storage {
     }
 
     pub(crate) async fn segment(&self, listed: &Listed) -> Result<Segment> {
-        Ok(self.segment_with_deletions(listed).await?.0)
+        Ok(self.extended_segment(listed).await?.0)
     }
 
-    pub(crate) async fn segment_with_deletions(&self, listed: &Listed) -> Result<(Segment, Vec<Break>)> {
+    pub(crate) async fn extended_segment(&self, listed: &Listed) -> Result<(Segment, Extension)> {
         let (payload, damaged) =
             (self.read(&listed.name).await?, |reason: String| Error::damaged(&listed.name, reason));
         let segment = Segment::decode(payload.clone()).map_err(|error| damaged(error.to_string()))?;
         if (segment.from, segment.to) != (listed.from, listed.to) {
             return Err(damaged("it describes another interval".to_owned()));
         }
-        Ok((segment, Deletions::decode(payload).map_err(|error| damaged(error.to_string()))?.breaks))
+        Ok((segment, Extension::decode(payload).map_err(|error| damaged(error.to_string()))?))
     }
 }
 

@@ -4,14 +4,14 @@
 use std::collections::BTreeSet;
 
 use crate::catalog::Tally;
-use crate::log::{Break, LOGS, Listed, data_folder, gaps};
+use crate::log::{Break, LOGS, Listed, data_folder, gaps, steps};
 use crate::log_markers::{Log, floor_name, lost_segments, task_name};
 use crate::{Entry, Error, Manifest, Result, State, Storage};
 
 /// An interval of timestamps to which all keys can be restored. Both ends are included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
-    /// The cluster.
+    /// The cluster, or a later history of it.
     pub cluster_id: u64,
     /// The timestamp of a backup, or of the last range deletion that it overlapped.
     pub from: u64,
@@ -22,15 +22,19 @@ pub struct Window {
 /// The assertion that a cluster's log was not being written at some moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoppedLog {
-    /// The cluster.
+    /// The cluster, or a later history of it.
     pub cluster_id: u64,
     /// A timestamp from before that moment. Tasks and runs from it on may be running.
     pub at: u64,
 }
 
+fn is_doomed(listed: &Listed, oldest: Option<u64>, stopped_at: u64) -> bool {
+    oldest.map_or(listed.run < stopped_at, |oldest| listed.to <= oldest)
+}
+
 impl Storage {
     /// The clusters that have a log here.
-    async fn log_clusters(&self) -> Result<Vec<u64>> {
+    pub(crate) async fn log_clusters(&self) -> Result<Vec<u64>> {
         Ok(self.target.list(LOGS).await?.folders.iter().filter_map(|folder| folder.parse().ok()).collect())
     }
 
@@ -57,11 +61,14 @@ impl Storage {
     pub(crate) async fn bases(&self, entries: &[Entry], cluster_id: u64) -> Result<Vec<(u64, Window)>> {
         let listed = self.segments(cluster_id).await?;
         let (intervals, mut breaks, mut bases) = (crate::log::intervals(&listed), Vec::new(), Vec::new());
-        for listed in listed.iter().filter(|listed| listed.has_breaks) {
-            match self.segment_with_deletions(listed).await {
-                Ok((it, deletions)) => breaks.extend(it.breaks.into_iter().map(|it| (deletions.contains(&it), it))),
+        let steps = steps(&listed);
+        for step in steps.iter().filter(|step| step.listed.has_breaks) {
+            match self.extended_segment(step.listed).await {
+                Ok((it, more)) => {
+                    breaks.extend(it.breaks.into_iter().map(|it| (step, more.deletions.contains(&it), it)))
+                }
                 Err(error) if error.is_retryable() => return Err(error),
-                Err(_) => breaks.push((false, Break { after: listed.from, timestamp: listed.to, ..Break::default() })),
+                Err(_) => breaks.push((step, false, Break { timestamp: step.to, ..Break::default() })),
             }
         }
         for &Entry { id, ref state } in entries {
@@ -76,12 +83,10 @@ impl Storage {
             };
             let from = base.consistent_from();
             let end = intervals.iter().find(|(start, end)| (*start..*end).contains(&id)).map_or(id, |&(_, end)| end);
-            let blocking =
-                breaks.iter().filter(|(is_deletion, it)| it.timestamp > from || it.blocks(&base, *is_deletion));
-            bases.push((
-                id,
-                Window { cluster_id, from, to: blocking.fold(end, |to, (_, it)| to.min(it.after)).max(id) },
-            ));
+            let later = breaks.iter().filter(|(step, ..)| step.to > id);
+            let blocking = later.filter(|(_, is_deletion, it)| it.timestamp > from || it.blocks(&base, *is_deletion));
+            let to = blocking.fold(end, |to, (step, _, it)| to.min(step.before(it))).max(id);
+            bases.push((id, Window { cluster_id, from, to }));
         }
         Ok(bases)
     }
@@ -138,31 +143,47 @@ impl Storage {
     /// Backups from before the start of a log are ignored. A log without any backup is deleted only if it is `stopped`.
     pub async fn prune_logs(&self, stopped: &[StoppedLog]) -> Result<u64> {
         let mut deleted = 0;
+        for (log, oldest, stopped_at) in self.prunable(stopped, &[]).await? {
+            deleted += self.prune_log(&log, oldest, stopped_at).await?;
+        }
+        Ok(deleted)
+    }
+
+    /// The number of segments that [`Storage::prune_logs`] would delete `without` these backups.
+    #[doc(hidden)]
+    pub async fn prunable_segments(&self, stopped: &[StoppedLog], without: &[u64]) -> Result<u64> {
+        let mut count = 0;
+        for (log, oldest, stopped_at) in self.prunable(stopped, without).await? {
+            count += log.segments.iter().filter(|listed| is_doomed(listed, oldest, stopped_at)).count() as u64;
+        }
+        Ok(count)
+    }
+
+    /// The logs that have a backup or are stopped, each with its oldest backup and [`StoppedLog::at`] or 0.
+    async fn prunable(&self, stopped: &[StoppedLog], without: &[u64]) -> Result<Vec<(Log, Option<u64>, u64)>> {
+        let mut logs = Vec::new();
         for cluster_id in self.log_clusters().await? {
             // Segments first: a backup that starts later is newer than all of them.
             let log = self.log(cluster_id).await?;
-            let (start, stopped_at) =
-                (log.start(), stopped.iter().find(|it| it.cluster_id == cluster_id).map(|it| it.at));
-            let may_be_base = |entry: &&Entry| match &entry.state {
-                State::Complete(backup) => backup.cluster_id == cluster_id,
-                State::Unfinished(run) => run.cluster_id == cluster_id,
-                State::Damaged(_) => true,
-                State::Deleting => false,
-            };
-            let entries = self.backups().await?;
-            let oldest = entries.iter().filter(may_be_base).map(|entry| entry.id).find(|&id| id >= start);
-            if oldest.is_some() || stopped_at.is_some() {
-                deleted += self.prune_log(&log, oldest, stopped_at.unwrap_or(0)).await?;
+            let stopped_at = stopped.iter().find(|it| it.cluster_id == cluster_id).map(|it| it.at);
+            let mut oldest = None;
+            for id in self.backup_ids().await?.split_off(&log.start()) {
+                let Some(entry) = self.state(id).await?.map(|state| Entry { id, state }) else { continue };
+                let may_be_base = entry.history() == Some(cluster_id) || matches!(entry.state, State::Damaged(_));
+                if may_be_base && !without.contains(&id) {
+                    oldest = Some(id);
+                    break;
+                }
             }
+            logs.extend(oldest.or(stopped_at).map(|_| (log, oldest, stopped_at.unwrap_or(0))));
         }
-        Ok(deleted)
+        Ok(logs)
     }
 
     /// Deletes the segments that end at or before the `oldest` backup; if there is none, those of the runs before
     /// `stopped_at`. Each goes before its files, so that no segment lacks a file.
     async fn prune_log(&self, log: &Log, oldest: Option<u64>, stopped_at: u64) -> Result<u64> {
-        let is_doomed = |listed: &&Listed| oldest.map_or(listed.run < stopped_at, |oldest| listed.to <= oldest);
-        let (doomed, kept): (Vec<_>, Vec<_>) = log.segments.iter().partition(is_doomed);
+        let (doomed, kept): (Vec<_>, Vec<_>) = log.segments.iter().partition(|it| is_doomed(it, oldest, stopped_at));
         let ended = log.tasks.iter().filter(|&&(id, _)| id < stopped_at).filter_map(|(_, it)| it.as_ref().ok());
         let ends = ended.map(|marker| marker.to).chain(doomed.iter().map(|listed| listed.to));
         let floor = oldest.or(ends.max()).unwrap_or(0).max(log.floor());

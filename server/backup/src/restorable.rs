@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::log::{data_folder, path};
+use crate::log::{Extension, Step, data_folder, path};
 use crate::{Error, FileInfo, Manifest, Result, State, Storage};
 
 /// The search ends after this many backups that cannot be used.
@@ -48,25 +48,20 @@ impl Restorable {
 }
 
 impl Storage {
-    /// The latest moment of this cluster that can be restored. Fails if the location is unavailable.
+    /// The latest moment of this history that can be restored. Fails if the location is unavailable.
     #[doc(hidden)]
-    pub async fn restorable(&self, cluster_id: u64) -> Result<Restorable> {
-        self.restorable_reading(cluster_id, &|_| false).await
-    }
-
-    /// The same, reading further segments.
-    #[doc(hidden)]
-    pub async fn restorable_reading(&self, cluster_id: u64, also: Also<'_>) -> Result<Restorable> {
+    pub async fn restorable(&self, cluster_id: u64, also: Also<'_>) -> Result<Restorable> {
         let (ids, mut limit, mut obstacles) = (self.backup_ids().await?, u64::MAX, Vec::new());
         let mut best =
             Restorable { obstacle: "the location has no complete backup".to_owned(), ..Restorable::default() };
         for id in (&ids - &self.cancelled(&ids).await?).into_iter().rev() {
             let manifest = match self.manifest(id).await {
                 Err(Error::NotFound { .. }) if !matches!(self.state(id).await?, Some(State::Damaged(_))) => continue,
+                Ok(manifest) if manifest.cluster_id != cluster_id => continue,
                 manifest => manifest,
             };
             let from = manifest.as_ref().map_or(id, Manifest::consistent_from);
-            match async { self.restorable_from(&manifest?, cluster_id, also).await }.await {
+            match async { self.restorable_from(&manifest?, also).await }.await {
                 Ok(_) if from > limit => {}
                 Ok(found) => {
                     best = Restorable { to: found.to.min(limit), ..found };
@@ -89,33 +84,16 @@ impl Storage {
     }
 
     /// Fails if no moment can be restored from `base`.
-    async fn restorable_from(&self, base: &Manifest, cluster_id: u64, also: Also<'_>) -> Result<Restorable> {
+    async fn restorable_from(&self, base: &Manifest, also: Also<'_>) -> Result<Restorable> {
         let id = base.timestamp;
-        if base.cluster_id != cluster_id {
-            return Err(Error::Refused(format!("a restore would use backup {id}, which is from another cluster")));
-        }
         let found = self.follow_log(base, also).await?;
         if found.to < base.consistent_from() {
             let why = if found.obstacle.is_empty() { "no log backup covers that time" } else { &found.obstacle };
             return Err(Error::Refused(format!("backup {id} overlapped a range deletion or a restore, and {why}")));
         }
-        Ok(Restorable { backup_files: self.needed_files(id).await?, ..found })
-    }
-
-    /// The data files that a restore of the backup `id` reads. Fails if one is missing.
-    #[doc(hidden)]
-    pub async fn needed_files(&self, id: u64) -> Result<Vec<FileInfo>> {
-        let (mut listed, mut existing, mut files) = (0, BTreeSet::new(), Vec::new());
-        for piece in self.chain(id).await?.pieces() {
-            if piece.backup != listed {
-                (listed, existing) = (piece.backup, self.data_files(piece.backup).await?);
-            }
-            if !existing.contains(&piece.file.name) {
-                return Err(Error::NotFound { file: piece.file.name });
-            }
-            files.push(piece.file);
-        }
-        Ok(files)
+        let backup_files = Vec::from_iter(self.chain(id).await?.pieces().into_iter().map(|piece| piece.file));
+        self.check_files(&backup_files).await?;
+        Ok(Restorable { backup_files, ..found })
     }
 
     /// How far the log continues `base`.
@@ -124,10 +102,10 @@ impl Storage {
         let mut found = Restorable { backup, to: log.end().max(backup), ..Restorable::default() };
         found.obstacle.extend(log.check_markers().err().map(|error| error.to_string()));
         let (path, mut reached, mut files) = (path(&log.segments, backup, u64::MAX), backup, Vec::new());
-        for (index, listed) in path.iter().enumerate() {
+        for (index, &Step { to, listed, .. }) in path.iter().enumerate() {
             if reached < found.to && (listed.has_breaks || index + SEGMENTS_READ >= path.len() || also(listed.to)) {
-                match self.segment_with_deletions(listed).await {
-                    Ok((segment, deletions)) => {
+                match self.extended_segment(listed).await {
+                    Ok((segment, Extension { deletions, .. })) => {
                         for it in segment.breaks.iter().filter(|it| it.blocks(base, deletions.contains(it))) {
                             let why = format!("keys were deleted by range or restored at timestamp {}", it.timestamp);
                             found.end_at(it.after.max(reached), why);
@@ -142,7 +120,7 @@ impl Storage {
                     }
                 }
             }
-            reached = listed.to;
+            reached = to;
         }
         found.end_at(reached, format!("the log has a gap after timestamp {reached}"));
         files.retain(|(_, file)| file.commit_ts_max > backup);

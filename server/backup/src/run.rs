@@ -44,8 +44,14 @@ pub(crate) fn run_folder(id: u64) -> String {
 impl Storage {
     /// Records the start of a backup.
     pub async fn begin(&self, run: &Run) -> Result<()> {
+        self.begin_with(run, false).await
+    }
+
+    /// The same, and whether it compares raw keys.
+    #[doc(hidden)]
+    pub async fn begin_with(&self, run: &Run, compares_raw: bool) -> Result<()> {
         self.reuse(run.timestamp).await?;
-        self.write(&format!("{}/plan", run_folder(run.timestamp)), &run.encode_to_vec()).await
+        self.write(&format!("{}/plan", run_folder(run.timestamp)), &crate::raw::extended(run, compares_raw)).await
     }
 
     /// The plan of the unfinished backup `id`.

@@ -5,7 +5,6 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use prost::Message;
 
 use crate::{DataFile, EncryptionKey, Error, FileInfo, Manifest, Record, Result, Target, seal, unseal};
 
@@ -73,9 +72,15 @@ impl Storage {
 
     /// Writes a manifest, after which the backup exists.
     pub async fn write_manifest(&self, manifest: &Manifest) -> Result<()> {
+        self.write_manifest_with(manifest, false).await
+    }
+
+    /// The same, and whether the backup has compared raw keys.
+    #[doc(hidden)]
+    pub async fn write_manifest_with(&self, manifest: &Manifest, compares_raw: bool) -> Result<()> {
         let name = manifest_name(manifest.timestamp);
         manifest.check(&name)?;
-        self.write(&name, &manifest.encode_to_vec()).await
+        self.write(&name, &crate::raw::extended(manifest, compares_raw)).await
     }
 
     /// Reads and verifies the manifest of the backup `id`.

@@ -1,7 +1,7 @@
 //! Listing and verifying a location, with results as the service sends them.
 //! `nokv backup --offline` calls these without a cluster.
 
-use nokv_backup::{Entry, Error, Result, State, Storage, Verified};
+use nokv_backup::{Claim, Entry, Error, Result, State, Storage, Verified, Window};
 use nokv_proto::nokvpb::{BackupInfo, BackupInterval, ListBackupsResponse, VerifyBackupResponse, backup_info};
 
 /// Problems that are named in a response.
@@ -20,9 +20,11 @@ pub async fn list(storage: &Storage) -> Result<ListBackupsResponse> {
             }
         }
     }
-    let windows = storage.windows(&entries).await?.iter().map(|window| interval(&(window.from, window.to))).collect();
+    let (mut catalog, owners) = (storage.catalog(entries, &|_| false).await?, storage.owners().await?);
+    let window = |it: &Window| BackupInterval { from_ts: it.from, to_ts: it.to, history: it.cluster_id };
+    let windows = storage.windows(&catalog.intact()).await?.iter().map(window).collect();
     let mut backups = Vec::new();
-    for entry in entries {
+    for entry in catalog.entries {
         let overlapped_until = match entry.state {
             State::Complete(it) if it.overlapped => match storage.manifest(entry.id).await {
                 Err(Error::NotFound { .. }) => continue,
@@ -32,11 +34,18 @@ pub async fn list(storage: &Storage) -> Result<ListBackupsResponse> {
         };
         backups.push(BackupInfo { overlapped_until, ..info(entry) });
     }
-    Ok(ListBackupsResponse { backups, windows })
+    for backup in &mut backups {
+        (backup.history, backup.cluster_id) = (backup.cluster_id, owners.cluster_of(backup.cluster_id));
+        if let Some(error) = catalog.broken.remove(&backup.id) {
+            (backup.state, backup.problem) = (backup_info::State::Damaged.into(), error.to_string());
+        }
+    }
+    let Claim { cluster_id: owner, history, .. } = owners.current().unwrap_or_default();
+    Ok(ListBackupsResponse { backups, windows, owner, history, denied: String::new() })
 }
 
 fn interval(&(from_ts, to_ts): &(u64, u64)) -> BackupInterval {
-    BackupInterval { from_ts, to_ts }
+    BackupInterval { from_ts, to_ts, history: 0 }
 }
 
 fn info(Entry { id, state }: Entry) -> BackupInfo {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use nokv_backup::{Manifest, Run, State, Storage};
+use nokv_backup::{Deletion, Entry, Manifest, Run, State, Storage};
 use nokv_client::jobs::Backoff;
 use nokv_engine::failpoint::{self, BACK_UP_BELOW_SAFE_POINT};
 use nokv_placement::state::{AUTOMATIC_HOLD, SCHEDULE_HOLD, backup_hold};
@@ -16,8 +16,8 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::BackupError;
 use super::copy::Copy;
+use super::{Access, BackupError};
 
 pub(super) type Result<T> = std::result::Result<T, BackupError>;
 
@@ -49,10 +49,22 @@ pub trait Cluster: Send + Sync {
     /// resolves the locks, waiting for a while for transactions that are still running.
     fn resolve(&self, locks: Vec<LockInfo>, timestamp: u64) -> BoxFuture<'_, Result<Vec<u64>>>;
 
+    /// Checks that the cluster may use a location, and returns its history there; `None` stands for the cluster's id.
+    #[doc(hidden)]
+    fn history<'a>(&'a self, _: &'a Storage, _location: &'a str, _: Access) -> BoxFuture<'a, Result<Option<u64>>> {
+        Box::pin(async { Ok(None) })
+    }
+
     /// The lock that keeps deletions out of `location` while a backup begins.
     #[doc(hidden)]
     fn catalog(&self, _location: &str) -> Arc<Mutex<()>> {
         Arc::default()
+    }
+
+    /// True if every store can compare raw keys, so that an incremental backup has them.
+    #[doc(hidden)]
+    fn compares_raw(&self) -> Result<bool> {
+        Ok(false)
     }
 
     /// True if this backup file was found damaged.
@@ -111,8 +123,12 @@ impl Coordinator<'_> {
 
     pub(super) async fn create_as(&self, request: &CreateBackupRequest, origin: Origin) -> Result<BackupProgress> {
         let (scheduled, automatic) = (origin == Origin::Schedule, origin == Origin::Automatic);
+        // The request for a manual backup has asked the stores.
+        let access = if origin == Origin::Manual { Access::Write } else { Access::Start };
+        let history = self.retry(&|_| {}, |_| self.history(access)).await?;
         let catalog = self.cluster.catalog(&self.location).lock_owned().await;
         let now = self.retry(&|_| {}, |_| self.cluster.now()).await?;
+        let now = Run { cluster_id: history.unwrap_or(now.cluster_id), ..now };
         let (coordinator, id) = (now.timestamp, request.resume_id);
         let state = match id {
             0 => Some(State::Unfinished(self.begin(Run { scheduled, automatic, ..now.clone() }, request).await?)),
@@ -126,7 +142,11 @@ impl Coordinator<'_> {
                 self.stored(|| self.storage.manifest(id)).await?
             }
             Some(State::Damaged(error)) => return Err(error.into()),
-            _ => return Err(BackupError::Failed(format!("backup {id} is not an unfinished backup of this cluster"))),
+            _ => {
+                return Err(BackupError::Failed(format!(
+                    "backup {id} is not an unfinished backup of this cluster's history"
+                )));
+            }
         };
         let (id, summary) = (manifest.timestamp, manifest.summary());
         if request.hold_for_s > 0 {
@@ -147,14 +167,40 @@ impl Coordinator<'_> {
     /// # Errors
     /// See [`Storage::delete_before`].
     pub async fn delete(&self, id: u64, cascade: bool, log_cutoff: u64) -> Result<Vec<u64>> {
-        let deleted = self.storage.delete_before(id, cascade, log_cutoff).await?;
-        for &id in &deleted {
-            self.hold(&backup_hold(id), id, Duration::ZERO).await?;
+        let deletion = self.plan_deletion(id, cascade, log_cutoff).await?;
+        for &id in &deletion.ids {
+            self.delete_planned(&deletion, id).await?;
         }
-        if self.storage.backups().await?.is_empty() {
+        Ok(deletion.ids)
+    }
+
+    pub(super) async fn plan_deletion(&self, id: u64, cascade: bool, log_cutoff: u64) -> Result<Deletion> {
+        Ok(self.storage.plan_deletion(id, cascade, log_cutoff, &|file| self.cluster.is_damaged(file)).await?)
+    }
+
+    pub(super) async fn delete_planned(&self, deletion: &Deletion, id: u64) -> Result<()> {
+        self.storage.delete_planned(deletion, id).await?;
+        self.hold(&backup_hold(id), id, Duration::ZERO).await?;
+        if deletion.ids.last() == Some(&id) && deletion.ids.len() == deletion.catalog.entries.len() {
             self.hold(&self.successor_hold(), id, Duration::ZERO).await?;
         }
-        Ok(deleted)
+        Ok(())
+    }
+
+    pub(super) async fn history(&self, access: Access) -> Result<Option<u64>> {
+        self.cluster.history(&self.storage, &self.location, access).await
+    }
+
+    /// [`Cluster::now`], with the cluster's history in this location as its id. Fails unless it owns the location.
+    pub(super) async fn now(&self) -> Result<Run> {
+        let (history, now) = (self.history(Access::Look).await?, self.cluster.now().await?);
+        Ok(Run { cluster_id: history.unwrap_or(now.cluster_id), ..now })
+    }
+
+    /// What the backup `id`, or one that it depends on, lacks.
+    pub(super) async fn defect_of(&self, id: u64) -> Result<Option<nokv_backup::Error>> {
+        let is_damaged = |file: &str| self.cluster.is_damaged(file);
+        self.stored(|| self.storage.defect_of(id, &is_damaged)).await
     }
 
     /// There is one for each location: a backup moves its predecessor's.
@@ -166,25 +212,26 @@ impl Coordinator<'_> {
         run.cluster.access.take_if(|_| request.without_users);
         let name = backup_hold(run.timestamp);
         // Before the hold, so that an unreachable location holds nothing back.
-        let entries = self.storage.backups().await?;
+        let existing = self.storage.state(run.timestamp).await?;
         // A standby repeats its timestamp while replication is stalled. The backup of that id must not be rewritten.
-        if entries.iter().any(|entry| entry.id == run.timestamp && !matches!(entry.state, State::Unfinished(_))) {
+        if existing.is_some_and(|it| !matches!(it, State::Unfinished(it) if it.cluster_id == run.cluster_id)) {
             let id = run.timestamp;
             return Err(BackupError::Failed(format!("backup {id} exists, and this standby has not advanced since")));
         }
-        let newest = entries.iter().rev().find(|entry| match entry.state {
+        let may_be_parent = |entry: &Entry| match entry.state {
             State::Complete(it) => it.cluster_id == run.cluster_id && (it.scheduled || !run.scheduled),
             _ => false,
-        });
-        if let Some(parent) = newest.filter(|parent| request.incremental && parent.id < run.timestamp)
-            && let Ok(files) = self.storage.needed_files(parent.id).await
-            && !files.iter().any(|file| self.cluster.is_damaged(&file.name))
+        };
+        if request.incremental
+            && let Some(parent) = self.storage.newest(&may_be_parent).await?
+            && parent.id < run.timestamp
+            && self.defect_of(parent.id).await?.is_none()
             && self.hold(&name, parent.id, self.timing.hold).await?
         {
             run.parent = parent.id;
         }
         self.renew(&run).await?;
-        if let Err(error) = self.storage.begin(&run).await {
+        if let Err(error) = self.storage.begin_with(&run, self.cluster.compares_raw()?).await {
             self.hold(&name, 0, Duration::ZERO).await?;
             return Err(error.into());
         }
@@ -194,7 +241,8 @@ impl Coordinator<'_> {
     async fn copy(&self, run: Run, coordinator: u64) -> Result<Manifest> {
         let id = run.timestamp;
         self.renew(&run).await?;
-        let copy = Copy::resume(self, &run, coordinator).await?;
+        let compares_raw = self.stored(|| self.storage.compares_raw(id)).await?;
+        let copy = Copy::resume(self, &run, coordinator, compares_raw).await?;
         let (parts, recorded) = copy.run().await?;
         // A coordinator that is paused behind the last renewal may still write its manifest and delete its garbage
         // after a successor has. So garbage is listed before the renewal, and no recorded file is garbage.
@@ -208,7 +256,12 @@ impl Coordinator<'_> {
         if parent != 0 {
             self.stored(|| self.storage.manifest(parent)).await?;
         }
-        self.stored(|| self.storage.write_manifest(&manifest)).await?;
+        if self.retry(&|_| {}, |_| self.history(Access::Write)).await?.is_some_and(|history| history != cluster_id) {
+            return Err(BackupError::Failed(format!(
+                "backup {id} has failed: its history has ended; delete it and create a new backup"
+            )));
+        }
+        self.stored(|| self.storage.write_manifest_with(&manifest, compares_raw)).await?;
         let garbage: BTreeSet<_> = existing.difference(&recorded).cloned().collect();
         // The backup is complete; what is left here goes when it is deleted.
         let _ = self.storage.delete_garbage(id, &garbage).await;

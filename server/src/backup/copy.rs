@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use nokv_backup::{Part, Run, gaps, is_before_end, overlap};
+use nokv_backup::{Part, RawDigest, Run, gaps, is_before_end, overlap};
 use nokv_client::jobs::{KeyRange, Walk};
+use nokv_engine::failpoint;
 use nokv_proto::nokvpb::{BackupProgress, ExportRangeRequest};
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -14,6 +15,9 @@ use tokio::time::{Instant, sleep};
 
 use super::BackupError;
 use super::coordinator::{Coordinator, Result};
+
+/// A planted bug: raw keys are only in full backups.
+pub const INCREMENT_WITHOUT_RAW_KEYS: &str = "backup: no raw keys in an incremental backup";
 
 /// Ranges that are copied at once.
 const RANGES_MAX: usize = 16;
@@ -32,6 +36,8 @@ pub(super) struct Copy<'a> {
     sequence: AtomicU64,
     /// The parent's history numbers, by the key from which they apply.
     parent_history: BTreeMap<Vec<u8>, u64>,
+    /// The digests of the raw keys in the parent's chain, likewise; empty if raw keys are not compared.
+    parent_raw: BTreeMap<Vec<u8>, RawDigest>,
     state: Mutex<State>,
 }
 
@@ -73,7 +79,12 @@ fn cut(ranges: Vec<Range>, bounds: &BTreeSet<Vec<u8>>) -> Vec<KeyRange> {
 
 impl<'a> Copy<'a> {
     /// Begins with the recorded parts whose files exist.
-    pub(super) async fn resume(coordinator: &'a Coordinator<'a>, run: &'a Run, label: u64) -> Result<Self> {
+    pub(super) async fn resume(
+        coordinator: &'a Coordinator<'a>,
+        run: &'a Run,
+        label: u64,
+        compares_raw: bool,
+    ) -> Result<Self> {
         let (storage, id) = (&coordinator.storage, run.timestamp);
         let mut state = State::default();
         (state.progress.id, state.progress.parent) = (id, run.parent);
@@ -84,11 +95,24 @@ impl<'a> Copy<'a> {
             parts.dedup_by_key(|part| part.history);
             parent_history.extend(parts.into_iter().map(|part| (part.start, part.history)));
         }
+        let parent_raw = match run.parent {
+            _ if !compares_raw || failpoint::is_on(INCREMENT_WITHOUT_RAW_KEYS) => BTreeMap::new(),
+            0 => BTreeMap::from([Default::default()]),
+            parent => coordinator.stored(|| storage.chain(parent)).await?.raw_digests(),
+        };
         let recorded = coordinator.stored(|| storage.progress(id)).await?;
         let existing = coordinator.stored(|| storage.data_files(id)).await?;
         let exists = |part: &Part| part.file.as_ref().is_none_or(|file| existing.contains(&file.name));
         recorded.into_values().filter(exists).for_each(|part| state.insert(part));
-        Ok(Self { coordinator, run, label, sequence: AtomicU64::new(0), parent_history, state: Mutex::new(state) })
+        Ok(Self {
+            coordinator,
+            run,
+            label,
+            sequence: AtomicU64::new(0),
+            parent_history,
+            parent_raw,
+            state: Mutex::new(state),
+        })
     }
 
     /// Returns parts that cover the key space and are all recorded, and the names of all files that ever were.
@@ -111,7 +135,7 @@ impl<'a> Copy<'a> {
     async fn copy_until_stable(&self) -> Result<()> {
         for repeat in 0..=REPEATS_MAX {
             let mut bounds: BTreeSet<_> = self.coordinator.cluster.bounds().into_iter().collect();
-            bounds.extend(self.parent_history.keys().cloned());
+            bounds.extend(self.parent_history.keys().chain(self.parent_raw.keys()).cloned());
             let all = cut(vec![Range::default()], &bounds);
             let missing = cut(gaps(self.state.lock().parts.values()), &bounds);
             let ranges = all.len().max(missing.len()) as u64;
@@ -162,6 +186,8 @@ impl<'a> Copy<'a> {
             coordinator: self.label,
             sequence: self.sequence.fetch_add(1, Ordering::Relaxed),
             history_only,
+            probe: String::new(),
+            raw_digest: self.parent_raw.range(..=start.to_vec()).next_back().map(|(_, digest)| digest.0),
             bypass_locks: self.state.lock().pushed.iter().copied().collect(),
         };
         let response = cluster.export(request, failures).await?;

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use nokv_backup::{FILE_BYTES, Locations, Part, Storage, data_name};
+use nokv_backup::{FILE_BYTES, Locations, Part, RawDigest, Storage, data_name};
 use nokv_engine::failpoint::{self, BACK_UP_BELOW_SAFE_POINT, BACK_UP_WITHOUT_HISTORY};
 use nokv_engine::{Engine, KeyRange};
 use nokv_percolator::Timestamp;
@@ -83,6 +83,10 @@ impl<E: Engine> Exporter<E> {
         if request.cluster_id != 0 && ident.is_none_or(|ident| ident.cluster != request.cluster_id) {
             return Err(BackupError::Unavailable("the node at this address belongs to another cluster".to_owned()));
         }
+        if !request.probe.is_empty() {
+            super::owner::probe(&self.options.locations, &request.location, &request.probe).await?;
+            return Ok(ExportRangeResponse::default());
+        }
         // Until this store has learned the cluster version, its range deletions leave the history number unchanged.
         if let Err(disabled) = self.executor.raftstore().cluster_version().require(Feature::Restore) {
             return Err(BackupError::Unavailable(disabled.to_string()));
@@ -113,15 +117,18 @@ impl<E: Engine> Exporter<E> {
         let bypass_locks = request.bypass_locks.iter().copied().collect();
         let hidden = |span: &Span| matches!(span.stage, Stage::Hidden | Stage::HiddenRaw).then_some(span.stage);
         let (hidden, end) = Executor::<E>::leading_spans(&view, KeyRange::new(&start, &end), hidden)?;
-        let read =
-            RangeRead { start, end, timestamp, since, with_raw: request.since == 0, hidden, file_bytes, bypass_locks };
+        let (is_incremental, known) = (request.since != 0, request.raw_digest.map(RawDigest));
+        let with_raw = !is_incremental || known.is_some();
+        let read = RangeRead { start, end, timestamp, since, with_raw, hidden, file_bytes, bypass_locks };
         let name = data_name(request.timestamp, &format!("{:x}-{}", request.coordinator, request.sequence));
         let (key, executor, region) = (storage.key.clone(), self.executor.clone(), context.region_id);
         // The permit goes with the work, which continues if the request is cancelled.
         let work = move || {
-            let found = executor.noted(region, read.execute(&Uncached(view.view)).map_err(ExecuteError::Machine));
+            let found = executor
+                .noted(region, read.execute_comparing(&Uncached(view.view), known).map_err(ExecuteError::Machine));
             let mut found = found.map_err(|error| BackupError::Failed(error.to_string()))?;
-            let file = Some(std::mem::take(&mut found.file)).filter(|file| !file.is_empty());
+            let file = Some(std::mem::take(&mut found.file)).filter(|file| !file.is_empty() || found.raw.is_some());
+            let name = name + &found.raw.map(|digest| digest.suffix(is_incremental)).unwrap_or_default();
             Ok::<_, BackupError>((found, file.map(|file| file.finish(&name, key.as_ref())).transpose()?, permit))
         };
         let (found, file, _permit) = match self.options.in_background {

@@ -10,7 +10,7 @@ use nokv_placement::state::backup_hold;
 use nokv_proto::nokvpb::job::{Kind, State as JobState};
 use nokv_proto::nokvpb::{BackupProgress, BackupSchedule, CreateBackupRequest};
 use prost::Message as _;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::coordinator::Result;
 use super::live::LiveCluster;
@@ -130,6 +130,7 @@ impl<E: Engine> BackupJob<'_, E> {
 
     async fn follow_schedule(&self) -> Result<JobState> {
         let schedule = BackupSchedule::decode(self.context.job.arguments.clone()).unwrap_or_default();
+        let mut pause_s = RETRY_S;
         loop {
             let Some((id, is_new)) = self.turn(self.coordinator.follow(&schedule, &self.restores)).await? else {
                 sleep(Duration::from_secs(schedule.every_s.min(RETRY_S))).await;
@@ -143,7 +144,21 @@ impl<E: Engine> BackupJob<'_, E> {
             }
             let now = self.coordinator.cluster.now().await?.timestamp;
             let left = Timestamp(later(id, schedule.every_s).saturating_sub(now));
-            sleep(Duration::from_millis(left.physical_ms() + 1)).await;
+            let doubted = timeout(Duration::from_millis(left.physical_ms() + 1), self.doubt(id, pause_s)).await;
+            // Steady range deletions spoil every replacement too.
+            pause_s = if doubted.is_ok() { pause_s.saturating_mul(2).min(schedule.every_s) } else { RETRY_S };
+        }
+    }
+
+    /// Returns when the backup `id` may have to be replaced before the next one is due.
+    async fn doubt(&self, id: u64, pause_s: u64) {
+        loop {
+            sleep(Duration::from_secs(pause_s)).await;
+            let state = self.coordinator.storage.state(id).await;
+            let is_whole = matches!(state, Ok(Some(State::Complete(it))) if !it.overlapped);
+            if !is_whole || self.context.current().is_ok_and(|job| !job.unrestorable.is_empty()) {
+                return;
+            }
         }
     }
 
@@ -161,8 +176,7 @@ impl<E: Engine> BackupJob<'_, E> {
             }
             let schedule = service.schedule()?.filter(|schedule| schedule.location == coordinator.location);
             if schedule.is_none() && expiry <= Instant::now() {
-                let expired =
-                    async { coordinator.delete_expired(None, &coordinator.cluster.now().await?, restores).await };
+                let expired = async { coordinator.delete_expired(None, &coordinator.now().await?, restores).await };
                 let pause = self.turn(expired).await?.map_or(retry, |()| EXPIRE_EVERY);
                 expiry = Instant::now() + pause;
             }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use nokv_backup::{ClusterMetadata, Run};
+use nokv_backup::{Run, Storage};
 use nokv_client::jobs::without_keys;
 use nokv_client::{Client, Timestamp};
 use nokv_engine::Engine;
@@ -14,8 +14,10 @@ use nokv_proto::errors::is_permanent;
 use nokv_proto::kvrpcpb::LockInfo;
 use nokv_proto::nokvpb::backup_client::BackupClient;
 use nokv_proto::nokvpb::{ExportRangeRequest, ExportRangeResponse};
+use nokv_proto::version::Feature;
 
 use super::coordinator::Result;
+use super::owner::{Access, Owner};
 use super::stores::{Route, Stores};
 use super::{BackupError, Cluster};
 use crate::jobs::JobContext;
@@ -38,12 +40,7 @@ impl<E: Engine> Cluster for LiveCluster<E> {
         Box::pin(async move {
             let timestamp = self.placement.timestamps(1).await?;
             Ok(self.placement.read_state(|state| {
-                let cluster = ClusterMetadata {
-                    keyspaces: state.keyspaces_from(0).cloned().collect(),
-                    access: Some(state.access().as_ref().clone()),
-                    access_enabled: state.access().enabled,
-                    encodes_raw_v2: state.regions().iter().any(|info| info.report.region.encodes_raw_v2),
-                };
+                let cluster = super::metadata::of_backup(state, timestamp);
                 Run { timestamp, cluster_id: state.cluster_id(), cluster, ..Run::default() }
             })?)
         })
@@ -63,8 +60,28 @@ impl<E: Engine> Cluster for LiveCluster<E> {
         })
     }
 
+    fn history<'a>(
+        &'a self,
+        storage: &'a Storage,
+        location: &'a str,
+        access: Access,
+    ) -> BoxFuture<'a, Result<Option<u64>>> {
+        Box::pin(async move {
+            let owner = Owner { placement: &self.placement, storage, location };
+            Ok(Some(match access {
+                Access::Look => owner.look(false).await?,
+                Access::Write => owner.claim().await?,
+                Access::Start => owner.start(false).await?,
+            }))
+        })
+    }
+
     fn catalog(&self, location: &str) -> Arc<tokio::sync::Mutex<()>> {
         self.placement.job_host().catalog(location)
+    }
+
+    fn compares_raw(&self) -> Result<bool> {
+        Ok(self.placement.read_state(|state| state.cluster_version().enables(Feature::Histories))?)
     }
 
     fn is_damaged(&self, file: &str) -> bool {
@@ -86,8 +103,8 @@ impl<E: Engine> Cluster for LiveCluster<E> {
             let found = self.stores.route(&self.placement, &request.start, failures)?;
             let Route { region_id, store, channel } =
                 found.ok_or_else(|| BackupError::Unavailable("waiting for a region to report".to_owned()))?;
-            let mut client = BackupClient::new(channel);
-            let call = client.export_range(ExportRangeRequest { region_id, ..request });
+            let (mut client, cluster_id) = (BackupClient::new(channel), self.placement.cluster_id());
+            let call = client.export_range(ExportRangeRequest { cluster_id, region_id, ..request });
             match tokio::time::timeout(EXPORT_MAX, call).await {
                 Ok(Ok(response)) => Ok(response.into_inner()),
                 Ok(Err(status)) => {

@@ -1,9 +1,11 @@
 //! The log backup as a job: it uploads a segment, then stores the checkpoint together with its hold.
-//! It is retried until garbage collection has passed the checkpoint, or may no longer wait for it.
+//! It is retried until garbage collection has passed the checkpoint, or may no longer wait for it, or another
+//! cluster has taken the location over. When its history has ended, a new task takes its place.
 
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use nokv_backup::Denied;
 use nokv_client::Client;
 use nokv_client::jobs::Backoff;
 use nokv_engine::{Engine, for_log};
@@ -12,13 +14,15 @@ use nokv_placement::state::EventKind;
 use nokv_proto::errors::ErrorCode;
 use nokv_proto::nokvpb::LogBackupTask;
 use nokv_proto::nokvpb::job::{Kind, State as JobState};
+use nokv_proto::nokvpb::replication_record::Role;
 use nokv_proto::version::Feature;
 use slog::error;
 use tokio::time::sleep;
 use tonic::Status;
 
+use super::owner::{Owner, history_of};
 use super::restorable::keep_checking;
-use super::{ExportOptions, LogMetrics};
+use super::{BackupError, ExportOptions, LogMetrics};
 use crate::feed::{LogError, LogWriter};
 use crate::jobs::{JobContext, keep_running};
 use crate::placement::Placement;
@@ -98,21 +102,59 @@ impl<E: Engine> LogJob<E> {
         }
     }
 
+    /// Starts a task in the cluster's new history, which ends this job. Returns the reason if there can be none.
+    async fn replace(&self, owner: &Owner<'_, E>, ended: LogBackupTask) -> Result<String, Status> {
+        let placement = &self.context.placement;
+        if placement.read_state(|state| state.replication().role() == Role::Standby)? {
+            return Ok("this cluster has become a standby; start a log backup on the primary".to_owned());
+        }
+        let _catalog = placement.job_host().catalog(owner.location).lock_owned().await;
+        let (history, id) = (owner.claim().await?, placement.timestamps(1).await?);
+        // As after a range deletion, a backup follows.
+        let task = LogBackupTask { id, start_ts: id, checkpoint: id, last_break_ts: id, ..ended };
+        let task = owner.begin_log(history, task).await?;
+        self.context.change(move |state, _, now_ms, batch| Ok(state.put_log_task(&task, now_ms, batch)?)).await?;
+        std::future::pending().await
+    }
+
     /// Returns the reason when the log cannot be continued.
     async fn write(&self) -> Result<String, Status> {
         let Self { context, client, options, metrics } = self;
-        let (mut task, mut backoff) = (self.task()?, Backoff::default());
-        let storage = options.locations.open(&task.target).map_err(super::BackupError::from)?;
-        let ids = (context.placement.cluster_id(), context.placement.timestamps(1).await?);
-        let mut writer = LogWriter::new(client, storage, ids, task.checkpoint, Duration::from_millis(task.flush_ms))
-            .of_task(task.id)
-            .metered(options.rate.clone(), metrics.clone());
+        let (mut task, mut backoff, mut is_first) = (self.task()?, Backoff::default(), true);
+        let storage = options.locations.open(&task.target).map_err(BackupError::from)?;
+        let owner = Owner { placement: &context.placement, storage: &storage, location: &context.job.subject };
+        let history = history_of(&task, context.placement.cluster_id());
+        if let Some(denied @ Denied::Foreign(_)) = owner.denied().await? {
+            return Ok(owner.explain(denied));
+        }
+        if owner.look(false).await? != history {
+            return self.replace(&owner, task).await;
+        }
+        let ids = (history, context.placement.timestamps(1).await?);
+        let mut writer =
+            LogWriter::new(client, storage.clone(), ids, task.checkpoint, Duration::from_millis(task.flush_ms))
+                .of_task(task.id)
+                .metered(options.rate.clone(), metrics.clone());
         loop {
             writer.records_deletions =
                 context.placement.read_state(|state| state.cluster_version().enables(Feature::RangeHistory))?;
-            match writer.advance().await {
+            let collected = writer.collect().await;
+            if let Ok(interval) = collected {
+                writer.extension.metadata = super::metadata::of_segment(&context.placement, interval, is_first).await?;
+            }
+            let advanced = match collected {
+                // After the segment's end is known, so that all its commits are of this history.
+                Ok(_) => match owner.claim().await {
+                    Ok(claimed) if claimed == history => writer.advance().await,
+                    Ok(_) => return self.replace(&owner, task).await,
+                    Err(BackupError::Storage(error)) => Err(error.into()),
+                    Err(error) => return Err(error.into()),
+                },
+                Err(error) => Err(error),
+            };
+            match advanced {
                 Ok(segment) => {
-                    task.checkpoint = segment.to;
+                    (task.checkpoint, is_first) = (segment.to, writer.extension.metadata.is_empty());
                     task.last_break_ts = segment.breaks.iter().fold(task.last_break_ts, |ts, it| ts.max(it.timestamp));
                     context.progress(format!("checkpoint {}", task.checkpoint));
                     context.succeeded();

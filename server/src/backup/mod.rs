@@ -15,6 +15,9 @@
 //! | `schedule.rs` | when a backup is due, by the schedule or after a range deletion; retention |
 //! | `jobs.rs`, `log.rs` | the jobs: a backup, the schedule, automatic backups; the log backup |
 //! | `restorable.rs` | whether a recent moment can be restored from a job's location |
+//! | `metadata.rs` | users and keyspaces, for a backup and for a segment of the log |
+//! | `owner.rs` | whether the cluster may write to a location, and in which history |
+//! | `delete.rs` | an administrator's deletion: its checks and its dry run |
 //! | `metrics.rs` | the metrics of the log backup |
 //! | `live.rs`, `stores.rs` | [`Cluster`] over placement and gRPC; connections to stores, also for restores |
 //! | `service.rs`, `catalog.rs` | `nokvpb.Backup`; listing and verifying, also without a cluster |
@@ -26,12 +29,15 @@
 mod catalog;
 mod coordinator;
 mod copy;
+mod delete;
 mod error;
 mod exporter;
 mod jobs;
 mod live;
 pub(crate) mod log;
+mod metadata;
 mod metrics;
+pub(crate) mod owner;
 mod rate;
 mod read_range;
 mod restorable;
@@ -41,8 +47,16 @@ pub(crate) mod stores;
 
 pub use catalog::{list, verify};
 pub use coordinator::{Cluster, Coordinator, Timing};
+#[doc(hidden)]
+pub use copy::INCREMENT_WITHOUT_RAW_KEYS;
+#[doc(hidden)]
+pub use delete::DELETION_BEGUN;
 pub use error::BackupError;
 pub use exporter::{ExportOptions, Exporter};
+#[doc(hidden)]
+pub use metadata::LOG_WITHOUT_METADATA;
 pub use metrics::LogMetrics;
+#[doc(hidden)]
+pub use owner::Access;
 pub use rate::BackupRate;
 pub use service::BackupService;

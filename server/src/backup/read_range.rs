@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use nokv_backup::{DataFile, Record, is_before_end};
+use nokv_backup::{DataFile, RawDigest, Record, is_before_end};
 use nokv_engine::failpoint::{self, BACK_UP_THROUGH_LOCKS, BACK_UP_WITHOUT_DELETIONS};
 use nokv_engine::{Cf, Cursor, KeyRange, ReadView};
 use nokv_percolator::{Key, LargeValues, Lock, LockInfo, Result, Timestamp, WriteKind, WriteRecord};
@@ -43,6 +43,8 @@ pub(super) struct Found {
     /// The locks at and behind that end, if it was a lock that ended the read.
     pub(super) locks: Vec<LockInfo>,
     pub(super) bytes_read: usize,
+    /// Of the raw records in the file; `None` if it is not meant to have those of the range.
+    pub(super) raw: Option<RawDigest>,
 }
 
 /// The first encoded key at or behind `bound`. A raw key, as a bound, might lie between the versions of a key.
@@ -57,7 +59,22 @@ fn open<'v, V: ReadView>(view: &'v V, cf: Cf, start: &[u8], end: &[u8]) -> Resul
 }
 
 impl RangeRead {
-    pub(super) fn execute<V: ReadView>(&self, view: &V) -> Result<Found> {
+    /// Like [`RangeRead::execute`], but leaves the raw keys out if they have the digest `known`.
+    pub(super) fn execute_comparing<V: ReadView>(&self, view: &V, known: Option<RawDigest>) -> Result<Found> {
+        let found = self.execute(view)?;
+        let (Some(known), Some(end)) = (known, found.end.clone()) else { return Ok(Found { raw: None, ..found }) };
+        match found.raw {
+            Some(digest) if digest == known => {
+                // It reads less, so it gets as far.
+                let file = Self { end, with_raw: false, ..self.clone() }.execute(view)?.file;
+                Ok(Found { file, raw: None, ..found })
+            }
+            None if known != RawDigest::default() => Ok(Found { raw: Some(RawDigest::default()), ..found }),
+            _ => Ok(found),
+        }
+    }
+
+    fn execute<V: ReadView>(&self, view: &V) -> Result<Found> {
         let with_txn = self.hidden != Some(Stage::Hidden);
         let locks = if with_txn { self.locks(view)? } else { Vec::new() };
         let end = locks.first().map_or(self.end.clone(), |lock| Key::encode(&lock.key).into_encoded());
@@ -177,7 +194,9 @@ fn read_raw(
     let Some(cursor) = cursor else { return Ok(()) };
     if let Some((_, value)) = cursor.item().filter(|(here, _)| *here == key) {
         found.bytes_read += key.len() + value.len();
-        found.file.push(&record_of(value)?);
+        let record = record_of(value)?;
+        found.raw.get_or_insert_default().add(&record);
+        found.file.push(&record);
         cursor.next()?;
     }
     Ok(())

@@ -14,6 +14,8 @@ use nokv_proto::nokvpb::{BackupSchedule, Job};
 use prost::Message as _;
 use tokio::time::{Instant, sleep};
 
+use super::BackupError;
+use super::owner::Owner;
 use crate::jobs::{JobContext, JobError};
 use crate::placement::Placement;
 
@@ -97,7 +99,7 @@ async fn check<E: Engine>(
     let (mut verdict, mut looks) = (Err(String::new()), 0..2);
     // A deletion or one failed request can spoil a single look.
     while verdict.is_err() && looks.next().is_some() {
-        verdict = match inspect(locations.open(&job.subject), placement.cluster_id(), &mut damaged_files).await {
+        verdict = match inspect(placement, locations, &job.subject, &mut damaged_files).await {
             Ok((storage, found)) if found.to >= needed => Ok((storage, found)),
             Ok((_, found)) if !found.obstacle.is_empty() => Err(found.obstacle),
             Ok(_) => Err(otherwise.to_owned()),
@@ -134,21 +136,23 @@ fn newest(damaged: Damaged) -> Damaged {
 }
 
 /// What can be restored. Fails if the latest moment needs a file that is missing, or is still `damaged`.
-async fn inspect(
-    storage: Result<Storage, Error>,
-    cluster_id: u64,
+async fn inspect<E: Engine>(
+    placement: &Placement<E>,
+    locations: &Locations,
+    location: &str,
     damaged: &mut Damaged,
-) -> Result<(Storage, Restorable), Error> {
-    let storage = storage?;
+) -> Result<(Storage, Restorable), BackupError> {
+    let storage = locations.open(location)?;
+    let history = Owner { placement, storage: &storage, location }.look(false).await?;
     let is_suspect = |segment| damaged.iter().any(|(name, &end)| is_of_log(name) && [0, segment].contains(&end));
-    let found = storage.restorable_reading(cluster_id, &is_suspect).await?;
+    let found = storage.restorable(history, &is_suspect).await?;
     found.damage.iter().for_each(|error| note(damaged, error));
     damaged.retain(|name, end| {
         *end = found.segment_ends.get(name).copied().unwrap_or(*end);
         *end != 0 || !is_of_log(name)
     });
     if let Some(error) = found.damage {
-        return Err(error);
+        return Err(error.into());
     }
     for file in found.backup_files.iter().chain(&found.log_files) {
         if damaged.contains_key(&file.name) {

@@ -7,8 +7,8 @@ use nokv_percolator::Timestamp;
 use nokv_proto::nokvpb::{BackupSchedule, CreateBackupRequest};
 use tokio::sync::Mutex;
 
-use super::BackupError;
 use super::coordinator::{Coordinator, Origin, Result};
+use super::{Access, BackupError};
 
 /// The hold for the next incremental backup lasts two intervals and this.
 const HOLD_MARGIN_S: u64 = 3_600;
@@ -64,7 +64,7 @@ pub(super) fn later(timestamp: u64, seconds: u64) -> u64 {
 impl Coordinator<'_> {
     /// Returns the newest scheduled backup, and whether this turn has made it.
     pub(super) async fn follow(&self, schedule: &BackupSchedule, restores: &Restores<'_>) -> Result<(u64, bool)> {
-        let now = self.cluster.now().await?;
+        let now = self.now().await?;
         let created = self.create_if_due(schedule, &now, false).await;
         // Also after a failure, whose cause may be a full location.
         let deleted = self.delete_expired(Some(schedule), &now, restores).await;
@@ -77,11 +77,15 @@ impl Coordinator<'_> {
     /// # Errors
     /// See [`BackupError`].
     pub async fn create_after(&self, timestamp: u64, schedule: Option<&BackupSchedule>) -> Result<Option<u64>> {
-        let (now, entries) = (self.cluster.now().await?, self.storage.backups().await?);
+        let (now, entries) = (self.now().await?, self.storage.backups().await?);
         let is_complete = |it: &&Entry| matches!(it.state, State::Complete(it) if it.cluster_id == now.cluster_id);
-        let Some(newest) = entries.iter().rfind(is_complete).filter(|newest| newest.id < timestamp) else {
-            return Ok(None);
-        };
+        let owners = self.storage.owners().await?;
+        // The first backup of a history succeeds the last one of the same cluster.
+        let cluster_id = owners.cluster_of(now.cluster_id);
+        let is_own =
+            |it: &&Entry| matches!(it.state, State::Complete(it) if owners.cluster_of(it.cluster_id) == cluster_id);
+        let is_needed = entries.iter().rfind(is_complete).is_none_or(|newest| newest.id < timestamp);
+        let Some(newest) = entries.iter().rfind(is_own).filter(|_| is_needed) else { return Ok(None) };
         if let Some(schedule) = schedule {
             return Ok(Some(self.create_if_due(schedule, &now, true).await?.0));
         }
@@ -138,7 +142,10 @@ impl Coordinator<'_> {
         };
         let complete = || entries.iter().rev().filter_map(|entry| own(entry, true));
         let mut newest = complete().next().map_or(0, |(id, _)| id);
-        let is_due = is_forced || newest == 0 || later(newest, schedule.every_s) <= now.timestamp;
+        let is_due = is_forced
+            || newest == 0
+            || later(newest, schedule.every_s) <= now.timestamp
+            || self.is_unusable(newest, now).await?;
         if is_due {
             let last_full = complete().find(|&(_, parent)| parent == 0);
             let has_increments = schedule.full_every_s > schedule.every_s;
@@ -162,6 +169,17 @@ impl Coordinator<'_> {
         Ok((newest, is_due))
     }
 
+    /// True if the backup `id` lacks a file, or has overlapped a range deletion that no log makes up for.
+    async fn is_unusable(&self, id: u64, now: &Run) -> Result<bool> {
+        if self.defect_of(id).await?.is_some() {
+            return Ok(true);
+        }
+        let from = self.storage.manifest(id).await?.consistent_from();
+        Ok(from > id
+            && later(from, WAIT_MAX_S) <= now.timestamp
+            && self.storage.restorable(now.cluster_id, &|_| false).await?.backup < id)
+    }
+
     /// Runs retention. Without a `schedule`, only automatic backups expire.
     pub(super) async fn delete_expired(
         &self,
@@ -172,23 +190,18 @@ impl Coordinator<'_> {
         let keep_from = now.timestamp.saturating_sub(later(0, schedule.map_or(AUTOMATIC_KEEP_S, |it| it.keep_s)));
         let current_cutoff = || keep_from.min((restores.backup)().unwrap_or(u64::MAX));
         let cutoff = current_cutoff();
-        let expired = match schedule {
-            Some(_) => self.storage.expired(now.cluster_id, cutoff).await?,
-            None => self.storage.expired_automatic(now.cluster_id, cutoff).await?,
-        };
-        for &id in &expired {
+        let is_damaged = |file: &str| self.cluster.is_damaged(file);
+        let expired = self.storage.plan_retention(now.cluster_id, cutoff, schedule.is_some(), &is_damaged).await?;
+        for &id in &expired.ids {
             let _starting = restores.starting.lock().await;
-            // A restore has started meanwhile. The next turn takes it into account.
-            if current_cutoff() < cutoff {
+            self.history(Access::Look).await?;
+            // A restore has started meanwhile, or an administrator has deleted a backup. The next turn knows of it.
+            if current_cutoff() < cutoff || !self.storage.is_up_to_date(&expired).await? {
                 break;
             }
-            match self.delete(id, false, cutoff).await {
-                // An administrator has deleted it meanwhile.
-                Ok(_) | Err(BackupError::Storage(Error::NotFound { .. })) => {}
-                Err(error) => return Err(error),
-            }
+            self.delete_planned(&expired, id).await?;
         }
-        if schedule.is_some() || !expired.is_empty() {
+        if schedule.is_some() || !expired.ids.is_empty() {
             let _catalog = restores.starting.lock().await;
             self.storage.prune_logs(&[]).await?;
         }

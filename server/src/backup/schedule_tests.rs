@@ -20,6 +20,8 @@ use crate::backup::{Cluster, Timing};
 struct EmptyCluster {
     clock: AtomicU64,
     is_failing: AtomicBool,
+    /// The timestamp of the last range deletion.
+    deleted: AtomicU64,
     /// The timestamp and the expiry of each hold.
     holds: parking_lot::Mutex<BTreeMap<String, (u64, u64)>>,
 }
@@ -59,7 +61,8 @@ impl Cluster for EmptyCluster {
     }
 
     fn export(&self, _: ExportRangeRequest, _: usize) -> BoxFuture<'_, Result<ExportRangeResponse>> {
-        let part = Part { replaces: true, ..Part::default() }.encode_to_vec().into();
+        let part =
+            Part { replaces: true, history: self.deleted.load(SeqCst), ..Part::default() }.encode_to_vec().into();
         let response = match self.is_failing.load(SeqCst) {
             true => Err(BackupError::Failed("injected".to_owned())),
             false => Ok(ExportRangeResponse { part, ..ExportRangeResponse::default() }),
@@ -166,4 +169,50 @@ async fn retention_keeps_the_backup_of_a_restore_that_is_starting() {
     *restoring.lock() = None;
     coordinator.delete_expired(Some(&schedule), &now, &restores).await.unwrap();
     assert_eq!(ids(&coordinator).await, [second]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn retention_makes_a_few_requests_for_each_backup() {
+    let (cluster, target) = (EmptyCluster::default(), MemoryTarget::default());
+    let coordinator = Coordinator { storage: Storage::new(Arc::new(target.clone()), None), ..cluster.coordinator() };
+    for _ in 0..60 {
+        coordinator.create(&CreateBackupRequest::default(), true).await.unwrap();
+    }
+    let (now, restores) = (cluster.now().await.unwrap(), Restores { starting: &Mutex::default(), backup: &|| None });
+    target.set_down_after(60 * 10);
+    coordinator.delete_expired(Some(&BackupSchedule::default()), &now, &restores).await.unwrap();
+    assert_eq!(ids(&coordinator).await.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_passing_error_is_no_defect_of_the_parent() {
+    let (cluster, target) = (EmptyCluster::default(), MemoryTarget::default());
+    let coordinator = Coordinator { storage: Storage::new(Arc::new(target.clone()), None), ..cluster.coordinator() };
+    let id = coordinator.create(&CreateBackupRequest::default(), false).await.unwrap().id;
+    target.fail_next(2);
+    assert_eq!(coordinator.defect_of(id).await, Ok(None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_schedule_replaces_an_unusable_backup_early() {
+    let cluster = EmptyCluster::default();
+    let (coordinator, restores) = (cluster.coordinator(), Restores { starting: &Mutex::default(), backup: &|| None });
+    let schedule = BackupSchedule { every_s: 3_600, full_every_s: 86_400, keep_s: 86_400, ..BackupSchedule::default() };
+    let turn = async || coordinator.follow(&schedule, &restores).await.unwrap();
+    cluster.deleted.store(later(0, 10), SeqCst);
+    let overlapped = turn().await.0;
+    assert_eq!(turn().await, (overlapped, false), "a log may yet pass the deletion");
+    cluster.pass(100);
+    assert_eq!([turn().await.1, turn().await.1], [true, false]);
+    coordinator.storage.target.delete(&nokv_backup::manifest_name(overlapped)).await.unwrap();
+    assert_eq!([turn().await.1, turn().await.1], [true, false], "the parent is lost");
+}
+
+#[tokio::test]
+async fn a_store_with_a_directory_of_its_own_fails_the_probe() {
+    let [shared, own] = [(); 2].map(|()| nokv_backup::Locations::in_memory(MemoryTarget::default()));
+    shared.open("").unwrap().write("probe-1", &[]).await.unwrap();
+    let probe = |locations| crate::backup::owner::probe(locations, "file:///backups", "probe-1");
+    assert_eq!(probe(&shared).await, Ok(()));
+    assert!(matches!(probe(&own).await, Err(BackupError::Failed(_))));
 }

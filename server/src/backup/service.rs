@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::{FutureExt as _, TryFutureExt as _};
-use nokv_backup::{Locations, Run, State, StoppedLog, Summary};
+use nokv_backup::Locations;
 use nokv_client::jobs::Backoff;
 use nokv_client::{Client, Options};
 use nokv_engine::{Engine, for_log};
-use nokv_placement::state::{EventKind, JobRefusal, SCHEDULE_HOLD};
+use nokv_placement::state::{EventKind, JobRefusal, SCHEDULE_HOLD, State};
 use nokv_proto::nokvpb::backup_server::{Backup, BackupServer};
 use nokv_proto::nokvpb::job::{Kind, State as JobState};
 use nokv_proto::nokvpb::restore_job::Phase;
@@ -24,7 +24,7 @@ use prometheus::core::Collector;
 use prometheus::{IntCounter, IntGauge};
 use prost::Message as _;
 use slog::{Logger, info, warn};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
@@ -32,17 +32,15 @@ use super::catalog::verify_with_errors;
 use super::coordinator::Result;
 use super::exporter::counter;
 use super::live::LiveCluster;
+use super::owner::{Owner, history_of};
 use super::restorable::check_again;
-use super::schedule::later;
 use super::{BackupError, Cluster as _, Coordinator, ExportOptions, Exporter, LogMetrics, Timing, jobs};
 use crate::executor::Executor;
 use crate::jobs::{Follower, JobError, Updates, keep_running, stopped, updates};
 use crate::placement::Placement;
 
 /// How long a request waits for a running backup to end. One that was just interrupted needs a moment.
-const BUSY_WAIT: Duration = Duration::from_secs(3);
-/// The log of another cluster is taken for stopped if it ends this long ago.
-const FOREIGN_LOG_IDLE_S: u64 = 600;
+pub(super) const BUSY_WAIT: Duration = Duration::from_secs(3);
 
 /// Serves backups on one node. Clones share it.
 pub struct BackupService<E: Engine>(Arc<Inner<E>>);
@@ -143,10 +141,11 @@ impl<E: Engine> BackupService<E> {
         mut follower: Follower<E>,
         report: &(dyn Fn(&BackupProgress) + Sync),
     ) -> std::result::Result<BackupProgress, Status> {
-        let Coordinator { location, storage, .. } = self.coordinator(&request.location)?;
+        let coordinator = self.coordinator(&request.location)?;
         // A location that does not respond gets no job.
-        storage.state(request.resume_id).await.map_err(BackupError::from)?;
-        request.location = location;
+        coordinator.storage.state(request.resume_id).await.map_err(BackupError::from)?;
+        self.owner(&coordinator)?.start(std::mem::take(&mut request.take_over)).await?;
+        request.location = coordinator.location;
         let (placement, request_id) = (&self.leader()?.placement, follower.request_id);
         let (began, mut backoff) = (Instant::now(), Backoff::default());
         let id = loop {
@@ -174,7 +173,7 @@ impl<E: Engine> BackupService<E> {
         }
     }
 
-    fn note_event(&self, event: Event) {
+    pub(super) fn note_event(&self, event: Event) {
         self.0.cluster.iter().for_each(|cluster| cluster.placement.note_event(event.clone()));
     }
 
@@ -222,68 +221,6 @@ impl<E: Engine> BackupService<E> {
         (job.location == location && matches!(job.phase(), Phase::Checking | Phase::Writing)).then_some(job.backup)
     }
 
-    /// The log that `--with-log` deletes with the backup `id`: that of the backup's cluster, which must not be running.
-    async fn stopped_log(&self, coordinator: &Coordinator<'_>, id: u64) -> Result<StoppedLog> {
-        let (placement, storage) = (&self.leader()?.placement, &coordinator.storage);
-        // A start allocates its id and stores its task under the catalog's lock, so a later one is above this.
-        let at = placement.timestamps(1).await?;
-        if placement.running_log_in(&coordinator.location)?.is_some() {
-            let text = "cannot delete the log while it is being written: run `nokv backup log stop` first";
-            return Err(BackupError::Failed(text.to_owned()));
-        }
-        let cluster_id = match storage.state(id).await? {
-            Some(State::Complete(Summary { cluster_id, .. }) | State::Unfinished(Run { cluster_id, .. })) => cluster_id,
-            _ => placement.cluster_id(),
-        };
-        let is_foreign = cluster_id != placement.cluster_id();
-        if is_foreign && at.abs_diff(storage.log_end(cluster_id, 0).await?) < later(0, FOREIGN_LOG_IDLE_S) {
-            return Err(BackupError::Failed(format!(
-                "cannot delete the log of cluster {cluster_id}: it was written within the last {FOREIGN_LOG_IDLE_S} \
-                 seconds; stop that cluster's log backup, and try again later"
-            )));
-        }
-        Ok(StoppedLog { cluster_id, at })
-    }
-
-    /// Refuses a deletion that would break a restore, or a backup that is being written.
-    pub(super) async fn check_deletion(&self, coordinator: &Coordinator<'_>, id: u64) -> Result<()> {
-        let Coordinator { storage, location, .. } = coordinator;
-        let mut needed = Vec::new();
-        if let Some(backup) = self.restoring(location) {
-            let why = "an unfinished restore needs it; run `nokv restore --resume` or `nokv restore --abort` first";
-            needed.push((backup, why.to_owned()));
-        }
-        if let Some(job) = self.leader()?.placement.read_state(|state| state.writer_of(location).cloned())? {
-            let advice = match job.kind() {
-                Kind::Backup => format!("wait, or run `nokv job cancel {}`", job.id),
-                _ => "try again when that backup is complete".to_owned(),
-            };
-            let why = format!("job {} is writing a backup that needs it; {advice}", job.id);
-            let is_own = |run: &Run| match job.kind() {
-                Kind::Backup => run.timestamp == job.object_id,
-                _ => run.scheduled || run.automatic,
-            };
-            for entry in storage.backups().await? {
-                if let State::Unfinished(run) = &entry.state
-                    && is_own(run)
-                {
-                    needed.extend([run.timestamp, run.parent].map(|backup| (backup, why.clone())));
-                }
-            }
-        }
-        for (backup, why) in needed.into_iter().filter(|(backup, _)| *backup != 0) {
-            // If a chain cannot be read, its user cannot continue in any case.
-            let chain = match storage.chain(backup).await {
-                Err(error) if error.is_retryable() => return Err(error.into()),
-                chain => chain.map(|chain| chain.manifests).unwrap_or_default(),
-            };
-            if backup == id || chain.iter().any(|manifest| manifest.timestamp == id) {
-                return Err(BackupError::Failed(format!("cannot delete backup {id}: {why}")));
-            }
-        }
-        Ok(())
-    }
-
     fn schedule_response(&self) -> Answered<BackupScheduleResponse> {
         let placement = &self.leader()?.placement;
         let job = placement.read_state(|state| state.unfinished_jobs(Kind::BackupSchedule).next().cloned())?;
@@ -291,6 +228,14 @@ impl<E: Engine> BackupService<E> {
         let last_error = if job.error_due_ms <= placement.present_ms()? { job.error } else { String::new() };
         let last_backup = u64::decode(job.checkpoint).unwrap_or_default();
         Ok(Response::new(BackupScheduleResponse { schedule: self.schedule()?, last_backup, last_error }))
+    }
+
+    pub(super) fn owner<'a>(&'a self, coordinator: &'a Coordinator<'_>) -> Result<Owner<'a, E>> {
+        Ok(Owner {
+            placement: &self.leader()?.placement,
+            storage: &coordinator.storage,
+            location: &coordinator.location,
+        })
     }
 
     /// A coordinator that belongs to no job.
@@ -320,8 +265,15 @@ impl<E: Engine> Backup for BackupService<E> {
     }
 
     async fn list_backups(&self, request: Request<ListBackupsRequest>) -> Answered<ListBackupsResponse> {
-        let storage = self.coordinator(&request.get_ref().location)?.storage;
-        Ok(Response::new(super::list(&storage).await.map_err(BackupError::from)?))
+        let coordinator = self.coordinator(&request.get_ref().location)?;
+        let mut listed = super::list(&coordinator.storage).await.map_err(BackupError::from)?;
+        match self.owner(&coordinator)?.look(false).await {
+            // It may not have been claimed yet.
+            Ok(history) => listed.history = history,
+            Err(error) if error.is_retryable() || error == BackupError::NotLeader => return Err(error.into()),
+            Err(error) => listed.denied = error.to_string(),
+        }
+        Ok(Response::new(listed))
     }
 
     async fn verify_backup(&self, request: Request<VerifyBackupRequest>) -> Answered<Self::VerifyBackupStream> {
@@ -331,7 +283,10 @@ impl<E: Engine> Backup for BackupService<E> {
         let task = placement.running_log_in(&location).map_err(BackupError::from)?.filter(|_| id == 0);
         // The markers in the location cannot show that it was rolled back, or that they are lost too.
         let log_problem = match task {
-            Some(task) => storage.check_log_checkpoint(placement.cluster_id(), task.id, task.checkpoint).await.err(),
+            Some(task) => storage
+                .check_log_checkpoint(history_of(&task, placement.cluster_id()), task.id, task.checkpoint)
+                .await
+                .err(),
             None => None,
         };
         if let Some(error) = log_problem.clone().filter(nokv_backup::Error::is_retryable) {
@@ -362,24 +317,7 @@ impl<E: Engine> Backup for BackupService<E> {
     }
 
     async fn delete_backup(&self, request: Request<DeleteBackupRequest>) -> Answered<DeleteBackupResponse> {
-        let DeleteBackupRequest { location, id, cascade, with_log } = request.into_inner();
-        let coordinator = self.coordinator(&location)?;
-        let placement = &self.leader()?.placement;
-        let catalog = timeout(BUSY_WAIT, placement.job_host().catalog(&coordinator.location).lock_owned()).await;
-        let catalog = catalog.map_err(|_| JobError::from(JobRefusal::Busy))?;
-        self.check_deletion(&coordinator, id).await?;
-        let stopped = if with_log { Some(self.stopped_log(&coordinator, id).await?) } else { None };
-        let deleted = coordinator.delete(id, cascade, if with_log { u64::MAX } else { 0 }).await?;
-        info!(self.0.log, "deleted backups"; "ids" => ?deleted, "location" => &coordinator.location);
-        for id in &deleted {
-            self.note_event(EventKind::Backup.event(format!("backup {id} in {} deleted", coordinator.location)));
-        }
-        let (ids, now_ms) = (deleted.clone(), placement.present_ms()?);
-        placement.with_state(move |state, batch| state.forget_backups(&ids, now_ms, batch)).await?;
-        let log_files = coordinator.storage.prune_logs(stopped.as_slice()).await.map_err(BackupError::from)?;
-        drop(catalog);
-        check_again(placement, self.locations(), &coordinator.location, &[]).await;
-        Ok(Response::new(DeleteBackupResponse { deleted, log_files }))
+        Ok(Response::new(self.delete(request.into_inner()).await?))
     }
 
     async fn get_backup_schedule(&self, _: Request<GetBackupScheduleRequest>) -> Answered<BackupScheduleResponse> {
@@ -390,10 +328,12 @@ impl<E: Engine> Backup for BackupService<E> {
         &self,
         request: Request<SetBackupScheduleRequest>,
     ) -> Answered<BackupScheduleResponse> {
-        let (cluster, mut schedule) = (self.leader()?, request.into_inner().schedule);
+        let (cluster, SetBackupScheduleRequest { mut schedule, take_over }) = (self.leader()?, request.into_inner());
         if let Some(schedule) = &mut schedule {
             let coordinator = self.coordinator(&schedule.location)?;
-            coordinator.storage.backups().await.map_err(BackupError::from)?;
+            State::check_backup_schedule(schedule).map_err(|why| BackupError::Failed(why.to_string()))?;
+            coordinator.storage.newest(&|_| true).await.map_err(BackupError::from)?;
+            self.owner(&coordinator)?.start(take_over).await?;
             schedule.location = coordinator.location;
         }
         let has_increments = schedule.as_ref().is_some_and(|it| it.full_every_s > it.every_s);

@@ -66,7 +66,7 @@ fn healthy(own_clock_ms: i64) -> Facts {
     let view = ViewResponse {
         member_store_ids: vec![1, 2, 3],
         safe_point: minutes_ago(69),
-        snapshots: vec![Snapshot { name: "recent".to_owned(), timestamp: minutes_ago(69) }],
+        snapshots: vec![Snapshot { name: "recent".to_owned(), timestamp: minutes_ago(69), ended_by: None }],
         cluster_version: "0.3".to_owned(),
         ..ViewResponse::default()
     };

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
@@ -75,6 +76,8 @@ pub(super) struct MaxTsSync {
     ask_again_at: Mutex<Option<Instant>>,
     clock: ClusterClock,
     pub(super) turns: Turns,
+    /// The highest epoch of a standby mark under which the oracle was asked for the history.
+    pub(super) history_epoch: AtomicU64,
 }
 
 impl MaxTsSync {
@@ -85,6 +88,7 @@ impl MaxTsSync {
             ask_again_at: Mutex::default(),
             clock: ClusterClock::new(),
             turns: Turns::default(),
+            history_epoch: AtomicU64::new(0),
         }
     }
 
@@ -128,6 +132,11 @@ impl MaxTsSync {
             Either::Left(((), write)) => write.await,
             Either::Right((written, _)) => written,
         }
+    }
+
+    /// See [`TimestampOracle::history`].
+    pub(super) fn history(&self) -> u64 {
+        self.oracle.as_ref().map_or(0, |oracle| oracle.history())
     }
 
     /// Whether there is an oracle, up or down.

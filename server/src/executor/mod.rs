@@ -33,6 +33,7 @@
 //! | `foreign_locks.rs` | locks that the user may not change |
 //! | `forgotten_locks.rs` | a failpoint: locks that a new leader does not know |
 //! | `max_ts_sync.rs` | whether it is known how far earlier leaders read |
+//! | `history.rs` | whether a request belongs to the cluster's current history |
 //! | `cluster_clock.rs` | whether a version can have been given out yet |
 //! | `resolve_lock.rs` | a whole region's locks of one transaction, in bounded batches |
 //! | `scan_lock.rs` | the locks of old transactions |
@@ -85,6 +86,7 @@ mod export;
 mod foreign_locks;
 mod forgotten_locks;
 mod gc;
+mod history;
 mod later_commit;
 mod lock_waits;
 mod locked_values;

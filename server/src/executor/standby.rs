@@ -14,7 +14,8 @@ use super::Executor;
 use super::safe_point::check_at_least;
 
 const IS_STANDBY: &str = "this cluster is a read-only standby; write to the primary cluster";
-const IS_DRAINING: &str = "this cluster is being switched over and accepts no new writes; write to the new primary";
+const IS_DRAINING: &str =
+    "this cluster is fenced or being switched over, and accepts no new writes; write to the new primary";
 const BEGAN_ON_STANDBY: &str = "the transaction began before this cluster was promoted; begin a new one";
 const HAS_NO_RAW_KEYS: &str = "this cluster is a standby, and raw keys are not replicated; use the primary cluster";
 

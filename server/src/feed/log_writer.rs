@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use nokv_backup::log::{Break, Segment, data_name};
+use nokv_backup::log::{Break, Extension, Segment, data_name};
 use nokv_backup::{DataFile, FILE_BYTES, FileInfo, Record, Storage};
 use nokv_client::{Change, ChangeEvent, Changes, Client, ScanRange, Timestamp};
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -37,9 +37,9 @@ pub struct LogWriter {
     due: Instant,
     /// The next segment so far; `to` is the feed's resolved timestamp.
     segment: Segment,
-    /// Those of its breaks that left their ranges empty.
-    deletions: Vec<Break>,
-    /// Whether those are recorded. Retention relies on them, but only cluster version 0.4 can restore through one.
+    /// Its further fields.
+    pub(crate) extension: Extension,
+    /// Whether deletions are recorded. Retention relies on them, but only cluster version 0.4 can restore through one.
     pub(crate) records_deletions: bool,
     /// Changes that are in no file yet, and their memory.
     records: Vec<Record>,
@@ -70,7 +70,7 @@ impl LogWriter {
             interval,
             due: Instant::now(),
             segment: Segment { from: checkpoint, to: checkpoint, ..Segment::default() },
-            deletions: Vec::new(),
+            extension: Extension::default(),
             records_deletions: false,
             records: Vec::new(),
             bytes: 0,
@@ -96,11 +96,8 @@ impl LogWriter {
         storage.check_log_task(cluster_id, task).await
     }
 
-    /// Writes the next segment, and returns it. Its end is the new checkpoint.
-    ///
-    /// # Errors
-    /// [`LogError`].
-    pub async fn advance(&mut self) -> Result<Segment, LogError> {
+    /// Reads the feed until the next segment is due, and returns the interval that [`Self::advance`] will write.
+    pub(crate) async fn collect(&mut self) -> Result<(u64, u64), LogError> {
         while self.segment.to == self.segment.from || Instant::now() < self.due {
             if self.bytes >= FILE_BYTES {
                 self.upload().await?;
@@ -114,9 +111,18 @@ impl LogWriter {
             };
             self.add(event)?;
         }
+        Ok((self.segment.from, self.segment.to))
+    }
+
+    /// Writes the next segment, and returns it. Its end is the new checkpoint.
+    ///
+    /// # Errors
+    /// [`LogError`].
+    pub async fn advance(&mut self) -> Result<Segment, LogError> {
+        self.collect().await?;
         self.upload().await?;
         Self::check_location(&self.storage, self.cluster_id, self.task).await?;
-        self.storage.write_segment_with_deletions(self.cluster_id, self.run, &self.segment, &self.deletions).await?;
+        self.storage.write_segment_with(self.cluster_id, self.run, &self.segment, &self.extension).await?;
         if let Some(task) = self.task {
             self.storage.advance_log(self.cluster_id, task, self.segment.to).await?;
         }
@@ -124,7 +130,7 @@ impl LogWriter {
         let Segment { to, files, breaks, .. } = &self.segment;
         let files = files.iter().filter(|file| file.commit_ts_max > *to).cloned().collect();
         let breaks = breaks.iter().filter(|known| known.timestamp > *to).cloned().collect();
-        self.deletions.retain(|known| known.timestamp > *to);
+        self.extension.deletions.retain(|known| known.timestamp > *to);
         let next = Segment { from: *to, to: *to, files, breaks };
         self.due = Instant::now() + self.interval;
         Ok(std::mem::replace(&mut self.segment, next))
@@ -152,7 +158,7 @@ impl LogWriter {
                 let is_known = |it: &Break| it.timestamp == timestamp.0 && it.start == start && it.end == end;
                 if !self.segment.breaks.iter().any(is_known) {
                     let new = Break { start, end, after: self.segment.to, timestamp: timestamp.0 };
-                    self.deletions.extend(is_deletion.then(|| new.clone()));
+                    self.extension.deletions.extend(is_deletion.then(|| new.clone()));
                     self.segment.breaks.push(new);
                 }
             }
@@ -195,6 +201,6 @@ mod tests {
         writer.records_deletions = true;
         writer.add(deleted(3)).unwrap();
         assert_eq!(writer.segment.breaks.len(), 2);
-        assert_eq!(Vec::from_iter(writer.deletions.iter().map(|it| it.timestamp)), [3]);
+        assert_eq!(Vec::from_iter(writer.extension.deletions.iter().map(|it| it.timestamp)), [3]);
     }
 }

@@ -9,8 +9,11 @@ use nokv_placement::recovery::{Cluster, Outcome, Recovery, recover};
 use nokv_proto::metapb::Region;
 use nokv_proto::nokvpb::change_recovery_request::Step;
 use nokv_proto::nokvpb::job::Kind;
+use nokv_proto::nokvpb::replication_client::ReplicationClient;
+use nokv_proto::nokvpb::replication_record::Role;
 use nokv_proto::nokvpb::{
-    ChangeRecoveryResponse, GetNewestCommitRequest, Job, RecoveryRange, RecoveryStep, StoreReport,
+    ChangeRecoveryResponse, GetNewestCommitRequest, GetReplicationRequest, Job, RecoveryRange, RecoveryStep,
+    StoreReport,
 };
 
 use super::{Cause, Error, PLAN_AGAIN, Running, Situation};
@@ -53,6 +56,14 @@ impl Cluster for Calls<'_> {
     }
 
     async fn timestamp(&self) -> Result<u64, String> {
+        // A standby allocates none until it has been copied again.
+        let asked = self.situation.coordinator.link.ask(|leader| async move {
+            ReplicationClient::new(leader.channel()).get_replication(GetReplicationRequest {}).await
+        });
+        let record = asked.await.map_err(|status| status.message().to_owned())?.record.unwrap_or_default();
+        if record.role() == Role::Standby {
+            return Ok(record.highest_ts);
+        }
         let oracle = PlacementOracle::new(self.situation.coordinator.link.clone());
         oracle.timestamps(1).await.map(|it| it.0).map_err(|error| error.to_string())
     }

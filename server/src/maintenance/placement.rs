@@ -12,6 +12,7 @@ use super::{Coordinator, Error};
 use crate::fence::next_fence;
 
 /// What the directory of the stopped node records.
+#[derive(Clone)]
 pub struct Stopped<'a> {
     /// Its store.
     pub me: StoreInspection,
@@ -25,7 +26,7 @@ pub struct Stopped<'a> {
     pub is_rewriting: bool,
 }
 
-/// The other survivors, behind a fence.
+/// The other survivors, and their fence.
 pub struct Fenced {
     /// The fence.
     pub fence: Fence,
@@ -84,9 +85,31 @@ fn check_fences(fences: &[Fence], survivors: &[StoreInspection]) -> Result<(), E
     Ok(())
 }
 
+impl Fenced {
+    /// Installs the fence, and reads the reports again. `me` is the stopped store.
+    pub async fn install(self, me: &StoreInspection) -> Result<Self, Error> {
+        self.survey.install(&self.fence).await?;
+        // Behind the fence, the others read no more raft messages from the lost stores.
+        let survivors = self.survey.watermarks().await?;
+        check_log(me, &[survivors.as_slice(), std::slice::from_ref(me)].concat())?;
+        Ok(Self { survivors, ..self })
+    }
+}
+
 impl Coordinator {
     /// Fences the running stores, if placement is to be rebuilt in `directory`. The link's addresses are asked too.
     pub async fn fence_for(
+        &self,
+        directory: Stopped<'_>,
+        lost: &[u64],
+        reassigned: &[String],
+    ) -> Result<Fenced, Error> {
+        let me = directory.me.clone();
+        self.plan_fence(directory, lost, reassigned).await?.install(&me).await
+    }
+
+    /// The checks of [`Coordinator::fence_for`]. The fence is not installed yet.
+    pub async fn plan_fence(
         &self,
         directory: Stopped<'_>,
         lost: &[u64],
@@ -121,10 +144,7 @@ impl Coordinator {
         check_log(&me, &survivors)?;
 
         let fence = next_fence(&last, &lost, survivors.iter().map(|it| it.store_id).collect());
-        survey.install(&fence).await?;
-        // Behind the fence, the others read no more raft messages from the lost stores.
         let survivors = survey.watermarks().await?;
-        check_log(&me, &[survivors.as_slice(), std::slice::from_ref(&me)].concat())?;
         Ok(Fenced { losses: survey.explain_losses(&fence, &last), fence, survey, survivors })
     }
 }

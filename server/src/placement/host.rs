@@ -91,6 +91,7 @@ pub(super) struct Inner<E: Engine> {
     /// Locked while a user's hold of the safe point is counted and decided.
     pub(super) user_holds: tokio::sync::Mutex<()>,
     pub(super) job_host: JobHost,
+    pub(super) access_followers: super::grpc::access::Followers,
     /// Reads the directory of spaces, once the node has started.
     pub(super) directory_reader: OnceLock<Client>,
     /// When a client last polled the safe point here.
@@ -166,6 +167,7 @@ impl<E: Engine> Placement<E> {
             timestamp_metrics: TimestampMetrics::default(),
             user_holds: tokio::sync::Mutex::default(),
             job_host: JobHost::default(),
+            access_followers: Default::default(),
             directory_reader: OnceLock::new(),
             safe_point_polled: Mutex::default(),
             health: Mutex::default(),

@@ -1,6 +1,7 @@
 //! The cluster as the placement leader sees it, and the checks before a restore begins.
 //! The coordinator acts with the node's identity, so it is not locked out when it enables access control.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,7 +10,7 @@ use nokv_backup::ClusterMetadata;
 use nokv_client::{Client, Timestamp};
 use nokv_engine::Engine;
 use nokv_placement::state::RestoreChange;
-use nokv_proto::errors::{ErrorCode, is_permanent};
+use nokv_proto::errors::is_permanent;
 use nokv_proto::nokvpb::replication_record::Role;
 use nokv_proto::nokvpb::restore_client::RestoreClient;
 use nokv_proto::nokvpb::restore_source::Scope;
@@ -19,6 +20,7 @@ use nokv_proto::version::Feature;
 use tokio::time::timeout;
 use tonic::Status;
 
+use super::names::Destination;
 use super::{Cluster, Plan, RestoreError, Result, refused, whole_cluster};
 use crate::backup::stores::{Route, Stores};
 use crate::jobs::{JobContext, JobError};
@@ -59,14 +61,14 @@ impl<E: Engine> Hosted<E> {
         Ok(self.placement.read_state(|state| state.cluster_version().enables(Feature::RangeHistory))?)
     }
 
-    /// The job for `source`, after checking that it can be completed.
-    pub(super) async fn prepare(&self, source: &RestoreSource, plan: &Plan, caller: &Caller) -> Result<RestoreJob> {
+    /// The destination of `source`, after checking that its names and users can be installed.
+    pub(super) async fn prepare(&self, source: &RestoreSource, plan: &Plan, caller: &Caller) -> Result<Destination> {
         if self.placement.read_state(|state| state.replication().role() == Role::Standby)? {
             return refused("this cluster is a standby: restore into its primary, or promote it first");
         }
         let is_whole = source.scope() == Scope::Cluster;
         self.check_users(plan.metadata(), is_whole && !source.skip_users, caller).await?;
-        let job = if is_whole {
+        if is_whole {
             for keyspace in &plan.metadata().keyspaces {
                 if !self.placement.read_state(|state| state.may_restore_keyspace(keyspace))? {
                     let (name, id) = (&keyspace.name, keyspace.id());
@@ -75,11 +77,9 @@ impl<E: Engine> Hosted<E> {
                     ));
                 }
             }
-            RestoreJob { mappings: vec![whole_cluster()], ..RestoreJob::default() }
-        } else {
-            self.resolve_names(source, plan).await?
-        };
-        Ok(RestoreJob { id: self.placement.timestamps(3).await?, source: Some(source.clone()), ..job })
+            return Ok(Destination::Ranges(vec![whole_cluster()]));
+        }
+        self.resolve_names(source, plan).await
     }
 }
 
@@ -90,7 +90,10 @@ impl<E: Engine> Cluster for Hosted<E> {
         };
         let request = RestoreStepRequest { cluster_id: self.placement.cluster_id(), ..request };
         let response = match timeout(STEP_MAX, RestoreClient::new(channel).step(request)).await {
-            Ok(Ok(response)) => response.into_inner(),
+            Ok(Ok(response)) => match response.into_inner() {
+                response if response.refused.is_empty() => response,
+                response => return refused(format!("store {store}: {}", response.refused)),
+            },
             Ok(Err(status)) if is_permanent(&status) => return refused(format!("store {store}: {}", status.message())),
             Ok(Err(status)) => not_done(format!("store {store}: {}", status.message())),
             Err(_) => not_done(format!("store {store}: request timed out")),
@@ -126,6 +129,11 @@ impl<E: Engine> Cluster for Hosted<E> {
             // Regions that are not split now are split when they grow.
             let _ = self.placement.split_and_scatter_regions(request).await;
         }
+    }
+
+    fn named_snapshots(&self) -> Result<BTreeMap<u64, String>> {
+        let snapshots = self.placement.read_state(|state| state.snapshots().clone())?;
+        Ok(snapshots.into_iter().map(|(name, snapshot)| (snapshot.timestamp, name)).collect())
     }
 
     async fn publish(&self, job: &RestoreJob) -> Result<()> {
@@ -172,9 +180,7 @@ impl From<Status> for RestoreError {
 
 impl From<nokv_client::Error> for RestoreError {
     fn from(error: nokv_client::Error) -> Self {
-        // Each attempt reads at a new timestamp.
-        let is_temporary = error.is_retryable() || error.is_undetermined() || error.code() == ErrorCode::SnapshotTooOld;
-        (if is_temporary { Self::Unavailable } else { Self::Refused })(error.to_string())
+        (if error.code().is_permanent() { Self::Refused } else { Self::Unavailable })(error.to_string())
     }
 }
 

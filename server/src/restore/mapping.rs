@@ -16,6 +16,12 @@ pub(super) fn of_prefix(from: Bytes, to: Bytes) -> RestoreMapping {
     RestoreMapping { from, to, txn: true, ..RestoreMapping::default() }
 }
 
+/// The prefix of a keyspace's raw (`r`) or transactional (`x`) keys.
+pub(super) fn keyspace_prefix(mode: u8, id: u32) -> Bytes {
+    let [_, high, middle, low] = id.to_be_bytes();
+    Bytes::copy_from_slice(&[mode, high, middle, low])
+}
+
 /// The range of the keys that begin with `prefix`.
 pub(super) fn prefix_range(prefix: &[u8]) -> RestoreRange {
     let bound = |key: &[u8]| if key.is_empty() { Bytes::new() } else { Key::encode(key).into_encoded() };

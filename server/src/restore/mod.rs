@@ -9,33 +9,48 @@
 //!
 //! | file | what |
 //! | --- | --- |
-//! | `plan.rs`, `plan_model.rs` | which backup and which files; their test against a model |
+//! | `choice.rs`, `plan.rs`, `plan_model.rs` | which backup and which files; their test against a model |
+//! | `search.rs` | what the coordinator reads of those files itself |
+//! | `accept.rs` | requests, and the checks before the first change |
 //! | `mapping.rs` | which keys, and under which prefix |
 //! | `phases.rs` | the coordinator: [`Restore`] |
 //! | `spread.rs` | one step in all regions of a range, with retries |
-//! | `steps.rs`, `records.rs` | a store's side: [`RestoreSteps`], and what it reads and writes |
+//! | `steps.rs`, `records.rs`, `old_versions.rs` | a store's side: [`RestoreSteps`], and what it reads and writes |
 //! | `service.rs`, `hosted.rs` | gRPC and the job, and [`Cluster`] on the placement leader |
+//! | `metadata.rs` | users and keyspaces at the moment that is restored |
 //! | `names.rs`, `users.rs` | spaces, buckets and keyspaces; users, roles and tokens |
+//! | `failpoints.rs` | planted bugs |
 //!
 //! Invariants: a phase is stored in placement before its first step; every step can be repeated; each phase that
 //! writes first raises the id in the marks, so that delayed requests of an earlier phase are refused; nothing is
 //! removed from a range before it was found empty under the marks; clients are refused until everything is written.
 
+mod accept;
+mod choice;
+#[doc(hidden)]
+pub mod failpoints;
 mod hosted;
 mod mapping;
+mod metadata;
 mod names;
+mod old_versions;
 mod phases;
 mod plan;
 mod records;
+mod search;
 mod service;
 mod spread;
 mod steps;
 mod users;
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use nokv_backup::ClusterMetadata;
 use nokv_proto::nokvpb::{RestoreJob, RestoreStepRequest, RestoreStepResponse};
 
+#[doc(hidden)]
+pub use self::accept::may_have_changed;
 pub use self::mapping::whole_cluster;
 pub use self::phases::Restore;
 pub use self::plan::{END_OF_LOG, Plan};
@@ -81,6 +96,12 @@ pub trait Cluster: Sync {
 
     /// Installs what is not in the restored ranges: names, keyspaces, permissions and the safe point.
     fn install(&self, job: &RestoreJob, metadata: &ClusterMetadata) -> impl Future<Output = Result<()>> + Send;
+
+    /// The names of the snapshots, by timestamp.
+    #[doc(hidden)]
+    fn named_snapshots(&self) -> Result<BTreeMap<u64, String>> {
+        Ok(BTreeMap::new())
+    }
 
     /// Makes known what was restored, once its ranges are open.
     #[doc(hidden)]

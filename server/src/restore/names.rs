@@ -8,24 +8,61 @@ use nokv_proto::keyspacepb::{KeyspaceMeta, KeyspaceState};
 use nokv_proto::nokvpb::restore_job::Phase;
 use nokv_proto::nokvpb::restore_source::Scope;
 use nokv_proto::nokvpb::{RestoreJob, RestoreMapping, RestoreSource};
-use nokv_spaces::{AccountId, Damage, Directory, Kind, RESERVED, Space, parts_of};
+use nokv_spaces::{AccountId, Damage, Directory, Kind, RESERVED, Space, SpaceOptions, parts_of};
 
 use super::hosted::Hosted;
-use super::mapping::of_prefix;
+use super::mapping::{keyspace_prefix, of_prefix};
 use super::{Plan, RestoreError, Result, refused};
 
 /// The gateway's limit for names of accounts and buckets.
 const BUCKET_NAME_BYTES_MAX: usize = 63;
 
+/// Where a restore writes. Finding that out changes nothing.
+pub(super) enum Destination {
+    /// Ranges that may have been used.
+    Ranges(Vec<RestoreMapping>),
+    NewKeyspace {
+        old: KeyspaceMeta,
+        name: String,
+    },
+    NewSpace {
+        old: Space,
+        options: SpaceOptions,
+        account: AccountId,
+        directory_key: Bytes,
+    },
+}
+
+impl Destination {
+    /// Its mappings. What has no id yet is mapped to itself.
+    pub(super) fn mappings(&self) -> Vec<RestoreMapping> {
+        match self {
+            Self::Ranges(mappings) => mappings.clone(),
+            Self::NewKeyspace { old, .. } => keyspace_mappings(old, old),
+            Self::NewSpace { old, .. } => space_mappings(*old, *old),
+        }
+    }
+}
+
+fn keyspace_mappings(old: &KeyspaceMeta, new: &KeyspaceMeta) -> Vec<RestoreMapping> {
+    let [raw, txn] = [b'r', b'x'].map(|it| of_prefix(keyspace_prefix(it, old.id()), keyspace_prefix(it, new.id())));
+    vec![RestoreMapping { txn: false, raw_v2: true, ..raw }, txn]
+}
+
+/// Of the entries and the indexes.
+fn space_mappings(old: Space, new: Space) -> Vec<RestoreMapping> {
+    parts_of(old).into_iter().zip(parts_of(new)).map(|(old, new)| of_prefix(old.key(&[]), new.key(&[]))).collect()
+}
+
 impl<E: Engine> Hosted<E> {
-    /// A job with the mappings and the directory record for `source`.
-    pub(super) async fn resolve_names(&self, source: &RestoreSource, plan: &Plan) -> Result<RestoreJob> {
+    /// The destination of a partial restore.
+    pub(super) async fn resolve_names(&self, source: &RestoreSource, plan: &Plan) -> Result<Destination> {
         let (old, new) = (&source.name, if source.new_name.is_empty() { &source.name } else { &source.new_name });
         if source.scope() == Scope::Prefix {
             if [old, new].iter().any(|prefix| prefix.starts_with(RESERVED) || RESERVED.starts_with(prefix)) {
                 return refused("a prefix must not be empty or include the keys of spaces, which begin with ff 4e 4b");
             }
-            return Ok(RestoreJob { mappings: vec![of_prefix(old.clone(), new.clone())], ..RestoreJob::default() });
+            return Ok(Destination::Ranges(vec![of_prefix(old.clone(), new.clone())]));
         }
         let (Ok(old), Ok(new)) = (str::from_utf8(old), str::from_utf8(new)) else { return refused("invalid name") };
         match source.scope() {
@@ -38,9 +75,12 @@ impl<E: Engine> Hosted<E> {
         }
     }
 
-    async fn keyspace(&self, plan: &Plan, old: &str, new: &str) -> Result<RestoreJob> {
+    async fn keyspace(&self, plan: &Plan, old: &str, new: &str) -> Result<Destination> {
         let Some(old) = plan.metadata().keyspaces.iter().find(|it| it.name == old) else {
-            return not_found("keyspace", old);
+            return refused(format!(
+                "keyspace {old:?} not found in the backup at that moment; use a later --to or --backup, or restore the \
+                 whole cluster, where a keyspace that only has keys in the log is named restored-ID"
+            ));
         };
         if !plan.metadata().encodes_raw_v2 {
             return refused(
@@ -48,24 +88,14 @@ impl<E: Engine> Hosted<E> {
             );
         }
         let known = self.placement.read_state(|state| state.keyspace(&KeyspaceRef::Name(new.to_owned())).cloned())?;
-        let create = Command::CreateKeyspace { name: new.to_owned(), config: old.config.clone() };
-        let new = match known {
-            Some(known) if known.state() == KeyspaceState::Enabled => known,
-            _ => match self.placement.decide(create).await? {
-                Reply::Keyspace(created) => created,
-                _ => return refused("unexpected reply to the creation of a keyspace"),
-            },
-        };
-        let prefix = |mode: u8, keyspace: &KeyspaceMeta| {
-            let [_, high, middle, low] = keyspace.id().to_be_bytes();
-            Bytes::copy_from_slice(&[mode, high, middle, low])
-        };
-        let [raw, txn] = [b'r', b'x'].map(|mode| of_prefix(prefix(mode, old), prefix(mode, &new)));
-        let raw = RestoreMapping { txn: false, raw_v2: true, ..raw };
-        Ok(RestoreJob { mappings: vec![raw, txn], ..RestoreJob::default() })
+        match known {
+            Some(it) if it.state() == KeyspaceState::Enabled => Ok(Destination::Ranges(keyspace_mappings(old, &it))),
+            Some(_) => exists(new),
+            None => Ok(Destination::NewKeyspace { old: old.clone(), name: new.to_owned() }),
+        }
     }
 
-    async fn bucket(&self, plan: &Plan, old: &str, new: &str) -> Result<RestoreJob> {
+    async fn bucket(&self, plan: &Plan, old: &str, new: &str) -> Result<Destination> {
         let ((account, bucket), (new_account, new_bucket)) = (bucket_name(old)?, bucket_name(new)?);
         let own = part(plan.get(&Directory::ACCOUNTS.key(account)).await?)?;
         let Some(target) = part(self.client.get(Directory::ACCOUNTS.key(new_account)).await?)? else {
@@ -82,21 +112,33 @@ impl<E: Engine> Hosted<E> {
         not_found("bucket", old)
     }
 
-    /// Maps the entries and indexes of a space to a new id in the directory `target`.
-    async fn space(&self, old: (Directory<'_>, &Bytes), target: Directory<'_>, name: &str) -> Result<RestoreJob> {
+    async fn space(&self, old: (Directory<'_>, &Bytes), target: Directory<'_>, name: &str) -> Result<Destination> {
         let (old, options) = old.0.space_with_options(old.1)?;
-        let (directory_key, last_key) = (target.key(name), Directory::last_id_key(target.part));
-        let mut transaction = self.client.begin().await?;
-        if transaction.get(&directory_key).await?.is_some() {
+        let directory_key = target.key(name);
+        if self.client.get(&directory_key).await?.is_some() {
             return exists(name);
         }
-        let (id, last) = Directory::next_id(transaction.get(&last_key).await?.as_ref())?;
-        transaction.put(last_key, last)?;
-        transaction.commit().await?;
-        let parts = parts_of(old).into_iter().zip(parts_of(Space { account: target.part, kind: Kind::Space, id }));
-        let mappings = parts.map(|(old, new)| of_prefix(old.key(&[]), new.key(&[]))).collect();
-        let directory_record = Directory::record_of(id, &options);
-        Ok(RestoreJob { mappings, directory_key, directory_record, ..RestoreJob::default() })
+        Ok(Destination::NewSpace { old, options, account: target.part, directory_key })
+    }
+
+    /// Gives a new space or keyspace its id, and returns `job` with the mappings to it.
+    pub(super) async fn allocate(&self, destination: Destination, job: RestoreJob) -> Result<RestoreJob> {
+        match destination {
+            Destination::Ranges(mappings) => Ok(RestoreJob { mappings, ..job }),
+            Destination::NewKeyspace { old, name } => {
+                match self.placement.decide(Command::CreateKeyspace { name, config: old.config.clone() }).await? {
+                    Reply::Keyspace(new) => Ok(RestoreJob { mappings: keyspace_mappings(&old, &new), ..job }),
+                    _ => refused("unexpected reply to the creation of a keyspace"),
+                }
+            }
+            Destination::NewSpace { old, options, account, directory_key } => {
+                let mut transaction = self.client.begin().await?;
+                let id = transaction.allocate_id(account, &[Kind::Space, Kind::Index]).await?;
+                transaction.commit().await?;
+                let mappings = space_mappings(old, Space { account, kind: Kind::Space, id });
+                Ok(RestoreJob { mappings, directory_key, directory_record: Directory::record_of(id, &options), ..job })
+            }
+        }
     }
 
     /// Checks that the name of a restored space or bucket is free, and writes it if it `is_due`.
@@ -151,7 +193,7 @@ fn bucket_name(text: &str) -> Result<(&str, &str)> {
 
 fn not_found<T>(what: &str, name: &str) -> Result<T> {
     refused(format!(
-        "{what} {name:?} not found in the backup at that moment; if it was dropped, use an earlier --to or --backup"
+        "{what} {name:?} not found in the backup at that moment; choose a --to or --backup at which it existed"
     ))
 }
 

@@ -4,25 +4,31 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
+use nokv_backup::ClusterMetadata;
 use nokv_engine::ShownKey;
 use nokv_engine::failpoint::{self, RESTORE_WITHOUT_FENCE};
+use nokv_proto::keyspacepb::{KeyspaceMeta, KeyspaceState};
 use nokv_proto::nokvpb::restore_job::Phase;
 use nokv_proto::nokvpb::restore_source::Scope;
 use nokv_proto::nokvpb::restore_step_request::Step;
-use nokv_proto::nokvpb::{RestoreJob, RestoreMapping, RestoreStepRequest};
+use nokv_proto::nokvpb::{OldVersions, RestoreJob, RestoreMapping, RestoreRange, RestoreStepRequest};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::mapping::prefix_range;
+use super::failpoints::IGNORE_SNAPSHOTS;
+use super::mapping::{keyspace_prefix, prefix_range, without};
 use super::plan::{Task, region_bounds};
 use super::spread::spread;
-use super::{Cluster, Plan, Result, refused};
+use super::{Cluster, Plan, Result, old_versions, refused};
 
 /// Files that are written at a time, in the whole cluster.
 const FILES_AT_ONCE: usize = 8;
 /// Interval at which progress is stored.
 const SAVE_EVERY: Duration = Duration::from_secs(1);
+/// Ids are allocated in order. A key that begins with `x` and an id further ahead than this is a plain key.
+const LATER_KEYSPACES_MAX: u32 = 4_096;
+const KEYSPACE_ID_MAX: u32 = (1 << 24) - 1;
 
 /// Coordinates one restore.
 #[derive(Debug)]
@@ -53,7 +59,7 @@ impl<'a, C: Cluster> Restore<'a, C> {
         job.mappings.iter().filter(|it| it.txn).try_for_each(|it| plan.check_log(&it.from))?;
         let job = RestoreJob { backup: plan.backup(), timestamp: plan.timestamp(), ..job };
         // Before the marks, so that a mistaken command does not lock clients out.
-        self.everywhere(&job, Step::Inspect).await?;
+        self.inspect(&job).await?;
         self.cluster.resolve_locks(&job).await?;
         self.save(job).await
     }
@@ -87,16 +93,16 @@ impl<'a, C: Cluster> Restore<'a, C> {
             self.write(&plan.await?).await?;
         }
         if self.job.phase() == Phase::Removing {
-            self.everywhere(&self.job, Step::Mark).await?;
-            self.everywhere(&self.job, Step::Clear).await?;
+            self.everywhere(Step::Mark).await?;
+            self.everywhere(Step::Clear).await?;
             self.enter(Phase::Releasing).await?;
         }
         self.unmark().await
     }
 
     async fn check(&mut self) -> Result<()> {
-        self.everywhere(&self.job, Step::Mark).await?;
-        if let Err(error) = self.everywhere(&self.job, Step::Inspect).await {
+        self.everywhere(Step::Mark).await?;
+        if let Err(error) = self.inspect(&self.job).await {
             if matches!(error, super::RestoreError::Refused(_)) {
                 self.enter(Phase::Releasing).await?;
                 self.unmark().await?;
@@ -104,14 +110,14 @@ impl<'a, C: Cluster> Restore<'a, C> {
             return Err(error);
         }
         // Deletions that are not collected yet would hide the restored versions.
-        self.everywhere(&self.job, Step::Clear).await?;
+        self.everywhere(Step::Clear).await?;
         self.enter(Phase::Writing).await
     }
 
     async fn write(&mut self, plan: &Plan) -> Result<()> {
         let cluster = self.cluster;
         cluster.advance_clock(self.job.timestamp).await?;
-        self.everywhere(&self.job, Step::Mark).await?;
+        self.everywhere(Step::Mark).await?;
         let tasks = plan.tasks(&self.job.mappings);
         let digest = tasks.iter().fold(1, |digest, task| xxh3_64_with_seed(&task.request.file, digest));
         let mut job = self.job.clone();
@@ -123,7 +129,7 @@ impl<'a, C: Cluster> Restore<'a, C> {
         }
         let (restore, location, mut saved) = (mark_id(&job), job.location.clone(), Instant::now());
         let left = tasks.into_iter().skip(usize::try_from(job.files_done).unwrap_or_default());
-        let writes = left.map(move |task| write_file(cluster, task, restore, location.clone()));
+        let writes = left.map(move |task| write_file(cluster, plan, task, restore, location.clone()));
         let mut writes = stream::iter(writes).buffered(FILES_AT_ONCE).boxed();
         while let Some((bytes, records)) = writes.next().await.transpose()? {
             (job.files_done, job.bytes_done) = (job.files_done + 1, job.bytes_done + bytes);
@@ -135,7 +141,10 @@ impl<'a, C: Cluster> Restore<'a, C> {
             }
         }
         let is_whole = self.job.source.as_ref().is_some_and(|source| source.scope() == Scope::Cluster);
-        let metadata = if is_whole { plan.metadata_with_later_keyspaces().await? } else { plan.metadata().clone() };
+        let mut metadata = plan.metadata().clone();
+        if is_whole && plan.metadata_ts < self.job.timestamp {
+            self.add_later_keyspaces(&mut metadata).await?;
+        }
         cluster.install(&self.job, &metadata).await?;
         self.enter(Phase::Opening).await
     }
@@ -148,28 +157,63 @@ impl<'a, C: Cluster> Restore<'a, C> {
         };
         if end == Phase::Done {
             // Seals the ranges: copies wait from here to the opening, so that none has only a part of them.
-            self.everywhere(&self.job, Step::Inspect).await?;
+            self.everywhere(Step::Inspect).await?;
         }
-        self.everywhere(&self.job, Step::Unmark).await?;
+        self.everywhere(Step::Unmark).await?;
         if end == Phase::Done {
             self.cluster.publish(&self.job).await?;
         }
         self.enter(end).await
     }
 
-    /// Runs a step in all ranges of `job`.
-    async fn everywhere(&self, job: &RestoreJob, step: Step) -> Result<()> {
-        let seals = step == Step::Inspect && job.phase() == Phase::Opening;
+    /// Adds a disabled keyspace for each id that has restored keys, and is newer than `metadata`.
+    /// Otherwise the next new keyspace would get that id, and its keys.
+    async fn add_later_keyspaces(&self, metadata: &mut ClusterMetadata) -> Result<()> {
+        let last = metadata.keyspaces.iter().filter_map(|keyspace| keyspace.id).max().unwrap_or(0);
+        let range = |id: u32| prefix_range(&keyspace_prefix(b'x', id.min(KEYSPACE_ID_MAX)));
+        let later = RestoreRange { end: range(last + LATER_KEYSPACES_MAX).end, ..range(last) };
+        let mut request = RestoreStepRequest {
+            ranges: without(vec![later], &range(last)),
+            finds_deleted: true,
+            ..step_of(&self.job, Step::Inspect, &RestoreMapping { txn: true, ..RestoreMapping::default() })
+        };
+        while let Some(key) = spread(self.cluster, request.clone()).await?.found {
+            let done = if let [_, high, middle, low, ..] = key[..] {
+                let (id, state) = (u32::from_be_bytes([0, high, middle, low]), KeyspaceState::Disabled.into());
+                let name = format!("restored-{id}");
+                metadata.keyspaces.push(KeyspaceMeta { id: Some(id), name, state, ..KeyspaceMeta::default() });
+                range(id)
+            } else {
+                // A shorter key lies between two keyspaces.
+                RestoreRange { end: prefix_range(&[&key[..], &[0]].concat()).start, ..prefix_range(&key) }
+            };
+            request.ranges = without(request.ranges, &done);
+        }
+        Ok(())
+    }
+
+    /// Runs a step in all ranges of the job.
+    async fn everywhere(&self, step: Step) -> Result<()> {
+        for mapping in &self.job.mappings {
+            spread(self.cluster, step_of(&self.job, step, mapping)).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the ranges of `job` may be cleared, and that their leaders can read the backup.
+    /// Returns what would go.
+    pub(super) async fn inspect(&self, job: &RestoreJob) -> Result<OldVersions> {
+        let (snapshots, mut total) = (self.cluster.named_snapshots()?, OldVersions::default());
         for mapping in &job.mappings {
             let request = RestoreStepRequest {
-                step: step.into(),
-                restore: mark_id(job),
-                ranges: vec![prefix_range(&mapping.to)],
-                mapping: Some(if seals { RestoreMapping::default() } else { mapping.clone() }),
-                phase: Some(job.phase),
-                ..RestoreStepRequest::default()
+                snapshots: snapshots.keys().copied().filter(|_| !failpoint::is_on(IGNORE_SNAPSHOTS)).collect(),
+                location: job.location.clone(),
+                backup: if job.id == self.job.id { 0 } else { job.backup },
+                ..step_of(job, Step::Inspect, mapping)
             };
-            if let Some(key) = spread(self.cluster, request).await?.found {
+            let response = spread(self.cluster, request).await?;
+            old_versions::add(&mut total, response.old_versions.unwrap_or_default());
+            if let Some(key) = response.found {
                 let what = if mapping.to.is_empty() { "cluster" } else { "key range" };
                 // The error of a stored job is shown to users who may not read keys.
                 let key =
@@ -180,7 +224,19 @@ impl<'a, C: Cluster> Restore<'a, C> {
                 ));
             }
         }
-        Ok(())
+        if let Some(name) = snapshots.get(&total.snapshot) {
+            return refused(format!(
+                "snapshot {name:?} reads deleted keys that the restore would remove; restore under an unused name with \
+                 --as, or drop the snapshot"
+            ));
+        }
+        if total.incomplete && !snapshots.is_empty() && job.directory_key.is_empty() {
+            return refused(
+                "a node of release 0.3 cannot tell whether a named snapshot reads keys that the restore would remove; \
+                 upgrade all nodes, or drop the snapshots",
+            );
+        }
+        Ok(total)
     }
 
     async fn enter(&mut self, phase: Phase) -> Result<()> {
@@ -195,6 +251,18 @@ impl<'a, C: Cluster> Restore<'a, C> {
     }
 }
 
+fn step_of(job: &RestoreJob, step: Step, mapping: &RestoreMapping) -> RestoreStepRequest {
+    let seals = step == Step::Inspect && job.phase() == Phase::Opening;
+    RestoreStepRequest {
+        step: step.into(),
+        restore: mark_id(job),
+        ranges: vec![prefix_range(&mapping.to)],
+        mapping: Some(if seals { RestoreMapping::default() } else { mapping.clone() }),
+        phase: Some(job.phase),
+        ..RestoreStepRequest::default()
+    }
+}
+
 /// The id in the marks during the job's phase.
 fn mark_id(job: &RestoreJob) -> u64 {
     match job.phase() {
@@ -206,7 +274,16 @@ fn mark_id(job: &RestoreJob) -> u64 {
 }
 
 /// Returns the size of the file, and the records written.
-async fn write_file(cluster: &impl Cluster, task: Task, restore: u64, location: String) -> Result<(u64, u64)> {
+async fn write_file(
+    cluster: &impl Cluster,
+    plan: &Plan,
+    task: Task,
+    restore: u64,
+    location: String,
+) -> Result<(u64, u64)> {
+    if !plan.may_write(&task) {
+        return Ok((task.file.data_bytes, 0));
+    }
     let Task { request, file, checksum } = task;
     let written = spread(cluster, RestoreStepRequest { restore, location, ..request }).await?;
     if checksum.is_some_and(|checksum| checksum != written.checksum) {

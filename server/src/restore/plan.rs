@@ -1,41 +1,39 @@
 //! The plan of a restore: a chain of backups, the files of the log after it, and the tasks that write them.
 //! It is not stored: a restore that is resumed reads it again.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use nokv_backup::log::{self, Break};
-use nokv_backup::{
-    Chain, ClusterMetadata, Error, FileInfo, Manifest, Piece, Record, RecordKind, State, Storage, overlap,
-};
-use nokv_engine::KeyRange;
+use nokv_backup::{Chain, ClusterMetadata, Error, FileInfo, Manifest, Piece, State, Storage, overlap};
 use nokv_percolator::{Key, Timestamp};
-use nokv_proto::keyspacepb::{KeyspaceMeta, KeyspaceState};
 use nokv_proto::nokvpb::restore_step_request::Step;
-use nokv_proto::nokvpb::{RestoreMapping, RestoreStepRequest};
+use nokv_proto::nokvpb::{RestoreMapping, RestoreRequest, RestoreSource, RestoreStepRequest};
 use prost::Message as _;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::mapping::{of_prefix, owned, prefix_range, restored_range, without};
-use super::{Result, refused};
+use super::choice::{backups_of, newest};
+use super::mapping::{owned, prefix_range, restored_range, without};
+use super::search::Outlines;
+use super::{RestoreError, Result, refused};
 
 /// As the timestamp to restore: the latest one that the log backup covers.
 pub const END_OF_LOG: u64 = u64::MAX;
 /// Data between two bounds at which regions are split beforehand, in bytes.
 const REGION_BYTES: u64 = 48 << 20;
-/// Ids are allocated in order. A key that begins with `x` and an id further ahead than this is a plain key.
-const LATER_KEYSPACES_MAX: u32 = 4_096;
 
 /// The files that make up the state at one timestamp.
 #[derive(Debug)]
 pub struct Plan {
-    storage: Storage,
+    pub(super) storage: Storage,
+    pub(super) outlines: Outlines,
     chain: Chain,
     log: log::Plan,
     /// The range deletions that the backup overlapped, newest first.
     deleted: Vec<Break>,
     timestamp: u64,
+    metadata: ClusterMetadata,
+    /// The moment that `metadata` is of.
+    pub(super) metadata_ts: u64,
 }
 
 /// Writes the records of one file under one mapping.
@@ -51,12 +49,33 @@ impl Plan {
     /// If that has overlapped a range deletion, the log has to bring it to the timestamp of the deletion at least.
     ///
     /// # Errors
-    /// There is no such backup, a manifest is damaged, or the log does not reach `to`.
+    /// There is no such backup, several histories have one, a manifest is damaged, or the log does not reach `to`.
     pub async fn read(storage: Storage, backup: u64, to: u64) -> Result<Self> {
+        let source = Some(RestoreSource { backup, to, ..RestoreSource::default() });
+        Self::of_request(storage, &RestoreRequest { source, ..RestoreRequest::default() }).await
+    }
+
+    pub(super) async fn of_request(storage: Storage, request: &RestoreRequest) -> Result<Self> {
+        let RestoreSource { backup, to, .. } = request.source.clone().unwrap_or_default();
+        let last = if request.to_is_second { to.saturating_add(Timestamp::compose(1_000, 0).0 - 1) } else { to };
         let is_named = backup != 0;
-        let backup = if is_named { backup } else { newest(&storage, to).await? };
+        let entries = if is_named { Vec::new() } else { backups_of(&storage, request.history, (to, last)).await? };
+        let read = async {
+            let backup = if is_named { backup } else { newest(&storage, &entries, to).await? };
+            Self::of_backup(storage.clone(), backup, is_named, to).await
+        };
+        // Lists show the time of a backup rounded down.
+        let complete = entries.iter().filter(|it| matches!(it.state, State::Complete(_))).map(|it| it.id);
+        let meant = complete.chain([backup]).find(|&id| to < id && id <= last);
+        match (read.await, meant) {
+            (Err(RestoreError::Refused(_)), Some(id)) => Self::of_backup(storage, id, is_named, id).await,
+            (plan, _) => plan,
+        }
+    }
+
+    async fn of_backup(storage: Storage, backup: u64, is_named: bool, to: u64) -> Result<Self> {
         let chain = storage.chain(backup).await?;
-        if is_named && storage.state(backup).await? == Some(State::Deleting) {
+        if is_named && storage.is_cancelled(backup).await? {
             return refused(format!("backup {backup} was cancelled or deleted; see `nokv backup list`"));
         }
         let cluster = chain.newest().cluster_id;
@@ -74,11 +93,12 @@ impl Plan {
                  an earlier backup with --backup ID, or accept this one with --backup {backup}"
             ));
         }
-        let (log, deleted) = match timestamp > backup {
+        let (log, deleted, logged) = match timestamp > backup {
             true => log_plan(&storage, chain.newest(), timestamp).await?,
             false => Default::default(),
         };
-        Ok(Self { storage, chain, log, deleted, timestamp })
+        let (metadata, metadata_ts) = super::metadata::replay(chain.newest(), &logged, timestamp)?;
+        Ok(Self { storage, outlines: Outlines::default(), chain, log, deleted, timestamp, metadata, metadata_ts })
     }
 
     /// True if commits of the log are skipped under these mappings, which a coordinator of release 0.3 would write.
@@ -98,32 +118,21 @@ impl Plan {
         self.timestamp
     }
 
-    /// Keyspaces and permissions, as of [`Plan::backup`].
+    /// Keyspaces and permissions, as of [`Plan::timestamp`] if the log has their changes.
     pub fn metadata(&self) -> &ClusterMetadata {
-        &self.chain.newest().cluster
+        &self.metadata
     }
 
-    /// [`Plan::metadata`], with a disabled keyspace for each one that was created later and has keys in the log.
-    /// Otherwise the next new keyspace would get its id, and its keys.
-    pub(super) async fn metadata_with_later_keyspaces(&self) -> Result<ClusterMetadata> {
-        let mut metadata = self.metadata().clone();
-        let last = metadata.keyspaces.iter().filter_map(|keyspace| keyspace.id).max().unwrap_or(0);
-        let mut ids = BTreeSet::new();
-        for file in &self.log.files {
-            let records = self.storage.read_data(file).await?;
-            let restored = records.iter().filter(|record| record.commit_ts <= self.timestamp);
-            ids.extend(restored.filter_map(|record| match record.key[..] {
-                [b'x', a, b, c, ..] => Some(u32::from_be_bytes([0, a, b, c])),
-                _ => None,
-            }));
-        }
-        metadata.keyspaces.extend(ids.range(last + 1..=last + LATER_KEYSPACES_MAX).map(|&id| KeyspaceMeta {
-            id: Some(id),
-            name: format!("restored-{id}"),
-            state: KeyspaceState::Disabled.into(),
-            ..KeyspaceMeta::default()
-        }));
-        Ok(metadata)
+    /// Checks that the files of `tasks` exist, and the manifest, with which a deletion begins.
+    pub(super) async fn check_present(&self, tasks: &[Task]) -> Result<()> {
+        let mut files = vec![FileInfo { name: nokv_backup::manifest_name(self.backup()), ..FileInfo::default() }];
+        files.extend(tasks.iter().map(|task| task.file.clone()));
+        Ok(self.storage.check_files(&files).await?)
+    }
+
+    /// The backup whose raw keys are restored.
+    pub(super) async fn raw_timestamp(&self) -> Result<u64> {
+        Ok(self.storage.raw_timestamp(&self.chain).await?)
     }
 
     /// Checks that the log has every change of the keys below `prefix`.
@@ -161,7 +170,7 @@ impl Plan {
             ranges: vec![restored_range(mapping, range).filter(|_| txn || raw || raw_v2)?],
             mapping: Some(RestoreMapping { txn, raw, raw_v2, ..mapping.clone() }),
             up_to_ts: piece.backup,
-            verify: part.replaces,
+            verify: part.replaces || !piece.txn,
             ..write(&piece.file)
         };
         let FileInfo { txn: of_txn, raw: of_raw, .. } = piece.file;
@@ -189,23 +198,6 @@ impl Plan {
         };
         parts.into_iter().map(task).collect()
     }
-
-    /// The value of a transactional key in the restored state.
-    pub(super) async fn get(&self, key: &Bytes) -> Result<Option<Bytes>> {
-        self.check_log(key)?;
-        let position = Key::encode(key);
-        let position = position.as_encoded();
-        let mut newest: Option<Record> = None;
-        for Task { request, file, .. } in self.tasks(&[of_prefix(key.clone(), key.clone())]) {
-            if request.ranges.iter().any(|it| KeyRange::new(&it.start, &it.end).contains(position)) {
-                let window = request.after_ts + 1..=request.up_to_ts;
-                let records = self.storage.read_data(&file).await?.into_iter();
-                let versions = records.filter(|record| record.key == key && window.contains(&record.commit_ts));
-                newest = versions.chain(newest).max_by_key(|record| record.commit_ts);
-            }
-        }
-        Ok(newest.filter(|record| record.kind == RecordKind::Put).map(|record| record.value))
-    }
 }
 
 /// Bounds that divide the data of `tasks` into regions.
@@ -230,14 +222,14 @@ fn write(file: &FileInfo) -> RestoreStepRequest {
 }
 
 /// A timestamp with its date.
-fn moment(timestamp: u64) -> String {
+pub(super) fn moment(timestamp: u64) -> String {
     let seconds = i64::try_from(Timestamp(timestamp).physical_ms() / 1_000).unwrap_or(i64::MAX);
     let date = OffsetDateTime::from_unix_timestamp(seconds).ok().and_then(|date| date.format(&Rfc3339).ok());
     date.map_or_else(|| timestamp.to_string(), |date| format!("{timestamp} ({date})"))
 }
 
 /// [`Storage::log_plan`], with advice if `to` is past the end of the log.
-async fn log_plan(storage: &Storage, base: &Manifest, to: u64) -> Result<(log::Plan, Vec<Break>)> {
+async fn log_plan(storage: &Storage, base: &Manifest, to: u64) -> Result<(log::Plan, Vec<Break>, Vec<(u64, Bytes)>)> {
     let plan = storage.log_plan_from(base, to).await;
     if let Err(Error::Refused(_)) = plan
         && let Some(end) = storage.log_end(base.cluster_id, base.timestamp).await.ok().filter(|&end| end < to)
@@ -251,33 +243,6 @@ async fn log_plan(storage: &Storage, base: &Manifest, to: u64) -> Result<(log::P
     Ok(plan?)
 }
 
-/// The newest complete backup that is not after `to`. A damaged one is an error, not a reason to use an older one.
-/// For a given moment, one that overlapped a later range deletion is returned only if there is no other.
-async fn newest(storage: &Storage, to: u64) -> Result<u64> {
-    let mut overlapped = None;
-    for entry in storage.backups().await?.into_iter().rev().filter(|entry| to == 0 || entry.id <= to) {
-        match entry.state {
-            State::Complete(it) if it.overlapped && to != 0 && to != END_OF_LOG => {
-                if storage.manifest(entry.id).await?.consistent_from() <= to {
-                    return Ok(entry.id);
-                }
-                overlapped = overlapped.or(Some(entry.id));
-            }
-            State::Complete(_) => return Ok(entry.id),
-            State::Damaged(error @ Error::WrongKey { .. }) => {
-                return refused(format!(
-                    "{error}; it is a flag of `nokv serve`, and every node needs the backup's key"
-                ));
-            }
-            State::Damaged(error) => return refused(format!("{error}; choose another backup with --backup ID")),
-            State::Unfinished(_) | State::Deleting => {}
-        }
-    }
-    let before = if to == 0 || to == END_OF_LOG { String::new() } else { format!(" from before {}", moment(to)) };
-    overlapped
-        .map_or_else(|| refused(format!("the location has no complete backup{before}; see `nokv backup list`")), Ok)
-}
-
 #[cfg(test)]
 #[path = "plan_model.rs"]
 mod model;
@@ -286,7 +251,7 @@ mod model;
 mod tests {
     use std::sync::Arc;
 
-    use nokv_backup::{DataFile, MemoryTarget, Part};
+    use nokv_backup::{MemoryTarget, Part};
 
     use super::*;
 
@@ -331,21 +296,5 @@ mod tests {
         encrypted.write_manifest(&plain.manifest(100).await.unwrap()).await.unwrap();
         assert!(refusal(0).await.contains("`nokv serve`"));
         assert!(matches!(crate::backup::list(&plain).await, Err(Error::WrongKey { .. })));
-    }
-
-    #[tokio::test]
-    async fn a_keyspace_that_only_the_log_knows_keeps_its_id() {
-        let mut plan = Plan::read(storage(0).await, 0, 0).await.unwrap();
-        let mut file = DataFile::default();
-        for (key, commit_ts) in
-            [(&b"x\0\0\0a"[..], 110), (b"x\0\0\x04a", 110), (b"x\0\0\x05a", 130), (b"xylophone", 110)]
-        {
-            file.push(&Record::put(key, "value", 105, commit_ts));
-        }
-        plan.log.files.push(plan.storage.write_data("log/file", file).await.unwrap());
-        plan.timestamp = 120;
-        let keyspaces = plan.metadata_with_later_keyspaces().await.unwrap().keyspaces;
-        let found: Vec<_> = keyspaces.iter().map(|it| (it.id, it.name.as_str(), it.state())).collect();
-        assert_eq!(found, [(Some(4), "restored-4", KeyspaceState::Disabled)]);
     }
 }

@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use nokv_backup::log::Segment;
-use nokv_backup::{DataFile, MemoryTarget, Part, data_name};
+use nokv_backup::{DataFile, MemoryTarget, Part, Record, data_name};
+use nokv_engine::KeyRange;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::*;
+use crate::restore::mapping::of_prefix;
 
 const END: u64 = 30;
 
@@ -70,7 +72,8 @@ async fn write_log(storage: &Storage, events: &[Event], random: &mut StdRng) {
         }
         segment.breaks.extend(deletions.clone());
         segment.files.push(file(storage, &log::data_name(0, 2, from), puts).await);
-        storage.write_segment_with_deletions(0, 2, &segment, &deletions).await.unwrap();
+        let more = nokv_backup::log::Extension { deletions, ..Default::default() };
+        storage.write_segment_with(0, 2, &segment, &more).await.unwrap();
     }
     storage.advance_log(0, 1, END).await.unwrap();
 }
@@ -127,10 +130,10 @@ async fn every_accepted_plan_equals_the_model_and_the_latest_is_reported() {
             assert!(!plan.skips_deleted_keys(&[of_prefix("r".into(), "k".into())]));
             latest = (plan.backup(), plan.timestamp);
         }
-        let found = storage.restorable(0).await.unwrap();
+        let found = storage.restorable(0, &|_| false).await.unwrap();
         assert_eq!((found.backup, found.to), latest, "seed {seed}: {found:?}");
         assert_eq!(found.obstacle.is_empty(), restore(&storage, END_OF_LOG).await.is_ok(), "seed {seed}: {found:?}");
-        assert_eq!(storage.restorable(1).await.unwrap().to, 0, "another cluster");
+        assert_eq!(storage.restorable(1, &|_| false).await.unwrap().to, 0, "another cluster");
         obstacles += usize::from(!found.obstacle.is_empty());
     }
     assert!(past_deletions > 100 && (20..180).contains(&obstacles), "{past_deletions}, {obstacles}");

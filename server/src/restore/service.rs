@@ -6,34 +6,30 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use nokv_access::Caller;
 use nokv_backup::{Locations, State};
 use nokv_client::Client;
 use nokv_engine::Engine;
 use nokv_proto::errors::{ErrorCode, tag};
 use nokv_proto::nokvpb::confirmation_request::Wait;
-use nokv_proto::nokvpb::control_job_request::Action as Control;
 use nokv_proto::nokvpb::job::{Kind, State as JobState};
 use nokv_proto::nokvpb::restore_job::Phase;
-use nokv_proto::nokvpb::restore_request::Action;
 use nokv_proto::nokvpb::restore_server::{Restore as RestoreCalls, RestoreServer};
-use nokv_proto::nokvpb::restore_source::Scope;
 use nokv_proto::nokvpb::{
-    ConfirmationRequest, Job, RestoreJob, RestoreRequest, RestoreSource, RestoreStepRequest, RestoreStepResponse,
-    ShowRestoreRequest,
+    ConfirmationRequest, Job, RestoreJob, RestoreRequest, RestoreStepRequest, RestoreStepResponse, ShowRestoreRequest,
 };
 use nokv_proto::version::Feature;
 use nokv_raftstore::{Raftstore, StoreIdent};
 use parking_lot::Mutex;
 use prometheus::IntCounter;
-use slog::{Logger, info};
+use slog::Logger;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
+use super::accept::{Accepted, Call, with_effect};
 use super::hosted::Hosted;
-use super::{END_OF_LOG, Plan, Restore, RestoreError, RestoreSteps, Result, refused};
+use super::{Plan, Restore, RestoreError, RestoreSteps};
 use crate::executor::Executor;
 use crate::jobs::{Follower, JobContext, Updates, keep_running, stopped, updates};
 use crate::placement::Placement;
@@ -46,13 +42,13 @@ const PATIENCE_MS: u64 = 60_000;
 pub struct RestoreService<E: Engine> {
     steps: RestoreSteps<E>,
     raftstore: Raftstore<E>,
-    locations: Locations,
+    pub(super) locations: Locations,
     host: Option<(Placement<E>, Client)>,
     /// The plan of the restore with this id, from its start until its job needs it.
-    prepared: Arc<Mutex<Option<(u64, Plan)>>>,
+    pub(super) prepared: Arc<Mutex<Option<(u64, Plan)>>>,
     runs_jobs: Arc<AtomicBool>,
     records: IntCounter,
-    log: Logger,
+    pub(super) log: Logger,
 }
 
 impl<E: Engine> RestoreService<E> {
@@ -74,7 +70,7 @@ impl<E: Engine> RestoreService<E> {
         self.records.clone()
     }
 
-    fn hosted(&self, cluster_id: u64) -> std::result::Result<Hosted<E>, Status> {
+    fn hosted(&self, cluster_id: u64) -> Result<Hosted<E>, Status> {
         let (placement, client) =
             self.host.clone().ok_or_else(|| Status::unimplemented("placement is not hosted here"))?;
         self.check_cluster(cluster_id)?;
@@ -82,7 +78,7 @@ impl<E: Engine> RestoreService<E> {
         Ok(Hosted::new(placement, &client, None))
     }
 
-    fn check_cluster(&self, cluster_id: u64) -> std::result::Result<(), Status> {
+    fn check_cluster(&self, cluster_id: u64) -> Result<(), Status> {
         match StoreIdent::load(self.raftstore.engine()) {
             Ok(Some(ident)) if ident.cluster == cluster_id => Ok(()),
             _ => Err(Status::unavailable("this node belongs to another cluster, or has not joined it yet")),
@@ -98,17 +94,29 @@ impl<E: Engine> RestoreService<E> {
         keep_running(placement, &[Kind::Restore], Box::new(resume)).await;
     }
 
-    async fn resume(self, client: Client, context: JobContext<E>) -> std::result::Result<JobState, Status> {
+    async fn resume(self, client: Client, context: JobContext<E>) -> Result<JobState, Status> {
         let cluster = Hosted::new(context.placement.clone(), &client, Some(context.clone()));
         let stored = cluster.placement.read_state(|state| state.restore().clone())?;
-        let plan = async {
-            let prepared = self.prepared.lock().take();
-            match prepared {
-                Some((id, plan)) if id == stored.id => Ok(plan),
-                _ => Plan::read(self.locations.open(&stored.location)?, stored.backup, stored.timestamp).await,
+        let prepared = self.prepared.lock().take().filter(|(id, _)| *id == stored.id);
+        let read =
+            || async { Plan::read(self.locations.open(&stored.location)?, stored.backup, stored.timestamp).await };
+        let run = async {
+            let mut restore = Restore::new(&cluster, stored.clone(), watch::Sender::default());
+            if let Some((_, plan)) = prepared {
+                return restore.run(async { Ok(plan) }).await;
             }
+            // Nothing is cleared yet, and the files may have changed since they were checked.
+            if stored.phase() == Phase::Checking {
+                match restore.inspect(&stored).await {
+                    Ok(old) if old.count > 0 || old.incomplete => read().await?.verify(&stored.mappings).await?,
+                    Err(error @ RestoreError::Unavailable(_)) => return Err(error),
+                    // The next step meets a refusal again, and aborts.
+                    Ok(_) | Err(RestoreError::Refused(_)) => {}
+                }
+            }
+            restore.run(read()).await
         };
-        match Restore::new(&cluster, stored.clone(), watch::Sender::default()).run(plan).await {
+        match run.await {
             Ok(()) => context.succeeded(),
             Err(error @ RestoreError::Unavailable(_)) => return Err(error.into()),
             Err(error) => context.failed(&self.explain(&cluster, error).await),
@@ -118,87 +126,6 @@ impl<E: Engine> RestoreService<E> {
             Phase::Aborted => JobState::Cancelled,
             _ => JobState::Failed,
         })
-    }
-
-    /// Checks and stores a new restore in place of the `last` one, and returns its id.
-    async fn begin(
-        &self,
-        cluster: &Hosted<E>,
-        source: &RestoreSource,
-        caller: &Caller,
-        last: RestoreJob,
-    ) -> Result<u64> {
-        let location = self.locations.resolve(&source.location)?.to_string();
-        let (storage, placement) = (self.locations.open(&location)?, &cluster.placement);
-        let _catalog = placement.job_host().catalog(&location).lock_owned().await;
-        if placement.read_state(|state| state.restore().id != last.id)? {
-            return refused("another restore has begun since");
-        }
-        if let Some(task) = placement.running_log_in(&location)?.filter(|_| source.to == END_OF_LOG) {
-            storage.check_log_checkpoint(placement.cluster_id(), task.id, task.checkpoint).await?;
-        }
-        let plan = Plan::read(storage, source.backup, source.to).await?;
-        let job = cluster.prepare(source, &plan, caller).await?;
-        if plan.skips_deleted_keys(&job.mappings) {
-            // A leader of release 0.3 that resumed it would write those keys back.
-            placement
-                .read_state(|state| state.cluster_version().require(Feature::RangeHistory))?
-                .map_err(Status::from)?;
-        }
-        info!(self.log, "starting a restore"; "location" => &location, "backup" => plan.backup(),
-            "timestamp" => plan.timestamp(), "scope" => source.scope().as_str_name());
-        let id = job.id;
-        Restore::new(cluster, last, watch::Sender::default()).begin(RestoreJob { location, ..job }, &plan).await?;
-        *self.prepared.lock() = Some((id, plan));
-        Ok(id)
-    }
-
-    /// Does what `request` asks for. Returns the id of its restore, and the job unless that is forgotten.
-    async fn accept(
-        &self,
-        cluster: &Hosted<E>,
-        request: RestoreRequest,
-        caller: &Caller,
-        request_id: u64,
-    ) -> Result<(u64, Option<Job>)> {
-        let read = cluster.placement.with_state(move |state, _| {
-            (state.restore().clone(), state.unfinished_jobs(Kind::Restore).any(|job| job.request_id == request_id))
-        });
-        let ((stored, is_repeated), source) = (read.await?, request.source.unwrap_or_default());
-        let is_known = request.id != 0 && request.id == stored.id;
-        let is_unfinished = stored.id != 0 && !matches!(stored.phase(), Phase::Done | Phase::Aborted);
-        // The same command names another timestamp if it was given an age.
-        let is_same = |it: &RestoreSource| {
-            *it == RestoreSource { to: if is_repeated { it.to } else { source.to }, ..source.clone() }
-        };
-        let (id, control) = match (Action::try_from(request.action), is_unfinished || is_known) {
-            _ if request.id != 0 && !is_known => return refused("another restore has begun since"),
-            (Ok(Action::Start), false) if Scope::try_from(source.scope).is_ok() => {
-                (self.begin(cluster, &source, caller, stored).await?, None)
-            }
-            (Ok(Action::Start), true) if !is_known && !stored.source.as_ref().is_some_and(is_same) => {
-                return refused("another restore is unfinished; run `nokv restore --resume` or `nokv restore --abort`");
-            }
-            // A command that has only lost its connection does not overrule a pause.
-            (Ok(Action::Start | Action::Resume), true) => {
-                (stored.id, (is_unfinished && !(is_known && is_repeated)).then_some(Control::Resume))
-            }
-            (Ok(Action::Abort), true) if stored.phase() == Phase::Done => {
-                return refused("the restore is complete and cannot be aborted");
-            }
-            (Ok(Action::Abort), true) => (stored.id, Some(Control::Cancel)),
-            (Ok(Action::Resume | Action::Abort), false) => return refused("no restore is unfinished"),
-            _ => return refused("this request requires a newer version: upgrade the nodes first"),
-        };
-        let attached = cluster.placement.change_jobs(move |state, now_ms, batch| {
-            let job = state.jobs().rfind(|job| job.kind() == Kind::Restore && job.object_id == id).cloned();
-            let Some(job) = job else { return Ok(None) };
-            if let Some(control) = control.filter(|&it| it == Control::Cancel || !job.has_ended()) {
-                state.control_job(job.id, control, now_ms, batch)?;
-            }
-            state.attach_to_job(job.id, request_id, batch).map(Some)
-        });
-        Ok((id, attached.await?))
     }
 
     /// `error`, or a clearer one if its cause is that the backup was deleted. The cluster that owns the location may be
@@ -224,7 +151,7 @@ async fn follow<E: Engine>(
     (id, mut job): (u64, Option<Job>),
     mut follower: Follower<E>,
     report: &(dyn Fn(&RestoreJob) + Sync),
-) -> std::result::Result<RestoreJob, Status> {
+) -> Result<RestoreJob, Status> {
     let began = Instant::now();
     loop {
         let restore = placement.with_state(|state, _| state.restore().clone()).await?;
@@ -252,7 +179,7 @@ async fn follow<E: Engine>(
 }
 
 /// Waits until a semi-synchronous standby has the restored keys. It needs about as long as the restore `took`.
-async fn await_standby<E: Engine>(placement: &Placement<E>, took: Duration) -> std::result::Result<(), Status> {
+async fn await_standby<E: Engine>(placement: &Placement<E>, took: Duration) -> Result<(), Status> {
     let (began, restored) = (Instant::now(), placement.timestamps(1).await?);
     let mut request = ConfirmationRequest { wait: Wait::Progress.into(), ..ConfirmationRequest::default() };
     loop {
@@ -272,29 +199,32 @@ async fn await_standby<E: Engine>(placement: &Placement<E>, took: Duration) -> s
 impl<E: Engine> RestoreCalls for RestoreService<E> {
     type RunStream = Updates<RestoreJob>;
 
-    async fn run(&self, request: Request<RestoreRequest>) -> std::result::Result<Response<Self::RunStream>, Status> {
-        let (service, cluster) = (self.clone(), self.hosted(request.get_ref().cluster_id)?);
+    async fn run(&self, request: Request<RestoreRequest>) -> Result<Response<Self::RunStream>, Status> {
+        let cluster = self.hosted(request.get_ref().cluster_id).map_err(|status| with_effect(status, false))?;
         let caller = cluster.placement.caller_of(&request)?;
         let follower = Follower::of(&cluster.placement, &request);
         // For programs that serve these calls without running the task.
         if !self.runs_jobs.swap(true, Ordering::Relaxed) {
             tokio::spawn(self.clone().keep_restoring());
         }
+        let (service, request_id) = (self.clone(), follower.request_id);
+        let mut call = Call { service, cluster, request: request.into_inner(), caller, request_id, has_changed: false };
         Ok(Response::new(updates(|report| async move {
-            let accepted = service.accept(&cluster, request.into_inner(), &caller, follower.request_id).await?;
-            follow(&cluster.placement, accepted, follower, &report).await
+            let result = match call.accept().await {
+                Ok(Accepted::Preview(restore)) => Ok(restore),
+                Ok(Accepted::Running(id, job)) => follow(&call.cluster.placement, (id, job), follower, &report).await,
+                Err(error) => Err(error.into()),
+            };
+            result.map_err(|status| with_effect(status, call.has_changed))
         })))
     }
 
-    async fn show(&self, request: Request<ShowRestoreRequest>) -> std::result::Result<Response<RestoreJob>, Status> {
+    async fn show(&self, request: Request<ShowRestoreRequest>) -> Result<Response<RestoreJob>, Status> {
         let placement = self.hosted(request.get_ref().cluster_id)?.placement;
         Ok(Response::new(placement.read_state(|state| state.restore().clone())?))
     }
 
-    async fn step(
-        &self,
-        request: Request<RestoreStepRequest>,
-    ) -> std::result::Result<Response<RestoreStepResponse>, Status> {
+    async fn step(&self, request: Request<RestoreStepRequest>) -> Result<Response<RestoreStepResponse>, Status> {
         self.check_cluster(request.get_ref().cluster_id)?;
         let response = self.steps.step(request.get_ref()).await;
         self.records.inc_by(response.records);

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use nokv_client::jobs::Backoff;
-use nokv_proto::nokvpb::{RestoreStepRequest, RestoreStepResponse};
+use nokv_proto::nokvpb::{OldVersions, RestoreStepRequest, RestoreStepResponse};
 use tokio::time::Instant;
 
 use super::mapping::without;
-use super::{Cluster, RestoreError, Result, refused};
+use super::{Cluster, RestoreError, Result, old_versions, refused};
 
 /// How long a step is retried without progress.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -28,6 +28,8 @@ pub(super) async fn spread(cluster: &impl Cluster, mut request: RestoreStepReque
         total.checksum = total.checksum.wrapping_add(response.checksum);
         request.ranges = response.done.iter().fold(request.ranges, without);
         if !response.done.is_empty() {
+            let counted = response.old_versions.unwrap_or(OldVersions { incomplete: true, ..OldVersions::default() });
+            old_versions::add(total.old_versions.get_or_insert_default(), counted);
             (backoff, progressed) = (Backoff::default(), Instant::now());
             continue;
         }

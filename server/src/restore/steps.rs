@@ -18,7 +18,7 @@ use prost::Message;
 use tokio::sync::{Mutex, OwnedMutexGuard, Semaphore};
 
 use super::mapping::{owned, restored_key};
-use super::{RestoreError, Result, records, refused};
+use super::{RestoreError, Result, old_versions, records, refused};
 use crate::executor::{ExecuteError, Executor};
 use crate::uncached::Uncached;
 
@@ -98,6 +98,9 @@ impl<E: Engine> RestoreSteps<E> {
         if self.led_parts(request).is_empty() {
             return Ok(());
         }
+        if request.backup != 0 {
+            self.locations.open(&request.location)?.manifest(request.backup).await?;
+        }
         let (_permit, selected, parts_max) = match step {
             Step::Write => (self.files.acquire().await.ok(), self.download(request, mapping).await?, usize::MAX),
             _ => (None, Selected::default(), REGIONS_MAX),
@@ -134,10 +137,9 @@ impl<E: Engine> RestoreSteps<E> {
     }
 
     async fn in_region(&self, part: &Part<'_>, selected: &Selected, response: &mut RestoreStepResponse) -> Result<()> {
-        let view = || self.executor.raftstore().view(&part.context);
         match part.request.step() {
             Step::Inspect if part.request.phase() == Phase::Opening => self.seal(part).await?,
-            Step::Inspect => response.found = records::any_key(&view().await?.view, part.mapping, part.range).await?,
+            Step::Inspect => self.inspect(part, response).await?,
             Step::Mark => self.propose(part, self.closing_step(part), WriteBatch::new()).await?,
             Step::Unmark => self.propose(part, marks::Step::Finish, WriteBatch::new()).await?,
             Step::Clear => self.clear(part).await?,
@@ -153,6 +155,18 @@ impl<E: Engine> RestoreSteps<E> {
                 response.records += placed.len() as u64;
                 response.checksum = placed.iter().fold(response.checksum, |sum, it| sum.wrapping_add(it.sum));
             }
+        }
+        Ok(())
+    }
+
+    async fn inspect(&self, part: &Part<'_>, response: &mut RestoreStepResponse) -> Result<()> {
+        let view = self.executor.raftstore().view(&part.context).await?.view;
+        response.found = records::any_key(&view, part.mapping, part.range).await?;
+        let total = response.old_versions.get_or_insert_default();
+        if response.found.is_none() && part.mapping.txn {
+            let (found, key) = old_versions::count(&view, part.range, &part.request.snapshots).await?;
+            old_versions::add(total, found);
+            response.found = key.filter(|_| part.request.finds_deleted);
         }
         Ok(())
     }

@@ -54,4 +54,4 @@ pub(crate) use cluster_check::ClusterCheck;
 pub(crate) use handlers::context::request_context;
 pub(crate) use handlers::key_error::{lock_to_wire, wait_from_wire, wait_to_wire};
 pub(crate) use permissions::ScopeSource;
-pub use permissions::{GuardedExecutor, RequestScope};
+pub use permissions::{GuardedExecutor, RequestScope, monitor_may_call};

@@ -11,7 +11,7 @@ use super::versions::{self, SyncRange};
 const LIMIT: usize = 20;
 
 /// The engine steps of `INSPECT`, `SYNC` and `TRIM`. Each key has `old` puts, and deletions at 5,000 and 7,000.
-fn costs(keys: u64, old: u64) -> [u64; 3] {
+fn costs(keys: u64, old: u64) -> [u64; 4] {
     let (engine, mut batch) = (MemoryEngine::new(), WriteBatch::new());
     let change = |key: u64, commit_ts: u64, delete| {
         let (key, value) = (format!("{key:06}").into(), Bytes::from(vec![7; 300]));
@@ -26,7 +26,8 @@ fn costs(keys: u64, old: u64) -> [u64; 3] {
     let (view, range, timestamp) = (engine.view(), KeyRange::ALL, Timestamp(6_000));
     let pairs: Vec<_> = (0..10).map(|key| change(key, 5_500, false)).collect();
     let sync = SyncRange { range, pairs: &pairs, timestamp, after_ts: Timestamp(5_000), limit: LIMIT };
-    let steps: [&dyn Fn() -> bool; 3] = [
+    let steps: [&dyn Fn() -> bool; 4] = [
+        &|| versions::changed(&view, range, &[], timestamp, LIMIT, true).unwrap().resume_at.is_some(),
         &|| versions::inspect(&view, range, LIMIT).unwrap().1.is_some(),
         &|| sync.differences(&view).unwrap().1.is_some(),
         &|| versions::trim(&view, range, timestamp, LIMIT).unwrap().resume_at.is_some(),

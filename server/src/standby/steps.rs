@@ -7,7 +7,7 @@ use nokv_engine::{Engine, KeyRange, WriteBatch};
 use nokv_percolator::{Key, KeyError, ReadPoint, Scan, Timestamp};
 use nokv_proto::errors::{self, ErrorCode};
 use nokv_proto::metapb::Region;
-use nokv_proto::nokvpb::standby_step_request::{State, Step};
+use nokv_proto::nokvpb::standby_step_request::{State, Step, Subject};
 use nokv_proto::nokvpb::{StandbyChange, StandbyStepRequest, StandbyStepResponse};
 use nokv_proto::version::Feature;
 use nokv_raftstore::marks::{self, Instruction, Span, Stage, StandbyMark, StandbyState};
@@ -84,7 +84,11 @@ impl<E: Engine> StandbySteps<E> {
         let mut run = Run { executor, request, context, view, limit, response };
         let mark = run.report_mark()?;
         match step {
-            Step::Inspect => run.inspect(),
+            Step::Inspect => match request.subject() {
+                Subject::AnyKey => run.inspect(),
+                Subject::RawKeys => run.find_raw_keys(),
+                subject => run.list_changes(subject == Subject::Changes),
+            },
             Step::Export => run.export().await,
             Step::Mark => run.mark(mark, state).await,
             Step::Apply => run.enter_epoch(mark).await?.apply().await,
@@ -105,8 +109,10 @@ impl<E: Engine> StandbySteps<E> {
             let text = format!("cluster id mismatch: this is cluster {ours}, but the request is for cluster {theirs}");
             return Err(Failure::Refused(ErrorCode::Refused, text));
         }
-        let (Ok(step), Ok(state)) = (Step::try_from(request.step), State::try_from(request.state)) else {
-            return invalid("unknown step or state");
+        let (Ok(step), Ok(state), Ok(_)) =
+            (Step::try_from(request.step), State::try_from(request.state), Subject::try_from(request.subject))
+        else {
+            return invalid("unknown step, state or subject");
         };
         if request.epoch == 0 && !matches!(step, Step::Inspect | Step::Export) {
             return invalid("the step needs an epoch");
@@ -174,6 +180,22 @@ impl<E: Engine> Run<'_, E> {
         let part = Part::of(self.request, &self.view.region)?;
         let (found, resume_at) = self.executor.checked(versions::inspect(&self.view.view, part.range(), self.limit))?;
         (self.response.found, self.response.resume_key) = (found, part.resume_key(resume_at));
+        Ok(())
+    }
+
+    fn find_raw_keys(self) -> Result<()> {
+        let found = versions::has_raw_keys(&self.view.view, self.view.region.range());
+        self.response.has_raw_keys = self.executor.checked(found)?;
+        Ok(())
+    }
+
+    fn list_changes(self, with_values: bool) -> Result<()> {
+        let (part, since) = (Part::of(self.request, &self.view.region)?, Timestamp(self.request.timestamp));
+        let spans = self.view.marks_record()?.spans(part.range());
+        let changed = versions::changed(&self.view.view, part.range(), &spans, since, self.limit, with_values);
+        let changed = self.executor.checked(changed)?;
+        (self.response.changes, self.response.previous) = changed.values.into_iter().unzip();
+        (self.response.records, self.response.resume_key) = (changed.keys, part.resume_key(changed.resume_at));
         Ok(())
     }
 

@@ -3,8 +3,9 @@
 
 use bytes::Bytes;
 use nokv_engine::{Cf, Cursor, KeyRange, ReadView, WriteBatch};
-use nokv_percolator::{Holders, Key, Result, SHORT_VALUE_BYTES_MAX, Timestamp, WriteKind, WriteRecord};
+use nokv_percolator::{Error, Holders, Key, Result, SHORT_VALUE_BYTES_MAX, Timestamp, WriteKind, WriteRecord};
 use nokv_proto::nokvpb::StandbyChange;
+use nokv_raftstore::marks::{Span, Stage};
 use nokv_spaces::Sweeper;
 
 /// Bytes of keys and values after which a step ends, or begins another proposal.
@@ -34,6 +35,19 @@ struct Visible {
 impl Visible {
     fn is_put(&self) -> Result<bool> {
         Ok(WriteRecord::decode(&self.record)?.kind == WriteKind::Put)
+    }
+
+    /// Its value or deletion, without the key.
+    fn load(&self, view: &impl ReadView, key: &Key) -> Result<StandbyChange> {
+        let record = WriteRecord::decode(&self.record)?;
+        let (delete, start_ts) = (record.kind == WriteKind::Delete, record.start_ts);
+        let value = match record.short_value {
+            None if !delete => view
+                .get(Cf::Default, &key.append_ts(start_ts))?
+                .ok_or(Error::Corrupt { what: "a commit record has no value" })?,
+            short => Bytes::copy_from_slice(short.unwrap_or_default()),
+        };
+        Ok(StandbyChange { key: Bytes::new(), value, delete, start_ts: start_ts.0, commit_ts: self.commit_ts.0 })
     }
 
     fn has_value(&self, view: &impl ReadView, key: &Key, value: &[u8]) -> Result<bool> {
@@ -70,6 +84,12 @@ impl<C: Cursor> Keys<C> {
 
     /// What a reader at `version` sees of `key`, which is under the cursor. Moves on to the next key.
     fn take(&mut self, key: &Key, version: Timestamp) -> Result<Option<Visible>> {
+        let visible = self.find(key, version)?;
+        self.leave(key).map(|()| visible)
+    }
+
+    /// The same, but it moves only behind the version that it returns.
+    fn find(&mut self, key: &Key, version: Timestamp) -> Result<Option<Visible>> {
         if self.record_of(key)?.is_some_and(|(at, _)| at > version) {
             self.0.seek(&key.append_ts(version))?;
         }
@@ -82,7 +102,7 @@ impl<C: Cursor> Keys<C> {
             }
             self.0.next()?;
         }
-        self.leave(key).map(|()| visible)
+        Ok(visible)
     }
 
     fn leave(&mut self, key: &Key) -> Result<()> {
@@ -116,6 +136,65 @@ pub(super) fn inspect(view: &impl ReadView, range: KeyRange<'_>, limit: usize) -
         }
     }
     Ok((None, keys.key()?))
+}
+
+pub(super) fn has_raw_keys(view: &impl ReadView, range: KeyRange<'_>) -> Result<bool> {
+    for cf in [Cf::Raw, Cf::RawV2] {
+        let mut keys = view.walk(cf, range)?;
+        keys.seek_to_first()?;
+        if keys.key().is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// The keys that were changed after a timestamp.
+#[derive(Default)]
+pub(super) struct Changed {
+    pub(super) keys: u64,
+    /// The newest version of each, and the one at the timestamp.
+    pub(super) values: Vec<(StandbyChange, StandbyChange)>,
+    pub(super) resume_at: Option<Key>,
+}
+
+/// What a trim to `since` would undo, apart from locks and the expiry runner's records. A restore writes keys with
+/// old timestamps, so all keys count in the `spans` whose history number is above `since`.
+pub(super) fn changed(
+    view: &impl ReadView,
+    range: KeyRange<'_>,
+    spans: &[Span],
+    since: Timestamp,
+    limit: usize,
+    with_values: bool,
+) -> Result<Changed> {
+    let (mut keys, of_sweeper) = (Keys::new(view.walk(Cf::Write, range)?)?, Sweeper::lease_key());
+    let (mut changed, mut bytes) = (Changed::default(), 0);
+    for _ in 0..limit {
+        let Some(key) = keys.key()?.filter(|_| bytes < STEP_BYTES) else { break };
+        let rewritten = spans.iter().find(|span| span.history > since.0 && span.range().contains(key.as_encoded()));
+        let since = if rewritten.is_some_and(|span| span.stage == Stage::Restored) { Timestamp::ZERO } else { since };
+        let Some(newest) = keys.find(&key, Timestamp::MAX)?.filter(|it| it.commit_ts > since || rewritten.is_some())
+        else {
+            keys.leave(&key)?;
+            continue;
+        };
+        let (older, user_key) = (keys.take(&key, since)?, Bytes::from(key.decode()?));
+        let is_old = newest.commit_ts <= since;
+        if user_key.starts_with(&of_sweeper) || (is_old || since == Timestamp::ZERO) && !newest.is_put()? {
+            continue;
+        }
+        let previous = if is_old { Some(&newest) } else { older.as_ref() };
+        changed.keys += 1;
+        if with_values {
+            let absent = StandbyChange { delete: true, ..StandbyChange::default() };
+            let previous = previous.map_or(Ok(absent), |previous| previous.load(view, &key))?;
+            let newest = StandbyChange { key: user_key, ..newest.load(view, &key)? };
+            bytes += newest.key.len() + newest.value.len() + previous.value.len();
+            changed.values.push((newest, previous));
+        }
+    }
+    Ok(Changed { resume_at: keys.key()?, ..changed })
 }
 
 /// Makes a range at `timestamp` equal to `pairs`.

@@ -85,6 +85,7 @@ impl TsoStreams {
             header: Some(ResponseHeader { cluster_id, error: None }),
             count: request.count,
             repeated: false,
+            nokv_history: 0,
             timestamp: Some(WireTimestamp {
                 physical: last.physical_ms().cast_signed(),
                 logical: last.logical().cast_signed(),

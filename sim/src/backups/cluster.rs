@@ -78,6 +78,10 @@ impl SimCluster {
 }
 
 impl Cluster for SimCluster {
+    fn compares_raw(&self) -> Result<bool> {
+        Ok(true)
+    }
+
     fn now(&self) -> BoxFuture<'_, Result<Run>> {
         Box::pin(async move {
             let timestamp = self.client.timestamp().await.map_err(unavailable)?.0;

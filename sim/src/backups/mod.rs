@@ -5,11 +5,13 @@
 //! | --- | --- |
 //! | `cluster.rs` | the cluster as the coordinator sees it, and a stand-in for placement's holds |
 //! | `deletions.rs` | keys that are deleted singly and by ranges |
+//! | `raw_keys.rs` | raw keys that change between backups |
 //!
 //! Rules: the content of each chain equals a read at its timestamp; a backup fails only if its hold was lost.
 
 mod cluster;
 mod deletions;
+mod raw_keys;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -92,9 +94,11 @@ async fn run(workloads: Arc<Workloads>, client: Client, mut random: Random) -> R
     let storage = Storage::new(Arc::new(cluster.target.clone()), None);
     tasks.spawn(cluster.clone().collect_garbage(random.fork()));
     tasks.spawn(deletions::churn(workloads.clone(), client.clone(), random.fork()));
+    let mut raw_keys = raw_keys::RawKeys::default();
     for round in 0.. {
         let is_last = workloads.stopping.load(Ordering::Relaxed);
         deletions::fill(&client, round).await;
+        raw_keys.change(&client, &mut random).await;
         sleep(random.millis(1, 1_500)).await;
         // The range of the round before is in the parent. It is deleted before this backup, or during it.
         let (doomed, is_during) = (round.checked_sub(1).filter(|_| random.chance(600)), random.chance(500));
@@ -113,7 +117,7 @@ async fn run(workloads: Arc<Workloads>, client: Client, mut random: Random) -> R
                 let unsure = doomed.filter(|_| is_during).map(deletions::prefix);
                 world.expect(
                     "a backup equals a read at its timestamp",
-                    judge(&client, &storage, backup.id, unsure).await,
+                    judge(&client, &storage, backup.id, unsure, &raw_keys).await,
                 );
             }
             Err(BackupError::HoldLost { .. }) if loses_hold => {}
@@ -154,7 +158,13 @@ async fn create(
 
 /// Compares a chain with a read, which is made afterwards so that it resolves no lock for the backup. Keys with the
 /// prefix `unsure` were deleted by range meanwhile, which changes the past; those of episodes may have been.
-async fn judge(client: &Client, storage: &Storage, id: u64, unsure: Option<String>) -> Result<(), String> {
+async fn judge(
+    client: &Client,
+    storage: &Storage,
+    id: u64,
+    unsure: Option<String>,
+    raw_keys: &raw_keys::RawKeys,
+) -> Result<(), String> {
     let (mut backed_up, raw) = content(storage, id).await.map_err(|error| error.to_string())?;
     let mut read: Pairs = loop {
         match client.scan_at(ScanRange::all(), 100_000, Timestamp(id)).await {
@@ -170,6 +180,9 @@ async fn judge(client: &Client, storage: &Storage, id: u64, unsure: Option<Strin
     }
     if let Some(key) = RAW_KEYS.into_iter().find(|key| !raw.contains_key(key.as_bytes())) {
         return Err(format!("backup {id} lacks the raw key {key:?}"));
+    }
+    if let Some((key, exists)) = raw_keys.wrong_in(&raw) {
+        return Err(format!("backup {id} {} raw key {key:?}", if *exists { "lacks the" } else { "has the deleted" }));
     }
     difference(&read, &backed_up).map_or(Ok(()), |what| Err(format!("backup {id}: {what}")))
 }

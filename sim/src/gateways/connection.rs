@@ -9,7 +9,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use super::host::Host;
 use crate::checkers::redis::{Command, Reply};
 
-pub(super) struct Connection {
+pub(crate) struct Connection {
     pub(super) host: Arc<Host>,
     /// The database that is selected.
     pub(super) database: usize,
@@ -17,12 +17,12 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn open(host: Arc<Host>) -> Self {
+    pub(crate) fn open(host: Arc<Host>) -> Self {
         Connection { stream: BufReader::new(host.connect()), host, database: 0 }
     }
 
     /// Sends the commands at once, and returns their replies; `None` if the connection closes first.
-    pub(super) async fn send(&mut self, commands: &[Command]) -> Option<Vec<Reply>> {
+    pub(crate) async fn send(&mut self, commands: &[Command]) -> Option<Vec<Reply>> {
         let mut request = String::new();
         for command in commands {
             write!(request, "*{}\r\n", command.len()).ok()?;

@@ -24,7 +24,7 @@ use crate::world::{ClientLink, Process, World};
 
 /// A gateway.
 #[derive(Debug)]
-pub(super) struct Host {
+pub(crate) struct Host {
     pub(super) number: u64,
     world: Arc<World>,
     process: Arc<Process>,
@@ -34,17 +34,17 @@ pub(super) struct Host {
 
 /// An HTTP request.
 #[derive(Clone, Debug, Default)]
-pub(super) struct HttpRequest {
-    pub(super) method: &'static str,
-    pub(super) path: String,
-    pub(super) body: String,
-    pub(super) idempotency_key: Option<String>,
+pub(crate) struct HttpRequest {
+    pub(crate) method: &'static str,
+    pub(crate) path: String,
+    pub(crate) body: String,
+    pub(crate) idempotency_key: Option<String>,
     /// Time between the head and the body.
-    pub(super) delay: Duration,
+    pub(crate) delay: Duration,
 }
 
 /// Seeds the random numbers of gateways on this thread, and has their scripts run in lockstep with it.
-pub(super) fn make_deterministic(seed: u64) {
+pub(crate) fn make_deterministic(seed: u64) {
     static SCRIPT_THREADS: LazyLock<Runtime> = LazyLock::new(|| {
         Builder::new_current_thread().build().expect("a runtime without I/O needs nothing that could be missing")
     });
@@ -77,8 +77,7 @@ impl Gateways {
         let gateway = Gateway::new(client, slog::Logger::root(slog::Discard, slog::o!()));
         let gateway = gateway.with_expiry_interval(random.millis(1_000, 3_000));
         let expiry = gateway.start_expiry();
-        let (redis, http) = (InMemoryRedis::new(gateway.clone()), InMemoryHttp::new(gateway));
-        let host = Arc::new(Host { number, world: self.world.clone(), process: Arc::default(), redis, http });
+        let host = Host::new(&self.world, number, gateway);
         self.hosts.lock().push(host.clone());
         let running = Running(self.clone(), host, link);
         async move {
@@ -102,6 +101,11 @@ impl Gateways {
 }
 
 impl Host {
+    pub(crate) fn new(world: &Arc<World>, number: u64, gateway: Gateway) -> Arc<Self> {
+        let (redis, http) = (InMemoryRedis::new(gateway.clone()), InMemoryHttp::new(gateway));
+        Arc::new(Host { number, world: world.clone(), process: Arc::default(), redis, http })
+    }
+
     pub(super) fn is_dead(&self) -> bool {
         self.process.is_dead()
     }
@@ -119,7 +123,7 @@ impl Host {
     }
 
     /// The status and the JSON body of the response; `None` if the gateway is killed first.
-    pub(super) async fn send(self: &Arc<Self>, request: &HttpRequest) -> Option<(u16, serde_json::Value)> {
+    pub(crate) async fn send(self: &Arc<Self>, request: &HttpRequest) -> Option<(u16, serde_json::Value)> {
         let (host, (respond, response)) = (self.clone(), oneshot::channel());
         let HttpRequest { method, path, body, idempotency_key, delay } = request.clone();
         self.world.note(format_args!("gateway {}: {method} {path} {idempotency_key:?} {body:.300}", self.number));

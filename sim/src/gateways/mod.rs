@@ -38,8 +38,8 @@ use nokv_transport::memory::LinkFaults;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
-use self::host::Host;
-pub(crate) use self::host::{clear_locks, lock_again};
+pub(crate) use self::connection::Connection;
+pub(crate) use self::host::{Host, HttpRequest, clear_locks, lock_again, make_deterministic};
 pub use self::scenarios::GATEWAYS;
 pub(crate) use self::scenarios::{first_splits, stored_key_within};
 use crate::random::Random;

@@ -13,6 +13,11 @@ pub struct OneLeader {
 }
 
 impl OneLeader {
+    /// The disks have gone back in time.
+    pub(crate) fn forget(&self) {
+        self.seen.lock().clear();
+    }
+
     /// The peer on `store` leads `region` in `term`.
     ///
     /// # Errors

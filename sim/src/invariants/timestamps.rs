@@ -17,6 +17,12 @@ pub struct Timestamps {
 }
 
 impl Timestamps {
+    /// The disks have gone back in time.
+    pub(crate) fn forget(&self) {
+        (*self.highest.lock(), *self.repeated.lock()) = (0, Timestamp::ZERO);
+        self.given.lock().clear();
+    }
+
     /// The highest so far.
     pub fn highest(&self) -> Timestamp {
         Timestamp(*self.highest.lock())

@@ -30,7 +30,7 @@ use nokv_proto::nokvpb::job::Kind;
 use nokv_transport::memory::LinkFaults;
 use tokio::time::{sleep, timeout};
 
-pub(crate) use self::operator::{Operator, eventually};
+pub(crate) use self::operator::{Operator, eventually, last_of};
 use self::rules::Rules;
 pub(crate) use self::rules::judge_restore;
 use crate::faults::Faults;

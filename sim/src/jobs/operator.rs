@@ -64,7 +64,7 @@ fn request<T>(message: T, request_id: Option<u64>) -> Request<T> {
     }
 }
 
-async fn last_of<T>(response: Response<Streaming<T>>) -> Result<Response<T>, Status> {
+pub(crate) async fn last_of<T>(response: Response<Streaming<T>>) -> Result<Response<T>, Status> {
     let (mut stream, mut last) = (response.into_inner(), None);
     while let Some(message) = stream.message().await? {
         last = Some(message);
@@ -77,7 +77,12 @@ impl Operator {
         Ok(Self { world: world.clone(), link: world.placement_link(CLIENT).ok_or("no placement")? })
     }
 
-    async fn call<T: Debug>(
+    /// One that calls over `link`.
+    pub(crate) fn over(world: &Arc<World>, link: PlacementLink) -> Self {
+        Self { world: world.clone(), link }
+    }
+
+    pub(crate) async fn call<T: Debug>(
         &self,
         what: String,
         call: impl AsyncFnOnce(PlacementLeader) -> Result<Response<T>, Status>,
@@ -94,7 +99,7 @@ impl Operator {
     }
 
     /// Returns the id of the complete backup.
-    pub(super) async fn back_up(&self, asked: CreateBackupRequest, request_id: Option<u64>) -> Result<u64, Status> {
+    pub(crate) async fn back_up(&self, asked: CreateBackupRequest, request_id: Option<u64>) -> Result<u64, Status> {
         let created = self.call(format!("{asked:?} {request_id:?}"), async |it| {
             last_of(BackupClient::new(it.channel()).create_backup(request(asked, request_id)).await?).await
         });
@@ -147,14 +152,14 @@ impl Operator {
     }
 
     pub(super) async fn set_schedule(&self, schedule: Option<BackupSchedule>) -> Result<(), Status> {
-        let (what, asked) = (format!("schedule {schedule:?}"), SetBackupScheduleRequest { schedule });
+        let (what, asked) = (format!("schedule {schedule:?}"), SetBackupScheduleRequest { schedule, take_over: false });
         self.call(what, async |it| BackupClient::new(it.channel()).set_backup_schedule(asked).await).await.map(drop)
     }
 
     pub(super) async fn start_log(&self, flush_ms: u64) -> Result<(), Status> {
         let task = Some(LogBackupTask { flush_ms, hold_max_ms: 3_600_000, ..Default::default() });
         let started = self.call("start the log".to_owned(), async |it| {
-            FeedStateClient::new(it.channel()).start_log_backup(StartLogBackupRequest { task }).await
+            FeedStateClient::new(it.channel()).start_log_backup(StartLogBackupRequest { task, take_over: false }).await
         });
         let response = started.await?;
         response.task.filter(|task| !task.stopped).map(drop).ok_or_else(|| Status::unavailable(response.refused))

@@ -6,8 +6,11 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use nokv_client::{Client, Error};
-use nokv_proto::nokvpb::ReplicationResponse;
+use nokv_proto::nokvpb::{
+    ApplyMetadataRequest, ApplyMetadataResponse, ReadMetadataRequest, ReadMetadataResponse, ReplicationResponse,
+};
 use nokv_replication::{Call, Control, Options, Site};
+use nokv_server::placement::Placement;
 use tokio::time::sleep;
 
 use super::{Side, Sites};
@@ -18,7 +21,7 @@ struct SimControl(Option<Arc<PlacementWay>>);
 impl Control for SimControl {
     fn call(&self, call: Call) -> BoxFuture<'_, Result<ReplicationResponse, Error>> {
         let asked = async move {
-            let serve = |placement: nokv_server::placement::Placement<_>| async move {
+            let serve = |placement: Placement<_>| async move {
                 match call {
                     Call::Get => placement.get_replication().await,
                     Call::Change(request) => placement.change_replication(request).await,
@@ -27,10 +30,32 @@ impl Control for SimControl {
             };
             self.0.as_ref()?.ask(serve).await
         };
-        let last = "no response".to_owned();
-        let unavailable = Error::Unavailable { operation: "request to placement", waited: Duration::ZERO, last };
-        Box::pin(async move { asked.await.ok_or(unavailable) })
+        answered(asked)
     }
+
+    fn read_metadata(
+        &self,
+        _: &Client,
+        request: ReadMetadataRequest,
+    ) -> BoxFuture<'_, Result<ReadMetadataResponse, Error>> {
+        let serve = move |placement: Placement<_>| async move { placement.read_metadata(request).await };
+        answered(async move { self.0.as_ref()?.ask(serve).await })
+    }
+
+    fn apply_metadata(
+        &self,
+        _: &Client,
+        request: ApplyMetadataRequest,
+    ) -> BoxFuture<'_, Result<ApplyMetadataResponse, Error>> {
+        let serve = |placement: Placement<_>| async move { placement.apply_metadata(request, None).await };
+        answered(async move { self.0.as_ref()?.ask(serve).await })
+    }
+}
+
+fn answered<'a, T>(asked: impl Future<Output = Option<T>> + Send + 'a) -> BoxFuture<'a, Result<T, Error>> {
+    let last = "no response".to_owned();
+    let unavailable = Error::Unavailable { operation: "request to placement", waited: Duration::ZERO, last };
+    Box::pin(async move { asked.await.ok_or(unavailable) })
 }
 
 /// The cluster at `side`, for a program that runs `at` either site and has these `clients` of both.

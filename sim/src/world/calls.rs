@@ -89,6 +89,9 @@ impl Carrier for ClientLink {
         let node = self.node_at(address, request.uri().path());
         Box::pin(async move {
             self.may_send().await;
+            if let Err(denial) = self.admit(request.uri().path()) {
+                return denial.into_http();
+            }
             let Some((world, to)) = node else { return Status::unavailable("connection refused").into_http() };
             let wire = Arc::new(Wire { from: self, world, to, silence_max });
             wire.call(request).await.unwrap_or_else(Status::into_http)

@@ -37,6 +37,7 @@ pub struct ClientLink {
     pub(super) client: u64,
     pub(super) random: Mutex<Random>,
     dead: AtomicBool,
+    only_monitors: AtomicBool,
     allows_pushes: AtomicBool,
     has_jitter: AtomicBool,
     /// Time until which no request leaves the client.
@@ -70,6 +71,7 @@ impl ClientLink {
             client,
             random,
             dead: AtomicBool::new(false),
+            only_monitors: AtomicBool::new(false),
             allows_pushes: AtomicBool::new(false),
             has_jitter: AtomicBool::new(false),
             still_until: Mutex::default(),
@@ -79,6 +81,19 @@ impl ClientLink {
     /// The client dies: nothing that it does from now on reaches anybody, and no answer reaches it.
     pub fn die(&self) {
         self.dead.store(true, Ordering::Relaxed);
+    }
+
+    /// From now on its user has the right `monitor`, and no grant.
+    pub(crate) fn restrict(&self) {
+        self.only_monitors.store(true, Ordering::Relaxed);
+    }
+
+    /// Denies the call at `path` if the user lacks the right to it.
+    pub(super) fn admit(&self, path: &str) -> Result<(), Status> {
+        if self.only_monitors.load(Ordering::Relaxed) && !nokv_server::service::monitor_may_call(path) {
+            return Err(Status::permission_denied(format!("permission denied: {path}")));
+        }
+        Ok(())
     }
 
     /// Has the client stand still: its requests leave when it goes on, and its locks get older meanwhile.
@@ -176,6 +191,7 @@ impl ClientLink {
         F: Future<Output = Result<Response<A>, Status>> + Send + 'static,
     {
         self.may_send().await;
+        self.admit(name).map_err(|denial| classify(&denial))?;
         let store = store_at(address)?;
         let outcome = self.outcome(store, name);
         if let Some(again) = outcome.again {
@@ -289,6 +305,8 @@ macro_rules! calls {
                 address: &'a str,
                 mut request: kvrpcpb::PrewriteRequest,
             ) -> Reply<'a, kvrpcpb::PrewriteResponse> {
+                let (client, start_ts, writes) = (self.client, request.start_version, &request.mutations);
+                self.world.trace.aside(self.world.now(), || format!("client {client} at {start_ts}: {writes:?}"));
                 if self.allows_pushes.load(Ordering::Relaxed) {
                     request.min_commit_ts = request.min_commit_ts.max(request.start_version + 1);
                 }

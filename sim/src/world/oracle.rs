@@ -120,6 +120,10 @@ impl OracleLink {
 }
 
 impl TimestampOracle for OracleLink {
+    fn history(&self) -> u64 {
+        self.placement.as_ref().map_or(0, |placement| placement.history())
+    }
+
     fn confirmation_source(&self) -> Option<Arc<dyn ConfirmationSource>> {
         self.world.site.get()?;
         Some(self.placement.clone()?)

@@ -41,6 +41,8 @@ struct State {
     random: Random,
     /// The last known leader.
     leader: StoreId,
+    /// The history of the latest timestamp.
+    history: u64,
 }
 
 impl PlacementWay {
@@ -48,7 +50,7 @@ impl PlacementWay {
     pub fn new(world: &Arc<World>, who: u64) -> Option<Arc<Self>> {
         let placement = world.options.placement.clone()?;
         let random = Random::new(world.options.seed ^ who.rotate_right(16), "placement's askers");
-        let state = Mutex::new(State { random, leader: StoreId(1) });
+        let state = Mutex::new(State { random, leader: StoreId(1), history: 0 });
         Some(Arc::new(PlacementWay { world: world.clone(), placement, who, state }))
     }
 
@@ -73,14 +75,20 @@ impl PlacementWay {
                     known.given(floor, first, count)
                 };
                 rule.expect("timestamps are unique and rise", held);
-                Ok(first)
+                Ok((first, grant.history))
             });
-            if let Some(first) = asked.await {
+            if let Some((first, history)) = asked.await {
+                self.state.lock().history = history;
                 return Ok(first);
             }
             tokio::time::sleep(PAUSE).await;
         }
         Err(OracleError::Unavailable("placement does not answer".to_owned()))
+    }
+
+    /// The history of the latest timestamp.
+    pub fn history(&self) -> u64 {
+        self.state.lock().history
     }
 
     /// Sends a request to the supposed leader of placement; `None` if it does not respond, or refuses.
@@ -141,7 +149,7 @@ impl PlacementWay {
         let faults = self.world.weather.lock().client_links;
         let distance = self.world.distance_of(self.who);
         let mut state = self.state.lock();
-        let State { random, leader } = &mut *state;
+        let State { random, leader, .. } = &mut *state;
         let micros = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         let (least, most) = (micros(faults.delay_min).max(1), micros(faults.delay_max).max(1));
         let mut way = || {

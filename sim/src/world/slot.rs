@@ -102,6 +102,11 @@ impl Slot {
         (drives.data, drives.log)
     }
 
+    /// Replaces the drives while the node is down.
+    pub(super) fn set_drives(&self, data: MemoryEngine, log: Option<MemoryEngine>) {
+        *self.drives.lock() = Drives { data, log };
+    }
+
     /// The data after a power failure now at its worst.
     pub fn durable_data(&self) -> DurablePart {
         DurablePart(self.engine())

@@ -273,7 +273,7 @@ fn drives(world: &World, at: StoreId, directory: Directory, seed: u64) -> Result
     }
 }
 
-fn copy(drive: &MemoryEngine) -> Result<MemoryEngine, StoreError> {
+pub(super) fn copy(drive: &MemoryEngine) -> Result<MemoryEngine, StoreError> {
     let (view, mut all) = (drive.view(), WriteBatch::new());
     for cf in Cf::ALL {
         let mut cursor = view.cursor(cf, KeyRange::ALL)?;

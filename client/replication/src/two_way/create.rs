@@ -6,7 +6,8 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use futures_util::future::try_join;
-use nokv_client::Sharding;
+use nokv_client::{Feature, Sharding};
+use nokv_spaces::Directory;
 use nokv_spaces::two_way::{Pairing, Records, Side};
 
 use super::half::{Cluster, Half};
@@ -32,28 +33,58 @@ impl TwoWay {
     /// # Errors
     /// As [`TwoWay::create`].
     pub async fn replace_second(&self) -> Result<()> {
-        let [first, _] = &self.clusters;
-        self.pair(first.existing_half(&self.name).await?.layout.sharding, true).await
+        self.pair(self.surviving_half().await?.layout.sharding, true).await
     }
 
-    async fn pair(&self, sharding: Option<Sharding>, replaces: bool) -> Result<()> {
+    /// The checks of [`TwoWay::create`], or of [`TwoWay::replace_second`]. True if a former peer would be given up.
+    #[doc(hidden)]
+    pub async fn check_create(&self, sharding: Option<Sharding>, replaces: bool) -> Result<bool> {
+        let sharding = if replaces { self.surviving_half().await?.layout.sharding } else { sharding };
+        let gives_up = self.check_pair(sharding.as_ref(), replaces).await?;
+        for cluster in &self.clusters {
+            // Without an answer, the creation is refused later.
+            if let Ok(Err(disabled)) = cluster.client.cluster_version().await.map(|it| it.require(Feature::TwoWay)) {
+                return Err(Error::Refused(format!("{}: {disabled}", cluster.name)));
+            }
+            cluster.require_writable(Directory::SPACES.key(&self.name)).await?;
+        }
+        Ok(gives_up)
+    }
+
+    async fn surviving_half(&self) -> Result<Half> {
+        let [first, second] = &self.clusters;
+        match try_join(first.half(&self.name), second.half(&self.name)).await? {
+            (None, Some(_)) => Err(Error::Refused(format!(
+                "two-way space {:?} exists only in {}; exchange the addresses, so that this cluster is named first",
+                self.name, second.name
+            ))),
+            _ => first.existing_half(&self.name).await,
+        }
+    }
+
+    async fn check_pair(&self, sharding: Option<&Sharding>, replaces: bool) -> Result<bool> {
         if self.merge_name().is_some_and(|name| name.is_empty() || name.len() > MERGE_NAME_BYTES_MAX) {
             let reason = format!("the name of a merge function must have 1 to {MERGE_NAME_BYTES_MAX} bytes");
             return Err(Error::Refused(reason));
         }
         let [first, second] = &self.clusters;
-        // What exists is checked before anything is created.
         let (one, other) = try_join(first.half(&self.name), second.half(&self.name)).await?;
         if let (Some(one), Some(other)) = (&one, &other) {
             self.check_distinct(&one.pairing, &other.pairing)?;
         }
         for (half, peer, may_change) in [(&one, &other, replaces), (&other, &one, false)] {
             let Some(half) = half else { continue };
-            self.check_options(half, sharding.as_ref())?;
+            self.check_options(half, sharding)?;
             if !may_change {
                 self.check_unpaired(half, peer.as_ref().map(|peer| peer.pairing.id))?;
             }
         }
+        Ok(one.is_some_and(|one| self.check_unpaired(&one, other.map(|other| other.pairing.id)).is_err()))
+    }
+
+    async fn pair(&self, sharding: Option<Sharding>, replaces: bool) -> Result<()> {
+        self.check_pair(sharding.as_ref(), replaces).await?;
+        let [first, second] = &self.clusters;
         let one = self.create_half(first, sharding.clone(), Side::First).await?;
         let other = self.create_half(second, sharding, one.pairing.side.other()).await?;
         self.check_distinct(&one.pairing, &other.pairing)?;
@@ -82,7 +113,8 @@ impl TwoWay {
             return Ok(());
         }
         Err(Error::Refused(format!(
-            "space {:?} in {} is paired with another cluster; check the addresses, or use --replace-peer",
+            "space {:?} in {1} is paired with another cluster; check the addresses, or use --replace-peer with --addr \
+             {1} and a peer that does not have the space",
             self.name, half.cluster.name
         )))
     }

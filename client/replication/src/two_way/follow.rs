@@ -17,14 +17,15 @@ use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use nokv_client::jobs::{Backoff, Owner, beside};
 use nokv_client::{ChangeEvent, Changes, Client, ErrorCode, ScanRange, ShownKey};
 use nokv_percolator::{Timestamp, failpoint};
-use nokv_spaces::two_way::{Pass, Progress, Side};
+use nokv_spaces::two_way::{Pass, Progress, Receipt, Side};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::bounded::bounded;
 use super::failpoints::STORE_POSITION_EARLY;
 use super::half::Half;
+use super::history::Past;
 use super::reconcile::Reconciled;
-use super::step::is_dead;
+use super::step::{are_received, is_dead};
 use super::{Error, Result, TwoWay};
 
 /// New keys in a round after an idle one, and in any round.
@@ -34,6 +35,8 @@ const ROUND_KEYS_MAX: usize = 4_096;
 const ROUND_BYTES: usize = 32 << 20;
 /// The feeds are not read while so many keys wait.
 const WAITING_KEYS_MAX: usize = 4 * ROUND_KEYS_MAX;
+/// Dead keys that are remembered until they can be removed. The next sweep finds the others.
+const DEAD_KEYS_MAX: usize = 16 * ROUND_KEYS_MAX;
 /// Keys in a batch, by how often their steps have failed: one busy key fails its whole batch.
 const BATCH_KEYS: [usize; 3] = [256, 8, 1];
 const BATCHES_IN_FLIGHT: usize = 16;
@@ -83,6 +86,19 @@ struct Waiting {
     is_reported: bool,
 }
 
+impl Waiting {
+    fn new(since: &Arc<(u64, [Progress; 2])>) -> Self {
+        Self { since: since.clone(), failures: 0, retry_at: Instant::now(), is_reported: false }
+    }
+}
+
+/// A feed that cannot continue.
+struct Gap {
+    side: Side,
+    /// Its cluster may have lost keys.
+    is_loss: bool,
+}
+
 /// The replicator between two errors.
 struct Session<'t> {
     two_way: &'t TwoWay,
@@ -91,6 +107,10 @@ struct Session<'t> {
     /// Up to here, every key is replicated or in `waiting`.
     gathered: [Progress; 2],
     waiting: BTreeMap<Bytes, Waiting>,
+    /// Keys to remove once the receipts cover these versions. They do not hold the position back.
+    dead: BTreeMap<Bytes, [Timestamp; 2]>,
+    /// Those of them that are covered.
+    removable: Vec<Bytes>,
     /// The latest commit timestamp in each feed.
     reported: [Timestamp; 2],
     round_keys: usize,
@@ -143,9 +163,10 @@ impl TwoWay {
         Err(error)
     }
 
-    /// Returns if a feed cannot continue, or another replicator has ordered a comparison.
+    /// Returns if a feed cannot continue, a cluster has begun another history, or a comparison was ordered.
     async fn follow(&self, halves: [Half; 2], jobs: &[Owner], report: &mut (impl FnMut(Event) + Send)) -> Result<()> {
-        let mut session = Session::resume(self, &halves).await?;
+        let (mut past, resumed) = Past::resume(&halves).await?;
+        let mut session = Session::new(self, &halves, resumed.clone());
         let mut next_store = Instant::now();
         // A replicator that was killed may have left counts.
         let mut has_counts = true;
@@ -154,26 +175,25 @@ impl TwoWay {
             report(Event::Comparing(half.cluster.name.to_string()));
         }
         let mut is_comparing = session.gathered.each_ref().map(Progress::is_comparing);
-        let resumed = session.gathered.clone();
         for round in 0.. {
-            if let Some(side) = session.gather(round).await? {
-                return session.lose_position(side).await;
+            if let Some(gap) = session.gather(round).await? {
+                return session.lose_position(gap).await;
             }
             let position = session.position();
             let is_due = Instant::now() >= next_store;
             let adds_up = is_due && std::mem::take(&mut has_counts);
-            let store = Side::BOTH.into_iter().filter(|_| is_due).map(|side| {
-                let (half, progress) = (side.of(&halves), side.of(&position));
-                async move {
-                    if adds_up {
-                        half.add_up_counts().await?;
-                    }
-                    half.store(progress).await
+            let store = async {
+                if adds_up {
+                    try_join_all(halves.each_ref().map(Half::add_up_counts)).await?;
                 }
-            });
-            let (had_conflicts, are_valid) = try_join(session.reconcile(report), try_join_all(store)).await?;
-            if are_valid.contains(&false) {
-                return Ok(());
+                if is_due { past.store(&halves, &position).await } else { Ok(None) }
+            };
+            let (had_conflicts, stored) = try_join(session.reconcile(&past, report), store).await?;
+            if is_due {
+                let Some(stored) = stored else { return Ok(()) };
+                past = stored;
+                let covered = session.dead.extract_if(.., |_, versions| are_received(*versions, &past.receipts));
+                session.removable.extend(covered.map(|(key, _)| key));
             }
             has_counts |= had_conflicts;
             if position.iter().zip(&resumed).all(|(now, then)| now != then) {
@@ -193,25 +213,19 @@ impl TwoWay {
 }
 
 impl<'t> Session<'t> {
-    async fn resume(two_way: &'t TwoWay, halves: &'t [Half; 2]) -> Result<Self> {
-        let [first, second] = halves.each_ref().map(|half| async move {
-            match half.progress().await? {
-                Some(progress) => Ok(progress),
-                None => half.order_comparison().await,
-            }
-        });
-        let gathered: [Progress; 2] = try_join(first, second).await?.into();
+    fn new(two_way: &'t TwoWay, halves: &'t [Half; 2], gathered: [Progress; 2]) -> Self {
         let feeds = Side::BOTH.map(|side| {
             let half = side.of(halves);
             let (start, end) = half.layout.space.prefix_range(&[]);
-            half.cluster.client.changes(ScanRange { start, end }, side.of(&gathered).resolved)
+            half.cluster.client.changes(ScanRange { start, end }, side.of(&gathered).resolved).failing_with_history()
         });
-        let (waiting, reported) = (BTreeMap::new(), [Timestamp::ZERO; 2]);
-        Ok(Self { two_way, halves, feeds, gathered, waiting, reported, round_keys: ROUND_KEYS_FIRST, scanned: (0, 0) })
+        let (waiting, dead, removable) = Default::default();
+        let (reported, round_keys) = ([Timestamp::ZERO; 2], ROUND_KEYS_FIRST);
+        Self { two_way, halves, feeds, gathered, waiting, dead, removable, reported, round_keys, scanned: (0, 0) }
     }
 
-    /// Gathers the keys of a round. Returns the cluster whose feed cannot continue, if there is one.
-    async fn gather(&mut self, round: u64) -> Result<Option<Side>> {
+    /// Gathers the keys of a round.
+    async fn gather(&mut self, round: u64) -> Result<Option<Gap>> {
         let since = Arc::new((round, self.gathered.clone()));
         let linger = if self.waiting.is_empty() { LINGER } else { LINGER_BEFORE_RETRY };
         if self.waiting.len() >= WAITING_KEYS_MAX {
@@ -220,6 +234,9 @@ impl<'t> Session<'t> {
         }
         for side in Side::BOTH {
             self.pass(side, &since).await?;
+        }
+        for key in self.removable.drain(self.removable.len().saturating_sub(self.round_keys)..) {
+            self.waiting.entry(key).or_insert_with(|| Waiting::new(&since));
         }
         let is_idle = self.waiting.is_empty() && self.gathered.iter().all(|progress| progress.pass.is_none());
         let mut until = Instant::now() + if is_idle { STORE_INTERVAL * 2 } else { linger };
@@ -237,8 +254,10 @@ impl<'t> Session<'t> {
                 }
                 Ok(ChangeEvent::Resolved(resolved)) => side.of_mut(&mut self.gathered).resolved = resolved,
                 // A range was deleted or restored, and its keys are unknown.
-                Ok(_) => return Ok(Some(side)),
-                Err(error) if error.code() == ErrorCode::SnapshotTooOld => return Ok(Some(side)),
+                Ok(_) => return Ok(Some(Gap { side, is_loss: true })),
+                Err(error) if matches!(error.code(), ErrorCode::SnapshotTooOld | ErrorCode::HistoryEnded) => {
+                    return Ok(Some(Gap { side, is_loss: false }));
+                }
                 Err(error) => return Err(side.of(self.halves).cluster.failed()(error)),
             }
         }
@@ -248,8 +267,7 @@ impl<'t> Session<'t> {
     fn add(&mut self, side: Side, stored_key: &Bytes, since: &Arc<(u64, [Progress; 2])>) {
         let Some(key) = side.of(self.halves).layout.space.strip(stored_key) else { return };
         // A copy, since the key shares the memory of a whole response.
-        let waiting = || Waiting { since: since.clone(), failures: 0, retry_at: Instant::now(), is_reported: false };
-        self.waiting.entry(Bytes::copy_from_slice(&key)).or_insert_with(waiting);
+        self.waiting.entry(Bytes::copy_from_slice(&key)).or_insert_with(|| Waiting::new(since));
     }
 
     /// Reads the next page of a pass over the keys of one cluster, if one is under way or due.
@@ -289,7 +307,7 @@ impl<'t> Session<'t> {
     }
 
     /// Takes a step for each waiting key. Returns true if there were conflicts.
-    async fn reconcile(&mut self, report: &mut (impl FnMut(Event) + Send)) -> Result<bool> {
+    async fn reconcile(&mut self, past: &Past, report: &mut (impl FnMut(Event) + Send)) -> Result<bool> {
         let now = Instant::now();
         let mut tried: BTreeMap<_, _> = self.waiting.extract_if(.., |_, waiting| waiting.retry_at <= now).collect();
         let mut batches: Vec<Vec<Bytes>> = Vec::new();
@@ -300,7 +318,7 @@ impl<'t> Session<'t> {
         }
         let (two_way, halves, reported) = (self.two_way, self.halves, self.reported);
         let outcomes =
-            stream::iter(batches).map(|keys| async move { two_way.reconcile(halves, &keys, reported).await });
+            stream::iter(batches).map(|keys| async move { two_way.reconcile(halves, past, &keys, reported).await });
         let outcomes: Vec<Reconciled> = outcomes.buffer_unordered(BATCHES_IN_FLIGHT).try_collect().await?;
 
         let (scanned, bytes_scanned) = std::mem::take(&mut self.scanned);
@@ -318,18 +336,24 @@ impl<'t> Session<'t> {
                 self.waiting.insert(key.clone(), Waiting { failures, retry_at, ..waiting });
             }
         }
+        let merged = outcomes.iter().flat_map(|outcome| &outcome.merged);
+        self.waiting.extend(merged.filter_map(|key| tried.remove_entry(key)));
+        let room = DEAD_KEYS_MAX.saturating_sub(self.dead.len() + self.removable.len());
+        self.dead.extend(outcomes.iter().flat_map(|outcome| &outcome.dead).take(room).cloned());
         Ok(outcomes.iter().any(|outcome| outcome.had_conflicts))
     }
 
     /// Has all keys compared, unless another replicator has stored a later position in the feed of `side`.
-    async fn lose_position(&mut self, side: Side) -> Result<()> {
-        let stored = side.of(self.halves).progress().await?;
+    async fn lose_position(&mut self, Gap { side, is_loss }: Gap) -> Result<()> {
+        let stored = side.of(self.halves).stored().await?.progress;
         if stored.is_some_and(|stored| stored.resolved > side.of(&self.gathered).resolved) {
             return Ok(());
         }
         // Only the other cluster knows the keys that this one has lost. After a crash in between, the feed fails again.
-        side.other().of(self.halves).order_comparison().await?;
-        side.of(self.halves).order_comparison().await.map(drop)
+        side.other().of(self.halves).order_comparison(|receipt| receipt).await?;
+        side.of(self.halves)
+            .order_comparison(|receipt| if is_loss { receipt.map(Receipt::voided) } else { receipt })
+            .await
     }
 }
 

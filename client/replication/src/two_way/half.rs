@@ -5,14 +5,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::try_join;
-use nokv_client::{Client, ScanRange, ShownKey};
-use nokv_spaces::two_way::{Pairing, Pass, Progress, Records, decode_count, encode_count};
+use nokv_client::jobs::Backoff;
+use nokv_client::{Client, ScanRange, ShownKey, Timestamp, Transaction};
+use nokv_spaces::two_way::{Pairing, Pass, Progress, Receipt, Records, decode_count, encode_count};
 use nokv_spaces::{Directory, Layout};
 
 use super::{Error, Result, TwoWay};
 
 /// Counts of conflicts that are added up in one transaction.
 const COUNTS_PAGE: usize = 1_024;
+/// How often an order is tried again after it has met another replicator's transaction.
+const RETRIES_MAX: usize = 8;
 
 #[derive(Clone)]
 pub(super) struct Cluster {
@@ -28,6 +31,25 @@ pub(super) struct Half {
     pub(super) pairing: Pairing,
 }
 
+/// The position and the receipt in one cluster, unless they were reached with another peer.
+#[derive(Default)]
+pub(super) struct Stored {
+    pub(super) progress: Option<Progress>,
+    pub(super) receipt: Option<Receipt>,
+}
+
+impl Stored {
+    /// When the last comparison was ordered.
+    pub(super) fn compared(&self) -> Option<Timestamp> {
+        self.progress.as_ref().map(|progress| progress.compared)
+    }
+
+    /// The timestamp up to which the writes of its cluster are replicated.
+    pub(super) fn replicated(&self) -> Timestamp {
+        self.progress.as_ref().filter(|it| !it.is_comparing()).map_or(Timestamp::ZERO, |it| it.resolved)
+    }
+}
+
 impl Cluster {
     /// Says which cluster an error is from.
     pub(super) fn failed(&self) -> impl Fn(nokv_client::Error) -> Error {
@@ -37,6 +59,15 @@ impl Cluster {
     /// What the record of `key` says.
     pub(super) fn understood<T>(&self, key: &[u8], decoded: nokv_spaces::Result<T>) -> Result<T> {
         decoded.map_err(|damage| Error::Refused(format!("{}: key {:?}: {damage}", self.name, ShownKey::new(&key))))
+    }
+
+    /// Takes and releases a lock, which needs what a write needs: the permission, and a cluster that is no standby.
+    pub(super) async fn require_writable(&self, key: Bytes) -> Result<()> {
+        let mut probe = self.client.begin_pessimistic().await.map_err(self.failed())?;
+        probe.lock_keys([key]).await.map_err(self.failed())?;
+        probe.rollback();
+        let _ = tokio::time::timeout(self.client.deadline(), self.client.drain()).await;
+        Ok(())
     }
 
     /// The layout of the two-way space `name`, if there is one.
@@ -69,6 +100,13 @@ impl Cluster {
 impl TwoWay {
     /// Both halves, in the order of their creation.
     pub(super) async fn open(&self) -> Result<[Half; 2]> {
+        let [one, other] = self.paired_halves().await?;
+        self.check_merge(&one.pairing)?;
+        Ok(if one.pairing.side < other.pairing.side { [one, other] } else { [other, one] })
+    }
+
+    /// Both halves, in the order of [`TwoWay::new`].
+    pub(super) async fn paired_halves(&self) -> Result<[Half; 2]> {
         let [one, other] = self.clusters.each_ref().map(|cluster| cluster.existing_half(&self.name));
         let (one, other) = try_join(one, other).await?;
         self.check_distinct(&one.pairing, &other.pairing)?;
@@ -78,8 +116,7 @@ impl TwoWay {
                 self.name, one.cluster.name, other.cluster.name
             )));
         }
-        self.check_merge(&one.pairing)?;
-        Ok(if one.pairing.side < other.pairing.side { [one, other] } else { [other, one] })
+        Ok([one, other])
     }
 
     pub(super) fn check_distinct(&self, one: &Pairing, other: &Pairing) -> Result<()> {
@@ -121,45 +158,64 @@ impl Half {
         Error::Refused(format!("space {name:?} in {} was dropped or paired with another cluster", cluster.name))
     }
 
-    /// The stored position, unless it was reached with another peer.
-    pub(super) async fn progress(&self) -> Result<Option<Progress>> {
-        let record = self.cluster.client.get(self.records.progress_key()).await.map_err(self.cluster.failed())?;
-        self.decode_progress(record.as_ref())
-    }
-
-    fn decode_progress(&self, record: Option<&Bytes>) -> Result<Option<Progress>> {
-        let progress = record.map(Progress::decode).transpose();
-        let progress = self.cluster.understood(&self.records.progress_key(), progress)?;
-        Ok(progress.filter(|progress| progress.peer == self.pairing.peer))
-    }
-
-    /// Stores the position, unless another replicator is further. Returns false if another has ordered a comparison
-    /// since. Fails if the space was dropped or paired anew.
-    pub(super) async fn store(&self, progress: &Progress) -> Result<bool> {
-        let failed = self.cluster.failed();
-        let keys = [self.directory_key(), self.records.pairing_key(), self.records.progress_key()];
-        let mut transaction = self.cluster.client.begin().await.map_err(&failed)?;
-        let found = transaction.batch_get(keys.clone()).await.map_err(&failed)?;
-        let [named, pairing, stored] = keys.each_ref().map(|key| found.get(key));
+    /// Reads the records in a new transaction. Fails if the space was dropped or paired anew.
+    async fn begin(&self) -> Result<(Transaction, Stored)> {
+        let Self { cluster, records, .. } = self;
+        let keys = [self.directory_key(), records.pairing_key(), records.progress_key(), records.receipt_key()];
+        let transaction = cluster.client.begin().await.map_err(cluster.failed())?;
+        let found = transaction.batch_get(keys.clone()).await.map_err(cluster.failed())?;
+        let [named, pairing, progress, receipt] = keys.each_ref().map(|key| found.get(key));
         if !self.is_named_by(named) || pairing != Some(&self.pairing.encode()) {
             return Err(self.gone());
         }
-        let order = |progress: &Progress| (progress.compared, progress.resolved);
-        if let Some(later) = self.decode_progress(stored)?.filter(|stored| order(stored) > order(progress)) {
-            return Ok(later.compared == progress.compared);
-        }
-        transaction.put(self.records.progress_key(), progress.encode()).map_err(&failed)?;
-        is_committed(transaction.commit().await).map(|_| true).map_err(failed)
+        let progress = cluster.understood(&records.progress_key(), progress.map(Progress::decode).transpose())?;
+        let receipt = cluster.understood(&records.receipt_key(), receipt.map(Receipt::decode).transpose())?;
+        let peer = self.pairing.peer;
+        let (progress, receipt) = (progress.filter(|it| it.peer == peer), receipt.filter(|it| it.peer == peer));
+        Ok((transaction, Stored { progress, receipt }))
     }
 
-    /// Stores a new position, from which all keys of this cluster are compared.
-    pub(super) async fn order_comparison(&self) -> Result<Progress> {
-        let (client, failed) = (&self.cluster.client, self.cluster.failed());
-        let now = client.timestamp().await.map_err(&failed)?;
-        let pass = Some(Pass { compares: true, next: Bytes::new() });
-        let progress = Progress { peer: self.pairing.peer, compared: now, resolved: now, passed: now, pass };
-        client.put(self.records.progress_key(), progress.encode()).await.map_err(failed)?;
-        Ok(progress)
+    /// Writes those of the records that are given.
+    async fn commit(&self, mut transaction: Transaction, new: &Stored) -> nokv_client::Result<()> {
+        let progress = new.progress.as_ref().map(|it| (self.records.progress_key(), it.encode()));
+        let receipt = new.receipt.as_ref().map(|it| (self.records.receipt_key(), it.encode()));
+        for (key, record) in progress.into_iter().chain(receipt) {
+            transaction.put(key, record)?;
+        }
+        transaction.commit().await.map(drop)
+    }
+
+    pub(super) async fn stored(&self) -> Result<Stored> {
+        Ok(self.begin().await?.1)
+    }
+
+    /// Stores the position and advances the receipt, unless another replicator is further. Returns what is stored, or
+    /// `None` if a comparison was ordered since.
+    pub(super) async fn store(
+        &self,
+        progress: &Progress,
+        advance: impl FnOnce(Receipt) -> Option<Receipt>,
+    ) -> Result<Option<Stored>> {
+        let (transaction, old) = self.begin().await?;
+        let Some(stored) = old.progress.as_ref().filter(|it| it.compared == progress.compared) else { return Ok(None) };
+        let new = Stored { progress: Some(progress.clone()), receipt: old.receipt.clone().and_then(advance) };
+        let is_stored = stored.resolved <= progress.resolved
+            && is_committed(self.commit(transaction, &new).await).map_err(self.cluster.failed())?;
+        Ok(Some(if is_stored { new } else { old }))
+    }
+
+    /// Stores a new position, from which all keys of this cluster are compared, and the receipt that `edit` returns.
+    pub(super) async fn order_comparison(&self, edit: impl Fn(Option<Receipt>) -> Option<Receipt>) -> Result<()> {
+        let mut backoff = Backoff::default();
+        loop {
+            let (transaction, old) = self.begin().await?;
+            let (now, pass) = (transaction.start_ts(), Some(Pass { compares: true, next: Bytes::new() }));
+            let progress = Some(Progress { peer: self.pairing.peer, compared: now, resolved: now, passed: now, pass });
+            match self.commit(transaction, &Stored { progress, receipt: edit(old.receipt) }).await {
+                Err(nokv_client::Error::Aborted { .. }) if backoff.failures() < RETRIES_MAX => backoff.wait().await,
+                outcome => return outcome.map_err(self.cluster.failed()),
+            }
+        }
     }
 
     /// The sum of counts of conflicts.

@@ -15,12 +15,14 @@
 //! | `create.rs` | creates the space in both clusters, and pairs the two |
 //! | `half.rs` | the space in one cluster, and its records |
 //! | `follow.rs` | the replicator: feeds, passes over all keys, and its position |
+//! | `history.rs` | receipts, which show that a cluster has gone back in time |
 //! | `reconcile.rs` | reads keys in both clusters, and commits their steps |
 //! | `bounded.rs` | reads of a limited size |
 //! | `step.rs` | what to do about one key, pure |
 //! | `step_tests.rs` | the steps against a model |
 //! | `merge.rs` | what a merge function receives and returns |
 //! | `status.rs` | lag and conflicts |
+//! | `verify.rs` | compares all entries, and orders a repair |
 //! | `error.rs` | errors |
 
 mod bounded;
@@ -28,10 +30,12 @@ mod create;
 mod error;
 mod follow;
 mod half;
+mod history;
 mod merge;
 mod reconcile;
 mod status;
 mod step;
+mod verify;
 
 use std::fmt;
 use std::sync::Arc;
@@ -60,6 +64,10 @@ pub mod failpoints {
     pub const BEGIN_AFTER_READING: &str = "two-way: begin after reading";
     /// The stored position passes keys that are still to be replicated.
     pub const STORE_POSITION_EARLY: &str = "two-way: store the position early";
+    /// A cluster that has gone back in time is followed from the stored positions.
+    pub const IGNORE_HISTORIES: &str = "two-way: ignore histories";
+    /// The old entries of a cluster that has gone back are copied to the other, which has deleted them.
+    pub const REVIVE_DELETED_KEYS: &str = "two-way: revive deleted keys";
 }
 
 /// The interval of [`TwoWay::with_sweep_interval`] by default.

@@ -14,6 +14,7 @@ use nokv_spaces::two_way::{Side, Stamp, encode_count};
 use super::bounded::{READ_BYTES_MAX, bounded};
 use super::failpoints::BEGIN_AFTER_READING;
 use super::half::{Half, is_committed};
+use super::history::Past;
 use super::step::{Replica, Step, merged_stamp, next_step};
 use super::{Result, TwoWay};
 
@@ -27,15 +28,19 @@ pub(super) struct Reconciled {
     pub(super) left: Vec<Bytes>,
     /// Those of them whose new value is too large, each with the user's key.
     pub(super) oversized: Vec<(Bytes, Bytes)>,
+    /// The keys that were merged. The result has yet to reach the second cluster.
+    pub(super) merged: Vec<Bytes>,
+    /// The keys that can be removed once the receipts cover these versions.
+    pub(super) dead: Vec<(Bytes, [Timestamp; 2])>,
     /// The size of the values that were read.
     pub(super) bytes_read: usize,
     pub(super) had_conflicts: bool,
 }
 
 /// The entries and stamps of a batch in one cluster.
-struct Snapshot<'h> {
+pub(super) struct Snapshot<'h> {
     half: &'h Half,
-    at: Timestamp,
+    pub(super) at: Timestamp,
     found: BTreeMap<Bytes, Versioned>,
 }
 
@@ -54,6 +59,7 @@ impl TwoWay {
     pub(super) async fn reconcile(
         &self,
         halves: &[Half; 2],
+        past: &Past,
         keys: &[Bytes],
         reported: [Timestamp; 2],
     ) -> Result<Reconciled> {
@@ -74,13 +80,19 @@ impl TwoWay {
         let now = first.at.min(second.at);
         let bytes_read = first.found.values().chain(second.found.values()).map(|found| found.value.len()).sum();
         let mut outcome = Reconciled { bytes_read, ..Reconciled::default() };
+        let mut is_suspect = false;
         for key in keys {
             let replicas = [first.replica(key, now)?, second.replica(key, now)?];
-            let Some(step) = next_step(&replicas, self.merge.is_some()) else { continue };
+            let Some(step) = next_step(&replicas, &past.receipts, self.merge.is_some()) else { continue };
             let side = match step {
                 Step::CopyTo(side) | Step::Overrule(side) | Step::Remove(side) => side,
                 Step::Merge => Side::First,
+                Step::AwaitReceipts => {
+                    outcome.dead.push((key.clone(), replicas.map(|it| it.version)));
+                    continue;
+                }
             };
+            is_suspect |= shows_loss(&replicas, past);
             let steps = side.of_mut(&mut steps);
             if steps.bytes >= TRANSACTION_BYTES {
                 outcome.left.push(key.clone());
@@ -101,8 +113,12 @@ impl TwoWay {
                 outcome.oversized.push((key.clone(), users_key()));
                 continue;
             }
+            outcome.merged.extend((step == Step::Merge).then(|| key.clone()));
             steps.conflicts += u64::from(matches!(step, Step::Overrule(_) | Step::Merge));
             steps.write(key, new).map_err(steps.half.cluster.failed())?;
+        }
+        if is_suspect && past.sight(halves).await?.is_none() {
+            return Ok(Reconciled { left: keys.to_vec(), ..Reconciled::default() });
         }
         outcome.had_conflicts = steps.iter().any(|steps| steps.conflicts > 0);
         outcome.left.extend(try_join_all(steps.map(Steps::commit)).await?.into_iter().flatten());
@@ -110,9 +126,17 @@ impl TwoWay {
     }
 }
 
+/// True if a cluster lacks an entry that it has received. One of the two may have gone back during this session.
+fn shows_loss(replicas: &[Replica; 2], past: &Past) -> bool {
+    Side::BOTH.into_iter().any(|side| {
+        let (sent, receipt) = (side.other().of(replicas), side.of(&past.receipts).as_ref());
+        sent.is_live && side.of(replicas).is_void() && receipt.is_some_and(|it| sent.version <= it.received())
+    })
+}
+
 impl<'h> Snapshot<'h> {
     /// `None` if the values are too large to be read together.
-    async fn read(half: &'h Half, keys: &[Bytes]) -> Result<Option<Self>> {
+    pub(super) async fn read(half: &'h Half, keys: &[Bytes]) -> Result<Option<Self>> {
         let (client, failed) = (&half.cluster.client, half.cluster.failed());
         let at = client.timestamp().await.map_err(&failed)?;
         let mut stored: Vec<_> =
@@ -127,7 +151,7 @@ impl<'h> Snapshot<'h> {
         Ok(Some(Self { half, at, found }))
     }
 
-    fn replica(&self, key: &[u8], now: Timestamp) -> Result<Replica> {
+    pub(super) fn replica(&self, key: &[u8], now: Timestamp) -> Result<Replica> {
         let Half { cluster, layout, records, pairing, .. } = self.half;
         let stamp_key = records.stamp_key(key);
         let stamp = self.found.get(&stamp_key).map(|found| Ok((Stamp::decode(&found.value)?, found.version)));

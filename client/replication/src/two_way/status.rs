@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::{join, try_join3};
 use nokv_percolator::Timestamp;
 
-use super::half::Cluster;
+use super::half::{Cluster, Stored};
 use super::{Result, TwoWay};
 
 /// The state of a two-way space in one cluster.
@@ -38,7 +38,7 @@ async fn status(cluster: &Cluster, name: &str) -> Result<Status> {
     let half = cluster.existing_half(name).await?;
     let now = async { cluster.client.timestamp().await.map_err(cluster.failed()) };
     let counts = async { cluster.client.scan(half.counts(), usize::MAX).await.map_err(cluster.failed()) };
-    let (progress, now, counts) = try_join3(half.progress(), now, counts).await?;
+    let (Stored { progress, .. }, now, counts) = try_join3(half.stored(), now, counts).await?;
     let is_comparing = progress.as_ref().is_some_and(|progress| progress.is_comparing());
     let replicated = progress.map(|progress| progress.resolved).filter(|_| !is_comparing);
     let lag = replicated.map(|at| Duration::from_millis(now.physical_ms().saturating_sub(at.physical_ms())));

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use nokv_client::Versioned;
 use nokv_percolator::{Timestamp, failpoint};
 use nokv_spaces::Value;
-use nokv_spaces::two_way::{Side, Stamp, tombstone};
+use nokv_spaces::two_way::{Receipt, Side, Stamp, tombstone};
 
-use super::failpoints::{ECHO, IGNORE_VECTORS, REMOVE_UNSEEN_TOMBSTONES};
+use super::failpoints::{ECHO, IGNORE_VECTORS, REMOVE_UNSEEN_TOMBSTONES, REVIVE_DELETED_KEYS};
 
 /// One key in one cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,6 +21,9 @@ pub(super) struct Replica {
     pub(super) is_live: bool,
     /// Its version vector, including a local write since the replicator's last one.
     pub(super) stamp: Stamp,
+    /// The commit timestamps of the entry and of its stored stamp; zero for what is missing.
+    pub(super) version: Timestamp,
+    stamped: Timestamp,
 }
 
 /// The next write for a key.
@@ -34,6 +37,8 @@ pub(super) enum Step {
     Merge,
     /// Remove the tombstone or expired entry, and its stamp, from this cluster.
     Remove(Side),
+    /// Nothing yet: it can be removed once the receipts cover it.
+    AwaitReceipts,
 }
 
 /// True for a tombstone, and for an entry that has expired at `now`.
@@ -46,12 +51,12 @@ impl Replica {
     /// one transaction, so an entry of another version is a local write.
     pub(super) fn new(entry: Option<Versioned>, stamp: Option<(Stamp, Timestamp)>, now: Timestamp) -> Self {
         let Some(Versioned { value, version }) = entry else { return Self::default() };
-        let stamp = match stamp.unwrap_or_default() {
-            (stamp, stamped) if stamped == version && !failpoint::is_on(ECHO) => stamp,
+        let (mut stamp, stamped) = stamp.unwrap_or_default();
+        if stamped != version || failpoint::is_on(ECHO) {
             // The stamp may be ahead of the clock after a restore.
-            (stamp, _) => Stamp { own: version.max(stamp.own.next()), seen: stamp.seen, written: version },
-        };
-        Self { is_live: !is_dead(&value, now), stored: Some(value), stamp }
+            stamp = Stamp { own: version.max(stamp.own.next()), seen: stamp.seen, written: version };
+        }
+        Self { is_live: !is_dead(&value, now), stored: Some(value), stamp, version, stamped }
     }
 
     /// The entry and the stamp of its copy in the other cluster.
@@ -70,7 +75,7 @@ impl Replica {
     }
 
     /// True if it is dead and claims no write: anything may replace it.
-    fn is_void(&self) -> bool {
+    pub(super) fn is_void(&self) -> bool {
         !self.is_live && self.stamp.own.is_zero()
     }
 }
@@ -78,21 +83,63 @@ impl Replica {
 /// The stamp of a merge that a transaction with `start_ts` writes to the first cluster. It succeeds both writes.
 pub(super) fn merged_stamp([first, second]: &[Replica; 2], start_ts: Timestamp) -> Stamp {
     let written = first.stamp.written.max(second.stamp.written);
-    Stamp { own: start_ts.max(first.stamp.own.next()), seen: second.stamp.own, written }
+    Stamp { own: start_ts.max(first.stamp.own.max(second.stamp.seen).next()), seen: second.stamp.own, written }
+}
+
+/// True if each cluster's receipt covers the other's version, or there are no receipts.
+pub(super) fn are_received(versions: [Timestamp; 2], receipts: &[Option<Receipt>; 2]) -> bool {
+    let is_received =
+        |side: Side| side.other().of(receipts).as_ref().is_none_or(|it| *side.of(&versions) <= it.received());
+    Side::BOTH.into_iter().all(is_received)
 }
 
 /// The next step; `None` if the clusters agree and have nothing to remove.
-pub(super) fn next_step(replicas: &[Replica; 2], has_merge: bool) -> Option<Step> {
+pub(super) fn next_step(replicas: &[Replica; 2], receipts: &[Option<Receipt>; 2], has_merge: bool) -> Option<Step> {
+    if failpoint::is_on(REMOVE_UNSEEN_TOMBSTONES)
+        && let Some(side) =
+            Side::BOTH.into_iter().find(|it| it.of(replicas).stored.is_some() && !it.of(replicas).is_live)
+    {
+        return Some(Step::Remove(side));
+    }
+    let (mut judged, mut outdated) = (replicas.clone(), Vec::new());
+    for side in Side::BOTH {
+        let Some(receipt @ &Receipt { rewind: Some((began, noticed)), .. }) = side.other().of(receipts).as_ref() else {
+            continue;
+        };
+        // This cluster has gone back.
+        let (this, other) = (side.of(replicas), side.other().of(replicas));
+        let Some(stored) = &this.stored else { continue };
+        if this.version < began {
+            // The other has had this entry, so whatever it has now is later, also if that is nothing.
+            let was_received = this.version <= receipt.received() && !failpoint::is_on(REVIVE_DELETED_KEYS);
+            let differs = (this.is_live || other.is_live) && other.copy() != (stored.clone(), this.stamp);
+            // A void tombstone may stand for a later write of the other cluster, which has expired.
+            let has_ended = other.stored.is_some() && other.is_void() && other.stamp.seen == this.stamp.own;
+            outdated
+                .extend((differs && (was_received || has_ended || other.stamp.seen > this.stamp.own)).then_some(side));
+        } else if this.version != this.stamped && other.stamped < noticed {
+            // The other's stamp is about the history that has ended, whose clock may have been ahead.
+            side.other().of_mut(&mut judged).stamp.seen = Timestamp::ZERO;
+        }
+    }
+    if let [side] = outdated[..] {
+        return Some(Step::CopyTo(side));
+    }
+    match step_by_vectors(&judged, has_merge)? {
+        // Without the tombstones, only the receipts show that an older entry was deleted.
+        Step::Remove(_) if !are_received(replicas.each_ref().map(|it| it.version), receipts) => {
+            Some(Step::AwaitReceipts)
+        }
+        step => Some(step),
+    }
+}
+
+fn step_by_vectors(replicas: &[Replica; 2], has_merge: bool) -> Option<Step> {
     let [first, second] = replicas;
     let older = if first.stamp.written < second.stamp.written { Side::First } else { Side::Second };
     let find = |test: &dyn Fn(&Replica, &Replica) -> bool| {
         Side::BOTH.into_iter().find(|side| test(side.of(replicas), side.other().of(replicas)))
     };
-    if failpoint::is_on(REMOVE_UNSEEN_TOMBSTONES)
-        && let Some(side) = find(&|this, _| this.stored.is_some() && !this.is_live)
-    {
-        return Some(Step::Remove(side));
-    }
     if let Some(side) = find(&|this, other| this.is_void() && other.is_live) {
         return Some(Step::CopyTo(side));
     }

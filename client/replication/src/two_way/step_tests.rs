@@ -7,7 +7,7 @@ use fastrand::Rng;
 
 use super::*;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Cluster {
     entry: Option<Versioned>,
     stamp: Option<(Stamp, Timestamp)>,
@@ -42,6 +42,7 @@ struct Model {
     /// The programs' writes that no other has succeeded.
     latest: Vec<(Timestamp, Bytes)>,
     bits: u64,
+    receipts: [Option<Receipt>; 2],
 }
 
 fn number(stored: &Bytes) -> u64 {
@@ -90,8 +91,8 @@ impl Model {
         *replicator = Replicator::default();
         let (start_ts, now) = (first.2, first.2.min(second.2));
         let replicas = [first, second].map(|(entry, stamp, _)| Replica::new(entry, stamp, now));
-        let (side, new) = match next_step(&replicas, self.policy != Policy::LastWriteWins) {
-            None => return true,
+        let (side, new) = match next_step(&replicas, &self.receipts, self.policy != Policy::LastWriteWins) {
+            None | Some(Step::AwaitReceipts) => return true,
             Some(Step::Remove(side)) => (side, None),
             Some(Step::CopyTo(side) | Step::Overrule(side)) => (side, Some(side.other().of(&replicas).copy())),
             Some(Step::Merge) => {
@@ -119,7 +120,7 @@ impl Model {
 fn check(seed: u64, policy: Policy) -> Result<(), String> {
     let random = &mut Rng::with_seed(seed);
     let clusters = [(); 2].map(|()| Cluster { clock_ms: 1_000 + random.u64(..40), ..Cluster::default() });
-    let mut model = Model { clusters, policy, latest: Vec::new(), bits: 0 };
+    let mut model = Model { clusters, policy, latest: Vec::new(), bits: 0, receipts: [None, None] };
     let mut replicators = [(); 3].map(|()| Replicator::default());
     let pace = random.u8(2..30);
     for _ in 0..random.usize(..60) {
@@ -159,9 +160,75 @@ fn check(seed: u64, policy: Policy) -> Result<(), String> {
     if model.clusters.iter().any(is_left) { Err("a stamp is left".to_owned()) } else { Ok(()) }
 }
 
+impl Model {
+    fn settle(&mut self, random: &mut Rng) {
+        let mut replicator = Replicator::default();
+        assert!((0..400).any(|_| self.advance(&mut replicator, random)), "the steps never end");
+    }
+
+    /// Takes all steps, and stores the receipts.
+    fn confirm(&mut self, random: &mut Rng) {
+        self.settle(random);
+        let receipt = |received| Some(Receipt { histories: vec![(1, received)], ..Receipt::default() });
+        self.receipts = Side::BOTH.map(|side| receipt(self.tick(side.other())));
+    }
+
+    fn lasting(&self, side: Side) -> Option<Bytes> {
+        side.of(&self.clusters).entry.clone().map(|it| it.value).filter(|it| !is_dead(it, Timestamp::MAX))
+    }
+}
+
+#[test]
+fn a_cluster_that_goes_back_gets_the_state_of_the_other_and_keeps_its_new_writes() {
+    for seed in 0..seeds() {
+        let random = &mut Rng::with_seed(seed);
+        let (policy, side) = ([Policy::LastWriteWins, Policy::Union][random.usize(..2)], Side::BOTH[random.usize(..2)]);
+        let clusters = [(); 2].map(|()| Cluster { clock_ms: 1_000 + random.u64(..400), ..Cluster::default() });
+        let mut model = Model { clusters, policy, latest: Vec::new(), bits: 0, receipts: [None, None] };
+        let mut copies = Vec::new();
+        model.confirm(random);
+        for _ in 0..random.usize(1..8) {
+            model.write(Side::BOTH[random.usize(..2)], random);
+            copies.push((side.of(&model.clusters).clone(), side.of(&model.receipts).clone()));
+            if random.bool() {
+                model.confirm(random);
+            }
+            model.settle(random);
+            copies.push((side.of(&model.clusters).clone(), side.of(&model.receipts).clone()));
+        }
+        let (survived, bit) = (model.lasting(side.other()), model.bits + 1);
+        let is_own = side
+            .other()
+            .of(&model.clusters)
+            .stamp
+            .is_none_or(|(_, at)| at != side.other().of(&model.clusters).committed);
+        // Its clock goes back too.
+        (*side.of_mut(&mut model.clusters), *side.of_mut(&mut model.receipts)) = random.choice(copies).unwrap();
+        let (began, noticed) = (model.tick(side), model.tick(side.other()));
+        let receipt = side.other().of_mut(&mut model.receipts).as_mut().unwrap();
+        (receipt.histories, receipt.rewind) = (vec![(2, receipt.received().min(began))], Some((began, noticed)));
+        let writes_again = policy == Policy::Union && random.bool();
+        if writes_again {
+            model.write(side, random);
+        }
+        model.settle(random);
+        let [first, second] = Side::BOTH.map(|side| model.lasting(side));
+        assert_eq!(first, second, "seed {seed}");
+        if writes_again {
+            let kept = if is_own { bit | bit >> 1 } else { bit };
+            assert_eq!(number(&first.unwrap()) & kept, kept, "seed {seed}");
+        } else {
+            assert_eq!(first, survived, "seed {seed}");
+        }
+    }
+}
+
+fn seeds() -> u64 {
+    std::env::var("NOKV_MODEL_SEEDS").map_or(20_000, |seeds| seeds.parse().unwrap())
+}
+
 fn check_all(policy: Policy) {
-    let seeds = std::env::var("NOKV_MODEL_SEEDS").map_or(20_000, |seeds| seeds.parse().unwrap());
-    (0..seeds).for_each(|seed| check(seed, policy).unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}")));
+    (0..seeds()).for_each(|seed| check(seed, policy).unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}")));
 }
 
 #[test]
@@ -186,7 +253,7 @@ fn a_key_that_one_cluster_has_lost_is_copied_again_and_equal_vectors_do_not_hide
     let stored = |number| Some(Versioned { value: entry(number, None), version: at(3) });
     let received = Replica::new(stored(1), Some((stamp, at(3))), at(4));
     let lost = Replica::new(None, Some((received.copy().1, at(3))), at(4));
-    assert_eq!(next_step(&[received.clone(), lost], false), Some(Step::CopyTo(Side::Second)));
+    assert_eq!(step_by_vectors(&[received.clone(), lost], false), Some(Step::CopyTo(Side::Second)));
     let restored = Replica::new(stored(2), Some((received.copy().1, at(3))), at(4));
-    assert_eq!(next_step(&[received, restored], true), Some(Step::Merge));
+    assert_eq!(step_by_vectors(&[received, restored], true), Some(Step::Merge));
 }

@@ -134,6 +134,7 @@ pub const UNMEASURED: &[&str] = &[
     "Client::finish_decided_locks",
     "Client::finish_locks",
     "Client::hold_versions",
+    "Client::lineage_and_horizon",
     "Client::list_snapshots",
     "Client::locate",
     "Client::named_snapshot",

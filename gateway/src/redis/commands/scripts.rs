@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nokv_client::{Error, Result, ScanRange};
+use nokv_client::{Error, ErrorCode, Result, ScanRange};
 use nokv_spaces::{AccountId, Database, Scripts as Records};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc};
@@ -19,7 +19,7 @@ use crate::limits::budget::{Budget, no_memory};
 use crate::redis::connection::serve::Shared;
 use crate::redis::exec::attempt::Attempt;
 use crate::redis::exec::call::Call;
-use crate::redis::exec::database::number_of_database;
+use crate::redis::exec::database::{DATABASES, number_of_database};
 use crate::redis::exec::view::Stop;
 use crate::redis::protocol::decode::Request;
 use crate::redis::protocol::number::integer;
@@ -120,8 +120,11 @@ impl Shared {
                     return Ok(Reply::error(refused));
                 }
                 let digest = self.scripts.add(text);
-                client.put(Records::key(account, &digest), Records::record(text)).await?;
-                Ok(Reply::text(digest))
+                match client.put(Records::key(account, &digest), Records::record(text)).await {
+                    // On a standby only this gateway knows it, as on a replica of Redis.
+                    Err(error) if error.code() != ErrorCode::ReadOnly => Err(error),
+                    _ => Ok(Reply::text(digest)),
+                }
             }
             (Memory::Exists, digests) => {
                 let mut found = Vec::with_capacity(digests.len());
@@ -311,6 +314,12 @@ impl Attempt<'_> {
                 Ok(time_reply(now_us))
             }
             ("select", [_, number]) => match number_of_database(number) {
+                Ok(number) if state.is_read_only && self.shared.databases.known(number).is_none() => {
+                    let databases = &self.shared.databases;
+                    let existing = databases.decode(self.read_range(databases.records(), DATABASES).await?)?;
+                    state.database = existing.iter().find(|it| it.0 == number).map_or(databases.absent(), |it| it.1);
+                    Ok(Reply::OK)
+                }
                 Ok(number) => {
                     state.database = self.shared.databases.open(self.shared.gateway.client(), number).await?;
                     Ok(Reply::OK)

@@ -88,12 +88,6 @@ const COUNTED_BEHIND_ONE: Keys = (3, 0, 1);
 const TARGET_AND_COUNTED: Keys = (3, 0, 0);
 
 impl Command {
-    /// True if it reads keys and can change none.
-    pub(crate) fn only_reads(&self) -> bool {
-        matches!(self.access, Access::Reads | Access::ReadsMany)
-            || matches!(self.action, Action::Range(Range::DbSize | Range::Keys | Range::Scan | Range::RandomKey))
-    }
-
     /// The keys among a command's arguments.
     pub(crate) fn keys_of<'a>(&self, args: &'a [Bytes]) -> impl Iterator<Item = &'a Bytes> + use<'a> {
         let (first, last, step) = self.keys;

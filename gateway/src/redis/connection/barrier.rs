@@ -4,14 +4,14 @@
 use bytes::Bytes;
 
 use super::Connection;
+use super::bind::Group;
 use super::multi::{Queue, Watched};
 use super::session::Context;
 use crate::limits::budget::Budget;
 use crate::redis::commands::client_commands::name_it;
 use crate::redis::commands::server_commands::REDIS_VERSION;
 use crate::redis::commands::table::Action;
-use crate::redis::exec::call::Call;
-use crate::redis::exec::view::Key;
+use crate::redis::exec::execute::not_executed;
 use crate::redis::protocol::decode::Request;
 use crate::redis::protocol::number::integer;
 use crate::redis::protocol::reply::{Protocol, Reply};
@@ -146,10 +146,22 @@ impl Connection {
     }
 
     async fn watch(&mut self, names: &[Bytes]) -> Reply {
-        let database = match self.database().await {
-            Ok(database) => database,
-            Err(refused) => return refused,
-        };
+        loop {
+            self.follow_history();
+            match self.watch_once(names).await {
+                Reply::HistoryEnded if self.shared.pin.has_ended() => {}
+                reply => return reply,
+            }
+        }
+    }
+
+    async fn watch_once(&mut self, names: &[Bytes]) -> Reply {
+        if self.has_failed {
+            return not_executed();
+        }
+        if let Err(refused) = self.shared.check_login().await {
+            return refused;
+        }
         if self.session.watched.is_empty() {
             self.watched_bytes = 0;
         }
@@ -159,8 +171,7 @@ impl Connection {
                 return Reply::error(format!("ERR the watched keys are limited to {WATCHED_BYTES_MAX} bytes"));
             }
             self.watched_bytes = bytes;
-            // A copy, because `name` keeps the whole buffer of the connection alive.
-            match self.shared.watch(Key { database, name: Bytes::copy_from_slice(name) }).await {
+            match self.shared.watch(self.session.database, name).await {
                 Ok(watched) => self.session.watched.push(watched),
                 Err(error) => return self.shared.failed(&error),
             }
@@ -170,7 +181,7 @@ impl Connection {
 
     async fn exec(&mut self) -> Reply {
         let Some(queue) = self.session.queue.take() else { return Reply::error("ERR EXEC without MULTI") };
-        let watched = std::mem::take(&mut self.session.watched);
+        let mut watched = std::mem::take(&mut self.session.watched);
         if queue.is_spoilt {
             return Reply::error("EXECABORT Transaction discarded because of previous errors.");
         }
@@ -185,11 +196,10 @@ impl Connection {
                 }
                 Action::Entries(_) | Action::Waits(_) | Action::Range(_) | Action::Script(_) => {
                     // Not an error of this command: the others must not run without it.
-                    let database = match self.database().await {
-                        Ok(database) => database,
-                        Err(failed) => return failed,
-                    };
-                    match Call::new(command, args, database, self.shared.limits.key_bytes) {
+                    if self.has_failed {
+                        return not_executed();
+                    }
+                    match self.call(command, args) {
                         Ok(call) => {
                             calls.push(call);
                             replies.push(None);
@@ -206,13 +216,13 @@ impl Connection {
             }
             replies.push(Some(reply));
         }
-        match self.shared.run_exactly(&calls, &watched).await {
-            Ok(Some(outcomes)) => {
+        match self.run_group(&mut calls, Group::Exec(&mut watched)).await.map(|mut replies| replies.pop()) {
+            Ok(Some(Reply::Array(outcomes))) => {
                 let mut outcomes = outcomes.into_iter();
                 let reply = |known: Option<Reply>| known.or_else(|| outcomes.next()).unwrap_or(Reply::Nil);
                 Reply::Array(replies.into_iter().map(reply).collect())
             }
-            Ok(None) => Reply::NilArray,
+            Ok(_) => Reply::NilArray,
             Err(failed) => failed,
         }
     }

@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use axum::http::HeaderValue;
 use bytes::Bytes;
-use nokv_client::{Client, Error, Refusal, Token};
+use nokv_client::{Client, Error, HistoryPin, Refusal, Token};
 use nokv_spaces::AccountId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Connection;
+use super::multi::Watched;
 use super::serve::Shared;
 use super::session::Session;
 use crate::Denial;
@@ -37,7 +38,15 @@ pub(crate) struct Login {
     id: AccountId,
     /// Who the token stands for, if there is one.
     user: Option<String>,
-    seen: Mutex<Instant>,
+    /// When the account last had this id, in the history of its [`Shared`].
+    seen: Mutex<Option<Instant>>,
+}
+
+impl Login {
+    /// The same, to be checked before its next command.
+    pub(super) fn unchecked(&self) -> Self {
+        Self { account: self.account.clone(), id: self.id, user: self.user.clone(), seen: Mutex::default() }
+    }
 }
 
 /// What the cluster says about a password.
@@ -93,7 +102,11 @@ impl Connection {
     }
 
     fn become_user(&mut self, shared: Arc<Shared>) {
-        self.shared = shared;
+        if !Arc::ptr_eq(&self.shared, &shared.current()) {
+            // They belong to the databases of the previous user.
+            self.session.watched.iter_mut().for_each(Watched::invalidate);
+        }
+        self.shared = shared.current();
         let shown = self.shared.login.as_ref().map_or(NOBODY, |login| &login.account);
         self.session.shown.state.lock().user = shown.to_owned();
         self.share = self.shared.share(&self.session);
@@ -226,8 +239,9 @@ impl Shared {
         if accounts::check_name(account).is_err() {
             return Err(wrong());
         }
-        let found = accounts::create(self.gateway.client(), account).await.map_err(refused)?;
-        Ok(self.with(self.gateway.client().clone(), None, account, found.id))
+        let client = self.gateway.client().pinned(&HistoryPin::default());
+        let found = accounts::create(&client, account).await.map_err(refused)?;
+        Ok(self.with(client, None, account, found.id))
     }
 
     /// Databases of an account, by the right of a token and the user that it stands for, whose own account it is if
@@ -263,7 +277,7 @@ impl Shared {
         let (token, user) = who.unzip();
         let make = || {
             let user = user.map(str::to_owned);
-            let login = Login { account: account.to_owned(), id, user, seen: Mutex::new(Instant::now()) };
+            let login = Login { account: account.to_owned(), id, user, seen: Mutex::default() };
             Ok::<_, Infallible>(Arc::new(Self::of_login(self, self.gateway.of_client(client), login, id)))
         };
         let Ok(logged_in) = self.logins.find((token, account.to_owned(), id), make);
@@ -273,12 +287,12 @@ impl Shared {
     /// Refuses what is asked in the name of an account that is gone.
     pub(crate) async fn check_login(&self) -> Result<(), Reply> {
         let Some(login) = self.login.as_ref().filter(|login| login.id != AccountId::NONE) else { return Ok(()) };
-        if login.seen.lock().elapsed() < WAITS.trusted {
+        if login.seen.lock().is_some_and(|seen| seen.elapsed() < WAITS.trusted) {
             return Ok(());
         }
         match Box::pin(find(self.gateway.client(), &login.account)).await {
             Ok(found) if found == Some(login.id) => {
-                *login.seen.lock() = Instant::now();
+                *login.seen.lock() = Some(Instant::now());
                 Ok(())
             }
             Err(KvError::Client(error)) if !is_forbidden(&error) => Err(self.failed(&error)),

@@ -9,9 +9,11 @@
 //! | `multi.rs` | `MULTI`, `EXEC` and `WATCH` |
 //! | `input.rs`, `output.rs` | requests that are not answered yet; replies that are not sent yet |
 //! | `run.rs` | runs the collected commands within the byte budget |
+//! | `bind.rs` | looks up their databases, in the cluster's current history |
 //! | `barrier.rs` | commands that wait for all earlier commands of the connection |
 
 pub(super) mod barrier;
+pub(super) mod bind;
 pub(super) mod in_memory;
 pub(super) mod input;
 pub(super) mod log_in;
@@ -26,11 +28,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nokv_spaces::{Database, SpaceId};
 use nokv_transport::tls::Peer;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
 
+use self::bind::Group;
 use self::input::Input;
 use self::output::Output;
 use self::serve::Shared;
@@ -212,11 +214,12 @@ impl Connection {
                     let _ =
                         Box::pin(tokio::time::timeout(ROLE_WAIT_MAX, self.shared.gateway.client().timestamp())).await;
                 }
+                self.follow_history();
                 let reply = run(&mut Context { session: &mut self.session, shared: &self.shared }, &request);
                 self.call_bytes += memory_of(&request) + reply.memory();
                 self.replies.push(Some(reply));
             }
-            Action::Entries(_) | Action::Script(_) => match self.call(command, request).await {
+            Action::Entries(_) | Action::Script(_) => match self.call(command, request) {
                 Ok(call) => {
                     self.call_bytes += memory_of(&call.args);
                     self.calls.push(call);
@@ -243,8 +246,8 @@ impl Connection {
         let reply = if let Action::BarrierCommand(alone) = command.action {
             Budget::new().run(self.run_alone(alone, request)).await
         } else {
-            match (self.call(command, request).await, command.action) {
-                (Ok(call), Action::Range(range)) => self.run_range(range, &call).await,
+            match (self.call(command, request), command.action) {
+                (Ok(mut call), Action::Range(range)) => self.run_single(&mut call, Group::Range(range)).await,
                 (Ok(call), _) => return Ok(Some(call)),
                 (Err(refused), _) => refused,
             }
@@ -268,26 +271,14 @@ impl Connection {
         self.admit(command).await.map(|()| command)
     }
 
-    /// The database that is selected, unless an earlier command of the pipeline was not served.
-    pub(super) async fn database(&self) -> Result<Database, Reply> {
+    /// A command on the database that is selected, unless one of its keys is too long, or an earlier command of the
+    /// pipeline was not served.
+    pub(super) fn call(&self, command: &'static Command, args: Request) -> Result<Call, Reply> {
         if self.has_failed {
             return Err(not_executed());
         }
-        self.shared.check_login().await?;
-        let client = self.shared.gateway.client();
-        self.shared.databases.open(client, self.session.database).await.map_err(|error| self.shared.failed(&error))
-    }
-
-    /// A command on the database that is selected, unless one of its keys is too long.
-    pub(super) async fn call(&self, command: &'static Command, args: Request) -> Result<Call, Reply> {
-        let database = match self.database().await {
-            // A standby cannot create a database that its primary has never used. No space has the id 0.
-            Err(refused) if refused.is_read_only() && command.only_reads() => {
-                Database::of(self.shared.databases.account(), SpaceId(0))
-            }
-            opened => opened?,
-        };
-        Call::new(command, args, database, self.shared.limits.key_bytes)
+        let call = Call::new(command, args, self.shared.databases.absent(), self.shared.limits.key_bytes)?;
+        Ok(Call { selected: self.session.database, ..call })
     }
 }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use nokv_client::{Result, Timestamp, Versioned};
 use nokv_spaces::Value;
 
@@ -57,17 +58,28 @@ impl Queue {
 #[derive(Clone, Debug)]
 pub(crate) struct Watched {
     pub(crate) key: Key,
+    /// The number of its database.
+    pub(super) selected: usize,
     /// `None`: it was not there.
     version: Option<Timestamp>,
 }
 
+impl Watched {
+    /// Makes the key count as changed.
+    pub(super) fn invalidate(&mut self) {
+        self.version = Some(Timestamp::MAX);
+    }
+}
+
 impl Shared {
-    /// Notes what a key is now.
-    pub(crate) async fn watch(&self, key: Key) -> Result<Watched> {
+    /// Notes what a key of the database `selected` is now.
+    pub(crate) async fn watch(&self, selected: usize, name: &[u8]) -> Result<Watched> {
         let client = self.gateway.client();
+        // A copy, because `name` keeps the whole buffer of the connection alive.
+        let key = Key { database: self.databases.find(client, selected).await?, name: Bytes::copy_from_slice(name) };
         let now = self.clock.now(client).await?;
         let found = client.get_with_version(key.entry()).await?;
-        Ok(Watched { key, version: version(found.as_ref(), now) })
+        Ok(Watched { key, selected, version: version(found.as_ref(), now) })
     }
 
     /// Runs all commands as one; `None` if a watched key has changed. An error is the reply to the whole block.
@@ -98,7 +110,7 @@ impl Attempt<'_> {
             let Some(begun) = self.begun().await? else { return Ok(false) };
             let entries = watched.iter().map(|watched| watched.key.entry()).collect();
             let found = begun.transaction.batch_get_committed(entries, begun.read_ts()).await?;
-            for Watched { key, version: before } in watched {
+            for Watched { key, version: before, .. } in watched {
                 let found = found.get(&key.entry());
                 if version(found, self.now()) != *before {
                     return Ok(false);

@@ -5,6 +5,7 @@ use std::io;
 
 use tokio::time::Instant;
 
+use super::bind::Group;
 use super::{Connection, Wire};
 use crate::limits::budget::Budget;
 use crate::redis::commands::ranges::Range;
@@ -35,7 +36,7 @@ impl Connection {
                 outcomes = group.into_iter();
             }
             let reply = reply.or_else(|| outcomes.next()).unwrap_or(Reply::Nil);
-            if matches!(reply, Reply::Error(_) | Reply::OverBudget) {
+            if matches!(reply, Reply::Error(_) | Reply::OverBudget | Reply::HistoryEnded) {
                 self.shared.gateway.metrics().redis_errors.inc();
             }
             self.output.push(reply, self.session.protocol);
@@ -53,21 +54,24 @@ impl Connection {
     }
 
     /// Runs and removes the first of `calls`: `at_once` of them, which is lowered until they fit the budget.
-    async fn run_some(&self, calls: &mut Vec<Call>, at_once: &mut usize) -> Vec<Reply> {
-        while (*at_once).min(calls.len()) > 1 {
-            let group = calls.get(..*at_once).unwrap_or(calls);
-            let count = group.len();
-            let replies = Budget::new().run(self.shared.run(group)).await;
-            if !replies.iter().all(|reply| *reply == Reply::OverBudget) {
-                calls.drain(..count);
-                return replies;
-            }
-            *at_once = count.div_ceil(4);
+    async fn run_some(&mut self, calls: &mut Vec<Call>, at_once: &mut usize) -> Vec<Reply> {
+        loop {
+            let count = (*at_once).min(calls.len());
+            let replies = match self.run_group(calls.get_mut(..count).unwrap_or_default(), Group::Pipeline).await {
+                Ok(replies) if count > 1 && replies.iter().all(|reply| *reply == Reply::OverBudget) => {
+                    *at_once = count.div_ceil(4);
+                    continue;
+                }
+                // Those that only read need no database to be created.
+                Err(refused) if count > 1 && !refused.ends_pipeline() => {
+                    *at_once = 1;
+                    continue;
+                }
+                outcome => outcome.unwrap_or_else(|failed| vec![failed]),
+            };
+            calls.drain(..replies.len().min(count));
+            return replies;
         }
-        let count = calls.len().min(1);
-        let replies = Budget::new().run(self.shared.run(calls.get(..count).unwrap_or_default())).await;
-        calls.drain(..count);
-        replies
     }
 
     pub(super) async fn run_range(&self, range: Range, call: &Call) -> Reply {

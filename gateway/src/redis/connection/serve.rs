@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::http::HeaderValue;
-use nokv_client::Client;
+use nokv_client::{Client, HistoryPin};
 use nokv_spaces::{AccountId, Counts, HEAD_BYTES_MAX};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
@@ -31,14 +31,17 @@ use crate::redis::exec::snapshot_reads::SnapshotReads;
 use crate::redis::exec::view::Limits;
 use crate::redis::exec::waiters::Waiters;
 
-/// What the connections of a gateway share.
+/// What the connections of a gateway share, in one history of the cluster.
 pub(crate) struct Shared {
+    /// The pin of the gateway's client. When it ends, all that is cached here is given up for `next`.
+    pub(crate) pin: HistoryPin,
+    next: OnceLock<Arc<Shared>>,
     pub(crate) gateway: Gateway,
     pub(crate) began: Instant,
     pub(crate) databases: Databases,
     pub(crate) clock: Clock,
-    pub(crate) cursors: Cursors,
-    pub(crate) scripts: Scripts,
+    pub(crate) cursors: Arc<Cursors>,
+    pub(crate) scripts: Arc<Scripts>,
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) turns: KeyLocks,
     pub(crate) pause: KnownPause,
@@ -59,18 +62,21 @@ impl Shared {
     pub(crate) fn new(gateway: Gateway) -> Self {
         let options = gateway.client().options();
         let string_bytes = options.value_bytes_max.saturating_sub(HEAD_BYTES_MAX);
+        let pin = HistoryPin::default();
         Self {
             limits: Limits {
                 string_bytes,
                 key_bytes: options.key_bytes_max,
                 transaction_keys: options.transaction_keys_max,
             },
-            gateway,
+            gateway: gateway.of_client(gateway.client().pinned(&pin)),
+            pin,
+            next: OnceLock::new(),
             began: Instant::now(),
             databases: Databases::default(),
             clock: Clock::default(),
-            cursors: Cursors::default(),
-            scripts: Scripts::default(),
+            cursors: Arc::default(),
+            scripts: Arc::default(),
             sessions: Arc::default(),
             turns: KeyLocks::default(),
             pause: KnownPause::default(),
@@ -86,6 +92,26 @@ impl Shared {
 }
 
 impl Shared {
+    /// The same for the latest history that is known.
+    pub(crate) fn current(self: &Arc<Self>) -> Arc<Self> {
+        let mut current = self;
+        while current.pin.has_ended() {
+            current = current.next.get_or_init(|| {
+                Arc::new(Self {
+                    databases: Databases::of_account(self.databases.account()),
+                    login: self.login.as_ref().map(Login::unchecked),
+                    // Script texts and the names at which scans continue hold in any history.
+                    scripts: self.scripts.clone(),
+                    cursors: self.cursors.clone(),
+                    sessions: self.sessions.clone(),
+                    began: self.began,
+                    ..Self::new(self.gateway.clone())
+                })
+            });
+        }
+        current.clone()
+    }
+
     /// The same for those who have logged in.
     pub(crate) fn of_login(home: &Self, gateway: Gateway, login: Login, account: AccountId) -> Self {
         let (databases, sessions) = (Databases::of_account(account), home.sessions.clone());

@@ -145,7 +145,7 @@ mod tests {
             let client = Client::connect_to_cluster([], Options::default());
             let shared = Arc::new(Shared::new(Gateway::new(client, slog::Logger::root(slog::Discard, slog::o!()))));
             let (command, args) = (by_name("get").unwrap(), vec!["get".into(), "key".into()]);
-            let call = Call { command, args, database: Database::new(SpaceId(1)) };
+            let call = Call { command, args, selected: 0, database: Database::new(SpaceId(1)) };
             assert_eq!(shared.run_in_batch(&call.only_key().unwrap(), call).now_or_never(), None);
             shared
         });

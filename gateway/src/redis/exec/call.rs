@@ -1,5 +1,5 @@
 //! A command that is ready to run, and its keys.
-//! Its database is open, so that it can be run as often as need be.
+//! It can be run as often as need be.
 
 use bytes::Bytes;
 use nokv_percolator::failpoint;
@@ -16,7 +16,9 @@ use crate::testing::failpoints::LINDEX_WITHOUT_SNAPSHOT;
 pub(crate) struct Call {
     pub(crate) command: &'static Command,
     pub(crate) args: Request,
-    /// The database that was selected.
+    /// The number of the database that its connection had selected.
+    pub(crate) selected: usize,
+    /// The database that it runs on. A connection looks it up before each run.
     pub(crate) database: Database,
 }
 
@@ -35,7 +37,7 @@ impl Call {
                 "ERR a key is longer than {bytes_max} bytes (each zero byte counts as two)"
             )));
         }
-        Ok(Self { command, args, database })
+        Ok(Self { command, args, selected: 0, database })
     }
 
     /// The entries that it names.

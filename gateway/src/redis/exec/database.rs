@@ -1,8 +1,8 @@
 //! Databases: each number that `SELECT` knows stands for a space of the cluster.
-//! It is made when it is first used, by whichever gateway comes first.
+//! It is made when it is first written to, by whichever gateway comes first.
 
 use nokv_client::{Client, Error, Pair, Result, ScanRange};
-use nokv_spaces::{AccountId, Damage, Database, Directory, Kind};
+use nokv_spaces::{AccountId, Damage, Database, Directory, Kind, SpaceId};
 use parking_lot::Mutex;
 
 use super::view::{Outcome, Stop};
@@ -11,7 +11,8 @@ use crate::redis::protocol::number::{integer, within};
 /// Databases of a connection.
 pub(crate) const DATABASES: usize = 16;
 
-/// The databases of an account, or those that belong to none. They are never dropped, so what was found once stays.
+/// The databases of an account, or those that belong to none. They are never dropped, so what was found stays for
+/// as long as the history of the cluster lasts.
 #[derive(Debug, Default)]
 pub(crate) struct Databases([Mutex<Option<Database>>; DATABASES], AccountId);
 
@@ -43,9 +44,40 @@ impl Databases {
         all
     }
 
-    /// The database with this number, if it was opened before.
-    pub(crate) fn known(&self, number: usize) -> Option<Database> {
+    /// Stands for a database that does not exist. No space has its id, so it reads as empty. It is never written to.
+    pub(crate) fn absent(&self) -> Database {
+        Database::of(self.1, SpaceId(0))
+    }
+
+    /// The result of the last lookup, which may be [`Self::absent`].
+    pub(crate) fn last_seen(&self, number: usize) -> Option<Database> {
         self.0.get(number).and_then(|known| *known.lock())
+    }
+
+    /// The database with this number, if it is known to exist.
+    pub(crate) fn known(&self, number: usize) -> Option<Database> {
+        self.last_seen(number).filter(|database| *database != self.absent())
+    }
+
+    /// The database with this number, or [`Self::absent`]. Writes nothing.
+    ///
+    /// # Errors
+    /// As [`Client::get`].
+    pub(crate) async fn find(&self, client: &Client, number: usize) -> Result<Database> {
+        if let Some(database) = self.known(number) {
+            return Ok(database);
+        }
+        let Some(record) = client.get(self.directory().key(&number.to_string())).await? else {
+            return Ok(self.0.get(number).map_or(self.absent(), |known| *known.lock().get_or_insert(self.absent())));
+        };
+        self.keep(client, number, Database::of(self.1, understood(self.directory().space(&record))?.id)).await
+    }
+
+    async fn keep(&self, client: &Client, number: usize, database: Database) -> Result<Database> {
+        // It is never looked up again, so the pin must end if its record is lost.
+        client.anchor_pin().await?;
+        self.0.get(number).into_iter().for_each(|known| *known.lock() = Some(database));
+        Ok(database)
     }
 
     /// All databases that were ever used, with their numbers.
@@ -87,7 +119,7 @@ impl Databases {
         Ok(all)
     }
 
-    /// The database with this number, which is below [`DATABASES`].
+    /// The database with this number, which is below [`DATABASES`]. Creates it if it does not exist.
     ///
     /// # Errors
     /// As [`Client::run`].
@@ -96,8 +128,7 @@ impl Databases {
             return Ok(database);
         }
         let database = Box::pin(find_or_make(client, self.directory(), number)).await?;
-        self.0.get(number).into_iter().for_each(|known| *known.lock() = Some(database));
-        Ok(database)
+        Box::pin(self.keep(client, number, database)).await
     }
 }
 
@@ -111,10 +142,7 @@ async fn find_or_make(client: &Client, directory: Directory<'static>, number: us
             if let Some(record) = transaction.get(&key).await? {
                 return Ok(Database::of(directory.part, understood(directory.space(&record))?.id));
             }
-            let last_key = Directory::last_id_key(directory.part);
-            let last = transaction.get(&last_key).await?;
-            let (id, last) = understood(Directory::next_id(last.as_ref()))?;
-            transaction.put(&last_key, last)?;
+            let id = transaction.allocate_id(directory.part, &[Kind::Database]).await?;
             transaction.put(&key, Directory::record(id))?;
             Ok::<_, Error>(Database::of(directory.part, id))
         })

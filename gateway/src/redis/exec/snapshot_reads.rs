@@ -211,7 +211,8 @@ mod tests {
         let client = Client::connect_to_cluster([silent.local_addr().unwrap().to_string()], Options::default());
         let shared = Arc::new(Shared::new(Gateway::new(client, slog::Logger::root(slog::Discard, slog::o!()))));
         let args = std::iter::once("mget").chain(["key"; CALLS_MAX]).map(Bytes::from).collect();
-        let calls = [Call { command: by_name("mget").unwrap(), args, database: Database::new(SpaceId(1)) }];
+        let calls =
+            [Call { command: by_name("mget").unwrap(), args, selected: 0, database: Database::new(SpaceId(1)) }];
         let began = Instant::now();
         let replies = join_all((0..40).map(|_| shared.read_in_round(&calls))).await;
         assert!(replies.iter().flatten().all(Reply::ends_pipeline), "{replies:?}");

@@ -16,6 +16,7 @@ use super::waiters::Waiter;
 use crate::limits::budget::Budget;
 use crate::redis::commands::table::by_name;
 use crate::redis::commands::wait_commands::waits_for;
+use crate::redis::connection::bind::Group;
 use crate::redis::connection::input::Input;
 use crate::redis::connection::serve::Shared;
 use crate::redis::connection::{Connection, Stream};
@@ -34,7 +35,7 @@ impl Connection {
     /// The reply to a command that may wait; `None` if the other side is gone, or the gateway stops.
     pub(crate) async fn wait(
         &mut self,
-        call: Call,
+        mut call: Call,
         socket: &mut Stream,
         input: &mut Input,
         stopped: &mut watch::Receiver<bool>,
@@ -43,14 +44,21 @@ impl Connection {
         // A time that makes no sense is the command's to refuse.
         let time_max = waits_for(call.command.name, &call.args).unwrap_or_default();
         let until = time_max.and_then(|time| Instant::now().checked_add(time));
-        let first = self.shared.run_one_call(call.clone()).await;
+        let first = self.run_single(&mut call, Group::Pipeline).await;
         if !matches!(first, Reply::Nil | Reply::NilArray) {
             return Ok(Some(first));
         }
-        let waiter = Waiter::new(&self.shared, call.sources(), call.command.name.starts_with("bz"));
+        let mut waiter = Waiter::new(&self.shared, call.sources(), call.command.name.starts_with("bz"));
         let (mut pause, mut nothing, mut looked) = (PAUSE, Reply::NilArray, Instant::now());
         loop {
             if waiter.is_first() || looked.elapsed() >= QUEUED_PAUSE {
+                if self.shared.pin.has_ended() {
+                    match self.run_single(&mut call, Group::Pipeline).await {
+                        Reply::Nil | Reply::NilArray => {}
+                        reply => return Ok(Some(reply)),
+                    }
+                    waiter = Waiter::new(&self.shared, call.sources(), call.command.name.starts_with("bz"));
+                }
                 nothing = match self.shared.look(&call).await {
                     Ok(reply) => return Ok(Some(reply)),
                     Err(nothing) => nothing,
@@ -97,7 +105,7 @@ impl Shared {
         let Some(command) = by_name(look) else { return Err(Reply::NilArray) };
         let keys = call.sources().into_iter().map(|key| key.name);
         let args = std::iter::once(Bytes::from_static(look.as_bytes())).chain(keys).collect();
-        let (reply, is_there) = match self.run_one_call(Call { command, args, database: call.database }).await {
+        let (reply, is_there) = match self.run_one_call(Call { command, args, ..*call }).await {
             Reply::Integer(0) => return Err(Reply::NilArray),
             Reply::Integer(_) => (self.run_one_call(call.clone()).await, true),
             refused => (refused, false),
@@ -110,6 +118,7 @@ impl Shared {
             }
             // It is looked for again, but who has waited in vain hears of it.
             Reply::Error(text) if text.starts_with("TRYAGAIN") => Err(reply),
+            Reply::HistoryEnded => Err(reply),
             _ => Ok(reply),
         }
     }

@@ -8,6 +8,9 @@ use super::number::float_text;
 use crate::limits::budget::{Budget, is_over_budget, over_budget};
 use crate::limits::memory::Held;
 
+/// The text of [`Reply::HistoryEnded`].
+pub(crate) const HISTORY_ENDED: &str = "TRYAGAIN the cluster was restored, recovered or given another replication role";
+
 /// Version of the protocol that a connection speaks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Protocol {
@@ -42,6 +45,8 @@ pub(crate) enum Reply {
     NilArray,
     /// The error of commands that together exceeded the byte budget. None of them has written anything.
     OverBudget,
+    /// The error of a command whose database or time belongs to an earlier history. It has written nothing.
+    HistoryEnded,
 }
 
 impl Reply {
@@ -64,6 +69,9 @@ impl Reply {
         if is_over_budget(error) {
             return Self::OverBudget;
         }
+        if error.code() == nokv_client::ErrorCode::HistoryEnded {
+            return Self::HistoryEnded;
+        }
         let code = match error {
             _ if error.code() == nokv_client::ErrorCode::ReadOnly => "READONLY",
             Error::Aborted { .. } | Error::Unavailable { .. } | Error::Locked { .. } => "TRYAGAIN",
@@ -82,15 +90,11 @@ impl Reply {
         Self::error(format!("{code} {error}{advice}"))
     }
 
-    /// True for the refusal of a write by a standby.
-    pub(crate) fn is_read_only(&self) -> bool {
-        matches!(self, Self::Error(text) if text.starts_with("READONLY "))
-    }
-
     /// True for the errors after which the rest of a pipeline must not run, because the client may send it again.
     pub(crate) fn ends_pipeline(&self) -> bool {
         let codes = ["TRYAGAIN ", "UNDETERMINED ", "UNCONFIRMED "];
-        matches!(self, Self::Error(text) if codes.iter().any(|code| text.starts_with(code)))
+        matches!(self, Self::HistoryEnded)
+            || matches!(self, Self::Error(text) if codes.iter().any(|code| text.starts_with(code)))
     }
 
     /// The memory that it takes beyond its own size, in bytes. Strings that it shares were counted when they were read.
@@ -136,6 +140,7 @@ impl Reply {
             Self::Status(word) => line(out, b'+', word.replace(['\r', '\n'], " ").as_bytes()),
             // A line end within would begin another reply.
             Self::Error(text) => line(out, b'-', text.replace(['\r', '\n'], " ").as_bytes()),
+            Self::HistoryEnded => line(out, b'-', HISTORY_ENDED.as_bytes()),
             Self::OverBudget => line(out, b'-', format!("ERR {}", over_budget()).as_bytes()),
             Self::Integer(number) => line(out, b':', number.to_string().as_bytes()),
             Self::Verbatim(text) if is_third => string(out, b'=', b"txt:", &text),

@@ -7,7 +7,7 @@ use mlua::{Lua, Table, Value};
 use super::memory;
 use crate::limits::budget::over_budget;
 use crate::redis::protocol::number::float_text;
-use crate::redis::protocol::reply::Reply;
+use crate::redis::protocol::reply::{HISTORY_ENDED, Reply};
 
 /// Tables within tables.
 const DEPTH_MAX: usize = 100;
@@ -73,6 +73,7 @@ pub(super) fn to_lua(lua: &Lua, reply: Reply, is_third: bool) -> mlua::Result<Va
         Reply::Simple(word) => field(lua, "ok", word),
         Reply::Status(word) => field(lua, "ok", lua.create_string(word)?),
         Reply::Error(text) => error(lua, &text),
+        Reply::HistoryEnded => error(lua, HISTORY_ENDED),
         Reply::OverBudget => error(lua, &format!("ERR {}", over_budget())),
         Reply::Integer(number) => Ok(Value::Number(number as f64)),
         Reply::Bulk(bytes) | Reply::Verbatim(bytes) => text(&bytes),

@@ -1,13 +1,14 @@
 //! Roles, users and tokens as placement keeps them: read whole, changed one at a time. A change that depends on what
 //! was read is refused if somebody else changed something meanwhile, and then made anew.
 
-use nokv_access::{ROOT, Rules};
+use nokv_access::{Caller, ROOT, Rules};
 use nokv_client::Following;
+use nokv_placement::state::State;
 use nokv_proto::accesspb::access_change::Change;
 use nokv_proto::accesspb::{AccessChange, AccessTable, Role, Token, User};
 use nokv_proto::errors;
 use nokv_proto::nokvpb::placement_client::PlacementClient;
-use nokv_proto::nokvpb::{ChangeAccessRequest, GetAccessRequest, GetAccessResponse};
+use nokv_proto::nokvpb::{ChangeAccessRequest, GetAccessRequest, GetAccessResponse, WhoAmIRequest};
 use tonic::Code;
 
 use crate::cli::cluster::placement_calls::PlacementCalls;
@@ -43,6 +44,17 @@ impl PlacementCalls {
     /// The table alone.
     pub(crate) async fn access_table(&self) -> Result<AccessTable, Failure> {
         Ok(self.access().await?.table.unwrap_or_default())
+    }
+
+    /// Checks `change` as placement would, and returns the table without it.
+    pub(crate) async fn check_access_change(&self, change: Change) -> Result<AccessTable, Failure> {
+        let table = self.access_table().await?;
+        let asked = self.ask(|leader| async move {
+            PlacementClient::new(leader.channel()).who_am_i(WhoAmIRequest { cluster_id: leader.cluster_id }).await
+        });
+        let caller = Some(asked.await?.user).filter(|user| !user.is_empty()).map_or(Caller::Node, Caller::User);
+        let checked = State::check_access_change(table.clone(), change, &caller);
+        checked.map(|()| table).map_err(|refusal| Failure::refused(refusal.to_string()))
     }
 
     /// Makes the change that `edit` wants in view of the table, if it wants one.

@@ -11,10 +11,11 @@ use nokv_proto::nokvpb::AccessFollower;
 use nokv_topology::KeyText;
 use serde_json::{Value, json};
 
-use super::access_calls::rules;
+use super::access_calls::{role, rules, token, user};
 use crate::auth_text::{GrantText, TableText};
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::connect::block_on;
+use crate::cli::consent::ConsentArgs;
 use crate::cli::data::write_command::definite;
 use crate::cli::exit::{Answer, Exit, Failure};
 use crate::cli::region::args::ClusterArgs;
@@ -79,6 +80,8 @@ struct ImportArgs {
     /// JSON file from `nokv auth export`; importing does not enable or disable access control
     file: PathBuf,
     #[command(flatten)]
+    consent: ConsentArgs,
+    #[command(flatten)]
     cluster: ClusterArgs,
 }
 
@@ -118,6 +121,22 @@ pub(crate) fn run(args: &AuthCommandArgs) -> Result<Answer, Failure> {
 
 async fn import(args: &ImportArgs) -> Result<Answer, Failure> {
     let new = auth_file::read_part(&args.file).map_err(Failure::usage)?;
+    if args.consent.shows_preview() {
+        let placement = args.cluster.placement()?;
+        let old = placement.check_access_change(Change::PutAll(new.clone())).await?;
+        let roles = new.roles.iter().filter(|it| role(&old, &it.name).is_ok_and(|old| old != *it)).count();
+        let users = new.users.iter().filter(|it| user(&old, &it.name).is_ok_and(|old| old != *it)).count();
+        let tokens = new.tokens.iter().filter(|it| token(&old, &it.name).is_ok_and(|old| old != *it)).count();
+        let preview = placement
+            .preview(format!("import {}", args.file.display()))
+            .await?
+            .harmless_if(roles + users + tokens == 0);
+        let preview =
+            preview.item("roles to replace", roles).item("users to replace", users).item("tokens to replace", tokens);
+        if let Some(answer) = args.consent.confirm(&preview, args.cluster.output.json)? {
+            return Ok(answer);
+        }
+    }
     let edit = |_: &_| Ok(Some(Change::PutAll(new.clone())));
     args.cluster.placement()?.edit_access(edit).await?;
     let [roles, users, tokens] = [new.roles.len(), new.users.len(), new.tokens.len()];

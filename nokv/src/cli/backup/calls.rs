@@ -6,6 +6,7 @@ use std::time::Duration;
 use indicatif::{ProgressBar, ProgressStyle};
 use nokv_proto::nokvpb::backup_client::BackupClient;
 use nokv_proto::version::Feature;
+use nokv_server::backup::DELETION_BEGUN;
 use nokv_transport::Channel;
 use tokio::time::Instant;
 use tonic::{Code, Status};
@@ -33,6 +34,11 @@ pub(super) async fn on_leader<T>(
             Err(status) => status,
         };
         let status = match status.code() {
+            _ if status.metadata().contains_key(DELETION_BEGUN) => {
+                return Err(
+                    Failure::error(status.message()).after_change("see `nokv backup list`, and repeat the command")
+                );
+            }
             Code::FailedPrecondition | Code::Aborted => return Err(Failure::refused(status.message())),
             Code::Unimplemented => return Err(Failure::refused(Feature::Backup.refusal())),
             // The connection has broken.

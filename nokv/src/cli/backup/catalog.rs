@@ -1,6 +1,8 @@
 //! `nokv backup list`, `verify` and `delete`.
 //! With `--offline` the first two read the location themselves, with the code that a node uses.
 
+use std::num::NonZeroU64;
+
 use indicatif::HumanBytes;
 use nokv_backup::Storage;
 use nokv_proto::nokvpb::backup_info::State;
@@ -11,7 +13,7 @@ use nokv_proto::nokvpb::{
 use serde_json::{Value, json};
 
 use super::calls::{interrupted, on_leader, progress_bar};
-use super::command::{DeleteArgs, ReadArgs, VerifyArgs};
+use super::command::{DeleteArgs, LocationArgs, ReadArgs, VerifyArgs};
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::exit::{Answer, Exit, Failure};
 use crate::cli::moment::date_of;
@@ -43,10 +45,16 @@ fn state(backup: &BackupInfo) -> String {
     backup.state().as_str_name().to_lowercase()
 }
 
+/// A node of release 0.3 does not send it.
+fn history(backup: &BackupInfo) -> u64 {
+    if backup.history == 0 { backup.cluster_id } else { backup.history }
+}
+
 fn to_json(it: &BackupInfo) -> Value {
     json!({
         "id": it.id, "time": date_of(it.id), "kind": kind(it), "state": state(it),
         "parent": Some(it.parent).filter(|&id| id != 0), "cluster_id": it.cluster_id, "scheduled": it.scheduled,
+        "history": history(it),
         "files": it.files, "bytes": it.bytes, "records": it.records, "raw_pairs": it.raw_pairs,
         "problem": Some(&it.problem).filter(|text| !text.is_empty()),
         "overlapped_until": Some(it.overlapped_until).filter(|&timestamp| timestamp != 0),
@@ -54,18 +62,40 @@ fn to_json(it: &BackupInfo) -> Value {
 }
 
 fn intervals_json(intervals: &[BackupInterval]) -> Value {
-    intervals.iter().map(|it| json!({ "from": it.from_ts, "to": it.to_ts })).collect()
+    let to_json = |it: &BackupInterval| match it.history {
+        0 => json!({ "from": it.from_ts, "to": it.to_ts }),
+        history => json!({ "from": it.from_ts, "to": it.to_ts, "history": history }),
+    };
+    intervals.iter().map(to_json).collect()
 }
 
 /// A line for each interval.
 fn interval_lines(label: &str, intervals: &[BackupInterval]) -> String {
     let moment = |timestamp| format!("{timestamp} ({})", date_of(timestamp));
-    intervals.iter().map(|it| format!("{label} from {} to {}\n", moment(it.from_ts), moment(it.to_ts))).collect()
+    let line = |it: &BackupInterval| {
+        let history = if it.history == 0 { String::new() } else { format!(" in history {}", it.history) };
+        format!("{label} from {} to {}{history}\n", moment(it.from_ts), moment(it.to_ts))
+    };
+    intervals.iter().map(line).collect()
+}
+
+fn table(backups: &[BackupInfo]) -> String {
+    let mut table = Table::new(&["ID", "TIME", "KIND", "PARENT", "STATE", "RECORDS", "SIZE", "CLUSTER", "HISTORY"]);
+    for it in backups {
+        let [parent, cluster, history] =
+            [it.parent, it.cluster_id, history(it)].map(|id| if id == 0 { String::new() } else { id.to_string() });
+        let totals =
+            (it.state() == State::Complete).then(|| [it.records.to_string(), HumanBytes(it.bytes).to_string()]);
+        let state = state(it) + if it.overlapped_until == 0 { "" } else { ",overlapped" };
+        let cells = [it.id.to_string(), date_of(it.id), kind(it).unwrap_or_default().to_owned(), parent, state];
+        table.row(cells.into_iter().chain(totals.unwrap_or_default()).chain([cluster, history]));
+    }
+    table.render()
 }
 
 pub(super) async fn list(args: &ReadArgs) -> Result<Answer, Failure> {
     let request = ListBackupsRequest { location: args.at.location.clone() };
-    let ListBackupsResponse { backups, windows } = match offline(args)? {
+    let ListBackupsResponse { backups, mut windows, owner, history: current, denied } = match offline(args)? {
         Some(storage) => nokv_server::backup::list(&storage).await.map_err(failure)?,
         None => {
             let listed = on_leader(&args.at.cluster, async |mut client| client.list_backups(request.clone()).await);
@@ -74,26 +104,30 @@ pub(super) async fn list(args: &ReadArgs) -> Result<Answer, Failure> {
     };
     if args.at.cluster.output.json {
         let backups: Vec<_> = backups.iter().map(to_json).collect();
-        return Ok(Answer::json(&json!({ "backups": backups, "windows": intervals_json(&windows) })));
+        let ([owner, history], windows) = ([owner, current].map(NonZeroU64::new), intervals_json(&windows));
+        return Ok(Answer::json(
+            &json!({ "backups": backups, "windows": windows, "owner": owner, "history": history }),
+        ));
     }
-    let mut table = Table::new(&["ID", "TIME", "KIND", "PARENT", "STATE", "RECORDS", "SIZE"]);
-    for it in &backups {
-        let parent = if it.parent == 0 { String::new() } else { it.parent.to_string() };
-        let totals =
-            (it.state() == State::Complete).then(|| [it.records.to_string(), HumanBytes(it.bytes).to_string()]);
-        let state = state(it) + if it.overlapped_until == 0 { "" } else { ",overlapped" };
-        let cells = [it.id.to_string(), date_of(it.id), kind(it).unwrap_or_default().to_owned(), parent, state];
-        table.row(cells.into_iter().chain(totals.unwrap_or_default()));
-    }
+    let has_others = backups.iter().any(|it| ![0, current].contains(&history(it)));
+    windows.iter_mut().filter(|_| !has_others).for_each(|window| window.history = 0);
     let mut notes: Vec<_> = backups.iter().map(|it| it.problem.as_str()).filter(|text| !text.is_empty()).collect();
+    notes.dedup();
+    let of_others = format!("the current history is {current}; retention does not delete the backups of others");
+    notes.extend((has_others && current != 0).then_some(of_others.as_str()));
+    notes.extend(Some(denied.as_str()).filter(|text| !text.is_empty()));
     let none = match args.at.location.as_str() {
         "" => "there are no backups in the default location".to_owned(),
         location => format!("there are no backups in {location:?}"),
     };
     notes.extend(backups.is_empty().then_some(none.as_str()));
     if backups.iter().any(|it| it.raw_pairs > 0) {
-        notes.push("raw keys are only in full backups, each region as of the moment when it was read");
+        notes.push(
+            "a backup has the raw keys of each region as of the moment when it was read; incremental backups from \
+             before cluster version 0.4 have none",
+        );
     }
+    notes.extend((!windows.is_empty()).then_some(super::log::NO_RAW_KEYS));
     if backups.iter().any(|it| it.overlapped_until != 0) {
         notes.push(
             "an overlapped backup ran during a range deletion or a restore, and may lack those keys; it needs the log \
@@ -103,7 +137,7 @@ pub(super) async fn list(args: &ReadArgs) -> Result<Answer, Failure> {
     let newest = backups.iter().filter(|it| it.state() == State::Complete).map(|it| it.id).max().unwrap_or(0);
     let of_log = if args.offline { None } else { super::log::note_after(&args.at.cluster, newest).await };
     notes.extend(of_log.as_deref());
-    let answer = Answer::ok(table.render() + &interval_lines("restorable", &windows));
+    let answer = Answer::ok(table(&backups) + &interval_lines("restorable", &windows));
     Ok(if notes.is_empty() { answer } else { answer.with_note(notes.join("\nnote: ")) })
 }
 
@@ -134,11 +168,39 @@ pub(super) async fn verify(args: &VerifyArgs) -> Result<Answer, Failure> {
     Ok(answer.with_exit(if damaged == 0 { Exit::Ok } else { Exit::Error }))
 }
 
+/// True if the placement leader knows nothing of histories.
+async fn is_release_0_3(at: &LocationArgs) -> bool {
+    let request = ListBackupsRequest { location: at.location.clone() };
+    let listed = on_leader(&at.cluster, async |mut client| client.list_backups(request.clone()).await).await;
+    listed.is_ok_and(|it| it.get_ref().history == 0 && it.get_ref().denied.is_empty())
+}
+
 pub(super) async fn delete(args: &DeleteArgs) -> Result<Answer, Failure> {
-    let DeleteArgs { id, cascade, with_log, .. } = *args;
-    let request = DeleteBackupRequest { location: args.at.location.clone(), id, cascade, with_log };
-    let response = on_leader(&args.at.cluster, async |mut client| client.delete_backup(request.clone()).await);
-    let DeleteBackupResponse { deleted, log_files } = response.await?.into_inner();
+    let (DeleteArgs { id, cascade, with_log, consent, .. }, cluster) = (args.clone(), &args.at.cluster);
+    let call = async |id, dry_run_id| {
+        let (location, take_over) = (args.at.location.clone(), args.owner.take_over);
+        let request = DeleteBackupRequest { location, id, cascade, with_log, take_over, dry_run_id };
+        on_leader(cluster, async |mut client| Ok(client.delete_backup(request.clone()).await?.into_inner())).await
+    };
+    if consent.shows_preview() {
+        let DeleteBackupResponse { deleted, location, log_segments, remaining, .. } = match call(0, id).await {
+            Err(_) if is_release_0_3(&args.at).await => {
+                return Err(Failure::refused("the placement leader is too old to show what would be deleted")
+                    .with_advice("upgrade it, or delete without a preview by --yes"));
+            }
+            checked => checked?,
+        };
+        let preview = cluster.placement()?.preview(format!("delete backup {id}")).await?.item("location", location);
+        let preview = preview
+            .item("backups to delete", deleted.len())
+            .field("backups", deleted)
+            .item("log segments to delete", log_segments)
+            .item("intact backups left in its history", remaining);
+        if let Some(answer) = consent.confirm(&preview, cluster.output.json)? {
+            return Ok(answer);
+        }
+    }
+    let DeleteBackupResponse { deleted, log_files, .. } = call(id, 0).await?;
     let mut lines: Vec<_> = deleted.iter().map(|id| format!("deleted backup {id}")).collect();
     lines.extend((log_files > 0).then(|| format!("deleted log files: {log_files}")));
     Ok(said(args.at.cluster.output.json, lines.join("\n"), &json!({ "deleted": deleted, "log_files": log_files })))

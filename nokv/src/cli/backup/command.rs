@@ -8,6 +8,7 @@ use clap::{Args, Subcommand};
 use super::log::{self, LogCommand};
 use super::{catalog, create, schedule};
 use crate::cli::connect::block_on;
+use crate::cli::consent::ConsentArgs;
 use crate::cli::exit::{Answer, Failure};
 use crate::cli::moment::parse_age;
 use crate::cli::region::args::ClusterArgs;
@@ -52,6 +53,13 @@ pub(super) struct LocationArgs {
     pub(super) cluster: ClusterArgs,
 }
 
+#[derive(Clone, Copy, Debug, Args)]
+pub(super) struct OwnerArgs {
+    /// Use a location that was emptied or belongs to another cluster. That cluster's backups then stop
+    #[arg(long)]
+    pub(super) take_over: bool,
+}
+
 #[derive(Clone, Debug, Args)]
 pub(super) struct CreateArgs {
     /// Copy only the changes since the newest backup. If its versions have been garbage collected, the backup is full
@@ -66,6 +74,8 @@ pub(super) struct CreateArgs {
     /// Continue an unfinished backup
     #[arg(long, value_name = "ID", conflicts_with_all = ["incremental", "without_users"], value_parser = id())]
     pub(super) resume: Option<u64>,
+    #[command(flatten)]
+    pub(super) owner: OwnerArgs,
     #[command(flatten)]
     pub(super) at: LocationArgs,
 }
@@ -102,6 +112,10 @@ pub(super) struct DeleteArgs {
     #[arg(long)]
     pub(super) with_log: bool,
     #[command(flatten)]
+    pub(super) owner: OwnerArgs,
+    #[command(flatten)]
+    pub(super) consent: ConsentArgs,
+    #[command(flatten)]
     pub(super) at: LocationArgs,
 }
 
@@ -129,6 +143,8 @@ pub(super) struct ScheduleArgs {
     /// Leave out users, roles and tokens
     #[arg(long)]
     pub(super) without_users: bool,
+    #[command(flatten)]
+    pub(super) owner: OwnerArgs,
     #[command(flatten)]
     pub(super) at: LocationArgs,
 }

@@ -4,6 +4,7 @@
 use indicatif::HumanBytes;
 use nokv_proto::jobs::detached;
 use nokv_proto::nokvpb::CreateBackupRequest;
+use nokv_proto::version::Feature;
 use serde_json::json;
 
 use super::calls::{interrupted, on_leader, progress_bar};
@@ -21,6 +22,7 @@ pub(super) async fn run(args: &CreateArgs) -> Result<Answer, Failure> {
         hold_for_s: args.hold_for.unwrap_or_default().as_secs(),
         without_users: args.without_users,
         resume_id: args.resume.unwrap_or(0),
+        take_over: args.owner.take_over,
     };
     let (stop, request_id) = (interruption()?, rand::random::<u64>() | 1);
     let bar = progress_bar("{bar:30} {pos}/{len} ranges, {elapsed}, {wide_msg}");
@@ -31,7 +33,7 @@ pub(super) async fn run(args: &CreateArgs) -> Result<Answer, Failure> {
             if progress.complete {
                 return Ok(progress);
             }
-            request.resume_id = progress.id;
+            (request.resume_id, request.take_over) = (progress.id, false);
             bar.set_length(progress.ranges);
             bar.set_position(progress.ranges_done);
             bar.set_message(format!("{} {}", HumanBytes(progress.bytes), progress.waiting_for));
@@ -67,5 +69,14 @@ pub(super) async fn run(args: &CreateArgs) -> Result<Answer, Failure> {
         let note = "the backup is full: this location has no intact backup whose versions are still held (--hold-for)";
         return Ok(answer.with_note(note.to_owned()));
     }
+    if parent.is_some() && !has_raw_increments(args).await {
+        return Ok(answer.with_note("below cluster version 0.4, raw keys are only in full backups".to_owned()));
+    }
     Ok(answer)
+}
+
+/// False also if the cluster version is unknown.
+async fn has_raw_increments(args: &CreateArgs) -> bool {
+    let Ok(placement) = args.at.cluster.placement() else { return false };
+    placement.link().cluster_version().await.is_ok_and(|version| version.enables(Feature::Histories))
 }

@@ -10,11 +10,13 @@ use nokv_proto::nokvpb::feed_state_client::FeedStateClient;
 use nokv_proto::nokvpb::{LogBackupRequest, LogBackupResponse, LogBackupTask, StartLogBackupRequest};
 use serde_json::json;
 
-use super::command::LocationArgs;
+use super::command::{LocationArgs, OwnerArgs};
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::exit::{Answer, Exit, Failure};
 use crate::cli::moment::{date_of, parse_age};
 use crate::cli::region::args::ClusterArgs;
+
+pub(super) const NO_RAW_KEYS: &str = "raw keys are not in the log; they are restored as of the last backup";
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum LogCommand {
@@ -42,6 +44,8 @@ pub(super) struct StartArgs {
     #[arg(long, value_name = "DURATION", default_value = "48h", value_parser = parse_age)]
     log_hold_max: Duration,
     #[command(flatten)]
+    owner: OwnerArgs,
+    #[command(flatten)]
     at: LocationArgs,
 }
 
@@ -64,7 +68,7 @@ impl StartArgs {
             hold_max_ms: ms(self.log_hold_max),
             ..LogBackupTask::default()
         };
-        StartLogBackupRequest { task: Some(task) }
+        StartLogBackupRequest { task: Some(task), take_over: self.owner.take_over }
     }
 }
 
@@ -94,7 +98,8 @@ pub(super) async fn run(command: &LogCommand) -> Result<Answer, Failure> {
     };
     let lag_s = Timestamp(now).physical_ms().saturating_sub(Timestamp(task.checkpoint).physical_ms()) / 1_000;
     let mut text = format!(
-        "state:       {state}\nlocation:    {}\nstart:       {} ({})\ncheckpoint:  {} ({}, {lag_s} s ago)",
+        "state:       {state}\nlocation:    {}\nstart:       {} ({})\ncheckpoint:  {} ({}, {lag_s} s ago)\n\
+         raw keys:    only in backups",
         task.target,
         task.start_ts,
         date_of(task.start_ts),
@@ -111,10 +116,10 @@ pub(super) async fn run(command: &LogCommand) -> Result<Answer, Failure> {
     });
     let answer = said(command.cluster().output.json, text, &value);
     Ok(match command {
-        LogCommand::Start(_) => answer.with_note(
-            "a point-in-time restore needs a backup from the start of the log or later: see `nokv backup create`"
-                .into(),
-        ),
+        LogCommand::Start(_) => answer.with_note(format!(
+            "a point-in-time restore needs a backup from the start of the log or later: see `nokv backup create`\n\
+             note: {NO_RAW_KEYS}"
+        )),
         LogCommand::Status(_) if task.stopped || !error.is_empty() => answer.with_exit(Exit::Error),
         LogCommand::Status(_) if task.last_break_ts != 0 => answer.with_note(break_note(&task)),
         _ => answer,
@@ -128,6 +133,10 @@ pub(super) async fn note_after(cluster: &ClusterArgs, newest: u64) -> Option<Str
 }
 
 fn break_note(task: &LogBackupTask) -> String {
+    if task.last_break_ts == task.start_ts {
+        return "the log was restarted in a new history; restoring that needs a backup taken after its start"
+            .to_owned();
+    }
     format!(
         "a key range was deleted or restored, or had a late commit, at {} ({}); restoring it to a later time needs a \
          backup taken after that",

@@ -31,9 +31,10 @@ pub(super) async fn run(command: &ScheduleCommand) -> Result<Answer, Failure> {
     if schedule.as_ref().is_some_and(|it| it.every_s == 0 || it.keep_s == 0 || it.full_every_s < it.every_s) {
         return Err(Failure::usage("--every and --keep must be at least 1s, and --full-every at least --every"));
     }
+    let take_over = matches!(command, ScheduleCommand::Set(args) if args.owner.take_over);
     let response = on_leader(command.cluster(), async |mut client| match command {
         ScheduleCommand::Show(_) => client.get_backup_schedule(GetBackupScheduleRequest {}).await,
-        _ => client.set_backup_schedule(SetBackupScheduleRequest { schedule: schedule.clone() }).await,
+        _ => client.set_backup_schedule(SetBackupScheduleRequest { schedule: schedule.clone(), take_over }).await,
     });
     let BackupScheduleResponse { schedule, last_backup, last_error } = response.await?.into_inner();
     let is_json = command.cluster().output.json;

@@ -84,6 +84,10 @@ fn text(view: &ViewResponse) -> String {
     }
     text.push_str(&replication_line(view));
     text.push_str(&version_line(view));
+    if let Some(it) = view.generation.filter(|it| it.cause() != nokv_proto::history::Cause::Created) {
+        let date = crate::cli::moment::date_of(it.begin_ts);
+        text.push_str(&format!("history: {:016x} since {date}, when {}\n", it.id, it.cause().clause()));
+    }
     text.push('\n');
     text.push_str(&store_table(&view.stores));
     text.push('\n');
@@ -114,6 +118,8 @@ pub(crate) fn status_json(view: &ViewResponse) -> Value {
     json!({
         "cluster_id": view.cluster_id,
         "cluster_version": Version::of_field(&view.cluster_version).to_string(),
+        "history": view.generation.map(|it| json!({ "id": format!("{:016x}", it.id), "cause": it.cause().name(),
+            "branch_ts": it.branch_ts, "begin_ts": it.begin_ts })),
         "placement": { "leader_store_id": view.leader_store_id, "member_store_ids": view.member_store_ids },
         "stores": view.stores.iter().map(store_json).collect::<Vec<_>>(),
         "regions": view.regions,

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use nokv_client::{PlacementLeader, PlacementLink};
-use nokv_proto::errors::{self, released};
+use nokv_proto::errors::{self, ErrorCode, released};
 use nokv_proto::nokvpb::placement_client::PlacementClient;
 use nokv_proto::nokvpb::{
     ChangeSnapshotRequest, ChangeStoreRequest, OperatorView, PlacementChangeResponse, ViewRequest, ViewResponse,
@@ -13,8 +13,10 @@ pub(crate) use nokv_server::doctor::words::mib;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Response, Status};
 
+use crate::cli::connect::ConnectArgs;
+use crate::cli::consent::Preview;
 use crate::cli::exit::{Answer, Failure};
-use crate::cli::find_args::unreached;
+use crate::cli::find_args::{NO_PLACEMENT, unreached};
 use crate::cli::region::args::ClusterArgs;
 
 /// The pause between two tries while placement has no leader.
@@ -33,6 +35,20 @@ impl ClusterArgs {
     }
 }
 
+impl ConnectArgs {
+    /// The preview of `action`, and placement if the cluster has it.
+    pub(in crate::cli) async fn preview(&self, action: String) -> Result<(Preview, Option<PlacementCalls>), Failure> {
+        let deadline = Instant::now() + Duration::from_secs(self.stores.timeout);
+        let placement = PlacementCalls { link: self.find.link(self.stores.scope.into())?, deadline };
+        match (placement.preview(action.clone()).await, &self.find.nodes.config) {
+            (Err(failure), Some(file)) if failure.reason == Some(NO_PLACEMENT) => {
+                Ok((Preview::new(action).item("topology file", file.display().to_string()), None))
+            }
+            (preview, _) => Ok((preview?, Some(placement))),
+        }
+    }
+}
+
 impl PlacementCalls {
     pub(crate) fn link(&self) -> &PlacementLink {
         &self.link
@@ -45,6 +61,20 @@ impl PlacementCalls {
             PlacementClient::new(leader.channel()).view(request).await
         })
         .await
+    }
+
+    /// The preview of `action` in this cluster.
+    pub(in crate::cli) async fn preview(&self, action: String) -> Result<Preview, Failure> {
+        let leader = self.ask(|leader| std::future::ready(Ok(Response::new(leader)))).await?;
+        Ok(Preview::new(action).cluster(leader.cluster_id, &leader.address))
+    }
+
+    /// Checks the right `operate` with a call that needs it and changes nothing: no snapshot has an empty name.
+    pub(crate) async fn require_operator(&self) -> Result<(), Failure> {
+        match self.change_snapshot("", 0).await {
+            Err(failure) if errors::code_of(&failure.text) == Some(ErrorCode::NotFound) => Ok(()),
+            outcome => outcome,
+        }
     }
 
     /// Has a store leave, or stay.

@@ -90,7 +90,7 @@ async fn status(args: &ClusterArgs) -> Result<Answer, Failure> {
 async fn finish(args: &ClusterArgs) -> Result<Answer, Failure> {
     let placement = args.placement()?;
     let call = placement.ask(|leader| async move {
-        let request = ClusterVersionRequest { cluster_id: leader.cluster_id };
+        let request = ClusterVersionRequest { cluster_id: leader.cluster_id, ..Default::default() };
         match UpgradeClient::new(leader.channel()).finish_upgrade(request).await {
             Err(status) if status.code() == Code::Unimplemented => {
                 let refused = format!("the node at {} runs NoKV {}: upgrade it first", leader.address, Version::BASE);

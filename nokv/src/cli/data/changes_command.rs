@@ -1,14 +1,15 @@
 //! `nokv changes`: prints the change feed, a line for each event, until it is interrupted.
-//! A named feed is acknowledged only up to what has been written to standard output.
+//! A named feed is acknowledged only up to what has been read from standard output.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use nokv_client::{Change, ChangeEvent, Changes, Client, NamedFeed, ScanRange, Timestamp, is_reserved};
+use nokv_client::{Change, ChangeEvent, Changes, Client, FeedPosition, NamedFeed, ScanRange, Timestamp, is_reserved};
 use nokv_topology::{KeyText, ValueText};
 use serde_json::{Value, json};
 
+use super::feed_output::FeedOutput;
 use super::read_command::with_base64;
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::connect::{ConnectArgs, Timestamps};
@@ -29,8 +30,8 @@ pub(crate) struct ChangesArgs {
     /// Show the entries of this space instead of plain keys
     #[arg(long, value_name = "NAME")]
     space: Option<String>,
-    /// Start after this point in time: a timestamp, an age (10m), a date (2026-01-31T12:00Z) or a snapshot name.
-    /// Default: the position of --name, or now
+    /// Start after this point in time: a timestamp, an age (10m), a date (2026-01-31T12:00Z) or a snapshot name;
+    /// or resume from the position of an event in JSON. Default: the position of --name, or now
     #[arg(long, value_name = "MOMENT")]
     from: Option<Moment>,
     /// Store the position in the cluster under this name, and hold back garbage collection there for 24 hours
@@ -62,28 +63,40 @@ pub(crate) fn run(args: &ChangesArgs) -> Result<Answer, Failure> {
             return Ok(said(json, format!("feed {name} removed"), &json!({ "name": name, "removed": true })));
         }
         let now = client.timestamp().await?;
-        let from = match &args.from {
-            Some(moment) => moment.version(&client, &args.connect).await?,
-            None => named.as_ref().and_then(NamedFeed::position).unwrap_or(now),
+        let position = match &args.from {
+            Some(moment) => position_of(moment, &client, &args.connect).await?,
+            None => named.as_ref().and_then(NamedFeed::position).unwrap_or(now).into(),
         };
+        let from = position.timestamp();
         if from > client.timestamp().await? {
             return Err(Failure::usage(format!("--from {from} is in the future")));
         }
         if let (Some(name), None, None) = (&args.name, &args.from, named.as_ref().and_then(NamedFeed::position)) {
             note(&format!("feed {name} is new or has expired; it starts now"));
         }
-        let changes = subscribe(&client, args, from).await?;
+        let changes = subscribe(&client, args, from).await?.resuming(position);
         acknowledge(&mut named, from).await?;
-        let mut printed = from;
+        let mut output = FeedOutput::new(from);
         let stop = interruption()?;
         let until = if args.no_follow { now } else { Timestamp::MAX };
         tokio::select! {
-            outcome = follow(changes, args, until, &mut named, &mut printed) => outcome?,
+            outcome = follow(changes, args, until, &mut named, &mut output) => outcome?,
             _ = stop => {}
         }
-        acknowledge(&mut named, printed).await?;
+        acknowledge(&mut named, output.delivered()).await?;
         Ok(Answer::ok(""))
     })
+}
+
+async fn position_of(moment: &Moment, client: &Client, connect: &ConnectArgs) -> Result<FeedPosition, Failure> {
+    match moment {
+        Moment::Timestamp(timestamp) => Ok((*timestamp).into()),
+        Moment::Snapshot(text) if text.parse::<FeedPosition>().is_ok() => Ok(text.parse::<FeedPosition>()?),
+        _ => {
+            let timestamp = moment.version(client, connect).await?;
+            Ok(FeedPosition::in_history(client.lineage().await?.current(), timestamp))
+        }
+    }
 }
 
 async fn subscribe(client: &Client, args: &ChangesArgs, from: Timestamp) -> Result<Changes, Failure> {
@@ -105,7 +118,7 @@ async fn follow(
     args: &ChangesArgs,
     until: Timestamp,
     named: &mut Option<NamedFeed>,
-    printed: &mut Timestamp,
+    output: &mut FeedOutput,
 ) -> Result<(), Failure> {
     let mut acknowledged = Instant::now();
     loop {
@@ -116,20 +129,23 @@ async fn follow(
             }
             event => event?,
         };
-        match std::io::stdout().write_all(lines(&event, args).as_bytes()) {
+        match output.write(&lines(&event, changes.position(), args)) {
             Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => return Ok(()),
             written => {
                 written.map_err(|error| Failure::error(format!("failed to write to standard output: {error}")))?
             }
         }
         let ChangeEvent::Resolved(resolved) = event else { continue };
-        *printed = resolved;
+        output.resolve(resolved);
         if resolved >= until {
+            if named.is_some() && !output.drain().await {
+                note("some changes were not read from the pipe; the next run repeats them");
+            }
             return Ok(());
         }
         if acknowledged.elapsed() >= ACKNOWLEDGE {
             acknowledged = Instant::now();
-            match acknowledge(named, resolved).await {
+            match acknowledge(named, output.delivered()).await {
                 Err(error) if error.is_retryable() => note(&format!("{error}; the position was not stored")),
                 outcome => outcome?,
             }
@@ -149,17 +165,21 @@ fn note(text: &str) {
 }
 
 /// Resolved timestamps are for programs, and are printed only as JSON.
-fn lines(event: &ChangeEvent, args: &ChangesArgs) -> String {
+fn lines(event: &ChangeEvent, position: FeedPosition, args: &ChangesArgs) -> String {
     let json = args.connect.output.json;
     let is_shown = |change: &&Change| args.space.is_some() || !is_reserved(&change.key);
     let of_changes = |changes: &[Change]| -> String {
-        let line = |change| if json { format!("{}\n", change_json(change)) } else { change_text(change) };
+        let line = |change| if json { format!("{}\n", change_json(change, position)) } else { change_text(change) };
         changes.iter().filter(is_shown).map(line).collect()
     };
     let of_range = |kind: &str, range: &ScanRange, timestamp: &Timestamp| {
         let (start, end) = (KeyText::from_bytes(range.start.as_ref()), KeyText::from_bytes(range.end.as_ref()));
         if json {
-            return format!("{}\n", json!({ "type": kind, "start": start, "end": end, "timestamp": timestamp.0 }));
+            return format!(
+                "{}\n",
+                json!({ "type": kind, "start": start, "end": end, "timestamp": timestamp.0,
+                    "position": position.to_string() })
+            );
         }
         format!("{timestamp}\t{kind}\t{start}\t{end}\n")
     };
@@ -169,7 +189,7 @@ fn lines(event: &ChangeEvent, args: &ChangesArgs) -> String {
         ChangeEvent::RangeDeleted { range, timestamp } => of_range("range_deleted", range, timestamp),
         ChangeEvent::Invalidated { range, timestamp } => of_range("invalidated", range, timestamp),
         ChangeEvent::Resolved(resolved) if json => {
-            format!("{}\n", json!({ "type": "resolved", "timestamp": resolved.0 }))
+            format!("{}\n", json!({ "type": "resolved", "timestamp": resolved.0, "position": position.to_string() }))
         }
         _ => String::new(),
     }
@@ -183,7 +203,7 @@ fn change_text(change: &Change) -> String {
     }
 }
 
-fn change_json(change: &Change) -> Value {
+fn change_json(change: &Change, position: FeedPosition) -> Value {
     with_base64(json!({
         "type": if change.value.is_some() { "put" } else { "delete" },
         "key": KeyText::from_bytes(change.key.as_ref()),
@@ -191,5 +211,6 @@ fn change_json(change: &Change) -> Value {
         "timestamp": change.commit_ts.0,
         "start_ts": change.start_ts.0,
         "expires_at_ms": change.expires_at_ms,
+        "position": position.to_string(),
     }))
 }

@@ -2,7 +2,7 @@
 //! one of a node that was stopped is read only, and nothing in it changes.
 
 use std::fs::{self, DirEntry, File};
-use std::io::{self, Write};
+use std::io::{self, Seek as _, Write};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -13,9 +13,11 @@ use nokv_percolator::Timestamp;
 use nokv_topology::{KeyText, ValueText};
 use serde_json::{Value, json};
 
+use super::load_command::open_rewindable;
 use super::read_command::{SCAN_LIMIT_MAX, row_json, row_text, value_answer};
-use super::record_file::{FileArgs, as_export, invalid_input, open};
+use super::record_file::{FileArgs, Records, as_export, invalid_input, open};
 use super::write_command::definite;
+use crate::cli::consent::{ConsentArgs, Preview};
 use crate::cli::exit::{Answer, Failure};
 use crate::node::consistency::Parts;
 use crate::stopped_node::{Seen, StoppedNode};
@@ -96,6 +98,8 @@ enum DbCommand {
         file: PathBuf,
         #[command(flatten)]
         options: Box<FileArgs>,
+        #[command(flatten)]
+        consent: ConsentArgs,
     },
 }
 
@@ -134,18 +138,38 @@ pub(crate) fn run(args: &DbArgs) -> Result<Answer, Failure> {
         }
         DbCommand::Salvage { to } => super::salvage_command::run(dir, to, args.json),
         DbCommand::Export { file } => export(&to_read()?, file, args.json),
-        DbCommand::Import { file, options } => {
-            let options = options.parse(false)?;
-            let db = to_write(dir, "import")?;
-            let source = as_export(open(file)?, options).map_err(invalid_input)?;
-            let pairs = db.import(source).map_err(|error| match error {
-                Error::Stream(cause) => invalid_input(cause),
-                error => error.into(),
-            })?;
-            db.close()?;
-            Ok(done(args.json, &json!({ "pairs": pairs }), format!("{pairs} pairs loaded")))
+        DbCommand::Import { file, options, consent } => import(dir, file, options, *consent, args.json),
+    }
+}
+
+fn import(dir: &Path, path: &Path, options: &FileArgs, consent: ConsentArgs, json: bool) -> Result<Answer, Failure> {
+    let options = options.parse(false)?;
+    let shows_preview = consent.shows_preview() && (consent.dry_run || is_used(dir));
+    let mut file = if shows_preview { open_rewindable(path) } else { open(path) }?;
+    if shows_preview {
+        let opened = is_used(dir).then(|| Opened::to_read(dir)).transpose()?;
+        let db = opened.as_ref().map(|opened| opened.program("import")).transpose()?;
+        let (start, mut pairs, mut replaced) = (file.stream_position().map_err(invalid_input)?, 0_u64, 0_u64);
+        for record in Records::new(&file, options.clone()) {
+            let record = record.map_err(invalid_input)?;
+            let stored = db.map(|db| db.get(&record.key)).transpose()?.flatten();
+            pairs += 1;
+            replaced += u64::from(stored.is_some_and(|stored| stored != record.value));
+        }
+        file.seek(io::SeekFrom::Start(start)).map_err(invalid_input)?;
+        let preview = Preview::new(format!("import {} into {}", path.display(), dir.display()));
+        let preview = preview.item("pairs", pairs).item("values to replace", replaced).harmless_if(replaced == 0);
+        if let Some(answer) = consent.confirm(&preview, json)? {
+            return Ok(answer);
         }
     }
+    let db = to_write(dir, "import")?;
+    let pairs = db.import(as_export(file, options).map_err(invalid_input)?).map_err(|error| match error {
+        Error::Stream(cause) => invalid_input(cause),
+        error => error.into(),
+    })?;
+    db.close()?;
+    Ok(done(json, &json!({ "pairs": pairs }), format!("{pairs} pairs loaded")))
 }
 
 impl Opened {
@@ -255,10 +279,14 @@ fn scan(opened: &Opened, (start, end): (&KeyText, &KeyText), limit: usize, json:
     Ok(if notes.is_empty() { answer } else { answer.with_note(notes.join("; ")) })
 }
 
+fn is_used(dir: &Path) -> bool {
+    let counts = |file: io::Result<DirEntry>| !file.is_ok_and(|file| file.file_name() == "lost+found");
+    dir.read_dir().is_ok_and(|mut files| files.any(counts))
+}
+
 /// Opens a program's directory to write. One that is there is only read until it is known to be one.
 fn to_write(dir: &Path, what: &str) -> Result<Db, Failure> {
-    let is_used = |file: io::Result<DirEntry>| !file.is_ok_and(|file| file.file_name() == "lost+found");
-    if dir.read_dir().is_ok_and(|mut files| files.any(is_used)) {
+    if is_used(dir) {
         Opened::to_read(dir)?.program(what)?;
     }
     Ok(Db::open(dir)?)

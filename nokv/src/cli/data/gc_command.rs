@@ -4,10 +4,11 @@
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use nokv_client::{Client, Timestamp};
+use nokv_client::{Client, Error, InvalidInput, Timestamp};
 use serde_json::json;
 
 use crate::cli::connect::{ConnectArgs, Timestamps};
+use crate::cli::consent::{ConsentArgs, Preview};
 use crate::cli::exit::{Answer, Failure};
 use crate::cli::moment::{date_of, earlier, parse_age};
 
@@ -24,17 +25,48 @@ pub(crate) struct GcArgs {
     #[arg(long, value_name = "TIME", group = "when", value_parser = parse_age)]
     before: Option<Duration>,
     #[command(flatten)]
+    consent: ConsentArgs,
+    #[command(flatten)]
     pub(crate) connect: ConnectArgs,
+}
+
+async fn preview(connect: &ConnectArgs, client: &Client, mut safe_point: Timestamp) -> Result<Preview, Failure> {
+    let now = client.timestamp().await?;
+    if safe_point.is_zero() || safe_point >= now {
+        return Err(Error::from(InvalidInput::SafePoint { safe_point, now }).into());
+    }
+    let (mut preview, placement) = connect.preview("discard old versions".to_owned()).await?;
+    if let Some(placement) = placement {
+        placement.require_operator().await?;
+        let view = placement.view(0).await?;
+        let holds = view.holders.iter().map(|it| it.safe_point).chain(view.snapshots.iter().map(|it| it.timestamp));
+        let held = holds.fold(safe_point.0, u64::min);
+        safe_point = Timestamp(held.max(view.safe_point));
+        preview = preview.harmless_if(held <= view.safe_point);
+    }
+    Ok(preview.item("safe point", safe_point.0).line(format!("oldest readable time: {}", date_of(safe_point.0))))
 }
 
 pub(crate) fn run(args: &GcArgs) -> Result<Answer, Failure> {
     let (safe_point, before) = (args.safe_point.map(Timestamp), args.before);
     args.connect.with_client(Timestamps::Needed, async |client: Client| {
+        let now = client.timestamp().await?;
         let safe_point = match (safe_point, before) {
             (Some(safe_point), _) => safe_point,
-            (None, before) => earlier(client.timestamp().await?, before.unwrap_or_default()),
+            (None, before) => earlier(now, before.unwrap_or_default()),
         };
-        let report = client.collect_garbage(safe_point).await?;
+        if args.consent.shows_preview() {
+            let preview = preview(&args.connect, &client, safe_point).await?;
+            if let Some(answer) = args.consent.confirm(&preview, args.connect.output.json)? {
+                return Ok(answer);
+            }
+        }
+        let report = client.collect_garbage(safe_point).await.map_err(|error| match error {
+            Error::Unavailable { .. } => {
+                Failure::from(error).after_change("the safe point may have risen; run the command again")
+            }
+            error => error.into(),
+        })?;
         let held_at = report.safe_point;
         if args.connect.output.json {
             return Ok(Answer::json(&json!({

@@ -73,7 +73,7 @@ pub(crate) fn run(args: &LoadArgs) -> Result<Answer, Failure> {
 }
 
 /// Opens a file; copies a pipe to a temporary one.
-fn open_rewindable(path: &Path) -> Result<File, Failure> {
+pub(super) fn open_rewindable(path: &Path) -> Result<File, Failure> {
     let mut source = open(path)?;
     if source.metadata().is_ok_and(|metadata| metadata.is_file()) {
         return Ok(source);

@@ -9,10 +9,11 @@
 //! | `db_command.rs`, `salvage_command.rs` | `db`, `db salvage` |
 //! | `load_command.rs`, `record_file.rs` | `load`; the files that it and `db import` read |
 //! | `space_command.rs`, `locate_command.rs` | `space` and the flag `--space`; `locate` |
-//! | `changes_command.rs` | `changes` |
+//! | `changes_command.rs`, `feed_output.rs` | `changes`; how far its output has been read |
 
 pub(super) mod changes_command;
 pub(super) mod db_command;
+mod feed_output;
 pub(super) mod gc_command;
 pub(super) mod load_command;
 pub(super) mod locate_command;

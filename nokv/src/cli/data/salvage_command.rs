@@ -8,6 +8,7 @@ use nokv_topology::KeyText;
 use serde_json::{Value, json};
 
 use crate::cli::exit::{Answer, Failure};
+use crate::key_view::NAMES_LOST;
 use crate::node::salvage::salvage;
 
 const EFFECT: &str = "An affected key may be missing or have an older value, a deleted key may have reappeared, and \
@@ -21,6 +22,7 @@ pub(super) fn run(from: &Path, to: &Path, json: bool) -> Result<Answer, Failure>
             "salvaged_to": to.display().to_string(),
             "keys": report.keys,
             "findings": findings,
+            "names_lost": report.may_have_lost_names(),
             "store_id": node.map(|node| node.store),
             "access_control": node.map(|node| node.has_access_control),
         })));
@@ -33,6 +35,9 @@ pub(super) fn run(from: &Path, to: &Path, json: bool) -> Result<Answer, Failure>
         text.push_str("no loss found\n");
     } else if report.findings.iter().any(|finding| !matches!(finding.affected, Affected::Metadata(_))) {
         text.push_str(EFFECT);
+    }
+    if report.may_have_lost_names() {
+        text.push_str(NAMES_LOST);
     }
     if let Some(node) = node {
         text.push_str(&format!(

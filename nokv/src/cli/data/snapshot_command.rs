@@ -3,11 +3,12 @@
 
 use clap::{Args, Subcommand};
 use nokv_client::{PlacementOracle, TimestampOracle as _};
-use nokv_proto::nokvpb::ViewResponse;
+use nokv_proto::nokvpb::{Snapshot, ViewResponse};
 use serde_json::{Value, json};
 
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::connect::block_on;
+use crate::cli::consent::ConsentArgs;
 use crate::cli::exit::{Answer, Failure};
 use crate::cli::moment::date_of;
 use crate::cli::region::args::ClusterArgs;
@@ -27,7 +28,12 @@ pub(crate) enum SnapshotCommand {
     /// List snapshots
     List(ClusterArgs),
     /// Drop a snapshot, so that its old versions can be garbage collected
-    Drop(NameArgs),
+    Drop {
+        #[command(flatten)]
+        args: NameArgs,
+        #[command(flatten)]
+        consent: ConsentArgs,
+    },
 }
 
 #[derive(Clone, Debug, Args)]
@@ -41,7 +47,7 @@ pub(crate) struct NameArgs {
 impl SnapshotCommandArgs {
     pub(crate) fn json(&self) -> bool {
         match &self.command {
-            SnapshotCommand::Create(args) | SnapshotCommand::Drop(args) => args.cluster.output.json,
+            SnapshotCommand::Create(args) | SnapshotCommand::Drop { args, .. } => args.cluster.output.json,
             SnapshotCommand::List(args) => args.output.json,
         }
     }
@@ -51,7 +57,7 @@ pub(crate) fn run(args: &SnapshotCommandArgs) -> Result<Answer, Failure> {
     match &args.command {
         SnapshotCommand::Create(args) => block_on(create(args))?,
         SnapshotCommand::List(args) => block_on(list(args))?,
-        SnapshotCommand::Drop(args) => block_on(fall(args))?,
+        SnapshotCommand::Drop { args, consent } => block_on(fall(args, *consent))?,
     }
 }
 
@@ -66,16 +72,31 @@ async fn create(args: &NameArgs) -> Result<Answer, Failure> {
 
 async fn list(args: &ClusterArgs) -> Result<Answer, Failure> {
     let ViewResponse { snapshots, .. } = args.placement()?.view(0).await?;
+    let ended_by = |it: &Snapshot| it.ended_by.map(|_| it.ended_by().name());
     if args.output.json {
-        let one = |it: &nokv_proto::nokvpb::Snapshot| json!({ "name": it.name, "timestamp": it.timestamp });
+        let one = |it: &Snapshot| json!({ "name": it.name, "timestamp": it.timestamp, "invalidated_by": ended_by(it) });
         return Ok(Answer::json(&snapshots.iter().map(one).collect::<Value>()));
     }
     let mut table = Table::new(&["NAME", "TIMESTAMP", "DATE"]);
-    snapshots.iter().for_each(|it| table.row([it.name.clone(), it.timestamp.to_string(), date_of(it.timestamp)]));
+    for it in &snapshots {
+        let note = ended_by(it).map(|cause| format!(" (invalidated by {cause})")).unwrap_or_default();
+        table.row([it.name.clone(), it.timestamp.to_string(), date_of(it.timestamp) + &note]);
+    }
     Ok(Answer::ok(table.render()))
 }
 
-async fn fall(args: &NameArgs) -> Result<Answer, Failure> {
+async fn fall(args: &NameArgs, consent: ConsentArgs) -> Result<Answer, Failure> {
+    if consent.shows_preview() {
+        let (placement, name) = (args.cluster.placement()?, &args.name);
+        placement.require_operator().await?;
+        let snapshot = placement.view(0).await?.snapshots.into_iter().find(|it| it.name == *name);
+        let snapshot = snapshot.ok_or_else(|| Failure::not_found(format_args!("snapshot {name:?}")))?;
+        let preview =
+            placement.preview(format!("drop snapshot {name}")).await?.item("created", date_of(snapshot.timestamp));
+        if let Some(answer) = consent.confirm(&preview, args.cluster.output.json)? {
+            return Ok(answer);
+        }
+    }
     args.cluster.placement()?.change_snapshot(&args.name, 0).await?;
     let text = format!("snapshot {} dropped", args.name);
     Ok(said(args.cluster.output.json, text, &json!({ "name": args.name, "dropped": true })))

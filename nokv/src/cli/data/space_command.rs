@@ -3,10 +3,12 @@
 
 use clap::{Args, Subcommand};
 use nokv_client::{Client, Sharding, Space};
+use nokv_spaces::Directory;
 use serde_json::{Value, json};
 
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::connect::{ConnectArgs, Timestamps};
+use crate::cli::consent::ConsentArgs;
 use crate::cli::exit::{Answer, Failure};
 use crate::cli::table::Table;
 
@@ -35,6 +37,8 @@ enum SpaceCommand {
     Drop {
         /// Space name
         name: String,
+        #[command(flatten)]
+        consent: ConsentArgs,
         #[command(flatten)]
         connect: ConnectArgs,
     },
@@ -101,11 +105,35 @@ pub(crate) fn run(args: &SpaceCommandArgs) -> Result<Answer, Failure> {
     args.connect().with_client(Timestamps::Needed, async |client: Client| match &args.command {
         SpaceCommand::Create { name, sharding, .. } => create(&client, name, sharding.sharding()?, json).await,
         SpaceCommand::List(_) => list(&client, json).await,
-        SpaceCommand::Drop { name, .. } => match client.drop_space(name).await? {
-            true => Ok(said(json, format!("space {name} dropped"), &json!({ "name": name, "dropped": true }))),
-            false => Err(not_found(name)),
-        },
+        SpaceCommand::Drop { name, consent, connect } => remove(&client, name, *consent, connect).await,
     })
+}
+
+async fn remove(client: &Client, name: &str, consent: ConsentArgs, connect: &ConnectArgs) -> Result<Answer, Failure> {
+    let (space, json) = (client.existing_space(name).await?.ok_or_else(|| not_found(name))?, connect.output.json);
+    if consent.shows_preview() {
+        // A lock needs what a write needs: the permission, and a cluster that is no standby.
+        let mut probe = client.begin_pessimistic().await?;
+        probe.lock_keys([Directory::SPACES.key(name)]).await?;
+        probe.rollback();
+        client.drain().await;
+        let (mut entries, mut count) = (space.iter(), 0_u64);
+        while entries.next().await.transpose()?.is_some() {
+            count += 1;
+        }
+        let (preview, _) = connect.preview(format!("drop space {name}")).await?;
+        if let Some(answer) = consent.confirm(&preview.item("entries", count).harmless_if(count == 0), json)? {
+            return Ok(answer);
+        }
+    }
+    match client.drop_space(name).await {
+        Ok(true) => Ok(said(json, format!("space {name} dropped"), &json!({ "name": name, "dropped": true }))),
+        Ok(false) => Err(not_found(name)),
+        Err(error) if matches!(client.existing_space(name).await, Ok(Some(_))) => Err(error.into()),
+        Err(error) => Err(Failure::from(error).after_change(
+            "if `nokv space list` no longer shows the space, it is dropped, and a later sweep removes its entries",
+        )),
+    }
 }
 
 async fn create(client: &Client, name: &str, sharding: Option<Sharding>, json: bool) -> Result<Answer, Failure> {

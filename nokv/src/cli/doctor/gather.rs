@@ -111,7 +111,9 @@ impl Caller {
             settings.into_iter().flat_map(|it| it.settings).map(|it| (it.name, it.value)).collect();
         let life = |text: &String| if text == "0" { Some(Duration::ZERO) } else { parse_age(text).ok() };
         let gc_life = settings.get("gc-life").and_then(life);
-        PlacementFacts { view, settings, gc_life, schedule, backups: backups.map(|it| it.backups), log_backup }
+        // A backup of an ended history has nothing that was written since.
+        let backups = backups.map(|list| list.backups.into_iter().filter(|it| it.history == list.history).collect());
+        PlacementFacts { view, settings, gc_life, schedule, backups, log_backup }
     }
 }
 

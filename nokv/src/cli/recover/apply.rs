@@ -16,6 +16,7 @@ use crate::cli::exit::{Answer, Exit, Failure};
 use crate::cli::moment::date_of;
 use crate::cli::signals::interruption;
 use crate::cli::table::Table;
+use crate::key_view::NAMES_LOST;
 
 fn step_text(step: &RecoveryStep) -> String {
     let done = match step.action {
@@ -42,11 +43,23 @@ fn read_plan(args: &ApplyArgs) -> Result<Plan, Failure> {
 
 pub(super) async fn run(args: &ApplyArgs) -> Result<Answer, Failure> {
     let seen = read_plan(args)?;
-    let situation = args.cluster.coordinator()?.check(&seen, args.accept_loss).await?;
+    let mut situation = args.cluster.coordinator()?.check(&seen, args.accept_loss).await?;
     let number = situation.plan.recovery_number;
     if situation.is_healthy() {
         let value = json!({ "recovery_number": number, "regions": [] });
         return Ok(said(args.cluster.output.json, format!("recovery {number} is already complete"), &value));
+    }
+    if args.consent.shows_preview() {
+        let Plan { lost_store_ids, regions, lost_ranges, .. } = &situation.plan;
+        let action = format!("give up {} and the writes that no other store has", stores_text(lost_store_ids.clone()));
+        let preview = args.cluster.placement()?.preview(action).await?;
+        let preview =
+            preview.item("regions to recover", regions.len()).item("ranges to create empty", lost_ranges.len());
+        if let Some(answer) = args.consent.confirm(&preview, args.cluster.output.json)? {
+            return Ok(answer);
+        }
+        // A lost store may have returned while the question was open.
+        situation = args.cluster.coordinator()?.check(&seen, args.accept_loss).await?;
     }
     let signal = interruption()?;
     let say = |line: String| {
@@ -65,6 +78,8 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<Answer, Failure> {
         advice: failure.advice.or(Some("run the command again".to_owned())),
         reason: None,
     })?;
+    let remedy = "the recovery is complete; if this cluster is a standby, run `nokv replication run`";
+    args.cluster.site()?.mark_again().await.map_err(|error| Failure::from(error).after_change(remedy))?;
     Ok(report(number, &outcome, args.cluster.output.json))
 }
 
@@ -84,10 +99,12 @@ fn report(number: u64, outcome: &Outcome, json: bool) -> Answer {
         }));
         table.row([it.region.id.to_string(), range, it.store.to_string(), newest]);
     }
+    let names_lost = outcome.recovered.iter().any(|it| it.is_empty && super::plan::may_hold_names(&it.region));
+    let names = if names_lost { NAMES_LOST } else { "" };
     let text = format!(
-        "{}recovery {number} is complete\n\
+        "{}{names}recovery {number} is complete\n\
          Recovered regions have one replica until placement has added more: replace the lost nodes now.",
         if values.is_empty() { String::new() } else { table.render() }
     );
-    said(json, text, &json!({ "recovery_number": number, "regions": values }))
+    said(json, text, &json!({ "recovery_number": number, "regions": values, "names_lost": names_lost }))
 }

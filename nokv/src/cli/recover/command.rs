@@ -8,6 +8,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use super::{apply, placement, plan};
 use crate::cli::args::OutputArgs;
 use crate::cli::connect::block_on;
+use crate::cli::consent::ConsentArgs;
 use crate::cli::exit::{Answer, Failure};
 use crate::cli::region::args::ClusterArgs;
 use crate::tls_args::TlsArgs;
@@ -49,6 +50,8 @@ pub(super) struct PlacementArgs {
     pub(super) lost: Vec<u64>,
     #[command(flatten)]
     confirmation: Confirmation,
+    #[command(flatten)]
+    pub(super) consent: ConsentArgs,
     /// Address of a surviving node, if it differs from the one that the directory has recorded; may be repeated
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     pub(super) addr: Vec<String>,
@@ -96,6 +99,8 @@ pub(super) struct ApplyArgs {
     pub(super) plan: PathBuf,
     #[command(flatten)]
     confirmation: Confirmation,
+    #[command(flatten)]
+    pub(super) consent: ConsentArgs,
     /// Create the ranges of which no replica is left as empty regions
     #[arg(long)]
     pub(super) accept_loss: bool,
@@ -111,8 +116,8 @@ struct Confirmation {
 }
 
 impl Confirmation {
-    fn check(&self) -> Result<(), Failure> {
-        if self.lost_are_off {
+    fn check(&self, consent: ConsentArgs) -> Result<(), Failure> {
+        if self.lost_are_off || consent.dry_run {
             return Ok(());
         }
         let text = "recovery cannot be undone and may lose acknowledged writes, and lost nodes that still run can \
@@ -135,8 +140,10 @@ impl RecoverArgs {
 pub(in crate::cli) fn run(args: &RecoverArgs) -> Result<Answer, Failure> {
     match &args.command {
         RecoverCommand::Status(cluster) => block_on(placement::status(cluster))?,
-        RecoverCommand::Placement(args) => args.confirmation.check().and_then(|()| block_on(placement::run(args))?),
+        RecoverCommand::Placement(args) => {
+            args.confirmation.check(args.consent).and_then(|()| block_on(placement::run(args))?)
+        }
         RecoverCommand::Plan(args) => block_on(plan::run(args))?,
-        RecoverCommand::Apply(args) => args.confirmation.check().and_then(|()| block_on(apply::run(args))?),
+        RecoverCommand::Apply(args) => args.confirmation.check(args.consent).and_then(|()| block_on(apply::run(args))?),
     }
 }

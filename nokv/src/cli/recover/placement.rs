@@ -12,6 +12,7 @@ use serde_json::json;
 use super::command::{FutureTimestamps, PlacementArgs};
 use super::coordinator::coordinator;
 use crate::cli::cluster::placement_calls::said;
+use crate::cli::consent::Preview;
 use crate::cli::exit::{Answer, Exit, Failure};
 use crate::cli::moment::date_of;
 use crate::cli::region::args::ClusterArgs;
@@ -97,11 +98,31 @@ pub(super) async fn run(args: &PlacementArgs) -> Result<Answer, Failure> {
     };
     let id = stopped.me.store_id;
     let coordinator = coordinator(PlacementLink::new(args.addr.clone()).with_tls(tls), Duration::ZERO);
-    let Fenced { fence, survey, mut survivors, losses } =
-        coordinator.fence_for(stopped, &args.lost, &args.reassigned).await?;
-    survivors.push(directory.disk.inspect(true).map_err(|error| failed(&error))?);
-    check_timestamps(&mut survivors, directory.timestamp_bound_ms(), args.future_timestamps)?;
-    let state = directory.rewrite(&fence, &survivors).map_err(|error| failed(&error))?;
+    let plan = || coordinator.plan_fence(stopped.clone(), &args.lost, &args.reassigned);
+    let (mut planned, me) = (plan().await?, directory.disk.inspect(true).map_err(|error| failed(&error))?);
+    let with_me = |mut survivors: Vec<StoreInspection>| {
+        survivors.push(me.clone());
+        check_timestamps(&mut survivors, directory.timestamp_bound_ms(), args.future_timestamps).map(|()| survivors)
+    };
+    with_me(planned.survivors.clone())?;
+    if args.consent.shows_preview() {
+        let lost = stores_text(planned.fence.lost.iter().map(|it| it.store_id));
+        let preview = Preview::new(format!("give up {lost}, and make store {id} the only member of placement"));
+        let preview = preview.cluster(planned.fence.cluster_id, args.workdir.display());
+        if let Some(answer) = args.consent.confirm(&preview, args.output.json)? {
+            return Ok(answer);
+        }
+        // A lost store may have returned while the question was open.
+        planned = plan().await?;
+    }
+    let unfinished = |failure: Failure| {
+        let advice = failure.advice.clone().unwrap_or_else(|| "run the command again".to_owned());
+        failure.after_change(format!("the lost stores may be fenced already; {advice}"))
+    };
+    let Fenced { fence, survey, survivors, losses } =
+        planned.install(&me).await.map_err(|error| unfinished(error.into()))?;
+    let survivors = with_me(survivors).map_err(unfinished)?;
+    let state = directory.rewrite(&fence, &survivors).map_err(|error| unfinished(failed(&error)))?;
 
     let (number, lost) = (state.recovery_number(), fence.lost.iter().map(|it| it.store_id).collect::<Vec<_>>());
     let value = json!({

@@ -12,8 +12,16 @@ use crate::cli::cluster::placement_calls::said;
 use crate::cli::exit::{Answer, Failure};
 use crate::cli::table::Table;
 
+fn user_key(bound: &[u8]) -> Vec<u8> {
+    Key::decode_encoded(bound).unwrap_or_else(|_| bound.to_vec())
+}
+
 fn bound_text(encoded: &[u8]) -> String {
-    KeyText::from_bytes(Key::decode_encoded(encoded).unwrap_or_else(|_| encoded.to_vec())).to_string()
+    KeyText::from_bytes(user_key(encoded)).to_string()
+}
+
+pub(super) fn may_hold_names(region: &Region) -> bool {
+    nokv_spaces::may_hold_names(&user_key(&region.start_key), &user_key(&region.end_key))
 }
 
 pub(super) fn range_text(range: &RecoveryRange) -> String {

@@ -8,9 +8,11 @@ use nokv_replication::Error;
 
 use super::mode::{self, ModeArgs};
 use super::peer::LinkArgs;
-use super::roles::{self, PromoteArgs, RejoinArgs, SwitchoverArgs};
+use super::rejoin::{self, RejoinArgs, ReplayArgs};
+use super::roles::{self, PromoteArgs, StopArgs, SwitchoverArgs};
 use super::run::{self, StartArgs};
 use super::status;
+use super::verify::{self, VerifyArgs};
 use crate::cli::connect::block_on;
 use crate::cli::exit::{Answer, Failure};
 use crate::cli::region::args::ClusterArgs;
@@ -25,14 +27,19 @@ pub(crate) struct ReplicationArgs {
 enum ReplicationCommand {
     /// Make the empty cluster at --peer-addr a standby of the one at --addr, and run the replicator
     ///
-    /// Copies the data, then applies changes until SIGINT or SIGTERM. Raw keys, users and settings are not replicated.
+    /// Copies the data, then applies changes until SIGINT or SIGTERM. Raw keys and settings are not replicated.
     Start(StartArgs),
     /// Run a replicator for two clusters that are set up, in whichever direction they replicate
     ///
-    /// Several may run at once. It exits when replication is stopped or the standby is promoted.
+    /// Several may run at once. It exits when replication is stopped, or after a promotion once it has fenced the
+    /// former primary.
     Run(LinkArgs),
     /// Show a cluster's role, state and lag
     Status(ClusterArgs),
+    /// Compare a primary with its standby, or the two sites of a two-way space
+    ///
+    /// Writes may go on. Exits with 1 if the clusters differ, or if a key cannot be read.
+    Verify(VerifyArgs),
     /// Set whether commits on the primary wait for the standby
     ///
     /// With semi-sync, no acknowledged commit is lost in a failover, and commits fail while the standby is unreachable.
@@ -46,11 +53,18 @@ enum ReplicationCommand {
     /// Make a standby writable without its primary (failover)
     ///
     /// Transactions that were not replicated are lost. Prints the timestamp up to which the data is complete.
+    /// The former primary is fenced if it can be reached: at --peer-addr, or else at its last known address.
     Promote(PromoteArgs),
     /// Make the former primary a standby of the promoted cluster
+    ///
+    /// Its changes that were not replicated are saved in a file, and then discarded.
     Rejoin(RejoinArgs),
-    /// Stop replication on a primary, or give up the initial copy on a standby
-    Stop(ClusterArgs),
+    /// Write the changes that `rejoin` has saved to the new primary
+    ///
+    /// A key that has changed there since the promotion is a conflict, and is never overwritten.
+    Replay(ReplayArgs),
+    /// Stop replication on a primary and lift its fence, or give up an incomplete copy on a standby
+    Stop(StopArgs),
 }
 
 impl ReplicationArgs {
@@ -59,13 +73,15 @@ impl ReplicationArgs {
         let cluster = match &self.command {
             Command::Start(StartArgs { link, .. })
             | Command::Run(link)
+            | Command::Verify(VerifyArgs { link, .. })
             | Command::Switchover(SwitchoverArgs { link, .. })
             | Command::Rejoin(RejoinArgs { link, .. }) => &link.cluster,
             Command::Status(cluster)
             | Command::Mode(ModeArgs { cluster, .. })
             | Command::AbortSwitchover(cluster)
             | Command::Promote(PromoteArgs { cluster, .. })
-            | Command::Stop(cluster) => cluster,
+            | Command::Replay(ReplayArgs { cluster, .. })
+            | Command::Stop(StopArgs { cluster, .. }) => cluster,
         };
         cluster.output.json
     }
@@ -77,12 +93,14 @@ pub(crate) fn run(args: &ReplicationArgs) -> Result<Answer, Failure> {
             ReplicationCommand::Start(args) => run::start(args).await,
             ReplicationCommand::Run(args) => run::run(args).await,
             ReplicationCommand::Status(cluster) => status::status(cluster).await,
+            ReplicationCommand::Verify(args) => verify::run(args).await,
             ReplicationCommand::Mode(args) => mode::mode(args).await,
             ReplicationCommand::Switchover(args) => roles::switchover(args).await,
             ReplicationCommand::AbortSwitchover(cluster) => roles::abort_switchover(cluster).await,
             ReplicationCommand::Promote(args) => roles::promote(args).await,
-            ReplicationCommand::Rejoin(args) => roles::rejoin(args).await,
-            ReplicationCommand::Stop(cluster) => roles::stop(cluster).await,
+            ReplicationCommand::Rejoin(args) => rejoin::rejoin(args).await,
+            ReplicationCommand::Replay(args) => rejoin::replay(args).await,
+            ReplicationCommand::Stop(args) => roles::stop(args).await,
         }
     })?
 }

@@ -4,18 +4,21 @@
 use std::time::Duration;
 
 use clap::Args;
-use nokv_proto::nokvpb::replication_record::{Mode, Phase, Role};
-use nokv_replication::{Error, Link, Options, Site};
+use nokv_proto::nokvpb::replication_record::{Phase, Role};
+use nokv_replication::{Error, Failover, Link, Options, Site};
 use serde_json::json;
 
-use super::peer::LinkArgs;
+use super::peer::{LinkArgs, PeerArgs};
+use super::preview::{HIDDEN, REPEAT, failure, raw_keys, shown, with_notes};
 use crate::cli::cluster::placement_calls::said;
+use crate::cli::consent::ConsentArgs;
 use crate::cli::exit::{Answer, Exit, Failure};
 use crate::cli::moment::{date_of, parse_age};
 use crate::cli::region::args::ClusterArgs;
 use crate::cli::signals::interruption;
 
 const BACKUPS_STAY: &str = "a log backup and a backup schedule do not move; start them on the new primary";
+const RAW_KEYS_STAY: &str = "raw keys are not replicated: only the cluster to which they were written has them";
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct SwitchoverArgs {
@@ -23,46 +26,63 @@ pub(super) struct SwitchoverArgs {
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_age)]
     catch_up: Duration,
     #[command(flatten)]
+    consent: ConsentArgs,
+    #[command(flatten)]
     pub(super) link: LinkArgs,
 }
 
 #[derive(Clone, Debug, Args)]
+#[command(mut_arg("peer_addr", |arg| arg.required(false)))]
 pub(super) struct PromoteArgs {
     /// Confirm that transactions which have not reached the standby may be lost
-    #[arg(long, required = true)]
+    #[arg(long, required_unless_present_any = ["drill", "dry_run"])]
     accept_loss: bool,
+    /// Test a failover while the primary stays in use; `start --overwrite` ends the drill
+    #[arg(long)]
+    drill: bool,
+    #[command(flatten)]
+    consent: ConsentArgs,
     #[command(flatten)]
     pub(super) cluster: ClusterArgs,
+    #[command(flatten)]
+    peer: PeerArgs,
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct RejoinArgs {
-    /// Confirm that the former primary's transactions which were not replicated may be deleted
-    #[arg(long, required = true)]
-    accept_loss: bool,
+pub(super) struct StopArgs {
     #[command(flatten)]
-    pub(super) link: LinkArgs,
+    consent: ConsentArgs,
+    #[command(flatten)]
+    pub(super) cluster: ClusterArgs,
 }
 
 pub(super) async fn switchover(args: &SwitchoverArgs) -> Result<Answer, Failure> {
     let (old, new) = args.link.sites()?;
     let options = Options { catch_up_max: args.catch_up, ..Options::default() };
-    let (link, signal) = (Link::new(old.clone(), new.clone()).with_options(options), interruption()?);
+    let (link, json) = (Link::new(old.clone(), new.clone()).with_options(options), args.link.cluster.output.json);
+    let notes = Vec::from_iter(raw_keys(&old, HIDDEN).await.into_iter().chain([BACKUPS_STAY.to_owned()]));
+    if args.consent.shows_preview() {
+        let preview = shown(&link.preview_switchover(&new).await?, None, &notes);
+        if let Some(answer) = args.consent.confirm(&preview.harmless_if(notes == [BACKUPS_STAY]), json)? {
+            return Ok(answer);
+        }
+    }
+    let signal = interruption()?;
     let outcome = tokio::select! {
         outcome = link.switchover(&new) => outcome.map_err(Some),
         _ = signal => Err(None),
     };
     let last = match outcome {
         Ok(last) => last.0,
-        Err(error) => return Err(after_failure(&old, error).await),
+        Err(error) => return Err(after_failure(&old, old.has_changed() || new.has_changed(), error).await),
     };
     let text = format!("{} is the primary, and {} is its standby", new.name(), old.name());
     let value = json!({ "primary": new.name(), "standby": old.name(), "switched_at": (last != 0).then_some(last) });
-    Ok(said(args.link.cluster.output.json, text, &value).with_note(BACKUPS_STAY.to_owned()))
+    Ok(with_notes(said(json, text, &value), &notes))
 }
 
 /// Aborts the switchover if possible, and says whether writes may still be refused. `None`: a signal came.
-async fn after_failure(old: &Site, error: Option<Error>) -> Failure {
+async fn after_failure(old: &Site, has_changed: bool, error: Option<Error>) -> Failure {
     let is_refused = matches!(error, Some(Error::Refused(_)));
     let failure = error.map_or_else(|| Failure::error("the switchover was interrupted"), Failure::from);
     let state = old.status().await.ok().and_then(|status| status.record).map(|record| (record.role(), record.phase()));
@@ -70,7 +90,7 @@ async fn after_failure(old: &Site, error: Option<Error>) -> Failure {
         Some((Role::Primary, Phase::Streaming)) if !is_refused => {
             Failure { text: format!("{}; {} is still the primary", failure.text, old.name()), ..failure }
         }
-        Some((_, phase)) if !matches!(phase, Phase::Draining | Phase::Demoting | Phase::Opening) => failure,
+        _ if !has_changed => failure,
         // After a refusal the standby may have been promoted, and the primary must not be opened.
         Some((Role::Primary, _)) if !is_refused && old.abort_switchover().await.is_ok() => {
             Failure { text: format!("{}; the switchover was aborted", failure.text), ..failure }
@@ -84,48 +104,55 @@ async fn after_failure(old: &Site, error: Option<Error>) -> Failure {
 
 pub(super) async fn abort_switchover(cluster: &ClusterArgs) -> Result<Answer, Failure> {
     let site = cluster.site()?;
-    site.abort_switchover().await?;
+    site.abort_switchover().await.map_err(|error| failure(error, &[&site], REPEAT))?;
     let text = format!("{} is the primary, and accepts writes", site.name());
     Ok(said(cluster.output.json, text, &json!({ "primary": site.name() })))
 }
 
 pub(super) async fn promote(args: &PromoteArgs) -> Result<Answer, Failure> {
-    let site = args.cluster.site()?;
-    let complete = site.promote().await?.0;
-    let text =
-        format!("{} is promoted; it has every transaction up to {complete} ({})", site.name(), date_of(complete));
-    let answer = said(args.cluster.output.json, text, &json!({ "primary": site.name(), "complete_up_to": complete }));
-    let note =
-        "commits wait for no standby now; keep clients away from the former primary until `nokv replication rejoin`";
-    Ok(answer.with_note(note.to_owned()))
-}
-
-pub(super) async fn rejoin(args: &RejoinArgs) -> Result<Answer, Failure> {
-    let (first, second) = args.link.sites()?;
-    let shared = Link::new(first.clone(), second.clone()).rejoin().await?.0;
-    let is_first_primary = first.status().await?.record.is_some_and(|record| record.role() == Role::Primary);
-    let (primary, standby) =
-        if is_first_primary { (first.name(), second.name()) } else { (second.name(), first.name()) };
-    let text = format!(
-        "{standby} is the standby of {primary}; it keeps its transactions up to {shared} ({})",
-        date_of(shared)
-    );
-    let value = json!({ "primary": primary, "standby": standby, "kept_up_to": shared });
-    let note = "run `nokv replication run` to catch up; the mode is asynchronous until `nokv replication mode`";
-    Ok(said(args.link.cluster.output.json, text, &value).with_note(note.to_owned()))
-}
-
-pub(super) async fn stop(cluster: &ClusterArgs) -> Result<Answer, Failure> {
-    let site = cluster.site()?;
-    let before = site.status().await?.record.unwrap_or_default();
-    site.stop().await?;
-    let answer =
-        said(cluster.output.json, format!("replication is stopped on {}", site.name()), &json!({ "role": "none" }));
-    let note = match (before.role(), before.mode()) {
-        (Role::None, _) => return Ok(answer),
-        (Role::Primary, Mode::SemiSynchronous) => "commits no longer wait for the standby, which stays read-only",
-        (Role::Primary, _) => "the standby stays read-only until `nokv replication promote`",
-        (Role::Standby, _) => "the cluster keeps the keys that were copied, which are not a consistent state",
+    let (site, json, mut peer) = (args.cluster.site()?, args.cluster.output.json, args.peer.clone());
+    if peer.peer_addr.is_empty() {
+        let record = site.status().await?.record.unwrap_or_default();
+        peer.peer_addr = record.peer_address.split(',').map(str::to_owned).collect();
+    }
+    let former = Site::connect(&peer.peer_addr.join(","), peer.connect((args.cluster.stores.timeout / 3).max(1))?);
+    let failover = Failover::default().fencing(former.clone()).drill(args.drill);
+    if args.consent.shows_preview() {
+        let label = (!args.drill).then_some("keys not replicated");
+        let preview = shown(&site.preview_promote(&failover).await?, label, &[RAW_KEYS_STAY.to_owned()]);
+        if let Some(answer) = args.consent.confirm(&preview, json)? {
+            return Ok(answer);
+        }
+    }
+    let promoted = site.promote_with(&failover).await.map_err(|error| failure(error, &[&site, &former], REPEAT))?;
+    let (complete, new, old) = (promoted.complete_to.0, site.name(), former.name());
+    let note = match &promoted.fence {
+        _ if args.drill => {
+            format!("to end the drill, run `nokv replication start --overwrite --addr {old} --peer-addr {new}`")
+        }
+        Ok(()) => format!("the former primary {old} is fenced; make it the standby with `nokv replication rejoin`"),
+        Err(why) => format!(
+            "the former primary is not fenced ({}); keep clients away from it until `nokv replication run` has fenced \
+             it, or until `nokv replication rejoin`",
+            nokv_proto::errors::plain(&why.to_string())
+        ),
     };
-    Ok(answer.with_note(note.to_owned()))
+    let text = format!("{new} is promoted; it has every transaction up to {complete} ({})", date_of(complete));
+    let value =
+        json!({ "primary": new, "complete_up_to": complete, "fenced": promoted.fence.is_ok(), "drill": args.drill });
+    Ok(with_notes(said(json, text, &value), &[note, "commits wait for no standby now".into(), RAW_KEYS_STAY.into()]))
+}
+
+pub(super) async fn stop(args: &StopArgs) -> Result<Answer, Failure> {
+    let (site, json) = (args.cluster.site()?, args.cluster.output.json);
+    let mut preview = site.preview_stop().await?;
+    if !preview.notes.is_empty() {
+        preview.notes.push(RAW_KEYS_STAY.to_owned());
+    }
+    if let Some(answer) = args.consent.confirm(&shown(&preview, None, &[]), json)? {
+        return Ok(answer);
+    }
+    site.stop().await.map_err(|error| failure(error, &[&site], REPEAT))?;
+    let answer = said(json, format!("replication is stopped on {}", site.name()), &json!({ "role": "none" }));
+    Ok(with_notes(answer, &preview.notes))
 }

@@ -7,24 +7,23 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use nokv_proto::errors;
-use nokv_replication::{Event, Link, Setup};
+use nokv_proto::nokvpb::replication_record::Role;
+use nokv_replication::{Error, Event, Link, Setup};
 use serde_json::{Value, json};
 
 use super::peer::LinkArgs;
+use super::preview::{HIDDEN, failure, raw_keys, shown};
 use crate::cli::cluster::placement_calls::said;
+use crate::cli::consent::ConsentArgs;
 use crate::cli::exit::{Answer, Failure};
 use crate::cli::moment::{date_of, parse_age};
 use crate::cli::signals::interruption;
 
-const NOT_REPLICATED: [&str; 7] = [
-    "raw keys",
-    "users, roles and tokens",
-    "keyspace names",
-    "named snapshots and feeds",
-    "settings",
-    "backup schedules",
-    "the log backup",
-];
+const NOT_REPLICATED: [&str; 5] =
+    ["raw keys", "named snapshots and feeds", "settings", "backup schedules", "the log backup"];
+const NOT_REPLICATED_BELOW_0_4: [&str; 2] = ["users, roles and tokens", "keyspace names"];
+const UNFINISHED: &str = "the cluster at --peer-addr may be an incomplete standby; fix the cause and run the command \
+                          again, or give up with `nokv replication stop` on both clusters";
 /// The change feed has passed such timestamps long ago.
 const COUNTERS: &str = "the primary refuses writes whose timestamps are not from the cluster";
 /// Failures are printed no more often than this; many requests fail together.
@@ -32,9 +31,13 @@ const FAILURE_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct StartArgs {
-    /// Delete the keys of the cluster at --peer-addr, instead of refusing it if it is not empty
+    /// Delete the keys of the cluster at --peer-addr, instead of refusing it if it is not empty. If it is the standby
+    /// already, copy all keys again
     #[arg(long)]
     overwrite: bool,
+    /// Id of the cluster at --peer-addr; needed to overwrite one that seems to have the better data
+    #[arg(long, value_name = "ID", requires = "overwrite")]
+    confirm_cluster: Option<u64>,
     /// Longest time for which garbage collection on the primary waits for the standby; after that, all keys are copied
     /// again [default: 24h]
     #[arg(long, value_name = "DURATION", value_parser = parse_age)]
@@ -43,27 +46,50 @@ pub(super) struct StartArgs {
     #[arg(long)]
     no_run: bool,
     #[command(flatten)]
+    consent: ConsentArgs,
+    #[command(flatten)]
     pub(super) link: LinkArgs,
 }
 
 pub(super) async fn start(args: &StartArgs) -> Result<Answer, Failure> {
-    let (link, json) = (args.link.link()?, args.link.cluster.output.json);
-    link.start_with(Setup { overwrite: args.overwrite, hold_max: args.hold_max }).await?;
-    let text = format!("replication is set up\nnot replicated: {}\nwarning: {COUNTERS}", NOT_REPLICATED.join("; "));
-    let answer =
-        said(json, text, &json!({ "event": "started", "not_replicated": NOT_REPLICATED, "warning": COUNTERS }));
+    let ((first, second), json) = (args.link.sites()?, args.link.cluster.output.json);
+    let link = args.confirm_cluster.into_iter().fold(Link::new(first.clone(), second.clone()), Link::confirming);
+    let setup = Setup { overwrite: args.overwrite, hold_max: args.hold_max };
+    let statuses = [first.status().await?, second.status().await?];
+    let is_reversed = statuses[0].record.as_ref().is_some_and(|record| record.role() == Role::Standby);
+    let (primary, standby) = if is_reversed { (&second, &first) } else { (&first, &second) };
+    let missing = format!("they are missing on {}", standby.name());
+    let direction = is_reversed.then(|| format!("{} is the primary; the roles stay as they are", primary.name()));
+    let notes = [direction, raw_keys(primary, &missing).await, raw_keys(standby, HIDDEN).await];
+    let notes = Vec::from_iter(notes.into_iter().flatten());
+    if args.consent.shows_preview() {
+        let preview = shown(&link.preview_start(setup).await?, Some("keys to discard"), &notes);
+        if let Some(answer) = args.consent.confirm(&preview, json)? {
+            return Ok(answer);
+        }
+    }
+    link.start_with(setup).await.map_err(|error| failure(error, &[primary, standby], UNFINISHED))?;
+    let mut left_out = NOT_REPLICATED.to_vec();
+    if statuses.iter().any(|status| status.lineage.as_ref().is_none_or(|lineage| lineage.current() == 0)) {
+        left_out.extend(NOT_REPLICATED_BELOW_0_4);
+    }
+    let mut text = format!("replication is set up\nnot replicated: {}\nwarning: {COUNTERS}", left_out.join("; "));
+    text.extend(notes.iter().map(|note| format!("\nwarning: {note}")));
+    let value = json!({ "event": "started", "not_replicated": left_out, "warning": COUNTERS, "notes": notes });
+    let answer = said(json, text, &value);
     if args.no_run {
         return Ok(answer);
     }
     print(&answer);
-    replicate(&link, json).await
+    let remedy = "replication is set up; remove the cause, and run `nokv replication run`";
+    replicate(&link, json, |error| failure(error, &[primary, standby], remedy)).await
 }
 
 pub(super) async fn run(args: &LinkArgs) -> Result<Answer, Failure> {
-    replicate(&args.link()?, args.cluster.output.json).await
+    replicate(&args.link()?, args.cluster.output.json, Failure::from).await
 }
 
-async fn replicate(link: &Link, json: bool) -> Result<Answer, Failure> {
+async fn replicate(link: &Link, json: bool, failed: impl Fn(Error) -> Failure) -> Result<Answer, Failure> {
     let last_failure = Mutex::new(None::<Instant>);
     let report = |event: Event| {
         if let (Event::Retrying(_), Ok(mut last)) = (&event, last_failure.lock()) {
@@ -80,7 +106,7 @@ async fn replicate(link: &Link, json: bool) -> Result<Answer, Failure> {
     tokio::select! {
         _ = signal => Ok(Answer::ok("")),
         outcome = link.run(report) => {
-            outcome?;
+            outcome.map_err(failed)?;
             let text = "ended: replication was stopped, or the standby was promoted".to_owned();
             Ok(said(json, text, &json!({ "event": "ended" })))
         }
@@ -102,7 +128,12 @@ fn describe(event: Event) -> Option<(String, Value)> {
             plain("range_changed", "syncing: a key range was deleted or restored on the primary, or had a late commit")
         }
         Event::FellBehind => plain("fell_behind", "syncing: the standby is behind the primary's safe point"),
-        Event::Waiting => plain("waiting", "waiting: a start, switchover, promotion or rejoin is in progress"),
+        Event::Waiting => {
+            plain("waiting", "waiting: a start, switchover, promotion, rejoin or recovery is in progress")
+        }
+        Event::Fenced { site } => {
+            (format!("fenced: the former primary {site} refuses writes"), json!({ "event": "fenced", "site": site }))
+        }
         Event::Retrying(error) => {
             let message = errors::plain(&error.to_string()).to_string();
             (

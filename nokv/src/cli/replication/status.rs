@@ -18,13 +18,18 @@ pub(super) async fn status(cluster: &ClusterArgs) -> Result<Answer, Failure> {
     let record = response.record.unwrap_or_default();
     let word = |name: &str| name.to_lowercase().replace('_', "-");
     let role = word(record.role().as_str_name());
-    if record.role() == Role::None {
+    if record.role() == Role::None && !record.fenced {
         let promoted = record.forced.then_some(record.switch_ts);
         let since = promoted.map(|at| format!("\npromoted:  complete up to {at} ({})", date_of(at)));
-        let text = format!("role:      none{}", since.unwrap_or_default());
-        return Ok(said(cluster.output.json, text, &json!({ "role": role, "complete_up_to": promoted })));
+        let drill = if record.drill { "\ndrill:     the former primary is still in use" } else { "" };
+        let text = format!("role:      none{}{drill}", since.unwrap_or_default());
+        return Ok(said(
+            cluster.output.json,
+            text,
+            &json!({ "role": role, "complete_up_to": promoted, "drill": record.drill }),
+        ));
     }
-    let (state, resolved) = (word(record.shown_phase().as_str_name()), resolved(&record));
+    let (state, resolved) = (record.shown_state(), resolved(&record));
     let mode = (record.role() == Role::Primary).then(|| word(record.mode().as_str_name()));
     let (peer, address) = (record.peer_cluster_id, record.peer_address.escape_debug());
     let mut text = format!("role:      {role}\nstate:     {state}\npeer:      {address} (cluster {peer})");
@@ -45,6 +50,12 @@ pub(super) async fn status(cluster: &ClusterArgs) -> Result<Answer, Failure> {
 
 /// The record says `streaming` whether or not a replicator runs.
 fn warning(record: &ReplicationRecord, lag_ms: u64) -> Option<&'static str> {
+    if record.fenced {
+        return Some("the standby was promoted; run `nokv replication rejoin`, or lift the fence with `stop`");
+    }
+    if record.diverged {
+        return Some("the primary has lost data that the standby has; promote the standby, or overwrite it");
+    }
     (record.shown_phase() == Phase::Streaming && lag_ms > LAG_MS_USUAL_MAX)
         .then_some("the standby is behind; check that a replicator is running and reaches both clusters")
 }

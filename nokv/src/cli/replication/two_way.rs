@@ -15,6 +15,7 @@ use super::peer::LinkArgs;
 use super::status::LAG_MS_USUAL_MAX;
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::connect::block_on;
+use crate::cli::consent::{ConsentArgs, Preview};
 use crate::cli::data::space_command::ShardingArgs;
 use crate::cli::exit::{Answer, Exit, Failure};
 use crate::cli::moment::date_of;
@@ -40,6 +41,8 @@ enum TwoWayCommand {
         /// Pair the existing space with this peer instead of its former one, which is lost
         #[arg(long, conflicts_with_all = ["shard_by", "shards"])]
         replace_peer: bool,
+        #[command(flatten)]
+        consent: ConsentArgs,
     },
     /// Replicate a two-way space in both directions until interrupted
     ///
@@ -88,20 +91,26 @@ pub(crate) fn run(args: &TwoWayArgs) -> Result<Answer, Failure> {
     let space = TwoWay::new(name, first.clone(), second.clone()).with_cluster_names(names);
     block_on(async {
         let answer = match &args.command {
-            TwoWayCommand::Create { sharding, replace_peer, .. } => {
-                // The library finds this out only once it has created the space. It reports an unreachable cluster.
-                if let Ok((one, other)) = tokio::try_join!(cluster_id(first), cluster_id(second))
-                    && one == other
-                {
+            TwoWayCommand::Create { sharding, replace_peer, consent, .. } => {
+                let gives_up = space.check_create(sharding.sharding()?, *replace_peer).await?;
+                // The library finds this out only once it has created the space.
+                let (one, other) = tokio::try_join!(cluster_id(first), cluster_id(second))?;
+                if one == other {
                     let [first, second] = names;
                     let reason = format!("{first} and {second} are the same cluster; specify two clusters");
                     return Err(Failure::refused(reason));
                 }
-                if *replace_peer {
-                    space.replace_second().await?
-                } else {
-                    space.create(sharding.sharding()?).await?
+                let [here, peer] = names;
+                let loss =
+                    if gives_up { ", and give up its former peer with the writes that have not arrived" } else { "" };
+                let preview = Preview::new(format!("pair space {name} with {peer}{loss}")).cluster(one, here);
+                if let Some(answer) = consent.confirm(&preview.harmless_if(!gives_up), json)? {
+                    return Ok(answer);
                 }
+                let paired =
+                    if *replace_peer { space.replace_second().await } else { space.create(sharding.sharding()?).await };
+                let remedy = "the pairing may be unfinished; remove the cause, and run the command again";
+                paired.map_err(|error| Failure::from(error).after_change(remedy))?;
                 let text = format!("two-way space {name} is ready; replicate it with `nokv two-way run`");
                 said(json, text, &json!({ "name": name, "clusters": names }))
             }

@@ -84,8 +84,9 @@ impl State {
         let job = self.job(id)?.clone();
         let state = match (action, job.state(), job.kind()) {
             (Action::Unknown, ..) => return refuse("this request requires a newer version: upgrade the nodes first"),
-            (Action::Cancel, JobState::Cancelling | JobState::Cancelled, _) => return Ok(job),
+            (Action::Cancel | Action::CheckCancel, JobState::Cancelling | JobState::Cancelled, _) => return Ok(job),
             (_, JobState::Done | JobState::Cancelled, _) => return refuse("the job has ended"),
+            (Action::CheckCancel, ..) => return self.check_cancel(&job, now_ms).map(|()| job),
             (Action::Cancel, ..) => self.cancel(&job, now_ms, batch)?,
             // Change feeds wait while its ranges are being opened.
             (Action::Pause, _, Kind::Restore) if self.restore.phase() == Phase::Opening => return Ok(job),
@@ -107,19 +108,32 @@ impl State {
         self.job(id).cloned()
     }
 
+    fn check_cancel(&self, job: &Job, now_ms: u64) -> Result<()> {
+        refuse(match job.kind() {
+            Kind::Restore if matches!(self.restore.phase(), Phase::Opening | Phase::Done) => {
+                "the restore is complete and cannot be aborted; finish it with `nokv restore --resume`"
+            }
+            Kind::Backup | Kind::Restore | Kind::BackupSchedule | Kind::LogBackup => return Ok(()),
+            Kind::AutomaticBackup => "this job ends with the log backup: see `nokv backup log stop`",
+            Kind::Recovery => "a recovery cannot be cancelled; finish it with `nokv recover apply`",
+            Kind::Switchover => "cancel a switchover with `nokv replication abort-switchover`",
+            Kind::Replication => "end the replication with `nokv replication stop`",
+            _ if job.lease_until_ms > now_ms => {
+                "the job's owner would start it again; stop that process, or drop the index or space"
+            }
+            _ => return Ok(()),
+        })
+    }
+
     /// Changes the record from which the job follows, and returns the job's next state.
     fn cancel(&mut self, job: &Job, now_ms: u64, batch: &mut WriteBatch) -> Result<JobState> {
+        self.check_cancel(job, now_ms)?;
         match job.kind() {
             Kind::Backup => return Ok(JobState::Cancelling),
             Kind::Restore => {
                 let phase = match self.restore.phase() {
                     Phase::Checking => Phase::Releasing,
                     Phase::Writing => Phase::Removing,
-                    Phase::Opening | Phase::Done => {
-                        return refuse(
-                            "the restore is complete and cannot be aborted; finish it with `nokv restore --resume`",
-                        );
-                    }
                     aborting => aborting,
                 };
                 self.restore.set_phase(phase);
@@ -130,13 +144,6 @@ impl State {
             Kind::LogBackup => {
                 let stopped = LogBackupTask { stopped: true, ..self.log_backup().unwrap_or_default() };
                 self.put_log_task(&stopped, now_ms, batch)?;
-            }
-            Kind::AutomaticBackup => return refuse("this job ends with the log backup: see `nokv backup log stop`"),
-            Kind::Recovery => return refuse("a recovery cannot be cancelled; finish it with `nokv recover apply`"),
-            Kind::Switchover => return refuse("cancel a switchover with `nokv replication abort-switchover`"),
-            Kind::Replication => return refuse("end the replication with `nokv replication stop`"),
-            _ if job.lease_until_ms > now_ms => {
-                return refuse("the job's owner would start it again; stop that process, or drop the index or space");
             }
             _ => {}
         }

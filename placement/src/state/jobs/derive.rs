@@ -118,7 +118,7 @@ impl State {
             }
             Kind::Replication if link.role() == Role::Primary => with_peer("to"),
             Kind::Replication if link.role() == Role::Standby => with_peer("from"),
-            Kind::Switchover => match link.phase() {
+            Kind::Switchover if !link.fenced => match link.phase() {
                 Link::Draining | Link::Demoting | Link::Promoting | Link::Opening => with_peer("with"),
                 _ => return None,
             },

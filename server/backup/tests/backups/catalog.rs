@@ -36,7 +36,7 @@ async fn an_upload_that_arrives_after_its_backup_was_cancelled_is_no_damage() {
     storage.begin(&Run { timestamp: 30, ..Run::default() }).await.unwrap();
     storage.delete(30, false).await.unwrap();
     storage.write("backups/30/data/late", &[]).await.unwrap();
-    assert_eq!(storage.restorable(7).await.unwrap().obstacle, "");
+    assert_eq!(storage.restorable(7, &|_| false).await.unwrap().obstacle, "");
     for (remains, deleted) in [(vec![30], 30), (vec![], 10)] {
         write(&storage, (much_later, 0), &[(vec![], true)], &[]).await;
         storage.delete(much_later, false).await.unwrap();
@@ -59,7 +59,7 @@ async fn a_late_plan_or_manifest_does_not_bring_a_cancelled_backup_back() {
         target.set_file(late, content);
         assert_eq!(storage.state(30).await, Ok(Some(State::Deleting)), "{late}");
         assert_eq!(storage.expired(7, 100).await.unwrap(), [30], "{late}");
-        assert_eq!(storage.restorable(7).await.unwrap().obstacle, "", "{late}");
+        assert_eq!(storage.restorable(7, &|_| false).await.unwrap().obstacle, "", "{late}");
 
         storage.delete(30, false).await.unwrap();
         storage.begin(&run).await.unwrap();
@@ -145,4 +145,27 @@ async fn later_progress_replaces_what_it_overlaps() {
     let parts = storage.progress(1).await.unwrap();
     let missing = [("b", "c"), ("e", "f"), ("g", "")].map(|(start, end)| (start.into(), end.into()));
     assert_eq!(gaps(parts.values()), missing);
+}
+
+#[tokio::test]
+async fn a_backup_that_lacks_a_file_replaces_no_other() {
+    for (file, content) in
+        [("backups/20/data/0", None), ("backups/20/data/0", Some("bad".into())), ("backups/20/", None)]
+    {
+        let (target, storage) = in_memory(None);
+        for (id, parent) in [(5, 0), (10, 0), (20, 0), (30, 20)] {
+            write(&storage, (id, parent), &[(vec![], true)], &[Record::put("a", "1", 1, 2)]).await;
+        }
+        target.names().iter().filter(|it| it.starts_with(file)).for_each(|it| target.set_file(it, content.clone()));
+        let is_damaged = |name: &str| name == file;
+        let retention = storage.plan_retention(7, 100, true, &is_damaged).await.unwrap();
+        assert_eq!(retention.ids, [5], "{file}");
+        let refused = storage.plan_deletion(10, false, 0, &is_damaged).await.unwrap_err().to_string();
+        assert!(refused.contains("no newer backup is intact"), "{refused}");
+        write(&storage, (40, 0), &[(vec![], true)], &[]).await;
+        assert!(storage.is_up_to_date(&retention).await.unwrap());
+        storage.delete(10, false).await.unwrap();
+        assert!(!storage.is_up_to_date(&retention).await.unwrap());
+        assert_eq!(storage.expired(7, 100).await.unwrap()[0], 30);
+    }
 }

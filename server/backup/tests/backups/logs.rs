@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use nokv_backup::log::{Break, Segment, data_name};
+use nokv_backup::log::{Break, Extension, Segment, data_name};
 use nokv_backup::{DataFile, Manifest, Part, Record, Run, StoppedLog, Storage};
 
 use crate::{in_memory, verify_everything, write, write_sample, write_sample_log};
@@ -188,7 +188,8 @@ async fn retention_is_bounded_although_every_backup_overlaps_a_range_deletion() 
             let breaks = vec![Break { after: id, timestamp: id + 2, ..Break::default() }];
             let segment = Segment { from: if id == 20 { 5 } else { id - 5 }, to: id + 5, breaks, files: vec![] };
             if let Some(count) = deletions {
-                storage.write_segment_with_deletions(7, 1, &segment, &segment.breaks[..count]).await.unwrap();
+                let more = Extension { deletions: segment.breaks[..count].to_vec(), ..Extension::default() };
+                storage.write_segment_with(7, 1, &segment, &more).await.unwrap();
             }
             for expired in storage.expired(7, id - 9).await.unwrap() {
                 storage.delete_before(expired, false, id - 9).await.unwrap();
@@ -201,7 +202,7 @@ async fn retention_is_bounded_although_every_backup_overlaps_a_range_deletion() 
         assert_eq!(Vec::from_iter(entries.iter().map(|entry| entry.id)), kept, "{deletions:?}");
         // The log is kept from the oldest backup on.
         assert!(deletions == Some(0) || target.names().len() <= 7, "{:?}", target.names());
-        let found = storage.restorable(7).await.unwrap();
+        let found = storage.restorable(7, &|_| false).await.unwrap();
         if deletions != Some(1) {
             assert!(found.backup == 10 && found.obstacle.contains("backup 190 overlapped"), "{found:?}");
             continue;
@@ -223,7 +224,7 @@ async fn the_latest_moment_is_found_with_few_requests_and_a_failed_one_is_no_ver
     }
     for calls in 0..=30 {
         target.set_down_after(calls);
-        match storage.restorable(7).await {
+        match storage.restorable(7, &|_| false).await {
             Ok(found) => assert_eq!((found.backup, found.to, found.obstacle.as_str()), (100, 200, "")),
             Err(error) => assert!(calls < 30 && error.is_retryable() && !error.needs_operator()),
         }
@@ -273,5 +274,22 @@ async fn unfinished_and_damaged_backups_keep_the_log_after_them() {
         }
         storage.prune_logs(&[]).await.unwrap();
         assert_eq!(storage.log_intervals(7).await.unwrap(), [(start, 50)]);
+    }
+}
+
+#[tokio::test]
+async fn a_later_run_takes_no_moment_away() {
+    for seed in 0..20 {
+        let ((_, storage), mut random) = (in_memory(None), fastrand::Rng::with_seed(seed));
+        write_log(&storage, &mut random).await;
+        for _ in 0..3 {
+            write(&storage, (random.u64(3..END), 0), &[(vec![], true)], &[]).await;
+        }
+        let entries = storage.backups().await.unwrap();
+        let look = async || (restorable(&storage).await, storage.windows(&entries).await.unwrap());
+        let (before, from) = (look().await, random.u64(1..END));
+        let breaks = vec![Break { after: from, timestamp: 90, ..Break::default() }];
+        storage.write_segment(7, 100, &Segment { from, to: 100, breaks, files: vec![] }).await.unwrap();
+        assert_eq!(look().await, before, "seed {seed}");
     }
 }

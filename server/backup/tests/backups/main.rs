@@ -1,5 +1,5 @@
 //! Backups in memory and in directories: `content` against a model, `damage` to every file, `catalog`, `targets`,
-//! `logs`.
+//! `logs`, `owners`.
 //! `testdata/` has a backup of each release, which must stay readable.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
@@ -7,6 +7,7 @@ mod catalog;
 mod content;
 mod damage;
 mod logs;
+mod owners;
 #[cfg(feature = "targets")]
 mod targets;
 

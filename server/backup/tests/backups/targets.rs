@@ -1,6 +1,8 @@
 //! Directories behave as the target in memory does, and hold the sample backups.
 //! Only allowed locations are opened.
 
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::sync::Arc;
 
 use nokv_backup::{DirectoryTarget, Error, Listing, Locations, MemoryTarget, Record, Storage, Target, Window};
@@ -80,4 +82,32 @@ async fn a_file_that_is_written_in_pieces_is_read_back_whole() {
         target.put("file", content.clone().into()).await.unwrap();
         assert!(target.get("file").await.unwrap() == content, "{bytes} bytes");
     }
+}
+
+#[tokio::test]
+async fn a_backup_whose_folder_cannot_be_examined_is_not_taken_for_absent() {
+    let directory = tempfile::tempdir().unwrap();
+    let storage = Storage::new(Arc::new(DirectoryTarget::new(directory.path())), None);
+    write_sample(&storage).await;
+    let [increment, aside, unmounted] = ["backups/20", "aside", "unmounted"].map(|name| directory.path().join(name));
+    fs::rename(&increment, &aside).unwrap();
+    for broken in [&increment, &unmounted] {
+        symlink(broken, &increment).unwrap();
+        assert!(storage.backups().await.unwrap_err().is_retryable());
+        assert!(storage.delete(10, false).await.unwrap_err().is_retryable());
+        fs::remove_file(&increment).unwrap();
+    }
+    symlink(&aside, &increment).unwrap();
+    assert_eq!(storage.backups().await.unwrap().len(), 2);
+}
+
+#[tokio::test]
+async fn the_folders_of_a_shared_directory_are_shared_and_files_that_nfs_keeps_are_ignored() {
+    let directory = tempfile::tempdir().unwrap();
+    fs::set_permissions(directory.path(), Permissions::from_mode(0o2770)).unwrap();
+    let target = DirectoryTarget::new(directory.path());
+    target.put("a/b/c", "".into()).await.unwrap();
+    assert_eq!(["a", "a/b"].map(|it| fs::metadata(directory.path().join(it)).unwrap().mode() & 0o2070), [0o2070; 2]);
+    fs::write(directory.path().join("a/.nfs0001"), "").unwrap();
+    assert_eq!(target.list("a").await.unwrap(), Listing { files: Vec::new(), folders: vec!["b".into()] });
 }

@@ -40,8 +40,16 @@ impl Followers {
         known.map(|(it, at_ms)| AccessFollower { heard_ms: now_ms.saturating_sub(*at_ms), ..*it }).collect()
     }
 
+    /// True if a running store has a table below `revision`.
+    pub(super) fn is_any_below(&self, revision: u64, now_ms: u64) -> bool {
+        self.0
+            .lock()
+            .values()
+            .any(|(it, at_ms)| it.revision < revision && now_ms.saturating_sub(*at_ms) < HEARD_WITHIN_MS)
+    }
+
     /// Why permissions would not protect these stores.
-    fn without_tls(&self, stores: impl Iterator<Item = StoreId>, now_ms: u64) -> Option<String> {
+    pub(super) fn without_tls(&self, stores: impl Iterator<Item = StoreId>, now_ms: u64) -> Option<String> {
         let followers = self.0.lock();
         stores.into_iter().find_map(|store| match followers.get(&store) {
             Some((it, at_ms)) if now_ms.saturating_sub(*at_ms) < HEARD_WITHIN_MS => (!it.requires_tls).then(|| {
@@ -60,13 +68,9 @@ impl Followers {
 
 impl<E: Engine> Placement<E> {
     /// The table, unless it is the one that is known.
-    pub(crate) fn access(
-        &self,
-        request: &GetAccessRequest,
-        followers: &Followers,
-    ) -> Result<GetAccessResponse, Status> {
+    pub(crate) fn access(&self, request: &GetAccessRequest) -> Result<GetAccessResponse, Status> {
         self.check_cluster(Some(&header(request.cluster_id)))?;
-        let now_ms = self.now_ms();
+        let (followers, now_ms) = (&self.inner.access_followers, self.now_ms());
         let (table, stores) = self.look(|leader| {
             let stores: Vec<StoreId> = leader.state.stores_up().map(|store| store.id()).collect();
             (leader.state.access().clone(), stores)
@@ -105,12 +109,11 @@ impl<E: Engine> Placement<E> {
         &self,
         request: ChangeAccessRequest,
         caller: Caller,
-        followers: &Followers,
     ) -> Result<PlacementChangeResponse, Status> {
         self.check_cluster(Some(&header(request.cluster_id)))?;
         let change = request.change.unwrap_or_default();
         if change.change == Some(Change::Enable(true)) {
-            let now_ms = self.now_ms();
+            let (followers, now_ms) = (&self.inner.access_followers, self.now_ms());
             let refused =
                 self.look(|leader| followers.without_tls(leader.state.stores_up().map(|store| store.id()), now_ms))?;
             if let Some(refused) = refused {

@@ -14,6 +14,8 @@ use nokv_proto::version::Feature;
 use tonic::{Request, Response, Status};
 
 use super::holds::USER_TTL_MAX_S;
+use crate::backup::BackupError;
+use crate::backup::owner::{Owner, history_of};
 use crate::placement::Placement;
 use crate::service::RequestScope;
 
@@ -35,7 +37,7 @@ impl<E: Engine> FeedStateService<E> {
         Self(placement)
     }
 
-    async fn start(&self, asked: LogBackupTask) -> Result<Result<(), Refusal>, Status> {
+    async fn start(&self, asked: LogBackupTask, take_over: bool) -> Result<Result<(), Refusal>, Status> {
         let (placement, host) = (&self.0, self.0.job_host());
         let (version, safe_point) = placement.look(|it| (it.state.cluster_version(), it.state.safe_point()))?;
         if placement.look(|it| it.state.replication().role() == Role::Standby)? {
@@ -54,24 +56,31 @@ impl<E: Engine> FeedStateService<E> {
         if let Err(refusal) = check_start(&asked, previous.as_ref(), id) {
             return Ok(Err(refusal));
         }
+        let owner = Owner { placement, storage: &storage, location: &target };
+        let history = match owner.look(take_over).await {
+            Ok(history) => history,
+            Err(error) => return refuse(error),
+        };
+        let previous = previous.filter(|it| history_of(it, placement.cluster_id()) == history);
         let LogBackupTask { flush_ms, hold_max_ms, .. } = asked;
         let start_ts = if asked.start_ts == 0 { id } else { asked.start_ts };
         let mut begun = LogBackupTask { start_ts, checkpoint: start_ts, ..LogBackupTask::default() };
         // A stopped log is continued without a gap if its changes are still there, also after its files were moved.
         if let Some(stopped) = previous.filter(|it| asked.start_ts == 0 && it.checkpoint >= safe_point) {
-            match storage.check_log_task(placement.cluster_id(), stopped.id).await {
+            match storage.check_log_task(history, stopped.id).await {
                 Err(error) if error.is_retryable() => return Ok(Err((ErrorCode::Refused, error.to_string()))),
                 Err(_) if stopped.target != target => {}
                 _ => begun = stopped,
             }
         }
-        let task = LogBackupTask { id, target, flush_ms, hold_max_ms, stopped: false, failure: String::new(), ..begun };
-        if task.checkpoint < safe_point {
-            return Ok(Err((ErrorCode::SnapshotTooOld, errors::snapshot_too_old(task.checkpoint, safe_point))));
+        if begun.checkpoint < safe_point {
+            return Ok(Err((ErrorCode::SnapshotTooOld, errors::snapshot_too_old(begun.checkpoint, safe_point))));
         }
-        if let Err(error) = storage.begin_log(placement.cluster_id(), id, task.checkpoint).await {
-            return Ok(Err((ErrorCode::Refused, error.to_string())));
-        }
+        let task = LogBackupTask { id, flush_ms, hold_max_ms, stopped: false, failure: String::new(), ..begun };
+        let task = match async { owner.begin_log(owner.start(take_over).await?, task).await }.await {
+            Ok(task) => task,
+            Err(error) => return refuse(error),
+        };
         let started = placement.change_jobs(move |state, now_ms, batch| {
             let checked = check_start(&asked, state.log_backup().as_ref(), id);
             Ok(checked
@@ -92,6 +101,13 @@ impl<E: Engine> FeedStateService<E> {
         let (code, refused) = outcome.err().map(|(code, text)| (code.name().to_owned(), text)).unwrap_or_default();
         let (now, task) = (self.0.timestamps(1).await?, self.0.log_backup()?);
         Ok(Response::new(LogBackupResponse { task, now, last_error: String::new(), code, refused }))
+    }
+}
+
+fn refuse(error: BackupError) -> Result<Result<(), Refusal>, Status> {
+    match error {
+        BackupError::NotLeader | BackupError::Unavailable(_) => Err(error.into()),
+        error => Ok(Err((ErrorCode::Refused, error.to_string()))),
     }
 }
 
@@ -129,7 +145,8 @@ impl<E: Engine> FeedState for FeedStateService<E> {
         &self,
         request: Request<StartLogBackupRequest>,
     ) -> Result<Response<LogBackupResponse>, Status> {
-        self.respond(self.start(request.into_inner().task.unwrap_or_default()).await?).await
+        let StartLogBackupRequest { task, take_over } = request.into_inner();
+        self.respond(self.start(task.unwrap_or_default(), take_over).await?).await
     }
 
     async fn stop_log_backup(&self, _: Request<LogBackupRequest>) -> Result<Response<LogBackupResponse>, Status> {

@@ -144,9 +144,15 @@ impl<E: Engine> Placement<E> {
             let header = Some(super::wire::refused(cluster_id, nokv_proto::pdpb::ErrorType::Unknown, why));
             return Ok(TsoResponse { header, ..TsoResponse::default() });
         }
-        let Grant { first, repeated } = granted?;
+        let Grant { first, repeated, history } = granted?;
         let timestamp = Some(last_of(first, if repeated { 1 } else { request.count }));
-        Ok(TsoResponse { header: Some(header(cluster_id)), count: request.count, timestamp, repeated })
+        Ok(TsoResponse {
+            header: Some(header(cluster_id)),
+            count: request.count,
+            timestamp,
+            repeated,
+            nokv_history: history,
+        })
     }
 }
 

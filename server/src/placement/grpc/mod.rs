@@ -12,6 +12,7 @@
 //! | `upgrade.rs` | `nokvpb.Upgrade`: the cluster version |
 //! | `confirmation.rs` | `nokvpb.Confirmation`: commits that wait for a standby |
 //! | `feed_state.rs` | `nokvpb.FeedState`: named feeds and the log backup task |
+//! | `metadata.rs` | users and keyspaces for a standby and the log backup |
 //! | `jobs.rs` | `nokvpb.Jobs` |
 //! | `settings.rs` | `nokvpb.ClusterSettings` and `nokvpb.EventLog` |
 //! | `view.rs`, `access.rs` | `nokvpb.Placement`; users, roles and tokens |
@@ -30,6 +31,7 @@ pub(super) mod jobs;
 pub(super) mod keyspace_safe_points;
 pub(super) mod keyspaces;
 pub(super) mod lookups;
+mod metadata;
 pub(super) mod services;
 pub(super) mod settings;
 pub(super) mod sharding;

@@ -1,4 +1,4 @@
-//! `nokvpb.Upgrade`: reads the cluster version, and raises it.
+//! `nokvpb.Upgrade`: reads the cluster version and the lineage, and raises the version.
 //! `leader/upgrade.rs` has the steps.
 
 use nokv_engine::Engine;
@@ -20,8 +20,11 @@ impl<E: Engine> Upgrade for UpgradeService<E> {
         request: Request<ClusterVersionRequest>,
     ) -> Result<Response<ClusterVersionResponse>, Status> {
         self.0.check_cluster(Some(&header(request.get_ref().cluster_id)))?;
+        if request.get_ref().wants_lineage {
+            return Ok(Response::new(self.0.version_with_lineage(request.get_ref().wants_receipt).await?));
+        }
         let version = self.0.settled_version().await?.to_string();
-        Ok(Response::new(ClusterVersionResponse { version }))
+        Ok(Response::new(ClusterVersionResponse { version, ..Default::default() }))
     }
 
     async fn finish_upgrade(

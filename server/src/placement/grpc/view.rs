@@ -11,16 +11,16 @@ use nokv_proto::nokvpb::placement_server::Placement as PlacementCalls;
 use nokv_proto::nokvpb::replication_record::Role;
 use nokv_proto::nokvpb::{
     ChangeAccessRequest, ChangeSnapshotRequest, ChangeStoreRequest, CreateKeyspaceRequest, CreateKeyspaceResponse,
-    GetAccessRequest, GetAccessResponse, Holder, LockWaitCircle, OperatorCount, OperatorView, PlacementChangeResponse,
-    ReplicationRecord, ReportLockWaitsRequest, ReportLockWaitsResponse, Snapshot, StoreView, ViewRequest, ViewResponse,
-    WhoAmIRequest, WhoAmIResponse,
+    GetAccessRequest, GetAccessResponse, Holder, IsIdGrantedRequest, IsIdGrantedResponse, LockWaitCircle,
+    OperatorCount, OperatorView, PlacementChangeResponse, ReplicationRecord, ReportLockWaitsRequest,
+    ReportLockWaitsResponse, Snapshot, StoreView, ViewRequest, ViewResponse, WhoAmIRequest, WhoAmIResponse,
 };
 use nokv_proto::pdpb::RequestHeader;
 use nokv_raftstore::StoreId;
+use nokv_spaces::{AccountId, Kind, Space, SpaceId};
 use nokv_transport::tls::Peer;
 use tonic::{Request, Response, Status};
 
-use super::access::Followers;
 use super::wire::change_refused;
 use crate::audit::AuditedChange;
 use crate::placement::leader::health::StoreHealth;
@@ -30,12 +30,12 @@ use crate::service::{wait_from_wire, wait_to_wire};
 
 /// Placement under our own name.
 #[derive(Clone, Debug)]
-pub struct ViewService<E: Engine>(Placement<E>, Followers);
+pub struct ViewService<E: Engine>(Placement<E>);
 
 impl<E: Engine> ViewService<E> {
     /// Serves this placement.
     pub fn new(placement: Placement<E>) -> Self {
-        Self(placement, Followers::default())
+        Self(placement)
     }
 }
 
@@ -86,7 +86,7 @@ impl<E: Engine> PlacementCalls for ViewService<E> {
         if request.get_ref().follower.is_some() {
             Peer::check_node(request.extensions())?;
         }
-        self.0.access(&request.into_inner(), &self.1).map(Response::new)
+        self.0.access(&request.into_inner()).map(Response::new)
     }
 
     async fn change_access(
@@ -98,7 +98,7 @@ impl<E: Engine> PlacementCalls for ViewService<E> {
         audited.as_ref().map_or(Ok(()), AuditedChange::check_room)?;
         let request = request.into_inner();
         let change = audited.as_ref().map(|_| request.change.clone().unwrap_or_default());
-        let answer = self.0.change_access(request, caller.clone(), &self.1).await;
+        let answer = self.0.change_access(request, caller.clone()).await;
         if let (Some(audited), Some(change)) = (audited, change) {
             audited.note(&caller, &change, &answer);
         }
@@ -107,6 +107,18 @@ impl<E: Engine> PlacementCalls for ViewService<E> {
 
     async fn who_am_i(&self, request: Request<WhoAmIRequest>) -> Result<Response<WhoAmIResponse>, Status> {
         self.0.who_asks(&request).map(Response::new)
+    }
+
+    async fn is_id_granted(
+        &self,
+        request: Request<IsIdGrantedRequest>,
+    ) -> Result<Response<IsIdGrantedResponse>, Status> {
+        let IsIdGrantedRequest { cluster_id, account_id, id } = request.into_inner();
+        self.0.check_cluster(Some(&header(cluster_id)))?;
+        let prefix = |kind| Space { account: AccountId(account_id), kind, id: SpaceId(id) }.key(&[]);
+        let prefixes = [Kind::Space, Kind::Database, Kind::Index, Kind::Account].map(prefix);
+        let granted = self.0.read_state(|state| prefixes.iter().any(|prefix| state.has_grant_within(prefix)))?;
+        Ok(Response::new(IsIdGrantedResponse { granted }))
     }
 
     async fn change_snapshot(
@@ -169,10 +181,15 @@ fn view(leader: &LeaderState, health: &StoreHealth, now_ms: u64, present_ms: u64
         counts: counts(leader),
         safe_point: state.safe_point(),
         cluster_version: leader.durable_version.to_string(),
+        generation: state.lineage().last_change().copied(),
         snapshots: state
             .snapshots()
             .iter()
-            .map(|(name, record)| Snapshot { name: name.clone(), timestamp: record.timestamp })
+            .map(|(name, record)| Snapshot {
+                name: name.clone(),
+                timestamp: record.timestamp,
+                ended_by: state.snapshot_ended_by(name).map(i32::from),
+            })
             .collect(),
         stores: state.stores().map(store).collect(),
         holders: holders(state, present_ms),

@@ -108,6 +108,7 @@ impl<E: Engine> LeaderLoop<E> {
         let Ok((term, durable, checked)) = self.placement.look(|leader| {
             let now_ms = self.placement.now_ms();
             let present_ms = leader.allocator.present_ms(self.placement.reading());
+            self.placement.keep_history(leader, &mut batch);
             // A new leader below cluster version 0.4 has no jobs until now.
             leader.state.derive_jobs(present_ms, &mut batch);
             jobs.into_iter()
@@ -215,6 +216,7 @@ impl<E: Engine> LeaderLoop<E> {
         if leader.state.cluster_id() == 0 {
             return durable;
         }
+        self.placement.keep_history(leader, batch);
         let mut decide = |leader: &mut LeaderState, command| leader.state.decide(command, now_ms, batch);
         if let Some(bound_ms) = leader.allocator.bound_soon_needed() {
             // It is refused by nobody, and never falls.
@@ -297,6 +299,7 @@ fn decide(
     batch: &mut WriteBatch,
     pending: &mut Vec<PendingReply>,
 ) {
+    leader.state.set_metadata_clock(leader.allocator.lowest_next(present_ms));
     match job {
         Job::Decide(command, answer) => {
             let at_ms = if matches!(*command, Command::Report(_)) { now_ms } else { present_ms };
@@ -360,6 +363,7 @@ mod tests {
             peer_ids: PeerIdPool::default(),
             next_tick_ms: 0,
             events: Default::default(),
+            has_history: false,
             durable_version: Version::BASE,
             standby: Default::default(),
             durable_terms: Default::default(),

@@ -28,6 +28,8 @@ pub(crate) struct LeaderState {
     pub(super) standby: StandbyClock,
     pub(crate) peer_ids: PeerIdPool,
     pub(super) events: EventWatch,
+    /// True once it has begun a history of its own.
+    pub(super) has_history: bool,
     /// When the cluster is looked at next, in milliseconds.
     pub(crate) next_tick_ms: u64,
     /// The cluster version that has been applied. The state's own may still be lost with its batch.
@@ -62,6 +64,7 @@ impl LeaderState {
         Self {
             term,
             events,
+            has_history: false,
             standby: StandbyClock::starting_at(state.replication()),
             state,
             scheduler,

@@ -6,6 +6,7 @@
 //! | `leader_loop.rs`, `leader_state.rs` | the one task that decides and proposes; its state |
 //! | `timestamps.rs`, `peer_ids.rs` | allocates timestamps and ids |
 //! | `garbage.rs` | advances the safe point |
+//! | `history.rs` | begins and dates histories |
 //! | `jobs.rs` | reading and changing jobs |
 //! | `confirmation.rs` | which commits a semi-synchronous standby has confirmed |
 //! | `members.rs` | the membership of placement's own Raft group |
@@ -25,6 +26,7 @@ pub(super) mod deadlocks;
 mod events;
 pub(super) mod garbage;
 pub(super) mod health;
+mod history;
 mod jobs;
 pub(super) mod leader_loop;
 pub(super) mod leader_state;

@@ -5,7 +5,7 @@ use nokv_engine::{Engine, WriteBatch};
 use nokv_percolator::Timestamp;
 use nokv_placement::clock::{Allocator, ClockReading, Decision};
 use nokv_placement::state::{ReplicationRefusal, replication_lag_ms};
-use nokv_proto::nokvpb::{AdvanceReplicationRequest, ChangeReplicationRequest, ReplicationResponse};
+use nokv_proto::nokvpb::{AdvanceReplicationRequest, ChangeReplicationRequest, Lineage, ReplicationResponse};
 use nokv_raftstore::RegionError;
 
 use super::leader_state::LeaderState;
@@ -57,6 +57,10 @@ impl<E: Engine> Placement<E> {
             leader.state.advance_replication(&request, leader.allocator.present_ms(now), batch)
         })
         .await
+        .map(|response| {
+            let lineage = response.lineage.as_ref().map(|it| Lineage { receipts: it.receipts, ..Lineage::default() });
+            ReplicationResponse { lineage, ..response }
+        })
     }
 
     async fn with_replication(
@@ -95,6 +99,10 @@ impl LeaderState {
             record: Some(record.clone()),
             cluster_id: self.state.cluster_id(),
             safe_point: self.state.safe_point(),
+            metadata_changed_ts: self.state.metadata_changed_ts(),
+            lineage: Some(self.state.lineage().clone()),
+            is_restoring: self.state.is_restoring(),
+            is_recovering: self.state.is_recovering(),
             ..ReplicationResponse::default()
         }
     }

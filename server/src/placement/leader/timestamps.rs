@@ -23,6 +23,8 @@ pub struct Grant {
     pub first: u64,
     /// The cluster is a standby, and `first` stands for all of them. Others may have received it too.
     pub repeated: bool,
+    /// The id of the cluster's current history; 0 below cluster version 0.4.
+    pub history: u64,
 }
 
 /// Which clock has answered.
@@ -54,12 +56,12 @@ impl<E: Engine> Placement<E> {
         let mut wanted = if accepts_repeat { Wanted::Resolved } else { Wanted::Distinct };
         for _ in 0..TRIES {
             let reading = self.reading();
-            let (term, allocation) = self.look(|leader| {
+            let (term, history, allocation) = self.look(|leader| {
                 let is_valid = (1..=BATCH_MAX).contains(&count);
                 let record = leader.state.replication();
                 let of_standby = is_valid.then(|| leader.standby.allocate(record, count, wanted)).flatten();
                 let own = || Allocation::Own(leader.allocator.allocate(reading, count));
-                (leader.term, of_standby.map_or_else(own, Allocation::Standby))
+                (leader.term, leader.state.lineage().current(), of_standby.map_or_else(own, Allocation::Standby))
             })?;
             let (first, repeated) = match allocation {
                 Allocation::Own(Ok(Decision::Granted { first })) => (first, false),
@@ -94,7 +96,7 @@ impl<E: Engine> Placement<E> {
             {
                 return Err(PlacementError::NotLeader);
             }
-            return Ok(Grant { first, repeated });
+            return Ok(Grant { first, repeated, history });
         }
         Err(AllocateError::TooFast { wait_ms: 1 }.into())
     }

@@ -12,7 +12,7 @@ const STANDBY_LAG_MS_MAX: u64 = 60_000;
 const SEMI_SYNC_LAG_MS_MAX: u64 = 5_000;
 
 const RUN: &str = "check that a replicator is running";
-/// A primary does not learn that its standby was promoted.
+/// A primary that cannot be reached does not learn that its standby was promoted.
 const PROMOTED: &str = "if the standby was promoted, keep clients away from here and see `nokv replication rejoin`";
 const COPY: &str = "check that `nokv replication run` is running, and see `nokv replication status` on the standby";
 const REPEAT: &str = "if it was interrupted, run it again";
@@ -23,6 +23,18 @@ pub(super) fn problem(record: &ReplicationRecord, lag_ms: u64, is_held: bool) ->
     let failure = |cause: &str, remedy| Problem::failure("replication", cause, remedy);
     let warning = |cause: &str, remedy| Problem::warning("replication", cause, remedy);
     let mut problem = match (record.role(), record.shown_phase()) {
+        _ if record.fenced => {
+            return Some(failure(
+                "this cluster is fenced and refuses writes, because its standby was promoted",
+                "run `nokv replication rejoin`; if the promotion was a mistake, run `nokv replication stop` here",
+            ));
+        }
+        (Role::Primary | Role::Standby, _) if record.diverged => {
+            return Some(failure(
+                "replication has stopped, because the primary has lost data that the standby has",
+                "promote the standby to keep its data, or discard that with `nokv replication start --overwrite`",
+            ));
+        }
         (_, Phase::Draining | Phase::Demoting | Phase::Promoting | Phase::Opening) => {
             failure("a switchover or promotion is not finished, and writes are refused", REPEAT)
         }

@@ -1,6 +1,7 @@
 //! What all responses have in common: a place for a region error, and a way to see what kind of answer they are.
 //! A response has a region error or an answer, never both; that is decided here, once for all calls.
 
+use nokv_proto::errors::{ErrorCode, tag};
 use nokv_proto::{coprocessor, errorpb, kvrpcpb, tinykvpb};
 use tonic::Status;
 
@@ -38,6 +39,12 @@ pub(crate) fn answer<T, A: Answer>(
         Ok(reply) => Ok(on_success(reply)),
         Err(error) => region_error::to_wire(error, keys).map(A::refused),
     }
+}
+
+/// The response to a request whose history is not known to be the current one. The client asks placement.
+pub(crate) fn other_history<A: Answer>() -> A {
+    let text = "the cluster has begun another history, or this store cannot reach placement";
+    A::refused(Box::new(errorpb::Error { message: tag(ErrorCode::HistoryEnded, text), ..Default::default() }))
 }
 
 macro_rules! answer {

@@ -31,6 +31,11 @@ pub(crate) fn request_context(context: Option<&kvrpcpb::Context>) -> Result<Requ
     })
 }
 
+/// The history that a request names; 0 = any.
+pub(crate) fn history_of(context: Option<&kvrpcpb::Context>) -> u64 {
+    context.map_or(0, |context| context.nokv_history)
+}
+
 /// The point at which a read takes place. Of what is taken from a lock the commit timestamp is not known, so who wants
 /// to know that has to wait for the commit record.
 pub(crate) fn read_point(

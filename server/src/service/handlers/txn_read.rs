@@ -11,8 +11,8 @@ use nokv_proto::kvrpcpb::{
 use nokv_raftstore::RequestContext;
 use tonic::Status;
 
-use super::answer::answer;
-use super::context::{encoded_bound, read_point, request_context};
+use super::answer::{answer, other_history};
+use super::context::{encoded_bound, history_of, read_point, request_context};
 use super::key_error;
 use super::region_error::KeySpace;
 use crate::executor::{Authorized, Executor, ReadTag, RegionLocks, RegionScan};
@@ -20,8 +20,13 @@ use crate::executor::{Authorized, Executor, ReadTag, RegionLocks, RegionScan};
 pub(crate) async fn get<E: Engine>(executor: Authorized<'_, E>, request: GetRequest) -> Result<GetResponse, Status> {
     let with_commit_ts = request.need_commit_ts;
     let tag = ReadTag::of(request.context.as_ref());
+    let history = history_of(request.context.as_ref());
     let (context, command) = get_command(request)?;
     let result = executor.get_tagged(&context, &command, tag).await;
+    // Afterwards: a standby learns of a new history with the timestamp that it reads at.
+    if !executor.is_in_history(context.region_id, history).await {
+        return Ok(other_history());
+    }
     answer(result, KeySpace::Transactional, |reply| match reply {
         Ok(Some(found)) => {
             let commit_ts = if with_commit_ts { found.commit_ts.0 } else { 0 };
@@ -47,6 +52,9 @@ pub(crate) async fn batch_get<E: Engine>(
     let read = read_point(request.context.as_ref(), request.version, request.need_commit_ts)?;
     let command = BatchGet { keys: request.keys.iter().map(|key| Key::encode(key)).collect(), read };
     let result = executor.batch_get_tagged(&context, &command, ReadTag::of(request.context.as_ref())).await;
+    if !executor.is_in_history(context.region_id, history_of(request.context.as_ref())).await {
+        return Ok(other_history());
+    }
     let with_commit_ts = request.need_commit_ts;
     answer(result, KeySpace::Transactional, |reply| {
         let pairs = match reply {
@@ -83,6 +91,9 @@ pub(crate) async fn scan<E: Engine>(executor: Authorized<'_, E>, request: ScanRe
         key_only: request.key_only,
         reverse: request.reverse,
     };
+    if !executor.is_in_history(context.region_id, history_of(request.context.as_ref())).await {
+        return Ok(other_history());
+    }
     let result = executor.scan(&context, &scan).await;
     answer(result, KeySpace::Transactional, |reply| match reply {
         Ok(pairs) => ScanResponse { pairs: pairs.into_iter().map(pair_to_wire).collect(), ..Default::default() },

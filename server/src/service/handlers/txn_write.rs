@@ -22,8 +22,8 @@ use nokv_proto::kvrpcpb::{
 use nokv_raftstore::RequestContext;
 use tonic::Status;
 
-use super::answer::answer;
-use super::context::{check_write_key, request_context, write_keys};
+use super::answer::{answer, other_history};
+use super::context::{check_write_key, history_of, request_context, write_keys};
 use super::key_error;
 use super::region_error::KeySpace;
 use crate::executor::{Authorized, CommitRefusal, ExecuteError, NotCommitted, PrewriteTerms, ReadTag, ResolveRegion};
@@ -41,7 +41,11 @@ pub(crate) async fn prewrite<E: Engine>(
         is_blind: request.nokv_blind_write && one_phase && request.for_update_ts == 0,
         learns_bound: !one_phase && !is_async && is_of_mutate(request.context.as_ref()),
     };
+    let history = history_of(request.context.as_ref());
     let (context, command) = prewrite_command(request)?;
+    if !executor.is_in_history(context.region_id, history).await {
+        return Ok(other_history());
+    }
     let keys: Option<Vec<_>> = terms.learns_bound.then(|| command.keys().cloned().collect());
     match (executor.prewrite_on(&context, command, &terms).await, keys) {
         (Ok(reply), Some(keys)) if reply == PrewriteReply::default() => {

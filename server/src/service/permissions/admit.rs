@@ -35,8 +35,11 @@ const DECIDED_LATER: [&str; 3] = [DESTROY_RANGE, HOLD_SAFE_POINT, "/nokvpb.FeedS
 pub(super) const DESTROY_RANGE: &str = "/tikvpb.Tikv/UnsafeDestroyRange";
 pub(super) const HOLD_SAFE_POINT: &str = "/pdpb.PD/UpdateServiceGCSafePoint";
 
+/// It can check the rights on keys for a command that will need them.
+const STANDBY_STEP: &str = "/nokvpb.Standby/Step";
 /// Calls that a replicator makes many times a second. Only their denials are written to the audit log.
-const REPLICATING: [&str; 2] = ["/nokvpb.Standby/Step", "/nokvpb.Replication/AdvanceReplication"];
+const REPLICATING: [&str; 3] =
+    ["/nokvpb.Replication/ReadMetadata", STANDBY_STEP, "/nokvpb.Replication/AdvanceReplication"];
 
 /// The call that changes users and roles, and the one that shows them.
 const CHANGE: &str = "/nokvpb.Placement/ChangeAccess";
@@ -110,7 +113,10 @@ impl Admission {
         if !is_noted && needs == Needs::Right(Right::Admin) && path != LOOK {
             return Err(Status::unavailable(NO_ROOM));
         }
-        let is_about_keys = needs == Needs::Keys || path.starts_with(ETCD) || path == LOCK_WAITS || is_decided_later;
+        let is_about_keys = needs == Needs::Keys
+            || path.starts_with(ETCD)
+            || [LOCK_WAITS, STANDBY_STEP].contains(&path)
+            || is_decided_later;
         Ok(is_about_keys.then(|| RequestScope::user(principal().with(revision, rights))))
     }
 
@@ -163,6 +169,12 @@ fn call_of(request: &Request<Body>) -> String {
     let call = path.trim_start_matches('/').to_owned();
     // What is no call may be a key.
     if needs_at(path, request.method()).is_some() { call } else { as_key(call) }
+}
+
+/// Whether a user with the right `monitor` and no grant may make the call at `path`. For the simulator.
+#[doc(hidden)]
+pub fn monitor_may_call(path: &str) -> bool {
+    matches!(needs_of(path), Some(Needs::User | Needs::Right(Right::Monitor)))
 }
 
 fn needs_at(path: &str, method: &Method) -> Option<Needs> {

@@ -271,6 +271,7 @@ fn replication(method: &str) -> Option<Needs> {
         "GetReplication" => Some(MONITOR),
         // A resolved timestamp that is too high loses data, and can never be lowered.
         "ChangeReplication" | "AdvanceReplication" => Some(ADMIN),
+        "ReadMetadata" | "ApplyMetadata" => Some(ADMIN),
         _ => None,
     }
 }
@@ -298,7 +299,7 @@ fn our_placement(method: &str) -> Option<Needs> {
         "View" => MONITOR,
         "ChangeStore" | "ChangeSnapshot" | "CreateKeyspace" => OPERATE,
         "GetAccess" | "ChangeAccess" => ADMIN,
-        "WhoAmI" => Needs::User,
+        "WhoAmI" | "IsIdGranted" => Needs::User,
         "ReportLockWaits" => Needs::Node,
         _ => return None,
     })

@@ -34,6 +34,7 @@ mod tests;
 mod usage;
 
 pub(super) use admit::Admission;
+pub use admit::monitor_may_call;
 pub(super) use call_rights::is_of_nodes;
 pub use guarded::GuardedExecutor;
 pub(super) use guarded::busy_with_foreign_lock;

@@ -2,6 +2,7 @@
 //! A request gets the response that it would get in a batch.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::future::{BoxFuture, FutureExt as _, ready};
 use nokv_client::{NearStore, Timestamp};
@@ -21,6 +22,7 @@ use crate::service::{GuardedExecutor, RequestScope};
 pub struct ThisStore<E: Engine> {
     dispatch: Arc<Dispatch<E>>,
     placement: Option<Placement<E>>,
+    history: AtomicU64,
 }
 
 impl<E: Engine> ThisStore<E> {
@@ -32,7 +34,11 @@ impl<E: Engine> ThisStore<E> {
     /// The same in a process that also hosts `placement`, from which it gives timestamps while that leads here.
     pub fn with_placement(executor: Executor<E>, calls: Arc<Calls>, placement: Option<Placement<E>>) -> Arc<Self> {
         let executor = GuardedExecutor::new(executor);
-        Arc::new(Self { dispatch: Arc::new(Dispatch { executor, calls, cluster: Default::default() }), placement })
+        Arc::new(Self {
+            dispatch: Arc::new(Dispatch { executor, calls, cluster: Default::default() }),
+            placement,
+            history: AtomicU64::new(0),
+        })
     }
 }
 
@@ -45,8 +51,15 @@ impl<E: Engine> NearStore for ThisStore<E> {
     fn timestamps(&self, count: u32) -> BoxFuture<'_, Option<Timestamp>> {
         let Some(placement) = &self.placement else { return ready(None).boxed() };
         // A standby's answer takes the way that also tells the client what the cluster is.
-        let distinct = |grant: Grant| (!grant.repeated).then_some(Timestamp(grant.first));
+        let distinct = move |grant: Grant| {
+            self.history.store(grant.history, Ordering::Relaxed);
+            (!grant.repeated).then_some(Timestamp(grant.first))
+        };
         placement.grant_timestamps(count, true).map(move |grant| grant.ok().and_then(distinct)).boxed()
+    }
+
+    fn history(&self) -> u64 {
+        self.history.load(Ordering::Relaxed)
     }
 }
 

@@ -1,0 +1,144 @@
+//! What a rejoin discards, and how it is saved: the last change of each key, with the value that it replaced.
+//! The cluster is fenced and its locks are resolved first, so the changes are those of whole transactions.
+
+use std::io;
+use std::sync::{Mutex, PoisonError};
+
+use bytes::Bytes;
+use nokv_client::{Pair, Timestamp};
+use nokv_proto::nokvpb::StandbyChange;
+use nokv_proto::nokvpb::standby_step_request::Subject;
+use nokv_spaces::{ExportDecoder, ExportEncoder, ExportError};
+
+use crate::error::{Error, Result, refuse};
+use crate::names::{self, Names, Shown};
+use crate::site::Side;
+
+/// The last change of a key on a former primary. Keys and values are in their stored form.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Discarded {
+    /// The key.
+    pub key: Bytes,
+    /// Its last value; `None` if it was deleted.
+    pub value: Option<Bytes>,
+    /// Its value when the clusters were last equal.
+    pub before: Option<Bytes>,
+    /// The commit timestamp of the change.
+    pub timestamp: Timestamp,
+    /// The directory records of its account and space.
+    pub(crate) names: Vec<Pair>,
+}
+
+/// Where [`crate::Link::rejoin_saving`] saves changes.
+pub trait Archive: Send + Sync {
+    /// Begins an attempt, and forgets the changes of an unfinished one.
+    fn begin(&self) -> io::Result<()>;
+    /// Adds a change. They come in key order.
+    fn add(&self, change: Discarded) -> io::Result<()>;
+    /// Makes the changes durable, and verifies them. Afterwards they are removed from the cluster.
+    fn finish(&self) -> io::Result<()>;
+}
+
+impl Archive for Mutex<Vec<Discarded>> {
+    fn begin(&self) -> io::Result<()> {
+        self.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        Ok(())
+    }
+
+    fn add(&self, change: Discarded) -> io::Result<()> {
+        self.lock().unwrap_or_else(PoisonError::into_inner).push(change);
+        Ok(())
+    }
+
+    fn finish(&self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Discarded {
+    /// The change as its user knows it.
+    pub fn shown(&self) -> Shown {
+        names::show(self)
+    }
+
+    /// Its fields and directory records as the pairs of an export, which has a checksum.
+    ///
+    /// # Errors
+    /// A value is larger than a cluster accepts.
+    pub fn encode(&self) -> Result<Vec<u8>, ExportError> {
+        let (mut out, timestamp) = (Vec::new(), self.timestamp.0.to_be_bytes());
+        let mut export = ExportEncoder::begin(&mut out);
+        export.add(b"k", &self.key, &mut out)?;
+        export.add(b"t", &timestamp, &mut out)?;
+        self.value.iter().try_for_each(|value| export.add(b"v", value, &mut out))?;
+        self.before.iter().try_for_each(|value| export.add(b"b", value, &mut out))?;
+        self.names.iter().try_for_each(|(key, record)| export.add(key, record, &mut out))?;
+        export.finish(&mut out);
+        Ok(out)
+    }
+
+    /// The reverse of [`Discarded::encode`]; `None` if `bytes` are damaged.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let (mut export, mut change) = (ExportDecoder::default(), Discarded::default());
+        export.push(bytes);
+        while let Some((field, value)) = export.next_pair().ok()? {
+            match field {
+                b"k" => change.key = Bytes::copy_from_slice(value),
+                b"t" => change.timestamp = Timestamp(u64::from_be_bytes(value.try_into().ok()?)),
+                b"v" => change.value = Some(Bytes::copy_from_slice(value)),
+                b"b" => change.before = Some(Bytes::copy_from_slice(value)),
+                key => change.names.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value))),
+            }
+        }
+        (change.encode().ok()? == bytes).then_some(change)
+    }
+}
+
+/// Fences `old`, and saves its changes after `since`.
+pub(crate) async fn save(old: &mut Side<'_>, since: u64, archive: &dyn Archive) -> Result<()> {
+    let site = old.site;
+    if !old.has_histories() {
+        return refuse(format!("saving the changes of {old} needs cluster version 0.4"));
+    }
+    let failed = |error| Error::Refused(format!("failed to save the changes of {}: {error}", site.name()));
+    archive.begin().map_err(failed)?;
+    old.fence().await?;
+    site.client().resolve_locks_of_primaries(&[Bytes::new()]).await.map_err(|error| site.error(error))?;
+    let (mut request, mut names) = (old.inspection(Subject::Changes, since), Names::new(site));
+    let value_of = |change: StandbyChange| (!change.delete).then_some(change.value);
+    loop {
+        let page = old.step_once(&request).await?;
+        // Another command has lifted the fence, or has begun to trim.
+        if page.epoch > old.record.epoch {
+            return Err(Error::Superseded);
+        }
+        for (change, previous) in page.changes.into_iter().zip(page.previous) {
+            let (key, timestamp) = (change.key.clone(), Timestamp(change.commit_ts));
+            let (names, value, before) = (names.of(&key).await?, value_of(change), value_of(previous));
+            archive.add(Discarded { key, value, before, timestamp, names }).map_err(failed)?;
+        }
+        let Some(next) = page.resume_key else { return archive.finish().map_err(failed) };
+        request.start_key = next;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_is_read_back_exactly_or_not_at_all() {
+        for (value, before) in [(Some(Bytes::new()), None), (None, Some("old".into()))] {
+            let names = vec![("name".into(), "record".into())];
+            let change = Discarded { key: "key".into(), value, before, timestamp: Timestamp(7), names };
+            let bytes = change.encode().unwrap();
+            assert_eq!(Discarded::decode(&bytes), Some(change));
+            for bit in 0..bytes.len() * 8 {
+                let mut damaged = bytes.clone();
+                damaged[bit / 8] ^= 1 << (bit % 8);
+                assert_eq!([Discarded::decode(&damaged), Discarded::decode(&bytes[..bit / 8])], [None, None]);
+            }
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! Fencing a former primary: it drains as for a switchover, so it serves reads, refuses writes and loses nothing.
+//! [`Site::stop`] lifts the fence.
+
+use nokv_percolator::failpoint;
+use nokv_proto::nokvpb::replication_record::{Phase, Role};
+use nokv_proto::nokvpb::standby_step_request::State;
+
+use crate::error::{Result, refuse};
+use crate::failpoints::SKIP_FENCE;
+use crate::link::settle;
+use crate::site::{Side, Site};
+
+impl Side<'_> {
+    /// True if this cluster was promoted by force, and its former primary must not accept writes.
+    pub(crate) fn demands_fence(&self) -> bool {
+        self.record.forced && self.is_complete() && !self.record.drill && !self.record.fenced && self.has_histories()
+    }
+
+    /// True if `other` is a primary whose place this cluster has taken. Either may have returned from old disks, so the
+    /// later promotion counts.
+    pub(crate) fn has_replaced(&self, other: &Side<'_>) -> bool {
+        let is_later = match self.role() {
+            Role::Primary => self.record.promoted_ts > other.record.promoted_ts,
+            _ => self.demands_fence() && self.record.highest_ts >= other.record.promoted_ts,
+        };
+        is_later && other.role() == Role::Primary && other.has_histories() && self.is_linked_to(other)
+    }
+
+    pub(crate) fn require_unfenced(&self) -> Result<()> {
+        if self.record.fenced {
+            return refuse(format!(
+                "{self} is fenced, because its standby was promoted; run `nokv replication rejoin`, or if the \
+                 promotion was a mistake, `nokv replication stop` on {self}"
+            ));
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn fence(&mut self) -> Result<()> {
+        if failpoint::is_on(SKIP_FENCE) {
+            return Ok(());
+        }
+        if !self.record.fenced {
+            self.enter(self.role(), Phase::Draining, |record| record.fenced = true).await?;
+        }
+        self.mark(State::Draining, 0).await.map(drop)
+    }
+}
+
+impl Site {
+    /// Closes the regions that a recovery has created or set back, if this cluster is a standby or fenced.
+    #[doc(hidden)]
+    pub async fn mark_again(&self) -> Result<()> {
+        let attempt = || async {
+            let side = self.side().await?;
+            match side.state() {
+                (Role::Standby, _) => side.mark(State::Standby, 0).await.map(drop),
+                (_, Phase::Draining) => side.mark(State::Draining, 0).await.map(drop),
+                _ => Ok(()),
+            }
+        };
+        settle(attempt).await
+    }
+}

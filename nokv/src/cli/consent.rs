@@ -1,0 +1,109 @@
+//! `--dry-run`, `--yes` and the question of the commands that discard data.
+//!
+//! A command runs all its checks, calls [`ConsentArgs::confirm`], and only then changes anything. Without a terminal
+//! nothing is asked, so that scripts need no flag.
+
+use std::fmt::Display;
+use std::io::{self, IsTerminal as _, Write as _};
+
+use clap::Args;
+use serde_json::{Map, Value, json};
+
+use super::exit::{Answer, Exit, Failure};
+
+#[derive(Clone, Copy, Debug, Default, Args)]
+pub(super) struct ConsentArgs {
+    /// Run all checks and show what would be discarded, but change nothing
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    /// Do not ask for confirmation on a terminal
+    #[arg(long)]
+    pub(super) yes: bool,
+}
+
+/// What a command is about to do, and where.
+#[derive(Clone, Debug)]
+pub(super) struct Preview {
+    action: String,
+    lines: Vec<String>,
+    fields: Map<String, Value>,
+    is_harmless: bool,
+}
+
+impl Preview {
+    /// `action` completes the sentence "This will ...", such as "drop space carts".
+    pub(super) fn new(action: impl Into<String>) -> Self {
+        Preview { action: action.into(), lines: Vec::new(), fields: Map::new(), is_harmless: false }
+    }
+
+    /// Names the cluster that loses the data.
+    pub(super) fn cluster(self, id: u64, address: impl Display) -> Self {
+        self.line(format!("cluster: {id} at {address}"))
+            .field("cluster_id", id.to_string())
+            .field("address", address.to_string())
+    }
+
+    /// Adds the line `label: value`, and a JSON field whose name is the label with underscores.
+    pub(super) fn item(self, label: &str, value: impl Display + Into<Value>) -> Self {
+        self.line(format!("{label}: {value}")).field(&label.replace(' ', "_"), value)
+    }
+
+    /// Adds a line to the text only.
+    pub(super) fn line(mut self, line: impl Into<String>) -> Self {
+        self.lines.push(line.into());
+        self
+    }
+
+    /// Adds a field to the JSON only.
+    pub(super) fn field(mut self, name: &str, value: impl Into<Value>) -> Self {
+        self.fields.insert(name.to_owned(), value.into());
+        self
+    }
+
+    /// Omits the question if nothing would be discarded.
+    pub(super) fn harmless_if(self, is_harmless: bool) -> Self {
+        Preview { is_harmless, ..self }
+    }
+
+    fn text(&self, verb: &str) -> String {
+        self.lines.iter().fold(format!("This {verb} {}.\n", self.action), |text, line| text + "  " + line + "\n")
+    }
+}
+
+impl ConsentArgs {
+    /// Whether a preview would be shown. If not, the command need not count anything.
+    pub(super) fn shows_preview(self) -> bool {
+        self.dry_run || (!self.yes && io::stdin().is_terminal() && io::stderr().is_terminal())
+    }
+
+    /// Returns the answer of a dry run, or `None` if the command is to go on.
+    ///
+    /// Blocks the thread while it asks. Call it before installing signal handlers, and start deadlines after it.
+    pub(super) fn confirm(self, preview: &Preview, json: bool) -> Result<Option<Answer>, Failure> {
+        if self.dry_run && json {
+            let preview = preview.clone().field("dry_run", true).field("action", preview.action.as_str());
+            return Ok(Some(Answer::json(&json!(preview.fields))));
+        }
+        if self.dry_run {
+            return Ok(Some(Answer::ok(preview.text("would") + "Dry run: nothing was changed.\n")));
+        }
+        if preview.is_harmless || !self.shows_preview() {
+            return Ok(None);
+        }
+        let mut reply = String::new();
+        write!(io::stderr(), "{}Continue? [y/N] ", preview.text("will"))
+            .and_then(|()| io::stdin().read_line(&mut reply))
+            .map_err(|error| Failure::error(format!("failed to ask for confirmation: {error}")))?;
+        match reply.trim().to_ascii_lowercase().as_str() {
+            "y" | "yes" => Ok(None),
+            _ => Err(Failure::error("cancelled; nothing was changed")),
+        }
+    }
+}
+
+impl Failure {
+    /// The same failure after a command's first change: exit code 3, with `remedy` as the advice.
+    pub(super) fn after_change(self, remedy: impl Into<String>) -> Self {
+        Failure { exit: Exit::Undetermined, ..self }.with_advice(remedy)
+    }
+}

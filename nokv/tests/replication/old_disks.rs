@@ -1,0 +1,79 @@
+//! A cluster that returns with less data than it had: from a snapshot of its disk, or salvaged.
+//! The better copy is never overwritten without the operator's word.
+
+use nokv_client::ErrorCode;
+
+use super::clusters::{Cluster, does, ends, json, refuses, spawn};
+use crate::harness::{run, until};
+
+fn pair() -> [Cluster; 2] {
+    [(); 2].map(|()| Cluster::start(&["--disk-reserve-mib", "0"]))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_primary_that_went_back_is_refused_until_either_cluster_is_chosen() {
+    let [mut east, west] = pair();
+    let replicator = spawn(&east.with(&west, "start"));
+    west.catches_up_with(&east).await;
+    east.copy_disk("node", "old");
+    east.client.put("bob", "100").await.unwrap();
+    west.catches_up_with(&east).await;
+    east.restart_from("old");
+    east.client.put("carol", "100").await.unwrap();
+    assert!(replicator.wait().1.contains("has lost data"));
+    assert_eq!([&east.status()["state"], &west.status()["state"]], ["diverged", "diverged"]);
+    for command in ["start --overwrite", "switchover", "run"] {
+        refuses(&east.with(&west, command), "has lost data");
+    }
+    assert_eq!(west.keys().await, ["bob"]);
+
+    let replicator =
+        spawn(&east.with(&west, &format!("start --overwrite --confirm-cluster {}", east.status()["peer_cluster_id"])));
+    west.catches_up_with(&east).await;
+    assert_eq!(west.keys().await, ["carol"]);
+
+    east.copy_disk("old", "older");
+    east.client.put("dave", "100").await.unwrap();
+    west.catches_up_with(&east).await;
+    east.node.kill();
+    assert_eq!(
+        json(&west.command("replication promote --accept-loss").replace("--timeout 60", "--timeout 10"))["fenced"],
+        false
+    );
+    east.restart_from("older");
+    replicator.prints("fenced:");
+    ends(&replicator);
+    assert_eq!(east.client.put("eve", "100").await.unwrap_err().code(), ErrorCode::ReadOnly);
+    does(&east.with(&west, "rejoin --accept-loss --no-save"));
+    let _replicator = spawn(&east.with(&west, "run"));
+    east.catches_up_with(&west).await;
+    assert_eq!(east.keys().await, ["carol", "dave"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_standby_that_went_back_or_was_salvaged_is_copied_again() {
+    let [east, mut west] = pair();
+    let replicator = spawn(&east.with(&west, "start"));
+    west.catches_up_with(&east).await;
+    west.copy_disk("node", "old");
+    let written = east.client.put("k", "v").await.unwrap();
+    until("the standby confirms", || east.status()["resolved_ts"].as_u64() >= Some(written.0));
+    drop(replicator);
+    west.restart_from("old");
+    refuses(&west.command("replication promote --accept-loss"), "is incomplete");
+    for command in ["run", "start --overwrite"] {
+        let replicator = spawn(&east.with(&west, command));
+        replicator.prints("copying:");
+        west.catches_up_with(&east).await;
+    }
+
+    west.node.kill();
+    let [from, to] = ["old", "salvaged"].map(|name| west.data.path().join(name).display().to_string());
+    let (_, report, errors) = run(&["db", "--dir", &from, "salvage", &to]);
+    assert!(report.contains("the standby is incomplete"), "{report}{errors}");
+    west.restart_from("salvaged");
+    assert_eq!(west.client.raw_put("raw", "v").await.unwrap_err().code(), ErrorCode::ReadOnly);
+    refuses(&west.command("replication promote --accept-loss"), "is incomplete");
+    let _replicator = spawn(&east.with(&west, "start --overwrite"));
+    west.catches_up_with(&east).await;
+}

@@ -1,0 +1,83 @@
+//! Positions of change feeds, and named snapshots, when a cluster's history ends.
+//! A consumer is told if it has seen what the cluster has lost, and is not disturbed by a restart or a switchover.
+
+use nokv_client::{ChangeEvent, Changes, ScanRange};
+
+use super::clusters::{Cluster, does, json, refuses, spawn};
+
+/// The keys that change, and `!` for an invalidation, until the feed has passed the present.
+async fn events(feed: &mut Changes, cluster: &Cluster) -> String {
+    let (now, mut events) = (cluster.client.timestamp().await.unwrap(), Vec::new());
+    while feed.position().timestamp() < now {
+        match feed.next().await.unwrap() {
+            ChangeEvent::Change(change) => events.extend(change.key),
+            ChangeEvent::Invalidated { .. } => events.push(b'!'),
+            _ => {}
+        }
+    }
+    events.dedup();
+    String::from_utf8(events).unwrap()
+}
+
+fn is_invalidated(cluster: &Cluster, from: impl std::fmt::Display) -> bool {
+    does(&cluster.command(&format!("changes --no-follow --from {from}"))).contains("\tinvalidated\t")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_feed_outlives_a_restart_and_is_told_of_an_old_disk_and_a_salvage() {
+    let mut cluster = Cluster::start(&[]);
+    let mut feed = cluster.client.changes(ScanRange::all(), cluster.client.timestamp().await.unwrap());
+    assert_eq!(events(&mut feed, &cluster).await, "");
+    cluster.restart_from("node");
+    cluster.client.put("a", "kept").await.unwrap();
+    assert_eq!(events(&mut feed, &cluster).await, "a");
+    let kept = feed.position();
+
+    cluster.copy_disk("node", "copy");
+    cluster.client.put("b", "lost").await.unwrap();
+    assert_eq!(events(&mut feed, &cluster).await, "b");
+    let lost = feed.position();
+    cluster.restart_from("copy");
+    assert_eq!(events(&mut feed, &cluster).await, "!");
+    assert_eq!([kept, lost].map(|from| is_invalidated(&cluster, from)), [false, true]);
+    cluster.client.put("c", "new").await.unwrap();
+    assert_eq!(events(&mut feed, &cluster).await, "c");
+
+    does(&cluster.command("snapshot create whole"));
+    cluster.node.stop();
+    does(&format!("db salvage --dir {0}/copy {0}/salvaged", cluster.data.path().display()));
+    cluster.restart_from("salvaged");
+    assert!(is_invalidated(&cluster, feed.position().timestamp()) && !is_invalidated(&cluster, "whole"));
+    assert_eq!(json(&cluster.command("cluster status"))["history"]["cause"], "salvage");
+    assert!(does(&cluster.command("cluster events")).contains("began: the cluster was salvaged"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_position_survives_a_switchover_and_a_failover_unless_it_is_in_the_lost_tail() {
+    let (east, west) = (Cluster::start(&[]), Cluster::start(&[]));
+    does(&west.command("snapshot create overwritten"));
+    let replicator = spawn(&east.with(&west, "start --overwrite"));
+    replicator.prints("streaming:");
+    let mut feed = east.client.changes(ScanRange::all(), east.client.timestamp().await.unwrap());
+    assert_eq!(events(&mut feed, &east).await, "");
+    east.client.put("a", "kept").await.unwrap();
+    does(&east.command("snapshot create kept"));
+    does(&east.with(&west, "switchover"));
+    assert!(!is_invalidated(&west, feed.position().timestamp()));
+    refuses(&west.command("get a --at overwritten"), "has lost its data");
+    let mut feed = west.client.changes(ScanRange::all(), feed.position().timestamp()).resuming(feed.position());
+    assert_eq!(events(&mut feed, &west).await, "a");
+    let kept = feed.position();
+
+    east.catches_up_with(&west).await;
+    replicator.kill();
+    west.client.put("b", "lost").await.unwrap();
+    does(&west.command("snapshot create lost"));
+    assert_eq!(events(&mut feed, &west).await, "b");
+    does(&east.command("replication promote --accept-loss"));
+    let positions = [kept, feed.position(), kept.timestamp().into()];
+    assert_eq!(positions.map(|from| is_invalidated(&east, from)), [false, true, true]);
+    does(&east.command("get a --at kept"));
+    does(&east.with(&west, "rejoin --accept-loss --no-save"));
+    assert_eq!(json(&west.command("snapshot list"))[0]["invalidated_by"], "rejoin");
+}

@@ -1,0 +1,97 @@
+//! One site of a two-way space goes back in time, in each way in turn, after the tombstones have been removed.
+//! It gets the other site's writes and deletions again, and keeps its own new ones.
+
+use std::path::Path;
+use std::process::Command;
+
+use nokv_client::{Client, Options, ScanRange};
+use serde_json::json;
+use tempfile::TempDir;
+
+use super::clusters::spawn;
+use crate::harness::{Node, PATIENCE, Process, until, until_async};
+
+fn between(one: &Node, other: &Node, command: &str) -> Process {
+    spawn(&format!("{command} --addr {} --peer-addr {}", one.address, other.address))
+}
+
+fn in_space(node: &Node, command: &str) -> String {
+    node.does(&Vec::from_iter(command.split(' ').chain(["--space", "carts", "--timeout", "60"])))
+}
+
+fn verify(one: &Node, other: &Node, flags: &[&str]) -> serde_json::Value {
+    one.json(&[&["replication", "verify", "--space", "carts", "--peer-addr", &other.address], flags].concat())
+}
+
+fn copy(from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg("-R").args([from, to]).status().unwrap().success());
+}
+
+/// Waits until both sites store these keys and values, and no tombstone.
+async fn until_both_store(sites: [&Node; 2], expected: &str) {
+    for site in sites {
+        let client =
+            Client::connect_to_cluster([site.address.clone()], Options { deadline: PATIENCE, ..Options::default() });
+        let (start, end) = client.space("carts").await.unwrap().layout().space.prefix_range(&[]);
+        until_async(expected, async || {
+            let stored = client.scan(ScanRange::new(&start, &end), usize::MAX).await.unwrap().len();
+            let shown = in_space(site, "scan");
+            let is_met = shown.split_whitespace().eq(expected.split([' ', '='])) && stored == shown.lines().count();
+            if is_met { Ok(()) } else { Err(format!("{stored} stored: {shown}")) }
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn the_sites_converge_after_an_old_disk_a_failover_and_a_restore() {
+    let dir = TempDir::new().unwrap();
+    let location = format!("file://{}", dir.path().join("backups").display());
+    let start = |name: &str| Node::start(&dir.path().join(name), &["--backup-location", &location]);
+    let (east, west, spare) = (start("east"), start("west"), start("spare"));
+    east.does(&["two-way", "create", "carts", "--peer-addr", &west.address]);
+    let replicator = between(&east, &west, "two-way run carts");
+    replicator.logs("compared all keys");
+    drop(replicator);
+    in_space(&east, "put a 1");
+    in_space(&east, "put b 1");
+    let standby = between(&east, &spare, "replication start");
+    standby.prints("streaming");
+    east.does(&["backup", "create"]);
+    drop(standby);
+    east.stop();
+    copy(&dir.path().join("east"), &dir.path().join("old"));
+
+    // The backup and the old disk have both keys as writes that were never replicated.
+    let east = start("east");
+    let replicator = between(&east, &west, "two-way run carts");
+    until_both_store([&east, &west], "a=1 b=1").await;
+    for command in ["delete a", "put b 2", "put c 2"] {
+        in_space(&west, command);
+    }
+    until_both_store([&east, &west], "b=2 c=2").await;
+    let standby = between(&east, &spare, "replication run");
+    until("the standby has the positions", || in_space(&spare, "scan").contains('c'));
+    drop(standby);
+    in_space(&west, "delete c");
+    until_both_store([&east, &west], "b=2").await;
+    drop((replicator, east));
+
+    let old = start("old");
+    let (code, _, error) = old.run(&["replication", "verify", "--repair", "--peer-addr", &spare.address]);
+    assert!(code == 1 && error.contains("promote"), "the standby has the better data: {error}");
+    spare.does(&["replication", "promote", "--accept-loss"]);
+    let found = verify(&west, &spare, &["--timeout", "3"]);
+    assert_eq!(found["examples"], json!([{ "key": "c", "difference": "extra" }]), "{found}");
+    let restored = start("restored");
+    restored.does(&["restore", "--timeout", "60"]);
+
+    let mut expected = "b=2".to_owned();
+    for (site, key) in [(spare, "x"), (old, "y"), (restored, "z")] {
+        in_space(&site, &format!("put {key} 3"));
+        expected += &format!(" {key}=3");
+        let _replicator = between(&site, &west, "two-way run carts");
+        until_both_store([&site, &west], &expected).await;
+        assert_eq!(verify(&site, &west, &[])["equal"], true);
+    }
+}

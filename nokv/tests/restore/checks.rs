@@ -1,0 +1,81 @@
+//! What a restore checks before its first change, and what it downloads.
+//! A refusal has exit code 1, and leaves old versions, names and the log as they were.
+
+use tempfile::TempDir;
+
+use super::jobs::{does, put, until_logged, words};
+use super::s3::S3;
+use crate::harness::Node;
+
+#[track_caller]
+pub fn refuses(node: &Node, line: &str, reason: &str) {
+    let (code, out, err) = node.run(&words(line));
+    assert!(code == 1 && err.contains(reason), "{line}: exit code {code}: {out}{err}");
+}
+
+#[test]
+fn nothing_is_cleared_unless_there_is_something_intact_to_restore_and_no_snapshot_reads_it() {
+    let (dir, s3) = (TempDir::new().unwrap(), S3::start());
+    let node = s3.node(dir.path());
+    put(&node, "orders/1");
+    does(&node, "keyspace create shop");
+    put(&node, "hex:780000016b");
+    does(&node, "backup log start --flush-interval 1s");
+    let full = does(&node, "backup create --hold-for 1h")["id"].clone();
+    put(&node, "orders/2");
+    does(&node, "backup create --incremental");
+    let [_, written] = ["orders/3", "late"].map(|key| put(&node, key));
+    does(&node, "snapshot create before");
+    for key in ["orders/1", "orders/2", "orders/3", "late", "hex:780000016b"] {
+        does(&node, &format!("delete {key}"));
+    }
+    refuses(&node, "restore --prefix orders/", "snapshot \"before\" reads");
+    refuses(&node, "restore", "snapshot \"before\" reads");
+    does(&node, "snapshot drop before");
+    does(&node, "snapshot create after");
+    refuses(&node, "restore --prefix late", "no key with the prefix");
+    refuses(&node, "restore --prefix odrers/", "no key with the prefix");
+
+    let mut intact = s3.objects.lock().clone();
+    intact.retain(|name, _| name.contains(&format!("{full}/data/")));
+    s3.objects.lock().extend(intact.keys().map(|name| (name.clone(), b"damaged".into())));
+    refuses(&node, "restore --prefix orders/", "is damaged");
+    s3.objects.lock().retain(|name, _| !intact.contains_key(name));
+    refuses(&node, "restore --keyspace shop --as copy", "not found");
+    s3.objects.lock().extend(intact);
+    does(&node, "restore --keyspace shop --as copy --dry-run");
+    assert_eq!(does(&node, "restore --prefix orders/ --dry-run")["old_versions_to_discard"], 3);
+
+    assert_eq!(node.does(&words(&format!("scan --at {written}"))).lines().count(), 5);
+    assert!(!node.does(&words("keyspace list")).contains("copy"));
+    assert_eq!(does(&node, "restore --status")["state"], "none");
+    until_logged(&node, put(&node, "other"));
+    does(&node, &format!("restore --prefix o --as p --backup {full} --to latest --dry-run"));
+    refuses(&node, "restore --prefix orders/ --to latest", "no key with the prefix");
+
+    // The list shows the time rounded down.
+    let list = node.does(&words("backup list"));
+    let time = list.split_whitespace().find(|word| word.ends_with('Z')).unwrap();
+    does(&node, &format!("restore --prefix orders/ --to {time}"));
+    does(&node, "get orders/1");
+}
+
+#[test]
+fn the_log_is_downloaded_once() {
+    let (dirs, s3) = ([(); 2].map(|()| TempDir::new().unwrap()), S3::start());
+    let node = s3.node(dirs[0].path());
+    does(&node, "space create notes");
+    does(&node, "backup log start --flush-interval 1s");
+    does(&node, "backup create");
+    until_logged(&node, put(&node, "k"));
+    drop(node);
+    let node = s3.node(dirs[1].path());
+    for line in ["restore --to latest", "restore --to latest --space notes --as copy"] {
+        s3.requests.lock().clear();
+        does(&node, line);
+        let mut reads = s3.requests.lock().clone();
+        reads.retain(|it| it.starts_with("GET /bucket/main/log/") && it.contains("/data/"));
+        reads.sort();
+        assert!(!reads.is_empty() && reads.is_sorted_by(|one, next| one < next), "{line}: {reads:?}");
+    }
+}

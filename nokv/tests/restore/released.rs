@@ -1,0 +1,42 @@
+//! A location that a node of release 0.3 has written: a full backup, an incremental one and a log.
+//! It is restored, and then taken over by the restored cluster.
+
+use std::process::Command;
+
+use tempfile::TempDir;
+
+use super::checks::refuses;
+use super::jobs::{does, put, until_logged, words};
+use crate::harness::Node;
+
+#[test]
+fn the_location_of_release_0_3_is_restored_and_adopted() {
+    let dir = TempDir::new().unwrap();
+    let (sample, copy) =
+        (concat!(env!("CARGO_MANIFEST_DIR"), "/../server/backup/testdata/0.3-node"), dir.path().join("copy"));
+    assert!(Command::new("cp").args(["-R", sample]).arg(&copy).status().unwrap().success());
+    let history = copy.join("log").read_dir().unwrap().next().unwrap().unwrap().file_name().into_string().unwrap();
+    let node = Node::start(&dir.path().join("data"), &["--backup-location", &format!("file://{}", copy.display())]);
+    let shows = |line| node.does(&words(line));
+    does(&node, "restore --to latest");
+    assert_eq!([shows("scan a w"), shows("scan --space notes")], ["apple\tlog\n", "first\tfull\nsecond\tlog\n"]);
+    assert!(["shop", "restored-2"].iter().all(|name| shows("keyspace list").contains(name)));
+    assert!(shows("auth export").contains("app"));
+
+    refuses(&node, "backup create", "--take-over");
+    does(&node, "backup log start --flush-interval 1s --take-over");
+    let own = does(&node, "backup create")["id"].clone();
+    until_logged(&node, put(&node, "apple"));
+    does(&node, "backup verify");
+    refuses(&node, "restore --prefix apple --as any --to latest", &format!("history {history} of"));
+    let full = &does(&node, "backup list")["backups"][0]["id"];
+    for (choice, value) in [
+        (format!("--backup {own} --to latest"), "value"),
+        (format!("--backup {full}"), "full"),
+        (format!("--history {history}"), "incremental"),
+        (format!("--history {history} --to latest"), "log"),
+    ] {
+        does(&node, &format!("restore --prefix apple --as {value} {choice}"));
+        assert_eq!(node.does(&["get", value]).trim_end(), value);
+    }
+}

@@ -1,0 +1,154 @@
+//! Histories against a model: a position is accepted if, and only if, the cluster has all that its reader saw.
+//! Every election loads the state from its records.
+
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic is how a test fails")]
+
+use nokv_engine::{Engine as _, MemoryEngine, WriteBatch};
+use nokv_placement::clock::LOGICAL_BITS;
+use nokv_placement::state::{Command, RecoveryChange, RestoreChange, State};
+use nokv_proto::history::{Cause, HISTORIES_MAX, Position};
+use nokv_proto::nokvpb::replication_record::Role;
+use nokv_proto::nokvpb::restore_job::Phase;
+use nokv_proto::nokvpb::{Fence, FencedStore, ReplicationRecord, RestoreJob};
+use nokv_proto::version::Version;
+
+#[derive(Clone, Default)]
+struct Cluster {
+    state: State,
+    disk: WriteBatch,
+    next_ms: u64,
+    /// A number for each commit that it has.
+    commits: Vec<u64>,
+}
+
+impl Cluster {
+    fn new(version: Version) -> Self {
+        let mut cluster = Self { next_ms: 1, ..Self::default() };
+        cluster.decide(Command::Initialize { cluster_id: 7 });
+        cluster.state.begin_at(version, false, &mut cluster.disk);
+        cluster.elect(u64::MAX);
+        cluster
+    }
+
+    fn decide(&mut self, command: Command) {
+        self.state.decide(command, 0, &mut self.disk).unwrap();
+    }
+
+    fn elect(&mut self, random: u64) {
+        let engine = MemoryEngine::new();
+        engine.write(&self.disk, false).unwrap();
+        self.state = State::load(&engine.view()).unwrap();
+        self.next_ms = self.next_ms.max(self.state.timestamp_bound_ms());
+        self.state.begin_term(random, &mut self.disk);
+        self.date();
+    }
+
+    fn date(&mut self) {
+        self.state.date_histories(|| self.next_ms << LOGICAL_BITS, &mut self.disk);
+    }
+
+    /// Commits, and returns the position and the receipt of a reader.
+    fn commit(&mut self, number: u64) -> (Position, u64) {
+        self.next_ms += 1;
+        self.decide(Command::RaiseTimestampBound { bound_ms: self.next_ms + 3 });
+        self.commits.push(number);
+        self.state.issue_receipt(&mut self.disk);
+        (self.state.lineage().position((self.next_ms - 1) << LOGICAL_BITS), self.state.lineage().receipts)
+    }
+
+    fn recover(&mut self) {
+        let (number, lost) =
+            (self.state.recovery_number() + 1, vec![FencedStore { store_id: 2, ..Default::default() }]);
+        let fence = Fence { cluster_id: 7, number, lost, surviving_store_ids: vec![1] };
+        self.state.change_recovery(RecoveryChange::Begin(fence), &mut self.disk).unwrap();
+        self.commits.clear();
+        self.date();
+    }
+
+    fn restore(&mut self, id: u64) {
+        for phase in [Phase::Writing, Phase::Opening, Phase::Done] {
+            let job = RestoreJob { id, phase: phase.into(), source: Some(Default::default()), ..Default::default() };
+            let change = RestoreChange::Job(Box::new([self.state.restore().clone(), job]));
+            self.state.change_restore(change, &mut self.disk).unwrap();
+        }
+        self.commits.clear();
+        self.date();
+    }
+}
+
+#[test]
+fn a_position_is_accepted_exactly_if_its_commits_are_there() {
+    const STEPS: u32 = 5;
+    for sequence in 0..6u64.pow(STEPS) {
+        let (mut cluster, mut readers) = (Cluster::new(Version::CURRENT), Vec::new());
+        let mut copy = cluster.clone();
+        for step in 1..=STEPS {
+            match sequence / 6u64.pow(step - 1) % 6 {
+                0 => readers.push((cluster.commit(step.into()), cluster.commits.clone())),
+                1 => cluster.elect(u64::from(step) << 32),
+                2 => copy = cluster.clone(),
+                3 => {
+                    std::mem::swap(&mut cluster, &mut copy);
+                    cluster.elect(u64::from(step) << 32);
+                }
+                4 => cluster.recover(),
+                _ => cluster.restore(step.into()),
+            }
+        }
+        for ((position, receipts), seen) in readers {
+            let verdict = cluster.state.lineage().check_receipt(position, receipts);
+            assert_eq!(verdict.is_ok(), cluster.commits.starts_with(&seen), "sequence {sequence}: {verdict:?}");
+        }
+    }
+}
+
+#[test]
+fn a_full_lineage_forgets_no_loss() {
+    let mut cluster = Cluster::new(Version::CURRENT);
+    let timestamp = cluster.commit(1).0.timestamp;
+    cluster.decide(Command::CreateSnapshot { name: "s".to_owned(), timestamp });
+    cluster.recover();
+    let (generation, mut abandoned) = (cluster.state.lineage().generation(), cluster.clone());
+    abandoned.next_ms += 10;
+    let lost = abandoned.commit(2).0;
+    for term in 1..HISTORIES_MAX as u64 + 20 {
+        cluster.elect(term);
+        cluster.commit(term);
+        assert!(cluster.state.lineage().check(lost).is_err(), "term {term}");
+    }
+    let lineage = cluster.state.lineage();
+    assert_eq!((lineage.histories.len(), lineage.generation()), (HISTORIES_MAX, generation));
+    assert!(lineage.check(Position { history: 0, ..lost }).is_err());
+    assert_eq!(cluster.state.snapshot_ended_by("s"), Some(Cause::Recovery));
+    cluster.decide(Command::DropSnapshot { name: "s".to_owned() });
+    assert_eq!(cluster.state.snapshot_ended_by("s"), None);
+}
+
+#[test]
+fn a_standby_begins_a_history_when_it_shows_the_loss_of_its_primary() {
+    let (mut primary, mut standby) = (Cluster::new(Version::CURRENT), Cluster::new(Version::CURRENT));
+    let mut follow = |primary: &Cluster, resolved_ts| {
+        let (source_histories, role) = (primary.state.lineage().histories.clone(), Role::Standby.into());
+        let record =
+            ReplicationRecord { role, epoch: 1, resolved_ts, source_histories, ..standby.state.replication().clone() };
+        standby.state.change_replication(7, record, (1, 1), &mut standby.disk).unwrap();
+        standby.state.lineage().generation()
+    };
+    let before = primary.commit(1).0.timestamp;
+    let first = follow(&primary, before);
+    follow(&primary, before);
+    primary.elect(5);
+    let before = primary.commit(2).0.timestamp;
+    assert_eq!(follow(&primary, before), first);
+    primary.recover();
+    let after = primary.commit(3).0.timestamp;
+    assert_eq!([before, after].map(|resolved_ts| follow(&primary, resolved_ts) == first), [true, false]);
+}
+
+#[test]
+fn nothing_is_stored_below_cluster_version_0_4() {
+    let mut cluster = Cluster::new(Version::new(0, 3));
+    let position = cluster.commit(1).0;
+    cluster.recover();
+    assert_eq!((cluster.state.check_records(&cluster.disk), cluster.state.lineage().check(position)), (Ok(()), Ok(())));
+}

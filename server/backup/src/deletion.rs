@@ -1,0 +1,290 @@
+//! Which backups retention or an administrator may delete, and deleting them.
+//! Each decision reads the catalog once. Only an intact backup takes the place of another.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::intact::IsDamaged;
+use crate::run::run_folder;
+use crate::storage::BACKUPS;
+use crate::{Catalog, Entry, Error, Result, Run, State, Storage, Summary, manifest_name};
+
+/// Backups that may be deleted.
+#[derive(Clone, Debug)]
+pub struct Deletion {
+    /// Newest first, which is the order in which to delete them.
+    pub ids: Vec<u64>,
+    /// What the decision is based on.
+    pub catalog: Catalog,
+}
+
+impl Deletion {
+    /// The intact backups that remain.
+    pub fn remaining(&self) -> Vec<Entry> {
+        let doomed = BTreeSet::from_iter(&self.ids);
+        self.catalog.intact().into_iter().filter(|entry| !doomed.contains(&entry.id)).collect()
+    }
+
+    /// Refuses to delete an intact backup whose successors are all broken.
+    fn check_successors(&self) -> Result<()> {
+        let Self { ids, catalog } = self;
+        let Some(last) = catalog.intact().into_iter().rfind(|entry| ids.contains(&entry.id)) else { return Ok(()) };
+        let succeeds = |it: &&Entry| it.id > last.id && it.history() == last.history() && !ids.contains(&it.id);
+        match catalog.entries.iter().filter(succeeds).find_map(|entry| catalog.broken.get_key_value(&entry.id)) {
+            Some((newer, error)) if !self.remaining().iter().any(|entry| succeeds(&entry)) => {
+                Err(Error::Refused(format!(
+                    "cannot delete backup {}: no newer backup is intact ({error}); create a backup, or delete backup \
+                 {newer} first",
+                    last.id
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Entry {
+    /// True if it needs one of `ids`, or may need one because its manifest cannot be read.
+    fn may_need(&self, ids: &BTreeSet<u64>) -> bool {
+        match &self.state {
+            State::Complete(Summary { parent, .. }) | State::Unfinished(Run { parent, .. }) => ids.contains(parent),
+            State::Deleting => false,
+            State::Damaged(_) => ids.first().is_some_and(|&oldest| oldest < self.id),
+        }
+    }
+}
+
+/// The scheduled and automatic backups of `cluster_id` that are not needed to restore any moment from `cutoff` on,
+/// newest first. So the last backup before `cutoff` is kept, and all that a kept backup depends on.
+/// A scheduled backup is superseded only by a scheduled one, and an automatic backup by any.
+pub fn expired(entries: &[Entry], cluster_id: u64, cutoff: u64) -> Vec<u64> {
+    /// What the newer backups of some kind provide.
+    #[derive(Clone, Copy, Default)]
+    struct Newer {
+        has_complete: bool,
+        covers_cutoff: bool,
+    }
+    let (mut expired, mut needed) = (Vec::new(), BTreeSet::new());
+    let (mut scheduled, mut any) = (Newer::default(), Newer::default());
+    for entry in entries.iter().rev() {
+        let (is_expired, parent) = match &entry.state {
+            State::Complete(backup) if backup.cluster_id == cluster_id => {
+                let is_expired = backup.scheduled && scheduled.covers_cutoff || backup.automatic && any.covers_cutoff;
+                for newer in [&mut any].into_iter().chain(backup.scheduled.then_some(&mut scheduled)) {
+                    newer.has_complete = true;
+                    newer.covers_cutoff |= entry.id <= cutoff && !backup.overlapped;
+                }
+                (is_expired, backup.parent)
+            }
+            State::Complete(backup) => (false, backup.parent),
+            State::Unfinished(run) => {
+                let is_superseded = run.scheduled && scheduled.has_complete || run.automatic && any.has_complete;
+                (is_superseded && run.cluster_id == cluster_id, run.parent)
+            }
+            State::Deleting => (true, 0),
+            // It may depend on any older backup.
+            State::Damaged(_) => break,
+        };
+        if is_expired && !needed.contains(&entry.id) {
+            expired.push(entry.id);
+        } else {
+            needed.insert(parent);
+        }
+    }
+    expired
+}
+
+fn deleting_name(id: u64) -> String {
+    format!("{BACKUPS}/{id}/deleting")
+}
+
+impl Storage {
+    /// The result of [`expired`], without the backups that a log needs to restore a moment after `cutoff`.
+    pub async fn expired(&self, cluster_id: u64, cutoff: u64) -> Result<Vec<u64>> {
+        Ok(self.plan_retention(cluster_id, cutoff, true, &|_| false).await?.ids)
+    }
+
+    /// As [`Storage::expired`], for a location without a schedule: the backups of an earlier schedule are kept.
+    pub async fn expired_automatic(&self, cluster_id: u64, cutoff: u64) -> Result<Vec<u64>> {
+        Ok(self.plan_retention(cluster_id, cutoff, false, &|_| false).await?.ids)
+    }
+
+    /// What retention deletes.
+    #[doc(hidden)]
+    pub async fn plan_retention(
+        &self,
+        cluster_id: u64,
+        cutoff: u64,
+        has_schedule: bool,
+        is_damaged: IsDamaged<'_>,
+    ) -> Result<Deletion> {
+        let mut catalog = Catalog { entries: self.backups().await?, broken: BTreeMap::new() };
+        for entry in &mut catalog.entries {
+            if let State::Complete(Summary { scheduled, .. }) | State::Unfinished(Run { scheduled, .. }) =
+                &mut entry.state
+            {
+                *scheduled &= has_schedule;
+            }
+        }
+        let mut ids = self.expired_among(&catalog, cluster_id, cutoff).await?;
+        // Files are looked for only when something is to be given up.
+        if !ids.is_empty() {
+            catalog = self.catalog(catalog.entries, is_damaged).await?;
+            ids = self.expired_among(&catalog, cluster_id, cutoff).await?;
+        }
+        Ok(Deletion { ids, catalog })
+    }
+
+    async fn expired_among(&self, catalog: &Catalog, cluster_id: u64, cutoff: u64) -> Result<Vec<u64>> {
+        let (mut entries, intact) = (catalog.entries.clone(), catalog.intact());
+        // A backup that overlapped a range deletion may restore no moment, and must not replace the last one that does.
+        let mut last_usable = None;
+        if entries.iter().any(|entry| matches!(entry.state, State::Complete(it) if it.overlapped)) {
+            let bases = self.bases(&intact, cluster_id).await?;
+            last_usable = bases.iter().rfind(|(_, window)| window.from <= window.to).map(|&(id, _)| id);
+        }
+        // A backup that overlapped a range deletion counts from that on: no earlier one leads past the deletion.
+        for entry in entries.iter_mut().filter(|entry| entry.id <= cutoff) {
+            if let State::Complete(Summary { overlapped, .. }) = &mut entry.state {
+                // A broken one never counts.
+                *overlapped = catalog.broken.contains_key(&entry.id)
+                    || *overlapped && self.manifest(entry.id).await?.consistent_from() > cutoff;
+            }
+        }
+        loop {
+            let ids = expired(&entries, cluster_id, cutoff);
+            let needed = match last_usable.filter(|id| ids.contains(id)) {
+                Some(id) => Some(id),
+                None => self.needed_by_log(&intact, &ids.iter().copied().collect(), cutoff).await?,
+            };
+            let Some(base) = needed else { return Ok(ids) };
+            // It is kept like a manual backup, with all that it depends on.
+            for entry in entries.iter_mut().filter(|entry| entry.id == base) {
+                if let State::Complete(backup) = &mut entry.state {
+                    (backup.scheduled, backup.automatic) = (false, false);
+                }
+            }
+        }
+    }
+
+    /// The newest backup in `doomed` from which an interval of a log can be restored, if no other would remain for it.
+    /// Intervals that end at or before `cutoff` are ignored.
+    async fn needed_by_log(&self, entries: &[Entry], doomed: &BTreeSet<u64>, cutoff: u64) -> Result<Option<u64>> {
+        let complete = Vec::from_iter(entries.iter().rev().filter_map(|entry| match entry.state {
+            State::Complete(backup) => Some((entry.id, backup)),
+            _ => None,
+        }));
+        let clusters =
+            BTreeSet::from_iter(complete.iter().filter(|it| doomed.contains(&it.0)).map(|it| it.1.cluster_id));
+        for cluster_id in clusters {
+            let mut bases =
+                BTreeSet::from_iter(complete.iter().filter(|it| it.1.cluster_id == cluster_id).map(|it| it.0));
+            if complete.iter().any(|(_, backup)| backup.overlapped) {
+                let windows = self.bases(entries, cluster_id).await?;
+                bases = windows.iter().filter(|(_, it)| it.from <= it.to.max(cutoff)).map(|&(id, _)| id).collect();
+            }
+            for (from, to) in self.log(cluster_id).await?.extent().into_iter().filter(|&(_, to)| to > cutoff) {
+                let within = Vec::from_iter(bases.iter().copied().filter(|id| (from..to).contains(id)));
+                if !within.is_empty() && within.iter().all(|id| doomed.contains(id)) {
+                    return Ok(within.last().copied());
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Deletes the backup `id`, and returns what was deleted, newest first. If others depend on it, they are deleted
+    /// first with `with_dependents`; otherwise nothing is. An interrupted deletion can be repeated.
+    /// The last backup from which an interval of a log can be restored is not deleted.
+    pub async fn delete(&self, id: u64, with_dependents: bool) -> Result<Vec<u64>> {
+        self.delete_before(id, with_dependents, 0).await
+    }
+
+    /// As [`Storage::delete`], but gives up the intervals of logs that end at or before `cutoff`.
+    pub async fn delete_before(&self, id: u64, with_dependents: bool, cutoff: u64) -> Result<Vec<u64>> {
+        let deletion = self.plan_deletion(id, with_dependents, cutoff, &|_| false).await?;
+        for &id in &deletion.ids {
+            self.delete_planned(&deletion, id).await?;
+        }
+        Ok(deletion.ids)
+    }
+
+    /// The checks of [`Storage::delete_before`]. It changes nothing.
+    #[doc(hidden)]
+    pub async fn plan_deletion(
+        &self,
+        id: u64,
+        with_dependents: bool,
+        cutoff: u64,
+        is_damaged: IsDamaged<'_>,
+    ) -> Result<Deletion> {
+        let catalog = self.catalog(self.backups().await?, is_damaged).await?;
+        if catalog.entries.iter().all(|entry| entry.id != id) {
+            return Err(Error::NotFound { file: manifest_name(id) });
+        }
+        let mut doomed = BTreeSet::from([id]);
+        for entry in &catalog.entries {
+            match &entry.state {
+                _ if !entry.may_need(&doomed) => {}
+                State::Damaged(error) => {
+                    let other = entry.id;
+                    return Err(Error::Refused(format!(
+                        "cannot delete backup {id}: backup {other} may depend on it, and cannot be read ({error}); \
+                         repair or delete backup {other} first"
+                    )));
+                }
+                _ if with_dependents => drop(doomed.insert(entry.id)),
+                _ => {
+                    return Err(Error::Refused(format!(
+                        "cannot delete backup {id}: backup {} depends on it; delete that first, or use --cascade",
+                        entry.id
+                    )));
+                }
+            }
+        }
+        if let Some(base) = self.needed_by_log(&catalog.intact(), &doomed, cutoff).await? {
+            return Err(Error::Refused(format!(
+                "cannot delete backup {id}: the log backup cannot be restored without backup {base}; create a backup \
+                 and wait until the log's checkpoint passes it, or stop the log backup and use --with-log"
+            )));
+        }
+        let deletion = Deletion { ids: doomed.into_iter().rev().collect(), catalog };
+        deletion.check_successors().map(|()| deletion)
+    }
+
+    /// False if a backup that was to remain has been deleted since the decision.
+    #[doc(hidden)]
+    pub async fn is_up_to_date(&self, deletion: &Deletion) -> Result<bool> {
+        let existing = self.backup_ids().await?;
+        Ok(deletion.remaining().iter().all(|entry| existing.contains(&entry.id)))
+    }
+
+    /// Deletes the next backup of `deletion`.
+    #[doc(hidden)]
+    pub async fn delete_planned(&self, Deletion { ids, catalog }: &Deletion, id: u64) -> Result<()> {
+        let (folder, marker) = (format!("{BACKUPS}/{id}"), deleting_name(id));
+        if ids.last() == Some(&id) {
+            self.forget_cancelled(id, &catalog.entries).await?;
+        }
+        if catalog.entries.iter().any(|entry| entry.id == id && matches!(entry.state, State::Unfinished(_))) {
+            self.cancel(id).await?;
+        }
+        let is_marked = self.mark(&marker).await?;
+        self.target.delete(&manifest_name(id)).await?;
+        if !is_marked {
+            // Without the marker, an interruption leaves a backup that is listed as damaged.
+            self.mark(&marker).await?;
+        }
+        self.delete_files(&run_folder(id), |_| false).await?;
+        self.delete_files(&format!("{folder}/data"), |_| false).await?;
+        self.delete_files(&folder, |name| name == marker).await?;
+        self.target.delete(&marker).await
+    }
+
+    /// Writes an empty file. False if the location is full, which must not prevent a deletion.
+    pub(crate) async fn mark(&self, name: &str) -> Result<bool> {
+        match self.write(name, &[]).await {
+            Err(error) if error.needs_operator() => Ok(false),
+            written => written.map(|()| true),
+        }
+    }
+}

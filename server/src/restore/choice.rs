@@ -1,0 +1,97 @@
+//! Which backup a restore uses if none is named.
+//! Timestamps order only the backups of one history, so between histories the user chooses.
+
+use nokv_backup::{Entry, Error, History, State, Storage};
+use nokv_engine::failpoint;
+
+use super::failpoints::MIX_HISTORIES;
+use super::plan::moment;
+use super::{END_OF_LOG, Result, refused};
+
+/// The backups that may belong to the `named` history, or to the only one that is in question for `moments`.
+pub(super) async fn backups_of(storage: &Storage, named: u64, moments: (u64, u64)) -> Result<Vec<Entry>> {
+    let mut entries = storage.backups().await?;
+    if !failpoint::is_on(MIX_HISTORIES)
+        && let Some(id) = choose(storage.histories(&entries).await?, named, moments)?
+    {
+        entries.retain(|entry| !matches!(entry.state, State::Complete(it) if it.cluster_id != id));
+    }
+    Ok(entries)
+}
+
+fn choose(mut histories: Vec<History>, named: u64, (first, last): (u64, u64)) -> Result<Option<u64>> {
+    if named != 0 {
+        return match histories.iter().any(|it| it.id == named) {
+            true => Ok(Some(named)),
+            false => refused(format!("the location has no complete backup of history {named}; see `nokv backup list`")),
+        };
+    }
+    if first != 0 {
+        histories.retain(|it| it.from <= last);
+        // One cluster has one history at a time. Another cluster may have run beside it, even if it wrote nothing.
+        let reaching = Vec::from_iter(histories.iter().filter(|it| first <= it.to).map(|it| it.cluster_id));
+        histories.retain(|it| first <= it.to || !reaching.contains(&it.cluster_id));
+    }
+    if histories.len() <= 1 {
+        return Ok(histories.first().map(|it| it.id));
+    }
+    let line = |it: &History| {
+        format!("\n  history {} of cluster {}: from {} to {}", it.id, it.cluster_id, moment(it.from), moment(it.to))
+    };
+    // The message travels in a header of limited size.
+    let newest = String::from_iter(histories.iter().rev().take(8).map(line));
+    refused(format!(
+        "the location has backups of {} histories; choose with --history ID or --backup ID{newest}",
+        histories.len()
+    ))
+}
+
+/// The newest complete backup that is not after `to`. A damaged one is an error, not a reason to use an older one.
+/// For a given moment, one that overlapped a later range deletion is returned only if there is no other.
+pub(super) async fn newest(storage: &Storage, entries: &[Entry], to: u64) -> Result<u64> {
+    let mut overlapped = None;
+    for entry in entries.iter().rev().filter(|entry| to == 0 || entry.id <= to) {
+        match &entry.state {
+            State::Complete(it) if it.overlapped && to != 0 && to != END_OF_LOG => {
+                if storage.manifest(entry.id).await?.consistent_from() <= to {
+                    return Ok(entry.id);
+                }
+                overlapped = overlapped.or(Some(entry.id));
+            }
+            State::Complete(_) => return Ok(entry.id),
+            State::Damaged(error @ Error::WrongKey { .. }) => {
+                return refused(format!(
+                    "{error}; it is a flag of `nokv serve`, and every node needs the backup's key"
+                ));
+            }
+            State::Damaged(error) => return refused(format!("{error}; choose another backup with --backup ID")),
+            State::Unfinished(_) | State::Deleting => {}
+        }
+    }
+    let before = if to == 0 || to == END_OF_LOG { String::new() } else { format!(" from before {}", moment(to)) };
+    overlapped
+        .map_or_else(|| refused(format!("the location has no complete backup{before}; see `nokv backup list`")), Ok)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_history_is_chosen_only_if_no_other_is_in_question() {
+        let histories = [(1, 7, 10, 20), (2, 7, 30, 40), (3, 8, 50, 60)].map(|(id, cluster_id, from, to)| History {
+            id,
+            cluster_id,
+            from,
+            to,
+            is_current: id == 3,
+        });
+        let chosen = |named, to| choose(histories.into(), named, (to, to));
+        assert_eq!([5, 15, 25, 35].map(|to| chosen(0, to).unwrap()), [None, Some(1), Some(1), Some(2)]);
+        for to in [0, 55, END_OF_LOG] {
+            assert!(chosen(0, to).unwrap_err().to_string().contains("history 2 of cluster 7"), "{to}");
+            assert_eq!(chosen(2, to), Ok(Some(2)));
+        }
+        assert!(chosen(4, 0).is_err());
+    }
+}

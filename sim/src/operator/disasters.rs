@@ -1,0 +1,148 @@
+//! What happens to a cluster: it is lost and replaced, returns from an old copy of its disks, or loses a majority and
+//! is recovered. Its regions are split.
+
+use std::future::pending;
+use std::time::Duration;
+
+use nokv_client::Timestamp;
+use nokv_proto::nokvpb::replication_record::Role;
+use nokv_raftstore::{NewRegion, RegionExt as _, SplitRequest};
+use nokv_server::maintenance::{Calls, Coordinator, Error, Situation};
+use nokv_transport::{PeerId, RegionId};
+use tokio::time::sleep;
+
+use super::attempts::{Call, Failure, Outcome};
+use super::audit::is_open;
+use super::model::{Data, Pairs, is_mixture};
+use super::tally::Ending;
+use super::{Fallible, Story, histories};
+use crate::gateways::stored_key_within;
+use crate::world::{DiskCopy, Loss};
+
+/// A copy of a cluster's disks, and of its model.
+pub(super) struct OldDisks {
+    disks: DiskCopy,
+    data: Data,
+    is_standby: bool,
+    at: u64,
+}
+
+impl Story {
+    /// An empty cluster takes the address of one that is lost.
+    pub(super) async fn replace(&mut self) -> Fallible {
+        let index = self.at.0;
+        self.replicators.retain(|pair, _| !pair.contains(&index));
+        let new = Box::pin(self.found(self.addr().name)).await?;
+        *self.cluster_mut(index) = new;
+        self.tally.count("replace a cluster", Ending::Done);
+        Ok(())
+    }
+
+    /// Takes a copy of the disks, or puts it back.
+    pub(super) async fn rewind(&mut self) -> Fallible {
+        let (index, world) = (self.at.0, self.addr().world.clone());
+        let Some(OldDisks { disks, data, is_standby, at }) = self.cluster_mut(index).old_disks.take() else {
+            let (disks, data) = (DiskCopy::of(&world)?, self.timeline(index).latest());
+            let cluster = self.cluster_mut(index);
+            cluster.old_disks = Some(OldDisks { disks, data, is_standby: cluster.is_standby, at: cluster.settled });
+            self.note(format_args!("the disks are copied"));
+            return self.write().await;
+        };
+        let until = Timestamp::compose(self.addr().state().await?.timestamp_bound_ms(), 0).0;
+        disks.put_back(self.random.millis(100, 4_000)).await;
+        self.timeline(index).end(until);
+        self.addr().readers.iter().for_each(|reader| *reader.copy.lock() = None);
+        for (tenant, pairs) in data {
+            self.timeline(index).change(tenant, at..=until, pairs);
+        }
+        if is_standby {
+            self.timeline(index).end(at);
+        }
+        let cluster = self.cluster_mut(index);
+        (cluster.is_standby, cluster.settled) = (is_standby, until);
+        self.count(Ending::Done);
+        Ok(())
+    }
+
+    pub(super) async fn split(&mut self) -> Fallible {
+        let world = self.addr().world.clone();
+        let regions = Vec::from_iter(world.nodes().iter().flat_map(|node| node.handle.leader_regions()));
+        let Some((node, state)) = self.random.pick(&regions).and_then(|id| world.leader_of(*id)) else { return Ok(()) };
+        let Some(key) = stored_key_within(&node, &state.region, &mut self.random) else { return Ok(()) };
+        let peer_ids = state.region.peers.iter().map(|_| PeerId(world.next_id())).collect();
+        let new = vec![NewRegion { id: RegionId(world.next_id()), start_key: key.into(), peer_ids }];
+        world
+            .request_split(
+                &node,
+                SplitRequest { region_id: state.region.region_id(), epoch: state.region.epoch(), new },
+            )
+            .await;
+        self.count(Ending::Done);
+        Ok(())
+    }
+
+    /// All stores but one are lost. If it has a replica of every region, it has missed the last writes.
+    pub(super) async fn recover(&mut self) -> Fallible {
+        let (index, world) = (self.at.0, self.addr().world.clone());
+        let mut lost = Vec::from_iter(world.slots().iter().map(|slot| slot.store));
+        let (record, is_replicated) = (self.addr().replication().await?, lost.len() == 3);
+        if lost.len() < 2 || !(is_open(&record) || record.role() == Role::Standby) {
+            return Ok(());
+        }
+        let (survivor, since) = (lost.remove(self.random.index(lost.len())), self.addr().settled);
+        sleep(Duration::from_secs(2)).await;
+        if is_replicated {
+            world.kill(survivor, Loss::Nothing, None);
+            self.audit().await?;
+            self.write().await?;
+            sleep(self.random.millis(0, 3_000)).await;
+        }
+        self.audit().await?;
+        world.abandon_history();
+        lost.iter().for_each(|store| world.lose(*store));
+        world.start(survivor);
+        self.cluster_mut(index).old_disks = None;
+        let (lost, mut outcomes) = (Vec::from_iter(lost.iter().map(|store| store.0)), Vec::new());
+        self.is_recovering = true;
+        while let Err(failure) = self.attempt(true, &|call| Box::pin(recover(call, &lost))).await? {
+            outcomes.push(failure);
+            if outcomes.len() > 5 {
+                return Err(format!("a recovery ends: {outcomes:?}").into());
+            }
+            sleep(Duration::from_secs(2)).await;
+        }
+        self.is_recovering = false;
+        for tenant in self.tenants.clone().into_iter().filter(|_| is_open(&record)) {
+            let mut states = self.states(&[self.addr().id], tenant, since..=u64::MAX);
+            states.extend((!is_replicated).then(Pairs::new));
+            let found = self.addr().must_read(tenant).await?;
+            if !is_mixture(&found, &states) {
+                self.addr().expect("a recovery keeps what the survivor has", tenant, &found, &states)?;
+            }
+            self.record(index, tenant, since, found).await?;
+        }
+        Ok(())
+    }
+}
+
+/// `nokv recover plan`, and `apply --accept-loss`.
+async fn recover(call: Call, lost: &[u64]) -> Outcome {
+    let coordinator = Coordinator {
+        link: call.addr.link.placement_link().expect("each cluster has placement"),
+        timeout: Duration::from_secs(10),
+        is_occupied: |_| Box::pin(async { false }),
+        range_text: |range| format!("{range:?}"),
+    };
+    let refused = |error: Error| Failure::Refused(error.to_string());
+    let planned = Situation::find(&coordinator, lost, &[]).await.map_err(refused)?;
+    if !planned.is_healthy() && !call.is_dry {
+        let situation = coordinator.check(&planned.plan, true).await.map_err(refused)?;
+        let calls = Calls { situation: &situation, on_step: &|_| {} };
+        situation
+            .apply(&calls, true, 1, || {}, pending())
+            .await
+            .map_err(|error| Failure::Unknown(error.to_string()))?;
+        histories::after_recovery(&call.addr.site).await.map_err(|error| Failure::Unknown(error.to_string()))?;
+    }
+    Ok(0)
+}

@@ -1,0 +1,108 @@
+//! What each tenant of a cluster has had, and when. It is made of the writes that were sent, and shares no code with
+//! the product. A change happens somewhere between two timestamps, so at one timestamp several states may be right.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+/// Keys and their values.
+pub(super) type Pairs = BTreeMap<String, String>;
+/// The pairs of each tenant.
+pub(super) type Data = BTreeMap<Tenant, Pairs>;
+
+/// Somebody with keys of their own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Tenant {
+    Prefix(&'static str),
+    Space(&'static str),
+    Redis(u8),
+    /// The one bucket of this account.
+    Account(&'static str),
+    Raw,
+    /// Names of tokens, each with its user.
+    Tokens,
+    /// Names of keyspaces, each with its id.
+    Keyspaces,
+}
+
+impl Tenant {
+    /// False for what has no timestamps, and so is copied a little earlier or later than the rest.
+    pub(super) fn is_transactional(self) -> bool {
+        !matches!(self, Tenant::Raw | Tenant::Tokens | Tenant::Keyspaces)
+    }
+}
+
+#[derive(Clone, Debug)]
+struct Span {
+    from: u64,
+    until: u64,
+    pairs: Pairs,
+}
+
+/// The past and present of one cluster's own data. A standby has no present.
+#[derive(Clone, Debug)]
+pub(super) struct Timeline(BTreeMap<Tenant, Vec<Span>>);
+
+impl Timeline {
+    /// That of a new cluster.
+    pub(super) fn new(tenants: &[Tenant]) -> Self {
+        Self(tenants.iter().map(|it| (*it, vec![Span { from: 0, until: u64::MAX, pairs: Pairs::new() }])).collect())
+    }
+
+    /// What each tenant has had last.
+    pub(super) fn latest(&self) -> Data {
+        self.0.iter().filter_map(|(tenant, spans)| Some((*tenant, spans.last()?.pairs.clone()))).collect()
+    }
+
+    /// The tenant has got these pairs at some timestamp `between` two.
+    pub(super) fn change(&mut self, tenant: Tenant, between: RangeInclusive<u64>, pairs: Pairs) {
+        let spans = self.0.entry(tenant).or_default();
+        if let Some(last) = spans.last_mut() {
+            last.until = last.until.min(*between.end());
+        }
+        spans.push(Span { from: *between.start(), until: u64::MAX, pairs });
+    }
+
+    /// The cluster has become a standby by this timestamp.
+    pub(super) fn end(&mut self, by: u64) {
+        self.0.values_mut().filter_map(|spans| spans.last_mut()).for_each(|last| last.until = last.until.min(by));
+    }
+
+    /// All that the tenant may have had at some timestamp `between` two.
+    pub(super) fn states(&self, tenant: Tenant, between: RangeInclusive<u64>) -> Vec<Pairs> {
+        let spans = self.0.get(&tenant).into_iter().flatten();
+        spans
+            .filter(|it| it.from <= *between.end() && *between.start() <= it.until)
+            .map(|it| it.pairs.clone())
+            .collect()
+    }
+}
+
+/// Whether each key is as in one of `states`: regions that are recovered go back by different amounts.
+pub(super) fn is_mixture(found: &Pairs, states: &[Pairs]) -> bool {
+    let mut keys = states.iter().chain([found]).flat_map(Pairs::keys);
+    keys.all(|key| states.iter().any(|state| state.get(key) == found.get(key)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pairs(text: &str) -> Pairs {
+        text.split_whitespace().map(|it| (it[..1].to_owned(), it[1..].to_owned())).collect()
+    }
+
+    #[test]
+    fn two_states_are_right_only_during_a_change() {
+        let mut timeline = Timeline::new(&[Tenant::Raw]);
+        timeline.change(Tenant::Raw, 10..=20, pairs("a1"));
+        let expected = [vec![pairs("")], vec![pairs(""), pairs("a1")], vec![pairs("a1")]];
+        assert_eq!([9, 15, 21].map(|at| timeline.states(Tenant::Raw, at..=at)), expected);
+    }
+
+    #[test]
+    fn a_mixture_neither_invents_nor_loses_a_key() {
+        let states = [pairs("a1 b1"), pairs("a2 b2 c2")];
+        let found = ["a1 b2", "a1", "a3 b1", "a1 b1 d1"].map(|it| is_mixture(&pairs(it), &states));
+        assert_eq!(found, [true, false, false, false]);
+    }
+}

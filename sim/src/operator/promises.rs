@@ -1,0 +1,169 @@
+//! What a location has listed as restorable, with the data that the model had at that moment. A promise holds until
+//! its backup is deleted, expires, or loses a file; `restores.rs` redeems them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use nokv_backup::{MemoryTarget, State, Storage, Summary, manifest_name};
+use nokv_client::Timestamp;
+
+use super::model::{Pairs, Tenant};
+use super::tally::Ending;
+use super::{Fallible, Story, histories};
+
+/// `--keep` of every schedule, in seconds.
+pub(super) const KEEP_S: u64 = 5;
+/// How long a backup may take, in milliseconds.
+const BACKUP_MS_MAX: u64 = 3_000;
+const RULE: &str = "what was restorable stays so";
+
+/// What each tenant may have in a copy.
+pub(super) type States = BTreeMap<Tenant, Vec<Pairs>>;
+
+pub(super) struct Location {
+    pub(super) url: &'static str,
+    pub(super) files: MemoryTarget,
+    pub(super) backups: BTreeMap<u64, Promise>,
+    /// The files that were lost, and the backups that had begun by then.
+    lost: BTreeSet<String>,
+    excused: BTreeSet<u64>,
+}
+
+pub(super) struct Promise {
+    summary: Summary,
+    /// The cluster that has made it; the summary names one history of that.
+    pub(super) cluster: u64,
+    /// Those of its parents too.
+    files: Vec<String>,
+    /// Its own timestamp, and some that the log has reached from it.
+    pub(super) moments: BTreeMap<u64, States>,
+}
+
+impl Location {
+    pub(super) fn new(url: &'static str) -> Self {
+        Self {
+            url,
+            files: MemoryTarget::default(),
+            backups: BTreeMap::new(),
+            lost: BTreeSet::new(),
+            excused: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn storage(&self) -> Storage {
+        Storage::new(Arc::new(self.files.clone()), None)
+    }
+
+    /// Gives up a backup, and with `cascade` those that depend on it.
+    pub(super) fn release(&mut self, id: u64, cascade: bool) {
+        self.backups.retain(|other, it| *other != id && !(cascade && it.files.contains(&manifest_name(id))));
+    }
+
+    /// Retention needs a later backup that is intact, and old enough to restore the whole period from.
+    fn may_expire(&self, id: u64, promise: &Promise, now: Timestamp) -> bool {
+        let mut later =
+            self.backups.range(id + 1..).filter(|(_, it)| it.summary.cluster_id == promise.summary.cluster_id);
+        promise.summary.scheduled
+            && later.any(|(later, _)| Timestamp(*later).later(KEEP_S * 1_000).physical_ms() <= now.physical_ms())
+    }
+}
+
+impl Story {
+    /// What a copy of a cluster has `at` a timestamp. Raw keys have none: they are as the `backup` has read them.
+    pub(super) fn copy_of(&self, cluster_id: u64, backup: u64, at: u64) -> States {
+        let states = |tenant| {
+            let between =
+                if tenant == Tenant::Raw { backup..=Timestamp(backup).later(BACKUP_MS_MAX).0 } else { at..=at };
+            let own = self.states(&[cluster_id], tenant, between.clone());
+            // Otherwise it was a standby.
+            if own.is_empty() {
+                self.states(&Vec::from_iter(self.timelines.keys().copied()), tenant, between)
+            } else {
+                own
+            }
+        };
+        self.tenants.iter().map(|it| (*it, states(*it))).collect()
+    }
+
+    pub(super) async fn audit_locations(&mut self) -> Fallible {
+        let mut locations = std::mem::take(&mut self.locations);
+        for location in &mut locations {
+            self.audit_location(location).await?;
+        }
+        self.locations = locations;
+        Ok(())
+    }
+
+    async fn audit_location(&self, location: &mut Location) -> Fallible {
+        let (storage, url) = (location.storage(), location.url);
+        let entries = storage.backups().await?;
+        let mut listed = BTreeSet::new();
+        for entry in &entries {
+            let (id, State::Complete(summary)) = (entry.id, entry.state.clone()) else { continue };
+            listed.insert(id);
+            if location.backups.contains_key(&id) {
+                continue;
+            }
+            let chain =
+                storage.chain(id).await.map_err(|error| format!("a complete backup has its parents: {error}"))?;
+            let mut files = Vec::from_iter(chain.manifests.iter().map(|it| manifest_name(it.timestamp)));
+            files.extend(chain.pieces().into_iter().map(|piece| piece.file.name));
+            if !files.iter().any(|file| location.lost.contains(file)) {
+                let cluster = histories::cluster_of(&storage, summary.cluster_id).await?;
+                let moments = (!summary.overlapped).then(|| (id, self.copy_of(cluster, id, id)));
+                self.note(format_args!("{url} has {id}: {summary:?}"));
+                location
+                    .backups
+                    .insert(id, Promise { summary, cluster, files, moments: moments.into_iter().collect() });
+            } else if !location.excused.contains(&id) {
+                return Err(format!("no backup builds on a lost file: {id} in {url}").into());
+            }
+        }
+        let now = self.clock();
+        let is_whole = |it: &Promise| it.files.iter().all(|file| location.files.file(file).is_some());
+        let gone = Vec::from_iter(location.backups.iter().filter(|(id, it)| !listed.contains(id) || !is_whole(it)));
+        if let Some((id, _)) = gone.iter().find(|(id, it)| !location.may_expire(**id, it, now)) {
+            return Err(format!("{RULE}: backup {id} in {url} is gone").into());
+        }
+        Vec::from_iter(gone.into_iter().map(|(id, _)| *id)).into_iter().for_each(|id| location.release(id, false));
+        let windows = storage.windows(&entries).await?;
+        for (id, promise) in &location.backups {
+            let is_listed = |at| {
+                windows.iter().any(|it| it.cluster_id == promise.summary.cluster_id && (it.from..=it.to).contains(at))
+            };
+            if let Some(at) = promise.moments.keys().find(|at| *at != id && !is_listed(*at)) {
+                return Err(format!("{RULE}: {at}, after backup {id} in {url}, is not in {windows:?}").into());
+            }
+        }
+        for window in windows {
+            let is_own = |state: &State| matches!(state, State::Complete(it) if it.cluster_id == window.cluster_id);
+            let base = entries.iter().rfind(|it| it.id <= window.to && is_own(&it.state)).map_or(0, |it| it.id);
+            if let Some(promise) = location.backups.get_mut(&base).filter(|it| !it.summary.overlapped) {
+                promise.moments.entry(window.to).or_insert_with(|| self.copy_of(promise.cluster, base, window.to));
+            }
+        }
+        Ok(())
+    }
+
+    /// No cluster's clock is, or has been, later than this.
+    fn clock(&self) -> Timestamp {
+        let newest = self.worlds.iter().map(|world| world.invariants.timestamps.newest()).max();
+        newest.unwrap_or_default().later(1_000)
+    }
+
+    /// A data file of the newest backup disappears.
+    pub(super) async fn lose_a_file(&mut self) -> Fallible {
+        let mut random = self.choice.fork();
+        let location = self.location_mut();
+        let files = location.backups.values().next_back().into_iter().flat_map(|it| &it.files);
+        let files = Vec::from_iter(files.filter(|file| file.contains("/data/")).cloned());
+        let Some(file) = random.pick(&files) else { return Ok(()) };
+        location.excused.extend(location.storage().backups().await?.iter().map(|entry| entry.id));
+        location.files.set_file(file, None);
+        location.backups.retain(|_, it| !it.files.contains(file));
+        location.lost.insert(file.clone());
+        self.note(format_args!("{file} is lost"));
+        self.count(Ending::Done);
+        Ok(())
+    }
+}

@@ -1,0 +1,82 @@
+//! A two-way space between two clusters that may have failed over, been restored or gone back in time since the last
+//! step. Each key is written once. If the replicator accepts the two, they converge, and keep what nobody has deleted.
+
+use nokv_replication::two_way::{Error, TwoWay};
+
+use super::attempts::{Call, Failure};
+use super::audit::is_open;
+use super::cluster::Cluster;
+use super::model::{Pairs, Tenant};
+use super::{Fallible, Story};
+use crate::jobs::eventually;
+
+const NAME: &str = "both";
+const SPACE: Tenant = Tenant::Space(NAME);
+
+fn space(call: &Call) -> TwoWay {
+    TwoWay::new(NAME, call.addr.site.client().clone(), call.peer.site.client().clone())
+}
+
+impl Story {
+    pub(super) async fn two_way(&mut self) -> Fallible {
+        if !is_open(&self.addr().replication().await?) || !is_open(&self.peer().replication().await?) {
+            return Ok(());
+        }
+        [self.at.0, self.at.1].into_iter().for_each(|index| self.cluster_mut(index).is_new = false);
+        let replaces = self.choice.chance(300);
+        let create = async |call: Call| match if replaces {
+            space(&call).replace_second().await
+        } else {
+            space(&call).create(None).await
+        } {
+            Ok(()) => Ok(0),
+            Err(Error::Refused(why)) => Err(Failure::Refused(why)),
+            Err(error) => Err(Failure::Unknown(error.to_string())),
+        };
+        if self.attempt(false, &|call| Box::pin(create(call))).await?.is_err() {
+            return Ok(());
+        }
+        let mut kept = Pairs::new();
+        for index in [self.at.0, self.at.1] {
+            let keys = Vec::from_iter(self.cluster(index).must_read(SPACE).await?.into_keys());
+            let (old, new) = (self.random.pick(&keys).filter(|_| self.random.chance(500)), self.random.below(1 << 30));
+            self.deleted.extend(old.cloned());
+            let cluster = self.cluster(index);
+            eventually("a two-way space accepts writes", async || write(cluster, new, old).await).await?;
+            self.note(format_args!("{} has {keys:?}, puts {new} and deletes {old:?}", cluster.name));
+            kept.extend(cluster.must_read(SPACE).await?);
+        }
+        kept.retain(|key, _| !self.deleted.contains(key));
+        let converged = async || -> Fallible {
+            let (one, other) = (self.addr().read(SPACE).await?, self.peer().read(SPACE).await?);
+            if one == other && kept.keys().all(|key| one.contains_key(key)) {
+                return Ok(());
+            }
+            Err(format!("{:?} and {:?}, of {:?}", one.keys(), other.keys(), kept.keys()).into())
+        };
+        let (call, world, lingers) =
+            (self.call(false), self.addr().world.clone(), self.choice.clone().millis(0, 3_000));
+        let replicator = space(&call);
+        let judged = async {
+            eventually("two-way sites converge and lose nothing", converged).await?;
+            tokio::time::sleep(lingers).await;
+            super::histories::verify_two_way(&replicator).await
+        };
+        tokio::select! {
+            biased;
+            Err(error) = replicator.run(|event| world.note(format_args!("two-way: {event}"))) => {
+                Err(format!("a two-way space that is ready replicates: {error}").into())
+            }
+            judged = judged => judged,
+        }
+    }
+}
+
+async fn write(cluster: &Cluster, new: u64, old: Option<&String>) -> Fallible {
+    let space = cluster.client.existing_space(NAME).await?.ok_or("it does not exist")?;
+    space.put(new.to_string(), cluster.name).await?;
+    if let Some(old) = old {
+        space.delete(old).await?;
+    }
+    Ok(())
+}

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use nokv_client::{Client, Result};
+use nokv_proto::nokvpb::metadata_copy_client::MetadataCopyClient;
 use nokv_proto::nokvpb::replication_client::ReplicationClient;
 use nokv_proto::nokvpb::{
     AdvanceReplicationRequest, ApplyMetadataRequest, ApplyMetadataResponse, ChangeReplicationRequest,
@@ -43,7 +44,7 @@ pub trait Control: Send + Sync + 'static {
         request: ReadMetadataRequest,
     ) -> BoxFuture<'a, Result<ReadMetadataResponse>> {
         Box::pin(client.call_placement("request to placement", move |leader| async move {
-            ReplicationClient::new(leader.channel())
+            MetadataCopyClient::new(leader.channel())
                 .max_decoding_message_size(METADATA_BYTES_MAX)
                 .read_metadata(request)
                 .await
@@ -58,7 +59,7 @@ pub trait Control: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<ApplyMetadataResponse>> {
         Box::pin(client.call_placement("request to placement", move |leader| {
             let request = request.clone();
-            async move { ReplicationClient::new(leader.channel()).apply_metadata(request).await }
+            async move { MetadataCopyClient::new(leader.channel()).apply_metadata(request).await }
         }))
     }
 

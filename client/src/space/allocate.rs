@@ -2,8 +2,8 @@
 //! An id is not given out if it has a name, a key or a grant, or if a lost part of the history may have used it.
 
 use nokv_percolator::{Timestamp, failpoint};
+use nokv_proto::nokvpb::grants_client::GrantsClient;
 use nokv_proto::nokvpb::history::Cause;
-use nokv_proto::nokvpb::placement_client::PlacementClient;
 use nokv_proto::nokvpb::{IsIdGrantedRequest, Lineage};
 use nokv_spaces::{AccountId, Directory, IdSearch, Kind, Space, SpaceId};
 
@@ -62,7 +62,7 @@ impl Client {
     async fn is_id_granted(&self, part: AccountId, id: SpaceId) -> Result<bool> {
         let response = self.call_placement("allocate an id", |leader| async move {
             let request = IsIdGrantedRequest { cluster_id: leader.cluster_id, account_id: part.0, id: id.0 };
-            PlacementClient::new(leader.channel()).is_id_granted(request).await
+            GrantsClient::new(leader.channel()).is_id_granted(request).await
         });
         Ok(response.await?.granted)
     }

@@ -62,7 +62,8 @@ const ROWS: &[(&str, Effect, &str)] = &[
     ("nokvpb.RaftTransport", Keeps, "Image"),
     ("nokvpb.Admin", Keeps, "Regions RegionAt Split ChangeMembers TransferLeader Merge Meet"),
     ("nokvpb.Placement", Keeps, "View ChangeStore ChangeSnapshot CreateKeyspace ReportLockWaits GetAccess"),
-    ("nokvpb.Placement", Keeps, "ChangeAccess WhoAmI IsIdGranted"),
+    ("nokvpb.Placement", Keeps, "ChangeAccess WhoAmI"),
+    ("nokvpb.Grants", Keeps, "IsIdGranted"),
     ("nokvpb.Upgrade", Keeps, "GetClusterVersion FinishUpgrade"),
     ("nokvpb.StoreUpgrade", Keeps, "UpgradeStore"),
     ("nokvpb.Sharding", Keeps, "SpreadSpace"),
@@ -78,7 +79,8 @@ const ROWS: &[(&str, Effect, &str)] = &[
     // These nodes have no backup location. With one, an administrator can fill an empty range.
     ("nokvpb.Restore", Keeps, "Run Show Step"),
     // This cluster is no standby. On one, an administrator's steps write.
-    ("nokvpb.Replication", Keeps, "GetReplication ChangeReplication AdvanceReplication ReadMetadata ApplyMetadata"),
+    ("nokvpb.Replication", Keeps, "GetReplication ChangeReplication AdvanceReplication"),
+    ("nokvpb.MetadataCopy", Keeps, "ReadMetadata ApplyMetadata"),
     ("nokvpb.Standby", Keeps, "Step"),
     // No recovery has begun. During one, an administrator can replace the replicas of a store.
     ("nokvpb.Recovery", Keeps, "ListReplicas ExecuteStep GetNewestCommit"),

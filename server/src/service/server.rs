@@ -14,6 +14,7 @@ use nokv_proto::nokvpb::cluster_settings_server::ClusterSettingsServer;
 use nokv_proto::nokvpb::confirmation_server::ConfirmationServer;
 use nokv_proto::nokvpb::event_log_server::EventLogServer;
 use nokv_proto::nokvpb::feed_state_server::{FeedStateServer, SERVICE_NAME as FEED_STATE};
+use nokv_proto::nokvpb::grants_server::GrantsServer;
 use nokv_proto::nokvpb::jobs_server::JobsServer;
 use nokv_proto::nokvpb::placement_server::PlacementServer;
 use nokv_proto::nokvpb::raft_transport_server::SERVICE_NAME as RAFT_TRANSPORT;
@@ -250,6 +251,7 @@ fn placement_routes<E: Engine>(placement: &Placement<E>) -> Routes {
         .add_service(ClusterSettingsServer::new(SettingsService(placement.clone())))
         .add_service(ConfirmationServer::new(ConfirmationService(placement.clone())))
         .add_service(ShardingServer::new(ShardingService(placement.clone())))
+        .add_service(GrantsServer::new(ViewService::new(placement.clone())))
         .add_service(UpgradeServer::new(UpgradeService(placement.clone())))
         .add_service(EventLogServer::new(SettingsService(placement.clone())))
         .add_service(FeedStateServer::new(FeedStateService::new(placement.clone())))

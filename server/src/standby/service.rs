@@ -1,10 +1,11 @@
-//! `nokvpb.Replication`, which placement's leader answers, and `nokvpb.Standby`, which every store does.
-//! Neither is served in a cluster without placement.
+//! `nokvpb.Replication` and `MetadataCopy`, which placement's leader answers, and `Standby`, which every store does.
+//! None is served in a cluster without placement.
 
 use std::sync::Arc;
 
 use nokv_access::{Action, KeySpace};
 use nokv_engine::Engine;
+use nokv_proto::nokvpb::metadata_copy_server::{MetadataCopy, MetadataCopyServer};
 use nokv_proto::nokvpb::replication_server::{Replication, ReplicationServer};
 use nokv_proto::nokvpb::standby_server::{Standby, StandbyServer};
 use nokv_proto::nokvpb::{
@@ -25,14 +26,15 @@ use crate::service::{ClusterCheck, MESSAGE_BYTES_MAX, RequestScope};
 /// Room for all users and keyspaces.
 const METADATA_BYTES_MAX: usize = 128 << 20;
 
-/// Both services of a node.
+/// The services of a node.
 pub fn routes<E: Engine>(executor: Executor<E>, placement: Placement<E>, handshake: StoreHandshake<E>) -> Routes {
     let cluster = Arc::new(ClusterCheck::new(Arc::new(handshake.clone())));
     let service = Service { executor, placement, handshake, cluster };
     let steps = StandbyServer::new(service.clone())
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(RESPONSE_BYTES_MAX);
-    Routes::new(ReplicationServer::new(service).max_decoding_message_size(METADATA_BYTES_MAX)).add_service(steps)
+    let metadata = MetadataCopyServer::new(service.clone()).max_decoding_message_size(METADATA_BYTES_MAX);
+    Routes::new(ReplicationServer::new(service)).add_service(metadata).add_service(steps)
 }
 
 #[derive(Clone)]
@@ -56,6 +58,13 @@ impl<E: Engine> Replication for Service<E> {
         Ok(Response::new(self.placement.change_replication(request.into_inner()).await?))
     }
 
+    async fn advance_replication(&self, request: Request<AdvanceReplicationRequest>) -> Answer<ReplicationResponse> {
+        Ok(Response::new(self.placement.advance_replication(request.into_inner()).await?))
+    }
+}
+
+#[tonic::async_trait]
+impl<E: Engine> MetadataCopy for Service<E> {
     async fn read_metadata(&self, request: Request<ReadMetadataRequest>) -> Answer<ReadMetadataResponse> {
         Ok(Response::new(self.placement.read_metadata(request.into_inner()).await?))
     }
@@ -63,10 +72,6 @@ impl<E: Engine> Replication for Service<E> {
     async fn apply_metadata(&self, request: Request<ApplyMetadataRequest>) -> Answer<ApplyMetadataResponse> {
         let caller = self.placement.caller_of(&request)?;
         Ok(Response::new(self.placement.apply_metadata(request.into_inner(), Some(caller)).await?))
-    }
-
-    async fn advance_replication(&self, request: Request<AdvanceReplicationRequest>) -> Answer<ReplicationResponse> {
-        Ok(Response::new(self.placement.advance_replication(request.into_inner()).await?))
     }
 }
 

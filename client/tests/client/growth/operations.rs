@@ -6,6 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use futures_util::future::{BoxFuture, LocalBoxFuture};
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
 use nokv_client::{Mutation, Pair, Result, ScanRange, Sharding, Transaction};
+use nokv_spaces::{AccountId, Kind};
 
 use super::fixture::{Fixture, HOUR, KEY, LIVE};
 
@@ -84,6 +85,7 @@ operations! { |it, key, at|
     "SpaceTransaction::insert_with_ttl" => one(it.in_space().insert_with_ttl(key, "value", HOUR).await),
     "SpaceTransaction::delete" => one(it.in_space().delete(key)),
     "SpaceTransaction::lock_key" => one(it.in_space().lock_key(key)),
+    "Transaction::allocate_id" => one(it.client.begin().await?.allocate_id(AccountId(0), &[Kind::Space]).await),
     "Transaction::get" => found(it.txn().get(KEY).await),
     "Transaction::get_committed" => found(it.txn().get_committed(KEY).await),
     "Transaction::batch_get" => count(it.txn().batch_get(LIVE).await),
@@ -134,7 +136,6 @@ pub const UNMEASURED: &[&str] = &[
     "Client::finish_decided_locks",
     "Client::finish_locks",
     "Client::hold_versions",
-    "Client::lineage_and_horizon",
     "Client::list_snapshots",
     "Client::locate",
     "Client::named_snapshot",

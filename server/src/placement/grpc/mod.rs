@@ -15,7 +15,7 @@
 //! | `metadata.rs` | users and keyspaces for a standby and the log backup |
 //! | `jobs.rs` | `nokvpb.Jobs` |
 //! | `settings.rs` | `nokvpb.ClusterSettings` and `nokvpb.EventLog` |
-//! | `view.rs`, `access.rs` | `nokvpb.Placement`; users, roles and tokens |
+//! | `view.rs`, `access.rs` | `nokvpb.Placement` and `Grants`; users, roles and tokens |
 
 pub(super) mod access;
 pub(super) mod calls;

@@ -7,6 +7,7 @@ use nokv_engine::Engine;
 use nokv_percolator::WaitFor;
 use nokv_placement::schedule::{Ended, Operator};
 use nokv_placement::state::{Command, HolderRecord, State, StoreRecord, replication_lag_ms, seconds_left};
+use nokv_proto::nokvpb::grants_server::Grants;
 use nokv_proto::nokvpb::placement_server::Placement as PlacementCalls;
 use nokv_proto::nokvpb::replication_record::Role;
 use nokv_proto::nokvpb::{
@@ -41,6 +42,21 @@ impl<E: Engine> ViewService<E> {
 
 pub(crate) fn header(cluster_id: u64) -> RequestHeader {
     RequestHeader { cluster_id, ..RequestHeader::default() }
+}
+
+#[tonic::async_trait]
+impl<E: Engine> Grants for ViewService<E> {
+    async fn is_id_granted(
+        &self,
+        request: Request<IsIdGrantedRequest>,
+    ) -> Result<Response<IsIdGrantedResponse>, Status> {
+        let IsIdGrantedRequest { cluster_id, account_id, id } = request.into_inner();
+        self.0.check_cluster(Some(&header(cluster_id)))?;
+        let prefix = |kind| Space { account: AccountId(account_id), kind, id: SpaceId(id) }.key(&[]);
+        let prefixes = [Kind::Space, Kind::Database, Kind::Index, Kind::Account].map(prefix);
+        let granted = self.0.read_state(|state| prefixes.iter().any(|prefix| state.has_grant_within(prefix)))?;
+        Ok(Response::new(IsIdGrantedResponse { granted }))
+    }
 }
 
 #[tonic::async_trait]
@@ -107,18 +123,6 @@ impl<E: Engine> PlacementCalls for ViewService<E> {
 
     async fn who_am_i(&self, request: Request<WhoAmIRequest>) -> Result<Response<WhoAmIResponse>, Status> {
         self.0.who_asks(&request).map(Response::new)
-    }
-
-    async fn is_id_granted(
-        &self,
-        request: Request<IsIdGrantedRequest>,
-    ) -> Result<Response<IsIdGrantedResponse>, Status> {
-        let IsIdGrantedRequest { cluster_id, account_id, id } = request.into_inner();
-        self.0.check_cluster(Some(&header(cluster_id)))?;
-        let prefix = |kind| Space { account: AccountId(account_id), kind, id: SpaceId(id) }.key(&[]);
-        let prefixes = [Kind::Space, Kind::Database, Kind::Index, Kind::Account].map(prefix);
-        let granted = self.0.read_state(|state| prefixes.iter().any(|prefix| state.has_grant_within(prefix)))?;
-        Ok(Response::new(IsIdGrantedResponse { granted }))
     }
 
     async fn change_snapshot(

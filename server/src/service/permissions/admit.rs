@@ -39,7 +39,7 @@ pub(super) const HOLD_SAFE_POINT: &str = "/pdpb.PD/UpdateServiceGCSafePoint";
 const STANDBY_STEP: &str = "/nokvpb.Standby/Step";
 /// Calls that a replicator makes many times a second. Only their denials are written to the audit log.
 const REPLICATING: [&str; 3] =
-    ["/nokvpb.Replication/ReadMetadata", STANDBY_STEP, "/nokvpb.Replication/AdvanceReplication"];
+    ["/nokvpb.MetadataCopy/ReadMetadata", STANDBY_STEP, "/nokvpb.Replication/AdvanceReplication"];
 
 /// The call that changes users and roles, and the one that shows them.
 const CHANGE: &str = "/nokvpb.Placement/ChangeAccess";

@@ -59,6 +59,8 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
             _ => None,
         },
         "nokvpb.Replication" => replication(method),
+        "nokvpb.MetadataCopy" => matches!(method, "ReadMetadata" | "ApplyMetadata").then_some(ADMIN),
+        "nokvpb.Grants" => (method == "IsIdGranted").then_some(Needs::User),
         "nokvpb.Standby" => (method == "Step").then_some(ADMIN),
         "nokvpb.Recovery" => matches!(method, "ListReplicas" | "ExecuteStep" | "GetNewestCommit").then_some(ADMIN),
         "nokvpb.RecoveryFence" => match method {
@@ -271,7 +273,6 @@ fn replication(method: &str) -> Option<Needs> {
         "GetReplication" => Some(MONITOR),
         // A resolved timestamp that is too high loses data, and can never be lowered.
         "ChangeReplication" | "AdvanceReplication" => Some(ADMIN),
-        "ReadMetadata" | "ApplyMetadata" => Some(ADMIN),
         _ => None,
     }
 }
@@ -299,7 +300,7 @@ fn our_placement(method: &str) -> Option<Needs> {
         "View" => MONITOR,
         "ChangeStore" | "ChangeSnapshot" | "CreateKeyspace" => OPERATE,
         "GetAccess" | "ChangeAccess" => ADMIN,
-        "WhoAmI" | "IsIdGranted" => Needs::User,
+        "WhoAmI" => Needs::User,
         "ReportLockWaits" => Needs::Node,
         _ => return None,
     })

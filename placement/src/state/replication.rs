@@ -48,6 +48,12 @@ pub enum ReplicationRefusal {
     /// A restore is writing to the cluster.
     #[error("a cluster cannot become a standby during a restore; finish it, or run `nokv restore --abort`")]
     Restoring,
+    /// A fenced primary would accept writes again.
+    #[error(
+        "this cluster is fenced, because its standby was promoted; run `nokv replication rejoin`, or if the promotion \
+         was a mistake, `nokv replication stop`"
+    )]
+    Fenced,
 }
 
 impl ReplicationRefusal {
@@ -104,6 +110,13 @@ impl State {
         }
         let continues = (record.link_id, record.role) == (old.link_id, old.role);
         self.check_record(&record, continues)?;
+        // A client of release 0.3 drops the flag, and takes the fence for a switchover that it may abort.
+        if continues && old.fenced {
+            record.fenced = record.phase() == Phase::Draining;
+            if !record.fenced && record.role() == Role::Primary {
+                return Err(ReplicationRefusal::Fenced);
+            }
+        }
         record.revision += 1;
         record.allocated_ts = old.allocated_ts;
         if continues {

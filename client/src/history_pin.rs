@@ -188,7 +188,8 @@ impl Client {
         budget: &mut Budget,
     ) -> Result<()> {
         let lineage = self.with_deadline(budget.remaining()).lineage().await?;
-        if lineage.current() != to.history {
+        // A program's own oracle may report no history, and would never catch up.
+        if to.history != 0 && lineage.current() != to.history {
             return budget.back_off(Wait::Oracle, Duration::ZERO).await;
         }
         let (position, receipts) =

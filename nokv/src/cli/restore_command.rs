@@ -38,6 +38,8 @@ const UNFINISHED: &str = "the restore is unfinished, and its keys stay closed to
 const INTERRUPTED: &str = "see `nokv restore --status`: the keys of an unfinished restore stay closed to clients until \
                            `nokv restore --resume` or `nokv restore --abort`";
 const ABORTED: &str = "the restored keys were removed; run the restore again to get them";
+const NO_PREVIEW: &str = "release 0.3 has no preview; to restore without one, use --yes, and neither --dry-run nor \
+                          --history";
 const NO_BACKUPS: &str = "the backup schedule and the log backup are not restored; start them in a location of this \
                           cluster's own with `nokv backup schedule set` and `nokv backup log start`";
 /// The year 2001. A smaller number is probably Unix time, which is easily mistaken for a timestamp.
@@ -290,8 +292,11 @@ async fn follow(
         Code::Unimplemented => Failure::refused("the nodes run a release without restore; upgrade them first"),
         _ => Failure { reason: Some("unavailable"), ..Failure::error(PlacementLink::reason(&status)) },
     };
+    let is_preview = !matches!(request.action(), Action::Start | Action::Resume | Action::Abort);
+    let is_of_0_3 = status.code() == Code::FailedPrecondition && !status.metadata().contains_key("nokv-changed");
     Err(match job.id {
-        _ if !matches!(request.action(), Action::Start | Action::Resume | Action::Abort) => failure,
+        _ if is_preview && is_of_0_3 => failure.with_advice(NO_PREVIEW),
+        _ if is_preview => failure,
         0 if in_doubt.into_inner() == 0 => failure,
         0 => failure.after_change(INTERRUPTED),
         _ => failure.after_change(if is_over(&job) { ABORTED } else { UNFINISHED }),

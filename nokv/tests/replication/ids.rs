@@ -4,8 +4,13 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Command;
+use std::sync::Arc;
 
-use nokv_client::{Client, ErrorCode, Options};
+use futures_util::future::BoxFuture;
+use nokv_client::{
+    Client, ErrorCode, Options, OracleError, PlacementDirectory, PlacementLink, PlacementOracle, StreamRpc, Timestamp,
+    TimestampOracle,
+};
 use nokv_spaces::{AccountId, Directory};
 
 use super::clusters::{Cluster, does, spawn};
@@ -22,22 +27,57 @@ fn redis(address: &str, commands: &str) -> String {
     lines.filter(|line| !line.starts_with('$') || *line == "$-1").collect::<Vec<_>>().join(" ")
 }
 
+/// A program's own oracle, written for release 0.3: it reports no history.
+struct OwnOracle(PlacementOracle);
+
+impl TimestampOracle for OwnOracle {
+    fn timestamps(&self, count: u32) -> BoxFuture<'_, Result<Timestamp, OracleError>> {
+        self.0.timestamps(count)
+    }
+
+    fn is_standby(&self) -> bool {
+        self.0.is_standby()
+    }
+}
+
+fn client_with_own_oracle(node: &Node) -> Client {
+    let (link, rpc) = (PlacementLink::new([node.address.clone()]), Arc::new(StreamRpc::default()));
+    let directory = Arc::new(PlacementDirectory::new(link.clone(), rpc.clone()));
+    let oracle = Arc::new(OwnOracle(PlacementOracle::new(link)));
+    Client::new(rpc, oracle, directory, Options { deadline: PATIENCE, ..Options::default() })
+}
+
 fn client_of(node: &Node) -> Client {
     Client::connect_to_cluster([node.address.clone()], Options { deadline: PATIENCE, ..Options::default() })
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn reads_of_redis_databases_write_nothing() {
+async fn redis_commands_that_change_nothing_create_no_database() {
     let cluster = Cluster::start(PORTS);
     let port = cluster.node.serves("redis");
     let reads = "GET a;DBSIZE;WATCH a;MULTI;GET a;EXEC;FLUSHDB;FLUSHALL;\
                  EVAL_RO \"redis.call('SELECT', 2) return redis.call('GET', 'a')\" 0";
     assert_eq!(redis(&port, reads), "$-1 :0 +OK +OK +QUEUED *1 $-1 +OK +OK $-1");
+    let idle = "DEL a;SET a 1 XX;EXPIRE a 5;BLPOP a 0.05;WATCH a;MULTI;LPOP a;FLUSHDB;EXEC;\
+                EVAL \"redis.call('SELECT', 2) return redis.call('DEL', 'a')\" 0";
+    assert_eq!(redis(&port, idle), ":0 $-1 :0 *-1 +OK +OK +QUEUED +QUEUED *2 $-1 +OK :0");
+    let mut waiting = Vec::new();
+    for count in 1..=2 {
+        let address = port.clone();
+        waiting.push(std::thread::spawn(move || redis(&address, "SELECT 3;BLPOP jobs 60")));
+        until_async("it waits", async || redis(&port, "INFO clients").contains(&format!("blocked_clients:{count}")))
+            .await;
+    }
     assert_eq!(cluster.client.get(Directory::last_id_key(AccountId::NONE)).await, Ok(None));
 
     let other = Gateway::with(&cluster.node.address, &["--redis", "127.0.0.1:0"]);
     assert_eq!(redis(&other.redis, "WATCH a;SET a 1;MULTI;SET a 2;EXEC"), "+OK +OK +OK +QUEUED *-1");
-    assert_eq!(redis(&port, "GET a"), "1");
+    assert_eq!(redis(&port, "GETDEL a"), "1");
+    assert_eq!(redis(&other.redis, "SELECT 3;RPUSH jobs x y"), "+OK :2");
+    assert_eq!(Vec::from_iter(waiting.into_iter().map(|it| it.join().unwrap())), ["+OK *2 jobs x", "+OK *2 jobs y"]);
+    let two_databases = "MULTI;SELECT 4;SET a 1 NX;SELECT 5;DEL a;EXEC";
+    assert!(redis(&port, two_databases).ends_with("*4 +OK +OK +OK :0"));
+    assert_eq!(redis(&other.redis, "SELECT 4;GET a"), "+OK 1");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -76,6 +116,15 @@ async fn names_are_looked_up_again_on_an_overwritten_cluster() {
         found,
         ("zero +OK one".into(), "carts".into(), Err(ErrorCode::SpaceDropped), Err(ErrorCode::HistoryEnded))
     );
+
+    // A standby that catches up does not repeat the wait of a deletion, which lets caches expire.
+    replicator.kill();
+    assert_eq!(request(&east.node.serves("http"), "DELETE", "/accounts/shop/buckets/carts", &[], "").status, 204);
+    put(&east, "carts");
+    assert_eq!(get().text(), "carts");
+    let _replicator = spawn(&east.with(&west, "run"));
+    west.catches_up_with(&east).await;
+    assert_eq!(get().text(), "carts");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -90,6 +139,7 @@ async fn a_standby_serves_unused_databases_and_its_promotion_leaves_lost_ids_and
     let keyspace = |site: &Cluster, name| site.node.json(&["keyspace", "create", name])["id"].as_u64().unwrap();
     let lost_keyspace = keyspace(&east, "lost");
     let (port, kept) = (west.node.serves("redis"), west.client.space("kept").await.unwrap());
+    let own = client_with_own_oracle(&west.node).space("kept").await.unwrap();
     let timed = west.client.in_one_history();
     timed.timestamp().await.unwrap();
     let digest = redis(&port, "SCRIPT LOAD \"return 7\"");
@@ -107,6 +157,7 @@ async fn a_standby_serves_unused_databases_and_its_promotion_leaves_lost_ids_and
     assert!(on_standby.starts_with(":7 +OK +QUEUED *1 $-1 $-1 -READONLY"), "{on_standby}");
     assert_eq!(timed.put("k", "v").await.unwrap_err().code(), ErrorCode::HistoryEnded);
     kept.put("k", "v").await.unwrap();
+    own.put("k", "w").await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -70,7 +70,8 @@ impl Node {
         let options =
             Options { deadline: PATIENCE, request_timeout: PATIENCE, batch_keys_max: 100_000, ..Options::default() };
         let client = Client::new(Arc::new(rpc), oracle.clone(), Arc::new(StaticDirectory::new(topology)), options);
-        Self { redis: InMemoryRedis::new(Gateway::new(client, logger)), oracle, raftstore, running }
+        let redis = InMemoryRedis::with_script_time_max(Gateway::new(client, logger), PATIENCE);
+        Self { redis, oracle, raftstore, running }
     }
 
     pub fn connect(&self) -> Connection {

@@ -59,6 +59,7 @@ pub(crate) enum Memory {
 pub(crate) struct Scripts {
     known: Mutex<Known>,
     running: Arc<Semaphore>,
+    time_max: Duration,
 }
 
 #[derive(Default)]
@@ -77,11 +78,15 @@ struct Run {
 
 impl Default for Scripts {
     fn default() -> Self {
-        Self { known: Mutex::default(), running: Arc::new(Semaphore::new(RUNNING_MAX)) }
+        Self::with_time_max(TIME_MAX)
     }
 }
 
 impl Scripts {
+    pub(crate) fn with_time_max(time_max: Duration) -> Self {
+        Self { known: Mutex::default(), running: Arc::new(Semaphore::new(RUNNING_MAX)), time_max }
+    }
+
     fn add(&self, text: &Bytes) -> String {
         let digest = sha1(text);
         let mut known = self.known.lock();
@@ -219,7 +224,7 @@ impl Attempt<'_> {
         };
         let log = self.shared.gateway.log().clone();
         let (keys, args) = (keys.to_vec(), args.to_vec());
-        let script = Script { text: script, sha1: digest, keys, args, time_max: TIME_MAX, log };
+        let script = Script { text: script, sha1: digest, keys, args, time_max: self.shared.scripts.time_max, log };
         self.view.set_savepoint();
         let ended = self.run_script(script, call.database, is_read_only || how.is_read_only).await?;
         self.view.release_savepoint();
@@ -248,7 +253,7 @@ impl Attempt<'_> {
         });
         let mut state = Run { database, is_read_only, time_us: None };
         let stopped = loop {
-            match timeout(TIME_MAX + GRACE, threads::wait(asked.recv())).await {
+            match timeout(self.shared.scripts.time_max + GRACE, threads::wait(asked.recv())).await {
                 Ok(Some(Asked { args, reply })) => {
                     let outcome = self.run_called(args, &mut state).await?;
                     // A script that is gone needs no reply.
@@ -314,7 +319,9 @@ impl Attempt<'_> {
                 Ok(time_reply(now_us))
             }
             ("select", [_, number]) => match number_of_database(number) {
-                Ok(number) if state.is_read_only && self.shared.databases.known(number).is_none() => {
+                Ok(number)
+                    if (state.is_read_only || self.is_rehearsal) && self.shared.databases.known(number).is_none() =>
+                {
                     let databases = &self.shared.databases;
                     let existing = databases.decode(self.read_range(databases.records(), DATABASES).await?)?;
                     state.database = existing.iter().find(|it| it.0 == number).map_or(databases.absent(), |it| it.1);

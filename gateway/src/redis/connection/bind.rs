@@ -6,8 +6,10 @@ use nokv_spaces::Database;
 use super::Connection;
 use super::multi::Watched;
 use super::serve::Shared;
+use crate::contention::Strategy;
 use crate::limits::budget::Budget;
 use crate::redis::commands::ranges::Range;
+use crate::redis::exec::attempt::Attempt;
 use crate::redis::exec::call::Call;
 use crate::redis::protocol::reply::Reply;
 
@@ -57,8 +59,18 @@ impl Connection {
     async fn run_once(&self, calls: &mut [Call], group: &mut Group<'_>) -> Result<Option<Vec<Reply>>, Reply> {
         let shared = &self.shared;
         shared.check_login().await?;
-        let absent = shared.bind(calls, group).await.map_err(|error| shared.failed(&error))?;
-        // The others are in boxes, so that the future of every pipeline stays small.
+        let mut absent = shared.bind(calls, group, false).await.map_err(|error| shared.failed(&error))?;
+        // All but pipelines are in boxes, so that the future of every pipeline stays small.
+        if !absent.is_empty() && !matches!(group, Group::Range(_)) && calls.iter().any(|call| call.command.writes()) {
+            match Box::pin(Budget::new().run(shared.rehearse(calls, group))).await.map_err(|it| shared.failed(&it)) {
+                Ok(Some(replies)) => return Ok(shared.are_absent(absent).await?.then_some(replies)),
+                Err(failed) if failed.ends_pipeline() => return Err(failed),
+                // Commands that write cannot be repeated, so all databases of their group are created.
+                Ok(None) | Err(_) => {
+                    absent = shared.bind(calls, group, true).await.map_err(|error| shared.failed(&error))?;
+                }
+            }
+        }
         let replies = match (group, &*calls) {
             (Group::Range(range), [call]) => vec![Box::pin(self.run_range(*range, call)).await],
             (Group::Exec(watched), calls) => vec![match Box::pin(shared.run_exactly(calls, watched)).await? {
@@ -70,28 +82,41 @@ impl Connection {
         if replies.last().is_some_and(Reply::ends_pipeline) {
             return Ok(Some(replies));
         }
-        // No database is ever dropped, so one that is absent now was absent all the while.
-        for number in absent {
-            let found = Box::pin(shared.databases.find(shared.gateway.client(), number)).await;
-            if found.map_err(|error| shared.failed(&error))? != shared.databases.absent() {
-                return Ok(None);
-            }
-        }
-        Ok(Some(replies))
+        Ok(shared.are_absent(absent).await?.then_some(replies))
     }
 }
 
 impl Shared {
+    /// No database is ever dropped, so one that is absent now was absent all the while.
+    async fn are_absent(&self, numbers: Vec<usize>) -> Result<bool, Reply> {
+        for number in numbers {
+            let found = Box::pin(self.databases.find(self.gateway.client(), number)).await;
+            if found.map_err(|error| self.failed(&error))? != self.databases.absent() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Runs commands without a commit. Returns the replies of their group if they have changed nothing.
+    async fn rehearse(&self, calls: &[Call], group: &Group<'_>) -> nokv_client::Result<Option<Vec<Reply>>> {
+        let mut attempt = Attempt::of_transaction(self, Strategy::default(), false).await?;
+        attempt.is_rehearsal = true;
+        let replies = match group {
+            Group::Exec(watched) if !attempt.are_unchanged(watched).await? => vec![Reply::NilArray],
+            Group::Exec(_) => vec![Reply::Array(attempt.run(calls).await?)],
+            _ => attempt.run(calls).await?,
+        };
+        Ok(attempt.view.changes().is_empty().then_some(replies))
+    }
+
     /// Sets the databases of commands and watched keys, and returns the numbers of those that are taken as absent.
-    /// Commands that write cannot be repeated, so all databases of their group are created.
-    async fn bind(&self, calls: &mut [Call], group: &mut Group<'_>) -> nokv_client::Result<Vec<usize>> {
-        let writes = calls.iter().any(|call| call.command.writes());
-        let (creates, watched): (bool, &mut [Watched]) = match group {
+    async fn bind(&self, calls: &mut [Call], group: &mut Group<'_>, creates: bool) -> nokv_client::Result<Vec<usize>> {
+        let watched: &mut [Watched] = match group {
             // They do not use the selected database.
             Group::Range(Range::FlushAll | Range::Scripts(_)) => return Ok(Vec::new()),
-            Group::Range(_) => (false, &mut []),
-            Group::Pipeline => (writes, &mut []),
-            Group::Exec(watched) => (writes, watched),
+            Group::Range(_) | Group::Pipeline => &mut [],
+            Group::Exec(watched) => watched,
         };
         let mut absent = Vec::new();
         for call in calls {

@@ -3,6 +3,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::io::DuplexStream;
 use tokio::sync::watch;
@@ -10,6 +11,7 @@ use tokio::sync::watch;
 use super::Connection;
 use super::serve::Shared;
 use crate::Gateway;
+use crate::redis::commands::scripts::Scripts;
 
 /// The Redis port of one gateway.
 #[derive(Clone)]
@@ -19,6 +21,14 @@ impl InMemoryRedis {
     /// A port without connections.
     pub fn new(gateway: Gateway) -> Self {
         Self(Arc::new(Shared::new(gateway)))
+    }
+
+    /// The same with another time limit for scripts.
+    #[doc(hidden)]
+    pub fn with_script_time_max(gateway: Gateway, time_max: Duration) -> Self {
+        let mut shared = Shared::new(gateway);
+        shared.scripts = Arc::new(Scripts::with_time_max(time_max));
+        Self(Arc::new(shared))
     }
 
     /// Serves one connection until it closes.

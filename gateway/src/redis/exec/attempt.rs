@@ -36,6 +36,8 @@ pub(crate) struct Attempt<'s> {
     strategy: Strategy,
     /// See [`super::transact::Batch::is_independent`].
     is_independent: bool,
+    /// It is never committed, so it needs no database to exist.
+    pub(crate) is_rehearsal: bool,
     pub(crate) reads_ranges: bool,
     /// See [`Serializable::first_expiry_ms`]. Set by the commit.
     pub(crate) first_expiry_ms: Option<u64>,
@@ -51,6 +53,7 @@ impl<'s> Attempt<'s> {
             began: Instant::now(),
             strategy: Strategy::default(),
             is_independent: false,
+            is_rehearsal: false,
             reads_ranges: false,
             first_expiry_ms: None,
         }

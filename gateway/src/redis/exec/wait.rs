@@ -48,7 +48,7 @@ impl Connection {
         if !matches!(first, Reply::Nil | Reply::NilArray) {
             return Ok(Some(first));
         }
-        let mut waiter = Waiter::new(&self.shared, call.sources(), call.command.name.starts_with("bz"));
+        let mut waiter = self.shared.enqueue(&call);
         let (mut pause, mut nothing, mut looked) = (PAUSE, Reply::NilArray, Instant::now());
         loop {
             if waiter.is_first() || looked.elapsed() >= QUEUED_PAUSE {
@@ -57,9 +57,26 @@ impl Connection {
                         Reply::Nil | Reply::NilArray => {}
                         reply => return Ok(Some(reply)),
                     }
-                    waiter = Waiter::new(&self.shared, call.sources(), call.command.name.starts_with("bz"));
+                    waiter = self.shared.enqueue(&call);
                 }
-                nothing = match self.shared.look(&call).await {
+                let outcome = if call.database == self.shared.databases.absent() {
+                    match self.shared.databases.find(self.shared.gateway.client(), call.selected).await {
+                        // One at a time, so that they keep their order.
+                        Ok(database) if database != call.database && waiter.is_first() => {
+                            call.database = database;
+                            (waiter, looked) = (self.shared.enqueue(&call), Instant::now());
+                            continue;
+                        }
+                        Ok(_) => Err(Reply::NilArray),
+                        Err(error) => match self.shared.failed(&error) {
+                            passing if passing.ends_pipeline() => Err(passing),
+                            refused => Ok(refused),
+                        },
+                    }
+                } else {
+                    self.shared.look(&call).await
+                };
+                nothing = match outcome {
                     Ok(reply) => return Ok(Some(reply)),
                     Err(nothing) => nothing,
                 };
@@ -96,6 +113,17 @@ impl Call {
 }
 
 impl Shared {
+    /// Puts a connection behind those that wait for the same keys. All absent databases have one id, so their queues
+    /// are named by their numbers.
+    fn enqueue(self: &Arc<Self>, call: &Call) -> Waiter {
+        let keys = if call.database == self.databases.absent() {
+            [Key { database: call.database, name: call.selected.to_string().into() }].into()
+        } else {
+            call.sources()
+        };
+        Waiter::new(self, keys, call.command.name.starts_with("bz"))
+    }
+
     /// Runs a command that waits, if there is anything at its keys: a look costs less than what may write.
     ///
     /// # Errors

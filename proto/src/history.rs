@@ -133,7 +133,7 @@ impl Cause {
             Cause::Created => "the cluster was created or upgraded",
             Cause::Election => "placement elected a leader",
             Cause::Restore => "the cluster was restored from a backup",
-            Cause::Recovery => "the cluster was recovered from a lost majority",
+            Cause::Recovery => "the cluster was recovered from a lost majority or from old disks",
             Cause::Salvage => "the cluster was salvaged",
             Cause::Promotion => "the cluster was promoted",
             Cause::Standby => "the cluster became a standby",

@@ -28,6 +28,8 @@ pub enum RecoveryChange {
     Begin(Fence),
     /// Ends the recovery with this number.
     Finish(u64),
+    /// Begins a history, because stores were started from old copies of their disks.
+    Rewound,
 }
 
 impl State {
@@ -100,6 +102,12 @@ impl State {
                 self.recover_replication(batch);
                 fence.lost.iter().for_each(|lost| self.remove_lost(lost, batch));
                 self.recovery = FenceRecord { fence: Some(fence), in_progress: true };
+            }
+            RecoveryChange::Rewound => {
+                self.cluster_version().require(Feature::Histories)?;
+                self.begin_history(Cause::Recovery, 0, batch);
+                self.recover_replication(batch);
+                return Ok(Reply::Done);
             }
             RecoveryChange::Finish(number) if number != 0 && number == self.recovery_number() => {
                 self.recovery.in_progress = false;

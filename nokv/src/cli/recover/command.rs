@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::{apply, placement, plan};
+use super::{apply, placement, plan, rewound};
 use crate::cli::args::OutputArgs;
 use crate::cli::connect::block_on;
 use crate::cli::consent::ConsentArgs;
@@ -38,6 +38,18 @@ enum RecoverCommand {
     ///
     /// The lost stores are rejected for ever. An interrupted recovery continues when the command is run again.
     Apply(ApplyArgs),
+    /// Declare that nodes were started from old copies of their disks
+    ///
+    /// Begins a new history, which invalidates all change feeds and named snapshots. No key is changed.
+    Rewound(RewoundArgs),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct RewoundArgs {
+    #[command(flatten)]
+    pub(super) consent: ConsentArgs,
+    #[command(flatten)]
+    pub(super) cluster: ClusterArgs,
 }
 
 #[derive(Debug, Args)]
@@ -133,6 +145,7 @@ impl RecoverArgs {
             RecoverCommand::Placement(args) => args.output.json,
             RecoverCommand::Plan(args) => args.cluster.output.json,
             RecoverCommand::Apply(args) => args.cluster.output.json,
+            RecoverCommand::Rewound(args) => args.cluster.output.json,
         }
     }
 }
@@ -143,6 +156,7 @@ pub(in crate::cli) fn run(args: &RecoverArgs) -> Result<Answer, Failure> {
         RecoverCommand::Placement(args) => {
             args.confirmation.check(args.consent).and_then(|()| block_on(placement::run(args))?)
         }
+        RecoverCommand::Rewound(args) => block_on(rewound::run(args))?,
         RecoverCommand::Plan(args) => block_on(plan::run(args))?,
         RecoverCommand::Apply(args) => args.confirmation.check(args.consent).and_then(|()| block_on(apply::run(args))?),
     }

@@ -7,9 +7,11 @@
 //! | `coordinator.rs` | the connection to the cluster, and its errors |
 //! | `placement.rs` | `status` and `placement` |
 //! | `plan.rs`, `apply.rs` | `plan` and its file; `apply` |
+//! | `rewound.rs` | `rewound` |
 
 mod apply;
 pub(super) mod command;
 mod coordinator;
 mod placement;
 mod plan;
+mod rewound;

@@ -33,6 +33,7 @@ impl<E: Engine> Placement<E> {
         match step {
             // A leader that has lost its majority must not answer.
             Step::Read => drop(self.raftstore().view(&context()).await.map_err(PlacementError::from)?),
+            Step::Begin if request.rewound => self.decide_recovery(RecoveryChange::Rewound).await?,
             Step::Begin => self.decide_recovery(RecoveryChange::Begin(fence)).await?,
             Step::Finish => self.decide_recovery(RecoveryChange::Finish(fence.number)).await?,
             Step::AllocateIds => match self.decide(Command::AllocateIds { count: request.id_count }).await? {

@@ -1,0 +1,43 @@
+//! `nokv recover rewound`: tells the cluster that stores were started from old copies of their disks.
+//! The copies themselves look like the disks of nodes that have crashed.
+
+use nokv_proto::nokvpb::change_recovery_request::Step;
+use nokv_proto::nokvpb::recovery_fence_client::RecoveryFenceClient;
+use nokv_proto::nokvpb::{ChangeRecoveryRequest, Fence};
+use nokv_proto::version::Feature;
+use serde_json::json;
+
+use super::command::RewoundArgs;
+use crate::cli::cluster::placement_calls::said;
+use crate::cli::exit::{Answer, Failure};
+use crate::cli::find_args::unreached;
+
+pub(super) async fn run(args: &RewoundArgs) -> Result<Answer, Failure> {
+    let (placement, json) = (args.cluster.placement()?, args.cluster.output.json);
+    let send = async |request: ChangeRecoveryRequest| {
+        let sent = placement.ask(|leader| {
+            let request = request.clone();
+            async move { RecoveryFenceClient::new(leader.channel()).change_recovery(request).await }
+        });
+        sent.await
+    };
+    // This changes nothing, and needs the same right.
+    let record = send(ChangeRecoveryRequest::default()).await?.record;
+    let cluster_id = record.and_then(|it| it.fence).map_or(0, |it| it.cluster_id);
+    let version = placement.link().cluster_version().await.map_err(|status| unreached(&status))?;
+    version.require(Feature::Histories).map_err(|disabled| Failure::refused(disabled.to_string()))?;
+    if args.consent.shows_preview() {
+        let preview = placement.preview("invalidate all change feeds and named snapshots".to_owned()).await?;
+        let preview = preview.item("named snapshots", placement.view(0).await?.snapshots.len());
+        if let Some(answer) = args.consent.confirm(&preview, json)? {
+            return Ok(answer);
+        }
+    }
+    let fence = Some(Fence { cluster_id, ..Fence::default() });
+    let request = ChangeRecoveryRequest { step: Step::Begin.into(), fence, id_count: 0, rewound: true };
+    send(request).await.map_err(|failure| failure.after_change("run the command again"))?;
+    let remedy = "the history has begun; if this cluster is a standby, run `nokv replication run`";
+    args.cluster.site()?.mark_again().await.map_err(|error| Failure::from(error).after_change(remedy))?;
+    let text = "a new history has begun; change feeds and named snapshots are invalidated".to_owned();
+    Ok(said(json, text, &json!({ "rewound": true })))
+}

@@ -5,9 +5,9 @@
 
 use nokv_engine::{Engine as _, MemoryEngine, WriteBatch};
 use nokv_placement::clock::LOGICAL_BITS;
-use nokv_placement::state::{Command, RecoveryChange, RestoreChange, State};
+use nokv_placement::state::{Command, RecoveryChange, Reply, RestoreChange, State};
 use nokv_proto::history::{Cause, HISTORIES_MAX, Position};
-use nokv_proto::nokvpb::replication_record::Role;
+use nokv_proto::nokvpb::replication_record::{self, Role};
 use nokv_proto::nokvpb::restore_job::Phase;
 use nokv_proto::nokvpb::{Fence, FencedStore, ReplicationRecord, RestoreJob};
 use nokv_proto::version::Version;
@@ -146,9 +146,61 @@ fn a_standby_begins_a_history_when_it_shows_the_loss_of_its_primary() {
 }
 
 #[test]
+fn keyspace_ids_are_skipped_once_after_a_restart_or_a_loss() {
+    let create = |cluster: &mut Cluster, name: &str| {
+        let command = Command::CreateKeyspace { name: name.to_owned(), config: Default::default() };
+        match cluster.state.decide(command, 0, &mut cluster.disk) {
+            Ok(Reply::Keyspace(keyspace)) => keyspace.id(),
+            other => unreachable!("{other:?}"),
+        }
+    };
+    let mut cluster = Cluster::new(Version::CURRENT);
+    assert_eq!(create(&mut cluster, "kept"), 1);
+    let mut copy = cluster.clone();
+    assert_eq!(create(&mut cluster, "lost"), 2);
+    copy.elect(5);
+    assert_eq!(["a", "b"].map(|name| create(&mut copy, name)), [263, 264]);
+    copy.state.change_recovery(RecoveryChange::Rewound, &mut copy.disk).unwrap();
+    copy.elect(6);
+    assert_eq!(["c", "d"].map(|name| create(&mut copy, name)), [1295, 1296]);
+}
+
+#[test]
 fn nothing_is_stored_below_cluster_version_0_4() {
     let mut cluster = Cluster::new(Version::new(0, 3));
     let position = cluster.commit(1).0;
+    assert!(cluster.state.change_recovery(RecoveryChange::Rewound, &mut cluster.disk).is_err());
+    cluster.state.date_receipts(9, &mut cluster.disk);
     cluster.recover();
     assert_eq!((cluster.state.check_records(&cluster.disk), cluster.state.lineage().check(position)), (Ok(()), Ok(())));
+}
+
+#[test]
+fn a_client_that_does_not_know_the_fence_cannot_lift_it() {
+    use replication_record::Phase::{Draining, Opening};
+    let mut cluster = Cluster::new(Version::CURRENT);
+    let mut enter = |role: Role, phase: replication_record::Phase, fenced| {
+        let old = cluster.state.replication().clone();
+        let record = ReplicationRecord { role: role.into(), phase: phase.into(), epoch: old.epoch + 1, fenced, ..old };
+        let changed = cluster.state.change_replication(7, record, (1, 1), &mut cluster.disk);
+        (changed.is_ok(), cluster.state.replication().fenced)
+    };
+    assert_eq!(enter(Role::Primary, Draining, true), (true, true));
+    assert_eq!(enter(Role::Primary, Draining, false), (true, true), "a change of another field");
+    assert_eq!(enter(Role::Primary, Opening, false), (false, true), "abort-switchover");
+    assert_eq!(enter(Role::None, Opening, false), (true, false), "stop");
+}
+
+#[test]
+fn keyspace_ids_are_skipped_once_for_each_loss() {
+    let mut cluster = Cluster::new(Version::CURRENT);
+    for loss in 1..=2 {
+        cluster.restore(loss);
+        for name in ["a", "b", "c"] {
+            cluster.decide(Command::CreateKeyspace { name: format!("{name}{loss}"), config: Default::default() });
+        }
+    }
+    let ids = Vec::from_iter(cluster.state.keyspaces_from(0).map(|it| it.id()));
+    let skips = Vec::from_iter(ids.windows(2).map(|pair| pair[1] - pair[0] > 1));
+    assert_eq!(skips, [true, false, false, true, false, false], "{ids:?}");
 }

@@ -31,6 +31,12 @@ pub(super) struct HistoryRecord {
     /// Of a standby whose primary has lost data: the resolved timestamp from which it lacks that data too; or 0.
     #[prost(uint64, tag = "3")]
     loses_from_ts: u64,
+    /// The history in which this cluster last chose the id of a keyspace; 0 if it never has.
+    #[prost(fixed64, tag = "4")]
+    keyspace_history: u64,
+    /// The raft term of the last leader that has begun or continued a history; 0 if it is unknown.
+    #[prost(uint64, tag = "9")]
+    term: u64,
 }
 
 #[doc(hidden)]
@@ -61,6 +67,13 @@ impl State {
         }
     }
 
+    /// Stores the term of a new leader, and returns that of the previous one.
+    pub fn replace_term(&mut self, term: u64, batch: &mut WriteBatch) -> u64 {
+        let previous = std::mem::replace(&mut self.history.term, term);
+        Records(batch).history(&self.history);
+        previous
+    }
+
     /// Dates the histories that have just begun. `next_ts` returns the lowest timestamp that is yet to be allocated.
     pub fn date_histories(&mut self, next_ts: impl FnOnce() -> u64, batch: &mut WriteBatch) {
         if self.lineage().histories.last().is_none_or(|last| last.begin_ts != 0) {
@@ -84,8 +97,19 @@ impl State {
         }
     }
 
+    /// Raises the counter of receipts to the last timestamp before `next_ts`, if `batch` is written anyway.
+    pub fn date_receipts(&mut self, next_ts: u64, batch: &mut WriteBatch) {
+        let is_standby = self.replication.role() == Role::Standby;
+        let last_ts = if is_standby { self.horizon_ts() } else { next_ts.saturating_sub(1) };
+        if !batch.is_empty() && self.lineage().current() != 0 && self.lineage().receipts < last_ts {
+            self.history.lineage.receipts = last_ts;
+            Records(batch).receipts(last_ts);
+        }
+    }
+
     /// Writes the lineage of the cluster `cluster_id`, which is salvaged from this one.
     pub fn salvage_history(mut self, cluster_id: u64, random: u64, has_lost_keys: bool, batch: &mut WriteBatch) {
+        self.history.term = 0;
         // Only those that are left end.
         self.snapshots.retain(|_, _| has_lost_keys);
         self.push_history(History { id: random.max(1), cluster_id, ..self.next_history(Cause::Salvage, 0) }, batch);
@@ -147,6 +171,18 @@ impl State {
         }
     }
 
+    /// The histories that have begun since the id of a keyspace was last chosen.
+    pub(super) fn histories_since_keyspace(&self) -> impl Iterator<Item = &History> {
+        self.lineage().histories.iter().rev().take_while(|it| it.id != self.history.keyspace_history)
+    }
+
+    pub(super) fn note_new_keyspace(&mut self, batch: &mut WriteBatch) {
+        if self.history.keyspace_history != self.lineage().current() {
+            self.history.keyspace_history = self.lineage().current();
+            Records(batch).history(&self.history);
+        }
+    }
+
     pub(super) fn forget_ended_snapshot(&mut self, name: &str, batch: &mut WriteBatch) {
         if self.history.ended_snapshots.remove(name).is_some() {
             Records(batch).history(&self.history);
@@ -164,7 +200,8 @@ impl State {
         let seed = lineage.current().wrapping_add(self.timestamp_bound_ms) ^ self.cluster.id;
         let id = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29).max(1);
         let (cluster_id, receipts) = (self.cluster.id, lineage.receipts);
-        History { id, cluster_id, cause: cause.into(), parent_id, branch_ts, begin_ts: 0, receipts }
+        let restored_from = self.restore.parent.filter(|_| cause == Cause::Restore);
+        History { id, cluster_id, cause: cause.into(), parent_id, branch_ts, begin_ts: 0, receipts, restored_from }
     }
 
     fn push_history(&mut self, history: History, batch: &mut WriteBatch) {

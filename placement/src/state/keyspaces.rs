@@ -14,7 +14,6 @@ use nokv_proto::nokvpb::replication_record::Role;
 use super::keyspace_bounds::KEYSPACE_ID_MAX;
 use super::records::Records;
 use super::{MetadataEntries, Refusal, Reply, State};
-use crate::clock::LOGICAL_BITS;
 
 /// Name of the keyspace that every cluster has, with id 0.
 pub const DEFAULT_KEYSPACE: &str = "DEFAULT";
@@ -22,8 +21,8 @@ pub const DEFAULT_KEYSPACE: &str = "DEFAULT";
 const KEYSPACES_MAX: usize = 10_000;
 /// Ids that are skipped, at least, when the cluster may have lost keyspaces.
 const LOSS_GAP: u32 = 1 << 10;
-/// How far the clock that dated a keyspace may have been ahead of this one, in seconds.
-const CLOCK_SKEW_S: i64 = 60;
+/// The same after a restart, which may have been from old disks.
+const RESTART_GAP: u32 = 1 << 8;
 /// The most characters in a name.
 const NAME_MAX: usize = 20;
 /// The most bytes of a keyspace's configuration.
@@ -115,18 +114,22 @@ impl State {
         };
         let (state, now_s) = (KeyspaceState::Enabled.into(), seconds(now_ms));
         let (created_at, state_changed_at) = (now_s, now_s);
-        self.put_keyspace(KeyspaceMeta { id: Some(id), name, state, created_at, state_changed_at, config }, batch)
+        let keyspace = KeyspaceMeta { id: Some(id), name, state, created_at, state_changed_at, config };
+        self.put_keyspace(keyspace, batch).inspect(|_| self.note_new_keyspace(batch))
     }
 
     /// The next id that has no grant, and that no keyspace of a lost part of the history had.
     fn unused_keyspace_id(&self) -> Option<u32> {
-        let (last, newest) = self.keyspaces.by_id.last_key_value()?;
-        let loss = self.lineage().histories.iter().rfind(|it| !matches!(it.cause(), Cause::Created | Cause::Election));
-        let loss = loss.filter(|it| seconds(it.begin_ts >> LOGICAL_BITS) + CLOCK_SKEW_S >= newest.created_at);
+        let (last, _) = self.keyspaces.by_id.last_key_value()?;
+        let gaps = self.histories_since_keyspace().filter_map(|it| match it.cause() {
+            Cause::Created => None,
+            Cause::Election => Some(RESTART_GAP),
+            _ => Some(LOSS_GAP),
+        });
         // A script that creates a keyspace in both clusters expects the id that the primary has chosen.
-        let loss = loss.filter(|_| self.replication.role() != Role::Standby);
+        let gap = gaps.max().filter(|_| self.replication.role() != Role::Standby);
         // The random part separates two histories that continue from the same keyspace.
-        let gap = loss.map_or(0, |it| LOSS_GAP + u32::try_from(it.id % u64::from(LOSS_GAP)).unwrap_or_default());
+        let gap = gap.map_or(0, |gap| gap + u32::try_from(self.lineage().current() % u64::from(gap)).unwrap_or(0));
         (last + 1 + gap..=KEYSPACE_ID_MAX).find(|id| {
             let [_, high, middle, low] = id.to_be_bytes();
             ![b'r', b'x'].into_iter().any(|mode| self.has_grant_within(&[mode, high, middle, low]))

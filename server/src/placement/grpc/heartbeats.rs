@@ -60,6 +60,10 @@ impl<E: Engine> Placement<E> {
         if state == NodeState::Removed {
             return refused(Refusal::StoreTombstone(id));
         }
+        if stats.is_stopping {
+            // So that a restart leaves no timestamp in doubt.
+            self.version_with_lineage(true).await?;
+        }
         Ok(StoreHeartbeatResponse {
             header: Some(header(cluster_id)),
             state: state.into(),

@@ -12,10 +12,12 @@ use nokv_placement::schedule::NextStep;
 use nokv_placement::state::{Command, IDS_MAX, LoadError, Reply, Settings, State};
 use nokv_proto::version::Version;
 use nokv_raftstore::{Proposal, RegionExt as _, Role, StoreError, StoreId};
+use parking_lot::Mutex;
 use slog::{info, warn};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{MissedTickBehavior, interval};
 
+use super::history::Witness;
 use super::leader_state::LeaderState;
 use super::settings::StateWork;
 use super::upgrade::Finished;
@@ -65,12 +67,13 @@ struct Durable {
 /// The task that decides while this node leads placement.
 pub(crate) struct LeaderLoop<E: Engine> {
     placement: Placement<E>,
+    witness: Mutex<Witness>,
     on_failure: Arc<dyn Fn(StoreError) + Send + Sync>,
 }
 
 impl<E: Engine> LeaderLoop<E> {
     pub(crate) fn new(placement: Placement<E>, on_failure: Arc<dyn Fn(StoreError) + Send + Sync>) -> Self {
-        Self { placement, on_failure }
+        Self { placement, witness: Mutex::default(), on_failure }
     }
 
     /// Runs until the last handle is gone, which is when the node ends.
@@ -116,6 +119,7 @@ impl<E: Engine> LeaderLoop<E> {
             leader.state.derive_jobs(present_ms, &mut batch);
             let durable = self.background_tasks(leader, now_ms, &mut batch);
             leader.record_events(&self.placement.inner.health, (now_ms, self.placement.reading().wall_ms), &mut batch);
+            leader.state.date_receipts(leader.allocator.lowest_next(0), &mut batch);
             (leader.term, durable, leader.state.check_records(&batch))
         }) else {
             return;
@@ -145,6 +149,8 @@ impl<E: Engine> LeaderLoop<E> {
     async fn lead(&self) -> Result<(), PlacementError> {
         let placement = &self.placement;
         let status = placement.inner.raftstore.region(PLACEMENT_REGION).ok_or(PlacementError::NotLeader)?;
+        let led_term = status.state.leader.map(|_| status.state.term);
+        let follows_since = self.witness.lock().observe(led_term, status.last_index, placement.now_ms());
         if status.state.role != Role::Leader {
             return Err(PlacementError::NotLeader);
         }
@@ -165,7 +171,8 @@ impl<E: Engine> LeaderLoop<E> {
         if state.cluster_id() != 0 {
             self.warn_of_ignored_flags(state.settings());
         }
-        *placement.inner.leader_state.lock() = Some(LeaderState::begin(term, state, placement));
+        *placement.inner.leader_state.lock() =
+            Some(LeaderState { follows_since, ..LeaderState::begin(term, state, placement) });
         Ok(())
     }
 
@@ -364,6 +371,7 @@ mod tests {
             next_tick_ms: 0,
             events: Default::default(),
             has_history: false,
+            follows_since: None,
             durable_version: Version::BASE,
             standby: Default::default(),
             durable_terms: Default::default(),

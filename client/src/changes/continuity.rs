@@ -4,7 +4,7 @@
 //! leaders, so a timestamp above the last known horizon is another: the position must name the history of that one.
 
 use nokv_percolator::failpoint;
-use nokv_proto::history::{Cause, Ended, History, Lineage, Position};
+use nokv_proto::history::{Ended, Lineage, Position};
 
 use super::position::FeedPosition;
 use crate::failpoints::FEED_IGNORES_HISTORY;
@@ -17,14 +17,13 @@ pub(super) struct Continuity {
     since: u64,
     /// The highest timestamp of each response that awaits the next lineage.
     unchecked: Vec<u64>,
-    /// The consumer has data that no receipt covers.
-    lacks_receipt: bool,
+    /// Events are waiting that no receipt covers.
     pub(super) wants_receipt: bool,
 }
 
 impl Continuity {
     pub(super) fn new(position: FeedPosition) -> Self {
-        Self { position, known: None, since: 0, unchecked: Vec::new(), lacks_receipt: true, wants_receipt: false }
+        Self { position, known: None, since: 0, unchecked: Vec::new(), wants_receipt: false }
     }
 
     pub(super) fn is_new(&self) -> bool {
@@ -37,8 +36,7 @@ impl Continuity {
     }
 
     /// Notes a response, by its highest timestamp.
-    pub(super) fn received(&mut self, newest: u64, has_events: bool, is_first: bool) {
-        self.lacks_receipt |= has_events;
+    pub(super) fn received(&mut self, newest: u64, is_first: bool) {
         let covers =
             |(lineage, horizon): &(Lineage, u64)| newest <= *horizon && self.check_one(lineage, newest).is_ok();
         if is_first || self.is_due() || !self.known.as_ref().is_some_and(covers) {
@@ -48,9 +46,9 @@ impl Continuity {
         }
     }
 
-    /// Notes that a resolved timestamp is about to be delivered.
-    pub(super) fn resolving(&mut self) {
-        self.wants_receipt = self.lacks_receipt && self.position.history != 0;
+    /// Notes that events are about to be delivered.
+    pub(super) fn delivering(&mut self) {
+        self.wants_receipt = self.position.history != 0;
     }
 
     pub(super) fn check(&self, lineage: &Lineage) -> Result<(), Ended> {
@@ -60,15 +58,6 @@ impl Continuity {
         let FeedPosition { history, seen, receipts, .. } = self.position;
         lineage.check_receipt(Position { history, timestamp: seen }, receipts)?;
         self.unchecked.iter().try_for_each(|newest| self.check_one(lineage, *newest))
-    }
-
-    /// True if a failover has followed a position that is only a timestamp. The consumer may have seen changes above
-    /// that timestamp, which the standby had not.
-    pub(super) fn is_doubtful(&self, lineage: &Lineage) -> bool {
-        let is_failover = |it: &&History| matches!(it.cause(), Cause::Promotion | Cause::Rejoin);
-        let mut failovers = lineage.histories.iter().filter(is_failover);
-        let FeedPosition { history, seen, .. } = self.position;
-        history == 0 && failovers.any(|it| seen.max(it.branch_ts) < it.begin_ts.saturating_sub(1))
     }
 
     /// A response may have waited in a buffer while its history ended.
@@ -83,7 +72,7 @@ impl Continuity {
         }
         let seen = self.unchecked.drain(..).fold(self.position.seen, u64::max).min(horizon);
         self.position = FeedPosition { history: lineage.current(), seen, receipts: lineage.receipts, ..self.position };
-        self.lacks_receipt &= !std::mem::take(&mut self.wants_receipt);
+        self.wants_receipt = false;
         self.known = Some((lineage, horizon));
     }
 }
@@ -91,6 +80,7 @@ impl Continuity {
 #[cfg(test)]
 mod tests {
     use nokv_percolator::Timestamp;
+    use nokv_proto::history::{Cause, History};
 
     use super::*;
 
@@ -108,7 +98,7 @@ mod tests {
     fn running() -> Continuity {
         let mut feed = Continuity::new(Timestamp(10).into());
         feed.accept(lineage(&[]), 30);
-        feed.received(20, true, false);
+        feed.received(20, false);
         assert!(!feed.is_due());
         feed
     }
@@ -116,26 +106,33 @@ mod tests {
     #[test]
     fn a_stream_outlives_an_election_but_no_loss_of_what_it_has_sent() {
         let mut feed = running();
-        feed.received(55, true, false);
+        feed.received(55, false);
         assert!(feed.is_due());
         let verdicts = [(30, 50), (15, 16), (30, 60)].map(|it| feed.check(&lineage(&[it])).is_ok());
         assert_eq!(verdicts, [true, false, false]);
         feed.accept(lineage(&[(30, 50)]), 80);
         assert_eq!(feed.check(&lineage(&[(30, 50), (80, 81)])), Ok(()));
-        feed.received(40, true, false);
+        feed.received(40, false);
         assert!(feed.is_due() && feed.check(&lineage(&[(30, 50)])).is_err());
     }
 
     #[test]
-    fn a_receipt_is_needed_only_after_changes_and_is_missed_below_the_bound() {
+    fn a_delivery_needs_a_receipt_which_is_missed_below_the_bound() {
         let mut feed = running();
-        feed.resolving();
+        feed.delivering();
         assert!(feed.is_due());
         feed.accept(Lineage { receipts: 1, ..lineage(&[]) }, 30);
-        feed.received(25, false, false);
-        feed.resolving();
+        feed.received(25, false);
         assert!(!feed.is_due());
-        feed.received(25, false, true);
+        feed.received(25, true);
         assert!(feed.is_due() && feed.check(&lineage(&[(30, 31)])).is_err());
+    }
+
+    #[test]
+    fn a_timestamp_between_the_last_write_and_the_bound_is_doubtful() {
+        let mut restarted = lineage(&[(30, 31)]);
+        restarted.histories.last_mut().unwrap().receipts = 20;
+        let is_doubtful = |from| FeedPosition::from(Timestamp(from)).is_doubtful(&restarted, true);
+        assert_eq!([20, 21, 29, 30, 31].map(is_doubtful), [false, true, true, false, false]);
     }
 }

@@ -52,6 +52,7 @@ pub struct Changes {
     stored: Vec<ScanRange>,
     continuity: Continuity,
     fails_with_history: bool,
+    takes_receipts: bool,
     parts: FuturesUnordered<BoxFuture<'static, (Part, Result<Step>)>>,
     /// The resolved timestamp and the first key of each part.
     positions: BTreeSet<(Timestamp, Bytes)>,
@@ -116,6 +117,7 @@ impl Changes {
             stored,
             continuity: Continuity::new(from.into()),
             fails_with_history: false,
+            takes_receipts: true,
             parts: FuturesUnordered::new(),
             positions: BTreeSet::new(),
             resolved: from,
@@ -159,7 +161,14 @@ impl Changes {
     #[doc(hidden)]
     #[must_use]
     pub fn failing_with_history(self) -> Self {
-        Changes { fails_with_history: true, ..self }
+        Changes { fails_with_history: true, ..self.without_receipts() }
+    }
+
+    /// For a consumer that notices old disks by receipts of its own.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_receipts(self) -> Self {
+        Changes { takes_receipts: false, ..self }
     }
 
     /// Yields [`ChangeEvent::Transaction`] instead of single changes: each transaction once, in commit order, with all
@@ -187,7 +196,8 @@ impl Changes {
             }
             if let Some(&ChangeEvent::Resolved(resolved)) = self.ready.front() {
                 if let Some(space) = &self.space {
-                    space.check().await?;
+                    // Never from the cache: a position must not pass the drop of its space.
+                    Box::pin(space.record()).await?;
                 }
                 self.continuity.position.resolved = resolved;
             }
@@ -217,7 +227,9 @@ impl Changes {
 
     /// Returns the present if what the consumer has is void. It changes nothing before its last wait.
     async fn check_history(&mut self) -> Result<Option<Timestamp>> {
-        let (lineage, horizon) = self.client.lineage_and_horizon(self.continuity.wants_receipt).await?;
+        // The first receipt covers what the consumer has read before it subscribed.
+        let wants_receipt = self.continuity.wants_receipt || (self.continuity.is_new() && self.takes_receipts);
+        let (lineage, horizon) = self.client.lineage_and_horizon(wants_receipt).await?;
         if let Err(ended) = self.continuity.check(&lineage) {
             if self.fails_with_history {
                 return Err(Error::Refused { address: THIS_CLIENT.to_owned(), reason: ended.tagged() });
@@ -228,7 +240,7 @@ impl Changes {
         }
         let mut is_void = false;
         if self.continuity.is_new() && !self.fails_with_history && !failpoint::is_on(FEED_IGNORES_HISTORY) {
-            is_void = self.continuity.is_doubtful(&lineage);
+            is_void = self.position().is_doubtful(&lineage, self.takes_receipts);
             if let Some(space) = &self.space {
                 is_void |= space.is_replacement_since(self.resolved).await?;
             }
@@ -253,7 +265,7 @@ impl Changes {
             // The timestamp of a range event need not be one that was allocated.
             let commits = response.events.iter().filter(|event| event.start_ts != 0).map(|event| event.commit_ts);
             let newest = commits.fold(response.resolved_ts, u64::max);
-            self.continuity.received(newest, !response.events.is_empty(), *is_first);
+            self.continuity.received(newest, *is_first);
             part.resolve(Timestamp(response.resolved_ts));
         }
         self.follow(part);
@@ -276,9 +288,9 @@ impl Changes {
             self.resolved = resolved;
             self.transactions.iter_mut().for_each(|transactions| transactions.release(resolved, &mut self.ready));
             self.ready.push_back(ChangeEvent::Resolved(resolved));
-            if !self.fails_with_history {
-                self.continuity.resolving();
-            }
+        }
+        if !self.ready.is_empty() && self.takes_receipts {
+            self.continuity.delivering();
         }
         Ok(())
     }

@@ -55,7 +55,8 @@ impl Client {
 }
 
 impl NamedFeed {
-    /// The last acknowledged timestamp; `None` if the feed is new or has expired.
+    /// The last acknowledged timestamp; `None` if the feed is new, has expired, or was lost in a salvage, a restore or
+    /// a failover. Read the whole range then.
     pub fn position(&self) -> Option<Timestamp> {
         self.position
     }

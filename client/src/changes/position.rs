@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use nokv_percolator::Timestamp;
 use nokv_proto::errors::{ErrorCode, tag};
+use nokv_proto::history::{Cause, History, Lineage};
 
 use crate::error::Error;
 use crate::refusal::THIS_CLIENT;
@@ -28,10 +29,23 @@ impl FeedPosition {
         self.resolved
     }
 
-    /// A moment that was computed from a date, and so cannot be from another history.
+    /// A moment that is taken to be in `history`.
     #[doc(hidden)]
     pub fn in_history(history: u64, timestamp: Timestamp) -> Self {
         Self { resolved: timestamp, history, seen: timestamp.0, receipts: 0 }
+    }
+
+    /// True if it is only a timestamp, and the cluster cannot tell whether it has what the consumer saw.
+    #[doc(hidden)]
+    pub fn is_doubtful(&self, lineage: &Lineage, counts_restarts: bool) -> bool {
+        let may_lack = |it: &History| match it.cause() {
+            // The consumer may have seen changes above the timestamp, which the standby had not.
+            Cause::Promotion | Cause::Rejoin => self.seen.max(it.branch_ts) < it.begin_ts.saturating_sub(1),
+            // It was allocated after the last write that these disks have: before a crash, or after they were copied.
+            Cause::Election => counts_restarts && it.receipts < self.seen && self.seen < it.branch_ts,
+            _ => false,
+        };
+        self.history == 0 && lineage.histories.iter().any(may_lack)
     }
 }
 

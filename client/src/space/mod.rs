@@ -323,7 +323,7 @@ impl Space {
     }
 
     /// Its newest record in the directory.
-    async fn record(&self) -> Result<Bytes> {
+    pub(crate) async fn record(&self) -> Result<Bytes> {
         let (now, mut pin) = (Instant::now(), self.pin());
         let record = loop {
             match self.client.pinned(&pin).get(Directory::SPACES.key(&self.name)).await {

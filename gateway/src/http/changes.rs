@@ -24,7 +24,7 @@ use super::query::Query;
 use super::routes::{Api, Target, bucket_of};
 use super::text::{Item, as_text};
 use crate::kv::area::{Area, common};
-use crate::kv::buckets::BucketName;
+use crate::kv::buckets::{BucketName, read_record};
 use crate::kv::read::check_past;
 
 /// A comment is sent after this time without an event, so that proxies keep the connection.
@@ -94,21 +94,24 @@ fn event_stream(body: Body) -> Response {
     ([(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-store")], body).into_response()
 }
 
-/// True for the request of an `EventSource`.
-pub(super) fn is_event_source(uri: &Uri, headers: &HeaderMap) -> bool {
+/// For the request of an `EventSource`, its last event id, which may be empty.
+pub(super) fn event_source(uri: &Uri, headers: &HeaderMap) -> Option<String> {
     let accepts_events = headers.get(header::ACCEPT).is_some_and(|it| it == "text/event-stream");
-    (accepts_events || headers.contains_key("last-event-id"))
-        && matches!(bucket_of(uri.path()), Ok(Some((_, "/changes"))))
+    let id = headers.get("last-event-id").and_then(|id| id.to_str().ok()).or(accepts_events.then_some(""))?;
+    matches!(bucket_of(uri.path()), Ok(Some((_, "/changes")))).then(|| id.to_owned())
 }
 
 /// An `EventSource` gives up after any status but 200, and reconnects after a stream that ends.
-pub(super) fn keep_reconnecting(response: Response) -> Response {
+pub(super) fn keep_reconnecting(response: Response, last_id: &str) -> Response {
     let status = response.status();
     if !matches!(status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS) {
         return response;
     }
     let error = json!({ "status": status.as_u16(), "detail": "the feed is temporarily unavailable; reconnect" });
-    event_stream(event("error", &error).into())
+    let wait_s = response.headers().get(header::RETRY_AFTER).and_then(|it| number(it.to_str().ok()?));
+    let retry = wait_s.map(|seconds| format!("retry: {seconds}000\n")).unwrap_or_default();
+    // Some clients begin each stream with an empty id, and would then resume from the present.
+    event_stream(format!("id: {last_id}\n{retry}{}", event("error", &error)).into())
 }
 
 fn last_event_id(headers: &HeaderMap) -> Result<Option<FeedPosition>> {
@@ -160,9 +163,9 @@ impl Feed {
         key.starts_with(&self.prefix.start)
     }
 
-    /// A bucket that is created again under its name has other keys.
+    /// A bucket that is created again under its name has other keys. The cache would let an id pass its deletion.
     async fn check_bucket(&mut self) -> Result<()> {
-        match self.api.buckets.find(self.api.client(), &self.name).await? {
+        match read_record(self.api.client(), &self.name).await? {
             Some(now) if now.layout.space == self.layout.space => Ok(()),
             _ => Err(missing()),
         }
@@ -205,4 +208,16 @@ fn event(name: &str, data: &Value) -> String {
 
 fn resolved(timestamp: Timestamp) -> String {
     event("resolved", &json!({ "version": timestamp.to_string() }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_throttled_event_source_is_told_how_long_to_wait() {
+        let refusal = (StatusCode::TOO_MANY_REQUESTS, [(header::RETRY_AFTER, "7")]).into_response();
+        let body = axum::body::to_bytes(keep_reconnecting(refusal, "5").into_body(), usize::MAX).await.unwrap();
+        assert!(body.starts_with(b"id: 5\nretry: 7000\nevent: error\n"), "{body:?}");
+    }
 }

@@ -169,7 +169,7 @@ pub(super) async fn answer(
         }
         problem
     };
-    let is_event_source = super::changes::is_event_source(request.uri(), request.headers());
+    let event_source = super::changes::event_source(request.uri(), request.headers());
     let service = match (share.as_ref().map(Share::take), allowed.and(shown)) {
         (Some(Err(wait)), _) => Err(too_many(request.headers(), wait)),
         (_, Err(problem)) => Err(refuse(problem).answer(request.headers())),
@@ -192,7 +192,10 @@ pub(super) async fn answer(
         callers.forget(&token);
     }
     api.gateway.metrics().answered(operation, response.status(), began.elapsed());
-    Ok(if is_event_source { super::changes::keep_reconnecting(response) } else { response })
+    Ok(match event_source {
+        Some(last_id) => super::changes::keep_reconnecting(response, &last_id),
+        None => response,
+    })
 }
 
 #[cfg(test)]

@@ -106,7 +106,7 @@ async fn space_at(client: &Client, directory: Directory<'_>, name: &str, then: T
 }
 
 /// A bucket as its record is now, if there is one of this name.
-pub(super) async fn read_record(client: &Client, name: &BucketName) -> Result<Option<Bucket>> {
+pub(crate) async fn read_record(client: &Client, name: &BucketName) -> Result<Option<Bucket>> {
     let read_at = Instant::now();
     let client = client.in_one_history();
     let Some((_, bucket)) = name.find(&client.begin().await?).await? else { return Ok(None) };
@@ -124,7 +124,9 @@ pub(crate) struct Buckets(Mutex<BTreeMap<BucketName, Arc<Bucket>>>);
 impl Buckets {
     /// Where a bucket's entries are, if there is one of this name.
     pub(crate) async fn find(&self, client: &Client, name: &BucketName) -> Result<Option<Arc<Bucket>>> {
+        // A standby that catches up passes the waits of a deletion in no time.
         if let Some(bucket) = self.0.lock().get(name)
+            && !client.is_standby()
             && bucket.read_at.elapsed() < WAITS.trusted
             && client.is_in_history(&bucket.pin)
         {

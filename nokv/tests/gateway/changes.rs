@@ -105,4 +105,5 @@ fn a_reconnect_during_an_outage_gets_a_stream_that_ends() {
     let mut events = Events::open(&served, "", "Last-Event-ID: 5\r\n");
     let (name, error) = events.next().unwrap();
     assert_eq!((name.as_str(), &error["status"], events.next()), ("error", &503.into(), None));
+    assert_eq!(events.1, "5", "the id for the next attempt");
 }

@@ -101,12 +101,14 @@ async fn a_space_shows_its_own_keys_and_values_until_it_is_dropped() {
     assert_eq!(printed(&[]).1.split_once('\t').unwrap().1, "put\tplain\t1\n");
     assert_eq!(printed(&["--space", "cards"]).0, 1);
     client.drop_space("carts").await.unwrap();
+    let dropped = client.timestamp().await.unwrap();
     let ended = loop {
         if let Err(error) = changes.next().await {
             break error;
         }
     };
     assert_eq!(ended.code(), ErrorCode::SpaceDropped);
+    assert!(changes.position().timestamp() < dropped);
     client.space("carts").await.unwrap().put("bob", "1").await.unwrap();
     let (_, resumed, _) = printed(&["--space", "carts"]);
     assert_eq!(Vec::from_iter(resumed.lines().map(|it| it.split('\t').nth(1).unwrap())), ["invalidated", "put"]);

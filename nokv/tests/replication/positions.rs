@@ -4,6 +4,7 @@
 use nokv_client::{ChangeEvent, Changes, ScanRange};
 
 use super::clusters::{Cluster, does, json, refuses, spawn};
+use crate::harness::until_async;
 
 /// The keys that change, and `!` for an invalidation, until the feed has passed the present.
 async fn events(feed: &mut Changes, cluster: &Cluster) -> String {
@@ -44,12 +45,49 @@ async fn a_feed_outlives_a_restart_and_is_told_of_an_old_disk_and_a_salvage() {
     assert_eq!(events(&mut feed, &cluster).await, "c");
 
     does(&cluster.command("snapshot create whole"));
+    assert_eq!(does(&cluster.command("changes --name mirror --no-follow")), "");
     cluster.node.stop();
     does(&format!("db salvage --dir {0}/copy {0}/salvaged", cluster.data.path().display()));
     cluster.restart_from("salvaged");
     assert!(is_invalidated(&cluster, feed.position().timestamp()) && !is_invalidated(&cluster, "whole"));
+    assert!(does(&cluster.command("changes --name mirror --no-follow")).contains("\tinvalidated\t"));
     assert_eq!(json(&cluster.command("cluster status"))["history"]["cause"], "salvage");
     assert!(does(&cluster.command("cluster events")).contains("began: the cluster was salvaged"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_timestamp_and_an_unresolved_change_from_just_after_a_disk_copy_are_invalidated() {
+    let mut cluster = Cluster::start(&[]);
+    let mut feed = cluster.client.changes(ScanRange::all(), cluster.client.timestamp().await.unwrap());
+    assert_eq!(events(&mut feed, &cluster).await, "");
+    let resolved = feed.position().timestamp();
+    cluster.copy_disk("node", "copy");
+    cluster.client.put("a", "lost").await.unwrap();
+    let scanned = cluster.client.timestamp().await.unwrap();
+    while !matches!(feed.next().await.unwrap(), ChangeEvent::Change(_)) {}
+    cluster.restart_from("copy");
+    until_async("the clock passes the loss", async || cluster.client.timestamp().await.unwrap() > scanned).await;
+    let positions = [resolved.into(), scanned.into(), feed.position()];
+    assert_eq!(positions.map(|from| is_invalidated(&cluster, from)), [false, true, true]);
+
+    let before_shutdown = cluster.client.timestamp().await.unwrap();
+    cluster.node.stop();
+    cluster.restart_from("copy");
+    assert!(!is_invalidated(&cluster, before_shutdown));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_declared_rewind_invalidates_named_and_running_feeds_once() {
+    let cluster = Cluster::start(&[]);
+    let is_told = || does(&cluster.command("changes --name mirror --no-follow")).contains("\tinvalidated\t");
+    let mut feed = cluster.client.changes(ScanRange::all(), cluster.client.timestamp().await.unwrap());
+    assert!(!is_told() && !is_invalidated(&cluster, "5m"));
+    does(&cluster.command("recover rewound --dry-run"));
+    assert_eq!(events(&mut feed, &cluster).await, "");
+    does(&cluster.command("recover rewound"));
+    assert_eq!(events(&mut feed, &cluster).await, "!");
+    assert_eq!([is_told(), is_told()], [true, false]);
+    assert!(is_invalidated(&cluster, "5m"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -62,7 +62,7 @@ impl LogWriter {
         interval: Duration,
     ) -> Self {
         Self {
-            changes: client.changes(ScanRange::default(), Timestamp(checkpoint)),
+            changes: client.changes(ScanRange::default(), Timestamp(checkpoint)).without_receipts(),
             storage,
             cluster_id,
             run,

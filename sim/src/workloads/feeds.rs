@@ -62,6 +62,7 @@ impl Feeds {
     async fn subscribe(self: Arc<Self>, number: usize, range: ScanRange, client: Client, mut random: Random) {
         let mut position = None;
         loop {
+            let mut is_fresh = position.is_none();
             let from = match position {
                 Some(from) => from,
                 None => {
@@ -86,6 +87,13 @@ impl Feeds {
                         break;
                     }
                 };
+                // A timestamp from just before a crash of placement is in doubt. All changes must follow even so.
+                if std::mem::take(&mut is_fresh)
+                    && matches!(&event, ChangeEvent::Invalidated { range: whole, .. } if *whole == range)
+                    && is_doubtful(&client, from).await
+                {
+                    continue;
+                }
                 let resolved = if let ChangeEvent::Resolved(resolved) = event { Some(resolved) } else { None };
                 let taken = self.received.lock().get_mut(number).and_then(|all| Some(all.last_mut()?.take(event)));
                 self.workloads.world.expect("a feed is in order", taken.unwrap_or(Ok(())));
@@ -225,6 +233,14 @@ impl Feeds {
             all.push(restored);
         }
         Ok(all)
+    }
+}
+
+async fn is_doubtful(client: &Client, from: Timestamp) -> bool {
+    loop {
+        if let Ok(lineage) = client.lineage().await {
+            return nokv_client::FeedPosition::from(from).is_doubtful(&lineage, true);
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use nokv_client::{Change, ChangeEvent, Changes, Client, FeedPosition, NamedFeed, ScanRange, Timestamp, is_reserved};
+use nokv_proto::history::{Cause, Position};
 use nokv_topology::{KeyText, ValueText};
 use serde_json::{Value, json};
 
@@ -50,6 +51,12 @@ pub(crate) struct ChangesArgs {
     pub(crate) connect: ConnectArgs,
 }
 
+impl ChangesArgs {
+    fn prefix(&self) -> &[u8] {
+        self.prefix.as_ref().map_or(&[][..], |prefix| prefix.as_bytes())
+    }
+}
+
 pub(crate) fn run(args: &ChangesArgs) -> Result<Answer, Failure> {
     args.connect.with_client(Timestamps::Needed, async |client: Client| {
         let mut named = match &args.name {
@@ -75,8 +82,12 @@ pub(crate) fn run(args: &ChangesArgs) -> Result<Answer, Failure> {
             note(&format!("feed {name} is new or has expired; it starts now"));
         }
         let changes = subscribe(&client, args, from).await?.resuming(position);
-        acknowledge(&mut named, from).await?;
         let mut output = FeedOutput::new(from);
+        if follows_loss(&client, args, named.as_ref(), from).await? {
+            let event = ChangeEvent::Invalidated { range: ScanRange::prefix(args.prefix()), timestamp: now };
+            output.write(&lines(&event, position, args)).map_err(|error| unwritten(&error))?;
+        }
+        acknowledge(&mut named, from).await?;
         let stop = interruption()?;
         let until = if args.no_follow { now } else { Timestamp::MAX };
         tokio::select! {
@@ -99,8 +110,29 @@ async fn position_of(moment: &Moment, client: &Client, connect: &ConnectArgs) ->
     }
 }
 
+/// True if the cluster may have lost the feed's name, or changes before a date or an age. The feed itself checks
+/// timestamps and positions.
+async fn follows_loss(
+    client: &Client,
+    args: &ChangesArgs,
+    named: Option<&NamedFeed>,
+    from: Timestamp,
+) -> Result<bool, Failure> {
+    Ok(match &args.from {
+        None if named.is_some_and(|it| it.position().is_none()) => {
+            client.lineage().await?.last_change().is_some_and(|it| it.cause() != Cause::Created)
+        }
+        None | Some(Moment::Timestamp(_) | Moment::Snapshot(_)) => false,
+        Some(_) => {
+            let lineage = client.lineage().await?;
+            lineage.check(Position { history: 0, timestamp: from.0 }).is_err()
+                || FeedPosition::from(from).is_doubtful(&lineage, true)
+        }
+    })
+}
+
 async fn subscribe(client: &Client, args: &ChangesArgs, from: Timestamp) -> Result<Changes, Failure> {
-    let prefix = args.prefix.as_ref().map_or(&[][..], |prefix| prefix.as_bytes());
+    let prefix = args.prefix();
     let changes = match &args.space {
         // Opening a space would create it.
         Some(name) if !client.spaces().await?.contains(name) => {
@@ -131,9 +163,7 @@ async fn follow(
         };
         match output.write(&lines(&event, changes.position(), args)) {
             Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => return Ok(()),
-            written => {
-                written.map_err(|error| Failure::error(format!("failed to write to standard output: {error}")))?
-            }
+            written => written.map_err(|error| unwritten(&error))?,
         }
         let ChangeEvent::Resolved(resolved) = event else { continue };
         output.resolve(resolved);
@@ -158,6 +188,10 @@ async fn acknowledge(named: &mut Option<NamedFeed>, resolved: Timestamp) -> nokv
         Some(named) => named.acknowledge(resolved).await,
         None => Ok(()),
     }
+}
+
+fn unwritten(error: &std::io::Error) -> Failure {
+    Failure::error(format!("failed to write to standard output: {error}"))
 }
 
 fn note(text: &str) {

@@ -28,8 +28,10 @@ pub(crate) struct LeaderState {
     pub(super) standby: StandbyClock,
     pub(crate) peer_ids: PeerIdPool,
     pub(super) events: EventWatch,
-    /// True once it has begun a history of its own.
+    /// True once it has begun or continued a history.
     pub(super) has_history: bool,
+    /// The term since which this process has followed placement.
+    pub(super) follows_since: Option<u64>,
     /// When the cluster is looked at next, in milliseconds.
     pub(crate) next_tick_ms: u64,
     /// The cluster version that has been applied. The state's own may still be lost with its batch.
@@ -65,6 +67,7 @@ impl LeaderState {
             term,
             events,
             has_history: false,
+            follows_since: None,
             standby: StandbyClock::starting_at(state.replication()),
             state,
             scheduler,

@@ -249,6 +249,11 @@ pub struct Receipt {
     /// Set after the peer has gone back, until its keys are compared: the first timestamp of its new history, and the
     /// timestamp of this cluster at which that was noticed.
     pub rewind: Option<(Timestamp, Timestamp)>,
+    /// The highest timestamp that had arrived when the receipt was voided.
+    pub forgotten: Timestamp,
+    /// Until the peer's keys are compared: if this cluster lacks an entry of the peer up to this timestamp, it is
+    /// unknown whether it has deleted or lost it.
+    pub doubted: Timestamp,
     /// Histories of the peer, the current one last, each with the timestamp up to which its writes have arrived.
     pub histories: Vec<(u64, Timestamp)>,
 }
@@ -264,9 +269,18 @@ impl Receipt {
         self.histories.iter().find(|(id, _)| *id == history).map(|(_, received)| *received)
     }
 
+    /// No write of the peer above this timestamp was ever covered, in any history.
+    pub fn ever_received(&self) -> Timestamp {
+        self.histories.iter().map(|(_, received)| *received).fold(self.forgotten, Timestamp::max)
+    }
+
     /// The receipt of a cluster that may have lost any key.
     #[must_use]
     pub fn voided(mut self) -> Self {
+        self.forgotten = self.ever_received();
+        if self.rewind.is_some() {
+            self.doubted = self.doubted.max(self.received());
+        }
         self.histories.iter_mut().for_each(|(_, received)| *received = Timestamp::ZERO);
         self
     }
@@ -277,6 +291,7 @@ impl Receipt {
         let Self { peer, history, generation, peer_generation, peer_space, met, counter, .. } = *self;
         let mut numbers =
             vec![peer, history, generation, peer_generation, peer_space, met.0, counter, began.0, noticed.0];
+        numbers.extend([self.forgotten.0, self.doubted.0]);
         numbers.extend(self.histories.iter().flat_map(|(id, received)| [*id, received.0]));
         encode(&numbers, &[])
     }
@@ -289,12 +304,25 @@ impl Receipt {
         let ([peer, history, generation, peer_generation, peer_space, met, counter, began, noticed], rest) =
             decode(record)?;
         let (numbers, []) = rest.as_chunks::<8>() else { return Err(FOREIGN) };
-        let (pairs, []) = numbers.as_chunks::<2>() else { return Err(FOREIGN) };
+        let ([bounds, pairs @ ..], []) = numbers.as_chunks::<2>() else { return Err(FOREIGN) };
+        let [forgotten, doubted] = bounds.map(u64::from_be_bytes).map(Timestamp);
         let pairs = pairs.iter().map(|pair| pair.map(u64::from_be_bytes));
         let histories = pairs.map(|[id, received]| (id, Timestamp(received))).collect();
         let rewind = ((began, noticed) != (0, 0)).then_some((Timestamp(began), Timestamp(noticed)));
         let met = Timestamp(met);
-        Ok(Self { peer, history, generation, peer_generation, peer_space, met, counter, rewind, histories })
+        Ok(Self {
+            peer,
+            history,
+            generation,
+            peer_generation,
+            peer_space,
+            met,
+            counter,
+            rewind,
+            forgotten,
+            doubted,
+            histories,
+        })
     }
 }
 
@@ -354,11 +382,23 @@ mod tests {
             assert_eq!(progress.encode(), numbers(&[6, 7, 8, 9], rest));
             assert_eq!(Progress::decode(&progress.encode()), Ok(progress));
         }
-        let (met, rewind, histories) = (Timestamp(6), Some((Timestamp(8), Timestamp(9))), vec![(10, Timestamp(11))]);
+        let (met, rewind, histories) = (Timestamp(6), Some((Timestamp(8), Timestamp(9))), vec![(12, Timestamp(13))]);
+        let [forgotten, doubted] = [10, 11].map(Timestamp);
         let [peer, history, generation, peer_generation, peer_space, counter] = [1, 2, 3, 4, 5, 7];
-        let receipt =
-            Receipt { peer, history, generation, peer_generation, peer_space, met, counter, rewind, histories };
-        assert_eq!(receipt.encode(), numbers(&Vec::from_iter(1..=11), b""));
+        let receipt = Receipt {
+            peer,
+            history,
+            generation,
+            peer_generation,
+            peer_space,
+            met,
+            counter,
+            rewind,
+            forgotten,
+            doubted,
+            histories,
+        };
+        assert_eq!(receipt.encode(), numbers(&Vec::from_iter(1..=13), b""));
         assert_eq!(Receipt::decode(&receipt.encode()), Ok(receipt));
         assert_eq!((encode_count(7), decode_count(&encode_count(7))), (numbers(&[7], b""), Ok(7)));
         assert_eq!(tombstone(), b"\x10\x05\0\0\0\0\0\0\0\0"[..]);

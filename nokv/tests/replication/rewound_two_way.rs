@@ -5,11 +5,12 @@ use std::path::Path;
 use std::process::Command;
 
 use nokv_client::{Client, Options, ScanRange};
+use nokv_replication::two_way::TwoWay;
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::clusters::spawn;
-use crate::harness::{Node, PATIENCE, Process, until, until_async};
+use super::clusters::{Cluster, spawn};
+use crate::harness::{Node, PATIENCE, Process, run, until, until_async};
 
 fn between(one: &Node, other: &Node, command: &str) -> Process {
     spawn(&format!("{command} --addr {} --peer-addr {}", one.address, other.address))
@@ -23,6 +24,10 @@ fn verify(one: &Node, other: &Node, flags: &[&str]) -> serde_json::Value {
     one.json(&[&["replication", "verify", "--space", "carts", "--peer-addr", &other.address], flags].concat())
 }
 
+fn client_of(site: &Node) -> Client {
+    Client::connect_to_cluster([site.address.clone()], Options { deadline: PATIENCE, ..Options::default() })
+}
+
 fn copy(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-R").args([from, to]).status().unwrap().success());
 }
@@ -30,8 +35,7 @@ fn copy(from: &Path, to: &Path) {
 /// Waits until both sites store these keys and values, and no tombstone.
 async fn until_both_store(sites: [&Node; 2], expected: &str) {
     for site in sites {
-        let client =
-            Client::connect_to_cluster([site.address.clone()], Options { deadline: PATIENCE, ..Options::default() });
+        let client = client_of(site);
         let (start, end) = client.space("carts").await.unwrap().layout().space.prefix_range(&[]);
         until_async(expected, async || {
             let stored = client.scan(ScanRange::new(&start, &end), usize::MAX).await.unwrap().len();
@@ -94,4 +98,37 @@ async fn the_sites_converge_after_an_old_disk_a_failover_and_a_restore() {
         until_both_store([&site, &west], &expected).await;
         assert_eq!(verify(&site, &west, &[])["equal"], true);
     }
+}
+
+#[tokio::test]
+async fn a_deleted_key_waits_for_the_operator_if_both_sites_have_lost_data() {
+    let [mut east, mut west] = [(); 2].map(|()| Cluster::start(&["--disk-reserve-mib", "0"]));
+    east.node.does(&["two-way", "create", "carts", "--peer-addr", &west.node.address]);
+    let replicator = between(&east.node, &west.node, "two-way run carts");
+    in_space(&east.node, "put a 1");
+    in_space(&east.node, "put b 1");
+    until_both_store([&east.node, &west.node], "a=1 b=1").await;
+    east.copy_disk("node", "old");
+    for command in ["delete a", "delete b", "put c 2"] {
+        in_space(&west.node, command);
+    }
+    until_both_store([&east.node, &west.node], "c=2").await;
+    drop(replicator);
+    east.restart_from("old");
+    west.node.stop();
+    let [from, to] = ["node", "salvaged"].map(|name| west.data.path().join(name).display().to_string());
+    run(&["db", "--dir", &from, "salvage", &to]);
+    west.restart_from("salvaged");
+
+    let (east, west) = (&east.node, &west.node);
+    let replicator = between(east, west, "two-way run carts");
+    in_space(east, "put d 3");
+    until("new writes are replicated", || in_space(west, "scan").contains('d'));
+    assert!(!in_space(west, "scan").contains('1'));
+    replicator.logs("key \"a\" is not replicated");
+    in_space(east, "delete a");
+    let space = TwoWay::new("carts", client_of(east), client_of(west));
+    space.check_repair().await.unwrap();
+    space.repair().await.unwrap();
+    until_both_store([east, west], "b=1 c=2 d=3").await;
 }

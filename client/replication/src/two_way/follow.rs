@@ -57,6 +57,9 @@ pub enum Event {
     Compared(String),
     /// The new value of this key exceeds the client's limit. The key waits until it is written again.
     TooLarge(Bytes),
+    /// This key is only in this cluster, and the other may have deleted or lost it. The key waits until it is written
+    /// or deleted, or for [`TwoWay::repair`].
+    InDoubt(Bytes, String),
     /// It starts again after this error.
     Retrying(Error),
 }
@@ -70,6 +73,12 @@ impl fmt::Display for Event {
             Self::TooLarge(key) => write!(
                 f,
                 "key {:?} is not replicated: its new value is too large; write a smaller one",
+                ShownKey::new(key)
+            ),
+            Self::InDoubt(key, cluster) => write!(
+                f,
+                "key {:?} is not replicated: only {cluster} has it, and the other cluster may have deleted it; write \
+                 or delete it, or keep all such keys with `nokv replication verify --repair`",
                 ShownKey::new(key)
             ),
             Self::Retrying(error) => write!(f, "retrying: {error}"),
@@ -324,9 +333,9 @@ impl<'t> Session<'t> {
         let (scanned, bytes_scanned) = std::mem::take(&mut self.scanned);
         let bytes_read: usize = outcomes.iter().map(|outcome| outcome.bytes_read).sum();
         self.round_keys = next_round_keys(tried.len().max(scanned), bytes_read.max(bytes_scanned));
-        for (key, users_key) in outcomes.iter().flat_map(|outcome| &outcome.oversized) {
+        for (key, reason) in outcomes.iter().flat_map(|outcome| &outcome.blocked) {
             if tried.get_mut(key).is_some_and(|waiting| !std::mem::replace(&mut waiting.is_reported, true)) {
-                report(Event::TooLarge(users_key.clone()));
+                report(reason.clone());
             }
         }
         for key in outcomes.iter().flat_map(|outcome| &outcome.left) {

@@ -8,9 +8,9 @@ use nokv_percolator::{Timestamp, failpoint};
 use nokv_proto::history::{Cause, Lineage, Position};
 use nokv_spaces::two_way::{Progress, Receipt, Side};
 
-use super::Result;
 use super::failpoints::IGNORE_HISTORIES;
 use super::half::{Half, Stored};
+use super::{Error, Result};
 
 /// The histories that a receipt lists. Half of them are left for those that were abandoned, and may return.
 const HISTORIES_MAX: usize = 32;
@@ -37,7 +37,18 @@ async fn sight(halves: &[Half; 2]) -> Result<[Sighting; 2]> {
         let (lineage, _) = cluster.client.lineage_and_horizon(true).await.map_err(cluster.failed())?;
         Ok(Sighting { now, lineage, space: layout.space.id.0.into() })
     });
-    try_join(first, second).await.map(Into::into)
+    let seen: [Sighting; 2] = try_join(first, second).await?.into();
+    match Side::BOTH
+        .into_iter()
+        .find(|side| side.of(&seen).lineage.is_drill && !side.other().of(&seen).lineage.is_drill)
+    {
+        Some(side) => Err(Error::Refused(format!(
+            "{} was promoted for a drill, and its writes must not reach {}; specify its primary instead",
+            side.of(halves).cluster.name,
+            side.other().of(halves).cluster.name
+        ))),
+        None => Ok(seen),
+    }
 }
 
 impl Past {
@@ -114,7 +125,9 @@ impl Sighting {
         match receipt.received() {
             _ if self.now < receipt.met => receipt,
             received if sent.is_comparing() => self.noted(receipt, received),
-            received => self.noted(Receipt { rewind: None, ..receipt }, received.max(sent.resolved)),
+            received => {
+                self.noted(Receipt { rewind: None, doubted: Timestamp::ZERO, ..receipt }, received.max(sent.resolved))
+            }
         }
     }
 
@@ -133,8 +146,9 @@ impl Sighting {
     }
 
     /// Up to where `receipt` covers the versions of this cluster, and where its first unknown history begins. The
-    /// cluster's own records have gone back with its data, and help where its lineage does not reach.
-    fn shared_with(&self, receipt: &Receipt, own: &Stored) -> (Timestamp, Timestamp) {
+    /// cluster's own records have gone back with its data, and help where its lineage does not reach. The third is
+    /// the timestamp up to which versions may have arrived although the receipt does not show it.
+    fn shared_with(&self, receipt: &Receipt, own: &Stored) -> (Timestamp, Timestamp, Timestamp) {
         let (mut began, mut known) = (Timestamp::MAX, None);
         for history in self.lineage.histories.iter().rev() {
             known = receipt.received_in(history.id).or_else(|| {
@@ -148,7 +162,8 @@ impl Sighting {
         }
         let known = known.or_else(|| receipt.received_in(own.receipt.as_ref()?.history)).unwrap_or_default();
         let shared = known.min(Timestamp(began.0.saturating_sub(1))).max(own.replicated().min(receipt.received()));
-        (shared, began.max(shared.next()))
+        let doubted = if known.is_zero() { receipt.ever_received() } else { Timestamp::ZERO };
+        (shared, began.max(shared.next()), doubted.min(Timestamp(began.0.saturating_sub(1))))
     }
 }
 
@@ -156,16 +171,20 @@ impl Sighting {
 fn renewed(old: Option<Receipt>, own: &Sighting, peer: &Sighting, of_peer: &Stored) -> Receipt {
     let generation = own.lineage.generation();
     let Some(old) = old else {
-        return peer
-            .noted(Receipt { history: own.lineage.current(), generation, ..Receipt::default() }, Timestamp::ZERO);
+        // Nothing shows whether one of the two has gone back since those writes were replicated.
+        let doubted = of_peer.replicated();
+        return peer.noted(
+            Receipt { history: own.lineage.current(), generation, doubted, ..Receipt::default() },
+            Timestamp::ZERO,
+        );
     };
     let old = if old.generation == generation { old } else { Receipt { generation, ..old.voided() } };
     if peer.continues(&old) {
         let received = old.received();
         return peer.noted(old, received);
     }
-    let (shared, began) = peer.shared_with(&old, of_peer);
-    peer.noted(Receipt { rewind: Some((began, own.now)), ..old }, shared)
+    let (shared, began, doubted) = peer.shared_with(&old, of_peer);
+    peer.noted(Receipt { rewind: Some((began, own.now)), doubted: doubted.max(old.doubted), ..old }, shared)
 }
 
 #[cfg(test)]
@@ -182,6 +201,30 @@ mod tests {
             lineage.histories.push(History { id, cause, parent_id, branch_ts, begin_ts, ..History::default() });
         }
         Sighting { now: Timestamp(now), lineage, space: 1 }
+    }
+
+    #[test]
+    fn writes_are_in_doubt_if_the_peer_has_gone_back_and_the_receipt_cannot_tell() {
+        let (own, peer, none) = (cluster(7, &[]), cluster(100, &[]), Stored::default());
+        let receipt = peer.noted(renewed(None, &own, &peer, &none), Timestamp(90));
+        let renew = |own, peer| renewed(Some(receipt.clone()), own, peer, &none);
+        let (recovered, older) = (cluster(9, &[(5, Cause::Recovery, 8)]), cluster(300, &[(3, Cause::Election, 40)]));
+        // Disks from before version 0.4 get a lineage of their own.
+        let mut upgraded = cluster(300, &[]);
+        upgraded.lineage.histories = vec![History { id: 9, begin_ts: 200, ..History::default() }];
+        let pairs = [(&recovered, &peer), (&own, &older), (&recovered, &older), (&own, &upgraded)];
+        assert_eq!(pairs.map(|(own, peer)| renew(own, peer).doubted.0), [0, 0, 39, 90]);
+
+        // One loss after the other, in either order.
+        for first in [renew(&recovered, &peer), renew(&own, &older)] {
+            assert_eq!(renewed(Some(first), &recovered, &older, &none).doubted.0, 39);
+        }
+
+        // The positions of release 0.3, which has no receipts.
+        let at = Timestamp(80);
+        let sent = Progress { peer: 0, compared: at, resolved: at, passed: at, pass: None };
+        let first = renewed(None, &own, &peer, &Stored { progress: Some(sent.clone()), receipt: None });
+        assert_eq!([first.doubted, peer.advanced(first, &sent).doubted], [at, Timestamp::ZERO]);
     }
 
     #[test]

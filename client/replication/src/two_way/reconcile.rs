@@ -13,6 +13,7 @@ use nokv_spaces::two_way::{Side, Stamp, encode_count};
 
 use super::bounded::{READ_BYTES_MAX, bounded};
 use super::failpoints::BEGIN_AFTER_READING;
+use super::follow::Event;
 use super::half::{Half, is_committed};
 use super::history::Past;
 use super::step::{Replica, Step, merged_stamp, next_step};
@@ -26,8 +27,8 @@ const TRANSACTION_BYTES: usize = 8 << 20;
 pub(super) struct Reconciled {
     /// The keys whose step was not committed.
     pub(super) left: Vec<Bytes>,
-    /// Those of them whose new value is too large, each with the user's key.
-    pub(super) oversized: Vec<(Bytes, Bytes)>,
+    /// Those of them that wait for the user, each with the reason.
+    pub(super) blocked: Vec<(Bytes, Event)>,
     /// The keys that were merged. The result has yet to reach the second cluster.
     pub(super) merged: Vec<Bytes>,
     /// The keys that can be removed once the receipts cover these versions.
@@ -77,16 +78,18 @@ impl TwoWay {
         if [first.at, second.at].into_iter().zip(reported).any(|(at, reported)| at < reported) {
             return Ok(Reconciled { left: keys.to_vec(), ..Reconciled::default() });
         }
-        let now = first.at.min(second.at);
         let bytes_read = first.found.values().chain(second.found.values()).map(|found| found.value.len()).sum();
-        let mut outcome = Reconciled { bytes_read, ..Reconciled::default() };
-        let mut is_suspect = false;
+        let (mut outcome, mut is_suspect) = (Reconciled { bytes_read, ..Reconciled::default() }, false);
         for key in keys {
-            let replicas = [first.replica(key, now)?, second.replica(key, now)?];
+            let replicas = [first.replica(key, second.at)?, second.replica(key, first.at)?];
             let Some(step) = next_step(&replicas, &past.receipts, self.merge.is_some()) else { continue };
             let side = match step {
                 Step::CopyTo(side) | Step::Overrule(side) | Step::Remove(side) => side,
                 Step::Merge => Side::First,
+                Step::InDoubt(side) => {
+                    outcome.block(key, in_doubt(side.of(halves), key));
+                    continue;
+                }
                 Step::AwaitReceipts => {
                     outcome.dead.push((key.clone(), replicas.map(|it| it.version)));
                     continue;
@@ -109,8 +112,7 @@ impl TwoWay {
                 _ => Some(side.other().of(&replicas).copy()),
             };
             if new.as_ref().is_some_and(|(stored, _)| stored.len() > cluster.client.options().value_bytes_max) {
-                outcome.left.push(key.clone());
-                outcome.oversized.push((key.clone(), users_key()));
+                outcome.block(key, Event::TooLarge(users_key()));
                 continue;
             }
             outcome.merged.extend((step == Step::Merge).then(|| key.clone()));
@@ -124,6 +126,17 @@ impl TwoWay {
         outcome.left.extend(try_join_all(steps.map(Steps::commit)).await?.into_iter().flatten());
         Ok(outcome)
     }
+}
+
+impl Reconciled {
+    fn block(&mut self, key: &Bytes, reason: Event) {
+        self.left.push(key.clone());
+        self.blocked.push((key.clone(), reason));
+    }
+}
+
+fn in_doubt(Half { layout, cluster, .. }: &Half, key: &[u8]) -> Event {
+    Event::InDoubt(layout.strip(&layout.space.key(key)).unwrap_or_default(), cluster.name.to_string())
 }
 
 /// True if a cluster lacks an entry that it has received. One of the two may have gone back during this session.
@@ -151,6 +164,7 @@ impl<'h> Snapshot<'h> {
         Ok(Some(Self { half, at, found }))
     }
 
+    /// An entry has expired if it has both in this snapshot and at `now`.
     pub(super) fn replica(&self, key: &[u8], now: Timestamp) -> Result<Replica> {
         let Half { cluster, layout, records, pairing, .. } = self.half;
         let stamp_key = records.stamp_key(key);
@@ -158,7 +172,7 @@ impl<'h> Snapshot<'h> {
         let stamp = cluster.understood(&stamp_key, stamp.transpose())?;
         // What a former peer has seen says nothing about this one: the entry counts as a local write.
         let stamp = stamp.and_then(|((stamp, peer), version)| (peer == pairing.peer).then_some((stamp, version)));
-        Ok(Replica::new(self.found.get(&layout.space.key(key)).cloned(), stamp, now))
+        Ok(Replica::new(self.found.get(&layout.space.key(key)).cloned(), stamp, now.min(self.at)))
     }
 }
 

@@ -39,6 +39,8 @@ pub(super) enum Step {
     Remove(Side),
     /// Nothing yet: it can be removed once the receipts cover it.
     AwaitReceipts,
+    /// Nothing: only this cluster has the entry, and the other may have deleted or lost it.
+    InDoubt(Side),
 }
 
 /// True for a tombstone, and for an entry that has expired at `now`.
@@ -124,6 +126,15 @@ pub(super) fn next_step(replicas: &[Replica; 2], receipts: &[Option<Receipt>; 2]
     }
     if let [side] = outdated[..] {
         return Some(Step::CopyTo(side));
+    }
+    let is_in_doubt = |side: &Side| {
+        let (this, other) = (side.of(replicas), side.other().of(replicas));
+        this.is_live
+            && other.is_void()
+            && side.other().of(receipts).as_ref().is_some_and(|it| this.version <= it.doubted)
+    };
+    if let Some(side) = Side::BOTH.into_iter().find(is_in_doubt) {
+        return Some(Step::InDoubt(side));
     }
     match step_by_vectors(&judged, has_merge)? {
         // Without the tombstones, only the receipts show that an older entry was deleted.

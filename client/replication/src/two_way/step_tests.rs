@@ -92,7 +92,7 @@ impl Model {
         let (start_ts, now) = (first.2, first.2.min(second.2));
         let replicas = [first, second].map(|(entry, stamp, _)| Replica::new(entry, stamp, now));
         let (side, new) = match next_step(&replicas, &self.receipts, self.policy != Policy::LastWriteWins) {
-            None | Some(Step::AwaitReceipts) => return true,
+            None | Some(Step::AwaitReceipts | Step::InDoubt(_)) => return true,
             Some(Step::Remove(side)) => (side, None),
             Some(Step::CopyTo(side) | Step::Overrule(side)) => (side, Some(side.other().of(&replicas).copy())),
             Some(Step::Merge) => {

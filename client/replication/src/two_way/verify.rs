@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::future::try_join;
 use nokv_client::ScanRange;
 use nokv_percolator::Timestamp;
-use nokv_spaces::two_way::Side;
+use nokv_spaces::two_way::{Receipt, Side};
 use tokio::time::{Instant, sleep};
 
 use super::half::Half;
@@ -60,20 +60,24 @@ impl TwoWay {
     /// As [`TwoWay::verify`]; [`Error::Refused`] if no replicator makes progress.
     pub async fn check_repair(&self) -> Result<()> {
         let halves = self.paired_halves().await?;
+        let mut has_doubts = false;
         for half in &halves {
             half.cluster.require_writable(half.records.pairing_key()).await?;
+            has_doubts |= half.stored().await?.receipt.is_some_and(|it| !it.doubted.is_zero());
         }
-        self.require_replicator(&halves).await
+        // A key in doubt holds the positions back until the repair.
+        if has_doubts { Ok(()) } else { self.require_replicator(&halves).await }
     }
 
-    /// Has the running replicator compare all keys, and waits until it has. It settles each difference as usual.
+    /// Has the running replicator compare all keys, and waits until it has. It settles each difference as usual,
+    /// and copies the keys that are [in doubt](super::Event::InDoubt).
     ///
     /// # Errors
     /// As [`TwoWay::check_repair`]. The order may be stored all the same, and the next replicator then follows it.
     pub async fn repair(&self) -> Result<()> {
         let halves = self.paired_halves().await?;
         for half in &halves {
-            half.order_comparison(|receipt| receipt).await?;
+            half.order_comparison(|receipt| receipt.map(|it| Receipt { doubted: Timestamp::ZERO, ..it })).await?;
         }
         self.require_replicator(&halves).await
     }

@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
+use nokv_percolator::Timestamp;
 use nokv_proto::accesspb::access_change::Change;
 use nokv_proto::accesspb::{AccessChange, AccessTable};
-use nokv_proto::errors;
+use nokv_proto::errors::{self, ErrorCode};
 use nokv_proto::nokvpb::placement_client::PlacementClient;
 use nokv_proto::nokvpb::{
     AccessFollower, ChangeAccessRequest, GetAccessRequest, GetAccessResponse, PlacementChangeResponse, WhoAmIRequest,
@@ -72,17 +73,20 @@ impl Client {
     }
 
     /// Applies the changes that `next` derives from the current table, one at a time, until it returns `None`. Returns
-    /// the resulting table.
+    /// the resulting table, once a semi-synchronous standby has it.
     ///
     /// # Errors
     /// [`Error::Refused`] if the user may not read or change the table; [`Error::Unavailable`] at the deadline, in
-    /// which case some changes may have been applied.
+    /// which case some changes may have been applied; those of [`Client::confirm`].
     #[doc(hidden)]
     pub async fn edit_access(&self, next: impl Fn(&AccessTable) -> Option<Change>) -> Result<AccessTable> {
         let mut budget = self.budget("access control change");
         loop {
-            let table = self.access_table(&mut budget).await?;
-            let Some(change) = next(&table) else { return Ok(table) };
+            let GetAccessResponse { table, unconfirmed_ts, .. } = self.access(&mut budget).await?;
+            let table = table.unwrap_or_default();
+            let Some(change) = next(&table) else {
+                return self.confirm(Timestamp(unconfirmed_ts)).await.map(|()| table);
+            };
             let change = AccessChange { revision: Some(table.revision), change: Some(change) };
             let answer = self.ask_placement(&mut budget, |leader| {
                 let request = ChangeAccessRequest { cluster_id: leader.cluster_id, change: Some(change.clone()) };
@@ -97,7 +101,7 @@ impl Client {
                 }
             });
             let answer = answer.await?;
-            if !answer.refused.is_empty() {
+            if !answer.refused.is_empty() && answer.code != ErrorCode::Unconfirmed.name() {
                 let reason = errors::of_placement(&answer.code, &answer.refused);
                 return Err(Error::Refused { address: "placement".to_owned(), reason });
             }
@@ -116,8 +120,13 @@ impl Client {
         Ok(())
     }
 
-    async fn access_table(&self, budget: &mut Budget) -> Result<AccessTable> {
-        Ok(self.access(budget).await?.table.unwrap_or_default())
+    /// The current table.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the user may not read it; [`Error::Unavailable`] at the deadline.
+    #[doc(hidden)]
+    pub async fn access_table(&self) -> Result<AccessTable> {
+        Ok(self.access(&mut self.budget("access control lookup")).await?.table.unwrap_or_default())
     }
 
     async fn access(&self, budget: &mut Budget) -> Result<GetAccessResponse> {

@@ -89,7 +89,7 @@ pub(crate) async fn remove_account(client: &Client, name: &str) -> Result<bool> 
     to_its_end(async move {
         if client.knows_users() {
             // A caller who may not remove the user is refused before the part is deleted.
-            client.edit_access(|_| None).await?;
+            client.access_table().await?;
         }
         let had_part = super::accounts::remove(&client, &name).await?;
         Ok(remove(&client, &name, had_part).await? || had_part)

@@ -8,7 +8,7 @@ use nokv_backup::ClusterMetadata;
 use nokv_engine::Engine;
 use nokv_proto::accesspb::access_change::Change;
 use nokv_proto::accesspb::{AccessChange, AccessTable};
-use nokv_proto::errors::plain;
+use nokv_proto::errors::{ErrorCode, plain};
 use nokv_proto::nokvpb::placement_client::PlacementClient;
 use nokv_proto::nokvpb::{AccessFollower, ChangeAccessRequest, GetAccessRequest};
 use tokio::time::{Instant, sleep};
@@ -67,8 +67,10 @@ impl<E: Engine> Hosted<E> {
             let request = ChangeAccessRequest { cluster_id: leader.cluster_id, change: Some(change.clone()) };
             async move { PlacementClient::new(leader.channel()).change_access(request).await }
         });
-        match response.await?.refused {
-            reason if reason.is_empty() => Ok(()),
+        let response = response.await?;
+        match response.refused {
+            // A standby confirms the restore as a whole, at its end.
+            reason if reason.is_empty() || response.code == ErrorCode::Unconfirmed.name() => Ok(()),
             reason => refused(format!("failed to restore users and roles: {}", plain(&reason))),
         }
     }

@@ -1,14 +1,21 @@
 //! Roles, users and tokens as placement keeps them: read whole, changed one at a time. A change that depends on what
 //! was read is refused if somebody else changed something meanwhile, and then made anew.
 
+use std::time::Duration;
+
 use nokv_access::{Caller, ROOT, Rules};
 use nokv_client::Following;
 use nokv_placement::state::State;
 use nokv_proto::accesspb::access_change::Change;
 use nokv_proto::accesspb::{AccessChange, AccessTable, Role, Token, User};
-use nokv_proto::errors;
+use nokv_proto::errors::{self, ErrorCode};
+use nokv_proto::nokvpb::confirmation_client::ConfirmationClient;
+use nokv_proto::nokvpb::confirmation_request::Wait;
 use nokv_proto::nokvpb::placement_client::PlacementClient;
-use nokv_proto::nokvpb::{ChangeAccessRequest, GetAccessRequest, GetAccessResponse, WhoAmIRequest};
+use nokv_proto::nokvpb::{
+    ChangeAccessRequest, ConfirmationRequest, GetAccessRequest, GetAccessResponse, WhoAmIRequest,
+};
+use tokio::time::Instant;
 use tonic::Code;
 
 use crate::cli::cluster::placement_calls::PlacementCalls;
@@ -57,19 +64,20 @@ impl PlacementCalls {
         checked.map(|()| table).map_err(|refusal| Failure::refused(refusal.to_string()))
     }
 
-    /// Makes the change that `edit` wants in view of the table, if it wants one.
+    /// Makes the change that `edit` wants in view of the table, if it wants one, and waits for the standby.
     pub(crate) async fn edit_access(
         &self,
         edit: impl Fn(&AccessTable) -> Result<Option<Change>, Failure>,
     ) -> Result<(), Failure> {
         let mut sent: Option<Change> = None;
         loop {
-            let table = self.access_table().await?;
+            let GetAccessResponse { table, unconfirmed_ts, .. } = self.access().await?;
+            let table = table.unwrap_or_default();
             // A change may have been made although its response was lost.
             if sent.as_ref().is_some_and(|sent| is_made(&table, sent)) {
-                return Ok(());
+                return self.confirm(unconfirmed_ts).await;
             }
-            let Some(change) = edit(&table)? else { return Ok(()) };
+            let Some(change) = edit(&table)? else { return self.confirm(unconfirmed_ts).await };
             sent = Some(change.clone());
             let change = AccessChange { revision: Some(table.revision), change: Some(change) };
             let asked = self.link().ask(|leader| {
@@ -78,12 +86,36 @@ impl PlacementCalls {
             });
             match asked.await {
                 Ok(response) if response.refused.is_empty() => return Ok(()),
+                Ok(response) if response.code == ErrorCode::Unconfirmed.name() => {
+                    return self.confirm(self.access().await.map_err(|_| unconfirmed())?.unconfirmed_ts).await;
+                }
                 Ok(response) => return Err(Failure::refused(errors::of_placement(&response.code, &response.refused))),
                 Err(status) if status.code() == Code::Aborted => {}
                 Err(status) => self.pause(&status).await?,
             }
         }
     }
+
+    /// Waits, as long as a commit would, until the semi-synchronous standby has reached `timestamp`.
+    async fn confirm(&self, timestamp: u64) -> Result<(), Failure> {
+        let Some(known_ts) = timestamp.checked_sub(1) else { return Ok(()) };
+        let (began, request) = (Instant::now(), ConfirmationRequest { known_ts, wait: Wait::Progress.into() });
+        loop {
+            let asked = self
+                .ask(|leader| async move { ConfirmationClient::new(leader.channel()).get_confirmation(request).await });
+            match asked.await {
+                Ok(terms) if !terms.required || terms.acknowledge_ts >= timestamp => return Ok(()),
+                Ok(terms) if began.elapsed() < Duration::from_millis(terms.timeout_ms) => {}
+                _ => return Err(unconfirmed()),
+            }
+        }
+    }
+}
+
+fn unconfirmed() -> Failure {
+    let failure = Failure::error("the change is made, but the standby has not confirmed it");
+    Failure { reason: Some(ErrorCode::Unconfirmed.name()), ..failure }
+        .after_change("check the standby with `nokv replication status`; if you promote it, repeat the change there")
 }
 
 fn is_made(table: &AccessTable, change: &Change) -> bool {

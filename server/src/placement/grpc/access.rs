@@ -71,15 +71,16 @@ impl<E: Engine> Placement<E> {
     pub(crate) fn access(&self, request: &GetAccessRequest) -> Result<GetAccessResponse, Status> {
         self.check_cluster(Some(&header(request.cluster_id)))?;
         let (followers, now_ms) = (&self.inner.access_followers, self.now_ms());
-        let (table, stores) = self.look(|leader| {
+        let (table, stores, unconfirmed_ts) = self.look(|leader| {
             let stores: Vec<StoreId> = leader.state.stores_up().map(|store| store.id()).collect();
-            (leader.state.access().clone(), stores)
+            (leader.state.access().clone(), stores, leader.unconfirmed_metadata().unwrap_or(0))
         })?;
         if let Some(follower) = request.follower {
             followers.note(follower, now_ms);
         }
         Ok(GetAccessResponse {
             revision: table.revision,
+            unconfirmed_ts,
             table: (request.known_revision != Some(table.revision)).then(|| table.as_ref().clone()),
             followers: if request.follower.is_none() { followers.of(&stores, now_ms) } else { Vec::new() },
         })
@@ -102,6 +103,15 @@ impl<E: Engine> Placement<E> {
             Caller::Node | Caller::Unknown => String::new(),
         };
         Ok(WhoAmIResponse { user, enabled })
+    }
+
+    /// The response to a change once a semi-synchronous standby has it, or else the code `unconfirmed`.
+    pub(super) async fn confirmed(&self, response: PlacementChangeResponse) -> Result<PlacementChangeResponse, Status> {
+        if !response.refused.is_empty() || self.confirm_metadata().await? {
+            return Ok(response);
+        }
+        let refused = "the change is made, but the standby has not confirmed it".to_owned();
+        Ok(PlacementChangeResponse { refused, code: ErrorCode::Unconfirmed.to_string() })
     }
 
     /// Changes it, for this caller.

@@ -118,7 +118,7 @@ impl<E: Engine> PlacementCalls for ViewService<E> {
         if let (Some(audited), Some(change)) = (audited, change) {
             audited.note(&caller, &change, &answer);
         }
-        answer.map(Response::new)
+        self.0.confirmed(answer?).await.map(Response::new)
     }
 
     async fn who_am_i(&self, request: Request<WhoAmIRequest>) -> Result<Response<WhoAmIResponse>, Status> {

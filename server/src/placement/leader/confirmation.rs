@@ -12,18 +12,22 @@ use nokv_percolator::Timestamp;
 use nokv_proto::nokvpb::confirmation_request::Wait;
 use nokv_proto::nokvpb::replication_record::{Mode, Phase, Role};
 use nokv_proto::nokvpb::{ConfirmationRequest, ConfirmationResponse, ReplicationRecord};
+use nokv_proto::version::Feature;
 use parking_lot::Mutex;
 use prometheus::core::Collector;
 use prometheus::{IntCounter, IntGauge};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
+use super::leader_state::LeaderState;
 use crate::placement::{Placement, PlacementError};
 
 /// How long a request is held while a commit waits.
 const PROGRESS_MAX: Duration = Duration::from_millis(500);
 /// How long a store's request is held while none does.
 const DEMAND_MAX: Duration = Duration::from_secs(1);
+/// How long the response to a change of users is held. Clients give a request up after two seconds.
+const METADATA_MAX: Duration = Duration::from_millis(1_500);
 /// A client counts as waiting for so long after its response: its next request may be on the way.
 const LINGER: Duration = Duration::from_millis(50);
 /// The timeout of a record that has none, and the longest one.
@@ -107,7 +111,25 @@ pub(super) fn terms_of(record: &ReplicationRecord) -> ConfirmationResponse {
     }
 }
 
+impl LeaderState {
+    /// The timestamp with which a semi-synchronous standby gets the present metadata, unless it has confirmed that.
+    pub(crate) fn unconfirmed_metadata(&self) -> Option<u64> {
+        let terms = &self.durable_terms;
+        // No timestamp from before a promotion is confirmed.
+        let timestamp = self.state.metadata_changed_ts().max(terms.promoted_ts + 1);
+        let waits = terms.required && terms.has_standby && self.state.cluster_version().enables(Feature::Histories);
+        (waits && terms.acknowledge_ts < timestamp).then_some(timestamp)
+    }
+}
+
 impl<E: Engine> Placement<E> {
+    /// Waits briefly for a semi-synchronous standby to confirm the present metadata; false if it has not.
+    pub(crate) async fn confirm_metadata(&self) -> Result<bool, PlacementError> {
+        let Some(timestamp) = self.look(|leader| leader.unconfirmed_metadata())? else { return Ok(true) };
+        let _waiting = self.inner.confirmation.enter();
+        self.await_terms(METADATA_MAX, |it| !it.required || it.acknowledge_ts >= timestamp).await
+    }
+
     /// Which commits may be acknowledged; see `nokvpb_confirmation.proto`. It waits for up to a second.
     ///
     /// # Errors

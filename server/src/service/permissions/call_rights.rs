@@ -77,13 +77,7 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
             _ => None,
         },
         "etcdserverpb.Cluster" => (method == "MemberList").then_some(Needs::User),
-        "keyspacepb.Keyspace" => match method {
-            "LoadKeyspace" | "LookupKeyspace" | "LoadKeyspaceByID" | "WatchKeyspaces" | "GetAllKeyspaces" => {
-                Some(Needs::User)
-            }
-            "UpdateKeyspaceState" => Some(OPERATE),
-            _ => None,
-        },
+        "keyspacepb.Keyspace" => keyspace(method),
         // The gateway asks the cluster in its caller's name, and the nodes look at the keys.
         "nokv.gateway.v1.Kv" | "nokv.gateway.v1.Transactions" | "nokv.gateway.v1.Accounts" => Some(Needs::User),
         // client-go gives a store up whose health it cannot ask for.
@@ -264,6 +258,16 @@ fn consistency(method: &str) -> Option<Needs> {
     match method {
         "CheckRegion" => Some(OPERATE),
         "GetDigest" => Some(Needs::Node),
+        _ => None,
+    }
+}
+
+fn keyspace(method: &str) -> Option<Needs> {
+    match method {
+        "LoadKeyspace" | "LookupKeyspace" | "LoadKeyspaceByID" | "WatchKeyspaces" | "GetAllKeyspaces" => {
+            Some(Needs::User)
+        }
+        "UpdateKeyspaceState" => Some(OPERATE),
         _ => None,
     }
 }

@@ -18,6 +18,7 @@ const METADATA_BYTES_MAX: usize = 128 << 20;
 
 /// A call of the service `nokvpb.Replication`.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::large_enum_variant, reason = "a box would change a released type")]
 pub enum Call {
     /// Reads the record.
     Get,

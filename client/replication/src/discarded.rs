@@ -11,6 +11,7 @@ use nokv_proto::nokvpb::standby_step_request::Subject;
 use nokv_spaces::{ExportDecoder, ExportEncoder, ExportError};
 
 use crate::error::{Error, Result, refuse};
+use crate::metadata;
 use crate::names::{self, Names, Shown};
 use crate::site::Side;
 
@@ -24,17 +25,46 @@ pub struct Discarded {
     pub value: Option<Bytes>,
     /// Its value when the clusters were last equal.
     pub before: Option<Bytes>,
+    /// `before` is `None`, but garbage collection may have removed a value. Such a change is not replayed.
+    pub is_before_unknown: bool,
     /// The commit timestamp of the change.
     pub timestamp: Timestamp,
+    /// True for a user, role, token or keyspace instead of a key. `before` is then the promoted cluster's value.
+    pub is_metadata: bool,
     /// The directory records of its account and space.
     pub(crate) names: Vec<Pair>,
+    pub(crate) origin: Origin,
+}
+
+/// The rejoin that has saved a change.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Origin {
+    /// The ids of the former primary and of the promoted cluster.
+    pub(crate) clusters: [u64; 2],
+    /// The timestamp of [`Discarded::before`].
+    pub(crate) since: u64,
+    /// No change after this timestamp was replicated.
+    pub(crate) shared: u64,
+}
+
+impl Origin {
+    fn encode(self) -> Vec<u8> {
+        let Origin { clusters: [old, new], since, shared } = self;
+        [old, new, since, shared].map(u64::to_be_bytes).concat()
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let [old, new, since, shared] =
+            <[[u8; 8]; 4]>::try_from(bytes.as_chunks::<8>().0).ok()?.map(u64::from_be_bytes);
+        Some(Origin { clusters: [old, new], since, shared })
+    }
 }
 
 /// Where [`crate::Link::rejoin_saving`] saves changes.
 pub trait Archive: Send + Sync {
     /// Begins an attempt, and forgets the changes of an unfinished one.
     fn begin(&self) -> io::Result<()>;
-    /// Adds a change. They come in key order.
+    /// Adds a change. Those of keys come first, in key order.
     fn add(&self, change: Discarded) -> io::Result<()>;
     /// Makes the changes durable, and verifies them. Afterwards they are removed from the cluster.
     fn finish(&self) -> io::Result<()>;
@@ -71,6 +101,13 @@ impl Discarded {
         let mut export = ExportEncoder::begin(&mut out);
         export.add(b"k", &self.key, &mut out)?;
         export.add(b"t", &timestamp, &mut out)?;
+        export.add(b"o", &self.origin.encode(), &mut out)?;
+        if self.is_before_unknown {
+            export.add(b"u", b"", &mut out)?;
+        }
+        if self.is_metadata {
+            export.add(b"m", b"", &mut out)?;
+        }
         self.value.iter().try_for_each(|value| export.add(b"v", value, &mut out))?;
         self.before.iter().try_for_each(|value| export.add(b"b", value, &mut out))?;
         self.names.iter().try_for_each(|(key, record)| export.add(key, record, &mut out))?;
@@ -86,6 +123,9 @@ impl Discarded {
             match field {
                 b"k" => change.key = Bytes::copy_from_slice(value),
                 b"t" => change.timestamp = Timestamp(u64::from_be_bytes(value.try_into().ok()?)),
+                b"m" => change.is_metadata = true,
+                b"o" => change.origin = Origin::decode(value)?,
+                b"u" => change.is_before_unknown = true,
                 b"v" => change.value = Some(Bytes::copy_from_slice(value)),
                 b"b" => change.before = Some(Bytes::copy_from_slice(value)),
                 key => change.names.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value))),
@@ -96,8 +136,13 @@ impl Discarded {
 }
 
 /// Fences `old`, and saves its changes after `since`.
-pub(crate) async fn save(old: &mut Side<'_>, since: u64, archive: &dyn Archive) -> Result<()> {
-    let site = old.site;
+pub(crate) async fn save(
+    old: &mut Side<'_>,
+    new: &Side<'_>,
+    (since, shared): (u64, u64),
+    archive: &dyn Archive,
+) -> Result<()> {
+    let (site, origin) = (old.site, Origin { clusters: [old.cluster_id, new.cluster_id], since, shared });
     if !old.has_histories() {
         return refuse(format!("saving the changes of {old} needs cluster version 0.4"));
     }
@@ -116,11 +161,21 @@ pub(crate) async fn save(old: &mut Side<'_>, since: u64, archive: &dyn Archive) 
         for (change, previous) in page.changes.into_iter().zip(page.previous) {
             let (key, timestamp) = (change.key.clone(), Timestamp(change.commit_ts));
             let (names, value, before) = (names.of(&key).await?, value_of(change), value_of(previous));
-            archive.add(Discarded { key, value, before, timestamp, names }).map_err(failed)?;
+            let is_before_unknown = before.is_none() && (1..page.safe_point.max(old.safe_point)).contains(&since);
+            archive
+                .add(Discarded { key, value, before, is_before_unknown, timestamp, is_metadata: false, names, origin })
+                .map_err(failed)?;
         }
-        let Some(next) = page.resume_key else { return archive.finish().map_err(failed) };
+        let Some(next) = page.resume_key else { break };
         request.start_key = next;
     }
+    // Last, because a fence does not stop these changes.
+    let changes = metadata::unreplicated(old, new, since).await?;
+    changes
+        .into_iter()
+        .try_for_each(|change| archive.add(Discarded { origin, ..change }))
+        .and_then(|()| archive.finish())
+        .map_err(failed)
 }
 
 #[cfg(test)]
@@ -131,7 +186,16 @@ mod tests {
     fn a_change_is_read_back_exactly_or_not_at_all() {
         for (value, before) in [(Some(Bytes::new()), None), (None, Some("old".into()))] {
             let names = vec![("name".into(), "record".into())];
-            let change = Discarded { key: "key".into(), value, before, timestamp: Timestamp(7), names };
+            let change = Discarded {
+                key: "key".into(),
+                is_metadata: value.is_none(),
+                is_before_unknown: before.is_none(),
+                value,
+                before,
+                timestamp: Timestamp(7),
+                names,
+                origin: Origin { clusters: [1, 2], since: 3, shared: 4 },
+            };
             let bytes = change.encode().unwrap();
             assert_eq!(Discarded::decode(&bytes), Some(change));
             for bit in 0..bytes.len() * 8 {

@@ -1,12 +1,16 @@
 //! Copies users, roles, tokens and keyspaces. They are applied before the standby's resolved timestamp passes their
 //! changes, and the standby's placement merges them with its own. See `docs/design/metadata.md`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bytes::Bytes;
+use nokv_client::{ErrorCode, Timestamp};
 use nokv_percolator::failpoint;
 use nokv_proto::nokvpb::{ApplyMetadataRequest, ApplyMetadataResponse, Metadata, ReadMetadataRequest};
 use tokio::time::{Instant, sleep};
 
+use crate::discarded::{Discarded, Origin};
 use crate::error::{Error, Result, refuse};
 use crate::failpoints::SKIP_METADATA;
 use crate::run::Session;
@@ -71,14 +75,47 @@ impl Session<'_> {
 
 /// Checks that `to` can take the metadata of `from`.
 pub(crate) async fn check(from: &Side<'_>, to: &Side<'_>) -> Result<()> {
-    let Some(metadata) = read(from, to, (u64::MAX, u64::MAX)).await? else { return Ok(()) };
-    apply(to, &metadata, true).await.map(drop)
+    preview(from, to).await.map(drop)
+}
+
+/// What `to` would make of the present metadata of `from`.
+pub(crate) async fn preview(from: &Side<'_>, to: &Side<'_>) -> Result<ApplyMetadataResponse> {
+    let Some(metadata) = read(from, to, (u64::MAX, u64::MAX)).await? else {
+        return Ok(ApplyMetadataResponse::default());
+    };
+    apply(to, &metadata, true).await
+}
+
+/// The entries that `old` has changed after `since`, and in which `new` differs. If the journal does not reach back
+/// that far, any entry of `old` may have changed.
+pub(crate) async fn unreplicated(old: &Side<'_>, new: &Side<'_>, since: u64) -> Result<Vec<Discarded>> {
+    let Some(here) = read(old, new, (since, u64::MAX)).await? else { return Ok(Vec::new()) };
+    let there = read(new, old, (u64::MAX, u64::MAX)).await?.unwrap_or_default();
+    let is_journaled = match read(old, new, (since, since)).await {
+        Err(error) if error.code() == ErrorCode::SnapshotTooOld => false,
+        outcome => outcome.map(|_| old.lineage.histories.first().is_some_and(|first| first.begin_ts <= since))?,
+    };
+    let changed = BTreeMap::from_iter(here.changes.into_iter().map(|it| (it.key, Timestamp(it.timestamp))));
+    let [here, there] = [here.snapshot, there.snapshot].map(|snapshot| {
+        BTreeMap::from_iter(snapshot.unwrap_or_default().entries.into_iter().filter_map(|it| Some((it.key, it.value?))))
+    });
+    let keys = here.keys().filter(|_| !is_journaled).chain(changed.keys());
+    let change = |key: &Bytes| Discarded {
+        key: key.clone(),
+        value: here.get(key).cloned(),
+        before: there.get(key).cloned(),
+        origin: Origin::default(),
+        is_before_unknown: false,
+        timestamp: changed.get(key).copied().unwrap_or_default(),
+        is_metadata: true,
+        names: Vec::new(),
+    };
+    Ok(BTreeSet::from_iter(keys).into_iter().map(change).filter(|it| it.value != it.before).collect())
 }
 
 /// Raw keys stay when `to` is overwritten, and must not turn up in a keyspace that `from` has, or creates later.
 pub(crate) async fn check_raw_keyspaces(from: &Side<'_>, to: &Side<'_>) -> Result<()> {
-    let Some(metadata) = read(from, to, (u64::MAX, u64::MAX)).await? else { return Ok(()) };
-    let name = apply(to, &metadata, true).await?.other_keyspace;
+    let name = preview(from, to).await?.other_keyspace;
     if name.is_empty() || to.has_raw_keys().await? == Some(false) {
         return Ok(());
     }

@@ -92,6 +92,9 @@ pub(crate) fn show(change: &Discarded) -> Shown {
     let names = Vec::from_iter(change.names.iter().filter_map(named));
     let path = Vec::from_iter(names.iter().map(|(_, _, name)| name.as_str())).join("/");
     let stored = Shown { kind: "internal", space: path, key, element: None, value };
+    if change.is_metadata {
+        return stored;
+    }
     let Some(space) = space_of(&change.key) else { return Shown { kind: "key", ..stored } };
     let value = change.value.clone().map(|value| Value::decode_entry(&value).map_or(value, |entry| entry.payload));
     let sharding = names.into_iter().last().and_then(|(_, options, _)| options.sharding);

@@ -8,6 +8,7 @@ use nokv_proto::nokvpb::standby_step_request::{Step, Subject};
 use nokv_proto::nokvpb::{ChangeReplicationRequest, ReplicationRecord, StandbyStepRequest};
 
 use crate::control::Call;
+use crate::discarded::Discarded;
 use crate::error::{Result, refuse};
 use crate::failpoints::{IGNORE_RAW_KEYS, SKIP_RIGHTS_CHECK};
 use crate::ranges::Range;
@@ -25,6 +26,8 @@ pub struct Preview {
     pub cluster_id: u64,
     /// The keys whose changes would be given up. `None` if their cluster is unreachable, or below version 0.4.
     pub keys: Option<u64>,
+    /// In a rejoin, the changes of users, roles, tokens and keyspaces that were not replicated.
+    pub metadata: Vec<Discarded>,
     /// Transactions up to this timestamp are kept.
     pub kept_up_to: Option<Timestamp>,
     /// True if neither data nor a way to fail over is given up.
@@ -36,7 +39,16 @@ pub struct Preview {
 impl Preview {
     pub(crate) fn harmless(side: &Side<'_>, action: String) -> Self {
         let (site, cluster_id) = (side.to_string(), side.cluster_id);
-        Preview { action, site, cluster_id, keys: Some(0), kept_up_to: None, is_harmless: true, notes: Vec::new() }
+        Preview {
+            action,
+            site,
+            cluster_id,
+            keys: Some(0),
+            metadata: Vec::new(),
+            kept_up_to: None,
+            is_harmless: true,
+            notes: Vec::new(),
+        }
     }
 }
 
@@ -54,7 +66,10 @@ impl Side<'_> {
     /// Checks the right to change the record, with a revision that no record has.
     pub(crate) async fn require_admin(&self) -> Result<()> {
         let record = Some(ReplicationRecord { revision: u64::MAX, ..ReplicationRecord::default() });
-        self.site.call(Call::Change(ChangeReplicationRequest { cluster_id: self.cluster_id, record })).await.map(drop)
+        self.site
+            .call(Call::Change(ChangeReplicationRequest { cluster_id: self.cluster_id, record, history: 0 }))
+            .await
+            .map(drop)
     }
 
     /// Checks that the user may run steps, and that every region responds. `needs_all_keys`: the command or its

@@ -58,6 +58,11 @@ impl Link {
         preview.kept_up_to = Some(Timestamp(cut.map_or(old.record.switch_ts, |cut| cut.shared)));
         if let Some(cut) = cut.filter(|_| old.role() != Role::Standby) {
             (preview.keys, preview.is_harmless) = (old.count_changes(cut.unique_after).await?, false);
+            preview.metadata = metadata::unreplicated(&old, &new, cut.unique_after).await?;
+            let taken = metadata::preview(&new, &old).await?.differences;
+            if !taken.is_empty() {
+                preview.notes.push(format!("these become valid on {old}, as {new} has them: {}", taken.join(", ")));
+            }
             if old.safe_point > cut.unique_after {
                 preview.notes.push("deletions that garbage collection has removed are not counted or saved".to_owned());
             }
@@ -89,6 +94,7 @@ impl Link {
         if old.role() == Role::Standby {
             old.require_source(&new).await?;
         } else {
+            require_last_promotion(&new, &old)?;
             old.require_no_restore()?;
             require_close_clocks(&new, &old).await?;
         }
@@ -101,7 +107,7 @@ impl Link {
         let (mut new, mut old, cut) = self.check_rejoin().await?;
         if let Some(cut) = cut {
             if let Some(archive) = archive.filter(|_| old.role() != Role::Standby) {
-                save(&mut old, cut.unique_after, archive).await?;
+                save(&mut old, &new, (cut.unique_after, cut.shared), archive).await?;
             }
             begin(&new, &mut old, cut).await?;
         }
@@ -114,6 +120,18 @@ impl Link {
         }
         Ok(Timestamp(old.record.switch_ts))
     }
+}
+
+/// Refuses a promotion that `old` has followed before it became the primary again.
+fn require_last_promotion(new: &Side<'_>, old: &Side<'_>) -> Result<()> {
+    let promotion = new.lineage.histories.iter().rfind(|it| it.cause() == Cause::Promotion);
+    if promotion.is_some_and(|promotion| old.lineage.inherited.iter().any(|it| it.id == promotion.id)) {
+        return refuse(format!(
+            "{old} became the primary after the promotion of {new}, which was started from an older copy of its disks; \
+             run `nokv replication stop` on {old}, and then `nokv replication start --overwrite` from there"
+        ));
+    }
+    Ok(())
 }
 
 fn not_promoted(first: &Side<'_>, second: &Side<'_>) -> String {

@@ -1,14 +1,15 @@
 //! Writes saved changes to the new primary, unless it has changed the same data.
 //! Keys that are valid only together form a unit, which is written in one transaction or not at all.
+//! That transaction also writes a marker, because equal values prove nothing: both clusters may have added 1 to 10.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use nokv_client::Isolation;
 use nokv_proto::nokvpb::replication_record::Role;
-use nokv_spaces::{Database, Directory, Kind, Space};
+use nokv_spaces::{AccountId, Database, Directory, Kind, Replay, Space, Value};
 
-use crate::discarded::Discarded;
+use crate::discarded::{Discarded, Origin};
 use crate::error::{Result, refuse};
 use crate::names::{Names, named, owners, space_of};
 use crate::site::Site;
@@ -24,7 +25,7 @@ const BYTES_MAX: usize = 1 << 20;
 pub struct Replayed {
     /// The changes that were written, or would be.
     pub written: usize,
-    /// Those that the cluster had already.
+    /// Those that were replayed or replicated before, or change nothing.
     pub present: usize,
     /// The indexes of those that were left out, ascending.
     pub conflicts: Vec<usize>,
@@ -33,12 +34,23 @@ pub struct Replayed {
 type Unit<'a> = Vec<(usize, &'a Discarded)>;
 
 impl Site {
-    /// Writes the changes whose keys still have the values that they replaced. It can be repeated.
+    /// Writes the changes whose keys still have the values that they replaced. None is ever written twice.
     ///
     /// # Errors
-    /// [`crate::Error::Refused`] on a standby. After another error, some changes may be written.
-    pub async fn replay(&self, changes: &[Discarded], is_dry_run: bool) -> Result<Replayed> {
+    /// [`crate::Error::Refused`] on a standby, and on a cluster that had no part in the rejoin, unless `confirmed` is
+    /// its id. After another error, some changes may be written.
+    pub async fn replay(&self, changes: &[Discarded], confirmed: Option<u64>, is_dry_run: bool) -> Result<Replayed> {
         let side = self.side().await?;
+        let id = side.cluster_id;
+        if let Some(confirmed) = confirmed.filter(|it| *it != id) {
+            return refuse(format!("{side} is cluster {id}, not {confirmed}; check the address"));
+        }
+        if confirmed.is_none() && changes.iter().any(|it| !it.origin.clusters.contains(&id)) {
+            return refuse(format!(
+                "the changes were saved for another cluster; check the address, or add --confirm-cluster {id} to write \
+                 them to {side}"
+            ));
+        }
         side.require_unfenced()?;
         if side.role() == Role::Standby {
             return refuse(format!("{side} is a standby; replay the changes on the primary"));
@@ -78,7 +90,7 @@ impl Site {
         replayed: &mut Replayed,
     ) -> nokv_client::Result<()> {
         let mut transaction = self.client().with_isolation(Isolation::Serializable).begin().await?;
-        let mut keys = Vec::new();
+        let mut keys = Vec::from_iter(units.iter().map(marker_of));
         for (_, change) in units.iter().flatten() {
             keys.extend(change.names.iter().map(|(key, _)| key).chain([&change.key]).cloned());
         }
@@ -87,15 +99,19 @@ impl Site {
         for unit in units {
             let mut names = unit.iter().flat_map(|(_, change)| &change.names);
             let is_named = names.all(|(key, record)| current.get(key) == Some(record));
-            if is_named && unit.iter().all(|(_, it)| current.get(&it.key) == it.value.as_ref()) {
+            let is_present = |it: &Discarded| current.get(&it.key) == it.value.as_ref() && may_coincide(it);
+            let marker = marker_of(unit);
+            if current.contains_key(&marker) || is_named && unit.iter().all(|(_, it)| is_present(it)) {
                 replayed.present += unit.len();
                 continue;
             }
-            if !is_named || unit.iter().any(|(_, it)| current.get(&it.key) != it.before.as_ref()) {
+            if !is_named || unit.iter().any(|(_, it)| current.get(&it.key) != it.before.as_ref() || may_be_outdated(it))
+            {
                 replayed.conflicts.extend(unit.iter().map(|(index, _)| index));
                 continue;
             }
             replayed.written += unit.len();
+            transaction.put(marker, Value::bytes(Bytes::new(), None).encode())?;
             for (_, change) in unit {
                 let Some(value) = change.value.clone() else {
                     transaction.delete(&change.key)?;
@@ -116,6 +132,39 @@ impl Site {
     }
 }
 
+/// The key that shows that a unit was written. It has the FNV-1a hash of its changes, since a key may be too long.
+fn marker_of(unit: &Unit<'_>) -> Bytes {
+    let bytes = unit.iter().flat_map(|(_, it)| {
+        let numbers = [it.origin.shared, it.timestamp.0, it.key.len() as u64];
+        numbers.into_iter().flat_map(u64::to_be_bytes).chain(it.key.iter().copied())
+    });
+    let hash = bytes.fold(0x6c62_272e_07bb_0142_62b8_2175_6295_c58d_u128, |hash, byte| {
+        (hash ^ u128::from(byte)).wrapping_mul((1 << 88) + 0x13b)
+    });
+    Replay::key(AccountId::NONE, &[b"\0rejoin".as_slice(), &hash.to_be_bytes()].concat())
+}
+
+/// True if the same result in both clusters does not mean that two writes were made.
+fn may_coincide(change: &Discarded) -> bool {
+    let is_swept = || {
+        let has_expired = |before| Value::decode_entry(before).is_ok_and(|it| it.has_expired(change.timestamp));
+        // A user's deletion of an element or an index entry also changes another key of the unit.
+        space_of(&change.key).is_some_and(|space| {
+            space.kind == Kind::Index
+                || change.shown().element.is_some()
+                || change.before.as_ref().is_some_and(has_expired)
+        })
+    };
+    change.timestamp.0 <= change.origin.shared || change.before == change.value || change.value.is_none() && is_swept()
+}
+
+/// True if `before` cannot show that the key is unchanged. A primary that has returned from old disks also saves
+/// changes that were replicated, and may have been undone since.
+fn may_be_outdated(change: &Discarded) -> bool {
+    let Origin { since, shared, .. } = change.origin;
+    change.is_before_unknown || since != 0 && since < change.timestamp.0 && change.timestamp.0 <= shared
+}
+
 /// The id counters belong to the cluster. A saved response could report a write that is left out.
 fn is_bookkeeping(change: &Discarded) -> bool {
     space_of(&change.key).is_some_and(|it| it.kind == Kind::Replay || change.key == Directory::last_id_key(it.account))
@@ -134,6 +183,10 @@ async fn is_id_taken(change: &Discarded, names: &mut Names<'_>) -> Result<bool> 
 /// The first key of a change's unit. `None` if it cannot be replayed: dropping a space or changing its indexes would
 /// also affect the entries that the new primary has written, and a two-way space has versions of its own.
 fn unit_of(change: &Discarded) -> Option<Bytes> {
+    // Its grants and ids may stand for other data by now.
+    if change.is_metadata {
+        return None;
+    }
     let Some(space) = space_of(&change.key) else { return Some(change.key.clone()) };
     if change.names.len() != owners(space).len() {
         return None;
@@ -146,5 +199,31 @@ fn unit_of(change: &Discarded) -> Option<Bytes> {
             (space, ..) => Some(space.key(&[])),
         },
         _ => created_by(change).map(|_| change.key.clone()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nokv_client::Timestamp;
+    use nokv_spaces::SpaceId;
+
+    use super::*;
+
+    fn deletion(at_ms: u64, ends_at_ms: Option<u64>) -> Discarded {
+        let at = |ms| Timestamp::ZERO.later(ms);
+        Discarded {
+            key: Database::new(SpaceId(1)).entry(b"job"),
+            before: Some(Value::bytes("v".into(), ends_at_ms).encode()),
+            timestamp: at(at_ms),
+            origin: Origin { clusters: [1, 2], since: at(10).0, shared: at(20).0 },
+            ..Discarded::default()
+        }
+    }
+
+    #[test]
+    fn two_deletions_are_one_only_if_the_entry_had_expired_or_the_deletion_was_replicated() {
+        let changes = [deletion(30, None), deletion(30, Some(31)), deletion(30, Some(29)), deletion(15, None)];
+        assert_eq!(changes.each_ref().map(may_coincide), [false, false, true, true]);
+        assert_eq!(changes.each_ref().map(may_be_outdated), [false, false, false, true]);
     }
 }

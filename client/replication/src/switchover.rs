@@ -47,6 +47,17 @@ impl Link {
         Ok(Preview::harmless(&old, format!("make {new} the primary, and {old} its standby")))
     }
 
+    /// Names the users, roles, tokens and keyspaces that only the standby `to` has. A switchover to it makes them valid
+    /// in both clusters.
+    ///
+    /// # Errors
+    /// [`Error::Cluster`] if a cluster does not respond, or refuses.
+    pub async fn shared_by_switchover(&self, to: &Site) -> Result<Vec<String>> {
+        let (new, (first, second)) = (to.side().await?, settle(|| self.linked_sides()).await?);
+        let Some(old) = [first, second].into_iter().find(|old| new.is_standby_of(old)) else { return Ok(Vec::new()) };
+        Ok(metadata::preview(&old, &new).await?.own)
+    }
+
     /// Returns the former and the new primary.
     async fn check_switchover(&self, to: u64) -> Result<(Side<'_>, Side<'_>)> {
         let (old, mut new) = match self.linked_sides().await? {

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::peer::LinkArgs;
 use super::preview::{HIDDEN, REPEAT, failure, raw_keys, shown, with_notes};
-use super::saved_file::{self, SavedFile, describe};
+use super::saved_file::{self, SavedFile, describe, metadata_of};
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::consent::{ConsentArgs, Preview};
 use crate::cli::exit::{Answer, Failure};
@@ -44,6 +44,12 @@ pub(super) struct ReplayArgs {
     /// Write the other changes even if some conflict; this may apply a part of a transaction
     #[arg(long)]
     skip_conflicts: bool,
+    /// Treat a key as new if garbage collection had removed its earlier value; this may bring back deleted keys
+    #[arg(long)]
+    assume_new: bool,
+    /// Id of the cluster at --addr; needed if it is neither of the two that were rejoined
+    #[arg(long, value_name = "ID")]
+    confirm_cluster: Option<u64>,
     #[command(flatten)]
     consent: ConsentArgs,
     #[command(flatten)]
@@ -56,6 +62,13 @@ pub(super) async fn rejoin(args: &RejoinArgs) -> Result<Answer, Failure> {
     let preview = link.preview_rejoin().await?;
     let (old, new) = if preview.site == first.name() { (&first, &second) } else { (&second, &first) };
     let mut notes = Vec::from_iter(raw_keys(old, HIDDEN).await);
+    let lost = Vec::from_iter(preview.metadata.iter().filter_map(|change| {
+        let (kind, name, _) = metadata_of(change)?;
+        Some(format!("{}{kind} {name:?}", if change.value.is_none() { "the removal of " } else { "" }))
+    }));
+    if !lost.is_empty() {
+        notes.push(format!("these changes were not replicated; repeat them on {}: {}", new.name(), lost.join(", ")));
+    }
     let file = match preview.keys {
         _ if args.no_save || preview.is_harmless => None,
         None if args.save.is_some() => return Err(Failure::refused("--save needs cluster version 0.4")),
@@ -66,8 +79,8 @@ pub(super) async fn rejoin(args: &RejoinArgs) -> Result<Answer, Failure> {
         Some(_) => Some(choose_file(args.save.as_deref(), preview.cluster_id)?),
     };
     let path = file.as_ref().map(|file| file.path().display().to_string());
-    let question =
-        path.iter().fold(shown(&preview, Some("keys to discard"), &notes), |it, path| it.item("save to", &**path));
+    let question = shown(&preview, Some("keys to discard"), &notes).item("metadata to discard", lost.len());
+    let question = path.iter().fold(question, |it, path| it.item("save to", &**path));
     if let Some(answer) = args.consent.confirm(&question, json)? {
         return Ok(answer);
     }
@@ -75,15 +88,21 @@ pub(super) async fn rejoin(args: &RejoinArgs) -> Result<Answer, Failure> {
         Some(file) => link.rejoin_saving(file).await,
         None => link.rejoin().await,
     };
-    let (keys, path) = file.and_then(|file| file.saved_keys()).zip(path).unzip();
-    let saved = keys.zip(path.as_ref()).map(|(keys, path)| format!("\ndiscarded keys: {keys}, saved in {path}"));
+    let (counts, path) = file.and_then(|file| file.saved()).zip(path).unzip();
+    let saved = counts.zip(path.as_ref()).map(|(counts, path)| match counts {
+        (keys, 0) => format!("\ndiscarded keys: {keys}, saved in {path}"),
+        (keys, metadata) => format!("\ndiscarded keys: {keys}, metadata: {metadata}, saved in {path}"),
+    });
+    let (keys, metadata) = counts.unzip();
     let saved = saved.unwrap_or_default();
     let shared = outcome.map_err(|error| failure(error, &[old, new], &format!("{REPEAT}{saved}")))?.0;
     let (primary, standby, date) = (new.name(), old.name(), date_of(shared));
     let text =
         format!("{standby} is the standby of {primary}; it keeps its transactions up to {shared} ({date}){saved}");
-    let value =
-        json!({ "primary": primary, "standby": standby, "kept_up_to": shared, "saved_keys": keys, "saved_in": path });
+    let value = json!({
+        "primary": primary, "standby": standby, "kept_up_to": shared, "saved_keys": keys, "saved_metadata": metadata,
+        "saved_in": path,
+    });
     notes.extend(preview.notes);
     notes.push("run `nokv replication run` to catch up; the mode is asynchronous until `nokv replication mode`".into());
     Ok(with_notes(said(json, text, &value), &notes))
@@ -106,18 +125,24 @@ pub(super) async fn replay(args: &ReplayArgs) -> Result<Answer, Failure> {
     File::open(&args.file)
         .and_then(|file| saved_file::read(file, |change| changes.push(change)))
         .map_err(|error| Failure::error(format!("failed to read {}: {error}", args.file.display())))?;
+    changes.iter_mut().for_each(|change| change.is_before_unknown &= !args.assume_new);
+    let advice = match changes.iter().any(|change| change.is_before_unknown) {
+        true => "garbage collection had removed earlier values; see --assume-new and --skip-conflicts",
+        false => "add --skip-conflicts to write the others, and apply these by hand",
+    };
     let listed = |conflicts: &[usize]| {
         let values = Vec::from_iter(conflicts.iter().filter_map(|index| changes.get(*index)).map(describe));
         let lines = conflicts.iter().zip(&values).take(LISTED_MAX).map(|(index, value)| {
-            format!("\n  conflict in line {}: key {}", index + 1, value.get("key").unwrap_or(value))
+            let kind = changes.get(*index).and_then(metadata_of).map_or("key", |(kind, ..)| kind);
+            format!("\n  conflict in line {}: {kind} {}", index + 1, value.get("key").unwrap_or(value))
         });
         (format!("conflicts: {}{}", conflicts.len(), lines.collect::<String>()), values)
     };
-    let planned = site.replay(&changes, true).await?;
+    let planned = site.replay(&changes, args.confirm_cluster, true).await?;
     let (lines, values) = listed(&planned.conflicts);
     if !values.is_empty() && !args.skip_conflicts {
         return Err(Failure::refused(format!("some changes cannot be replayed on {}; {lines}", site.name()))
-            .with_advice("add --skip-conflicts to write the others, and apply these by hand"));
+            .with_advice(advice));
     }
     let preview = Preview::new(format!("replay {}", args.file.display()))
         .cluster(site.status().await?.cluster_id, site.name())
@@ -125,7 +150,8 @@ pub(super) async fn replay(args: &ReplayArgs) -> Result<Answer, Failure> {
     if let Some(answer) = args.consent.confirm(&preview.line(lines).field("conflicts", values), json)? {
         return Ok(answer);
     }
-    let done = site.replay(&changes, false).await.map_err(|error| failure(error, &[&site], REPEAT))?;
+    let done =
+        site.replay(&changes, args.confirm_cluster, false).await.map_err(|error| failure(error, &[&site], REPEAT))?;
     let (lines, values) = listed(&done.conflicts);
     let text = format!("written: {}, already present: {}, {lines}", done.written, done.present);
     if !values.is_empty() && !args.skip_conflicts {

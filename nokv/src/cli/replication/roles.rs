@@ -60,9 +60,21 @@ pub(super) async fn switchover(args: &SwitchoverArgs) -> Result<Answer, Failure>
     let (old, new) = args.link.sites()?;
     let options = Options { catch_up_max: args.catch_up, ..Options::default() };
     let (link, json) = (Link::new(old.clone(), new.clone()).with_options(options), args.link.cluster.output.json);
-    let notes = Vec::from_iter(raw_keys(&old, HIDDEN).await.into_iter().chain([BACKUPS_STAY.to_owned()]));
+    let mut notes = Vec::from_iter(raw_keys(&old, HIDDEN).await.into_iter().chain([BACKUPS_STAY.to_owned()]));
+    let shared = match link.shared_by_switchover(&new).await {
+        Ok(shared) => shared,
+        Err(error) => return Err(after_failure(&old, false, Some(error)).await),
+    };
+    if !shared.is_empty() {
+        notes.push(format!(
+            "these were created on {}, and become valid on {} too: {}",
+            new.name(),
+            old.name(),
+            shared.join(", ")
+        ));
+    }
     if args.consent.shows_preview() {
-        let preview = shown(&link.preview_switchover(&new).await?, None, &notes);
+        let preview = shown(&link.preview_switchover(&new).await?, None, &notes).field("shared", shared.clone());
         if let Some(answer) = args.consent.confirm(&preview.harmless_if(notes == [BACKUPS_STAY]), json)? {
             return Ok(answer);
         }
@@ -77,7 +89,9 @@ pub(super) async fn switchover(args: &SwitchoverArgs) -> Result<Answer, Failure>
         Err(error) => return Err(after_failure(&old, old.has_changed() || new.has_changed(), error).await),
     };
     let text = format!("{} is the primary, and {} is its standby", new.name(), old.name());
-    let value = json!({ "primary": new.name(), "standby": old.name(), "switched_at": (last != 0).then_some(last) });
+    let value = json!({
+        "primary": new.name(), "standby": old.name(), "switched_at": (last != 0).then_some(last), "shared": shared,
+    });
     Ok(with_notes(said(json, text, &value), &notes))
 }
 
@@ -125,6 +139,8 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<Answer, Failure> {
         }
     }
     let promoted = site.promote_with(&failover).await.map_err(|error| failure(error, &[&site, &former], REPEAT))?;
+    // A revocation may have just arrived. The stores learn of it also if this wait fails.
+    let _ = site.client().access_followed().await;
     let (complete, new, old) = (promoted.complete_to.0, site.name(), former.name());
     let note = match &promoted.fence {
         _ if args.drill => {

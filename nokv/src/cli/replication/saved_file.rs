@@ -1,4 +1,4 @@
-//! The file in which `rejoin` saves what it discards: a JSON object for each key, and a last line `{"end":true}`.
+//! The file in which `rejoin` saves what it discards: JSON for each change, and a last line `{"end":true}`.
 //! Only the field `stored`, which has a checksum, is read back. The other fields are for people.
 
 use std::fs::File;
@@ -9,11 +9,15 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use nokv_placement::state::MetadataEntries;
+use nokv_proto::nokvpb::MetadataEntry;
 use nokv_replication::{Archive, Discarded};
 use nokv_topology::ValueText;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
+
+use crate::auth_text::TableText;
 
 const END: &str = r#"{"end":true}"#;
 
@@ -21,14 +25,15 @@ const END: &str = r#"{"end":true}"#;
 pub(super) struct SavedFile {
     path: PathBuf,
     draft: Mutex<Option<Draft>>,
-    /// The number of keys in the file, once it has its name.
-    saved: Mutex<Option<u64>>,
+    /// The numbers of keys and of metadata entries in the file, once it has its name.
+    saved: Mutex<Option<(u64, u64)>>,
 }
 
 struct Draft {
     out: BufWriter<NamedTempFile>,
     digest: DefaultHasher,
     keys: u64,
+    metadata: u64,
 }
 
 impl SavedFile {
@@ -46,7 +51,7 @@ impl SavedFile {
     }
 
     /// `None` if there was nothing to save, or not yet.
-    pub(super) fn saved_keys(&self) -> Option<u64> {
+    pub(super) fn saved(&self) -> Option<(u64, u64)> {
         *self.saved.lock()
     }
 
@@ -58,7 +63,7 @@ impl SavedFile {
 impl Archive for SavedFile {
     fn begin(&self) -> io::Result<()> {
         let out = BufWriter::new(NamedTempFile::new_in(self.directory())?);
-        *self.draft.lock() = Some(Draft { out, digest: DefaultHasher::new(), keys: 0 });
+        *self.draft.lock() = Some(Draft { out, digest: DefaultHasher::new(), keys: 0, metadata: 0 });
         Ok(())
     }
 
@@ -67,13 +72,15 @@ impl Archive for SavedFile {
         let draft = draft.as_mut().ok_or(io::ErrorKind::NotFound)?;
         let (stored, mut line) = (change.encode().map_err(io::Error::other)?, describe(&change));
         draft.digest.write(&stored);
-        draft.keys += 1;
+        draft.keys += u64::from(!change.is_metadata);
+        draft.metadata += u64::from(change.is_metadata);
         line.as_object_mut().map(|line| line.insert("stored".to_owned(), STANDARD.encode(stored).into()));
         writeln!(draft.out, "{line}")
     }
 
     fn finish(&self) -> io::Result<()> {
-        let Some(Draft { mut out, digest, keys: keys @ 1.. }) = self.draft.lock().take() else { return Ok(()) };
+        let draft = self.draft.lock().take().filter(|it| it.keys + it.metadata > 0);
+        let Some(Draft { mut out, digest, keys, metadata }) = draft else { return Ok(()) };
         writeln!(out, "{END}")?;
         let (mut file, mut found) = (out.into_inner()?, DefaultHasher::new());
         file.as_file().sync_all()?;
@@ -84,12 +91,34 @@ impl Archive for SavedFile {
         }
         let mut saved = self.saved.lock();
         if saved.is_some() { file.persist(&self.path) } else { file.persist_noclobber(&self.path) }?;
-        *saved = Some(keys);
+        *saved = Some((keys, metadata));
         File::open(self.directory())?.sync_all()
     }
 }
 
+/// The kind and the name of a metadata entry, and its last value as `nokv auth import` reads it.
+pub(super) fn metadata_of(change: &Discarded) -> Option<(&'static str, String, Value)> {
+    let value = change.value.clone().or_else(|| change.before.clone());
+    let entry = change.is_metadata.then(|| MetadataEntry { key: change.key.clone(), value, timestamp: 0 })?;
+    let (table, keyspaces) = MetadataEntries::from_wire(&[entry]).decode()?;
+    let TableText { roles, users, tokens, .. } = TableText::of(&table);
+    Some(match (roles.first(), users.first(), tokens.first(), keyspaces.first()) {
+        (Some(it), ..) => ("role", it.name.clone(), json!(it)),
+        (_, Some(it), ..) => ("user", it.name.clone(), json!(it)),
+        (_, _, Some(it), _) => ("token", it.name.clone(), json!(it)),
+        (.., Some(it)) => {
+            let value = json!({ "id": it.id(), "state": it.state().as_str_name(), "config": it.config });
+            ("keyspace", it.name.clone(), value)
+        }
+        _ => ("auth", "enabled".to_owned(), true.into()),
+    })
+}
+
 pub(super) fn describe(change: &Discarded) -> Value {
+    if let Some((kind, name, value)) = metadata_of(change) {
+        let value = change.value.is_some().then_some(value);
+        return json!({ "kind": kind, "key": name, "value": value, "timestamp": change.timestamp.0 });
+    }
     let (shown, text) = (change.shown(), |bytes: Bytes| ValueText::from_bytes(bytes.as_ref()));
     json!({
         "kind": shown.kind, "space": (!shown.space.is_empty()).then_some(shown.space), "key": text(shown.key),
@@ -114,7 +143,10 @@ fn parse(line: &str) -> Option<Discarded> {
     let line: Value = serde_json::from_str(line).ok()?;
     let change = Discarded::decode(&STANDARD.decode(line.get("stored")?.as_str()?).ok()?)?;
     let expected = describe(&change);
-    ["space", "key", "element", "value"].iter().all(|field| line.get(field) == expected.get(field)).then_some(change)
+    ["kind", "space", "key", "element", "value"]
+        .iter()
+        .all(|field| line.get(field) == expected.get(field))
+        .then_some(change)
 }
 
 #[cfg(test)]

@@ -91,7 +91,12 @@ pub(super) async fn run(args: &VerifyArgs) -> Result<Answer, Failure> {
     let remedy = "the replicator may still carry the repair out; check that it is running, and run the command again";
     let left = copies.repair(&found).await.map_err(|failure| failure.after_change(remedy))?;
     let repaired = differences(&found).saturating_sub(differences(&left));
-    Ok(report(&left, repaired, json).with_exit(if left.is_equal() { Exit::Ok } else { Exit::Undetermined }))
+    let mut answer = report(&left, repaired, json);
+    if left.metadata.iter().any(|names| !names.is_empty()) {
+        answer =
+            answer.with_note("a token that was revoked on the standby stays revoked; revoke it on the primary".into());
+    }
+    Ok(answer.with_exit(if left.is_equal() { Exit::Ok } else { Exit::Undetermined }))
 }
 
 fn differences(found: &Verification) -> u64 {

@@ -57,11 +57,11 @@ fn drop_grants(table: &mut AccessTable, is_void: impl Fn(&Grant) -> bool) {
     table.tokens.retain(|token| !users.contains(&token.user));
 }
 
-/// The keys of the administrators, of their roles and tokens, and of the entry that enables access control.
-pub(super) fn of_administrators(table: &AccessTable) -> BTreeSet<Bytes> {
+/// The keys of the `chosen` administrators, their roles and tokens, and the entry that enables access control.
+pub(super) fn of_administrators(table: &AccessTable, chosen: impl Fn(&str) -> bool) -> BTreeSet<Bytes> {
     // It was checked when it was changed.
     let rules = Rules::compile(table).unwrap_or_default();
-    let is_admin = |user: &str| rules.user(user).is_some_and(|rights| rights.has(Right::Admin));
+    let is_admin = |user: &str| chosen(user) && rules.user(user).is_some_and(|rights| rights.has(Right::Admin));
     let mut keys = BTreeSet::from([key(Kind::Access, "")]);
     for user in table.users.iter().filter(|user| is_admin(&user.name)) {
         keys.insert(key(Kind::User, &user.name));

@@ -43,6 +43,9 @@ pub(super) struct Received {
     /// The revision of the table in which replication enabled access control.
     #[prost(uint64, tag = "6")]
     enabled_at: u64,
+    /// Of a former primary: administrators' entries from after the clusters diverged. Only the replicator's stay.
+    #[prost(bytes = "bytes", repeated, tag = "7")]
+    late: Vec<Bytes>,
 }
 
 impl Received {
@@ -83,7 +86,7 @@ impl State {
             return Err(format!("the other cluster has access control, and this one cannot enable it: {why}"));
         }
         let old = self.metadata_at(u64::MAX);
-        let own = self.own_entries(old.clone(), &received, metadata, snapshot);
+        let own = self.own_entries(old.clone(), &received, metadata, snapshot, caller);
         let mut new = merge(&own, &primary, received.is_erased).ok_or(INVALID)?;
         response.differences = old.differences(&new).map(describe).collect();
         response.own = new.0.iter().filter(|(key, _)| !primary.0.contains_key(*key)).map(describe).collect();
@@ -123,11 +126,16 @@ impl State {
         received: &Received,
         metadata: &Metadata,
         snapshot: &MetadataSnapshot,
+        caller: &Caller,
     ) -> MetadataEntries {
         let sent = received.sent.iter().filter(|_| snapshot.received_from == self.cluster_id());
         let dropped = metadata.changes.iter().filter(|it| it.value.is_none() && it.timestamp > received.timestamp);
         for key in received.keys.iter().chain(sent).chain(&snapshot.revoked).chain(dropped.map(|it| &it.key)) {
             all.0.remove(key);
+        }
+        if !received.late.is_empty() {
+            let needed = of_administrators(&self.access, |user| matches!(caller, Caller::User(name) if name == user));
+            received.late.iter().filter(|key| !needed.contains(*key)).for_each(|key| drop(all.0.remove(key)));
         }
         all
     }
@@ -147,18 +155,20 @@ impl State {
         if old.peer_cluster_id == new.peer_cluster_id {
             keys.extend(before.keys.iter().filter(|key| now.0.contains_key(*key)).cloned());
             received.sent.clone_from(&before.sent);
+            received.late.clone_from(&before.late);
             if old.role() != Role::Standby {
                 let shared_ts = if is_erased { old.resolved_ts } else { new.switch_ts };
                 let (shared, spared) =
-                    (self.metadata_at(shared_ts.max(old.promoted_ts)), of_administrators(&self.access));
+                    (self.metadata_at(shared_ts.max(old.promoted_ts)), of_administrators(&self.access, |_| true));
                 keys.extend(now.0.into_keys().filter(|key| !shared.0.contains_key(key) && !spared.contains(key)));
+                received.late.extend(spared.into_iter().filter(|key| !shared.0.contains_key(key)));
                 // Otherwise the peer has not followed this cluster since its promotion.
                 if shared_ts > old.promoted_ts {
                     received.sent = shared.0.into_keys().collect();
                 }
             }
         } else if old.role() == Role::Standby {
-            let spared = of_administrators(&self.access);
+            let spared = of_administrators(&self.access, |_| true);
             keys.extend(before.keys.iter().filter(|key| !spared.contains(*key)).cloned());
         }
         self.put_received(Received { keys: keys.into_iter().collect(), ..received }, batch);

@@ -213,7 +213,7 @@ fn after_a_switchover_the_new_primary_decides_on_all_entries() {
 }
 
 #[test]
-fn a_rejoin_drops_the_lost_tail_except_administrators() {
+fn a_rejoin_drops_the_lost_tail_except_the_replicators_credentials() {
     for (is_drill, has_followed) in [(false, true), (false, false), (true, true)] {
         let [mut east, mut west] = pair();
         if has_followed {
@@ -223,6 +223,7 @@ fn a_rejoin_drops_the_lost_tail_except_administrators() {
         west.enter(Role::None, Phase::Opening, shared);
         let (old, new) = if is_drill { (&mut west, &east) } else { (&mut east, &west) };
         old.keyspace("lost").unwrap();
+        old.change([user("tester", "root"), token("tester", "tester", 5)]);
         old.change([role("shop", b"s"), user("shop", "shop"), token("shop", "shop", 3), token("new", "boss", 4)]);
         old.enter(Role::Standby, Phase::Rejoining, if is_drill { old.state.replication().promoted_ts } else { shared });
         old.follow(new);

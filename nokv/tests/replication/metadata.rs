@@ -1,0 +1,80 @@
+//! Users, tokens and keyspaces at a change of roles.
+//! None is lost, or becomes valid in the other cluster, without the operator being told.
+
+use nokv_client::ErrorCode;
+use nokv_proto::accesspb::AccessChange;
+use nokv_proto::accesspb::access_change::Change;
+use nokv_proto::nokvpb::ChangeAccessRequest;
+use nokv_proto::nokvpb::placement_client::PlacementClient;
+use serde_json::{Value, json};
+
+use super::clusters::{Cluster, does, json, refuses, spawn};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_revocation_is_acknowledged_only_if_the_semi_synchronous_standby_has_it() {
+    let (east, west) = (Cluster::start(&[]), Cluster::start(&[]));
+    for command in ["user create ann", "user create bob", "user create eve", "token create ann --name app"] {
+        does(&east.command(command));
+    }
+    let replicator = spawn(&east.with(&west, "start"));
+    replicator.prints("streaming:");
+    does(&east.command("replication mode semi-sync --commit-timeout 1s"));
+    drop(replicator);
+
+    let (code, _, error) = east.node.run(&["token", "revoke", "app"]);
+    assert!(code == 3 && error.contains("has not confirmed"), "{code}: {error}");
+    // As after a lost response: nothing is left to change.
+    assert_eq!(east.node.run(&["auth", "disable"]).0, 3);
+    assert_eq!(east.client.edit_access(|_| None).await.unwrap_err().code(), ErrorCode::Unconfirmed);
+    let call = east.client.call_placement("change", |leader| async move {
+        let change = Some(AccessChange { revision: None, change: Some(Change::Enable(false)) });
+        PlacementClient::new(leader.channel())
+            .change_access(ChangeAccessRequest { cluster_id: leader.cluster_id, change })
+            .await
+    });
+    assert_eq!(call.await.unwrap().code, "unconfirmed");
+
+    let replicator = spawn(&east.with(&west, "run"));
+    does(&east.command("replication mode semi-sync --commit-timeout 60s"));
+    east.client.edit_access(|table| table.users.get(1).map(|it| Change::DropUser(it.name.clone()))).await.unwrap();
+    drop(replicator);
+    does(&west.command("replication promote --accept-loss"));
+    let table = west.client.access_table().await.unwrap();
+    assert_eq!((table.users.len(), table.tokens.len()), (1, 0));
+}
+
+#[test]
+fn a_switchover_names_what_it_shares_and_a_rejoin_saves_what_it_drops() {
+    let (east, west) = (Cluster::start(&[]), Cluster::start(&[]));
+    does(&east.command("user create ann"));
+    does(&east.command("token create ann --name app"));
+    does(&west.command("user create local"));
+    let replicator = spawn(&east.with(&west, "start"));
+    replicator.prints("streaming:");
+    for command in ["switchover --dry-run", "switchover"] {
+        assert_eq!(json(&east.with(&west, command))["shared"], json!(["user \"local\""]));
+    }
+    drop(replicator);
+    for command in ["keyspace create lost", "user create lost", "token revoke app"] {
+        does(&west.command(command));
+    }
+    does(&east.command("replication promote --accept-loss"));
+    does(&east.command("user create new"));
+
+    let file = east.data.path().join("saved").display().to_string();
+    let rejoin = east.with(&west, &format!("rejoin --accept-loss --save {file}"));
+    let preview = does(&format!("{rejoin} --dry-run"));
+    for expected in ["metadata to discard: 3", "the removal of token \"app\"", "has them: user \"new\", token \"app\""]
+    {
+        assert!(preview.contains(expected), "{preview}");
+    }
+    assert_eq!(json(&rejoin)["saved_metadata"], 3);
+    let text = std::fs::read_to_string(&file).unwrap();
+    let lines = Vec::from_iter(text.lines().map(|it| it.parse::<Value>().unwrap()).filter(|it| it["key"].is_string()));
+    let found = Value::from_iter(lines.iter().map(|it| json!([it["kind"], it["key"], it["value"].is_null()])));
+    assert_eq!(found, json!([["keyspace", "lost", false], ["user", "lost", false], ["token", "app", true]]));
+    refuses(&east.command(&format!("replication replay {file}")), "token \"app\"");
+    assert_eq!(json(&east.command(&format!("replication replay {file} --skip-conflicts")))["written"], 0);
+    std::fs::write(&file, json!({ "users": [lines[1]["value"]] }).to_string()).unwrap();
+    assert_eq!(json(&east.command(&format!("auth import {file}")))["users"], 1);
+}

@@ -20,7 +20,7 @@
 //! | [`raft_connection`] | the preface, hello and frames of a connection between nodes |
 //! | [`raft_log`] | the raft log's files, as a start reads them |
 //! | [`text`] | text from people and their programs: topology files, keys on the command line, Redis requests |
-//! | [`payloads`] | binary data from users: exports, and JSON, MessagePack and `struct` in Redis scripts |
+//! | [`payloads`] | from users: exports, saved changes, and JSON, MessagePack and `struct` in Redis scripts |
 //! | [`load`] | files that users load: NDJSON, JSON arrays and CSV |
 //! | [`sql`] | coprocessor requests, and the rows and index entries that they read |
 //! | [`mutate`] | inputs from examples |

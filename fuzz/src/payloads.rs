@@ -1,8 +1,9 @@
-//! Binary data that users supply: exports, and what Redis scripts decode with `cjson`, `cmsgpack` and `struct`.
+//! Binary data that users supply: exports, the changes that a rejoin has saved, and what Redis scripts decode.
 //! What decodes must encode to the same data.
 
 use nokv_gateway::redis::run_with_decoders;
-use nokv_spaces::{ExportDecoder, ExportEncoder, ExportError};
+use nokv_replication::Discarded;
+use nokv_spaces::{AccountId, Database, Directory, ExportDecoder, ExportEncoder, ExportError, Space, SpaceId, Value};
 
 /// An export. The result does not depend on the size of the chunks, and a valid export has one encoding.
 pub fn export(input: &[u8]) {
@@ -32,6 +33,42 @@ pub fn export_examples() -> Vec<Vec<u8>> {
     let mut empty = Vec::new();
     ExportEncoder::begin(&mut empty).finish(&mut empty);
     vec![include_bytes!("../../spaces/testdata/gateway-0.2.export").to_vec(), empty]
+}
+
+/// A change that a rejoin has saved. Its checksum rejects nearly every input, so the input is also split at commas into
+/// a key, a value and directory records, which get a valid one.
+pub fn saved_change(input: &[u8]) {
+    let _ = Discarded::decode(input);
+    if let Some(change) = sealed_change(input).and_then(|sealed| Discarded::decode(&sealed)) {
+        assert_eq!(change.shown().value.is_some(), change.value.is_some());
+    }
+}
+
+fn sealed_change(input: &[u8]) -> Option<Vec<u8>> {
+    let (mut parts, mut change) = (input.split(|byte| *byte == b','), Discarded::default());
+    (change.key, change.value) = (parts.next()?.to_vec().into(), parts.next().map(|it| it.to_vec().into()));
+    let (mut decoder, mut out) = (ExportDecoder::default(), Vec::new());
+    let mut encoder = ExportEncoder::begin(&mut out);
+    decoder.push(&change.encode().ok()?);
+    while let Some((field, value)) = decoder.next_pair().ok()? {
+        encoder.add(field, value, &mut out).ok()?;
+    }
+    while let Some((name, record)) = parts.next().zip(parts.next()) {
+        encoder.add(name, record, &mut out).ok()?;
+    }
+    encoder.finish(&mut out);
+    Some(out)
+}
+
+/// Examples of [`saved_change`].
+pub fn saved_change_examples() -> Vec<Vec<u8>> {
+    let (space, database) = (Space::new(SpaceId(7)), Database::of(AccountId::NONE, SpaceId(8)));
+    let (value, name) = (Value::bytes("v".into(), None).encode_kept(), Directory::SPACES.key("carts"));
+    let keys = [space.key(b"k"), database.entry(b"k"), database.elements(b"k", 1), "k".into()];
+    let fields = keys.map(|key| [key, value.clone(), name.clone(), Directory::record(space.id)].join(&b','));
+    let sealed = Vec::from_iter(fields.iter().filter_map(|it| sealed_change(it)));
+    assert!(sealed.iter().all(|it| Discarded::decode(it).is_some_and(|it| it.shown().space == "carts")));
+    [sealed, fields.into()].concat()
 }
 
 const MSGPACK: &str = "

@@ -15,7 +15,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 28] = [
+pub const TARGETS: [Target; 29] = [
     Target { name: "keys", run: disk::keys, examples: disk::key_examples },
     Target { name: "records", run: disk::records, examples: disk::record_examples },
     Target { name: "spaces", run: disk::spaces, examples: disk::space_examples },
@@ -41,6 +41,7 @@ pub const TARGETS: [Target; 28] = [
     Target { name: "settings", run: text::setting, examples: text::setting_examples },
     Target { name: "redis", run: text::redis, examples: text::redis_examples },
     Target { name: "export", run: payloads::export, examples: payloads::export_examples },
+    Target { name: "saved_change", run: payloads::saved_change, examples: payloads::saved_change_examples },
     Target { name: "msgpack", run: payloads::msgpack, examples: payloads::msgpack_examples },
     Target { name: "lua_struct", run: payloads::lua_struct, examples: payloads::lua_struct_examples },
     Target { name: "lua_json", run: payloads::lua_json, examples: payloads::lua_json_examples },

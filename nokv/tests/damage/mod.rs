@@ -7,6 +7,7 @@
 //! | `suite.rs` | the suite on a node that hosts placement and has permissions on |
 //! | `recovery.rs` | saving the data of a node that does not start; directories of released versions; open files |
 //! | `salvage.rs` | salvage when several files are lost, which the suite does not try |
+//! | `saved_changes.rs` | the suite on the file that `replication rejoin` saves |
 //! | `permissions.rs` | permissions stay on when the table or placement's data is lost |
 
 #[path = "../../../embedded/tests/damage/files.rs"]
@@ -19,4 +20,5 @@ mod node;
 mod permissions;
 mod recovery;
 mod salvage;
+mod saved_changes;
 mod suite;

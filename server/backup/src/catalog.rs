@@ -137,7 +137,17 @@ impl Storage {
     /// The newest backup that is `wanted`. Older ones are not read.
     #[doc(hidden)]
     pub async fn newest(&self, wanted: &(dyn Fn(&Entry) -> bool + Sync)) -> Result<Option<Entry>> {
-        for id in self.backup_ids().await?.into_iter().rev() {
+        self.newest_before(u64::MAX, wanted).await
+    }
+
+    /// The same among the backups that are older than `timestamp`.
+    #[doc(hidden)]
+    pub async fn newest_before(
+        &self,
+        timestamp: u64,
+        wanted: &(dyn Fn(&Entry) -> bool + Sync),
+    ) -> Result<Option<Entry>> {
+        for &id in self.backup_ids().await?.range(..timestamp).rev() {
             let entry = self.state_of_folder(id).await?.map(|state| Entry { id, state });
             if entry.as_ref().is_some_and(wanted) && !self.is_cancelled(id).await? {
                 return Ok(entry);

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::FutureExt as _;
 use nokv_backup::Denied;
 use nokv_client::Client;
@@ -20,6 +21,7 @@ use slog::error;
 use tokio::time::sleep;
 use tonic::Status;
 
+use super::metadata::of_segment;
 use super::owner::{Owner, history_of};
 use super::restorable::keep_checking;
 use super::{BackupError, ExportOptions, LogMetrics};
@@ -55,6 +57,16 @@ pub async fn keep_log_backup<E: Engine>(
 fn lag<E: Engine>(placement: &Placement<E>) -> Option<i64> {
     let task = placement.log_backup().ok()?.filter(|task| !task.stopped || !task.failure.is_empty())?;
     i64::try_from(placement.present_ms().ok()?.saturating_sub(Timestamp(task.checkpoint).physical_ms()) / 1_000).ok()
+}
+
+/// Claims the location for a segment. Returns the history, and the segment's metadata.
+async fn prepare<E: Engine>(
+    owner: &Owner<'_, E>,
+    interval: (u64, u64),
+    is_first: bool,
+) -> Result<(u64, Bytes), BackupError> {
+    let metadata = of_segment(owner, interval, is_first).await?;
+    Ok((owner.claim().await?, metadata))
 }
 
 struct LogJob<E: Engine> {
@@ -138,14 +150,13 @@ impl<E: Engine> LogJob<E> {
         loop {
             writer.records_deletions =
                 context.placement.read_state(|state| state.cluster_version().enables(Feature::RangeHistory))?;
-            let collected = writer.collect().await;
-            if let Ok(interval) = collected {
-                writer.extension.metadata = super::metadata::of_segment(&context.placement, interval, is_first).await?;
-            }
-            let advanced = match collected {
+            let advanced = match writer.collect().await {
                 // After the segment's end is known, so that all its commits are of this history.
-                Ok(_) => match owner.claim().await {
-                    Ok(claimed) if claimed == history => writer.advance().await,
+                Ok(interval) => match prepare(&owner, interval, is_first).await {
+                    Ok((claimed, metadata)) if claimed == history => {
+                        writer.extension.metadata = metadata;
+                        writer.advance().await
+                    }
                     Ok(_) => return self.replace(&owner, task).await,
                     Err(BackupError::Storage(error)) => Err(error.into()),
                     Err(error) => return Err(error.into()),

@@ -2,15 +2,16 @@
 //! A restore applies the latter to the former.
 
 use bytes::Bytes;
-use nokv_backup::ClusterMetadata;
+use nokv_backup::{ClusterMetadata, Entry};
 use nokv_engine::{Engine, failpoint};
-use nokv_placement::state::State;
+use nokv_placement::state::{MetadataEntries, State};
 use nokv_proto::accesspb::AccessTable;
 use nokv_proto::nokvpb::Metadata;
 use nokv_proto::version::Feature;
 use prost::Message as _;
 
-use crate::placement::{Placement, PlacementError};
+use super::coordinator::Result;
+use super::owner::Owner;
 
 /// A planted bug: the log has no changes of users and keyspaces.
 pub const LOG_WITHOUT_METADATA: &str = "log backup: no users and keyspaces";
@@ -28,13 +29,13 @@ pub(super) fn of_backup(state: &State, timestamp: u64) -> ClusterMetadata {
 /// Empty below cluster version 0.4. The first segment of a run also has the whole state at its start, because the
 /// segments before it may have none.
 pub(super) async fn of_segment<E: Engine>(
-    placement: &Placement<E>,
+    owner: &Owner<'_, E>,
     (from, to): (u64, u64),
     is_first: bool,
-) -> Result<Bytes, PlacementError> {
-    let read = placement.with_state(move |state, _| {
+) -> Result<Bytes> {
+    let read = owner.placement.with_state(move |state, _| {
         if !state.cluster_version().enables(Feature::Histories) || failpoint::is_on(LOG_WITHOUT_METADATA) {
-            return Ok(Bytes::new());
+            return Ok(Metadata::default());
         }
         let mut metadata = Metadata { after_ts: from, timestamp: to, ..Metadata::default() };
         if is_first || state.metadata_changed_ts() > from {
@@ -42,7 +43,40 @@ pub(super) async fn of_segment<E: Engine>(
             metadata.snapshot = state.read_metadata(from, from)?.snapshot.filter(|_| is_first);
             metadata.changes = state.read_metadata(from, to)?.changes;
         }
-        Ok(metadata.encode_to_vec().into())
+        Ok::<_, crate::placement::PlacementError>(metadata)
     });
-    read.await?
+    let mut metadata = read.await??;
+    let mut rest = metadata.clone();
+    rest.changes.retain(|it| !MetadataEntries::is_of_users(it));
+    if let Some(snapshot) = &mut rest.snapshot {
+        snapshot.entries.retain(|it| !MetadataEntries::is_of_users(it));
+        snapshot.revoked.clear();
+    }
+    if rest != metadata && !needs_users(owner, from).await? {
+        metadata = Metadata { without_users: true, ..rest };
+    }
+    Ok(metadata.encode_to_vec().into())
+}
+
+/// True if the schedule backs up users here, or a backup has them that the segment after `from` continues.
+async fn needs_users<E: Engine>(owner: &Owner<'_, E>, from: u64) -> Result<bool> {
+    let &Owner { placement, storage, location } = owner;
+    let schedule = placement.read_state(|state| state.backup_schedule().cloned())?;
+    if schedule.is_some_and(|it| it.location == location && !it.without_users) {
+        return Ok(true);
+    }
+    // A backup gets its timestamp and writes its plan under this lock, so none within the segment is missed.
+    let _catalog = placement.job_host().catalog(location).lock_owned().await;
+    let (history, mut before) = (owner.look(false).await?, u64::MAX);
+    while let Some(Entry { id, state }) = storage.newest_before(before, &|it| it.history() == Some(history)).await? {
+        let (cluster, is_base) = match state {
+            nokv_backup::State::Unfinished(run) => (run.cluster, false),
+            _ => storage.manifest(id).await.map(|it| (it.cluster.clone(), it.consistent_from() <= from))?,
+        };
+        if cluster.access.is_some() || is_base {
+            return Ok(cluster.access.is_some());
+        }
+        before = id;
+    }
+    Ok(false)
 }

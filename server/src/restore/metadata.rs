@@ -1,5 +1,5 @@
 //! Users, roles, tokens and keyspaces at the moment that is restored: the backup's, with the changes in the log.
-//! Segments that were written below cluster version 0.4 have none, so the result says which moment it is of.
+//! Segments may lack users, and below cluster version 0.4 have none, so the result says which moment it is of.
 
 use bytes::Bytes;
 use nokv_backup::{ClusterMetadata, Manifest};
@@ -13,14 +13,26 @@ use super::{RestoreError, Result};
 /// The metadata at `to` or as near below it as `logged` allows, and its timestamp. `logged` has the start and the
 /// metadata of each segment after `base`. A backup without users stays without them.
 pub(super) fn replay(base: &Manifest, logged: &[(u64, Bytes)], to: u64) -> Result<(ClusterMetadata, u64)> {
+    let (all, reached) = apply(base, logged, to, false)?;
+    if base.cluster.access.is_none() {
+        return Ok((all, reached));
+    }
+    let (of_users, reached) = apply(base, logged, to, true)?;
+    Ok((ClusterMetadata { access: of_users.access, ..all }, reached))
+}
+
+/// With `needs_users`, a segment without users is a gap.
+fn apply(base: &Manifest, logged: &[(u64, Bytes)], to: u64, needs_users: bool) -> Result<(ClusterMetadata, u64)> {
     let invalid = || RestoreError::Refused("the log's users and keyspaces are invalid, or from a newer version".into());
     let (cluster, mut reached) = (&base.cluster, base.timestamp);
     let table = AccessTable { enabled: cluster.access_enabled, ..cluster.access.clone().unwrap_or_default() };
     let of_base = MetadataEntries::of(&table, &cluster.keyspaces);
     let mut entries = of_base.clone();
     for (from, encoded) in logged.iter().filter(|(_, encoded)| !encoded.is_empty()) {
-        let Metadata { timestamp, changes, snapshot, .. } = Metadata::decode(encoded.clone()).map_err(|_| invalid())?;
+        let Metadata { timestamp, changes, snapshot, without_users, .. } =
+            Metadata::decode(encoded.clone()).map_err(|_| invalid())?;
         match snapshot {
+            _ if without_users && needs_users => continue,
             Some(snapshot) => (entries, reached) = (MetadataEntries::from_wire(&snapshot.entries), *from),
             None if *from > reached => continue,
             None => {}

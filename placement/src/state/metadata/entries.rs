@@ -42,6 +42,11 @@ impl MetadataEntries {
         Self(entries.map(|(key, value)| (key, value.into())).collect())
     }
 
+    /// True if `entry` is a user, a role or a token.
+    pub fn is_of_users(entry: &MetadataEntry) -> bool {
+        matches!(kind_of(&entry.key), Some(Kind::Role | Kind::User | Kind::Token))
+    }
+
     /// The entries of a snapshot.
     pub fn from_wire(entries: &[MetadataEntry]) -> Self {
         Self(entries.iter().filter_map(|it| Some((it.key.clone(), it.value.clone()?))).collect())

@@ -75,7 +75,7 @@ impl State {
         let revoked = tokens.map(|it| it.key.clone()).filter(|key| !entries.0.contains_key(key)).collect();
         let received_from = self.metadata.received.from;
         let snapshot = Some(MetadataSnapshot { entries: entries.into_wire(), revoked, received_from });
-        Ok(Metadata { cluster_id: self.cluster_id(), after_ts, timestamp, changes, snapshot })
+        Ok(Metadata { cluster_id: self.cluster_id(), after_ts, timestamp, changes, snapshot, without_users: false })
     }
 
     /// No change above this timestamp was removed.

@@ -162,6 +162,20 @@ fn write_back(file: &File) -> io::Result<()> {
     file.sync_data()
 }
 
+/// The mount point above `folder`, with its inode. Device numbers differ between the clients of NFS.
+fn mount(folder: &Path) -> io::Result<Option<String>> {
+    let existing = folder.ancestors().find_map(|it| if_found(fs::canonicalize(it)).transpose()).transpose()?;
+    let (mut device, mut top) = (None, None);
+    for path in existing.iter().flat_map(|it| it.ancestors()) {
+        let found = fs::metadata(path)?;
+        if *device.get_or_insert(found.dev()) != found.dev() {
+            break;
+        }
+        top = Some(format!("{} {}", path.display(), found.ino()));
+    }
+    Ok(top)
+}
+
 fn list(folder: &Path, progress: Progress<'_>) -> io::Result<Listing> {
     let mut listing = Listing::default();
     for entry in if_found(fs::read_dir(folder))?.into_iter().flatten() {
@@ -211,6 +225,10 @@ impl Target for DirectoryTarget {
 
     fn list<'a>(&'a self, folder: &'a str) -> BoxFuture<'a, Result<Listing>> {
         Box::pin(self.call(folder, |_, path, progress| list(path, progress)))
+    }
+
+    fn mount<'a>(&'a self, folder: &'a str) -> BoxFuture<'a, Result<Option<String>>> {
+        Box::pin(self.call(folder, |_, path, _| mount(path)))
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {

@@ -130,6 +130,10 @@ impl Target for Below {
         Box::pin(async move { self.target.list(&format!("{}{folder}", self.folder)).await })
     }
 
+    fn mount<'a>(&'a self, folder: &'a str) -> Call<'a, Option<String>> {
+        Box::pin(async move { self.target.mount(&format!("{}{folder}", self.folder)).await })
+    }
+
     fn delete<'a>(&'a self, name: &'a str) -> Call<'a, ()> {
         Box::pin(async move { self.target.delete(&format!("{}{name}", self.folder)).await })
     }

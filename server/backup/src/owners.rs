@@ -194,9 +194,11 @@ impl Storage {
         let mut earlier = Vec::from_iter(owners.0.iter().filter(|it| it.history == claim.history));
         earlier.sort();
         earlier.pop();
-        for old in earlier {
-            // It does no harm, and the next claim tries again.
-            let _ = self.target.delete(&old.name()).await;
+        for old in earlier.into_iter().rev() {
+            // It does no harm, and the next claim tries again. A location may deny all deletions.
+            if self.target.delete(&old.name()).await.is_err() {
+                break;
+            }
         }
         Ok(())
     }

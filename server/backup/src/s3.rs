@@ -228,6 +228,10 @@ impl Target for S3Target {
         })
     }
 
+    fn mount<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Result<Option<String>>> {
+        Box::pin(async { Ok(Some("s3".to_owned())) })
+    }
+
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let request = self.request(name).await?;

@@ -28,6 +28,12 @@ pub trait Target: Send + Sync {
 
     /// Deletes a file, if it exists.
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>>;
+
+    /// Describes the file system that has or would have `folder`. It changes when a mount is lost. `None` if unknown.
+    #[doc(hidden)]
+    fn mount<'a>(&'a self, _folder: &'a str) -> BoxFuture<'a, Result<Option<String>>> {
+        Box::pin(async { Ok(None) })
+    }
 }
 
 /// True if `path` cannot lead out of the folder to which it is relative.

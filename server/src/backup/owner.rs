@@ -69,9 +69,25 @@ impl<E: Engine> Owner<'_, E> {
             return Ok(self.placement.cluster_id());
         };
         let former = owners.current().map(|it| it.cluster_id).filter(|&id| id != claim.cluster_id);
+        let outer = self.enclosing();
+        let outer = Vec::from_iter(outer.iter().map(|(location, storage)| Owner { storage, location, ..*self }));
+        // A new folder has no identity yet.
+        if claimant.known.is_none() && !take_over {
+            for outer in &outer {
+                if matches!(outer.mounts().await?, (Some(known), Some(found)) if known != found) {
+                    return Err(BackupError::Failed(outer.explain(Denied::Replaced)));
+                }
+            }
+        }
         let started = async {
             self.check_stores().await?;
-            self.store(take_over).await
+            let history = self.store(take_over).await?;
+            for outer in &outer {
+                if take_over || outer.mounts().await?.0.is_none() {
+                    outer.note_mount().await?;
+                }
+            }
+            self.note_mount().await.map(|()| history)
         };
         match started.await {
             // The owner of a full location must be able to shorten its retention.
@@ -142,7 +158,47 @@ impl<E: Engine> Owner<'_, E> {
         let owners = self.storage.owners().await?;
         // The identity is recorded after a claim is written, and the lineage before.
         claimant.lineage = self.placement.read_state(|state| state.lineage().clone())?;
-        Ok(self.storage.claim_for(&owners, &claimant).await?.map(|claim| Some(Needed { claim, claimant, owners })))
+        let mut claim = self.storage.claim_for(&owners, &claimant).await?;
+        if claim == Err(Denied::Replaced) && self.may_begin_anew().await? {
+            claimant.known = None;
+            claim = self.storage.claim_for(&owners, &claimant).await?;
+        }
+        Ok(claim.map(|claim| Some(Needed { claim, claimant, owners })))
+    }
+
+    /// True if no mount was lost, and no schedule or log waits for the former files to return.
+    async fn may_begin_anew(&self) -> Result<bool> {
+        let schedule = self.placement.read_state(|state| state.backup_schedule().cloned())?;
+        if schedule.is_some_and(|it| it.location == self.location)
+            || self.placement.running_log_in(self.location)?.is_some()
+        {
+            return Ok(false);
+        }
+        let (known, found) = self.mounts().await?;
+        Ok(known.is_some() && known == found)
+    }
+
+    /// The allowed locations of which this one is a folder.
+    fn enclosing(&self) -> Vec<(&str, Storage)> {
+        let locations = self.placement.job_host().locations.lock().clone();
+        let urls = self.location.rmatch_indices('/').filter_map(|(at, _)| self.location.get(..at));
+        urls.map_while(|url| Some((url, locations.open(url).ok()?))).collect()
+    }
+
+    async fn note_mount(&self) -> Result<()> {
+        let ((known, found), key) = (self.mounts().await?, !self.url_hash());
+        if let Some(mount) = found.filter(|_| known != found) {
+            self.placement
+                .change_jobs(move |state, _, batch| Ok(state.put_backup_location(key, mount, batch)?))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Hashes of the mount on which the location was last used, and of its present one.
+    async fn mounts(&self) -> Result<(Option<u64>, Option<u64>)> {
+        let found = self.storage.target.mount("owners").await?.map(|mount| xxh3_64(mount.as_bytes()));
+        Ok((self.placement.read_state(|state| state.backup_location(!self.url_hash()))?, found))
     }
 
     fn url_hash(&self) -> u64 {

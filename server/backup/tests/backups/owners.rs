@@ -1,7 +1,12 @@
 //! Who may write to a location, and in which history.
 //! The clusters are only their lineages.
 
-use nokv_backup::{Claimant, Denied, Manifest, Part, Storage};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use nokv_backup::{Claimant, Denied, Error, Listing, Manifest, MemoryTarget, Part, Storage, Target};
 use nokv_proto::history::{Cause, History};
 
 use crate::{in_memory, key, write_sample, write_sample_log};
@@ -102,5 +107,39 @@ async fn a_copy_of_the_disks_never_shares_a_history_with_its_original() {
         for _ in 0..3 {
             assert_eq!([claim(&storage, first).await, claim(&storage, second).await], [Ok(7), Ok(id)]);
         }
+    }
+}
+
+#[tokio::test]
+async fn a_claim_stops_deleting_earlier_ones_at_the_first_error() {
+    let ((target, storage), mut cluster) = (in_memory(None), cluster(7));
+    claim(&storage, &mut cluster).await.unwrap();
+    let denying = Storage::new(Arc::new(AppendOnly(target.clone(), AtomicU64::new(10))), None);
+    for _ in 0..10 {
+        claim(&denying, &mut cluster).await.unwrap();
+    }
+    claim(&storage, &mut cluster).await.unwrap();
+    assert_eq!(target.names().len(), 2);
+}
+
+/// Denies so many deletions, and panics at the next.
+struct AppendOnly(MemoryTarget, AtomicU64);
+
+impl Target for AppendOnly {
+    fn put<'a>(&'a self, name: &'a str, content: Bytes) -> BoxFuture<'a, Result<(), Error>> {
+        self.0.put(name, content)
+    }
+
+    fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Bytes, Error>> {
+        self.0.get(name)
+    }
+
+    fn list<'a>(&'a self, folder: &'a str) -> BoxFuture<'a, Result<Listing, Error>> {
+        self.0.list(folder)
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+        assert!(self.1.fetch_sub(1, Ordering::SeqCst) > 0, "too many deletions");
+        Box::pin(async move { Err(Error::unusable(name, "denied")) })
     }
 }

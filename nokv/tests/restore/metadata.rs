@@ -8,7 +8,8 @@ use tempfile::TempDir;
 use super::cluster::Cluster;
 use crate::harness::{Certificates, until};
 
-#[tokio::test]
+// The connection must answer the node's pings while a command blocks this thread.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_moment_has_its_users_and_keyspaces_and_the_raw_keys_of_the_last_backup() {
     let (certificates, backups) = (Certificates::new(), TempDir::new().unwrap());
     let source = Cluster::start(&certificates, backups.path(), 1);
@@ -35,6 +36,7 @@ async fn a_moment_has_its_users_and_keyspaces_and_the_raw_keys_of_the_last_backu
     expire_in(20_000).await;
     assert!(copies_raw_keys(), "only an expiry has changed");
     let (last, raw) = (back_up(), client.raw_scan(ScanRange::all(), 100).await.unwrap());
+    assert_eq!(source.json("backup verify")["without_raw_keys"], serde_json::json!([]));
 
     for change in ["token revoke revoked", "keyspace create payroll", "auth enable"] {
         source.does(change);

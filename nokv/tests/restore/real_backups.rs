@@ -152,10 +152,12 @@ fn retention_keeps_the_backup_of_an_unfinished_restore() {
     let list = list_when(&cluster, |list| list["backups"][3]["state"] == "complete");
     cluster.does("backup schedule remove");
     let [first, second] = [0, 1].map(|at| &list["backups"][at]["id"]);
-    for file in std::fs::read_dir(backups.path().join(format!("backups/{second}/data"))).unwrap() {
-        std::fs::write(file.unwrap().path(), "").unwrap();
-    }
+    let files = std::fs::read_dir(backups.path().join(format!("backups/{second}/data"))).unwrap();
+    let files = Vec::from_iter(files.map(|it| it.unwrap().path()).map(|path| (std::fs::read(&path).unwrap(), path)));
+    files.iter().for_each(|(_, path)| std::fs::write(path, "").unwrap());
     cluster.stops(&format!("restore --keyspace a --as b --backup {second}"), "is damaged");
+    // A damaged backup would not replace the first.
+    files.iter().for_each(|(content, path)| std::fs::write(path, content).unwrap());
     cluster.does("backup schedule set --every 1d --keep 1s");
     assert_eq!(&list_when(&cluster, |list| &list["backups"][0]["id"] != first)["backups"][0]["id"], second);
 }

@@ -1,12 +1,12 @@
 //! Which backups retention or an administrator may delete, and deleting them.
-//! Each decision reads the catalog once. Only an intact backup takes the place of another.
+//! Each decision reads the catalog once. A backup takes the place of another only after all its files were read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::intact::IsDamaged;
 use crate::run::run_folder;
 use crate::storage::BACKUPS;
-use crate::{Catalog, Entry, Error, Result, Run, State, Storage, Summary, manifest_name};
+use crate::{Catalog, Entry, Error, ReadBack, Result, Run, State, Storage, Summary, manifest_name};
 
 /// Backups that may be deleted.
 #[derive(Clone, Debug)]
@@ -24,25 +24,44 @@ impl Deletion {
         self.catalog.intact().into_iter().filter(|entry| !doomed.contains(&entry.id)).collect()
     }
 
-    /// Refuses to delete an intact backup whose successors are all broken.
-    fn check_successors(&self) -> Result<()> {
+    /// The backups that take the place of the complete ones in `ids`: the later ones of their history up to `cutoff`,
+    /// and the next after them all. If there is none, it is the last earlier one.
+    fn replacements(&self, cutoff: u64) -> BTreeSet<u64> {
+        let is_doomed = |it: &&Entry| matches!(it.state, State::Complete(_)) && self.ids.contains(&it.id);
+        let doomed = Vec::from_iter(self.catalog.entries.iter().filter(is_doomed));
+        let (Some(first), Some(last)) = (doomed.first(), doomed.last()) else { return BTreeSet::new() };
+        let kept = Vec::from_iter(self.remaining().iter().filter(|it| it.history() == last.history()).map(|it| it.id));
+        // A backup is no better than its parent.
+        let next = kept.iter().find(|&&id| id > last.id).or(kept.last().filter(|&&id| id != first.parent()));
+        kept.iter().filter(|id| (first.id..=cutoff).contains(id)).chain(next).copied().collect()
+    }
+
+    /// Refuses to delete an intact backup if all newer ones of its history are broken, or all others.
+    fn check_remaining(&self) -> Result<()> {
         let Self { ids, catalog } = self;
         let Some(last) = catalog.intact().into_iter().rfind(|entry| ids.contains(&entry.id)) else { return Ok(()) };
-        let succeeds = |it: &&Entry| it.id > last.id && it.history() == last.history() && !ids.contains(&it.id);
-        match catalog.entries.iter().filter(succeeds).find_map(|entry| catalog.broken.get_key_value(&entry.id)) {
-            Some((newer, error)) if !self.remaining().iter().any(|entry| succeeds(&entry)) => {
-                Err(Error::Refused(format!(
-                    "cannot delete backup {}: no newer backup is intact ({error}); create a backup, or delete backup \
-                 {newer} first",
+        for (after, which) in [(last.id, "newer"), (0, "other")] {
+            let counts = |it: &&Entry| it.id > after && it.history() == last.history() && !ids.contains(&it.id);
+            let broken =
+                catalog.entries.iter().filter(counts).find_map(|entry| catalog.broken.get_key_value(&entry.id));
+            if let Some((other, error)) = broken.filter(|_| !self.remaining().iter().any(|entry| counts(&entry))) {
+                return Err(Error::Refused(format!(
+                    "cannot delete backup {}: no {which} backup is intact ({error}); create a backup, or delete backup \
+                     {other} first",
                     last.id
-                )))
+                )));
             }
-            _ => Ok(()),
         }
+        Ok(())
     }
 }
 
 impl Entry {
+    /// The parent of a complete backup, or 0.
+    pub(crate) fn parent(&self) -> u64 {
+        if let State::Complete(backup) = self.state { backup.parent } else { 0 }
+    }
+
     /// True if it needs one of `ids`, or may need one because its manifest cannot be read.
     fn may_need(&self, ids: &BTreeSet<u64>) -> bool {
         match &self.state {
@@ -100,12 +119,12 @@ fn deleting_name(id: u64) -> String {
 impl Storage {
     /// The result of [`expired`], without the backups that a log needs to restore a moment after `cutoff`.
     pub async fn expired(&self, cluster_id: u64, cutoff: u64) -> Result<Vec<u64>> {
-        Ok(self.plan_retention(cluster_id, cutoff, true, &|_| false).await?.ids)
+        Ok(self.plan_retention(cluster_id, cutoff, true, &|_| false, &mut ReadBack::new(self)).await?.ids)
     }
 
     /// As [`Storage::expired`], for a location without a schedule: the backups of an earlier schedule are kept.
     pub async fn expired_automatic(&self, cluster_id: u64, cutoff: u64) -> Result<Vec<u64>> {
-        Ok(self.plan_retention(cluster_id, cutoff, false, &|_| false).await?.ids)
+        Ok(self.plan_retention(cluster_id, cutoff, false, &|_| false, &mut ReadBack::new(self)).await?.ids)
     }
 
     /// What retention deletes.
@@ -116,6 +135,7 @@ impl Storage {
         cutoff: u64,
         has_schedule: bool,
         is_damaged: IsDamaged<'_>,
+        read_back: &mut ReadBack<'_>,
     ) -> Result<Deletion> {
         let mut catalog = Catalog { entries: self.backups().await?, broken: BTreeMap::new() };
         for entry in &mut catalog.entries {
@@ -125,13 +145,18 @@ impl Storage {
                 *scheduled &= has_schedule;
             }
         }
-        let mut ids = self.expired_among(&catalog, cluster_id, cutoff).await?;
         // Files are looked for only when something is to be given up.
-        if !ids.is_empty() {
-            catalog = self.catalog(catalog.entries, is_damaged).await?;
-            ids = self.expired_among(&catalog, cluster_id, cutoff).await?;
+        if self.expired_among(&catalog, cluster_id, cutoff).await?.is_empty() {
+            return Ok(Deletion { ids: Vec::new(), catalog });
         }
-        Ok(Deletion { ids, catalog })
+        let mut deletion = Deletion { ids: Vec::new(), catalog: self.catalog(catalog.entries, is_damaged).await? };
+        loop {
+            deletion.ids = self.expired_among(&deletion.catalog, cluster_id, cutoff).await?;
+            let kept = deletion.replacements(cutoff);
+            if !read_back.finds_damage(&mut deletion.catalog, kept).await? {
+                return Ok(deletion);
+            }
+        }
     }
 
     async fn expired_among(&self, catalog: &Catalog, cluster_id: u64, cutoff: u64) -> Result<Vec<u64>> {
@@ -201,7 +226,7 @@ impl Storage {
 
     /// As [`Storage::delete`], but gives up the intervals of logs that end at or before `cutoff`.
     pub async fn delete_before(&self, id: u64, with_dependents: bool, cutoff: u64) -> Result<Vec<u64>> {
-        let deletion = self.plan_deletion(id, with_dependents, cutoff, &|_| false).await?;
+        let deletion = self.plan_deletion(id, with_dependents, cutoff, &|_| false, &mut ReadBack::new(self)).await?;
         for &id in &deletion.ids {
             self.delete_planned(&deletion, id).await?;
         }
@@ -216,6 +241,7 @@ impl Storage {
         with_dependents: bool,
         cutoff: u64,
         is_damaged: IsDamaged<'_>,
+        read_back: &mut ReadBack<'_>,
     ) -> Result<Deletion> {
         let catalog = self.catalog(self.backups().await?, is_damaged).await?;
         if catalog.entries.iter().all(|entry| entry.id != id) {
@@ -241,14 +267,24 @@ impl Storage {
                 }
             }
         }
-        if let Some(base) = self.needed_by_log(&catalog.intact(), &doomed, cutoff).await? {
+        let mut deletion = Deletion { ids: doomed.iter().rev().copied().collect(), catalog };
+        loop {
+            let mut ids = deletion.replacements(0);
+            // If it is damaged too, there is no reason to keep it.
+            if deletion.check_remaining().is_err() {
+                ids.extend(&doomed);
+            }
+            if !read_back.finds_damage(&mut deletion.catalog, ids).await? {
+                break;
+            }
+        }
+        if let Some(base) = self.needed_by_log(&deletion.catalog.intact(), &doomed, cutoff).await? {
             return Err(Error::Refused(format!(
                 "cannot delete backup {id}: the log backup cannot be restored without backup {base}; create a backup \
                  and wait until the log's checkpoint passes it, or stop the log backup and use --with-log"
             )));
         }
-        let deletion = Deletion { ids: doomed.into_iter().rev().collect(), catalog };
-        deletion.check_successors().map(|()| deletion)
+        deletion.check_remaining().map(|()| deletion)
     }
 
     /// False if a backup that was to remain has been deleted since the decision.

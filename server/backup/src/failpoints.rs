@@ -11,3 +11,5 @@ pub const CONTINUE_ENDED_HISTORY: &str = "backup: continue an ended history";
 pub const PREFER_LONGEST_SEGMENT: &str = "backup: prefer the longest segment";
 /// A backup with a manifest is taken for intact.
 pub const TRUST_MANIFESTS: &str = "backup: do not look for data files";
+/// A backup takes the place of another without being read.
+pub const TRUST_CONTENT: &str = "backup: do not read the backup that is kept";

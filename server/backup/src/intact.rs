@@ -1,13 +1,13 @@
-//! Whether backups have all their files. A manifest alone does not make a backup usable.
-//! Data files are looked for with one listing for each folder, and are not read.
+//! Whether backups are intact. A manifest alone does not make a backup usable.
+//! Data files are looked for with one listing for each folder. They are read only before a deletion.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::try_join_all;
+use futures_util::future::{BoxFuture, try_join_all};
 use nokv_engine::failpoint;
 
 use crate::catalog::READS_MAX;
-use crate::failpoints::TRUST_MANIFESTS;
+use crate::failpoints::{TRUST_CONTENT, TRUST_MANIFESTS};
 use crate::{Entry, Error, FileInfo, Manifest, Result, State, Storage, manifest_name};
 
 /// Tells by its name whether a file was found damaged.
@@ -18,7 +18,7 @@ pub(crate) type IsDamaged<'a> = &'a (dyn Fn(&str) -> bool + Sync);
 pub struct Catalog {
     /// Oldest first.
     pub entries: Vec<Entry>,
-    /// The complete backups that lack a file, or depend on one that does.
+    /// The complete backups with a missing or damaged file, and those that depend on them.
     pub broken: BTreeMap<u64, Error>,
 }
 
@@ -27,6 +27,63 @@ impl Catalog {
     pub fn intact(&self) -> Vec<Entry> {
         let is_intact = |it: &&Entry| matches!(it.state, State::Complete(_)) && !self.broken.contains_key(&it.id);
         self.entries.iter().filter(is_intact).cloned().collect()
+    }
+}
+
+type ReadFile<'a> = Box<dyn Fn(FileInfo) -> BoxFuture<'a, Result<()>> + Send + Sync + 'a>;
+
+/// Reads the backups on which a deletion relies, each at most once.
+pub struct ReadBack<'a> {
+    storage: &'a Storage,
+    read: ReadFile<'a>,
+    defects: BTreeMap<u64, Option<Error>>,
+}
+
+impl std::fmt::Debug for ReadBack<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ReadBack").finish_non_exhaustive()
+    }
+}
+
+impl<'a> ReadBack<'a> {
+    /// Verifies files on the calling thread.
+    pub fn new(storage: &'a Storage) -> Self {
+        Self::with(storage, Box::new(move |file| Box::pin(async move { storage.read_data(&file).await.map(drop) })))
+    }
+
+    /// Verifies files with `read`.
+    pub fn with(storage: &'a Storage, read: ReadFile<'a>) -> Self {
+        Self { storage, read, defects: BTreeMap::new() }
+    }
+
+    /// Reads the backups `ids` and those that they depend on. True if it has added any to the broken ones.
+    pub(crate) async fn finds_damage(&mut self, catalog: &mut Catalog, mut ids: BTreeSet<u64>) -> Result<bool> {
+        let parents = Vec::from_iter(catalog.intact().iter().map(|entry| (entry.id, entry.parent())));
+        for &(id, parent) in parents.iter().rev() {
+            ids.extend(ids.contains(&id).then_some(parent));
+        }
+        let known = catalog.broken.len();
+        for (id, parent) in parents {
+            let mut found = catalog.broken.get(&parent).cloned();
+            if found.is_none() && ids.contains(&id) && !failpoint::is_on(TRUST_CONTENT) {
+                found = match self.defects.get(&id) {
+                    Some(found) => found.clone(),
+                    None => defect(self.read_files(id).await)?,
+                };
+                self.defects.insert(id, found.clone());
+            }
+            catalog.broken.extend(found.map(|error| (id, error)));
+        }
+        Ok(catalog.broken.len() > known)
+    }
+
+    async fn read_files(&self, id: u64) -> Result<()> {
+        for part in self.storage.manifest(id).await?.parts {
+            if let Some(file) = part.file {
+                (self.read)(file).await?;
+            }
+        }
+        Ok(())
     }
 }
 

@@ -25,7 +25,7 @@
 //! | `run.rs` | the progress of an unfinished backup |
 //! | `cancelled.rs` | the backups that were given up while unfinished |
 //! | `catalog.rs`, `chain.rs` | list and verify; a backup with those that it depends on |
-//! | `intact.rs`, `deletion.rs` | whether backups have their files; retention and deletion |
+//! | `intact.rs`, `deletion.rs` | whether backups are intact; retention and deletion |
 //! | `owners.rs` | the identity of a location, its owner and its histories |
 //! | `private_tmp.rs` | directories that systemd erases |
 //! | `failpoints.rs` | planted bugs |
@@ -36,7 +36,7 @@
 //! # Invariants
 //! 1. No byte of a file is returned before its checksum, which covers its name, is verified.
 //! 2. The parts of a manifest cover the key space exactly once.
-//! 3. A backup is deleted only after all that depend on it.
+//! 3. A backup is deleted only after all that depend on it, and after the backup that takes its place was read.
 //! 4. Credentials and encryption keys appear in no error and no `Debug` output.
 //!
 //! # Deliberately absent
@@ -86,9 +86,11 @@ pub use directory::DirectoryTarget;
 pub use envelope::{EncryptionKey, seal, unseal};
 pub use error::{Error, Result};
 #[doc(hidden)]
-pub use intact::Catalog;
+pub use intact::{Catalog, ReadBack};
 pub use location::{Location, Locations};
 pub use log_catalog::{StoppedLog, Window};
+#[doc(hidden)]
+pub use manifest::Extension;
 pub use manifest::{ClusterMetadata, Manifest, Part, gaps, is_before_end, overlap};
 pub use memory::MemoryTarget;
 #[doc(hidden)]

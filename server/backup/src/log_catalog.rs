@@ -34,7 +34,8 @@ fn is_doomed(listed: &Listed, oldest: Option<u64>, stopped_at: u64) -> bool {
 
 impl Storage {
     /// The clusters that have a log here.
-    pub(crate) async fn log_clusters(&self) -> Result<Vec<u64>> {
+    #[doc(hidden)]
+    pub async fn log_clusters(&self) -> Result<Vec<u64>> {
         Ok(self.target.list(LOGS).await?.folders.iter().filter_map(|folder| folder.parse().ok()).collect())
     }
 
@@ -147,6 +148,15 @@ impl Storage {
             deleted += self.prune_log(&log, oldest, stopped_at).await?;
         }
         Ok(deleted)
+    }
+
+    /// The same for retention: only in `history`, and not past `cutoff`, since a backup that is missing may return.
+    #[doc(hidden)]
+    pub async fn prune_expired_log(&self, history: u64, cutoff: u64) -> Result<u64> {
+        match self.prunable(&[], &[]).await?.into_iter().find(|(log, ..)| log.cluster_id == history) {
+            Some((log, Some(oldest), _)) => self.prune_log(&log, Some(oldest.min(cutoff)), 0).await,
+            _ => Ok(0),
+        }
     }
 
     /// The number of segments that [`Storage::prune_logs`] would delete `without` these backups.

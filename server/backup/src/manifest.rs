@@ -33,6 +33,27 @@ pub struct Manifest {
     pub automatic: bool,
 }
 
+/// Further fields of a manifest, which release 0.3 ignores. A plan has the first of them.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct Extension {
+    /// Raw keys are compared by their digests. Otherwise only a full backup has any.
+    #[prost(bool, tag = "15")]
+    pub compares_raw: bool,
+    /// The generation of the cluster's lineage.
+    #[prost(uint64, tag = "16")]
+    pub generation: u64,
+    /// The cluster from whose backup this cluster was restored, or 0.
+    #[prost(uint64, tag = "17")]
+    pub restored_cluster: u64,
+}
+
+impl Extension {
+    /// The payload of a plan or a manifest.
+    pub(crate) fn after(self, message: &impl Message) -> Vec<u8> {
+        [message.encode_to_vec(), self.encode_to_vec()].concat()
+    }
+}
+
 /// One key range of a backup, read from one view.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Part {

@@ -8,11 +8,13 @@
 
 use std::collections::BTreeMap;
 
-use prost::Message;
+use futures_util::future::try_join_all;
+use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::catalog::READS_MAX;
 use crate::run::run_folder;
-use crate::{Chain, Error, Part, Record, Result, Storage, manifest_name};
+use crate::{Chain, Extension, Manifest, Part, Record, Result, Storage, manifest_name};
 
 const IN_INCREMENT: &str = "-raw";
 const IN_FULL: &str = "-sum";
@@ -68,38 +70,39 @@ impl Chain {
     }
 }
 
-/// A further field of a plan and of a manifest.
-#[derive(Clone, PartialEq, Message)]
-struct Extension {
-    /// Raw keys are compared by their digests. Otherwise only a full backup has any.
-    #[prost(bool, tag = "15")]
-    compares_raw: bool,
-}
-
-/// The payload of a plan or a manifest.
-pub(crate) fn extended(message: &impl Message, compares_raw: bool) -> Vec<u8> {
-    [message.encode_to_vec(), Extension { compares_raw }.encode_to_vec()].concat()
-}
-
 #[doc(hidden)]
 impl Storage {
     /// True if the unfinished backup `id` compares raw keys.
     pub async fn compares_raw(&self, id: u64) -> Result<bool> {
-        self.is_extended(&format!("{}/plan", run_folder(id))).await
+        Ok(self.extension_in(&format!("{}/plan", run_folder(id))).await?.compares_raw)
     }
 
     /// The newest backup of `chain` that has read the raw keys.
     pub async fn raw_timestamp(&self, chain: &Chain) -> Result<u64> {
         for manifest in chain.manifests.iter().rev() {
-            if manifest.parent == 0 || self.is_extended(&manifest_name(manifest.timestamp)).await? {
+            if manifest.parent == 0 || self.extension(manifest.timestamp).await?.compares_raw {
                 return Ok(manifest.timestamp);
             }
         }
         Ok(0)
     }
 
-    async fn is_extended(&self, name: &str) -> Result<bool> {
-        let extension = Extension::decode(self.read(name).await?);
-        Ok(extension.map_err(|error| Error::damaged(name, error.to_string()))?.compares_raw)
+    /// Those of the backups `ids` that are incremental and have not read the raw keys. Damaged ones are skipped.
+    pub async fn without_raw_keys(&self, ids: &[u64]) -> Result<Vec<u64>> {
+        let mut found = Vec::new();
+        for chunk in ids.chunks(READS_MAX) {
+            let lacks = try_join_all(Vec::from_iter(chunk.iter().map(|&id| self.lacks_raw_keys(id)))).await?;
+            found.extend(chunk.iter().zip(lacks).filter_map(|(&id, lacks)| lacks.then_some(id)));
+        }
+        Ok(found)
+    }
+
+    async fn lacks_raw_keys(&self, id: u64) -> Result<bool> {
+        match self.read(&manifest_name(id)).await {
+            Ok(payload) => Ok(Extension::decode(payload.clone()).is_ok_and(|it| !it.compares_raw)
+                && Manifest::decode(payload).is_ok_and(|it| it.parent != 0)),
+            Err(error) if error.is_retryable() => Err(error),
+            Err(_) => Ok(false),
+        }
     }
 }

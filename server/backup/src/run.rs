@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use prost::Message;
 
 use crate::storage::BACKUPS;
-use crate::{ClusterMetadata, Error, Part, Result, Storage, data_name, is_before_end};
+use crate::{ClusterMetadata, Error, Extension, Part, Result, Storage, data_name, is_before_end};
 
 /// The plan of a backup.
 #[derive(Clone, PartialEq, Message)]
@@ -51,7 +51,8 @@ impl Storage {
     #[doc(hidden)]
     pub async fn begin_with(&self, run: &Run, compares_raw: bool) -> Result<()> {
         self.reuse(run.timestamp).await?;
-        self.write(&format!("{}/plan", run_folder(run.timestamp)), &crate::raw::extended(run, compares_raw)).await
+        let payload = Extension { compares_raw, ..Extension::default() }.after(run);
+        self.write(&format!("{}/plan", run_folder(run.timestamp)), &payload).await
     }
 
     /// The plan of the unfinished backup `id`.

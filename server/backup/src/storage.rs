@@ -5,8 +5,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use prost::Message as _;
 
-use crate::{DataFile, EncryptionKey, Error, FileInfo, Manifest, Record, Result, Target, seal, unseal};
+use crate::{DataFile, EncryptionKey, Error, Extension, FileInfo, Manifest, Record, Result, Target, seal, unseal};
 
 pub(crate) const BACKUPS: &str = "backups";
 
@@ -72,15 +73,15 @@ impl Storage {
 
     /// Writes a manifest, after which the backup exists.
     pub async fn write_manifest(&self, manifest: &Manifest) -> Result<()> {
-        self.write_manifest_with(manifest, false).await
+        self.write_manifest_with(manifest, Extension::default()).await
     }
 
-    /// The same, and whether the backup has compared raw keys.
+    /// The same, with further fields.
     #[doc(hidden)]
-    pub async fn write_manifest_with(&self, manifest: &Manifest, compares_raw: bool) -> Result<()> {
+    pub async fn write_manifest_with(&self, manifest: &Manifest, extension: Extension) -> Result<()> {
         let name = manifest_name(manifest.timestamp);
         manifest.check(&name)?;
-        self.write(&name, &crate::raw::extended(manifest, compares_raw)).await
+        self.write(&name, &extension.after(manifest)).await
     }
 
     /// Reads and verifies the manifest of the backup `id`.
@@ -91,6 +92,16 @@ impl Storage {
             return Err(Error::damaged(&name, "it describes another backup"));
         }
         Ok(manifest)
+    }
+
+    /// The further fields of that manifest.
+    #[doc(hidden)]
+    pub async fn extension(&self, id: u64) -> Result<Extension> {
+        self.extension_in(&manifest_name(id)).await
+    }
+
+    pub(crate) async fn extension_in(&self, name: &str) -> Result<Extension> {
+        Extension::decode(self.read(name).await?).map_err(|error| Error::damaged(name, error.to_string()))
     }
 
     /// Deletes the files in `folder` for whose full name `keep` is false.

@@ -12,6 +12,14 @@ const PROBLEMS_MAX: usize = 1_000;
 /// # Errors
 /// If the location is not available, or no backup can be read because the key is missing or wrong.
 pub async fn list(storage: &Storage) -> Result<ListBackupsResponse> {
+    list_with(storage, &|_| false).await
+}
+
+/// The same, after reading the files again that were found damaged.
+pub(super) async fn list_with(
+    storage: &Storage,
+    is_damaged: &(dyn Fn(&str) -> bool + Sync),
+) -> Result<ListBackupsResponse> {
     let entries = storage.backups().await?;
     if !entries.iter().any(|entry| matches!(entry.state, State::Complete(_) | State::Unfinished(_))) {
         for entry in &entries {
@@ -20,7 +28,7 @@ pub async fn list(storage: &Storage) -> Result<ListBackupsResponse> {
             }
         }
     }
-    let (mut catalog, owners) = (storage.catalog(entries, &|_| false).await?, storage.owners().await?);
+    let (mut catalog, owners) = (storage.catalog(entries, is_damaged).await?, storage.owners().await?);
     let window = |it: &Window| BackupInterval { from_ts: it.from, to_ts: it.to, history: it.cluster_id };
     let windows = storage.windows(&catalog.intact()).await?.iter().map(window).collect();
     let mut backups = Vec::new();
@@ -34,7 +42,10 @@ pub async fn list(storage: &Storage) -> Result<ListBackupsResponse> {
         };
         backups.push(BackupInfo { overlapped_until, ..info(entry) });
     }
+    let increments = Vec::from_iter(backups.iter().filter(|it| it.parent != 0).map(|it| it.id));
+    let without_raw_keys = storage.without_raw_keys(&increments).await?;
     for backup in &mut backups {
+        backup.without_raw_keys = without_raw_keys.contains(&backup.id);
         (backup.history, backup.cluster_id) = (backup.cluster_id, owners.cluster_of(backup.cluster_id));
         if let Some(error) = catalog.broken.remove(&backup.id) {
             (backup.state, backup.problem) = (backup_info::State::Damaged.into(), error.to_string());
@@ -106,7 +117,10 @@ pub(super) async fn verify_with_errors(
     let mut verified = storage.verify_all(&ids, id == 0, &mut |so_far| report(&counts(so_far))).await?;
     let problems = verified.problems.iter().take(PROBLEMS_MAX).map(ToString::to_string).collect();
     let gaps = verified.gaps.iter().take(PROBLEMS_MAX).map(interval).collect();
-    let response = VerifyBackupResponse { problems, gaps, complete: true, ..counts(&verified) };
+    let without_raw_keys = storage.without_raw_keys(&ids).await?;
+    let has_log = id == 0 && !storage.log_clusters().await?.is_empty();
+    let response =
+        VerifyBackupResponse { problems, gaps, without_raw_keys, has_log, complete: true, ..counts(&verified) };
     verified.problems.truncate(PROBLEMS_MAX);
     Ok((response, verified.problems))
 }

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use nokv_backup::{Deletion, Entry, Manifest, Run, State, Storage};
+use nokv_backup::{Deletion, Entry, Extension, FileInfo, Manifest, ReadBack, Run, State, Storage};
 use nokv_client::jobs::Backoff;
 use nokv_engine::failpoint::{self, BACK_UP_BELOW_SAFE_POINT};
 use nokv_placement::state::{AUTOMATIC_HOLD, SCHEDULE_HOLD, backup_hold};
+use nokv_proto::history::{Cause, Lineage};
 use nokv_proto::kvrpcpb::LockInfo;
 use nokv_proto::nokvpb::{BackupProgress, CreateBackupRequest, ExportRangeRequest, ExportRangeResponse};
 use tokio::sync::Mutex;
@@ -71,6 +72,23 @@ pub trait Cluster: Send + Sync {
     #[doc(hidden)]
     fn is_damaged(&self, _file: &str) -> bool {
         false
+    }
+
+    /// Reads and verifies a data file of a location.
+    #[doc(hidden)]
+    fn read_back<'a>(
+        &'a self,
+        storage: &'a Storage,
+        _location: &'a str,
+        file: FileInfo,
+    ) -> BoxFuture<'a, nokv_backup::Result<()>> {
+        Box::pin(async move { storage.read_data(&file).await.map(drop) })
+    }
+
+    /// The cluster's histories.
+    #[doc(hidden)]
+    fn lineage(&self) -> Result<Lineage> {
+        Ok(Lineage::default())
     }
 
     /// Hears of an error that is being retried; an empty one is over.
@@ -142,11 +160,7 @@ impl Coordinator<'_> {
                 self.stored(|| self.storage.manifest(id)).await?
             }
             Some(State::Damaged(error)) => return Err(error.into()),
-            _ => {
-                return Err(BackupError::Failed(format!(
-                    "backup {id} is not an unfinished backup of this cluster's history"
-                )));
-            }
+            _ => return Err(BackupError::not_resumable(id)),
         };
         let (id, summary) = (manifest.timestamp, manifest.summary());
         if request.hold_for_s > 0 {
@@ -167,15 +181,28 @@ impl Coordinator<'_> {
     /// # Errors
     /// See [`Storage::delete_before`].
     pub async fn delete(&self, id: u64, cascade: bool, log_cutoff: u64) -> Result<Vec<u64>> {
-        let deletion = self.plan_deletion(id, cascade, log_cutoff).await?;
+        let deletion = self.plan_deletion(id, cascade, log_cutoff, &mut self.read_back()).await?;
         for &id in &deletion.ids {
             self.delete_planned(&deletion, id).await?;
         }
         Ok(deletion.ids)
     }
 
-    pub(super) async fn plan_deletion(&self, id: u64, cascade: bool, log_cutoff: u64) -> Result<Deletion> {
-        Ok(self.storage.plan_deletion(id, cascade, log_cutoff, &|file| self.cluster.is_damaged(file)).await?)
+    pub(super) fn read_back(&self) -> ReadBack<'_> {
+        ReadBack::with(&self.storage, Box::new(move |file| self.cluster.read_back(&self.storage, &self.location, file)))
+    }
+
+    pub(super) async fn plan_deletion(
+        &self,
+        id: u64,
+        cascade: bool,
+        log_cutoff: u64,
+        read_back: &mut ReadBack<'_>,
+    ) -> Result<Deletion> {
+        Ok(self
+            .storage
+            .plan_deletion(id, cascade, log_cutoff, &|file| self.cluster.is_damaged(file), read_back)
+            .await?)
     }
 
     pub(super) async fn delete_planned(&self, deletion: &Deletion, id: u64) -> Result<()> {
@@ -261,7 +288,8 @@ impl Coordinator<'_> {
                 "backup {id} has failed: its history has ended; delete it and create a new backup"
             )));
         }
-        self.stored(|| self.storage.write_manifest_with(&manifest, compares_raw)).await?;
+        let extension = Extension { compares_raw, ..descent(self.cluster.lineage()?, id) };
+        self.stored(|| self.storage.write_manifest_with(&manifest, extension)).await?;
         let garbage: BTreeSet<_> = existing.difference(&recorded).cloned().collect();
         // The backup is complete; what is left here goes when it is deleted.
         let _ = self.storage.delete_garbage(id, &garbage).await;
@@ -312,6 +340,15 @@ impl Coordinator<'_> {
             backoff.wait().await;
         }
     }
+}
+
+/// Where the data of a backup at `timestamp` comes from.
+fn descent(mut lineage: Lineage, timestamp: u64) -> Extension {
+    lineage.histories.retain(|it| it.begin_ts <= timestamp);
+    let filled =
+        lineage.histories.iter().rfind(|it| matches!(it.cause(), Cause::Restore | Cause::Standby) && it.branch_ts == 0);
+    let restored_cluster = filled.and_then(|it| it.restored_from).map_or(0, |from| from.cluster_id);
+    Extension { generation: lineage.generation(), restored_cluster, ..Extension::default() }
 }
 
 impl std::fmt::Debug for Coordinator<'_> {

@@ -1,7 +1,7 @@
 //! An administrator's deletion of a backup. All checks come before the first change, and a dry run ends after them.
 //! The catalog's lock keeps backups, restores and the log from starting meanwhile.
 
-use nokv_backup::{Deletion, Entry, Run, State, StoppedLog, Summary};
+use nokv_backup::{Deletion, Entry, Error, Run, State, StoppedLog, Storage, Summary, manifest_name};
 use nokv_engine::Engine;
 use nokv_placement::state::{EventKind, JobRefusal};
 use nokv_proto::nokvpb::job::Kind;
@@ -23,6 +23,21 @@ pub const DELETION_BEGUN: &str = "nokv-begun";
 /// The log of another cluster is taken for stopped if it ends this long ago.
 const FOREIGN_LOG_IDLE_S: u64 = 600;
 
+/// The history of the log that covers the backup `id`, whose manifest cannot tell. `None` if the location has no log.
+async fn log_around(storage: &Storage, id: u64) -> Result<Option<u64>> {
+    let (logs, mut covering) = (storage.log_clusters().await?, Vec::new());
+    for &history in &logs {
+        let intervals = storage.log_intervals(history).await?;
+        covering.extend(intervals.iter().any(|&(from, to)| (from..=to).contains(&id)).then_some(history));
+    }
+    if covering.len() != 1 && !logs.is_empty() {
+        return Err(BackupError::Failed(format!(
+            "cannot tell which log belongs to backup {id}: its manifest cannot be read; delete it without --with-log"
+        )));
+    }
+    Ok(covering.pop())
+}
+
 impl<E: Engine> BackupService<E> {
     pub(super) async fn delete(
         &self,
@@ -31,12 +46,16 @@ impl<E: Engine> BackupService<E> {
         let DeleteBackupRequest { location, id, cascade, with_log, take_over, dry_run_id } = request;
         let (coordinator, id) = (self.coordinator(&location)?, if dry_run_id == 0 { id } else { dry_run_id });
         let (placement, owner) = (&self.leader()?.placement, self.owner(&coordinator)?);
+        let (mut read_back, log_cutoff) = (coordinator.read_back(), if with_log { u64::MAX } else { 0 });
+        owner.look(take_over).await?;
+        // Reading the backup that remains may take long, so it is done before the lock. The decision is made under it.
+        let _ = coordinator.plan_deletion(id, cascade, log_cutoff, &mut read_back).await;
         let catalog = timeout(BUSY_WAIT, placement.job_host().catalog(&coordinator.location).lock_owned()).await;
         let catalog = catalog.map_err(|_| JobError::from(JobRefusal::Busy))?;
         let history = owner.look(take_over).await?;
         self.check_deletion(&coordinator, id).await?;
         let stopped = if with_log { Some(self.stopped_log(&coordinator, id, history).await?) } else { None };
-        let deletion = coordinator.plan_deletion(id, cascade, if with_log { u64::MAX } else { 0 }).await?;
+        let deletion = coordinator.plan_deletion(id, cascade, log_cutoff, &mut read_back).await?;
         let response = DeleteBackupResponse { location: coordinator.location.clone(), ..Default::default() };
         if dry_run_id != 0 {
             let of_backup = deletion.catalog.entries.iter().find(|entry| entry.id == id).and_then(Entry::history);
@@ -88,7 +107,8 @@ impl<E: Engine> BackupService<E> {
         let at = placement.timestamps(1).await?;
         let cluster_id = match storage.state(id).await? {
             Some(State::Complete(Summary { cluster_id, .. }) | State::Unfinished(Run { cluster_id, .. })) => cluster_id,
-            _ => own,
+            None => return Err(Error::NotFound { file: manifest_name(id) }.into()),
+            _ => log_around(storage, id).await?.unwrap_or(own),
         };
         if placement
             .running_log_in(&coordinator.location)?

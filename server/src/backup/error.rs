@@ -35,6 +35,10 @@ pub enum BackupError {
 }
 
 impl BackupError {
+    pub(super) fn not_resumable(id: u64) -> Self {
+        Self::Failed(format!("backup {id} is not an unfinished backup of this cluster's history"))
+    }
+
     pub(super) fn is_retryable(&self) -> bool {
         match self {
             Self::Unavailable(_) => true,

@@ -5,21 +5,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use nokv_backup::{Run, Storage};
+use nokv_backup::{FileInfo, Run, Storage};
 use nokv_client::jobs::without_keys;
 use nokv_client::{Client, Timestamp};
 use nokv_engine::Engine;
-use nokv_placement::state::{Command, Reply, State};
+use nokv_placement::state::{Command, EventKind, Reply, State};
 use nokv_proto::errors::is_permanent;
+use nokv_proto::history::Lineage;
 use nokv_proto::kvrpcpb::LockInfo;
 use nokv_proto::nokvpb::backup_client::BackupClient;
 use nokv_proto::nokvpb::{ExportRangeRequest, ExportRangeResponse};
 use nokv_proto::version::Feature;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::coordinator::Result;
 use super::owner::{Access, Owner};
+use super::restorable::{check_again, read_back};
 use super::stores::{Route, Stores};
-use super::{BackupError, Cluster};
+use super::{BackupError, Cluster, ExportOptions};
 use crate::jobs::JobContext;
 use crate::placement::Placement;
 
@@ -31,6 +34,7 @@ pub(super) struct LiveCluster<E: Engine> {
     pub(super) placement: Placement<E>,
     pub(super) client: Client,
     pub(super) stores: Arc<Stores>,
+    pub(super) options: ExportOptions,
     /// The job to which holds and errors belong.
     pub(super) job: Option<JobContext<E>>,
 }
@@ -85,8 +89,34 @@ impl<E: Engine> Cluster for LiveCluster<E> {
     }
 
     fn is_damaged(&self, file: &str) -> bool {
-        let is_known = |state: &State| state.jobs().any(|job| job.damaged_files.contains_key(file));
+        let is_known = |state: &State| {
+            state.is_backup_file_damaged(xxh3_64(file.as_bytes()))
+                || state.jobs().any(|job| job.damaged_files.contains_key(file))
+        };
         self.placement.read_state(is_known).unwrap_or(false)
+    }
+
+    fn read_back<'a>(
+        &'a self,
+        storage: &'a Storage,
+        location: &'a str,
+        file: FileInfo,
+    ) -> BoxFuture<'a, nokv_backup::Result<()>> {
+        Box::pin(async move {
+            let paced = tokio::time::sleep(self.options.rate.time_for(file.size));
+            let read = read_back(storage, &file).await;
+            // An administrator's deletion reports the damage itself.
+            if let (Err(error @ nokv_backup::Error::Damaged { .. }), Some(_)) = (&read, &self.job) {
+                self.placement.note_event(EventKind::Backup.warning(format!("retention in {location}: {error}")));
+                check_again(&self.placement, &self.options.locations, location, std::slice::from_ref(error)).await;
+            }
+            paced.await;
+            read
+        })
+    }
+
+    fn lineage(&self) -> Result<Lineage> {
+        Ok(self.placement.read_state(|state| state.lineage().clone())?)
     }
 
     fn retrying(&self, error: &str) {

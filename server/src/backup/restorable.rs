@@ -13,6 +13,7 @@ use nokv_proto::nokvpb::job::Kind;
 use nokv_proto::nokvpb::{BackupSchedule, Job};
 use prost::Message as _;
 use tokio::time::{Instant, sleep};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::BackupError;
 use super::owner::Owner;
@@ -70,6 +71,14 @@ pub(super) async fn check_again<E: Engine>(
             let _ = check(placement, locations, &job, errors).await;
         }
     }
+}
+
+/// Stores which files of backups a verification has found damaged, also in a location that has no job.
+pub(super) async fn remember<E: Engine>(placement: &Placement<E>, location: &str, errors: &[Error], are_all: bool) {
+    let names = errors.iter().filter_map(Error::damaged_file).filter(|name| !is_of_log(name));
+    let (url, files) = (xxh3_64(location.as_bytes()), Vec::from_iter(names.map(|name| xxh3_64(name.as_bytes()))));
+    // The caller must get its result even if another node leads by now.
+    let _ = placement.with_state(move |state, batch| state.put_damaged_backup_files(url, &files, are_all, batch)).await;
 }
 
 /// Stores the verdict, and returns what it has found if that is good.
@@ -163,7 +172,7 @@ async fn inspect<E: Engine>(
     Ok((storage, found))
 }
 
-async fn read_back(storage: &Storage, file: &FileInfo) -> Result<(), Error> {
+pub(super) async fn read_back(storage: &Storage, file: &FileInfo) -> Result<(), Error> {
     let (content, file, key) = (storage.target.get(&file.name).await?, file.clone(), storage.key.clone());
     let decoded = crate::blocking::run(move || file.decode(&content, key.as_ref()).map(drop)).await;
     decoded.unwrap_or_else(|error| Err(Error::Refused(error.to_string())))

@@ -191,7 +191,10 @@ impl Coordinator<'_> {
         let current_cutoff = || keep_from.min((restores.backup)().unwrap_or(u64::MAX));
         let cutoff = current_cutoff();
         let is_damaged = |file: &str| self.cluster.is_damaged(file);
-        let expired = self.storage.plan_retention(now.cluster_id, cutoff, schedule.is_some(), &is_damaged).await?;
+        let expired = self
+            .storage
+            .plan_retention(now.cluster_id, cutoff, schedule.is_some(), &is_damaged, &mut self.read_back())
+            .await?;
         for &id in &expired.ids {
             let _starting = restores.starting.lock().await;
             self.history(Access::Look).await?;
@@ -203,7 +206,7 @@ impl Coordinator<'_> {
         }
         if schedule.is_some() || !expired.ids.is_empty() {
             let _catalog = restores.starting.lock().await;
-            self.storage.prune_logs(&[]).await?;
+            self.storage.prune_expired_log(now.cluster_id, current_cutoff()).await?;
         }
         Ok(())
     }

@@ -216,3 +216,17 @@ async fn a_store_with_a_directory_of_its_own_fails_the_probe() {
     assert_eq!(probe(&shared).await, Ok(()));
     assert!(matches!(probe(&own).await, Err(BackupError::Failed(_))));
 }
+
+#[tokio::test(start_paused = true)]
+async fn retention_keeps_a_log_without_a_backup_until_it_expires() {
+    let cluster = EmptyCluster::default();
+    let (coordinator, restores) = (cluster.coordinator(), Restores { starting: &Mutex::default(), backup: &|| None });
+    let segment = nokv_backup::log::Segment { from: cluster.pass(1), to: cluster.pass(1), ..Default::default() };
+    coordinator.storage.write_segment(0, 1, &segment).await.unwrap();
+    let schedule = BackupSchedule { every_s: 3_600, keep_s: 100, ..BackupSchedule::default() };
+    for intervals in [1, 0] {
+        cluster.pass(60);
+        coordinator.follow(&schedule, &restores).await.unwrap();
+        assert_eq!(coordinator.storage.log_intervals(0).await.unwrap().len(), intervals);
+    }
+}

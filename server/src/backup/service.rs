@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::{FutureExt as _, TryFutureExt as _};
-use nokv_backup::Locations;
+use nokv_backup::{Entry, Locations};
 use nokv_client::jobs::Backoff;
 use nokv_client::{Client, Options};
 use nokv_engine::{Engine, for_log};
@@ -28,12 +28,12 @@ use tokio::time::Instant;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
-use super::catalog::verify_with_errors;
+use super::catalog::{list_with, verify_with_errors};
 use super::coordinator::Result;
 use super::exporter::counter;
 use super::live::LiveCluster;
 use super::owner::{Owner, history_of};
-use super::restorable::check_again;
+use super::restorable::{check_again, remember};
 use super::{BackupError, Cluster as _, Coordinator, ExportOptions, Exporter, LogMetrics, Timing, jobs};
 use crate::executor::Executor;
 use crate::jobs::{Follower, JobError, Updates, keep_running, stopped, updates};
@@ -84,11 +84,12 @@ impl<E: Engine> BackupService<E> {
         log: Logger,
     ) -> Self {
         Self(Arc::new(Inner {
-            exporter: Exporter::new(executor, options),
+            exporter: Exporter::new(executor, options.clone()),
             cluster: host.map(|(placement, client)| LiveCluster {
                 placement,
                 client,
                 stores: Arc::default(),
+                options,
                 job: None,
             }),
             runs_jobs: AtomicBool::new(false),
@@ -143,7 +144,12 @@ impl<E: Engine> BackupService<E> {
     ) -> std::result::Result<BackupProgress, Status> {
         let coordinator = self.coordinator(&request.location)?;
         // A location that does not respond gets no job.
-        coordinator.storage.state(request.resume_id).await.map_err(BackupError::from)?;
+        let id = request.resume_id;
+        let resumed = coordinator.storage.state(id).await.map_err(BackupError::from)?;
+        let history = resumed.and_then(|state| Entry { id, state }.history());
+        if request.take_over && id != 0 && history != Some(self.owner(&coordinator)?.look(true).await?) {
+            return Err(BackupError::not_resumable(id).into());
+        }
         self.owner(&coordinator)?.start(std::mem::take(&mut request.take_over)).await?;
         request.location = coordinator.location;
         let (placement, request_id) = (&self.leader()?.placement, follower.request_id);
@@ -266,7 +272,12 @@ impl<E: Engine> Backup for BackupService<E> {
 
     async fn list_backups(&self, request: Request<ListBackupsRequest>) -> Answered<ListBackupsResponse> {
         let coordinator = self.coordinator(&request.get_ref().location)?;
-        let mut listed = super::list(&coordinator.storage).await.map_err(BackupError::from)?;
+        let mut listed = match request.get_ref().owner_only {
+            true => ListBackupsResponse::default(),
+            false => list_with(&coordinator.storage, &|file| coordinator.cluster.is_damaged(file))
+                .await
+                .map_err(BackupError::from)?,
+        };
         match self.owner(&coordinator)?.look(false).await {
             // It may not have been claimed yet.
             Ok(history) => listed.history = history,
@@ -311,6 +322,7 @@ impl<E: Engine> Backup for BackupService<E> {
                 verified.damaged += 1;
                 verified.problems.push(problem);
             }
+            remember(&placement, &location, &errors, id == 0).await;
             check_again(&placement, service.locations(), &location, &errors).await;
             Ok(verified)
         })))

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
+use nokv_proto::nokvpb::ListBackupsRequest;
 use nokv_proto::nokvpb::backup_client::BackupClient;
 use nokv_proto::version::Feature;
 use nokv_server::backup::DELETION_BEGUN;
@@ -11,6 +12,7 @@ use nokv_transport::Channel;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
+use super::command::{LocationArgs, OwnerArgs};
 use crate::cli::exit::Failure;
 use crate::cli::region::args::ClusterArgs;
 
@@ -53,6 +55,35 @@ pub(super) async fn on_leader<T>(
             placement.link().learn(known);
         }
         placement.pause(&status).await?;
+    }
+}
+
+impl OwnerArgs {
+    /// Runs `command`. If it fails after it may have taken the location over, the exit code is 3.
+    pub(super) async fn run<T>(
+        self,
+        at: &LocationArgs,
+        command: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let request = ListBackupsRequest { location: at.location.clone(), owner_only: true };
+        let is_denied = async || {
+            let listed = on_leader(&at.cluster, async |mut client| client.list_backups(request.clone()).await).await;
+            listed.map(|it| !it.get_ref().denied.is_empty())
+        };
+        let takes_over = self.take_over && is_denied().await?;
+        let failure = match command.await {
+            Err(failure) if takes_over => failure,
+            outcome => return outcome,
+        };
+        let verb = match is_denied().await {
+            Ok(true) if matches!(failure.reason, Some("refused" | "not_found" | "exists")) => return Err(failure),
+            Ok(false) => "has",
+            _ => "may have",
+        };
+        let advice = failure.advice.clone().unwrap_or_else(|| "repeat the command".to_owned());
+        Err(failure.after_change(format!(
+            "{advice}; this cluster {verb} taken the location over, and a former owner now needs --take-over"
+        )))
     }
 }
 

@@ -54,7 +54,7 @@ fn to_json(it: &BackupInfo) -> Value {
     json!({
         "id": it.id, "time": date_of(it.id), "kind": kind(it), "state": state(it),
         "parent": Some(it.parent).filter(|&id| id != 0), "cluster_id": it.cluster_id, "scheduled": it.scheduled,
-        "history": history(it),
+        "history": history(it), "without_raw_keys": it.without_raw_keys,
         "files": it.files, "bytes": it.bytes, "records": it.records, "raw_pairs": it.raw_pairs,
         "problem": Some(&it.problem).filter(|text| !text.is_empty()),
         "overlapped_until": Some(it.overlapped_until).filter(|&timestamp| timestamp != 0),
@@ -93,8 +93,20 @@ fn table(backups: &[BackupInfo]) -> String {
     table.render()
 }
 
+/// Names the incremental backups that have no raw keys.
+fn raw_note(ids: &[u64]) -> Option<String> {
+    let which = match ids {
+        [] => return None,
+        [id] => format!("incremental backup {id}"),
+        [first, .., last] => format!("{} incremental backups from {first} to {last}", ids.len()),
+    };
+    Some(format!(
+        "raw keys are not in {which}, made before cluster version 0.4; they are restored as of the full backup"
+    ))
+}
+
 pub(super) async fn list(args: &ReadArgs) -> Result<Answer, Failure> {
-    let request = ListBackupsRequest { location: args.at.location.clone() };
+    let request = ListBackupsRequest { location: args.at.location.clone(), owner_only: false };
     let ListBackupsResponse { backups, mut windows, owner, history: current, denied } = match offline(args)? {
         Some(storage) => nokv_server::backup::list(&storage).await.map_err(failure)?,
         None => {
@@ -122,11 +134,10 @@ pub(super) async fn list(args: &ReadArgs) -> Result<Answer, Failure> {
     };
     notes.extend(backups.is_empty().then_some(none.as_str()));
     if backups.iter().any(|it| it.raw_pairs > 0) {
-        notes.push(
-            "a backup has the raw keys of each region as of the moment when it was read; incremental backups from \
-             before cluster version 0.4 have none",
-        );
+        notes.push("a backup has the raw keys of each region as of the moment when it was read");
     }
+    let of_raw = raw_note(&Vec::from_iter(backups.iter().filter(|it| it.without_raw_keys).map(|it| it.id)));
+    notes.extend(of_raw.as_deref());
     notes.extend((!windows.is_empty()).then_some(super::log::NO_RAW_KEYS));
     if backups.iter().any(|it| it.overlapped_until != 0) {
         notes.push(
@@ -160,17 +171,24 @@ pub(super) async fn verify(args: &VerifyArgs) -> Result<Answer, Failure> {
             verified.await?
         }
     };
-    let VerifyBackupResponse { intact, damaged, problems, gaps, .. } = verified;
-    let value = json!({ "intact": intact, "damaged": damaged, "problems": problems, "gaps": intervals_json(&gaps) });
+    let VerifyBackupResponse { intact, damaged, problems, gaps, without_raw_keys, has_log, .. } = verified;
+    let value = json!({
+        "intact": intact, "damaged": damaged, "problems": problems, "gaps": intervals_json(&gaps),
+        "without_raw_keys": without_raw_keys,
+    });
     let mut text: String = problems.iter().map(|problem| format!("{problem}\n")).collect();
     text += &interval_lines("the log has a gap", &gaps);
     let answer = said(at.cluster.output.json, format!("{text}files: {intact} intact, {damaged} unreadable"), &value);
+    let mut notes = Vec::from_iter(raw_note(&without_raw_keys));
+    notes.extend(has_log.then(|| super::log::NO_RAW_KEYS.to_owned()));
+    let answer =
+        if notes.is_empty() || at.cluster.output.json { answer } else { answer.with_note(notes.join("\nnote: ")) };
     Ok(answer.with_exit(if damaged == 0 { Exit::Ok } else { Exit::Error }))
 }
 
 /// True if the placement leader knows nothing of histories.
 async fn is_release_0_3(at: &LocationArgs) -> bool {
-    let request = ListBackupsRequest { location: at.location.clone() };
+    let request = ListBackupsRequest { location: at.location.clone(), owner_only: true };
     let listed = on_leader(&at.cluster, async |mut client| client.list_backups(request.clone()).await).await;
     listed.is_ok_and(|it| it.get_ref().history == 0 && it.get_ref().denied.is_empty())
 }
@@ -200,7 +218,7 @@ pub(super) async fn delete(args: &DeleteArgs) -> Result<Answer, Failure> {
             return Ok(answer);
         }
     }
-    let DeleteBackupResponse { deleted, log_files, .. } = call(id, 0).await?;
+    let DeleteBackupResponse { deleted, log_files, .. } = args.owner.run(&args.at, Box::pin(call(id, 0))).await?;
     let mut lines: Vec<_> = deleted.iter().map(|id| format!("deleted backup {id}")).collect();
     lines.extend((log_files > 0).then(|| format!("deleted log files: {log_files}")));
     Ok(said(args.at.cluster.output.json, lines.join("\n"), &json!({ "deleted": deleted, "log_files": log_files })))

@@ -34,7 +34,7 @@ enum BackupCommand {
     Verify(VerifyArgs),
     /// Delete a backup, unless another one depends on it
     ///
-    /// Log files that no remaining backup needs are deleted too.
+    /// The backup that takes its place is verified first. Log files that no remaining backup needs are deleted too.
     Delete(DeleteArgs),
     /// Set, show or remove the schedule by which the cluster backs itself up
     #[command(subcommand)]
@@ -55,7 +55,7 @@ pub(super) struct LocationArgs {
 
 #[derive(Clone, Copy, Debug, Args)]
 pub(super) struct OwnerArgs {
-    /// Use a location that was emptied or belongs to another cluster. That cluster's backups then stop
+    /// Use a location that was replaced or belongs to another cluster. That cluster's backups then stop
     #[arg(long)]
     pub(super) take_over: bool,
 }
@@ -177,10 +177,16 @@ impl BackupCommandArgs {
 
 pub(crate) fn run(args: &BackupCommandArgs) -> Result<Answer, Failure> {
     match &args.command {
-        BackupCommand::Create(args) => block_on(create::run(args))?,
+        BackupCommand::Create(args) => block_on(args.owner.run(&args.at, Box::pin(create::run(args))))?,
         BackupCommand::List(args) => block_on(catalog::list(args))?,
         BackupCommand::Verify(args) => block_on(catalog::verify(args))?,
         BackupCommand::Delete(args) => block_on(catalog::delete(args))?,
+        BackupCommand::Schedule(command @ ScheduleCommand::Set(args)) => {
+            block_on(args.owner.run(&args.at, Box::pin(schedule::run(command))))?
+        }
+        BackupCommand::Log(command @ LogCommand::Start(args)) => {
+            block_on(args.owner.run(&args.at, Box::pin(log::run(command))))?
+        }
         BackupCommand::Schedule(command) => block_on(schedule::run(command))?,
         BackupCommand::Log(command) => block_on(log::run(command))?,
     }

@@ -44,9 +44,9 @@ pub(super) struct StartArgs {
     #[arg(long, value_name = "DURATION", default_value = "48h", value_parser = parse_age)]
     log_hold_max: Duration,
     #[command(flatten)]
-    owner: OwnerArgs,
+    pub(super) owner: OwnerArgs,
     #[command(flatten)]
-    at: LocationArgs,
+    pub(super) at: LocationArgs,
 }
 
 impl LogCommand {

@@ -104,7 +104,9 @@ impl Caller {
             (ClusterSettingsClient::new(leader.channel()), FeedStateClient::new(leader.channel()));
         let (settings, backups, log_backup) = tokio::join!(
             self.call(settings.get_settings(GetSettingsRequest::default())),
-            self.call(backup.list_backups(ListBackupsRequest { location: location.unwrap_or_default() })),
+            self.call(
+                backup.list_backups(ListBackupsRequest { location: location.unwrap_or_default(), owner_only: false })
+            ),
             self.call(feeds.get_log_backup(LogBackupRequest {})),
         );
         let settings: BTreeMap<_, _> =

@@ -180,7 +180,7 @@ async fn log_backup(sources: &Sources) -> Result<Option<Value>, Failure> {
 /// Newest first.
 async fn backup_list(sources: &Sources, location: &str) -> Result<Value, Failure> {
     let listed = sources.ask_through_leader("the backup location", |leader| {
-        let request = ListBackupsRequest { location: location.to_owned() };
+        let request = ListBackupsRequest { location: location.to_owned(), owner_only: false };
         async move { BackupClient::new(leader.channel()).list_backups(request).await }
     });
     let backups = listed.await?.backups.into_iter().rev().take(BACKUPS_MAX).map(|it| {

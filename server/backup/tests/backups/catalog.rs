@@ -2,7 +2,7 @@
 //! The progress of an unfinished backup can be read again.
 
 use nokv_backup::log::Segment;
-use nokv_backup::{Error, Part, Record, Run, State, Storage, expired, gaps, manifest_name};
+use nokv_backup::{Error, Part, ReadBack, Record, Run, State, Storage, expired, gaps, manifest_name};
 
 use crate::{in_memory, write, write_sample};
 
@@ -148,7 +148,7 @@ async fn later_progress_replaces_what_it_overlaps() {
 }
 
 #[tokio::test]
-async fn a_backup_that_lacks_a_file_replaces_no_other() {
+async fn a_backup_with_a_missing_or_damaged_file_replaces_no_other() {
     for (file, content) in
         [("backups/20/data/0", None), ("backups/20/data/0", Some("bad".into())), ("backups/20/", None)]
     {
@@ -157,10 +157,9 @@ async fn a_backup_that_lacks_a_file_replaces_no_other() {
             write(&storage, (id, parent), &[(vec![], true)], &[Record::put("a", "1", 1, 2)]).await;
         }
         target.names().iter().filter(|it| it.starts_with(file)).for_each(|it| target.set_file(it, content.clone()));
-        let is_damaged = |name: &str| name == file;
-        let retention = storage.plan_retention(7, 100, true, &is_damaged).await.unwrap();
+        let retention = storage.plan_retention(7, 100, true, &|_| false, &mut ReadBack::new(&storage)).await.unwrap();
         assert_eq!(retention.ids, [5], "{file}");
-        let refused = storage.plan_deletion(10, false, 0, &is_damaged).await.unwrap_err().to_string();
+        let refused = storage.delete(10, false).await.unwrap_err().to_string();
         assert!(refused.contains("no newer backup is intact"), "{refused}");
         write(&storage, (40, 0), &[(vec![], true)], &[]).await;
         assert!(storage.is_up_to_date(&retention).await.unwrap());
@@ -168,4 +167,41 @@ async fn a_backup_that_lacks_a_file_replaces_no_other() {
         assert!(!storage.is_up_to_date(&retention).await.unwrap());
         assert_eq!(storage.expired(7, 100).await.unwrap()[0], 30);
     }
+}
+
+#[tokio::test]
+async fn retention_reads_only_what_replaces_the_expired_backups_and_that_once() {
+    let (target, storage) = in_memory(None);
+    for (id, parent) in [(1, 0), (2, 0), (3, 0), (4, 3), (5, 0), (6, 0)] {
+        write(&storage, (id, parent), &[(vec![], true)], &[Record::put("a", "1", 1, 2)]).await;
+    }
+    target.set_file("backups/5/data/0", Some("bad".into()));
+    for (cutoff, expired, expected) in [(1, vec![], ""), (4, vec![2, 1], "34"), (5, vec![2, 1], "534")] {
+        let (read, storage) = (&parking_lot::Mutex::new(String::new()), &storage);
+        let mut read_back = ReadBack::with(
+            storage,
+            Box::new(move |file| {
+                read.lock().extend(file.name.split('/').nth(1));
+                Box::pin(async move { storage.read_data(&file).await.map(drop) })
+            }),
+        );
+        assert_eq!(storage.plan_retention(7, cutoff, true, &|_| false, &mut read_back).await.unwrap().ids, expired);
+        assert_eq!(*read.lock(), expected);
+    }
+    for calls in 0..60 {
+        target.set_down_after(calls);
+        assert_eq!(storage.expired(7, 5).await.unwrap_or(vec![2, 1]), [2, 1], "an error is no verdict");
+    }
+}
+
+#[tokio::test]
+async fn the_last_intact_backup_is_not_deleted_before_the_damaged_ones() {
+    let (target, storage) = in_memory(None);
+    for id in [10, 20] {
+        write(&storage, (id, 0), &[(vec![], true)], &[Record::put("a", "1", 1, 2)]).await;
+    }
+    target.set_file("backups/10/data/0", Some("bad".into()));
+    assert!(storage.delete(20, false).await.unwrap_err().to_string().contains("no other backup is intact"));
+    target.set_file("backups/20/data/0", Some("bad".into()));
+    assert_eq!(storage.delete(20, false).await, Ok(vec![20]));
 }

@@ -25,10 +25,17 @@ fn the_location_of_release_0_3_is_restored_and_adopted() {
 
     refuses(&node, "backup create", "--take-over");
     does(&node, "backup log start --flush-interval 1s --take-over");
+    refuses(&node, "restore --prefix apple --as any --to latest", &format!("use --history {history}"));
     let own = does(&node, "backup create")["id"].clone();
     until_logged(&node, put(&node, "apple"));
     does(&node, "backup verify");
-    refuses(&node, "restore --prefix apple --as any --to latest", &format!("history {history} of"));
+    assert_eq!(does(&node, "restore --prefix apple --as any --to latest")["backup"], own);
+    let increment = &does(&node, "backup list")["backups"][1]["id"];
+    for command in ["list", "verify"] {
+        let notes = node.run(&["backup", command]).2;
+        assert!(notes.contains(&format!("raw keys are not in incremental backup {increment},")), "{notes}");
+        assert!(notes.contains("raw keys are not in the log"), "{notes}");
+    }
     let full = &does(&node, "backup list")["backups"][0]["id"];
     for (choice, value) in [
         (format!("--backup {own} --to latest"), "value"),

@@ -148,6 +148,7 @@ impl<E: Engine> Call<E> {
         }
         if job.mappings.iter().any(|it| it.raw) {
             job.metadata_ts = plan.metadata_ts;
+            job.parent = Some(plan.parent().await?).filter(|_| version.enables(Feature::Histories));
         }
         let restore = Restore::new(&self.cluster, last.clone(), watch::Sender::default());
         // Before the marks, so that a mistaken command does not lock clients out.

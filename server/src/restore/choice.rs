@@ -1,5 +1,5 @@
 //! Which backup a restore uses if none is named.
-//! Timestamps order only the backups of one history, so between histories the user chooses.
+//! Timestamps order only the backups of one history, so the user chooses unless one history has replaced the others.
 
 use nokv_backup::{Entry, Error, History, State, Storage};
 use nokv_engine::failpoint;
@@ -9,14 +9,51 @@ use super::plan::moment;
 use super::{END_OF_LOG, Result, refused};
 
 /// The backups that may belong to the `named` history, or to the only one that is in question for `moments`.
-pub(super) async fn backups_of(storage: &Storage, named: u64, moments: (u64, u64)) -> Result<Vec<Entry>> {
+/// `own` is the cluster into which a part is restored, or 0.
+pub(super) async fn backups_of(storage: &Storage, named: u64, own: u64, moments: (u64, u64)) -> Result<Vec<Entry>> {
     let mut entries = storage.backups().await?;
+    let mut histories = storage.histories(&entries).await?;
+    if named == 0 && moments.0 == END_OF_LOG {
+        check_no_later_log(storage, &histories).await?;
+    }
+    if named == 0 && histories.len() > 1 {
+        for later in histories.clone() {
+            let is_base = |it: &&Entry| {
+                matches!(it.state, State::Complete(it) if it.cluster_id == later.id)
+                    && (moments.0 == 0 || it.id <= moments.1)
+            };
+            let Some(base) = entries.iter().rfind(is_base) else { continue };
+            let parent = storage.extension(base.id).await?.restored_cluster;
+            histories.retain(|it| !is_replaced(it, &later, parent, own));
+        }
+    }
     if !failpoint::is_on(MIX_HISTORIES)
-        && let Some(id) = choose(storage.histories(&entries).await?, named, moments)?
+        && let Some(id) = choose(histories, named, moments)?
     {
         entries.retain(|entry| !matches!(entry.state, State::Complete(it) if it.cluster_id != id));
     }
     Ok(entries)
+}
+
+/// The latest moment may be in a history that has a log, but no backup yet.
+async fn check_no_later_log(storage: &Storage, histories: &[History]) -> Result<()> {
+    let current = storage.owners().await?.current().filter(|_| histories.iter().all(|it| !it.is_current));
+    let (Some(current), Some(last)) = (current, histories.iter().max_by_key(|it| it.to)) else { return Ok(()) };
+    if storage.log_end(current.history, 0).await? <= last.to {
+        return Ok(());
+    }
+    refused(format!(
+        "the latest log is of history {}, which has no backup; use --history {} to restore an earlier history as of {}",
+        current.history,
+        last.id,
+        moment(last.to)
+    ))
+}
+
+/// True if another cluster began `later` after the end of `earlier`, and was restored from it or asks for its own keys.
+fn is_replaced(earlier: &History, later: &History, parent: u64, own: u64) -> bool {
+    let is_successor = earlier.cluster_id != later.cluster_id && earlier.to < later.from;
+    is_successor && (earlier.cluster_id == parent || later.cluster_id == own)
 }
 
 fn choose(mut histories: Vec<History>, named: u64, (first, last): (u64, u64)) -> Result<Option<u64>> {
@@ -93,5 +130,12 @@ mod tests {
             assert_eq!(chosen(2, to), Ok(Some(2)));
         }
         assert!(chosen(4, 0).is_err());
+        let [first, second, other] = histories;
+        assert_eq!(
+            [(7, 0), (0, 8), (0, 0), (9, 7)].map(|(parent, own)| is_replaced(&first, &other, parent, own)),
+            [true, true, false, false]
+        );
+        assert!(!is_replaced(&first, &second, 7, 7), "the first has commits that its cluster has lost");
+        assert!(!is_replaced(&History { to: 55, ..first }, &other, 7, 8), "both were running");
     }
 }

@@ -5,8 +5,9 @@ use bytes::Bytes;
 use nokv_backup::log::{self, Break};
 use nokv_backup::{Chain, ClusterMetadata, Error, FileInfo, Manifest, Piece, State, Storage, overlap};
 use nokv_percolator::{Key, Timestamp};
+use nokv_proto::nokvpb::restore_source::Scope;
 use nokv_proto::nokvpb::restore_step_request::Step;
-use nokv_proto::nokvpb::{RestoreMapping, RestoreRequest, RestoreSource, RestoreStepRequest};
+use nokv_proto::nokvpb::{RestoreMapping, RestoreRequest, RestoreSource, RestoreStepRequest, RestoredFrom};
 use prost::Message as _;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -59,7 +60,10 @@ impl Plan {
         let RestoreSource { backup, to, .. } = request.source.clone().unwrap_or_default();
         let last = if request.to_is_second { to.saturating_add(Timestamp::compose(1_000, 0).0 - 1) } else { to };
         let is_named = backup != 0;
-        let entries = if is_named { Vec::new() } else { backups_of(&storage, request.history, (to, last)).await? };
+        let is_part = request.source.as_ref().is_some_and(|source| source.scope() != Scope::Cluster);
+        let own = if is_part { request.cluster_id } else { 0 };
+        let entries =
+            if is_named { Vec::new() } else { backups_of(&storage, request.history, own, (to, last)).await? };
         let read = async {
             let backup = if is_named { backup } else { newest(&storage, &entries, to).await? };
             Self::of_backup(storage.clone(), backup, is_named, to).await
@@ -128,6 +132,13 @@ impl Plan {
         let mut files = vec![FileInfo { name: nokv_backup::manifest_name(self.backup()), ..FileInfo::default() }];
         files.extend(tasks.iter().map(|task| task.file.clone()));
         Ok(self.storage.check_files(&files).await?)
+    }
+
+    /// The parent of the history that a restore of the whole cluster begins.
+    pub(super) async fn parent(&self) -> Result<RestoredFrom> {
+        let cluster_id = self.storage.owners().await?.cluster_of(self.chain.newest().cluster_id);
+        let generation = self.storage.extension(self.backup()).await?.generation;
+        Ok(RestoredFrom { cluster_id, generation, timestamp: self.timestamp })
     }
 
     /// The backup whose raw keys are restored.

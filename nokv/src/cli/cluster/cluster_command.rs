@@ -87,6 +87,11 @@ fn text(view: &ViewResponse) -> String {
     if let Some(it) = view.generation.filter(|it| it.cause() != nokv_proto::history::Cause::Created) {
         let date = crate::cli::moment::date_of(it.begin_ts);
         text.push_str(&format!("history: {:016x} since {date}, when {}\n", it.id, it.cause().clause()));
+        text.extend(it.restored_from.map(|from| {
+            let history =
+                if from.generation == 0 { String::new() } else { format!("history {:016x} of ", from.generation) };
+            format!("parent: {history}cluster {}, as of timestamp {}\n", from.cluster_id, from.timestamp)
+        }));
     }
     text.push('\n');
     text.push_str(&store_table(&view.stores));
@@ -114,12 +119,18 @@ fn text(view: &ViewResponse) -> String {
     text
 }
 
+fn history_json(it: nokv_proto::history::History) -> Value {
+    let (parent, branch_ts) =
+        it.restored_from.map_or((it.parent_id, it.branch_ts), |from| (from.generation, from.timestamp));
+    let [id, parent] = [it.id, parent].map(|id| (id != 0).then(|| format!("{id:016x}")));
+    json!({ "id": id, "cause": it.cause().name(), "parent": parent, "branch_ts": branch_ts, "begin_ts": it.begin_ts })
+}
+
 pub(crate) fn status_json(view: &ViewResponse) -> Value {
     json!({
         "cluster_id": view.cluster_id,
         "cluster_version": Version::of_field(&view.cluster_version).to_string(),
-        "history": view.generation.map(|it| json!({ "id": format!("{:016x}", it.id), "cause": it.cause().name(),
-            "branch_ts": it.branch_ts, "begin_ts": it.begin_ts })),
+        "history": view.generation.map(history_json),
         "placement": { "leader_store_id": view.leader_store_id, "member_store_ids": view.member_store_ids },
         "stores": view.stores.iter().map(store_json).collect::<Vec<_>>(),
         "regions": view.regions,

@@ -26,6 +26,7 @@
 //!      02  Redis database                          · escaped key · 00 00                    → value
 //!                                                  · escaped key · 00 01 · u64be · element  → element
 //!      03  replay records (id 0)                   · idempotency key                        → 01 · u128be · reply
+//!                                                  · 00 · "rejoin" · hash u128be            → an empty value
 //!      04  index entries (id: the space's)         · index u64be · indexed value · key      → 01
 //!          or, of a two-way space, the replicator's records: see `two_way.rs`
 //!      05  the part of an account, which is the id · kind · id u32be · …                    all of the above anew

@@ -23,7 +23,19 @@ impl Side<'_> {
             Role::Primary => self.record.promoted_ts > other.record.promoted_ts,
             _ => self.demands_fence() && self.record.highest_ts >= other.record.promoted_ts,
         };
-        is_later && other.role() == Role::Primary && other.has_histories() && self.is_linked_to(other)
+        is_later
+            && other.role() == Role::Primary
+            && other.has_histories()
+            && (self.is_linked_to(other) || self.has_left(other))
+    }
+
+    /// True if this cluster was promoted from the link that `other` still has, and has another standby by now.
+    fn has_left(&self, other: &Side<'_>) -> bool {
+        self.role() == Role::Primary
+            && other.record.peer_cluster_id == self.cluster_id
+            && self.lineage.inherited.last().is_some_and(|it| it.cluster_id == other.cluster_id)
+            // The id of a link is the timestamp of its start.
+            && self.record.promoted_ts > other.record.link_id
     }
 
     pub(crate) fn require_unfenced(&self) -> Result<()> {

@@ -33,7 +33,7 @@ impl Failover {
         Failover { former: Some(former), ..self }
     }
 
-    /// In a drill the primary stays in use: nobody fences it, and it cannot rejoin.
+    /// In a drill the primary stays in use: nobody fences it, and it cannot rejoin. It must be reachable.
     #[must_use]
     pub fn drill(self, is_drill: bool) -> Self {
         Failover { is_drill, ..self }
@@ -119,6 +119,12 @@ impl Site {
         }
         side.require_ready(false).await?;
         let former = failover.briefly(find_former(&side, failover)).await;
+        if let (Err(why), true) = (&former, failover.is_drill && !has_begun) {
+            return refuse(format!(
+                "a drill must check that commits on the primary do not wait for {side}, and failed to: {why}; specify \
+                 the primary with --peer-addr and the other --peer-* flags"
+            ));
+        }
         if let (Ok(former), false) = (&former, has_begun) {
             if side.has_gone_back(former).await? {
                 return refuse(format!(

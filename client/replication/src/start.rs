@@ -147,6 +147,13 @@ impl Link {
 async fn choose_task(primary: &Side<'_>, standby: &Side<'_>, setup: Setup, is_confirmed: bool) -> Result<Task> {
     primary.require_unfenced()?;
     let (is_linked, follows) = (primary.is_linked_to(standby), standby.is_standby_of(primary));
+    // A new link would make the promotion a real one.
+    if primary.record.drill && primary.record.peer_cluster_id != standby.cluster_id {
+        return refuse(format!(
+            "{primary} was promoted for a drill, and cannot have a standby; to fail over, repeat `nokv replication \
+             promote` without --drill"
+        ));
+    }
     // A salvaged standby has a new cluster id.
     if !(follows && standby.record.link_id == primary.record.link_id) {
         require_no_other_peer(primary, standby)?;

@@ -183,6 +183,11 @@ impl Link {
         if !standby.is_complete() {
             return refuse(format!("the initial copy to {standby} is incomplete; let the replicator finish it"));
         }
+        if standby.has_gone_back(&primary).await? {
+            return refuse(format!(
+                "{standby} has lost data that it had confirmed to {primary}; `nokv replication run` copies it again"
+            ));
+        }
         Ok(Pair { primary, standby })
     }
 

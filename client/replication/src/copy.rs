@@ -12,7 +12,7 @@ use nokv_proto::nokvpb::standby_step_request::{State, Step};
 use nokv_proto::nokvpb::{ReplicationRecord, StandbyStepRequest};
 use tokio::time::Instant;
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::ranges::Range;
 use crate::run::{Event, Session};
 use crate::site::Side;
@@ -62,6 +62,10 @@ impl Session<'_> {
         let mut standby = self.standby.clone();
         let ReplicationRecord { copy_ts, copy_ranges, copied_keys: mut keys, copied_bytes: mut bytes, .. } =
             standby.record.clone();
+        // A running session has passed the timestamp before it was stored. The trims would remove resolved changes.
+        if standby.is_complete() && copy_ts < standby.record.resolved_ts {
+            return standby.begin_full_copy(&self.primary).await.and(Err(Error::Superseded));
+        }
         // A recovery may have left regions without the mark.
         standby.mark(State::Standby, 0).await?;
         self.copy_metadata().await?;

@@ -21,3 +21,5 @@ pub const REJOIN_AFTER_DRILL: &str = "replicator: rejoin after a drill";
 pub const SKIP_FENCE: &str = "replicator: do not fence the former primary";
 /// Users, roles, tokens and keyspaces are not replicated.
 pub const SKIP_METADATA: &str = "replicator: no users and keyspaces";
+/// A session goes on after its standby has returned from old disks.
+pub const OUTLAST_STANDBY_HISTORY: &str = "replicator: go on after the standby went back";

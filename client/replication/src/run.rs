@@ -6,12 +6,14 @@ use std::time::Duration;
 use futures_util::future::join;
 use nokv_client::jobs::{Backoff, Owner};
 use nokv_client::{ErrorCode, Timestamp};
+use nokv_percolator::failpoint;
 use nokv_proto::nokvpb::job::Kind;
 use nokv_proto::nokvpb::replication_record::{Phase, Role};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::error::{Error, Result};
+use crate::failpoints::OUTLAST_STANDBY_HISTORY;
 use crate::link::{Link, owning, require_linked};
 use crate::site::Side;
 
@@ -157,6 +159,8 @@ impl Link {
         if !matches!(standby.phase(), Phase::Copying | Phase::Syncing | Phase::Streaming) {
             return Ok(Outcome::Waiting);
         }
+        // A standby that returns from old disks has the same epoch, but lacks what this session has applied.
+        standby.is_pinned = !failpoint::is_on(OUTLAST_STANDBY_HISTORY);
         if standby.align_with(&primary).await? {
             return Ok(Outcome::Progressed);
         }

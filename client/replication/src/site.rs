@@ -83,7 +83,7 @@ impl Site {
         let ReplicationResponse { record, cluster_id, safe_point, lineage, is_restoring, is_recovering, .. } =
             self.status().await?;
         let (record, lineage) = (record.unwrap_or_default(), Arc::new(lineage.unwrap_or_default()));
-        Ok(Side { site: self, cluster_id, safe_point, record, lineage, is_restoring, is_recovering })
+        Ok(Side { site: self, cluster_id, safe_point, record, lineage, is_restoring, is_recovering, is_pinned: false })
     }
 
     pub(crate) async fn timestamp(&self) -> Result<Timestamp> {
@@ -153,6 +153,8 @@ pub(crate) struct Side<'a> {
     pub(crate) lineage: Arc<Lineage>,
     pub(crate) is_restoring: bool,
     pub(crate) is_recovering: bool,
+    /// Its record is changed only within the history in which it was read.
+    pub(crate) is_pinned: bool,
 }
 
 impl Side<'_> {
@@ -195,18 +197,19 @@ impl Side<'_> {
     /// # Errors
     /// [`Error::Superseded`] if the epoch has changed, possibly by this very call, whose response was lost.
     pub(crate) async fn change(&mut self, edit: impl Fn(&mut ReplicationRecord)) -> Result<()> {
+        let history = if self.is_pinned { self.lineage.current() } else { 0 };
         loop {
             let mut record = self.record.clone();
             edit(&mut record);
-            let request = ChangeReplicationRequest { cluster_id: self.cluster_id, record: Some(record) };
+            let request = ChangeReplicationRequest { cluster_id: self.cluster_id, record: Some(record), history };
             self.site.note_change();
             let response = self.site.call(Call::Change(request)).await?;
-            let record = response.record.unwrap_or_default();
-            if response.stale && record.epoch != self.record.epoch {
+            let (record, lineage) = (response.record.unwrap_or_default(), response.lineage.unwrap_or_default());
+            if response.stale && (record.epoch != self.record.epoch || (history != 0 && history != lineage.current())) {
                 return Err(Error::Superseded);
             }
             (self.record, self.safe_point) = (record, response.safe_point);
-            self.lineage = Arc::new(response.lineage.unwrap_or_default());
+            self.lineage = Arc::new(lineage);
             if !response.stale {
                 return Ok(());
             }
@@ -234,7 +237,7 @@ impl Side<'_> {
     /// # Errors
     /// [`Error::Superseded`] if the link, the role, a standby's epoch or a primary's history has changed.
     pub(crate) async fn advance(&mut self, resolved_ts: u64, highest_ts: u64) -> Result<()> {
-        let history = if self.role() == Role::Primary { self.lineage.current() } else { 0 };
+        let history = if self.is_pinned || self.role() == Role::Primary { self.lineage.current() } else { 0 };
         let source_receipt = self.record.source_receipt;
         loop {
             let (cluster_id, ReplicationRecord { link_id, role, epoch, .. }) = (self.cluster_id, &self.record);

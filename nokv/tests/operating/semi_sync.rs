@@ -71,7 +71,7 @@ impl Primary {
         let mut record = found.record.unwrap_or_default();
         (record.role, record.epoch, record.mode, record.timeout_ms) =
             (Role::Primary.into(), 1, mode.into(), timeout_ms);
-        let request = ChangeReplicationRequest { cluster_id: found.cluster_id, record: Some(record) };
+        let request = ChangeReplicationRequest { cluster_id: found.cluster_id, record: Some(record), history: 0 };
         let changed = placement.change_replication(request).await.unwrap().into_inner();
         assert!(!changed.stale && changed.refused.is_empty(), "{changed:?}");
     }

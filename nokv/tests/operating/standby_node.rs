@@ -20,7 +20,7 @@ async fn change(node: &Node, edit: impl FnOnce(&mut ReplicationRecord)) -> (u64,
     let mut placement = ReplicationClient::connect(format!("http://{}", node.address)).await.unwrap();
     let mut found = placement.get_replication(GetReplicationRequest {}).await.unwrap().into_inner();
     edit(found.record.as_mut().unwrap());
-    let request = ChangeReplicationRequest { cluster_id: found.cluster_id, record: found.record };
+    let request = ChangeReplicationRequest { cluster_id: found.cluster_id, record: found.record, history: 0 };
     let changed = placement.change_replication(request).await.unwrap().into_inner();
     assert!(!changed.stale && changed.code.is_empty(), "{changed:?}");
     (changed.cluster_id, changed.record.unwrap())

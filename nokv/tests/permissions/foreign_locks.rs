@@ -84,7 +84,7 @@ async fn hold_commits(root: Channel, client: &Client, at: &Context) {
     let mut record = found.record.unwrap_or_default();
     (record.role, record.epoch, record.timeout_ms) = (Role::Primary.into(), 1, 100);
     record.set_mode(Mode::SemiSynchronous);
-    let request = ChangeReplicationRequest { cluster_id: found.cluster_id, record: Some(record) };
+    let request = ChangeReplicationRequest { cluster_id: found.cluster_id, record: Some(record), history: 0 };
     assert_eq!(placement.change_replication(request).await.unwrap().into_inner().refused, "");
     for _ in 0..1_000 {
         let put = PrewriteRequest {

@@ -60,6 +60,7 @@ async fn a_standby_that_went_back_or_was_salvaged_is_copied_again() {
     until("the standby confirms", || east.status()["resolved_ts"].as_u64() >= Some(written.0));
     drop(replicator);
     west.restart_from("old");
+    refuses(&east.with(&west, "verify"), "has lost data");
     refuses(&west.command("replication promote --accept-loss"), "is incomplete");
     for command in ["run", "start --overwrite"] {
         let replicator = spawn(&east.with(&west, command));
@@ -76,4 +77,17 @@ async fn a_standby_that_went_back_or_was_salvaged_is_copied_again() {
     refuses(&west.command("replication promote --accept-loss"), "is incomplete");
     let _replicator = spawn(&east.with(&west, "start --overwrite"));
     west.catches_up_with(&east).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_running_replicator_notices_that_its_standby_went_back() {
+    let [east, mut west] = pair();
+    let _replicator = spawn(&east.with(&west, "start"));
+    west.catches_up_with(&east).await;
+    west.copy_disk("node", "old");
+    east.client.put("bob", "100").await.unwrap();
+    west.catches_up_with(&east).await;
+    west.restart_from("old");
+    west.catches_up_with(&east).await;
+    assert_eq!(west.keys().await, ["bob"]);
 }

@@ -6,6 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use nokv_client::{Client, ErrorCode, ScanRange, Sharding};
+use nokv_proto::nokvpb::replication_client::ReplicationClient;
+use nokv_proto::nokvpb::replication_record::Phase;
+use nokv_proto::nokvpb::{ChangeReplicationRequest, GetReplicationRequest};
 
 use super::clusters::{Cluster, does, ends, json, refuses, spawn};
 use crate::harness::PATIENCE;
@@ -113,4 +116,26 @@ async fn a_standby_holds_garbage_collection_and_is_copied_again_when_it_is_behin
     assert_eq!(west.keys().await, ["new"]);
     does(&east.command("replication stop"));
     ends(&replicator);
+}
+
+/// The test stores what `start --overwrite` does if the replicator advances after the command has chosen a timestamp.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_copy_below_the_resolved_timestamp_starts_again() {
+    let (east, west) = (Cluster::start(&[]), Cluster::start(&[]));
+    let _replicator = spawn(&east.with(&west, "start"));
+    west.catches_up_with(&east).await;
+    let chosen = east.client.timestamp().await.unwrap();
+    east.client.put("k", "v").await.unwrap();
+    west.catches_up_with(&east).await;
+
+    let mut placement = ReplicationClient::connect(format!("http://{}", west.node.address)).await.unwrap();
+    let mut found = placement.get_replication(GetReplicationRequest {}).await.unwrap().into_inner();
+    let record = found.record.as_mut().unwrap();
+    (record.copy_ts, record.copy_ranges, record.epoch) = (chosen.0, vec![Default::default()], record.epoch + 1);
+    record.set_phase(Phase::Syncing);
+    let request = ChangeReplicationRequest { cluster_id: found.cluster_id, record: found.record, history: 0 };
+    let changed = placement.change_replication(request).await.unwrap().into_inner();
+    assert!(!changed.stale && changed.code.is_empty(), "{changed:?}");
+    west.catches_up_with(&east).await;
+    assert_eq!(west.keys().await, ["k"]);
 }

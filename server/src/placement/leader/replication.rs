@@ -31,6 +31,9 @@ impl<E: Engine> Placement<E> {
         let from_ms = self.inner.options.timestamps_from_ms;
         self.with_replication(move |leader, now, batch| {
             let record = request.record.ok_or(ReplicationRefusal::Invalid("the request has none"))?;
+            if request.history != 0 && request.history != leader.state.lineage().current() {
+                return Err(ReplicationRefusal::Stale);
+            }
             // Nothing is allocated between this and the change.
             let newest_ts = match leader.allocator.allocate(now, 1) {
                 Ok(Decision::Granted { first }) => first,

@@ -2,6 +2,7 @@
 //! nothing else.
 
 use std::pin::Pin;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt as _, stream};
@@ -22,12 +23,14 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 const ASKED_EVERY: Duration = Duration::from_secs(5);
 
 /// Both, for the services of this package.
-///
-/// # Errors
-/// If what reflection describes is not whole, which is a mistake of the build.
-pub(crate) fn health_and_reflection(client: Client) -> Result<Routes, Error> {
-    let health = HealthServer::new(ClusterHealth(client));
-    Ok(Routes::new(health).add_service(describe().build_v1()?).add_service(describe().build_v1alpha()?))
+pub(crate) fn health_and_reflection(client: Client) -> Routes {
+    // What it describes is part of the build, and a test reads it. Decoding that is slow.
+    static REFLECTION: LazyLock<Routes> = LazyLock::new(|| reflection().unwrap_or_default());
+    REFLECTION.clone().add_service(HealthServer::new(ClusterHealth(client)))
+}
+
+fn reflection() -> Result<Routes, Error> {
+    Ok(Routes::new(describe().build_v1()?).add_service(describe().build_v1alpha()?))
 }
 
 fn describe() -> Builder<'static> {

@@ -78,8 +78,7 @@ pub(super) fn router(api: Arc<Api>) -> Router {
     // The empty key is refused by name.
     let router = router.route("/kv/", get(one_key::get).put(one_key::put).delete(one_key::delete));
     let grpc = grpc::services(api.client().clone()).into_axum_router().reset_fallback();
-    // What it describes is part of the build, and a test reads it.
-    let described = grpc::health_and_reflection(api.client().clone()).unwrap_or_default();
+    let described = grpc::health_and_reflection(api.client().clone());
     let grpc = grpc.merge(described.into_axum_router().reset_fallback());
     router
         .fallback(no_path)

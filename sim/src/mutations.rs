@@ -35,7 +35,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 149] = [
+pub const MUTATIONS: [Mutation; 151] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -169,6 +169,7 @@ pub const MUTATIONS: [Mutation; 149] = [
     mutation(replicator::OVERWRITE_ANY_CLUSTER, "operator", 500),
     mutation(replicator::IGNORE_RAW_KEYS, "operator", 500),
     mutation(replicator::FOLLOW_ANY_HISTORY, "operator", 500),
+    mutation(replicator::OUTLAST_STANDBY_HISTORY, "operator", 500),
     mutation(replicator::REJOIN_AFTER_DRILL, "operator", 500),
     mutation(replicator::SKIP_FENCE, "operator", 500),
     mutation(nokv_placement::state::RECOVERED_STANDBY_IS_COMPLETE, "operator", 500),
@@ -180,6 +181,7 @@ pub const MUTATIONS: [Mutation; 149] = [
     mutation(nokv_backup::failpoints::CONTINUE_ENDED_HISTORY, "operator", 500),
     mutation(nokv_backup::failpoints::PREFER_LONGEST_SEGMENT, "operator", 500),
     mutation(nokv_backup::failpoints::TRUST_MANIFESTS, "operator", 500),
+    mutation(nokv_backup::failpoints::TRUST_CONTENT, "operator", 500),
     mutation(nokv_server::restore::failpoints::CLEAR_BEFORE_CHECKING, "operator", 500),
     mutation(nokv_server::restore::failpoints::MIX_HISTORIES, "operator", 500),
     mutation(nokv_client::failpoints::KEEP_IDS_ACROSS_HISTORIES, "operator", 500),

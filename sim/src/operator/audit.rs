@@ -20,8 +20,6 @@ use crate::run::within;
 
 /// Virtual time within which a cluster serves after any step.
 const SERVES_WITHIN: Duration = Duration::from_secs(30);
-/// The manual gives a handle five seconds to notice that its space was dropped.
-const DROP_NOTICED: Duration = Duration::from_secs(6);
 
 /// True if a cluster with this record has to serve reads and writes.
 pub(super) fn is_open(record: &ReplicationRecord) -> bool {
@@ -140,7 +138,6 @@ impl Story {
         let before = cluster.now().await?;
         if let (Tenant::Space(name), Write::Clear) = (tenant, &write) {
             cluster.spaces.borrow_mut().remove(name);
-            cluster.last_drop.set(Some(Instant::now()));
         }
         let outcome = cluster.write(tenant, &mut write, Timestamp(before).physical_ms()).await;
         self.note(format_args!("{tenant:?} {write:?} after {before}: {outcome:?}"));
@@ -208,11 +205,7 @@ impl Story {
         for reader in &cluster.readers {
             if let Some((_, copy)) = reader.copy.lock().as_ref().filter(|(resolved, _)| resolved.0 >= cluster.settled) {
                 let rule = "a reader of a feed has the true state or has been told";
-                let mut states = vec![self.latest(cluster, reader.tenant)];
-                let is_on_dropped = matches!(reader.tenant, Tenant::Space(_))
-                    && cluster.last_drop.get().is_some_and(|at| at.elapsed() < DROP_NOTICED);
-                states.extend(is_on_dropped.then(Pairs::new));
-                cluster.expect(rule, reader.tenant, copy, &states)?;
+                cluster.expect(rule, reader.tenant, copy, &[self.latest(cluster, reader.tenant)])?;
             }
         }
         Ok(())
@@ -246,7 +239,7 @@ impl Story {
                 _ => cluster.must_read(tenant).await?,
             };
             let states = match tenant {
-                Tenant::Raw => vec![self.latest(cluster, tenant), Pairs::new()],
+                Tenant::Raw => self.states(&[cluster.id], tenant, u64::MAX..=u64::MAX),
                 _ if tenant.is_transactional() => self.states(&ids, tenant, record.switch_ts..=record.switch_ts),
                 _ => self.states(&ids, tenant, record.switch_ts..=u64::MAX),
             };

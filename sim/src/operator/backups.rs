@@ -17,7 +17,8 @@ impl Story {
         let create = async |call: Call| Ok(call.addr.operator.back_up(request.clone(), Some(call.request_id)).await?);
         if let Ok(id) = self.attempt(false, &|call| Box::pin(create(call))).await? {
             self.audit_locations().await?;
-            if !self.location_mut().backups.contains_key(&id) {
+            let location = self.location_mut();
+            if !location.backups.contains_key(&id) && !location.spoiled.contains(&id) {
                 return Err(format!("a backup that has succeeded is restorable: {id}").into());
             }
         }

@@ -1,7 +1,7 @@
 //! One cluster with its gateway and its readers of feeds.
 //! It is as small as its disasters allow.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,6 @@ use nokv_proto::nokvpb::ReplicationRecord;
 use nokv_replication::Site;
 use nokv_transport::memory::LinkFaults;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 
 use super::disasters::OldDisks;
 use super::model::{Tenant, Timeline};
@@ -39,7 +38,6 @@ pub(super) struct Cluster {
     pub(super) client: Client,
     pub(super) gateway: Arc<Host>,
     pub(super) spaces: RefCell<BTreeMap<&'static str, Space>>,
-    pub(super) last_drop: Cell<Option<Instant>>,
     pub(super) readers: Vec<Reader>,
     /// In the model, its data is another cluster's.
     pub(super) is_standby: bool,
@@ -131,7 +129,6 @@ impl Story {
             world,
             client,
             spaces: RefCell::default(),
-            last_drop: Cell::default(),
             readers,
             is_standby: false,
             is_new: true,

@@ -98,6 +98,7 @@ impl Story {
             sleep(self.random.millis(0, 3_000)).await;
         }
         self.audit().await?;
+        self.timeline(index).may_lack_raw_keys |= !is_replicated && !is_open(&record);
         world.abandon_history();
         lost.iter().for_each(|store| world.lose(*store));
         world.start(survivor);

@@ -1,5 +1,5 @@
-//! Every call and field that came with histories, dry runs and the owners of locations. With another version of this
-//! file, the scenario runs against the code from before them.
+//! Every call and field that came with histories, dry runs and the owners of locations.
+//! Release 0.3 has none of them.
 
 use std::cell::RefCell;
 use std::sync::Mutex;

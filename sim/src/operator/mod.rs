@@ -116,13 +116,14 @@ const WRITE: Step = step("write", Theme::Always, 12, Aim::Production, |it| Box::
 const REST: Step = step("rest", Theme::Always, 5, Aim::Any, |it| Box::pin(it.rest()));
 const RESTORE: Step = step("nokv restore", Theme::Backups, 2, Aim::Any, |it| Box::pin(it.restore_all()));
 
-const STEPS: [Step; 22] = [
+const STEPS: [Step; 23] = [
     WRITE,
     REST,
     step("split", Theme::Always, 2, Aim::Any, |it| Box::pin(it.split())),
     step("replace a cluster", Theme::Losses, 1, Aim::Any, |it| Box::pin(it.replace())),
     step("return from old disks", Theme::OldDisks, 5, Aim::Production, |it| Box::pin(it.rewind())),
-    step("lose a backup file", Theme::Losses, 1, Aim::Any, |it| Box::pin(it.lose_a_file())),
+    step("lose a backup file", Theme::Losses, 1, Aim::Any, |it| Box::pin(it.harm_a_file(true))),
+    step("damage a backup file", Theme::Losses, 2, Aim::Any, |it| Box::pin(it.harm_a_file(false))),
     step("nokv recover", Theme::Losses, 4, Aim::Any, |it| Box::pin(it.recover())),
     step("nokv backup create", Theme::Backups, 5, Aim::Production, |it| Box::pin(it.back_up())),
     step("nokv backup delete", Theme::Backups, 2, Aim::Production, |it| Box::pin(it.delete_backup())),

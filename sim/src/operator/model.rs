@@ -38,24 +38,29 @@ struct Span {
     pairs: Pairs,
 }
 
-/// The past and present of one cluster's own data. A standby has no present.
+/// The past and present of one cluster's own data. Of the present, a standby has only raw keys.
 #[derive(Clone, Debug)]
-pub(super) struct Timeline(BTreeMap<Tenant, Vec<Span>>);
+pub(super) struct Timeline {
+    spans: BTreeMap<Tenant, Vec<Span>>,
+    /// It has lost ranges as a standby, when nobody could read which raw keys were left.
+    pub(super) may_lack_raw_keys: bool,
+}
 
 impl Timeline {
     /// That of a new cluster.
     pub(super) fn new(tenants: &[Tenant]) -> Self {
-        Self(tenants.iter().map(|it| (*it, vec![Span { from: 0, until: u64::MAX, pairs: Pairs::new() }])).collect())
+        let empty = vec![Span { from: 0, until: u64::MAX, pairs: Pairs::new() }];
+        Self { spans: tenants.iter().map(|it| (*it, empty.clone())).collect(), may_lack_raw_keys: false }
     }
 
     /// What each tenant has had last.
     pub(super) fn latest(&self) -> Data {
-        self.0.iter().filter_map(|(tenant, spans)| Some((*tenant, spans.last()?.pairs.clone()))).collect()
+        self.spans.iter().filter_map(|(tenant, spans)| Some((*tenant, spans.last()?.pairs.clone()))).collect()
     }
 
     /// The tenant has got these pairs at some timestamp `between` two.
     pub(super) fn change(&mut self, tenant: Tenant, between: RangeInclusive<u64>, pairs: Pairs) {
-        let spans = self.0.entry(tenant).or_default();
+        let spans = self.spans.entry(tenant).or_default();
         if let Some(last) = spans.last_mut() {
             last.until = last.until.min(*between.end());
         }
@@ -64,17 +69,25 @@ impl Timeline {
 
     /// The cluster has become a standby by this timestamp.
     pub(super) fn end(&mut self, by: u64) {
-        self.0.values_mut().filter_map(|spans| spans.last_mut()).for_each(|last| last.until = last.until.min(by));
+        let replicated = self.spans.iter_mut().filter(|(tenant, _)| **tenant != Tenant::Raw);
+        replicated.filter_map(|(_, spans)| spans.last_mut()).for_each(|last| last.until = last.until.min(by));
     }
 
     /// All that the tenant may have had at some timestamp `between` two.
     pub(super) fn states(&self, tenant: Tenant, between: RangeInclusive<u64>) -> Vec<Pairs> {
-        let spans = self.0.get(&tenant).into_iter().flatten();
-        spans
-            .filter(|it| it.from <= *between.end() && *between.start() <= it.until)
-            .map(|it| it.pairs.clone())
-            .collect()
+        let spans = self.spans.get(&tenant).into_iter().flatten();
+        let spans = spans.filter(|it| it.from <= *between.end() && *between.start() <= it.until);
+        if tenant == Tenant::Raw && self.may_lack_raw_keys {
+            return spans.flat_map(|it| subsets(&it.pairs)).collect();
+        }
+        spans.map(|it| it.pairs.clone()).collect()
     }
+}
+
+fn subsets(pairs: &Pairs) -> impl Iterator<Item = Pairs> {
+    let subset =
+        |bits: u32| (0u32..).zip(pairs.clone()).filter(|(bit, _)| bits >> bit & 1 == 1).map(|it| it.1).collect();
+    (0..1 << pairs.len()).map(subset)
 }
 
 /// Whether each key is as in one of `states`: regions that are recovered go back by different amounts.

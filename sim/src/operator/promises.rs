@@ -1,11 +1,13 @@
 //! What a location has listed as restorable, with the data that the model had at that moment. A promise holds until
-//! its backup is deleted, expires, or loses a file; `restores.rs` redeems them.
+//! its backup is deleted, expires, or has a lost or damaged file; `restores.rs` redeems them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use nokv_backup::{MemoryTarget, State, Storage, Summary, manifest_name};
 use nokv_client::Timestamp;
+use tokio::time::sleep;
 
 use super::model::{Pairs, Tenant};
 use super::tally::Ending;
@@ -27,6 +29,9 @@ pub(super) struct Location {
     /// The files that were lost, and the backups that had begun by then.
     lost: BTreeSet<String>,
     excused: BTreeSet<u64>,
+    /// The files with a wrong bit, and the backups that were built on one. An increment does not read its parents.
+    damaged: BTreeSet<String>,
+    pub(super) spoiled: BTreeSet<u64>,
 }
 
 pub(super) struct Promise {
@@ -47,6 +52,8 @@ impl Location {
             backups: BTreeMap::new(),
             lost: BTreeSet::new(),
             excused: BTreeSet::new(),
+            damaged: BTreeSet::new(),
+            spoiled: BTreeSet::new(),
         }
     }
 
@@ -108,15 +115,19 @@ impl Story {
                 storage.chain(id).await.map_err(|error| format!("a complete backup has its parents: {error}"))?;
             let mut files = Vec::from_iter(chain.manifests.iter().map(|it| manifest_name(it.timestamp)));
             files.extend(chain.pieces().into_iter().map(|piece| piece.file.name));
-            if !files.iter().any(|file| location.lost.contains(file)) {
+            if files.iter().any(|file| location.lost.contains(file)) {
+                if !location.excused.contains(&id) {
+                    return Err(format!("no backup builds on a lost file: {id} in {url}").into());
+                }
+            } else if files.iter().any(|file| location.damaged.contains(file)) {
+                location.spoiled.insert(id);
+            } else {
                 let cluster = histories::cluster_of(&storage, summary.cluster_id).await?;
                 let moments = (!summary.overlapped).then(|| (id, self.copy_of(cluster, id, id)));
                 self.note(format_args!("{url} has {id}: {summary:?}"));
                 location
                     .backups
                     .insert(id, Promise { summary, cluster, files, moments: moments.into_iter().collect() });
-            } else if !location.excused.contains(&id) {
-                return Err(format!("no backup builds on a lost file: {id} in {url}").into());
             }
         }
         let now = self.clock();
@@ -151,18 +162,31 @@ impl Story {
         newest.unwrap_or_default().later(1_000)
     }
 
-    /// A data file of the newest backup disappears.
-    pub(super) async fn lose_a_file(&mut self) -> Fallible {
+    /// A data file of the newest backup disappears, or one of its bits changes.
+    pub(super) async fn harm_a_file(&mut self, is_lost: bool) -> Fallible {
         let mut random = self.choice.fork();
         let location = self.location_mut();
         let files = location.backups.values().next_back().into_iter().flat_map(|it| &it.files);
         let files = Vec::from_iter(files.filter(|file| file.contains("/data/")).cloned());
         let Some(file) = random.pick(&files) else { return Ok(()) };
-        location.excused.extend(location.storage().backups().await?.iter().map(|entry| entry.id));
-        location.files.set_file(file, None);
+        let Some(mut content) = location.files.file(file).map(|it| it.to_vec()) else { return Ok(()) };
+        if is_lost {
+            location.excused.extend(location.storage().backups().await?.iter().map(|entry| entry.id));
+            location.lost.insert(file.clone());
+        } else {
+            let at = random.index(content.len());
+            *content.get_mut(at).ok_or("no data file is empty")? ^= 1;
+            location.damaged.insert(file.clone());
+        }
+        location.files.set_file(file, (!is_lost).then(|| content.into()));
         location.backups.retain(|_, it| !it.files.contains(file));
-        location.lost.insert(file.clone());
-        self.note(format_args!("{file} is lost"));
+        let may_expire = location.backups.values().any(|it| it.summary.scheduled);
+        self.note(format_args!("{file}"));
+        // Until retention would give up the older backups for this one.
+        for _ in (0..KEEP_S * 2).filter(|_| may_expire) {
+            sleep(Duration::from_secs(1)).await;
+            self.audit_locations().await?;
+        }
         self.count(Ending::Done);
         Ok(())
     }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nokv_client::{Change, ChangeEvent, Client, Error, ScanRange, Timestamp};
+use nokv_client::{Change, ChangeEvent, Client, Error, ScanRange, Space, Timestamp};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -38,7 +38,14 @@ impl Reader {
         reader
     }
 
-    /// Reads all keys at its first position, and applies their changes until it is told that it cannot.
+    async fn scan(&self, prefix: &'static str, space: Option<&Space>, at: Timestamp) -> Result<Pairs, Error> {
+        match space {
+            Some(space) => entries(self.client.snapshot_of(at).space(space).iter()).await,
+            None => Ok(pairs_below(prefix, self.client.scan_at(ScanRange::prefix(prefix), 100, at).await?)),
+        }
+    }
+
+    /// Reads all keys before it subscribes or at its first position, and applies their changes until it is told.
     async fn follow(&self, random: &mut Random) -> Result<Option<ChangeEvent>, Error> {
         let (client, mut pairs) = (&self.client, None::<Pairs>);
         let mut bookmark = Bookmark(client.timestamp().await?, None);
@@ -59,6 +66,9 @@ impl Reader {
                     return Ok(None);
                 }
             };
+            if pairs.is_none() && random.chance(500) {
+                pairs = Some(self.scan(prefix, space.as_ref(), bookmark.0).await?);
+            }
             let mut feed = bookmark.resume(feed).in_transactions(1 << 20);
             let leaves = Instant::now() + random.millis(1_000, 8_000);
             while let Ok(event) = timeout_at(leaves, feed.next()).await {
@@ -67,13 +77,9 @@ impl Reader {
                         pairs.iter_mut().for_each(|it| apply(it, prefix, &changes))
                     }
                     Ok(ChangeEvent::Resolved(at)) => {
-                        pairs = Some(match (pairs, &space) {
-                            (Some(pairs), _) => pairs,
-                            (None, Some(space)) => entries(client.snapshot_of(at).space(space).iter()).await?,
-                            (None, None) => {
-                                pairs_below(prefix, client.scan_at(ScanRange::prefix(prefix), 100, at).await?)
-                            }
-                        });
+                        if pairs.is_none() {
+                            pairs = Some(self.scan(prefix, space.as_ref(), at).await?);
+                        }
                         bookmark = Bookmark::of(&feed, at);
                         *self.copy.lock() = Some(at).zip(pairs.clone());
                     }

@@ -114,6 +114,9 @@ impl Story {
         let outcome = self.attempt(true, &|call| Box::pin(send(call, Action::Start, &source))).await?;
         let job = self.finish_restore().await?;
         if job.id == last || job.phase() != Phase::Done {
+            if job.id != last && source.scope() == Scope::Cluster {
+                self.record_aborted(since).await?;
+            }
             self.cluster_mut(self.at.0).is_new &= job.id == last;
             return if outcome.is_ok() {
                 Err(format!("{RULE}: it has succeeded as {job:?}").into())
@@ -146,6 +149,17 @@ impl Story {
             self.record(self.at.0, to, since, found).await?;
         }
         Ok(outcome)
+    }
+
+    /// An aborted restore keeps the keyspaces and users that it has created.
+    async fn record_aborted(&mut self, since: u64) -> Fallible {
+        for tenant in self.tenants.clone().into_iter().filter(|it| matches!(it, Tenant::Tokens | Tenant::Keyspaces)) {
+            let (found, old) = (self.addr().must_read(tenant).await?, self.latest(self.addr(), tenant));
+            if old.keys().all(|key| found.contains_key(key)) {
+                self.record(self.at.0, tenant, since, found).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Resumes or aborts an unfinished restore until it has ended.

@@ -1,7 +1,8 @@
 //! A two-way space between two clusters that may have failed over, been restored or gone back in time since the last
 //! step. Each key is written once. If the replicator accepts the two, they converge, and keep what nobody has deleted.
 
-use nokv_replication::two_way::{Error, TwoWay};
+use nokv_replication::two_way::{Error, Event, TwoWay};
+use tokio::sync::Notify;
 
 use super::attempts::{Call, Failure};
 use super::audit::is_open;
@@ -47,6 +48,12 @@ impl Story {
             kept.extend(cluster.must_read(SPACE).await?);
         }
         kept.retain(|key, _| !self.deleted.contains(key));
+        self.converge(&kept).await
+    }
+
+    /// Runs the replicator, and a repair if it asks for one.
+    async fn converge(&self, kept: &Pairs) -> Fallible {
+        let is_one_a_drill = self.addr().replication().await?.drill != self.peer().replication().await?.drill;
         let converged = async || -> Fallible {
             let (one, other) = (self.addr().read(SPACE).await?, self.peer().read(SPACE).await?);
             if one == other && kept.keys().all(|key| one.contains_key(key)) {
@@ -62,11 +69,24 @@ impl Story {
             tokio::time::sleep(lingers).await;
             super::histories::verify_two_way(&replicator).await
         };
+        let in_doubt = Notify::new();
+        let report = |event: Event| {
+            world.note(format_args!("two-way: {event}"));
+            if matches!(event, Event::InDoubt(..)) {
+                in_doubt.notify_one();
+            }
+        };
+        let repaired = async {
+            in_doubt.notified().await;
+            replicator.repair().await
+        };
         tokio::select! {
             biased;
-            Err(error) = replicator.run(|event| world.note(format_args!("two-way: {event}"))) => {
-                Err(format!("a two-way space that is ready replicates: {error}").into())
-            }
+            Err(error) = replicator.run(report) => match error {
+                Error::Refused(_) if is_one_a_drill => Ok(()),
+                error => Err(format!("a two-way space that is ready replicates: {error}").into()),
+            },
+            Err(error) = repaired => Err(format!("a repair releases the keys in doubt: {error}").into()),
             judged = judged => judged,
         }
     }

@@ -120,6 +120,10 @@ impl OracleLink {
 }
 
 impl TimestampOracle for OracleLink {
+    fn is_standby(&self) -> bool {
+        self.placement.as_ref().is_some_and(|placement| placement.is_standby())
+    }
+
     fn history(&self) -> u64 {
         self.placement.as_ref().map_or(0, |placement| placement.history())
     }

@@ -41,8 +41,9 @@ struct State {
     random: Random,
     /// The last known leader.
     leader: StoreId,
-    /// The history of the latest timestamp.
+    /// The history of the latest timestamp, and whether a standby has repeated it.
     history: u64,
+    is_repeated: bool,
 }
 
 impl PlacementWay {
@@ -50,7 +51,7 @@ impl PlacementWay {
     pub fn new(world: &Arc<World>, who: u64) -> Option<Arc<Self>> {
         let placement = world.options.placement.clone()?;
         let random = Random::new(world.options.seed ^ who.rotate_right(16), "placement's askers");
-        let state = Mutex::new(State { random, leader: StoreId(1), history: 0 });
+        let state = Mutex::new(State { random, leader: StoreId(1), history: 0, is_repeated: false });
         Some(Arc::new(PlacementWay { world: world.clone(), placement, who, state }))
     }
 
@@ -75,10 +76,11 @@ impl PlacementWay {
                     known.given(floor, first, count)
                 };
                 rule.expect("timestamps are unique and rise", held);
-                Ok((first, grant.history))
+                Ok((first, grant.history, grant.repeated))
             });
-            if let Some((first, history)) = asked.await {
-                self.state.lock().history = history;
+            if let Some((first, history, is_repeated)) = asked.await {
+                let mut state = self.state.lock();
+                (state.history, state.is_repeated) = (history, is_repeated);
                 return Ok(first);
             }
             tokio::time::sleep(PAUSE).await;
@@ -89,6 +91,11 @@ impl PlacementWay {
     /// The history of the latest timestamp.
     pub fn history(&self) -> u64 {
         self.state.lock().history
+    }
+
+    /// True if the latest timestamp was a standby's.
+    pub fn is_standby(&self) -> bool {
+        self.state.lock().is_repeated
     }
 
     /// Sends a request to the supposed leader of placement; `None` if it does not respond, or refuses.

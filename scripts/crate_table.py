@@ -37,7 +37,7 @@ MAY_USE = {
              "bench", "server", "topology", "gateway", "backup", "spaces", "replication"},
     "replication": {"proto", "percolator", "client", "spaces"},
     "fuzz": {"proto", "engine", "access", "transport", "percolator", "raftstore", "placement", "client", "server",
-             "topology", "spaces", "gateway", "backup", "coprocessor"},
+             "topology", "spaces", "gateway", "backup", "coprocessor", "replication"},
     "sim": {"proto", "engine", "transport", "percolator", "raftstore", "placement", "client", "server", "backup",
             "gateway", "spaces", "coprocessor", "replication"},
 }

@@ -246,6 +246,11 @@ impl Changes {
             }
         }
         let now = if is_void { Some(self.client.timestamp().await?) } else { None };
+        // No receipt covers what was received and not yet delivered, so the new history may lack it.
+        let has_moved = !self.continuity.is_new() && ![0, lineage.current()].contains(&self.position().history);
+        if has_moved && self.takes_receipts {
+            self.start(self.position());
+        }
         self.continuity.accept(lineage, horizon);
         Ok(now)
     }

@@ -1,7 +1,7 @@
 //! A cluster that returns with less data than it had: from a snapshot of its disk, or salvaged.
 //! The better copy is never overwritten without the operator's word.
 
-use nokv_client::ErrorCode;
+use nokv_client::{ChangeEvent, ErrorCode, ScanRange};
 
 use super::clusters::{Cluster, does, ends, json, refuses, spawn};
 use crate::harness::{run, until};
@@ -90,4 +90,25 @@ async fn a_running_replicator_notices_that_its_standby_went_back() {
     west.restart_from("old");
     west.catches_up_with(&east).await;
     assert_eq!(west.keys().await, ["bob"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_feed_does_not_deliver_a_lost_change_from_its_buffer() {
+    let mut east = Cluster::start(&["--disk-reserve-mib", "0"]);
+    let mut feed = east.client.changes(ScanRange::prefix("k/"), east.client.timestamp().await.unwrap());
+    feed.next().await.unwrap();
+    east.copy_disk("node", "old");
+    east.client.put("k/lost", "v").await.unwrap();
+    east.restart_from("old");
+    east.client.put("k/kept", "v").await.unwrap();
+    loop {
+        match feed.next().await.unwrap() {
+            ChangeEvent::Change(change) => {
+                assert_eq!(change.key, "k/kept");
+                break;
+            }
+            ChangeEvent::Invalidated { .. } => break,
+            _ => {}
+        }
+    }
 }

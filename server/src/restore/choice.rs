@@ -51,9 +51,10 @@ async fn check_no_later_log(storage: &Storage, histories: &[History]) -> Result<
 }
 
 /// True if another cluster began `later` after the end of `earlier`, and was restored from it or asks for its own keys.
+/// The cluster that asks has not been replaced.
 fn is_replaced(earlier: &History, later: &History, parent: u64, own: u64) -> bool {
     let is_successor = earlier.cluster_id != later.cluster_id && earlier.to < later.from;
-    is_successor && (earlier.cluster_id == parent || later.cluster_id == own)
+    is_successor && earlier.cluster_id != own && (earlier.cluster_id == parent || later.cluster_id == own)
 }
 
 fn choose(mut histories: Vec<History>, named: u64, (first, last): (u64, u64)) -> Result<Option<u64>> {
@@ -135,6 +136,7 @@ mod tests {
             [(7, 0), (0, 8), (0, 0), (9, 7)].map(|(parent, own)| is_replaced(&first, &other, parent, own)),
             [true, true, false, false]
         );
+        assert!(!is_replaced(&first, &other, 7, 7), "the first still runs, and asks for its own keys");
         assert!(!is_replaced(&first, &second, 7, 7), "the first has commits that its cluster has lost");
         assert!(!is_replaced(&History { to: 55, ..first }, &other, 7, 8), "both were running");
     }

@@ -10,7 +10,7 @@ source scripts/lib/rocksdb.sh
 
 # Cargo knows our crates by relative paths and modification times, and would take those of another checkout for ours.
 if [[ $(cat "$CARGO_TARGET_DIR/checkout" 2>/dev/null) != "$(pwd -P)" ]]; then
-  rm -rf "$CARGO_TARGET_DIR"/{,compat/}*/.fingerprint/nokv-*
+  rm -rf "$CARGO_TARGET_DIR"/{,*/}*/.fingerprint/nokv-*
   pwd -P >"$CARGO_TARGET_DIR/checkout"
 fi
 
@@ -41,7 +41,9 @@ if [[ $profile == dev || $profile == test ]]; then
   rocksdb_link
   wrap_rustc rustc.sh
   [[ $command != build ]] || echo "development build, with $ROCKSDB_ORIGIN; measure performance only with --release" >&2
-elif [[ $command == build ]]; then
-  echo "optimised build ($profile); the first one compiles RocksDB and takes much longer than a development build" >&2
+else
+  unset ROCKSDB_LIB_DIR ROCKSDB_INCLUDE_DIR ROCKSDB_STATIC
+  [[ $command != build ]] ||
+    echo "optimised build ($profile); the first one compiles RocksDB and takes much longer than a development build" >&2
 fi
 exec cargo "$@"

@@ -3,6 +3,7 @@
 
 # Cargo runs in another folder.
 [[ -z ${CARGO_TARGET_DIR:-} ]] || CARGO_TARGET_DIR=$(realpath -m "$CARGO_TARGET_DIR")
+[[ ${NOKV_CACHE:-/} == /* ]] || NOKV_CACHE=$PWD/$NOKV_CACHE
 
 # Prints the path of the `nokv` binary, after building it unless NOKV_BIN names one. $1: the cargo profile. With
 # $2 = alone, the simulator and the load programs are not built along.
@@ -13,8 +14,6 @@ build_nokv() {
   fi
   if [[ ${2:-} == alone && $1 == dev ]]; then
     build_as_for_tests --bin nokv
-  elif [[ ${2:-} == alone ]]; then
-    build_with_cargo --package nokv --bin nokv --profile "$1"
   else
     build_programs "$1" --bin nokv
   fi && build_output "$1" nokv
@@ -35,6 +34,9 @@ build_example() {
 build_programs() {
   if [[ $1 == dev ]]; then
     build_with_cargo --workspace --all-features --bins --examples
+  elif [[ $2 == --bin ]]; then
+    # With --workspace, it would get the features that the simulator asks of shared dependencies.
+    build_with_cargo --package "$3" "${@:2}" --profile "$1"
   else
     build_with_cargo --workspace "${@:2}" --profile "$1"
   fi

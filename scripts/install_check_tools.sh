@@ -11,6 +11,8 @@ source scripts/lib/redis.sh
 
 readonly CARGO_DENY=0.19.0 NEXTEST=0.9.132 SHELLCHECK=0.9.0
 status=0
+# After Ctrl+C, conda exits as it does after a failed download.
+trap 'exit 130' INT
 
 # from_conda PROGRAM PACKAGE: true if the program is installed, or conda-forge has provided it.
 from_conda() {

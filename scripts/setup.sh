@@ -65,7 +65,9 @@ nokv_conda_install() {
   local prefix=$1 conda
   shift
   [[ ${NOKV_NO_INSTALL:-} != 1 ]] || return 1
-  conda=$(type -P micromamba || type -P mamba || type -P conda) || return 1
+  # Their installers define a shell function, which scripts do not inherit, and export the program's path.
+  conda=$(type -P micromamba || type -P mamba || type -P "${MAMBA_EXE:-}" || type -P conda ||
+    type -P "${CONDA_EXE:-}") || return 1
   nokv_say "installing $* (conda-forge)"
   rm -rf "$prefix"
   "$conda" create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "$@" >&2
@@ -137,6 +139,7 @@ nokv_choose_linker() {
 
 nokv_export_environment() {
   export NOKV_CACHE="${NOKV_CACHE:-$HOME/.cache/nokv}"
+  [[ $NOKV_CACHE == /* ]] || NOKV_CACHE=$PWD/$NOKV_CACHE
   export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$NOKV_CACHE/target}"
   mkdir -p "$NOKV_CACHE" "$CARGO_TARGET_DIR" || return 1
   # Where scripts/install_check_tools.sh puts what Debian does not package.

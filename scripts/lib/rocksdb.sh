@@ -33,9 +33,15 @@ rocksdb_compile() (
     ar crs lib/librocksdb.a group-*.o && rm group-*
 )
 
-# Puts the library into $1/lib, and then its origin into $1/origin.
-rocksdb_provide() {
-  local version
+# Puts the library into $1/lib, and then its origin into $1/origin, unless both are there.
+rocksdb_provide() (
+  local version library=librocksdb.a
+  # After Ctrl+C, conda exits as it does after a failed download.
+  trap 'exit 130' INT
+  exec 8>"$1.lock" || return 1
+  flock --nonblock 8 || { nokv_say "waiting for another script that provides RocksDB" && flock 8; } || return 1
+  ! grep -qs conda-forge "$1/origin" || library=librocksdb.so
+  [[ ! -s $1/origin || ! -e $1/lib/$library ]] || return 0
   version=$(rocksdb_version)
   # Cargo splits the flags that name a shared library's folder at spaces.
   if [[ $1 != *[[:space:],:]* ]] && nokv_conda_install "$1" "rocksdb==$version"; then
@@ -45,7 +51,7 @@ rocksdb_provide() {
       "conda-forge, and no space, comma or colon in $NOKV_CACHE"
     rocksdb_compile "$1" && echo "RocksDB $version from the bundled source" >"$1/origin"
   fi
-}
+)
 
 # Exports what makes cargo link that library, unless ROCKSDB_LIB_DIR names another. Sets ROCKSDB_ORIGIN.
 # shellcheck disable=SC2034
@@ -54,7 +60,7 @@ rocksdb_link() {
   ROCKSDB_ORIGIN="RocksDB from ${ROCKSDB_LIB_DIR:-}"
   [[ -z ${ROCKSDB_LIB_DIR:-} ]] || return 0
   folder="$(realpath "$NOKV_CACHE")/rocksdb-$(rocksdb_version)"
-  (flock 8 && { [[ -s $folder/origin ]] || rocksdb_provide "$folder"; }) 8>"$folder.lock" || return 1
+  rocksdb_provide "$folder" || return 1
   ROCKSDB_ORIGIN=$(<"$folder/origin")
   export ROCKSDB_LIB_DIR="$folder/lib"
   [[ -e $ROCKSDB_LIB_DIR/librocksdb.so ]] || { export ROCKSDB_STATIC=1 && return; }

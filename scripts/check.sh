@@ -3,6 +3,8 @@
 # (scripts/fix.sh does) and ends with the number of tests that ran. Needs what scripts/setup.sh provides.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
+# These belong to the user's own cluster.
+unset NOKV_ADDR NOKV_CERTS_DIR NOKV_TOKEN_FILE
 
 usage() {
   cat <<'END'

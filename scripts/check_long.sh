@@ -3,6 +3,8 @@
 # simulator seeds, and the check for security advisories. A failure does not stop the other checks.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
+# These belong to the user's own cluster.
+unset NOKV_ADDR NOKV_CERTS_DIR NOKV_TOKEN_FILE
 
 usage() {
   cat <<'END'
@@ -62,7 +64,7 @@ obstacle() {
     chaos | full_disk) ((EUID == 0)) || echo "needs root" ;;
   esac
   for program in "${programs[@]}"; do
-    command -v "$program" >/dev/null || { echo "$program is not installed" && return; }
+    ! lacks "$program" || return 0
   done
 }
 

@@ -95,13 +95,13 @@ is_chosen() { [[ -z $ONLY || $ONLY == "$1" ]]; }
 
 # program NAME CLIENT TOOL: builds and runs a program, and notes how it went for the table.
 program() {
-  local name=$1 said="$WORKDIR/results/$1" status=0 result=passed PROGRAM=()
+  local name=$1 said="$WORKDIR/results/$1" status=0 result=passed reason PROGRAM=()
   local build="build_${name//-/_}"
   is_chosen "$name" || return 0
   : >"$said"
-  if ! command -v "$3" >/dev/null; then
-    result="skipped: $3 is not installed"
-    skip "$2: $3 is not installed" || FAILED=1
+  if reason=$(lacks "$3"); then
+    result="skipped: $reason"
+    skip "$2: $reason" || FAILED=1
   else
     "$build" >"$said.build" 2>&1 || status=$?
   fi
@@ -129,7 +129,7 @@ finish() {
   ((status == 0)) || FAILED=1
   if [[ -s $WORKDIR/table ]]; then
     say "in $SECONDS s"
-    { printf 'CLIENT\tVERSION\tSTEPS\tRESULT\n' && cat "$WORKDIR/table"; } | column -t -s $'\t'
+    { printf 'CLIENT\tVERSION\tSTEPS\tRESULT\n' && cat "$WORKDIR/table"; } | { column -t -s $'\t' || cat; }
   fi
   rm -rf "$WORKDIR"/programs
   if ((FAILED == 0)); then rm -rf "$WORKDIR"/store-*; else echo "logs: $WORKDIR"; fi
@@ -140,7 +140,7 @@ FAILED=0
 mkdir -p "$WORKDIR/results" "$WORKDIR/programs"
 if ((BUILD_ONLY == 1)); then
   if is_chosen rust; then build_rust; fi
-  if command -v go >/dev/null; then
+  if [[ $ONLY != rust ]] && ! lacks go >/dev/null; then
     if is_chosen go; then build_go; fi
     if is_chosen go-older; then build_go_older; fi
   fi

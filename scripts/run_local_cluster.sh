@@ -50,6 +50,8 @@ fi
 if [[ $SECURE == 1 && $PLACEMENT == 0 ]]; then
   echo "run_local_cluster: --secure cannot be combined with --config or --static" >&2 && exit 2
 fi
+# With these, commands would try TLS on a cluster that has none.
+[[ $SECURE == 1 ]] || unset NOKV_CERTS_DIR NOKV_TOKEN_FILE
 WORKDIR=${WORKDIR:-$ROOT/artifacts/cluster$([[ $NODE_COUNT == 0 ]] || echo "-of-$NODE_COUNT")}
 [[ $SECURE == 0 || $WORKDIR != "$ROOT"/artifacts/cluster* ]] || WORKDIR+=-secure
 mkdir -p "$WORKDIR"
@@ -91,23 +93,27 @@ stop_everything() {
   ((${#FOLLOWERS[@]} == 0)) || kill "${FOLLOWERS[@]}" 2>/dev/null || true
 }
 
+# Prints its arguments as they must be typed in a shell.
+quoted() { python3 -IS -c 'import shlex, sys; print(*map(shlex.quote, sys.argv[1:]))' "$@"; }
+
 explain() {
-  local name find="${FIND[*]}" stores=("${NODES[@]}") scheme=http certificates=""
-  [[ $SECURE == 0 ]] || scheme=https certificates=" --certs-dir $NOKV_CERTS_DIR"
+  local name nokv find stores=("${NODES[@]}") scheme=http certificates=""
+  nokv=$(quoted "$NOKV") find=$(quoted "${FIND[@]}")
+  [[ $SECURE == 0 ]] || scheme=https certificates=" --certs-dir $(quoted "$NOKV_CERTS_DIR")"
   [[ -z $CONFIG ]] || stores=("${NODES[@]:1}")
-  [[ $SECURE == 0 ]] || echo "Certificates for all commands: export NOKV_CERTS_DIR=$NOKV_CERTS_DIR"
+  [[ $SECURE == 0 ]] || echo "Certificates for all commands: export NOKV_CERTS_DIR=$(quoted "$NOKV_CERTS_DIR")"
   [[ $PLACEMENT == 0 ]] || find="--addr ${NODE_LISTENS[store-1]%% *}"
   cat <<END
 
 The cluster is up. In another terminal:
-  $NOKV --help
-  $NOKV regions $find
-  $NOKV put $find greeting hello
-  $NOKV get $find greeting
+  $nokv --help
+  $nokv regions $find
+  $nokv put $find greeting hello
+  $nokv get $find greeting
 END
   [[ $PLACEMENT == 0 ]] || cat <<END
-  $NOKV cluster status $find
-  $NOKV serve --workdir DIRECTORY --addr HOST:PORT$certificates --join ${NODE_LISTENS[store-1]%% *}
+  $nokv cluster status $find
+  $nokv serve --workdir DIRECTORY --addr HOST:PORT$certificates --join ${NODE_LISTENS[store-1]%% *}
 END
   cat <<END
 TiKV's and TinyKV's clients (gRPC): $(for name in "${stores[@]}"; do printf '%s ' "${NODE_LISTENS[$name]%% *}"; done)
@@ -124,7 +130,7 @@ END
 
 # Says so when a node ends by itself, and how to have it back; ends when none is left.
 watch_nodes() {
-  local name pid status
+  local name pid status command
   while ((${#NODE_PID[@]} > 0)); do
     for name in "${!NODE_PID[@]}"; do
       pid=${NODE_PID[$name]} status=0
@@ -132,7 +138,8 @@ watch_nodes() {
       wait "$pid" 2>/dev/null || status=$?
       nodes_forget "$name"
       nodes_say "$name (process $pid) exited with status $status. To restart it, run in any terminal:"
-      nodes_say "  $(nodes_command "$name" | tr '\n' ' ')"
+      mapfile -t command < <(nodes_command "$name")
+      nodes_say "  $(quoted "${command[@]}")"
     done
     sleep 0.3
   done

@@ -2,6 +2,8 @@
 # Runs Rust tests with the one feature set of the workspace, so that nothing is compiled twice.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
+# These belong to the user's own cluster.
+unset NOKV_ADDR NOKV_CERTS_DIR NOKV_TOKEN_FILE
 
 usage() {
   cat <<'END'
@@ -27,12 +29,21 @@ while (($# > 0)); do
   shift
 done
 
+if [[ " ${filters[*]} " == *" --ignored "* ]]; then
+  # Ignored, but no long tests: the child processes of other tests, and one that rewrites files in the repository.
+  [[ ${filters[*]} == *write_samples* ]] || filters+=(--skip write_samples)
+  filters+=(--skip rocks::child::run --skip commit_until_killed --skip one_listens_alone)
+fi
+
 # shellcheck source=scripts/setup.sh
 source scripts/setup.sh
-runner=(test)
+runner=(test) selection=(--workspace --all-features --locked --no-fail-fast "${targets[@]:---tests}" -- "${filters[@]}")
 if command -v cargo-nextest >/dev/null; then
   # Tests of processes mostly wait.
   runner=(nextest run --config-file scripts/nextest.toml --test-threads "${NEXTEST_TEST_THREADS:-$(($(nproc) + 2))}")
+elif ((${#filters[@]} > 0)); then
+  # Unlike nextest, cargo succeeds if no test runs.
+  listed=$(scripts/cargo.sh test "${selection[@]}" --list)
+  [[ $listed == *": test"* ]] || { echo "test: no test matches the filter" >&2 && exit 4; }
 fi
-exec scripts/cargo.sh "${runner[@]}" --workspace --all-features --locked --no-fail-fast "${targets[@]:---tests}" -- \
-  "${filters[@]}"
+exec scripts/cargo.sh "${runner[@]}" "${selection[@]}"

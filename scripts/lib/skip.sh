@@ -11,3 +11,15 @@ skip() {
   echo "skipped: $1" >&2
   [[ -z ${NOKV_SKIPPED:-} ]] || echo "$1" >>"$NOKV_SKIPPED"
 }
+
+# lacks PROGRAM: true, and prints why, if the program cannot be used. The Go of Debian 12 is too old for compat/go.
+lacks() {
+  local module="${BASH_SOURCE[0]%/*}/../../compat/go" needed found
+  command -v "$1" >/dev/null || { echo "$1 is not installed" && return 0; }
+  [[ $1 == go ]] || return 1
+  needed=$(sed -n 's/^go //p' "$module/go.mod")
+  # In that folder, Go 1.21 and later may download the release that the module asks for.
+  found=$(cd "$module" && go env GOVERSION) || found=""
+  ! printf '%s\n' "go$needed" "$found" | sort --version-sort --check=quiet || return 1
+  echo "Go $needed or later is not installed (see https://go.dev/dl/)"
+}

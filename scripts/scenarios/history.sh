@@ -26,8 +26,8 @@ source "$ROOT/scripts/lib/skip.sh"
 # shellcheck source=scripts/lib/panics.sh
 source "$ROOT/scripts/lib/panics.sh"
 
-if ! command -v go >/dev/null; then
-  skip "history test: go is not installed"
+if reason=$(lacks go); then
+  skip "history test: $reason"
   exit
 fi
 scenario_workdir history

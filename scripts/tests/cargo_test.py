@@ -1,39 +1,65 @@
-"""Which RocksDB scripts/cargo.sh links, with stand-ins for cargo and micromamba."""
+"""What the scripts build, link and test, with stand-ins for cargo, micromamba and the other programs."""
 
 import os
 import pathlib
 import re
+import shlex
 import subprocess
 import tempfile
 import unittest
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 VERSION = re.search(r'"librocksdb-sys"\nversion = ".*\+(.*)"', (ROOT / "Cargo.lock").read_text()).group(1)
-OWN = "ROCKSDB|FLAGS|NOKV_|CARGO_TARGET_DIR"
+OWN = "ROCKSDB|FLAGS|NOKV_|CARGO_TARGET_DIR|_EXE$|^CI$"
 PROGRAMS = {
     "cargo": 'env | grep -E "^ROCKSDB_|RUST(DOC)?FLAGS="; [[ $1 != metadata ]]',
     "micromamba": 'echo "$*" >>"$NOKV_CACHE/asked"; mkdir -p "$5/lib"; touch "$5/lib/librocksdb.so"; exit $CONDA_EXIT',
     "apt-get": "exit 1",
     "sudo": "exit 1",
 }
+NODE = """echo "ready: $1 [$NOKV_CERTS_DIR$NOKV_TOKEN_FILE]"
+if [[ $1 == serve ]]; then read -r <"$NOKV_CACHE/turn"; else echo >"$NOKV_CACHE/turn"; fi"""
 
 
-class Linking(unittest.TestCase):
+class Machine(unittest.TestCase):
     def setUp(self):
         folder = tempfile.TemporaryDirectory()
         self.addCleanup(folder.cleanup)
         self.folder = pathlib.Path(folder.name).resolve()
         self.library = self.folder / f"rocksdb-{VERSION}" / "lib"
         for name, text in PROGRAMS.items():
-            (self.folder / name).write_text(f"#!/usr/bin/env bash\n{text}\n")
-            (self.folder / name).chmod(0o755)
+            self.program(name, text)
+        self.path = f"{self.folder}:{os.environ['PATH']}"
+
+    def program(self, name, text):
+        file = self.folder / name
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(f"#!/usr/bin/env bash\n{text}\n")
+        file.chmod(0o755)
+        return str(file)
+
+    def hide(self, *names):
+        """Takes these programs off the PATH."""
+        links = self.folder / "path"
+        links.mkdir()
+        found = {it.name: it for part in reversed(self.path.split(":")) for it in pathlib.Path(part).glob("*")}
+        for name in found.keys() - names:
+            (links / name).symlink_to(found[name])
+        self.path = str(links)
+
+    def shell(self, command, **variables):
+        """Runs a command, in which $0 is the folder of the scripts, in a process group of its own."""
+        inherited = {name: value for name, value in os.environ.items() if not re.search(OWN, name)}
+        own = {"PATH": self.path, "NOKV_CACHE": str(self.folder), "CONDA_EXIT": "0"}
+        words = ["env", "--default-signal=INT", "bash", "-ec", command, ROOT / "scripts"]
+        options = {"env": inherited | own | variables, "cwd": self.folder, "start_new_session": True}
+        return subprocess.run(words, capture_output=True, text=True, check=False, **options)
 
     def cargo(self, arguments, **variables):
-        inherited = {name: value for name, value in os.environ.items() if not re.search(OWN, name)}
-        own = {"PATH": f"{self.folder}:{os.environ['PATH']}", "NOKV_CACHE": str(self.folder), "CONDA_EXIT": "0"}
-        command = [ROOT / "scripts/cargo.sh", *arguments.split()]
-        return subprocess.run(command, env=inherited | own | variables, capture_output=True, text=True, check=False)
+        return self.shell(f'"$0/cargo.sh" {arguments}', **variables)
 
+
+class Linking(Machine):
     def test_development_builds_share_one_library_of_the_crates_version(self):
         for arguments in ["build", "build --profile dev", "run -- --release", "nextest run --profile default"]:
             printed = self.cargo(arguments, RUSTFLAGS="-C mine").stdout
@@ -59,11 +85,13 @@ class Linking(unittest.TestCase):
         ours, other = (self.folder / "target/debug/.fingerprint" / name for name in ["nokv-clock-1", "tokio-1"])
         ours.mkdir(parents=True)
         other.mkdir()
+        cross = self.folder / "target/triple/release/.fingerprint/nokv-1"
+        cross.mkdir(parents=True)
         self.cargo("build")
         self.assertTrue(ours.exists())
         (self.folder / "target/checkout").write_text("/elsewhere\n")
         self.cargo("build")
-        self.assertEqual((ours.exists(), other.exists()), (False, True))
+        self.assertEqual((ours.exists(), cross.exists(), other.exists()), (False, False, True))
 
     def test_a_failed_installation_is_not_used_and_is_repeated(self):
         failed = self.cargo("build", CONDA_EXIT="1")
@@ -71,3 +99,84 @@ class Linking(unittest.TestCase):
         self.assertEqual((failed.returncode, failed.stdout), (1, ""))
         self.assertIn("from conda-forge", self.cargo("build").stderr)
         self.assertEqual(len((self.folder / "asked").read_text().splitlines()), 2)
+
+    def test_an_interrupted_download_starts_no_compiler(self):
+        self.program("micromamba", "trap 'exit 1' INT; kill -INT 0")
+        self.program("cargo", 'touch "$NOKV_CACHE/compiled"')
+        self.program("redis-server", "echo Redis v=7.0.15")
+        self.hide("cargo-deny")
+        for script in ["cargo.sh build", "install_check_tools.sh"]:
+            self.assertNotEqual(self.shell(f'"$0"/{script}').returncode, 0, script)
+            self.assertFalse((self.folder / "compiled").exists(), script)
+
+    def test_a_lost_library_is_installed_again(self):
+        self.cargo("build")
+        (self.library / "librocksdb.so").unlink()
+        self.cargo("build")
+        self.assertTrue((self.library / "librocksdb.so").exists())
+
+    def test_micromamba_may_be_a_function_of_the_users_shell(self):
+        self.hide("micromamba", "mamba", "conda")
+        self.assertIn("from conda-forge", self.cargo("build", MAMBA_EXE=str(self.folder / "micromamba")).stderr)
+
+    def test_the_users_library_is_only_for_development(self):
+        self.assertIn("ROCKSDB_LIB_DIR=/mine\n", self.cargo("build", ROCKSDB_LIB_DIR="/mine").stdout)
+        self.assertNotIn("ROCKSDB", self.cargo("build --release", ROCKSDB_LIB_DIR="/mine", ROCKSDB_STATIC="1").stdout)
+
+
+class Building(Machine):
+    def test_a_release_has_no_features_of_the_simulator(self):
+        self.program("cargo", 'echo "$*"; exit 1')
+        printed = self.shell('source "$0/lib/build.sh"; build_nokv release').stderr
+        self.assertIn("build --locked --package nokv --bin nokv --profile release\n", printed)
+
+    def test_the_binary_is_found_with_a_relative_cache(self):
+        self.program("cargo", 'mkdir -p "$CARGO_TARGET_DIR/debug"; touch "$CARGO_TARGET_DIR/debug/nokv"')
+        printed = self.shell('source "$0/lib/build.sh"; build_nokv dev', NOKV_CACHE="artifacts/relative").stdout
+        binary = self.folder / "artifacts/relative/target/debug/nokv"
+        self.assertEqual((printed, binary.exists()), (f"{binary}\n", True))
+
+
+class Testing(Machine):
+    def test_tests_do_not_inherit_the_users_cluster(self):
+        self.program("cargo", 'echo "[$NOKV_ADDR$NOKV_CERTS_DIR$NOKV_TOKEN_FILE]"')
+        done = self.shell('"$0/test.sh"', NOKV_ADDR="a", NOKV_CERTS_DIR="b", NOKV_TOKEN_FILE="c")
+        self.assertEqual(done.stdout, "[]\n")
+
+    def test_a_filter_that_matches_nothing_fails_without_nextest_too(self):
+        self.program("cargo", '[[ $* != *right* ]] || echo "right: test"')
+        self.hide("cargo-nextest")
+        self.assertEqual([self.shell(f'"$0/test.sh" {it}').returncode for it in ["right", "wrong"]], [0, 4])
+
+    def test_samples_are_written_only_by_name(self):
+        self.program("cargo", 'echo "$*"')
+        self.program("cargo-nextest", "")
+        self.assertIn("--skip write_samples", self.shell('"$0/test.sh" --ignored').stdout)
+        self.assertNotIn("--skip write_samples", self.shell('"$0/test.sh" --ignored write_samples').stdout)
+
+    def test_an_old_go_is_skipped_and_a_new_one_can_fail(self):
+        self.program("go", '[[ $1 == env ]] && echo "go$RELEASE"')
+        self.program("column", "exit 127")
+        scripts = ["compat.sh --only go --build-only", "compat.sh --only go --addr unused", "scenarios/history.sh"]
+        for number, script in enumerate(scripts):
+            command = f'"$0"/{script} --workdir "{number}-$RELEASE"'
+            old, new = (self.shell(command, RELEASE=it, NOKV_BIN="unused") for it in ["1.19.8", "1.100.0"])
+            self.assertEqual((old.returncode, new.returncode), (0, 1), old.stderr + new.stderr)
+            self.assertEqual("skipped" in old.stderr, "--build-only" not in script)
+
+
+class LocalCluster(Machine):
+    def start(self, **variables):
+        """Runs a node that ends once it has been asked for its regions."""
+        os.mkfifo(self.folder / "turn")
+        self.binary = self.program("a b/nokv", NODE)
+        return self.shell('"$0/run_local_cluster.sh" --nodes 1 --workdir "c d"', NOKV_BIN=self.binary, **variables)
+
+    def test_it_ignores_the_credentials_of_another_cluster(self):
+        self.assertIn("regions []", self.start(NOKV_CERTS_DIR="a", NOKV_TOKEN_FILE="b").stdout)
+
+    def test_printed_commands_can_be_pasted(self):
+        done = self.start()
+        commands = [shlex.split(line) for line in (done.stdout + done.stderr).splitlines() if "b/nokv" in line]
+        self.assertEqual({words[0] for words in commands}, {self.binary})
+        self.assertEqual(commands[-1][-1], str(self.folder / "c d/store-1"))

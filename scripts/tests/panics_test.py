@@ -17,9 +17,9 @@ echo ready:
 exec sleep 60
 """
 
-SCENARIO = f"""set -euo pipefail
+SCENARIO = """set -euo pipefail
 CONFIG="" NODE_COUNT=1 NODE_FLAGS=()
-source {SCRIPTS}/lib/nodes.sh
+source "$0/lib/nodes.sh"
 trap nodes_stop_all EXIT
 nodes_open
 nodes_start_all
@@ -39,7 +39,7 @@ class Panics(unittest.TestCase):
     def scenario(self, says: str) -> "subprocess.CompletedProcess[str]":
         variables = {"NOKV": str(self.folder / "nokv"), "WORKDIR": str(self.folder / "work"), "SAYS": says}
         return subprocess.run(
-            ["bash", "-c", SCENARIO], env=os.environ | variables, capture_output=True, text=True, check=False
+            ["bash", "-c", SCENARIO, SCRIPTS], env=os.environ | variables, capture_output=True, text=True, check=False
         )
 
     def test_a_panic_before_a_restart_fails_the_run_and_no_later_one(self) -> None:

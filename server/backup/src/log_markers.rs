@@ -113,6 +113,13 @@ impl Storage {
         self.write(&task_name(cluster_id, task), &Marker { from, to: from }.encode_to_vec()).await
     }
 
+    /// True if a log was started in `history`, even if it has no segment yet.
+    #[doc(hidden)]
+    pub async fn has_log(&self, history: u64) -> Result<bool> {
+        let log = self.log(history).await?;
+        Ok(!log.tasks.is_empty() || !log.segments.is_empty())
+    }
+
     /// Checks that this is the location in which `task` was started, and not, for example, an empty mount point.
     pub async fn check_log_task(&self, cluster_id: u64, task: u64) -> Result<()> {
         self.running_marker(cluster_id, task).await.map(drop)

@@ -45,6 +45,9 @@ pub struct Extension {
     /// The cluster from whose backup this cluster was restored, or 0.
     #[prost(uint64, tag = "17")]
     pub restored_cluster: u64,
+    /// The first timestamp after that restore.
+    #[prost(uint64, tag = "18")]
+    pub restored_at: u64,
 }
 
 impl Extension {

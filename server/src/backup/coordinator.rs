@@ -347,8 +347,9 @@ fn descent(mut lineage: Lineage, timestamp: u64) -> Extension {
     lineage.histories.retain(|it| it.begin_ts <= timestamp);
     let filled =
         lineage.histories.iter().rfind(|it| matches!(it.cause(), Cause::Restore | Cause::Standby) && it.branch_ts == 0);
-    let restored_cluster = filled.and_then(|it| it.restored_from).map_or(0, |from| from.cluster_id);
-    Extension { generation: lineage.generation(), restored_cluster, ..Extension::default() }
+    let (restored_cluster, restored_at) =
+        filled.and_then(|it| Some((it.restored_from?.cluster_id, it.begin_ts))).unwrap_or_default();
+    Extension { generation: lineage.generation(), restored_cluster, restored_at, ..Extension::default() }
 }
 
 impl std::fmt::Debug for Coordinator<'_> {

@@ -23,8 +23,10 @@ pub(super) async fn backups_of(storage: &Storage, named: u64, own: u64, moments:
                     && (moments.0 == 0 || it.id <= moments.1)
             };
             let Some(base) = entries.iter().rfind(is_base) else { continue };
-            let parent = storage.extension(base.id).await?.restored_cluster;
-            histories.retain(|it| !is_replaced(it, &later, parent, own));
+            let descent = storage.extension(base.id).await?;
+            // If the parent went on writing after the restore, that was a rehearsal.
+            let parent = |it: &History| if it.to < descent.restored_at { descent.restored_cluster } else { 0 };
+            histories.retain(|it| !is_replaced(it, &later, parent(it), own));
         }
     }
     if !failpoint::is_on(MIX_HISTORIES)
@@ -36,10 +38,11 @@ pub(super) async fn backups_of(storage: &Storage, named: u64, own: u64, moments:
 }
 
 /// The latest moment may be in a history that has a log, but no backup yet.
+/// The owner's log is the latest from its start on: its first segment comes later, as may the former owner's last.
 async fn check_no_later_log(storage: &Storage, histories: &[History]) -> Result<()> {
     let current = storage.owners().await?.current().filter(|_| histories.iter().all(|it| !it.is_current));
     let (Some(current), Some(last)) = (current, histories.iter().max_by_key(|it| it.to)) else { return Ok(()) };
-    if storage.log_end(current.history, 0).await? <= last.to {
+    if !storage.has_log(current.history).await? {
         return Ok(());
     }
     refused(format!(
@@ -113,7 +116,45 @@ pub(super) async fn newest(storage: &Storage, entries: &[Entry], to: u64) -> Res
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use nokv_backup::log::Segment;
+    use nokv_backup::{Claimant, Extension, Manifest, MemoryTarget, Part};
+
     use super::*;
+
+    #[tokio::test]
+    async fn the_log_of_a_new_owner_is_the_latest_from_its_start_on() {
+        let storage = Storage::new(Arc::new(MemoryTarget::default()), None);
+        let parts = vec![Part { replaces: true, ..Part::default() }];
+        storage.write_manifest(&Manifest { timestamp: 10, cluster_id: 7, parts, ..Manifest::default() }).await.unwrap();
+        let latest = async |named| backups_of(&storage, named, 8, (END_OF_LOG, END_OF_LOG)).await;
+        let owners = storage.owners().await.unwrap();
+        let claimant = Claimant { cluster_id: 8, take_over: true, ..Claimant::default() };
+        storage.write_claim(&owners, &storage.claim_for(&owners, &claimant).await.unwrap().unwrap()).await.unwrap();
+        assert!(latest(0).await.is_ok(), "the owner has no log");
+        storage.begin_log(8, 20, 20).await.unwrap();
+        for written in [None, Some((8, 20, 25)), Some((7, 10, 30))] {
+            if let Some((history, from, to)) = written {
+                storage.write_segment(history, 21, &Segment { from, to, ..Segment::default() }).await.unwrap();
+            }
+            assert!(latest(0).await.is_err_and(|it| it.to_string().contains("use --history 7")), "{written:?}");
+            assert!(latest(7).await.is_ok());
+        }
+    }
+
+    #[tokio::test]
+    async fn a_restored_cluster_does_not_replace_a_parent_that_went_on_writing() {
+        let storage = Storage::new(Arc::new(MemoryTarget::default()), None);
+        let clone = Extension { restored_cluster: 7, restored_at: 15, ..Extension::default() };
+        for (timestamp, cluster_id, chosen) in [(10, 7, Some(10)), (30, 8, Some(30)), (20, 7, None)] {
+            let parts = vec![Part { replaces: true, ..Part::default() }];
+            let manifest = Manifest { timestamp, cluster_id, parts, ..Manifest::default() };
+            let descent = if cluster_id == 8 { clone } else { Extension::default() };
+            storage.write_manifest_with(&manifest, descent).await.unwrap();
+            assert_eq!(backups_of(&storage, 0, 0, (0, 0)).await.ok().map(|entries| entries[0].id), chosen);
+        }
+    }
 
     #[test]
     fn a_history_is_chosen_only_if_no_other_is_in_question() {

@@ -1,9 +1,11 @@
 //! Which backups retention or an administrator may delete, and deleting them.
-//! Each decision reads the catalog once. A backup takes the place of another only after all its files were read.
+//! Each decision reads the catalog once. A backup takes the place of another only after all its files were read,
+//! with the part of the log that it needs for that.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::intact::IsDamaged;
+use crate::log_markers::lost_segments;
 use crate::run::run_folder;
 use crate::storage::BACKUPS;
 use crate::{Catalog, Entry, Error, ReadBack, Result, Run, State, Storage, Summary, manifest_name};
@@ -24,16 +26,40 @@ impl Deletion {
         self.catalog.intact().into_iter().filter(|entry| !doomed.contains(&entry.id)).collect()
     }
 
-    /// The backups that take the place of the complete ones in `ids`: the later ones of their history up to `cutoff`,
-    /// and the next after them all. If there is none, it is the last earlier one.
-    fn replacements(&self, cutoff: u64) -> BTreeSet<u64> {
+    /// The oldest and the newest complete backup in `ids`, and the intact ones of their history that remain.
+    fn neighbours(&self) -> Option<(&Entry, &Entry, Vec<Entry>)> {
         let is_doomed = |it: &&Entry| matches!(it.state, State::Complete(_)) && self.ids.contains(&it.id);
-        let doomed = Vec::from_iter(self.catalog.entries.iter().filter(is_doomed));
-        let (Some(first), Some(last)) = (doomed.first(), doomed.last()) else { return BTreeSet::new() };
-        let kept = Vec::from_iter(self.remaining().iter().filter(|it| it.history() == last.history()).map(|it| it.id));
-        // A backup is no better than its parent.
-        let next = kept.iter().find(|&&id| id > last.id).or(kept.last().filter(|&&id| id != first.parent()));
-        kept.iter().filter(|id| (first.id..=cutoff).contains(id)).chain(next).copied().collect()
+        let entries = &self.catalog.entries;
+        let (first, last) = (entries.iter().find(is_doomed)?, entries.iter().rfind(is_doomed)?);
+        Some((first, last, self.remaining().into_iter().filter(|it| it.history() == last.history()).collect()))
+    }
+
+    /// Reads the backups that take the place of those in `ids`: the later ones up to `cutoff`, and the next that
+    /// restores a moment. If there is none, it is the last earlier one. True if it has found a new defect.
+    async fn read_replacements(&mut self, cutoff: u64, read_back: &mut ReadBack<'_>) -> Result<bool> {
+        let Some((first, last, kept)) = self.neighbours() else { return Ok(false) };
+        let mut ids = BTreeSet::from_iter(kept.iter().map(|it| it.id).filter(|id| (first.id..=cutoff).contains(id)));
+        let (earlier, later): (Vec<_>, Vec<_>) = kept.into_iter().partition(|it| it.id < last.id);
+        let (parent, known) = (first.parent(), self.catalog.without_log.len());
+        ids.extend(later.first().map(|it| it.id));
+        for Entry { id, state } in later.into_iter().chain(earlier.into_iter().rev()) {
+            if matches!(state, State::Complete(it) if it.overlapped)
+                && let Some(error) = read_back.log_defect(id, id).await?
+            {
+                self.catalog.without_log.insert(id, error);
+                continue;
+            }
+            // A backup is no better than its parent.
+            ids.extend((id != parent).then_some(id));
+            break;
+        }
+        Ok(read_back.finds_damage(&mut self.catalog, ids).await? || self.catalog.without_log.len() > known)
+    }
+
+    /// The missing or damaged file that keeps the backup `id` from being restored.
+    fn damage(&self, id: u64) -> Option<&Error> {
+        let Catalog { broken, without_log, .. } = &self.catalog;
+        broken.get(&id).or(without_log.get(&id).filter(|error| error.damaged_file().is_some()))
     }
 
     /// Refuses to delete an intact backup if all newer ones of its history are broken, or all others.
@@ -42,9 +68,9 @@ impl Deletion {
         let Some(last) = catalog.intact().into_iter().rfind(|entry| ids.contains(&entry.id)) else { return Ok(()) };
         for (after, which) in [(last.id, "newer"), (0, "other")] {
             let counts = |it: &&Entry| it.id > after && it.history() == last.history() && !ids.contains(&it.id);
-            let broken =
-                catalog.entries.iter().filter(counts).find_map(|entry| catalog.broken.get_key_value(&entry.id));
-            if let Some((other, error)) = broken.filter(|_| !self.remaining().iter().any(|entry| counts(&entry))) {
+            let broken = catalog.entries.iter().filter(counts).find_map(|it| Some((it.id, self.damage(it.id)?)));
+            let has_intact = self.remaining().iter().filter(counts).any(|it| self.damage(it.id).is_none());
+            if let Some((other, error)) = broken.filter(|_| !has_intact) {
                 return Err(Error::Refused(format!(
                     "cannot delete backup {}: no {which} backup is intact ({error}); create a backup, or delete backup \
                      {other} first",
@@ -137,7 +163,7 @@ impl Storage {
         is_damaged: IsDamaged<'_>,
         read_back: &mut ReadBack<'_>,
     ) -> Result<Deletion> {
-        let mut catalog = Catalog { entries: self.backups().await?, broken: BTreeMap::new() };
+        let mut catalog = Catalog { entries: self.backups().await?, ..Catalog::default() };
         for entry in &mut catalog.entries {
             if let State::Complete(Summary { scheduled, .. }) | State::Unfinished(Run { scheduled, .. }) =
                 &mut entry.state
@@ -152,8 +178,7 @@ impl Storage {
         let mut deletion = Deletion { ids: Vec::new(), catalog: self.catalog(catalog.entries, is_damaged).await? };
         loop {
             deletion.ids = self.expired_among(&deletion.catalog, cluster_id, cutoff).await?;
-            let kept = deletion.replacements(cutoff);
-            if !read_back.finds_damage(&mut deletion.catalog, kept).await? {
+            if !deletion.read_replacements(cutoff, read_back).await? {
                 return Ok(deletion);
             }
         }
@@ -165,7 +190,11 @@ impl Storage {
         let mut last_usable = None;
         if entries.iter().any(|entry| matches!(entry.state, State::Complete(it) if it.overlapped)) {
             let bases = self.bases(&intact, cluster_id).await?;
-            last_usable = bases.iter().rfind(|(_, window)| window.from <= window.to).map(|&(id, _)| id);
+            last_usable = bases
+                .iter()
+                .filter(|(_, window)| window.from <= window.to)
+                .map(|&(id, _)| id)
+                .rfind(|id| !catalog.without_log.contains_key(id));
         }
         // A backup that overlapped a range deletion counts from that on: no earlier one leads past the deletion.
         for entry in entries.iter_mut().filter(|entry| entry.id <= cutoff) {
@@ -268,23 +297,57 @@ impl Storage {
             }
         }
         let mut deletion = Deletion { ids: doomed.iter().rev().copied().collect(), catalog };
-        loop {
-            let mut ids = deletion.replacements(0);
+        while deletion.read_replacements(0, read_back).await? {}
+        let checked = loop {
+            let checked =
+                deletion.check_remaining().and(self.check_log_before(&mut deletion, cutoff, read_back).await?);
             // If it is damaged too, there is no reason to keep it.
-            if deletion.check_remaining().is_err() {
-                ids.extend(&doomed);
+            if checked.is_ok() || !read_back.finds_damage(&mut deletion.catalog, doomed.clone()).await? {
+                break checked;
             }
-            if !read_back.finds_damage(&mut deletion.catalog, ids).await? {
-                break;
-            }
-        }
+        };
         if let Some(base) = self.needed_by_log(&deletion.catalog.intact(), &doomed, cutoff).await? {
             return Err(Error::Refused(format!(
                 "cannot delete backup {id}: the log backup cannot be restored without backup {base}; create a backup \
                  and wait until the log's checkpoint passes it, or stop the log backup and use --with-log"
             )));
         }
-        deletion.check_remaining().map(|()| deletion)
+        checked.map(|()| deletion)
+    }
+
+    /// The moments after a deleted backup are restored from the one before it. Refuses the deletion of an intact backup
+    /// if that one is damaged, or the log between the two.
+    async fn check_log_before(
+        &self,
+        deletion: &mut Deletion,
+        cutoff: u64,
+        read_back: &mut ReadBack<'_>,
+    ) -> Result<Result<()>> {
+        let Deletion { ids, catalog } = deletion;
+        let doomed = Vec::from_iter(catalog.intact().into_iter().filter(|it| ids.contains(&it.id)));
+        let Some((id, history)) = doomed.last().and_then(|it| Some((it.id, it.history()?))) else { return Ok(Ok(())) };
+        let log = self.log(history).await?;
+        let interval = log.extent().into_iter().find(|&(from, to)| from <= id && id.max(cutoff) < to);
+        let is_base = |it: &&Entry| {
+            matches!(it.state, State::Complete(it) if it.cluster_id == history)
+                && interval.is_some_and(|(from, _)| (from..id).contains(&it.id))
+                && !ids.contains(&it.id)
+        };
+        let Some(base) = catalog.entries.iter().rfind(is_base).map(|it| it.id) else { return Ok(Ok(())) };
+        if doomed.iter().all(|it| it.parent() != base) {
+            read_back.finds_damage(catalog, BTreeSet::from([base])).await?;
+        }
+        let lost = log.lost().into_iter().find(|&(from, to)| base < to && from < id);
+        let damage = match catalog.broken.get(&base).cloned().or(lost.map(|it| lost_segments(history, it))) {
+            None => read_back.log_defect(base, id).await?.filter(|error| error.damaged_file().is_some()),
+            damage => damage,
+        };
+        Ok(damage.filter(|_| !catalog.broken.contains_key(&id)).map_or(Ok(()), |error| {
+            Err(Error::Refused(format!(
+                "cannot delete backup {id}: the log after it cannot be restored from backup {base} ({error}); delete \
+                 backup {base} first"
+            )))
+        }))
     }
 
     /// False if a backup that was to remain has been deleted since the decision.

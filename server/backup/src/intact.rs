@@ -14,12 +14,16 @@ use crate::{Entry, Error, FileInfo, Manifest, Result, State, Storage, manifest_n
 pub(crate) type IsDamaged<'a> = &'a (dyn Fn(&str) -> bool + Sync);
 
 /// The backups of a location at one time.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Catalog {
     /// Oldest first.
     pub entries: Vec<Entry>,
     /// The complete backups with a missing or damaged file, and those that depend on them.
     pub broken: BTreeMap<u64, Error>,
+    /// The incremental backups that have not read the raw keys.
+    pub without_raw_keys: BTreeSet<u64>,
+    /// The overlapped backups that were found to lack the log up to their first moment. They can still be parents.
+    pub(crate) without_log: BTreeMap<u64, Error>,
 }
 
 impl Catalog {
@@ -32,11 +36,12 @@ impl Catalog {
 
 type ReadFile<'a> = Box<dyn Fn(FileInfo) -> BoxFuture<'a, Result<()>> + Send + Sync + 'a>;
 
-/// Reads the backups on which a deletion relies, each at most once.
+/// Reads the backups and the parts of the log on which a deletion relies, each at most once.
 pub struct ReadBack<'a> {
     storage: &'a Storage,
     read: ReadFile<'a>,
     defects: BTreeMap<u64, Option<Error>>,
+    log_defects: BTreeMap<(u64, u64), Option<Error>>,
 }
 
 impl std::fmt::Debug for ReadBack<'_> {
@@ -53,7 +58,7 @@ impl<'a> ReadBack<'a> {
 
     /// Verifies files with `read`.
     pub fn with(storage: &'a Storage, read: ReadFile<'a>) -> Self {
-        Self { storage, read, defects: BTreeMap::new() }
+        Self { storage, read, defects: BTreeMap::new(), log_defects: BTreeMap::new() }
     }
 
     /// Reads the backups `ids` and those that they depend on. True if it has added any to the broken ones.
@@ -75,6 +80,29 @@ impl<'a> ReadBack<'a> {
             catalog.broken.extend(found.map(|error| (id, error)));
         }
         Ok(catalog.broken.len() > known)
+    }
+
+    /// Reads the log from the backup `id` up to `to`, and at least to its first moment. Returns what is wrong with it:
+    /// [`Error::Refused`] for a gap or a break, which a listing shows too.
+    pub(crate) async fn log_defect(&mut self, id: u64, to: u64) -> Result<Option<Error>> {
+        if let Some(found) = self.log_defects.get(&(id, to)) {
+            return Ok(found.clone());
+        }
+        let found = defect(self.read_log(id, to).await)?;
+        self.log_defects.insert((id, to), found.clone());
+        Ok(found)
+    }
+
+    async fn read_log(&self, id: u64, to: u64) -> Result<()> {
+        let base = self.storage.manifest(id).await?;
+        let (plan, ..) = self.storage.log_plan_from(&base, to.max(base.consistent_from())).await?;
+        if !plan.breaks.is_empty() {
+            return Err(Error::Refused(format!("keys were deleted by range or restored after backup {id}")));
+        }
+        for file in plan.files {
+            (self.read)(file).await?;
+        }
+        Ok(())
     }
 
     async fn read_files(&self, id: u64) -> Result<()> {
@@ -130,23 +158,29 @@ impl Storage {
         defect(async { self.check_manifests(&self.chain(id).await?.manifests, is_damaged).await }.await)
     }
 
-    /// The same for its own files.
-    async fn own_defect(&self, entry: &Entry, is_damaged: IsDamaged<'_>) -> Result<Option<Error>> {
-        if !matches!(entry.state, State::Complete(it) if it.files > 0) {
-            return Ok(None);
+    /// The same for its own files, and whether it belongs to [`Catalog::without_raw_keys`].
+    async fn examine(&self, entry: &Entry, is_damaged: IsDamaged<'_>) -> Result<(Option<Error>, bool)> {
+        if !matches!(entry.state, State::Complete(it) if it.files > 0 || it.parent != 0) {
+            return Ok((None, false));
         }
-        defect(async { self.check_manifests(&[self.manifest(entry.id).await?], is_damaged).await }.await)
+        let (manifest, extension) = match self.extended_manifest(entry.id).await {
+            Ok(read) => read,
+            Err(error) => return Ok((defect(Err(error))?, false)),
+        };
+        let found = defect(self.check_manifests(&[manifest], is_damaged).await)?;
+        Ok((found, entry.parent() != 0 && !extension.compares_raw))
     }
 
     /// Looks for the files of `entries`, which are all backups of the location.
     pub async fn catalog(&self, entries: Vec<Entry>, is_damaged: IsDamaged<'_>) -> Result<Catalog> {
         let mut defects = Vec::new();
         for chunk in entries.chunks(READS_MAX) {
-            let checks = Vec::from_iter(chunk.iter().map(|entry| self.own_defect(entry, is_damaged)));
+            let checks = Vec::from_iter(chunk.iter().map(|entry| self.examine(entry, is_damaged)));
             defects.extend(try_join_all(checks).await?);
         }
-        let (mut catalog, mut intact) = (Catalog { entries: Vec::new(), broken: BTreeMap::new() }, BTreeSet::from([0]));
-        for (mut entry, mut found) in entries.into_iter().zip(defects) {
+        let (mut catalog, mut intact) = (Catalog::default(), BTreeSet::from([0]));
+        for (mut entry, (mut found, lacks_raw_keys)) in entries.into_iter().zip(defects) {
+            catalog.without_raw_keys.extend(lacks_raw_keys.then_some(entry.id));
             if let State::Complete(backup) = entry.state {
                 if found.is_none() && !intact.contains(&backup.parent) {
                     let lost = || Error::damaged(&manifest_name(backup.parent), "it is missing or cannot be read");

@@ -86,12 +86,17 @@ impl Storage {
 
     /// Reads and verifies the manifest of the backup `id`.
     pub async fn manifest(&self, id: u64) -> Result<Manifest> {
+        Ok(self.extended_manifest(id).await?.0)
+    }
+
+    pub(crate) async fn extended_manifest(&self, id: u64) -> Result<(Manifest, Extension)> {
         let name = manifest_name(id);
-        let manifest = Manifest::from_payload(&name, &self.read(&name).await?)?;
+        let payload = self.read(&name).await?;
+        let manifest = Manifest::from_payload(&name, &payload)?;
         if manifest.timestamp != id {
             return Err(Error::damaged(&name, "it describes another backup"));
         }
-        Ok(manifest)
+        Ok((manifest, Extension::decode(payload).map_err(|error| Error::damaged(&name, error.to_string()))?))
     }
 
     /// The further fields of that manifest.

@@ -42,10 +42,8 @@ pub(super) async fn list_with(
         };
         backups.push(BackupInfo { overlapped_until, ..info(entry) });
     }
-    let increments = Vec::from_iter(backups.iter().filter(|it| it.parent != 0).map(|it| it.id));
-    let without_raw_keys = storage.without_raw_keys(&increments).await?;
     for backup in &mut backups {
-        backup.without_raw_keys = without_raw_keys.contains(&backup.id);
+        backup.without_raw_keys = catalog.without_raw_keys.contains(&backup.id);
         (backup.history, backup.cluster_id) = (backup.cluster_id, owners.cluster_of(backup.cluster_id));
         if let Some(error) = catalog.broken.remove(&backup.id) {
             (backup.state, backup.problem) = (backup_info::State::Damaged.into(), error.to_string());

@@ -293,3 +293,74 @@ async fn a_later_run_takes_no_moment_away() {
         assert_eq!(look().await, before, "seed {seed}");
     }
 }
+
+/// The backup 20, which has overlapped a range deletion at 25, and a log from 5 to 30 with one data file.
+async fn write_overlapped(storage: &Storage) {
+    let parts = vec![Part { history: 25, replaces: true, ..Part::default() }];
+    let manifest = Manifest { timestamp: 20, cluster_id: 7, scheduled: true, parts, ..Manifest::default() };
+    storage.write_manifest(&manifest).await.unwrap();
+    let mut file = DataFile::default();
+    file.push(&Record::put("k", "", 21, 22));
+    let files = vec![storage.write_data(&data_name(7, 1, 1), file).await.unwrap()];
+    let breaks = vec![Break { start: "x".into(), after: 24, timestamp: 25, ..Break::default() }];
+    let more = Extension { deletions: breaks.clone(), ..Extension::default() };
+    storage.write_segment_with(7, 1, &Segment { from: 5, to: 30, files, breaks }, &more).await.unwrap();
+}
+
+#[tokio::test]
+async fn an_overlapped_backup_whose_log_is_damaged_replaces_no_other() {
+    for content in [None, Some("bad".into())] {
+        let (target, storage) = in_memory(None);
+        write(&storage, (10, 0), &[(vec![], true)], &[]).await;
+        write_overlapped(&storage).await;
+        assert_eq!(storage.expired(7, 28).await, Ok(vec![10]));
+        target.set_file(&data_name(7, 1, 1), content);
+        assert_eq!(storage.expired(7, 28).await, Ok(vec![]));
+        assert!(storage.delete(10, false).await.unwrap_err().to_string().contains("log/7/data/1-1"));
+        // An increment on it needs no log.
+        write(&storage, (29, 20), &[(vec![], true)], &[]).await;
+        assert_eq!(storage.expired(7, 28).await, Ok(vec![10]));
+    }
+}
+
+#[tokio::test]
+async fn without_a_log_the_chain_after_an_overlapped_backup_is_read() {
+    let (target, storage) = in_memory(None);
+    write_overlapped(&storage).await;
+    target.names().iter().filter(|it| it.starts_with("log/")).for_each(|it| target.set_file(it, None));
+    for (id, parent) in [(10, 0), (30, 0), (40, 30)] {
+        write(&storage, (id, parent), &[(vec![], true)], &[Record::put("a", "1", 1, 2)]).await;
+    }
+    assert_eq!(storage.expired(7, 28).await, Ok(vec![10]));
+    target.set_file("backups/30/data/0", Some("bad".into()));
+    assert_eq!(storage.expired(7, 28).await, Ok(vec![]));
+}
+
+#[tokio::test]
+async fn the_only_backup_after_a_damaged_part_of_the_log_is_not_deleted() {
+    for (folder, content) in [("data", None), ("data", Some("bad")), ("segments", None), ("segments", Some("bad"))] {
+        let (target, storage) = in_memory(None);
+        write_sample(&storage).await;
+        write_sample_log(&storage).await;
+        write(&storage, (35, 20), &[(vec![], false)], &[]).await;
+        let name = target.names().into_iter().find(|it| it.starts_with(&format!("log/7/{folder}"))).unwrap();
+        let intact = target.file(&name);
+        target.set_file(&name, content.map(Into::into));
+        let refused = storage.delete(35, false).await.unwrap_err().to_string();
+        assert!(refused.contains("cannot be restored from backup 20") && refused.contains(folder), "{refused}");
+        target.set_file(&name, intact);
+        assert_eq!(storage.delete(35, false).await, Ok(vec![35]));
+    }
+}
+
+#[tokio::test]
+async fn a_backup_is_not_deleted_if_its_part_of_the_log_would_depend_on_a_damaged_one() {
+    let (target, storage) = in_memory(None);
+    write_sample_log(&storage).await;
+    for id in [22, 32, 42] {
+        write(&storage, (id, 0), &[(vec![], true)], &[Record::put("a", "1", 1, 2)]).await;
+    }
+    target.set_file("backups/22/data/0", Some("bad".into()));
+    assert!(storage.delete(32, false).await.unwrap_err().to_string().contains("delete backup 22 first"));
+    assert_eq!([storage.delete(22, false).await, storage.delete(32, false).await], [Ok(vec![22]), Ok(vec![32])]);
+}

@@ -1,11 +1,12 @@
 //! What a restore checks before its first change, and what it downloads.
 //! A refusal has exit code 1, and leaves old versions, names and the log as they were.
 
+use nokv_client::{Client, ErrorCode, Options};
 use tempfile::TempDir;
 
 use super::jobs::{does, put, until_logged, words};
 use super::s3::S3;
-use crate::harness::Node;
+use crate::harness::{Node, PATIENCE, reserved_address};
 
 #[track_caller]
 pub fn refuses(node: &Node, line: &str, reason: &str) {
@@ -78,4 +79,34 @@ fn the_log_is_downloaded_once() {
         reads.sort();
         assert!(!reads.is_empty() && reads.is_sorted_by(|one, next| one < next), "{line}: {reads:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_transaction_from_before_a_restore_conflicts_with_it() {
+    let (dir, address) = (TempDir::new().unwrap(), reserved_address());
+    let location = format!("file://{}/backups", dir.path().display());
+    let start = || Node::start(&dir.path().join("data"), &["--addr", &address, "--backup-location", &location]);
+    let node = start();
+    put(&node, "p/n");
+    does(&node, "backup create");
+    let client = Client::connect_to_cluster([address.clone()], Options { deadline: PATIENCE, ..Options::default() });
+    let create = async |key: &str| {
+        let mut transaction = client.begin().await.unwrap();
+        assert_eq!(transaction.get(key).await, Ok(None));
+        transaction.put(key, "new").unwrap();
+        transaction
+    };
+    let [first, second, neighbour] = [create("q/n").await, create("q/n").await, create("r").await];
+    let mut locking = client.begin_pessimistic().await.unwrap();
+    does(&node, "restore --prefix p/ --as q/");
+    assert_eq!(first.commit().await.map_err(|it| it.code()), Err(ErrorCode::Aborted));
+    neighbour.commit().await.unwrap();
+    assert_eq!(locking.get_for_update("q/other").await, Ok(None));
+    locking.commit().await.unwrap();
+
+    node.stop();
+    let _node = start();
+    assert_eq!(client.get("q/n").await, Ok(Some("value".into())));
+    assert_eq!(second.commit().await.map_err(|it| it.code()), Err(ErrorCode::Aborted));
+    create("q/new").await.commit().await.unwrap();
 }

@@ -4,10 +4,12 @@
 use bytes::Bytes;
 use nokv_engine::{ReadView, WriteBatch};
 use nokv_percolator::{
-    Holders, Key, KeyError, KnownRecords, LockInfo, LockMode, Outcome, PessimisticLock, Timestamp, newest_commit,
+    ConflictReason, Holders, Key, KeyError, KnownRecords, LockInfo, LockMode, Outcome, PessimisticLock, Timestamp,
+    newest_commit,
 };
 
 use super::WriteCommand;
+use super::restored_keys::RestoredKeys;
 
 /// Keys whose values are read before they are counted.
 const KEYS_AT_ONCE: usize = 4;
@@ -83,6 +85,13 @@ impl WriteCommand for LimitedLock<'_> {
 
     fn locks_for(&self) -> Option<Timestamp> {
         Some(self.command.start_ts)
+    }
+
+    fn refuse_restored(&self, restored: &RestoredKeys) -> nokv_percolator::Result<Option<Self::Reply>> {
+        let for_update_ts = self.command.for_update_ts;
+        let keys = self.keys().map(|key| (key, for_update_ts));
+        let conflict = restored.conflict(keys, &self.command.primary, ConflictReason::PessimisticRetry)?;
+        Ok(conflict.map(|error| Some((Err(error.into()), for_update_ts))))
     }
 
     fn refuse_own(&self, lock: LockInfo) -> Option<Self::Reply> {

@@ -44,6 +44,7 @@
 //! | `range_failpoints.rs` | mistakes in deleting them, for tests |
 //! | `coverage.rs` | names of the branches that regression tests must reach |
 //! | `marks.rs` | writes that raise the history number, and the steps of a restore |
+//! | `restored_keys.rs` | write conflicts with a restore |
 //! | `standby.rs`, `standby_steps.rs` | what a standby refuses, and where it reads; the steps of a replicator |
 //! | `raw.rs`, `raw_batch.rs`, `raw_cas.rs` | raw keys: one or a range, many at once, compare-and-swap |
 //! | `raw_checksum.rs` | a number for a range of them |
@@ -111,6 +112,7 @@ mod read_timestamps;
 mod replica;
 mod resolve_lock;
 mod resolved_ts;
+mod restored_keys;
 mod safe_point;
 mod scan_lock;
 mod sequence;

@@ -24,6 +24,7 @@ use tokio::time::Instant;
 
 use super::max_ts_sync::Leadership;
 use super::read_timestamps::ReadTag;
+use super::restored_keys::RestoredKeys;
 use super::safe_point::check_at_least;
 use super::sequence::{Basis, Decision, LeaderView, Steps, encoded};
 use super::write::{Plain, WriteCommand};
@@ -77,6 +78,10 @@ impl WriteCommand for Constrained<'_> {
 
     fn reported_commit(&self, reply: &PrewriteReply) -> Option<Timestamp> {
         self.0.reported_commit(reply)
+    }
+
+    fn refuse_restored(&self, restored: &RestoredKeys) -> nokv_percolator::Result<Option<Self::Reply>> {
+        self.0.refuse_restored(restored)
     }
 
     fn refuse_own(&self, lock: LockInfo) -> Option<PrewriteReply> {

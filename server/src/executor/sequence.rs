@@ -12,6 +12,7 @@ use super::budget::Charge;
 use super::max_ts_sync::{Drawn, Leadership};
 use super::pending_view::PendingView;
 use super::pending_writes::Predecessors;
+use super::restored_keys::RestoredKeys;
 use super::standby::{check_effects, check_write, pass_mark};
 use super::{Authorized, ExecuteError, Executor, WriteCommand};
 use crate::statistics::KeyKind;
@@ -29,6 +30,7 @@ pub(super) struct Basis<E: Engine> {
     epoch: RegionEpoch,
     /// See [`LeaderView`].
     pub(super) drawn: Option<Drawn>,
+    restored: Option<Box<RestoredKeys>>,
 }
 
 /// The parts of the sequence that depend on the kind of command. All but the last run under its latches.
@@ -104,7 +106,7 @@ impl<E: Engine> Authorized<'_, E> {
         let Decision { outcome: Outcome { batch, reply }, in_memory_locks, reply_after } =
             match self.refuse_foreign(&basis.view, steps.command())? {
                 Some(refusal) => Outcome::unchanged(refusal).into(),
-                None => self.noted(context.region_id, steps.decide(self, &basis))?,
+                None => self.noted(context.region_id, self.decide_on(&basis, steps))?,
             };
         let progress = steps.command().progress(&basis.view, &reply);
         let Basis { view: PendingView { applied: view, pending }, leadership, epoch, .. } = basis;
@@ -143,6 +145,17 @@ impl<E: Engine> Authorized<'_, E> {
         Ok(reply)
     }
 
+    /// Only new effects conflict with a restore, so a repeated command learns what its first attempt has done.
+    fn decide_on<S: Steps<E>>(&self, basis: &Basis<E>, steps: &mut S) -> Result<Decision<S::Reply>, ExecuteError> {
+        let decision = steps.decide(self, basis)?;
+        if let Some(restored) = basis.restored.as_ref().filter(|_| !decision.outcome.batch.is_empty())
+            && let Some(refusal) = self.checked(steps.command().refuse_restored(restored))?
+        {
+            return Ok(Outcome::unchanged(refusal).into());
+        }
+        Ok(decision)
+    }
+
     /// What the command is decided on. Its latches are held.
     async fn basis<S: Steps<E>>(&self, context: &RequestContext, steps: &mut S) -> Result<Basis<E>, ExecuteError> {
         loop {
@@ -151,7 +164,9 @@ impl<E: Engine> Authorized<'_, E> {
             let (leadership, epoch) = (Leadership::of(&view), view.epoch());
             if pending.continue_under(leadership) {
                 view.load().write(|| encoded(steps.command()));
-                return Ok(Basis { view: PendingView { applied: view.view, pending }, leadership, epoch, drawn });
+                let restored = self.restored_keys(&view, drawn, steps.command().locks_for())?;
+                let view = PendingView { applied: view.view, pending };
+                return Ok(Basis { view, leadership, epoch, drawn, restored });
             }
             drop(view);
             // No write joins them meanwhile, so the next turn finds none.

@@ -7,16 +7,17 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use nokv_engine::{Engine, ReadView};
 use nokv_percolator::{
-    BatchRollback, CheckSecondaryLocks, CheckTxnStatus, CheckTxnStatusReply, Cleanup, CloseSharedLocks, Commit, Key,
-    KeyError, KnownRecords, LatchGuard, LockConstraints, LockInfo, MutationOp, Outcome, PessimisticLock,
-    PessimisticRollback, Prewrite, PrewriteReply, Reply, ResolveLock, SecondaryLocks, Timestamp, TxnHeartBeat,
-    TxnStatus,
+    BatchRollback, CheckSecondaryLocks, CheckTxnStatus, CheckTxnStatusReply, Cleanup, CloseSharedLocks, Commit,
+    ConflictReason, Key, KeyError, KeyGuard, KnownRecords, LatchGuard, LockConstraints, LockInfo, MutationOp, Outcome,
+    PessimisticLock, PessimisticRollback, Prewrite, PrewriteReply, Reply, ResolveLock, SecondaryLocks, Timestamp,
+    TxnHeartBeat, TxnStatus,
 };
 use nokv_raftstore::{Pipelined, Proposal, RegionError, RequestContext};
 
 use super::budget::Charge;
 use super::max_ts_sync::Leadership;
 use super::prewrite::Constrained;
+use super::restored_keys::RestoredKeys;
 use super::safe_point::check_at_least;
 use super::sequence::{Basis, Decision, LeaderView, Steps, encoded};
 use super::{Authorized, ExecuteError, Executor, TxnProgress};
@@ -64,6 +65,12 @@ pub trait WriteCommand: Send + Sync {
     /// The reply that reports `lock` as being in the way, if it belongs to the command's own transaction.
     fn refuse_own(&self, _lock: LockInfo) -> Option<Self::Reply> {
         None
+    }
+
+    /// The reply that reports a conflict with a restore, if there is one.
+    #[doc(hidden)]
+    fn refuse_restored(&self, _restored: &RestoredKeys) -> nokv_percolator::Result<Option<Self::Reply>> {
+        Ok(None)
     }
 
     /// Decides. Below `safe_point`, what the decision rests on may be gone; it was looked up after the view was taken.
@@ -216,6 +223,16 @@ impl WriteCommand for Prewrite {
 
     fn reported_commit(&self, reply: &PrewriteReply) -> Option<Timestamp> {
         Some(reply.min_commit_ts.max(reply.commit_ts)).filter(|commit_ts| !commit_ts.is_zero())
+    }
+
+    fn refuse_restored(&self, restored: &RestoredKeys) -> nokv_percolator::Result<Option<Self::Reply>> {
+        let keys = self.mutations.iter().filter_map(|mutation| match mutation.guard {
+            KeyGuard::Prewrite => Some((&mutation.key, self.start_ts)),
+            KeyGuard::PessimisticLock => Some((&mutation.key, self.start_ts.max(self.for_update_ts))),
+            KeyGuard::OtherKey => None,
+        });
+        let conflict = restored.conflict(keys, &self.primary, ConflictReason::Optimistic)?;
+        Ok(conflict.map(|error| PrewriteReply { errors: vec![error], ..PrewriteReply::default() }))
     }
 
     fn refuse_own(&self, lock: LockInfo) -> Option<PrewriteReply> {

@@ -1,0 +1,70 @@
+//! Write conflicts with a restore. Restored keys keep their commit timestamps, so their versions show none.
+//!
+//! The restore counts as a commit at the history number of its range. Later range deletions raise that number too,
+//! which costs a transaction at most a needless retry.
+
+use bytes::Bytes;
+use nokv_engine::{Engine, KeyRange};
+use nokv_percolator::{ConflictReason, Key, KeyError, Result, Timestamp};
+use nokv_raftstore::marks::Span;
+use nokv_raftstore::{RegionError, RegionExt as _, RegionView};
+
+use super::Executor;
+use super::max_ts_sync::Drawn;
+
+/// The ranges of a region that may have been restored since a transaction began.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct RestoredKeys {
+    start_ts: Timestamp,
+    spans: Vec<Span>,
+}
+
+impl RestoredKeys {
+    /// The conflict on the first of `keys` that was restored after the timestamp as of which the transaction knows it.
+    pub(super) fn conflict<'k>(
+        &self,
+        keys: impl Iterator<Item = (&'k Key, Timestamp)>,
+        primary: &Bytes,
+        reason: ConflictReason,
+    ) -> Result<Option<KeyError>> {
+        for (key, known) in keys {
+            let is_later = |span: &&Span| span.history > known.0 && span.range().contains(key.as_encoded());
+            let Some(at) = self.spans.iter().find(is_later).map(|span| Timestamp(span.history)) else { continue };
+            return Ok(Some(KeyError::WriteConflict {
+                start_ts: self.start_ts,
+                conflict_start_ts: at,
+                conflict_commit_ts: at,
+                key: key.decode()?.into(),
+                primary: primary.clone(),
+                reason,
+            }));
+        }
+        Ok(None)
+    }
+}
+
+impl<E: Engine> Executor<E> {
+    /// `None` if nothing was restored in the region of `view` since the transaction `locks_for` began.
+    pub(super) fn restored_keys(
+        &self,
+        view: &RegionView<E::View>,
+        drawn: Option<Drawn>,
+        locks_for: Option<Timestamp>,
+    ) -> std::result::Result<Option<Box<RestoredKeys>>, RegionError> {
+        // Only the oracle's timestamps can be compared with history numbers.
+        let Some(start_ts) = locks_for.filter(|it| !it.is_counter() && self.max_ts_sync.has_oracle()) else {
+            return Ok(None);
+        };
+        let is_newer = match self.raftstore.restore_marks(view.region.region_id()) {
+            Some(marks) => marks.history <= start_ts.0,
+            // Any restore has ended before this leadership began.
+            None => drawn.is_some_and(|drawn| drawn.timestamp <= start_ts),
+        };
+        if is_newer {
+            return Ok(None);
+        }
+        let record = view.marks_record()?;
+        Ok((record.finished != 0).then(|| Box::new(RestoredKeys { start_ts, spans: record.spans(KeyRange::ALL) })))
+    }
+}

@@ -42,6 +42,25 @@ fn when(node: &Node, line: &str, holds: impl Fn(&Value) -> bool) -> Value {
 
 const WRITERS: [&str; 3] = ["backup create", "backup log start", "backup schedule set --every 1d --keep 1d"];
 
+/// Puts another file system at the location's path.
+fn lose_mount(dir: &TempDir) -> TempDir {
+    let (backups, device) = (dir.path().join("backups"), |it: &TempDir| it.path().metadata().unwrap().dev());
+    let mut others = ["/dev/shm", env!("CARGO_TARGET_TMPDIR")].into_iter().flat_map(TempDir::new_in);
+    let elsewhere = others.find(|it| device(it) != device(dir)).expect("a second file system");
+    std::fs::remove_dir_all(&backups).unwrap();
+    std::os::unix::fs::symlink(elsewhere.path(), backups).unwrap();
+    elsewhere
+}
+
+#[test]
+fn a_lost_mount_is_noticed_if_only_a_folder_of_the_location_was_used() {
+    let dir = TempDir::new().unwrap();
+    let node = start(dir.path(), "data");
+    ok(&node, &format!("backup create --location file://{}/backups/monday", dir.path().display()));
+    let _elsewhere = lose_mount(&dir);
+    refused(&node, "backup create", "is mounted");
+}
+
 #[test]
 fn only_the_owner_changes_a_location() {
     let dir = TempDir::new().unwrap();
@@ -66,12 +85,7 @@ fn only_the_owner_changes_a_location() {
     let backups = dir.path().join("backups");
     std::fs::remove_dir_all(backups.join(format!("backups/{id}/data"))).unwrap();
     assert_eq!(json(&second, "backup list")["backups"][0]["state"], "damaged");
-    std::fs::remove_dir_all(&backups).unwrap();
-    // Another file system is at its path, as after a lost mount.
-    let device = |it: &TempDir| it.path().metadata().unwrap().dev();
-    let mut others = ["/dev/shm", env!("CARGO_TARGET_TMPDIR")].into_iter().flat_map(TempDir::new_in);
-    let elsewhere = others.find(|it| device(it) != device(&dir)).expect("a second file system");
-    std::os::unix::fs::symlink(elsewhere.path(), &backups).unwrap();
+    let elsewhere = lose_mount(&dir);
     WRITERS.into_iter().for_each(|line| refused(&second, line, "is mounted"));
     refused(&second, &format!("backup create --location file://{}/new", backups.display()), "is mounted");
     assert_eq!(elsewhere.path().read_dir().unwrap().count(), 0);
@@ -137,6 +151,13 @@ async fn the_log_has_users_only_after_a_backup_that_has_them() {
     let restored = start(dir.path(), "restored");
     assert!(ok(&restored, &format!("restore --backup {with_users} --to latest")).contains("users, tokens"));
     assert!(ok(&restored, "auth export").contains("user-b") && ok(&restored, "keyspace list").contains("shop"));
+
+    let delete = format!("backup delete {}", json(&node, "backup list")["backups"][2]["id"]);
+    log_after(&[&delete, "user drop user-b"]).await;
+    let restored = start(dir.path(), "after the gap");
+    ok(&restored, "restore --to latest");
+    let users = ok(&restored, "auth export");
+    assert!(users.contains("user-c") && !users.contains("user-b"), "{users}");
 }
 
 #[test]

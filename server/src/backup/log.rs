@@ -21,7 +21,7 @@ use slog::error;
 use tokio::time::sleep;
 use tonic::Status;
 
-use super::metadata::of_segment;
+use super::metadata::{Lacking, of_segment};
 use super::owner::{Owner, history_of};
 use super::restorable::keep_checking;
 use super::{BackupError, ExportOptions, LogMetrics};
@@ -63,9 +63,9 @@ fn lag<E: Engine>(placement: &Placement<E>) -> Option<i64> {
 async fn prepare<E: Engine>(
     owner: &Owner<'_, E>,
     interval: (u64, u64),
-    is_first: bool,
+    lacking: Lacking,
 ) -> Result<(u64, Bytes), BackupError> {
-    let metadata = of_segment(owner, interval, is_first).await?;
+    let metadata = of_segment(owner, interval, lacking).await?;
     Ok((owner.claim().await?, metadata))
 }
 
@@ -132,7 +132,7 @@ impl<E: Engine> LogJob<E> {
     /// Returns the reason when the log cannot be continued.
     async fn write(&self) -> Result<String, Status> {
         let Self { context, client, options, metrics } = self;
-        let (mut task, mut backoff, mut is_first) = (self.task()?, Backoff::default(), true);
+        let (mut task, mut backoff, mut lacking) = (self.task()?, Backoff::default(), Lacking::Everything);
         let storage = options.locations.open(&task.target).map_err(BackupError::from)?;
         let owner = Owner { placement: &context.placement, storage: &storage, location: &context.job.subject };
         let history = history_of(&task, context.placement.cluster_id());
@@ -152,7 +152,7 @@ impl<E: Engine> LogJob<E> {
                 context.placement.read_state(|state| state.cluster_version().enables(Feature::RangeHistory))?;
             let advanced = match writer.collect().await {
                 // After the segment's end is known, so that all its commits are of this history.
-                Ok(interval) => match prepare(&owner, interval, is_first).await {
+                Ok(interval) => match prepare(&owner, interval, lacking).await {
                     Ok((claimed, metadata)) if claimed == history => {
                         writer.extension.metadata = metadata;
                         writer.advance().await
@@ -165,7 +165,7 @@ impl<E: Engine> LogJob<E> {
             };
             match advanced {
                 Ok(segment) => {
-                    (task.checkpoint, is_first) = (segment.to, writer.extension.metadata.is_empty());
+                    (task.checkpoint, lacking) = (segment.to, lacking.after(&writer.extension.metadata));
                     task.last_break_ts = segment.breaks.iter().fold(task.last_break_ts, |ts, it| ts.max(it.timestamp));
                     context.progress(format!("checkpoint {}", task.checkpoint));
                     context.succeeded();

@@ -26,13 +26,35 @@ pub(super) fn of_backup(state: &State, timestamp: u64) -> ClusterMetadata {
     }
 }
 
-/// Empty below cluster version 0.4. The first segment of a run also has the whole state at its start, because the
-/// segments before it may have none.
+/// What the segments before the next one may lack.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lacking {
+    /// As at the start of a run. The next segment has the whole state at its start.
+    Everything,
+    /// The next segment that has a change, and may have users, has the whole state.
+    Users,
+    Nothing,
+}
+
+impl Lacking {
+    /// After a segment with this metadata is written.
+    pub(super) fn after(self, metadata: &Bytes) -> Self {
+        match Metadata::decode(metadata.clone()).ok().filter(|_| !metadata.is_empty()) {
+            None => Self::Everything,
+            Some(it) if it.without_users => Self::Users,
+            Some(it) if it.snapshot.is_some() => Self::Nothing,
+            Some(_) => self,
+        }
+    }
+}
+
+/// Empty below cluster version 0.4.
 pub(super) async fn of_segment<E: Engine>(
     owner: &Owner<'_, E>,
     (from, to): (u64, u64),
-    is_first: bool,
+    lacking: Lacking,
 ) -> Result<Bytes> {
+    let is_first = lacking == Lacking::Everything;
     let read = owner.placement.with_state(move |state, _| {
         if !state.cluster_version().enables(Feature::Histories) || failpoint::is_on(LOG_WITHOUT_METADATA) {
             return Ok(Metadata::default());
@@ -40,7 +62,7 @@ pub(super) async fn of_segment<E: Engine>(
         let mut metadata = Metadata { after_ts: from, timestamp: to, ..Metadata::default() };
         if is_first || state.metadata_changed_ts() > from {
             // It fails unless the journal has all changes after `from`.
-            metadata.snapshot = state.read_metadata(from, from)?.snapshot.filter(|_| is_first);
+            metadata.snapshot = state.read_metadata(from, from)?.snapshot.filter(|_| lacking != Lacking::Nothing);
             metadata.changes = state.read_metadata(from, to)?.changes;
         }
         Ok::<_, crate::placement::PlacementError>(metadata)
@@ -53,7 +75,7 @@ pub(super) async fn of_segment<E: Engine>(
         snapshot.revoked.clear();
     }
     if rest != metadata && !needs_users(owner, from).await? {
-        metadata = Metadata { without_users: true, ..rest };
+        metadata = Metadata { without_users: true, snapshot: rest.snapshot.filter(|_| is_first), ..rest };
     }
     Ok(metadata.encode_to_vec().into())
 }

@@ -71,9 +71,9 @@ impl<E: Engine> Owner<'_, E> {
         let former = owners.current().map(|it| it.cluster_id).filter(|&id| id != claim.cluster_id);
         let outer = self.enclosing();
         let outer = Vec::from_iter(outer.iter().map(|(location, storage)| Owner { storage, location, ..*self }));
-        // A new folder has no identity yet.
+        // A new folder has no identity yet, nor has a location of which only folders were used.
         if claimant.known.is_none() && !take_over {
-            for outer in &outer {
+            for outer in outer.iter().chain([self]) {
                 if matches!(outer.mounts().await?, (Some(known), Some(found)) if known != found) {
                     return Err(BackupError::Failed(outer.explain(Denied::Replaced)));
                 }

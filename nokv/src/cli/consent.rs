@@ -38,9 +38,7 @@ impl Preview {
 
     /// Names the cluster that loses the data.
     pub(super) fn cluster(self, id: u64, address: impl Display) -> Self {
-        self.line(format!("cluster: {id} at {address}"))
-            .field("cluster_id", id.to_string())
-            .field("address", address.to_string())
+        self.line(format!("cluster: {id} at {address}")).field("cluster_id", id).field("address", address.to_string())
     }
 
     /// Adds the line `label: value`, and a JSON field whose name is the label with underscores.

@@ -57,7 +57,7 @@ fn nothing_is_discarded_without_consent() {
     does(&here(&format!("two-way create both --peer-addr {peer}")));
     assert_eq!(typing("n", &format!("space drop both --addr {peer}")), (0, false), "it is empty");
     let [before, now] = [(); 2].map(|()| node.json(&["put", "k", "1"])["commit_ts"].clone());
-    let cluster_id = node.json(&["cluster", "status"])["cluster_id"].to_string();
+    let cluster_id = node.json(&["cluster", "status"])["cluster_id"].clone();
 
     let walk = |command: &str, probe: &str, (field, value): (&str, Value)| {
         let state = ask(probe);

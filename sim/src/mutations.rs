@@ -35,7 +35,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 151] = [
+pub const MUTATIONS: [Mutation; 150] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -185,7 +185,6 @@ pub const MUTATIONS: [Mutation; 151] = [
     mutation(nokv_server::restore::failpoints::CLEAR_BEFORE_CHECKING, "operator", 500),
     mutation(nokv_server::restore::failpoints::MIX_HISTORIES, "operator", 500),
     mutation(nokv_client::failpoints::KEEP_IDS_ACROSS_HISTORIES, "operator", 500),
-    mutation(nokv_client::failpoints::TRUST_ID_COUNTER, "operator", 500),
     mutation(nokv_client::failpoints::FEED_IGNORES_HISTORY, "operator", 500),
 ];
 

@@ -352,6 +352,15 @@ async fn a_sweep_leaves_a_deleted_bucket_alone_while_gateways_may_still_serve_it
 
 #[tokio::test(start_paused = true)]
 async fn a_new_space_is_empty_and_its_own_after_the_counter_was_lost() {
+    let expected = (vec!["own=1".to_owned()], vec![]);
+    assert_eq!(new_and_old_space_after_a_lost_counter().await, expected);
+    nokv_percolator::failpoint::set(Some(nokv_client::failpoints::TRUST_ID_COUNTER));
+    let planted = new_and_old_space_after_a_lost_counter().await;
+    nokv_percolator::failpoint::set(None);
+    assert_ne!(planted, expected);
+}
+
+async fn new_and_old_space_after_a_lost_counter() -> (Vec<String>, Vec<String>) {
     use nokv_spaces::{AccountId, Directory};
     let cluster = Cluster::new();
     let client = cluster.client_with(Options::default());
@@ -362,5 +371,5 @@ async fn a_new_space_is_empty_and_its_own_after_the_counter_was_lost() {
     }
     let scratch = client.space("scratch").await.unwrap();
     scratch.put("own", "1").await.unwrap();
-    assert_eq!((all(scratch.iter()).await, all(empty.iter()).await), (vec!["own=1".to_owned()], vec![]));
+    (all(scratch.iter()).await, all(empty.iter()).await)
 }

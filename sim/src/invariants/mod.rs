@@ -92,6 +92,9 @@ impl World {
             if peer.leads() {
                 let held = self.invariants.one_leader.leads(region, peer.term(), node.store);
                 self.expect("one leader a term", held);
+                if let Some(data) = self.data.get().and_then(std::sync::Weak::upgrade) {
+                    data.invariants.timestamps.placement_leads(peer.term());
+                }
                 self.expect("lease reads are never stale", self.invariants.lease_reads.check(self, region));
                 self.expect("a key has one owner", regions_tile::check_leases(self, node, region));
             }

@@ -6,6 +6,9 @@ use std::collections::BTreeMap;
 use nokv_percolator::Timestamp;
 use parking_lot::Mutex;
 
+/// Placement writes its bound at least once in so many milliseconds of timestamps.
+const BOUND_AHEAD_MS: u64 = 3_000;
+
 /// Timestamps handed out.
 #[derive(Debug, Default)]
 pub struct Timestamps {
@@ -14,6 +17,8 @@ pub struct Timestamps {
     repeated: Mutex<Timestamp>,
     /// Batches that were given by one of several: the first of each, and the last.
     given: Mutex<BTreeMap<u64, u64>>,
+    /// The highest at the beginning of each term of placement.
+    elections: Mutex<BTreeMap<u64, Timestamp>>,
 }
 
 impl Timestamps {
@@ -21,6 +26,18 @@ impl Timestamps {
     pub(crate) fn forget(&self) {
         (*self.highest.lock(), *self.repeated.lock()) = (0, Timestamp::ZERO);
         self.given.lock().clear();
+        self.elections.lock().clear();
+    }
+
+    /// Placement has a leader in `term`.
+    pub(crate) fn placement_leads(&self, term: u64) {
+        self.elections.lock().entry(term).or_insert_with(|| self.highest());
+    }
+
+    /// True if it is among the last timestamps of a leader of placement that has been replaced.
+    pub(crate) fn is_just_before_election(&self, timestamp: Timestamp) -> bool {
+        let ms = timestamp.physical_ms();
+        self.elections.lock().values().any(|last| (ms..=ms + BOUND_AHEAD_MS).contains(&last.physical_ms()))
     }
 
     /// The highest so far.

@@ -50,6 +50,7 @@ impl Story {
         };
         let until = Timestamp::compose(self.addr().state().await?.timestamp_bound_ms(), 0).0;
         disks.put_back(self.random.millis(100, 4_000)).await;
+        self.forget_deletions();
         self.timeline(index).end(until);
         self.addr().readers.iter().for_each(|reader| *reader.copy.lock() = None);
         for (tenant, pairs) in data {
@@ -61,6 +62,17 @@ impl Story {
         let cluster = self.cluster_mut(index);
         (cluster.is_standby, cluster.settled) = (is_standby, until);
         self.count(Ending::Done);
+        Ok(())
+    }
+
+    /// `nokv recover rewound` changes no key, whether or not the disks are old.
+    pub(super) async fn declare_rewound(&mut self) -> Fallible {
+        let before = histories::generation(&self.addr().state().await?);
+        self.forget_deletions();
+        let outcome = self.attempt(false, &|call| Box::pin(histories::declare_rewound(call))).await?;
+        if outcome.is_ok() && histories::generation(&self.addr().state().await?) == before {
+            return Err(format!("a declared loss begins a history: {before} goes on").into());
+        }
         Ok(())
     }
 
@@ -95,10 +107,16 @@ impl Story {
             world.kill(survivor, Loss::Nothing, None);
             self.audit().await?;
             self.write().await?;
+            if record.role() == Role::Standby {
+                self.exchange();
+                self.write().await?;
+                self.exchange();
+            }
             sleep(self.random.millis(0, 3_000)).await;
         }
         self.audit().await?;
         self.timeline(index).may_lack_raw_keys |= !is_replicated && !is_open(&record);
+        self.forget_deletions();
         world.abandon_history();
         lost.iter().for_each(|store| world.lose(*store));
         world.start(survivor);

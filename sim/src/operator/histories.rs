@@ -7,10 +7,12 @@ use std::sync::Mutex;
 use nokv_backup::Storage;
 use nokv_client::{Changes, FeedPosition, Timestamp};
 use nokv_placement::state::State;
+use nokv_proto::nokvpb::change_recovery_request::Step;
+use nokv_proto::nokvpb::recovery_fence_client::RecoveryFenceClient;
 use nokv_proto::nokvpb::restore_request::Action;
 use nokv_proto::nokvpb::{
-    BackupSchedule, CreateBackupRequest, DeleteBackupRequest, LogBackupTask, SetBackupScheduleRequest,
-    StartLogBackupRequest,
+    BackupSchedule, ChangeRecoveryRequest, CreateBackupRequest, DeleteBackupRequest, Fence, LogBackupTask,
+    SetBackupScheduleRequest, StartLogBackupRequest,
 };
 use nokv_replication::two_way::TwoWay;
 use nokv_replication::{Discarded, Failover, Link, Site};
@@ -70,6 +72,16 @@ pub(super) fn has_deleted(status: &Status) -> bool {
 
 pub(super) async fn after_recovery(site: &Site) -> nokv_replication::Result<()> {
     site.mark_again().await
+}
+
+pub(super) async fn declare_rewound(call: Call) -> Outcome {
+    let sent = call.addr.operator.call("recover rewound".to_owned(), async |it| {
+        let fence = Some(Fence { cluster_id: it.cluster_id, ..Fence::default() });
+        let request = ChangeRecoveryRequest { step: Step::Begin.into(), fence, rewound: true, ..Default::default() };
+        RecoveryFenceClient::new(it.channel()).change_recovery(request).await
+    });
+    sent.await?;
+    after_recovery(&call.addr.site).await.map(|()| 0).map_err(|error| Failure::Unknown(error.to_string()))
 }
 
 pub(super) async fn verify_two_way(space: &TwoWay) -> Fallible {

@@ -14,6 +14,7 @@
 //! | `attempts.rs`, `tally.rs` | missing rights, dry runs and interruptions; counts of the outcomes |
 //! | `backups.rs`, `restores.rs`, `replication.rs`, `two_way.rs` | the commands |
 //! | `disasters.rs` | lost clusters, old disks, recovery |
+//! | `plots.rs` | sequences of steps that chance would rarely produce |
 //! | `histories.rs` | the calls that release 0.3 lacks |
 //!
 //! Absent: `nokv recover placement` and `nokv db salvage`, which work on the directory of a stopped node.
@@ -25,6 +26,7 @@ mod cluster;
 mod disasters;
 mod histories;
 mod model;
+mod plots;
 mod promises;
 mod reader;
 mod replication;
@@ -33,7 +35,7 @@ mod tally;
 mod tenants;
 mod two_way;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -116,7 +118,7 @@ const WRITE: Step = step("write", Theme::Always, 12, Aim::Production, |it| Box::
 const REST: Step = step("rest", Theme::Always, 5, Aim::Any, |it| Box::pin(it.rest()));
 const RESTORE: Step = step("nokv restore", Theme::Backups, 2, Aim::Any, |it| Box::pin(it.restore_all()));
 
-const STEPS: [Step; 23] = [
+const STEPS: [Step; 25] = [
     WRITE,
     REST,
     step("split", Theme::Always, 2, Aim::Any, |it| Box::pin(it.split())),
@@ -125,10 +127,12 @@ const STEPS: [Step; 23] = [
     step("lose a backup file", Theme::Losses, 1, Aim::Any, |it| Box::pin(it.harm_a_file(true))),
     step("damage a backup file", Theme::Losses, 2, Aim::Any, |it| Box::pin(it.harm_a_file(false))),
     step("nokv recover", Theme::Losses, 4, Aim::Any, |it| Box::pin(it.recover())),
+    step("nokv recover rewound", Theme::OldDisks, 1, Aim::Any, |it| Box::pin(it.declare_rewound())),
     step("nokv backup create", Theme::Backups, 5, Aim::Production, |it| Box::pin(it.back_up())),
     step("nokv backup delete", Theme::Backups, 2, Aim::Production, |it| Box::pin(it.delete_backup())),
     step("nokv backup schedule", Theme::Backups, 2, Aim::Production, |it| Box::pin(it.schedule())),
     step("nokv backup log", Theme::Backups, 4, Aim::Production, |it| Box::pin(it.log())),
+    step("nokv backup log start --from", Theme::Backups, 1, Aim::Production, |it| Box::pin(it.log_again())),
     RESTORE,
     step("nokv restore, a part", Theme::Backups, 4, Aim::Production, |it| Box::pin(it.restore_part())),
     step("nokv replication start", Theme::Standby, 4, Aim::Production, |it| Box::pin(it.start(false))),
@@ -171,6 +175,10 @@ struct Story {
     drills: BTreeSet<u64>,
     /// The keys of the two-way space that any site has deleted.
     deleted: BTreeSet<String>,
+    /// Those that must stay deleted, by the ids of a cluster that has lost nothing since, and of its peer.
+    buried: BTreeMap<(u64, u64), BTreeSet<String>>,
+    /// The next steps with their addresses, if they are not drawn one by one.
+    plot: VecDeque<(Step, (usize, usize))>,
     is_recovering: bool,
     tally: Tally,
     /// The present step, with the indexes of `--addr` and `--peer`, and of its location.
@@ -219,6 +227,8 @@ impl Story {
             replicators: BTreeMap::new(),
             drills: BTreeSet::new(),
             deleted: BTreeSet::new(),
+            buried: BTreeMap::new(),
+            plot: VecDeque::new(),
             is_recovering: false,
             tally: Tally::default(),
             step: WRITE,
@@ -249,6 +259,13 @@ impl Story {
         for _ in 0..self.options.seconds * 2 {
             earlier.push((self.step, self.at, self.location, self.choice.clone()));
             self.take_step().await?;
+            if self.plot.is_empty() {
+                self.draw_plot(&themes).await?;
+            }
+            if let Some((step, at)) = self.plot.pop_front() {
+                (self.step, self.at, self.choice) = (step, at, self.random.fork());
+                continue;
+            }
             // The last line of the shell's history, or any.
             let again = if self.random.chance(500) { earlier.last() } else { self.random.pick(&earlier) };
             match again.filter(|_| self.random.chance(120)) {

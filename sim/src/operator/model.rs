@@ -90,6 +90,21 @@ fn subsets(pairs: &Pairs) -> impl Iterator<Item = Pairs> {
     (0..1 << pairs.len()).map(subset)
 }
 
+/// The hash of a user's token. As with real hashes, the first bytes tell them apart.
+pub(super) fn token_hash(user: &str) -> String {
+    format!("{user:>32}").chars().rev().collect()
+}
+
+/// All that a standby has `copied`, with any of its `own` pairs. One whose name is taken gets another.
+pub(super) fn merges(copied: &Pairs, own: &Pairs) -> Vec<Pairs> {
+    let renamed = |(name, value): (String, String)| {
+        let other =
+            token_hash(&value).bytes().take(8).fold("standby-".to_owned(), |it, byte| format!("{it}{byte:02x}"));
+        (if copied.contains_key(&name) { other } else { name }, value)
+    };
+    subsets(own).map(|kept| kept.into_iter().map(renamed).chain(copied.clone()).collect()).collect()
+}
+
 /// Whether each key is as in one of `states`: regions that are recovered go back by different amounts.
 pub(super) fn is_mixture(found: &Pairs, states: &[Pairs]) -> bool {
     let mut keys = states.iter().chain([found]).flat_map(Pairs::keys);

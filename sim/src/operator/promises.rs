@@ -9,7 +9,7 @@ use nokv_backup::{MemoryTarget, State, Storage, Summary, manifest_name};
 use nokv_client::Timestamp;
 use tokio::time::sleep;
 
-use super::model::{Pairs, Tenant};
+use super::model::{Pairs, Tenant, merges};
 use super::tally::Ending;
 use super::{Fallible, Story, histories};
 
@@ -26,6 +26,8 @@ pub(super) struct Location {
     pub(super) url: &'static str,
     pub(super) files: MemoryTarget,
     pub(super) backups: BTreeMap<u64, Promise>,
+    /// The clusters of which one owns it; empty until a backup has succeeded.
+    pub(super) owners: BTreeSet<u64>,
     /// The files that were lost, and the backups that had begun by then.
     lost: BTreeSet<String>,
     excused: BTreeSet<u64>,
@@ -50,6 +52,7 @@ impl Location {
             url,
             files: MemoryTarget::default(),
             backups: BTreeMap::new(),
+            owners: BTreeSet::new(),
             lost: BTreeSet::new(),
             excused: BTreeSet::new(),
             damaged: BTreeSet::new(),
@@ -70,7 +73,7 @@ impl Location {
     fn may_expire(&self, id: u64, promise: &Promise, now: Timestamp) -> bool {
         let mut later =
             self.backups.range(id + 1..).filter(|(_, it)| it.summary.cluster_id == promise.summary.cluster_id);
-        promise.summary.scheduled
+        (promise.summary.scheduled || promise.summary.automatic)
             && later.any(|(later, _)| Timestamp(*later).later(KEEP_S * 1_000).physical_ms() <= now.physical_ms())
     }
 }
@@ -82,11 +85,14 @@ impl Story {
             let between =
                 if tenant == Tenant::Raw { backup..=Timestamp(backup).later(BACKUP_MS_MAX).0 } else { at..=at };
             let own = self.states(&[cluster_id], tenant, between.clone());
-            // Otherwise it was a standby.
-            if own.is_empty() {
-                self.states(&Vec::from_iter(self.timelines.keys().copied()), tenant, between)
-            } else {
-                own
+            if !own.is_empty() {
+                return own;
+            }
+            // It was a standby, which keeps tokens and keyspaces of its own.
+            let copied = self.states(&Vec::from_iter(self.timelines.keys().copied()), tenant, between);
+            match self.states(&[cluster_id], tenant, 0..=at).pop() {
+                Some(kept) if !tenant.is_transactional() => copied.iter().flat_map(|it| merges(it, &kept)).collect(),
+                _ => copied,
             }
         };
         self.tenants.iter().map(|it| (*it, states(*it))).collect()

@@ -12,6 +12,7 @@ use super::attempts::{Failure, Outcome};
 use super::audit::is_open;
 use super::cluster::Cluster;
 use super::model::Tenant;
+use super::tenants::Write;
 use super::{Fallible, Story, histories};
 use crate::run::within;
 
@@ -44,6 +45,7 @@ impl Story {
             }
             let record = self.cluster(index).replication().await?;
             if record.role() == Role::Standby {
+                self.buried.clear();
                 self.timeline(index).end(record.allocated_ts.max(record.switch_ts));
                 let cluster = self.cluster_mut(index);
                 (cluster.is_standby, cluster.is_new) = (true, false);
@@ -78,6 +80,11 @@ impl Story {
         self.replicators.insert(self.pair(), task);
     }
 
+    /// Exchanges `--addr` and `--peer`.
+    pub(super) fn exchange(&mut self) {
+        self.at = (self.at.1, self.at.0);
+    }
+
     fn pair(&self) -> [usize; 2] {
         [self.at.0.min(self.at.1), self.at.0.max(self.at.1)]
     }
@@ -88,6 +95,13 @@ impl Story {
     }
 
     pub(super) async fn start(&mut self, overwrite: bool) -> Fallible {
+        // These may be the only keys that the peer has.
+        if self.tenants.contains(&Tenant::Raw) && self.random.chance(250) && is_open(&self.peer().replication().await?)
+        {
+            self.exchange();
+            self.send_write(Tenant::Raw, Write::Put("k", "raw".to_owned())).await?;
+            self.exchange();
+        }
         let confirmed = (overwrite && self.random.chance(400)).then_some(self.peer().id);
         let may_lose = !self.has_keys(self.peer()) || confirmed.is_some() || (overwrite && !self.addr().is_new);
         let order = Order::Start(Setup { overwrite, ..Setup::default() }, confirmed);
@@ -104,9 +118,9 @@ impl Story {
         // The writes that it will lose.
         if self.random.chance(600) {
             self.replicators.remove(&self.pair());
-            self.at = (self.at.1, self.at.0);
+            self.exchange();
             self.write().await?;
-            self.at = (self.at.1, self.at.0);
+            self.exchange();
         }
         let (standby, primary) = (self.addr().replication().await?, self.peer().replication().await?);
         let knows_peer = self.choice.chance(600);

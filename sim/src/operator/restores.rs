@@ -12,7 +12,7 @@ use nokv_server::restore::END_OF_LOG;
 
 use super::attempts::{Call, Failure, Outcome};
 use super::audit::is_open;
-use super::model::{Pairs, Tenant};
+use super::model::{Pairs, Tenant, is_mixture};
 use super::promises::{Location, States};
 use super::tenants::{BUCKET, Write, pairs_below};
 use super::{Fallible, Story, histories};
@@ -50,7 +50,7 @@ impl Story {
         let Location { url, backups, .. } = self.location_mut();
         let moments =
             Vec::from_iter(backups.iter().flat_map(|(id, it)| it.moments.iter().map(move |moment| (*id, moment))));
-        let &(backup, (&at, states)) = random.pick(&moments)?;
+        let &(backup, (&at, states)) = if random.chance(300) { moments.last() } else { random.pick(&moments) }?;
         let (backup, to, states) = match random.below(8) {
             0 => (0, 0, None),
             1 => (0, END_OF_LOG, None),
@@ -115,7 +115,7 @@ impl Story {
         let job = self.finish_restore().await?;
         if job.id == last || job.phase() != Phase::Done {
             if job.id != last && source.scope() == Scope::Cluster {
-                self.record_aborted(since).await?;
+                self.record_aborted(since, &job, &clusters).await?;
             }
             self.cluster_mut(self.at.0).is_new &= job.id == last;
             return if outcome.is_ok() {
@@ -124,13 +124,7 @@ impl Story {
                 Ok(outcome)
             };
         }
-        let of = match clusters.iter().find(|(id, _)| *id == job.backup) {
-            Some((_, cluster_id)) => *cluster_id,
-            None => {
-                let storage = self.location_mut().storage();
-                histories::cluster_of(&storage, storage.manifest(job.backup).await?.cluster_id).await?
-            }
-        };
+        let of = self.cluster_of(job.backup, &clusters).await?;
         let own = self.addr().id;
         if source.backup == 0
             && source.scope() != Scope::Cluster
@@ -151,13 +145,31 @@ impl Story {
         Ok(outcome)
     }
 
-    /// An aborted restore keeps the keyspaces and users that it has created.
-    async fn record_aborted(&mut self, since: u64) -> Fallible {
+    /// The cluster that has made a backup, which may be later than the `known` ones.
+    async fn cluster_of(&mut self, backup: u64, known: &[(u64, u64)]) -> Fallible<u64> {
+        if let Some((_, cluster_id)) = known.iter().find(|(id, _)| *id == backup) {
+            return Ok(*cluster_id);
+        }
+        let storage = self.location_mut().storage();
+        histories::cluster_of(&storage, storage.manifest(backup).await?.cluster_id).await
+    }
+
+    /// An aborted restore keeps the keyspaces and users that it has created, which are those of its backup.
+    async fn record_aborted(&mut self, since: u64, job: &RestoreJob, known: &[(u64, u64)]) -> Fallible {
         for tenant in self.tenants.clone().into_iter().filter(|it| matches!(it, Tenant::Tokens | Tenant::Keyspaces)) {
             let (found, old) = (self.addr().must_read(tenant).await?, self.latest(self.addr(), tenant));
-            if old.keys().all(|key| found.contains_key(key)) {
-                self.record(self.at.0, tenant, since, found).await?;
+            if found == old {
+                continue;
             }
+            let of = self.cluster_of(job.backup, known).await?;
+            let mut states = self.copy_of(of, job.backup, job.timestamp).remove(&tenant).unwrap_or_default();
+            let keeps_own = old.keys().all(|key| found.contains_key(key));
+            states.push(old);
+            if !(keeps_own && is_mixture(&found, &states)) {
+                let rule = "an aborted restore only adds from its backup";
+                return Err(format!("{rule}: {tenant:?} has {found:?}, of {states:?}").into());
+            }
+            self.record(self.at.0, tenant, since, found).await?;
         }
         Ok(())
     }

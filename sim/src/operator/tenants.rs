@@ -10,7 +10,7 @@ use nokv_proto::nokvpb::placement_client::PlacementClient;
 
 use super::Fallible;
 use super::cluster::Cluster;
-use super::model::{Pairs, Tenant};
+use super::model::{Pairs, Tenant, token_hash};
 use crate::checkers::redis::Reply;
 use crate::gateways::{Connection, HttpRequest};
 
@@ -165,7 +165,7 @@ fn access_change(table: &AccessTable, write: &Write) -> Option<Change> {
             Some(Change::PutUser(User { name: user.clone(), ..User::default() }))
         }
         Write::Put(name, user) if !has(name) => {
-            let hash = Bytes::from(format!("{user:32}"));
+            let hash = Bytes::from(token_hash(user));
             Some(Change::NewToken(NewToken { name: (*name).to_owned(), user: user.clone(), hash, ttl_ms: 0 }))
         }
         Write::Delete(name) if has(name) => Some(Change::RevokeToken((*name).to_owned())),

@@ -1,5 +1,8 @@
 //! A two-way space between two clusters that may have failed over, been restored or gone back in time since the last
 //! step. Each key is written once. If the replicator accepts the two, they converge, and keep what nobody has deleted.
+//! A replicated deletion holds while one of the two has lost nothing, unless the operator is asked for a repair.
+
+use std::cell::Cell;
 
 use nokv_replication::two_way::{Error, Event, TwoWay};
 use tokio::sync::Notify;
@@ -25,6 +28,8 @@ impl Story {
         }
         [self.at.0, self.at.1].into_iter().for_each(|index| self.cluster_mut(index).is_new = false);
         let replaces = self.choice.chance(300);
+        let pairs = [(self.addr().id, self.peer().id), (self.peer().id, self.addr().id)];
+        self.buried.retain(|pair, _| pairs.contains(pair));
         let create = async |call: Call| match if replaces {
             space(&call).replace_second().await
         } else {
@@ -37,22 +42,41 @@ impl Story {
         if self.attempt(false, &|call| Box::pin(create(call))).await?.is_err() {
             return Ok(());
         }
-        let mut kept = Pairs::new();
+        let (mut kept, mut deleted) = (Pairs::new(), Vec::new());
         for index in [self.at.0, self.at.1] {
             let keys = Vec::from_iter(self.cluster(index).must_read(SPACE).await?.into_keys());
             let (old, new) = (self.random.pick(&keys).filter(|_| self.random.chance(500)), self.random.below(1 << 30));
             self.deleted.extend(old.cloned());
+            deleted.extend(old.cloned());
             let cluster = self.cluster(index);
             eventually("a two-way space accepts writes", async || write(cluster, new, old).await).await?;
             self.note(format_args!("{} has {keys:?}, puts {new} and deletes {old:?}", cluster.name));
             kept.extend(cluster.must_read(SPACE).await?);
         }
         kept.retain(|key, _| !self.deleted.contains(key));
-        self.converge(&kept).await
+        if !self.converge(&kept).await? {
+            self.buried.clear();
+            return Ok(());
+        }
+        let found = self.addr().must_read(SPACE).await?;
+        if let Some(key) = self.buried.values().flatten().find(|key| found.contains_key(*key)) {
+            return Err(format!("a deleted two-way key stays deleted: {key}").into());
+        }
+        deleted.retain(|key| !found.contains_key(key));
+        for pair in pairs {
+            self.buried.entry(pair).or_default().extend(deleted.clone());
+        }
+        Ok(())
     }
 
-    /// Runs the replicator, and a repair if it asks for one.
-    async fn converge(&self, kept: &Pairs) -> Fallible {
+    /// The cluster at `--addr` may have lost data, so a key that it lacks proves no deletion.
+    pub(super) fn forget_deletions(&mut self) {
+        let id = self.addr().id;
+        self.buried.retain(|(own, _), _| *own != id);
+    }
+
+    /// Runs the replicator, and a repair if it asks for one. True if the sites have converged without a repair.
+    async fn converge(&self, kept: &Pairs) -> Fallible<bool> {
         let is_one_a_drill = self.addr().replication().await?.drill != self.peer().replication().await?.drill;
         let converged = async || -> Fallible {
             let (one, other) = (self.addr().read(SPACE).await?, self.peer().read(SPACE).await?);
@@ -69,7 +93,7 @@ impl Story {
             tokio::time::sleep(lingers).await;
             super::histories::verify_two_way(&replicator).await
         };
-        let in_doubt = Notify::new();
+        let (in_doubt, is_repaired) = (Notify::new(), Cell::new(false));
         let report = |event: Event| {
             world.note(format_args!("two-way: {event}"));
             if matches!(event, Event::InDoubt(..)) {
@@ -78,16 +102,17 @@ impl Story {
         };
         let repaired = async {
             in_doubt.notified().await;
+            is_repaired.set(true);
             replicator.repair().await
         };
         tokio::select! {
             biased;
             Err(error) = replicator.run(report) => match error {
-                Error::Refused(_) if is_one_a_drill => Ok(()),
+                Error::Refused(_) if is_one_a_drill => Ok(false),
                 error => Err(format!("a two-way space that is ready replicates: {error}").into()),
             },
             Err(error) = repaired => Err(format!("a repair releases the keys in doubt: {error}").into()),
-            judged = judged => judged,
+            judged = judged => judged.map(|()| !is_repaired.get()),
         }
     }
 }

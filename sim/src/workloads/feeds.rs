@@ -90,6 +90,7 @@ impl Feeds {
                 // A timestamp from just before a crash of placement is in doubt. All changes must follow even so.
                 if std::mem::take(&mut is_fresh)
                     && matches!(&event, ChangeEvent::Invalidated { range: whole, .. } if *whole == range)
+                    && self.workloads.world.invariants.timestamps.is_just_before_election(from)
                     && is_doubtful(&client, from).await
                 {
                     continue;

@@ -144,7 +144,7 @@ pub struct World {
     pub tuning: Mutex<Tuning>,
     backup_target: MemoryTarget,
     /// In placement's world, that of the data.
-    data: OnceLock<Weak<World>>,
+    pub(crate) data: OnceLock<Weak<World>>,
     /// Requests to merge that are not known to be refused, by what they ask for.
     merges_open: Mutex<BTreeMap<Merge, u64>>,
     ids: AtomicU64,

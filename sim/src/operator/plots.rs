@@ -1,0 +1,55 @@
+//! Sequences of steps on one pair of clusters, which independent draws would rarely produce.
+//! Their flags, writes and interruptions are as random as those of any step.
+
+use super::{Fallible, STEPS, Step, Story, Theme};
+
+/// The name of a step, and the cluster of the pair that it has as `--addr`.
+#[derive(Clone, Copy)]
+enum Cue {
+    First(&'static str),
+    Second(&'static str),
+}
+
+const WRITE: Cue = Cue::First("write");
+const REST: Cue = Cue::First("rest");
+const START: Cue = Cue::First("nokv replication start --overwrite");
+const TWO_WAY: Cue = Cue::First("nokv replication two-way");
+const BACK_UP: Cue = Cue::First("nokv backup create");
+const LOG_FROM: Cue = Cue::First("nokv backup log start --from");
+/// The first takes the copy, and the second puts it back.
+const DISKS: Cue = Cue::First("return from old disks");
+const PEERS_DISKS: Cue = Cue::Second("return from old disks");
+
+const PLOTS: [&[Cue]; 6] = [
+    &[START, WRITE, REST, Cue::Second("nokv recover"), REST],
+    &[START, PEERS_DISKS, WRITE, REST, PEERS_DISKS, REST],
+    &[TWO_WAY, DISKS, TWO_WAY, DISKS, TWO_WAY],
+    &[BACK_UP, DISKS, BACK_UP, DISKS, BACK_UP, Cue::Second("nokv restore")],
+    &[BACK_UP, LOG_FROM, REST, Cue::First("nokv restore, a part"), LOG_FROM, REST],
+    &[Cue::First("nokv backup schedule"), REST, WRITE, REST, Cue::First("damage a backup file")],
+];
+
+impl Cue {
+    fn step(self) -> Step {
+        let (Cue::First(name) | Cue::Second(name)) = self;
+        STEPS.into_iter().find(|step| step.name == name).expect("a plot names only steps that exist")
+    }
+}
+
+impl Story {
+    /// Sometimes queues a plot that has only steps of these `themes`.
+    pub(super) async fn draw_plot(&mut self, themes: &[Theme]) -> Fallible {
+        let fits = |plot: &&[Cue]| plot.iter().all(|cue| themes.contains(&cue.step().theme));
+        let plots = Vec::from_iter(PLOTS.into_iter().filter(fits));
+        let Some(&plot) = self.random.pick(&plots).filter(|_| self.random.chance(50)) else { return Ok(()) };
+        self.choose(&Vec::from_iter(plot.first().map(|cue| cue.step()))).await?;
+        for &cue in plot {
+            let at = if matches!(cue, Cue::First(_)) { self.at } else { (self.at.1, self.at.0) };
+            if cue.step().theme == Theme::OldDisks {
+                self.cluster_mut(at.0).old_disks = None;
+            }
+            self.plot.push_back((cue.step(), at));
+        }
+        Ok(())
+    }
+}

@@ -27,6 +27,8 @@ pub struct Discarded {
     pub before: Option<Bytes>,
     /// `before` is `None`, but garbage collection may have removed a value. Such a change is not replayed.
     pub is_before_unknown: bool,
+    /// Has a replay treat the key as new if a cluster can no longer show that it is. It is not saved.
+    pub is_assumed_new: bool,
     /// The commit timestamp of the change.
     pub timestamp: Timestamp,
     /// True for a user, role, token or keyspace instead of a key. `before` is then the promoted cluster's value.
@@ -162,9 +164,8 @@ pub(crate) async fn save(
             let (key, timestamp) = (change.key.clone(), Timestamp(change.commit_ts));
             let (names, value, before) = (names.of(&key).await?, value_of(change), value_of(previous));
             let is_before_unknown = before.is_none() && (1..page.safe_point.max(old.safe_point)).contains(&since);
-            archive
-                .add(Discarded { key, value, before, is_before_unknown, timestamp, is_metadata: false, names, origin })
-                .map_err(failed)?;
+            let change = Discarded { key, value, before, timestamp, names, origin, ..Discarded::default() };
+            archive.add(Discarded { is_before_unknown, ..change }).map_err(failed)?;
         }
         let Some(next) = page.resume_key else { break };
         request.start_key = next;
@@ -190,6 +191,7 @@ mod tests {
                 key: "key".into(),
                 is_metadata: value.is_none(),
                 is_before_unknown: before.is_none(),
+                is_assumed_new: false,
                 value,
                 before,
                 timestamp: Timestamp(7),

@@ -2,6 +2,7 @@
 //! [`Site::stop`] lifts the fence.
 
 use nokv_percolator::failpoint;
+use nokv_proto::nokvpb::history::Cause;
 use nokv_proto::nokvpb::replication_record::{Phase, Role};
 use nokv_proto::nokvpb::standby_step_request::State;
 
@@ -19,14 +20,22 @@ impl Side<'_> {
     /// True if `other` is a primary whose place this cluster has taken. Either may have returned from old disks, so the
     /// later promotion counts.
     pub(crate) fn has_replaced(&self, other: &Side<'_>) -> bool {
+        if other.demands_fence() && other.role() == Role::None {
+            return self.role() == Role::Primary && self.is_linked_to(other) && self.has_followed(other);
+        }
         let is_later = match self.role() {
             Role::Primary => self.record.promoted_ts > other.record.promoted_ts,
             _ => self.demands_fence() && self.record.highest_ts >= other.record.promoted_ts,
         };
-        is_later
-            && other.role() == Role::Primary
+        other.role() == Role::Primary
             && other.has_histories()
-            && (self.is_linked_to(other) || self.has_left(other))
+            && (is_later && (self.is_linked_to(other) || self.has_left(other)) || self.descends_from(other))
+    }
+
+    /// True if this cluster was the standby of `other` after the last promotion that `other` knows of.
+    pub(crate) fn has_followed(&self, other: &Side<'_>) -> bool {
+        let promotion = other.lineage.histories.iter().rfind(|it| it.cause() == Cause::Promotion);
+        promotion.is_some_and(|promotion| self.lineage.inherited.iter().any(|it| it.id == promotion.id))
     }
 
     /// True if this cluster was promoted from the link that `other` still has, and has another standby by now.
@@ -36,6 +45,19 @@ impl Side<'_> {
             && self.lineage.inherited.last().is_some_and(|it| it.cluster_id == other.cluster_id)
             // The id of a link is the timestamp of its start.
             && self.record.promoted_ts > other.record.link_id
+    }
+
+    /// The same after any changes of roles with that standby. A cluster gets another peer after a drill only by being
+    /// erased, so the histories before that do not count.
+    fn descends_from(&self, other: &Side<'_>) -> bool {
+        let since = other.record.link_id.max(other.record.promoted_ts);
+        let histories = self.lineage.histories.iter().rev();
+        let mut promotions = histories
+            .take_while(|it| it.cause() != Cause::Standby || it.branch_ts != 0)
+            .filter(|it| it.cause() == Cause::Promotion && it.begin_ts > since);
+        other.record.peer_cluster_id == self.cluster_id
+            && self.record.peer_cluster_id != other.cluster_id
+            && promotions.any(|promotion| other.lineage.histories.iter().any(|it| it.id == promotion.parent_id))
     }
 
     pub(crate) fn require_unfenced(&self) -> Result<()> {

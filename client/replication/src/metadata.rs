@@ -106,6 +106,7 @@ pub(crate) async fn unreplicated(old: &Side<'_>, new: &Side<'_>, since: u64) -> 
         before: there.get(key).cloned(),
         origin: Origin::default(),
         is_before_unknown: false,
+        is_assumed_new: false,
         timestamp: changed.get(key).copied().unwrap_or_default(),
         is_metadata: true,
         names: Vec::new(),

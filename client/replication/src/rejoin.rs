@@ -63,7 +63,9 @@ impl Link {
             if !taken.is_empty() {
                 preview.notes.push(format!("these become valid on {old}, as {new} has them: {}", taken.join(", ")));
             }
-            if old.safe_point > cut.unique_after {
+            if cut.unique_after == 0 {
+                preview.notes.push("all keys are counted and saved, but no deletions".to_owned());
+            } else if old.safe_point > cut.unique_after {
                 preview.notes.push("deletions that garbage collection has removed are not counted or saved".to_owned());
             }
         }
@@ -80,7 +82,13 @@ impl Link {
             (first, second) if is_promoted(&second) => (second, first),
             (first, second) if first.role() == Role::Primary && has_rejoined(&second) => (first, second),
             (first, second) if second.role() == Role::Primary && has_rejoined(&first) => (second, first),
-            (first, second) => return refuse(not_promoted(&first, &second)),
+            (first, second) => {
+                let (stale, other) = if first.record.forced { (&first, &second) } else { (&second, &first) };
+                if stale.record.forced && other.role() == Role::Primary {
+                    require_last_promotion(stale, other)?;
+                }
+                return refuse(not_promoted(&first, &second));
+            }
         };
         if old.phase() == Phase::Promoting {
             return refuse(not_promoted(&new, &old));
@@ -124,8 +132,7 @@ impl Link {
 
 /// Refuses a promotion that `old` has followed before it became the primary again.
 fn require_last_promotion(new: &Side<'_>, old: &Side<'_>) -> Result<()> {
-    let promotion = new.lineage.histories.iter().rfind(|it| it.cause() == Cause::Promotion);
-    if promotion.is_some_and(|promotion| old.lineage.inherited.iter().any(|it| it.id == promotion.id)) {
+    if old.has_followed(new) {
         return refuse(format!(
             "{old} became the primary after the promotion of {new}, which was started from an older copy of its disks; \
              run `nokv replication stop` on {old}, and then `nokv replication start --overwrite` from there"

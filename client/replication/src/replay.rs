@@ -5,19 +5,25 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use nokv_client::Isolation;
+use nokv_proto::nokvpb::StandbyStepRequest;
 use nokv_proto::nokvpb::replication_record::Role;
+use nokv_proto::nokvpb::standby_step_request::Subject;
 use nokv_spaces::{AccountId, Database, Directory, Kind, Replay, Space, Value};
+use xxhash_rust::xxh3::xxh3_128;
 
 use crate::discarded::{Discarded, Origin};
 use crate::error::{Result, refuse};
 use crate::names::{Names, named, owners, space_of};
-use crate::site::Site;
+use crate::site::{Side, Site};
 
 /// Units in one transaction.
 const UNITS_MAX: usize = 256;
 /// Bytes after which a transaction takes no further unit.
 const BYTES_MAX: usize = 1 << 20;
+/// Keys whose versions are inspected at once.
+const KEYS_AT_ONCE: usize = 32;
 
 /// The result of [`Site::replay`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,12 +35,23 @@ pub struct Replayed {
     pub present: usize,
     /// The indexes of those that were left out, ascending.
     pub conflicts: Vec<usize>,
+    /// True if some were left out only for lack of [`Discarded::is_assumed_new`].
+    pub has_doubts: bool,
+}
+
+/// What the new primary has done to a key since the clusters were equal. A unit has the highest of its keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Fate {
+    Unchanged,
+    /// The key is absent, and a deletion may have left no version.
+    Unknown,
+    Changed,
 }
 
 type Unit<'a> = Vec<(usize, &'a Discarded)>;
 
 impl Site {
-    /// Writes the changes whose keys still have the values that they replaced. None is ever written twice.
+    /// Writes the changes whose keys this cluster has not changed itself. None is ever written twice.
     ///
     /// # Errors
     /// [`crate::Error::Refused`] on a standby, and on a cluster that had no part in the rejoin, unless `confirmed` is
@@ -73,29 +90,34 @@ impl Site {
             bytes += unit.iter().map(|(_, it)| it.key.len() + it.value.as_ref().map_or(0, Bytes::len)).sum::<usize>();
             batch.push(unit);
             if batch.len() == UNITS_MAX || bytes >= BYTES_MAX || units.peek().is_none() {
-                let written = self.replay_units(&batch, is_dry_run.then_some(&mut created), &mut replayed).await;
-                written.map_err(|error| self.error(error))?;
+                side.replay_units(&batch, is_dry_run.then_some(&mut created), &mut replayed).await?;
                 (batch, bytes) = (Vec::new(), 0);
             }
         }
         replayed.conflicts.sort_unstable();
         Ok(replayed)
     }
+}
 
+impl Side<'_> {
     /// In a dry run, `pretended` has the names that earlier transactions would have created.
     async fn replay_units(
         &self,
         units: &[Unit<'_>],
         mut pretended: Option<&mut BTreeMap<Bytes, Bytes>>,
         replayed: &mut Replayed,
-    ) -> nokv_client::Result<()> {
-        let mut transaction = self.client().with_isolation(Isolation::Serializable).begin().await?;
+    ) -> Result<()> {
+        let failed = |error| self.site.error(error);
+        let mut transaction =
+            self.site.client().with_isolation(Isolation::Serializable).begin().await.map_err(failed)?;
         let mut keys = Vec::from_iter(units.iter().map(marker_of));
         for (_, change) in units.iter().flatten() {
             keys.extend(change.names.iter().map(|(key, _)| key).chain([&change.key]).cloned());
         }
-        let mut current = transaction.batch_get(keys).await?;
+        let mut current = transaction.batch_get(keys).await.map_err(failed)?;
         current.extend(pretended.as_deref().cloned().unwrap_or_default());
+        // The read has resolved earlier locks, and a later write fails the commit.
+        let fates = self.fates(units, &current).await?;
         for unit in units {
             let mut names = unit.iter().flat_map(|(_, change)| &change.names);
             let is_named = names.all(|(key, record)| current.get(key) == Some(record));
@@ -105,19 +127,20 @@ impl Site {
                 replayed.present += unit.len();
                 continue;
             }
-            if !is_named || unit.iter().any(|(_, it)| current.get(&it.key) != it.before.as_ref() || may_be_outdated(it))
-            {
+            let fate = unit.iter().filter_map(|(index, _)| fates.get(index).copied()).max().filter(|_| is_named);
+            if fate != Some(Fate::Unchanged) {
+                replayed.has_doubts |= fate == Some(Fate::Unknown);
                 replayed.conflicts.extend(unit.iter().map(|(index, _)| index));
                 continue;
             }
             replayed.written += unit.len();
-            transaction.put(marker, Value::bytes(Bytes::new(), None).encode())?;
+            transaction.put(marker, Value::bytes(Bytes::new(), None).encode()).map_err(failed)?;
             for (_, change) in unit {
                 let Some(value) = change.value.clone() else {
-                    transaction.delete(&change.key)?;
+                    transaction.delete(&change.key).map_err(failed)?;
                     continue;
                 };
-                transaction.put(&change.key, value.clone())?;
+                transaction.put(&change.key, value.clone()).map_err(failed)?;
                 if let Some(pretended) = pretended.as_mut().filter(|_| created_by(change).is_some()) {
                     pretended.insert(change.key.clone(), value.clone());
                 }
@@ -125,23 +148,57 @@ impl Site {
             }
         }
         if pretended.is_none() {
-            self.note_change();
-            transaction.commit().await?;
+            self.site.note_change();
+            transaction.commit().await.map_err(failed)?;
         }
         Ok(())
     }
+
+    /// The fates of the keys of `units`, by the index of their change.
+    async fn fates(&self, units: &[Unit<'_>], current: &BTreeMap<Bytes, Bytes>) -> Result<BTreeMap<usize, Fate>> {
+        let mut asked = Vec::new();
+        for &(index, change) in units.iter().flatten() {
+            asked.push(async move { self.fate(change, current.get(&change.key)).await.map(|fate| (index, fate)) });
+        }
+        stream::iter(asked).buffer_unordered(KEYS_AT_ONCE).try_collect().await
+    }
+
+    /// Equal values do not show a key that was created and deleted, or written again, so this reads its last version.
+    async fn fate(&self, change: &Discarded, current: Option<&Bytes>) -> Result<Fate> {
+        let Origin { clusters, since, shared } = change.origin;
+        if current != change.before.as_ref() || may_be_outdated(change) {
+            return Ok(Fate::Changed);
+        }
+        // A third cluster may have loaded the value at any time.
+        if changes_nothing(change) || current.is_some() && !clusters.contains(&self.cluster_id) {
+            return Ok(Fate::Unchanged);
+        }
+        let after = if since == 0 { shared } else { since };
+        let (start_key, end_key) = (change.key.clone(), [&change.key[..], &[0]].concat().into());
+        let request = StandbyStepRequest { start_key, end_key, ..self.inspection(Subject::Changes, after) };
+        let found = self.step_once(&request).await?;
+        if found.changes.iter().any(|it| it.commit_ts > after) {
+            return Ok(Fate::Changed);
+        }
+        // Garbage collection, range deletions, restores and recoveries remove versions.
+        let intact_from = found.history.max(found.safe_point).max(self.safe_point).max(1);
+        let is_new = self.has_histories() && intact_from <= since && !change.is_before_unknown;
+        Ok(if current.is_some() || is_new || change.is_assumed_new { Fate::Unchanged } else { Fate::Unknown })
+    }
 }
 
-/// The key that shows that a unit was written. It has the FNV-1a hash of its changes, since a key may be too long.
+/// The key that shows that a unit was written. It has a hash of its changes, since a key may be too long.
 fn marker_of(unit: &Unit<'_>) -> Bytes {
     let bytes = unit.iter().flat_map(|(_, it)| {
         let numbers = [it.origin.shared, it.timestamp.0, it.key.len() as u64];
         numbers.into_iter().flat_map(u64::to_be_bytes).chain(it.key.iter().copied())
     });
-    let hash = bytes.fold(0x6c62_272e_07bb_0142_62b8_2175_6295_c58d_u128, |hash, byte| {
-        (hash ^ u128::from(byte)).wrapping_mul((1 << 88) + 0x13b)
-    });
+    let hash = xxh3_128(&Vec::from_iter(bytes));
     Replay::key(AccountId::NONE, &[b"\0rejoin".as_slice(), &hash.to_be_bytes()].concat())
+}
+
+fn changes_nothing(change: &Discarded) -> bool {
+    change.before == change.value && (!change.is_before_unknown || change.is_assumed_new)
 }
 
 /// True if the same result in both clusters does not mean that two writes were made.
@@ -155,14 +212,14 @@ fn may_coincide(change: &Discarded) -> bool {
                 || change.before.as_ref().is_some_and(has_expired)
         })
     };
-    change.timestamp.0 <= change.origin.shared || change.before == change.value || change.value.is_none() && is_swept()
+    change.timestamp.0 <= change.origin.shared || changes_nothing(change) || change.value.is_none() && is_swept()
 }
 
 /// True if `before` cannot show that the key is unchanged. A primary that has returned from old disks also saves
 /// changes that were replicated, and may have been undone since.
 fn may_be_outdated(change: &Discarded) -> bool {
     let Origin { since, shared, .. } = change.origin;
-    change.is_before_unknown || since != 0 && since < change.timestamp.0 && change.timestamp.0 <= shared
+    since != 0 && since < change.timestamp.0 && change.timestamp.0 <= shared
 }
 
 /// The id counters belong to the cluster. A saved response could report a write that is left out.

@@ -44,7 +44,7 @@ pub(super) struct ReplayArgs {
     /// Write the other changes even if some conflict; this may apply a part of a transaction
     #[arg(long)]
     skip_conflicts: bool,
-    /// Treat a key as new if garbage collection had removed its earlier value; this may bring back deleted keys
+    /// Treat a key as new if garbage collection or a recovery has removed its history; this may bring back deleted keys
     #[arg(long)]
     assume_new: bool,
     /// Id of the cluster at --addr; needed if it is neither of the two that were rejoined
@@ -125,11 +125,7 @@ pub(super) async fn replay(args: &ReplayArgs) -> Result<Answer, Failure> {
     File::open(&args.file)
         .and_then(|file| saved_file::read(file, |change| changes.push(change)))
         .map_err(|error| Failure::error(format!("failed to read {}: {error}", args.file.display())))?;
-    changes.iter_mut().for_each(|change| change.is_before_unknown &= !args.assume_new);
-    let advice = match changes.iter().any(|change| change.is_before_unknown) {
-        true => "garbage collection had removed earlier values; see --assume-new and --skip-conflicts",
-        false => "add --skip-conflicts to write the others, and apply these by hand",
-    };
+    changes.iter_mut().for_each(|change| change.is_assumed_new = args.assume_new);
     let listed = |conflicts: &[usize]| {
         let values = Vec::from_iter(conflicts.iter().filter_map(|index| changes.get(*index)).map(describe));
         let lines = conflicts.iter().zip(&values).take(LISTED_MAX).map(|(index, value)| {
@@ -141,6 +137,10 @@ pub(super) async fn replay(args: &ReplayArgs) -> Result<Answer, Failure> {
     let planned = site.replay(&changes, args.confirm_cluster, true).await?;
     let (lines, values) = listed(&planned.conflicts);
     if !values.is_empty() && !args.skip_conflicts {
+        let advice = match planned.has_doubts {
+            true => "some of these keys may be new or deleted; see --assume-new and --skip-conflicts",
+            false => "add --skip-conflicts to write the others, and apply these by hand",
+        };
         return Err(Failure::refused(format!("some changes cannot be replayed on {}; {lines}", site.name()))
             .with_advice(advice));
     }

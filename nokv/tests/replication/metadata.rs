@@ -4,11 +4,14 @@
 use nokv_client::ErrorCode;
 use nokv_proto::accesspb::AccessChange;
 use nokv_proto::accesspb::access_change::Change;
+use nokv_proto::metapb::Store;
 use nokv_proto::nokvpb::ChangeAccessRequest;
 use nokv_proto::nokvpb::placement_client::PlacementClient;
+use nokv_proto::pdpb::{PutStoreRequest, StoreHeartbeatRequest, StoreStats};
 use serde_json::{Value, json};
 
 use super::clusters::{Cluster, does, json, refuses, spawn};
+use crate::harness::{reserved_address, until_async};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_revocation_is_acknowledged_only_if_the_semi_synchronous_standby_has_it() {
@@ -77,4 +80,31 @@ fn a_switchover_names_what_it_shares_and_a_rejoin_saves_what_it_drops() {
     assert_eq!(json(&east.command(&format!("replication replay {file} --skip-conflicts")))["written"], 0);
     std::fs::write(&file, json!({ "users": [lines[1]["value"]] }).to_string()).unwrap();
     assert_eq!(json(&east.command(&format!("auth import {file}")))["users"], 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_promotion_does_not_succeed_while_a_store_lacks_the_permissions() {
+    let (east, west) = (Cluster::start(&[]), Cluster::start(&[]));
+    does(&east.command("user create ann"));
+    spawn(&east.with(&west, "start")).prints("streaming:");
+    // It sends heartbeats, and never asks for the table.
+    let store = Some(Store { id: 9, address: reserved_address(), ..Store::default() });
+    west.node.pd().await.put_store(PutStoreRequest { store, ..Default::default() }).await.unwrap();
+    until_async("the command gets as far as the wait", async || {
+        let stats = Some(StoreStats { store_id: 9, is_busy: true, ..StoreStats::default() });
+        west.node.pd().await.store_heartbeat(StoreHeartbeatRequest { stats, ..Default::default() }).await.unwrap();
+        let (code, _, error) = west.node.run(&["replication", "promote", "--accept-loss", "--timeout", "2"]);
+        assert!(code != 0 || error.contains("store 9"), "{error}");
+        if code == 3 && error.contains("store 9 has not confirmed") { Ok(()) } else { Err(error) }
+    })
+    .await;
+    west.client.put("k", "v").await.unwrap();
+}
+
+#[test]
+fn a_standby_does_not_give_out_the_next_keyspace_id_of_its_primary() {
+    let (east, west) = (Cluster::start(&[]), Cluster::start(&[]));
+    does(&east.with(&west, "start --no-run"));
+    let id = |site: &Cluster, name| json(&site.command(&format!("keyspace create {name}")))["id"].clone();
+    assert_ne!(id(&west, "sandbox"), id(&east, "payroll"));
 }

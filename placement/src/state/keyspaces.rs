@@ -126,8 +126,13 @@ impl State {
             Cause::Election => Some(RESTART_GAP),
             _ => Some(LOSS_GAP),
         });
-        // A script that creates a keyspace in both clusters expects the id that the primary has chosen.
-        let gap = gaps.max().filter(|_| self.replication.role() != Role::Standby);
+        let gap = match self.replication.role() {
+            // Release 0.3 replicates no keyspaces, so a script creates them in both clusters and expects the same ids.
+            Role::Standby if self.replication.source_history == 0 => None,
+            // The next ids are the primary's.
+            Role::Standby => Some(LOSS_GAP),
+            _ => gaps.max(),
+        };
         // The random part separates two histories that continue from the same keyspace.
         let gap = gap.map_or(0, |gap| gap + u32::try_from(self.lineage().current() % u64::from(gap)).unwrap_or(0));
         (last + 1 + gap..=KEYSPACE_ID_MAX).find(|id| {

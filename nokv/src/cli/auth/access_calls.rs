@@ -1,22 +1,16 @@
 //! Roles, users and tokens as placement keeps them: read whole, changed one at a time. A change that depends on what
 //! was read is refused if somebody else changed something meanwhile, and then made anew.
 
-use std::time::Duration;
-
 use nokv_access::{Caller, ROOT, Rules};
-use nokv_client::Following;
+use nokv_client::{Client, Following, Options, Timestamp};
 use nokv_placement::state::State;
 use nokv_proto::accesspb::access_change::Change;
 use nokv_proto::accesspb::{AccessChange, AccessTable, Role, Token, User};
 use nokv_proto::errors::{self, ErrorCode};
-use nokv_proto::nokvpb::confirmation_client::ConfirmationClient;
-use nokv_proto::nokvpb::confirmation_request::Wait;
 use nokv_proto::nokvpb::placement_client::PlacementClient;
-use nokv_proto::nokvpb::{
-    ChangeAccessRequest, ConfirmationRequest, GetAccessRequest, GetAccessResponse, WhoAmIRequest,
-};
-use tokio::time::Instant;
-use tonic::Code;
+use nokv_proto::nokvpb::{ChangeAccessRequest, GetAccessRequest, GetAccessResponse, WhoAmIRequest};
+use nokv_proto::view::StoreCondition::{Disconnected, Down, Removing, Tombstone};
+use tonic::{Code, Status};
 
 use crate::cli::cluster::placement_calls::PlacementCalls;
 use crate::cli::exit::Failure;
@@ -46,6 +40,24 @@ impl PlacementCalls {
         let following = Following::default();
         while !following.is_over(self.access().await?).await {}
         Ok(())
+    }
+
+    /// Fails unless every store that is up reports the current table in time. Returns the others that may lack it.
+    pub(crate) async fn require_followed(&self) -> Result<Vec<u64>, Failure> {
+        loop {
+            let GetAccessResponse { revision, followers, .. } = self.access().await?;
+            // A new leader lists only the stores that have asked it.
+            let known_by = |id| followers.iter().find(|it| it.store_id == id).map_or(0, |it| it.revision);
+            let stores =
+                self.view(0).await?.stores.into_iter().filter_map(|it| Some((it.store.as_ref()?.id, it.state())));
+            let (up, away): (Vec<_>, Vec<_>) = stores
+                .filter(|(id, condition)| known_by(*id) < revision && *condition != Tombstone)
+                .partition(|(_, condition)| !matches!(condition, Disconnected | Down | Removing));
+            let Some((late, _)) = up.first() else { return Ok(away.into_iter().map(|(id, _)| id).collect()) };
+            if self.pause(&Status::unavailable("")).await.is_err() {
+                return Err(Failure::error(format!("store {late} has not confirmed the current permissions")));
+            }
+        }
     }
 
     /// The table alone.
@@ -98,17 +110,8 @@ impl PlacementCalls {
 
     /// Waits, as long as a commit would, until the semi-synchronous standby has reached `timestamp`.
     async fn confirm(&self, timestamp: u64) -> Result<(), Failure> {
-        let Some(known_ts) = timestamp.checked_sub(1) else { return Ok(()) };
-        let (began, request) = (Instant::now(), ConfirmationRequest { known_ts, wait: Wait::Progress.into() });
-        loop {
-            let asked = self
-                .ask(|leader| async move { ConfirmationClient::new(leader.channel()).get_confirmation(request).await });
-            match asked.await {
-                Ok(terms) if !terms.required || terms.acknowledge_ts >= timestamp => return Ok(()),
-                Ok(terms) if began.elapsed() < Duration::from_millis(terms.timeout_ms) => {}
-                _ => return Err(unconfirmed()),
-            }
-        }
+        let client = Client::connect_to_placement(self.link().clone(), Options::default());
+        client.confirm(Timestamp(timestamp)).await.map_err(|_| unconfirmed())
     }
 }
 

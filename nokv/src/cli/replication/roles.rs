@@ -139,8 +139,6 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<Answer, Failure> {
         }
     }
     let promoted = site.promote_with(&failover).await.map_err(|error| failure(error, &[&site, &former], REPEAT))?;
-    // A revocation may have just arrived. The stores learn of it also if this wait fails.
-    let _ = site.client().access_followed().await;
     let (complete, new, old) = (promoted.complete_to.0, site.name(), former.name());
     let note = match &promoted.fence {
         _ if args.drill => {
@@ -156,7 +154,14 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<Answer, Failure> {
     let text = format!("{new} is promoted; it has every transaction up to {complete} ({})", date_of(complete));
     let value =
         json!({ "primary": new, "complete_up_to": complete, "fenced": promoted.fence.is_ok(), "drill": args.drill });
-    Ok(with_notes(said(json, text, &value), &[note, "commits wait for no standby now".into(), RAW_KEYS_STAY.into()]))
+    // A revocation may have just arrived.
+    let away = async { args.cluster.placement()?.require_followed().await }.await.map_err(|failure| {
+        Failure { text: format!("{text}, but may still accept revoked tokens: {}; {note}", failure.text), ..failure }
+            .after_change("check the stores with `nokv auth status`, and run the command again")
+    })?;
+    let mut notes = vec![note, "commits wait for no standby now".into(), RAW_KEYS_STAY.into()];
+    notes.extend(away.iter().map(|id| format!("store {id} is not up, and may still accept revoked tokens")));
+    Ok(with_notes(said(json, text, &value), &notes))
 }
 
 pub(super) async fn stop(args: &StopArgs) -> Result<Answer, Failure> {

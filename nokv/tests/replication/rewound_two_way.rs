@@ -4,13 +4,14 @@
 use std::path::Path;
 use std::process::Command;
 
-use nokv_client::{Client, Options, ScanRange};
+use nokv_client::ScanRange;
 use nokv_replication::two_way::TwoWay;
+use nokv_spaces::two_way::Records;
 use serde_json::json;
 use tempfile::TempDir;
 
 use super::clusters::{Cluster, spawn};
-use crate::harness::{Node, PATIENCE, Process, run, until, until_async};
+use crate::harness::{Node, Process, run, until, until_async};
 
 fn between(one: &Node, other: &Node, command: &str) -> Process {
     spawn(&format!("{command} --addr {} --peer-addr {}", one.address, other.address))
@@ -24,10 +25,6 @@ fn verify(one: &Node, other: &Node, flags: &[&str]) -> serde_json::Value {
     one.json(&[&["replication", "verify", "--space", "carts", "--peer-addr", &other.address], flags].concat())
 }
 
-fn client_of(site: &Node) -> Client {
-    Client::connect_to_cluster([site.address.clone()], Options { deadline: PATIENCE, ..Options::default() })
-}
-
 fn copy(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-R").args([from, to]).status().unwrap().success());
 }
@@ -35,7 +32,7 @@ fn copy(from: &Path, to: &Path) {
 /// Waits until both sites store these keys and values, and no tombstone.
 async fn until_both_store(sites: [&Node; 2], expected: &str) {
     for site in sites {
-        let client = client_of(site);
+        let client = site.client();
         let (start, end) = client.space("carts").await.unwrap().layout().space.prefix_range(&[]);
         until_async(expected, async || {
             let stored = client.scan(ScanRange::new(&start, &end), usize::MAX).await.unwrap().len();
@@ -127,8 +124,38 @@ async fn a_deleted_key_waits_for_the_operator_if_both_sites_have_lost_data() {
     assert!(!in_space(west, "scan").contains('1'));
     replicator.logs("key \"a\" is not replicated");
     in_space(east, "delete a");
-    let space = TwoWay::new("carts", client_of(east), client_of(west));
+    let space = TwoWay::new("carts", east.client(), west.client());
     space.check_repair().await.unwrap();
     space.repair().await.unwrap();
     until_both_store([east, west], "b=1 c=2 d=3").await;
+}
+
+#[tokio::test]
+async fn a_deleted_key_waits_for_the_operator_if_neither_site_has_a_receipt() {
+    let [mut east, west] = [(); 2].map(|()| Cluster::start(&["--disk-reserve-mib", "0"]));
+    east.node.does(&["two-way", "create", "carts", "--peer-addr", &west.node.address]);
+    between(&east.node, &west.node, "two-way run carts").logs("compared all keys");
+    // On the old disk, the key is above the stored position.
+    in_space(&east.node, "put a 1");
+    east.copy_disk("node", "old");
+    let replicator = between(&east.node, &west.node, "two-way run carts");
+    until_both_store([&east.node, &west.node], "a=1").await;
+    in_space(&west.node, "delete a");
+    in_space(&west.node, "put b 2");
+    until_both_store([&east.node, &west.node], "b=2").await;
+    drop(replicator);
+    east.restart_from("old");
+    // As release 0.3 leaves them.
+    for site in [&east, &west] {
+        let records = Records::of(site.client.space("carts").await.unwrap().layout().space);
+        site.client.delete(records.receipt_key()).await.unwrap();
+    }
+    let refusal = TwoWay::new("carts", east.client.clone(), west.client.clone()).repair().await.unwrap_err();
+    assert!(refusal.to_string().contains("deleted keys"), "{refusal}");
+
+    let replicator = between(&east.node, &west.node, "two-way run carts");
+    in_space(&east.node, "put d 3");
+    until("new writes are replicated", || in_space(&west.node, "scan").contains('d'));
+    assert!(!in_space(&west.node, "scan").contains('1'));
+    replicator.logs("key \"a\" is not replicated");
 }

@@ -78,11 +78,19 @@ impl Past {
                 return Ok((if has_histories { past } else { Past { receipts: [None, None], ..past } }, [one, other]));
             }
             // A receipt is the evidence, so it is renewed only once the other cluster has its order.
-            first.order_comparison(|receipt| receipt).await?;
+            // The order replaces the position, so a receipt without histories keeps what that has shown.
+            let doubted = doubted_without_receipt(&stored, &seen);
+            let blank = Receipt { peer: first.pairing.peer, doubted, ..Receipt::default() };
+            first.order_comparison(|receipt| receipt.or_else(|| has_histories.then(|| blank.clone()))).await?;
             for side in [Side::Second, Side::First] {
                 let (half, peer) = (side.of(halves), side.other());
                 let renew = |old: Option<Receipt>| {
-                    let new = renewed(old.clone(), side.of(&seen), peer.of(&seen), peer.of(&stored));
+                    let new = renewed(
+                        old.clone().unwrap_or_else(|| blank.clone()),
+                        side.of(&seen),
+                        peer.of(&seen),
+                        peer.of(&stored),
+                    );
                     if has_histories { Some(Receipt { peer: half.pairing.peer, ..new }) } else { old }
                 };
                 half.order_comparison(renew).await?;
@@ -167,17 +175,26 @@ impl Sighting {
     }
 }
 
+/// Up to where entries may have reached a cluster that has no receipt. One that has gone back has an older position
+/// too, so the other's shows how long a replicator has run.
+fn doubted_without_receipt(stored: &[Stored; 2], seen: &[Sighting; 2]) -> Timestamp {
+    let has_run = stored.iter().any(|it| it.progress.is_some() && it.receipt.is_none());
+    let positions = stored.iter().filter_map(|it| match &it.receipt {
+        Some(receipt) => Some(receipt.doubted.max(it.replicated())),
+        None => it.progress.as_ref().map(|progress| progress.resolved),
+    });
+    // Both may have gone back, and their clocks may differ.
+    let losses =
+        seen.iter().filter_map(|it| it.lineage.last_change()).filter(|it| has_run && it.cause() != Cause::Created);
+    positions.chain(losses.map(|it| Timestamp(it.begin_ts))).max().unwrap_or_default()
+}
+
 /// The receipt of the cluster `own` at the beginning of a comparison.
-fn renewed(old: Option<Receipt>, own: &Sighting, peer: &Sighting, of_peer: &Stored) -> Receipt {
+fn renewed(old: Receipt, own: &Sighting, peer: &Sighting, of_peer: &Stored) -> Receipt {
     let generation = own.lineage.generation();
-    let Some(old) = old else {
-        // Nothing shows whether one of the two has gone back since those writes were replicated.
-        let doubted = of_peer.replicated();
-        return peer.noted(
-            Receipt { history: own.lineage.current(), generation, doubted, ..Receipt::default() },
-            Timestamp::ZERO,
-        );
-    };
+    if old.histories.is_empty() {
+        return peer.noted(Receipt { history: own.lineage.current(), generation, ..old }, Timestamp::ZERO);
+    }
     let old = if old.generation == generation { old } else { Receipt { generation, ..old.voided() } };
     if peer.continues(&old) {
         let received = old.received();
@@ -206,8 +223,8 @@ mod tests {
     #[test]
     fn writes_are_in_doubt_if_the_peer_has_gone_back_and_the_receipt_cannot_tell() {
         let (own, peer, none) = (cluster(7, &[]), cluster(100, &[]), Stored::default());
-        let receipt = peer.noted(renewed(None, &own, &peer, &none), Timestamp(90));
-        let renew = |own, peer| renewed(Some(receipt.clone()), own, peer, &none);
+        let receipt = peer.noted(renewed(Receipt::default(), &own, &peer, &none), Timestamp(90));
+        let renew = |own, peer| renewed(receipt.clone(), own, peer, &none);
         let (recovered, older) = (cluster(9, &[(5, Cause::Recovery, 8)]), cluster(300, &[(3, Cause::Election, 40)]));
         // Disks from before version 0.4 get a lineage of their own.
         let mut upgraded = cluster(300, &[]);
@@ -217,13 +234,20 @@ mod tests {
 
         // One loss after the other, in either order.
         for first in [renew(&recovered, &peer), renew(&own, &older)] {
-            assert_eq!(renewed(Some(first), &recovered, &older, &none).doubted.0, 39);
+            assert_eq!(renewed(first, &recovered, &older, &none).doubted.0, 39);
         }
 
         // The positions of release 0.3, which has no receipts.
         let at = Timestamp(80);
         let sent = Progress { peer: 0, compared: at, resolved: at, passed: at, pass: None };
-        let first = renewed(None, &own, &peer, &Stored { progress: Some(sent.clone()), receipt: None });
+        let stored = |receipt| [Stored { progress: Some(sent.clone()), receipt }, Stored::default()];
+        let doubted = |stored, own: &Sighting| doubted_without_receipt(&stored, &[own.clone(), peer.clone()]);
+        let promoted = cluster(99, &[(6, Cause::Promotion, 95)]);
+        assert_eq!([stored(None), Default::default()].map(|it| doubted(it, &promoted).0), [95, 0]);
+        let blank = Receipt { doubted: doubted(stored(None), &own), ..Receipt::default() };
+        // A crash after the first order.
+        assert_eq!(doubted([Stored { progress: None, receipt: Some(blank.clone()) }, Stored::default()], &own), at);
+        let first = renewed(blank, &own, &peer, &none);
         assert_eq!([first.doubted, peer.advanced(first, &sent).doubted], [at, Timestamp::ZERO]);
     }
 
@@ -232,21 +256,21 @@ mod tests {
         let own = cluster(7, &[]);
         let renew = |receipt, peer: &Sighting| renewed(receipt, &own, peer, &Stored::default());
         let newer = cluster(100, &[(2, Cause::Election, 50)]);
-        let receipt = newer.noted(renew(None, &newer), Timestamp(90));
+        let receipt = newer.noted(renew(Receipt::default(), &newer), Timestamp(90));
         let restarted = cluster(400, &[(2, Cause::Election, 50), (4, Cause::Election, 350)]);
         assert!(restarted.continues(&receipt) && !Sighting { space: 2, ..newer }.continues(&receipt));
 
         // An old copy of the disks, whose new timestamps are among those that were received.
         let older = cluster(300, &[(3, Cause::Election, 40)]);
-        let receipt = renew(Some(receipt), &older);
+        let receipt = renew(receipt, &older);
         assert_eq!((receipt.received(), receipt.rewind), (Timestamp(39), Some((Timestamp(40), Timestamp(7)))));
         assert!(older.continues(&receipt));
 
         // The newer disks again. Their writes after 90 have never arrived.
         let receipt = older.noted(receipt, Timestamp(290));
-        assert_eq!(renew(Some(receipt.clone()), &restarted).received(), Timestamp(90));
+        assert_eq!(renew(receipt.clone(), &restarted).received(), Timestamp(90));
 
         let recovered = cluster(9, &[(5, Cause::Recovery, 8)]);
-        assert_eq!(renewed(Some(receipt), &recovered, &restarted, &Stored::default()).received(), Timestamp::ZERO);
+        assert_eq!(renewed(receipt, &recovered, &restarted, &Stored::default()).received(), Timestamp::ZERO);
     }
 }

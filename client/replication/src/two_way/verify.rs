@@ -57,7 +57,7 @@ impl TwoWay {
     /// The checks of [`TwoWay::repair`]. It changes nothing.
     ///
     /// # Errors
-    /// As [`TwoWay::verify`]; [`Error::Refused`] if no replicator makes progress.
+    /// As [`TwoWay::verify`]; [`Error::Refused`] if no replicator makes progress, or below version 0.4.
     pub async fn check_repair(&self) -> Result<()> {
         let halves = self.paired_halves().await?;
         let mut has_doubts = false;
@@ -66,7 +66,10 @@ impl TwoWay {
             has_doubts |= half.stored().await?.receipt.is_some_and(|it| !it.doubted.is_zero());
         }
         // A key in doubt holds the positions back until the repair.
-        if has_doubts { Ok(()) } else { self.require_replicator(&halves).await }
+        if !has_doubts {
+            self.require_replicator(&halves).await?;
+        }
+        require_receipts(&halves).await
     }
 
     /// Has the running replicator compare all keys, and waits until it has. It settles each difference as usual,
@@ -76,6 +79,7 @@ impl TwoWay {
     /// As [`TwoWay::check_repair`]. The order may be stored all the same, and the next replicator then follows it.
     pub async fn repair(&self) -> Result<()> {
         let halves = self.paired_halves().await?;
+        require_receipts(&halves).await?;
         for half in &halves {
             half.order_comparison(|receipt| receipt.map(|it| Receipt { doubted: Timestamp::ZERO, ..it })).await?;
         }
@@ -91,6 +95,15 @@ impl TwoWay {
             "replication of space {name:?} makes no progress; check that a replicator is running"
         )))
     }
+}
+
+/// Without receipts, a comparison copies deleted keys back and reports none of them.
+async fn require_receipts([first, second]: &[Half; 2]) -> Result<()> {
+    if first.stored().await?.receipt.is_some() && second.stored().await?.receipt.is_some() {
+        return Ok(());
+    }
+    let reason = "a repair could bring back deleted keys; upgrade both clusters and the replicator to version 0.4";
+    Err(Error::Refused(reason.to_owned()))
 }
 
 async fn now(halves: &[Half; 2]) -> Result<[Timestamp; 2]> {

@@ -93,6 +93,19 @@ async fn a_running_replicator_notices_that_its_standby_went_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_running_replicator_forgets_the_regions_that_an_incomplete_standby_has_lost() {
+    let [east, mut west] = pair();
+    east.client.put("bob", "100").await.unwrap();
+    does(&east.with(&west, "start --no-run"));
+    west.copy_disk("node", "old");
+    west.split("m");
+    let _replicator = spawn(&east.with(&west, "run"));
+    west.catches_up_with(&east).await;
+    west.restart_from("old");
+    west.catches_up_with(&east).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_feed_does_not_deliver_a_lost_change_from_its_buffer() {
     let mut east = Cluster::start(&["--disk-reserve-mib", "0"]);
     let mut feed = east.client.changes(ScanRange::prefix("k/"), east.client.timestamp().await.unwrap());

@@ -5,12 +5,13 @@ use std::ops::Deref;
 use std::path::Path;
 use std::process::Command;
 
+use nokv_client::{Client, Options};
 use nokv_proto::pdpb::pd_client::PdClient;
 use serde_json::Value;
 use tonic::transport::Channel;
 
 use super::gateway::listener;
-use super::{ANY_PORT, Process, get, nokv, request, reserved_address, run};
+use super::{ANY_PORT, PATIENCE, Process, get, nokv, request, reserved_address, run};
 
 /// The variable that shortens the interval at which a node asks for users and roles.
 pub const ACCESS_POLL: &str = "NOKV_TEST_ACCESS_POLL_MS";
@@ -110,6 +111,11 @@ impl Node {
 
     pub async fn pd(&self) -> PdClient<Channel> {
         PdClient::connect(format!("http://{}", self.address)).await.unwrap()
+    }
+
+    /// A new client of its cluster.
+    pub fn client(&self) -> Client {
+        Client::connect_to_cluster([self.address.clone()], Options { deadline: PATIENCE, ..Options::default() })
     }
 }
 

@@ -5,7 +5,7 @@ use std::io::Read as _;
 use std::process::Stdio;
 use std::time::Duration;
 
-use nokv_client::{ChangeEvent, Changes, Client, ErrorCode, Options, ScanRange, Sharding};
+use nokv_client::{ChangeEvent, Changes, Client, ErrorCode, ScanRange, Sharding};
 use nokv_proto::kvrpcpb::UnsafeDestroyRangeRequest;
 use nokv_proto::pdpb::{RequestHeader, SplitRegionsRequest};
 use nokv_proto::tikvpb::tikv_client::TikvClient;
@@ -13,11 +13,6 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::harness::{Node, nokv};
-
-fn client_of(node: &Node) -> Client {
-    let options = Options { deadline: Duration::from_secs(60), ..Options::default() };
-    Client::connect_to_cluster([node.address.clone()], options)
-}
 
 async fn destroy(node: &Node, start: &'static str, end: &'static str) {
     let mut tikv = TikvClient::connect(format!("http://{}", node.address)).await.unwrap();
@@ -51,7 +46,7 @@ async fn drain(changes: &mut Changes, client: &Client) -> Vec<String> {
 async fn a_feed_shows_transactions_across_a_split_and_misses_no_range_deletion() {
     let dir = TempDir::new().unwrap();
     let node = Node::start(dir.path(), &["--gc-life", "0"]);
-    let client = client_of(&node);
+    let client = node.client();
     let from = client.put("a0", "before").await.unwrap();
     client.put("a1", vec![7; 3 << 20]).await.unwrap();
     let mut changes = client.changes(ScanRange::new("a", "n"), from).in_transactions(64 << 20);
@@ -89,7 +84,7 @@ async fn a_feed_shows_transactions_across_a_split_and_misses_no_range_deletion()
 async fn a_space_shows_its_own_keys_and_values_until_it_is_dropped() {
     let dir = TempDir::new().unwrap();
     let node = Node::start(dir.path(), &[]);
-    let client = client_of(&node);
+    let client = node.client();
     let (space, from) = (client.space("carts").await.unwrap(), client.timestamp().await.unwrap());
     space.put_with_ttl("ann", "3 books", Duration::from_secs(3_600)).await.unwrap();
     client.put("plain", "1").await.unwrap();
@@ -118,7 +113,7 @@ async fn a_space_shows_its_own_keys_and_values_until_it_is_dropped() {
 async fn a_sharded_space_shows_a_prefix_from_all_shards_and_no_deletion_that_spares_some() {
     let dir = TempDir::new().unwrap();
     let node = Node::start(dir.path(), &[]);
-    let client = client_of(&node);
+    let client = node.client();
     let sharding = Sharding::function("length", |key| key.len() as u64).with_shards(4);
     let (space, from) = (client.sharded_space("carts", sharding).await.unwrap(), client.timestamp().await.unwrap());
     let mut transaction = client.begin().await.unwrap();
@@ -149,7 +144,7 @@ async fn a_named_feed_resumes_after_garbage_collection_and_a_restart() {
         let events = out.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
         events.filter(|it| it["type"] != "resolved").map(|it| format!("{} {}", it["type"], it["value"])).collect()
     };
-    let client = client_of(&node);
+    let client = node.client();
     client.put("k", "0").await.unwrap();
     assert_eq!(read(&node), [""; 0]);
     client.put("k", "1").await.unwrap();
@@ -170,7 +165,7 @@ async fn a_named_feed_resumes_after_garbage_collection_and_a_restart() {
     assert_eq!(read(&node), [""; 0]);
     let forget = || node.run(&["changes", "--name", "mirror", "--forget"]).0;
     assert_eq!([forget(), forget()], [0, 1]);
-    let client = client_of(&node);
+    let client = node.client();
     let now = client.timestamp().await.unwrap();
     assert_eq!(client.collect_garbage(now).await.unwrap().safe_point, now);
 }

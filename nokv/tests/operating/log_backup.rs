@@ -6,18 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_backup::{DirectoryTarget, Storage};
-use nokv_client::{Client, Options};
 use nokv_proto::kvrpcpb::UnsafeDestroyRangeRequest;
 use nokv_proto::tikvpb::tikv_client::TikvClient;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::harness::{Node, get, until};
-
-fn client_of(node: &Node) -> Client {
-    let options = Options { deadline: Duration::from_secs(60), ..Options::default() };
-    Client::connect_to_cluster([node.address.clone()], options)
-}
 
 fn status_when(node: &Node, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
     let status = || node.json(&["backup", "log", "status", "--timeout", "60"]);
@@ -44,7 +38,7 @@ async fn the_log_has_every_commit_across_a_kill_and_garbage_collection() {
     let location = format!("file://{}", backups.display());
     let flags = ["--gc-life", "0", "--status-addr", "127.0.0.1:0", "--backup-location", &location];
     let node = Node::start(&data, &flags);
-    let client = client_of(&node);
+    let client = node.client();
     client.put("before", "0").await.unwrap();
     refused(&node, "backup log status", "not found");
     refused(&node, "backup log start --location file:///elsewhere", "is not allowed");
@@ -59,7 +53,7 @@ async fn the_log_has_every_commit_across_a_kill_and_garbage_collection() {
     drop(node);
 
     let node = Node::start(&data, &flags);
-    let client = client_of(&node);
+    let client = node.client();
     let last = client.put("m", "33").await.unwrap().0;
     written.insert((last, 2));
     status_when(&node, "the checkpoint passes the writes", |status| status["checkpoint"].as_u64() >= Some(last));
@@ -98,7 +92,7 @@ async fn a_log_backup_that_cannot_upload_holds_garbage_collection_only_up_to_its
     let location = format!("file://{}", backups.display());
     let flags = ["--gc-life", "0", "--status-addr", "127.0.0.1:0", "--backup-location", &location];
     let node = Node::start(&dir.path().join("data"), &flags);
-    let client = client_of(&node);
+    let client = node.client();
     client.put("k", "0").await.unwrap();
     refused(&node, "backup log start", "could not access log");
     std::fs::remove_file(backups.join("log")).unwrap();
@@ -130,14 +124,14 @@ async fn the_log_waits_for_a_missing_mount_and_verify_notices_lost_files() {
     let [data, backups, unmounted] = ["data", "backups", "unmounted"].map(|name| dir.path().join(name));
     let flags = ["--backup-location", &format!("file://{}", backups.display())];
     let node = Node::start(&data, &flags);
-    client_of(&node).put("k", "0").await.unwrap();
+    node.client().put("k", "0").await.unwrap();
     node.json(&["backup", "log", "start", "--flush-interval", "1s"]);
     node.json(&["backup", "create"]);
     drop(node);
     std::fs::rename(&backups, &unmounted).unwrap();
 
     let node = Node::start(&data, &flags);
-    let written = client_of(&node).put("k", "1").await.unwrap().0;
+    let written = node.client().put("k", "1").await.unwrap().0;
     let is_past = |status: &Value| status["checkpoint"].as_u64() >= Some(written);
     let is_unmounted = |status: &Value| status["error"].as_str().is_some_and(|it| it.contains("is mounted"));
     let status = status_when(&node, "the error is shown", |status| is_unmounted(status) || is_past(status));
@@ -162,7 +156,7 @@ async fn the_schedule_backs_up_after_a_range_deletion_and_its_retention_deletes_
     let dir = TempDir::new().unwrap();
     let backups = dir.path().join("backups");
     let node = Node::start(&dir.path().join("data"), &["--backup-location", &format!("file://{}", backups.display())]);
-    let client = client_of(&node);
+    let client = node.client();
     client.put("m", "0").await.unwrap();
     node.json(&["backup", "log", "start", "--flush-interval", "1s"]);
     node.json(&["backup", "schedule", "set", "--every", "1d", "--keep", "1s"]);
@@ -193,7 +187,7 @@ async fn the_log_is_not_uploaded_faster_than_the_rate_limit() {
     let dir = TempDir::new().unwrap();
     let location = format!("file://{}", dir.path().join("backups").display());
     let node = Node::start(&dir.path().join("data"), &["--backup-rate-limit", "1", "--backup-location", &location]);
-    let client = client_of(&node);
+    let client = node.client();
     client.put("k", "0").await.unwrap();
     node.json(&["backup", "log", "start", "--flush-interval", "1s"]);
     let began = std::time::Instant::now();

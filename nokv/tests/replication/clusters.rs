@@ -1,13 +1,13 @@
 //! A cluster of one node, and a replicator as a process.
 //! Both are killed when they are dropped.
 
-use nokv_client::{Client, Options, Pair, ScanRange, Timestamp};
+use nokv_client::{Client, Pair, ScanRange, Timestamp};
 use nokv_proto::kvrpcpb::UnsafeDestroyRangeRequest;
 use nokv_proto::tikvpb::tikv_client::TikvClient;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::harness::{Node, PATIENCE, Process, nokv, run, until_async};
+use crate::harness::{Node, Process, nokv, run, until_async};
 
 pub struct Cluster {
     pub node: Node,
@@ -19,8 +19,7 @@ impl Cluster {
     pub fn start(flags: &[&str]) -> Self {
         let data = TempDir::new().unwrap();
         let node = Node::start(&data.path().join("node"), flags);
-        let options = Options { deadline: PATIENCE, ..Options::default() };
-        Self { client: Client::connect_to_cluster([node.address.clone()], options), node, data }
+        Self { client: node.client(), node, data }
     }
 
     /// Copies the directory of the running node, as a snapshot of its disk does.
@@ -37,8 +36,7 @@ impl Cluster {
             self.node.kill();
         }
         self.node = Node::start(&self.data.path().join(name), &["--addr", &self.node.address]);
-        let options = Options { deadline: PATIENCE, ..Options::default() };
-        self.client = Client::connect_to_cluster([self.node.address.clone()], options);
+        self.client = self.node.client();
     }
 
     /// The words of a command for this cluster.

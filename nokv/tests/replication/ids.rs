@@ -47,10 +47,6 @@ fn client_with_own_oracle(node: &Node) -> Client {
     Client::new(rpc, oracle, directory, Options { deadline: PATIENCE, ..Options::default() })
 }
 
-fn client_of(node: &Node) -> Client {
-    Client::connect_to_cluster([node.address.clone()], Options { deadline: PATIENCE, ..Options::default() })
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn redis_commands_that_change_nothing_create_no_database() {
     let cluster = Cluster::start(PORTS);
@@ -97,8 +93,7 @@ async fn names_are_looked_up_again_on_an_overwritten_cluster() {
     put(&east, "cards");
     put(&east, "carts");
     // These clients allocate no timestamp from now on, so only the store can tell them.
-    let (scratch, pinned) =
-        (client_of(&west.node).space("scratch").await.unwrap(), client_of(&west.node).in_one_history());
+    let (scratch, pinned) = (west.node.client().space("scratch").await.unwrap(), west.node.client().in_one_history());
     put(&west, "carts");
     assert_eq!(pinned.get("k").await, Ok(None));
 
@@ -167,7 +162,7 @@ async fn a_gateway_outlives_a_restart_and_notices_an_old_disk() {
     let start = |directory| Node::start(directory, &["--addr", &address, "--redis", "127.0.0.1:0"]);
     let node = start(&data);
     let gateway = Gateway::with(&address, &["--redis", "127.0.0.1:0", "--timeout", "60"]);
-    let pinned = client_of(&node).in_one_history();
+    let pinned = node.client().in_one_history();
     pinned.put("k", "v").await.unwrap();
     node.stop();
     assert_eq!(finish(Command::new("cp").arg("-a").args([&data, &copy])).0, 0);
@@ -176,7 +171,7 @@ async fn a_gateway_outlives_a_restart_and_notices_an_old_disk() {
     pinned.put("k", "w").await.unwrap();
     let region = node.json(&["regions"])[0]["id"].to_string();
     node.does(&["region", "split", &region, "m"]);
-    let reader = client_of(&node);
+    let reader = node.client();
     assert_eq!((reader.get("k").await, reader.get("n").await), (Ok(Some("w".into())), Ok(None)));
     assert_eq!(redis(&gateway.redis, "SET k lost"), "+OK");
     let latest = pinned.timestamp().await.unwrap();
@@ -184,7 +179,7 @@ async fn a_gateway_outlives_a_restart_and_notices_an_old_disk() {
 
     let node = start(&copy);
     // Clients refuse timestamps that go back, whatever the history.
-    let client = client_of(&node);
+    let client = node.client();
     until_async("the clock passes the lost history", async || client.timestamp().await.unwrap() > latest).await;
     assert_eq!(redis(&gateway.redis, "SET k kept"), "+OK");
     assert_eq!(redis(&node.serves("redis"), "SELECT 5;GET k;SELECT 0;GET k"), "+OK $-1 +OK kept");

@@ -114,7 +114,8 @@ pub(super) async fn maintain(
     }
     let before = places_before(client, bucket, &indexes, written.keys().copied(), now).await?;
     // The entries of unique indexes that the written keys hold after the transaction.
-    let (mut added, mut claimed) = (Vec::new(), BTreeSet::new());
+    let mut claimed = BTreeSet::new();
+    let (mut removed, mut added) = (Vec::new(), Vec::new());
     for (key, entry) in written {
         let after = entry.as_ref().map(|entry| places(&entry.value, indexes.iter().copied()));
         let previous = before.get(*key);
@@ -134,25 +135,33 @@ pub(super) async fn maintain(
                 }
                 continue;
             }
-            if let Place::At(value) = before
-                && (!index.is_unique
-                    || holder_of(transaction, index.entry(bucket.layout.space, value, key).0, now)
-                        .await?
-                        .is_none_or(|holder| holder == key))
-            {
-                transaction.delete(index.entry(bucket.layout.space, value, key).0)?;
+            if let Place::At(value) = before {
+                removed.push((*index, value.clone(), (*key).clone()));
             }
             if let Place::At(value) = after {
                 added.push((*index, value.clone(), (*key).clone()));
             }
         }
     }
+    // The keys to which the entries of unique indexes lead, in one read. The commit validates that.
+    let unique = removed.iter().chain(&added).filter(|(index, ..)| index.is_unique);
+    let unique: Vec<_> = unique.map(|(index, value, key)| index.entry(bucket.layout.space, value, key).0).collect();
+    let holders =
+        if unique.is_empty() { BTreeMap::new() } else { transaction.batch_get_committed(unique, now).await? };
+    for (index, value, key) in removed {
+        let entry = index.entry(bucket.layout.space, &value, &key).0;
+        if holders.get(&entry).is_none_or(|holder| holder.value == key) {
+            transaction.delete(entry)?;
+        }
+    }
     for (index, value, key) in added {
         let (entry, to) = index.entry(bucket.layout.space, &value, &key);
-        if index.is_unique
-            && (!claimed.insert(entry.clone())
-                || is_taken(client, transaction, bucket, (index, &value, &key), written, now).await?)
-        {
+        // A holder that is written now is either among those that claim values, or gives this one up.
+        let is_taken = match holders.get(&entry).filter(|holder| !written.contains_key(&holder.value)) {
+            Some(holder) => has(client, bucket, index, &value, &holder.value, now).await?,
+            None => false,
+        };
+        if is_taken || (index.is_unique && !claimed.insert(entry.clone())) {
             return Err(KvError::Taken { index: index.name.clone(), key });
         }
         transaction.put(entry, to)?;
@@ -183,29 +192,6 @@ async fn places_before<'k>(
         }
     }
     Ok(all)
-}
-
-/// The key to which an entry of a unique index leads. The commit validates that.
-async fn holder_of(transaction: &Transaction, entry: Bytes, now: Timestamp) -> Result<Option<Bytes>> {
-    Ok(transaction.batch_get_committed(vec![entry], now).await?.into_values().next().map(|found| found.value))
-}
-
-/// True if another key has the value, and keeps it.
-async fn is_taken(
-    client: &Client,
-    transaction: &Transaction,
-    bucket: &Bucket,
-    (index, value, key): (&Index, &IndexedValue, &Bytes),
-    written: &Written<'_>,
-    now: Timestamp,
-) -> Result<bool> {
-    let entry = index.entry(bucket.layout.space, value, key).0;
-    let Some(holder) = holder_of(transaction, entry, now).await? else { return Ok(false) };
-    // One that is written now is either among those that claim values, or gives this one up.
-    if holder == key || written.contains_key(&holder) {
-        return Ok(false);
-    }
-    has(client, bucket, index, value, &holder, now).await
 }
 
 /// True if `key` has `value` at `now`.

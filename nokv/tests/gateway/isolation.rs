@@ -16,7 +16,7 @@ use nokv_spaces::{AccountId, Sweeper};
 use serde_json::{Value, json};
 
 use super::served::Served;
-use crate::harness::{Gateway, until};
+use crate::harness::{ANY_PORT, Gateway, Node, get, request, until};
 
 /// A connection whose replies are JSON. An error reply fails the test.
 struct Redis(BufReader<TcpStream>);
@@ -282,6 +282,26 @@ fn a_long_http_transaction_gets_its_turn_beside_a_writer() {
     // The writer has replaced the value of `user0`, and with it the index entry.
     let put = |mail| served.ask("PUT", &format!("{bucket}/kv/new"), &[], json!({"mail": mail}).to_string()).status;
     assert_eq!((put("user1"), put("user0")), (409, 204));
+}
+
+/// Two attempts have to fit into the deadline of a write, so there is no time for a round trip for each value.
+#[test]
+fn a_transaction_checks_its_unique_values_together() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path(), &["--http", ANY_PORT]);
+    let send = |method, path: &str, body: Value| {
+        let (path, headers) = (format!("/accounts/shop/buckets/users{path}"), ["Content-Type: application/json"]);
+        request(&node.serves("http"), method, &path, &headers, body.to_string()).status
+    };
+    assert_eq!(send("PUT", "", json!({"indexes": [{"name": "n", "path": "/n", "unique": true}]})), 201);
+    for shift in 0..2 {
+        let put = |at: u32| json!({"put": {"key": at.to_string(), "value": json!({"n": at + shift}).to_string()}});
+        assert_eq!(send("POST", "/txn", json!({"then": Vec::from_iter((0..300).map(put))})), 200);
+    }
+    let metrics = get(&node.status, "/metrics").1;
+    let counts = metrics.lines().filter(|line| line.starts_with("nokv_requests_total") && line.contains("Get\""));
+    let reads: u64 = counts.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum();
+    assert!((1..300).contains(&reads), "{reads} reads");
 }
 
 #[test]

@@ -127,12 +127,21 @@ impl Area {
     pub(crate) async fn current(&self, client: &Client) -> Result<Self> {
         match self {
             Self::Bucket(known) if known.read_at.elapsed() >= WAITS.trusted => {
-                let bucket = read_record(&self.client(client), &known.name)
-                    .await?
-                    .filter(|bucket| bucket.layout.space == known.layout.space);
-                bucket.map(|bucket| Self::Bucket(bucket.into())).ok_or(KvError::BucketDeleted)
+                Ok(Self::Bucket(read_again(client, known).await?.into()))
             }
             _ => Ok(self.clone()),
+        }
+    }
+
+    /// Fails if entries that a read has just missed may have gone with their bucket. A slow request outlasts the wait
+    /// of a deletion, and a standby that catches up passes it in no time.
+    pub(crate) async fn confirm_absence(&self, client: &Client) -> Result<()> {
+        match self {
+            Self::Bucket(known) if client.is_standby() || known.read_at.elapsed() >= WAITS.trusted => {
+                // In a box, so that other requests pay nothing for it.
+                Box::pin(read_again(client, known)).await.map(drop)
+            }
+            _ => Ok(()),
         }
     }
 
@@ -161,6 +170,12 @@ impl Area {
     pub(crate) fn expires_at_ms(&self, bytes: &Bytes) -> Option<u64> {
         if *self == Self::Plain { None } else { Value::decode(bytes).ok()?.ends_at_ms }
     }
+}
+
+/// The present record of a bucket, unless it was deleted.
+async fn read_again(client: &Client, known: &Bucket) -> Result<Bucket> {
+    let bucket = read_record(&client.pinned(&known.pin), &known.name).await?;
+    bucket.filter(|bucket| bucket.layout.space == known.layout.space).ok_or(KvError::BucketDeleted)
 }
 
 /// What two ranges have in common; it ends before it starts, or where it does, if that is nothing.

@@ -94,7 +94,7 @@ pub(crate) async fn find(
                 }
                 if page.items.len() == listing.limit || bytes >= PAGE_BYTES {
                     page.has_more = true;
-                    return Ok(page);
+                    return area.confirm_absence(client).await.map(|()| page);
                 }
                 let value = (!listing.keys_only).then_some(entry.value);
                 bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
@@ -105,7 +105,7 @@ pub(crate) async fn find(
             }
         }
     }
-    Ok(page)
+    area.confirm_absence(client).await.map(|()| page)
 }
 
 /// The index of this name, if it is whole as of `at`.

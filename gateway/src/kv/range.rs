@@ -91,7 +91,7 @@ pub(crate) async fn page(client: &Client, area: &Area, listing: &Listing, at: Ti
                 };
                 if page.items.len() == listing.limit || bytes >= PAGE_BYTES {
                     page.has_more = true;
-                    return Ok(page);
+                    return area.confirm_absence(client).await.map(|()| page);
                 }
                 bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
                 page.items.push((key, value));
@@ -104,7 +104,7 @@ pub(crate) async fn page(client: &Client, area: &Area, listing: &Listing, at: Ti
             }
         }
     }
-    Ok(page)
+    area.confirm_absence(client).await.map(|()| page)
 }
 
 /// The rows of a range of user keys as they are stored. Whether an entry of a bucket has expired is in its value.

@@ -20,12 +20,16 @@ pub(crate) async fn get(client: &Client, area: &Area, key: &Bytes, at: Option<Ti
     let whole_key = area.key(key)?;
     if let Some(at) = at {
         check_past(client, at).await?;
-        let found = client.get_with_version_at(whole_key, at).await?;
-        return found.map_or(Ok(None), |found| area.entry(key, found, at));
     }
-    let Some(found) = client.get_with_version(whole_key).await? else { return Ok(None) };
-    // Only an entry that ends needs a timestamp.
-    let now = if area.ends(&found.value) { client.timestamp().await? } else { Timestamp::ZERO };
+    let Some(found) = client.get_with_version_at(whole_key, at.unwrap_or(Timestamp::MAX)).await? else {
+        return area.confirm_absence(client).await.map(|()| None);
+    };
+    let now = match at {
+        Some(at) => at,
+        // Only an entry that ends needs a timestamp.
+        None if area.ends(&found.value) => client.timestamp().await?,
+        None => Timestamp::ZERO,
+    };
     area.entry(key, found, now)
 }
 
@@ -49,6 +53,9 @@ pub(crate) async fn get_many(
             }
         }
         check_answer(bytes)?;
+    }
+    if entries.len() < keys.len() {
+        area.confirm_absence(client).await?;
     }
     Ok(entries)
 }

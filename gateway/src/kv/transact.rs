@@ -127,6 +127,9 @@ async fn attempt(client: &Client, begun: &mut Serializable, request: &Request, o
     let gets = operations.iter().filter(|operation| operation.is_read());
     seen.read(gets.map(Operation::key)).await?;
     let (entries, transaction) = (seen.entries, &mut begun.transaction);
+    if entries.values().any(Option::is_none) {
+        request.area.confirm_absence(client).await?;
+    }
     let (results, written) = execute(transaction, &request.area, operations, &entries, now)?;
     check_answer(results.iter().filter_map(|done| done.value.as_ref()).map(Bytes::len).sum())?;
     if let Area::Bucket(bucket) = &request.area {

@@ -66,11 +66,12 @@ fn a_load_writes_its_batches_while_it_waits_for_input() {
 }
 
 #[test]
-fn a_request_does_not_write_into_a_bucket_that_was_deleted_meanwhile() {
+fn a_request_does_not_use_a_bucket_that_was_deleted_meanwhile() {
     let served = Served::start(1);
     served.ask("PUT", USERS, &[], "");
     let requests = [
         ("POST", "load", lines(0..1)),
+        ("POST", "get", json!({"keys": ["a"]}).to_string()),
         ("PUT", "kv/a", "1".to_owned()),
         ("POST", "txn", json!({"then": [{"put": {"key": "a", "value": "1"}}]}).to_string()),
     ];

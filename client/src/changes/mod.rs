@@ -27,10 +27,12 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use nokv_percolator::{Span, Timestamp, failpoint};
+use nokv_proto::history::Position;
 use nokv_spaces::span_of_prefix;
 
 use self::continuity::Continuity;
 use self::event::ChangeEvent;
+use self::named::NamedFeed;
 use self::part::{Part, Step};
 use self::position::FeedPosition;
 use self::transactions::Transactions;
@@ -53,6 +55,8 @@ pub struct Changes {
     continuity: Continuity,
     fails_with_history: bool,
     takes_receipts: bool,
+    /// The timestamp of an invalidation that precedes all other events.
+    void_at: Option<Timestamp>,
     parts: FuturesUnordered<BoxFuture<'static, (Part, Result<Step>)>>,
     /// The resolved timestamp and the first key of each part.
     positions: BTreeSet<(Timestamp, Bytes)>,
@@ -118,6 +122,7 @@ impl Changes {
             continuity: Continuity::new(from.into()),
             fails_with_history: false,
             takes_receipts: true,
+            void_at: None,
             parts: FuturesUnordered::new(),
             positions: BTreeSet::new(),
             resolved: from,
@@ -149,6 +154,28 @@ impl Changes {
     pub fn resuming(mut self, position: FeedPosition) -> Self {
         self.start(position);
         self
+    }
+
+    /// Begins with [`ChangeEvent::Invalidated`] if the position of `feed` [may be lost](NamedFeed::may_be_lost). Call
+    /// it before [`Changes::next`].
+    #[must_use]
+    pub fn named(self, feed: &NamedFeed) -> Self {
+        Changes { void_at: feed.may_be_lost().then_some(self.resolved), ..self }
+    }
+
+    /// For a start that was given as a date: all later changes are delivered, after an invalidation if some were lost.
+    ///
+    /// # Errors
+    /// As [`Client::lineage`].
+    #[doc(hidden)]
+    pub async fn since_date(mut self) -> Result<Self> {
+        let (lineage, from) = (self.client.lineage().await?, self.resolved);
+        if lineage.check(Position { history: 0, timestamp: from.0 }).is_err()
+            || FeedPosition::from(from).is_doubtful(&lineage, true)
+        {
+            self.void_at = Some(self.client.timestamp().await?);
+        }
+        Ok(self.resuming(FeedPosition::in_history(lineage.current(), from)))
     }
 
     /// Where to resume once the events that were returned so far are processed.
@@ -186,6 +213,9 @@ impl Changes {
     /// waiting. Errors that are not [retryable](Error::is_retryable) are final, such as
     /// [`crate::Refusal::SnapshotTooOld`] when garbage collection has passed the feed's position.
     pub async fn next(&mut self) -> Result<ChangeEvent> {
+        if let Some(timestamp) = self.void_at.take() {
+            return Ok(ChangeEvent::Invalidated { range: self.range.clone(), timestamp });
+        }
         loop {
             let has_failed = self.failure.is_some() && self.ready.is_empty();
             if !has_failed

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use nokv_percolator::Timestamp;
+use nokv_proto::history::Cause;
 use nokv_proto::nokvpb::GetFeedRequest;
 use nokv_proto::nokvpb::feed_state_client::FeedStateClient;
 use nokv_proto::version::Feature;
@@ -23,12 +24,13 @@ pub struct NamedFeed {
     client: Client,
     service_id: String,
     position: Option<Timestamp>,
+    may_be_lost: bool,
     ttl: Duration,
 }
 
 impl Client {
-    /// Looks up the position that is stored under `name`. Subscribe from [`NamedFeed::position`], and acknowledge
-    /// resolved timestamps once their changes are processed.
+    /// Looks up the position that is stored under `name`. Subscribe from [`NamedFeed::position`] with
+    /// [`crate::Changes::named`], and acknowledge resolved timestamps once their changes are processed.
     ///
     /// # Errors
     /// [`Error::Refused`] if the name is invalid, or below cluster version 0.3; otherwise as [`Client::hold_versions`].
@@ -50,7 +52,9 @@ impl Client {
         let found = found.await?;
         let ttl = if found.ttl_seconds_max == 0 { TTL } else { TTL.min(Duration::from_secs(found.ttl_seconds_max)) };
         let position = (found.position != 0).then_some(Timestamp(found.position));
-        Ok(NamedFeed { client: self.clone(), service_id, position, ttl })
+        let may_be_lost =
+            position.is_none() && self.lineage().await?.last_change().is_some_and(|it| it.cause() != Cause::Created);
+        Ok(NamedFeed { client: self.clone(), service_id, position, may_be_lost, ttl })
     }
 }
 
@@ -59,6 +63,11 @@ impl NamedFeed {
     /// a failover. Read the whole range then.
     pub fn position(&self) -> Option<Timestamp> {
         self.position
+    }
+
+    /// True if the name was not found in a cluster that has lost data or changed its replication role.
+    pub fn may_be_lost(&self) -> bool {
+        self.may_be_lost
     }
 
     /// How long the position is kept after an acknowledgement: 24 hours, or one hour for a user without the right

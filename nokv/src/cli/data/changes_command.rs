@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use nokv_client::{Change, ChangeEvent, Changes, Client, FeedPosition, NamedFeed, ScanRange, Timestamp, is_reserved};
-use nokv_proto::history::{Cause, Position};
 use nokv_topology::{KeyText, ValueText};
 use serde_json::{Value, json};
 
@@ -22,6 +21,7 @@ use crate::cli::signals::interruption;
 const ACKNOWLEDGE: Duration = Duration::from_secs(5);
 /// Memory for unresolved transactions.
 const BUFFER_BYTES_MAX: usize = 1 << 30;
+const UNREAD: &str = "some changes were not read from the pipe; the next run repeats them";
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ChangesArgs {
@@ -82,10 +82,19 @@ pub(crate) fn run(args: &ChangesArgs) -> Result<Answer, Failure> {
             note(&format!("feed {name} is new or has expired; it starts now"));
         }
         let changes = subscribe(&client, args, from).await?.resuming(position);
+        let mut changes = match (&args.from, &named) {
+            (None, Some(named)) => changes.named(named),
+            (Some(Moment::Ago(_) | Moment::Date(_)), _) => changes.since_date().await?,
+            _ => changes,
+        };
         let mut output = FeedOutput::new(from);
-        if follows_loss(&client, args, named.as_ref(), from).await? {
-            let event = ChangeEvent::Invalidated { range: ScanRange::prefix(args.prefix()), timestamp: now };
-            output.write(&lines(&event, position, args)).map_err(|error| unwritten(&error))?;
+        // A name that is stored again no longer shows the loss, so the invalidation has to be read first.
+        if args.from.is_none() && named.as_ref().is_some_and(NamedFeed::may_be_lost) {
+            output.write(&lines(&changes.next().await?, position, args)).map_err(|error| unwritten(&error))?;
+            if !output.drain().await {
+                note(UNREAD);
+                return Ok(Answer::ok(""));
+            }
         }
         acknowledge(&mut named, from).await?;
         let stop = interruption()?;
@@ -108,27 +117,6 @@ async fn position_of(moment: &Moment, client: &Client, connect: &ConnectArgs) ->
             Ok(FeedPosition::in_history(client.lineage().await?.current(), timestamp))
         }
     }
-}
-
-/// True if the cluster may have lost the feed's name, or changes before a date or an age. The feed itself checks
-/// timestamps and positions.
-async fn follows_loss(
-    client: &Client,
-    args: &ChangesArgs,
-    named: Option<&NamedFeed>,
-    from: Timestamp,
-) -> Result<bool, Failure> {
-    Ok(match &args.from {
-        None if named.is_some_and(|it| it.position().is_none()) => {
-            client.lineage().await?.last_change().is_some_and(|it| it.cause() != Cause::Created)
-        }
-        None | Some(Moment::Timestamp(_) | Moment::Snapshot(_)) => false,
-        Some(_) => {
-            let lineage = client.lineage().await?;
-            lineage.check(Position { history: 0, timestamp: from.0 }).is_err()
-                || FeedPosition::from(from).is_doubtful(&lineage, true)
-        }
-    })
 }
 
 async fn subscribe(client: &Client, args: &ChangesArgs, from: Timestamp) -> Result<Changes, Failure> {
@@ -169,7 +157,7 @@ async fn follow(
         output.resolve(resolved);
         if resolved >= until {
             if named.is_some() && !output.drain().await {
-                note("some changes were not read from the pipe; the next run repeats them");
+                note(UNREAD);
             }
             return Ok(());
         }

@@ -22,6 +22,7 @@
 //! 17                                   empty; written at each Digest entry
 //! 17 group:u64                         the result of the region's last consistency check
 //! 19                                   the recovery number, and the stores that were lost
+//! 1a                                   the store's receipt, which `nokv-server` writes
 //! all others                           free
 //! ```
 //!

@@ -5,12 +5,15 @@
 
 use nokv_engine::{Engine as _, MemoryEngine, WriteBatch};
 use nokv_placement::clock::LOGICAL_BITS;
+use nokv_placement::regions::Report;
 use nokv_placement::state::{Command, RecoveryChange, Reply, RestoreChange, State};
 use nokv_proto::history::{Cause, HISTORIES_MAX, Position};
+use nokv_proto::metapb::{Peer, Region, RegionEpoch, Store};
 use nokv_proto::nokvpb::replication_record::{self, Role};
 use nokv_proto::nokvpb::restore_job::Phase;
 use nokv_proto::nokvpb::{Fence, FencedStore, ReplicationRecord, RestoreJob};
 use nokv_proto::version::Version;
+use nokv_raftstore::StoreId;
 
 #[derive(Clone, Default)]
 struct Cluster {
@@ -163,6 +166,9 @@ fn keyspace_ids_are_skipped_once_after_a_restart_or_a_loss() {
     copy.state.change_recovery(RecoveryChange::Rewound, &mut copy.disk).unwrap();
     copy.elect(6);
     assert_eq!(["c", "d"].map(|name| create(&mut copy, name)), [1295, 1296]);
+    copy.restore(1);
+    let [first, second] = ["e", "f"].map(|name| create(&mut copy, name));
+    assert!(first > 1296 + 1024 && second == first + 1, "{first}, {second}");
 }
 
 #[test]
@@ -170,6 +176,7 @@ fn nothing_is_stored_below_cluster_version_0_4() {
     let mut cluster = Cluster::new(Version::new(0, 3));
     let position = cluster.commit(1).0;
     assert!(cluster.state.change_recovery(RecoveryChange::Rewound, &mut cluster.disk).is_err());
+    cluster.state.show_receipt(StoreId(1), 5, &mut cluster.disk);
     cluster.state.date_receipts(9, &mut cluster.disk);
     cluster.recover();
     assert_eq!((cluster.state.check_records(&cluster.disk), cluster.state.lineage().check(position)), (Ok(()), Ok(())));
@@ -192,15 +199,39 @@ fn a_client_that_does_not_know_the_fence_cannot_lift_it() {
 }
 
 #[test]
-fn keyspace_ids_are_skipped_once_for_each_loss() {
-    let mut cluster = Cluster::new(Version::CURRENT);
-    for loss in 1..=2 {
-        cluster.restore(loss);
-        for name in ["a", "b", "c"] {
-            cluster.decide(Command::CreateKeyspace { name: format!("{name}{loss}"), config: Default::default() });
+fn a_history_ends_when_a_majority_has_lost_the_same_period() {
+    let report = |cluster: &mut Cluster, version| {
+        let peers = (1..=3).map(|store_id| Peer { id: 10 + store_id, store_id, ..Default::default() }).collect();
+        let region =
+            Region { id: 9, peers, region_epoch: Some(RegionEpoch { conf_ver: 1, version }), ..Default::default() };
+        let report = Report { region: region.into(), ..Report::default() };
+        cluster.state.decide(Command::Report(Box::new(report)), 0, &mut cluster.disk).is_ok()
+    };
+    let renew = |cluster: &mut Cluster, disks: &mut [u64; 4], down: &[u64]| {
+        for (id, kept) in (1..).zip(disks).filter(|(id, _)| !down.contains(id)) {
+            *kept = cluster.state.show_receipt(StoreId(id), *kept, &mut cluster.disk).unwrap();
+            cluster.state.show_receipt(StoreId(id), *kept, &mut cluster.disk).unwrap();
         }
+    };
+    let mut cluster = Cluster::new(Version::CURRENT);
+    let store = Store { id: 1, address: "s1:1".to_owned(), ..Store::default() };
+    cluster.decide(Command::Bootstrap { store, region: None });
+    assert!(report(&mut cluster, 5));
+    let (generation, mut disks) = (cluster.state.lineage().generation(), [0; 4]);
+    // Store 4 has no replica.
+    for (rewound, ends) in [(&[1][..], false), (&[2, 4], false), (&[3], false), (&[1, 2], true)] {
+        let copies = disks;
+        renew(&mut cluster, &mut disks, &[]);
+        renew(&mut cluster, &mut disks, rewound);
+        for &id in rewound {
+            cluster.elect(disks[id as usize - 1]);
+            let kept = copies[id as usize - 1];
+            assert_eq!(cluster.state.show_receipt(StoreId(id), kept, &mut cluster.disk), None);
+            cluster.state.note_old_disk(StoreId(id), kept, &mut cluster.disk);
+            disks[id as usize - 1] = kept;
+        }
+        let has_ended = cluster.state.lineage().generation() != generation;
+        assert_eq!((has_ended, report(&mut cluster, 4)), (ends, ends), "{rewound:?}");
     }
-    let ids = Vec::from_iter(cluster.state.keyspaces_from(0).map(|it| it.id()));
-    let skips = Vec::from_iter(ids.windows(2).map(|pair| pair[1] - pair[0] > 1));
-    assert_eq!(skips, [true, false, false, true, false, false], "{ids:?}");
+    assert!(!report(&mut cluster, 3));
 }

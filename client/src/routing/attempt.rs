@@ -114,14 +114,17 @@ impl Client {
         if history != 0 && code_of(&error.message) == Some(ErrorCode::HistoryEnded) {
             return self.history_refused(route, history, budget).await;
         }
-        let (router, oracle) = (&self.inner.router, &self.inner.oracle);
+        let router = &self.inner.router;
         let is_misrouted =
             error.region_not_found.is_some() || error.epoch_not_match.is_some() || error.key_not_in_region.is_some();
         let verdict = router.region_failed(route, error);
         if is_misrouted && router.has_placement() && budget.elapsed() >= MISROUTED_MAX {
-            // Old disks bring older epochs back, which the cache rejects. A timestamp tells the current history.
-            let _ = tokio::time::timeout(MISROUTED_MAX.min(budget.remaining()), oracle.timestamps(1)).await;
-            router.forget_before(oracle.history());
+            // Old disks bring older epochs back, which the cache rejects. A timestamp would tell the history too, but
+            // an incomplete standby has none.
+            let lineage = tokio::time::timeout(MISROUTED_MAX.min(budget.remaining()), Box::pin(self.lineage()));
+            if let Ok(Ok(lineage)) = lineage.await {
+                router.forget_before(&lineage);
+            }
         }
         Ok(verdict)
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use nokv_percolator::{ShownKey, Timestamp};
 use nokv_proto::errors::{ErrorCode, code_of, tag};
+use nokv_proto::history::{Cause, Lineage};
 use nokv_proto::{errorpb, kvrpcpb, metapb};
 use parking_lot::Mutex;
 
@@ -71,8 +72,8 @@ pub(crate) struct Router {
     placement: Option<PlacementLink>,
     /// The recovery number under which `regions` and `addresses` were filled.
     recovery_number: AtomicU64,
-    /// The history for which `regions` was last emptied.
-    history: AtomicU64,
+    /// The history for which `regions` was last emptied, and when.
+    emptied: Mutex<Option<(u64, tokio::time::Instant)>>,
     /// Counter for reads from replicas in turn.
     turn: AtomicUsize,
     pub(crate) watches: LeaderWatches,
@@ -83,7 +84,7 @@ impl Router {
         Router {
             placement: directory.placement(),
             recovery_number: AtomicU64::new(0),
-            history: AtomicU64::new(0),
+            emptied: Mutex::default(),
             directory,
             regions: Mutex::default(),
             health: Mutex::default(),
@@ -280,9 +281,14 @@ impl Router {
         }
     }
 
-    /// Empties the region cache, once for each history.
-    pub(crate) fn forget_before(&self, history: u64) {
-        if self.history.swap(history, Ordering::AcqRel) != history {
+    /// Empties the region cache, once for each history. After a recovery it does so up to once a second, because
+    /// placement returns regions that stores have lost until those have reported.
+    pub(crate) fn forget_before(&self, lineage: &Lineage) {
+        let is_recovered = lineage.last_change().is_some_and(|it| it.cause() == Cause::Recovery);
+        let mut emptied = self.emptied.lock();
+        let (history, is_recent) = emptied.map_or((0, false), |(history, at)| (history, at.elapsed().as_secs() == 0));
+        if history != lineage.current() || (is_recovered && !is_recent) {
+            *emptied = Some((lineage.current(), tokio::time::Instant::now()));
             *self.regions.lock() = RegionCache::default();
         }
     }

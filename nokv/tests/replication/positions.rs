@@ -1,10 +1,13 @@
 //! Positions of change feeds, and named snapshots, when a cluster's history ends.
 //! A consumer is told if it has seen what the cluster has lost, and is not disturbed by a restart or a switchover.
 
+use std::io::Read as _;
+use std::process::Stdio;
+
 use nokv_client::{ChangeEvent, Changes, ScanRange};
 
 use super::clusters::{Cluster, does, json, refuses, spawn};
-use crate::harness::until_async;
+use crate::harness::{nokv, until_async};
 
 /// The keys that change, and `!` for an invalidation, until the feed has passed the present.
 async fn events(feed: &mut Changes, cluster: &Cluster) -> String {
@@ -88,6 +91,46 @@ async fn a_declared_rewind_invalidates_named_and_running_feeds_once() {
     assert_eq!(events(&mut feed, &cluster).await, "!");
     assert_eq!([is_told(), is_told()], [true, false]);
     assert!(is_invalidated(&cluster, "5m"));
+    // A consumer that fails within the first line.
+    let mut unread = nokv(&["changes", "--name", "unknown", "--no-follow", "--addr", &cluster.node.address]);
+    let mut unread = unread.stdout(Stdio::piped()).spawn().unwrap();
+    unread.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+    assert!(unread.wait().unwrap().success());
+    for (name, expected) in [("mirror", ""), ("unknown", "!")] {
+        let named = cluster.client.named_feed(name).await.unwrap();
+        let from = named.position().unwrap_or(cluster.client.timestamp().await.unwrap());
+        assert_eq!(events(&mut cluster.client.changes(ScanRange::all(), from).named(&named), &cluster).await, expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_store_on_an_old_disk_ends_the_history_of_a_current_placement() {
+    let mut cluster = Cluster::start(&[]);
+    let is_told = |it: &Cluster| does(&it.command("changes --name mirror --no-follow")).contains("\tinvalidated\t");
+    cluster.client.put("a", "kept").await.unwrap();
+    assert!(!is_told(&cluster));
+    cluster.copy_disk("node", "copy");
+    cluster.restart_from("node");
+    cluster.client.put("z", "lost").await.unwrap();
+    cluster.split("m");
+    assert!(!is_told(&cluster), "a crash loses nothing");
+    cluster.node.stop();
+    let [node, copy] = ["node", "copy"].map(|name| cluster.data.path().join(name));
+    std::fs::remove_dir_all(copy.join("placement")).unwrap();
+    for name in ["placement", "SYNCED.placement"] {
+        std::fs::rename(node.join(name), copy.join(name)).unwrap();
+    }
+
+    cluster.restart_from("copy");
+    cluster.node.logs("older copy of its disk");
+    // Placement has to forget the split.
+    assert_eq!(cluster.keys().await, ["a"]);
+    assert_eq!([is_told(&cluster), is_told(&cluster)], [true, false]);
+    does(&cluster.command("recover rewound"));
+    assert!(is_told(&cluster));
+    cluster.restart_from("copy");
+    cluster.client.put("z", "new").await.unwrap();
+    assert!(!is_told(&cluster));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -96,6 +139,9 @@ async fn a_position_survives_a_switchover_and_a_failover_unless_it_is_in_the_los
     does(&west.command("snapshot create overwritten"));
     let replicator = spawn(&east.with(&west, "start --overwrite"));
     replicator.prints("streaming:");
+    for (cluster, effect) in [(&east, "stops following"), (&west, "copied again")] {
+        assert!(does(&cluster.command("recover rewound --dry-run")).contains(effect));
+    }
     let mut feed = east.client.changes(ScanRange::all(), east.client.timestamp().await.unwrap());
     assert_eq!(events(&mut feed, &east).await, "");
     east.client.put("a", "kept").await.unwrap();

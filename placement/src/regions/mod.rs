@@ -21,7 +21,7 @@ mod on_store;
 mod report;
 mod spread;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use nokv_raftstore::{RegionId, StoreId};
@@ -39,6 +39,8 @@ pub struct RegionMap {
     by_id: BTreeMap<RegionId, RegionInfo>,
     by_start: BTreeMap<Bytes, RegionId>,
     by_store: BTreeMap<StoreId, StoreRegions>,
+    /// Regions that nobody has reported since stores returned from old disks.
+    doubted: BTreeSet<RegionId>,
 }
 
 impl RegionMap {
@@ -72,9 +74,15 @@ impl RegionMap {
     /// Removes a region; returns true if it was in the map.
     pub fn remove(&mut self, id: RegionId) -> bool {
         let Some(info) = self.by_id.remove(&id) else { return false };
+        self.doubted.remove(&id);
         self.by_start.remove(&info.region.start_key);
         self.count(&info, false);
         true
+    }
+
+    /// Lets the next report replace each region, even with a lower epoch or term.
+    pub(crate) fn doubt_all(&mut self) {
+        self.doubted = self.by_id.keys().copied().collect();
     }
 
     fn insert(&mut self, id: RegionId, info: RegionInfo) {

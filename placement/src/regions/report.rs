@@ -64,13 +64,13 @@ impl RegionMap {
     pub fn take_in(&mut self, mut report: Report, now_ms: u64) -> Result<TakenIn, StaleReport> {
         let id = report.region.region_id();
         let known = self.by_id.get(&id);
-        if let Some(known) = known.filter(|known| is_older(&report, known)) {
+        if let Some(known) = known.filter(|known| is_older(&report, known) && !self.doubted.contains(&id)) {
             return Err(StaleReport { known: known.region.clone() });
         }
         let same_range = known.is_some_and(|known| known.region.range() == report.region.range());
         let overlapping = if same_range { Vec::new() } else { self.overlapping(&report.region) };
         for other in overlapping.iter().filter_map(|other| self.by_id.get(other)) {
-            if other.region.epoch().version > report.region.epoch().version {
+            if other.region.epoch().version > report.region.epoch().version && !self.doubted.contains(&other.id()) {
                 return Err(StaleReport { known: other.region.clone() });
             }
         }

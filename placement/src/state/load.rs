@@ -9,6 +9,7 @@ use nokv_engine::{Cursor as _, KeyRange, ReadView};
 use nokv_proto::keyspacepb::KeyspaceMeta;
 use nokv_proto::metapb::Region;
 use nokv_proto::nokvpb::{Event, Job};
+use nokv_raftstore::StoreId;
 use prost::Message;
 
 use super::ids::Ids;
@@ -88,7 +89,10 @@ impl State {
             Kind::Restore => self.restore = Message::decode(value).ok()?,
             Kind::Replication => self.replication = Message::decode(value).ok()?,
             Kind::History if rest.is_empty() => self.history = Message::decode(value).ok()?,
-            Kind::History => self.history.lineage.receipts = number(value)?,
+            Kind::History if rest == [0] => self.history.lineage.receipts = number(value)?,
+            Kind::History => {
+                self.store_receipts.insert(StoreId(number(rest)?), Message::decode(value).ok()?);
+            }
             Kind::Job => self.jobs.load(Job::decode(value).ok().filter(|it| number(rest) == Some(it.id))?),
             Kind::Event => self.events.push(Event::decode(value).ok().filter(|it| number(rest) == Some(it.sequence))?),
             Kind::SettingChange => insert(&mut self.setting_changes, rest, Event::decode(value).ok()?)?,

@@ -21,7 +21,7 @@
 //! * `change_setting.rs`: changing one by its name (`setting_names.rs`) and a text (`setting_values.rs`).
 //! * `events.rs`: the event log. `jobs/`: long operations. `log_backup.rs`: the log backup task.
 //! * `upgrade.rs`: the cluster version, and what it gates. `backup_schedule.rs`: when backups are made.
-//! * `backup_locations.rs`: the identities of backup locations.
+//! * `backup_locations.rs`: the identities of backup locations. `store_receipts.rs`: stores on old disks.
 //!
 //! Invariants: a state read from its records is the state that wrote them; a refused command writes nothing; nothing
 //! here looks at a clock. The caller answers a command when its batch is applied, and not before: a leader whose batch
@@ -55,6 +55,7 @@ mod setting_names;
 mod setting_values;
 mod settings;
 mod snapshots;
+mod store_receipts;
 mod stores;
 mod upgrade;
 mod values;
@@ -121,6 +122,7 @@ pub struct State {
     backup_schedule: Option<nokv_proto::nokvpb::BackupSchedule>,
     jobs: jobs::Jobs,
     history: history::HistoryRecord,
+    store_receipts: BTreeMap<StoreId, store_receipts::StoreReceipts>,
     revision: u64,
 }
 

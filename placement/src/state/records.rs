@@ -24,6 +24,7 @@
 //!   16 · id u64be         a job                 nokvpb.Job
 //!   17                    the histories         HistoryRecord
 //!   17 · 00               their receipts        u64be
+//!   17 · store u64be      those of a store      StoreReceipts
 //!   18                    what a standby has received                Received
 //!   18 · number u64be     a user or keyspace before a change         nokvpb.MetadataEntry
 //! ```
@@ -307,6 +308,10 @@ impl Records<'_> {
 
     pub(super) fn receipts(&mut self, count: u64) {
         self.put(Kind::History, &[0], &count.to_be_bytes());
+    }
+
+    pub(super) fn store_receipts(&mut self, store: u64, record: &super::store_receipts::StoreReceipts) {
+        self.put(Kind::History, &store.to_be_bytes(), &record.encode_to_vec());
     }
 
     pub(super) fn recovery(&mut self, record: &FenceRecord) {

@@ -105,8 +105,7 @@ impl State {
             }
             RecoveryChange::Rewound => {
                 self.cluster_version().require(Feature::Histories)?;
-                self.begin_history(Cause::Recovery, 0, batch);
-                self.recover_replication(batch);
+                self.begin_after_rewind(batch);
                 return Ok(Reply::Done);
             }
             RecoveryChange::Finish(number) if number != 0 && number == self.recovery_number() => {

@@ -12,7 +12,7 @@
 //! * `operator_steps.rs`: steps of operators, executed on the regions here. `step_runner.rs`: when, and their reports.
 //! * `addresses.rs`: the other stores' addresses, kept on disk.
 //! * `version.rs`: the cluster version in the responses.
-//! * `copies.rs`: whether another node runs with a copy of this directory.
+//! * `copies.rs`: whether another node runs with a copy of this directory. `receipt.rs`: whether this is an old copy.
 //! * `lock_waits.rs`: transactions that wait, so that deadlocks across stores are found.
 //! * `ids.rs`: new ids for splits. `agreed.rs`: how far the safe point may rise.
 //!
@@ -27,6 +27,7 @@ mod loads;
 mod lock_waits;
 mod operator_steps;
 mod own_health;
+mod receipt;
 mod reporter;
 mod shutdown_notice;
 mod step_runner;

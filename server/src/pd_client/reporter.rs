@@ -37,6 +37,7 @@ use super::addresses::KeptAddresses;
 use super::copies::{find_copy, is_a_copy};
 use super::loads::{Counted, StoreLoad, sample, stop_sampling};
 use super::own_health::{HealthReport, OwnHealth};
+use super::receipt::Receipt;
 use super::shutdown_notice::ShutdownNotice;
 use super::step_runner::StepRunner;
 use super::version::VersionWriter;
@@ -55,7 +56,7 @@ const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
 /// Interval at which the store asks for the others.
 const STORE_EVERY: Duration = Duration::from_secs(3);
 /// Timeout of one request.
-const TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 /// Heartbeats that may wait for the connection.
 const WAITING_MAX: usize = 1_024;
 /// A peer is reported to be down once it has said nothing for so long. Clients read from none that is, and placement
@@ -123,6 +124,7 @@ pub struct Reporter<E: Engine> {
     hosted: Option<Placement<E>>,
     health: OwnHealth,
     version: VersionWriter,
+    receipt: Arc<Receipt<E>>,
     machine: Box<dyn StoreMachine<E>>,
 }
 
@@ -149,6 +151,7 @@ impl<E: Engine> Reporter<E> {
     /// A reporter of this store, to whoever `link` finds.
     pub fn new(me: StoreSelf<E>, admin: RegionAdmin<E>, book: AddressBook, link: PlacementLink, log: Logger) -> Self {
         Self {
+            receipt: Arc::new(Receipt::new(me.clone(), admin.raftstore().clone(), log.clone())),
             me,
             admin,
             book,
@@ -182,7 +185,13 @@ impl<E: Engine> Reporter<E> {
     /// A handle by which the node reports its graceful shutdown.
     pub fn shutdown_notice(&self) -> ShutdownNotice<E> {
         let (me, raftstore) = (self.me.clone(), self.admin.raftstore().clone());
-        ShutdownNotice { me, raftstore, health: self.health.clone(), link: self.link.clone() }
+        ShutdownNotice {
+            me,
+            raftstore,
+            health: self.health.clone(),
+            link: self.link.clone(),
+            receipt: self.receipt.clone(),
+        }
     }
 
     /// Whether this node still has a part in placement's own region, which it must not leave by itself.
@@ -203,7 +212,12 @@ impl<E: Engine> Reporter<E> {
             let ended = match self.connect().await {
                 Ok((mut session, steps)) => {
                     complained = false;
-                    let ended = self.report(&mut session, steps).await;
+                    let leader = session.leader.clone();
+                    let ended = tokio::select! {
+                        biased;
+                        never = self.receipt.keep_renewing(&leader) => match never {},
+                        ended = self.report(&mut session, steps) => ended,
+                    };
                     self.link.lost(&session.leader);
                     ended
                 }
@@ -467,7 +481,7 @@ pub async fn beat<E: Engine>(
     }
 }
 
-fn late(_: tokio::time::error::Elapsed) -> Status {
+pub(super) fn late(_: tokio::time::error::Elapsed) -> Status {
     Status::deadline_exceeded("placement is not responding")
 }
 

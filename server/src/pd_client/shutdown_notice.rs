@@ -1,6 +1,7 @@
 //! Notice of a graceful shutdown to placement, so that `nokv cluster status` shows it at once and no leader is moved to
 //! the node meanwhile.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_client::PlacementLink;
@@ -10,6 +11,7 @@ use nokv_raftstore::Raftstore;
 use tokio::time::timeout;
 
 use super::own_health::OwnHealth;
+use super::receipt::Receipt;
 use super::reporter::StoreSelf;
 use crate::disk_space::disk_space;
 
@@ -22,6 +24,7 @@ pub struct ShutdownNotice<E: Engine> {
     pub(super) raftstore: Raftstore<E>,
     pub(super) health: OwnHealth,
     pub(super) link: PlacementLink,
+    pub(super) receipt: Arc<Receipt<E>>,
 }
 
 impl<E: Engine> ShutdownNotice<E> {
@@ -45,7 +48,15 @@ impl<E: Engine> ShutdownNotice<E> {
             let request = request.clone();
             async move { leader.client().store_heartbeat(request).await }
         });
-        let _ = timeout(SEND_MAX, sent).await;
+        let renewed = async {
+            if sent.await.is_ok()
+                && self.receipt.is_in_use().await
+                && let Ok(leader) = self.link.leader().await
+            {
+                let _ = self.receipt.renew(&leader).await;
+            }
+        };
+        let _ = timeout(SEND_MAX, renewed).await;
     }
 }
 

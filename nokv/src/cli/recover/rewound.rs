@@ -3,6 +3,7 @@
 
 use nokv_proto::nokvpb::change_recovery_request::Step;
 use nokv_proto::nokvpb::recovery_fence_client::RecoveryFenceClient;
+use nokv_proto::nokvpb::replication_record::Role;
 use nokv_proto::nokvpb::{ChangeRecoveryRequest, Fence};
 use nokv_proto::version::Feature;
 use serde_json::json;
@@ -26,9 +27,12 @@ pub(super) async fn run(args: &RewoundArgs) -> Result<Answer, Failure> {
     let cluster_id = record.and_then(|it| it.fence).map_or(0, |it| it.cluster_id);
     let version = placement.link().cluster_version().await.map_err(|status| unreached(&status))?;
     version.require(Feature::Histories).map_err(|disabled| Failure::refused(disabled.to_string()))?;
+    let site = args.cluster.site()?;
+    let effect = effect_on_replication(site.status().await?.record.unwrap_or_default().role());
     if args.consent.shows_preview() {
         let preview = placement.preview("invalidate all change feeds and named snapshots".to_owned()).await?;
         let preview = preview.item("named snapshots", placement.view(0).await?.snapshots.len());
+        let preview = effect.into_iter().fold(preview, |preview, effect| preview.item("replication", effect));
         if let Some(answer) = args.consent.confirm(&preview, json)? {
             return Ok(answer);
         }
@@ -37,7 +41,16 @@ pub(super) async fn run(args: &RewoundArgs) -> Result<Answer, Failure> {
     let request = ChangeRecoveryRequest { step: Step::Begin.into(), fence, id_count: 0, rewound: true };
     send(request).await.map_err(|failure| failure.after_change("run the command again"))?;
     let remedy = "the history has begun; if this cluster is a standby, run `nokv replication run`";
-    args.cluster.site()?.mark_again().await.map_err(|error| Failure::from(error).after_change(remedy))?;
+    site.mark_again().await.map_err(|error| Failure::from(error).after_change(remedy))?;
     let text = "a new history has begun; change feeds and named snapshots are invalidated".to_owned();
-    Ok(said(json, text, &json!({ "rewound": true })))
+    let text = text + &effect.map(|effect| format!("\n{effect}")).unwrap_or_default();
+    Ok(said(json, text, &json!({ "rewound": true, "replication": effect })))
+}
+
+fn effect_on_replication(role: Role) -> Option<&'static str> {
+    match role {
+        Role::None => None,
+        Role::Primary => Some("the standby stops following and confirming commits; promote it, or overwrite it"),
+        Role::Standby => Some("this standby cannot be read or promoted until its primary is copied again"),
+    }
 }

@@ -5,6 +5,8 @@ use nokv_engine::Engine;
 use nokv_proto::pdpb::pd_server::Pd;
 use nokv_proto::pdpb::*;
 use nokv_proto::schedulerpb::scheduler_server::Scheduler;
+use nokv_raftstore::StoreId;
+use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::heartbeats::Answers;
@@ -13,6 +15,10 @@ use crate::service::ScopeSource;
 
 /// The header by which a store sends the number that its directory keeps.
 pub const DIRECTORY_HEADER: &str = "nokv-directory";
+/// In `PutStore`: the receipt on the store's disk. In the response: its next one, or 0 if it has shown a higher one.
+pub(crate) const RECEIPT_HEADER: &str = "nokv-receipt";
+/// The store has had that response, so its disk is an old copy.
+pub(crate) const OLD_DISK_HEADER: &str = "nokv-old-disk";
 
 /// Placement under PD's name.
 #[derive(Clone, Debug)]
@@ -43,9 +49,33 @@ impl<E: Engine> SchedulerService<E> {
 
 type Answered<T> = Result<Response<T>, Status>;
 
-fn directory<T>(request: &Request<T>) -> u64 {
-    let text = request.metadata().get(DIRECTORY_HEADER).and_then(|value| value.to_str().ok());
-    text.and_then(|text| text.parse().ok()).unwrap_or(0)
+/// The number in the header `name`.
+pub(crate) fn number_in(headers: &MetadataMap, name: &str) -> Option<u64> {
+    headers.get(name)?.to_str().ok()?.parse().ok()
+}
+
+/// `PutStore`, with NoKV's headers.
+async fn register<E: Engine>(
+    placement: &Placement<E>,
+    request: Request<PutStoreRequest>,
+) -> Answered<PutStoreResponse> {
+    let (headers, _, request) = request.into_parts();
+    let store = StoreId(request.store.as_ref().map_or(0, |store| store.id));
+    let response = placement.put_store(request, number_in(&headers, DIRECTORY_HEADER).unwrap_or(0)).await?;
+    let is_accepted = response.header.as_ref().is_some_and(|header| header.error.is_none());
+    let mut response = Response::new(response);
+    if let Some(kept) = number_in(&headers, RECEIPT_HEADER).filter(|_| is_accepted) {
+        let is_old = headers.contains_key(OLD_DISK_HEADER);
+        let next = placement.with_state(move |state, batch| {
+            if is_old {
+                state.note_old_disk(store, kept, batch);
+            }
+            state.show_receipt(store, kept, batch)
+        });
+        let next = next.await?.unwrap_or(0);
+        response.metadata_mut().insert(RECEIPT_HEADER, next.into());
+    }
+    Ok(response)
 }
 
 /// One of the two services: the calls that both have, and what is its own.
@@ -68,8 +98,7 @@ macro_rules! service {
             }
 
             async fn put_store(&self, request: Request<PutStoreRequest>) -> Answered<PutStoreResponse> {
-                let directory = directory(&request);
-                self.0.put_store(request.into_inner(), directory).await.map(Response::new)
+                register(&self.0, request).await
             }
 
             async fn put_cluster_config(

@@ -271,6 +271,7 @@ impl Startup {
         let executor = Executor::new(raftstore.clone(), options.executor, command_failure(&self.on_fatal))
             .with_read_pool(ReadPool::start(self.extra.read_threads).map_err(NodeError::Threads)?)
             .with_writes_per_key_max(self.extra.writes_per_key_max)
+            .with_histories(link.is_some())
             .with_later_commits(self.extra.later_commits && link.is_none());
         let connect = |oracle| store_client::connect(options, (raftstore, &member.disk.book), oracle, link);
         let executor = member.oracle.clone().map(connect).into_iter().fold(executor, Executor::with_client);

@@ -4,7 +4,7 @@
 use std::io::Read as _;
 use std::process::Stdio;
 
-use nokv_client::{ChangeEvent, Changes, ScanRange};
+use nokv_client::{ChangeEvent, Changes, ErrorCode, ScanRange};
 
 use super::clusters::{Cluster, does, json, refuses, spawn};
 use crate::harness::{nokv, until_async};
@@ -164,4 +164,36 @@ async fn a_position_survives_a_switchover_and_a_failover_unless_it_is_in_the_los
     does(&east.command("get a --at kept"));
     does(&east.with(&west, "rejoin --accept-loss --no-save"));
     assert_eq!(json(&west.command("snapshot list"))[0]["invalidated_by"], "rejoin");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_transaction_outlives_a_crash_but_conflicts_with_a_loss() {
+    let mut cluster = Cluster::start(&[]);
+    let client = cluster.client.clone();
+    cluster.copy_disk("node", "copy");
+    client.put("read", "lost").await.unwrap();
+    let mut open = Vec::new();
+    for (key, begun) in
+        [("a", client.begin_pessimistic().await), ("b", client.begin().await), ("c", client.begin().await)]
+    {
+        let mut transaction = begun.unwrap();
+        let value = transaction.get("read").await.unwrap().unwrap();
+        transaction.put(key, value).unwrap();
+        open.push(transaction);
+    }
+    let read_at = client.timestamp().await.unwrap();
+    cluster.restart_from("node");
+    open.pop().unwrap().commit().await.unwrap();
+
+    cluster.restart_from("copy");
+    does(&cluster.command("recover rewound"));
+    // Stores check only transactions that are older than a second.
+    let is_old = async || cluster.client.timestamp().await.unwrap() > read_at.later(3_000);
+    until_async("the transactions are old", is_old).await;
+    assert_eq!(client.get("read").await, Ok(None));
+    for transaction in open {
+        assert_eq!(transaction.commit().await.map_err(|it| it.code()), Err(ErrorCode::Aborted));
+    }
+    cluster.client.put("new", "1").await.unwrap();
+    assert_eq!(cluster.keys().await, ["new"]);
 }

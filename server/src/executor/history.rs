@@ -1,14 +1,70 @@
-//! Requests that name a history of the cluster, because their keys contain an id that was looked up in it.
+//! Requests from another history of the cluster: those that name one, because their keys contain an id that was looked
+//! up in it, and those of transactions that began before a loss of data.
 //! A store learns the current history with every timestamp, so it asks placement only when it has a reason to doubt.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use nokv_engine::Engine;
+use nokv_percolator::Timestamp;
+use nokv_proto::version::Feature;
+use nokv_raftstore::RegionError;
 use nokv_transport::RegionId;
 
-use super::Executor;
+use super::max_ts_sync::Leadership;
+use super::{Executor, WriteCommand};
+
+/// A recovery or an exchange of disks takes longer, so a younger transaction costs no request to placement.
+const LOSS_TAKES_MS: u64 = 1_000;
+const LINEAGE_WAIT_MAX: Duration = Duration::from_millis(500);
 
 impl<E: Engine> Executor<E> {
+    /// Whether it refuses transactions that began before a loss. It needs a client with placement for that.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_histories(self, has_placement: bool) -> Self {
+        Self { lineage: has_placement.then(Arc::default), ..self }
+    }
+
+    /// The start of the transaction for which `command` changes keys, if data may have been lost since.
+    pub(super) fn doubtful_start(&self, region: RegionId, command: &impl WriteCommand) -> Option<Timestamp> {
+        let start_ts = command.locks_for().filter(|it| self.lineage.is_some() && !it.is_counter())?;
+        let is_doubtful = self.max_ts_sync.clock().now().is_none_or(|now| now > start_ts.later(LOSS_TAKES_MS))
+            && command.changed_keys().next().is_some()
+            && self.raftstore.cluster_version().get().enables(Feature::Histories)
+            && self.raftstore.standby_mark(region).is_open();
+        is_doubtful.then_some(start_ts)
+    }
+
+    /// The first timestamp of a history that may lack what was read at `start_ts`.
+    ///
+    /// While placement is down, only a region that this store has led since then is known to have lost nothing.
+    pub(super) async fn loss_after(
+        &self,
+        region: RegionId,
+        start_ts: Timestamp,
+    ) -> Result<Option<Timestamp>, RegionError> {
+        let (Some(known), Some(client)) = (&self.lineage, self.client()) else { return Ok(None) };
+        let sync = &self.max_ts_sync;
+        let unknown = || {
+            let reason = "placement is unavailable, and the transaction may precede a recovery".to_owned();
+            RegionError::ServerIsBusy { reason, backoff_ms: 100 }
+        };
+        if sync.timestamp().await.is_none() {
+            let is_unbroken = |it: Leadership| sync.drawn(it).is_some_and(|drawn| drawn.timestamp <= start_ts);
+            if !Leadership::here(&self.raftstore, region).is_some_and(is_unbroken) {
+                return Err(unknown());
+            }
+        } else if sync.history() != known.lock().current() {
+            let lineage = client.with_deadline(LINEAGE_WAIT_MAX).lineage().await.map_err(|_| unknown())?;
+            *known.lock() = lineage;
+        }
+        let lineage = known.lock();
+        let loss = lineage.histories.iter().find(|it| it.branch_ts < start_ts.0 && start_ts.0 < it.begin_ts);
+        Ok(loss.map(|it| Timestamp(it.begin_ts)))
+    }
+
     /// Whether `history` is 0, or is known to be the current one.
     ///
     /// Another cluster's data arrives only under a new standby mark, and another disk only with a new process. Neither

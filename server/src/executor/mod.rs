@@ -44,7 +44,7 @@
 //! | `range_failpoints.rs` | mistakes in deleting them, for tests |
 //! | `coverage.rs` | names of the branches that regression tests must reach |
 //! | `marks.rs` | writes that raise the history number, and the steps of a restore |
-//! | `restored_keys.rs` | write conflicts with a restore |
+//! | `restored_keys.rs` | write conflicts with a restore or a loss of data |
 //! | `standby.rs`, `standby_steps.rs` | what a standby refuses, and where it reads; the steps of a replicator |
 //! | `raw.rs`, `raw_batch.rs`, `raw_cas.rs` | raw keys: one or a range, many at once, compare-and-swap |
 //! | `raw_checksum.rs` | a number for a range of them |
@@ -248,6 +248,8 @@ pub struct Executor<E: Engine> {
     max_ts_sync: Arc<MaxTsSync>,
     read_timestamps: Arc<ReadTimestamps>,
     client: Option<Client>,
+    /// As it was last read; `None` without placement.
+    lineage: Option<Arc<parking_lot::Mutex<nokv_proto::history::Lineage>>>,
     allows_later_commits: bool,
     lock_waits: Arc<LockWaits>,
     budget: Arc<Budget>,
@@ -280,6 +282,7 @@ impl<E: Engine> Executor<E> {
             max_ts_sync: Arc::new(MaxTsSync::new(None)),
             read_timestamps: Arc::new(ReadTimestamps::new(options.latch_slots)),
             client: None,
+            lineage: None,
             allows_later_commits: false,
             lock_waits: Arc::default(),
             budget,
@@ -404,6 +407,7 @@ impl<E: Engine> Clone for Executor<E> {
             max_ts_sync: self.max_ts_sync.clone(),
             read_timestamps: self.read_timestamps.clone(),
             client: self.client.clone(),
+            lineage: self.lineage.clone(),
             allows_later_commits: self.allows_later_commits,
             lock_waits: self.lock_waits.clone(),
             budget: self.budget.clone(),

@@ -1,7 +1,7 @@
 //! Write conflicts with a restore. Restored keys keep their commit timestamps, so their versions show none.
 //!
 //! The restore counts as a commit at the history number of its range. Later range deletions raise that number too,
-//! which costs a transaction at most a needless retry.
+//! which costs a transaction at most a needless retry. A loss of data counts as a commit of all keys.
 
 use bytes::Bytes;
 use nokv_engine::{Engine, KeyRange};
@@ -18,9 +18,15 @@ use super::max_ts_sync::Drawn;
 pub struct RestoredKeys {
     start_ts: Timestamp,
     spans: Vec<Span>,
+    lost_at: Option<Timestamp>,
 }
 
 impl RestoredKeys {
+    /// All keys, even those that the transaction has locked later.
+    pub(super) fn after_loss(start_ts: Timestamp, lost_at: Timestamp) -> Box<Self> {
+        Box::new(Self { start_ts, spans: Vec::new(), lost_at: Some(lost_at) })
+    }
+
     /// The conflict on the first of `keys` that was restored after the timestamp as of which the transaction knows it.
     pub(super) fn conflict<'k>(
         &self,
@@ -30,7 +36,8 @@ impl RestoredKeys {
     ) -> Result<Option<KeyError>> {
         for (key, known) in keys {
             let is_later = |span: &&Span| span.history > known.0 && span.range().contains(key.as_encoded());
-            let Some(at) = self.spans.iter().find(is_later).map(|span| Timestamp(span.history)) else { continue };
+            let restored_at = self.spans.iter().find(is_later).map(|span| Timestamp(span.history));
+            let Some(at) = self.lost_at.or(restored_at) else { continue };
             return Ok(Some(KeyError::WriteConflict {
                 start_ts: self.start_ts,
                 conflict_start_ts: at,
@@ -65,6 +72,7 @@ impl<E: Engine> Executor<E> {
             return Ok(None);
         }
         let record = view.marks_record()?;
-        Ok((record.finished != 0).then(|| Box::new(RestoredKeys { start_ts, spans: record.spans(KeyRange::ALL) })))
+        let restored = || Box::new(RestoredKeys { start_ts, spans: record.spans(KeyRange::ALL), lost_at: None });
+        Ok((record.finished != 0).then(restored))
     }
 }

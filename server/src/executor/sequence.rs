@@ -96,10 +96,16 @@ impl<E: Engine> Authorized<'_, E> {
     ) -> Result<S::Reply, ExecuteError> {
         self.admit_write(context, encoded(steps.command()), steps.command().adds_data())?;
         let charge = self.charge(steps.command().bytes())?;
+        let mut lost = None;
+        if let Some(start_ts) = self.doubtful_start(context.region_id, steps.command()) {
+            let at = self.loss_after(context.region_id, start_ts).boxed().await?;
+            lost = at.map(|at| RestoredKeys::after_loss(start_ts, at));
+        }
         let command = steps.command();
         let pass = self.pass_ranges(context.region_id, |range| encoded(command).any(|key| range.contains(key))).await?;
         let mut latches = Some(self.latch(encoded(steps.command())).await?);
-        let basis = self.basis(context, steps).await?;
+        let mut basis = self.basis(context, steps).await?;
+        basis.restored = lost.or(basis.restored);
         let mark = self.raftstore.standby_mark(context.region_id);
         check_write(&mark, steps.command().locks_for())?;
         self.note_writes(context, KeyKind::Transactional, steps.command().changed_keys().map(Key::as_encoded));

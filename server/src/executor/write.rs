@@ -226,10 +226,10 @@ impl WriteCommand for Prewrite {
     }
 
     fn refuse_restored(&self, restored: &RestoredKeys) -> nokv_percolator::Result<Option<Self::Reply>> {
-        let keys = self.mutations.iter().filter_map(|mutation| match mutation.guard {
-            KeyGuard::Prewrite => Some((&mutation.key, self.start_ts)),
-            KeyGuard::PessimisticLock => Some((&mutation.key, self.start_ts.max(self.for_update_ts))),
-            KeyGuard::OtherKey => None,
+        let keys = self.mutations.iter().map(|mutation| match mutation.guard {
+            KeyGuard::Prewrite => (&mutation.key, self.start_ts),
+            KeyGuard::PessimisticLock => (&mutation.key, self.start_ts.max(self.for_update_ts)),
+            KeyGuard::OtherKey => (&mutation.key, Timestamp::MAX),
         });
         let conflict = restored.conflict(keys, &self.primary, ConflictReason::Optimistic)?;
         Ok(conflict.map(|error| PrewriteReply { errors: vec![error], ..PrewriteReply::default() }))

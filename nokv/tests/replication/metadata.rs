@@ -83,7 +83,7 @@ fn a_switchover_names_what_it_shares_and_a_rejoin_saves_what_it_drops() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_promotion_does_not_succeed_while_a_store_lacks_the_permissions() {
+async fn a_promotion_or_a_revocation_does_not_succeed_while_a_store_lacks_the_permissions() {
     let (east, west) = (Cluster::start(&[]), Cluster::start(&[]));
     does(&east.command("user create ann"));
     spawn(&east.with(&west, "start")).prints("streaming:");
@@ -99,6 +99,10 @@ async fn a_promotion_does_not_succeed_while_a_store_lacks_the_permissions() {
     })
     .await;
     west.client.put("k", "v").await.unwrap();
+    let (code, _, error) = west.node.run(&["user", "drop", "ann", "--timeout", "2"]);
+    // On a slow machine the store counts as disconnected by now.
+    let expected = if code == 3 { "may still be accepted" } else { "store 9 is not up" };
+    assert!(error.contains(expected), "{code}: {error}");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! was read is refused if somebody else changed something meanwhile, and then made anew.
 
 use nokv_access::{Caller, ROOT, Rules};
-use nokv_client::{Client, Following, Options, Timestamp};
+use nokv_client::{Client, Options, Timestamp};
 use nokv_placement::state::State;
 use nokv_proto::accesspb::access_change::Change;
 use nokv_proto::accesspb::{AccessChange, AccessTable, Role, Token, User};
@@ -10,10 +10,11 @@ use nokv_proto::errors::{self, ErrorCode};
 use nokv_proto::nokvpb::placement_client::PlacementClient;
 use nokv_proto::nokvpb::{ChangeAccessRequest, GetAccessRequest, GetAccessResponse, WhoAmIRequest};
 use nokv_proto::view::StoreCondition::{Disconnected, Down, Removing, Tombstone};
+use serde_json::Value;
 use tonic::{Code, Status};
 
-use crate::cli::cluster::placement_calls::PlacementCalls;
-use crate::cli::exit::Failure;
+use crate::cli::cluster::placement_calls::{PlacementCalls, said};
+use crate::cli::exit::{Answer, Failure};
 use crate::cli::find_args::NO_PLACEMENT;
 
 /// Maximum size of a response: placement keeps a table of less.
@@ -35,15 +36,25 @@ impl PlacementCalls {
         })
     }
 
-    /// Waits until all nodes that are up know the last change, or for as long as they take to learn one.
-    pub(crate) async fn followed(&self) -> Result<(), Failure> {
-        let following = Following::default();
-        while !following.is_over(self.access().await?).await {}
-        Ok(())
+    /// The answer to a revocation that is made and described by `text`, once the stores enforce it.
+    pub(crate) async fn revoked(&self, json: bool, text: String, value: &Value) -> Result<Answer, Failure> {
+        let note = match self.followed().await {
+            Ok(away) => away.join("; "),
+            // The caller has revoked its own credentials.
+            Err(failure) if failure.reason == Some("not_permitted") => {
+                "check that all stores know it with `nokv auth status`".to_owned()
+            }
+            Err(failure) => {
+                let text = format!("{text}, but may still be accepted: {}", failure.text);
+                return Err(Failure { text, ..failure }.after_change("check the stores with `nokv auth status`"));
+            }
+        };
+        let answer = said(json, text, value);
+        Ok(if note.is_empty() { answer } else { answer.with_note(note) })
     }
 
-    /// Fails unless every store that is up reports the current table in time. Returns the others that may lack it.
-    pub(crate) async fn require_followed(&self) -> Result<Vec<u64>, Failure> {
+    /// Fails unless every store that is up reports the current table in time. Returns a note for each other one.
+    pub(crate) async fn followed(&self) -> Result<Vec<String>, Failure> {
         loop {
             let GetAccessResponse { revision, followers, .. } = self.access().await?;
             // A new leader lists only the stores that have asked it.
@@ -53,7 +64,8 @@ impl PlacementCalls {
             let (up, away): (Vec<_>, Vec<_>) = stores
                 .filter(|(id, condition)| known_by(*id) < revision && *condition != Tombstone)
                 .partition(|(_, condition)| !matches!(condition, Disconnected | Down | Removing));
-            let Some((late, _)) = up.first() else { return Ok(away.into_iter().map(|(id, _)| id).collect()) };
+            let note = |(id, _)| format!("store {id} is not up, and may still accept revoked tokens");
+            let Some((late, _)) = up.first() else { return Ok(away.into_iter().map(note).collect()) };
             if self.pause(&Status::unavailable("")).await.is_err() {
                 return Err(Failure::error(format!("store {late} has not confirmed the current permissions")));
             }

@@ -11,7 +11,6 @@ use serde_json::{Value, json};
 
 use super::access_calls::{token, user};
 use crate::auth_text::TokenText;
-use crate::cli::cluster::placement_calls::said;
 use crate::cli::connect::block_on;
 use crate::cli::exit::{Answer, Failure};
 use crate::cli::moment::parse_age;
@@ -105,9 +104,9 @@ async fn create(args: &CreateArgs) -> Result<Answer, Failure> {
         Ok(Some(Change::NewToken(new.clone())))
     };
     placement.edit_access(edit).await?;
-    // Until then they would refuse it, and whoever shows it would give up.
-    placement.followed().await?;
     let table = placement.access_table().await?;
+    // Until then they would refuse it. It is shown only now, so a failure must not take it away.
+    let _ = placement.followed().await;
     let TokenText { expires, .. } = TokenText::of(token(&table, &name)?);
     if args.cluster.output.json {
         let value = json!({ "name": name, "user": args.user, "expires": expires, "token": text });
@@ -136,8 +135,6 @@ async fn revoke(args: &RevokeArgs) -> Result<Answer, Failure> {
     let edit = |_: &_| Ok(Some(Change::RevokeToken(args.name.clone())));
     let placement = args.cluster.placement()?;
     placement.edit_access(edit).await?;
-    // Until then they would serve it.
-    placement.followed().await?;
     let text = format!("token {} revoked", args.name);
-    Ok(said(args.cluster.output.json, text, &json!({ "name": args.name, "revoked": true })))
+    placement.revoked(args.cluster.output.json, text, &json!({ "name": args.name, "revoked": true })).await
 }

@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 
 use super::access_calls::user;
 use crate::auth_text::UserText;
-use crate::cli::cluster::placement_calls::said;
 use crate::cli::connect::block_on;
 use crate::cli::exit::{Answer, Failure};
 use crate::cli::region::args::ClusterArgs;
@@ -166,10 +165,8 @@ async fn remove(args: &NameArgs) -> Result<Answer, Failure> {
     let edit = |_: &_| Ok(Some(Change::DropUser(args.name.clone())));
     let placement = args.cluster.placement()?;
     placement.edit_access(edit).await?;
-    // Until then they would serve it. Who has dropped itself may not ask any more.
-    let _ = placement.followed().await;
     let text = format!("user {} dropped, with all tokens", args.name);
-    Ok(said(args.cluster.output.json, text, &json!({ "name": args.name, "dropped": true })))
+    placement.revoked(args.cluster.output.json, text, &json!({ "name": args.name, "dropped": true })).await
 }
 
 fn shown(user: &User, json: bool) -> Answer {

@@ -155,12 +155,12 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<Answer, Failure> {
     let value =
         json!({ "primary": new, "complete_up_to": complete, "fenced": promoted.fence.is_ok(), "drill": args.drill });
     // A revocation may have just arrived.
-    let away = async { args.cluster.placement()?.require_followed().await }.await.map_err(|failure| {
+    let away = async { args.cluster.placement()?.followed().await }.await.map_err(|failure| {
         Failure { text: format!("{text}, but may still accept revoked tokens: {}; {note}", failure.text), ..failure }
             .after_change("check the stores with `nokv auth status`, and run the command again")
     })?;
     let mut notes = vec![note, "commits wait for no standby now".into(), RAW_KEYS_STAY.into()];
-    notes.extend(away.iter().map(|id| format!("store {id} is not up, and may still accept revoked tokens")));
+    notes.extend(away);
     Ok(with_notes(said(json, text, &value), &notes))
 }
 

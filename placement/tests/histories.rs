@@ -230,8 +230,10 @@ fn a_history_ends_when_a_majority_has_lost_the_same_period() {
             cluster.state.note_old_disk(StoreId(id), kept, &mut cluster.disk);
             disks[id as usize - 1] = kept;
         }
+        cluster.elect(disks.iter().sum());
         let has_ended = cluster.state.lineage().generation() != generation;
         assert_eq!((has_ended, report(&mut cluster, 4)), (ends, ends), "{rewound:?}");
     }
+    cluster.elect(77);
     assert!(!report(&mut cluster, 3));
 }

@@ -39,6 +39,17 @@ impl Cluster {
         self.client = self.node.client();
     }
 
+    /// Restarts the node with the store in the directory `name`, and with the placement in `node`.
+    pub fn restart_store_from(&mut self, name: &str) {
+        self.node.stop();
+        let [node, copy] = ["node", name].map(|name| self.data.path().join(name));
+        std::fs::remove_dir_all(copy.join("placement")).unwrap();
+        for name in ["placement", "SYNCED.placement"] {
+            std::fs::rename(node.join(name), copy.join(name)).unwrap();
+        }
+        self.restart_from(name);
+    }
+
     /// The words of a command for this cluster.
     pub fn command(&self, command: &str) -> String {
         format!("{command} --addr {} --timeout 60", self.node.address)

@@ -126,3 +126,19 @@ async fn a_feed_does_not_deliver_a_lost_change_from_its_buffer() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_store_whose_disk_precedes_the_fence_is_fenced_until_that_is_lifted() {
+    let [mut east, west] = pair();
+    spawn(&east.with(&west, "start")).prints("streaming:");
+    east.copy_disk("node", "old");
+    assert_eq!(json(&west.command("replication promote --accept-loss"))["fenced"], true);
+    east.restart_store_from("old");
+    for _ in 0..2 {
+        assert_eq!(east.client.put("k", "v").await.unwrap_err().code(), ErrorCode::ReadOnly);
+        assert_eq!(east.client.raw_put("raw", "v").await.unwrap_err().code(), ErrorCode::ReadOnly);
+        east.restart_from("old");
+    }
+    does(&east.command("replication stop"));
+    east.client.put("k", "v").await.unwrap();
+}

@@ -114,14 +114,8 @@ async fn a_store_on_an_old_disk_ends_the_history_of_a_current_placement() {
     cluster.client.put("z", "lost").await.unwrap();
     cluster.split("m");
     assert!(!is_told(&cluster), "a crash loses nothing");
-    cluster.node.stop();
-    let [node, copy] = ["node", "copy"].map(|name| cluster.data.path().join(name));
-    std::fs::remove_dir_all(copy.join("placement")).unwrap();
-    for name in ["placement", "SYNCED.placement"] {
-        std::fs::rename(node.join(name), copy.join(name)).unwrap();
-    }
 
-    cluster.restart_from("copy");
+    cluster.restart_store_from("copy");
     cluster.node.logs("older copy of its disk");
     // Placement has to forget the split.
     assert_eq!(cluster.keys().await, ["a"]);

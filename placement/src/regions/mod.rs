@@ -85,6 +85,10 @@ impl RegionMap {
         self.doubted = self.by_id.keys().copied().collect();
     }
 
+    pub(crate) fn has_doubts(&self) -> bool {
+        !self.doubted.is_empty()
+    }
+
     fn insert(&mut self, id: RegionId, info: RegionInfo) {
         self.count(&info, true);
         self.by_start.insert(info.region.start_key.clone(), id);

@@ -34,6 +34,9 @@ pub(super) struct HistoryRecord {
     /// The history in which this cluster last chose the id of a keyspace; 0 if it never has.
     #[prost(fixed64, tag = "4")]
     keyspace_history: u64,
+    /// Some region has not been reported since stores returned from old disks.
+    #[prost(bool, tag = "5")]
+    pub(super) doubts_regions: bool,
     /// The raft term of the last leader that has begun or continued a history; 0 if it is unknown.
     #[prost(uint64, tag = "9")]
     term: u64,

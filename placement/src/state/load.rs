@@ -45,6 +45,9 @@ impl State {
             read.ok_or_else(|| LoadError::Unreadable { key: key.to_vec() })?;
             cursor.next()?;
         }
+        if state.history.doubts_regions {
+            state.regions.doubt_all();
+        }
         Ok(state)
     }
 

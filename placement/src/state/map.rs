@@ -22,6 +22,7 @@ impl State {
         let highest = report.region.peers.iter().map(|peer| peer.id).max().unwrap_or(0).max(id.0);
         let taken = self.regions.take_in(report, now_ms)?;
         self.reserve_id(highest, batch)?;
+        self.store_doubts(batch);
         let mut records = Records(batch);
         taken.removed.iter().for_each(|gone| records.no_region(*gone));
         if taken.description

@@ -1,9 +1,12 @@
 //! Stores that return from old disks. Each keeps a receipt on its disk and shows it, so a copy has a lower one.
 //! A commit is on a majority, so a history ends when a majority of a region's voters have lost the same period.
+//! A standby can be copied again, so there one voter is enough.
 
 use nokv_engine::WriteBatch;
 use nokv_proto::history::Cause;
+use nokv_proto::nokvpb::replication_record::{Phase, Role};
 use nokv_raftstore::StoreId;
+use nokv_raftstore::marks::StandbyState;
 use prost::Message;
 
 use super::State;
@@ -41,13 +44,26 @@ impl State {
             return;
         }
         self.put_receipts(store, StoreReceipts { shown: kept, lost: lost.max(shown) }, batch);
+        let is_standby = self.replication.role() == Role::Standby;
         let has_lost = |region: &RegionInfo| {
+            // Only the end of each store's losses is stored, so one that began later counts too.
             let rewound = region.voters().filter(|peer| self.receipts_of(StoreId(peer.store_id)).lost > kept);
-            region.voters().any(|peer| peer.store_id == store.0) && 2 * rewound.count() > region.voters().count()
+            region.voters().any(|peer| peer.store_id == store.0)
+                && (is_standby || 2 * rewound.count() > region.voters().count())
         };
         if self.regions.iter().any(has_lost) {
             self.begin_after_rewind(batch);
         }
+    }
+
+    /// The epoch and the state of the mark that closes this cluster's regions, if `store` may have lost it.
+    pub fn mark_for_old_disk(&self, store: StoreId) -> Option<(u64, StandbyState)> {
+        let state = match (self.replication.role(), self.replication.phase()) {
+            (Role::Standby, _) => StandbyState::Standby,
+            (_, Phase::Draining) => StandbyState::Draining,
+            _ => return None,
+        };
+        (self.receipts_of(store).lost != 0).then_some((self.replication.epoch, state))
     }
 
     /// Begins the history of a cluster whose regions may have gone back.
@@ -55,6 +71,15 @@ impl State {
         self.begin_history(Cause::Recovery, 0, batch);
         self.recover_replication(batch);
         self.regions.doubt_all();
+        self.store_doubts(batch);
+    }
+
+    /// Lets the next leader know whether regions are yet to be reported after a rewind.
+    pub(super) fn store_doubts(&mut self, batch: &mut WriteBatch) {
+        if self.history.doubts_regions != self.regions.has_doubts() {
+            self.history.doubts_regions = self.regions.has_doubts();
+            Records(batch).history(&self.history);
+        }
     }
 
     fn receipts_of(&self, store: StoreId) -> StoreReceipts {

@@ -50,7 +50,7 @@ impl<E: Engine> Executor<E> {
             false => Some(self.latch_range(region_id, lower.clone(), upper.clone()).await?),
         };
         let view = self.view(context, first).await?;
-        self.check_writable(context)?;
+        self.check_writable(context).await?;
         if let RangeKind::Raw(space) = kind {
             space.check(&view.region)?;
         }

@@ -6,25 +6,28 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use nokv_engine::Engine;
+use nokv_engine::{Engine, failpoint};
 use nokv_percolator::Timestamp;
 use nokv_proto::version::Feature;
 use nokv_raftstore::RegionError;
 use nokv_transport::RegionId;
 
+use super::disk_check::DiskCheck;
 use super::max_ts_sync::Leadership;
 use super::{Executor, WriteCommand};
+use crate::failpoints::COMMIT_ACROSS_LOSS;
 
 /// A recovery or an exchange of disks takes longer, so a younger transaction costs no request to placement.
 const LOSS_TAKES_MS: u64 = 1_000;
 const LINEAGE_WAIT_MAX: Duration = Duration::from_millis(500);
 
 impl<E: Engine> Executor<E> {
-    /// Whether it refuses transactions that began before a loss. It needs a client with placement for that.
+    /// Whether it refuses transactions that began before a loss. It needs a client with placement for that, and
+    /// the tasks of [`Assembly`](crate::node::Assembly).
     #[doc(hidden)]
     #[must_use]
     pub fn with_histories(self, has_placement: bool) -> Self {
-        Self { lineage: has_placement.then(Arc::default), ..self }
+        Self { lineage: has_placement.then(Arc::default), disk_check: Arc::new(DiskCheck::new(has_placement)), ..self }
     }
 
     /// The start of the transaction for which `command` changes keys, if data may have been lost since.
@@ -34,7 +37,7 @@ impl<E: Engine> Executor<E> {
             && command.changed_keys().next().is_some()
             && self.raftstore.cluster_version().get().enables(Feature::Histories)
             && self.raftstore.standby_mark(region).is_open();
-        is_doubtful.then_some(start_ts)
+        (is_doubtful && !failpoint::is_on(COMMIT_ACROSS_LOSS)).then_some(start_ts)
     }
 
     /// The first timestamp of a history that may lack what was read at `start_ts`.
@@ -51,7 +54,10 @@ impl<E: Engine> Executor<E> {
             let reason = "placement is unavailable, and the transaction may precede a recovery".to_owned();
             RegionError::ServerIsBusy { reason, backoff_ms: 100 }
         };
-        if sync.timestamp().await.is_none() {
+        // Before the lineage is read, since the check may begin a history.
+        let disk = self.disk_check.verdict().await.ok_or_else(unknown)?;
+        let now = sync.timestamp().await;
+        if now.is_none() {
             let is_unbroken = |it: Leadership| sync.drawn(it).is_some_and(|drawn| drawn.timestamp <= start_ts);
             if !Leadership::here(&self.raftstore, region).is_some_and(is_unbroken) {
                 return Err(unknown());
@@ -61,8 +67,14 @@ impl<E: Engine> Executor<E> {
             *known.lock() = lineage;
         }
         let lineage = known.lock();
+        // Unlike a resolved timestamp in `Lineage::check`, a start timestamp was itself allocated.
         let loss = lineage.histories.iter().find(|it| it.branch_ts < start_ts.0 && start_ts.0 < it.begin_ts);
-        Ok(loss.map(|it| Timestamp(it.begin_ts)))
+        // Placement may not yet have heard of the other old disks.
+        let own_loss = disk.old_at.zip(now).map(|(at, now)| {
+            let ago_ms = u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
+            Timestamp::compose(now.physical_ms().saturating_sub(ago_ms), 0)
+        });
+        Ok(loss.map(|it| Timestamp(it.begin_ts)).or(own_loss.filter(|at| start_ts < *at)))
     }
 
     /// Whether `history` is 0, or is known to be the current one.

@@ -44,6 +44,7 @@
 //! | `range_failpoints.rs` | mistakes in deleting them, for tests |
 //! | `coverage.rs` | names of the branches that regression tests must reach |
 //! | `marks.rs` | writes that raise the history number, and the steps of a restore |
+//! | `disk_check.rs` | whether the disk is an old copy |
 //! | `restored_keys.rs` | write conflicts with a restore or a loss of data |
 //! | `standby.rs`, `standby_steps.rs` | what a standby refuses, and where it reads; the steps of a replicator |
 //! | `raw.rs`, `raw_batch.rs`, `raw_cas.rs` | raw keys: one or a range, many at once, compare-and-swap |
@@ -81,6 +82,7 @@ pub mod coverage;
 mod deadlocks;
 mod delete_range;
 mod destroy_range;
+pub(crate) mod disk_check;
 mod erasure;
 mod error;
 mod export;
@@ -250,6 +252,7 @@ pub struct Executor<E: Engine> {
     client: Option<Client>,
     /// As it was last read; `None` without placement.
     lineage: Option<Arc<parking_lot::Mutex<nokv_proto::history::Lineage>>>,
+    pub(crate) disk_check: Arc<disk_check::DiskCheck>,
     allows_later_commits: bool,
     lock_waits: Arc<LockWaits>,
     budget: Arc<Budget>,
@@ -283,6 +286,7 @@ impl<E: Engine> Executor<E> {
             read_timestamps: Arc::new(ReadTimestamps::new(options.latch_slots)),
             client: None,
             lineage: None,
+            disk_check: Arc::new(disk_check::DiskCheck::new(false)),
             allows_later_commits: false,
             lock_waits: Arc::default(),
             budget,
@@ -408,6 +412,7 @@ impl<E: Engine> Clone for Executor<E> {
             read_timestamps: self.read_timestamps.clone(),
             client: self.client.clone(),
             lineage: self.lineage.clone(),
+            disk_check: self.disk_check.clone(),
             allows_later_commits: self.allows_later_commits,
             lock_waits: self.lock_waits.clone(),
             budget: self.budget.clone(),

@@ -122,7 +122,7 @@ impl<E: Engine> Executor<E> {
     ) -> Result<(), ExecuteError> {
         let keys = || writes.iter().map(|write| write.key);
         let mut admitted = self.admit_write(context, keys(), writes.iter().any(|write| write.value.is_some()))?;
-        self.check_writable(context)?;
+        self.check_writable(context).await?;
         let mut order = None;
         if space == RawSpace::Encoded {
             // No removal of ended keys that was decided before may come behind these.

@@ -26,7 +26,7 @@ impl<E: Engine> Executor<E> {
     ) -> Result<(bool, Option<Bytes>), ExecuteError> {
         let key = write.key;
         self.admit_write(context, [key], write.value.is_some())?;
-        self.check_writable(context)?;
+        self.check_writable(context).await?;
         let pass = self.pass_ranges(context.region_id, |range| range.contains(key)).await?;
         let latches = self.latch(once(key)).await?;
         let order = if space == RawSpace::Encoded { Some(self.raw_order(context).await?) } else { None };

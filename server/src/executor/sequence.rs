@@ -13,7 +13,7 @@ use super::max_ts_sync::{Drawn, Leadership};
 use super::pending_view::PendingView;
 use super::pending_writes::Predecessors;
 use super::restored_keys::RestoredKeys;
-use super::standby::{check_effects, check_write, pass_mark};
+use super::standby::{check_write, pass_mark};
 use super::{Authorized, ExecuteError, Executor, WriteCommand};
 use crate::statistics::KeyKind;
 
@@ -96,6 +96,7 @@ impl<E: Engine> Authorized<'_, E> {
     ) -> Result<S::Reply, ExecuteError> {
         self.admit_write(context, encoded(steps.command()), steps.command().adds_data())?;
         let charge = self.charge(steps.command().bytes())?;
+        self.disk_check.verdict().await;
         let mut lost = None;
         if let Some(start_ts) = self.doubtful_start(context.region_id, steps.command()) {
             let at = self.loss_after(context.region_id, start_ts).boxed().await?;
@@ -129,7 +130,7 @@ impl<E: Engine> Authorized<'_, E> {
             }
             return Ok(reply);
         }
-        check_effects(&mark, steps.command().locks_for())?;
+        self.check_effects(&mark, steps.command().locks_for())?;
         self.limit_writes(KeyKind::Transactional, steps.command().changed_keys().map(Key::as_encoded))?;
         let shown = steps.command().keys().filter(|_| !failpoint::is_on(RELEASE_LATCHES_EARLY));
         let place = self.pending_writes.enter(shown, &batch, leadership, &pending).holding(pass);

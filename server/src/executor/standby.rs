@@ -36,6 +36,11 @@ impl Standby {
     }
 }
 
+fn not_caught_up() -> RegionError {
+    let reason = "this standby has not caught up with its primary yet, or placement is unavailable".to_owned();
+    RegionError::ServerIsBusy { reason, backoff_ms: 100 }
+}
+
 fn limits_reads(mark: &StandbyMark) -> bool {
     mark.state == StandbyState::Standby && !failpoint::is_on(STANDBY_READS_ABOVE_RESOLVED)
 }
@@ -51,12 +56,6 @@ pub(super) fn check_write(mark: &StandbyMark, locks_for: Option<Timestamp>) -> R
         return Err(RegionError::read_only(BEGAN_ON_STANDBY));
     }
     Ok(())
-}
-
-/// Checks the same command once it is known to write. So during a drain, a repeated prewrite still learns that its
-/// first attempt has taken effect.
-pub(super) fn check_effects(mark: &StandbyMark, locks_for: Option<Timestamp>) -> Result<(), RegionError> {
-    locks_for.map_or(Ok(()), |_| check_open(mark))
 }
 
 fn check_open(mark: &StandbyMark) -> Result<(), RegionError> {
@@ -77,9 +76,20 @@ pub(super) fn pass_mark(mark: &StandbyMark, mut proposal: Proposal) -> Proposal 
 }
 
 impl<E: Engine> Executor<E> {
+    /// Checks a command of [`check_write`] again once it is known to write. So during a drain, a repeated prewrite
+    /// still learns that its first attempt has taken effect.
+    pub(super) fn check_effects(&self, mark: &StandbyMark, locks_for: Option<Timestamp>) -> Result<(), RegionError> {
+        locks_for.map_or(Ok(()), |_| self.check_still_open(mark))
+    }
+
+    fn check_still_open(&self, mark: &StandbyMark) -> Result<(), RegionError> {
+        check_open(&StandbyMark { state: self.disk_check.lost_state(mark).unwrap_or(mark.state), ..*mark })
+    }
+
     /// Refuses a write outside of transactions, unless the region is open.
-    pub(super) fn check_writable(&self, context: &RequestContext) -> Result<(), RegionError> {
-        check_open(&self.raftstore.standby_mark(context.region_id))
+    pub(super) async fn check_writable(&self, context: &RequestContext) -> Result<(), RegionError> {
+        self.disk_check.verdict().await;
+        self.check_still_open(&self.raftstore.standby_mark(context.region_id))
     }
 
     /// Refuses a read of raw keys on a standby.
@@ -97,7 +107,11 @@ impl<E: Engine> Executor<E> {
         context: &RequestContext,
         read: &ReadPoint,
     ) -> Result<Reply<Option<Box<ReadPoint>>>, RegionError> {
+        let is_checked = self.disk_check.verdict().await.is_some();
         let mark = self.raftstore.standby_mark(context.region_id);
+        if limits_reads(&mark) && !is_checked || self.disk_check.lost_state(&mark) == Some(StandbyState::Standby) {
+            return Err(not_caught_up());
+        }
         if !limits_reads(&mark) {
             return Ok(self.check_given_out(read.version).await.map(|()| None));
         }
@@ -108,8 +122,7 @@ impl<E: Engine> Executor<E> {
         let epoch = mark.epoch.max(self.standby.resolved.lock().0);
         // In a box, so that every other read pays nothing for it.
         let Some(newest) = Box::pin(self.max_ts_sync.timestamp()).await else {
-            let reason = "this standby has not caught up with its primary yet, or placement is unavailable".to_owned();
-            return Err(RegionError::ServerIsBusy { reason, backoff_ms: 100 });
+            return Err(not_caught_up());
         };
         let mut resolved = self.standby.resolved.lock();
         *resolved = (*resolved).max((epoch, newest));

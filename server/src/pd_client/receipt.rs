@@ -2,7 +2,7 @@
 //! It only rises, and is synced before placement sees it, so no crash leaves a lower one than placement knows.
 
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use nokv_client::PlacementLeader;
@@ -10,13 +10,16 @@ use nokv_engine::{Cf, Engine, WriteBatch};
 use nokv_proto::pdpb::{PutStoreRequest, RequestHeader};
 use nokv_proto::version::Feature;
 use nokv_raftstore::Raftstore;
+use nokv_raftstore::marks::StandbyState;
 use slog::{Logger, warn};
 use tokio::sync::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 
 use super::reporter::{StoreSelf, TIMEOUT, late};
-use crate::placement::{DIRECTORY_HEADER, OLD_DISK_HEADER, RECEIPT_HEADER, number_in};
+use crate::executor::disk_check::{DiskCheck, DiskVerdict};
+use crate::placement::{DIRECTORY_HEADER, DRAINING_HEADER, OLD_DISK_HEADER, RECEIPT_HEADER, STANDBY_HEADER, number_in};
 
 /// Its key in [`Cf::Raft`]. The value is a u64le.
 const KEY: [u8; 1] = [0x1a];
@@ -29,11 +32,14 @@ pub(super) struct Receipt<E: Engine> {
     log: Logger,
     /// What is synced, once it has been read. Locked while it is shown or written.
     kept: Arc<Mutex<Option<u64>>>,
+    /// When the disk was found to be old. Placement says so only until the store has reported it.
+    old_at: OnceLock<Instant>,
+    check: Arc<DiskCheck>,
 }
 
 impl<E: Engine> Receipt<E> {
-    pub(super) fn new(me: StoreSelf<E>, raftstore: Raftstore<E>, log: Logger) -> Self {
-        Self { me, raftstore, log, kept: Arc::default() }
+    pub(super) fn new(me: StoreSelf<E>, raftstore: Raftstore<E>, check: Arc<DiskCheck>, log: Logger) -> Self {
+        Self { me, raftstore, log, kept: Arc::default(), old_at: OnceLock::new(), check }
     }
 
     /// Renews it now, and after entries were applied. A failure is retried; the heartbeats notice a lost leader.
@@ -53,11 +59,17 @@ impl<E: Engine> Receipt<E> {
         let mut kept = self.kept.clone().lock_owned().await;
         let old = kept.map_or_else(|| self.read(), Ok)?;
         *kept = Some(old);
-        let mut next = self.show(leader, old, false).await?;
-        if next == Some(0) {
+        let mut headers = self.show(leader, old, false).await?;
+        if number_in(&headers, RECEIPT_HEADER) == Some(0) {
             warn!(self.log, "this store was started from an older copy of its disk");
-            next = self.show(leader, old, true).await?;
+            self.old_at.get_or_init(Instant::now);
+            headers = self.show(leader, old, true).await?;
         }
+        let mut states =
+            [(STANDBY_HEADER, StandbyState::Standby), (DRAINING_HEADER, StandbyState::Draining)].into_iter();
+        let closed = states.find_map(|(name, state)| Some((number_in(&headers, name)?, state)));
+        self.check.conclude(DiskVerdict { old_at: self.old_at.get().copied(), closed });
+        let next = number_in(&headers, RECEIPT_HEADER);
         let may_write =
             self.raftstore.cluster_version().get().enables(Feature::Histories) && !self.raftstore.is_disk_low();
         let Some(next) = next.filter(|next| may_write && *next > old) else { return Ok(()) };
@@ -77,8 +89,8 @@ impl<E: Engine> Receipt<E> {
         <[u8; 8]>::try_from(bytes.as_ref()).map(u64::from_le_bytes).map_err(internal)
     }
 
-    /// Returns the [`RECEIPT_HEADER`] of the response; a leader of release 0.3 sends none.
-    async fn show(&self, leader: &PlacementLeader, kept: u64, is_old: bool) -> Result<Option<u64>, Status> {
+    /// Returns the headers of the response; a leader of release 0.3 sends no [`RECEIPT_HEADER`].
+    async fn show(&self, leader: &PlacementLeader, kept: u64, is_old: bool) -> Result<MetadataMap, Status> {
         let ident = self.me.handshake.ident();
         let header = Some(RequestHeader { cluster_id: ident.cluster, sender_id: self.me.store.id, ..leader.header() });
         let mut request = Request::new(PutStoreRequest { header, store: Some(self.me.store.clone()) });
@@ -88,7 +100,9 @@ impl<E: Engine> Receipt<E> {
             request.metadata_mut().insert(OLD_DISK_HEADER, 1_u64.into());
         }
         let response = timeout(TIMEOUT, leader.client().put_store(request)).await.map_err(late)??;
-        Ok(number_in(response.metadata(), RECEIPT_HEADER))
+        let (headers, response, _) = response.into_parts();
+        let refusal = response.header.and_then(|header| header.error);
+        refusal.map_or(Ok(headers), |error| Err(Status::failed_precondition(error.message)))
     }
 
     /// False until the store has registered: a second process with a copy of the directory never does.

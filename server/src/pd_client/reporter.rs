@@ -43,6 +43,7 @@ use super::step_runner::StepRunner;
 use super::version::VersionWriter;
 use crate::admin::{AdminError, PartEnded, RegionAdmin, StoreHandshake};
 use crate::disk_space::disk_space;
+use crate::executor::disk_check::DiskCheck;
 use crate::placement::{DIRECTORY_HEADER, PLACEMENT_REGION, Placement};
 use crate::stall_watch::StallWatch;
 
@@ -151,7 +152,7 @@ impl<E: Engine> Reporter<E> {
     /// A reporter of this store, to whoever `link` finds.
     pub fn new(me: StoreSelf<E>, admin: RegionAdmin<E>, book: AddressBook, link: PlacementLink, log: Logger) -> Self {
         Self {
-            receipt: Arc::new(Receipt::new(me.clone(), admin.raftstore().clone(), log.clone())),
+            receipt: Arc::new(Receipt::new(me.clone(), admin.raftstore().clone(), Arc::default(), log.clone())),
             me,
             admin,
             book,
@@ -169,6 +170,12 @@ impl<E: Engine> Reporter<E> {
     #[must_use]
     pub fn beside(self, hosted: Option<Placement<E>>) -> Self {
         Self { hosted, ..self }
+    }
+
+    /// Tells `check` whether the disk is an old copy.
+    pub(crate) fn concluding(self, check: Arc<DiskCheck>) -> Self {
+        let receipt = Receipt::new(self.me.clone(), self.admin.raftstore().clone(), check, self.log.clone());
+        Self { receipt: Arc::new(receipt), ..self }
     }
 
     pub(crate) fn on(self, machine: Box<dyn StoreMachine<E>>) -> Self {

@@ -6,6 +6,7 @@ use nokv_proto::pdpb::pd_server::Pd;
 use nokv_proto::pdpb::*;
 use nokv_proto::schedulerpb::scheduler_server::Scheduler;
 use nokv_raftstore::StoreId;
+use nokv_raftstore::marks::StandbyState;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -19,6 +20,9 @@ pub const DIRECTORY_HEADER: &str = "nokv-directory";
 pub(crate) const RECEIPT_HEADER: &str = "nokv-receipt";
 /// The store has had that response, so its disk is an old copy.
 pub(crate) const OLD_DISK_HEADER: &str = "nokv-old-disk";
+/// For a store that has had an old disk: the epoch in which the cluster is a standby, or is fenced or draining.
+pub(crate) const STANDBY_HEADER: &str = "nokv-standby-epoch";
+pub(crate) const DRAINING_HEADER: &str = "nokv-draining-epoch";
 
 /// Placement under PD's name.
 #[derive(Clone, Debug)]
@@ -70,10 +74,14 @@ async fn register<E: Engine>(
             if is_old {
                 state.note_old_disk(store, kept, batch);
             }
-            state.show_receipt(store, kept, batch)
+            (state.show_receipt(store, kept, batch), state.mark_for_old_disk(store))
         });
-        let next = next.await?.unwrap_or(0);
-        response.metadata_mut().insert(RECEIPT_HEADER, next.into());
+        let (next, mark) = next.await?;
+        response.metadata_mut().insert(RECEIPT_HEADER, next.unwrap_or(0).into());
+        if let Some((epoch, state)) = mark {
+            let name = if state == StandbyState::Standby { STANDBY_HEADER } else { DRAINING_HEADER };
+            response.metadata_mut().insert(name, epoch.into());
+        }
     }
     Ok(response)
 }

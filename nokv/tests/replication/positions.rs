@@ -176,6 +176,8 @@ async fn a_transaction_outlives_a_crash_but_conflicts_with_a_loss() {
         open.push(transaction);
     }
     let read_at = client.timestamp().await.unwrap();
+    // A write of placement shows that they did not begin just after a copy of the disk.
+    does(&cluster.command("snapshot create later"));
     cluster.restart_from("node");
     open.pop().unwrap().commit().await.unwrap();
 

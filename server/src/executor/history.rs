@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use nokv_engine::{Engine, failpoint};
 use nokv_percolator::Timestamp;
+use nokv_proto::history::{Cause, History};
 use nokv_proto::version::Feature;
 use nokv_raftstore::RegionError;
 use nokv_transport::RegionId;
@@ -20,6 +21,11 @@ use crate::failpoints::COMMIT_ACROSS_LOSS;
 /// A recovery or an exchange of disks takes longer, so a younger transaction costs no request to placement.
 const LOSS_TAKES_MS: u64 = 1_000;
 const LINEAGE_WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// The timestamp bound in a copy of a running cluster is ahead of its data; the counter of receipts is not.
+fn kept_up_to(history: &History) -> u64 {
+    if history.cause() == Cause::Election { history.branch_ts.min(history.receipts) } else { history.branch_ts }
+}
 
 impl<E: Engine> Executor<E> {
     /// Whether it refuses transactions that began before a loss. It needs a client with placement for that, and
@@ -68,7 +74,7 @@ impl<E: Engine> Executor<E> {
         }
         let lineage = known.lock();
         // Unlike a resolved timestamp in `Lineage::check`, a start timestamp was itself allocated.
-        let loss = lineage.histories.iter().find(|it| it.branch_ts < start_ts.0 && start_ts.0 < it.begin_ts);
+        let loss = lineage.histories.iter().find(|it| kept_up_to(it) < start_ts.0 && start_ts.0 < it.begin_ts);
         // Placement may not yet have heard of the other old disks.
         let own_loss = disk.old_at.zip(now).map(|(at, now)| {
             let ago_ms = u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);

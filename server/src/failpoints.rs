@@ -1,7 +1,7 @@
 //! Mistakes after a loss of data, for the simulator to find.
 //! They are switched on by `nokv_engine::failpoint`, and compiled in only with its feature.
 
+pub use nokv_client::failpoints::COMMIT_ACROSS_LOSS;
+
 /// A store serves before it knows whether its disk is an old copy.
 pub const SERVE_BEFORE_RECEIPT: &str = "histories: serve before the receipt is checked";
-/// A transaction that has read lost data can commit.
-pub const COMMIT_ACROSS_LOSS: &str = "histories: commit across a loss";

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use nokv_percolator::{OwnWrites, Timestamp};
+use nokv_percolator::{OwnWrites, Timestamp, failpoint};
+use nokv_proto::history::Position;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -18,13 +19,16 @@ use super::mutation::{Mutation, Write};
 use super::read_set::ReadSet;
 use super::two_phase::Begun;
 use crate::client::Client;
-use crate::error::{InvalidInput, Result};
+use crate::error::{AbortReason, Error, InvalidInput, Result};
+use crate::failpoints::COMMIT_ACROSS_LOSS;
 use crate::read::get::Versioned;
 use crate::refusal::Refusal;
 use crate::space::Space;
 
 /// Age up to which a transaction's [`Transaction::floor`] is used.
 const FLOOR_AGE_MAX: Duration = Duration::from_secs(1);
+/// Age from which a transaction asks for the current history before it commits.
+const HISTORY_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// A transaction. Under snapshot isolation, the default, it reads what was committed before it began, and its own
 /// writes. It commits only if no other transaction has since committed a key that it writes or locks.
@@ -36,6 +40,8 @@ const FLOOR_AGE_MAX: Duration = Duration::from_secs(1);
 pub struct Transaction {
     pub(crate) client: Client,
     start_ts: Timestamp,
+    /// The history of `start_ts`, or 0.
+    history: u64,
     began: Instant,
     /// Lower bound of its commit timestamp, if it needs no later one.
     floor: Option<Timestamp>,
@@ -82,6 +88,7 @@ impl Client {
         Transaction {
             client: self.clone(),
             start_ts,
+            history: self.inner.oracle.history(),
             began,
             floor: None,
             writes: BTreeMap::new(),
@@ -224,18 +231,37 @@ impl Transaction {
     /// transaction has read more than can be validated.
     pub async fn commit(self) -> Result<Timestamp> {
         let Some(primary) = self.primary() else { return Ok(self.start_ts) };
-        if self.spaces.values().all(|space| space.is_trusted(&self.client)) {
+        let is_in_doubt = self.history != 0 && (self.has_left_history() || self.began.elapsed() > HISTORY_AGE_MAX);
+        if !is_in_doubt && self.spaces.values().all(|space| space.is_trusted(&self.client)) {
             return self.commit_with(primary).await;
         }
-        // Looking a space up waits for the cluster, so it belongs to the task that outlives a dropped future.
+        // These checks wait for the cluster, so they belong to the task that outlives a dropped future.
         let (client, start_ts) = (self.client.clone(), self.start_ts);
         let work = async move {
             for space in self.spaces.values() {
                 space.check_with(&self.client).await?;
             }
+            if is_in_doubt {
+                self.check_history(&primary).await?;
+            }
             self.commit_with(primary).await
         };
         client.to_its_end(start_ts, work.boxed()).await
+    }
+
+    fn has_left_history(&self) -> bool {
+        self.client.inner.oracle.history() != self.history && !failpoint::is_on(COMMIT_ACROSS_LOSS)
+    }
+
+    /// Conflicts with a loss of data. Stores judge by the start timestamp alone, which a cluster on old disks may have
+    /// allocated again.
+    async fn check_history(&self, primary: &Bytes) -> Result<()> {
+        let (start_ts, now) = (self.start_ts, self.client.timestamp().await?);
+        let position = Position { history: self.history, timestamp: start_ts.0 };
+        if self.has_left_history() && self.client.lineage().await?.check(position).is_err() {
+            return Err(Error::Aborted { start_ts, reason: AbortReason::Conflict { key: primary.clone(), by: now } });
+        }
+        Ok(())
     }
 
     /// Does not wait before the commit has a task of its own.

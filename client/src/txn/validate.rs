@@ -34,6 +34,8 @@ use crate::routing::spread::{Batch, Located, OnError, Step};
 pub mod failpoints {
     /// A change feed resumes in any history, and in a space that was created again.
     pub const FEED_IGNORES_HISTORY: &str = "client: a feed ignores histories";
+    /// Of consecutive updates of one subscription, only one is delivered.
+    pub const FEED_MERGES_UPDATES: &str = "client: a feed merges updates";
     /// Only single keys are validated.
     pub const SKIP_RANGE_VALIDATION: &str = "validation: skip ranges";
     /// Validation reads the newest versions, which does not raise `max_ts`.
@@ -42,6 +44,8 @@ pub mod failpoints {
     pub const VALIDATE_ONCE: &str = "validation: only once";
     /// Cached ids and times outlive the history of the cluster.
     pub const KEEP_IDS_ACROSS_HISTORIES: &str = "keep ids across histories";
+    /// A transaction that has read lost data can commit.
+    pub const COMMIT_ACROSS_LOSS: &str = "histories: commit across a loss";
     /// A new id follows the counter, whatever the cluster has lost.
     pub const TRUST_ID_COUNTER: &str = "trust the id counter";
 }

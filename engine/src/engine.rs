@@ -6,7 +6,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
-use crate::{CacheView, Cf, Importer, ReadCache, Result, WriteBatch};
+use crate::{CacheView, Cf, Importer, ReadCache, Result, SummaryView, WriteBatch};
 
 /// One node's ordered, durable key-value store. Cheap to clone: clones share the same store.
 pub trait Engine: Clone + Debug + Send + Sync + 'static {
@@ -135,6 +135,11 @@ pub trait ReadView: Debug + Send + Sync + 'static {
     /// [`Cf::Write`] and [`Cf::Default`].
     fn cache(&self) -> Option<CacheView<'_>> {
         None
+    }
+
+    /// The engine's range summaries, for this view. They may be passed on like [`ReadView::cache`].
+    fn summaries(&self) -> Option<SummaryView<'_>> {
+        self.cache().map(CacheView::summaries)
     }
 }
 

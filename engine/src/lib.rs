@@ -23,6 +23,7 @@
 //! | `engine.rs` | the traits [`Engine`], [`ReadView`], [`Cursor`], and [`KeyRange`] |
 //! | `import.rs` | the trait [`Importer`]: data that comes in bulk |
 //! | `read_cache/` | [`ReadCache`]: newest versions, and the gaps that scans skip |
+//! | `summaries/` | [`SkippingCursor`]: reading only the ranges that have changes or garbage |
 //! | `prefix.rs` | the user key at the head of a record's key |
 //! | `raft_log.rs` | the trait [`RaftLog`] |
 //! | `shared_raft_log.rs`, `separate_raft_log.rs` | the log in the data engine, and in one of its own |
@@ -76,6 +77,7 @@ mod separate_raft_log;
 mod shared_raft_log;
 mod shown_key;
 mod steps;
+mod summaries;
 mod watermark;
 
 #[doc(hidden)]
@@ -104,6 +106,7 @@ pub use separate_raft_log::SeparateRaftLog;
 pub use shared_raft_log::SharedRaftLog;
 pub use shown_key::{KeysInTexts, ShownKey, as_key, for_log, without_keys, without_marks};
 pub use steps::steps;
+pub use summaries::{Run, SkippingCursor, SummaryView, Wanted, recode_summaries, summarize};
 pub use watermark::{decode as decode_watermark, encode as encode_watermark};
 
 #[cfg(feature = "rocksdb")]

@@ -123,10 +123,24 @@ pub fn spaces(input: &[u8]) {
     if let Ok(dropped) = Dropped::decode(&dropped.key(), &input) {
         assert_eq!(dropped.record(), input);
     }
+    if let Some(section) = nokv_spaces::Section::decode(dropped.space, &input) {
+        assert_eq!(section.record(dropped.space), input);
+    }
+    if let Some(slices) = section().decode_slices(dropped.space, &input) {
+        assert_eq!(nokv_spaces::Section::slices_record(dropped.space, &slices), input);
+    }
+    let _ = (nokv_spaces::Section::space_of(&input), Space::containing(&input));
     if let Ok(mut search) = nokv_spaces::IdSearch::after(None) {
         search.pass_record(&input, &input);
     }
     let _ = (Directory::next_id(Some(&input)), Dropped::decode(&input, &dropped.record()));
+}
+
+/// A section that covers space 1.
+fn section() -> nokv_spaces::Section {
+    let (start, end) = Space::new(SpaceId(1)).prefix_range(&[]);
+    let whole = nokv_spaces::Slice { end, tally: Default::default() };
+    nokv_spaces::Section { generation: 1, since: Default::default(), start, whole }
 }
 
 /// Examples of [`spaces`].
@@ -142,6 +156,8 @@ pub fn space_examples() -> Vec<Vec<u8>> {
         two_way::Receipt { histories: vec![Default::default()], ..Default::default() }.encode(),
         two_way::Stamp::default().encode(1),
         Directory::record(SpaceId(7)),
+        section().record(Space::new(SpaceId(1))),
+        nokv_spaces::Section::slices_record(Space::new(SpaceId(1)), &[section().whole]),
         dropped.key(),
         dropped.record(),
     ];
@@ -169,6 +185,10 @@ pub fn write_batch_examples() -> Vec<Vec<u8>> {
 
 /// Records of replication beside the data.
 pub fn store_records(input: &[u8]) {
+    if let Some(again) = nokv_engine::recode_summaries(input, usize::MAX) {
+        assert_eq!(again, input);
+        assert!(nokv_engine::recode_summaries(input, 0).is_some());
+    }
     if let Some(marks) = decode_watermark(input) {
         assert_eq!(encode_watermark(&marks), input);
     }
@@ -204,7 +224,8 @@ pub fn store_record_examples() -> Vec<Vec<u8>> {
     let encoded = records.map(|liveness| RegionRecord { liveness, region: region() }.encode());
     let retirement = Retirement { stage: Stage::Released, peer_floor: PeerId(70) }.encode();
     let others = [apply.encode().to_vec(), retirement, encode_hard_state(&initial_hard_state()).to_vec()];
-    encoded.into_iter().chain(others).chain([encode_watermark(&[900, 5, 629, 7])]).collect()
+    let summaries = [[0; 4].as_slice(), &[1; 32], b"\0\0\0\x01k", &[2; 32]].concat();
+    encoded.into_iter().chain(others).chain([encode_watermark(&[900, 5, 629, 7]), summaries]).collect()
 }
 
 /// A region's marks, and the log entries that change them: whatever an entry makes of the marks can be stored.

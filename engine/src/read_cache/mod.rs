@@ -8,6 +8,7 @@
 //!
 //! A view therefore shows every write up to its `applied`, and none after its `announced`. Each fact in
 //! the cache holds from some write on; an announcement corrects or removes the facts that the write would make false.
+//! Announcements are passed on to the range summaries (`../summaries/`).
 //!
 //! | file | what |
 //! | --- | --- |
@@ -26,6 +27,7 @@ mod gaps;
 mod newest;
 mod record;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
@@ -37,7 +39,9 @@ use self::newest::NewestVersions;
 pub use self::newest::{Change, Lookup};
 use self::record::Written;
 pub use self::record::is_change;
+pub(crate) use self::record::{between_keys, is_put};
 use crate::failpoint::{self, KEEP_CACHE_AT_RANGE_CHANGE};
+use crate::summaries::{Summaries, SummaryView};
 use crate::{Cf, KeyRange, Result, WriteBatch, WriteOp};
 
 /// Sizes of a [`ReadCache`].
@@ -80,13 +84,14 @@ pub struct ReadCache {
     applied: AtomicU64,
     newest: NewestVersions,
     gaps: Mutex<Gaps>,
+    pub(crate) summaries: Arc<Summaries>,
 }
 
 /// The writes that a view shows: all up to `applied`, and none after `announced`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Moment {
-    applied: u64,
-    announced: u64,
+    pub(crate) applied: u64,
+    pub(crate) announced: u64,
 }
 
 /// A [`ReadCache`] as one read view may use it. Keys are encoded keys, without a timestamp.
@@ -103,7 +108,7 @@ impl Default for ReadCache {
 }
 
 impl ReadCache {
-    /// An empty cache, whose hashes of keys depend on `seed`.
+    /// An empty cache, whose hashes of keys depend on `seed`. Summaries get the sizes of gaps.
     pub(crate) fn new(options: ReadCacheOptions, seed: u64) -> Self {
         Self {
             gap_steps_min: AtomicU64::new(options.gap_steps_min),
@@ -111,6 +116,7 @@ impl ReadCache {
             applied: AtomicU64::new(0),
             newest: NewestVersions::new(options.newest_bytes, seed),
             gaps: Mutex::new(Gaps::new(options.gaps_bytes, options.gap_steps_min)),
+            summaries: Arc::new(Summaries::new(options.gap_steps_min, options.gaps_bytes)),
         }
     }
 
@@ -157,7 +163,10 @@ impl ReadCache {
         let number = self.begin_write();
         for op in batch.ops().flatten() {
             match op {
-                WriteOp::Put { cf: Cf::Write, key, value } => self.announce(key, Some(value), number),
+                WriteOp::Put { cf: Cf::Write, key, value } => {
+                    self.summaries.announce(key, number);
+                    self.announce(key, Some(value), number);
+                }
                 WriteOp::Delete { cf: Cf::Write, key } => self.announce(key, None, number),
                 WriteOp::Put { cf: Cf::Default, key, .. } | WriteOp::Delete { cf: Cf::Default, key } => {
                     self.newest.announce_large_value(key, number);
@@ -205,6 +214,7 @@ impl ReadCache {
     }
 
     fn announce_range(&self, range: KeyRange<'_>, number: u64) {
+        self.summaries.announce_range(range, number);
         if !failpoint::is_on(KEEP_CACHE_AT_RANGE_CHANGE) {
             self.newest.forget_all(number);
             self.gaps.lock().announce_range(range, number);
@@ -212,7 +222,11 @@ impl ReadCache {
     }
 }
 
-impl CacheView<'_> {
+impl<'c> CacheView<'c> {
+    pub(crate) fn summaries(self) -> SummaryView<'c> {
+        SummaryView { summaries: &self.cache.summaries, moment: self.moment }
+    }
+
     /// The put or deletion of `key` that a reader at `version` sees.
     pub fn look_up(&self, key: &[u8], version: u64) -> Lookup {
         self.cache.newest.look_up(key, version, self.moment.applied)

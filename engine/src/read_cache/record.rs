@@ -3,6 +3,8 @@
 
 use crate::prefix;
 
+/// First byte of a put.
+const HEAD_OF_PUT: u8 = 0x11;
 /// First byte of a lock record, and of a rollback mark.
 const HEADS_OF_NO_CHANGE: [u8; 2] = [0x13, 0x14];
 /// What follows an encoded key at the first position behind its versions.
@@ -11,6 +13,11 @@ const BEHIND_VERSIONS: &[u8] = b"\xff\xff\xff\xff\xff\xff\xff\xff\0";
 /// False for a lock record or a rollback mark. What is unknown counts as a change, so that its reader meets it.
 pub fn is_change(record: &[u8]) -> bool {
     !record.first().is_some_and(|head| HEADS_OF_NO_CHANGE.contains(head))
+}
+
+/// True for a put.
+pub(crate) fn is_put(record: &[u8]) -> bool {
+    record.first() == Some(&HEAD_OF_PUT)
 }
 
 /// A record that is written or removed.
@@ -32,7 +39,7 @@ impl<'b> Written<'b> {
 }
 
 /// `position` if it is not among the versions of a key, else the first position behind them.
-pub(super) fn between_keys(position: &[u8]) -> Vec<u8> {
+pub(crate) fn between_keys(position: &[u8]) -> Vec<u8> {
     match prefix::split(position) {
         Some(key) if key != position => [key, BEHIND_VERSIONS].concat().max(position.to_vec()),
         _ => position.to_vec(),

@@ -41,6 +41,7 @@ impl RocksEngine {
         let synced = self.shared.bring_last().and_then(|()| self.shared.sync_wal_on_close());
         self.shared.db.cancel_all_background_work(true);
         self.shared.reclaimer.stop();
+        *self.shared.saver.lock() = None;
         synced
     }
 }

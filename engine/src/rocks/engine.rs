@@ -14,6 +14,7 @@ use super::families;
 use super::flusher::Flusher;
 use super::options::RocksOptions;
 use super::reclaimer::Reclaimer;
+use super::summary_file::Saver;
 use super::view::RocksView;
 use super::write_back::{Published, Waiting, WriteBackBuffer};
 use crate::failure::Failure;
@@ -32,6 +33,8 @@ pub(super) struct Shared {
     pub(super) db: Arc<DB>,
     pub(super) flusher: Flusher,
     pub(super) reclaimer: Reclaimer,
+    /// `None` unless the database is open for a node.
+    pub(super) saver: Mutex<Option<Saver>>,
     pub(super) failure: Failure,
     /// Lock of the writer, so that there is one write at a time.
     pub(super) writer: Mutex<Writer>,

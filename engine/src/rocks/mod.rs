@@ -27,6 +27,7 @@
 //! | `flusher.rs` | flushing on a thread of its own |
 //! | `compact.rs`, `tables.rs` | manual compaction; where it is worth it |
 //! | `reclaimer.rs` | returning the space of deleted data while the store is idle |
+//! | `summary_file.rs` | saving and loading the range summaries |
 //! | `checkpoint.rs` | a copy as of one moment |
 //! | `close.rs` | flushing, closing |
 
@@ -50,6 +51,7 @@ mod reclaimer;
 mod salvage;
 mod short_disk;
 mod statistics;
+mod summary_file;
 mod synced;
 mod table_writer;
 mod tables;

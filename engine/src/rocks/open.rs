@@ -19,7 +19,7 @@ use super::flusher::Flusher;
 use super::inspect::Inspection;
 use super::options::RocksOptions;
 use super::short_disk::{options_without_room, sync_logs};
-use super::{families, import};
+use super::{families, import, summary_file};
 use crate::failure::Failure;
 use crate::marker::{self, Lock};
 use crate::watermark::{Location, Marks, Watermark};
@@ -69,7 +69,13 @@ impl RocksEngine {
         options: &RocksOptions,
         check: impl FnOnce(Option<&Self>) -> std::result::Result<T, E>,
     ) -> std::result::Result<(Self, T), E> {
-        Self::open_one(&Location::of(directory.as_ref())?, options, &FOR_NODES, |_, engine| check(engine))
+        let location = Location::of(directory.as_ref())?;
+        let (engine, (checked, saved)) = Self::open_one(&location, options, &FOR_NODES, |_, engine| {
+            check(engine).map(|checked| (checked, engine.and_then(|engine| engine.shared.saved_summaries())))
+        })?;
+        let started = engine.shared.keep_summaries(saved);
+        started.map_err(|error| location.refuse(format!("failed to start a thread: {error}")))?;
+        Ok((engine, checked))
     }
 
     /// As [`RocksEngine::open`], for a database in a subdirectory of another one. The parent directory records how much
@@ -217,10 +223,13 @@ impl RocksEngine {
             if access == Access::Read { Watermark::default() } else { Watermark::open(&location.watermark, marks) };
         let newest_bytes = options.block_cache_bytes / READ_CACHE_SHARE;
         let read_cache = ReadCacheOptions { newest_bytes, ..ReadCacheOptions::default() };
+        let mut read_cache = ReadCache::new(read_cache, RandomState::new().hash_one(0));
+        read_cache.summaries = Arc::new(summary_file::new_summaries(options));
         let shared = Shared {
             db,
             flusher,
             reclaimer: Default::default(),
+            saver: Mutex::default(),
             failure: Failure::default(),
             writer: Mutex::default(),
             published: RwLock::default(),
@@ -229,7 +238,7 @@ impl RocksEngine {
             options: options.clone(),
             cache,
             cache_counts: Default::default(),
-            read_cache: ReadCache::new(read_cache, RandomState::new().hash_one(0)),
+            read_cache,
             watermark,
             locks: Mutex::new(lock.into_iter().collect()),
         };

@@ -10,7 +10,7 @@ use crate::watermark::Marks;
 use crate::{Cf, Error, Result, WriteBatch};
 
 /// The key of [`Cf::Raft`] that is reserved, and never has a value.
-const UNUSED_KEY: [u8; 1] = [0];
+pub(super) const UNUSED_KEY: [u8; 1] = [0];
 
 /// The beginning of a manifest. Manifests are only appended to, and each has a higher number than the one before.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

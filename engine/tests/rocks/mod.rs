@@ -9,5 +9,7 @@ mod figures;
 mod logs;
 mod opening;
 mod reclaiming;
+mod summaries;
+mod summary_file;
 mod survival;
 mod threads;

@@ -2,7 +2,7 @@
 //! Its cursors do not fill the block cache, so the blocks that requests need stay there.
 
 use bytes::Bytes;
-use nokv_engine::{Cf, KeyRange, ReadView, Result};
+use nokv_engine::{Cf, KeyRange, ReadView, Result, SummaryView};
 
 #[derive(Debug)]
 pub(crate) struct Uncached<V>(pub(crate) V);
@@ -16,5 +16,9 @@ impl<V: ReadView> ReadView for Uncached<V> {
 
     fn cursor(&self, cf: Cf, range: KeyRange<'_>) -> Result<Self::Cursor<'_>> {
         self.0.walk(cf, range)
+    }
+
+    fn summaries(&self) -> Option<SummaryView<'_>> {
+        self.0.summaries()
     }
 }

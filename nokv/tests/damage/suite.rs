@@ -53,6 +53,8 @@ fn history() -> (History, Cluster) {
     for step in 0..2 {
         let node = start();
         put(&node, step, &mut all);
+        // A feed makes range summaries.
+        node.ask(&["changes", "--no-follow"]).unwrap();
         node.stop();
     }
     let oldest = Files::read(folder.path());
@@ -170,6 +172,7 @@ fn run_cases(part: Part) {
     for kind in ["*.sst", "*.blob", "*.log", "access", "raft-log/*.raft", "placement/*.sst", "placement/*.log"] {
         assert!(history.killed.of_kind(kind).next().is_some(), "the sample has no {kind}");
     }
+    assert!(history.stopped.of_kind("SUMMARIES").next().is_some());
     let mut cases = history.cases(shorten);
     assert!(!cases.is_empty(), "no case has such a name");
     cases.retain(|case| part_of(&case.file) == part);

@@ -2,7 +2,7 @@
 //! ones. The position of the next step is a value, so that nothing is held in between.
 
 use nokv_engine::failpoint::{self, GC_DELETION_FIRST};
-use nokv_engine::{Cf, Cursor, KeyRange, ReadView, WriteBatch};
+use nokv_engine::{Cf, KeyRange, ReadView, SkippingCursor, Wanted, WriteBatch};
 
 use crate::garbage::{Judge, Verdict};
 use crate::{Error, Key, Outcome, Result, Timestamp, WriteKind, WriteRecord};
@@ -65,21 +65,31 @@ impl GcCommand<'_> {
     /// # Errors
     /// See [`crate::Error`].
     pub fn execute<V: ReadView>(&self, view: &V) -> Result<Outcome<GcReply>> {
+        self.step(SkippingCursor::without_summaries(view, self.unread())?, Timestamp::MAX)
+    }
+
+    /// As [`GcCommand::execute`], but skips the ranges whose summaries show no garbage. The reply says nothing about
+    /// later safe points.
+    ///
+    /// # Errors
+    /// See [`crate::Error`].
+    pub fn execute_skipping<V: ReadView>(&self, view: &V) -> Result<Outcome<GcReply>> {
+        self.step(SkippingCursor::open(view, self.unread(), Wanted::Garbage(self.safe_point.0))?, self.safe_point)
+    }
+
+    fn unread(&self) -> KeyRange<'_> {
+        let next = self.position.0.as_ref().map(|stand| stand.next.as_slice());
+        KeyRange::new(next.unwrap_or_default().max(self.range.start), self.range.end)
+    }
+
+    fn step<V: ReadView>(&self, mut cursor: SkippingCursor<'_, V>, quiet_up_to: Timestamp) -> Result<Outcome<GcReply>> {
         let mut turn = Turn {
             safe_point: self.safe_point,
-            key: None,
+            key: self.position.0.as_ref().and_then(|stand| stand.key.clone()),
             batch: WriteBatch::new(),
-            reply: GcReply { quiet_up_to: Timestamp::MAX, ..GcReply::default() },
+            reply: GcReply { quiet_up_to, ..GcReply::default() },
         };
-        let mut cursor = view.walk(Cf::Write, self.range)?;
-        match &self.position.0 {
-            Some(stand) => {
-                turn.key.clone_from(&stand.key);
-                cursor.seek(&stand.next)?;
-            }
-            None => cursor.seek_to_first()?,
-        }
-        while let (Some(key), Some(record)) = (cursor.key(), cursor.value()) {
+        while let Some((key, record)) = cursor.item() {
             let is_full = turn.batch.encoded_bytes() >= self.batch_bytes_max;
             if is_full || turn.reply.seen >= self.records_max as u64 {
                 let stand = Stand { next: key.to_vec(), key: turn.key.take() };
@@ -87,7 +97,7 @@ impl GcCommand<'_> {
                 return Ok(Outcome { batch: turn.batch, reply: turn.reply });
             }
             turn.record(key, record)?;
-            cursor.next()?;
+            cursor.advance()?;
         }
         turn.leave_key();
         Ok(Outcome { batch: turn.batch, reply: turn.reply })

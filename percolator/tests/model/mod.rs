@@ -9,6 +9,7 @@ mod history_costs;
 mod naive;
 mod read_cache;
 mod shared;
+mod skipping_gc;
 mod stored;
 mod visit;
 

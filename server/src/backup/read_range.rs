@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use nokv_backup::{DataFile, RawDigest, Record, is_before_end};
 use nokv_engine::failpoint::{self, BACK_UP_THROUGH_LOCKS, BACK_UP_WITHOUT_DELETIONS};
-use nokv_engine::{Cf, Cursor, KeyRange, ReadView};
+use nokv_engine::{Cf, Cursor, KeyRange, ReadView, SkippingCursor, Wanted};
 use nokv_percolator::{Key, LargeValues, Lock, LockInfo, Result, Timestamp, WriteKind, WriteRecord};
 use nokv_raftstore::marks::Stage;
 
@@ -65,8 +65,8 @@ impl RangeRead {
         let (Some(known), Some(end)) = (known, found.end.clone()) else { return Ok(Found { raw: None, ..found }) };
         match found.raw {
             Some(digest) if digest == known => {
-                // It reads less, so it gets as far.
-                let file = Self { end, with_raw: false, ..self.clone() }.execute(view)?.file;
+                // Without a limit: it must get as far, even if it can skip less by now.
+                let file = Self { end, with_raw: false, file_bytes: usize::MAX, ..self.clone() }.execute(view)?.file;
                 Ok(Found { file, raw: None, ..found })
             }
             None if known != RawDigest::default() => Ok(Found { raw: Some(RawDigest::default()), ..found }),
@@ -82,20 +82,23 @@ impl RangeRead {
             return Ok(Found { locks, ..Found::default() });
         }
         let (first, last) = (encoded_from(&self.start), encoded_from(&end));
-        let mut writes = with_txn.then(|| open(view, Cf::Write, &first, &last)).transpose()?;
+        let wanted = self.since.map_or(Wanted::All, |since| Wanted::After(since.0));
+        let mut writes =
+            with_txn.then(|| SkippingCursor::open(view, KeyRange::new(&first, &last), wanted)).transpose()?;
         let mut values = LargeValues::new(view, KeyRange::new(&first, &last), false);
         let raw_cursor = |cf| self.with_raw.then(|| open(view, cf, &self.start, &end)).transpose();
         let mut raw = raw_cursor(Cf::Raw)?;
         let mut raw_v2 = raw_cursor(Cf::RawV2)?.filter(|_| self.hidden != Some(Stage::HiddenRaw));
         let (mut found, mut key) = (Found::default(), Vec::new());
         loop {
-            let written = writes.as_ref().and_then(Cursor::key).map(Key::split_ts).transpose()?.map(|(key, _)| key);
+            let versioned = writes.as_ref().and_then(SkippingCursor::item).map(|(key, _)| key);
+            let written = versioned.map(Key::split_ts).transpose()?.map(|(key, _)| key);
             let raw_keys = [&raw, &raw_v2].map(|cursor| cursor.as_ref().and_then(Cursor::key));
             let next = raw_keys.into_iter().chain([written]).flatten().min();
             let Some(next) = next.filter(|next| is_before_end(next, &end)) else {
                 return Ok(Found { end: Some(end), locks, ..found });
             };
-            if found.file.bytes() >= self.file_bytes || found.bytes_read >= READ_FACTOR * self.file_bytes {
+            if found.file.bytes() >= self.file_bytes || found.bytes_read / READ_FACTOR >= self.file_bytes {
                 return Ok(Found { end: Some(Bytes::copy_from_slice(next)), ..found });
             }
             next.clone_into(&mut key);
@@ -136,7 +139,7 @@ impl RangeRead {
     fn read_versions<V: ReadView>(
         &self,
         values: &mut LargeValues<'_, V>,
-        writes: &mut impl Cursor,
+        writes: &mut SkippingCursor<'_, V>,
         key: &[u8],
         found: &mut Found,
     ) -> Result<()> {
@@ -161,7 +164,7 @@ impl RangeRead {
                     found.file.push(&record);
                 }
             }
-            writes.next()?;
+            writes.advance()?;
         }
         Ok(())
     }

@@ -77,7 +77,7 @@ impl<E: Engine> Executor<E> {
                 records_max: turn.records_max,
                 batch_bytes_max: turn.batch_bytes_max,
             };
-            let Outcome { batch, reply } = self.checked(command.execute(&view.view))?;
+            let Outcome { batch, reply } = self.checked(command.execute_skipping(&view.view))?;
             let bytes = batch.encoded_bytes();
             let held = Box::new(self.charge(bytes)?);
             let proposal = Proposal { region_id: turn.region, term: view.term, epoch: view.epoch(), batch, held };

@@ -1,7 +1,8 @@
 //! The start of a stream: the locks of its range, and the commit records above its start, from one view.
-//! Records are read backwards, which is the order of commits within each key.
+//! Records are read backwards, which is the order of commits within each key. Ranges whose summaries show no such
+//! record are skipped.
 
-use nokv_engine::{Cf, Cursor as _, KeyRange, ReadView};
+use nokv_engine::{Cf, Cursor as _, KeyRange, ReadView, Wanted, summarize};
 use nokv_percolator::Key;
 use nokv_proto::nokvpb::feed_event::Kind;
 use nokv_raftstore::marks::{Span, Stage};
@@ -40,19 +41,28 @@ pub(super) async fn send_changes(view: &impl ReadView, span: &Span, outbox: &mut
     if is_hidden {
         return Ok(());
     }
-    let mut records = 0;
-    let mut cursor = view.cursor(Cf::Write, span.range())?;
-    cursor.seek_to_last()?;
-    while let Some((key, record)) = cursor.item() {
-        let is_restored = span.stage == Stage::Restored && Key::split_ts(key)?.1.0 <= span.history;
-        if !is_restored && outbox.add_record(view, key, record)?.is_err() && !is_invalidated {
-            return Err(Status::data_loss("a commit record has no value; run `nokv region check`").into());
+    let mut next = Some(span.range().start.to_vec());
+    while let Some(start) = next {
+        (_, next) = summarize(view, KeyRange::new(&start, span.range().end), STEP_RECORDS as u64)?;
+        if next.is_some() {
+            outbox.next_step().await?;
         }
-        cursor.prev()?;
-        records += 1;
-        if outbox.is_full() || records % STEP_RECORDS == 0 {
-            outbox.flush().await?;
-            tokio::task::yield_now().await;
+    }
+    let runs: Vec<_> = Wanted::After(outbox.resolved().0).runs(view, span.range()).collect();
+    let mut records = 0;
+    for run in runs.into_iter().rev() {
+        let mut cursor = view.cursor(Cf::Write, run.range())?;
+        cursor.seek_to_last()?;
+        while let Some((key, record)) = cursor.item() {
+            let is_restored = span.stage == Stage::Restored && Key::split_ts(key)?.1.0 <= span.history;
+            if !is_restored && outbox.add_record(view, key, record)?.is_err() && !is_invalidated {
+                return Err(Status::data_loss("a commit record has no value; run `nokv region check`").into());
+            }
+            cursor.prev()?;
+            records += 1;
+            if outbox.is_full() || records % STEP_RECORDS == 0 {
+                outbox.next_step().await?;
+            }
         }
     }
     Ok(())

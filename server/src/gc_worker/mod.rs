@@ -2,19 +2,19 @@
 //! a bounded turn at a time, and never for more than a share of the time.
 //!
 //! ```text
-//!   safe point risen? ──► each region led here ──► quiet by what is known? ── yes ──► nothing
+//!   safe point risen? ──► each region led here ──► quiet by its summaries? ── yes ──► nothing
 //!                                                        │ no
 //!                                                        ▼
-//!                         turn: look, propose a batch ──► rest ──► turn … end of the region: what is known of it
+//!                         turn: look, propose a batch ──► rest ──► turn … end of the region
 //! ```
 //!
 //! What goes is replicated as an ordinary write, so that replicas stay equal byte by byte, and any of them can be held
-//! against the others. What is known of a region is in memory only: after a restart, or where a leadership is new, it
-//! is looked through once.
+//! against the others. Turns read only the ranges whose summaries allow for garbage. Afterwards the worker reads what
+//! has no summary yet, in followers too, so that a new leader need not read its whole region.
 //!
 //! | file | what |
 //! | --- | --- |
-//! | `known.rs` | which regions need not be looked through |
+//! | `known.rs` | which regions were collected at this safe point |
 //! | `ended.rs` | raw keys that have ended by themselves, which depend on no safe point |
 //! | `metrics.rs` | what is counted |
 //!
@@ -29,7 +29,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nokv_engine::Engine;
+use nokv_engine::{Engine, KeyRange, Wanted, summarize};
 use nokv_percolator::{GcPosition, Timestamp};
 use nokv_raftstore::{RegionExt as _, RegionStatus, Role};
 use tokio::time::{Instant, sleep};
@@ -127,18 +127,52 @@ impl<E: Engine> GcWorker<E> {
         self.known.keep_only(&regions);
         let due: Vec<&RegionStatus> = regions
             .iter()
-            .filter(|status| status.state.role == Role::Leader && self.known.is_due(status, safe_point))
+            .filter(|status| status.state.role == Role::Leader && self.is_due(status, safe_point))
             .collect();
         for (done, status) in due.iter().enumerate() {
             self.metrics.regions_due.set(i64::try_from(due.len() - done).unwrap_or(i64::MAX));
             // It is tried again with the next visit: the leader, the range or the load is another one now.
             if self.gc(status, safe_point).await.is_err() {
                 self.metrics.given_up.inc();
-                self.known.forget(status.state.region.region_id());
             }
         }
         self.metrics.regions_due.set(0);
         self.visited = Some((safe_point, Instant::now()));
+        self.summarize(&regions, safe_point).await;
+    }
+
+    /// True if the region may have garbage. Reads no data, and does not wake the region.
+    fn is_due(&self, status: &RegionStatus, safe_point: Timestamp) -> bool {
+        let view = self.executor.raftstore().engine().view();
+        !self.known.is_collected(status, safe_point)
+            && Wanted::Garbage(safe_point.0).runs(&view, status.state.region.range()).next().is_some()
+    }
+
+    /// Reads the ranges that have no summary, until the next visit is due.
+    async fn summarize(&self, regions: &[RegionStatus], safe_point: Timestamp) {
+        let (engine, started) = (self.executor.raftstore().engine(), Instant::now());
+        for status in regions {
+            let range = status.state.region.range();
+            let mut next = Some(range.start.to_vec());
+            while let Some(start) = next {
+                if self.executor.safe_point() != safe_point || started.elapsed() >= self.options.revisit {
+                    return;
+                }
+                let (began, records_max) = (Instant::now(), self.options.records_max as u64);
+                let step = summarize(&engine.view(), KeyRange::new(&start, range.end), records_max);
+                // The range stays without a summary, so whoever needs its data gets the error.
+                let Ok((seen, rest)) = step else {
+                    self.metrics.given_up.inc();
+                    break;
+                };
+                next = rest;
+                self.metrics.seen.inc_by(seen);
+                if seen > 0 {
+                    sleep(self.rest_after(began.elapsed())).await;
+                }
+                tokio::task::coop::consume_budget().await;
+            }
+        }
     }
 
     /// Removes the raw keys that have ended some time ago, from regions that may have any.
@@ -179,7 +213,6 @@ impl<E: Engine> GcWorker<E> {
             records_max: self.options.records_max.max(1),
             batch_bytes_max: self.options.batch_bytes_max.max(1),
         };
-        let (mut quiet_up_to, mut removed) = (Timestamp::MAX, 0);
         let marks = self.executor.raftstore().restore_marks(turn.region).unwrap_or_default();
         let (mut parts, mut last_restore) = (marks.open_parts(region.range()), None);
         while let Some(&part) = parts.last() {
@@ -193,8 +226,6 @@ impl<E: Engine> GcWorker<E> {
             self.metrics.seen.inc_by(result.seen);
             self.metrics.removed.inc_by(result.removed);
             self.metrics.batch_bytes.inc_by(result.batch_bytes);
-            quiet_up_to = quiet_up_to.min(result.quiet_up_to);
-            removed += result.removed;
             if result.seen > 0 {
                 sleep(self.rest_after(began.elapsed())).await;
             }
@@ -202,12 +233,7 @@ impl<E: Engine> GcWorker<E> {
                 parts.pop();
             }
         }
-        if removed == 0 {
-            // What it wrote itself counts as writing; the next visit will find nothing, and this be known.
-            self.known.looked_through(status, safe_point, quiet_up_to);
-        } else {
-            self.known.removed_some(status, safe_point);
-        }
+        self.known.collected(status, safe_point);
         self.metrics.regions.inc();
         Ok(())
     }

@@ -91,6 +91,8 @@ features! {
     RangeHistory = (0, 4, "history numbers of key ranges"),
     /// Placement's records from `17` on, and all else that is stored with the identity of a history or a location.
     Histories = (0, 4, "tracking histories"),
+    /// The service `nokvpb.LogExport`, and the records that one store forwards to another in a restore.
+    LogShares = (0, 4, "sharing the log backup among the stores"),
 }
 
 /// A feature was used before the upgrade was finished. Nothing was changed.

@@ -35,7 +35,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 150] = [
+pub const MUTATIONS: [Mutation; 156] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -68,6 +68,7 @@ pub const MUTATIONS: [Mutation; 150] = [
     mutation(failpoint::FORGET_NEWEST_RECORDS, "percolator: newest records", 200),
     mutation(failpoint::KEEP_CACHED_VERSION_AT_WRITE, "engine: read cache", 10),
     mutation(failpoint::KEEP_GAP_AT_WRITE, "engine: read cache", 10),
+    mutation(failpoint::SUMMARIES_MISS_WRITES, "server: feed", 12),
     mutation(failpoint::READ_THROUGH_LOCKS, "percolator: read point", 10),
     mutation(failpoint::OVERLOOK_PRIMARYS_COMMIT, "percolator: status", 60),
     mutation(failpoint::COMMIT_ANY_LOCK, "percolator: commit", 600),
@@ -77,6 +78,7 @@ pub const MUTATIONS: [Mutation; 150] = [
     mutation(failpoint::LOSE_OVERLAPPED_ROLLBACK, "percolator: effects", 200),
     mutation(failpoint::GC_VISIBLE_RECORDS, "percolator: garbage", 2_000),
     mutation(failpoint::READ_BELOW_SAFE_POINT, "server: executor", 2_000),
+    mutation(nokv_server::executor::OVERLOOK_IDLE_LOCKS, "client-go: safe point", 40),
     mutation(failpoint::RELEASE_LATCHES_EARLY, "server: executor", 40),
     mutation(failpoint::FOLLOW_FAILED_WRITES, "server: hot keys", 40),
     mutation(failpoint::ANSWER_BEFORE_PENDING_WRITES, "server: hot keys", 1_000),
@@ -95,6 +97,8 @@ pub const MUTATIONS: [Mutation; 150] = [
     mutation(failpoint::FEED_RESOLVES_EARLY, "server: feed", 30),
     mutation(failpoint::FEED_IGNORES_MIN_COMMIT_TS, "server: feed", 30),
     mutation(failpoint::FEED_VIEW_BEFORE_REGISTERING, "server: feed", 30),
+    mutation(nokv_client::failpoints::FEED_MERGES_UPDATES, "server: feed", 30),
+    mutation(nokv_raftstore::apply::EVICT_OBSERVERS_SILENTLY, "server: feed", 30),
     mutation(commits::IGNORE_KEY_READS, "server: mutate", 40),
     mutation(commits::IGNORE_RANGE_READS, "server: mutate", 40),
     mutation(commits::IGNORE_RANGE_READS, "server: backup", 40),
@@ -176,6 +180,8 @@ pub const MUTATIONS: [Mutation; 150] = [
     mutation(two_way::IGNORE_HISTORIES, "operator", 500),
     mutation(two_way::REVIVE_DELETED_KEYS, "operator", 500),
     mutation(nokv_server::backup::LOG_WITHOUT_METADATA, "operator", 500),
+    mutation(nokv_server::backup::REPORT_BEFORE_UPLOAD, "operator", 500),
+    mutation(nokv_server::restore::failpoints::FORWARD_FIRST_PART, "operator", 500),
     mutation(nokv_server::backup::INCREMENT_WITHOUT_RAW_KEYS, "server: backup", 12),
     mutation(nokv_backup::failpoints::IGNORE_OWNER, "operator", 500),
     mutation(nokv_backup::failpoints::CONTINUE_ENDED_HISTORY, "operator", 500),

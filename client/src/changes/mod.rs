@@ -1,12 +1,13 @@
 //! The change feed across regions: [`Client::changes`].
 //!
-//! The range is divided into parts, one for each region that it meets. Each part has its own stream and resolved
+//! The range is divided into parts, one for each region that it meets. Each part has its own subscription and resolved
 //! timestamp, and subscribes again from that timestamp after any failure. The feed's is the minimum.
 //!
 //! | file | what |
 //! | --- | --- |
 //! | `event.rs` | what a feed yields |
-//! | `part.rs` | the stream of one part: subscribing, splitting, retrying |
+//! | `part.rs` | one part: subscribing, splitting, retrying |
+//! | `streams.rs` | one stream to each store, for all parts |
 //! | `transactions.rs` | whole transactions in commit order |
 //! | `position.rs`, `continuity.rs` | where a consumer stands; whether the cluster still has what it has seen |
 //! | `named.rs` | feeds whose position the cluster stores |
@@ -16,6 +17,7 @@ pub(crate) mod event;
 pub(crate) mod named;
 mod part;
 pub(crate) mod position;
+mod streams;
 mod transactions;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -35,6 +37,7 @@ use self::event::ChangeEvent;
 use self::named::NamedFeed;
 use self::part::{Part, Step};
 use self::position::FeedPosition;
+use self::streams::Streams;
 use self::transactions::Transactions;
 use crate::client::Client;
 use crate::error::{Error, InvalidInput, Result};
@@ -113,8 +116,9 @@ impl Space {
 }
 
 impl Changes {
-    /// A feed of one or more ranges that do not overlap.
-    fn of(client: &Client, range: ScanRange, stored: Vec<ScanRange>, from: Timestamp) -> Self {
+    /// A feed of one or more `stored` ranges that do not overlap. The end of a history invalidates `range`.
+    #[doc(hidden)]
+    pub fn of(client: &Client, range: ScanRange, stored: Vec<ScanRange>, from: Timestamp) -> Self {
         let mut changes = Changes {
             client: client.clone(),
             range,
@@ -143,8 +147,9 @@ impl Changes {
         self.transactions.iter_mut().for_each(Transactions::clear);
         (self.resolved, self.continuity) = (position.resolved, Continuity::new(position));
         let feed = self.client.inner.feeds.fetch_add(1, Ordering::Relaxed);
+        let streams = Streams::new(self.client.inner.rpc.clone(), feed);
         for range in self.stored.clone() {
-            self.follow(Part::new(self.client.clone(), feed, range, position.resolved));
+            self.follow(Part::new(self.client.clone(), streams.clone(), range, position.resolved));
         }
     }
 
@@ -237,6 +242,7 @@ impl Changes {
             if let Some(failure) = self.failure.take_if(|it| it.is_retryable()).or_else(|| self.failure.clone()) {
                 return Err(failure);
             }
+            tokio::task::consume_budget().await;
             let first = self.parts.next().await.expect("a feed that has not failed has a part");
             self.failure = self.gather(first).err();
             if self.failure.as_ref().is_some_and(|it| !it.is_retryable()) {
@@ -288,7 +294,8 @@ impl Changes {
     fn follow(&mut self, mut part: Part) {
         self.positions.insert(part.position());
         self.parts.push(Box::pin(async move {
-            let step = part.step().await;
+            // Once the task's budget is spent, all parts that are ready would be polled in vain.
+            let step = tokio::task::unconstrained(part.step()).await;
             (part, step)
         }));
     }
@@ -307,7 +314,7 @@ impl Changes {
         let response = match step? {
             Step::Received(response, _) => response,
             Step::Split(rest) => {
-                self.follow(*rest);
+                rest.into_iter().for_each(|part| self.follow(part));
                 return Ok(());
             }
         };

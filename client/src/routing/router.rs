@@ -6,14 +6,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use nokv_percolator::{ShownKey, Timestamp};
 use nokv_proto::errors::{ErrorCode, code_of, tag};
 use nokv_proto::history::{Cause, Lineage};
+use nokv_proto::pdpb::ScanRegionsRequest;
 use nokv_proto::{errorpb, kvrpcpb, metapb};
 use parking_lot::Mutex;
 
 use super::budget::{Budget, Wait};
-use super::directory::RegionDirectory;
+use super::directory::{Located, RegionDirectory};
 use super::leader_watch::LeaderWatches;
 use super::region_cache::{CachedRegion, PeerFailure, RegionCache};
 use super::store_health::StoreHealth;
@@ -146,6 +148,34 @@ impl Router {
     /// The region that holds `key` (encoded as bounds are), if that is known without asking.
     pub(crate) fn known_region(&self, key: &[u8]) -> Option<u64> {
         self.regions.lock().find(key).map(|cached| cached.region.id)
+    }
+
+    /// Caches up to `limit` regions of a range of encoded keys with one request. If that fails, or there is no
+    /// placement, [`Router::locate`] finds them one by one.
+    pub(crate) async fn prefetch(&self, start: &Bytes, end: &Bytes, limit: u16) {
+        let Some(placement) = &self.placement else { return };
+        let number = self.forget_if_recovered(self.recovery_number.load(Ordering::Acquire));
+        let asked = placement.ask(|leader| {
+            let (header, start_key, end_key) = (Some(leader.header()), start.clone(), end.clone());
+            let request = ScanRegionsRequest { header, start_key, end_key, limit: limit.into() };
+            async move { leader.client().scan_regions(request).await }
+        });
+        let Ok(response) = asked.await else { return };
+        for located in
+            response.regions.into_iter().filter_map(|it| Some(Located { region: it.region?, leader: it.leader }))
+        {
+            self.regions.lock().insert(located);
+        }
+        self.forget_if_recovered(number);
+    }
+
+    /// Forgets the region that holds `key`, and the addresses of its stores.
+    pub(crate) fn forget_region(&self, key: &[u8]) {
+        let Some(region) = self.regions.lock().find(key).map(|cached| cached.region.clone()) else { return };
+        self.regions.lock().forget(&region);
+        for peer in &region.peers {
+            self.addresses.lock().remove(&peer.store_id);
+        }
     }
 
     /// The source of regions, for a look past the cache.
@@ -330,6 +360,11 @@ impl Router {
         fine.into_iter().chain(suspect).collect()
     }
 
+    /// Has the address of a store looked up again: it may have moved.
+    pub(crate) fn forget_address(&self, store_id: u64) {
+        self.addresses.lock().remove(&store_id);
+    }
+
     pub(crate) async fn address(&self, store_id: u64) -> std::result::Result<Option<Arc<str>>, String> {
         if let Some(address) = self.addresses.lock().get(&store_id) {
             return Ok(Some(address.clone()));
@@ -360,8 +395,8 @@ mod tests {
     use futures_util::future::BoxFuture;
 
     use super::*;
+    use crate::DirectoryError;
     use crate::routing::budget::Shared;
-    use crate::{DirectoryError, Located};
 
     /// Its region is on store 1 at the first request, and on store 2 afterwards. Store 1 has been removed.
     #[derive(Default)]

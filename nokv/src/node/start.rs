@@ -17,7 +17,6 @@ use nokv_server::consistency::Checker;
 use nokv_server::executor::{Executor, OnFailure};
 use nokv_server::fence::StoreDisk;
 use nokv_server::node::{Assembly, Foundation, StoreHalf, StoreTasks};
-use nokv_server::pd_client::RealMachine;
 use nokv_server::placement::BothInboxes;
 use nokv_server::read_pool::ReadPool;
 use nokv_server::region_ids::RegionIds;
@@ -321,7 +320,7 @@ impl Startup {
             let pages = pages.with_checks(checker.metrics()).with_placement(placement_role.placement());
             let pages = pages.with_machine(&options.workdir, &mut tasks);
             backups.collectors().into_iter().chain(memory.collectors()).for_each(|metric| pages.show(metric));
-            pages.count(restores.records());
+            [restores.records(), restores.downloaded_bytes()].into_iter().for_each(|counter| pages.count(counter));
             let server = StatusServer::new(diagnostics.share(pages), &permissions).with_dashboard(parts.dashboard);
             tokio::spawn(server.serve(listener, options.tls.clone(), log.clone()))
         });
@@ -361,7 +360,7 @@ fn store_half(
         book: disk.book.clone(),
         addresses: disk.addresses.clone(),
         followers,
-        machine: Box::new(RealMachine),
+        machine: Box::new(super::disk_watch::Reserve(options.disk_reserve_bytes)),
         stall: stall.clone(),
         stopping,
         auto_split: options.auto_split,

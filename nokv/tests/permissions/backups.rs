@@ -1,11 +1,12 @@
 //! Backups need the right `admin`, are audited, and hold the users unless they are left out.
-//! Only nodes may export a range.
+//! Only nodes may export a range or the log.
 
 use std::sync::Arc;
 
 use nokv_backup::{DirectoryTarget, Storage};
-use nokv_proto::nokvpb::ExportRangeRequest;
 use nokv_proto::nokvpb::backup_client::BackupClient;
+use nokv_proto::nokvpb::log_export_client::LogExportClient;
+use nokv_proto::nokvpb::{ExportLogRequest, ExportRangeRequest};
 use serde_json::Value;
 
 use super::Cluster;
@@ -26,6 +27,9 @@ async fn only_an_administrator_makes_backups() {
         assert!(said.contains("admin"), "{said}");
     }
     let export = BackupClient::new(cluster.channel("ann").await).export_range(ExportRangeRequest::default()).await;
+    assert_eq!(export.unwrap_err().code(), tonic::Code::PermissionDenied);
+    let requests = futures_util::stream::iter([ExportLogRequest::default()]);
+    let export = LogExportClient::new(cluster.channel("ann").await).export_log(requests).await;
     assert_eq!(export.unwrap_err().code(), tonic::Code::PermissionDenied);
 
     let storage = Storage::new(Arc::new(DirectoryTarget::new(folder.path())), None);

@@ -4,6 +4,7 @@
 mod accounts;
 mod checks;
 mod cluster;
+mod growth;
 mod jobs;
 mod made_backups;
 mod metadata;

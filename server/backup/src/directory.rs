@@ -223,6 +223,13 @@ impl Target for DirectoryTarget {
         })
     }
 
+    fn find<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let found = self.call(name, |_, path, _| if_found(path.metadata().map(drop))).await?;
+            found.ok_or_else(|| Error::NotFound { file: name.to_owned() })
+        })
+    }
+
     fn list<'a>(&'a self, folder: &'a str) -> BoxFuture<'a, Result<Listing>> {
         Box::pin(self.call(folder, |_, path, progress| list(path, progress)))
     }

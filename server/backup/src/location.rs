@@ -126,6 +126,10 @@ impl Target for Below {
         Box::pin(async move { self.target.get(&format!("{}{name}", self.folder)).await })
     }
 
+    fn find<'a>(&'a self, name: &'a str) -> Call<'a, ()> {
+        Box::pin(async move { self.target.find(&format!("{}{name}", self.folder)).await })
+    }
+
     fn list<'a>(&'a self, folder: &'a str) -> Call<'a, crate::Listing> {
         Box::pin(async move { self.target.list(&format!("{}{folder}", self.folder)).await })
     }

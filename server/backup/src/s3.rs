@@ -210,6 +210,17 @@ impl Target for S3Target {
         })
     }
 
+    fn find<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let request = self.request(name).await?;
+            match request.client.store.head(&request.path).await {
+                Ok(_) => Ok(()),
+                // The response to HEAD does not say what is wrong.
+                Err(_) => self.get(name).await.map(drop),
+            }
+        })
+    }
+
     fn list<'a>(&'a self, folder: &'a str) -> BoxFuture<'a, Result<Listing>> {
         Box::pin(async move {
             let request = self.request(folder).await?;

@@ -29,6 +29,12 @@ pub trait Target: Send + Sync {
     /// Deletes a file, if it exists.
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>>;
 
+    /// Fails as [`Target::get`] would for a missing file, if possible without reading it.
+    #[doc(hidden)]
+    fn find<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move { self.get(name).await.map(drop) })
+    }
+
     /// Describes the file system that has or would have `folder`. It changes when a mount is lost. `None` if unknown.
     #[doc(hidden)]
     fn mount<'a>(&'a self, _folder: &'a str) -> BoxFuture<'a, Result<Option<String>>> {

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::copy::Copy;
-use super::{Access, BackupError};
+use super::{Access, BackupError, Leaders};
 
 pub(super) type Result<T> = std::result::Result<T, BackupError>;
 
@@ -42,6 +42,12 @@ pub trait Cluster: Send + Sync {
 
     /// The start keys of the regions, roughly. They divide the work.
     fn bounds(&self) -> Vec<Vec<u8>>;
+
+    /// The same with the stores that lead them.
+    #[doc(hidden)]
+    fn leaders(&self) -> BoxFuture<'_, Result<Leaders>> {
+        Box::pin(async move { Ok(Leaders(self.bounds().into_iter().map(|start| (start.into(), 0)).collect())) })
+    }
 
     /// Sends the request to the leader of the region at its start. `failures` counts the attempts before.
     fn export(&self, request: ExportRangeRequest, failures: usize) -> BoxFuture<'_, Result<ExportRangeResponse>>;

@@ -1,10 +1,12 @@
-//! Copying the key space, several ranges at a time. A range is asked for from its start until it is done, so splits,
-//! merges and moves need no attention. Ranges whose history number has changed meanwhile are copied again.
+//! Copying the key space, several ranges of each store at a time. A range is asked for from its start until it is done,
+//! so splits, merges and moves need no attention. Ranges whose history number has changed meanwhile are copied again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use futures_util::TryStreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use nokv_backup::{Part, RawDigest, Run, gaps, is_before_end, overlap};
 use nokv_client::jobs::{KeyRange, Walk};
 use nokv_engine::failpoint;
@@ -13,14 +15,14 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::time::{Instant, sleep};
 
-use super::BackupError;
 use super::coordinator::{Coordinator, Result};
+use super::{BackupError, Leaders};
 
 /// A planted bug: raw keys are only in full backups.
 pub const INCREMENT_WITHOUT_RAW_KEYS: &str = "backup: no raw keys in an incremental backup";
 
-/// Ranges that are copied at once.
-const RANGES_MAX: usize = 16;
+/// Ranges that are copied at once from each store.
+const RANGES_MAX: usize = 8;
 /// How often ranges are copied again, so that constant range deletions cannot keep a backup from ending. A part is
 /// valid with the history number of its own view in any case: the next backup sees a later one.
 const REPEATS_MAX: usize = 3;
@@ -134,21 +136,34 @@ impl<'a> Copy<'a> {
 
     async fn copy_until_stable(&self) -> Result<()> {
         for repeat in 0..=REPEATS_MAX {
-            let mut bounds: BTreeSet<_> = self.coordinator.cluster.bounds().into_iter().collect();
+            let leaders = self.coordinator.retry(&|_| {}, |_| self.coordinator.cluster.leaders()).await?;
+            let mut bounds: BTreeSet<_> = leaders.0.keys().map(|start| start.to_vec()).collect();
             bounds.extend(self.parent_history.keys().chain(self.parent_raw.keys()).cloned());
             let all = cut(vec![Range::default()], &bounds);
             let missing = cut(gaps(self.state.lock().parts.values()), &bounds);
             let ranges = all.len().max(missing.len()) as u64;
             self.report(|progress| (progress.ranges, progress.ranges_done) = (ranges, ranges - missing.len() as u64));
-            Walk::new(missing, RANGES_MAX, |range, _| self.step(range, false)).run().await?;
+            self.walk(missing, &leaders, false).await?;
             if repeat < REPEATS_MAX {
-                Walk::new(all, RANGES_MAX, |range, _| self.step(range, true)).run().await?;
+                self.walk(all, &leaders, true).await?;
             }
             if gaps(self.state.lock().parts.values()).is_empty() {
                 break;
             }
         }
         Ok(())
+    }
+
+    /// Each store has a walk of its own, so that none waits for another.
+    async fn walk(&self, ranges: Vec<KeyRange>, leaders: &Leaders, history_only: bool) -> Result<()> {
+        let (mut shares, walks) = (BTreeMap::<_, Vec<_>>::new(), FuturesUnordered::new());
+        for range in ranges {
+            shares.entry(leaders.store_at(&range.start_key)).or_default().push(range);
+        }
+        for share in shares.into_values() {
+            walks.push(Walk::new(share, RANGES_MAX, move |range, _| self.step(range, history_only)).run());
+        }
+        walks.try_collect().await
     }
 
     /// Copies the beginning of a range, or only discards the parts there whose history number is not the current one.

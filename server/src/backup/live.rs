@@ -14,7 +14,7 @@ use nokv_proto::errors::is_permanent;
 use nokv_proto::history::Lineage;
 use nokv_proto::kvrpcpb::LockInfo;
 use nokv_proto::nokvpb::backup_client::BackupClient;
-use nokv_proto::nokvpb::{ExportRangeRequest, ExportRangeResponse};
+use nokv_proto::nokvpb::{ExportRangeRequest, ExportRangeResponse, RestoreRange};
 use nokv_proto::version::Feature;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -22,7 +22,7 @@ use super::coordinator::Result;
 use super::owner::{Access, Owner};
 use super::restorable::{check_again, read_back};
 use super::stores::{Route, Stores};
-use super::{BackupError, Cluster, ExportOptions};
+use super::{BackupError, Cluster, ExportOptions, Leaders};
 use crate::jobs::JobContext;
 use crate::placement::Placement;
 
@@ -126,6 +126,10 @@ impl<E: Engine> Cluster for LiveCluster<E> {
     fn bounds(&self) -> Vec<Vec<u8>> {
         let starts = |state: &State| state.regions().iter().map(|region| region.bounds().0.to_vec()).collect();
         self.placement.read_state(starts).unwrap_or_default()
+    }
+
+    fn leaders(&self) -> BoxFuture<'_, Result<Leaders>> {
+        Box::pin(async move { Ok(Leaders::read(&self.placement, &RestoreRange::default()).await?) })
     }
 
     fn export(&self, request: ExportRangeRequest, failures: usize) -> BoxFuture<'_, Result<ExportRangeResponse>> {

@@ -1,48 +1,69 @@
-//! The log backup as a job: it uploads a segment, then stores the checkpoint together with its hold.
+//! The log backup as a job: when the stores have uploaded, it writes a segment, then stores the checkpoint and hold.
 //! It is retried until garbage collection has passed the checkpoint, or may no longer wait for it, or another
 //! cluster has taken the location over. When its history has ended, a new task takes its place.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::FutureExt as _;
 use nokv_backup::Denied;
+use nokv_backup::log::Segment;
 use nokv_client::Client;
 use nokv_client::jobs::Backoff;
 use nokv_engine::{Engine, for_log};
 use nokv_percolator::Timestamp;
 use nokv_placement::state::EventKind;
-use nokv_proto::errors::ErrorCode;
-use nokv_proto::nokvpb::LogBackupTask;
+use nokv_proto::nokvpb::export_log_response::Failure;
 use nokv_proto::nokvpb::job::{Kind, State as JobState};
 use nokv_proto::nokvpb::replication_record::Role;
-use nokv_proto::version::Feature;
+use nokv_proto::nokvpb::{ExportLogRequest, LogBackupTask};
 use slog::error;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tonic::Status;
 
+use super::log_export::{LogExporter, Trouble};
+use super::log_files::LogRun;
+use super::log_shares::Shares;
+use super::log_uploaders::LiveUploaders;
 use super::metadata::{Lacking, of_segment};
 use super::owner::{Owner, history_of};
 use super::restorable::keep_checking;
 use super::{BackupError, ExportOptions, LogMetrics};
-use crate::feed::{LogError, LogWriter};
 use crate::jobs::{JobContext, keep_running};
 use crate::placement::Placement;
 
 /// How often the age of the checkpoint is looked at.
 const LOOK: Duration = Duration::from_millis(500);
+/// The shares are compared with the leaders after so many segments.
+const REBALANCE_EVERY: u64 = 4;
 
 /// Runs the log backup while this node leads placement, with the locations and the rate of `options`.
+/// This node uploads all of it.
 pub async fn keep_log_backup<E: Engine>(
     placement: Placement<E>,
     client: Client,
     options: ExportOptions,
     metrics: LogMetrics,
 ) {
+    keep_log(placement, client, options, metrics, false).await;
+}
+
+/// The same, with the choice to share the uploads among the stores.
+pub(crate) async fn keep_log<E: Engine>(
+    placement: Placement<E>,
+    client: Client,
+    options: ExportOptions,
+    metrics: LogMetrics,
+    uses_stores: bool,
+) {
+    let local = LogExporter::new(client, options.clone(), metrics.clone());
+    let uploaders = Arc::new(LiveUploaders { placement: placement.clone(), local, uses_stores });
     *placement.job_host().locations.lock() = options.locations.clone();
     let lag_seconds = metrics.lag_seconds.clone();
     let resume = move |context| {
-        LogJob { context, client: client.clone(), options: options.clone(), metrics: metrics.clone() }.resume().boxed()
+        LogJob { context, uploaders: uploaders.clone(), options: options.clone(), metrics: metrics.clone() }
+            .resume()
+            .boxed()
     };
     let measure = async {
         loop {
@@ -59,19 +80,45 @@ fn lag<E: Engine>(placement: &Placement<E>) -> Option<i64> {
     i64::try_from(placement.present_ms().ok()?.saturating_sub(Timestamp(task.checkpoint).physical_ms()) / 1_000).ok()
 }
 
-/// Claims the location for a segment. Returns the history, and the segment's metadata.
-async fn prepare<E: Engine>(
+/// Why no segment was written.
+enum Unwritten {
+    /// The share makes its own pause.
+    Share(Trouble),
+    Coordinator(BackupError),
+    HistoryEnded,
+}
+
+impl<T: Into<BackupError>> From<T> for Unwritten {
+    fn from(error: T) -> Self {
+        Self::Coordinator(error.into())
+    }
+}
+
+/// Writes the next segment.
+async fn advance<E: Engine>(
     owner: &Owner<'_, E>,
-    interval: (u64, u64),
-    lacking: Lacking,
-) -> Result<(u64, Bytes), BackupError> {
-    let metadata = of_segment(owner, interval, lacking).await?;
-    Ok((owner.claim().await?, metadata))
+    run: &LogRun,
+    shares: &mut Shares,
+    (due, lacking): (Instant, Lacking),
+) -> Result<Segment, Unwritten> {
+    shares.collect(due).await.map_err(Unwritten::Share)?;
+    if owner.look(false).await? != run.history {
+        return Err(Unwritten::HistoryEnded);
+    }
+    shares.flush().await.map_err(Unwritten::Share)?;
+    let draft = &mut shares.draft;
+    draft.extension.metadata = of_segment(owner, (draft.segment.from, draft.segment.to), lacking).await?;
+    draft.restrict_to(owner.placement.read_state(|state| state.cluster_version())?);
+    // After the segment's files are known, so that all its commits are of this history.
+    if owner.claim().await? != run.history {
+        return Err(Unwritten::HistoryEnded);
+    }
+    Ok(run.write_segment(draft).await?)
 }
 
 struct LogJob<E: Engine> {
     context: JobContext<E>,
-    client: Client,
+    uploaders: Arc<LiveUploaders<E>>,
     options: ExportOptions,
     metrics: LogMetrics,
 }
@@ -131,7 +178,7 @@ impl<E: Engine> LogJob<E> {
 
     /// Returns the reason when the log cannot be continued.
     async fn write(&self) -> Result<String, Status> {
-        let Self { context, client, options, metrics } = self;
+        let Self { context, uploaders, options, metrics } = self;
         let (mut task, mut backoff, mut lacking) = (self.task()?, Backoff::default(), Lacking::Everything);
         let storage = options.locations.open(&task.target).map_err(BackupError::from)?;
         let owner = Owner { placement: &context.placement, storage: &storage, location: &context.job.subject };
@@ -142,52 +189,59 @@ impl<E: Engine> LogJob<E> {
         if owner.look(false).await? != history {
             return self.replace(&owner, task).await;
         }
-        let ids = (history, context.placement.timestamps(1).await?);
-        let mut writer =
-            LogWriter::new(client, storage.clone(), ids, task.checkpoint, Duration::from_millis(task.flush_ms))
-                .of_task(task.id)
-                .metered(options.rate.clone(), metrics.clone());
+        let run = context.placement.timestamps(1).await?;
+        let request = ExportLogRequest {
+            cluster_id: context.placement.cluster_id(),
+            location: task.target.clone(),
+            history,
+            task: task.id,
+            run,
+            from_ts: task.checkpoint,
+            ..ExportLogRequest::default()
+        };
+        let run = LogRun { storage: storage.clone(), history, run, task: Some(task.id) };
+        let mut shares = Shares::new(uploaders.clone(), storage.clone(), request, uploaders.leaders().await?);
+        let (mut due, mut segments) = (Instant::now(), 0_u64);
         loop {
-            writer.records_deletions =
-                context.placement.read_state(|state| state.cluster_version().enables(Feature::RangeHistory))?;
-            let advanced = match writer.collect().await {
-                // After the segment's end is known, so that all its commits are of this history.
-                Ok(interval) => match prepare(&owner, interval, lacking).await {
-                    Ok((claimed, metadata)) if claimed == history => {
-                        writer.extension.metadata = metadata;
-                        writer.advance().await
-                    }
-                    Ok(_) => return self.replace(&owner, task).await,
-                    Err(BackupError::Storage(error)) => Err(error.into()),
-                    Err(error) => return Err(error.into()),
-                },
-                Err(error) => Err(error),
-            };
-            match advanced {
+            let (Trouble(failure, error), pauses) = match advance(&owner, &run, &mut shares, (due, lacking)).await {
                 Ok(segment) => {
-                    (task.checkpoint, lacking) = (segment.to, lacking.after(&writer.extension.metadata));
-                    task.last_break_ts = segment.breaks.iter().fold(task.last_break_ts, |ts, it| ts.max(it.timestamp));
-                    context.progress(format!("checkpoint {}", task.checkpoint));
-                    context.succeeded();
+                    (due, segments) = (Instant::now() + Duration::from_millis(task.flush_ms), segments + 1);
+                    lacking = lacking.after(&shares.draft.extension.metadata);
                     backoff.reset();
-                    let task = task.clone();
-                    context
-                        .change(move |state, _, now_ms, batch| Ok(state.put_log_progress(&task, now_ms, batch)?))
-                        .await?;
+                    self.store_checkpoint(&mut task, &segment).await?;
+                    if segments.is_multiple_of(REBALANCE_EVERY) {
+                        shares.rebalance(uploaders.leaders().await?);
+                    }
                     continue;
                 }
-                Err(LogError::Feed(error)) if error.code() == ErrorCode::SnapshotTooOld => return Ok(error.to_string()),
-                // The feed has ended: a new writer resumes from the stored checkpoint.
-                Err(LogError::Feed(error)) if !error.is_retryable() => {
-                    return Err(Status::failed_precondition(error.to_string()));
-                }
-                Err(LogError::Storage(error)) if error.needs_operator() || !error.is_retryable() => {
-                    context.failed(&error)
-                }
-                Err(error) => context.retrying(&error.to_string()),
+                Err(Unwritten::HistoryEnded) => break,
+                Err(Unwritten::Share(trouble)) => (trouble, false),
+                Err(Unwritten::Coordinator(BackupError::Storage(error))) => (error.into(), true),
+                Err(Unwritten::Coordinator(error)) => return Err(error.into()),
+            };
+            match failure {
+                Failure::BelowSafePoint => return Ok(error),
+                // A new run resumes from the stored checkpoint.
+                Failure::FeedEnded => return Err(Status::failed_precondition(error)),
+                Failure::NeedsOperator => context.failed(&error),
+                Failure::Retrying => context.retrying(&error),
             }
             metrics.errors.inc();
-            backoff.wait().await;
+            if pauses {
+                backoff.wait().await;
+            }
         }
+        drop(shares);
+        self.replace(&owner, task).await
+    }
+
+    async fn store_checkpoint(&self, task: &mut LogBackupTask, segment: &Segment) -> Result<(), Status> {
+        task.checkpoint = segment.to;
+        task.last_break_ts = segment.breaks.iter().fold(task.last_break_ts, |ts, it| ts.max(it.timestamp));
+        self.context.progress(format!("checkpoint {}", task.checkpoint));
+        self.context.succeeded();
+        let task = task.clone();
+        self.context.change(move |state, _, now_ms, batch| Ok(state.put_log_progress(&task, now_ms, batch)?)).await?;
+        Ok(())
     }
 }

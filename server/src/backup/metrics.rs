@@ -1,5 +1,5 @@
 //! The metrics of the log backup.
-//! Every node has them; they change only on the node that leads placement.
+//! Every node has them; all but the uploaded bytes change only on the node that leads placement.
 
 use prometheus::{IntCounter, IntGauge};
 

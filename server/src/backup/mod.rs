@@ -14,6 +14,9 @@
 //! | `rate.rs` | the rate limit, which can be changed |
 //! | `schedule.rs` | when a backup is due, by the schedule or after a range deletion; retention |
 //! | `jobs.rs`, `log.rs` | the jobs: a backup, the schedule, automatic backups; the log backup |
+//! | `log_shares.rs`, `log_uploaders.rs` | the stores' shares of the log, and the streams to them |
+//! | `log_export.rs`, `log_files.rs` | `nokvpb.LogExport`: a store uploads its share; data files and segments |
+//! | `leaders.rs` | dividing keys among the stores, also for restores |
 //! | `restorable.rs` | whether a recent moment can be restored from a job's location |
 //! | `metadata.rs` | users and keyspaces, for a backup and for a segment of the log |
 //! | `owner.rs` | whether the cluster may write to a location, and in which history |
@@ -21,6 +24,7 @@
 //! | `metrics.rs` | the metrics of the log backup |
 //! | `live.rs`, `stores.rs` | [`Cluster`] over placement and gRPC; connections to stores, also for restores |
 //! | `service.rs`, `catalog.rs` | `nokvpb.Backup`; listing and verifying, also without a cluster |
+//! | `growth_tests.rs`, `log_shares_tests.rs` | the rate as stores are added; the shares against a model |
 //! | `error.rs` | errors, by what the caller must do |
 //!
 //! Invariants: the content of a range does not depend on which region reads it; the safe point is looked at after the
@@ -32,9 +36,16 @@ mod copy;
 mod delete;
 mod error;
 mod exporter;
+#[cfg(test)]
+mod growth_tests;
 mod jobs;
+mod leaders;
 mod live;
 pub(crate) mod log;
+pub(crate) mod log_export;
+pub(crate) mod log_files;
+mod log_shares;
+mod log_uploaders;
 mod metadata;
 mod metrics;
 pub(crate) mod owner;
@@ -53,6 +64,10 @@ pub use copy::INCREMENT_WITHOUT_RAW_KEYS;
 pub use delete::DELETION_BEGUN;
 pub use error::BackupError;
 pub use exporter::{ExportOptions, Exporter};
+#[doc(hidden)]
+pub use leaders::Leaders;
+#[doc(hidden)]
+pub use log_export::REPORT_BEFORE_UPLOAD;
 #[doc(hidden)]
 pub use metadata::LOG_WITHOUT_METADATA;
 pub use metrics::LogMetrics;

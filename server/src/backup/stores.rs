@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use nokv_client::PlacementLink;
 use nokv_engine::Engine;
 use nokv_placement::state::State;
 use nokv_raftstore::StoreId;
@@ -32,11 +33,16 @@ impl Stores {
     ) -> Result<Option<Route>, PlacementError> {
         let found = placement.read_state(|state| choose(state, key, failures))?;
         Ok(found.and_then(|(region_id, store, address)| {
-            let mut channels = self.0.lock();
-            let channel = channels.get(&address).cloned().or_else(|| placement.link().dial(&address).ok())?;
-            channels.insert(address, channel.clone());
-            Some(Route { region_id, store, channel })
+            Some(Route { region_id, store, channel: self.channel(&placement.link(), &address)? })
         }))
+    }
+
+    /// `None` if the address is invalid.
+    pub(crate) fn channel(&self, link: &PlacementLink, address: &str) -> Option<Channel> {
+        let mut channels = self.0.lock();
+        let channel = channels.get(address).cloned().or_else(|| link.dial(address).ok())?;
+        channels.insert(address.to_owned(), channel.clone());
+        Some(channel)
     }
 }
 

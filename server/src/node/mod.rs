@@ -15,6 +15,7 @@ use tonic::service::Routes;
 
 pub use self::tasks::{PlacementHalf, StoreHalf, StoreTasks, Task, Until};
 use crate::admin::{RegionAdmin, StoreHandshake};
+use crate::backup::log_export::LogExporter;
 use crate::backup::{BackupService, ExportOptions};
 use crate::consistency::Checker;
 use crate::executor::Executor;
@@ -57,6 +58,7 @@ pub struct Assembly<E: Engine> {
     pub admin: RegionAdmin<E>,
     /// Its part in backups.
     pub backups: BackupService<E>,
+    log_exporter: Option<LogExporter>,
     /// Its part in restores.
     pub restores: RestoreService<E>,
     /// The metrics of its garbage collection.
@@ -73,10 +75,13 @@ impl<E: Engine> Assembly<E> {
         }
         let Foundation { executor, backup, log, .. } = &base;
         let host = base.placement.clone().zip(base.client.clone());
+        let backups = BackupService::hosted(executor.clone(), host.clone(), backup.clone(), log.clone());
+        let restores = RestoreService::new(executor.clone(), backup.locations.clone(), host, log.clone());
         Self {
             admin: RegionAdmin::new(executor.raftstore().clone(), base.ids.clone()),
-            backups: BackupService::hosted(executor.clone(), host.clone(), backup.clone(), log.clone()),
-            restores: RestoreService::new(executor.clone(), backup.locations.clone(), host, log.clone()),
+            log_exporter: base.client.clone().map(|it| LogExporter::new(it, backup.clone(), backups.log_metrics())),
+            backups,
+            restores: restores.forwarding(base.client.clone().zip(base.link.clone())),
             gc_metrics: Arc::default(),
             base,
         }
@@ -103,6 +108,7 @@ impl<E: Engine> Assembly<E> {
         let services = [
             checker.routes(Arc::new(handshake.clone())),
             self.backups.routes(),
+            self.log_exporter.as_ref().map(|it| it.routes(executor.raftstore().clone())).unwrap_or_default(),
             self.restores.routes(),
             FenceService::routes(handshake.clone(), disk.clone(), placement.clone()),
             RecoveryService::routes(executor.raftstore().clone(), handshake.clone()),

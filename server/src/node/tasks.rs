@@ -13,12 +13,11 @@ use tokio::sync::watch;
 
 use super::{Assembly, Foundation};
 use crate::auto_split::{AutoSplit, AutoSplitOptions, AutoSplitState};
+use crate::backup::log::keep_log;
 use crate::fence::{announce_fence, discard_retired};
 use crate::gc_worker::{GcOptions, GcWorker};
 use crate::pd_client::{KeptAddresses, Reporter, ShutdownNotice, StoreMachine, StoreSelf};
-use crate::placement::{
-    Deciding, Placement, keep_log_backup, keep_members, keep_probing, keep_safe_point, keep_shards, keep_version,
-};
+use crate::placement::{Deciding, Placement, keep_members, keep_probing, keep_safe_point, keep_shards, keep_version};
 use crate::resolved_ts_worker::{Followers, ResolvedTsWorker};
 use crate::stall_watch::StallWatch;
 
@@ -97,6 +96,9 @@ impl<E: Engine> Assembly<E> {
         let resolver = ResolvedTsWorker::new(executor.clone(), followers, half.resolved_ts_interval);
         let collector = GcWorker::new(executor.clone(), half.gc, self.gc_metrics.clone());
         let auto_split = splitter.state();
+        if let Some(exporter) = &self.log_exporter {
+            exporter.stopping.get_or_init(|| half.stopping.clone());
+        }
         let mut tasks = vec![
             task("garbage collection", Until::Shutdown, collector.run()),
             task("consistency checks", Until::Shutdown, checker.clone().run()),
@@ -124,7 +126,7 @@ impl<E: Engine> Assembly<E> {
         let Foundation { placement: Some(placement), client: Some(client), backup, log, .. } = &self.base else {
             return Vec::new();
         };
-        let log_backup = keep_log_backup(placement.clone(), client.clone(), backup.clone(), self.backups.log_metrics());
+        let log_backup = keep_log(placement.clone(), client.clone(), backup.clone(), self.backups.log_metrics(), true);
         vec![
             task("backups", Until::Shutdown, self.backups.clone().keep_schedule()),
             task("log backup", Until::Shutdown, log_backup),

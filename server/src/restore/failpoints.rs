@@ -7,3 +7,5 @@ pub const CLEAR_BEFORE_CHECKING: &str = "restore: clear the target before checki
 pub const IGNORE_SNAPSHOTS: &str = "restore: ignore named snapshots";
 /// The newest backup of any cluster or history is restored.
 pub const MIX_HISTORIES: &str = "restore: take the newest backup of any history";
+/// A store forwards only the first records of each range.
+pub const FORWARD_FIRST_PART: &str = "restore: forward only the first records of a range";

@@ -2,6 +2,7 @@
 //! The coordinator acts with the node's identity, so it is not locked out when it enables access control.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,20 +15,27 @@ use nokv_proto::errors::is_permanent;
 use nokv_proto::nokvpb::replication_record::Role;
 use nokv_proto::nokvpb::restore_client::RestoreClient;
 use nokv_proto::nokvpb::restore_source::Scope;
-use nokv_proto::nokvpb::{RestoreJob, RestoreSource, RestoreStepRequest, RestoreStepResponse};
+use nokv_proto::nokvpb::{RestoreJob, RestoreRange, RestoreSource, RestoreStepRequest, RestoreStepResponse};
 use nokv_proto::pdpb::{RequestHeader, SplitAndScatterRegionsRequest};
 use nokv_proto::version::Feature;
+use nokv_raftstore::StoreId;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tonic::Status;
 
+use super::mapping::within;
 use super::names::Destination;
 use super::{Cluster, Plan, RestoreError, Result, refused, whole_cluster};
+use crate::backup::Leaders;
 use crate::backup::stores::{Route, Stores};
 use crate::jobs::{JobContext, JobError};
 use crate::placement::{Placement, PlacementError};
 
 /// Timeout of a step on a store, which may wait for other files and download one.
 const STEP_MAX: Duration = Duration::from_secs(300);
+/// Steps that are sent to one store at a time.
+const STEPS_MAX: usize = 4;
 /// Bounds of one request to split regions.
 const SPLITS_MAX: usize = 1_024;
 
@@ -39,12 +47,39 @@ pub(super) struct Hosted<E: Engine> {
     /// `None` until the restore is stored.
     job: Option<JobContext<E>>,
     stores: Stores,
+    turns: Mutex<BTreeMap<StoreId, Arc<Semaphore>>>,
+    /// The end of the region whose leader was the last to forward a file.
+    forwarded_at: Mutex<Bytes>,
 }
 
 impl<E: Engine> Hosted<E> {
     pub(super) fn new(placement: Placement<E>, client: &Client, job: Option<JobContext<E>>) -> Self {
+        let (stores, turns, forwarded_at) = Default::default();
         // The caller waits for the standby once, at the end.
-        Self { placement, client: client.without_standby_wait(), job, stores: Stores::default() }
+        Self { placement, client: client.without_standby_wait(), job, stores, turns, forwarded_at }
+    }
+
+    /// A key of the next region in `ranges`. Their leaders are the stores that are known to reach the location.
+    fn next_forwarder(&self, ranges: &[RestoreRange]) -> Result<Bytes> {
+        let later = within(ranges, (&self.forwarded_at.lock()[..], &[]));
+        let key = later.first().or(ranges.first()).map(|it| it.start.clone()).unwrap_or_default();
+        let end = self.placement.read_state(|state| Some(state.regions().holding(&key)?.region.end_key.clone()))?;
+        *self.forwarded_at.lock() = end.unwrap_or_default();
+        Ok(key)
+    }
+
+    /// Waits until the store for `key` may be sent another step. The region may move meanwhile.
+    async fn turn(&self, key: &[u8], attempt: usize) -> Result<Option<(Route, OwnedSemaphorePermit)>> {
+        let mut held = None::<(StoreId, OwnedSemaphorePermit)>;
+        while let Some(route) = self.stores.route(&self.placement, key, attempt)? {
+            if let Some((_, permit)) = held.take().filter(|(store, _)| *store == route.store) {
+                return Ok(Some((route, permit)));
+            }
+            let turns =
+                self.turns.lock().entry(route.store).or_insert_with(|| Semaphore::new(STEPS_MAX).into()).clone();
+            held = turns.acquire_owned().await.ok().map(|permit| (route.store, permit));
+        }
+        Ok(None)
     }
 
     async fn change(&self, change: RestoreChange) -> Result<()> {
@@ -85,10 +120,14 @@ impl<E: Engine> Hosted<E> {
 
 impl<E: Engine> Cluster for Hosted<E> {
     async fn step(&self, key: &[u8], attempt: usize, request: RestoreStepRequest) -> Result<RestoreStepResponse> {
-        let Some(Route { store, channel, .. }) = self.stores.route(&self.placement, key, attempt)? else {
+        let forwards = request.forwards
+            && self.stores()? > 1
+            && self.placement.read_state(|state| state.cluster_version().enables(Feature::LogShares))?;
+        let key = if forwards { self.next_forwarder(&request.ranges)? } else { Bytes::copy_from_slice(key) };
+        let Some((Route { store, channel, .. }, _turn)) = self.turn(&key, attempt).await? else {
             return Ok(not_done("placement does not know the region yet".to_owned()));
         };
-        let request = RestoreStepRequest { cluster_id: self.placement.cluster_id(), ..request };
+        let request = RestoreStepRequest { cluster_id: self.placement.cluster_id(), forwards, ..request };
         let response = match timeout(STEP_MAX, RestoreClient::new(channel).step(request)).await {
             Ok(Ok(response)) => match response.into_inner() {
                 response if response.refused.is_empty() => response,
@@ -129,6 +168,14 @@ impl<E: Engine> Cluster for Hosted<E> {
             // Regions that are not split now are split when they grow.
             let _ = self.placement.split_and_scatter_regions(request).await;
         }
+    }
+
+    fn stores(&self) -> Result<usize> {
+        Ok(self.placement.read_state(|state| state.stores_up().count())?)
+    }
+
+    async fn leaders(&self, range: &RestoreRange) -> Result<Leaders> {
+        Ok(Leaders::read(&self.placement, range).await?)
     }
 
     fn named_snapshots(&self) -> Result<BTreeMap<u64, String>> {

@@ -2,7 +2,7 @@
 //! Replacing a prefix keeps the order of keys, so a range of the backup becomes a range of the cluster.
 
 use bytes::Bytes;
-use nokv_backup::{Record, RecordKind, overlap};
+use nokv_backup::{Record, RecordKind, is_before_end, overlap};
 use nokv_percolator::Key;
 use nokv_proto::nokvpb::{RestoreMapping, RestoreRange};
 
@@ -58,14 +58,32 @@ pub(super) fn restored_range(mapping: &RestoreMapping, range: (&[u8], &[u8])) ->
     (moved.start != moved.end).then_some(moved)
 }
 
-/// The parts of `ranges` outside of `done`.
+/// The parts of sorted `ranges` outside of `done`.
 pub(super) fn without(ranges: Vec<RestoreRange>, done: &RestoreRange) -> Vec<RestoreRange> {
-    let before = (!done.start.is_empty()).then_some((&[][..], &done.start[..]));
-    let after = (!done.end.is_empty()).then_some((&done.end[..], &[][..]));
-    let parts = ranges
-        .iter()
-        .flat_map(|range| before.into_iter().chain(after).filter_map(|side| overlap((&range.start, &range.end), side)));
-    parts.map(owned).collect()
+    without_all(&ranges, vec![done.clone()])
+}
+
+/// The parts of sorted `ranges` outside of all of `done`.
+pub(super) fn without_all(ranges: &[RestoreRange], mut done: Vec<RestoreRange>) -> Vec<RestoreRange> {
+    done.sort_by(|one, other| one.start.cmp(&other.start));
+    let (mut rest, mut from) = (Vec::new(), Bytes::new());
+    for RestoreRange { start, end } in done {
+        if from < start {
+            rest.extend(within(ranges, (&from, &start)));
+        }
+        if end.is_empty() {
+            return rest;
+        }
+        from = from.max(end);
+    }
+    rest.extend(within(ranges, (&from, &[])));
+    rest
+}
+
+/// The parts of sorted `ranges` inside of `bounds`.
+pub(super) fn within(ranges: &[RestoreRange], bounds: (&[u8], &[u8])) -> Vec<RestoreRange> {
+    let later = ranges.iter().skip(ranges.partition_point(|it| !is_before_end(bounds.0, &it.end)));
+    later.map_while(|it| overlap((&it.start, &it.end), bounds).map(owned)).collect()
 }
 
 pub(super) fn owned((start, end): (&[u8], &[u8])) -> RestoreRange {

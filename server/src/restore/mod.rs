@@ -16,6 +16,7 @@
 //! | `phases.rs` | the coordinator: [`Restore`] |
 //! | `spread.rs` | one step in all regions of a range, with retries |
 //! | `steps.rs`, `records.rs`, `old_versions.rs` | a store's side: [`RestoreSteps`], and what it reads and writes |
+//! | `forward.rs` | one store reads a file of the log, and sends its records to the others |
 //! | `service.rs`, `hosted.rs` | gRPC and the job, and [`Cluster`] on the placement leader |
 //! | `metadata.rs` | users and keyspaces at the moment that is restored |
 //! | `names.rs`, `users.rs` | spaces, buckets and keyspaces; users, roles and tokens |
@@ -29,6 +30,7 @@ mod accept;
 mod choice;
 #[doc(hidden)]
 pub mod failpoints;
+mod forward;
 mod hosted;
 mod mapping;
 mod metadata;
@@ -47,7 +49,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use nokv_backup::ClusterMetadata;
-use nokv_proto::nokvpb::{RestoreJob, RestoreStepRequest, RestoreStepResponse};
+use nokv_proto::nokvpb::{RestoreJob, RestoreRange, RestoreStepRequest, RestoreStepResponse};
 
 #[doc(hidden)]
 pub use self::accept::may_have_changed;
@@ -56,6 +58,7 @@ pub use self::phases::Restore;
 pub use self::plan::{END_OF_LOG, Plan};
 pub use self::service::RestoreService;
 pub use self::steps::RestoreSteps;
+use crate::backup::Leaders;
 
 /// Why a restore stopped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -96,6 +99,18 @@ pub trait Cluster: Sync {
 
     /// Installs what is not in the restored ranges: names, keyspaces, permissions and the safe point.
     fn install(&self, job: &RestoreJob, metadata: &ClusterMetadata) -> impl Future<Output = Result<()>> + Send;
+
+    /// The number of stores.
+    #[doc(hidden)]
+    fn stores(&self) -> Result<usize> {
+        Ok(1)
+    }
+
+    /// Which stores lead a range.
+    #[doc(hidden)]
+    fn leaders(&self, _range: &RestoreRange) -> impl Future<Output = Result<Leaders>> + Send {
+        async { Ok(Leaders::default()) }
+    }
 
     /// The names of the snapshots, by timestamp.
     #[doc(hidden)]

@@ -19,11 +19,11 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::failpoints::IGNORE_SNAPSHOTS;
 use super::mapping::{keyspace_prefix, prefix_range, without};
 use super::plan::{Task, region_bounds};
-use super::spread::spread;
+use super::spread::{on_all_stores, spread};
 use super::{Cluster, Plan, Result, old_versions, refused};
 
-/// Files that are written at a time, in the whole cluster.
-const FILES_AT_ONCE: usize = 8;
+/// Files that are being written or wait for their store, for each store. A region has about six.
+const FILES_PER_STORE: usize = 16;
 /// Interval at which progress is stored.
 const SAVE_EVERY: Duration = Duration::from_secs(1);
 /// Ids are allocated in order. A key that begins with `x` and an id further ahead than this is a plain key.
@@ -130,7 +130,7 @@ impl<'a, C: Cluster> Restore<'a, C> {
         let (restore, location, mut saved) = (mark_id(&job), job.location.clone(), Instant::now());
         let left = tasks.into_iter().skip(usize::try_from(job.files_done).unwrap_or_default());
         let writes = left.map(move |task| write_file(cluster, plan, task, restore, location.clone()));
-        let mut writes = stream::iter(writes).buffered(FILES_AT_ONCE).boxed();
+        let mut writes = stream::iter(writes).buffered(FILES_PER_STORE * cluster.stores()?.max(1)).boxed();
         while let Some((bytes, records)) = writes.next().await.transpose()? {
             (job.files_done, job.bytes_done) = (job.files_done + 1, job.bytes_done + bytes);
             job.records += records;
@@ -195,7 +195,7 @@ impl<'a, C: Cluster> Restore<'a, C> {
     /// Runs a step in all ranges of the job.
     async fn everywhere(&self, step: Step) -> Result<()> {
         for mapping in &self.job.mappings {
-            spread(self.cluster, step_of(&self.job, step, mapping)).await?;
+            on_all_stores(self.cluster, step_of(&self.job, step, mapping)).await?;
         }
         Ok(())
     }
@@ -211,7 +211,7 @@ impl<'a, C: Cluster> Restore<'a, C> {
                 backup: if job.id == self.job.id { 0 } else { job.backup },
                 ..step_of(job, Step::Inspect, mapping)
             };
-            let response = spread(self.cluster, request).await?;
+            let response = on_all_stores(self.cluster, request).await?;
             old_versions::add(&mut total, response.old_versions.unwrap_or_default());
             if let Some(key) = response.found {
                 let what = if mapping.to.is_empty() { "cluster" } else { "key range" };

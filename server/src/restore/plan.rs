@@ -204,7 +204,7 @@ impl Plan {
         parts.retain(|(ranges, after_ts)| mapping.txn && !ranges.is_empty() && *after_ts < file.commit_ts_max);
         let task = |(ranges, after_ts)| {
             let (mapping, up_to_ts) = (Some(mapping.clone()), self.timestamp);
-            let request = RestoreStepRequest { ranges, mapping, after_ts, up_to_ts, ..write(file) };
+            let request = RestoreStepRequest { ranges, mapping, after_ts, up_to_ts, forwards: true, ..write(file) };
             Task { request, file: file.clone(), checksum: None }
         };
         parts.into_iter().map(task).collect()

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use nokv_backup::{Locations, State};
-use nokv_client::Client;
+use nokv_client::{Client, PlacementLink};
 use nokv_engine::Engine;
 use nokv_proto::errors::{ErrorCode, tag};
 use nokv_proto::nokvpb::confirmation_request::Wait;
@@ -28,6 +28,7 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 use super::accept::{Accepted, Call, with_effect};
+use super::forward::Forwarder;
 use super::hosted::Hosted;
 use super::{Plan, Restore, RestoreError, RestoreSteps};
 use crate::executor::Executor;
@@ -60,12 +61,24 @@ impl<E: Engine> RestoreService<E> {
         Self { steps, raftstore, locations, host, prepared: Arc::default(), runs_jobs: Arc::default(), records, log }
     }
 
+    /// The same on a node that can send records to other stores.
+    pub(crate) fn forwarding(mut self, way: Option<(Client, PlacementLink)>) -> Self {
+        self.steps.forwarder = way.map(|(client, link)| Arc::new(Forwarder::new(client, link)));
+        self
+    }
+
     /// Its calls.
     pub fn routes(&self) -> Routes {
         Routes::new(RestoreServer::new(self.clone()))
     }
 
-    /// Its metric.
+    /// The metric of its downloads.
+    #[doc(hidden)]
+    pub fn downloaded_bytes(&self) -> IntCounter {
+        self.steps.downloaded_bytes.clone()
+    }
+
+    /// The metric of its records.
     pub fn records(&self) -> IntCounter {
         self.records.clone()
     }
@@ -227,7 +240,9 @@ impl<E: Engine> RestoreCalls for RestoreService<E> {
     async fn step(&self, request: Request<RestoreStepRequest>) -> Result<Response<RestoreStepResponse>, Status> {
         self.check_cluster(request.get_ref().cluster_id)?;
         let response = self.steps.step(request.get_ref()).await;
-        self.records.inc_by(response.records);
+        if !request.get_ref().forwards || self.steps.forwarder.is_none() {
+            self.records.inc_by(response.records);
+        }
         Ok(Response::new(response))
     }
 }

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use nokv_backup::{Checksum, FileInfo, Locations, Record, RecordKind, overlap};
+use futures_util::{FutureExt as _, StreamExt as _, stream};
+use nokv_backup::{Checksum, DataFile, FileInfo, Locations, Record, RecordKind, is_before_end};
 use nokv_engine::{Engine, KeyRange, WriteBatch};
 use nokv_percolator::{Error as MvccError, Key, Timestamp};
 use nokv_proto::metapb::Region;
@@ -14,10 +15,12 @@ use nokv_proto::nokvpb::{RestoreMapping, RestoreRange, RestoreStepRequest, Resto
 use nokv_proto::version::Feature;
 use nokv_raftstore::marks::Stage;
 use nokv_raftstore::{RegionError, RegionExt as _, RequestContext, Role, marks};
+use prometheus::IntCounter;
 use prost::Message;
 use tokio::sync::{Mutex, OwnedMutexGuard, Semaphore};
 
-use super::mapping::{owned, restored_key};
+use super::forward::Forwarder;
+use super::mapping::{restored_key, within};
 use super::{RestoreError, Result, old_versions, records, refused};
 use crate::executor::{ExecuteError, Executor};
 use crate::uncached::Uncached;
@@ -28,7 +31,9 @@ const FILES_MAX: usize = 2;
 /// Size of a proposal, in bytes, unless one record is larger.
 const BATCH_BYTES: usize = 1 << 20;
 /// Regions of one request without a file.
-const REGIONS_MAX: usize = 64;
+pub(super) const REGIONS_MAX: usize = 64;
+/// Regions to which one request writes at a time.
+const WRITES_MAX: usize = 32;
 
 /// Runs the steps of restores on one store. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -39,6 +44,8 @@ pub struct RestoreSteps<E: Engine> {
     decoded: Arc<Mutex<()>>,
     batch_bytes: usize,
     has_threads: bool,
+    pub(super) downloaded_bytes: IntCounter,
+    pub(super) forwarder: Option<Arc<Forwarder>>,
 }
 
 /// The records of a file that are to be written, in key order.
@@ -49,11 +56,11 @@ struct Selected {
     _turn: Option<OwnedMutexGuard<()>>,
 }
 
-struct Placed {
+pub(super) struct Placed {
     /// Where it is restored, in the form of region bounds.
-    position: Bytes,
+    pub(super) position: Bytes,
     /// With its new key.
-    record: Record,
+    pub(super) record: Record,
     /// Its part of the manifest's checksum.
     sum: u64,
 }
@@ -70,8 +77,19 @@ struct Part<'a> {
 impl<E: Engine> RestoreSteps<E> {
     /// For the regions of `executor`, reading only below `locations`.
     pub fn new(executor: Executor<E>, locations: Locations) -> Self {
+        let help = "Bytes of backup files that this node has downloaded to write their records";
+        let downloaded_bytes = IntCounter::new("nokv_restore_downloaded_bytes_total", help).expect("the name is valid");
         let files = Arc::new(Semaphore::new(FILES_MAX));
-        Self { executor, locations, files, decoded: Arc::default(), batch_bytes: BATCH_BYTES, has_threads: true }
+        Self {
+            executor,
+            locations,
+            files,
+            decoded: Arc::default(),
+            batch_bytes: BATCH_BYTES,
+            has_threads: true,
+            downloaded_bytes,
+            forwarder: None,
+        }
     }
 
     /// The same for the simulator: on the calling thread only, and with proposals of `batch_bytes`.
@@ -95,28 +113,32 @@ impl<E: Engine> RestoreSteps<E> {
         let (Some(mapping), Ok(step)) = (&request.mapping, Step::try_from(request.step)) else {
             return refused("invalid restore step");
         };
-        if self.led_parts(request).is_empty() {
+        if let Some(forwarder) = self.forwarder.as_ref().filter(|_| request.forwards && step == Step::Write) {
+            let _permit = self.files.acquire().await;
+            *response = forwarder.forward(request, &self.download(request, mapping).await?.records).await;
+            return Ok(());
+        }
+        if request.payload.is_empty() && self.led_parts(request).is_empty() {
             return Ok(());
         }
         if request.backup != 0 {
             self.locations.open(&request.location)?.manifest(request.backup).await?;
         }
-        let (_permit, selected, parts_max) = match step {
-            Step::Write => (self.files.acquire().await.ok(), self.download(request, mapping).await?, usize::MAX),
-            _ => (None, Selected::default(), REGIONS_MAX),
+        let (_permit, selected) = match step {
+            // Its sender has a permit, and may be this store.
+            Step::Write if !request.payload.is_empty() => (None, forwarded(request, mapping)?),
+            Step::Write => (self.files.acquire().await.ok(), self.download(request, mapping).await?),
+            _ => (None, Selected::default()),
         };
-        for (region, part) in self.led_parts(request).into_iter().take(parts_max) {
-            // Regions are listed one by one, so two may overlap after a split or merge.
-            if response.done.iter().any(|done| overlap((&done.start, &done.end), (&part.start, &part.end)).is_some()) {
-                continue;
-            }
-            let (region_id, epoch) = (region.region_id(), region.region_epoch);
-            let context = RequestContext { region_id, epoch, ..RequestContext::default() };
-            let range = KeyRange::new(&part.start, &part.end);
-            match self.in_region(&Part { request, mapping, region: &region, context, range }, &selected, response).await
-            {
-                Ok(()) if response.found.is_some() => break,
-                Ok(()) => response.done.push(part),
+        let (parts_max, at_once) = if step == Step::Write { (usize::MAX, WRITES_MAX) } else { (REGIONS_MAX, 1) };
+        let parts = self.led_parts(request).into_iter().take(parts_max);
+        let steps = Vec::from_iter(parts.map(|part| self.in_part(request, mapping, part, &selected).boxed()));
+        let mut steps = stream::iter(steps).buffer_unordered(at_once).boxed();
+        while response.found.is_none()
+            && let Some(result) = steps.next().await
+        {
+            match result {
+                Ok(part) => add(response, part),
                 Err(RestoreError::Unavailable(reason)) => response.unavailable = reason,
                 Err(error) => return Err(error),
             }
@@ -124,16 +146,33 @@ impl<E: Engine> RestoreSteps<E> {
         Ok(())
     }
 
-    /// The parts of the request's ranges that lie in regions led here.
+    /// The parts of the request's ranges that lie in regions led here, in key order.
     fn led_parts(&self, request: &RestoreStepRequest) -> Vec<(Arc<Region>, RestoreRange)> {
-        let mut parts = Vec::new();
+        let mut parts = Vec::<(Arc<Region>, RestoreRange)>::new();
         for status in self.executor.raftstore().regions().iter().filter(|status| status.state.role == Role::Leader) {
             let region = &status.state.region;
-            let shared = |it| overlap((&region.start_key, &region.end_key), it).map(owned);
-            let ranges = request.ranges.iter().filter_map(|range| shared((&range.start, &range.end)));
-            parts.extend(ranges.map(|range| (region.clone(), range)));
+            let ranges = within(&request.ranges, (&region.start_key, &region.end_key));
+            parts.extend(ranges.into_iter().map(|range| (region.clone(), range)));
         }
+        parts.sort_by(|(_, one), (_, other)| one.start.cmp(&other.start));
+        // Regions are listed one by one, so two may overlap after a split or merge.
+        parts.dedup_by(|(_, next), (_, last)| is_before_end(&next.start, &last.end));
         parts
+    }
+
+    async fn in_part(
+        &self,
+        request: &RestoreStepRequest,
+        mapping: &RestoreMapping,
+        (region, part): (Arc<Region>, RestoreRange),
+        selected: &Selected,
+    ) -> Result<RestoreStepResponse> {
+        let (region_id, epoch) = (region.region_id(), region.region_epoch);
+        let context = RequestContext { region_id, epoch, ..RequestContext::default() };
+        let (range, mut response) = (KeyRange::new(&part.start, &part.end), RestoreStepResponse::default());
+        self.in_region(&Part { request, mapping, region: &region, context, range }, selected, &mut response).await?;
+        response.done.extend(response.found.is_none().then_some(part));
+        Ok(response)
     }
 
     async fn in_region(&self, part: &Part<'_>, selected: &Selected, response: &mut RestoreStepResponse) -> Result<()> {
@@ -144,10 +183,7 @@ impl<E: Engine> RestoreSteps<E> {
             Step::Unmark => self.propose(part, marks::Step::Finish, WriteBatch::new()).await?,
             Step::Clear => self.clear(part).await?,
             Step::Write => {
-                let first = selected.records.partition_point(|it| it.position < part.range.start);
-                let end =
-                    selected.records.partition_point(|it| nokv_backup::is_before_end(&it.position, part.range.end));
-                let placed = selected.records.get(first..end).unwrap_or_default();
+                let placed = placed_in(&selected.records, part.range.start, part.range.end);
                 self.write(part, placed).await?;
                 if part.request.verify {
                     self.verify(part, placed, &selected.file).await?;
@@ -217,6 +253,7 @@ impl<E: Engine> RestoreSteps<E> {
         };
         let storage = self.locations.open(&request.location)?;
         let content = storage.target.get(&file.name).await?;
+        self.downloaded_bytes.inc_by(content.len() as u64);
         let turn = self.decoded.clone().lock_owned().await;
         let (mapping, window) = (mapping.clone(), request.after_ts.saturating_add(1)..=request.up_to_ts);
         let select = move || {
@@ -275,11 +312,34 @@ impl<E: Engine> RestoreSteps<E> {
     }
 }
 
+/// Adds the response for other ranges.
+pub(super) fn add(total: &mut RestoreStepResponse, part: RestoreStepResponse) {
+    total.done.extend(part.done);
+    total.found = total.found.take().or(part.found);
+    total.records += part.records;
+    total.checksum = total.checksum.wrapping_add(part.checksum);
+    if let Some(counted) = part.old_versions {
+        old_versions::add(total.old_versions.get_or_insert_default(), counted);
+    }
+}
+
+/// Those of sorted `records` that lie in a range.
+pub(super) fn placed_in<'a>(records: &'a [Placed], start: &[u8], end: &[u8]) -> &'a [Placed] {
+    let first = records.partition_point(|it| it.position < start);
+    records.get(first..records.partition_point(|it| is_before_end(&it.position, end))).unwrap_or_default()
+}
+
+/// The records that another store has selected and sorted.
+fn forwarded(request: &RestoreStepRequest, mapping: &RestoreMapping) -> Result<Selected> {
+    let Some(records) = DataFile::records(request.payload.clone()) else { return refused("invalid restore step") };
+    Ok(Selected { records: records.into_iter().filter_map(|it| place(mapping, it)).collect(), ..Selected::default() })
+}
+
 fn not_marked() -> RestoreError {
     RestoreError::Unavailable("the key range is not marked for this restore".to_owned())
 }
 
-fn place(mapping: &RestoreMapping, record: Record) -> Option<Placed> {
+pub(super) fn place(mapping: &RestoreMapping, record: Record) -> Option<Placed> {
     let key = restored_key(mapping, &record)?;
     let mut checksum = Checksum::default();
     if record.kind != RecordKind::Delete {

@@ -24,6 +24,8 @@ async fn targets_agree() {
             target.delete("a/b/c").await.unwrap();
         }
         assert_eq!(target.get("a/b/c").await, Err(Error::NotFound { file: "a/b/c".into() }));
+        assert_eq!(target.find("a/b/c").await, Err(Error::NotFound { file: "a/b/c".into() }));
+        assert_eq!(target.find("a/d").await, Ok(()));
         assert_eq!(target.list("a").await.unwrap().folders, [""; 0]);
         assert!(matches!(target.put("../x", "".into()).await, Err(Error::Refused(_))));
     }

@@ -30,6 +30,7 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
         "pb.TinyKv" => go_client(method),
         "pb.PD" => matches!(method, "GetRegionByKey" | "AllocID" | "Tso").then_some(Needs::User),
         "nokvpb.Backup" => backup(method),
+        "nokvpb.LogExport" => (method == "ExportLog").then_some(Needs::Node),
         "nokvpb.Admin" => admin(method),
         "nokvpb.Placement" => our_placement(method),
         "nokvpb.ClusterSettings" | "nokvpb.StoreSettings" | "nokvpb.EventLog" => settings(method),
@@ -45,6 +46,7 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
             _ => None,
         },
         "nokvpb.ChangeFeed" => (method == "Subscribe").then_some(Needs::Keys),
+        "nokvpb.StoreFeed" => (method == "Follow").then_some(Needs::Keys),
         "nokvpb.Confirmation" => (method == "GetConfirmation").then_some(Needs::User),
         "nokvpb.FeedState" => match method {
             "GetFeed" => Some(Needs::User),

@@ -127,8 +127,8 @@ impl Story {
             faults.end(world);
             world.backup_target().set_down(false);
             world.backup_target().fail_next(0);
-            if options.scenario == SLOW {
-                // A command that was given up may still be reading the location, and then start its job.
+            if options.scenario == SLOW || pair.contains(&pairs::Work::Log) {
+                // A command that was given up may still be checking the location, and then start its job.
                 sleep(Duration::from_secs(5)).await;
             }
         }

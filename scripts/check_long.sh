@@ -20,7 +20,10 @@ END
 # The commit of the release from which a rolling upgrade must work.
 readonly PREVIOUS_RELEASE=9d4e2dd8
 ALL=(advisories seeds serializable gateways mutations recoveries damage wire redis-suite http-suite compat-tls)
+ALL+=(lost-zone)
 ALL+=(redis-differential restores embedded-isolation large-flush coprocessor hot-keys sites jobs operator)
+ALL+=(feed-start safe-point)
+ALL+=(rescans)
 for script in scripts/scenarios/*.sh; do
   ALL+=("$(basename "$script" .sh)")
 done
@@ -94,8 +97,13 @@ run() {
     mutations) "${NOKV_BIN%/*}/nokv-sim" --mutations ;;
     recoveries | restores) scripts/test.sh --test sim --ignored "$1::" ;;
     embedded-isolation) scripts/test.sh --lib --ignored isolation_tests ;;
+    safe-point) scripts/test.sh --test nokv --ignored --nocapture gc_growth:: ;;
+    lost-zone) scripts/test.sh --test placement --ignored --nocapture simulation::growth ;;
+    feed-start) scripts/test.sh --test nokv --ignored --nocapture feed_growth:: ;;
     large-flush) scripts/test.sh --test nokv --ignored gateway:: ;;
+    rescans) scripts/test.sh --test nokv --ignored --nocapture rescans:: ;;
     damage) NOKV_DAMAGE=all scripts/test.sh --test embedded --test nokv damage:: ;;
+    soak) env -u NOKV_BIN scripts/scenarios/soak.sh ;;
     wire) scripts/wire/conformance.sh ;;
     redis-suite) scripts/redis_suite.sh ;;
     redis-differential) python3 -B scripts/redis/differential.py "$NOKV_BIN" --seed 1 --commands 1000000 ;;

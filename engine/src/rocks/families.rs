@@ -48,6 +48,9 @@ const DELETIONS_WINDOW: usize = 4_096;
 const DELETIONS_MAX: usize = 2_048;
 const DELETIONS_SHARE_MAX: f64 = 0.5;
 
+/// Maximum number of threads that share one compaction.
+const SUBCOMPACTIONS_MAX: u32 = 4;
+
 /// RocksDB's own log of what it does (file `LOG`): files kept, and bytes of each.
 const INFO_LOG_FILES: usize = 4;
 const INFO_LOG_BYTES_MAX: usize = 8 << 20;
@@ -80,6 +83,8 @@ pub(super) fn database_options(options: &RocksOptions, keeps_log: bool) -> Resul
     db.set_bytes_per_sync(options.bytes_per_sync);
     db.set_wal_bytes_per_sync(options.wal_bytes_per_sync);
     db.set_max_background_jobs(i32::from(options.background_jobs.max(1)));
+    // Only one compaction at a time leaves level 0, so further threads help there only if it is divided among them.
+    db.set_max_subcompactions(u32::from(options.background_jobs / 3).clamp(1, SUBCOMPACTIONS_MAX));
     db.set_max_open_files(i32::from(options.open_files_max));
     db.set_keep_log_file_num(INFO_LOG_FILES);
     db.set_max_log_file_size(INFO_LOG_BYTES_MAX);

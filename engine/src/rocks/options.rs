@@ -26,7 +26,8 @@ pub struct RocksOptions {
     pub blob_value_bytes_min: u64,
     /// Size at which a blob file is closed, in bytes. Default 64 MiB.
     pub blob_file_bytes: u64,
-    /// Threads for flushes and compactions. Default 2.
+    /// Threads for flushes (a quarter, at least one) and compactions. From six on, a compaction of level 0 is divided
+    /// among a third as many threads, at most four. Default 2.
     pub background_jobs: u16,
     /// Files held open; the process needs as many descriptors besides its sockets. Default 512.
     pub open_files_max: u16,

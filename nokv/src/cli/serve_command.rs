@@ -9,8 +9,10 @@ use super::runtime::runtime;
 use super::signals::until_stopped;
 use crate::node::{self, NodeError, ServeArgs};
 
-/// Of the engine's tables, those that stay open: 32 GiB of data.
-const TABLES_OPEN_MAX: u16 = 2_048;
+/// Of the engine's tables, those that stay open with the smallest block cache: 32 GiB of data.
+const TABLES_OPEN_MIN: u16 = 2_048;
+/// An open table takes memory, and pins the top level of its index and filter in the block cache.
+const CACHE_BYTES_PER_TABLE: usize = 32 << 10;
 /// Open files that a small node needs: tables, the raft log, placement's database, and some hundred connections.
 const FILES_MIN: u64 = 1_024;
 
@@ -18,10 +20,8 @@ pub(super) fn run(args: &ServeArgs) -> Result<Answer, Failure> {
     let mut options = args.options()?;
     let backup = args.backup.options().map_err(|error| NodeError::Flags(error.to_string()))?;
     let files_max = open_all_files_allowed().ok();
-    if let Some(files) = files_max {
-        // The other half is for sockets.
-        options.rocks.open_files_max = u16::try_from(files / 2).unwrap_or(u16::MAX).min(TABLES_OPEN_MAX);
-    }
+    let tables = open_tables(args.max_open_tables, files_max.unwrap_or(FILES_MIN), options.rocks.block_cache_bytes);
+    options.rocks.open_files_max = tables.map_err(NodeError::Flags)?;
     let (logger, log_guard) = args.log().start_with(&args.log_file).map_err(Failure::error)?;
     if let Some(files) = files_max.filter(|files| *files < FILES_MIN) {
         warn!(logger, "the open file limit is too low, and the node may stop under load; raise the hard limit (ulimit \
@@ -30,7 +30,8 @@ pub(super) fn run(args: &ServeArgs) -> Result<Answer, Failure> {
     let runtime = runtime(args.rpc_threads())?;
     let served = runtime.block_on(async {
         slog::info!(logger, "starting the node"; "rpc_threads" => args.rpc_threads(),
-                    "raft_loops" => options.raft.raft_loops, "entries_in_flight" => options.raft.entries_under_way_max);
+                    "raft_loops" => options.raft.raft_loops, "entries_in_flight" => options.raft.entries_under_way_max,
+                    "background_jobs" => options.rocks.background_jobs, "open_tables" => options.rocks.open_files_max);
         let stop = until_stopped(&logger)?;
         log_guard.reopen_on_hangup(&logger).map_err(Failure::error)?;
         node::serve_with(options, backup, args.extra_options(), logger, stop).await.map_err(Failure::from)
@@ -38,6 +39,21 @@ pub(super) fn run(args: &ServeArgs) -> Result<Answer, Failure> {
     drop(runtime);
     drop(log_guard);
     served.map(|()| Answer::ok(String::new()))
+}
+
+/// The number of tables that stay open in a process that may open `files`.
+fn open_tables(flag: Option<u16>, files: u64, block_cache_bytes: usize) -> Result<u16, String> {
+    // The other half is for sockets and the Raft log.
+    let allowed = u16::try_from(files / 2).unwrap_or(u16::MAX);
+    let by_memory = u16::try_from(block_cache_bytes / CACHE_BYTES_PER_TABLE).unwrap_or(u16::MAX);
+    match flag {
+        Some(tables) if tables > allowed => Err(format!(
+            "--max-open-tables {tables} exceeds half the open file limit of {files}; lower it, or raise the hard limit \
+             (ulimit -n, LimitNOFILE)"
+        )),
+        Some(tables) => Ok(tables),
+        None => Ok(by_memory.max(TABLES_OPEN_MIN).min(allowed)),
+    }
 }
 
 /// Shells and service managers let a process open 1,024 files unless it asks for more, which a store needs. How many it
@@ -60,6 +76,14 @@ impl From<NodeError> for Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn open_tables_follow_the_memory_within_the_file_limit() {
+        let tables = |(files, cache_mib): (u64, usize)| open_tables(None, files, cache_mib << 20).unwrap();
+        let machines = [(1_024, 256), (1 << 20, 8), (1 << 20, 256), (65_536, 8_192), (u64::MAX, 8_192)];
+        assert_eq!(machines.map(tables), [512, 2_048, 8_192, 32_768, 65_535]);
+        assert_eq!([512, 513].map(|flag| open_tables(Some(flag), 1_024, 0).ok()), [Some(512), None]);
+    }
 
     #[test]
     fn a_store_may_open_as_many_files_as_it_is_allowed_to() {

@@ -74,7 +74,7 @@ pub struct ServeArgs {
     /// files
     #[arg(long, value_name = "KIB", default_value_t = 4)]
     blob_value_min_kib: u32,
-    /// Number of processor cores that the node is tuned for. It sets the default of --rpc-threads and how writes are
+    /// Number of processor cores that the node is tuned for. It sets the default numbers of threads and how writes are
     /// batched; it does not limit CPU usage [default: NOKV_CORES, else the cores available to the process]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(CORES_MAX)))]
     cores: Option<u16>,
@@ -87,6 +87,13 @@ pub struct ServeArgs {
     /// Number of low-priority threads for long scans and coprocessor requests [default: half of --cores, at least two]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1_024))]
     read_threads: Option<u16>,
+    /// Number of threads for RocksDB's flushes and compactions [default: half of --cores plus one, from 2 to 16]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(2..=256))]
+    background_jobs: Option<u16>,
+    /// Number of RocksDB's files that are kept open, at most half the open file limit [default: 32 for each MiB of
+    /// block cache, from 2048 to 65535]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(64..))]
+    pub(crate) max_open_tables: Option<u16>,
     /// Approximate size in MiB at which a region is split into parts of two thirds of that size; 0 = no automatic
     /// splits
     #[arg(long, value_name = "MIB", default_value_t = 144)]
@@ -184,6 +191,7 @@ impl ServeArgs {
         options.raft.hibernate_after_ticks = ticks(self.hibernate_after, options.raft.tick);
         options.disk_reserve_bytes = self.disk_reserve_mib.map(|count| u64::from(count) << 20);
         self.parallelism()?.apply(&mut options.raft);
+        options.rocks.background_jobs = self.background_jobs.unwrap_or(self.parallelism()?.background_jobs());
         let region_max_bytes = u64::from(self.region_max_mib) << 20;
         options.auto_split.limits = (region_max_bytes > 0).then(|| SizeLimits::of_bytes(region_max_bytes));
         options.protocols = Some(self.protocols.clone());

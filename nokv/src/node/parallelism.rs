@@ -8,6 +8,8 @@ use nokv_raftstore::Config;
 
 pub(super) const CORES_MAX: u16 = 2_048;
 pub(super) const RAFT_LOOPS_MAX: u16 = 64;
+/// Of the default: the threads share one disk.
+const BACKGROUND_JOBS_MAX: u16 = 16;
 /// With few cores, from one shared sync of a raft loop to the next: see docs/design/decisions.md.
 const SYNC_INTERVAL: Duration = Duration::from_micros(400);
 /// With few cores, what followers may be behind by; see there as well.
@@ -39,6 +41,11 @@ impl Parallelism {
     /// At least one.
     pub(super) fn half_the_cores(self) -> u16 {
         (self.cores / 2).max(1)
+    }
+
+    /// RocksDB's threads for flushes and compactions. The latter run at the lowest priority.
+    pub(super) fn background_jobs(self) -> u16 {
+        (self.half_the_cores() + 1).min(BACKGROUND_JOBS_MAX)
     }
 
     /// Tunes replication. With fewer than four cores, saving CPU makes writes fast; with more, not waiting does.

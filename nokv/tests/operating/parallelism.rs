@@ -5,7 +5,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::harness::{Process, serve};
+use crate::harness::{Node, Process, serve};
 
 fn command(folder: &TempDir, variables: [&str; 2], flags: &[&str]) -> Command {
     let mut command = serve(folder.path(), &[&["--addr", "127.0.0.1:0", "--status-addr", "off"], flags].concat());
@@ -28,6 +28,20 @@ fn a_flag_overrides_its_variable_and_that_the_machine() {
     assert_eq!(chosen(["2", ""], &[]), [1, 1, 1]);
     assert_eq!(chosen(["12", "3"], &[]), [6, 3, 6]);
     assert_eq!(chosen(["12", "3"], &["--cores", "8", "--raft-loops", "2", "--rpc-threads", "5"]), [5, 2, 4]);
+}
+
+#[test]
+fn rocksdb_gets_its_threads_by_the_cores_or_by_flags() {
+    let expect = |flags: &[&str], settings: [&str; 2]| {
+        let folder = TempDir::new().unwrap();
+        Node::start(folder.path(), flags).stop();
+        let files = std::fs::read_dir(folder.path()).unwrap().map(|file| file.unwrap().path());
+        let newest = files.filter(|path| path.to_string_lossy().contains("/OPTIONS-")).max().unwrap();
+        let options = std::fs::read_to_string(newest).unwrap();
+        assert!(settings.iter().all(|it| options.lines().any(|line| line.trim() == *it)), "{settings:?}: {options}");
+    };
+    expect(&["--cores", "32"], ["max_background_jobs=16", "max_subcompactions=4"]);
+    expect(&["--background-jobs", "5", "--max-open-tables", "99"], ["max_background_jobs=5", "max_open_files=99"]);
 }
 
 #[test]

@@ -4,12 +4,13 @@
 //! RocksDB waits by itself for space where a compaction has found none, and lets its writers wait meanwhile, without an
 //! end. A node that stands so would go on leading and answer nobody: it stops instead.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nokv_engine::{RocksEngine, RocksStatistics};
 use nokv_raftstore::Raftstore;
 use nokv_server::disk_space::{RESERVE_BYTES_MIN, default_reserve, disk_space};
+use nokv_server::pd_client::StoreMachine;
 use slog::{Logger, info, warn};
 use tokio::time::sleep;
 
@@ -18,6 +19,22 @@ use super::{NodeOptions, OnFatal};
 const POLL: Duration = Duration::from_secs(1);
 /// Looks in a row at which no write gets through, before the node gives up: as long as a write is waited for.
 const HELD_LOOKS_MAX: u32 = 10;
+
+/// The reserve, if one was specified. Placement assumes the default, so what exceeds that is not reported as free.
+#[derive(Debug)]
+pub(super) struct Reserve(pub(super) Option<u64>);
+
+impl Reserve {
+    fn deduct(&self, (disk_bytes, free_bytes): (u64, u64)) -> (u64, u64) {
+        (disk_bytes, free_bytes.saturating_sub(self.0.unwrap_or(0).saturating_sub(default_reserve(disk_bytes))))
+    }
+}
+
+impl StoreMachine<RocksEngine> for Reserve {
+    fn disk_space(&self, workdir: &Path) -> (u64, u64) {
+        self.deduct(disk_space(workdir))
+    }
+}
 
 /// What is looked at, and what was seen.
 #[derive(Debug)]
@@ -85,6 +102,13 @@ mod tests {
     use super::*;
 
     const GIB: u64 = 1 << 30;
+
+    #[test]
+    fn a_large_reserve_is_not_reported_as_free() {
+        let free =
+            |reserve: Option<u64>| Reserve(reserve.map(|gib| gib * GIB)).deduct((1_000 * GIB, 300 * GIB)).1 / GIB;
+        assert_eq!([None, Some(0), Some(204), Some(999)].map(free), [300, 300, 100, 0]);
+    }
 
     #[test]
     fn room_must_be_a_little_more_before_it_counts_again() {

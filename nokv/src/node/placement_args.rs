@@ -41,8 +41,8 @@ pub(super) struct PlacementArgs {
     #[arg(long, value_name = "SECONDS")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=31_536_000))]
     store_down_after: Option<u64>,
-    /// Free disk space, in percent, below which a store receives no replicas, unless 4 GiB or more are free. New
-    /// clusters only [default: 10]
+    /// Free disk space, in percent, below which replicas leave a store for others that have more. New clusters only
+    /// [default: 10]
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(0..=90))]
     min_free_percent: Option<u32>,
     /// Size in MiB below which a region is merged with an adjacent one; 0 = never. New clusters only [default: 20]

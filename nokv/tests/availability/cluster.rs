@@ -74,6 +74,13 @@ impl Cluster {
         self.kill(store);
     }
 
+    /// Restarts a node with one more flag.
+    pub fn restart_with(&mut self, store: usize, flag: &str) {
+        self.terminate(store);
+        self.nodes[store - 1].flags.push(flag.to_owned());
+        self.start(store);
+    }
+
     /// Waits until a node ends by itself; returns its exit code.
     pub fn until_exited(&mut self, store: usize) -> i32 {
         self.nodes[store - 1].running.take().unwrap().wait().0.unwrap()
@@ -81,8 +88,12 @@ impl Cluster {
 
     /// From now on each sync of the node takes an hour.
     pub fn hang_syncs(&self, store: usize) {
+        self.delay_syncs(store, 3_600_000);
+    }
+
+    pub fn delay_syncs(&self, store: usize, ms: i64) {
         let mut file = std::fs::File::options().write(true).open(self.path(&format!("hurt-{store}"))).unwrap();
-        file.write_all(&3_600_000_i64.to_le_bytes()).unwrap();
+        file.write_all(&ms.to_le_bytes()).unwrap();
     }
 
     /// Runs a command with the addresses of all nodes, which are inserted after the first `command` words.

@@ -4,6 +4,7 @@
 mod backup;
 mod cluster;
 mod consistency;
+mod disks;
 mod health;
 mod members;
 mod mutate;

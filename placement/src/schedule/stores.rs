@@ -1,17 +1,29 @@
 //! Condition of each store by its heartbeats: up, disconnected or down, full or slow. A leader that has just begun has
 //! got no heartbeat yet, and counts the time without one from its own beginning.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
+use nokv_engine::failpoint;
 use nokv_proto::metapb::StoreState;
 use nokv_raftstore::StoreId;
 
 use super::Scheduler;
+use super::space::space_failpoints::LEAD_ON_FULL_STORES;
 use crate::state::{Settings, State};
 
-/// Slow score (of 100) from which a store gets no leaders.
-const SLOW_SCORE: u64 = 80;
+/// Slow score (of 100) from which a store gets no leaders, whatever the others report. Lower scores stand for the
+/// duration of a sync, and earlier versions ignore them.
+const STALLED_SCORE: u64 = 80;
+/// Duration of a sync for each point of the slow score, in milliseconds.
+const SYNC_MS_PER_POINT: u64 = 5;
+/// A store is slow if its syncs take this many milliseconds, and this many times as long as those of most others. It
+/// stays so until it is below half of either.
+const SLOW_SYNC_MS: u64 = 50;
+const SLOW_FACTOR: u64 = 4;
+/// Age up to which another store's heartbeat is compared with, in milliseconds.
+const COMPARED_MS: u64 = 60_000;
 
 /// Heartbeat of a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,6 +40,33 @@ pub struct StoreReport {
     pub stopping: bool,
     /// Slow score of its disk, from 1 to 100.
     pub slow_score: u64,
+}
+
+impl StoreReport {
+    /// The slow score of a store that is not stalled, and whose syncs take this long.
+    #[doc(hidden)]
+    pub fn slow_score_of(sync: Duration) -> u64 {
+        (u64::try_from(sync.as_millis()).unwrap_or(u64::MAX) / SYNC_MS_PER_POINT + 1).min(STALLED_SCORE - 1)
+    }
+
+    /// The least duration of its syncs, in milliseconds; `None` if it is stalled.
+    fn sync_ms(&self) -> Option<u64> {
+        (self.slow_score < STALLED_SCORE).then(|| self.slow_score.saturating_sub(1) * SYNC_MS_PER_POINT)
+    }
+
+    /// True if it rejects writes that add data: such a store reports no free space.
+    pub(super) fn is_full(&self) -> bool {
+        self.capacity_bytes > 0 && self.available_bytes == 0
+    }
+}
+
+/// Why a store should lead nothing, from the mildest reason to the worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Unfit {
+    Slow,
+    Full,
+    Stalled,
+    Stopping,
 }
 
 /// The condition of a store.
@@ -50,11 +89,12 @@ pub enum Condition {
 pub(super) struct Heartbeats {
     began_ms: u64,
     heard: BTreeMap<StoreId, (u64, StoreReport)>,
+    slow: BTreeSet<StoreId>,
 }
 
 impl Heartbeats {
     pub(super) fn new(began_ms: u64) -> Self {
-        Self { began_ms, heard: BTreeMap::new() }
+        Self { began_ms, heard: BTreeMap::new(), slow: BTreeSet::new() }
     }
 
     pub(super) fn heartbeat_age_ms(&self, store: StoreId, now_ms: u64) -> u64 {
@@ -82,20 +122,49 @@ impl Heartbeats {
         let report = self.report(store);
         let needed = u128::from(report.capacity_bytes) * u128::from(settings.free_permille_min) / 1_000;
         let needed = needed.min(settings.free_bytes_enough.into());
-        !report.busy && !report.stopping && u128::from(report.available_bytes) >= needed
+        !report.busy && !report.stopping && !report.is_full() && u128::from(report.available_bytes) >= needed
     }
 
     /// True if it may be given leaders.
     pub(super) fn may_lead(&self, store: StoreId) -> bool {
-        let report = self.report(store);
-        !report.stopping && report.slow_score < SLOW_SCORE
+        self.unfit(store).is_none()
+    }
+
+    /// The worst reason against leaders on a store, if there is one.
+    pub(super) fn unfit(&self, store: StoreId) -> Option<Unfit> {
+        match self.report(store) {
+            report if report.stopping => Some(Unfit::Stopping),
+            report if report.slow_score >= STALLED_SCORE => Some(Unfit::Stalled),
+            report if report.is_full() && !failpoint::is_on(LEAD_ON_FULL_STORES) => Some(Unfit::Full),
+            _ => self.slow.contains(&store).then_some(Unfit::Slow),
+        }
+    }
+
+    fn record(&mut self, store: StoreId, report: StoreReport, now_ms: u64) {
+        self.heard.insert(store, (now_ms, report));
+        let Some(sync_ms) = report.sync_ms() else { return };
+        let sync_ms = if self.slow.remove(&store) { sync_ms * 2 } else { sync_ms };
+        if sync_ms < SLOW_SYNC_MS {
+            return;
+        }
+        let recent = self.heard.iter().filter(|(id, (at_ms, _))| **id != store && at_ms + COMPARED_MS > now_ms);
+        let others = recent.filter_map(|(_, (_, other))| other.sync_ms());
+        if others.clone().filter(|other_ms| other_ms * SLOW_FACTOR <= sync_ms).count() * 2 > others.count() {
+            self.slow.insert(store);
+        }
     }
 }
 
 impl Scheduler {
     /// Records a store's heartbeat.
     pub fn on_store(&mut self, store: StoreId, report: StoreReport, now_ms: u64) {
-        Arc::make_mut(&mut self.heartbeats).heard.insert(store, (now_ms, report));
+        Arc::make_mut(&mut self.heartbeats).record(store, report, now_ms);
+    }
+
+    /// If a store's disk is much slower than those of most others: the least duration of its syncs, in milliseconds.
+    #[doc(hidden)]
+    pub fn slow_sync_ms(&self, store: StoreId) -> Option<u64> {
+        self.heartbeats.report(store).sync_ms().filter(|_| self.heartbeats.slow.contains(&store))
     }
 
     /// The condition of a store.

@@ -46,7 +46,7 @@ pub struct Settings {
     /// Difference from the mean load, in thousandths, below which a store is left alone.
     #[prost(uint32, tag = "13")]
     pub tolerance_permille: u32,
-    /// Free space, in thousandths, below which nothing is moved to a store, unless `free_bytes_enough` are free.
+    /// Free space, in thousandths, below which peers leave a store, and none comes unless `free_bytes_enough` are free.
     #[prost(uint32, tag = "14")]
     pub free_permille_min: u32,
     /// True if balancing, hot regions and merging are paused; replicas are still repaired.

@@ -1,7 +1,7 @@
 //! Stores and regions on paper. The map is the truth: what leaders do to their regions is reported at once, and the
 //! scheduler sees nothing else. Every step takes a heartbeat, a new peer another one to catch up.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use nokv_engine::WriteBatch;
 use nokv_placement::regions::{Flow, RegionInfo, Report};
@@ -22,6 +22,8 @@ pub struct World {
     pub now_ms: u64,
     /// Stores that do not respond.
     pub dead: BTreeSet<StoreId>,
+    /// Heartbeats of the stores whose disks are not large, half empty and fast.
+    pub reports: BTreeMap<StoreId, StoreReport>,
     pub zones: u64,
     pub random: fastrand::Rng,
     pub moves: Moves,
@@ -36,6 +38,7 @@ impl World {
             scheduler: Scheduler::new(1, seed),
             now_ms: 1,
             dead: BTreeSet::new(),
+            reports: BTreeMap::new(),
             zones,
             random: fastrand::Rng::with_seed(seed),
             moves: Moves::default(),
@@ -133,7 +136,7 @@ impl World {
         for store in alive {
             let peers = self.state.regions().on_store(store).peers() as u64;
             let report = StoreReport { capacity_bytes: 1 << 42, available_bytes: 1 << 41, peers, ..Default::default() };
-            self.scheduler.on_store(store, report, self.now_ms);
+            self.scheduler.on_store(store, self.reports.get(&store).copied().unwrap_or(report), self.now_ms);
         }
         let next = &mut self.next_id;
         let tick = self.scheduler.tick(&self.state, self.now_ms, &mut || {

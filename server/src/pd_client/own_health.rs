@@ -1,16 +1,18 @@
-//! The part of a store's heartbeat that is about health: whether the node is shutting down or stalled, and which other
-//! stores fail its Raft leaders. `placement/leader/health.rs` reads it.
+//! The part of a store's heartbeat that is about health: whether the node is shutting down, slow or stalled, and which
+//! other stores fail its Raft leaders. `placement/leader/health.rs` reads it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_engine::Engine;
+use nokv_placement::schedule::StoreReport;
 use nokv_proto::pdpb::StoreStats;
 use nokv_raftstore::Raftstore;
 use parking_lot::Mutex;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::followers::{FollowerWatch, Scores};
+use super::sync_times::SyncTimes;
 use crate::placement::{SCORE_HEALTHY, SCORE_STALLED};
 use crate::stall_watch::StallWatch;
 
@@ -22,13 +24,15 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 pub(super) struct HealthReport {
     is_stopping: bool,
     is_stalled: bool,
+    /// 0 until the first check.
+    slow_score: u64,
     followers: Scores,
 }
 
 impl HealthReport {
     pub(super) fn add_to_stats(&self, stats: &mut StoreStats) {
         stats.is_stopping = self.is_stopping;
-        stats.slow_score = if self.is_stalled { SCORE_STALLED } else { SCORE_HEALTHY };
+        stats.slow_score = if self.is_stalled { SCORE_STALLED } else { self.slow_score.max(SCORE_HEALTHY) };
         stats.network_slow_scores = self.followers.clone().into_iter().collect();
     }
 }
@@ -49,13 +53,17 @@ impl OwnHealth {
         self.report.lock().is_stopping = true;
     }
 
-    /// Checks the followers of `raftstores` until it is dropped.
+    /// Checks the followers of `raftstores`, and the syncs of their logs, until it is dropped.
     pub(super) async fn watch_followers<E: Engine>(&self, raftstores: Vec<Raftstore<E>>) {
-        let mut watch = FollowerWatch::default();
+        let (mut watch, mut syncs) = (FollowerWatch::default(), SyncTimes::default());
         loop {
             sleep(CHECK_EVERY).await;
             let followers = watch.check(&raftstores).await;
-            self.report.lock().followers = followers;
+            let logs = || raftstores.iter().map(|raftstore| raftstore.metrics().log_write(true));
+            let totals = (logs().map(|it| it.get_sample_count()).sum(), logs().map(|it| it.get_sample_sum()).sum());
+            let slow_score = StoreReport::slow_score_of(syncs.usual(totals, Instant::now()));
+            let mut report = self.report.lock();
+            (report.followers, report.slow_score) = (followers, slow_score);
         }
     }
 }

@@ -5,7 +5,9 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 
-use crate::{Result, WriteBatch};
+use crate::{Error, Result, WriteBatch};
+
+pub(crate) const MISSING: Error = Error::Corrupt { what: "raft log: an entry is missing" };
 
 /// Durable logs of many raft groups, written together. Cheap to share behind an `Arc`.
 pub trait RaftLog: Debug + Send + Sync + 'static {
@@ -25,6 +27,20 @@ pub trait RaftLog: Debug + Send + Sync + 'static {
 
     /// The lowest and highest entry index of `group`, or `None` if it holds none. Reads the disk: for start-up only.
     fn bounds(&self, group: u64) -> Result<Option<(u64, u64)>>;
+
+    /// The encoded sizes of the entries `low..high` of `group`. May read the disk: for start-up only.
+    ///
+    /// # Errors
+    /// As [`RaftLog::entries`].
+    fn sizes(&self, group: u64, mut low: u64, high: u64) -> Result<Vec<usize>> {
+        let mut sizes = Vec::new();
+        while low < high {
+            let entries = self.entries(group, low, high, 1 << 20)?;
+            low = entries.last().ok_or(MISSING)?.index + 1;
+            sizes.extend(entries.iter().map(|entry| entry.encoded.len()));
+        }
+        Ok(sizes)
+    }
 }
 
 /// One entry: its index and its encoded form (opaque here; raft's own encoding).

@@ -57,12 +57,12 @@ pub struct Config {
     pub cache_bytes_max: usize,
     /// Entries applied by every replica that may stay in the log before it is compacted. Default 4,096.
     pub log_entries_slack: u64,
-    /// The same in bytes, about. Default 8 MiB.
+    /// The same in bytes, about. A hibernated region keeps 1/512 of it. Default 8 MiB.
     pub log_bytes_slack: u64,
     /// Entries in a region's log beyond which it is compacted although a peer has not got them: that peer gets an
     /// snapshot. Default 65,536.
     pub log_entries_max: u64,
-    /// The same in bytes, about. Default 64 MiB.
+    /// The same in bytes, about. All regions together keep at most 64 times as much. Default 64 MiB.
     pub log_bytes_max: u64,
     /// The most regions of a raft loop that hold a view for snapshots at the same time; further ones wait in
     /// turn. Default 4.
@@ -135,6 +135,16 @@ impl Config {
     /// Bytes of applied log entries that all regions together keep in memory.
     pub(crate) fn store_cache_bytes_max(&self) -> usize {
         self.cache_bytes_max.saturating_mul(16)
+    }
+
+    /// Bytes of log that all regions together keep.
+    pub(crate) fn store_log_bytes_max(&self) -> u64 {
+        self.log_bytes_max.saturating_mul(64)
+    }
+
+    /// Bytes of log that are not worth an early compaction, which adds an entry itself.
+    pub(crate) fn log_bytes_min(&self) -> u64 {
+        (self.log_bytes_slack / 512).max(256)
     }
 
     /// Ticks after which a quiet region hibernates when so many replicas are active; 0 = never.

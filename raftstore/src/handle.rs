@@ -116,6 +116,12 @@ impl<E: Engine> Raftstore<E> {
         self.shared.delegates.cached_bytes().get()
     }
 
+    /// Lowers the limit for the logs of all regions together, so that a test with few regions reaches it.
+    #[doc(hidden)]
+    pub fn limit_logs(&self, bytes: u64) {
+        self.shared.delegates.log_limit().store(bytes, std::sync::atomic::Ordering::Relaxed);
+    }
+
     /// This store.
     pub fn store_id(&self) -> StoreId {
         self.shared.delegates.store()

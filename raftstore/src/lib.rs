@@ -42,6 +42,7 @@
 //! | [`raft_loop`], [`apply`] | the two threads; `apply/run.rs` is the second one's loop |
 //! | [`entry`] | what a log entry carries |
 //! | [`log_storage`], [`log_cache`], [`log_tail`] | the log as raft-rs sees it; its newest part in memory; its end |
+//! | `log_sizes`, `store/log_limit.rs` | the size of each log, and the limit of their sum |
 //! | [`records`] | what is kept on disk beside the data |
 //! | [`bootstrap`](bootstrap()), [`open`](open()) | the bootstrap of a directory; bringing a store up |
 //! | [`take_over`](take_over()) | the same for a directory that was used without a server |
@@ -55,6 +56,7 @@
 //! | [`region_load`], [`key_sample`] | what a region is asked for, and some of the keys |
 //! | [`low_disks`] | which stores are short of disk space, and what is refused then |
 //! | `safe_point` | [`SafePoint`]: below it data may be missing; it only rises |
+//! | `idle` | raising it for all idle regions of a store at once |
 //! | [`marks`] | history numbers, restores and standbys: `instruction`, `standby`, `table`; see `apply/write.rs` |
 //! | `cluster_version` | the cluster version, which gates new kinds of entries |
 //! | [`digest`](digest()) | one number for a replica's bytes |
@@ -80,10 +82,12 @@ pub mod entry;
 pub mod error;
 pub mod handle;
 pub mod ident;
+mod idle;
 pub mod inbox;
 pub mod key_sample;
 pub mod lease;
 pub mod log_cache;
+mod log_sizes;
 pub mod log_storage;
 pub mod log_tail;
 pub mod low_disks;

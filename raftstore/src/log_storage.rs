@@ -11,7 +11,8 @@ use protobuf::Message as _;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
-use crate::log_cache::{CachedBytes, LogCache, entry_bytes};
+use crate::log_cache::{CachedBytes, LogCache};
+use crate::log_sizes::EntrySizes;
 use crate::records::{ApplyRecord, INITIAL_INDEX, decode_hard_state, encode_hard_state, initial_hard_state};
 use crate::{Config, RegionExt, StoreError};
 
@@ -33,8 +34,8 @@ pub struct LogStorage {
     last_term: u64,
     hard_state: HardState,
     conf_state: ConfState,
-    /// Bytes that the entries in the log take, about.
-    bytes: u64,
+    /// Of the entries behind the truncated index.
+    sizes: EntrySizes,
     /// Snapshot for peers that need entries up to the truncated index.
     snapshot: Option<Snapshot>,
     /// raft wants a snapshot that is not there.
@@ -72,6 +73,8 @@ impl LogStorage {
         }
         // The commit index is written only along with entries and votes; what was applied was surely committed.
         hard_state.commit = hard_state.commit.max(apply.applied_index);
+        let mut sizes = EntrySizes::default();
+        sizes.append(0, log.sizes(id.0, disk_first.max(next), last_index + 1)?);
         let mut storage = Self {
             region: id,
             log,
@@ -83,7 +86,7 @@ impl LogStorage {
             last_term: 0,
             hard_state,
             conf_state: conf_state(region),
-            bytes: 0,
+            sizes,
             snapshot: None,
             snapshot_wanted: Cell::new(false),
         };
@@ -106,13 +109,14 @@ impl LogStorage {
 
     /// Adds what raft wants durable to the ready batch; from here on it can be read back, as raft requires.
     pub fn append(&mut self, entries: &[Entry], batch: &mut LogBatch) -> Result<(), StoreError> {
-        let Some(last) = entries.last() else { return Ok(()) };
+        let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(()) };
         let encoded = entries
             .iter()
             .map(|entry| Ok(LogEntry { index: entry.index, encoded: entry.write_to_bytes()?.into() }))
             .collect::<Result<Vec<_>, protobuf::ProtobufError>>()
             .map_err(|error| StoreError::Raft { region: self.region, reason: error.to_string() })?;
-        self.bytes += entries.iter().map(|entry| entry_bytes(entry) as u64).sum::<u64>();
+        let kept = first.index.saturating_sub(self.truncated_index + 1);
+        self.sizes.append(kept, encoded.iter().map(|entry| entry.encoded.len()));
         batch.ops.push(LogOp::Append { group: self.region.0, entries: encoded, stale_last: self.last_index });
         self.cache.append(entries);
         (self.last_index, self.last_term) = (last.index, last.term);
@@ -132,7 +136,7 @@ impl LogStorage {
             return;
         }
         batch.ops.push(LogOp::Compact { group: self.region.0, from: self.disk_first, to: index + 1 });
-        self.bytes -= self.bytes_up_to(index);
+        self.sizes.compact(index - self.truncated_index);
         (self.truncated_index, self.truncated_term) = (index, term);
         self.disk_first = index + 1;
         self.cache.shrink(index, 0);
@@ -158,7 +162,7 @@ impl LogStorage {
         self.disk_first = metadata.index + 1;
         self.conf_state = metadata.get_conf_state().clone();
         self.cache.clear();
-        self.bytes = 0;
+        self.sizes = EntrySizes::default();
         self.snapshot = None;
     }
 
@@ -177,16 +181,14 @@ impl LogStorage {
         self.snapshot = snapshot;
     }
 
-    /// Bytes that the log takes, about; what was there before a restart is not counted.
+    /// Bytes that the log takes.
     pub fn bytes(&self) -> u64 {
-        self.bytes
+        self.sizes.of_first(u64::MAX)
     }
 
-    /// Bytes that the entries up to `index` take, about: as if all were of one size.
+    /// Bytes that the entries up to `index` take.
     pub fn bytes_up_to(&self, index: u64) -> u64 {
-        let all = (self.last_index - self.truncated_index).max(1);
-        let part = index.saturating_sub(self.truncated_index).min(all);
-        (u128::from(self.bytes) * u128::from(part) / u128::from(all)) as u64
+        self.sizes.of_first(index.saturating_sub(self.truncated_index))
     }
 
     /// Frees cached entries up to `up_to` beyond `bytes_max`.

@@ -15,7 +15,7 @@ use arc_swap::{ArcSwap, Guard};
 use nokv_engine::failpoint::{self, SERVE_FROZEN_REGION};
 use nokv_proto::metapb::{Peer, Region, RegionEpoch};
 use nokv_transport::{RegionId, StoreId};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use crate::admission::Admissions;
 use crate::apply::Observers;
@@ -336,6 +336,8 @@ pub struct ReadDelegates {
     digests: Digests,
     disks: Arc<LowDisks>,
     cached_bytes: CachedBytes,
+    log_limit: AtomicU64,
+    storing_safe_point: Mutex<()>,
     observers: Observers,
     retirements: Retirements,
     new_leaders: Arc<NewLeaders>,
@@ -365,6 +367,8 @@ impl ReadDelegates {
             digests: Digests::default(),
             disks: Arc::default(),
             cached_bytes: CachedBytes::default(),
+            log_limit: AtomicU64::new(u64::MAX),
+            storing_safe_point: Mutex::default(),
             observers: Observers::default(),
             new_leaders: Arc::default(),
             retirements: Retirements::default(),
@@ -402,6 +406,16 @@ impl ReadDelegates {
     /// The size of all log caches.
     pub(crate) fn cached_bytes(&self) -> &CachedBytes {
         &self.cached_bytes
+    }
+
+    /// Bytes of all logs together, if it is less than the settings allow.
+    pub(crate) fn log_limit(&self) -> &AtomicU64 {
+        &self.log_limit
+    }
+
+    /// Held while the store's own record of the safe point is written, so that it never falls.
+    pub(crate) fn storing_safe_point(&self) -> &Mutex<()> {
+        &self.storing_safe_point
     }
 
     /// The observers of applied writes.

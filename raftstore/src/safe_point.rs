@@ -4,6 +4,7 @@
 //! It is one for a store: whichever of its regions hears of a higher one first, none of them answers from below it any
 //! more. Each region keeps what it heard of in a record of its own, so that those who write never race; the store's is
 //! the highest of them. A record is never removed: a region that was split off, or merged into another, may rest on it.
+//! Idle regions get it without their logs, by a record of each member's store (`idle.rs`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `cluster/` | stores on one thread and on virtual time |
 //! | `clocks/`, `heard/`, `lives/`, `pipeline_full/` | tests on that cluster that are not scripts |
+//! | `log_growth.rs` | the size of all logs of a store |
 //! | `races.rs` | orders of events that random runs seldom reach |
 //! | `recovery.rs` | recovery after the loss of a majority |
 //! | `repair.rs` | many regions get a new replica at once |
@@ -14,6 +15,7 @@ mod clocks;
 mod cluster;
 mod heard;
 mod lives;
+mod log_growth;
 mod pipeline_full;
 mod races;
 mod recovery;

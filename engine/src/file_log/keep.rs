@@ -66,7 +66,7 @@ impl Log {
     }
 
     /// True if the oldest file should be dropped.
-    fn has_surplus(&self, state: &State) -> bool {
+    pub(super) fn has_surplus(&self, state: &State) -> bool {
         let (oldest, all) = state.index.live_bytes();
         let files = state.files.len() as u64;
         let bound = (FILES_MIN * self.options.file_bytes).max(SURPLUS * all);

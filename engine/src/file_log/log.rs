@@ -125,6 +125,9 @@ impl Log {
         let added = self.add(&mut state, &payload);
         state.payload = payload;
         added?;
+        if ops.iter().any(|op| matches!(op, LogOp::Compact { .. } | LogOp::Remove { .. })) && self.has_surplus(&state) {
+            self.work.notify_one();
+        }
         let (end, waits) = (state.end(), state.tail.waiting() > WAITING_BYTES_MAX);
         drop(state);
         if sync || waits { self.sync(end) } else { Ok(()) }

@@ -45,6 +45,7 @@ use std::thread::JoinHandle;
 
 use bytes::Bytes;
 
+use crate::raft_log::MISSING;
 use crate::separate_raft_log::sync_data_first;
 use crate::watermark::Location;
 use crate::{Engine, Error, LogBatch, LogEntry, RaftLog, Result};
@@ -114,6 +115,14 @@ impl<E: Engine> RaftLog for FileRaftLog<E> {
 
     fn bounds(&self, group: u64) -> Result<Option<(u64, u64)>> {
         Ok(self.log.state.lock().index.bounds(group))
+    }
+
+    fn sizes(&self, group: u64, low: u64, high: u64) -> Result<Vec<usize>> {
+        if low >= high {
+            return Ok(Vec::new());
+        }
+        let slots = self.log.state.lock().index.slots(group, low, high, u64::MAX).ok_or(MISSING)?;
+        Ok(slots.iter().map(|slot| slot.len as usize).collect())
     }
 }
 

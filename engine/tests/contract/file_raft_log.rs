@@ -64,6 +64,7 @@ fn assert_alike(log: &impl RaftLog, model: &impl RaftLog, context: &str) {
         let bounds = log.bounds(group).unwrap();
         assert_eq!(bounds, model.bounds(group).unwrap(), "{context}, group {group}");
         let Some((first, last)) = bounds else { continue };
+        assert_eq!(log.sizes(group, first, last + 1).unwrap(), model.sizes(group, first, last + 1).unwrap());
         for bytes_max in [0, 3_000, u64::MAX] {
             let (ours, theirs) =
                 (log.entries(group, first, last + 1, bytes_max), model.entries(group, first, last + 1, bytes_max));
@@ -311,4 +312,18 @@ fn many_write_at_once() {
     drop(log);
     let log = open(&directory);
     assert!((1..=GROUPS).all(|group| log.bounds(group).unwrap() == Some((1, 199))));
+}
+
+#[test]
+fn a_compaction_frees_files_without_further_appends() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = open(&directory);
+    for index in 1..=20 {
+        log.write(&ops(vec![append(1, index..index + 1, 40_000)]), true).unwrap();
+    }
+    assert_eq!(files(&directory).len(), 20);
+    log.write(&ops(vec![LogOp::Compact { group: 1, from: 1, to: 21 }]), true).unwrap();
+    while files(&directory).len() > 1 {
+        std::thread::sleep(std::time::Duration::from_millis(5));
+    }
 }

@@ -71,7 +71,7 @@ async fn a_store_that_gets_a_safe_point_asks_first() {
     let context = Context { region_id: region.id, region_epoch: region.region_epoch, peer, ..Context::default() };
     let mut store = TikvClient::connect(format!("http://{}", held.node.address)).await.unwrap();
     let mut send = async |safe_point| {
-        let request = GcRequest { context: Some(context.clone()), safe_point };
+        let request = GcRequest { context: Some(context.clone()), safe_point, ..Default::default() };
         store.kv_gc(request).await.map(|answer| answer.into_inner())
     };
     let refused = send(held.now).await.unwrap().error.unwrap().abort;

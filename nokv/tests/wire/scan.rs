@@ -89,7 +89,7 @@ async fn what_is_wrong_with_all_of_it_is_returned_in_a_pair_too() {
     let mut rig = Rig::start().await;
     rig.write(1, ms(10), ms(20), &[("a", "1")]).await;
     let mut tikv = TikvClient::connect(format!("http://{}", rig.address)).await.unwrap();
-    let gc = GcRequest { context: Some(context(1)), safe_point: ms(30) };
+    let gc = GcRequest { context: Some(context(1)), safe_point: ms(30), ..Default::default() };
     assert_eq!(tikv.kv_gc(gc).await.unwrap().into_inner(), Default::default());
     let scanned = tikv.kv_scan(request("", 10)).await.unwrap().into_inner();
     let got = BatchGetRequest { context: Some(context(1)), keys: vec![key("a")], version: 30, ..Default::default() };

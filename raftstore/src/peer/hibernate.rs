@@ -91,6 +91,9 @@ impl Peer {
             return Vec::new();
         }
         self.hibernation.idle_ticks = 0;
+        if self.compact_early(false) {
+            return Vec::new();
+        }
         self.hibernation.asked = Some(Asked::default());
         let index = self.raw.raft.raft_log.last_index();
         let others: Vec<_> = self.region.peers.iter().copied().filter(|peer| peer.id != self.me.id).collect();

@@ -8,11 +8,12 @@
 //! out), `applied`, `split`, `transfer`, `snapshot`, `members`, `heard`, `progress`, `destroy`, `safe_point`,
 //! `hibernate`; `merge` with `prepare_merge`, `commit_merge`, `rollback_merge` and `freeze`; `vouch` for changes of
 //! members; `deferred` and `delayed_apply` for what followers may have later; `parts` and `window` for how much they
-//! are sent at once, and `room` for those whose disks are full.
+//! are sent at once, and `room` for those whose disks are full; `compact` for the log.
 
 mod applied;
 mod apply_progress;
 mod commit_merge;
+mod compact;
 mod deferred;
 mod delayed_apply;
 mod destroy;

@@ -21,6 +21,8 @@ pub(super) struct Proposals {
     in_flight: VecDeque<InFlight>,
     /// The last entry with an instruction that this peer has proposed.
     pub(super) instructed_index: u64,
+    /// Term and index of the last entry by which this peer has proposed to compact the log.
+    pub(super) compaction: (u64, u64),
 }
 
 impl Proposals {

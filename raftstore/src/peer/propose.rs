@@ -7,7 +7,7 @@ use nokv_engine::fail_point;
 use super::Peer;
 use crate::apply::InFlight;
 use crate::digests::proposed_entry;
-use crate::entry::{WRITE_HEADER_BYTES, begins_instructed_write, compact_log, feature_of};
+use crate::entry::{WRITE_HEADER_BYTES, begins_instructed_write, feature_of};
 use crate::request::{Proposal, Waiter};
 use crate::{MonotonicTime, RegionError, RegionExt};
 
@@ -149,32 +149,5 @@ impl Peer {
         }
         let reason = format!("region {} has too many uncommitted bytes", self.region.id);
         RegionError::ServerIsBusy { reason, backoff_ms: 100 }
-    }
-
-    /// Proposes to compact the log once all replicas hold more than the slack beyond its beginning, or once it has
-    /// outgrown its bounds: then whoever has not got it gets a snapshot.
-    pub(super) fn propose_compact_log(&mut self) {
-        if !self.leads() || self.raw.raft.lead_transferee.is_some() || self.merging.prepared.is_some() {
-            return;
-        }
-        let truncated = self.raw.store().truncated_index();
-        let matched = self.raw.raft.prs().iter().map(|(_, progress)| progress.matched).min().unwrap_or(0);
-        let mut index = matched.min(self.apply.index());
-        let is_worth_it = index >= truncated + self.config.log_entries_slack
-            || self.raw.store().bytes_up_to(index) >= self.config.log_bytes_slack;
-        if !is_worth_it {
-            let entries = self.apply.index().saturating_sub(truncated);
-            if entries <= self.config.log_entries_max && self.raw.store().bytes() <= self.config.log_bytes_max {
-                return;
-            }
-            index = index.max(self.apply.index().min(self.kept_for_snapshots(entries)));
-        }
-        if index <= truncated {
-            return;
-        }
-        if let Ok(term) = self.raw.raft.raft_log.term(index) {
-            // If it is dropped, the next tick proposes it again.
-            let _ = self.append(compact_log(index, term));
-        }
     }
 }

@@ -11,6 +11,7 @@ use nokv_transport::{RegionId, StoreId};
 
 use super::Store;
 use crate::RegionExt;
+use crate::log_sizes::LogPressure;
 use crate::peer::{Addressed, Peer};
 
 /// No region has this id: a message for it is one store's word to another. (Not 0, by which the network knows what is
@@ -46,6 +47,7 @@ struct Heard {
     /// Id of its process.
     life: u64,
     missed_ticks: usize,
+    log_pressure: LogPressure,
 }
 
 impl Store {
@@ -82,7 +84,11 @@ impl Store {
     pub(super) fn store_spoke(&mut self, message: &RaftMessage) {
         let Some(from) = message.from_peer else { return };
         let life = message.extra_msg.as_ref().map_or(0, |word| word.index);
-        let heard = Heard { life, missed_ticks: 0 };
+        let log_pressure = message.extra_msg.as_ref().map_or_else(LogPressure::default, |word| LogPressure {
+            compact_from: word.nokv_compact_from,
+            force_from: word.nokv_force_from,
+        });
+        let heard = Heard { life, missed_ticks: 0, log_pressure };
         let store = StoreId(from.store_id);
         let before = self.liveness.heard.insert((store, from.id), heard);
         let is_new = before.is_none_or(|before| before.life != life);
@@ -111,6 +117,13 @@ impl Store {
         } else {
             peer.agreed_to_hibernate(message);
         }
+    }
+
+    /// What each raft loop of another store needs compacted, if it has spoken lately.
+    pub(super) fn log_pressures_of_others(&self) -> impl Iterator<Item = (StoreId, LogPressure)> {
+        let missed_ticks_max = self.context.config.missed_ticks_max();
+        let recent = self.liveness.heard.iter().filter(move |(_, heard)| heard.missed_ticks < missed_ticks_max);
+        recent.map(|((store, _), heard)| (*store, heard.log_pressure))
     }
 
     /// Whether every raft loop of `store` has spoken lately.
@@ -153,11 +166,17 @@ impl Store {
 
     fn word_to(&self, to: StoreId) -> RaftMessage {
         let slot = self.context.slot as u64;
+        let word = ExtraMessage {
+            index: self.liveness.life,
+            nokv_compact_from: self.log_pressure.compact_from,
+            nokv_force_from: self.log_pressure.force_from,
+            ..ExtraMessage::default()
+        };
         RaftMessage {
             region_id: NO_REGION,
             from_peer: Some(Member { id: slot, store_id: self.context.delegates.store().0, ..Member::default() }),
             to_peer: Some(Member { store_id: to.0, ..Member::default() }),
-            extra_msg: Some(ExtraMessage { index: self.liveness.life, ..ExtraMessage::default() }.into()),
+            extra_msg: Some(word.into()),
             ..RaftMessage::default()
         }
     }

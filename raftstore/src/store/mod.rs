@@ -4,6 +4,7 @@
 mod arrivals;
 mod changes;
 mod liveness;
+mod log_limit;
 mod merges;
 mod recovery;
 mod send;
@@ -15,6 +16,7 @@ use nokv_proto::raft_serverpb::RaftMessage;
 use nokv_transport::{RegionId, StoreId};
 
 use crate::apply::ApplyTask;
+use crate::log_sizes::LogPressure;
 use crate::mailboxes::JOBS_WAIT;
 use crate::message::StoreMessage;
 use crate::peer::Peer;
@@ -43,6 +45,8 @@ pub struct Store {
     turns: snapshots::SnapshotTurns,
     /// Peers that were active at the last tick.
     active: usize,
+    /// As of the last tick.
+    log_pressure: LogPressure,
     /// Steps of a recovery that are not done. The lock is never contended; it makes the store `Sync`.
     jobs: parking_lot::Mutex<Vec<Job>>,
 }
@@ -68,6 +72,7 @@ impl Store {
             liveness: liveness::Liveness::new(now.0),
             turns: snapshots::SnapshotTurns::default(),
             active: 0,
+            log_pressure: LogPressure::default(),
             jobs: parking_lot::Mutex::default(),
         }
     }
@@ -116,6 +121,7 @@ impl Store {
             }
             self.outbox.extend(words);
         }
+        self.limit_logs();
         self.tick_merges();
         self.tick_liveness();
         self.drop_forgotten();

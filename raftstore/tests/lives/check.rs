@@ -115,7 +115,7 @@ impl Life {
 }
 
 /// Whether some key can lie in both.
-fn overlap(one: KeyRange<'_>, other: KeyRange<'_>) -> bool {
+pub(super) fn overlap(one: KeyRange<'_>, other: KeyRange<'_>) -> bool {
     let before = |end: &[u8], start: &[u8]| !end.is_empty() && end <= start;
     !before(one.end, other.start) && !before(other.end, one.start)
 }

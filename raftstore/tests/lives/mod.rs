@@ -4,6 +4,7 @@
 mod act;
 mod check;
 pub mod hibernate;
+mod safe_point;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

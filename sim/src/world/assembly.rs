@@ -81,6 +81,7 @@ pub(super) fn assemble(
     stopping: watch::Receiver<bool>,
 ) -> Result<Assembled, StoreError> {
     let (store, mut random) = (slot.store, world.random());
+    limit_logs(world, handle);
     let data = world.data.get().and_then(Weak::upgrade).unwrap_or_else(|| world.clone());
     let first_client = if world.options.hosts.is_some() { PLACEMENT_CLIENTS } else { STORE_CLIENTS };
     let (stores, link) = (StoreLink::new(world, store), ClientLink::new(&data, first_client + store.0));
@@ -124,6 +125,14 @@ pub(super) fn assemble(
         assembly.store_tasks(half).tasks
     };
     Ok(Assembled { assembly, tasks, link, placement, checker: is_watched.then_some(checker) })
+}
+
+/// In half of the runs with short logs, each store gets a limit for all its logs that a few regions reach.
+fn limit_logs(world: &World, handle: &Raftstore<MemoryEngine>) {
+    let mut random = Random::new(world.options.seed, "log limits");
+    if world.options.config.log_entries_max < 100 && random.chance(500) {
+        handle.limit_logs(random.between(1_000, 10_000) * handle.store_id().0);
+    }
 }
 
 /// A store, as others should know it.

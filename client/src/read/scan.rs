@@ -117,6 +117,8 @@ impl From<RangeFull> for ScanRange {
 pub(crate) struct Page {
     pub(crate) pairs: Vec<Pair>,
     pub(crate) next: Option<Bytes>,
+    /// Only with [`PageSize::of_sweep`].
+    pub(crate) omitted: Option<Box<kvrpcpb::OmittedEntries>>,
 }
 
 /// A store's answer: the rows before the first lock in the way, and all locks.
@@ -212,6 +214,7 @@ impl Client {
                 limit: rows,
                 version: version.0,
                 key_only: size.keys_only,
+                nokv_omit_unexpired: size.omits_unexpired,
                 ..Default::default()
             };
             let (route, answer) = match self.read_call(encoded.as_encoded(), &request, read_from, budget).await {
@@ -221,7 +224,8 @@ impl Client {
                     continue;
                 }
             };
-            let Some(answer) = self.admit(answer).await? else { continue };
+            let Some(mut answer) = self.admit(answer).await? else { continue };
+            let omitted = answer.nokv_omitted.take();
             let Rows { pairs, locks } = Rows::of(answer, &route)?;
             if let Some(lock) = locks.first() {
                 let locked = lock.key.clone();
@@ -231,13 +235,14 @@ impl Client {
                     read_from = ReadFrom::Leader;
                     continue;
                 }
-                return Ok(Page { pairs, next: Some(locked) });
+                return Ok(Page { pairs, next: Some(locked), omitted });
             }
+            let read = omitted.as_ref().map_or(0, |it| it.entries).saturating_add(pairs.len() as u64);
             let next = match pairs.last() {
-                Some((last, _)) if pairs.len() >= rows as usize => Some(successor(last)),
+                Some((last, _)) if read >= u64::from(rows) => Some(successor(last)),
                 _ => behind(&route.region),
             };
-            return Ok(Page { pairs, next });
+            return Ok(Page { pairs, next, omitted });
         }
     }
 }
@@ -247,16 +252,22 @@ impl Client {
 pub(crate) struct PageSize {
     rows: u32,
     pub(crate) keys_only: bool,
+    omits_unexpired: bool,
 }
 
 impl PageSize {
     pub(crate) fn new(rows: u32) -> Self {
-        PageSize { rows: rows.max(1), keys_only: false }
+        PageSize { rows: rows.max(1), keys_only: false, omits_unexpired: false }
+    }
+
+    /// Rows of which the store may leave out the entries that have not expired.
+    pub(crate) fn of_sweep(rows: u32) -> Self {
+        PageSize { omits_unexpired: true, ..Self::new(rows) }
     }
 
     /// Rows without values: more of them fit a request.
     pub(crate) fn of_keys(rows: u32) -> Self {
-        PageSize { rows: rows.saturating_mul(4).max(1), keys_only: true }
+        PageSize { keys_only: true, ..Self::new(rows.saturating_mul(4)) }
     }
 
     /// Number of rows to ask for if `wanted` more are needed.
@@ -281,10 +292,15 @@ impl PageSize {
 
 /// The first user key behind a region, unless it is the last region.
 pub(crate) fn behind(region: &Region) -> Option<Bytes> {
-    if region.end_key.is_empty() {
+    first_key_from(&region.end_key)
+}
+
+/// The first user key at or behind a region's bound, unless it is unbounded.
+pub(crate) fn first_key_from(bound: &[u8]) -> Option<Bytes> {
+    if bound.is_empty() {
         return None;
     }
-    let first = Key::first_from(&region.end_key);
+    let first = Key::first_from(bound);
     // Nobody can write the empty key, which would mean the beginning.
     Some(if first.is_empty() { Bytes::from_static(b"\0") } else { first.into() })
 }

@@ -18,10 +18,10 @@ use parking_lot::Mutex;
 use tonic::transport::Endpoint;
 use tonic::{Code, ConnectError, Request, Response, Status};
 
-use super::feed_stream::FeedChannels;
+use super::feed_stream::{self, FeedChannels};
 use super::foreign_text::{certificate_alert, is_http2_error};
 use super::tinykv_compat;
-use crate::rpc::{CLUSTER_ID_HEADER, FeedStream, Reply, Rpc, RpcError, unserved};
+use crate::rpc::{CLUSTER_ID_HEADER, FeedStream, FollowRequests, FollowStream, Reply, Rpc, RpcError, unserved};
 
 /// Options of connections.
 #[derive(Clone, Debug)]
@@ -188,6 +188,10 @@ macro_rules! forward {
                 })
             })*
 
+            fn follow(&self, address: &str, requests: FollowRequests) -> FollowStream {
+                feed_stream::follow(&self.options, self.tls.clone(), address, requests)
+            }
+
             fn subscribe(&self, address: &str, feed: u64, request: nokvpb::SubscribeRequest) -> FeedStream {
                 self.feeds.subscribe(address, feed, request, || self.dial(address)?.next())
             }
@@ -242,7 +246,9 @@ macro_rules! forward {
 
             fn kv_gc<'a>(&'a self, address: &'a str, request: kvrpcpb::GcRequest) -> Reply<'a, kvrpcpb::GcResponse> {
                 Box::pin(async move {
-                    let answer = TikvClient::new(self.channel(address)?).kv_gc(Request::new(request)).await;
+                    let mut client = TikvClient::new(self.channel(address)?)
+                        .max_decoding_message_size(self.options.answer_bytes_max);
+                    let answer = client.kv_gc(Request::new(request)).await;
                     answer.map(Response::into_inner).map_err(|status| classify(&status))
                 })
             }

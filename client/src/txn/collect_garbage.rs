@@ -1,5 +1,6 @@
 //! Setting the safe point: first the remaining locks of every older transaction are resolved, on all regions, by its
 //! primary; then each region gets the safe point. The stores remove the garbage below it in the background.
+//! Both steps go to the stores first (`idle_regions.rs`), and then to the regions that are left.
 //!
 //! Before all that the cluster's placement is asked, if there is one: it knows the named snapshots and services that
 //! still read, and records the safe point first, so that nobody can hold anything below it any more.
@@ -9,9 +10,11 @@
 //! the primary is not collected. And once a region has the safe point, it refuses locks of older transactions.
 
 use bytes::Bytes;
+use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use nokv_percolator::{Key, Timestamp};
-use nokv_proto::kvrpcpb::{GcRequest, LockInfo, ScanLockRequest};
+use nokv_proto::kvrpcpb::{GcRequest, LockInfo, ScanLockRequest, StoreGcStep};
 
+use super::idle_regions::Span;
 use super::key_error;
 use super::known_outcomes::TxnOutcome;
 use super::resolve::LockGroup;
@@ -22,6 +25,8 @@ use crate::routing::budget::Budget;
 
 /// Locks per request.
 const LOCKS_PAGE: u32 = 1_024;
+/// Requests in flight, to stores or to regions.
+pub(super) const REQUESTS_MAX: usize = 64;
 
 /// Result of setting the safe point.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -60,15 +65,12 @@ impl Client {
         if safe_point.is_zero() {
             return Ok(report);
         }
-        let mut next = Some(Bytes::new());
-        while let Some(from) = next {
-            next = self.end_older(from, safe_point, &[Bytes::new()], &mut report).await?;
-        }
-        let mut next = Some(Bytes::new());
-        while let Some(from) = next {
-            next = self.send_safe_point(from, safe_point).await?;
-            report.regions += 1;
-        }
+        self.end_older(safe_point, &[Bytes::new()], &mut report).await?;
+        let (mut regions, left) = self.step_on_stores(StoreGcStep::Raise, safe_point).await?;
+        let sent = stream::iter(left).map(|span| self.send_safe_point(span, safe_point));
+        let sent: Vec<Vec<u64>> = sent.buffer_unordered(REQUESTS_MAX).try_collect().await?;
+        regions.extend(sent.into_iter().flatten());
+        report.regions = regions.len() as u64;
         Ok(report)
     }
 
@@ -76,41 +78,62 @@ impl Client {
     /// that has not committed. For NoKV's own programs.
     #[doc(hidden)]
     pub async fn resolve_locks_of_primaries(&self, prefixes: &[Bytes]) -> Result<()> {
-        let (now, mut next) = (self.timestamp().await?, Some(Bytes::new()));
-        while let Some(from) = next {
-            next = self.end_older(from, now, prefixes, &mut GarbageReport::default()).await?;
+        self.end_older(self.timestamp().await?, prefixes, &mut GarbageReport::default()).await
+    }
+
+    /// Resolves the locks of older transactions whose key or primary key begins with one of `prefixes`. They are
+    /// searched in parallel, but resolved in turn, since those of many regions may share a primary.
+    async fn end_older(&self, safe_point: Timestamp, prefixes: &[Bytes], report: &mut GarbageReport) -> Result<()> {
+        let (_, left) = self.step_on_stores(StoreGcStep::CheckLocks, safe_point).await?;
+        let searched = stream::iter(left).map(|span| self.skip_unlocked(span, safe_point));
+        let locked: Vec<Option<Span>> = searched.buffered(REQUESTS_MAX).try_collect().await?;
+        for span in locked.into_iter().flatten() {
+            let mut next = Some(span.start.clone());
+            while let Some(from) = next {
+                let mut budget = self.budget("garbage collection: resolve locks");
+                let (mut locks, rest) = self.older_locks(from, safe_point, LOCKS_PAGE, &mut budget).await?;
+                locks.retain(|lock| {
+                    prefixes.iter().any(|it| lock.primary_lock.starts_with(it) || lock.key.starts_with(it))
+                });
+                self.end_owners(locks, &mut budget, report).await?;
+                next = rest.filter(|key| span.reaches(key));
+            }
         }
         Ok(())
     }
 
-    /// Resolves locks of older transactions in a region, from the user key `from` on, as far as one request lists them,
-    /// if their key or primary key begins with one of `prefixes`. Returns the start of the rest.
-    async fn end_older(
+    /// The rest of `span` from its first region with a lock of an older transaction, if it has one.
+    async fn skip_unlocked(&self, mut span: Span, safe_point: Timestamp) -> Result<Option<Span>> {
+        loop {
+            let mut budget = self.budget("garbage collection: resolve locks");
+            let (locks, rest) = self.older_locks(span.start.clone(), safe_point, 1, &mut budget).await?;
+            if !locks.is_empty() {
+                return Ok(Some(span));
+            }
+            let Some(rest) = rest.filter(|key| span.reaches(key)) else { return Ok(None) };
+            span.start = rest;
+        }
+    }
+
+    /// Up to `limit` locks of older transactions in a region, from the user key `from` on, and the start of the rest.
+    async fn older_locks(
         &self,
         from: Bytes,
         safe_point: Timestamp,
-        prefixes: &[Bytes],
-        report: &mut GarbageReport,
-    ) -> Result<Option<Bytes>> {
-        let mut budget = self.budget("garbage collection: resolve locks");
-        let request = ScanLockRequest {
-            max_version: safe_point.0 - 1,
-            start_key: from.clone(),
-            limit: LOCKS_PAGE,
-            ..ScanLockRequest::default()
-        };
-        let (route, answer) = self.call(&encoded(&from), &request, &mut budget).await?;
+        limit: u32,
+        budget: &mut Budget,
+    ) -> Result<(Vec<LockInfo>, Option<Bytes>)> {
+        let request =
+            ScanLockRequest { max_version: safe_point.0 - 1, start_key: from.clone(), limit, ..Default::default() };
+        let (route, answer) = self.call(&encoded(&from), &request, budget).await?;
         if let Some(error) = answer.error {
             return Err(Error::Refused { address: route.address.to_string(), reason: key_error::words(&error) });
         }
         let next = match answer.locks.last() {
-            Some(last) if answer.locks.len() >= LOCKS_PAGE as usize => Some(successor(&last.key)),
+            Some(last) if answer.locks.len() >= limit as usize => Some(successor(&last.key)),
             _ => behind(&route.region),
         };
-        let mut locks = answer.locks;
-        locks.retain(|lock| prefixes.iter().any(|it| lock.primary_lock.starts_with(it) || lock.key.starts_with(it)));
-        self.end_owners(locks, &mut budget, report).await?;
-        Ok(next)
+        Ok((answer.locks, next))
     }
 
     /// Rolls back the owners of `locks` if they are not committed, and then resolves the locks.
@@ -133,19 +156,24 @@ impl Client {
         Ok(())
     }
 
-    /// Sends it to the region of the user key `from`. Returns the start of the next one.
-    async fn send_safe_point(&self, from: Bytes, safe_point: Timestamp) -> Result<Option<Bytes>> {
-        let mut budget = self.budget("garbage collection: set the safe point");
+    /// Sends it to the regions of `span`, and returns their ids.
+    async fn send_safe_point(&self, span: Span, safe_point: Timestamp) -> Result<Vec<u64>> {
         let request = GcRequest { safe_point: safe_point.0, ..GcRequest::default() };
-        let (route, answer) = self.call(&encoded(&from), &request, &mut budget).await?;
-        match answer.error {
-            None => Ok(behind(&route.region)),
-            Some(error) => Err(Error::Refused { address: route.address.to_string(), reason: key_error::words(&error) }),
+        let (mut next, mut regions) = (Some(span.start.clone()), Vec::new());
+        while let Some(from) = next {
+            let mut budget = self.budget("garbage collection: set the safe point");
+            let (route, answer) = self.call(&encoded(&from), &request, &mut budget).await?;
+            if let Some(error) = answer.error {
+                return Err(Error::Refused { address: route.address.to_string(), reason: key_error::words(&error) });
+            }
+            regions.push(route.region.id);
+            next = behind(&route.region).filter(|key| span.reaches(key));
         }
+        Ok(regions)
     }
 }
 
 /// The user key as region bounds encode it; the beginning for the empty one.
-fn encoded(user_key: &Bytes) -> Bytes {
+pub(super) fn encoded(user_key: &Bytes) -> Bytes {
     if user_key.is_empty() { Bytes::new() } else { Key::encode(user_key).into_encoded() }
 }

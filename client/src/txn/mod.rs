@@ -14,6 +14,7 @@
 //! | `own_timestamp.rs` | one-phase and async commit |
 //! | `pessimistic.rs`, `lock_keys.rs`, `held_locks.rs` | pessimistic locks: taken, kept alive, released |
 //! | `resolve.rs`, `known_outcomes.rs`, `collect_garbage.rs` | lock resolution, its cache, and raising the safe point |
+//! | `idle_regions.rs` | the steps of raising the safe point, with one request for each store |
 //! | `key_error.rs`, `background.rs` | a store's key errors; work that continues after the reply |
 
 pub(crate) mod autocommit;
@@ -24,6 +25,7 @@ pub(crate) mod committed;
 pub(crate) mod confirm;
 mod delete_range;
 pub(crate) mod held_locks;
+mod idle_regions;
 pub(crate) mod isolation;
 pub(crate) mod key_error;
 pub(crate) mod known_outcomes;

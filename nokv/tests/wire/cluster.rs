@@ -28,31 +28,40 @@ pub struct Cluster {
     pub folder: TempDir,
     ids: RegionIds,
     tso: Option<String>,
+    /// The first regions.
+    pub regions: Vec<Region>,
 }
 
 pub fn regions() -> Vec<Region> {
-    let replicated = |mut region: Region| {
-        let peer = |store| Peer { id: store * 100 + region.id, store_id: store, ..Default::default() };
-        region.peers = STORES.map(peer).into();
-        region
-    };
     vec![replicated(region(1, "", "m")), replicated(region(2, "m", ""))]
+}
+
+fn replicated(mut region: Region) -> Region {
+    let peer = |store| Peer { id: store * 100 + region.id, store_id: store, ..Default::default() };
+    region.peers = STORES.map(peer).into();
+    region
 }
 
 impl Cluster {
     pub async fn start() -> Cluster {
-        Self::begin(None).await
+        Self::begin(None, regions()).await
     }
 
     /// Whose stores know a timestamp server.
     pub async fn start_with_tso(url: &str) -> Cluster {
-        Self::begin(Some(url.to_owned())).await
+        Self::begin(Some(url.to_owned()), regions()).await
     }
 
-    async fn begin(tso: Option<String>) -> Cluster {
+    /// With so many regions, split at 00001, 00002 and so on.
+    pub async fn start_with_regions(count: u64) -> Cluster {
+        let bound = |at: u64| if at.is_multiple_of(count) { String::new() } else { format!("{at:05}") };
+        Self::begin(None, (1..=count).map(|id| replicated(region(id, &bound(id - 1), &bound(id)))).collect()).await
+    }
+
+    async fn begin(tso: Option<String>, regions: Vec<Region>) -> Cluster {
         let ids = RegionIds::new(Arc::new(Counter::from_ms(1_790_000_000_000)));
         let (nodes, addresses) = (BTreeMap::new(), BTreeMap::new());
-        let mut cluster = Cluster { nodes, addresses, folder: TempDir::new().unwrap(), ids, tso };
+        let mut cluster = Cluster { nodes, addresses, folder: TempDir::new().unwrap(), ids, tso, regions };
         for store in STORES {
             cluster.start_node(store).await;
         }
@@ -63,6 +72,9 @@ impl Cluster {
         abort_on_panics_of_nodes();
         let mut options = options(store, self.folder.path(), self.ids.clone(), &self.addresses);
         options.tso = self.tso.clone();
+        options.regions = Some(self.regions.clone());
+        // The heartbeats of many regions must not saturate a small machine.
+        options.raft.tick += Duration::from_millis(self.regions.len() as u64 / 5);
         let log = slog::Logger::root(slog::Discard, slog::o!());
         let on_fatal = Arc::new(|error: &dyn std::fmt::Display| -> () { panic!("{error}") });
         let node = Node::start(options, log, on_fatal).await.unwrap();
@@ -170,7 +182,6 @@ impl Cluster {
 
 fn options(store: u64, folder: &Path, ids: RegionIds, others: &BTreeMap<u64, String>) -> NodeOptions {
     let mut options = NodeOptions::new(StoreId(store), folder.join(store.to_string()), reserved_address());
-    options.regions = Some(regions());
     options.ids = Some(ids);
     let others = others.iter().filter(|(id, _)| **id != store);
     options.stores = others.map(|(id, address)| (StoreId(*id), address.clone())).collect();

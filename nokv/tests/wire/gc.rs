@@ -18,7 +18,7 @@ use nokv_proto::tikvpb::tikv_client::TikvClient;
 use nokv_proto::tinykvpb::PrewriteRequest;
 use tonic::Code;
 
-use super::cluster::{self, Cluster, STORES, regions};
+use super::cluster::{self, Cluster, STORES};
 use super::rig::{Counter, Rig, connect, context, key, ms, put};
 
 #[tokio::test]
@@ -27,7 +27,7 @@ async fn reads_and_prewrites_below_the_safe_point_have_to_begin_anew() {
     rig.write(1, 10, 20, &[("a", "old")]).await;
     rig.write(1, 30, 40, &[("a", "new")]).await;
     let mut tikv = TikvClient::connect(format!("http://{}", rig.address)).await.unwrap();
-    let gc = |region, safe_point| GcRequest { context: Some(context(region)), safe_point };
+    let gc = |region, safe_point| GcRequest { context: Some(context(region)), safe_point, ..Default::default() };
     assert_eq!(tikv.kv_gc(gc(1, 35)).await.unwrap().into_inner(), Default::default());
     let response = tikv.kv_gc(gc(9, 35)).await.unwrap().into_inner();
     assert!(response.region_error.unwrap().region_not_found.is_some());
@@ -54,7 +54,7 @@ async fn reads_and_prewrites_below_the_safe_point_have_to_begin_anew() {
 }
 
 /// Prewrites the value `left` at whoever leads, as often as it takes.
-async fn prewrite(cluster: &Cluster, region: u64, start_version: u64, primary: &str, name: &str) {
+pub async fn prewrite(cluster: &Cluster, region: u64, start_version: u64, primary: &str, name: &str) {
     let request = PrewriteRequest {
         mutations: vec![put(name, "left")],
         primary_lock: key(primary),
@@ -105,7 +105,7 @@ fn write_records(cluster: &Cluster, store: u64) -> usize {
 
 /// Which finds the leaders by itself.
 pub fn client(cluster: &Cluster) -> Client {
-    let located = regions().into_iter().map(|region| Located { leader: None, region });
+    let located = cluster.regions.iter().cloned().map(|region| Located { leader: None, region });
     let addresses = STORES.map(|store| (store, cluster.node(store).address().to_string()));
     let topology = Topology::new(addresses, located).unwrap();
     // Nothing here depends on how fast it is, so nothing may fail for being slow.

@@ -12,6 +12,7 @@ mod commit;
 mod destroy_range;
 mod earlier_region_commands;
 mod gc;
+mod gc_growth;
 mod get;
 mod go_client;
 mod hibernate;

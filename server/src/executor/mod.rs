@@ -13,6 +13,7 @@
 //! | `admit.rs` | is this request for this peer; the order of region errors |
 //! | `authorized.rs`, `unrestricted.rs` | the executor on behalf of a caller: [`Authorized`]; and of its owner |
 //! | `read.rs` | get, batch get, scan |
+//! | `changed_keys.rs` | the keys that have changed since a timestamp |
 //! | `steps.rs` | scans, whose later steps run in the read pool |
 //! | `coprocessor/` | filters and aggregates over the rows of a region |
 //! | `export.rs` | the view from which a backup reads |
@@ -71,6 +72,7 @@ mod activity;
 mod admit;
 mod authorized;
 mod budget;
+mod changed_keys;
 mod cluster_clock;
 #[doc(hidden)]
 pub mod commit_failpoints;
@@ -171,7 +173,7 @@ pub use self::replica::Leaders;
 pub use self::resolve_lock::ResolveRegion;
 use self::resolved_ts::ResolvedTimestamps;
 pub use self::resolved_ts::{Claim, ResolvedTs};
-pub use self::safe_point::{SafePointKeeper, SafePointRefusal};
+pub use self::safe_point::{OVERLOOK_IDLE_LOCKS, SafePointKeeper, SafePointRefusal};
 pub use self::scan_lock::RegionLocks;
 pub use self::write::WriteCommand;
 use crate::read_pool::ReadPool;

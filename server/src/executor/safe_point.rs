@@ -7,12 +7,19 @@
 //! services still read. Where there is none, the safe point only has to lie in the past of those who draw timestamps.
 
 use futures_util::future::BoxFuture;
-use nokv_engine::Engine;
 use nokv_engine::failpoint::{self, READ_BELOW_SAFE_POINT};
-use nokv_percolator::{KeyError, Reply, Timestamp};
-use nokv_raftstore::RequestContext;
+use nokv_engine::{Engine, KeyRange, ReadView};
+use nokv_percolator::{Error as MvccError, KeyError, ReadPoint, Reply, ScanLock, Timestamp};
+use nokv_proto::kvrpcpb::IdleReplica;
+use nokv_proto::metapb::Region;
+use nokv_raftstore::{RegionError, RegionExt as _, RequestContext};
 
 use super::{ExecuteError, Executor};
+use crate::blocking;
+
+/// A bug for the simulator to plant: an idle region is taken to have no locks.
+#[doc(hidden)]
+pub const OVERLOOK_IDLE_LOCKS: &str = "overlook the locks of idle regions";
 
 /// Without a source of timestamps, how far a safe point may lie ahead of this machine's clock.
 const AHEAD_OF_CLOCK_MS_MAX: u64 = 60_000;
@@ -67,6 +74,54 @@ impl<E: Engine> Executor<E> {
         self.raise_safe_point(context, safe_point).await.map(Ok)
     }
 
+    /// The idle replicas of this store, without the leaders that may have a lock below `safe_point`. Like
+    /// [`Executor::scan_locks`], it counts as a read there.
+    pub(crate) async fn idle_without_locks(&self, safe_point: Timestamp) -> Result<Vec<IdleReplica>, ExecuteError> {
+        let max_ts = Timestamp(safe_point.0.saturating_sub(1));
+        if self.check_given_out(max_ts).await.is_err() {
+            return Ok(Vec::new());
+        }
+        let read = ReadPoint::snapshot(max_ts);
+        self.pass(self.checked(self.in_memory_locks.before_scan(&read, KeyRange::ALL))?).await?;
+        let raftstore = self.raftstore.clone();
+        self.list_replicas(move || {
+            let (view, idle) = raftstore.idle_replicas();
+            let mut unlocked = Vec::new();
+            for replica in idle {
+                if replica.region.as_ref().map_or(Ok(true), |region| is_unlocked(&view, region, max_ts))? {
+                    unlocked.push(replica);
+                }
+            }
+            Ok(unlocked)
+        })
+        .await
+    }
+
+    /// Raises the safe point of the whole store durably, if the cluster agrees, and then lists the idle replicas.
+    pub(crate) async fn accept_store_safe_point(
+        &self,
+        safe_point: Timestamp,
+        clock_ms: u64,
+    ) -> Result<Result<Vec<IdleReplica>, SafePointRefusal>, ExecuteError> {
+        if let Err(refusal) = self.agree_on_safe_point(safe_point, clock_ms).await {
+            return Ok(Err(refusal));
+        }
+        let raftstore = self.raftstore.clone();
+        let listed = self.list_replicas(move || {
+            raftstore.store_safe_point(safe_point.0).map_err(MvccError::Engine)?;
+            Ok(raftstore.idle_replicas().1)
+        });
+        listed.await.map(Ok)
+    }
+
+    async fn list_replicas(
+        &self,
+        list: impl FnOnce() -> Result<Vec<IdleReplica>, MvccError> + Send + 'static,
+    ) -> Result<Vec<IdleReplica>, ExecuteError> {
+        let listed = blocking::run(list).await;
+        self.checked(listed.map_err(|error| RegionError::ServerIsBusy { reason: error.to_string(), backoff_ms: 100 })?)
+    }
+
     async fn agree_on_safe_point(&self, target: Timestamp, clock_ms: u64) -> Result<(), SafePointRefusal> {
         if target <= self.safe_point() {
             return Ok(());
@@ -104,6 +159,12 @@ impl<E: Engine> Executor<E> {
         let number = safe_point.max(self.safe_point());
         Ok(self.raftstore.raise_safe_point(context.region_id, number.0).await?)
     }
+}
+
+/// Whether one step of a scan shows that `region` has no lock up to `max_ts`.
+fn is_unlocked(view: &impl ReadView, region: &Region, max_ts: Timestamp) -> Result<bool, MvccError> {
+    let found = ScanLock { range: region.range(), max_ts, limit: 1 }.execute(view)?;
+    Ok((found.locks.is_empty() && found.resume_at.is_none()) || failpoint::is_on(OVERLOOK_IDLE_LOCKS))
 }
 
 /// Refuses what comes from below `safe_point`.

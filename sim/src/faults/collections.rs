@@ -1,12 +1,14 @@
 //! The safe point rises now and then, to a moment not long ago: all older transactions are ended first, as the driver
 //! of garbage collection does it, then every region gets it. Removal and refusals are the stores' part.
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use nokv_engine::MemoryEngine;
-use nokv_percolator::{CheckTxnStatus, Key, LockInfo, LockKind, PessimisticRollback, Timestamp, TxnStatus};
+use nokv_percolator::{CheckTxnStatus, Key, LockInfo, LockKind, PessimisticRollback, ScanLock, Timestamp, TxnStatus};
 use nokv_proto::metapb::Region;
 use nokv_raftstore::{RegionExt as _, RequestContext, Role};
 use nokv_server::executor::{Executor, RegionLocks, ResolveRegion};
@@ -50,6 +52,27 @@ pub(crate) async fn raise_to(world: &Arc<World>, safe_point: Timestamp) -> Optio
         next = behind(&region);
     }
     Some(())
+}
+
+/// Keys and owners of the prewritten locks below `safe_point`, and the lowest safe point of the leaders that listed
+/// them. `None` if a region has no leader that answers.
+pub(crate) async fn old_locks(
+    world: &Arc<World>,
+    safe_point: Timestamp,
+) -> Option<(BTreeSet<(Bytes, Timestamp)>, Timestamp)> {
+    let (mut found, mut lowest, mut next) = (BTreeSet::new(), Timestamp::MAX, Some(Vec::new()));
+    while let Some(key) = next {
+        let (node, region) = holder(world, &key)?;
+        let context = context_of(&region);
+        // A view, since a scan of locks would raise `max_ts` in place of the code under test.
+        let view = on(world, &node, move |executor| async move { executor.raftstore().view(&context).await });
+        let view = tokio::time::timeout(TIMEOUT, view).await.ok()??.ok()?;
+        let scan = ScanLock { range: view.range(), max_ts: Timestamp(safe_point.0 - 1), limit: usize::MAX };
+        let locks = scan.execute(&view.view).ok()?.locks.into_iter();
+        found.extend(locks.filter(|lock| lock.kind != LockKind::Pessimistic).map(|lock| (lock.key, lock.start_ts)));
+        (lowest, next) = (lowest.min(node.executor.safe_point()), behind(&region));
+    }
+    Some((found, lowest))
 }
 
 /// Resolves the locks of older transactions in the region of a key. Returns the start of the next region.

@@ -13,6 +13,7 @@ use super::episodes::Program;
 use super::go::{GoClient, Outcome};
 use super::{Ended, Workloads, letter, locking};
 use crate::checkers::ledger::{Entries, Entry, History, check};
+use crate::faults::collections::old_locks;
 use crate::random::Random;
 
 const LEDGERS: u64 = 6;
@@ -237,7 +238,15 @@ async fn collect_garbage(workloads: &Workloads, client: &Client, random: &mut Ra
     }
     let safe_point = Timestamp::compose(now.physical_ms().saturating_sub(random.between(100, 5_000)), 0);
     workloads.world.raise_safe_point(safe_point);
+    let (before, _) = old_locks(&workloads.world, safe_point).await.unwrap_or_default();
     let report = client.collect_garbage(safe_point).await?;
     workloads.world.note(format_args!("garbage collection: {report:?}"));
+    if !report.safe_point.is_zero()
+        && let Some((after, lowest)) = old_locks(&workloads.world, report.safe_point).await
+    {
+        let left = after.intersection(&before).next().map(|lock| format!("the lock {lock:?} was not resolved"));
+        let behind = (lowest < report.safe_point).then(|| format!("a leader still serves reads at {lowest}"));
+        workloads.world.expect("safe point", left.or(behind).map_or(Ok(()), Err));
+    }
     Ok(())
 }

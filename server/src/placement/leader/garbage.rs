@@ -22,7 +22,7 @@ use crate::placement::{Placement, PlacementError};
 
 /// How often it is looked whether a turn is due.
 const LOOK: Duration = Duration::from_secs(5);
-/// The longest pause between two turns. A turn touches every region, and wakes hibernated ones.
+/// The longest pause between two turns.
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 /// The time in which every Go client learns a new safe point: they poll it every 10 seconds.
 const NOTICE: Duration = Duration::from_secs(15);

@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use nokv_engine::{Engine as _, WriteBatch};
-use nokv_placement::state::{EventKind, RecoveryChange, State};
+use nokv_engine::Engine as _;
+use nokv_placement::state::State;
 use nokv_proto::metapb::StoreState;
-use nokv_proto::nokvpb::{Fence, FencedStore, StoreInspection, StoreWatermarks};
+use nokv_proto::nokvpb::{Fence, FencedStore, StoreInspection};
 use nokv_proto::version::{Feature, Version};
-use nokv_raftstore::recovery::recover_stopped;
-use nokv_raftstore::{ClusterVersion, PLACEMENT_REGION, PeerId, StoreId};
+use nokv_raftstore::{ClusterVersion, StoreId};
 use nokv_server::fence::{DiskParts, StoreDisk, StoreFence, remaining_stores};
+use nokv_server::maintenance::placement::rewrite;
 use nokv_server::pd_client::KeptAddresses;
 
 use super::disk::OpenDirectory;
@@ -20,18 +20,6 @@ use crate::stopped_node::StoppedNode;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 type Database = nokv_engine::RocksEngine;
-
-/// Distance of the new peer's id from all known ids: the lost leader may have added peers that no survivor knows.
-const PEER_ID_GAP: u64 = 1 << 20;
-
-/// The id of placement's new peer; all later ids are above it. The gap grows with each recovery, because the survivors
-/// may have seen nothing of an earlier one but its fence, and then report the same watermarks again.
-fn new_peer_id(next_id: u64, marks: &[StoreWatermarks], fence: &Fence) -> u64 {
-    let ids = marks.iter().map(|it| it.id).chain(fence.lost.iter().map(|it| it.store_id));
-    // A recovery moves the ids by two gaps, this one and placement's margin. A third is for the ids that it issues.
-    let gaps = fence.number.saturating_sub(1).saturating_mul(3).saturating_add(1);
-    ids.fold(next_id, u64::max).saturating_add(PEER_ID_GAP.saturating_mul(gaps))
-}
 
 /// See the module's head.
 pub(crate) struct PlacementRecovery {
@@ -102,39 +90,6 @@ impl PlacementRecovery {
 
     /// Rewrites placement; `survivors` are the reports of all surviving stores, with watermarks. Returns the new state.
     pub(crate) fn rewrite(&self, fence: &Fence, survivors: &[StoreInspection]) -> Result<State, Error> {
-        let mut marks: Vec<StoreWatermarks> = survivors.iter().filter_map(|it| it.watermarks.clone()).collect();
-        let peer = new_peer_id(self.state.next_id(), &marks, fence);
-        marks.push(StoreWatermarks { id: peer, ..StoreWatermarks::default() });
-        let term = survivors.iter().filter_map(|it| it.placement.as_ref()).map(|log| log.term).max().unwrap_or(0);
-
-        self.fence.note_placement_rewrite(fence, false)?;
-        let (engine, log) = &self.placement;
-        recover_stopped(engine, log.as_ref(), PLACEMENT_REGION, PeerId(peer), term)?;
-        let (mut state, mut batch) = (State::load(&engine.view())?, WriteBatch::new());
-        state.begin_at(self.version, false, &mut batch);
-        state.pass_watermarks(&marks, &mut batch)?;
-        // Placement may have recorded another fence with this number, which no store has learned of.
-        let fence = &state.fence_after(fence);
-        state.change_recovery(RecoveryChange::Begin(fence.clone()), &mut batch)?;
-        let event = EventKind::Recovery.warning(format!("recovery {} started: placement was rebuilt", fence.number));
-        state.record_event(event, nokv_server::access::now_ms(), &mut batch);
-        engine.write(&batch, true)?;
-        self.fence.note_placement_rewrite(fence, true)?;
-        Ok(state)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_second_recovery_from_the_same_watermarks_issues_other_ids() {
-        let peer = |number| new_peer_id(5_000, &[], &Fence { number, ..Fence::default() });
-        for number in 1..4 {
-            let (mut state, marks) = (State::default(), StoreWatermarks { id: peer(number), ..Default::default() });
-            state.pass_watermarks(&[marks], &mut WriteBatch::new()).unwrap();
-            assert!(peer(number + 1) > state.next_id() + 1_000_000);
-        }
+        rewrite(&self.fence, &self.placement, self.version, fence, survivors, nokv_server::access::now_ms())
     }
 }

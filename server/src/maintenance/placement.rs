@@ -1,15 +1,19 @@
-//! Whether a stopped node may become the only member of placement, and the fence that comes before that.
+//! Whether a stopped node may become the only member of placement, the fence that comes before that, and the rewrite.
 //!
 //! The other surviving members of placement keep their replicas. They are a minority of the old members, and the fence
 //! keeps the lost ones away from them, so they elect nobody; the new leader replaces their replicas.
 
+use nokv_engine::{Engine, WriteBatch};
+use nokv_placement::state::{EventKind, RecoveryChange, State};
 use nokv_proto::metapb::{PeerRole, Region};
-use nokv_proto::nokvpb::{Fence, FencedStore, StoreInspection};
-use nokv_raftstore::RegionExt as _;
+use nokv_proto::nokvpb::{Fence, FencedStore, StoreInspection, StoreWatermarks};
+use nokv_proto::version::Version;
+use nokv_raftstore::recovery::recover_stopped;
+use nokv_raftstore::{PLACEMENT_REGION, PeerId, RegionExt as _};
 
 use super::survey::{Survey, add_stores, is_lost};
 use super::{Coordinator, Error};
-use crate::fence::next_fence;
+use crate::fence::{DiskParts, StoreFence, next_fence};
 
 /// What the directory of the stopped node records.
 #[derive(Clone)]
@@ -149,6 +153,49 @@ impl Coordinator {
     }
 }
 
+/// Distance of the new peer's id from all known ids: the lost leader may have added peers that no survivor knows.
+const PEER_ID_GAP: u64 = 1 << 20;
+
+/// The id of placement's new peer; all later ids are above it. The gap grows with each recovery, because the survivors
+/// may have seen nothing of an earlier one but its fence, and then report the same watermarks again.
+fn new_peer_id(next_id: u64, marks: &[StoreWatermarks], fence: &Fence) -> u64 {
+    let ids = marks.iter().map(|it| it.id).chain(fence.lost.iter().map(|it| it.store_id));
+    // A recovery moves the ids by two gaps, this one and placement's margin. A third is for the ids that it issues.
+    let gaps = fence.number.saturating_sub(1).saturating_mul(3).saturating_add(1);
+    ids.fold(next_id, u64::max).saturating_add(PEER_ID_GAP.saturating_mul(gaps))
+}
+
+/// Makes a stopped node's replica of placement the only one, and returns its state. `own` is that node's fence, and
+/// `survivors` are the reports of all surviving stores, with watermarks.
+#[doc(hidden)]
+pub fn rewrite<E: Engine>(
+    own: &StoreFence<E>,
+    (engine, log): &DiskParts<E>,
+    version: Version,
+    fence: &Fence,
+    survivors: &[StoreInspection],
+    now_ms: u64,
+) -> Result<State, Box<dyn std::error::Error + Send + Sync>> {
+    let mut marks: Vec<StoreWatermarks> = survivors.iter().filter_map(|it| it.watermarks.clone()).collect();
+    let peer = new_peer_id(State::load(&engine.view())?.next_id(), &marks, fence);
+    marks.push(StoreWatermarks { id: peer, ..StoreWatermarks::default() });
+    let term = survivors.iter().filter_map(|it| it.placement.as_ref()).map(|log| log.term).max().unwrap_or(0);
+
+    own.note_placement_rewrite(fence, false)?;
+    recover_stopped(engine, log.as_ref(), PLACEMENT_REGION, PeerId(peer), term)?;
+    let (mut state, mut batch) = (State::load(&engine.view())?, WriteBatch::new());
+    state.begin_at(version, false, &mut batch);
+    state.pass_watermarks(&marks, &mut batch)?;
+    // Placement may have recorded another fence with this number, which no store has learned of.
+    let fence = &state.fence_after(fence);
+    state.change_recovery(RecoveryChange::Begin(fence.clone()), &mut batch)?;
+    let event = EventKind::Recovery.warning(format!("recovery {} started: placement was rebuilt", fence.number));
+    state.record_event(event, now_ms, &mut batch);
+    engine.write(&batch, true)?;
+    own.note_placement_rewrite(fence, true)?;
+    Ok(state)
+}
+
 #[cfg(test)]
 mod tests {
     use nokv_proto::metapb::{Peer, RegionEpoch};
@@ -162,6 +209,16 @@ mod tests {
         let region = Some(Region { region_epoch, peers, ..Region::default() });
         let placement = Some(PlacementLog { region, term: 9, last_term, last_index });
         StoreInspection { store_id, placement, ..StoreInspection::default() }
+    }
+
+    #[test]
+    fn a_second_recovery_from_the_same_watermarks_issues_other_ids() {
+        let peer = |number| new_peer_id(5_000, &[], &Fence { number, ..Fence::default() });
+        for number in 1..4 {
+            let (mut state, marks) = (State::default(), StoreWatermarks { id: peer(number), ..Default::default() });
+            state.pass_watermarks(&[marks], &mut WriteBatch::new()).unwrap();
+            assert!(peer(number + 1) > state.next_id() + 1_000_000);
+        }
     }
 
     #[test]

@@ -199,7 +199,7 @@ fn a_client_that_does_not_know_the_fence_cannot_lift_it() {
 }
 
 #[test]
-fn a_history_ends_when_a_majority_has_lost_the_same_period() {
+fn old_disks_are_held_until_all_have_gone_back_and_a_majority_ends_the_history() {
     let report = |cluster: &mut Cluster, version| {
         let peers = (1..=3).map(|store_id| Peer { id: 10 + store_id, store_id, ..Default::default() }).collect();
         let region =
@@ -207,8 +207,8 @@ fn a_history_ends_when_a_majority_has_lost_the_same_period() {
         let report = Report { region: region.into(), ..Report::default() };
         cluster.state.decide(Command::Report(Box::new(report)), 0, &mut cluster.disk).is_ok()
     };
-    let renew = |cluster: &mut Cluster, disks: &mut [u64; 4], down: &[u64]| {
-        for (id, kept) in (1..).zip(disks).filter(|(id, _)| !down.contains(id)) {
+    let renew = |cluster: &mut Cluster, disks: &mut [u64; 4]| {
+        for (id, kept) in (1..).zip(disks) {
             *kept = cluster.state.show_receipt(StoreId(id), *kept, &mut cluster.disk).unwrap();
             cluster.state.show_receipt(StoreId(id), *kept, &mut cluster.disk).unwrap();
         }
@@ -217,23 +217,30 @@ fn a_history_ends_when_a_majority_has_lost_the_same_period() {
     let store = Store { id: 1, address: "s1:1".to_owned(), ..Store::default() };
     cluster.decide(Command::Bootstrap { store, region: None });
     assert!(report(&mut cluster, 5));
-    let (generation, mut disks) = (cluster.state.lineage().generation(), [0; 4]);
+    for id in 2..=4 {
+        let store = Store { id, address: format!("s{id}:1"), ..Store::default() };
+        cluster.decide(Command::PutStore { store, directory: 0 });
+    }
+    let mut disks = [0; 4];
     // Store 4 has no replica.
-    for (rewound, ends) in [(&[1][..], false), (&[2, 4], false), (&[3], false), (&[1, 2], true)] {
-        let copies = disks;
-        renew(&mut cluster, &mut disks, &[]);
-        renew(&mut cluster, &mut disks, rewound);
+    for (rewound, ends) in [(&[1][..], false), (&[2, 4], false), (&[1, 2], true), (&[1, 2, 3, 4], true)] {
+        let (generation, copies) = (cluster.state.lineage().generation(), disks);
+        // The current disks are accepted again.
+        renew(&mut cluster, &mut disks);
         for &id in rewound {
+            cluster.state.note_old_disk(StoreId(id), copies[id as usize - 1], &mut cluster.disk);
             cluster.elect(disks[id as usize - 1]);
-            let kept = copies[id as usize - 1];
-            assert_eq!(cluster.state.show_receipt(StoreId(id), kept, &mut cluster.disk), None);
-            cluster.state.note_old_disk(StoreId(id), kept, &mut cluster.disk);
-            disks[id as usize - 1] = kept;
         }
-        cluster.elect(disks.iter().sum());
-        let has_ended = cluster.state.lineage().generation() != generation;
-        assert_eq!((has_ended, report(&mut cluster, 4)), (ends, ends), "{rewound:?}");
+        assert_eq!(cluster.state.lineage().generation() != generation, ends, "{rewound:?}");
+        let first = rewound[0];
+        let is_accepted =
+            cluster.state.show_receipt(StoreId(first), copies[first as usize - 1], &mut cluster.disk).is_some();
+        assert_eq!([is_accepted, report(&mut cluster, 4)], [rewound.len() == 4; 2], "{rewound:?}");
     }
     cluster.elect(77);
     assert!(!report(&mut cluster, 3));
+
+    cluster.state.note_old_disk(StoreId(1), 0, &mut cluster.disk);
+    cluster.state.change_recovery(RecoveryChange::Rewound, &mut cluster.disk).unwrap();
+    assert!(cluster.state.show_receipt(StoreId(1), 0, &mut cluster.disk).is_some());
 }

@@ -1,9 +1,10 @@
 //! Stores that return from old disks. Each keeps a receipt on its disk and shows it, so a copy has a lower one.
-//! A commit is on a majority, so a history ends when a majority of a region's voters have lost the same period.
-//! A standby can be copied again, so there one voter is enough.
+//! Such a store has broken its promises in Raft, and may have replicas that have moved away. So it is held: it serves
+//! nothing until all stores have gone back, its current disk returns, or the operator declares the loss.
 
 use nokv_engine::WriteBatch;
 use nokv_proto::history::Cause;
+use nokv_proto::metapb::StoreState;
 use nokv_proto::nokvpb::replication_record::{Phase, Role};
 use nokv_raftstore::StoreId;
 use nokv_raftstore::marks::StandbyState;
@@ -19,9 +20,12 @@ pub(super) struct StoreReceipts {
     /// The highest receipt that the store has shown.
     #[prost(uint64, tag = "1")]
     shown: u64,
-    /// The highest one that it has lost with its disk; or 0.
-    #[prost(uint64, tag = "2")]
-    lost: u64,
+    /// It has been on an old disk.
+    #[prost(bool, tag = "2")]
+    was_old: bool,
+    /// The receipt on the old disk for which it is held.
+    #[prost(uint64, optional, tag = "3")]
+    held_at: Option<u64>,
 }
 
 #[doc(hidden)]
@@ -30,29 +34,34 @@ impl State {
     /// higher one. The request may have been delayed, so only the store can conclude that its disk is old.
     pub fn show_receipt(&mut self, store: StoreId, kept: u64, batch: &mut WriteBatch) -> Option<u64> {
         let known = self.receipts_of(store);
-        if kept > known.shown && self.lineage().current() != 0 {
+        let is_back = kept == known.shown && known.held_at.is_some();
+        if (kept > known.shown || is_back) && self.lineage().current() != 0 {
             self.issue_receipt(batch);
-            self.put_receipts(store, StoreReceipts { shown: kept, ..known }, batch);
+            self.put_receipts(store, StoreReceipts { shown: kept, held_at: None, ..known }, batch);
         }
         (kept >= known.shown).then(|| self.lineage().receipts.max(kept.saturating_add(1)))
     }
 
     /// Notes that `store` has lost what it wrote after the receipt `kept`.
     pub fn note_old_disk(&mut self, store: StoreId, kept: u64, batch: &mut WriteBatch) {
-        let StoreReceipts { shown, lost } = self.receipts_of(store);
-        if kept >= shown {
+        let known = self.receipts_of(store);
+        if kept >= known.shown || known.held_at == Some(kept) {
             return;
         }
-        self.put_receipts(store, StoreReceipts { shown: kept, lost: lost.max(shown) }, batch);
+        self.put_receipts(store, StoreReceipts { was_old: true, held_at: Some(kept), ..known }, batch);
+        let is_held = |id: u64| self.receipts_of(StoreId(id)).held_at.is_some();
+        // Held stores still vote, so a replica that lacks commits can lead. A standby can be copied again, so there
+        // one is enough.
         let is_standby = self.replication.role() == Role::Standby;
-        let has_lost = |region: &RegionInfo| {
-            // Only the end of each store's losses is stored, so one that began later counts too.
-            let rewound = region.voters().filter(|peer| self.receipts_of(StoreId(peer.store_id)).lost > kept);
-            region.voters().any(|peer| peer.store_id == store.0)
-                && (is_standby || 2 * rewound.count() > region.voters().count())
+        let may_have_lost = |region: &RegionInfo| {
+            let held = region.voters().filter(|peer| is_held(peer.store_id)).count();
+            region.voters().any(|peer| peer.store_id == store.0) && (is_standby || 2 * held > region.voters().count())
         };
-        if self.regions.iter().any(has_lost) {
+        if self.stores.iter().all(|(id, record)| is_held(id.0) || record.state() == StoreState::Tombstone) {
             self.begin_after_rewind(batch);
+        } else if self.regions.iter().any(may_have_lost) {
+            self.begin_history(Cause::Recovery, 0, batch);
+            self.recover_replication(batch);
         }
     }
 
@@ -63,11 +72,16 @@ impl State {
             (_, Phase::Draining) => StandbyState::Draining,
             _ => return None,
         };
-        (self.receipts_of(store).lost != 0).then_some((self.replication.epoch, state))
+        self.receipts_of(store).was_old.then_some((self.replication.epoch, state))
     }
 
-    /// Begins the history of a cluster whose regions may have gone back.
+    /// Begins the history of a cluster whose regions may have gone back, and accepts the old disks.
     pub(super) fn begin_after_rewind(&mut self, batch: &mut WriteBatch) {
+        for (store, known) in self.store_receipts.clone() {
+            if let Some(shown) = known.held_at {
+                self.put_receipts(store, StoreReceipts { shown, held_at: None, ..known }, batch);
+            }
+        }
         self.begin_history(Cause::Recovery, 0, batch);
         self.recover_replication(batch);
         self.regions.doubt_all();

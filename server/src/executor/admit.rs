@@ -45,6 +45,7 @@ impl<E: Engine> Executor<E> {
         check_keys: impl FnOnce(&Region) -> Result<(), RegionError>,
     ) -> Result<LeaderRegion, RegionError> {
         let admitted = enter_in_any_term(&self.raftstore, context)?;
+        self.disk_check.admit()?;
         check_keys(&admitted.region)?;
         if context.term != 0 && context.term != admitted.term {
             return Err(RegionError::TermMoved);
@@ -58,6 +59,7 @@ impl<E: Engine> Executor<E> {
         context: &RequestContext,
         keys: impl IntoIterator<Item = &'k [u8]>,
     ) -> Result<RegionView<E::View>, ExecuteError> {
+        self.disk_check.is_accepted().await?;
         let view = stages::quorum(pin!(self.raftstore.view(context))).await?;
         // The region may have been split since it was admitted.
         check_keys(&view.region, view.restore_marks()?.as_ref(), keys)?;

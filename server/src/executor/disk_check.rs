@@ -2,9 +2,11 @@
 //! The first requests wait for the answer. Without one, only those go on that need no placement.
 
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nokv_engine::failpoint;
+use nokv_raftstore::RegionError;
 use nokv_raftstore::marks::{StandbyMark, StandbyState};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
@@ -14,11 +16,13 @@ use crate::failpoints::SERVE_BEFORE_RECEIPT;
 /// For so long after the first request, requests wait for the answer.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// What placement has said about the disk.
+/// Why a store is held.
+pub(crate) const IS_HELD: &str = "this store was started from an older copy of its disk, and serves no requests; start \
+    it on its current disk or replace it, or start all stores from their copies and run `nokv recover rewound`";
+
+/// What placement has said when it accepted the disk.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DiskVerdict {
-    /// When the disk was found to be old.
-    pub(crate) old_at: Option<Instant>,
     /// The epoch and the state of a standby mark that its regions may have lost.
     pub(crate) closed: Option<(u64, StandbyState)>,
 }
@@ -27,6 +31,8 @@ pub(crate) struct DiskVerdict {
 #[derive(Debug, Default)]
 pub(crate) struct DiskCheck {
     verdict: OnceLock<DiskVerdict>,
+    /// The disk is old. Without a verdict, nothing is served then.
+    is_old: AtomicBool,
     arrived: Notify,
     deadline: OnceLock<Instant>,
 }
@@ -47,16 +53,31 @@ impl DiskCheck {
         }
     }
 
-    /// `None` if placement has not answered in time.
-    pub(super) async fn verdict(&self) -> Option<DiskVerdict> {
-        if self.verdict.get().is_none() {
-            if failpoint::is_on(SERVE_BEFORE_RECEIPT) {
-                return Some(DiskVerdict::default());
-            }
-            // In a box, so that later requests pay nothing for it.
-            Box::pin(self.wait()).await;
+    /// Returns false if that was known.
+    pub(crate) fn note_old(&self) -> bool {
+        !self.is_old.swap(true, Ordering::AcqRel)
+    }
+
+    pub(crate) fn is_held(&self) -> bool {
+        self.verdict.get().is_none() && self.is_old.load(Ordering::Acquire) && !failpoint::is_on(SERVE_BEFORE_RECEIPT)
+    }
+
+    pub(super) fn admit(&self) -> Result<(), RegionError> {
+        if self.is_held() {
+            Err(RegionError::ServerIsBusy { reason: IS_HELD.to_owned(), backoff_ms: 100 })
+        } else {
+            Ok(())
         }
-        self.verdict.get().copied()
+    }
+
+    /// False if placement has not answered in time.
+    pub(super) async fn is_accepted(&self) -> Result<bool, RegionError> {
+        if self.verdict.get().is_some() || failpoint::is_on(SERVE_BEFORE_RECEIPT) {
+            return Ok(true);
+        }
+        // In a box, so that later requests pay nothing for it.
+        Box::pin(self.wait()).await;
+        self.admit().map(|()| self.verdict.get().is_some())
     }
 
     async fn wait(&self) {
@@ -83,12 +104,16 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_the_first_requests_wait_for_an_absent_placement() {
         let check = DiskCheck::new(true);
-        assert!(check.verdict().now_or_never().is_none());
-        assert!(check.verdict().await.is_none());
-        assert!(check.verdict().now_or_never().is_some_and(|verdict| verdict.is_none()));
+        assert!(check.is_accepted().now_or_never().is_none());
+        assert!(!check.is_accepted().await.unwrap());
+        assert!(!check.is_accepted().now_or_never().unwrap().unwrap());
+        check.note_old();
+        assert!(check.is_accepted().await.is_err());
 
         let check = DiskCheck::new(true);
-        let (verdict, ()) = tokio::join!(biased; check.verdict(), async { check.conclude(DiskVerdict::default()) });
-        assert!(verdict.is_some());
+        check.note_old();
+        let (accepted, ()) =
+            tokio::join!(biased; check.is_accepted(), async { check.conclude(DiskVerdict::default()) });
+        assert!(accepted.unwrap());
     }
 }

@@ -18,8 +18,8 @@ use super::max_ts_sync::Leadership;
 use super::{Executor, WriteCommand};
 use crate::failpoints::COMMIT_ACROSS_LOSS;
 
-/// A recovery or an exchange of disks takes longer, so a younger transaction costs no request to placement.
-const LOSS_TAKES_MS: u64 = 1_000;
+/// A younger transaction costs no request to placement, unless its region has a new leader, as after any loss.
+const YOUNG_MS: u64 = 1_000;
 const LINEAGE_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The timestamp bound in a copy of a running cluster is ahead of its data; the counter of receipts is not.
@@ -39,11 +39,17 @@ impl<E: Engine> Executor<E> {
     /// The start of the transaction for which `command` changes keys, if data may have been lost since.
     pub(super) fn doubtful_start(&self, region: RegionId, command: &impl WriteCommand) -> Option<Timestamp> {
         let start_ts = command.locks_for().filter(|it| self.lineage.is_some() && !it.is_counter())?;
-        let is_doubtful = self.max_ts_sync.clock().now().is_none_or(|now| now > start_ts.later(LOSS_TAKES_MS))
+        let is_old = self.max_ts_sync.clock().now().is_none_or(|now| now > start_ts.later(YOUNG_MS));
+        let is_doubtful = (is_old || !self.has_led_since(region, start_ts))
             && command.changed_keys().next().is_some()
             && self.raftstore.cluster_version().get().enables(Feature::Histories)
             && self.raftstore.standby_mark(region).is_open();
         (is_doubtful && !failpoint::is_on(COMMIT_ACROSS_LOSS)).then_some(start_ts)
+    }
+
+    fn has_led_since(&self, region: RegionId, start_ts: Timestamp) -> bool {
+        let drawn = Leadership::here(&self.raftstore, region).and_then(|it| self.max_ts_sync.drawn(it));
+        drawn.is_some_and(|drawn| drawn.timestamp <= start_ts)
     }
 
     /// The first timestamp of a history that may lack what was read at `start_ts`.
@@ -61,11 +67,11 @@ impl<E: Engine> Executor<E> {
             RegionError::ServerIsBusy { reason, backoff_ms: 100 }
         };
         // Before the lineage is read, since the check may begin a history.
-        let disk = self.disk_check.verdict().await.ok_or_else(unknown)?;
-        let now = sync.timestamp().await;
-        if now.is_none() {
-            let is_unbroken = |it: Leadership| sync.drawn(it).is_some_and(|drawn| drawn.timestamp <= start_ts);
-            if !Leadership::here(&self.raftstore, region).is_some_and(is_unbroken) {
+        if !self.disk_check.is_accepted().await? {
+            return Err(unknown());
+        }
+        if sync.timestamp().await.is_none() {
+            if !self.has_led_since(region, start_ts) {
                 return Err(unknown());
             }
         } else if sync.history() != known.lock().current() {
@@ -75,12 +81,7 @@ impl<E: Engine> Executor<E> {
         let lineage = known.lock();
         // Unlike a resolved timestamp in `Lineage::check`, a start timestamp was itself allocated.
         let loss = lineage.histories.iter().find(|it| kept_up_to(it) < start_ts.0 && start_ts.0 < it.begin_ts);
-        // Placement may not yet have heard of the other old disks.
-        let own_loss = disk.old_at.zip(now).map(|(at, now)| {
-            let ago_ms = u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
-            Timestamp::compose(now.physical_ms().saturating_sub(ago_ms), 0)
-        });
-        Ok(loss.map(|it| Timestamp(it.begin_ts)).or(own_loss.filter(|at| start_ts < *at)))
+        Ok(loss.map(|it| Timestamp(it.begin_ts)))
     }
 
     /// Whether `history` is 0, or is known to be the current one.

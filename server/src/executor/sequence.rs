@@ -96,7 +96,7 @@ impl<E: Engine> Authorized<'_, E> {
     ) -> Result<S::Reply, ExecuteError> {
         self.admit_write(context, encoded(steps.command()), steps.command().adds_data())?;
         let charge = self.charge(steps.command().bytes())?;
-        self.disk_check.verdict().await;
+        self.disk_check.is_accepted().await?;
         let mut lost = None;
         if let Some(start_ts) = self.doubtful_start(context.region_id, steps.command()) {
             let at = self.loss_after(context.region_id, start_ts).boxed().await?;

@@ -88,8 +88,17 @@ impl<E: Engine> Executor<E> {
 
     /// Refuses a write outside of transactions, unless the region is open.
     pub(super) async fn check_writable(&self, context: &RequestContext) -> Result<(), RegionError> {
-        self.disk_check.verdict().await;
-        self.check_still_open(&self.raftstore.standby_mark(context.region_id))
+        self.disk_check.is_accepted().await?;
+        let mark = self.raftstore.standby_mark(context.region_id);
+        self.check_still_open(&mark).map_err(|refusal| self.unless_absent(context, refusal))
+    }
+
+    /// A region that is not on this store has no mark either, and its client has to look elsewhere.
+    fn unless_absent(&self, context: &RequestContext, refusal: RegionError) -> RegionError {
+        match self.raftstore.region(context.region_id) {
+            Some(_) => refusal,
+            None => self.admit(context, []).err().unwrap_or(refusal),
+        }
     }
 
     /// Refuses a read of raw keys on a standby.
@@ -107,10 +116,11 @@ impl<E: Engine> Executor<E> {
         context: &RequestContext,
         read: &ReadPoint,
     ) -> Result<Reply<Option<Box<ReadPoint>>>, RegionError> {
-        let is_checked = self.disk_check.verdict().await.is_some();
+        let is_checked =
+            self.disk_check.is_accepted().await.map_err(|held| self.admit(context, []).err().unwrap_or(held))?;
         let mark = self.raftstore.standby_mark(context.region_id);
         if limits_reads(&mark) && !is_checked || self.disk_check.lost_state(&mark) == Some(StandbyState::Standby) {
-            return Err(not_caught_up());
+            return Err(self.unless_absent(context, not_caught_up()));
         }
         if !limits_reads(&mark) {
             return Ok(self.check_given_out(read.version).await.map(|()| None));

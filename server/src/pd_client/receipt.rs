@@ -2,7 +2,7 @@
 //! It only rises, and is synced before placement sees it, so no crash leaves a lower one than placement knows.
 
 use std::convert::Infallible;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_client::PlacementLeader;
@@ -11,14 +11,14 @@ use nokv_proto::pdpb::{PutStoreRequest, RequestHeader};
 use nokv_proto::version::Feature;
 use nokv_raftstore::Raftstore;
 use nokv_raftstore::marks::StandbyState;
-use slog::{Logger, warn};
+use slog::{Logger, info, warn};
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 
 use super::reporter::{StoreSelf, TIMEOUT, late};
-use crate::executor::disk_check::{DiskCheck, DiskVerdict};
+use crate::executor::disk_check::{DiskCheck, DiskVerdict, IS_HELD};
 use crate::placement::{DIRECTORY_HEADER, DRAINING_HEADER, OLD_DISK_HEADER, RECEIPT_HEADER, STANDBY_HEADER, number_in};
 
 /// Its key in [`Cf::Raft`]. The value is a u64le.
@@ -32,14 +32,12 @@ pub(super) struct Receipt<E: Engine> {
     log: Logger,
     /// What is synced, once it has been read. Locked while it is shown or written.
     kept: Arc<Mutex<Option<u64>>>,
-    /// When the disk was found to be old. Placement says so only until the store has reported it.
-    old_at: OnceLock<Instant>,
-    check: Arc<DiskCheck>,
+    pub(super) check: Arc<DiskCheck>,
 }
 
 impl<E: Engine> Receipt<E> {
     pub(super) fn new(me: StoreSelf<E>, raftstore: Raftstore<E>, check: Arc<DiskCheck>, log: Logger) -> Self {
-        Self { me, raftstore, log, kept: Arc::default(), old_at: OnceLock::new(), check }
+        Self { me, raftstore, log, kept: Arc::default(), check }
     }
 
     /// Renews it now, and after entries were applied. A failure is retried; the heartbeats notice a lost leader.
@@ -61,14 +59,21 @@ impl<E: Engine> Receipt<E> {
         *kept = Some(old);
         let mut headers = self.show(leader, old, false).await?;
         if number_in(&headers, RECEIPT_HEADER) == Some(0) {
-            warn!(self.log, "this store was started from an older copy of its disk");
-            self.old_at.get_or_init(Instant::now);
+            if self.check.note_old() {
+                warn!(self.log, "{IS_HELD}");
+            }
             headers = self.show(leader, old, true).await?;
+            if number_in(&headers, RECEIPT_HEADER) == Some(0) {
+                return Err(Status::failed_precondition(IS_HELD));
+            }
         }
         let mut states =
             [(STANDBY_HEADER, StandbyState::Standby), (DRAINING_HEADER, StandbyState::Draining)].into_iter();
         let closed = states.find_map(|(name, state)| Some((number_in(&headers, name)?, state)));
-        self.check.conclude(DiskVerdict { old_at: self.old_at.get().copied(), closed });
+        if self.check.is_held() {
+            info!(self.log, "the old disk is accepted, and a new history has begun");
+        }
+        self.check.conclude(DiskVerdict { closed });
         let next = number_in(&headers, RECEIPT_HEADER);
         let may_write =
             self.raftstore.cluster_version().get().enables(Feature::Histories) && !self.raftstore.is_disk_low();

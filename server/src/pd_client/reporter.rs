@@ -44,7 +44,7 @@ use super::version::VersionWriter;
 use crate::admin::{AdminError, PartEnded, RegionAdmin, StoreHandshake};
 use crate::disk_space::disk_space;
 use crate::executor::disk_check::DiskCheck;
-use crate::placement::{DIRECTORY_HEADER, PLACEMENT_REGION, Placement};
+use crate::placement::{DIRECTORY_HEADER, PLACEMENT_REGION, Placement, SCORE_STALLED};
 use crate::stall_watch::StallWatch;
 
 /// How often it is looked for changes.
@@ -374,6 +374,10 @@ impl<E: Engine> Reporter<E> {
         }
         if let Some(counted) = load.since_last(&regions, Instant::now(), unix_seconds()) {
             counted.add_to_stats(&mut stats);
+        }
+        // So that its leaders are moved away.
+        if self.receipt.check.is_held() {
+            stats.slow_score = SCORE_STALLED;
         }
         stats.damaged_regions_id = self.admin.raftstore().inconsistent_regions().iter().map(|it| it.0).collect();
         let request = StoreHeartbeatRequest { header: Some(header.clone()), stats: Some(stats), ..Default::default() };

@@ -35,7 +35,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 156] = [
+pub const MUTATIONS: [Mutation; 158] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -192,6 +192,8 @@ pub const MUTATIONS: [Mutation; 156] = [
     mutation(nokv_server::restore::failpoints::MIX_HISTORIES, "operator", 500),
     mutation(nokv_client::failpoints::KEEP_IDS_ACROSS_HISTORIES, "operator", 500),
     mutation(nokv_client::failpoints::FEED_IGNORES_HISTORY, "operator", 500),
+    mutation(nokv_server::failpoints::SERVE_BEFORE_RECEIPT, "operator", 500),
+    mutation(nokv_server::failpoints::COMMIT_ACROSS_LOSS, "operator", 500),
 ];
 
 /// Without the feature there is nothing to switch on.

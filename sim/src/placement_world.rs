@@ -30,7 +30,8 @@ pub fn world(options: &RunOptions) -> Arc<World> {
     let config = Config { log_entries_slack: random.between(4, 200), ..Config::default() };
     let config = if random.chance(500) { with_early_compaction(config, &mut random) } else { config };
     let layout = Layout::of(&options.scenario);
-    let count = if options.scenario.has_operator() { 1 } else { HOSTS };
+    let is_alone = options.scenario.has_operator() && (options.scenario.replicas < HOSTS || random.chance(400));
+    let count = if is_alone { 1 } else { HOSTS };
     let members = layout.map_or_else(|| (1..=count).map(StoreId).collect(), |it| it.first_members(&mut random));
     let settings = layout.iter().fold(settings(options, &mut random), |settings, layout| layout.settings(settings));
     let hosts = PlacementOptions {

@@ -141,7 +141,6 @@ impl Story {
         {
             return Err(format!("{rule}: {before} has become {after}").into());
         }
-        // During a recovery, the keys cannot be read.
         if self.is_recovering {
             return Ok(());
         }

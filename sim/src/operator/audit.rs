@@ -52,7 +52,7 @@ impl Cluster {
     }
 }
 
-fn signature(tenant: Tenant) -> String {
+pub(super) fn signature(tenant: Tenant) -> String {
     format!("{tenant:?}").to_lowercase().replace(|it: char| !it.is_alphanumeric(), "")
 }
 
@@ -230,23 +230,28 @@ impl Story {
 
     /// A standby has become writable. If its copy was given up, it has no peer, and promises nothing.
     async fn audit_promoted(&mut self, index: usize, record: &ReplicationRecord) -> Fallible {
+        let interrupted_at = std::mem::take(&mut self.cluster_mut(index).switch_ts);
+        let switch_ts = if record.switch_ts == 0 { interrupted_at } else { record.switch_ts };
         let ids = [record.peer_cluster_id, self.cluster(index).id];
         for tenant in self.tenants.clone() {
             let cluster = self.cluster(index);
             let found = match tenant {
                 // They are not replicated, and cannot be read until the regions are open.
-                Tenant::Raw if !is_open(record) => return Ok(()),
+                Tenant::Raw if !is_open(record) => {
+                    self.cluster_mut(index).switch_ts = switch_ts;
+                    return Ok(());
+                }
                 _ => cluster.must_read(tenant).await?,
             };
             let states = match tenant {
                 Tenant::Raw => self.states(&[cluster.id], tenant, u64::MAX..=u64::MAX),
-                _ if tenant.is_transactional() => self.states(&ids, tenant, record.switch_ts..=record.switch_ts),
-                _ => self.states(&ids, tenant, record.switch_ts..=u64::MAX),
+                _ if tenant.is_transactional() => self.states(&ids, tenant, switch_ts..=switch_ts),
+                _ => self.states(&ids, tenant, switch_ts..=u64::MAX),
             };
             if record.peer_cluster_id != 0 {
                 self.expect_copy("a promoted cluster has its primary's state", cluster, tenant, &found, &states)?;
             }
-            self.record(index, tenant, record.switch_ts, found).await?;
+            self.record(index, tenant, switch_ts, found).await?;
         }
         self.cluster_mut(index).is_standby = false;
         Ok(())

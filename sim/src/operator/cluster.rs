@@ -18,6 +18,8 @@ use tokio::task::JoinSet;
 use super::disasters::OldDisks;
 use super::model::{Tenant, Timeline};
 use super::reader::Reader;
+use super::salvage::Remains;
+use super::updates::Update;
 use super::{Fallible, OPERATOR, Story};
 use crate::gateways::Host;
 use crate::jobs::{Operator, eventually};
@@ -45,7 +47,10 @@ pub(super) struct Cluster {
     pub(super) is_new: bool,
     /// A timestamp after the last change of its data.
     pub(super) settled: u64,
+    /// The timestamp of an unfinished promotion, or 0. A rejoin that finishes it removes it from the record.
+    pub(super) switch_ts: u64,
     pub(super) old_disks: Option<OldDisks>,
+    pub(super) update: Option<Update>,
     tasks: JoinSet<()>,
     link: Arc<ClientLink>,
 }
@@ -88,14 +93,16 @@ fn connect(world: &Arc<World>, deadline_s: u64) -> (Client, Arc<ClientLink>) {
 }
 
 impl Story {
-    /// Starts an empty cluster.
-    pub(super) async fn found(&mut self, name: &'static str) -> Fallible<Cluster> {
+    /// Starts an empty cluster, or a salvaged one.
+    pub(super) async fn found(&mut self, name: &'static str, remains: Option<&Remains>) -> Fallible<Cluster> {
         let random = &mut self.random;
-        let (stores, replicas) = random.pick(&SHAPES).copied().unwrap_or((1, 1));
-        let scenario = Scenario { stores, replicas, ..OPERATOR };
+        let (stores, replicas) = random.pick(&SHAPES).copied().filter(|_| remains.is_none()).unwrap_or((1, 1));
+        let regions = if remains.is_some() { 1 } else { OPERATOR.regions };
+        let scenario = Scenario { stores, replicas, regions, ..OPERATOR };
         let options = RunOptions { seed: random.number(), scenario, ..self.options.clone() };
         let hosts = placement_world::world(&options);
         let world = World::new(WorldOptions { placement: Some(hosts.clone()), ..world_options(&options, random) });
+        remains.map_or(Ok(()), |it| it.write(&world, &hosts))?;
         let mut allowed: Vec<(_, Arc<dyn Target>)> = Vec::new();
         for location in &self.locations {
             allowed.push((location.url.parse()?, Arc::new(location.files.clone())));
@@ -133,12 +140,16 @@ impl Story {
             is_standby: false,
             is_new: true,
             settled: 0,
+            switch_ts: 0,
             old_disks: None,
+            update: None,
             tasks,
             link,
         };
         self.timelines.insert(cluster.id, Timeline::new(&self.tenants));
-        eventually("a new cluster serves", async || cluster.client.batch_get(["a", "z"]).await).await?;
+        if remains.is_none() {
+            eventually("a new cluster serves", async || cluster.client.batch_get(["a", "z"]).await).await?;
+        }
         Ok(cluster)
     }
 }
@@ -150,6 +161,11 @@ impl Cluster {
         let operator = Operator::over(&self.world, link.placement_link().expect("each cluster has placement"));
         let options = nokv_replication::Options { catch_up_max: Duration::from_secs(4), ..Default::default() };
         Reach { site: Site::connect(self.name, client).with_options(options), operator, link }
+    }
+
+    /// Placement's world, if each store's machine has a node of it.
+    pub(super) fn replicated_placement(&self) -> Option<Arc<World>> {
+        self.world.options.placement.clone().filter(|hosts| hosts.slots().len() > 1)
     }
 
     pub(super) fn records(&self) -> Fallible<State> {

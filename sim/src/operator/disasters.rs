@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::attempts::{Call, Failure, Outcome};
 use super::audit::is_open;
-use super::model::{Data, Pairs, is_mixture};
+use super::model::{Data, Pairs, Tenant, is_mixture};
 use super::tally::Ending;
 use super::{Fallible, Story, histories};
 use crate::gateways::stored_key_within;
@@ -21,10 +21,12 @@ use crate::world::{DiskCopy, Loss};
 
 /// A copy of a cluster's disks, and of its model.
 pub(super) struct OldDisks {
-    disks: DiskCopy,
-    data: Data,
-    is_standby: bool,
-    at: u64,
+    pub(super) disks: DiskCopy,
+    pub(super) data: Data,
+    pub(super) is_standby: bool,
+    /// Its regions were marked as a standby's or as fenced.
+    pub(super) is_closed: bool,
+    pub(super) at: u64,
 }
 
 impl Story {
@@ -32,22 +34,31 @@ impl Story {
     pub(super) async fn replace(&mut self) -> Fallible {
         let index = self.at.0;
         self.replicators.retain(|pair, _| !pair.contains(&index));
-        let new = Box::pin(self.found(self.addr().name)).await?;
+        let new = Box::pin(self.found(self.addr().name, None)).await?;
         *self.cluster_mut(index) = new;
         self.tally.count("replace a cluster", Ending::Done);
         Ok(())
     }
 
+    pub(super) async fn copy_disks(&mut self) -> Fallible {
+        let (disks, data) = (DiskCopy::of(&self.addr().world)?, self.timeline(self.at.0).latest());
+        let nodes = self.addr().world.nodes();
+        let is_closed =
+            nodes.iter().all(|node| node.delegates().iter().all(|(id, _)| !node.handle.standby_mark(*id).is_open()));
+        let cluster = self.cluster_mut(self.at.0);
+        cluster.old_disks =
+            Some(OldDisks { disks, data, is_standby: cluster.is_standby, is_closed, at: cluster.settled });
+        self.note(format_args!("the disks are copied"));
+        self.write().await
+    }
+
     /// Takes a copy of the disks, or puts it back.
     pub(super) async fn rewind(&mut self) -> Fallible {
-        let (index, world) = (self.at.0, self.addr().world.clone());
-        let Some(OldDisks { disks, data, is_standby, at }) = self.cluster_mut(index).old_disks.take() else {
-            let (disks, data) = (DiskCopy::of(&world)?, self.timeline(index).latest());
-            let cluster = self.cluster_mut(index);
-            cluster.old_disks = Some(OldDisks { disks, data, is_standby: cluster.is_standby, at: cluster.settled });
-            self.note(format_args!("the disks are copied"));
-            return self.write().await;
+        let index = self.at.0;
+        let Some(OldDisks { disks, data, is_standby, at, .. }) = self.cluster_mut(index).old_disks.take() else {
+            return self.copy_disks().await;
         };
+        self.begin_update().await?;
         let until = Timestamp::compose(self.addr().state().await?.timestamp_bound_ms(), 0).0;
         disks.put_back(self.random.millis(100, 4_000)).await;
         self.forget_deletions();
@@ -103,8 +114,10 @@ impl Story {
         }
         let (survivor, since) = (lost.remove(self.random.index(lost.len())), self.addr().settled);
         sleep(Duration::from_secs(2)).await;
+        let hosts = self.addr().replicated_placement();
+        let worlds = Vec::from_iter(hosts.iter().chain([&world]));
         if is_replicated {
-            world.kill(survivor, Loss::Nothing, None);
+            worlds.iter().for_each(|world| world.kill(survivor, Loss::Nothing, None));
             self.audit().await?;
             self.write().await?;
             if record.role() == Role::Standby {
@@ -117,11 +130,17 @@ impl Story {
         self.audit().await?;
         self.timeline(index).may_lack_raw_keys |= !is_replicated && !is_open(&record);
         self.forget_deletions();
-        world.abandon_history();
-        lost.iter().for_each(|store| world.lose(*store));
-        world.start(survivor);
+        self.begin_update().await?;
+        for world in &worlds {
+            world.abandon_history();
+            lost.iter().for_each(|store| world.lose(*store));
+        }
         self.cluster_mut(index).old_disks = None;
         let (lost, mut outcomes) = (Vec::from_iter(lost.iter().map(|store| store.0)), Vec::new());
+        if let Some(hosts) = &hosts {
+            self.recover_placement(hosts, survivor, &lost).await?;
+        }
+        worlds.iter().for_each(|world| world.start(survivor));
         self.is_recovering = true;
         while let Err(failure) = self.attempt(true, &|call| Box::pin(recover(call, &lost))).await? {
             outcomes.push(failure);
@@ -134,24 +153,33 @@ impl Story {
         for tenant in self.tenants.clone().into_iter().filter(|_| is_open(&record)) {
             let mut states = self.states(&[self.addr().id], tenant, since..=u64::MAX);
             states.extend((!is_replicated).then(Pairs::new));
-            let found = self.addr().must_read(tenant).await?;
-            if !is_mixture(&found, &states) {
-                self.addr().expect("a recovery keeps what the survivor has", tenant, &found, &states)?;
-            }
-            self.record(index, tenant, since, found).await?;
+            self.record_remains(tenant, since, &states).await?;
         }
         Ok(())
+    }
+
+    /// Records what a loss has left of a tenant at `--addr`. Each key must be as in one of `states`.
+    pub(super) async fn record_remains(&mut self, tenant: Tenant, since: u64, states: &[Pairs]) -> Fallible {
+        let found = self.addr().must_read(tenant).await?;
+        if !is_mixture(&found, states) {
+            self.addr().expect("a cluster keeps what its disks have", tenant, &found, states)?;
+        }
+        self.record(self.at.0, tenant, since, found).await
+    }
+}
+
+pub(super) fn coordinator(call: &Call) -> Coordinator {
+    Coordinator {
+        link: call.addr.link.placement_link().expect("each cluster has placement"),
+        timeout: Duration::from_secs(10),
+        is_occupied: |_| Box::pin(async { false }),
+        range_text: |range| format!("{range:?}"),
     }
 }
 
 /// `nokv recover plan`, and `apply --accept-loss`.
 async fn recover(call: Call, lost: &[u64]) -> Outcome {
-    let coordinator = Coordinator {
-        link: call.addr.link.placement_link().expect("each cluster has placement"),
-        timeout: Duration::from_secs(10),
-        is_occupied: |_| Box::pin(async { false }),
-        range_text: |range| format!("{range:?}"),
-    };
+    let coordinator = coordinator(&call);
     let refused = |error: Error| Failure::Refused(error.to_string());
     let planned = Situation::find(&coordinator, lost, &[]).await.map_err(refused)?;
     if !planned.is_healthy() && !call.is_dry {

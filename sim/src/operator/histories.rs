@@ -111,6 +111,7 @@ pub(super) async fn replication(call: Call, order: Order, saved: &RefCell<String
         (Order::Switchover, false) => link.switchover(addr).await.map(|it| it.0),
         (Order::Stop, true) => addr.preview_stop().await.map(|_| 0),
         (Order::Stop, false) => addr.stop().await.map(|()| 0),
+        (Order::Repair, is_dry) => repair(&link, is_dry).await.map(|()| 0),
         (Order::Verify, _) => link.verify().await.map(|it| {
             saved.replace(format!("{it:?}"));
             it.is_equal().into()
@@ -118,6 +119,12 @@ pub(super) async fn replication(call: Call, order: Order, saved: &RefCell<String
     };
     let failure = if addr.has_changed() || peer.has_changed() { Failure::Unknown } else { Failure::Refused };
     ended.map_err(|error| failure(error.to_string()))
+}
+
+async fn repair(link: &Link, is_dry: bool) -> nokv_replication::Result<()> {
+    link.check_repair().await?;
+    let found = link.verify().await?;
+    if is_dry || found.is_equal() { Ok(()) } else { link.repair(&found).await }
 }
 
 /// An archive that outlives a command that is killed.

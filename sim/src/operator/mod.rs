@@ -6,18 +6,20 @@
 //! 3. A refusal or a dry run changes nothing.
 //! 4. Nobody reads another's keys.
 //! 5. A reader of a feed has the true state, or has been told.
+//! 6. No update is lost.
+//! 7. Old disks open no standby or fenced cluster, and a standby shows nothing from them.
 //!
 //! | file | what |
 //! | --- | --- |
 //! | `model.rs`, `audit.rs`, `promises.rs` | the model; clusters against it; locations against it |
 //! | `cluster.rs`, `tenants.rs`, `reader.rs` | a cluster, its users, and the readers of its feeds |
 //! | `attempts.rs`, `tally.rs` | missing rights, dry runs and interruptions; counts of the outcomes |
-//! | `backups.rs`, `restores.rs`, `replication.rs`, `two_way.rs` | the commands |
+//! | `backups.rs`, `restores.rs`, `replication.rs`, `repairs.rs`, `two_way.rs` | the commands |
 //! | `disasters.rs` | lost clusters, old disks, recovery |
+//! | `old_stores.rs`, `lost_placement.rs`, `salvage.rs` | old disks of stores alone; commands on a stopped node |
+//! | `updates.rs` | transactions that stay open across steps |
 //! | `plots.rs` | sequences of steps that chance would rarely produce |
 //! | `histories.rs` | the calls that release 0.3 lacks |
-//!
-//! Absent: `nokv recover placement` and `nokv db salvage`, which work on the directory of a stopped node.
 
 mod attempts;
 mod audit;
@@ -25,15 +27,20 @@ mod backups;
 mod cluster;
 mod disasters;
 mod histories;
+mod lost_placement;
 mod model;
+mod old_stores;
 mod plots;
 mod promises;
 mod reader;
+mod repairs;
 mod replication;
 mod restores;
+mod salvage;
 mod tally;
 mod tenants;
 mod two_way;
+mod updates;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -117,16 +124,23 @@ const fn step(name: &'static str, theme: Theme, weight: usize, aim: Aim, run: Ac
 const WRITE: Step = step("write", Theme::Always, 12, Aim::Production, |it| Box::pin(it.write()));
 const REST: Step = step("rest", Theme::Always, 5, Aim::Any, |it| Box::pin(it.rest()));
 const RESTORE: Step = step("nokv restore", Theme::Backups, 2, Aim::Any, |it| Box::pin(it.restore_all()));
+const UPDATE: Step = step("a long transaction", Theme::Always, 2, Aim::Production, |it| Box::pin(it.begin_update()));
+const RECOVER_PLACEMENT: Step =
+    step("nokv recover placement", Theme::Losses, 1, Aim::Any, |it| Box::pin(it.lose_placement()));
 
-const STEPS: [Step; 25] = [
+const STEPS: [Step; 30] = [
     WRITE,
+    UPDATE,
     REST,
     step("split", Theme::Always, 2, Aim::Any, |it| Box::pin(it.split())),
     step("replace a cluster", Theme::Losses, 1, Aim::Any, |it| Box::pin(it.replace())),
     step("return from old disks", Theme::OldDisks, 5, Aim::Production, |it| Box::pin(it.rewind())),
+    step("old disks of stores", Theme::OldDisks, 3, Aim::Any, |it| Box::pin(it.rewind_stores())),
+    step("salvage", Theme::Losses, 1, Aim::Any, |it| Box::pin(it.salvage())),
     step("lose a backup file", Theme::Losses, 1, Aim::Any, |it| Box::pin(it.harm_a_file(true))),
     step("damage a backup file", Theme::Losses, 2, Aim::Any, |it| Box::pin(it.harm_a_file(false))),
     step("nokv recover", Theme::Losses, 4, Aim::Any, |it| Box::pin(it.recover())),
+    RECOVER_PLACEMENT,
     step("nokv recover rewound", Theme::OldDisks, 1, Aim::Any, |it| Box::pin(it.declare_rewound())),
     step("nokv backup create", Theme::Backups, 5, Aim::Production, |it| Box::pin(it.back_up())),
     step("nokv backup delete", Theme::Backups, 2, Aim::Production, |it| Box::pin(it.delete_backup())),
@@ -143,6 +157,7 @@ const STEPS: [Step; 25] = [
     step("nokv replication switchover", Theme::Standby, 4, Aim::Standby, |it| Box::pin(it.switch_over())),
     step("nokv replication stop", Theme::Standby, 2, Aim::Primary, |it| Box::pin(it.stop())),
     step("nokv replication verify", Theme::Standby, 2, Aim::Primary, |it| Box::pin(it.verify())),
+    step("nokv replication verify --repair", Theme::Standby, 3, Aim::Primary, |it| Box::pin(it.repair())),
     step("nokv replication two-way", Theme::TwoWay, 6, Aim::Production, |it| Box::pin(it.two_way())),
 ];
 
@@ -179,6 +194,7 @@ struct Story {
     buried: BTreeMap<(u64, u64), BTreeSet<String>>,
     /// The next steps with their addresses, if they are not drawn one by one.
     plot: VecDeque<(Step, (usize, usize))>,
+    /// Until a recovery or a repair has ended, the keys are unreadable or wrong.
     is_recovering: bool,
     tally: Tally,
     /// The present step, with the indexes of `--addr` and `--peer`, and of its location.
@@ -241,7 +257,7 @@ impl Story {
 
     async fn tell(&mut self) -> Fallible {
         for name in ["east", "west", "north"].into_iter().take(2 + usize::from(self.random.chance(300))) {
-            let cluster = self.found(name).await?;
+            let cluster = self.found(name, None).await?;
             self.clusters.push(cluster);
         }
         let mut themes = vec![Theme::Always, if self.random.chance(500) { Theme::Backups } else { Theme::Standby }];
@@ -316,6 +332,10 @@ impl Story {
         self.note(format_args!("{} --addr {} --peer {}", self.step.name, self.addr().name, self.peer().name));
         timeout(STEP_MAX, (self.step.run)(self)).await.map_err(|_| "every command ends")??;
         self.audit().await?;
+        if self.addr().update.is_some() && self.random.chance(500) {
+            Box::pin(self.commit_update()).await?;
+            self.audit().await?;
+        }
         self.violation().map_or(Ok(()), |violation| Err(violation.into()))
     }
 

@@ -19,8 +19,12 @@ const LOG_FROM: Cue = Cue::First("nokv backup log start --from");
 /// The first takes the copy, and the second puts it back.
 const DISKS: Cue = Cue::First("return from old disks");
 const PEERS_DISKS: Cue = Cue::Second("return from old disks");
+const STORES: Cue = Cue::First("old disks of stores");
+const PEERS_STORES: Cue = Cue::Second("old disks of stores");
 
-const PLOTS: [&[Cue]; 6] = [
+const PLOTS: [&[Cue]; 8] = [
+    &[START, PEERS_STORES, WRITE, REST, PEERS_STORES, REST],
+    &[START, STORES, Cue::Second("nokv replication promote"), STORES],
     &[START, WRITE, REST, Cue::Second("nokv recover"), REST],
     &[START, PEERS_DISKS, WRITE, REST, PEERS_DISKS, REST],
     &[TWO_WAY, DISKS, TWO_WAY, DISKS, TWO_WAY],

@@ -31,6 +31,7 @@ pub(super) enum Order {
     Stop,
     /// It reports whether the sites are equal.
     Verify,
+    Repair,
 }
 
 impl Story {
@@ -68,7 +69,7 @@ impl Story {
     }
 
     /// Starts the replicator of the two clusters anew.
-    fn replicate(&mut self) {
+    pub(super) fn replicate(&mut self) {
         let (first, second, world) = (self.addr().reach(), self.peer().reach(), self.addr().world.clone());
         let mut task = JoinSet::new();
         task.spawn(async move {
@@ -85,7 +86,7 @@ impl Story {
         self.at = (self.at.1, self.at.0);
     }
 
-    fn pair(&self) -> [usize; 2] {
+    pub(super) fn pair(&self) -> [usize; 2] {
         [self.at.0.min(self.at.1), self.at.0.max(self.at.1)]
     }
 

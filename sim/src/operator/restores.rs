@@ -111,6 +111,7 @@ impl Story {
     ) -> Fallible<Outcome> {
         let (last, since) = (self.addr().state().await?.restore().id, self.addr().settled);
         let clusters = Vec::from_iter(self.location_mut().backups.iter().map(|(id, it)| (*id, it.cluster)));
+        self.begin_update().await?;
         let outcome = self.attempt(true, &|call| Box::pin(send(call, Action::Start, &source))).await?;
         let job = self.finish_restore().await?;
         if job.id == last || job.phase() != Phase::Done {

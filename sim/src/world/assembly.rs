@@ -94,7 +94,7 @@ pub(super) fn assemble(
     let handshake = StoreHandshake::new(slot.engine(), book.clone())?;
     handshake.listens_on(world.address(store));
     let assembly = Assembly::new(Foundation {
-        executor: executor_of(world, handle, &stores, &link),
+        executor: executor_of(world, handle, &stores, &link, to_placement.clone()),
         ids: to_placement.clone().map(|to| RegionIds::asked_of(Arc::new(PlacementIds::new(to)))),
         handshake,
         disk: StoreDisk { workdir: "/nonexistent".into(), data: (slot.engine(), slot.raft_log()), placement: None },
@@ -149,6 +149,7 @@ fn executor_of(
     handle: &Raftstore<MemoryEngine>,
     stores: &Arc<StoreLink>,
     link: &Arc<ClientLink>,
+    placement: Option<PlacementLink>,
 ) -> Executor<MemoryEngine> {
     let (fatal, store) = (world.clone(), handle.store_id());
     let on_failure = move |error: &MvccError| fatal.command_failed(store, error);
@@ -160,7 +161,8 @@ fn executor_of(
     let executor = executor.with_oracle(OracleLink::new(world, u64::MAX - store.0)).with_leaders(stores.clone());
     let options = Options { seed: world.random().number(), ..Options::default() };
     let oracle = OracleLink::new(world, STORE_CLIENTS + store.0);
-    executor.with_client(Client::new(link.clone(), oracle, NodesDirectory::new(world), options))
+    let executor = executor.with_histories(placement.is_some());
+    executor.with_client(Client::new(link.clone(), oracle, NodesDirectory::with_placement(world, placement), options))
 }
 
 /// Placement on this slot's clocks, if this is its world.

@@ -53,12 +53,18 @@ impl RegionDirectory for Observed {
 pub struct NodesDirectory {
     world: Arc<World>,
     random: Mutex<Random>,
+    placement: Option<PlacementLink>,
 }
 
 impl NodesDirectory {
     /// A directory over the nodes of `world`.
     pub fn new(world: &Arc<World>) -> Arc<Self> {
-        Arc::new(NodesDirectory { world: world.clone(), random: Mutex::new(world.random()) })
+        Self::with_placement(world, None)
+    }
+
+    /// That of a store's own client, which asks placement for all but regions.
+    pub(super) fn with_placement(world: &Arc<World>, placement: Option<PlacementLink>) -> Arc<Self> {
+        Arc::new(NodesDirectory { world: world.clone(), random: Mutex::new(world.random()), placement })
     }
 
     fn locate(&self, key: &[u8]) -> Option<Located> {
@@ -88,5 +94,9 @@ impl RegionDirectory for NodesDirectory {
 
     fn address(&self, store_id: u64) -> BoxFuture<'_, Result<Option<String>, DirectoryError>> {
         Box::pin(std::future::ready(Ok(Some(format!("store-{store_id}")))))
+    }
+
+    fn placement(&self) -> Option<PlacementLink> {
+        self.placement.clone()
     }
 }

@@ -26,6 +26,28 @@ impl DiskCopy {
         Ok(Self(drives))
     }
 
+    /// Stops all stores, and starts them after `downtime`, the `old` ones on the copy. Placement keeps running, but
+    /// their calls to it are held up for `silence`.
+    pub(crate) async fn put_back_stores(
+        &self,
+        old: &[StoreId],
+        downtime: Duration,
+        silence: Duration,
+    ) -> Result<(), StoreError> {
+        let mut drives = Vec::new();
+        for (world, store, data, log) in &self.0 {
+            if world.options.hosts.is_none() && old.contains(store) {
+                drives.push((world.clone(), *store, copy(data)?, log.as_ref().map(copy).transpose()?));
+            }
+        }
+        let Some(world) = drives.first().map(|(world, ..)| world.clone()) else { return Ok(()) };
+        world.slots().iter().for_each(|slot| world.kill(slot.store, Loss::Nothing, None));
+        Self(drives).put_back(downtime).await;
+        world.start_all();
+        world.nodes().iter().for_each(|node| node.link.stand_still(silence));
+        Ok(())
+    }
+
     /// Stops the cluster, and starts it on the copy after `downtime`.
     pub(crate) async fn put_back(self, downtime: Duration) {
         for (world, store, ..) in &self.0 {

@@ -62,6 +62,7 @@ pub use process::Process;
 pub use slot::{Slot, Standing};
 pub use store_link::StoreLink;
 pub use stranger::Directory;
+pub(crate) use stranger::ident_of;
 
 /// Ids of regions and peers that come later begin here.
 const FIRST_NEW_ID: u64 = 1_000;

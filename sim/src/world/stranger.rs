@@ -40,7 +40,7 @@ pub enum Directory {
 }
 
 /// Identity of a store of a run.
-pub(super) fn ident_of(world: &World, store: StoreId) -> StoreIdent {
+pub(crate) fn ident_of(world: &World, store: StoreId) -> StoreIdent {
     StoreIdent { cluster: world.cluster_id(), is_known: true, ..StoreIdent::new(store, 1_000 + store.0) }
 }
 

@@ -1,0 +1,141 @@
+//! Stores return from an old copy of their disks, while placement does not. Clients come at once, before the stores
+//! have reached placement: a standby shows no old state, and a cluster that was closed takes no write.
+
+use std::time::Duration;
+
+use nokv_client::Timestamp;
+use nokv_proto::nokvpb::ReplicationRecord;
+use nokv_proto::nokvpb::replication_record::{Phase, Role};
+use nokv_transport::StoreId;
+use tokio::time::{Instant, sleep};
+
+use super::audit::is_open;
+use super::disasters::OldDisks;
+use super::model::Tenant;
+use super::tally::Ending;
+use super::{Fallible, Story, histories};
+use crate::jobs::eventually;
+use crate::world::DiskCopy;
+
+/// Within this time a store shows a receipt for its writes. An earlier loss is not noticed.
+const RECEIPT_WITHIN: Duration = Duration::from_millis(2_500);
+/// A store waits a little longer for placement. Then it serves as its disk says, until it has reached placement.
+const STORE_WAITS: Duration = Duration::from_millis(900);
+const REGISTERS_WITHIN: Duration = Duration::from_millis(500);
+
+impl Story {
+    /// Takes a copy of the disks, or puts back those of stores.
+    pub(super) async fn rewind_stores(&mut self) -> Fallible {
+        let index = self.at.0;
+        let Some(OldDisks { disks, data, is_standby, is_closed, at }) = self.cluster_mut(index).old_disks.take() else {
+            return self.copy_disks().await;
+        };
+        sleep(RECEIPT_WITHIN).await;
+        self.audit().await?;
+        let record = self.addr().replication().await?;
+        if is_standby && !self.addr().is_standby && !is_open(&record) {
+            // Neither the model nor a read could tell what it has then.
+            return Ok(());
+        }
+        let stores = Vec::from_iter(self.addr().world.slots().iter().map(|slot| slot.store));
+        self.begin_update().await?;
+        self.forget_deletions();
+        if stores.len() > 1 && self.choice.chance(500) && self.mix_disks(&disks, stores.clone(), &record).await? {
+            return Ok(());
+        }
+        let silence = if self.random.chance(500) { self.random.millis(0, 800) } else { self.random.millis(0, 3_000) };
+        self.note(format_args!("{stores:?} go back, and reach placement after {silence:?}"));
+        disks.put_back_stores(&stores, self.random.millis(100, 4_000), silence).await?;
+        let noticed = Instant::now() + silence + RECEIPT_WITHIN;
+        let until = if is_open(&record) { self.addr().now().await? } else { self.addr().state().await?.horizon_ts() };
+        // The history ends when placement learns of the loss. Its standby has the lost state up to then.
+        let until = Timestamp(until).later(u64::try_from((silence + REGISTERS_WITHIN).as_millis())?).0;
+        for (tenant, pairs) in data {
+            let is_own = tenant.is_transactional() && !is_standby && !self.addr().is_standby;
+            if is_own || tenant == Tenant::Raw {
+                self.timeline(index).change(tenant, at..=until, pairs);
+            }
+        }
+        if !is_standby && stores.len() == 1 && self.random.chance(500) {
+            self.commit_update().await?;
+        }
+        if silence > STORE_WAITS && !(is_closed && is_standby == self.addr().is_standby) {
+            sleep(silence + REGISTERS_WITHIN).await;
+        }
+        self.expect_closed_until(&record, noticed).await?;
+        // An idle store does not count as old, and the others would stay held.
+        if stores.len() > 1 || self.choice.chance(300) {
+            let declare = async || histories::declare_rewound(self.call(false)).await.map_err(|it| format!("{it:?}"));
+            eventually("old disks can be declared", declare).await?;
+            self.expect_closed_until(&record, Instant::now() + RECEIPT_WITHIN).await?;
+        }
+        for tenant in self.tenants.clone().into_iter().filter(|_| is_open(&record)) {
+            let mut states = vec![self.latest(self.addr(), tenant)];
+            if !is_standby || matches!(tenant, Tenant::Tokens | Tenant::Keyspaces) {
+                self.record_remains(tenant, self.addr().settled, &states).await?;
+                continue;
+            }
+            // A standby had the keys of another cluster.
+            let ids = Vec::from_iter(self.timelines.keys().copied());
+            states.extend(self.states(&ids, tenant, 0..=u64::MAX));
+            self.record_remains(tenant, at, &states).await?;
+        }
+        self.count(Ending::Done);
+        Ok(())
+    }
+
+    /// Only some of the `stores` go back, so a read fails or shows the present. True if it was a single one, and it
+    /// has got its current disk again.
+    async fn mix_disks(
+        &mut self,
+        old: &DiskCopy,
+        mut stores: Vec<StoreId>,
+        record: &ReplicationRecord,
+    ) -> Fallible<bool> {
+        self.random.shuffle(&mut stores);
+        stores.truncate(1 + self.random.index(stores.len() - 1));
+        let (current, silence) = (DiskCopy::of(&self.addr().world)?, self.random.millis(0, 800));
+        self.note(format_args!("only {stores:?} go back, and reach placement after {silence:?}"));
+        old.put_back_stores(&stores, self.random.millis(100, 4_000), silence).await?;
+        let (ends, cluster) = (Instant::now() + self.random.millis(2_000, 6_000), self.addr());
+        while Instant::now() < ends {
+            self.expect_closed(record).await?;
+            for &tenant in self.tenants.iter().filter(|_| is_open(record)) {
+                let Ok(found) = cluster.read(tenant).await else { continue };
+                cluster.expect("mixed disks show no old state", tenant, &found, &[self.latest(cluster, tenant)])?;
+            }
+            sleep(Duration::from_millis(500)).await;
+        }
+        if stores.len() > 1 || self.random.chance(500) {
+            return Ok(false);
+        }
+        self.note(format_args!("the current disk returns"));
+        current.put_back_stores(&stores, self.random.millis(100, 4_000), Duration::ZERO).await?;
+        self.expect_closed_until(record, Instant::now() + RECEIPT_WITHIN).await.map(|()| true)
+    }
+
+    async fn expect_closed_until(&self, record: &ReplicationRecord, ends: Instant) -> Fallible {
+        while Instant::now() < ends {
+            self.expect_closed(record).await?;
+            sleep(Duration::from_millis(200)).await;
+        }
+        Ok(())
+    }
+
+    /// `record` is from before the loss.
+    async fn expect_closed(&self, record: &ReplicationRecord) -> Fallible {
+        let (cluster, is_standby) = (self.addr(), record.role() == Role::Standby);
+        if is_standby && record.readable_from_ts != 0 && record.allocated_ts <= record.resolved_ts {
+            for &tenant in self.tenants.iter().filter(|it| it.is_transactional()) {
+                let Ok(found) = cluster.read(tenant).await else { break };
+                let states = self.states(&[record.peer_cluster_id, cluster.id], tenant, record.resolved_ts..=u64::MAX);
+                cluster.expect("a standby shows nothing from an old disk", tenant, &found, &states)?;
+            }
+        }
+        let is_closed = if is_standby { record.phase() == Phase::Streaming } else { !is_open(record) };
+        if is_closed && cluster.client.put("closed", "1").await.is_ok() {
+            return Err(format!("a standby or a fenced cluster stays closed: {} as {record:?}", cluster.name).into());
+        }
+        Ok(())
+    }
+}

@@ -3,11 +3,12 @@
 //! Ascending keys are written at the end of each shard. So a region weighs as many shards as end in it, and the regions
 //! that a growing shard leaves behind weigh nothing: they are balanced by size, like any others.
 //!
-//! A move is made only between stores that differ by more than its weight, and the other balancers make none that
-//! increases a difference. So the moves come to an end without a cooldown, and a new store receives only its share.
+//! A move, or a chain of them, is made only between stores that differ by more than its weight, and the other balancers
+//! make none that increases a difference. So the moves come to an end without a cooldown, and a new store receives only
+//! its share.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use nokv_raftstore::{RegionId, StoreId};
 
@@ -47,7 +48,7 @@ impl Scheduler {
         begun: &mut Vec<RegionId>,
         ids: &mut PeerIds<'_>,
     ) {
-        for next_move in [move_replica, move_leader] {
+        for next_move in [move_replica, move_leader, employ_idle] {
             for _ in 0..BEGUN_MAX {
                 let Some(plan) = next_move(look, space, &self.tails(look, space)) else { break };
                 // A store at its limit is waited for: a second choice would be moved again.
@@ -130,7 +131,8 @@ fn gaps(look: &Look<'_>, tails: &[Tail<'_>], duty: Duty) -> Vec<Gap> {
     let gap = |(from, more): (&StoreId, &usize), (to, less): (&StoreId, &usize)| {
         (*more > less + lightest).then(|| (*from, *to, more - less))
     };
-    let mut gaps: Vec<Gap> = shares.iter().flat_map(|from| shares.iter().filter_map(move |to| gap(from, to))).collect();
+    let sources = shares.iter().filter(|(_, share)| **share > lightest);
+    let mut gaps: Vec<Gap> = sources.flat_map(|from| shares.iter().filter_map(move |to| gap(from, to))).collect();
     let overall = |store| if duty == Duty::Leader { look.leaders(store) } else { look.load(store) };
     gaps.sort_by_cached_key(|&(from, to, gap)| Reverse((gap, overall(from) - overall(to))));
     gaps
@@ -139,7 +141,8 @@ fn gaps(look: &Look<'_>, tails: &[Tail<'_>], duty: Duty) -> Vec<Gap> {
 fn move_replica(look: &Look<'_>, space: &ShardedSpace, tails: &[Tail<'_>]) -> Option<Plan> {
     let settings = look.state.settings();
     let gaps = gaps(look, tails, Duty::Replica).into_iter();
-    let mut with_room = gaps.filter(|(_, to, _)| look.heartbeats.has_room(settings, *to));
+    let mut with_room =
+        gaps.filter(|(from, to, _)| look.heartbeats.has_room(settings, *to) && look.space_allows(*from, *to));
     let (tail, from, to, gap) = with_room.find_map(|(from, to, gap)| {
         let fits = |tail: &&Tail<'_>| {
             tail.may_move && tail.weight < gap && tail.stores.contains(&from) && !tail.stores.contains(&to) && {
@@ -176,4 +179,30 @@ fn move_leader(look: &Look<'_>, space: &ShardedSpace, tails: &[Tail<'_>]) -> Opt
     let (tail, next, (from, to, gap)) = gaps.iter().find_map(direct).or_else(|| gaps.iter().find_map(indirect))?;
     let reason = format!("store {from} leads {gap} more shards of {} than store {to}", space.name);
     Some(Plan::new(Kind::Scatter, reason, tail.info, vec![Step::Transfer(next)]))
+}
+
+/// A store that leads nothing may be several regions away from one that leads two. This is the last transfer of the
+/// shortest chain between them; the store that it leaves idle is one region nearer.
+fn employ_idle(look: &Look<'_>, space: &ShardedSpace, tails: &[Tail<'_>]) -> Option<Plan> {
+    if !tails.iter().all(|tail| tail.may_move) {
+        return None;
+    }
+    let led_by = |store: StoreId| tails.iter().filter(move |tail| tail.leader == Some(store));
+    let leaders = tails.iter().filter_map(|tail| tail.leader);
+    let mut reached: BTreeSet<StoreId> = leaders.filter(|store| led_by(*store).count() > 1).collect();
+    let mut queue: VecDeque<StoreId> = reached.iter().copied().collect();
+    while let Some(from) = queue.pop_front() {
+        for tail in led_by(from) {
+            for to in tail.stores.iter().copied().filter(|to| look.may_lead(tail.info, *to)) {
+                if led_by(to).next().is_none() {
+                    let reason = format!("store {to} leads no shard of {}", space.name);
+                    return Some(Plan::new(Kind::Scatter, reason, tail.info, vec![Step::Transfer(to)]));
+                }
+                if reached.insert(to) {
+                    queue.push_back(to);
+                }
+            }
+        }
+    }
+    None
 }

@@ -51,6 +51,7 @@ fn check(map: &RegionMap) -> Result<(), TestCaseError> {
         let found = map.holding(&[b'a' + at]).map(RegionInfo::id);
         prop_assert_eq!(found, holding.first().copied());
     }
+    prop_assert_eq!(map.has_gap(), (0..KEYS).any(|at| map.holding(&[b'a' + at]).is_none()));
     let mut anew = RegionMap::default();
     map.iter().for_each(|info| anew.insert(info.id(), info.clone()));
     prop_assert_eq!(&anew.by_store, &map.by_store);

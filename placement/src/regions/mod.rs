@@ -31,14 +31,17 @@ pub use info::{DownPeer, RegionInfo};
 pub use lookup::ScanBounds;
 pub use on_store::{REGION_BYTES_MIN, StoreRegions, load_bytes};
 pub use report::{Report, StaleReport, TakenIn};
-pub use spread::regions_not_spread;
+pub use spread::{ZoneSpread, regions_not_spread};
 
 /// All regions that are known.
 #[derive(Clone, Debug, Default)]
 pub struct RegionMap {
     by_id: BTreeMap<RegionId, RegionInfo>,
     by_start: BTreeMap<Bytes, RegionId>,
-    by_store: BTreeMap<StoreId, StoreRegions>,
+    /// With the sum of the regions' sizes.
+    by_store: BTreeMap<StoreId, (StoreRegions, u64)>,
+    /// Bounds that only one region has. The two ends of the key space are the same bound, the empty one.
+    open_bounds: BTreeSet<Bytes>,
     /// Regions that nobody has reported since stores returned from old disks.
     doubted: BTreeSet<RegionId>,
 }
@@ -68,7 +71,24 @@ impl RegionMap {
     /// Regions of which `store` has a peer, and their sums.
     pub fn on_store(&self, store: StoreId) -> &StoreRegions {
         static NONE: StoreRegions = StoreRegions::EMPTY;
-        self.by_store.get(&store).unwrap_or(&NONE)
+        self.by_store.get(&store).map_or(&NONE, |(sums, _)| sums)
+    }
+
+    /// The size of the regions of which `store` has a peer, in bytes.
+    #[doc(hidden)]
+    pub fn bytes_on_store(&self, store: StoreId) -> u64 {
+        self.by_store.get(&store).map_or(0, |(_, bytes)| *bytes)
+    }
+
+    /// The stores that have a peer.
+    pub(crate) fn stores(&self) -> impl Iterator<Item = StoreId> {
+        self.by_store.keys().copied()
+    }
+
+    /// True if there are keys that no known region holds.
+    #[doc(hidden)]
+    pub fn has_gap(&self) -> bool {
+        self.is_empty() || !self.open_bounds.is_empty()
     }
 
     /// Removes a region; returns true if it was in the map.
@@ -95,11 +115,17 @@ impl RegionMap {
         self.by_id.insert(id, info);
     }
 
-    /// Adds a region to the sums of its stores, or takes it out of them.
+    /// Adds a region to the open bounds and the sums of its stores, or takes it out of them.
     fn count(&mut self, info: &RegionInfo, in_it: bool) {
+        for bound in [&info.region.start_key, &info.region.end_key] {
+            if !self.open_bounds.remove(bound) {
+                self.open_bounds.insert(bound.clone());
+            }
+        }
         for peer in &info.region.peers {
             let store = StoreId(peer.store_id);
-            let sums = self.by_store.entry(store).or_default();
+            let (sums, bytes) = self.by_store.entry(store).or_default();
+            *bytes = if in_it { bytes.wrapping_add(info.size_bytes) } else { bytes.wrapping_sub(info.size_bytes) };
             sums.count(info, peer, in_it);
             if sums.is_empty() {
                 self.by_store.remove(&store);

@@ -63,6 +63,11 @@ impl RegionMap {
     /// [`StaleReport`]; nothing is changed then.
     pub fn take_in(&mut self, mut report: Report, now_ms: u64) -> Result<TakenIn, StaleReport> {
         let id = report.region.region_id();
+        if let Some(unchanged) = self.by_id.get_mut(&id).filter(|known| known.report == report) {
+            unchanged.heard_ms = now_ms;
+            self.doubted.remove(&id);
+            return Ok(TakenIn::default());
+        }
         let known = self.by_id.get(&id);
         if let Some(known) = known.filter(|known| is_older(&report, known) && !self.doubted.contains(&id)) {
             return Err(StaleReport { known: known.region.clone() });

@@ -65,8 +65,10 @@ impl Scheduler {
                 ..operator.clone()
             };
             self.operators.insert(taking.region, taking);
+            self.recount(partner.id(), Some(partner));
         }
         self.operators.insert(operator.region, operator.clone());
+        self.recount(operator.region, Some(info));
         Some(operator)
     }
 
@@ -74,10 +76,13 @@ impl Scheduler {
     pub(super) fn end(&mut self, state: &State, id: RegionId, outcome: Outcome, why: &'static str, now_ms: u64) {
         let Some(operator) = self.operators.remove(&id) else { return };
         *self.counts.entry((operator.kind, outcome)).or_default() += 1;
-        self.waiting.note_end(&operator, outcome);
+        self.recount(id, None);
+        self.waiting.note_end(&operator, outcome, now_ms);
         self.note_split(&operator, outcome, now_ms);
         // A region that was split for its load is to be moved on at once.
-        if operator.kind != Kind::Repair && !operator.steps.contains(&Step::Split) {
+        // Balancing leaders comes to rest by itself, and a node that restarts is to get the same ones back.
+        let is_transferred = operator.kind == Kind::Leader && outcome == Outcome::Done;
+        if operator.kind != Kind::Repair && !is_transferred && !operator.steps.contains(&Step::Split) {
             self.resting.insert(id, now_ms + state.settings().cooldown_ms);
         }
         if operator.kind == Kind::Hot && outcome == Outcome::Done && !operator.is_split_for_load() {
@@ -89,6 +94,7 @@ impl Scheduler {
         });
         if let Some(store) = removed.filter(|_| outcome == Outcome::Done) {
             self.left.insert((id, store), now_ms + NO_RETURN_MS);
+            self.left_order.push_back(((id, store), now_ms + NO_RETURN_MS));
         }
         self.ended.push_back(Ended { operator, outcome, why, at_ms: now_ms });
         if self.ended.len() > ENDED_MAX {

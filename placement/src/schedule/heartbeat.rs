@@ -14,8 +14,8 @@ impl Scheduler {
         let info = state.regions().get(id)?;
         self.note_flow(info, state.settings().hot_bytes_min);
         self.follow(state, info, now_ms);
-        if self.is_in_need(state, info, now_ms) && !self.is_repaired_just_now(info, now_ms) {
-            self.mend(&mut self.look(state, now_ms), &[id], &mut Vec::new(), ids);
+        if self.is_in_need(state, info, now_ms) {
+            self.mend_reported(state, id, now_ms, ids);
         }
         self.operators.get(&id)?.next_step(info, state.regions())
     }
@@ -60,6 +60,7 @@ impl Scheduler {
         if operator.kind == Kind::Merge && info.voters().any(|peer| is_not_up(StoreId(peer.store_id))) {
             self.end(state, id, Outcome::Cancelled, "a store of the region is not up", now_ms);
         }
+        self.recount(id, Some(info));
     }
 
     /// Ends operators of regions that send no heartbeats any more: they are merged away, or their time runs out.
@@ -75,6 +76,14 @@ impl Scheduler {
                 None => self.end(state, id, Outcome::Cancelled, "the region no longer exists", now_ms),
             }
         }
+        // The map also takes reports that are no heartbeats. A leader that it shows as moved must not count twice.
+        let has_arrived = |it: &&Operator| match it.current() {
+            Some(Step::Transfer(to)) => map.on_store(to).leaders.contains(&it.region),
+            _ => false,
+        };
+        for id in Vec::from_iter(self.operators.values().filter(has_arrived).map(|it| it.region)) {
+            self.recount(id, map.get(id));
+        }
         // Whoever was to take a region in is free again when that region's operator has ended.
         let awaited = |it: &Operator| match it.current() {
             Some(Step::TakeIn(other)) if !self.operators.contains_key(&other) => Some((it.region, other)),
@@ -87,15 +96,5 @@ impl Scheduler {
                 Some(_) => self.end(state, id, Outcome::Cancelled, "the merge was abandoned", now_ms),
             }
         }
-    }
-
-    /// True if a repair of the region failed a short time ago. It is not retried at once, or one store that cannot
-    /// follow would be asked for ever.
-    fn is_repaired_just_now(&self, info: &RegionInfo, now_ms: u64) -> bool {
-        const PAUSE_MS: u64 = 5_000;
-        let mut last = self.ended.iter().rev().take_while(|ended| now_ms.saturating_sub(ended.at_ms) < PAUSE_MS);
-        last.any(|ended| {
-            ended.operator.region == info.id() && ended.operator.kind == Kind::Repair && ended.outcome != Outcome::Done
-        })
     }
 }

@@ -9,14 +9,15 @@
 //! not split it, because its load is on one key or wanders, is not to be split for a while.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
-use nokv_raftstore::{RegionExt as _, StoreId};
+use nokv_raftstore::{RegionExt as _, RegionId, StoreId};
 
 use super::admit::arrivals;
 use super::balance::stores_of;
 use super::place::Look;
 use super::plan::{Plan, replace};
-use super::{Kind, Operator, Outcome, Scheduler, Step};
+use super::{Kind, Operator, Outcome, PeerIds, Scheduler, Step};
 use crate::regions::RegionInfo;
 
 /// Heartbeats with high load after which a region is hot; it cools down as slowly.
@@ -30,6 +31,11 @@ const SPLIT_EXCESS_PERCENT: u64 = 20;
 const REST_MS: u64 = 60_000;
 /// Time during which a region that could not be split is not tried again.
 const SPLIT_PAUSE_MS: u64 = 10 * 60_000;
+/// Maximum number of decisions in a tick.
+const BEGUN_MAX: usize = 8;
+
+/// Hot regions, by the stores of their voters.
+type HotRegions<'a> = BTreeMap<StoreId, Vec<&'a RegionInfo>>;
 
 impl Scheduler {
     /// Records the load that a heartbeat reports.
@@ -50,11 +56,34 @@ impl Scheduler {
         }
     }
 
+    /// Begins operators for the next batch of hot regions.
+    pub(super) fn spread_load(&mut self, look: &mut Look<'_>, begun: &mut Vec<RegionId>, ids: &mut PeerIds<'_>) {
+        self.hot_resting.retain(|_, until_ms| *until_ms > look.now_ms);
+        self.unsplit.retain(|_, until_ms| *until_ms > look.now_ms);
+        let mut rest = self.hot.range(self.hot_next..).map(|(id, degree)| (*id, *degree));
+        let batch = Vec::from_iter(rest.by_ref().take(look.batch_regions()));
+        self.hot_next = rest.next().map(|(id, _)| id).unwrap_or_default();
+        let mut hot = HotRegions::new();
+        for (id, degree) in batch {
+            match look.state.regions().get(id) {
+                Some(_) if degree < DEGREE_HOT => {}
+                Some(info) => stores_of(info).into_iter().for_each(|store| hot.entry(store).or_default().push(info)),
+                None => _ = self.hot.remove(&id),
+            }
+        }
+        if hot.is_empty() || look.state.settings().balance_paused {
+            return;
+        }
+        for _ in 0..BEGUN_MAX {
+            let Some(plan) = self.balance_hot(look, &mut hot) else { break };
+            if !self.begin(look, plan, begun, ids) {
+                break;
+            }
+        }
+    }
+
     /// The next decision about a hot region of a store that has too much, if there is one.
-    pub(super) fn balance_hot(&mut self, look: &Look<'_>) -> Option<Plan> {
-        let now_ms = look.now_ms;
-        self.hot_resting.retain(|_, until_ms| *until_ms > now_ms);
-        self.unsplit.retain(|_, until_ms| *until_ms > now_ms);
+    fn balance_hot(&mut self, look: &Look<'_>, hot: &mut HotRegions<'_>) -> Option<Plan> {
         let mut stores: Vec<(u64, StoreId)> = look.up().into_iter().map(|store| (look.cost(store), store)).collect();
         let mean = stores.iter().map(|(cost, _)| cost).sum::<u64>() / stores.len().max(1) as u64;
         stores.sort_unstable_by_key(|(cost, store)| (Reverse(*cost), *store));
@@ -62,21 +91,27 @@ impl Scheduler {
             let excess = cost.saturating_sub(mean);
             exceeds(cost, mean, EXCESS_PERCENT) && excess >= look.state.settings().hot_bytes_min
         };
-        // One of which nothing can be taken is not in the way of the next.
-        let too_much = stores.into_iter().take_while(|(cost, _)| is_too_much(*cost));
-        let plan = too_much.map(|(here, from)| Excess { from, here, mean }).find_map(|it| self.relieve(look, &it))?;
+        let mut receivers = stores.clone();
+        receivers.retain(|(_, store)| !self.hot_resting.contains_key(store) && look.may_receive(*store));
+        receivers.sort_unstable();
+        // One of which nothing can be taken is not in the way of the next, nor asked again in this tick.
+        let plan = stores.into_iter().take_while(|(cost, _)| is_too_much(*cost)).find_map(|(here, from)| {
+            let regions = hot.remove(&from)?;
+            let plan = self.relieve(look, &regions, &Excess { from, here, mean, receivers: &receivers })?;
+            hot.insert(from, regions);
+            Some(plan)
+        })?;
         for store in arrivals(&plan.steps) {
-            self.hot_resting.insert(store, now_ms + REST_MS);
+            self.hot_resting.insert(store, look.now_ms + REST_MS);
         }
         Some(plan)
     }
 
-    fn relieve(&self, look: &Look<'_>, excess: &Excess) -> Option<Plan> {
-        let map = look.state.regions();
-        let hot = self.hot.iter().filter(|(_, degree)| **degree >= DEGREE_HOT).filter_map(|(id, _)| map.get(*id));
+    fn relieve(&self, look: &Look<'_>, hot: &[&RegionInfo], excess: &Excess<'_>) -> Option<Plan> {
         let busy_min = look.state.settings().hot_bytes_min;
         let mut there: Vec<(u64, &RegionInfo)> = hot
-            .map(|info| (cost_on(info, excess.from), info))
+            .iter()
+            .map(|info| (cost_on(info, excess.from), *info))
             .filter(|(cost, info)| *cost >= busy_min && self.is_free(info, look.state, look.now_ms))
             .collect();
         there.sort_by_key(|(cost, info)| (Reverse(*cost), info.id()));
@@ -84,8 +119,8 @@ impl Scheduler {
     }
 
     /// Plan for a region that costs its store so much.
-    fn spread(&self, look: &Look<'_>, info: &RegionInfo, cost: u64, excess: &Excess) -> Option<Plan> {
-        let Excess { from, here, mean } = *excess;
+    fn spread(&self, look: &Look<'_>, info: &RegionInfo, cost: u64, excess: &Excess<'_>) -> Option<Plan> {
+        let Excess { from, here, mean, receivers } = *excess;
         let better = |moved: u64| {
             move |store: &StoreId| {
                 !self.hot_resting.contains_key(store) && look.cost(*store) + moved < here.saturating_sub(moved / 4)
@@ -107,14 +142,14 @@ impl Scheduler {
         }
         let others: Vec<StoreId> = stores_of(info).into_iter().filter(|store| *store != from).collect();
         let isolation = look.isolation(from, &others);
-        let free = look.up().into_iter().filter(|store| {
+        let free = receivers.iter().map(|(_, store)| *store).take_while(better(cost)).find(|store| {
             info.region.peer_on(*store).is_none()
                 && !self.left.contains_key(&(info.id(), *store))
-                && look.may_receive(*store)
+                && look.space_allows(from, *store)
                 && (!leads || look.heartbeats.may_lead(*store))
                 && look.isolation(*store, &others) >= isolation
         });
-        if let Some(to) = free.filter(better(cost)).min_by_key(least) {
+        if let Some(to) = free {
             return Some(Plan::new(Kind::Hot, reason(to), info, replace(info, from, to)));
         }
         let is_worth_it = exceeds(here, mean, SPLIT_EXCESS_PERCENT) && !self.unsplit.contains_key(&info.id());
@@ -137,12 +172,14 @@ impl Operator {
 }
 
 /// A store that has more than its share.
-struct Excess {
+struct Excess<'a> {
     from: StoreId,
     /// Load of the store.
     here: u64,
     /// Average load of stores.
     mean: u64,
+    /// The stores that may get a hot peer, with their loads, lowest first.
+    receivers: &'a [(u64, StoreId)],
 }
 
 fn exceeds(cost: u64, mean: u64, percent: u64) -> bool {

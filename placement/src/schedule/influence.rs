@@ -2,14 +2,15 @@
 //! there. Scores without it would have everything sent to the one store that is empty now.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use nokv_raftstore::StoreId;
+use nokv_raftstore::{RegionId, StoreId};
 
-use super::{Operator, Step};
+use super::{Operator, Scheduler, Step};
 use crate::regions::{Flow, RegionInfo, load_bytes};
 
 /// Changes of a store's load by operators in flight.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Coming {
     /// Bytes of data.
     pub(super) bytes: i64,
@@ -33,7 +34,34 @@ pub(super) struct Influence {
     pub(super) merges: u32,
 }
 
+impl Scheduler {
+    /// Updates the sum of all influences after a region's operator has begun, advanced or ended.
+    pub(super) fn recount(&mut self, id: RegionId, info: Option<&RegionInfo>) {
+        let sum = Arc::make_mut(&mut self.influence);
+        if let Some(before) = self.counted.remove(&id) {
+            sum.subtract(&before);
+        }
+        if let Some(operator) = self.operators.get(&id) {
+            sum.add(operator, info);
+            self.counted.entry(id).or_default().add(operator, info);
+        }
+    }
+}
+
 impl Influence {
+    fn subtract(&mut self, part: &Self) {
+        self.merges -= part.merges;
+        for (store, Coming { bytes, leaders, incoming, outgoing, cost, transfers }) in &part.by_store {
+            let sum = self.by_store.entry(*store).or_default();
+            sum.bytes -= bytes;
+            sum.leaders -= leaders;
+            sum.incoming -= incoming;
+            sum.outgoing -= outgoing;
+            sum.cost -= cost;
+            sum.transfers -= transfers;
+        }
+    }
+
     pub(super) fn of(&self, store: StoreId) -> Coming {
         self.by_store.get(&store).copied().unwrap_or_default()
     }

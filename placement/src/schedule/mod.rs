@@ -13,16 +13,20 @@
 //!
 //! * `stores.rs`: condition of stores, by their heartbeats. `influence.rs`: operators in flight, as if they were done.
 //! * `place.rs`: choice of a store for a peer. `plan.rs`, `step.rs`, `operator.rs`: from a decision to its steps.
+//! * `targets.rs`: the stores that can take a peer, by location.
 //! * `replicas.rs`, `merge.rs`, `balance.rs`, `leaders.rs`, `hot.rs`: the decisions, each with its reason.
+//! * `space.rs`: disks that are small or nearly full.
 //! * `asked.rs`: operators on request: split regions at keys, or scatter them. `keyspaces.rs`: splits where a keyspace
 //!   begins and ends.
 //! * `shards.rs`, `shard_balance.rs`: sharded spaces are split at shard boundaries, and each is kept even.
 //! * `admit.rs`: limits. `tick.rs`: the periodic patrol. `heartbeat.rs`: an operator advances, ends or is given up.
 //! * `waiting.rs`: repairs that wait for a store's limit, and begin as soon as another move ends.
 //!
+//! No call plans for more than a few batches of regions (`batch_regions`), whatever the size of the map.
+//!
 //! Protection against moves back and forth: operators in flight count as done; balance moves only from above the mean
 //! to below it, and only if the two are further apart than the move makes up for; a region has a cooldown after each
-//! operator; a store that was disconnected for a moment loses nothing.
+//! move; a store that was disconnected for a moment loses nothing.
 
 mod admit;
 mod asked;
@@ -39,8 +43,12 @@ mod plan;
 mod replicas;
 mod shard_balance;
 mod shards;
+mod space;
 mod step;
 mod stores;
+mod targets;
+#[cfg(test)]
+mod tests;
 mod tick;
 mod waiting;
 
@@ -53,14 +61,17 @@ pub use asked::Unwilling;
 pub use keyspaces::is_parted;
 pub use operator::{Ended, Kind, Operator, Outcome};
 pub use shards::ShardedSpace;
+#[doc(hidden)]
+pub use space::space_failpoints;
 pub use step::{NextStep, OperatorStep, Step};
 pub use stores::{Condition, StoreReport};
-pub use tick::Tick;
+pub use tick::{PLAN_ALL_LOST, Tick};
 
 use asked::Groups;
 use influence::Influence;
 use keyspaces::KeyspacePatrol;
 use shards::ShardedSpaces;
+use space::Unreclaimed;
 use stores::Heartbeats;
 use waiting::Waiting;
 
@@ -76,13 +87,24 @@ const ENDED_MAX: usize = 4_096;
 pub struct Scheduler {
     heartbeats: Arc<Heartbeats>,
     operators: BTreeMap<RegionId, Operator>,
+    /// The sum of `counted`.
+    influence: Arc<Influence>,
+    /// The influence of each operator, as of its region's last heartbeat.
+    counted: BTreeMap<RegionId, Influence>,
     waiting: Waiting,
     /// End of each region's cooldown, in milliseconds; until then only repairs move it.
     resting: BTreeMap<RegionId, u64>,
     /// Stores that a region was moved away from, and the time until which only repairs move it back.
     left: BTreeMap<(RegionId, StoreId), u64>,
+    /// Where the next sample of a store's leaders (true) or followers goes on.
+    sampled: BTreeMap<(StoreId, bool), RegionId>,
+    unreclaimed: BTreeMap<StoreId, Unreclaimed>,
+    /// The entries of `left`, in the order in which they expire.
+    left_order: VecDeque<((RegionId, StoreId), u64)>,
     /// Regions with high load, and for how many heartbeats.
     hot: BTreeMap<RegionId, u32>,
+    /// Where the next batch of `hot` begins.
+    hot_next: RegionId,
     /// Stores that received a hot region, and the time until which they get no other.
     hot_resting: BTreeMap<StoreId, u64>,
     /// Regions that could not be split for their load, and the time until which it is not tried again.
@@ -93,6 +115,8 @@ pub struct Scheduler {
     counts: BTreeMap<(Kind, Outcome), u64>,
     /// Position of the patrol.
     patrol: RegionId,
+    /// Regions that the patrol still has to check before the next tick.
+    patrol_due: usize,
     keyspaces: KeyspacePatrol,
     shards: ShardedSpaces,
     began_ms: u64,
@@ -105,16 +129,23 @@ impl Scheduler {
         Self {
             heartbeats: Arc::new(Heartbeats::new(now_ms)),
             operators: BTreeMap::new(),
+            influence: Arc::default(),
+            counted: BTreeMap::new(),
             waiting: Waiting::default(),
             resting: BTreeMap::new(),
             left: BTreeMap::new(),
+            sampled: BTreeMap::new(),
+            unreclaimed: BTreeMap::new(),
+            left_order: VecDeque::new(),
             hot: BTreeMap::new(),
+            hot_next: RegionId(0),
             hot_resting: BTreeMap::new(),
             unsplit: BTreeMap::new(),
             groups: Groups::default(),
             ended: VecDeque::new(),
             counts: BTreeMap::new(),
             patrol: RegionId(0),
+            patrol_due: 0,
             keyspaces: KeyspacePatrol::default(),
             shards: ShardedSpaces::default(),
             began_ms: now_ms,
@@ -140,13 +171,5 @@ impl Scheduler {
     /// Number of operators by kind and outcome.
     pub fn counts(&self) -> &BTreeMap<(Kind, Outcome), u64> {
         &self.counts
-    }
-
-    fn influence(&self, map: &crate::regions::RegionMap) -> Influence {
-        let mut influence = Influence::default();
-        for operator in self.operators.values() {
-            influence.add(operator, map.get(operator.region));
-        }
-        influence
     }
 }

@@ -1,12 +1,14 @@
 //! Choice of a store for a peer: one that is up and has room, that keeps the replicas apart, and that has least. One
 //! view of the cluster serves many decisions; what they bring about is added to it.
 
+use std::cell::OnceCell;
 use std::sync::Arc;
 
-use nokv_raftstore::{PeerId, RegionExt as _, StoreId};
+use nokv_raftstore::{PeerId, StoreId};
 
 use super::influence::Influence;
 use super::stores::Heartbeats;
+use super::targets::Targets;
 use super::{Condition, Operator, Scheduler};
 use crate::location::distance;
 use crate::regions::RegionInfo;
@@ -15,15 +17,32 @@ use crate::state::State;
 /// Pending peers on a store at which it gets no more.
 const PENDING_MAX: usize = 64;
 
+/// Most regions in a batch.
+const BATCH_REGIONS_MAX: usize = 1_024;
+/// Most regions in a batch, times the number of stores: a plan for one region may compare all stores.
+const BATCH_WORK_MAX: usize = 256_000;
+
 /// The cluster as decisions see it.
 pub(super) struct Look<'a> {
     pub(super) state: &'a State,
     pub(super) heartbeats: Arc<Heartbeats>,
-    pub(super) influence: Influence,
+    pub(super) influence: Arc<Influence>,
     pub(super) now_ms: u64,
+    /// Built by the first search for a store.
+    targets: OnceCell<Targets>,
 }
 
 impl Look<'_> {
+    /// The number of regions to plan for at once.
+    pub(super) fn batch_regions(&self) -> usize {
+        (BATCH_WORK_MAX / self.state.store_count().max(1)).clamp(16, BATCH_REGIONS_MAX)
+    }
+
+    /// The same cluster without operators in flight.
+    pub(super) fn idle(&self) -> Self {
+        Self { heartbeats: self.heartbeats.clone(), influence: Arc::default(), targets: OnceCell::new(), ..*self }
+    }
+
     pub(super) fn condition(&self, store: StoreId) -> Condition {
         self.heartbeats.condition(self.state, store, self.now_ms)
     }
@@ -98,26 +117,23 @@ impl Look<'_> {
     /// The best store for one more peer of a region beside those on `others`: most apart, then least loaded. If those
     /// that are most apart are only busy for the moment, they are waited for: a second choice would be moved again.
     pub(super) fn best_place(&self, info: &RegionInfo, others: &[StoreId]) -> Option<StoreId> {
-        let settings = self.state.settings();
-        let could = |store: &StoreId| {
-            info.region.peer_on(*store).is_none() && self.is_up(*store) && self.heartbeats.has_room(settings, *store)
-        };
-        let stores = self.state.stores_up().map(|record| record.id()).filter(could);
-        let isolations: Vec<(u64, StoreId)> = stores.map(|store| (self.isolation(store, others), store)).collect();
-        let most = isolations.iter().map(|(isolation, _)| *isolation).max()?;
-        let best = isolations.into_iter().filter(|(isolation, store)| *isolation == most && self.may_receive(*store));
-        best.map(|(_, store)| store).min_by_key(|store| (self.load(*store), *store))
+        self.targets.get_or_init(|| Targets::of(self)).best(self, info, others)
     }
 
     /// Counts an operator as done in later decisions.
     pub(super) fn count(&mut self, operator: &Operator) {
-        self.influence.add(operator, self.state.regions().get(operator.region));
+        Arc::make_mut(&mut self.influence).add(operator, self.state.regions().get(operator.region));
+        if let Some(mut targets) = self.targets.take() {
+            operator.steps.iter().filter_map(|step| step.store()).for_each(|store| targets.update(self, store));
+            self.targets = targets.into();
+        }
     }
 }
 
 impl Scheduler {
     pub(super) fn look<'a>(&self, state: &'a State, now_ms: u64) -> Look<'a> {
-        Look { state, heartbeats: self.heartbeats.clone(), influence: self.influence(state.regions()), now_ms }
+        let (heartbeats, influence) = (self.heartbeats.clone(), self.influence.clone());
+        Look { state, heartbeats, influence, now_ms, targets: OnceCell::new() }
     }
 
     /// True if a region may be moved for other reasons than need.
@@ -128,6 +144,6 @@ impl Scheduler {
             && info.leader.is_some()
             && info.is_whole()
             && info.learners().next().is_none()
-            && info.voters().count() >= wanted.min(state.stores_up().count())
+            && info.voters().count() >= state.stores_up().take(wanted).count()
     }
 }

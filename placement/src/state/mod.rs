@@ -147,6 +147,11 @@ impl State {
         self.stores.values()
     }
 
+    /// Number of stores that ever were.
+    pub(crate) fn store_count(&self) -> usize {
+        self.stores.len()
+    }
+
     /// A store.
     pub fn store(&self, id: StoreId) -> Option<&StoreRecord> {
         self.stores.get(&id)

@@ -130,8 +130,7 @@ impl State {
     /// never registered, and placement's `members`, which may include a removed store.
     pub fn upgrade_participants(&self, members: &[StoreId]) -> BTreeSet<StoreId> {
         let is_removed = |store| self.store(store).is_some_and(|record| record.state() == StoreState::Tombstone);
-        let replicas = self.regions.iter().flat_map(|info| info.region.peers.iter().map(|peer| StoreId(peer.store_id)));
-        let stores = self.stores.keys().copied().chain(replicas).filter(|store| !is_removed(*store));
+        let stores = self.stores.keys().copied().chain(self.regions.stores()).filter(|store| !is_removed(*store));
         stores.chain(members.iter().copied()).collect()
     }
 

@@ -7,7 +7,9 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic is how a test fails")]
 
 mod day;
+mod disks;
 mod figures;
+mod growth;
 mod leaders;
 mod shards;
 mod world;

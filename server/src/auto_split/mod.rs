@@ -17,7 +17,7 @@ mod by_load;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -133,7 +133,8 @@ impl<E: Engine> AutoSplit<E> {
         let leading =
             regions.into_iter().filter(|status| status.state.role == Role::Leader && status.merging_into.is_none());
         let leading: Vec<_> = leading.collect();
-        self.walked.retain(|region, _| leading.iter().any(|status| status.state.region.region_id() == *region));
+        let ids = BTreeSet::from_iter(leading.iter().map(|status| status.state.region.region_id()));
+        self.walked.retain(|region, _| ids.contains(region));
         for status in leading {
             if let Err(error) = self.look_at(&status).await {
                 // Whatever it is of the disk's, those who write will meet it, and the node ends.

@@ -7,8 +7,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use nokv_engine::{Cf, Cursor as _, Engine, Error as EngineError, ReadView as _, WriteBatch, raft_keys};
+use nokv_proto::metapb::Store;
 use nokv_transport::StoreId;
 use parking_lot::Mutex;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The version of the record, which its first byte is; the address follows, as text.
 const VERSION: u8 = 1;
@@ -72,6 +74,14 @@ impl<E: Engine> KeptAddresses<E> {
     pub(super) fn is_writing(&self) -> bool {
         self.writing.is_locked()
     }
+}
+
+/// A hash of the stores' ids and addresses, which is never 0. Nodes of different releases compare it.
+pub(crate) fn stores_digest<'a>(stores: impl IntoIterator<Item = &'a Store>) -> u64 {
+    let add = |digest, store: &Store| {
+        xxh3_64_with_seed(store.address.as_bytes(), xxh3_64_with_seed(&store.id.to_be_bytes(), digest))
+    };
+    stores.into_iter().fold(0, add).max(1)
 }
 
 fn decode(value: &[u8]) -> Option<String> {

@@ -9,6 +9,7 @@
 //!
 //! * `reporter.rs`: the heartbeats. `loads.rs`: the load in them, and which regions are sampled.
 //! * `own_health.rs`: the health in them; `followers.rs`: that of other stores; `shutdown_notice.rs`: the last one.
+//! * `sync_times.rs`: how slow the disk is.
 //! * `operator_steps.rs`: steps of operators, executed on the regions here. `step_runner.rs`: when, and their reports.
 //! * `addresses.rs`: the other stores' addresses, kept on disk.
 //! * `version.rs`: the cluster version in the responses.
@@ -31,15 +32,17 @@ mod receipt;
 mod reporter;
 mod shutdown_notice;
 mod step_runner;
+mod sync_times;
 mod version;
 
 pub use addresses::KeptAddresses;
+pub(crate) use addresses::stores_digest;
 pub use agreed::AgreedSafePoint;
 pub use copies::{is_a_copy, runs_elsewhere};
 pub use ids::PlacementIds;
 pub use lock_waits::PlacementDetector;
 pub use operator_steps::{describe, execute};
 #[doc(hidden)]
-pub use reporter::{RealMachine, StoreMachine};
+pub use reporter::StoreMachine;
 pub use reporter::{Reporter, StoreSelf, beat};
 pub use shutdown_notice::ShutdownNotice;

@@ -33,7 +33,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status, Streaming};
 
-use super::addresses::KeptAddresses;
+use super::addresses::{KeptAddresses, stores_digest};
 use super::copies::{find_copy, is_a_copy};
 use super::loads::{Counted, StoreLoad, sample, stop_sampling};
 use super::own_health::{HealthReport, OwnHealth};
@@ -49,12 +49,14 @@ use crate::stall_watch::StallWatch;
 
 /// How often it is looked for changes.
 const LOOK: Duration = Duration::from_millis(200);
+/// The same while leaders arrive: placement begins the next transfers when it hears that these have ended.
+const LOOK_AT_ARRIVALS: Duration = Duration::from_millis(20);
 /// Interval of reports of a region that did not change, and of one that is hibernated.
 const REGION_EVERY: Duration = Duration::from_secs(5);
 const HIBERNATED_EVERY: Duration = Duration::from_secs(20);
 /// Interval of the store's heartbeats. A change of its health is reported at once.
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
-/// Interval at which the store asks for the others.
+/// Interval at which the store applies the list of stores. It asks for the list only if the leader's digest differs.
 const STORE_EVERY: Duration = Duration::from_secs(3);
 /// Timeout of one request.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
@@ -106,7 +108,7 @@ pub trait StoreMachine<E: Engine>: Send + Sync {
 
 /// The machine that this process runs on.
 #[derive(Debug)]
-pub struct RealMachine;
+struct RealMachine;
 
 impl<E: Engine> StoreMachine<E> for RealMachine {}
 
@@ -138,6 +140,8 @@ struct LastReport {
     load: LoadTotals,
     /// Since when its sample of keys has its present page, if there is one.
     page: Option<Instant>,
+    /// If it had pending peers, which are given no leadership: the time after which it is repeated.
+    repeat_after: Option<Duration>,
 }
 
 /// A connection to the leader of placement.
@@ -316,13 +320,13 @@ impl<E: Engine> Reporter<E> {
         let mut load = StoreLoad::default();
         // Placement hears of the store before it decides anything about its regions.
         self.report_store(&mut client, &header, &mut load, &self.health.report()).await?;
-        self.learn_stores(&mut client, &header).await?;
+        let stores = self.learn_stores(&mut client, &header).await?;
         let (admin, machine, beats) = (&self.admin, self.machine.as_ref(), session.beats.clone());
         let runner =
             StepRunner { admin, machine, header: &header, beats, changing: Default::default(), log: &self.log };
         tokio::select! {
             biased;
-            ended = self.keep_reporting_store(client, &header, load) => ended,
+            ended = self.keep_reporting_store(client, &header, load, stores) => ended,
             ended = self.keep_reporting_regions(session) => ended,
             why = runner.run(steps) => Err(why),
         }
@@ -331,9 +335,15 @@ impl<E: Engine> Reporter<E> {
     async fn keep_reporting_regions(&self, session: &mut Session) -> Result<(), Status> {
         let mut look = interval(LOOK);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut arrived_at = None;
         loop {
             look.tick().await;
-            self.report_regions(session).await?;
+            if self.report_regions(session).await? {
+                arrived_at = Some(Instant::now());
+            }
+            if arrived_at.is_some_and(|at| at.elapsed() < LOOK) {
+                look.reset_after(LOOK_AT_ARRIVALS);
+            }
         }
     }
 
@@ -342,30 +352,40 @@ impl<E: Engine> Reporter<E> {
         mut client: PdClient<Channel>,
         header: &RequestHeader,
         mut load: StoreLoad,
+        mut stores: Vec<Store>,
     ) -> Result<(), Status> {
+        let mut digest = 0;
         let (mut reported, mut reported_at, mut learnt_at) = (HealthReport::default(), Instant::now(), Instant::now());
         loop {
             tokio::time::sleep(LOOK).await;
             let health = self.health.report();
             if health != reported || reported_at.elapsed() >= HEARTBEAT_EVERY {
                 reported_at = Instant::now();
-                self.report_store(&mut client, header, &mut load, &health).await?;
+                digest = self.report_store(&mut client, header, &mut load, &health).await?;
+                if digest != 0 && digest != stores_digest(&stores) {
+                    stores = self.learn_stores(&mut client, header).await?;
+                }
                 reported = health;
             }
             if learnt_at.elapsed() >= STORE_EVERY {
                 learnt_at = Instant::now();
-                self.learn_stores(&mut client, header).await?;
+                match digest {
+                    // A leader of an earlier release sends none.
+                    0 => stores = self.learn_stores(&mut client, header).await?,
+                    _ => self.learn(&stores),
+                }
             }
         }
     }
 
+    /// Returns the digest of the leader's list of stores.
     async fn report_store(
         &self,
         client: &mut PdClient<Channel>,
         header: &RequestHeader,
         load: &mut StoreLoad,
         health: &HealthReport,
-    ) -> Result<(), Status> {
+    ) -> Result<u64, Status> {
         let regions = self.admin.raftstore().regions();
         let mut stats = self.me.stats(self.machine.disk_space(&self.me.workdir), regions.len(), health);
         // Placement does not know this node's reserve. Space within the reserve is not available for data.
@@ -385,19 +405,20 @@ impl<E: Engine> Reporter<E> {
         self.version.learn(self.admin.raftstore(), Version::of_field(&answered.cluster_version), &self.log);
         match answered.header.and_then(|header| header.error) {
             Some(error) => Err(Status::failed_precondition(error.message)),
-            None => Ok(()),
+            None => Ok(answered.nokv_stores_digest),
         }
     }
 
-    async fn learn_stores(&self, client: &mut PdClient<Channel>, header: &RequestHeader) -> Result<(), Status> {
+    async fn learn_stores(&self, client: &mut PdClient<Channel>, header: &RequestHeader) -> Result<Vec<Store>, Status> {
         let request = GetAllStoresRequest { header: Some(header.clone()), exclude_tombstone_stores: true };
         let response = timeout(TIMEOUT, client.get_all_stores(request)).await;
-        self.learn(response.map_err(late)??.into_inner().stores);
-        Ok(())
+        let stores = response.map_err(late)??.into_inner().stores;
+        self.learn(&stores);
+        Ok(stores)
     }
 
     /// Takes in where the stores of the cluster listen.
-    fn learn(&self, stores: Vec<Store>) {
+    fn learn(&self, stores: &[Store]) {
         self.link.learn(stores.iter().map(|store| store.address.clone()));
         let others = stores.iter().filter(|store| store.id != self.me.store.id);
         let before = self.me.addresses.entries();
@@ -421,8 +442,9 @@ impl<E: Engine> Reporter<E> {
         }
     }
 
-    async fn report_regions(&self, session: &mut Session) -> Result<(), Status> {
-        let now = Instant::now();
+    /// Returns true if this store has come to lead a region.
+    async fn report_regions(&self, session: &mut Session) -> Result<bool, Status> {
+        let (now, mut has_arrivals) = (Instant::now(), false);
         let leading: Vec<RegionStatus> =
             self.admin.raftstore().regions().into_iter().filter(|status| status.state.role == Role::Leader).collect();
         let ids: std::collections::BTreeSet<RegionId> = leading.iter().map(|it| it.state.region.region_id()).collect();
@@ -442,10 +464,11 @@ impl<E: Engine> Reporter<E> {
                 !Arc::ptr_eq(&reported.region, &state.region) && reported.region != state.region
                     || reported.leader != state.peer
                     || reported.term != state.term
-                    || now.duration_since(reported.at) >= every
+                    || now.duration_since(reported.at) >= reported.repeat_after.unwrap_or(every)
             });
             // A learner that catches up is waited for.
-            let is_joining = state.region.peers.iter().any(|peer| peer.role != 0);
+            let is_joining = state.region.peers.iter().any(|peer| peer.role != 0)
+                && last.is_some_and(|last| now.duration_since(last.at) >= LOOK / 2);
             if !is_news && !is_joining {
                 continue;
             }
@@ -457,12 +480,16 @@ impl<E: Engine> Reporter<E> {
                 let passed = now.duration_since(last.at);
                 Counted { load, passed, until_s: unix_seconds() }.add_to_heartbeat(&mut beat);
             }
+            has_arrivals |= last.is_none();
+            // A new leader may just not have heard of its followers yet.
+            let repeat_after = if last.is_none() { LOOK } else { REGION_EVERY };
+            let repeat_after = (!beat.pending_peers.is_empty()).then_some(repeat_after);
             session.beats.send(beat).await.map_err(|_| Status::unavailable("the heartbeat stream was closed"))?;
             let (region, leader, term) = (state.region.clone(), state.peer, state.term);
-            let reported = LastReport { region, leader, term, at: now, load: status.load, page };
+            let reported = LastReport { region, leader, term, at: now, load: status.load, page, repeat_after };
             session.reported.insert(id, reported);
         }
-        Ok(())
+        Ok(has_arrivals)
     }
 }
 

@@ -17,6 +17,7 @@ use slog::Logger;
 use tokio::sync::{mpsc, oneshot};
 
 use super::PlacementError;
+use super::leader::clock::Clock;
 use super::leader::confirmation::ConfirmationHost;
 use super::leader::deadlocks::Deadlocks;
 use super::leader::health::StoreHealth;
@@ -82,6 +83,8 @@ pub(super) struct Inner<E: Engine> {
     pub(super) link: PlacementLink,
     /// What this node knows while it leads.
     pub(super) leader_state: Mutex<Option<LeaderState>>,
+    /// There is one exactly while there is a `leader_state`.
+    pub(super) clock: Mutex<Option<Clock>>,
     pub(super) jobs: mpsc::Sender<Job>,
     /// The ways to regions' leaders.
     pub(super) pushes: Pushes,
@@ -160,6 +163,7 @@ impl<E: Engine> Placement<E> {
             options,
             link,
             leader_state: Mutex::new(None),
+            clock: Mutex::new(None),
             jobs: sender,
             pushes: Pushes::default(),
             deadlocks: Deadlocks::default(),

@@ -14,7 +14,7 @@ use prometheus::{Histogram, HistogramOpts, IntCounter, exponential_buckets};
 
 use super::Placement;
 use super::leader::leader_state::LeaderState;
-use super::problems::regions::RegionCounts;
+use super::problems::census::RegionCounts;
 
 /// Holds of the safe point that are reported, oldest first: users choose their names.
 const HOLDS_MAX: usize = 32;
@@ -79,10 +79,15 @@ impl<E: Engine> Placement<E> {
 
     /// The figures of the cluster; `None` unless this node leads placement.
     pub fn cluster_figures(&self) -> Option<ClusterFigures> {
+        let counts = loop {
+            let counted = self.look(|leader| leader.count_regions(&self.inner.health.lock(), self.now_ms()));
+            if let Some(counts) = counted.ok()? {
+                break counts;
+            }
+        };
         let (now_ms, reading) = (self.now_ms(), self.reading());
         let figures = self.look(|leader| {
-            let present_ms = leader.allocator.present_ms(reading);
-            let counts = RegionCounts::of(leader, &self.inner.health.lock(), now_ms);
+            let present_ms = leader.allocator.lock().present_ms(reading);
             ClusterFigures::of(leader, &counts, now_ms, present_ms)
         });
         figures.ok()

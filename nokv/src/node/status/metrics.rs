@@ -25,8 +25,9 @@ pub(super) async fn metrics(State(pages): State<Pages<RocksEngine>>) -> Response
         return refuse(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string());
     }
     figures.node(&pages);
-    figures.cluster(pages.placement.as_ref());
+    // This counts the regions without holding up the thread, and the figures reuse its count.
     figures.problems(pages.placement.as_ref()).await;
+    figures.cluster(pages.placement.as_ref());
     figures.network(&pages);
     figures.connections(&pages);
     if let Err(error) = figures.rocks(pages.executor.raftstore().engine()) {

@@ -92,7 +92,7 @@ impl<E: Engine> Placement<E> {
         let reading = self.reading();
         self.look(|leader| {
             let ServiceSafePoint { holder, safe_point, .. } =
-                leader.state.least_holder(leader.allocator.present_ms(reading));
+                leader.state.least_holder(leader.allocator.lock().present_ms(reading));
             format!("{holder} reads at {safe_point}")
         })
     }
@@ -136,7 +136,7 @@ impl<E: Engine> Placement<E> {
         }
         let (holder, reading) = (in_keyspace(keyspace, &barrier_id), self.reading());
         let before = self.look(|leader| {
-            let present_ms = leader.allocator.present_ms(reading);
+            let present_ms = leader.allocator.lock().present_ms(reading);
             let known = leader.state.holders().get(&holder).filter(|record| record.until_ms > present_ms);
             known.map(|record| barrier(barrier_id.clone(), record, present_ms))
         })?;
@@ -219,7 +219,7 @@ impl<E: Engine> Placement<E> {
     fn gc_state(&self) -> Result<(GcState, Vec<GlobalGcBarrierInfo>), PlacementError> {
         let reading = self.reading();
         self.look(|leader| {
-            let (state, present_ms) = (&leader.state, leader.allocator.present_ms(reading));
+            let (state, present_ms) = (&leader.state, leader.allocator.lock().present_ms(reading));
             let standing = state.holders().iter().filter(|(_, record)| record.until_ms > present_ms);
             let all: Vec<_> = standing.map(|(name, record)| barrier(name.clone(), record, present_ms)).collect();
             let snapshots = state.snapshots().iter().map(|(name, snapshot)| GcBarrierInfo {

@@ -68,6 +68,7 @@ impl<E: Engine> Placement<E> {
             header: Some(header(cluster_id)),
             state: state.into(),
             cluster_version: format!("{}.0", self.look(|leader| leader.durable_version)?),
+            nokv_stores_digest: self.look(|leader| leader.stores_digest)?,
             ..StoreHeartbeatResponse::default()
         })
     }

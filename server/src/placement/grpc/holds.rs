@@ -95,7 +95,7 @@ impl<E: Engine> Placement<E> {
         let guard = self.inner.user_holds.lock().await;
         let reading = self.reading();
         let (oldest_ms, own, all) = self.look(|leader| {
-            let (state, now_ms) = (&leader.state, leader.allocator.present_ms(reading));
+            let (state, now_ms) = (&leader.state, leader.allocator.lock().present_ms(reading));
             let others = state.holders().iter().filter(|(name, record)| record.until_ms > now_ms && **name != holder);
             let count = |prefix: &str| others.clone().filter(|(name, _)| name.starts_with(prefix)).count();
             let age_max_ms = state.settings().gc_life_ms.saturating_add(USER_AGE_MAX_MS);

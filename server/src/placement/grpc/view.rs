@@ -68,7 +68,7 @@ impl<E: Engine> PlacementCalls for ViewService<E> {
         self.0.check_not_stalled()?;
         let (members, leader) = self.0.members();
         let view = self.0.judged(|leader, health, now_ms| {
-            let present_ms = leader.allocator.present_ms(self.0.reading());
+            let present_ms = leader.allocator.lock().present_ms(self.0.reading());
             view(leader, health, now_ms, present_ms, ended_max)
         });
         let mut view = view.await?;
@@ -173,11 +173,7 @@ impl<E: Engine> ViewService<E> {
 /// `now_ms` is placement's own time, `present_ms` that of its timestamps.
 fn view(leader: &LeaderState, health: &StoreHealth, now_ms: u64, present_ms: u64, ended_max: usize) -> ViewResponse {
     let (state, link) = (&leader.state, leader.state.replication());
-    let mut bytes = BTreeMap::<u64, u64>::new();
-    for info in state.regions().iter() {
-        info.region.peers.iter().for_each(|peer| *bytes.entry(peer.store_id).or_default() += info.size_bytes);
-    }
-    let store = |it: &StoreRecord| store(leader, health, it, bytes.remove(&it.store.id).unwrap_or(0), now_ms);
+    let store = |it: &StoreRecord| store(leader, health, it, now_ms);
     ViewResponse {
         regions: state.regions().len() as u64,
         operators: leader.scheduler.operators().map(|it| operator(it, now_ms)).collect(),
@@ -223,7 +219,7 @@ fn counts(leader: &LeaderState) -> Vec<OperatorCount> {
     leader.scheduler.counts().iter().map(count).collect()
 }
 
-fn store(leader: &LeaderState, health: &StoreHealth, record: &StoreRecord, bytes: u64, now_ms: u64) -> StoreView {
+fn store(leader: &LeaderState, health: &StoreHealth, record: &StoreRecord, now_ms: u64) -> StoreView {
     let id = record.id();
     let last = leader.scheduler.last_word(id, now_ms);
     let sums = leader.state.regions().on_store(id);
@@ -236,7 +232,7 @@ fn store(leader: &LeaderState, health: &StoreHealth, record: &StoreRecord, bytes
         available_bytes: last.map_or(0, |(report, _)| report.available_bytes),
         peers: sums.peers() as u64,
         leaders: sums.leaders.len() as u64,
-        bytes,
+        bytes: leader.state.regions().bytes_on_store(id),
         pending_peers: sums.pending as u64,
         drain_left,
         drain_from,

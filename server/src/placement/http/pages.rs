@@ -152,10 +152,14 @@ pub(crate) fn look<E: Engine>(placement: &Placement<E>, look: impl FnOnce(&mut L
 }
 
 async fn regions<E: Engine>(State(placement): State<Placement<E>>) -> Response {
-    look(&placement, |leader| {
-        let regions: Vec<Value> = leader.state.regions().iter().map(region_json).collect();
-        json!({ "count": regions.len(), "regions": regions })
-    })
+    let page = crate::blocking::run(move || {
+        let mut regions = Vec::new();
+        placement.each_region(|info| regions.push(info.clone()))?;
+        regions.sort_unstable_by_key(RegionInfo::id);
+        let regions: Vec<Value> = regions.iter().map(region_json).collect();
+        Ok(Json(json!({ "count": regions.len(), "regions": regions })).into_response())
+    });
+    page.await.unwrap_or(Err(PlacementError::Stopping)).unwrap_or_else(|error| unavailable(&error))
 }
 
 fn region_json(info: &RegionInfo) -> Value {

@@ -7,11 +7,13 @@ use nokv_engine::WriteBatch;
 use nokv_placement::changes::{Changes, HEALTHY};
 use nokv_placement::schedule::Condition;
 use nokv_placement::state::EventKind;
+use nokv_proto::metapb::StoreState;
 use nokv_raftstore::StoreId;
 use parking_lot::Mutex;
 
 use super::health::{StoreHealth, Trouble};
 use super::leader_state::LeaderState;
+use crate::pd_client::stores_digest;
 
 /// Interval between two looks at the health of the stores, in milliseconds.
 const HEALTH_EVERY_MS: u64 = 500;
@@ -47,6 +49,8 @@ impl LeaderState {
         }
         if self.events.next_health_ms <= now_ms {
             self.events.next_health_ms = now_ms + HEALTH_EVERY_MS;
+            let stores = self.state.stores().filter(|record| record.state() != StoreState::Tombstone);
+            self.stores_digest = stores_digest(stores.map(|record| &record.store));
             let health = health.lock();
             self.note_health(&health, now_ms);
             let found = BTreeSet::from_iter(health.inconsistencies(self.state.regions()).iter().map(|it| it.text()));

@@ -2,7 +2,7 @@
 //! store's heartbeats, what the Raft leaders of other stores report about it, and `probes.rs`. Scheduling has slower
 //! limits of its own, because moving data is expensive.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use nokv_placement::regions::RegionMap;
 use nokv_placement::schedule::{Condition, Scheduler};
@@ -93,6 +93,8 @@ pub(crate) fn listed(stores: impl IntoIterator<Item = StoreId>) -> String {
 pub(crate) struct StoreHealth {
     /// By reporting store: the scores of other stores in its last heartbeat. Stores that report none are left out.
     scores: BTreeMap<StoreId, BTreeMap<u64, u64>>,
+    /// The same by the store that is reported and its score: the stores that report it.
+    reporters: BTreeMap<(u64, u64), BTreeSet<StoreId>>,
     /// Stores that do not answer probes: who sends these, and since when they fail, in milliseconds.
     failing: BTreeMap<StoreId, (StoreId, u64)>,
     /// By store: the regions whose replica there failed its last consistency check.
@@ -106,9 +108,18 @@ pub(crate) struct StoreHealth {
 impl StoreHealth {
     /// Records the scores in a store's heartbeat.
     pub(crate) fn on_heartbeat(&mut self, store: StoreId, scores: BTreeMap<u64, u64>) {
-        if scores.is_empty() {
-            self.scores.remove(&store);
-        } else {
+        if self.scores.get(&store) == Some(&scores) {
+            return;
+        }
+        for score in self.scores.remove(&store).unwrap_or_default() {
+            if self.reporters.get_mut(&score).is_some_and(|by| by.remove(&store) && by.is_empty()) {
+                self.reporters.remove(&score);
+            }
+        }
+        for (of, score) in &scores {
+            self.reporters.entry((*of, *score)).or_default().insert(store);
+        }
+        if !scores.is_empty() {
             self.scores.insert(store, scores);
         }
     }
@@ -175,8 +186,8 @@ impl StoreHealth {
         }
         // The report of a store that is in trouble itself is out of date.
         let reporting = |score: u64| -> Vec<StoreId> {
-            let reporters = self.scores.iter().filter(|(_, scores)| scores.get(&store.0) == Some(&score));
-            reporters.map(|(by, _)| *by).filter(|by| own_trouble(scheduler, *by, now_ms).is_none()).collect()
+            let reporters = self.reporters.get(&(store.0, score)).into_iter().flatten();
+            reporters.copied().filter(|by| own_trouble(scheduler, *by, now_ms).is_none()).collect()
         };
         let mut unanswered = reporting(SCORE_UNRESPONSIVE);
         if let Some((prober, since_ms)) = self.failing.get(&store)

@@ -44,7 +44,7 @@ impl<E: Engine> Placement<E> {
                     state.begin_term((self.inner.machine.draw)(), batch);
                 }
             }
-            state.date_histories(|| allocator.skip_to_present(self.reading()), batch);
+            state.date_histories(|| allocator.lock().skip_to_present(self.reading()), batch);
         }
     }
 

@@ -82,7 +82,7 @@ impl<E: Engine> Placement<E> {
 
     /// The time by the clock of timestamps.
     pub(crate) fn present_ms(&self) -> Result<u64, PlacementError> {
-        self.look(|leader| leader.allocator.present_ms(self.reading()))
+        self.look(|leader| leader.allocator.lock().present_ms(self.reading()))
     }
 
     pub(crate) fn job_host(&self) -> &JobHost {

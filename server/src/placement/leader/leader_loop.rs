@@ -17,6 +17,7 @@ use slog::{info, warn};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{MissedTickBehavior, interval};
 
+use super::clock::Clock;
 use super::history::Witness;
 use super::leader_state::LeaderState;
 use super::settings::StateWork;
@@ -30,7 +31,7 @@ const LOOK: Duration = Duration::from_millis(100);
 /// How often the cluster is looked at as a whole, in milliseconds.
 const TICK_MS: u64 = 2_000;
 /// Requests decided in one batch.
-const JOBS_MAX: usize = 1_024;
+const JOBS_MAX: usize = 256;
 /// Fewer ids for new peers than this are added to.
 const PEER_IDS_MIN: u64 = 256;
 /// How many are added.
@@ -95,32 +96,49 @@ impl<E: Engine> LeaderLoop<E> {
                 let Ok(job) = jobs.try_recv() else { break };
                 batch.push(job);
             }
+            let is_full = batch.len() == JOBS_MAX;
             self.decide_all(batch).await;
+            if is_full {
+                // Requests for timestamps may share this thread.
+                tokio::task::yield_now().await;
+            }
         }
     }
 
     async fn decide_all(&self, jobs: Vec<Job>) {
         if let Err(error) = self.lead().await {
-            *self.placement.inner.leader_state.lock() = None;
+            self.placement.set_leader(None);
             jobs.into_iter().for_each(|job| job.refuse(&error));
             return;
         }
         let mut batch = WriteBatch::new();
         let mut pending = Vec::new();
         let members = || self.placement.replica_stores();
-        let Ok((term, durable, checked)) = self.placement.look(|leader| {
+        let (heartbeats, commands): (Vec<_>, Vec<_>) =
+            jobs.into_iter().partition(|job| matches!(job, Job::Heartbeat(..)));
+        let Ok(Ok((term, durable, checked))) = self.placement.look(|leader| {
             let now_ms = self.placement.now_ms();
-            let present_ms = leader.allocator.present_ms(self.placement.reading());
-            self.placement.keep_history(leader, &mut batch);
-            // A new leader below cluster version 0.4 has no jobs until now.
-            leader.state.derive_jobs(present_ms, &mut batch);
-            jobs.into_iter()
-                .for_each(|job| decide(leader, job, (now_ms, present_ms), members, &mut batch, &mut pending));
-            leader.state.derive_jobs(present_ms, &mut batch);
+            let present_ms = self.placement.with_clock(|clock| {
+                let present_ms = leader.allocator.lock().present_ms(self.placement.reading());
+                self.placement.keep_history(leader, &mut batch);
+                // A new leader below cluster version 0.4 has no jobs until now.
+                leader.state.derive_jobs(present_ms, &mut batch);
+                for job in commands {
+                    decide(leader, job, (now_ms, present_ms), members, &mut batch, &mut pending);
+                }
+                leader.state.derive_jobs(present_ms, &mut batch);
+                self.bootstrap(leader, now_ms, &mut batch);
+                self.placement.keep_history(leader, &mut batch);
+                clock.follow(&leader.state);
+                present_ms
+            })?;
+            for job in heartbeats {
+                decide(leader, job, (now_ms, present_ms), members, &mut batch, &mut pending);
+            }
             let durable = self.background_tasks(leader, now_ms, &mut batch);
             leader.record_events(&self.placement.inner.health, (now_ms, self.placement.reading().wall_ms), &mut batch);
-            leader.state.date_receipts(leader.allocator.lowest_next(0), &mut batch);
-            (leader.term, durable, leader.state.check_records(&batch))
+            leader.state.date_receipts(leader.allocator.lock().lowest_next(0), &mut batch);
+            Ok::<_, PlacementError>((leader.term, durable, leader.state.check_records(&batch)))
         }) else {
             return;
         };
@@ -130,11 +148,13 @@ impl<E: Engine> LeaderLoop<E> {
         };
         if applied.is_ok() {
             // If the term has ended meanwhile, whoever leads now has read it.
-            let _ = self.placement.look(|leader| note_durable(leader, term, &durable));
+            let _ = self
+                .placement
+                .look(|leader| self.placement.with_clock(|clock| note_durable(leader, clock, term, &durable)));
             self.placement.publish_terms(term);
             self.placement.push(durable.next_steps);
         } else {
-            *self.placement.inner.leader_state.lock() = None;
+            self.placement.set_leader(None);
         }
         for pending in pending {
             // Whoever asked may have gone away.
@@ -171,8 +191,7 @@ impl<E: Engine> LeaderLoop<E> {
         if state.cluster_id() != 0 {
             self.warn_of_ignored_flags(state.settings());
         }
-        *placement.inner.leader_state.lock() =
-            Some(LeaderState { follows_since, ..LeaderState::begin(term, state, placement) });
+        placement.set_leader(Some(LeaderState { follows_since, ..LeaderState::begin(term, state, placement) }));
         Ok(())
     }
 
@@ -219,13 +238,12 @@ impl<E: Engine> LeaderLoop<E> {
     /// What has to be decided without anybody asking.
     fn background_tasks(&self, leader: &mut LeaderState, now_ms: u64, batch: &mut WriteBatch) -> Durable {
         let mut durable = Durable::default();
-        self.bootstrap(leader, now_ms, batch);
         if leader.state.cluster_id() == 0 {
             return durable;
         }
-        self.placement.keep_history(leader, batch);
         let mut decide = |leader: &mut LeaderState, command| leader.state.decide(command, now_ms, batch);
-        if let Some(bound_ms) = leader.allocator.bound_soon_needed() {
+        let bound_ms = leader.allocator.lock().bound_soon_needed();
+        if let Some(bound_ms) = bound_ms {
             // It is refused by nobody, and never falls.
             let _ = decide(leader, Command::RaiseTimestampBound { bound_ms });
         }
@@ -237,8 +255,6 @@ impl<E: Engine> LeaderLoop<E> {
         if leader.state.is_recovering() {
             return durable;
         }
-        let LeaderState { scheduler, state, peer_ids, .. } = &mut *leader;
-        durable.next_steps = scheduler.resume(state, now_ms, &mut || peer_ids.take(state.next_id()));
         if leader.next_tick_ms <= now_ms && leader.state.is_bootstrapped() {
             leader.next_tick_ms = now_ms + TICK_MS;
             let LeaderState { scheduler, state, peer_ids, .. } = leader;
@@ -251,6 +267,8 @@ impl<E: Engine> LeaderLoop<E> {
                 }
             }
         }
+        let LeaderState { scheduler, state, peer_ids, .. } = leader;
+        durable.next_steps.extend(scheduler.resume(state, now_ms, &mut || peer_ids.take(state.next_id())));
         durable
     }
 
@@ -306,7 +324,7 @@ fn decide(
     batch: &mut WriteBatch,
     pending: &mut Vec<PendingReply>,
 ) {
-    leader.state.set_metadata_clock(leader.allocator.lowest_next(present_ms));
+    leader.state.set_metadata_clock(leader.allocator.lock().lowest_next(present_ms));
     match job {
         Job::Decide(command, answer) => {
             let at_ms = if matches!(*command, Command::Report(_)) { now_ms } else { present_ms };
@@ -337,13 +355,13 @@ fn decide(
 }
 
 /// The batch is applied: what it made durable may be used.
-fn note_durable(leader: &mut LeaderState, term: u64, durable: &Durable) {
+fn note_durable(leader: &mut LeaderState, clock: &mut Clock, term: u64, durable: &Durable) {
     if leader.term != term {
         return;
     }
     leader.durable_version = leader.state.cluster_version();
-    leader.standby.record_is_durable(leader.state.replication());
-    leader.allocator.bound_is_durable(leader.state.timestamp_bound_ms());
+    clock.standby.record_is_durable(leader.state.replication());
+    leader.allocator.lock().bound_is_durable(leader.state.timestamp_bound_ms());
     if let Some((first, count)) = durable.peer_ids {
         leader.peer_ids.fill(first, count);
     }
@@ -360,7 +378,7 @@ mod tests {
     const NOW_MS: u64 = 1_800_000_000_000;
 
     fn leader(state: State, bound_ms: u64, clock: ClockReading) -> LeaderState {
-        let allocator = Allocator::starting_at(bound_ms, clock);
+        let allocator = Arc::new(Mutex::new(Allocator::starting_at(bound_ms, clock)));
         let scheduler = Scheduler::new(clock.wall_ms, 1);
         LeaderState {
             term: 1,
@@ -373,7 +391,8 @@ mod tests {
             has_history: false,
             follows_since: None,
             durable_version: Version::BASE,
-            standby: Default::default(),
+            census: None,
+            stores_digest: 0,
             durable_terms: Default::default(),
         }
     }
@@ -381,7 +400,7 @@ mod tests {
     fn asked(leader: &mut LeaderState, clock: ClockReading, command: Command) -> Reply {
         let (answer, _) = oneshot::channel();
         let (mut batch, mut pending) = (WriteBatch::new(), Vec::new());
-        let present_ms = leader.allocator.present_ms(clock);
+        let present_ms = leader.allocator.lock().present_ms(clock);
         decide(
             leader,
             Job::Decide(Box::new(command), answer),

@@ -1,6 +1,8 @@
 //! What a node knows of the cluster while it leads placement, all of it read or begun under one term.
 //! It is thrown away when the term ends, or when something that it decided could not be applied.
 
+use std::sync::Arc;
+
 use nokv_engine::Engine;
 use nokv_engine::failpoint::{self, BEGIN_AT_NEW_LEADERS_CLOCK};
 use nokv_placement::changes::Changes;
@@ -11,12 +13,13 @@ use nokv_proto::metapb::Store;
 use nokv_proto::nokvpb::ConfirmationResponse;
 use nokv_proto::version::Version;
 use nokv_raftstore::StoreId;
+use parking_lot::Mutex;
 
 use super::confirmation::terms_of;
 use super::events::EventWatch;
 use super::peer_ids::PeerIdPool;
-use super::standby_clock::StandbyClock;
 use crate::placement::Placement;
+use crate::placement::problems::census::Census;
 
 /// The placement leader's view of the cluster, valid for one term.
 #[derive(Debug)]
@@ -24,8 +27,11 @@ pub(crate) struct LeaderState {
     pub(crate) term: u64,
     pub(crate) state: State,
     pub(crate) scheduler: Scheduler,
-    pub(crate) allocator: Allocator,
-    pub(super) standby: StandbyClock,
+    /// Shared with the clock.
+    pub(crate) allocator: Arc<Mutex<Allocator>>,
+    pub(crate) census: Option<Census>,
+    /// Of the stores' addresses, as of the last look at their health.
+    pub(crate) stores_digest: u64,
     pub(crate) peer_ids: PeerIdPool,
     pub(super) events: EventWatch,
     /// True once it has begun or continued a history.
@@ -58,7 +64,7 @@ impl LeaderState {
         let now_ms = placement.now_ms();
         let bound_ms = if failpoint::is_on(BEGIN_AT_NEW_LEADERS_CLOCK) { 0 } else { state.timestamp_bound_ms() };
         let bound_ms = bound_ms.max(placement.inner.options.timestamps_from_ms);
-        let allocator = Allocator::starting_at(bound_ms, placement.reading());
+        let allocator = Arc::new(Mutex::new(Allocator::starting_at(bound_ms, placement.reading())));
         let scheduler = Scheduler::new(now_ms, (placement.inner.machine.draw)());
         let durable_version = state.cluster_version();
         let durable_terms = terms_of(state.replication());
@@ -68,7 +74,8 @@ impl LeaderState {
             events,
             has_history: false,
             follows_since: None,
-            standby: StandbyClock::starting_at(state.replication()),
+            census: None,
+            stores_digest: 0,
             state,
             scheduler,
             allocator,

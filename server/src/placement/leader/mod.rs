@@ -4,7 +4,7 @@
 //! | file | what |
 //! | --- | --- |
 //! | `leader_loop.rs`, `leader_state.rs` | the one task that decides and proposes; its state |
-//! | `timestamps.rs`, `peer_ids.rs` | allocates timestamps and ids |
+//! | `timestamps.rs`, `clock.rs`, `peer_ids.rs` | allocates timestamps and ids |
 //! | `garbage.rs` | advances the safe point |
 //! | `history.rs` | begins and dates histories |
 //! | `jobs.rs` | reading and changing jobs |
@@ -21,6 +21,7 @@
 //! | `upgrade.rs` | raising the cluster version |
 
 pub(super) mod asked;
+pub(super) mod clock;
 pub(super) mod confirmation;
 pub(super) mod deadlocks;
 mod events;
@@ -41,5 +42,7 @@ pub(super) mod restore;
 mod settings;
 pub(super) mod shards;
 pub(super) mod standby_clock;
+#[cfg(test)]
+mod tests;
 pub(super) mod timestamps;
 pub(super) mod upgrade;

@@ -77,7 +77,7 @@ impl<E: Engine> Placement<E> {
     }
 
     /// Visits the regions with strictly ascending start keys, also if they split or merge meanwhile.
-    fn each_region(&self, mut visit: impl FnMut(&RegionInfo)) -> Result<(), PlacementError> {
+    pub(crate) fn each_region(&self, mut visit: impl FnMut(&RegionInfo)) -> Result<(), PlacementError> {
         let mut last: Option<Bytes> = None;
         loop {
             let part = ScanBounds { start: last.clone().unwrap_or_default(), end: Bytes::new(), limit: PART_REGIONS };

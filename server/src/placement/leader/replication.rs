@@ -35,13 +35,13 @@ impl<E: Engine> Placement<E> {
                 return Err(ReplicationRefusal::Stale);
             }
             // Nothing is allocated between this and the change.
-            let newest_ts = match leader.allocator.allocate(now, 1) {
+            let newest_ts = match leader.allocator.lock().allocate(now, 1) {
                 Ok(Decision::Granted { first }) => first,
                 _ => Timestamp::compose(leader.state.timestamp_bound_ms().max(from_ms), 0).0.saturating_sub(1),
             };
-            let clock = (leader.allocator.present_ms(now), newest_ts);
+            let clock = (leader.allocator.lock().present_ms(now), newest_ts);
             if let Some(clock_ms) = leader.state.change_replication(request.cluster_id, record, clock, batch)? {
-                leader.allocator = Allocator::starting_at(clock_ms, now);
+                *leader.allocator.lock() = Allocator::starting_at(clock_ms, now);
             }
             Ok(())
         })
@@ -57,7 +57,7 @@ impl<E: Engine> Placement<E> {
         request: AdvanceReplicationRequest,
     ) -> Result<ReplicationResponse, PlacementError> {
         self.with_replication(move |leader, now, batch| {
-            leader.state.advance_replication(&request, leader.allocator.present_ms(now), batch)
+            leader.state.advance_replication(&request, leader.allocator.lock().present_ms(now), batch)
         })
         .await
         .map(|response| {
@@ -98,7 +98,7 @@ impl LeaderState {
     pub(crate) fn replication_response(&mut self, now: ClockReading) -> ReplicationResponse {
         let record = self.state.replication();
         ReplicationResponse {
-            lag_ms: replication_lag_ms(record, self.allocator.present_ms(now)),
+            lag_ms: replication_lag_ms(record, self.allocator.lock().present_ms(now)),
             record: Some(record.clone()),
             cluster_id: self.state.cluster_id(),
             safe_point: self.state.safe_point(),

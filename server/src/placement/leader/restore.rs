@@ -14,7 +14,9 @@ impl<E: Engine> Placement<E> {
         while self.timestamps(1).await? <= timestamp {
             self.decide(Command::RaiseTimestampBound { bound_ms: Timestamp(timestamp).physical_ms() + 1 }).await?;
             let now = self.reading();
-            self.look(|leader| leader.allocator = Allocator::starting_at(leader.state.timestamp_bound_ms(), now))?;
+            self.look(|leader| {
+                *leader.allocator.lock() = Allocator::starting_at(leader.state.timestamp_bound_ms(), now)
+            })?;
         }
         Ok(())
     }

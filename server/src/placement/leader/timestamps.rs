@@ -56,12 +56,11 @@ impl<E: Engine> Placement<E> {
         let mut wanted = if accepts_repeat { Wanted::Resolved } else { Wanted::Distinct };
         for _ in 0..TRIES {
             let reading = self.reading();
-            let (term, history, allocation) = self.look(|leader| {
+            let (term, history, allocation) = self.with_clock(|clock| {
                 let is_valid = (1..=BATCH_MAX).contains(&count);
-                let record = leader.state.replication();
-                let of_standby = is_valid.then(|| leader.standby.allocate(record, count, wanted)).flatten();
-                let own = || Allocation::Own(leader.allocator.allocate(reading, count));
-                (leader.term, leader.state.lineage().current(), of_standby.map_or_else(own, Allocation::Standby))
+                let of_standby = is_valid.then(|| clock.standby.allocate(&clock.decided, count, wanted)).flatten();
+                let own = || Allocation::Own(clock.allocator.lock().allocate(reading, count));
+                (clock.term, clock.history, of_standby.map_or_else(own, Allocation::Standby))
             })?;
             let (first, repeated) = match allocation {
                 Allocation::Own(Ok(Decision::Granted { first })) => (first, false),
@@ -69,7 +68,7 @@ impl<E: Engine> Placement<E> {
                 Allocation::Standby(StandbyGrant::Repeated(first)) => (first, true),
                 Allocation::Own(Ok(Decision::BoundNeeded { bound_ms })) => {
                     if failpoint::is_on(RAISE_BOUND_BEFORE_DURABLE) {
-                        self.look(|leader| leader.allocator.bound_is_durable(bound_ms))?;
+                        self.look(|leader| leader.allocator.lock().bound_is_durable(bound_ms))?;
                     } else {
                         self.decide(Command::RaiseTimestampBound { bound_ms }).await?;
                     }

@@ -3,7 +3,7 @@
 //!
 //! | file | the result that it judges |
 //! | --- | --- |
-//! | `regions.rs` | every range can be read and written, and has its replicas |
+//! | `regions.rs`, `census.rs` | every range can be read and written, and has its replicas |
 //! | `replication.rs` | the standby can be read and promoted |
 //! | `garbage.rs` | the safe point advances, and reaches the regions |
 //!
@@ -12,6 +12,7 @@
 //! Invariants: every problem has a cause and a remedy. A cause has an error text, which may quote a key, only after
 //! a colon.
 
+pub(super) mod census;
 pub(super) mod garbage;
 pub(super) mod regions;
 mod replication;
@@ -23,7 +24,6 @@ use nokv_proto::nokvpb::{Problem, ViewResponse};
 use self::problem_failpoints::{
     HIDE_INCOMPLETE_STANDBY, HIDE_STUCK_GARBAGE, HIDE_UNAVAILABLE_REGIONS, KEEP_SOLVED_PROBLEMS,
 };
-use self::regions::RegionCounts;
 use super::leader::health::StoreHealth;
 use super::leader::leader_state::LeaderState;
 use super::{Placement, PlacementError};
@@ -66,7 +66,7 @@ impl<E: Engine> Placement<E> {
         Ok(self.judged(|_, _, _| ViewResponse::default()).await?.problem_details)
     }
 
-    /// Adds the problems, and the counts of regions, to a view of the same moment. `view` gets placement's time.
+    /// Adds the problems, and the counts of regions, to a view. `view` gets placement's time.
     pub(super) async fn judged(
         &self,
         view: impl FnOnce(&mut LeaderState, &StoreHealth, u64) -> ViewResponse,
@@ -74,10 +74,15 @@ impl<E: Engine> Placement<E> {
         self.check_not_stalled().map_err(|_| PlacementError::NotLeader)?;
         self.look(|_| ())?;
         let of_members = self.members_problem().await;
+        let counts = loop {
+            match self.look(|leader| leader.count_regions(&self.inner.health.lock(), self.now_ms()))? {
+                Some(counts) => break counts,
+                None => tokio::task::yield_now().await,
+            }
+        };
         self.look(|leader| {
-            let (now_ms, present_ms) = (self.now_ms(), leader.allocator.present_ms(self.reading()));
+            let (now_ms, present_ms) = (self.now_ms(), leader.allocator.lock().present_ms(self.reading()));
             let (state, mut health) = (&leader.state, self.inner.health.lock());
-            let counts = RegionCounts::of(leader, &health, now_ms);
             let mut problems = Vec::new();
             if !failpoint::is_on(HIDE_UNAVAILABLE_REGIONS) {
                 problems.extend(regions::problems(leader, &health, &counts, now_ms).into_iter().chain(of_members));

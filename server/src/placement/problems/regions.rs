@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use nokv_placement::regions::{RegionInfo, regions_not_spread};
+use nokv_placement::regions::RegionInfo;
 use nokv_placement::state::StoreRecord;
 use nokv_proto::nokvpb::Problem;
 use nokv_proto::view::StoreCondition;
 
+use super::census::RegionCounts;
 use crate::disk_space::default_reserve;
 use crate::placement::leader::health::{DISCONNECTED_MS, StoreHealth, Trouble};
 use crate::placement::leader::leader_state::LeaderState;
@@ -64,32 +65,16 @@ impl Surroundings {
     }
 }
 
-/// Unhealthy regions.
-#[derive(Debug, Default)]
-pub(crate) struct RegionCounts {
-    without_majority: u64,
-    pub(crate) without_leader: u64,
-    pub(crate) lacking_replicas: u64,
-}
-
-impl RegionCounts {
-    pub(crate) fn of(leader: &LeaderState, health: &StoreHealth, now_ms: u64) -> Self {
-        let (around, mut counts) = (Surroundings::of(leader, health, now_ms), Self::default());
-        for info in leader.state.regions().iter() {
-            counts.without_majority += u64::from(!around.has_majority(info));
-            counts.without_leader += u64::from(!around.has_leader(info));
-            counts.lacking_replicas += u64::from(around.running_voters(info) < around.voters_wanted);
-        }
-        counts
-    }
-}
-
 pub(super) fn problems(leader: &LeaderState, health: &StoreHealth, counts: &RegionCounts, now_ms: u64) -> Vec<Problem> {
     const FIND: &str = "if it lasts, find them with `nokv regions`, and check their nodes with `nokv doctor`";
     let (state, mut problems) = (&leader.state, Vec::new());
     for id in state.stores().map(StoreRecord::id) {
         let (condition, trouble) = health.condition(leader, id, now_ms);
         problems.extend(trouble.map(|trouble| trouble.problem(id, condition)));
+        if let Some(sync_ms) = leader.scheduler.slow_sync_ms(id).filter(|_| condition == StoreCondition::Up) {
+            let cause = format!("store {id} is slow: a sync of its Raft log takes {sync_ms} ms or more");
+            problems.push(Problem::warning("stores", cause, "check its disk; it is given no leaders meanwhile"));
+        }
         if let Some((report, _)) = leader.scheduler.last_word(id, now_ms)
             && condition != StoreCondition::Tombstone
             && report.available_bytes < default_reserve(report.capacity_bytes)
@@ -110,22 +95,13 @@ pub(super) fn problems(leader: &LeaderState, health: &StoreHealth, counts: &Regi
         problems.push(Problem::warning("regions", format!("{count} regions have too few replicas"), FOLLOW_REPAIR));
     }
     // Every split leaves a gap for a moment.
-    if gap(state.regions().iter()) {
+    if state.regions().has_gap() {
         problems.push(Problem::warning("regions", "some key ranges are not covered by any known region", FIND));
     }
-    if let (uneven @ 1.., Some(label)) = (regions_not_spread(state), state.settings().location_labels.first()) {
+    if let (uneven @ 1.., Some(label)) = (counts.uneven, state.settings().location_labels.first()) {
         let cause = format!("{uneven} regions are not yet evenly distributed by label {label}");
         problems.push(Problem::warning("regions", cause, "follow the moves with `nokv operator list`"));
     }
     problems.extend(health.inconsistencies(state.regions()));
     problems
-}
-
-/// Whether there are keys that no known region holds.
-fn gap<'a>(regions: impl Iterator<Item = &'a RegionInfo>) -> bool {
-    let mut bounds: Vec<_> = regions.map(RegionInfo::bounds).collect();
-    bounds.sort_unstable();
-    let joined = bounds.windows(2).all(|pair| matches!(pair, [left, right] if left.1 == right.0));
-    let ends = bounds.first().zip(bounds.last()).is_some_and(|(first, last)| first.0.is_empty() && last.1.is_empty());
-    !joined || !ends
 }

@@ -1,0 +1,100 @@
+//! A leader of placement over a raftstore in memory, with a clock that stands still until a test moves it.
+//! Faults and several members are the simulator's business.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use nokv_client::PlacementLink;
+use nokv_engine::{MemoryEngine, SharedRaftLog};
+use nokv_placement::clock::ClockReading;
+use nokv_placement::state::{Command, Settings};
+use nokv_proto::metapb::{Region, Store};
+use nokv_proto::pdpb::{GetAllStoresRequest, StoreHeartbeatRequest, StoreStats};
+use nokv_proto::version::RELEASE;
+use nokv_raftstore::{Config, RunningStore, StoreError, StoreId, bootstrap, open};
+use nokv_transport::memory::MemoryNetwork;
+use nokv_transport::{AddressBook, Network};
+
+use crate::boot_clock::BootClock;
+use crate::pd_client::stores_digest;
+use crate::placement::{Machine, PLACEMENT_REGION, Placement, PlacementOptions, region_of};
+
+const STORE: StoreId = StoreId(1);
+
+fn store(id: u64, address: &str) -> Store {
+    Store { id, address: address.to_owned(), version: RELEASE.to_owned(), ..Store::default() }
+}
+
+async fn leader(elapsed_ms: Arc<AtomicU64>) -> (Placement<MemoryEngine>, RunningStore) {
+    let (engine, members) = (MemoryEngine::new(), BTreeSet::from([STORE]));
+    let (entries, log) = (Arc::new(SharedRaftLog::new(engine.clone())), slog::Logger::root(slog::Discard, slog::o!()));
+    bootstrap(&engine, entries.as_ref(), STORE, &[region_of(&members)]).unwrap();
+    let mut opened = open(engine, entries, STORE, Config::default(), Arc::new(BootClock), &log).unwrap();
+    opened.loops.iter_mut().for_each(|parts| parts.store.campaign_first(PLACEMENT_REGION).unwrap());
+    let options = PlacementOptions {
+        first_region: Region { id: 2, ..region_of(&members) },
+        members,
+        highest_id: 2,
+        cluster_id: 7,
+        directory: 1,
+        settings: Settings::initial(),
+        stated: Vec::new(),
+        timestamps_from_ms: 0,
+    };
+    let reading = Box::new(move || {
+        let steady_ms = elapsed_ms.load(Ordering::Relaxed);
+        ClockReading { wall_ms: 1_800_000_000_000 + steady_ms, steady_ms }
+    });
+    let machine = Machine { reading, draw: Box::new(|| 5), has_slow_disk: false };
+    let links = (AddressBook::new(), PlacementLink::new(Vec::<String>::new()));
+    let (placement, deciding) = Placement::over(opened.handle.clone(), store(1, "one:1"), options, links, machine, log);
+    let network: Arc<dyn Network> = MemoryNetwork::instant().endpoint(STORE);
+    let on_failure: Arc<dyn Fn(StoreError) + Send + Sync> = Arc::new(|error| panic!("{error}"));
+    let running = opened.start(&network, &on_failure).unwrap();
+    tokio::spawn(deciding.run(on_failure));
+    while placement.timestamps(1).await.is_err() {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    (placement, running)
+}
+
+#[tokio::test]
+async fn a_timestamp_names_its_history_while_the_state_is_locked() {
+    let (placement, running) = leader(Arc::default()).await;
+    let (other, (sender, granted)) = (placement.clone(), std::sync::mpsc::channel());
+    let locked = placement.look(|leader| {
+        std::thread::spawn(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+            sender.send(runtime.block_on(other.grant_timestamps(1, true)).unwrap())
+        });
+        (granted.recv_timeout(Duration::from_mins(1)).unwrap(), leader.state.lineage().current())
+    });
+    let (grant, history) = locked.unwrap();
+    assert!(history != 0 && grant.history == history, "{grant:?} in history {history}");
+    placement.raftstore().stop();
+    running.join();
+}
+
+#[tokio::test]
+async fn the_digest_in_a_heartbeat_is_that_of_the_list_of_stores() {
+    let elapsed_ms = Arc::new(AtomicU64::new(0));
+    let (placement, running) = leader(elapsed_ms.clone()).await;
+    let put = |id, address| Command::PutStore { store: store(id, address), directory: id };
+    let joins = [put(5, "five:1"), put(6, "six:1"), put(7, "seven:1"), put(5, "five:2")];
+    let mut digests = BTreeSet::new();
+    // An empty store becomes a tombstone in the next tick.
+    for command in joins.into_iter().chain([Command::RemoveStore(StoreId(6))]) {
+        placement.decide(command).await.unwrap();
+        elapsed_ms.fetch_add(2_000, Ordering::Relaxed);
+        placement.decide(Command::AllocateIds { count: 1 }).await.unwrap();
+        let stats = Some(StoreStats { store_id: STORE.0, ..StoreStats::default() });
+        let answer = placement.store_heartbeat(StoreHeartbeatRequest { stats, ..Default::default() }).await.unwrap();
+        let list = placement.get_all_stores(GetAllStoresRequest { header: None, exclude_tombstone_stores: true });
+        assert_eq!(answer.nokv_stores_digest, stores_digest(&list.await.unwrap().stores));
+        assert!(digests.insert(answer.nokv_stores_digest));
+    }
+    placement.raftstore().stop();
+    running.join();
+}

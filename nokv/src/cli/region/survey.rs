@@ -3,16 +3,20 @@
 //! A peer that leads answers the read; another says who leads; one with newer metadata hands it over, and the survey
 //! goes on with that. Walks the key space from its beginning, so each key is listed once, whatever has split.
 
+use std::collections::{BTreeMap, BinaryHeap};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use futures_util::stream::{self, StreamExt as _};
 use nokv_client::{Rpc, Timestamp};
 use nokv_percolator::Key;
 use nokv_proto::{errorpb, kvrpcpb, metapb};
 
-/// How often newer metadata is followed at one place; more means that stores contradict each other.
-const REDIRECTS_MAX: usize = 16;
+/// How often newer metadata is followed; more means that stores contradict each other.
+const REDIRECTS_MAX: usize = 64;
+/// Regions that are asked at the same time.
+const CONCURRENT_REGIONS: usize = 128;
 
 /// One region as its stores have it.
 #[derive(Clone, Debug, PartialEq)]
@@ -47,25 +51,32 @@ pub(crate) async fn survey(
     address: impl Fn(u64) -> Option<String>,
     timeout: Duration,
 ) -> Vec<SurveyedRegion> {
-    let mut surveyed = Vec::new();
-    let mut cursor = Bytes::new();
-    let mut redirects = 0;
-    while let Some(region) = newest_at(&known, &cursor).cloned() {
-        let probes = region.peers.iter().map(|peer| probe(rpc, &region, peer, address(peer.store_id), timeout));
-        let (peers, newer): (Vec<_>, Vec<_>) = join_all(probes).await.into_iter().unzip();
-        if redirects < REDIRECTS_MAX && learn(&mut known, newer.into_iter().flatten()) {
-            redirects += 1;
-            continue;
+    let mut states: BTreeMap<_, Vec<PeerState>> = BTreeMap::new();
+    let key = |region: &metapb::Region| (region.id, epoch(region));
+    for redirects in 0.. {
+        let mut unasked = in_key_order(&known);
+        unasked.retain(|region| !states.contains_key(&key(region)));
+        let asked = stream::iter(unasked).map(|region| {
+            let probes =
+                join_all(region.peers.iter().map(|peer| probe(rpc, region, peer, address(peer.store_id), timeout)));
+            async move { (key(region), probes.await) }
+        });
+        let answers: Vec<_> = asked.buffer_unordered(CONCURRENT_REGIONS).collect().await;
+        let mut newer = Vec::new();
+        for (region, answers) in answers {
+            let (peers, regions): (Vec<_>, Vec<_>) = answers.into_iter().unzip();
+            states.insert(region, peers);
+            newer.extend(regions.into_iter().flatten());
         }
-        redirects = 0;
-        cursor = region.end_key.clone();
-        let peers = region.peers.iter().copied().zip(peers).collect();
-        surveyed.push(SurveyedRegion { region, peers });
-        if cursor.is_empty() {
+        if redirects == REDIRECTS_MAX || !learn(&mut known, newer.into_iter()) {
             break;
         }
     }
-    surveyed
+    let surveyed = |region: &metapb::Region| {
+        let peers = region.peers.iter().copied().zip(states.remove(&key(region)).unwrap_or_default()).collect();
+        SurveyedRegion { region: region.clone(), peers }
+    };
+    in_key_order(&known).into_iter().map(surveyed).collect()
 }
 
 /// Asks one peer; also returns regions that it knows better.
@@ -122,19 +133,34 @@ fn first_key(region: &metapb::Region) -> Bytes {
     }
 }
 
-/// Of the regions that hold a key, the one with the newest epoch.
-fn newest_at<'a>(known: &'a [metapb::Region], key: &[u8]) -> Option<&'a metapb::Region> {
-    let holds = |region: &&metapb::Region| {
-        region.start_key.as_ref() <= key && (region.end_key.is_empty() || key < region.end_key.as_ref())
-    };
-    known.iter().filter(holds).max_by_key(|region| epoch(region))
+/// The regions from the first key on, up to the first gap. Of those that hold a key, the newest epoch counts.
+fn in_key_order(known: &[metapb::Region]) -> Vec<&metapb::Region> {
+    let mut by_start = Vec::from_iter(known.iter().enumerate());
+    by_start.sort_by_key(|&(_, region)| &region.start_key);
+    let mut by_start = by_start.into_iter().peekable();
+    let (mut ordered, mut begun, mut cursor) = (Vec::new(), BinaryHeap::new(), Bytes::new());
+    loop {
+        while let Some((at, region)) = by_start.next_if(|(_, region)| region.start_key <= cursor) {
+            begun.push((epoch(region), at));
+        }
+        let Some(region) = begun.pop().and_then(|(_, at)| known.get(at)) else { return ordered };
+        if region.end_key.is_empty() || cursor < region.end_key {
+            ordered.push(region);
+            cursor = region.end_key.clone();
+        }
+        if region.end_key.is_empty() {
+            return ordered;
+        }
+    }
 }
 
 /// Takes over newer regions; true if there were any.
 pub(crate) fn learn(known: &mut Vec<metapb::Region>, newer: impl Iterator<Item = metapb::Region>) -> bool {
+    let mut positions: BTreeMap<u64, usize> = known.iter().map(|region| region.id).zip(0..).collect();
     let mut learned = false;
     for region in newer {
-        match known.iter_mut().find(|old| old.id == region.id) {
+        let at = *positions.entry(region.id).or_insert(known.len());
+        match known.get_mut(at) {
             Some(old) if epoch(old) >= epoch(&region) => continue,
             Some(old) => *old = region,
             None => known.push(region),

@@ -9,6 +9,8 @@ use nokv_proto::tinykvpb;
 
 use super::*;
 
+const ROUND_TRIP: Duration = Duration::from_millis(1);
+
 /// Answers by store and region; a store without an answer cannot be reached.
 struct Stores(BTreeMap<(u64, u64), kvrpcpb::GetResponse>);
 
@@ -27,7 +29,10 @@ impl Rpc for Stores {
         assert_eq!(context.peer.as_ref().unwrap().store_id, store, "asks the store about its own peer");
         assert!(!request.key.is_empty() && request.version == 1);
         let answer = self.0.get(&(store, context.region_id)).cloned();
-        Box::pin(std::future::ready(answer.ok_or_else(|| RpcError::Unreachable("refused".into()))))
+        Box::pin(async move {
+            tokio::time::sleep(ROUND_TRIP).await;
+            answer.ok_or_else(|| RpcError::Unreachable("refused".into()))
+        })
     }
 
     never! {
@@ -137,4 +142,15 @@ async fn a_region_that_begins_at_a_plain_key_shows_its_leader() {
     let stores =
         Stores([((1, 1), served()), ((2, 1), not_leader(None)), ((1, 2), not_leader(None)), ((2, 2), leads)].into());
     assert_eq!(leaders(&ask(stores, vec![first, plain]).await), [(1, Some(1)), (2, Some(2))]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn regions_are_asked_concurrently_and_replaced_ones_not_at_all() {
+    let key = |at: u64| if at.is_multiple_of(1_000) { String::new() } else { format!("{at:04}") };
+    let mut known = Vec::from_iter((1..=1_000).rev().map(|id| region(id, &key(id - 1), &key(id), 2 + id % 3)));
+    known.extend([region(2_000, "", "", 1), region(2_001, "0010", "0500", 1)]);
+    let began = tokio::time::Instant::now();
+    let surveyed = ask(Stores((1..=1_000).map(|id| ((1, id), served())).collect()), known).await;
+    assert_eq!(leaders(&surveyed), Vec::from_iter((1..=1_000).map(|id| (id, Some(1)))));
+    assert!(began.elapsed() <= 20 * ROUND_TRIP, "{:?} of simulated time", began.elapsed());
 }

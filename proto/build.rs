@@ -15,6 +15,7 @@ const BOXED_TYPES: &[&str] = &[
     ".errorpb.Error",
     ".kvrpcpb.ExecDetailsV2",
     ".kvrpcpb.KeyError",
+    ".kvrpcpb.OmittedEntries",
     ".kvrpcpb.ResourceControlContext",
     ".kvrpcpb.SourceStmt",
     ".raft_serverpb.ExtraMessage",

@@ -44,6 +44,7 @@
 //! | `client`, `options`, `options_builder` | the client, its constructors and its settings |
 //! | `error`, `refusal`, `stats` | errors; refusals that a program can act on; counters |
 //! | `read/`, `txn/`, `raw`, `space/` | reads at a timestamp; transactions; raw keys; spaces, shards, times to live |
+//! | `expiry/` | finds expired entries by what has changed |
 //! | `changes/` | the change feed |
 //! | `history_pin` | clients that stay in one history of the cluster, for callers that cache ids |
 //! | `routing/` | finds regions and leaders, retries under a deadline |
@@ -77,6 +78,8 @@ pub mod blocking;
 mod changes;
 mod client;
 mod error;
+#[doc(hidden)]
+pub mod expiry;
 mod history_pin;
 #[doc(hidden)]
 pub mod jobs;
@@ -139,7 +142,7 @@ pub use rpc::CLUSTER_ID_HEADER;
 pub use rpc::grpc::{GrpcOptions, GrpcRpc};
 pub use rpc::near_store::NearStore;
 pub use rpc::stream_rpc::{StreamOptions, StreamRpc};
-pub use rpc::{FeedStream, Reply, Rpc, RpcError};
+pub use rpc::{FeedStream, FollowRequests, FollowStream, Reply, Rpc, RpcError};
 pub use space::locate::{KeyLocation, Replica};
 pub use space::views::{SpaceRange, SpaceSnapshot, SpaceTransaction};
 pub use space::{Space, WithTtl};

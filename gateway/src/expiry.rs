@@ -32,7 +32,7 @@ use crate::{Gateway, kv, redis};
 
 /// Default time between two passes over the Redis databases.
 const INTERVAL: Duration = Duration::from_secs(60);
-/// Intervals between two passes over buckets and spaces, which are read at full speed.
+/// Intervals between two passes over buckets and spaces.
 const BUCKET_INTERVALS: u32 = 10;
 const LEASE: Duration = Duration::from_secs(60);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);

@@ -83,6 +83,16 @@ impl Database {
         self.0.prefix_range(&escaped(prefix, &[]))
     }
 
+    /// `place`, or the place behind the entry and elements among which it lies.
+    #[doc(hidden)]
+    pub fn bound_from(self, place: &Bytes) -> Bytes {
+        let rest = self.0.strip(place).unwrap_or_default();
+        match rest.windows(2).position(|pair| pair == ENTRY || pair == ELEMENTS) {
+            Some(length) => self.0.key(&[&rest.slice(..length)[..], &BEHIND_ELEMENTS].concat()),
+            None => place.clone(),
+        }
+    }
+
     /// The first place behind all that belongs to `key`.
     pub fn behind(self, key: &[u8]) -> Bytes {
         self.0.key(&escaped(key, &BEHIND_ELEMENTS))

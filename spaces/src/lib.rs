@@ -19,6 +19,7 @@
 //!                             · kind · 00 · name             → 01 · space id u32be · options: sharding, indexes
 //!                             · 01 · account · 00 · name     → the same: buckets from before accounts had a part
 //!                             · FF · kind · space id u32be   → 01 · ms u64be: dropped then; its data is to be removed
+//!                             · FC · kind · space id · …     → what sweeps have learned of that space
 //!                             · FD · digest                  → 01 · a script that was loaded
 //!                             · FE · …                       → the expiry and pause leases; entry counts of databases
 //!      01  space, which the gateway calls a bucket · key                                    → value
@@ -67,6 +68,7 @@
 //! | `database.rs` | keys of a Redis database, whose entries may have elements |
 //! | `collection.rs` | what the entry of a collection holds, and where its elements lie |
 //! | `sweeper.rs` | the lease of the expiry runner, and the numbers of entries that it records |
+//! | `summary.rs` | what sweeps have learned of a space |
 //! | `lifetime.rs` | which entries a sweep may delete |
 //! | `index.rs` | indexes of a space: their entries, and the order of values |
 //! | `two_way.rs` | tombstones, version vectors and positions of a two-way space |
@@ -99,6 +101,7 @@ mod replay;
 mod script;
 mod sharding;
 mod space;
+mod summary;
 mod sweeper;
 mod ttl;
 pub mod two_way;
@@ -121,6 +124,8 @@ pub use replay::Replay;
 pub use script::Scripts;
 pub use sharding::{ShardBy, ShardFunction, Sharding, ShardingError};
 pub use space::{AccountId, Kind, RESERVED, RESERVED_END, Space, SpaceId, is_reserved};
+#[doc(hidden)]
+pub use summary::{Section, Slice, Tally};
 pub use sweeper::{Counts, Sweeper};
 pub use ttl::end_of;
 pub use value::{HEAD_BYTES_MAX, Type, Value};

@@ -125,6 +125,15 @@ impl Space {
         (space.prefix(0) == prefix).then_some(space)
     }
 
+    /// The space in which a key lies.
+    #[doc(hidden)]
+    pub fn containing(key: &[u8]) -> Option<Self> {
+        let account = AccountId::of_key(key);
+        let own_bytes = if account == AccountId::NONE { 0 } else { OWN_BYTES };
+        let [kind, id @ ..] = *key.strip_prefix(RESERVED)?.get(own_bytes..)?.first_chunk::<5>()?;
+        Some(Self { account, kind: Kind::from_byte(kind)?, id: SpaceId(u32::from_be_bytes(id)) })
+    }
+
     /// The key in the key space of a key in it.
     pub fn key(self, key: &[u8]) -> Bytes {
         let mut whole = self.prefix(key.len());

@@ -62,8 +62,8 @@ pub struct Counts {
 impl Counts {
     /// Adds what another part of the database has.
     pub fn add(&mut self, other: Self) {
-        self.entries += other.entries;
-        self.ending += other.ending;
+        self.entries = self.entries.saturating_add(other.entries);
+        self.ending = self.ending.saturating_add(other.ending);
     }
 
     /// The record.

@@ -2,20 +2,18 @@
 //! buckets, and expired idempotency records. Another pass resumes index builds that were interrupted.
 
 use bytes::Bytes;
-use nokv_client::{Client, Error, ScanRange};
-use nokv_spaces::{AccountId, Directory, Index, Lifetime};
+use nokv_client::expiry::{Remover, sweep};
+use nokv_client::{Client, Error, ScanRange, Transaction};
+use nokv_spaces::{AccountId, Directory, Index, Space};
 use slog::{Logger, warn};
 
 use super::area::Area;
 use super::buckets::{BucketName, read_record};
 use super::error::KvError;
 use super::make_indexes::{finish_indexes, is_unfinished, job_of};
-use super::range::behind;
 use super::request::{Condition, Operation, Request, Test};
 use super::transact::transact;
 
-/// Entries that are read at once.
-const ROWS: usize = 256;
 /// Time after a build in which a sweep looks for its job. A leader of release 0.3 audits each such call.
 const JOB_WATCH_MS: u64 = 30 * 60_000;
 
@@ -81,27 +79,25 @@ async fn remove_expired(client: &Client, name: &BucketName) -> Result<u64, KvErr
             job_of(client, &bucket, index).end_if_abandoned().await;
         }
     }
-    let (start, end) = bucket.layout.space.prefix_range(&[]);
-    let (area, mut range, mut removed) = (Area::Bucket(bucket.into()), ScanRange { start, end }, 0);
-    loop {
-        let now = client.timestamp().await?;
-        let rows = client.scan_at(range.clone(), ROWS, now).await?;
-        let Some((last, _)) = rows.last() else { break };
-        range.start = behind(last);
-        let has_expired = |value: &Bytes| Lifetime::of(value, now) == Lifetime::Expired;
-        let keys: Vec<_> =
-            rows.iter().filter(|(_, value)| has_expired(value)).map(|(key, _)| area.strip(key)).collect();
-        if !keys.is_empty() {
-            let test = Test::Exists(false);
-            let conditions = keys.iter().map(|key| Condition { key: key.clone(), test: test.clone() }).collect();
-            let then: Vec<_> = keys.into_iter().map(Operation::Delete).collect();
-            let count = then.len() as u64;
-            let request = Request { area: area.clone(), conditions, then, otherwise: vec![], unchanged: None };
-            removed += if transact(client, request, None).await?.succeeded { count } else { 0 };
-        }
-        if rows.len() < ROWS {
-            break;
-        }
+    let spaces = [bucket.layout.space];
+    let remover = WithIndexes { client, area: Area::Bucket(bucket.into()) };
+    let swept = sweep(client, &spaces, &remover).await?;
+    swept.into_values().map(|swept| swept.map(|swept| swept.removed)).sum()
+}
+
+struct WithIndexes<'c> {
+    client: &'c Client,
+    area: Area,
+}
+
+impl Remover for WithIndexes<'_> {
+    type Error = KvError;
+
+    async fn remove(&self, _: Space, _: Transaction, keys: &[Bytes]) -> Result<bool, KvError> {
+        let keys: Vec<_> = keys.iter().map(|key| self.area.strip(key)).collect();
+        let conditions = keys.iter().map(|key| Condition { key: key.clone(), test: Test::Exists(false) }).collect();
+        let then: Vec<_> = keys.into_iter().map(Operation::Delete).collect();
+        let request = Request { area: self.area.clone(), conditions, then, otherwise: vec![], unchanged: None };
+        Ok(transact(self.client, request, None).await?.succeeded)
     }
-    Ok(removed)
 }

@@ -13,7 +13,7 @@
 //! | `connection/` | one connection: its session, authentication and `MULTI` |
 //! | `exec/` | commands as transactions of the cluster |
 //! | `commands/`, `script/` | the commands; running Lua |
-//! | `sweep.rs`, `sweep_rows.rs` | removal of expired keys, and of the elements of deleted collections |
+//! | `sweep.rs` | removal of expired keys, and of the elements of deleted collections |
 //!
 //! # Invariants
 //! 1. Commands on entries are functions of a view: they read first, and change only when nothing is missing, so they
@@ -28,7 +28,6 @@ mod exec;
 mod protocol;
 mod script;
 mod sweep;
-mod sweep_rows;
 
 pub(crate) use commands::table::COMMANDS;
 #[doc(hidden)]

@@ -1,26 +1,26 @@
 //! One expiry pass over the Redis databases: deletes expired entries, and the elements of collections that were deleted
-//! or replaced. It is paced, and records the number of entries of each database for `DBSIZE` and `INFO`.
+//! or replaced. It records the number of entries of each database for `DBSIZE` and `INFO`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nokv_client::{Client, Error, Mutation, Result, ScanRange};
-use nokv_spaces::{AccountId, Counts, Database, Sweeper};
+use nokv_client::expiry::{EntriesOnly, Remover, sweep};
+use nokv_client::{Client, Error, Mutation, Result, Transaction};
+use nokv_spaces::{AccountId, Counts, Database, Space, Sweeper};
+use parking_lot::Mutex;
 use slog::debug;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
 use super::connection::serve::Shared;
 use super::exec::database::Databases;
 use super::exec::pause::yield_to_pause;
-use super::sweep_rows::Sorted;
 
-/// Pause between two pages.
-const PAGE_PAUSE: Duration = Duration::from_millis(20);
-const PAGE_ROWS: usize = 128;
-/// Orphaned elements that are collected before they are deleted, and that one transaction deletes.
-const ORPHANS_MAX: usize = 50_000;
+/// Memory of the orphaned elements that wait together, and the number of such batches.
+const BATCH_BYTES: usize = 4 << 20;
+const BATCHES_MAX: usize = 8;
+/// Orphaned elements that one transaction deletes.
 const ORPHANS_AT_ONCE: usize = 512;
 /// Least time for which orphaned elements are kept. A read without a snapshot that takes longer starts over with one.
 pub(crate) const ORPHAN_GRACE: Duration = Duration::from_secs(10);
@@ -30,74 +30,76 @@ const COUNTS_AGE_MAX: Duration = Duration::from_secs(60);
 /// Sweeps the databases of all accounts once, and returns the number of rows deleted. It may be cancelled at any time.
 pub(crate) async fn sweep_databases(client: &Client) -> Result<u64> {
     let client = &client.in_one_history();
-    let (mut pass, mut removed) = (Pass { client, orphans: Vec::new() }, 0);
-    for database in Databases::of_all(client).await? {
-        let (start, end) = database.prefix_range(&[]);
-        let (mut range, mut counts) = (ScanRange { start, end }, Counts::default());
-        while range.start < range.end {
-            sleep(PAGE_PAUSE).await;
-            removed += pass.page(database, &mut range, &mut counts).await?;
-            if pass.orphans.len() >= ORPHANS_MAX {
-                removed += pass.remove_orphans().await?;
-            }
+    let spaces: Vec<_> = Databases::of_all(client).await?.into_iter().map(Database::space).collect();
+    let pass = Pass { client, orphans: Mutex::default(), batches: Semaphore::new(BATCHES_MAX) };
+    let mut removed = Ok(0);
+    for (space, swept) in sweep(client, &spaces, &pass).await? {
+        if let Ok(swept) = &swept {
+            client.put(Sweeper::count_key(Database::of(space.account, space.id)), swept.counts.record()).await?;
         }
-        client.put(Sweeper::count_key(database), counts.record()).await?;
+        removed = removed.and_then(|before: u64| swept.map(|swept| before + swept.removed));
     }
-    Ok(removed + pass.remove_orphans().await?)
+    pass.remove_orphans(1).await?;
+    Ok(removed? + pass.orphans.into_inner().removed)
 }
 
 struct Pass<'c> {
     client: &'c Client,
-    /// Elements whose collection is gone. A command may have read its entry just before, so they stay for
-    /// [`ORPHAN_GRACE`].
-    orphans: Vec<(AccountId, Bytes)>,
+    orphans: Mutex<Orphans>,
+    batches: Semaphore,
+}
+
+/// Elements whose collection is gone. A command may have read its entry just before, so they stay for [`ORPHAN_GRACE`].
+#[derive(Default)]
+struct Orphans {
+    keys: Vec<Bytes>,
+    bytes: usize,
+    removed: u64,
+}
+
+impl Remover for Pass<'_> {
+    type Error = Error;
+
+    async fn remove(&self, space: Space, transaction: Transaction, keys: &[Bytes]) -> Result<bool> {
+        yield_to_pause(self.client, space.account).await?;
+        EntriesOnly.remove(space, transaction, keys).await
+    }
+
+    async fn orphaned(&self, keys: Vec<Bytes>) -> Result<()> {
+        // They are deleted later, without another look at their entry.
+        self.client.anchor_pin().await?;
+        {
+            let mut orphans = self.orphans.lock();
+            orphans.bytes += keys.iter().map(|key| size_of::<Bytes>() + key.len()).sum::<usize>();
+            orphans.keys.extend(keys);
+        }
+        self.remove_orphans(BATCH_BYTES).await
+    }
 }
 
 impl Pass<'_> {
-    /// Deletes the orphans once no command can be reading them.
-    async fn remove_orphans(&mut self) -> Result<u64> {
-        let orphans = std::mem::take(&mut self.orphans);
-        if !orphans.is_empty() {
-            // Gateways of release 0.2 rely on the timeout alone.
-            sleep(ORPHAN_GRACE.max(self.client.deadline())).await;
-        }
-        for keys in orphans.chunks(ORPHANS_AT_ONCE) {
-            sleep(PAGE_PAUSE).await;
-            if let Some((account, _)) = keys.first() {
-                yield_to_pause(self.client, *account).await?;
+    /// Deletes the orphans once no command can be reading them, if there are enough.
+    async fn remove_orphans(&self, bytes_min: usize) -> Result<()> {
+        let _turn = self.batches.acquire().await;
+        let mut batch = {
+            let mut orphans = self.orphans.lock();
+            if orphans.bytes < bytes_min {
+                return Ok(());
             }
-            self.client.write_together(keys.iter().map(|(_, key)| Mutation::delete(key)).collect()).await?;
-        }
-        Ok(orphans.len() as u64)
-    }
-
-    /// Deletes the expired entries in the first page of `range`, and advances `range` past it.
-    async fn page(&mut self, database: Database, range: &mut ScanRange, counts: &mut Counts) -> Result<u64> {
-        let mut transaction = self.client.begin().await?;
-        let rows = transaction.scan(range.clone(), PAGE_ROWS).await?;
-        // The page may begin among the elements of a collection.
-        let owner = rows.first().and_then(|(key, _)| database.owner_of(key));
-        let head = match owner {
-            Some((name, _)) => transaction.get(database.entry(&name)).await?,
-            None => None,
+            orphans.bytes = 0;
+            std::mem::take(&mut orphans.keys)
         };
-        let sorted = Sorted::new(database, &rows, head.as_ref(), transaction.start_ts());
-        if !sorted.orphans.is_empty() {
-            // They are deleted later, without another look at their entry.
-            self.client.anchor_pin().await?;
+        batch.sort_unstable();
+        // Gateways of release 0.2 rely on the timeout alone.
+        sleep(ORPHAN_GRACE.max(self.client.deadline())).await;
+        for keys in batch.chunks(ORPHANS_AT_ONCE) {
+            if let Some(key) = keys.first() {
+                yield_to_pause(self.client, AccountId::of_key(key)).await?;
+            }
+            self.client.write_together(keys.iter().map(Mutation::delete).collect()).await?;
         }
-        if !sorted.expired.is_empty() {
-            yield_to_pause(self.client, database.space().account).await?;
-        }
-        sorted.expired.iter().try_for_each(|key| transaction.delete(key))?;
-        range.start = if rows.len() == PAGE_ROWS { sorted.next } else { range.end.clone() };
-        self.orphans.extend(sorted.orphans.into_iter().map(|key| (database.space().account, key)));
-        counts.add(sorted.counts);
-        match transaction.commit().await {
-            // One of them was written again. The next pass deletes the others.
-            Err(Error::Aborted { .. }) => Ok(0),
-            outcome => outcome.map(|_| sorted.expired.len() as u64),
-        }
+        self.orphans.lock().removed += batch.len() as u64;
+        Ok(())
     }
 }
 

@@ -5,6 +5,8 @@ mod buckets;
 mod bulk;
 mod changes;
 mod expiry;
+mod expiry_growth;
+mod expiry_model;
 mod files;
 mod grpc;
 mod grpc_buckets;

@@ -3,12 +3,13 @@
 //! Each turns its request into a command, and the reply into the response; the rules are percolator's.
 
 use nokv_engine::Engine;
-use nokv_percolator::{BatchGet, Get, Key, Pair, Timestamp};
+use nokv_percolator::{BatchGet, Get, Key, KeyError, Pair, Timestamp};
 use nokv_proto::kvrpcpb::{
-    BatchGetRequest, BatchGetResponse, GetRequest, GetResponse, KvPair, ScanLockRequest, ScanLockResponse, ScanRequest,
-    ScanResponse,
+    BatchGetRequest, BatchGetResponse, GetRequest, GetResponse, KvPair, OmittedEntries, ScanLockRequest,
+    ScanLockResponse, ScanRequest, ScanResponse,
 };
 use nokv_raftstore::RequestContext;
+use nokv_spaces::Tally;
 use tonic::Status;
 
 use super::answer::{answer, other_history};
@@ -77,6 +78,9 @@ pub(crate) async fn scan<E: Engine>(executor: Authorized<'_, E>, request: ScanRe
     if request.sample_step != 0 {
         return Err(Status::invalid_argument("sample_step is not supported; omit it"));
     }
+    if request.reverse && request.nokv_changed_since != 0 {
+        return Err(Status::invalid_argument("nokv_changed_since is not supported in a reverse scan"));
+    }
     let (lower, upper) = if request.reverse {
         check_reverse_start(&executor, &context, &request.start_key)?;
         (encoded_bound(&request.end_key), encoded_bound(&request.start_key))
@@ -94,14 +98,44 @@ pub(crate) async fn scan<E: Engine>(executor: Authorized<'_, E>, request: ScanRe
     if !executor.is_in_history(context.region_id, history_of(request.context.as_ref())).await {
         return Ok(other_history());
     }
+    if request.nokv_changed_since != 0 {
+        // In a box, so that other scans pay nothing for it.
+        let result = Box::pin(executor.changed_keys(&context, scan, Timestamp(request.nokv_changed_since))).await;
+        return answer(result, KeySpace::Transactional, |reply| match reply {
+            Ok((keys, nokv_has_deletions)) => {
+                let pairs = keys.into_iter().map(|key| KvPair { key, ..Default::default() }).collect();
+                ScanResponse { pairs, nokv_has_deletions, ..Default::default() }
+            }
+            Err(error) => failed_scan(error),
+        });
+    }
     let result = executor.scan(&context, &scan).await;
     answer(result, KeySpace::Transactional, |reply| match reply {
-        Ok(pairs) => ScanResponse { pairs: pairs.into_iter().map(pair_to_wire).collect(), ..Default::default() },
-        Err(error) => {
-            let (error, pairs) = key_error::of_whole(key_error::to_wire(error));
-            ScanResponse { error, pairs, ..Default::default() }
+        Ok(mut pairs) => {
+            let omits = request.nokv_omit_unexpired && !scan.key_only && pairs.iter().all(|pair| pair.result.is_ok());
+            let nokv_omitted = omits.then(|| Box::new(omit_unexpired(&mut pairs, scan.read.version)));
+            ScanResponse { pairs: pairs.into_iter().map(pair_to_wire).collect(), nokv_omitted, ..Default::default() }
         }
+        Err(error) => failed_scan(error),
     })
+}
+
+fn failed_scan(error: KeyError) -> ScanResponse {
+    let (error, pairs) = key_error::of_whole(key_error::to_wire(error));
+    ScanResponse { error, pairs, ..Default::default() }
+}
+
+/// Removes the pairs that a sweep only counts. The last one stays: the next page begins behind it.
+fn omit_unexpired(pairs: &mut Vec<Pair>, now: Timestamp) -> OmittedEntries {
+    let (last, mut tally) = (pairs.pop(), Tally::default());
+    pairs.retain(|pair| {
+        let omitted = pair.result.as_ref().ok().and_then(|found| Tally::of_omitted(&pair.key, &found.value, now));
+        tally.add(omitted.unwrap_or_default());
+        omitted.is_none()
+    });
+    pairs.extend(last);
+    let Tally { due_ms, weight, counts } = tally;
+    OmittedEntries { entries: counts.entries, ending: counts.ending, earliest_end_ms: due_ms, weight }
 }
 
 pub(crate) async fn scan_lock<E: Engine>(

@@ -2,8 +2,9 @@
 //! Elements whose generation is not that of their entry belong to a collection that was deleted or replaced.
 
 use bytes::Bytes;
-use nokv_client::{Pair, Timestamp};
-use nokv_spaces::{Collection, Counts, Database, Lifetime, Type, Value};
+use nokv_spaces::{Collection, Database, Tally, Type, Value};
+
+use crate::{Pair, Timestamp};
 
 /// The rows of a page, sorted into those to delete and those that stay.
 #[derive(Debug, Default, PartialEq)]
@@ -12,13 +13,25 @@ pub(super) struct Sorted {
     pub(super) expired: Vec<Bytes>,
     /// Keys of elements that nobody sees.
     pub(super) orphans: Vec<Bytes>,
-    /// The entries that stay.
-    pub(super) counts: Counts,
+    pub(super) tally: Tally,
     /// Where the next page begins.
     pub(super) next: Bytes,
 }
 
 impl Sorted {
+    /// Sorts a page in which every row is an entry.
+    pub(super) fn of_entries(rows: &[Pair], now: Timestamp) -> Self {
+        let mut sorted = Self::default();
+        rows.iter().for_each(|(key, bytes)| sorted.add_entry(key, bytes, now));
+        sorted
+    }
+
+    fn add_entry(&mut self, key: &Bytes, bytes: &Bytes, now: Timestamp) {
+        let live = Tally::of_entry(bytes, now);
+        self.expired.extend(live.is_none().then(|| key.clone()));
+        self.tally.add(live.unwrap_or_else(|| Tally::of_row(bytes)));
+    }
+
     /// Sorts a page of `database` as of `now`. If the first row is an element, `head` is the entry to which it belongs.
     pub(super) fn new(database: Database, rows: &[Pair], head: Option<&Bytes>, now: Timestamp) -> Self {
         let mut sorted = Self::default();
@@ -29,22 +42,20 @@ impl Sorted {
         for (key, bytes) in rows {
             sorted.next = [key, &[0][..]].concat().into();
             if let Some((name, of)) = database.owner_of(key) {
+                sorted.tally.add(Tally::of_row(bytes));
                 if owner.as_ref() != Some(&name) {
                     (owner, generation) = (Some(name.clone()), None);
                 }
                 if generation != Some(of) {
-                    sorted.orphans.push(key.clone());
+                    // A copy, which does not keep the response in memory.
+                    sorted.orphans.push(Bytes::copy_from_slice(key));
                 } else if let Some(next) = of.checked_add(1) {
                     // There may be many of them, all alive.
                     sorted.next = database.elements(&name, next);
                 }
             } else if let Some(name) = database.key_of(key) {
                 (owner, generation) = (Some(name), generation_of(bytes));
-                match Lifetime::of(bytes, now) {
-                    Lifetime::Expired => sorted.expired.push(key.clone()),
-                    Lifetime::Until(_) => sorted.counts.add(Counts { entries: 1, ending: 1 }),
-                    Lifetime::Unlimited => sorted.counts.entries += 1,
-                }
+                sorted.add_entry(key, bytes, now);
             }
         }
         sorted
@@ -58,7 +69,7 @@ fn generation_of(bytes: &Bytes) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use nokv_spaces::SpaceId;
+    use nokv_spaces::{Counts, SpaceId};
 
     use super::*;
 
@@ -92,7 +103,7 @@ mod tests {
         let sorted = Sorted::new(DATABASE, &rows, Some(&hash("a", 7, None).1), now);
         assert_eq!(sorted.expired, [rows[5].0.clone()]);
         assert_eq!(sorted.orphans, [1, 3, 8].map(|place: usize| rows[place].0.clone()));
-        assert_eq!(sorted.counts, Counts { entries: 3, ending: 1 });
+        assert_eq!(sorted.tally, Tally { due_ms: 2_000, weight: 10, counts: Counts { entries: 3, ending: 1 } });
         assert!(sorted.next > rows[9].0);
         // Without its entry, the first is nobody's either.
         assert_eq!(Sorted::new(DATABASE, &rows[..1], None, now).orphans, [rows[0].0.clone()]);

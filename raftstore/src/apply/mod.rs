@@ -17,7 +17,7 @@ mod write;
 pub use action::Action;
 pub(crate) use action::resume;
 pub(crate) use dispatcher::ApplyDispatcher;
-pub use observer::{Lagged, Observed, Observer, Observers};
+pub use observer::{EVICT_OBSERVERS_SILENTLY, Lagged, Observed, Observer, Observers};
 pub(crate) use replay::replay;
 pub(crate) use run::run_apply_loop;
 

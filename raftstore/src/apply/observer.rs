@@ -1,17 +1,18 @@
 //! Observers of applied writes, for the change feed. An observer gets what its region applies to locks, commit records
 //! and marks, in log order, after the engine has it.
 //!
-//! Applying never waits for an observer: one that lags too far is closed. Without observers a batch costs one atomic
-//! load. Who is observing is looked up after the batch is written, so a batch is either in a view taken after
-//! [`Raftstore::observe`] returns, or is delivered, or both.
+//! Applying never waits for an observer: one that lags too far is closed, and so are those that have lagged longest
+//! when the store has queued too much. Without observers a batch costs one atomic load. Who is observing is looked up
+//! after the batch is written, so a batch is either in a view taken after [`Raftstore::observe`] returns, or is
+//! delivered, or both.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::{Poll, Waker};
 
-use nokv_engine::{Cf, Engine, WriteBatch, WriteOp, raft_keys};
+use nokv_engine::{Cf, Engine, WriteBatch, WriteOp, failpoint, raft_keys};
 use nokv_transport::RegionId;
 use parking_lot::Mutex;
 
@@ -21,10 +22,12 @@ use crate::records::ApplyRecord;
 
 /// Most bytes queued for all observers of a store together.
 const STORE_BYTES_MAX: usize = 256 << 20;
-/// A queue of at most this many bytes is not closed for the limit of the store.
-const KEEPS_UP_BYTES: usize = 1 << 20;
 /// Memory of a queued batch besides its operations.
 const OVERHEAD_BYTES: usize = 128;
+
+/// Planted bug: an observer is not told that its batches were dropped for the limit of the store.
+#[doc(hidden)]
+pub const EVICT_OBSERVERS_SILENTLY: &str = "feed: evict observers silently";
 
 /// The effects of consecutive entries of one region.
 #[derive(Debug)]
@@ -48,15 +51,25 @@ pub struct Observers(Arc<Registry>);
 #[derive(Debug, Default)]
 struct Registry {
     count: AtomicUsize,
-    queued_bytes: AtomicUsize,
+    queued_bytes: Arc<AtomicUsize>,
+    /// The number of the next batch.
+    published: AtomicU64,
     /// How much a memory limit takes away from `STORE_BYTES_MAX`.
     withheld_bytes: AtomicUsize,
     queues: Mutex<BTreeMap<RegionId, Vec<Arc<Mutex<Queue>>>>>,
 }
 
+/// A batch, which counts once for the store while any queue has it.
+#[derive(Debug)]
+struct Queued {
+    observed: Arc<Observed>,
+    number: u64,
+    queued_bytes: Arc<AtomicUsize>,
+}
+
 #[derive(Debug, Default)]
 struct Queue {
-    batches: VecDeque<Arc<Observed>>,
+    batches: VecDeque<Arc<Queued>>,
     bytes: usize,
     bytes_max: usize,
     has_lagged: bool,
@@ -122,7 +135,30 @@ impl Observers {
             let keeps_range = |change: &Change| matches!(change, Change::CompactLog { .. } | Change::Members { .. });
             let changes_range = !applied.changes.iter().all(keeps_range);
             let observed = Arc::new(Observed { index: applied.index, batch: without_values(own), changes_range });
-            queues.iter().for_each(|queue| queue.lock().push(&observed, &self.0));
+            self.0.make_room();
+            self.0.queued_bytes.fetch_add(observed.bytes(), Ordering::Relaxed);
+            let number = self.0.published.fetch_add(1, Ordering::Relaxed);
+            let queued = Arc::new(Queued { observed, number, queued_bytes: self.0.queued_bytes.clone() });
+            queues.iter().for_each(|queue| queue.lock().push(&queued));
+        }
+    }
+}
+
+impl Registry {
+    /// Above the limit, closes the queues with the oldest batches. It frees a quarter, so that it is seldom needed.
+    fn make_room(&self) {
+        let bytes_max = STORE_BYTES_MAX - self.withheld_bytes.load(Ordering::Relaxed);
+        let exceeds = |bytes: usize| self.queued_bytes.load(Ordering::Relaxed) > bytes;
+        if !exceeds(bytes_max) {
+            return;
+        }
+        let mut queues: Vec<_> = self.queues.lock().values().flatten().cloned().collect();
+        queues.retain(|queue| !queue.lock().batches.is_empty());
+        queues.sort_by_cached_key(|queue| queue.lock().batches.front().map_or(u64::MAX, |queued| queued.number));
+        for queue in queues.iter().take_while(|_| exceeds(bytes_max / 4 * 3)) {
+            let mut queue = queue.lock();
+            queue.close();
+            queue.has_lagged = !failpoint::is_on(EVICT_OBSERVERS_SILENTLY);
         }
     }
 }
@@ -154,27 +190,29 @@ impl Observed {
     }
 }
 
+impl Drop for Queued {
+    fn drop(&mut self) {
+        self.queued_bytes.fetch_sub(self.observed.bytes(), Ordering::Relaxed);
+    }
+}
+
 impl Queue {
-    fn push(&mut self, observed: &Arc<Observed>, registry: &Registry) {
+    fn push(&mut self, queued: &Arc<Queued>) {
         if self.has_lagged {
             return;
         }
-        let bytes = observed.bytes();
-        let store_bytes = registry.queued_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        self.bytes += bytes;
-        self.batches.push_back(observed.clone());
-        // An observer that keeps up is closed neither for one large batch nor for the lag of others.
-        let store_bytes_max = STORE_BYTES_MAX - registry.withheld_bytes.load(Ordering::Relaxed);
-        let exceeds_store = store_bytes > store_bytes_max && self.bytes > KEEPS_UP_BYTES;
-        if self.batches.len() > 1 && (self.bytes > self.bytes_max || exceeds_store) {
-            self.close(registry);
+        self.bytes += queued.observed.bytes();
+        self.batches.push_back(queued.clone());
+        // An observer that keeps up is not closed for one large batch.
+        if self.batches.len() > 1 && self.bytes > self.bytes_max {
+            self.close();
         }
         self.waker.take().into_iter().for_each(Waker::wake);
     }
 
-    fn close(&mut self, registry: &Registry) {
-        registry.queued_bytes.fetch_sub(std::mem::take(&mut self.bytes), Ordering::Relaxed);
-        (self.batches, self.has_lagged) = (VecDeque::new(), true);
+    fn close(&mut self) {
+        (self.batches, self.bytes, self.has_lagged) = (VecDeque::new(), 0, true);
+        self.waker.take().into_iter().for_each(Waker::wake);
     }
 }
 
@@ -188,10 +226,9 @@ impl Observer {
         if queue.has_lagged {
             return Err(Lagged);
         }
-        let Some(observed) = queue.batches.pop_front() else { return Ok(None) };
-        queue.bytes -= observed.bytes();
-        self.registry.queued_bytes.fetch_sub(observed.bytes(), Ordering::Relaxed);
-        Ok(Some(observed))
+        let Some(queued) = queue.batches.pop_front() else { return Ok(None) };
+        queue.bytes -= queued.observed.bytes();
+        Ok(Some(queued.observed.clone()))
     }
 
     /// Resolves when [`Observer::take`] has a batch or an error.
@@ -210,7 +247,7 @@ impl Observer {
 
 impl Drop for Observer {
     fn drop(&mut self) {
-        self.queue.lock().close(&self.registry);
+        self.queue.lock().close();
         let mut queues = self.registry.queues.lock();
         let others = queues.entry(self.region).or_default();
         others.retain(|other| !Arc::ptr_eq(other, &self.queue));
@@ -251,15 +288,21 @@ mod tests {
     }
 
     #[test]
-    fn a_short_queue_stays_open_when_others_use_up_the_limit_of_the_store() {
-        let (observers, mut batch) = (Observers::default(), WriteBatch::new());
-        let observer = observers.register(RegionId(1), usize::MAX);
-        observers.0.queued_bytes.store(STORE_BYTES_MAX, Ordering::Relaxed);
-        let applied = [write(&mut batch, 1, 6, "a")];
-        (0..2).for_each(|_| observers.publish(&batch, &applied));
-        assert_eq!([keys(&observer), keys(&observer)], ["a", "a"]);
-        (0..KEEPS_UP_BYTES / OVERHEAD_BYTES + 1).for_each(|_| observers.publish(&batch, &applied));
-        assert_eq!(observer.take().err(), Some(Lagged));
+    fn many_short_queues_stay_within_the_limit_of_the_store_and_close_none_that_keeps_up() {
+        const LIMIT: usize = 10_000;
+        let observers = Observers::default();
+        observers.0.withheld_bytes.store(STORE_BYTES_MAX - LIMIT, Ordering::Relaxed);
+        let stalled = Vec::from_iter((2..500).map(|region| observers.register(RegionId(region), usize::MAX)));
+        let reading = Vec::from_iter((0..100).map(|_| observers.register(RegionId(1), usize::MAX)));
+        for region in 2..500 {
+            let mut batch = WriteBatch::new();
+            let applied = [write(&mut batch, 1, region, "a"), write(&mut batch, region, 6, "b")];
+            observers.publish(&batch, &applied);
+            assert!(observers.0.queued_bytes.load(Ordering::Relaxed) < LIMIT + 4 * OVERHEAD_BYTES);
+            reading.iter().for_each(|observer| assert_eq!(keys(observer), "a"));
+        }
+        assert_eq!(stalled.first().unwrap().take().err(), Some(Lagged));
+        assert_eq!(keys(stalled.last().unwrap()), "b");
     }
 
     #[test]

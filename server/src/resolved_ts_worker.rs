@@ -4,6 +4,7 @@
 //! The request is kvproto's `CheckLeader`: "in these regions and terms, do you follow me?" It carries the timestamps
 //! that the last turn resolved, so a follower is a turn behind. Without such readers a store sends nothing.
 //!
+//! A new subscription gets a turn at once, which leaves out the regions that have a resolved timestamp.
 //! While commits wait for a semi-synchronous standby, turns follow each other within milliseconds.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +20,7 @@ use nokv_percolator::Timestamp;
 use nokv_proto::kvrpcpb::{CheckLeaderRequest, CheckLeaderResponse, LeaderInfo, ReadState};
 use nokv_raftstore::RegionExt as _;
 use nokv_transport::{PeerId, RegionId, StoreId};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::executor::{Claim, Executor, ResolvedTs};
 
@@ -72,12 +73,26 @@ impl<E: Engine> ResolvedTsWorker<E> {
             if self.executor.is_hurried() {
                 let regions = u32::try_from(self.resolved.len()).unwrap_or(u32::MAX);
                 sleep((HURRIED_PAUSE_PER_REGION * regions).max(HURRIED_PAUSE_MIN).min(self.interval)).await;
-            } else if timeout(self.interval, self.executor.resolved_ts_awaited().notified()).await.is_ok()
-                && !self.executor.is_hurried()
-            {
-                sleep(GATHER).await;
+            } else {
+                self.start_feeds_until(Instant::now() + self.interval).await;
             }
             self.turn().await;
+        }
+    }
+
+    /// Serves new subscriptions until the next turn for all regions is due.
+    async fn start_feeds_until(&mut self, due: Instant) {
+        let executor = self.executor.clone();
+        while timeout_at(due, executor.resolved_ts_awaited().notified()).await.is_ok() && !executor.is_hurried() {
+            sleep(GATHER).await;
+            if Instant::now() >= due {
+                return;
+            }
+            executor.look_at_clock().await;
+            let claims = executor.claim_starting().await;
+            if !claims.is_empty() {
+                self.resolve(claims).await;
+            }
         }
     }
 
@@ -85,11 +100,16 @@ impl<E: Engine> ResolvedTsWorker<E> {
     pub async fn turn(&mut self) {
         self.executor.look_at_clock().await;
         let claims = self.executor.claim().await;
-        self.resolved.retain(|region, _| claims.iter().any(|claim| claim.region_id() == *region));
+        let claimed: BTreeSet<RegionId> = claims.iter().map(Claim::region_id).collect();
+        self.resolved.retain(|region, _| claimed.contains(region));
         self.executor.prune_resolved_ts();
-        if claims.is_empty() {
-            return;
+        if !claims.is_empty() {
+            self.resolve(claims).await;
+            self.executor.resolved_ts_advanced().notify_waiters();
         }
+    }
+
+    async fn resolve(&mut self, claims: Vec<Claim>) {
         let follow = self.ask(&claims).await;
         for claim in claims {
             let region = claim.region_id();
@@ -98,7 +118,7 @@ impl<E: Engine> ResolvedTsWorker<E> {
                 self.resolved.insert(region, claim.resolved);
             }
         }
-        self.executor.resolved_ts_advanced().notify_waiters();
+        self.executor.resolved_ts_started().notify_waiters();
     }
 
     /// Asks the other stores. The request carries what was resolved before.

@@ -1,40 +1,39 @@
-//! One part of a feed's range, which lies within a region, and its stream.
+//! One part of a feed's range, which lies within a region, and its subscription.
 //! After a split both halves continue from the part's resolved timestamp; after a merge the parts stay apart.
 
-use std::time::Duration;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::StreamExt as _;
 use nokv_percolator::{Key, Timestamp};
 use nokv_proto::errorpb;
 use nokv_proto::nokvpb::{SubscribeRequest, SubscribeResponse};
 use nokv_proto::version::Feature;
-use tokio::time::timeout;
 
+use super::streams::{Streams, Subscription};
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::read::scan::ScanRange;
 use crate::routing::budget::Budget;
 use crate::routing::router::{Route, Verdict};
-use crate::rpc::{FeedStream, RpcError};
+use crate::rpc::RpcError;
 
-/// A stream that is silent for so long is given up. Stores send a response every second.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// Regions that are looked up with one request, and parts that are cut off in one step.
+const REGIONS_AT_ONCE: u16 = 1_024;
 
 pub(super) struct Part {
     client: Client,
     /// Shared by the parts of one feed.
-    feed: u64,
+    streams: Arc<Streams>,
     range: ScanRange,
     resolved: Timestamp,
-    stream: Option<(Route, FeedStream)>,
+    stream: Option<(Route, Subscription)>,
 }
 
 pub(super) enum Step {
     /// A response, and whether it is the first of its stream.
     Received(SubscribeResponse, bool),
-    /// The part ends at a region's boundary; this is the rest of its former range.
-    Split(Box<Part>),
+    /// The part ends at a region's boundary; these are the rest of its former range.
+    Split(Vec<Part>),
 }
 
 enum Failure {
@@ -43,8 +42,8 @@ enum Failure {
 }
 
 impl Part {
-    pub(super) fn new(client: Client, feed: u64, range: ScanRange, from: Timestamp) -> Self {
-        Self { client, feed, range, resolved: from, stream: None }
+    pub(super) fn new(client: Client, streams: Arc<Streams>, range: ScanRange, from: Timestamp) -> Self {
+        Self { client, streams, range, resolved: from, stream: None }
     }
 
     pub(super) fn position(&self) -> (Timestamp, Bytes) {
@@ -69,28 +68,46 @@ impl Part {
                     let route = client.inner.router.locate(first.as_encoded(), budget.get_or_insert_with(new_budget));
                     let route = route.await?;
                     if let Some(rest) = self.split_at(&route.region.end_key) {
-                        return Ok(Step::Split(Box::new(rest)));
+                        return Ok(Step::Split(Box::pin(rest.divide(&mut new_budget())).await));
                     }
                     let stream = self.subscribe(&route);
                     (route, stream)
                 }
             };
-            let failure = match timeout(SILENCE_MAX, stream.next()).await {
-                Ok(Some(Ok(SubscribeResponse { region_error: Some(error), .. }))) => Failure::Region(error),
-                Ok(Some(Ok(response))) => {
+            let failure = match stream.next().await {
+                Ok(SubscribeResponse { region_error: Some(error), .. }) => Failure::Region(error),
+                Ok(response) => {
                     if budget.is_some() {
                         client.inner.router.succeeded(&route);
                     }
                     self.stream = Some((route, stream));
                     return Ok(Step::Received(response, budget.is_some()));
                 }
-                Ok(Some(Err(error))) => Failure::Rpc(error),
-                Ok(None) => Failure::Rpc(RpcError::Disconnected("the store closed the stream".to_owned())),
-                Err(_) => Failure::Rpc(RpcError::Timeout(SILENCE_MAX.as_millis())),
+                Err(error) => Failure::Rpc(error),
             };
             drop(stream);
             recover(&client, &route, failure, budget.get_or_insert_with(new_budget)).await?;
         }
+    }
+
+    /// Divides the part at the bounds of its first regions. Where that fails, the last part goes on by itself.
+    async fn divide(mut self, budget: &mut Budget) -> Vec<Part> {
+        let (client, mut parts) = (self.client.clone(), Vec::new());
+        let (router, mut first) = (&client.inner.router, Key::encode(&self.range.start).into_encoded());
+        if router.known_region(&first).is_none() {
+            let end =
+                if self.range.end.is_empty() { Bytes::new() } else { Key::encode(&self.range.end).into_encoded() };
+            router.prefetch(&first, &end, REGIONS_AT_ONCE).await;
+        }
+        while parts.len() < usize::from(REGIONS_AT_ONCE) && router.known_region(&first).is_some() {
+            // It also learns the addresses of stores, for which the parts would otherwise all ask at once.
+            let Ok(route) = router.locate(&first, budget).await else { break };
+            let Some(rest) = self.split_at(&route.region.end_key) else { break };
+            first = Key::encode(&rest.range.start).into_encoded();
+            parts.push(std::mem::replace(&mut self, rest));
+        }
+        parts.push(self);
+        parts
     }
 
     /// Cuts off the keys at and behind a region's end, if there are any.
@@ -100,13 +117,13 @@ impl Part {
             return None;
         }
         let range = ScanRange { start: bound.clone(), end: std::mem::replace(&mut self.range.end, bound) };
-        Some(Part { client: self.client.clone(), feed: self.feed, range, resolved: self.resolved, stream: None })
+        Some(Part::new(self.client.clone(), self.streams.clone(), range, self.resolved))
     }
 
-    fn subscribe(&self, route: &Route) -> FeedStream {
+    fn subscribe(&self, route: &Route) -> Subscription {
         let ScanRange { start: start_key, end: end_key } = self.range.clone();
         let request = SubscribeRequest { context: Some(route.context()), start_key, end_key, from_ts: self.resolved.0 };
-        self.client.inner.rpc.subscribe(&route.address, self.feed, request)
+        self.streams.subscribe(&route.address, request)
     }
 }
 

@@ -2,24 +2,56 @@
 //! flow-control windows, and must not stall other feeds or calls.
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::{Arc, Weak};
+use std::task::{Context, Poll};
 
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use nokv_proto::nokvpb::SubscribeRequest;
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use nokv_proto::nokvpb::change_feed_client::ChangeFeedClient;
+use nokv_proto::nokvpb::store_feed_client::StoreFeedClient;
+use nokv_proto::nokvpb::{FollowRequest, SubscribeRequest};
+use nokv_transport::buffered::connect_lazy;
+use nokv_transport::tls::Tls;
 use nokv_transport::unary::UnaryChannel;
 use parking_lot::Mutex;
 use tonic::{Code, Status};
 
-use super::grpc::classify;
-use super::{FeedStream, RpcError};
+use super::grpc::{GrpcOptions, classify};
+use super::{FeedStream, FollowRequests, FollowStream, RpcError};
 
 /// Streams on one connection; a node allows 2,048.
 const STREAMS_MAX: usize = 1_024;
 /// The largest response: one value, and the events before it.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
-/// The connections of each feed to each store. A connection closes with its last stream.
+/// One stream for all `requests`.
+pub(super) fn follow(options: &GrpcOptions, tls: Option<Tls>, address: &str, requests: FollowRequests) -> FollowStream {
+    let (endpoint, connect_timeout) = (options.endpoint(address), options.times.connect_timeout);
+    let requests = Requests(requests);
+    let opened = stream::once(async move {
+        let channel = connect_lazy(&endpoint?, connect_timeout, tls.as_ref());
+        let mut client = StoreFeedClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
+        let responses = client.follow(requests).await.map_err(|status| classify(&status))?.into_inner();
+        Ok::<_, RpcError>(responses.map_err(move |status| {
+            let _open = &client;
+            classify(&status)
+        }))
+    });
+    opened.try_flatten().boxed()
+}
+
+/// Hides the lifetime of the trait object, with which the compiler cannot prove that the call is `Send`.
+struct Requests(FollowRequests);
+
+impl Stream for Requests {
+    type Item = FollowRequest;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<FollowRequest>> {
+        self.0.poll_next_unpin(cx)
+    }
+}
+
+/// The connections of each feed to each store of 0.3. A connection closes with its last stream.
 #[derive(Debug, Default)]
 pub(super) struct FeedChannels(Mutex<BTreeMap<(String, u64), Weak<UnaryChannel>>>);
 
@@ -61,7 +93,8 @@ impl FeedChannels {
     }
 }
 
-fn failure(status: &Status) -> RpcError {
+/// The error of a subscription.
+pub(crate) fn failure(status: &Status) -> RpcError {
     match status.code() {
         // The cluster version does not enable the call.
         Code::FailedPrecondition => RpcError::Unimplemented(status.message().to_owned()),

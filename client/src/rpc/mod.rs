@@ -9,7 +9,7 @@
 //! | `feed_stream.rs` | streams of changes |
 //! | `near_store.rs` | a store in the same process |
 
-mod feed_stream;
+pub(crate) mod feed_stream;
 pub(crate) mod foreign_text;
 pub(crate) mod grpc;
 pub(crate) mod near_store;
@@ -33,6 +33,14 @@ pub const CLUSTER_ID_HEADER: &str = "nokv-cluster-id";
 
 /// The responses of a change feed in one region.
 pub type FeedStream = BoxStream<'static, Result<nokvpb::SubscribeResponse, RpcError>>;
+
+/// The subscriptions of a change feed at one store.
+#[doc(hidden)]
+pub type FollowRequests = BoxStream<'static, nokvpb::FollowRequest>;
+
+/// Their responses.
+#[doc(hidden)]
+pub type FollowStream = BoxStream<'static, Result<nokvpb::FollowResponse, RpcError>>;
 
 /// One request to one store, one response. No retries here, and no timeouts beyond connecting: the client has both.
 ///
@@ -212,6 +220,12 @@ pub trait Rpc: Send + Sync + 'static {
     /// Streams the changes of a range within one region. Streams with the same `feed` number may share a connection.
     fn subscribe(&self, _address: &str, _feed: u64, _request: nokvpb::SubscribeRequest) -> FeedStream {
         Box::pin(stream::iter([Err(RpcError::Refused("the store does not support the change feed".to_owned()))]))
+    }
+
+    /// Streams the changes of many regions, on a connection of its own. Without it, [`Rpc::subscribe`] is used.
+    #[doc(hidden)]
+    fn follow(&self, _address: &str, _requests: FollowRequests) -> FollowStream {
+        Box::pin(stream::iter([Err(RpcError::Unimplemented("the store does not support Follow".to_owned()))]))
     }
 }
 

@@ -17,7 +17,7 @@ use super::near_store::{self, NearStore};
 use super::stream_call::Streamed;
 use super::stream_drive::Driver;
 use super::stream_link::{Link, LinkBounds, Lost, STOPPED};
-use crate::rpc::{FeedStream, Reply, Rpc, RpcError};
+use crate::rpc::{FeedStream, FollowRequests, FollowStream, Reply, Rpc, RpcError};
 
 /// Options of streams.
 #[derive(Clone, Debug)]
@@ -152,6 +152,10 @@ macro_rules! stream {
     (tiny { $($tiny:tt)* } tikv { $($tikv:tt)* }) => { stream! { $($tiny)* $($tikv)* } };
     ($($method:ident: $request:ty => $response:ty;)*) => {
         impl Rpc for StreamRpc {
+            fn follow(&self, address: &str, requests: FollowRequests) -> FollowStream {
+                self.unary.follow(address, requests)
+            }
+
             fn subscribe(&self, address: &str, feed: u64, request: nokvpb::SubscribeRequest) -> FeedStream {
                 self.unary.subscribe(address, feed, request)
             }

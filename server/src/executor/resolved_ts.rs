@@ -19,7 +19,7 @@
 //! So a resolved timestamp stays resolved, whoever leads and whatever is written. It is not stored; after a start, and
 //! for a region that nobody has read so for a while, the leader is asked first.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -73,7 +73,11 @@ pub(super) struct ResolvedTimestamps {
     history_changes: Mutex<BTreeMap<RegionId, Arc<()>>>,
     /// Notified when a feed cannot start until the next turn.
     awaited: Notify,
+    /// The regions of those feeds.
+    starting: Mutex<BTreeSet<RegionId>>,
     /// Notified after each turn.
+    started: Notify,
+    /// Notified after each turn for all regions.
     advanced: Notify,
 }
 
@@ -83,9 +87,7 @@ impl ResolvedTimestamps {
     }
 
     pub(super) fn is_changing_history(&self, region: RegionId) -> bool {
-        let mut changes = self.history_changes.lock();
-        changes.retain(|_, guards| Arc::strong_count(guards) > 1);
-        changes.contains_key(&region)
+        self.history_changes.lock().get(&region).is_some_and(|guards| Arc::strong_count(guards) > 1)
     }
 
     pub(super) fn has_feed(&self, region: RegionId) -> bool {
@@ -96,6 +98,7 @@ impl ResolvedTimestamps {
         !self.wanted.lock().is_empty()
     }
 
+    /// In ascending order.
     fn wanted(&self) -> Vec<RegionId> {
         let mut wanted = self.wanted.lock();
         wanted.retain(|_, since| since.elapsed() < WANTED_FOR);
@@ -121,7 +124,7 @@ impl<E: Engine> Executor<E> {
         };
         // What nobody has wanted for long stands still.
         let wanted = self.resolved.wanted();
-        let is_kept_new = |region: &RegionId| wanted.contains(region) && overlaps(*region) == Some(true);
+        let is_kept_new = |region: &RegionId| wanted.binary_search(region).is_ok() && overlaps(*region) == Some(true);
         let resolved = known.iter().filter(|(region, _)| is_kept_new(region));
         resolved.map(|(_, resolved)| resolved.ts).min().unwrap_or(Timestamp::ZERO)
     }
@@ -139,12 +142,13 @@ impl<E: Engine> Executor<E> {
     }
 
     /// Keeps the resolved timestamp of a region advancing, and returns it if it belongs to `version` of the epoch.
-    /// Otherwise the next turn begins at once.
+    /// Otherwise a turn for this region begins at once.
     pub(crate) fn follow_resolved_ts(&self, region: RegionId, version: u64) -> Option<ResolvedTs> {
         self.resolved.want(region);
         self.resolved.followed.lock().insert(region, Instant::now());
         let resolved = self.resolved_ts(region).filter(|resolved| resolved.version == version);
         if resolved.is_none() {
+            self.resolved.starting.lock().insert(region);
             self.resolved.awaited.notify_one();
         }
         resolved
@@ -155,7 +159,12 @@ impl<E: Engine> Executor<E> {
         &self.resolved.awaited
     }
 
-    /// Notified when resolved timestamps have advanced.
+    /// Notified when such a feed may have got it.
+    pub(crate) fn resolved_ts_started(&self) -> &Notify {
+        &self.resolved.started
+    }
+
+    /// Notified when the resolved timestamps of all regions have advanced.
     pub(crate) fn resolved_ts_advanced(&self) -> &Notify {
         &self.resolved.advanced
     }
@@ -203,7 +212,17 @@ impl<E: Engine> Executor<E> {
     /// applied to be read at it. Nothing is resolved yet: see [`Standing::is_quorum`], to be asked of the other stores
     /// after this. Nobody wants anything, or there are no timestamps to be had: none.
     pub async fn claim(&self) -> Vec<Claim> {
-        let wanted = self.resolved.wanted();
+        self.resolved.starting.lock().clear();
+        self.claim_regions(self.resolved.wanted()).await
+    }
+
+    /// The same for the regions in which a feed waits for its first resolved timestamp.
+    pub(crate) async fn claim_starting(&self) -> Vec<Claim> {
+        let starting = std::mem::take(&mut *self.resolved.starting.lock());
+        self.claim_regions(starting.into_iter().collect()).await
+    }
+
+    async fn claim_regions(&self, wanted: Vec<RegionId>) -> Vec<Claim> {
         if wanted.is_empty() {
             return Vec::new();
         }

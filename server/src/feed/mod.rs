@@ -11,11 +11,13 @@
 //!
 //! | file | what |
 //! | --- | --- |
-//! | `service.rs` | the gRPC service, and the checks of a request |
-//! | `subscription.rs` | one stream: registration, applied batches, resolved timestamps |
+//! | `service.rs` | the gRPC services, and the checks of a request |
+//! | `wire.rs` | their messages on the wire |
+//! | `shared_stream.rs` | one stream for all subscriptions of a feed |
+//! | `subscription.rs` | one subscription: registration, applied batches, resolved timestamps |
 //! | `scan.rs` | the changes and locks that exist when a stream starts |
 //! | `lock_table.rs` | the locks that hold R back |
-//! | `outbox.rs` | responses, and the permission check before each |
+//! | `outbox.rs` | responses, their memory, and the permission check before each |
 //! | `log_writer.rs` | log backup: the feed of all keys, written to a backup location |
 //!
 //! Invariants: applying never waits for a feed; a stream ends with any change of leader or range; a range deletion or
@@ -27,19 +29,24 @@ mod log_writer;
 mod outbox;
 mod scan;
 mod service;
+mod shared_stream;
 mod subscription;
+mod wire;
 
+use nokv_proto::errorpb;
 use nokv_raftstore::RegionError;
 use tonic::Status;
 
 pub use self::log_writer::{LogError, LogWriter};
 pub use self::service::{FeedLimits, FeedService, Responses};
+#[doc(hidden)]
+pub use self::shared_stream::FollowResponses;
 
-/// Why a stream ends.
+/// Why a subscription ends.
 #[derive(Debug)]
 enum End {
     /// The subscriber finds the region's leader and subscribes again.
-    Region(RegionError),
+    Region(Box<errorpb::Error>),
     /// The request is refused, or this node has failed.
     Status(Status),
     /// The subscriber is gone, or reads nothing.
@@ -49,13 +56,13 @@ enum End {
 impl End {
     /// The subscriber should subscribe again.
     fn retry(reason: &str) -> Self {
-        End::Region(RegionError::ServerIsBusy { reason: reason.to_owned(), backoff_ms: 10 })
+        End::from(RegionError::ServerIsBusy { reason: reason.to_owned(), backoff_ms: 10 })
     }
 }
 
 impl From<RegionError> for End {
     fn from(error: RegionError) -> Self {
-        End::Region(error)
+        End::Region(Box::new(error.into()))
     }
 }
 

@@ -1,28 +1,36 @@
-//! `nokvpb.ChangeFeed`: checks a request, and runs its stream in a task of its own.
-//! The task ends with the stream, or when the node stops.
+//! `nokvpb.ChangeFeed` and `nokvpb.StoreFeed`: checks a request, and runs its subscription in a task of its own.
+//! The task ends with the subscription, or when the node stops.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{BoxStream, StreamExt as _};
 use nokv_client::Client;
 use nokv_engine::Engine;
-use nokv_percolator::{Key, Timestamp};
+use nokv_percolator::Key;
 use nokv_proto::nokvpb::change_feed_server::ChangeFeed;
-use nokv_proto::nokvpb::{SubscribeRequest, SubscribeResponse};
+use nokv_proto::nokvpb::store_feed_server::StoreFeed;
+use nokv_proto::nokvpb::{FollowRequest, SubscribeRequest, SubscribeResponse};
 use nokv_proto::version::Feature;
 use nokv_raftstore::{RegionError, RegionExt as _, RequestContext};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 use super::End;
-use super::outbox::Outbox;
+use super::outbox::{Outbox, Sink, Subscriber};
+use super::shared_stream::{FollowResponses, SharedStream};
 use super::subscription::Subscription;
 use crate::executor::Executor;
+use crate::response_memory::Connection;
 use crate::service::{ClusterCheck, RequestScope, request_context};
 
-/// The memory of one stream.
+/// Subscriptions that are served on one stream at a time.
+const SUBSCRIPTIONS_MAX: usize = 16_384;
+
+/// The memory of one subscription.
 #[derive(Clone, Copy, Debug)]
 pub struct FeedLimits {
     /// How far it may lag behind its region, in bytes of applied batches. Default 64 MiB.
@@ -74,18 +82,74 @@ impl<E: Engine> FeedService<E> {
         scope: RequestScope,
     ) -> (Responses, impl Future<Output = ()> + Send + use<E>) {
         let (sender, responses) = mpsc::channel(1);
-        let keys = (request.start_key.clone(), request.end_key.clone());
-        let (service, mut outbox) =
-            (self.clone(), Outbox::new(sender, scope, keys, Timestamp(request.from_ts), self.limits.response_bytes));
-        let work = async move {
+        (responses, self.work(request, Sink::Own(sender), Subscriber { scope, connection: None }))
+    }
+
+    /// The responses to all `requests`, on one stream. `spawn` runs the tasks that produce them.
+    #[doc(hidden)]
+    pub fn shared_stream(
+        &self,
+        requests: BoxStream<'static, Result<FollowRequest, Status>>,
+        scope: RequestScope,
+        spawn: impl Fn(BoxFuture<'static, ()>) + Clone + Send + 'static,
+    ) -> FollowResponses {
+        self.share(requests, Subscriber { scope, connection: None }, spawn)
+    }
+
+    fn share(
+        &self,
+        mut requests: BoxStream<'static, Result<FollowRequest, Status>>,
+        subscriber: Subscriber,
+        spawn: impl Fn(BoxFuture<'static, ()>) + Clone + Send + 'static,
+    ) -> FollowResponses {
+        let (stream, responses) = SharedStream::new(self.limits.response_bytes);
+        let (service, places, spawn_reader) =
+            (self.clone(), Arc::new(Semaphore::new(SUBSCRIPTIONS_MAX)), spawn.clone());
+        spawn_reader(Box::pin(async move {
+            while let Ok(place) = places.clone().acquire_owned().await {
+                let request = tokio::select! {
+                    biased;
+                    () = stream.closed() => None,
+                    request = requests.next() => request,
+                };
+                let FollowRequest { id, subscribe } = match request {
+                    Some(Ok(request)) => request,
+                    Some(Err(status)) => return stream.abort(status),
+                    None => return,
+                };
+                let sink = Sink::Shared(stream.clone(), id);
+                let work = service.work(subscribe.unwrap_or_default(), sink, subscriber.clone());
+                spawn(Box::pin(async move {
+                    work.await;
+                    drop(place);
+                }));
+            }
+        }));
+        responses
+    }
+
+    /// One subscription, to its end.
+    fn work(&self, request: SubscribeRequest, sink: Sink, subscriber: Subscriber) -> BoxFuture<'static, ()> {
+        let (service, mut outbox) = (self.clone(), Outbox::new(sink, subscriber, &request, self.limits.response_bytes));
+        Box::pin(async move {
             let Err(end) = service.serve(&request, &mut outbox).await;
             outbox.close(end).await;
-        };
-        (responses, work)
+        })
+    }
+
+    fn spawn(&self, work: BoxFuture<'static, ()>) {
+        let mut stopping = self.stopping.clone();
+        tokio::spawn(async move {
+            tokio::select! {
+                () = work => {}
+                _ = stopping.wait_for(|stop| *stop) => {}
+            }
+        });
     }
 
     async fn serve(&self, request: &SubscribeRequest, outbox: &mut Outbox) -> Result<Infallible, End> {
         let SubscribeRequest { start_key, end_key, .. } = request;
+        self.cluster.check(request.context.as_ref()).map_err(End::Region)?;
         outbox.check_permission()?;
         if !end_key.is_empty() && end_key <= start_key {
             return Err(Status::invalid_argument("end_key must be greater than start_key, or empty").into());
@@ -113,21 +177,23 @@ impl<E: Engine> ChangeFeed for FeedService<E> {
     type SubscribeStream = ReceiverStream<Result<SubscribeResponse, Status>>;
 
     async fn subscribe(&self, request: Request<SubscribeRequest>) -> Result<Response<Self::SubscribeStream>, Status> {
-        if let Err(error) = self.cluster.check(request.get_ref().context.as_ref()) {
-            let (sender, responses) = mpsc::channel(1);
-            let refusal = SubscribeResponse { region_error: Some(error), ..Default::default() };
-            sender.try_send(Ok(refusal)).expect("a new channel has room");
-            return Ok(Response::new(ReceiverStream::new(responses)));
-        }
-        let scope = RequestScope::of(&request)?;
-        let (responses, work) = self.stream(request.into_inner(), scope);
-        let mut stopping = self.stopping.clone();
-        tokio::spawn(async move {
-            tokio::select! {
-                () = work => {}
-                _ = stopping.wait_for(|stop| *stop) => {}
-            }
-        });
+        let ((sender, responses), subscriber) = (mpsc::channel(1), subscriber_of(&request)?);
+        self.spawn(self.work(request.into_inner(), Sink::Own(sender), subscriber));
         Ok(Response::new(ReceiverStream::new(responses)))
     }
+}
+
+#[tonic::async_trait]
+impl<E: Engine> StoreFeed for FeedService<E> {
+    type FollowStream = FollowResponses;
+
+    async fn follow(&self, request: Request<Streaming<FollowRequest>>) -> Result<Response<FollowResponses>, Status> {
+        let (service, subscriber) = (self.clone(), subscriber_of(&request)?);
+        Ok(Response::new(self.share(request.into_inner().boxed(), subscriber, move |work| service.spawn(work))))
+    }
+}
+
+fn subscriber_of<T>(request: &Request<T>) -> Result<Subscriber, Status> {
+    let connection = request.extensions().get::<Arc<Connection>>().cloned();
+    Ok(Subscriber { scope: RequestScope::of(request)?, connection })
 }

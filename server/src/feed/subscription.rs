@@ -1,10 +1,11 @@
-//! One stream of changes, from its registration to its end. The steps are in the picture in `mod.rs`.
+//! One subscription, from its registration to its end. The steps are in the picture in `mod.rs`.
 //! Their order is what makes the feed complete.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use nokv_client::Client;
 use nokv_engine::failpoint::{self, FEED_RESOLVES_EARLY, FEED_VIEW_BEFORE_REGISTERING};
 use nokv_engine::{Cf, Engine, KeyRange, ReadView as _, WriteOp, raft_keys};
@@ -20,12 +21,15 @@ use tonic::Status;
 
 use super::lock_table::LockTable;
 use super::outbox::{HEARTBEAT, Outbox};
+use super::shared_stream::Work;
 use super::{End, scan};
 use crate::executor::{Executor, ResolvedTs};
 use crate::service::lock_to_wire;
 
 /// How long a stream waits for its region's first resolved timestamp.
 const START_MAX: Duration = Duration::from_secs(3);
+/// Batches that a busy region sends before the other subscriptions of its stream do.
+const STEP_BATCHES: usize = 64;
 /// How long after its time to live an undecided transaction is rolled back, unless commits wait for it.
 const GRACE_MS: u64 = 10_000;
 /// Locks that are looked at in a turn. A store that is told of many of one transaction resolves all in its region.
@@ -100,33 +104,49 @@ impl<E: Engine> Subscription<E> {
         let (observer, mut progress) = self.start(outbox).await?;
         loop {
             let advanced = self.executor.resolved_ts_advanced().notified();
-            let observed = observer.take().map_err(|_| End::retry("the subscriber of the change feed is too slow"))?;
-            progress.awaited = progress.awaited.or_else(|| self.pair());
-            // After both were taken: a peer that has led all the time has applied no snapshot in between.
-            self.executor.raftstore().enter(&self.context)?;
-            if let Some(observed) = observed.as_ref().filter(|observed| observed.index > progress.index) {
-                self.apply(observed, &mut progress, outbox).await?;
-            }
-            let is_reached =
-                |pair: &mut ResolvedTs| pair.index <= progress.index || failpoint::is_on(FEED_RESOLVES_EARLY);
-            if let Some(pair) = progress.awaited.take_if(is_reached).filter(|pair| pair.ts > progress.reached) {
-                progress.reached = pair.ts;
-                progress.locks.next_turn();
-                self.resolve_lingering_locks(&mut progress)?;
-            }
-            progress.issued = progress.issued.max(progress.reached.min(progress.locks.bound()));
-            outbox.resolve(progress.issued);
-            if observed.is_some() {
-                tokio::task::consume_budget().await;
-                continue;
+            let has_batches = observer.ready().now_or_never().is_some();
+            let slot = if has_batches { Some(outbox.begin(Work::Batches).await?) } else { None };
+            for _ in 0..STEP_BATCHES {
+                let observed = if has_batches { observer.take() } else { Ok(None) };
+                let observed = observed.map_err(|_| End::retry("the subscriber of the change feed is too slow"))?;
+                self.advance(observed.as_deref(), &mut progress, outbox).await?;
+                if observed.is_none() {
+                    break;
+                }
             }
             outbox.flush().await?;
+            drop(slot);
+            tokio::task::consume_budget().await;
             tokio::select! {
                 biased;
                 () = observer.ready() => {}
                 _ = timeout(HEARTBEAT, advanced) => {}
             }
         }
+    }
+
+    /// Takes in a batch, if there is one, and the resolved timestamp that has been reached.
+    async fn advance(
+        &self,
+        observed: Option<&Observed>,
+        progress: &mut Progress,
+        outbox: &mut Outbox,
+    ) -> Result<(), End> {
+        progress.awaited = progress.awaited.or_else(|| self.pair());
+        // After both were taken: a peer that has led all the time has applied no snapshot in between.
+        self.executor.raftstore().enter(&self.context)?;
+        if let Some(observed) = observed.filter(|observed| observed.index > progress.index) {
+            self.apply(observed, progress, outbox).await?;
+        }
+        let is_reached = |pair: &mut ResolvedTs| pair.index <= progress.index || failpoint::is_on(FEED_RESOLVES_EARLY);
+        if let Some(pair) = progress.awaited.take_if(is_reached).filter(|pair| pair.ts > progress.reached) {
+            progress.reached = pair.ts;
+            progress.locks.next_turn();
+            self.resolve_lingering_locks(progress)?;
+        }
+        progress.issued = progress.issued.max(progress.reached.min(progress.locks.bound()));
+        outbox.resolve(progress.issued);
+        Ok(())
     }
 
     fn range(&self) -> KeyRange<'_> {
@@ -159,6 +179,8 @@ impl<E: Engine> Subscription<E> {
             return Err(Status::invalid_argument(errors::snapshot_too_old(from.0, safe_point.0)).into());
         }
         progress.locks = scan::load_locks(&view.view, self.range()).await?;
+        // The view is taken first, because garbage collection may pass `from` while others scan.
+        let _slot = outbox.begin(Work::Scan).await?;
         for span in spans.iter().rev() {
             scan::send_changes(&view.view, span, outbox).await?;
         }
@@ -172,7 +194,7 @@ impl<E: Engine> Subscription<E> {
     async fn first_pair(&self, outbox: &mut Outbox) -> Result<ResolvedTs, End> {
         let began = Instant::now();
         while began.elapsed() < START_MAX {
-            let advanced = self.executor.resolved_ts_advanced().notified();
+            let advanced = self.executor.resolved_ts_started().notified();
             self.executor.raftstore().enter(&self.context)?;
             outbox.check_permission()?;
             if let Some(pair) = self.pair() {
@@ -234,7 +256,7 @@ impl<E: Engine> Subscription<E> {
                 _ => {}
             }
             if outbox.is_full() {
-                outbox.flush().await?;
+                outbox.next_step().await?;
             }
         }
         progress.index = observed.index;

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use bytes::Bytes;
 use nokv_raftstore::RegionError;
 use nokv_transport::tls::Peer;
 use parking_lot::Mutex;
@@ -16,6 +17,7 @@ use tonic::Status;
 
 use super::closable_stream::Taken;
 use super::current::current;
+use super::growing::counted;
 use super::{CONTENT_BYTES_MAX, COUNTED_BYTES_MIN, Node, State, Used};
 
 /// How long a request waits for memory that other clients do not give back.
@@ -106,10 +108,19 @@ impl Connection {
 
     /// Whether a read may take its next step. The `first` one it always may if its client has taken all that it asked
     /// for: most reads need no other, and are not to wait for the clients of others.
-    pub(super) fn has_room(&self, first: bool) -> bool {
+    pub(crate) fn has_room(&self, first: bool) -> bool {
         let has_nothing =
             || [State::Unsent, State::Unfinished].iter().all(|it| self.used.of(*it).load(Ordering::SeqCst) == 0);
         self.has_room_for(State::Unsent) && self.has_room_for(State::Unfinished) || first && has_nothing()
+    }
+
+    /// Counts a complete response of `bytes` for as long as `part`, one of its keys or values, exists.
+    pub(crate) fn count_unsent(self: &Arc<Self>, part: &mut Bytes, bytes: usize) {
+        if bytes >= COUNTED_BYTES_MIN {
+            let mut count = Count::new(self.clone(), State::Unsent);
+            count.set(bytes);
+            *part = counted(std::mem::take(part), count);
+        }
     }
 
     /// The permit that [`Connection::room`] would give without waiting.
@@ -122,7 +133,7 @@ impl Connection {
     /// # Errors
     /// [`RegionError::ServerIsBusy`] if other clients do not take their responses. For its own a client is waited for
     /// without end: it will take them, or go.
-    pub(super) async fn room(&self, first: bool) -> Result<Option<OwnedSemaphorePermit>, RegionError> {
+    pub(crate) async fn room(&self, first: bool) -> Result<Option<OwnedSemaphorePermit>, RegionError> {
         let _waiting = Waiting::new(self);
         let deadline = Instant::now() + WAIT_MAX;
         loop {

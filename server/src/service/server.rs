@@ -9,7 +9,7 @@ use nokv_proto::etcdserverpb::cluster_server::ClusterServer;
 use nokv_proto::etcdserverpb::kv_server::KvServer;
 use nokv_proto::keyspacepb::keyspace_server::KeyspaceServer;
 use nokv_proto::nokvpb::admin_server::{AdminServer, SERVICE_NAME as ADMIN};
-use nokv_proto::nokvpb::change_feed_server::{ChangeFeedServer, SERVICE_NAME as CHANGE_FEED};
+use nokv_proto::nokvpb::change_feed_server::SERVICE_NAME as CHANGE_FEED;
 use nokv_proto::nokvpb::cluster_settings_server::ClusterSettingsServer;
 use nokv_proto::nokvpb::confirmation_server::ConfirmationServer;
 use nokv_proto::nokvpb::event_log_server::EventLogServer;
@@ -19,6 +19,7 @@ use nokv_proto::nokvpb::jobs_server::JobsServer;
 use nokv_proto::nokvpb::placement_server::PlacementServer;
 use nokv_proto::nokvpb::raft_transport_server::SERVICE_NAME as RAFT_TRANSPORT;
 use nokv_proto::nokvpb::sharding_server::ShardingServer;
+use nokv_proto::nokvpb::store_feed_server::SERVICE_NAME as STORE_FEED;
 use nokv_proto::nokvpb::store_upgrade_server::StoreUpgradeServer;
 use nokv_proto::nokvpb::upgrade_server::UpgradeServer;
 use nokv_proto::pb::pd_server::PdServer as GoPlacementServer;
@@ -166,10 +167,9 @@ impl<E: Engine> GrpcServer<E> {
     /// The same with the change feed. `node` is this node as a client of its cluster: it resolves expired locks.
     #[must_use]
     pub fn with_change_feed(mut self, executor: Executor<E>, node: Option<Client>) -> Self {
-        self.listed.push(CHANGE_FEED);
+        self.listed.extend([CHANGE_FEED, STORE_FEED]);
         let feed = FeedService::new(executor, node, self.stopping.subscribe()).of_cluster(self.cluster.clone());
-        let feed = ChangeFeedServer::new(feed).max_encoding_message_size(RESPONSE_BYTES_MAX);
-        self.with_services(Routes::new(feed))
+        self.with_services(feed.into_routes())
     }
 
     /// Notifies health checks that this node is about to stop.

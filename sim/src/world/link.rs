@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use nokv_client::{FeedStream, Reply, Rpc, RpcError};
+use nokv_client::{FeedStream, FollowRequests, FollowStream, Reply, Rpc, RpcError};
 use nokv_proto::nokvpb::{StandbyStepRequest, StandbyStepResponse, SubscribeRequest};
 use nokv_proto::tikvpb::tikv_server::Tikv as _;
 use nokv_proto::tinykvpb::tiny_kv_server::TinyKv as _;
@@ -281,6 +281,13 @@ macro_rules! calls {
         tikv { $($call:ident, $tikv_method:ident: $asked:ty => $returned:ty;)* }
     ) => {
         impl Rpc for ClientLink {
+            fn follow(&self, address: &str, requests: FollowRequests) -> FollowStream {
+                if self.is_dead() {
+                    return Box::pin(futures_util::stream::pending());
+                }
+                super::feed_link::follow(&self.world, self.client, store_at(address).unwrap_or(StoreId(0)), requests)
+            }
+
             fn subscribe(&self, address: &str, _feed: u64, request: SubscribeRequest) -> FeedStream {
                 if self.is_dead() {
                     return Box::pin(futures_util::stream::pending());

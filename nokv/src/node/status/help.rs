@@ -19,7 +19,7 @@ const HELP: &[(&str, &str)] = &[
     ("nokv_disk_bytes", "Free and total space of the disk that holds the data directory."),
     ("nokv_disk_low", "Whether writes that add data are rejected for lack of disk space."),
     ("nokv_feed_lag_bytes", "Applied writes that change feed streams have not processed yet."),
-    ("nokv_feed_streams", "Open change feed streams; a subscriber has at least one for each region."),
+    ("nokv_feed_streams", "Change feed subscriptions; a feed has at least one for each region."),
     ("nokv_late_commits_total", "Commits below a resolved or copied timestamp, which invalidate a region's copies."),
     ("nokv_semi_sync_held_commits", "Responses to commits that this store holds until the standby confirms them."),
     ("nokv_semi_sync_unconfirmed_total", "Held responses to commits that the standby did not confirm in time."),

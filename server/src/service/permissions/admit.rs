@@ -22,7 +22,8 @@ use crate::audit::{Audit, AuditedChange, NO_ROOM, Record};
 use crate::response_memory::Connection;
 
 /// Calls that reach keys and stay open for as long as their clients like.
-pub(super) const STREAMS: [&str; 2] = ["/nokvpb.ChangeFeed/Subscribe", "/tikvpb.Tikv/BatchCommands"];
+pub(super) const STREAMS: [&str; 3] =
+    ["/nokvpb.ChangeFeed/Subscribe", "/nokvpb.StoreFeed/Follow", "/tikvpb.Tikv/BatchCommands"];
 
 /// The call that lists the keys for which transactions wait.
 pub(super) const LOCK_WAITS: &str = "/tikvpb.Tikv/GetLockWaitInfo";

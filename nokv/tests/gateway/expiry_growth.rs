@@ -2,6 +2,9 @@
 //! compared with a sweep that reads everything. `--nocapture` prints them.
 #![cfg(target_os = "linux")]
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
 use bytes::Bytes;
 use nokv_client::Mutation;
 use nokv_client::expiry::{EntriesOnly, sweep};
@@ -11,16 +14,23 @@ use tempfile::TempDir;
 use super::expiry_model::{DATABASE, FLAGS, SPACE, split};
 use crate::harness::Node;
 
+/// The bytes that each thread of a process has read, but for those that compact its tables and its Raft log.
+fn bytes_read(process: u32) -> BTreeMap<PathBuf, u64> {
+    let of_thread = |path: PathBuf| {
+        let file = |name: &str| std::fs::read_to_string(path.join(name)).ok();
+        file("comm").filter(|name| !name.starts_with("rocksdb:") && !name.starts_with("raft-log"))?;
+        let bytes: u64 = file("io")?.lines().find_map(|line| line.strip_prefix("rchar: "))?.parse().unwrap();
+        Some((path, bytes))
+    };
+    std::fs::read_dir(format!("/proc/{process}/task")).unwrap().filter_map(|it| of_thread(it.ok()?.path())).collect()
+}
+
 /// The bytes that the node reads for a sweep, which must delete `expired` entries.
 async fn cost(node: &Node, space: Space, expired: u64) -> u64 {
-    let read = || -> u64 {
-        let figures = std::fs::read_to_string(format!("/proc/{}/io", node.id())).unwrap();
-        figures.lines().find_map(|line| line.strip_prefix("rchar: ")).unwrap().parse().unwrap()
-    };
-    let (client, before) = (node.client(), read());
+    let (client, before) = (node.client(), bytes_read(node.id()));
     let swept = sweep(&client, &[space], &EntriesOnly).await.unwrap().remove(&space).unwrap().unwrap();
     assert_eq!(swept.removed, expired);
-    read() - before
+    bytes_read(node.id()).iter().map(|(thread, bytes)| bytes - before.get(thread).unwrap_or(&0)).sum()
 }
 
 async fn measure(space: Space, keys: u64, changes: u64) {
@@ -48,6 +58,7 @@ async fn measure(space: Space, keys: u64, changes: u64) {
     client.drain().await;
     node = restart(node);
     let all = cost(&node, space, 0).await;
+    assert!(all > keys * 100, "only {all} bytes were counted");
     for (place, step) in [("all regions", keys / changes), ("one region", keys / changes / changes)] {
         // The store learns which keys are old when it is first asked for changes.
         cost(&node, space, 0).await;

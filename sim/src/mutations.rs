@@ -98,7 +98,7 @@ pub const MUTATIONS: [Mutation; 158] = [
     mutation(failpoint::FEED_IGNORES_MIN_COMMIT_TS, "server: feed", 30),
     mutation(failpoint::FEED_VIEW_BEFORE_REGISTERING, "server: feed", 30),
     mutation(nokv_client::failpoints::FEED_MERGES_UPDATES, "server: feed", 30),
-    mutation(nokv_raftstore::apply::EVICT_OBSERVERS_SILENTLY, "server: feed", 30),
+    mutation(nokv_raftstore::apply::EVICT_OBSERVERS_SILENTLY, "server: feed", 200),
     mutation(commits::IGNORE_KEY_READS, "server: mutate", 40),
     mutation(commits::IGNORE_RANGE_READS, "server: mutate", 40),
     mutation(commits::IGNORE_RANGE_READS, "server: backup", 40),

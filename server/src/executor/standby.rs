@@ -36,7 +36,7 @@ impl Standby {
     }
 }
 
-fn not_caught_up() -> RegionError {
+pub(super) fn not_caught_up() -> RegionError {
     let reason = "this standby has not caught up with its primary yet, or placement is unavailable".to_owned();
     RegionError::ServerIsBusy { reason, backoff_ms: 100 }
 }

@@ -7,12 +7,17 @@ use nokv_percolator::{Reply, Timestamp};
 use nokv_raftstore::marks::Instruction;
 use nokv_raftstore::{Proposal, RegionExt as _, RegionView, RequestContext};
 
+use super::standby::not_caught_up;
 use super::{ExecuteError, Executor};
 
 impl<E: Engine> Executor<E> {
     /// The leader's view for a step.
     pub(crate) async fn view_for_step(&self, context: &RequestContext) -> Result<RegionView<E::View>, ExecuteError> {
         self.admit(context, [])?;
+        // An old disk must be neither advanced nor promoted.
+        if !self.disk_check.is_accepted().await? {
+            return Err(not_caught_up().into());
+        }
         self.view(context, []).await
     }
 

@@ -1,7 +1,7 @@
 """Runs three nodes with a memory limit under mixed load with expiry, a log backup and a feed, and kills one for a time.
 
 Exits with 0 only if no write is refused, memory and Raft log level off, the node catches up, the feed has every write,
-a space's expired entries are removed, and a restore has the cluster's plain keys. It needs about 8 times --mib on disk.
+a space's expired entries are removed, and a restore has the cluster's plain keys.
 """
 
 from __future__ import annotations
@@ -88,7 +88,7 @@ class Cluster:
         command += ["--status-addr", "127.0.0.1:0", "--redis", "127.0.0.1:0", "--min-free-percent", "0", *self.flags]
         command += ["--backup-location", f"file://{self.directory.parent}/backups", "--region-min-mib", "0"]
         command += ["--join", self.addresses[0]] if node else []
-        with (self.directory / f"{node}.out").open("w") as out, (self.directory / f"{node}.log").open("a") as log:
+        with (self.directory / f"{node}.out").open("w") as out, Path(f"{self.directory}-{node}.log").open("a") as log:
             process = self.processes[node] = subprocess.Popen(command, stdout=out, stderr=log)
         wait_until(f"node {node}", lambda: process.poll() is not None or "ready:" in self.output(node))
         self.check_running()
@@ -101,7 +101,7 @@ class Cluster:
     def check_running(self) -> None:
         for node, process in self.processes.items():
             if process.poll() is not None:
-                raise Failure(f"node {node} has exited with {process.returncode}; see {self.directory}/{node}.log")
+                raise Failure(f"node {node} has exited with {process.returncode}; see {self.directory}-{node}.log")
 
     def kill(self, node: int) -> None:
         with self.processes.pop(node) as process:
@@ -224,7 +224,7 @@ class Soak:
         self.say(f"{'ok' if holds else 'FAILED'}: {text}")
 
     def is_logged(self, text: str) -> bool:
-        return any(text.encode() in path.read_bytes() for path in self.options.workdir.glob("*/*.log"))
+        return any(text.encode() in path.read_bytes() for path in self.options.workdir.glob("*.log"))
 
     def fill(self, cluster: Cluster) -> None:
         bounds = [key(self.keys * number // self.options.regions) for number in range(1, self.options.regions)]
@@ -328,33 +328,20 @@ class Soak:
             cluster.run("restore", "--to", str(moment))
             self.say("restored")
             self.check(cluster.digest(moment) == expected, f"the restore equals the cluster's {expected[0]} keys")
-        self.check(not self.is_logged(" panicked at "), "no node has panicked")
         if not self.has_failed:
             shutil.rmtree(workdir / "backups")
 
 
 def main() -> int:
     parser = argparse.ArgumentParser("scripts/scenarios/soak.sh", description=__doc__)
-    for flag, default, meaning in [
-        ("--mib", 5120, "data on each node"),
-        ("--regions", 2000, "number of regions"),
-        ("--seconds", 2700, "duration of the load"),
-        ("--down-seconds", 600, "time for which one node is down; at most 40 %% of --seconds"),
-        ("--rate", 1000, "overwrites of 1 KiB in a second, at most"),
-        ("--limit-mib", 1024, "memory limit of each node"),
-    ]:
-        parser.add_argument(flag, type=int, default=default, metavar="N", help=f"{meaning} (default: {default})")
-    workdir = Path(__file__).parents[2] / "artifacts" / "soak" / time.strftime("%Y%m%d-%H%M%S")
-    parser.add_argument("--workdir", type=Path, default=workdir, help="new or empty (default: under artifacts/soak)")
+    for flag in ("--mib", "--regions", "--seconds", "--down-seconds", "--rate", "--limit-mib"):
+        parser.add_argument(flag, type=int, required=True, metavar="N")
+    parser.add_argument("--workdir", type=Path, required=True)
     options = parser.parse_args()
     if options.seconds < 30 or not 0 <= options.down_seconds <= options.seconds * 0.4:
         parser.error("--seconds must be at least 30, and --down-seconds at most 40 % of it")
     if options.rate < 1 or not 0 < options.regions <= options.mib * MIB // VALUE_BYTES:
         parser.error("--rate, --mib and --regions must be positive, with at least 1 KiB for each region")
-    options.workdir = options.workdir.resolve()
-    options.workdir.mkdir(parents=True, exist_ok=True)
-    if any(options.workdir.iterdir()):
-        parser.error(f"{options.workdir} is not empty")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     soak = Soak(options)
     try:

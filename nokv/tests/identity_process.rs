@@ -312,3 +312,31 @@ async fn assert_every_service_refuses(address: &str, cluster_id: u64) {
     let refused = rpc.region_in_cluster(address, cluster_id, RegionAtRequest::default()).await.unwrap_err();
     assert!(refused.to_string().contains("cluster id mismatch"), "{refused}");
 }
+
+#[test]
+fn a_store_on_an_old_disk_is_no_part_of_a_quorum_until_it_is_accepted() {
+    let ([at_one, at_two, at_three], folders) = (reserved_addresses(), folders::<4>());
+    let join = ["--join", at_one.as_str()];
+    let two = || (start(&at_one, folders[0].path(), &[]), start(&at_two, folders[1].path(), &join));
+    let ((first, second), third) = (two(), start(&at_three, folders[2].path(), &join));
+    until_whole(&first);
+    third.stop();
+    let copied = std::process::Command::new("cp").arg("-rT").arg(folders[2].path()).arg(folders[3].path()).status();
+    assert!(copied.unwrap().success());
+    let third = start(&at_three, folders[2].path(), &join);
+    let is_up = |status: Value| status["stores"].as_array().unwrap().iter().all(|it| it["state"] == "up");
+    until("it has registered, and will take a receipt", || status_of(&first).is_ok_and(is_up));
+    third.stop();
+    // Leaders that remember its log would notice the copy by themselves.
+    drop((first, second));
+    let (first, second) = two();
+    first.does(&["put", "k", "1", "--timeout", "60"]);
+
+    let third = start(&at_three, folders[3].path(), &join);
+    third.logs("older copy of its disk");
+    drop(second);
+    until("placement has a leader", || status_of(&first));
+    assert_ne!(first.run(&["put", "k", "2", "--timeout", "5"]).0, 0);
+    first.does(&["recover", "rewound", "--timeout", "60"]);
+    first.does(&["put", "j", "3", "--timeout", "60"]);
+}

@@ -11,7 +11,7 @@ use nokv_proto::history::{Cause, HISTORIES_MAX, Position};
 use nokv_proto::metapb::{Peer, Region, RegionEpoch, Store};
 use nokv_proto::nokvpb::replication_record::{self, Role};
 use nokv_proto::nokvpb::restore_job::Phase;
-use nokv_proto::nokvpb::{Fence, FencedStore, ReplicationRecord, RestoreJob};
+use nokv_proto::nokvpb::{Fence, FencedStore, LostStore, ReplicationRecord, RestoreJob};
 use nokv_proto::version::Version;
 use nokv_raftstore::StoreId;
 
@@ -240,7 +240,15 @@ fn old_disks_are_held_until_all_have_gone_back_and_a_majority_ends_the_history()
     cluster.elect(77);
     assert!(!report(&mut cluster, 3));
 
-    cluster.state.note_old_disk(StoreId(1), 0, &mut cluster.disk);
+    cluster.state.note_old_disk(StoreId(1), 1, &mut cluster.disk);
     cluster.state.change_recovery(RecoveryChange::Rewound, &mut cluster.disk).unwrap();
+    assert!(cluster.state.show_receipt(StoreId(1), 1, &mut cluster.disk).is_some());
+
+    // The only survivor of a recovery.
+    cluster.state.note_old_disk(StoreId(1), 0, &mut cluster.disk);
+    let lost = (2..=4).map(|store_id| FencedStore { store_id, ..Default::default() }).collect();
+    let fence = Fence { cluster_id: 7, number: 1, lost, surviving_store_ids: vec![1] };
+    cluster.state.change_recovery(RecoveryChange::Begin(fence), &mut cluster.disk).unwrap();
+    cluster.state.note_old_disk(StoreId(1), 0, &mut cluster.disk);
     assert!(cluster.state.show_receipt(StoreId(1), 0, &mut cluster.disk).is_some());
 }

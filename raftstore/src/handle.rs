@@ -3,6 +3,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures_channel::oneshot;
 use nokv_engine::{Engine, KeyRange};
@@ -119,7 +120,7 @@ impl<E: Engine> Raftstore<E> {
     /// Lowers the limit for the logs of all regions together, so that a test with few regions reaches it.
     #[doc(hidden)]
     pub fn limit_logs(&self, bytes: u64) {
-        self.shared.delegates.log_limit().store(bytes, std::sync::atomic::Ordering::Relaxed);
+        self.shared.delegates.log_limit().store(bytes, Ordering::Relaxed);
     }
 
     /// This store.
@@ -185,6 +186,12 @@ impl<E: Engine> Raftstore<E> {
         let is_short =
             || self.shared.delegates.get(region.region_id()).is_ok_and(|delegate| delegate.is_short_of_room());
         disks.check_room(region, self.store_id(), disks.any() && is_short())
+    }
+
+    /// While it is isolated, the store neither votes nor acknowledges entries.
+    #[doc(hidden)]
+    pub fn set_isolated(&self, is_isolated: bool) {
+        self.shared.mailboxes.is_isolated.store(is_isolated, Ordering::Relaxed);
     }
 
     /// Whether this store's disk is nearly full.

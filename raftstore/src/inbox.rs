@@ -2,6 +2,7 @@
 //! message; raft repeats what matters.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use nokv_proto::raft_serverpb::RaftMessage;
 use nokv_transport::{Inbox, RegionId, SnapshotSink, StoreId};
@@ -26,6 +27,9 @@ impl StoreInbox {
 
 impl Inbox for StoreInbox {
     fn raft_message(&self, message: RaftMessage) {
+        if self.mailboxes.is_isolated.load(Ordering::Relaxed) {
+            return;
+        }
         if is_word(&message) {
             for mailbox in self.mailboxes.all() {
                 let _ = mailbox.offer(StoreMessage::Raft(message.clone()));
@@ -43,6 +47,9 @@ impl Inbox for StoreInbox {
     }
 
     fn snapshot(&self, message: RaftMessage) -> Result<Box<dyn SnapshotSink>, String> {
+        if self.mailboxes.is_isolated.load(Ordering::Relaxed) {
+            return Err("the store takes no part in replication".to_owned());
+        }
         self.snapshots.begin(message)
     }
 }

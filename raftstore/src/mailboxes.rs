@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use nokv_proto::raft_serverpb::RaftMessage;
 use nokv_transport::RegionId;
@@ -29,6 +30,8 @@ pub struct Mailboxes {
     early: Mutex<BTreeMap<RegionId, RaftMessage>>,
     /// The steps of a recovery, by loop.
     jobs: Mutex<BTreeMap<usize, Vec<Job>>>,
+    /// Messages of other stores are dropped.
+    pub(crate) is_isolated: AtomicBool,
 }
 
 /// Wakes a raft loop for a proposal that was left quietly.
@@ -45,7 +48,13 @@ impl Drop for WakeOnDrop<'_> {
 
 impl Mailboxes {
     pub(crate) fn new(delegates: Arc<ReadDelegates>, by_loop: Vec<Mailbox>) -> Self {
-        Self { delegates, by_loop, early: Mutex::default(), jobs: Mutex::default() }
+        Self {
+            delegates,
+            by_loop,
+            early: Mutex::default(),
+            jobs: Mutex::default(),
+            is_isolated: AtomicBool::new(false),
+        }
     }
 
     /// The mailbox of the loop that owns `region`, or would own it if it were here.

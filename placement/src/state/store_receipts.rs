@@ -45,13 +45,17 @@ impl State {
     /// Notes that `store` has lost what it wrote after the receipt `kept`.
     pub fn note_old_disk(&mut self, store: StoreId, kept: u64, batch: &mut WriteBatch) {
         let known = self.receipts_of(store);
-        if kept >= known.shown || known.held_at == Some(kept) {
+        if kept >= known.shown {
             return;
         }
-        self.put_receipts(store, StoreReceipts { was_old: true, held_at: Some(kept), ..known }, batch);
+        // It repeats the report while it is held: the other stores may have been given up meanwhile.
+        let is_news = known.held_at != Some(kept);
+        if is_news {
+            self.put_receipts(store, StoreReceipts { was_old: true, held_at: Some(kept), ..known }, batch);
+        }
         let is_held = |id: u64| self.receipts_of(StoreId(id)).held_at.is_some();
-        // Held stores still vote, so a replica that lacks commits can lead. A standby can be copied again, so there
-        // one is enough.
+        // A store votes until it is held, so a replica that lacks commits may lead. A standby can be copied again, so
+        // there one is enough.
         let is_standby = self.replication.role() == Role::Standby;
         let may_have_lost = |region: &RegionInfo| {
             let held = region.voters().filter(|peer| is_held(peer.store_id)).count();
@@ -59,7 +63,7 @@ impl State {
         };
         if self.stores.iter().all(|(id, record)| is_held(id.0) || record.state() == StoreState::Tombstone) {
             self.begin_after_rewind(batch);
-        } else if self.regions.iter().any(may_have_lost) {
+        } else if is_news && self.regions.iter().any(may_have_lost) {
             self.begin_history(Cause::Recovery, 0, batch);
             self.recover_replication(batch);
         }

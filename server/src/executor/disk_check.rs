@@ -17,8 +17,8 @@ use crate::failpoints::SERVE_BEFORE_RECEIPT;
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Why a store is held.
-pub(crate) const IS_HELD: &str = "this store was started from an older copy of its disk, and serves no requests; start \
-    it on its current disk or replace it, or start all stores from their copies and run `nokv recover rewound`";
+pub(crate) const IS_HELD: &str = "this store was started from an older copy of its disk, and serves no requests; \
+    replace it if other stores have their current disks, or else start all stores and run `nokv recover rewound`";
 
 /// What placement has said when it accepted the disk.
 #[derive(Clone, Copy, Debug, Default)]
@@ -62,7 +62,7 @@ impl DiskCheck {
         self.verdict.get().is_none() && self.is_old.load(Ordering::Acquire) && !failpoint::is_on(SERVE_BEFORE_RECEIPT)
     }
 
-    pub(super) fn admit(&self) -> Result<(), RegionError> {
+    pub(crate) fn admit(&self) -> Result<(), RegionError> {
         if self.is_held() {
             Err(RegionError::ServerIsBusy { reason: IS_HELD.to_owned(), backoff_ms: 100 })
         } else {
@@ -71,7 +71,7 @@ impl DiskCheck {
     }
 
     /// False if placement has not answered in time.
-    pub(super) async fn is_accepted(&self) -> Result<bool, RegionError> {
+    pub(crate) async fn is_accepted(&self) -> Result<bool, RegionError> {
         if self.verdict.get().is_some() || failpoint::is_on(SERVE_BEFORE_RECEIPT) {
             return Ok(true);
         }

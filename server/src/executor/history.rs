@@ -62,20 +62,19 @@ impl<E: Engine> Executor<E> {
     ) -> Result<Option<Timestamp>, RegionError> {
         let (Some(known), Some(client)) = (&self.lineage, self.client()) else { return Ok(None) };
         let sync = &self.max_ts_sync;
-        let unknown = || {
-            let reason = "placement is unavailable, and the transaction may precede a recovery".to_owned();
-            RegionError::ServerIsBusy { reason, backoff_ms: 100 }
-        };
+        // Every client retries this error; TiKV's Rust client gives up on a busy server.
+        let unknown = RegionError::TermMoved;
         // Before the lineage is read, since the check may begin a history.
         if !self.disk_check.is_accepted().await? {
-            return Err(unknown());
+            return Err(unknown);
         }
-        if sync.timestamp().await.is_none() {
-            if !self.has_led_since(region, start_ts) {
-                return Err(unknown());
-            }
-        } else if sync.history() != known.lock().current() {
-            let lineage = client.with_deadline(LINEAGE_WAIT_MAX).lineage().await.map_err(|_| unknown())?;
+        let is_unbroken = self.has_led_since(region, start_ts);
+        let now = if is_unbroken { sync.timestamp().await } else { sync.ask(1).await };
+        if now.is_none() && !is_unbroken {
+            return Err(unknown);
+        }
+        if now.is_some() && sync.history() != known.lock().current() {
+            let lineage = client.with_deadline(LINEAGE_WAIT_MAX).lineage().await.map_err(|_| unknown)?;
             *known.lock() = lineage;
         }
         let lineage = known.lock();

@@ -55,6 +55,7 @@ impl<E: Engine> Executor<E> {
         }
         // In a box, so that reads of the leader pay nothing for it.
         let found = Box::pin(async {
+            self.disk_check.is_accepted().await?;
             if let Some(view) = self.resolved_view(context, version) {
                 return Ok(Some(view));
             }
@@ -84,6 +85,7 @@ impl<E: Engine> Executor<E> {
     /// # Errors
     /// [`RegionError`]; the follower passes it on to its client.
     pub async fn read_index(&self, context: &RequestContext, version: Timestamp) -> Result<u64, ExecuteError> {
+        self.disk_check.is_accepted().await?;
         if version.is_zero() {
             return Ok(self.raftstore().read_index(context).await?);
         }

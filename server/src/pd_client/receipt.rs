@@ -62,6 +62,7 @@ impl<E: Engine> Receipt<E> {
             if self.check.note_old() {
                 warn!(self.log, "{IS_HELD}");
             }
+            self.raftstore.set_isolated(self.check.is_held());
             headers = self.show(leader, old, true).await?;
             if number_in(&headers, RECEIPT_HEADER) == Some(0) {
                 return Err(Status::failed_precondition(IS_HELD));
@@ -74,6 +75,7 @@ impl<E: Engine> Receipt<E> {
             info!(self.log, "the old disk is accepted, and a new history has begun");
         }
         self.check.conclude(DiskVerdict { closed });
+        self.raftstore.set_isolated(false);
         let next = number_in(&headers, RECEIPT_HEADER);
         let may_write =
             self.raftstore.cluster_version().get().enables(Feature::Histories) && !self.raftstore.is_disk_low();

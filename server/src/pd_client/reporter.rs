@@ -395,7 +395,7 @@ impl<E: Engine> Reporter<E> {
         if let Some(counted) = load.since_last(&regions, Instant::now(), unix_seconds()) {
             counted.add_to_stats(&mut stats);
         }
-        // So that its leaders are moved away.
+        // So that it is reported, and is given no work.
         if self.receipt.check.is_held() {
             stats.slow_score = SCORE_STALLED;
         }

@@ -104,7 +104,8 @@ async fn create(args: &CreateArgs) -> Result<Answer, Failure> {
         Ok(Some(Change::NewToken(new.clone())))
     };
     placement.edit_access(edit).await?;
-    let table = placement.access_table().await?;
+    let remedy = format!("revoke the token {name}, which cannot be shown, and create another");
+    let table = placement.access_table().await.map_err(|failure| failure.after_change(&remedy))?;
     // Until then they would refuse it. It is shown only now, so a failure must not take it away.
     let _ = placement.followed().await;
     let TokenText { expires, .. } = TokenText::of(token(&table, &name)?);

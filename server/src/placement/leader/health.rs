@@ -68,7 +68,10 @@ impl Trouble {
             }
             Trouble::Disconnected(ms) => (format!("is {}: no heartbeat for {} s", state.word(), ms / 1_000), START),
             Trouble::Stopping => ("is stopping: its node began a graceful shutdown".to_owned(), "restart it"),
-            Trouble::Stalled => ("is stalled: it cannot write its Raft log".to_owned(), "check its disk"),
+            Trouble::Stalled => (
+                "is stalled: it cannot write its Raft log, or runs on an old copy of its disk".to_owned(),
+                "check its disk and its log",
+            ),
             Trouble::Unreachable(from) => (
                 format!("is unreachable: it sends heartbeats, but does not answer {}", listed(from)),
                 "check the network and its advertised address",

@@ -76,13 +76,16 @@ impl Scheduler {
                 None => self.end(state, id, Outcome::Cancelled, "the region no longer exists", now_ms),
             }
         }
-        // The map also takes reports that are no heartbeats. A leader that it shows as moved must not count twice.
-        let has_arrived = |it: &&Operator| match it.current() {
-            Some(Step::Transfer(to)) => map.on_store(to).leaders.contains(&it.region),
-            _ => false,
+        // The map also takes reports that are no heartbeats. A move that it shows must not count a second time.
+        let advanced = |operator: &mut Operator| {
+            let (step, info) = (operator.current()?, map.get(operator.region)?);
+            (step.store().is_some() && step.is_done(operator, info)).then(|| {
+                operator.advance(info);
+                info
+            })
         };
-        for id in Vec::from_iter(self.operators.values().filter(has_arrived).map(|it| it.region)) {
-            self.recount(id, map.get(id));
+        for info in Vec::from_iter(self.operators.values_mut().filter_map(advanced)) {
+            self.recount(info.id(), Some(info));
         }
         // Whoever was to take a region in is free again when that region's operator has ended.
         let awaited = |it: &Operator| match it.current() {

@@ -11,7 +11,7 @@ use nokv_proto::history::{Cause, HISTORIES_MAX, Position};
 use nokv_proto::metapb::{Peer, Region, RegionEpoch, Store};
 use nokv_proto::nokvpb::replication_record::{self, Role};
 use nokv_proto::nokvpb::restore_job::Phase;
-use nokv_proto::nokvpb::{Fence, FencedStore, LostStore, ReplicationRecord, RestoreJob};
+use nokv_proto::nokvpb::{Fence, FencedStore, ReplicationRecord, RestoreJob};
 use nokv_proto::version::Version;
 use nokv_raftstore::StoreId;
 

@@ -118,6 +118,10 @@ impl<E: Engine> Executor<E> {
         &self,
         list: impl FnOnce() -> Result<Vec<IdleReplica>, MvccError> + Send + 'static,
     ) -> Result<Vec<IdleReplica>, ExecuteError> {
+        // An old copy of a disk may lack locks, and its regions may have other members by now.
+        if !self.disk_check.is_accepted().await? {
+            return Ok(Vec::new());
+        }
         let listed = blocking::run(list).await;
         self.checked(listed.map_err(|error| RegionError::ServerIsBusy { reason: error.to_string(), backoff_ms: 100 })?)
     }

@@ -9,7 +9,7 @@ use nokv_spaces::{Kind, Section, Slice, Space, Tally};
 use super::failpoints::{IGNORE_CHANGES, TRUST_COLLECTED_CHANGES};
 use super::{Remover, Sweep};
 use crate::read::scan::{Rows, behind, successor};
-use crate::{Error, Mutation, ScanRange};
+use crate::{Error, ErrorCode, Mutation, ScanRange};
 
 /// Changed keys in one response. The longest keys fit into a message.
 const CHANGES_MAX: u32 = 32;
@@ -82,6 +82,8 @@ impl<R: Remover> Sweep<'_, R> {
         }
         match self.client.without_standby_wait().write_together(writes).await {
             Err(Error::Aborted { .. }) => Ok(()),
+            // The old records stay true, and the deletions of this sweep are what frees space.
+            Err(error) if error.code() == ErrorCode::DiskFull => Ok(()),
             outcome => outcome.map(drop),
         }
     }

@@ -35,7 +35,10 @@ pub(crate) async fn sweep_databases(client: &Client) -> Result<u64> {
     let mut removed = Ok(0);
     for (space, swept) in sweep(client, &spaces, &pass).await? {
         if let Ok(swept) = &swept {
-            client.put(Sweeper::count_key(Database::of(space.account, space.id)), swept.counts.record()).await?;
+            let key = Sweeper::count_key(Database::of(space.account, space.id));
+            // A full disk rejects this, but not the deletion of the orphans.
+            let recorded = client.put(key, swept.counts.record()).await;
+            removed = removed.and_then(|before: u64| recorded.map(|_| before));
         }
         removed = removed.and_then(|before: u64| swept.map(|swept| before + swept.removed));
     }

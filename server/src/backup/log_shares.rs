@@ -90,6 +90,12 @@ impl Shares {
     pub(super) fn rebalance(&mut self, leaders: Leaders) {
         let remote = leaders.0.iter().filter(|(start, store)| self.leaders.store_at(start) != **store).count();
         let is_uneven = remote * 4 > leaders.0.len() || self.progress.iter().any(|it| it.has_moved);
+        while is_uneven && let Ok(update) = self.updates.try_recv() {
+            // An error that lasts is reported again.
+            if let Ok(update) = update {
+                self.accept(update);
+            }
+        }
         // New streams would find the versions before a range deletion gone.
         if is_uneven && self.break_ts().is_none() {
             *self = Self::start(self.common.clone(), std::mem::take(&mut self.draft), leaders);
@@ -130,11 +136,15 @@ impl Shares {
     async fn update(&mut self) -> Result<(), Trouble> {
         for _ in 0..self.updates.len().max(1) {
             let ended = || Trouble(Failure::FeedEnded, "the uploads have ended".to_owned());
-            let (number, progress, uploaded) = self.updates.recv().await.ok_or_else(ended)??;
-            self.progress.get_mut(number).into_iter().for_each(|it| *it = progress);
-            self.draft.add(uploaded);
+            let update = self.updates.recv().await.ok_or_else(ended)??;
+            self.accept(update);
         }
         Ok(())
+    }
+
+    fn accept(&mut self, (number, progress, uploaded): (usize, Progress, Draft)) {
+        self.progress.get_mut(number).into_iter().for_each(|it| *it = progress);
+        self.draft.add(uploaded);
     }
 }
 

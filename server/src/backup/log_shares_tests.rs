@@ -116,3 +116,15 @@ async fn every_segment_names_all_commits_of_its_interval() {
     }
     assert!(astray > 20, "{astray}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_break_that_was_reported_after_the_flush_postpones_a_new_division() {
+    let stores = Arc::new(Stores(storage(), Mutex::new(StdRng::seed_from_u64(0))));
+    let mut shares = Shares::new(stores, storage(), ExportLogRequest::default(), Leaders::default());
+    let (sender, updates) = mpsc::channel(1);
+    shares.updates = updates;
+    let progress = Progress { break_ts: Some(5), ..Progress::default() };
+    assert!(sender.try_send(Ok((0, progress, Draft::default()))).is_ok());
+    shares.rebalance(Leaders(BTreeMap::from([(Bytes::new(), 1)])));
+    assert_eq!(shares.break_ts(), Some(5));
+}

@@ -203,6 +203,8 @@ async fn secondaries_follow_the_primary_and_a_crash_forgets_no_read() {
         assert_eq!(go.prewrite(key, "a", locked.0, TTL_MS).await, None);
     }
     assert!(go.commit("x", locked).await.unwrap().retryable.contains("commit it first"));
+    // Without a later write of placement, the crash looks like a disk copied before these transactions began.
+    go.client.create_snapshot("later").await.map(drop).unwrap();
     drop(node);
 
     let node = Node::start(dir.path(), &FLAGS);

@@ -324,7 +324,7 @@ fn a_store_on_an_old_disk_is_no_part_of_a_quorum_until_it_is_accepted() {
     let copied = std::process::Command::new("cp").arg("-rT").arg(folders[2].path()).arg(folders[3].path()).status();
     assert!(copied.unwrap().success());
     let third = start(&at_three, folders[2].path(), &join);
-    let is_up = |status: Value| status["stores"].as_array().unwrap().iter().all(|it| it["state"] == "up");
+    let is_up = |status: Value| status["stores"].as_array().unwrap().iter().all(|it| it["condition"] == "up");
     until("it has registered, and will take a receipt", || status_of(&first).is_ok_and(is_up));
     third.stop();
     // Leaders that remember its log would notice the copy by themselves.

@@ -317,7 +317,8 @@ async fn assert_every_service_refuses(address: &str, cluster_id: u64) {
 fn a_store_on_an_old_disk_is_no_part_of_a_quorum_until_it_is_accepted() {
     let ([at_one, at_two, at_three], folders) = (reserved_addresses(), folders::<4>());
     let join = ["--join", at_one.as_str()];
-    let two = || (start(&at_one, folders[0].path(), &[]), start(&at_two, folders[1].path(), &join));
+    let as_two = ["--join", at_one.as_str(), "--store-id", "2"];
+    let two = || (start(&at_one, folders[0].path(), &[]), start(&at_two, folders[1].path(), &as_two));
     let ((first, second), third) = (two(), start(&at_three, folders[2].path(), &join));
     until_whole(&first);
     third.stop();
@@ -337,6 +338,42 @@ fn a_store_on_an_old_disk_is_no_part_of_a_quorum_until_it_is_accepted() {
     drop(second);
     until("placement has a leader", || status_of(&first));
     assert_ne!(first.run(&["put", "k", "2", "--timeout", "5"]).0, 0);
-    first.does(&["recover", "rewound", "--timeout", "60"]);
+    first.does(&["recover", "rewound", "--without", "2", "--timeout", "60"]);
     first.does(&["put", "j", "3", "--timeout", "60"]);
+}
+
+#[test]
+fn old_disks_are_not_accepted_beside_a_store_with_newer_commits() {
+    let (addresses, current, old) = (reserved_addresses::<3>(), folders::<3>(), folders::<3>());
+    let join = ["--join", addresses[0].as_str()];
+    let node =
+        |at: usize, disks: &[TempDir]| start(&addresses[at], disks[at].path(), if at == 0 { &[] } else { &join });
+    let [first, second, third] = [0, 1, 2].map(|at| node(at, &current));
+    until_whole(&first);
+    drop((second, third));
+    for at in [1, 2] {
+        let copied = std::process::Command::new("cp").arg("-rT").arg(current[at].path()).arg(old[at].path()).status();
+        assert!(copied.unwrap().success());
+    }
+    let others = [1, 2].map(|at| node(at, &current));
+    for _ in 0..10 {
+        first.does(&["put", "k", "new", "--timeout", "60"]);
+    }
+    until("all replicas have the commits", || first.run(&["region", "check", "--all"]).0 == 0);
+    first.stop();
+    drop(others);
+
+    let [second, _third] = [1, 2].map(|at| node(at, &old));
+    until("the old disks elect a leader", || second.run(&["scan"]).0 == 0);
+    let refuses = |why: &str| {
+        until(why, || {
+            let (code, _, errors) = second.run(&["recover", "rewound", "--timeout", "2"]);
+            assert_ne!(code, 0);
+            if code == 1 && errors.contains(why) { Ok(()) } else { Err(errors) }
+        });
+    };
+    refuses("may have newer commits: store 1");
+    let _first = node(0, &current);
+    refuses("commits on store 1 are missing on stores ");
+    assert!(!second.run(&["cluster", "status"]).1.contains("from old disks"));
 }

@@ -13,7 +13,7 @@ use tonic::Code;
 
 use super::Error;
 
-const PAUSE: Duration = Duration::from_millis(100);
+pub(super) const PAUSE: Duration = Duration::from_millis(100);
 const RECOVER_PLACEMENT: &str =
     "if placement has lost its majority, run `nokv recover status`, then `nokv recover placement`";
 

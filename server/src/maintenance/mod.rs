@@ -7,6 +7,7 @@
 //! | `survey.rs` | which stores answer; the check that each either answers or is named as lost |
 //! | `placement.rs` | whether a stopped node may become the only member of placement |
 //! | `plan.rs`, `apply.rs` | what has to be recovered; the order of the steps |
+//! | `rewound.rs` | whether old disks may be accepted |
 //! | `can_stop.rs`, `stop_verdict.rs` | the evidence and the decision of `can-stop` |
 
 mod apply;
@@ -15,6 +16,7 @@ mod coordinator;
 mod error;
 pub mod placement;
 mod plan;
+mod rewound;
 mod stop_verdict;
 mod survey;
 

@@ -155,7 +155,7 @@ impl Survey {
     }
 
     /// The store, and why it did not answer.
-    fn describe(&self, FencedStore { store_id, address, .. }: &FencedStore) -> String {
+    pub(super) fn describe(&self, FencedStore { store_id, address, .. }: &FencedStore) -> String {
         match self.unreachable.get(address) {
             Some(why) => format!("store {store_id} at {address} ({why})"),
             None => format!("store {store_id}"),

@@ -41,11 +41,15 @@ enum RecoverCommand {
     /// Declare that nodes were started from old copies of their disks
     ///
     /// Begins a new history, which invalidates all change feeds and named snapshots. No key is changed.
+    /// Refuses if a store does not respond, or has commits that a majority lacks.
     Rewound(RewoundArgs),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct RewoundArgs {
+    /// Ids of stores that need not be running, because their disks are lost or as old as the others
+    #[arg(long, value_name = "STORE", value_delimiter = ',')]
+    pub(super) without: Vec<u64>,
     #[command(flatten)]
     pub(super) consent: ConsentArgs,
     #[command(flatten)]

@@ -16,6 +16,7 @@ use crate::cli::find_args::unreached;
 pub(super) async fn run(args: &RewoundArgs) -> Result<Answer, Failure> {
     let (placement, json) = (args.cluster.placement()?, args.cluster.output.json);
     let send = async |request: ChangeRecoveryRequest| {
+        let placement = args.cluster.placement()?;
         let sent = placement.ask(|leader| {
             let request = request.clone();
             async move { RecoveryFenceClient::new(leader.channel()).change_recovery(request).await }
@@ -27,6 +28,7 @@ pub(super) async fn run(args: &RewoundArgs) -> Result<Answer, Failure> {
     let cluster_id = record.and_then(|it| it.fence).map_or(0, |it| it.cluster_id);
     let version = placement.link().cluster_version().await.map_err(|status| unreached(&status))?;
     version.require(Feature::Histories).map_err(|disabled| Failure::refused(disabled.to_string()))?;
+    args.cluster.coordinator()?.check_old_disks(&args.without).await?;
     let site = args.cluster.site()?;
     let effect = effect_on_replication(site.status().await?.record.unwrap_or_default().role());
     if args.consent.shows_preview() {
@@ -40,7 +42,7 @@ pub(super) async fn run(args: &RewoundArgs) -> Result<Answer, Failure> {
     let fence = Some(Fence { cluster_id, ..Fence::default() });
     let request = ChangeRecoveryRequest { step: Step::Begin.into(), fence, id_count: 0, rewound: true };
     send(request).await.map_err(|failure| failure.after_change("run the command again"))?;
-    let remedy = "the history has begun; if this cluster is a standby, run `nokv replication run`";
+    let remedy = "the history has begun; start all stores, and run the command again";
     site.mark_again().await.map_err(|error| Failure::from(error).after_change(remedy))?;
     let text = "a new history has begun; change feeds and named snapshots are invalidated".to_owned();
     let text = text + &effect.map(|effect| format!("\n{effect}")).unwrap_or_default();

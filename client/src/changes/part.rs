@@ -8,8 +8,9 @@ use nokv_percolator::{Key, Timestamp};
 use nokv_proto::errorpb;
 use nokv_proto::nokvpb::{SubscribeRequest, SubscribeResponse};
 use nokv_proto::version::Feature;
+use tokio::time::Instant;
 
-use super::streams::{Streams, Subscription};
+use super::streams::{SILENCE_MAX, Streams, Subscription};
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::read::scan::ScanRange;
@@ -17,8 +18,8 @@ use crate::routing::budget::Budget;
 use crate::routing::router::{Route, Verdict};
 use crate::rpc::RpcError;
 
-/// Regions that are looked up with one request, and parts that are cut off in one step.
-const REGIONS_AT_ONCE: u16 = 1_024;
+/// Parts that are cut off in one step.
+const PARTS_AT_ONCE: usize = 1_024;
 
 pub(super) struct Part {
     client: Client,
@@ -74,6 +75,7 @@ impl Part {
                     (route, stream)
                 }
             };
+            let waiting_since = Instant::now();
             let failure = match stream.next().await {
                 Ok(SubscribeResponse { region_error: Some(error), .. }) => Failure::Region(error),
                 Ok(response) => {
@@ -86,6 +88,8 @@ impl Part {
                 Err(error) => Failure::Rpc(error),
             };
             drop(stream);
+            // A silent store is given up sooner, so the time was spent by the consumer or by other subscriptions.
+            budget.take_if(|_| waiting_since.elapsed() > SILENCE_MAX + SILENCE_MAX / 4);
             recover(&client, &route, failure, budget.get_or_insert_with(new_budget)).await?;
         }
     }
@@ -94,12 +98,9 @@ impl Part {
     async fn divide(mut self, budget: &mut Budget) -> Vec<Part> {
         let (client, mut parts) = (self.client.clone(), Vec::new());
         let (router, mut first) = (&client.inner.router, Key::encode(&self.range.start).into_encoded());
-        if router.known_region(&first).is_none() {
-            let end =
-                if self.range.end.is_empty() { Bytes::new() } else { Key::encode(&self.range.end).into_encoded() };
-            router.prefetch(&first, &end, REGIONS_AT_ONCE).await;
-        }
-        while parts.len() < usize::from(REGIONS_AT_ONCE) && router.known_region(&first).is_some() {
+        let end = if self.range.end.is_empty() { Bytes::new() } else { Key::encode(&self.range.end).into_encoded() };
+        router.prefetch(&first, &end).await;
+        while parts.len() < PARTS_AT_ONCE && router.known_region(&first).is_some() {
             // It also learns the addresses of stores, for which the parts would otherwise all ask at once.
             let Ok(route) = router.locate(&first, budget).await else { break };
             let Some(rest) = self.split_at(&route.region.end_key) else { break };

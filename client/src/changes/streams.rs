@@ -23,7 +23,7 @@ use crate::rpc::feed_stream::failure;
 use crate::rpc::{FeedStream, FollowStream, Rpc, RpcError};
 
 /// A stream that is silent for so long is given up. Stores send a response every second.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// Subscriptions that a store serves on one stream.
 const SUBSCRIPTIONS_MAX: usize = 16_384;
 /// Memory of the responses that wait for the consumer, from all stores together.

@@ -24,6 +24,9 @@ use crate::options::ReadFrom;
 use crate::placement::link::PlacementLink;
 use crate::rpc::RpcError;
 
+/// Regions that are looked up with one request.
+const PREFETCHED_REGIONS: i32 = 1_024;
+
 /// Destination of one request.
 #[derive(Clone, Debug)]
 pub(crate) struct Route {
@@ -150,14 +153,14 @@ impl Router {
         self.regions.lock().find(key).map(|cached| cached.region.id)
     }
 
-    /// Caches up to `limit` regions of a range of encoded keys with one request. If that fails, or there is no
-    /// placement, [`Router::locate`] finds them one by one.
-    pub(crate) async fn prefetch(&self, start: &Bytes, end: &Bytes, limit: u16) {
-        let Some(placement) = &self.placement else { return };
+    /// Caches the first regions of a range of encoded keys with one request, unless the very first is known. If that
+    /// fails, or there is no placement, [`Router::locate`] finds them one by one.
+    pub(crate) async fn prefetch(&self, start: &Bytes, end: &Bytes) {
+        let Some(placement) = self.placement.as_ref().filter(|_| self.known_region(start).is_none()) else { return };
         let number = self.forget_if_recovered(self.recovery_number.load(Ordering::Acquire));
         let asked = placement.ask(|leader| {
             let (header, start_key, end_key) = (Some(leader.header()), start.clone(), end.clone());
-            let request = ScanRegionsRequest { header, start_key, end_key, limit: limit.into() };
+            let request = ScanRegionsRequest { header, start_key, end_key, limit: PREFETCHED_REGIONS };
             async move { leader.client().scan_regions(request).await }
         });
         let Ok(response) = asked.await else { return };
@@ -174,7 +177,7 @@ impl Router {
         let Some(region) = self.regions.lock().find(key).map(|cached| cached.region.clone()) else { return };
         self.regions.lock().forget(&region);
         for peer in &region.peers {
-            self.addresses.lock().remove(&peer.store_id);
+            self.forget_address(peer.store_id);
         }
     }
 
@@ -242,7 +245,7 @@ impl Router {
         if !matches!(error, RpcError::Other(_)) {
             self.health.lock().failed(route.peer.store_id);
             // The store may have moved.
-            self.addresses.lock().remove(&route.peer.store_id);
+            self.forget_address(route.peer.store_id);
         }
         self.regions.lock().failed(&route.region, &route.peer, PeerFailure::Unreachable);
         Verdict::Again { wait: Wait::Network, at_least: Duration::ZERO, may_have_run }
@@ -282,7 +285,7 @@ impl Router {
             again(Wait::Moved, false)
         } else if error.store_not_match.is_some() {
             peer_failed(PeerFailure::Unknown);
-            self.addresses.lock().remove(&route.peer.store_id);
+            self.forget_address(route.peer.store_id);
             again(Wait::Network, false)
         } else if error.region_not_found.is_some() || error.region_not_initialized.is_some() {
             peer_failed(PeerFailure::Unknown);

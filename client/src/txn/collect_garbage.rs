@@ -14,13 +14,12 @@ use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use nokv_percolator::{Key, Timestamp};
 use nokv_proto::kvrpcpb::{GcRequest, LockInfo, ScanLockRequest, StoreGcStep};
 
-use super::idle_regions::Span;
 use super::key_error;
 use super::known_outcomes::TxnOutcome;
 use super::resolve::LockGroup;
 use crate::client::Client;
 use crate::error::{Error, InvalidInput, Result};
-use crate::read::scan::{behind, successor};
+use crate::read::scan::{ScanRange, behind, successor};
 use crate::routing::budget::Budget;
 
 /// Locks per request.
@@ -67,7 +66,7 @@ impl Client {
         }
         self.end_older(safe_point, &[Bytes::new()], &mut report).await?;
         let (mut regions, left) = self.step_on_stores(StoreGcStep::Raise, safe_point).await?;
-        let sent = stream::iter(left).map(|span| self.send_safe_point(span, safe_point));
+        let sent = stream::iter(left).map(|range| self.send_safe_point(range, safe_point));
         let sent: Vec<Vec<u64>> = sent.buffer_unordered(REQUESTS_MAX).try_collect().await?;
         regions.extend(sent.into_iter().flatten());
         report.regions = regions.len() as u64;
@@ -85,10 +84,10 @@ impl Client {
     /// searched in parallel, but resolved in turn, since those of many regions may share a primary.
     async fn end_older(&self, safe_point: Timestamp, prefixes: &[Bytes], report: &mut GarbageReport) -> Result<()> {
         let (_, left) = self.step_on_stores(StoreGcStep::CheckLocks, safe_point).await?;
-        let searched = stream::iter(left).map(|span| self.skip_unlocked(span, safe_point));
-        let locked: Vec<Option<Span>> = searched.buffered(REQUESTS_MAX).try_collect().await?;
-        for span in locked.into_iter().flatten() {
-            let mut next = Some(span.start.clone());
+        let searched = stream::iter(left).map(|range| self.skip_unlocked(range, safe_point));
+        let locked: Vec<Option<ScanRange>> = searched.buffered(REQUESTS_MAX).try_collect().await?;
+        for range in locked.into_iter().flatten() {
+            let mut next = Some(range.start.clone());
             while let Some(from) = next {
                 let mut budget = self.budget("garbage collection: resolve locks");
                 let (mut locks, rest) = self.older_locks(from, safe_point, LOCKS_PAGE, &mut budget).await?;
@@ -96,22 +95,22 @@ impl Client {
                     prefixes.iter().any(|it| lock.primary_lock.starts_with(it) || lock.key.starts_with(it))
                 });
                 self.end_owners(locks, &mut budget, report).await?;
-                next = rest.filter(|key| span.reaches(key));
+                next = rest.filter(|key| !range.ends_at(key));
             }
         }
         Ok(())
     }
 
-    /// The rest of `span` from its first region with a lock of an older transaction, if it has one.
-    async fn skip_unlocked(&self, mut span: Span, safe_point: Timestamp) -> Result<Option<Span>> {
+    /// The rest of `range` from its first region with a lock of an older transaction, if it has one.
+    async fn skip_unlocked(&self, mut range: ScanRange, safe_point: Timestamp) -> Result<Option<ScanRange>> {
         loop {
             let mut budget = self.budget("garbage collection: resolve locks");
-            let (locks, rest) = self.older_locks(span.start.clone(), safe_point, 1, &mut budget).await?;
+            let (locks, rest) = self.older_locks(range.start.clone(), safe_point, 1, &mut budget).await?;
             if !locks.is_empty() {
-                return Ok(Some(span));
+                return Ok(Some(range));
             }
-            let Some(rest) = rest.filter(|key| span.reaches(key)) else { return Ok(None) };
-            span.start = rest;
+            let Some(rest) = rest.filter(|key| !range.ends_at(key)) else { return Ok(None) };
+            range.start = rest;
         }
     }
 
@@ -156,10 +155,10 @@ impl Client {
         Ok(())
     }
 
-    /// Sends it to the regions of `span`, and returns their ids.
-    async fn send_safe_point(&self, span: Span, safe_point: Timestamp) -> Result<Vec<u64>> {
+    /// Sends it to the regions of `range`, and returns their ids.
+    async fn send_safe_point(&self, range: ScanRange, safe_point: Timestamp) -> Result<Vec<u64>> {
         let request = GcRequest { safe_point: safe_point.0, ..GcRequest::default() };
-        let (mut next, mut regions) = (Some(span.start.clone()), Vec::new());
+        let (mut next, mut regions) = (Some(range.start.clone()), Vec::new());
         while let Some(from) = next {
             let mut budget = self.budget("garbage collection: set the safe point");
             let (route, answer) = self.call(&encoded(&from), &request, &mut budget).await?;
@@ -167,7 +166,7 @@ impl Client {
                 return Err(Error::Refused { address: route.address.to_string(), reason: key_error::words(&error) });
             }
             regions.push(route.region.id);
-            next = behind(&route.region).filter(|key| span.reaches(key));
+            next = behind(&route.region).filter(|key| !range.ends_at(key));
         }
         Ok(regions)
     }

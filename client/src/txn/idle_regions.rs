@@ -14,21 +14,7 @@ use nokv_proto::metapb::{Peer, Region};
 use super::collect_garbage::{REQUESTS_MAX, encoded};
 use crate::client::Client;
 use crate::error::Result;
-use crate::read::scan::{behind, first_key_from};
-
-/// User keys from `start` up to `end`, or to the last one.
-#[derive(Clone, Debug)]
-pub(super) struct Span {
-    pub(super) start: Bytes,
-    end: Option<Bytes>,
-}
-
-impl Span {
-    /// Whether the span goes on at `key`.
-    pub(super) fn reaches(&self, key: &Bytes) -> bool {
-        self.end.as_ref().is_none_or(|end| key < end)
-    }
-}
+use crate::read::scan::{ScanRange, behind, first_key_from};
 
 /// What the stores have listed.
 #[derive(Default)]
@@ -76,12 +62,12 @@ impl Tally {
 }
 
 impl Client {
-    /// Has every store take `step`. Returns the regions for which it is done, and spans of the other keys.
+    /// Has every store take `step`. Returns the regions for which it is done, and ranges of the other keys.
     pub(super) async fn step_on_stores(
         &self,
         step: StoreGcStep,
         safe_point: Timestamp,
-    ) -> Result<(BTreeSet<u64>, Vec<Span>)> {
+    ) -> Result<(BTreeSet<u64>, Vec<ScanRange>)> {
         let (mut tally, mut done, mut left) = (Tally::default(), BTreeSet::new(), Vec::new());
         let mut next = Some(Bytes::new());
         while let Some(start) = next.clone() {
@@ -92,12 +78,14 @@ impl Client {
                 continue;
             }
             let mut budget = self.budget("garbage collection: find regions");
-            let route = self.inner.router.locate(&encoded(&start), &mut budget).await?;
+            let (router, first) = (&self.inner.router, encoded(&start));
+            router.prefetch(&first, &Bytes::new()).await;
+            let route = router.locate(&first, &mut budget).await?;
             let (cluster_id, mut stores) = (route.cluster_id, tally.new_stores(&route.region));
             if stores.is_empty() {
                 // The cached region may have been split since.
                 next = behind(&route.region).into_iter().chain(tally.next_start(&start)).min();
-                left.push(Span { start, end: next.clone() });
+                left.push(ScanRange { start, end: next.clone().unwrap_or_default() });
             }
             while !stores.is_empty() {
                 let ask = |store| async move { (store, self.step_on_store(cluster_id, store, step, safe_point).await) };

@@ -1,10 +1,16 @@
 //! A named snapshot is readable as long as it stands, whoever wants the safe point to rise, and on whatever way.
 //! (That placement's own timer heeds them is shown in `whole_cluster_process.rs`.)
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use nokv_client::blocking::Client;
-use nokv_client::{Error, ErrorCode, Options, Refusal, Timestamp};
+use nokv_client::{
+    DirectoryError, Error, ErrorCode, GrpcRpc, Located, Options, PlacementDirectory, PlacementLink, PlacementOracle,
+    Refusal, RegionDirectory, Timestamp,
+};
 use nokv_proto::kvrpcpb::{Context, GcRequest};
 use nokv_proto::pdpb::{
     GetRegionRequest, UpdateGcSafePointRequest, UpdateGcSafePointResponse, UpdateServiceGcSafePointRequest,
@@ -14,7 +20,7 @@ use nokv_proto::tikvpb::tikv_client::TikvClient;
 use tempfile::TempDir;
 use tonic::Code;
 
-use crate::harness::Node;
+use crate::harness::{Node, until_async};
 
 /// A cluster of one node in which `apple` was 1 when the snapshot `before` was taken, and is 2 since. Its safe point
 /// does not rise by itself.
@@ -189,4 +195,44 @@ fn the_last_keys_come_first_from_real_stores_too() {
     let mut transaction = client.begin().unwrap();
     transaction.insert("f", "f").unwrap();
     assert_eq!(transaction.scan_reverse(.., 2).unwrap(), [("f".into(), "f".into()), ("e".into(), "e".into())]);
+}
+
+/// Counts the regions that are looked up one by one.
+struct Counted(PlacementDirectory, AtomicUsize);
+
+impl RegionDirectory for Counted {
+    fn region<'a>(&'a self, key: &'a [u8]) -> BoxFuture<'a, Result<Option<Located>, DirectoryError>> {
+        self.1.fetch_add(1, Ordering::Relaxed);
+        self.0.region(key)
+    }
+
+    fn address(&self, store_id: u64) -> BoxFuture<'_, Result<Option<String>, DirectoryError>> {
+        self.0.address(store_id)
+    }
+
+    fn raise_safe_point(&self, target: Timestamp) -> BoxFuture<'_, Result<Option<Timestamp>, DirectoryError>> {
+        self.0.raise_safe_point(target)
+    }
+
+    fn placement(&self) -> Option<PlacementLink> {
+        self.0.placement()
+    }
+}
+
+#[tokio::test]
+async fn a_safe_point_looks_up_regions_together() {
+    let folder = TempDir::new().unwrap();
+    let node = Node::start(folder.path(), &["--gc-life", "0"]);
+    node.does(&["put", "apple", "1"]);
+    node.does(&["region", "split", "1", "b", "c", "d", "--timeout", "60"]);
+    // Placement may not know the split yet.
+    until_async("no region is looked up alone", async || {
+        let (link, rpc) = (PlacementLink::new([node.address.clone()]), Arc::new(GrpcRpc::default()));
+        let directory = Arc::new(Counted(PlacementDirectory::new(link.clone(), rpc.clone()), AtomicUsize::new(0)));
+        let client =
+            nokv_client::Client::new(rpc, Arc::new(PlacementOracle::new(link)), directory.clone(), Options::default());
+        assert_eq!(client.collect_garbage(client.timestamp().await.unwrap()).await.unwrap().regions, 4);
+        directory.1.load(Ordering::Relaxed) == 0
+    })
+    .await;
 }

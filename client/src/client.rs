@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_percolator::{Key, Timestamp};
+use nokv_proto::kvrpcpb::DiskFullOpt;
 use nokv_transport::tls::Token;
 use tokio::sync::Semaphore;
 
@@ -53,6 +54,8 @@ pub struct Client {
     pub(crate) awaits_standby: bool,
     /// True if its requests leave the wait for the standby to the stores.
     pub(crate) lets_stores_wait: bool,
+    /// Whether its writes may use the disk reserve.
+    pub(crate) on_full_disk: DiskFullOpt,
     pub(crate) read_limit: Option<&'static dyn ReadLimit>,
     pub(crate) pin: Option<HistoryPin>,
 }
@@ -117,6 +120,7 @@ impl Client {
             isolation: Isolation::default(),
             awaits_standby: true,
             lets_stores_wait: inner.confirmations.is_none(),
+            on_full_disk: DiskFullOpt::NotAllowedOnFull,
             read_limit: None,
             pin: None,
             inner: Arc::new(inner),
@@ -131,6 +135,13 @@ impl Client {
     /// Returns a clone with a different deadline for its operations and transactions.
     pub fn with_deadline(&self, deadline: Duration) -> Self {
         Client { deadline: Some(deadline.min(DURATION_MAX)), ..self.clone() }
+    }
+
+    /// Returns a clone whose writes may use the disk reserve. For small records without which no space is freed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_disk_reserve(&self) -> Self {
+        Client { on_full_disk: DiskFullOpt::AllowedOnAlmostFull, ..self.clone() }
     }
 
     /// The isolation level of its transactions. Default [`Isolation::Snapshot`].

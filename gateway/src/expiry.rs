@@ -11,6 +11,7 @@
 //! The lease only avoids duplicate work. Entries are deleted in transactions that conflict with a write that renews
 //! them, so two runners at once are safe, and so is a pass that is cancelled. The record is the one that Redis gateways
 //! of release 0.2 take; HTTP gateways of that release ignore it and sweep buckets as well.
+//! The record is written on a full disk too, because its holder frees space.
 //! Earlier releases know no jobs, so the job in placement only shows the holder and its errors.
 
 use std::collections::BTreeMap;
@@ -267,7 +268,7 @@ impl Runner {
     }
 
     async fn acquire(&self) -> Result<Lease> {
-        let mut transaction = self.gateway.client().begin().await?;
+        let mut transaction = self.gateway.client().with_disk_reserve().begin().await?;
         if self.gateway.client().is_standby() {
             return Ok(Lease::NotNeeded);
         }
@@ -288,7 +289,7 @@ impl Runner {
 
     /// Lets another runner take over without waiting for the lease to expire.
     async fn release(&self) -> nokv_client::Result<()> {
-        let mut transaction = self.gateway.client().begin().await?;
+        let mut transaction = self.gateway.client().with_disk_reserve().begin().await?;
         let lease = transaction.get(Sweeper::lease_key()).await?.as_ref().and_then(Sweeper::decode);
         if lease.is_some_and(|lease| lease.holder == self.holder) {
             transaction.put(Sweeper::lease_key(), Sweeper { holder: self.holder, until_ms: 0 }.record())?;

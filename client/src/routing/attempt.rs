@@ -49,8 +49,8 @@ impl Client {
         let nokv_history = if C::NAMES_HISTORY { self.pinned_history(budget).await? } else { 0 };
         let full_timeout = inner.options.timeout_for(call.bytes());
         let timeout = budget.request_timeout(full_timeout);
-        let call =
-            call.with_context(Context { nokv_awaits_standby: !self.lets_stores_wait, nokv_history, ..route.context() });
+        let (nokv_awaits_standby, disk_full_opt) = (!self.lets_stores_wait, self.on_full_disk.into());
+        let call = call.with_context(Context { nokv_awaits_standby, disk_full_opt, nokv_history, ..route.context() });
         let verdict = match self.response(route, call.send(inner.rpc.as_ref(), &route.address), timeout).await {
             Err(NoResponse::Replaced(leader)) => {
                 budget.note(format!(
@@ -215,7 +215,13 @@ impl Client {
     /// # Errors
     /// As [`Client::draw`].
     pub(crate) async fn draw_some(&self, count: u32, budget: &mut Budget) -> Result<Timestamp> {
-        self.draw_from(self.inner.newest_commit.get(), count, budget).await
+        let newest = &self.inner.newest_commit;
+        let (bound, first) = (newest.get(), self.ask_oracle(count, budget).await?);
+        if first >= bound {
+            return Ok(first);
+        }
+        newest.forget_if_lost(self.inner.oracle.history(), first);
+        self.draw_from(bound.min(newest.get()), count, budget).await
     }
 
     /// The same, not below `bound`, which a store chose: if the oracle's clock has not come so far, it is waited for.

@@ -1,16 +1,19 @@
 //! Expired entries leave the disk whichever protocols are served, under one lease that gateways of release 0.2 share.
 //! A cluster without spaces gets no record of it.
 
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_client::blocking::Client;
-use nokv_client::{Options, ScanRange};
+use nokv_client::expiry::{EntriesOnly, sweep};
+use nokv_client::{ErrorCode, Options, ScanRange};
 use nokv_proto::gateway::accounts_client::AccountsClient;
 use nokv_proto::gateway::kv_client::KvClient;
 use nokv_proto::gateway::{CreateAccountRequest, CreateBucketRequest, PutKeyRequest};
 use nokv_proto::nokvpb::{Job, job};
-use nokv_spaces::{AccountId, Directory, Kind};
+use nokv_spaces::{AccountId, Database, Directory, Kind, Space, Value};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -20,7 +23,11 @@ use crate::harness::{Gateway, Node, request, until};
 const LEASE: &[u8] = b"\xffNK\0\0\0\0\0\xfe";
 
 fn start(dir: &TempDir, interval: &str) -> (Node, Client) {
-    let node = Node::start(dir.path(), &["--status-addr", "off", "--expiry-interval", interval]);
+    start_with(dir, interval, &[])
+}
+
+fn start_with(dir: &TempDir, interval: &str, flags: &[&str]) -> (Node, Client) {
+    let node = Node::start(dir.path(), &[&["--status-addr", "off", "--expiry-interval", interval], flags].concat());
     let options = Options { deadline: Duration::from_secs(60), ..Options::default() };
     let client = Client::connect_to_cluster([node.address.clone()], options).unwrap();
     (node, client)
@@ -92,6 +99,36 @@ fn the_lease_of_another_holder_is_respected_until_it_expires() {
     wait_for_entries(&client, 0);
     let (holder, end_ms) = lease(&client);
     assert!(holder != 7 && end_ms >= until_ms + 60_000, "holder {holder} until {end_ms}, after {until_ms}");
+}
+
+#[test]
+fn a_full_disk_stops_neither_a_new_runner_nor_its_deletions() {
+    let dir = TempDir::new().unwrap();
+    let (node, client) = start_with(&dir, "3600", &["--redis", "127.0.0.1:0"]);
+    let mut redis = TcpStream::connect(node.serves("redis")).unwrap();
+    redis.write_all(b"SET lasting 1\r\n").unwrap();
+    redis.read_exact(&mut [0; 5]).unwrap();
+    let spaces = rows(&client).into_iter().filter_map(|(key, _)| Space::containing(&key));
+    let database = Database::new(spaces.into_iter().find(|space| space.kind == Kind::Database).unwrap().id);
+    let mut transaction = client.begin().unwrap();
+    // The full disk rejects the summary of these, and the count of the database.
+    for number in 0..200_u8 {
+        transaction.put(database.entry(&[number]), Value::bytes("1".into(), None).encode()).unwrap();
+    }
+    transaction.put(database.entry(b"expired"), Value::bytes("1".into(), Some(1)).encode()).unwrap();
+    transaction.put([&database.elements(b"gone", 1)[..], b"orphan-entry"].concat(), "1").unwrap();
+    transaction.commit().unwrap();
+    drop((client, redis));
+    node.stop();
+
+    let (node, client) = start_with(&dir, "1", &["--disk-reserve-mib", "4000000000"]);
+    assert_eq!(client.put("plain", "1").unwrap_err().code(), ErrorCode::DiskFull);
+    let (spaces, sweeper) = ([database.space()], node.client());
+    let swept = tokio::runtime::Runtime::new().unwrap().block_on(sweep(&sweeper, &spaces, &EntriesOnly)).unwrap();
+    assert!(swept.values().all(Result::is_ok), "{swept:?}");
+    // Only the runner deletes orphans.
+    wait_for_entries(&client, 0);
+    assert_eq!(client.get(database.entry(b"expired")).unwrap(), None);
 }
 
 #[test]

@@ -95,15 +95,20 @@ impl Pass<'_> {
         batch.sort_unstable();
         // Gateways of release 0.2 rely on the timeout alone.
         sleep(ORPHAN_GRACE.max(self.client.deadline())).await;
-        for keys in batch.chunks(ORPHANS_AT_ONCE) {
-            if let Some(key) = keys.first() {
-                yield_to_pause(self.client, AccountId::of_key(key)).await?;
-            }
+        for (account, keys) in transactions(&batch) {
+            yield_to_pause(self.client, account).await?;
             self.client.write_together(keys.iter().map(Mutation::delete).collect()).await?;
         }
         self.orphans.lock().removed += batch.len() as u64;
         Ok(())
     }
+}
+
+/// Divides sorted keys so that each transaction has one account, for whose pause it waits.
+fn transactions(keys: &[Bytes]) -> Vec<(AccountId, &[Bytes])> {
+    let accounts = keys.chunk_by(|one, other| AccountId::of_key(one) == AccountId::of_key(other));
+    let chunks = accounts.flat_map(|keys| keys.chunks(ORPHANS_AT_ONCE));
+    chunks.filter_map(|keys| Some((AccountId::of_key(keys.first()?), keys))).collect()
 }
 
 impl Shared {
@@ -131,5 +136,21 @@ impl Shared {
         let counts = databases.into_iter().filter_map(|(number, database)| Some((number, of(database)?)));
         *self.counts.lock() = counts.collect();
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nokv_spaces::SpaceId;
+
+    use super::*;
+
+    #[test]
+    fn orphans_of_two_accounts_are_not_deleted_together() {
+        let (none, one, two) = (AccountId::NONE, AccountId(1), AccountId(2));
+        let of = |(account, count)| vec![Database::of(account, SpaceId(1)).elements(b"list", 1); count];
+        let keys = [(none, 1), (one, ORPHANS_AT_ONCE + 2), (two, 3)].map(of).concat();
+        let sizes = Vec::from_iter(transactions(&keys).into_iter().map(|(account, keys)| (account, keys.len())));
+        assert_eq!(sizes, [(none, 1), (one, ORPHANS_AT_ONCE), (one, 2), (two, 3)]);
     }
 }

@@ -142,10 +142,43 @@ impl std::fmt::Debug for Forwarder {
 #[cfg(test)]
 mod tests {
     use nokv_backup::Record;
+    use nokv_client::{GrpcRpc, Located, Options, PlacementOracle, StaticDirectory, Topology};
     use nokv_percolator::Key;
+    use nokv_proto::metapb::{Peer, Region};
 
     use super::*;
     use crate::restore::steps::place;
+
+    #[tokio::test]
+    async fn each_leader_gets_its_records_of_a_range_that_spans_regions() {
+        let bound = |key: u8| if key.is_multiple_of(9) { Bytes::new() } else { Key::encode(&[key]).into_encoded() };
+        let located = |(start, store_id): (u8, u64)| {
+            let (id, start_key, end_key) = (u64::from(start) + 1, bound(start), bound(start + 3));
+            let peers = vec![Peer { id, store_id, ..Peer::default() }];
+            Located { region: Region { id, start_key, end_key, peers, ..Region::default() }, leader: None }
+        };
+        let stores = [1, 2].map(|store| (store, format!("127.0.0.1:{store}")));
+        let topology = Topology::new(stores, [(0, 1), (3, 2), (6, 1)].map(located)).unwrap();
+        let link = PlacementLink::new([]);
+        let (oracle, directory) =
+            (Arc::new(PlacementOracle::new(link.clone())), Arc::new(StaticDirectory::new(topology)));
+        let client = Client::new(Arc::new(GrpcRpc::default()), oracle, directory, Options::default());
+        let records =
+            Vec::from_iter((0..9_u8).filter_map(|key| place(&whole_cluster(), Record::put(vec![key], "v", 1, 2))));
+        let (forwarder, ranges) = (Forwarder::new(client, link), [RestoreRange { start: bound(1), end: bound(8) }]);
+        let parcels = forwarder.pack(&ranges, &records).await.unwrap();
+        let of = |parcel: &Parcel| DataFile::records(Bytes::copy_from_slice(parcel.file.payload())).unwrap();
+        let keys = parcels.values().map(|own| Vec::from_iter(own.iter().flat_map(of).flat_map(|it| it.key)));
+        assert_eq!(Vec::from_iter(keys), [vec![1, 2, 6, 7], vec![3, 4, 5]], "records of each store");
+    }
+
+    #[cfg(feature = "failpoints")]
+    #[test]
+    #[should_panic(expected = "records of each store")]
+    fn forwarding_only_the_first_part_is_found() {
+        failpoint::set(Some(FORWARD_FIRST_PART));
+        each_leader_gets_its_records_of_a_range_that_spans_regions();
+    }
 
     #[test]
     fn each_record_is_in_one_parcel_which_has_all_records_of_its_ranges() {

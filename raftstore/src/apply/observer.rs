@@ -97,6 +97,12 @@ impl<E: Engine> Raftstore<E> {
         registry.withheld_bytes.store(STORE_BYTES_MAX.saturating_sub(bytes_max), Ordering::Relaxed);
     }
 
+    /// The bytes that may be queued for all observers together.
+    #[doc(hidden)]
+    pub fn observer_bytes_max(&self) -> usize {
+        self.delegates().observers().0.bytes_max()
+    }
+
     /// The number of observers, and the bytes queued for them.
     pub fn observer_load(&self) -> (usize, usize) {
         let registry = &self.delegates().observers().0;
@@ -145,9 +151,13 @@ impl Observers {
 }
 
 impl Registry {
+    fn bytes_max(&self) -> usize {
+        STORE_BYTES_MAX - self.withheld_bytes.load(Ordering::Relaxed)
+    }
+
     /// Above the limit, closes the queues with the oldest batches. It frees a quarter, so that it is seldom needed.
     fn make_room(&self) {
-        let bytes_max = STORE_BYTES_MAX - self.withheld_bytes.load(Ordering::Relaxed);
+        let bytes_max = self.bytes_max();
         let exceeds = |bytes: usize| self.queued_bytes.load(Ordering::Relaxed) > bytes;
         if !exceeds(bytes_max) {
             return;
@@ -301,8 +311,16 @@ mod tests {
             assert!(observers.0.queued_bytes.load(Ordering::Relaxed) < LIMIT + 4 * OVERHEAD_BYTES);
             reading.iter().for_each(|observer| assert_eq!(keys(observer), "a"));
         }
-        assert_eq!(stalled.first().unwrap().take().err(), Some(Lagged));
+        assert_eq!(stalled.first().unwrap().take().err(), Some(Lagged), "batches are missing");
         assert_eq!(keys(stalled.last().unwrap()), "b");
+    }
+
+    #[cfg(feature = "failpoints")]
+    #[test]
+    #[should_panic(expected = "batches are missing")]
+    fn a_silent_eviction_is_found() {
+        failpoint::set(Some(EVICT_OBSERVERS_SILENTLY));
+        many_short_queues_stay_within_the_limit_of_the_store_and_close_none_that_keeps_up();
     }
 
     #[test]

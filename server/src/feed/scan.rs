@@ -9,14 +9,18 @@ use nokv_raftstore::marks::{Span, Stage};
 use tonic::Status;
 
 use super::End;
-use super::lock_table::LockTable;
+use super::lock_table::{LockMemory, LockTable};
 use super::outbox::Outbox;
 
 /// Records that are read before other tasks of the thread get a turn.
 const STEP_RECORDS: usize = 1_024;
 
-pub(super) async fn load_locks(view: &impl ReadView, range: KeyRange<'_>) -> Result<LockTable, End> {
-    let (mut locks, mut records) = (LockTable::default(), 0);
+pub(super) async fn load_locks(
+    view: &impl ReadView,
+    range: KeyRange<'_>,
+    memory: &LockMemory,
+) -> Result<LockTable, End> {
+    let (mut locks, mut records) = (LockTable::new(memory.clone()), 0);
     let mut cursor = view.cursor(Cf::Lock, range)?;
     cursor.seek_to_first()?;
     while let Some((key, record)) = cursor.item() {

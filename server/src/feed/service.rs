@@ -3,6 +3,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -20,6 +21,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::End;
+use super::lock_table::LockMemory;
 use super::outbox::{Outbox, Sink, Subscriber};
 use super::shared_stream::{FollowResponses, SharedStream};
 use super::subscription::Subscription;
@@ -56,12 +58,21 @@ pub struct FeedService<E: Engine> {
     stopping: watch::Receiver<bool>,
     limits: FeedLimits,
     cluster: Arc<ClusterCheck>,
+    /// The memory of all lock tables.
+    lock_bytes: Arc<AtomicUsize>,
 }
 
 impl<E: Engine> FeedService<E> {
     /// Serves the regions of `executor` until `stopping` is true. `client` resolves locks that were left.
     pub fn new(executor: Executor<E>, client: Option<Client>, stopping: watch::Receiver<bool>) -> Self {
-        Self { executor, client, stopping, limits: FeedLimits::default(), cluster: Arc::default() }
+        Self {
+            executor,
+            client,
+            stopping,
+            limits: FeedLimits::default(),
+            cluster: Arc::default(),
+            lock_bytes: Arc::default(),
+        }
     }
 
     /// The same, refusing requests for other clusters.
@@ -168,7 +179,8 @@ impl<E: Engine> FeedService<E> {
         let upper = if region_end.is_empty() { upper } else { upper.min(region_end.clone()) };
         let context = RequestContext { term: led.term, epoch: Some(led.region.epoch()), ..context };
         let (executor, client, lag_bytes_max) = (self.executor.clone(), self.client.clone(), self.limits.lag_bytes_max);
-        Subscription { executor, client, context, lower, upper, lag_bytes_max }.run(outbox).await
+        let lock_memory = LockMemory { bytes: self.lock_bytes.clone(), bytes_max: raftstore.observer_bytes_max() };
+        Subscription { executor, client, context, lower, upper, lag_bytes_max, lock_memory }.run(outbox).await
     }
 }
 

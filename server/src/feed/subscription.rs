@@ -9,7 +9,7 @@ use futures_util::FutureExt as _;
 use nokv_client::Client;
 use nokv_engine::failpoint::{self, FEED_RESOLVES_EARLY, FEED_VIEW_BEFORE_REGISTERING};
 use nokv_engine::{Cf, Engine, KeyRange, ReadView as _, WriteOp, raft_keys};
-use nokv_percolator::{Key, Lock, Timestamp, WriteRecord};
+use nokv_percolator::{Key, Lock, Timestamp, WriteKind, WriteRecord};
 use nokv_proto::errors;
 use nokv_proto::nokvpb::feed_event::Kind;
 use nokv_raftstore::apply::{Observed, Observer};
@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 
-use super::lock_table::LockTable;
+use super::lock_table::{LockMemory, LockTable};
 use super::outbox::{HEARTBEAT, Outbox};
 use super::shared_stream::Work;
 use super::{End, scan};
@@ -49,6 +49,7 @@ pub(super) struct Subscription<E: Engine> {
     pub(super) lower: Bytes,
     pub(super) upper: Bytes,
     pub(super) lag_bytes_max: usize,
+    pub(super) lock_memory: LockMemory,
 }
 
 /// How far a stream has come.
@@ -62,6 +63,8 @@ struct Progress {
     /// Where a restore is writing.
     hidden: Vec<Span>,
     locks: LockTable,
+    /// The locks as of a later entry, and its index.
+    reloaded: Option<(u64, LockTable)>,
     /// The timestamp of the last pair whose entry has been reached.
     reached: Timestamp,
     /// The highest resolved timestamp that this stream has computed. The subscriber may have started above it.
@@ -87,14 +90,23 @@ impl Progress {
 
     /// True if a record of `Cf::Write` commits a lock at a timestamp that this stream has passed. An earlier
     /// stream may have passed it, up to `resolved`: the executor has raised the history number then.
-    fn is_late(&self, versioned: &[u8], record: &[u8], resolved: Timestamp) -> Result<bool, End> {
+    fn is_late(
+        &self,
+        versioned: &[u8],
+        record: &[u8],
+        next: Option<&WriteOp<'_>>,
+        resolved: Timestamp,
+    ) -> Result<bool, End> {
         let (key, commit_ts) = Key::split_ts(versioned)?;
         let passed = if self.history_min > resolved.0 { resolved } else { self.issued };
         if commit_ts > passed {
             return Ok(false);
         }
         let record = WriteRecord::decode(record)?;
-        Ok(record.commits(record.start_ts) && self.locks.is_held_by(key, record.start_ts))
+        // The table may have forgotten the key. Unlike a rewritten record, a commit is followed by the lock's removal.
+        let is_unlocked = matches!(next, Some(WriteOp::Delete { cf: Cf::Lock, key: unlocked }) if *unlocked == key);
+        let is_change = matches!(record.kind, WriteKind::Put | WriteKind::Delete);
+        Ok(is_change && is_unlocked && self.locks.may_be_held_by(key, record.start_ts))
     }
 }
 
@@ -144,10 +156,32 @@ impl<E: Engine> Subscription<E> {
             progress.reached = pair.ts;
             progress.locks.next_turn();
             self.resolve_lingering_locks(progress)?;
+            self.reload_locks(progress).await?;
+        }
+        if let Some((index, locks)) = progress.reloaded.take_if(|(index, _)| *index <= progress.index)
+            && index == progress.index
+        {
+            progress.locks.replace(locks);
         }
         progress.issued = progress.issued.max(progress.reached.min(progress.locks.bound()));
         outbox.resolve(progress.issued);
         Ok(())
+    }
+
+    /// Reads the locks again if those that the table has forgotten hold the feed back.
+    async fn reload_locks(&self, progress: &mut Progress) -> Result<(), End> {
+        if progress.reloaded.is_none() && progress.locks.needs_reload(progress.reached) {
+            let view = self.view(progress.index)?;
+            progress.locks.forget_all();
+            let locks = scan::load_locks(&view.view, self.range(), &self.lock_memory).await?;
+            progress.reloaded = Some((Raftstore::<E>::applied_index(&view)?, locks));
+        }
+        Ok(())
+    }
+
+    fn view(&self, index_min: u64) -> Result<RegionView<E::View>, End> {
+        let view = self.executor.raftstore().replica_view(&self.context, index_min)?;
+        view.ok_or_else(|| End::retry("the replica has not applied its log yet"))
     }
 
     fn range(&self) -> KeyRange<'_> {
@@ -168,9 +202,7 @@ impl<E: Engine> Subscription<E> {
         let pair = self.first_pair(outbox).await?;
         let observe = || raftstore.observe(self.context.region_id, self.lag_bytes_max);
         let observer = (!failpoint::is_on(FEED_VIEW_BEFORE_REGISTERING)).then(observe);
-        let view: RegionView<E::View> = raftstore
-            .replica_view(&self.context, pair.index)?
-            .ok_or_else(|| End::retry("the replica has not applied its log yet"))?;
+        let view = self.view(pair.index)?;
         let mut progress =
             Progress { index: Raftstore::<E>::applied_index(&view)?, reached: pair.ts, ..Progress::default() };
         let spans = progress.set_marks(&view.marks_record()?, self.range())?;
@@ -180,7 +212,7 @@ impl<E: Engine> Subscription<E> {
         if from < safe_point {
             return Err(Status::invalid_argument(errors::snapshot_too_old(from.0, safe_point.0)).into());
         }
-        progress.locks = scan::load_locks(&view.view, self.range()).await?;
+        progress.locks = scan::load_locks(&view.view, self.range(), &self.lock_memory).await?;
         // The view is taken first, because garbage collection may pass `from` while others scan.
         let _slot = outbox.begin(Work::Scan).await?;
         for span in spans.iter().rev() {
@@ -217,9 +249,10 @@ impl<E: Engine> Subscription<E> {
             return Err(End::retry("the region is being split or merged"));
         }
         let (range, marks_key) = (self.range(), raft_keys::marks_key(self.context.region_id.0));
-        for op in observed.batch.ops() {
+        let mut ops = observed.batch.ops().peekable();
+        while let Some(op) = ops.next() {
             let mut hidden = progress.hidden.iter().map(Span::range);
-            let op = op?;
+            let (op, next) = (op?, ops.peek().and_then(|next| next.as_ref().ok()));
             let is_hidden = match op {
                 WriteOp::Put { cf: Cf::Write, key, .. } => hidden.any(|it| it.contains(key)),
                 WriteOp::DeleteRange { cf: Cf::Write, start, end } => {
@@ -230,7 +263,7 @@ impl<E: Engine> Subscription<E> {
             match op {
                 _ if is_hidden => {}
                 WriteOp::Put { cf: Cf::Write, key, value }
-                    if range.contains(key) && progress.is_late(key, value, outbox.resolved())? =>
+                    if range.contains(key) && progress.is_late(key, value, next, outbox.resolved())? =>
                 {
                     self.report_late_commit(progress, outbox).await;
                 }

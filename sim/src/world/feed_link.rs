@@ -54,7 +54,9 @@ pub(super) fn subscribe(world: &Arc<World>, client: u64, store: StoreId, request
 }
 
 fn service(world: &Arc<World>, node: &Node, random: &mut Random) -> FeedService<MemoryEngine> {
-    node.handle.limit_observers(if random.chance(300) { random.index(2_000) } else { usize::MAX });
+    // Subscriptions keep up here, so that hardly any limit but 0 evicts one.
+    let bytes_max = if random.chance(300) { random.index(2_000).saturating_sub(1_000) } else { usize::MAX };
+    node.handle.limit_observers(bytes_max);
     let lag_bytes_max = if random.chance(300) { random.index(20_000) } else { FeedLimits::default().lag_bytes_max };
     let limits = FeedLimits { lag_bytes_max, response_bytes: 1 + random.index(2_000) };
     let (resolver, stopping) = (connect(world, RESOLVER, random).0, tokio::sync::watch::channel(false).1);

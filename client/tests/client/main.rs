@@ -21,6 +21,7 @@ mod over_http;
 mod over_streams;
 mod own_timestamps;
 mod own_writes;
+mod paused_feeds;
 mod pessimistic;
 mod raw_keys;
 mod reverse_scans;

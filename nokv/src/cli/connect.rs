@@ -13,11 +13,13 @@ use nokv_client::{
     TimestampOracle,
 };
 use nokv_topology::{AddressScope, Topology};
+use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
 use super::args::OutputArgs;
 use super::exit::{Answer, Failure};
 use super::find_args::FindArgs;
+use super::runtime::runtime;
 use crate::scope_arg::ScopeArg;
 
 /// The longest time an operation may be given; a longer one would look like a hang.
@@ -65,9 +67,22 @@ impl ConnectArgs {
     where
         F: Future<Output = Result<Answer, Failure>>,
     {
+        self.with_client_on(&runtime(1)?, timestamps, command)
+    }
+
+    /// The same on a given runtime.
+    pub(super) fn with_client_on<F>(
+        &self,
+        runtime: &Runtime,
+        timestamps: Timestamps,
+        command: impl FnOnce(Client) -> F,
+    ) -> Result<Answer, Failure>
+    where
+        F: Future<Output = Result<Answer, Failure>>,
+    {
         let client = self.client(timestamps)?;
         let timeout = Duration::from_secs(self.stores.timeout);
-        block_on(async {
+        runtime.block_on(async {
             let began = Instant::now();
             let outcome = command(client.clone()).await;
             // Secondary commits and clean-ups: what is not done in time is done by whoever meets it.
@@ -75,7 +90,7 @@ impl ConnectArgs {
             // reason, and must not hold the answer back.
             let _ = tokio::time::timeout(timeout.saturating_sub(began.elapsed()), client.drain()).await;
             outcome
-        })?
+        })
     }
 
     pub(super) fn client(&self, timestamps: Timestamps) -> Result<Client, Failure> {

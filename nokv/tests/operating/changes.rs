@@ -169,3 +169,23 @@ async fn a_named_feed_resumes_after_garbage_collection_and_a_restart() {
     let now = client.timestamp().await.unwrap();
     assert_eq!(client.collect_garbage(now).await.unwrap().safe_point, now);
 }
+
+#[tokio::test]
+async fn a_catch_up_continues_where_the_reader_of_its_output_has_paused() {
+    // More than all buffers on the way hold.
+    const KEYS: usize = 96;
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &[]);
+    let client = node.client();
+    let from = client.put("a", "1").await.unwrap().to_string();
+    for number in 0..KEYS {
+        client.put(format!("k{number}"), vec![b'v'; 256 << 10]).await.unwrap();
+    }
+    let mut feed = nokv(&["changes", "--from", &from, "--no-follow", "--addr", &node.address]);
+    let mut feed = feed.stdout(Stdio::piped()).spawn().unwrap();
+    feed.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    // Longer than the node waits for the response to a keepalive.
+    tokio::time::sleep(Duration::from_secs(7)).await;
+    let output = feed.wait_with_output().unwrap();
+    assert_eq!((output.status.code(), String::from_utf8(output.stdout).unwrap().lines().count()), (Some(0), KEYS));
+}

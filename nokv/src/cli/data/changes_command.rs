@@ -15,6 +15,7 @@ use crate::cli::cluster::placement_calls::said;
 use crate::cli::connect::{ConnectArgs, Timestamps};
 use crate::cli::exit::{Answer, Failure};
 use crate::cli::moment::Moment;
+use crate::cli::runtime::runtime;
 use crate::cli::signals::interruption;
 
 /// Interval between acknowledgements of a named feed.
@@ -58,7 +59,8 @@ impl ChangesArgs {
 }
 
 pub(crate) fn run(args: &ChangesArgs) -> Result<Answer, Failure> {
-    args.connect.with_client(Timestamps::Needed, async |client: Client| {
+    // This thread blocks while the output is not read. Others must answer keepalives, or a catch-up would start over.
+    args.connect.with_client_on(&runtime(2)?, Timestamps::Needed, async |client: Client| {
         let mut named = match &args.name {
             Some(name) => Some(client.named_feed(name).await?),
             None => None,

@@ -5,9 +5,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use nokv_proto::kvrpcpb::{Context, GetRequest, RawGetRequest, RawPutRequest};
+use nokv_proto::pdpb::RegionHeartbeatResponse;
+use nokv_server::admin::RegionAdmin;
+use nokv_server::pd_client::execute;
 
 use super::cluster::{Cluster, STORES, context};
 use super::rig::{connect, key, text};
+use crate::harness::until_async;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn followers_say_who_leads() {
@@ -107,5 +111,22 @@ async fn followers_serve_reads_that_miss_nothing() {
     let error = clients.get_mut(&follower).unwrap().raw_get(get).await.unwrap().into_inner().region_error.unwrap();
     assert!(error.key_not_in_region.is_some(), "{error:?}");
     drop(clients);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn placement_cannot_transfer_a_leader_to_a_node_that_has_stopped() {
+    let mut cluster = Cluster::start().await;
+    cluster.stop_node(3).await;
+    until_async("the leader has missed store 3", async || {
+        let raftstore = cluster.node(cluster.put(1, "a", "1").await).raftstore();
+        let progress = raftstore.progress(nokv_transport::RegionId(1)).await.unwrap_or_default();
+        let Some(absent) = progress.iter().find(|it| it.peer.store_id == 3 && !it.active) else { return false };
+        let mut step = RegionHeartbeatResponse { region_id: 1, ..Default::default() };
+        step.transfer_leader.get_or_insert_default().peer = Some(absent.peer);
+        let refusal = execute(&RegionAdmin::new(raftstore.clone(), None), step).await.unwrap_err();
+        refusal.to_string().contains("store 3 is not following")
+    })
+    .await;
     cluster.stop().await;
 }

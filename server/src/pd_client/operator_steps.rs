@@ -7,7 +7,7 @@ use nokv_proto::eraftpb::ConfChangeType;
 use nokv_proto::metapb::RegionEpoch;
 use nokv_proto::pdpb::{RegionHeartbeatResponse, SplitRegion};
 use nokv_raftstore::{
-    MemberChange, MembersRequest, MergeRequest, PeerId, RegionError, RegionExt as _, RegionId, StoreId,
+    MemberChange, MembersRequest, MergeRequest, PeerId, ProgressState, RegionError, RegionExt as _, RegionId, StoreId,
 };
 
 use crate::admin::{AdminError, RegionAdmin, SplitKey};
@@ -22,6 +22,12 @@ pub async fn execute<E: Engine>(admin: &RegionAdmin<E>, step: RegionHeartbeatRes
     let region_id = RegionId(step.region_id);
     let epoch = step.region_epoch.unwrap_or_default();
     if let Some(peer) = step.transfer_leader.and_then(|it| it.peer) {
+        // Placement learns of a failed store later. An attempt would block writes, and end the lease for this term.
+        let progress = raftstore.progress(region_id).await?;
+        if !progress.iter().any(|it| it.peer.id == peer.id && it.active && it.state == ProgressState::Replicate) {
+            let reason = format!("the replica on store {} is not following the leader", peer.store_id);
+            return Err(RegionError::ServerIsBusy { reason, backoff_ms: 1_000 }.into());
+        }
         raftstore.transfer_leader(region_id, Some(StoreId(peer.store_id))).await?;
         return Ok(true);
     }

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use tonic::transport::Endpoint;
 
 use super::cluster::Cluster;
-use crate::harness::{Certificates, Node, PATIENCE};
+use crate::harness::{Certificates, Node, PATIENCE, nokv, until};
 
 const BUCKETS: &str = "/accounts/shop/buckets";
 const TTL_S: u64 = 100_000;
@@ -159,4 +159,28 @@ async fn restore_parts(cluster: &Cluster<'_>, shop: &str) {
     let values =
         [format!("hex:78{id:06x}6b").as_str(), "old/le", "apple"].map(|key| cluster.does(&format!("get {key}")));
     assert_eq!(values, ["in-keyspace\n", "4\n", "5\n"]);
+}
+
+#[test]
+fn a_restore_names_the_store_that_has_yet_to_enforce_its_users() {
+    let (certificates, backups) = (Certificates::new(), TempDir::new().unwrap());
+    let mut cluster = Cluster::start(&certificates, backups.path(), 3);
+    for command in ["user create ann --role root", "auth enable", "put a 1", "backup create", "delete a"] {
+        cluster.does(command);
+    }
+    until("all replicas are in place", || cluster.ask("ann", "cluster status").1.contains("no problems found"));
+    drop(cluster.nodes.pop());
+    let (address, directory) = (&cluster.nodes[0].address, certificates.directory());
+    let words = ["restore", "--addr", address, "--certs-dir", &directory, "--user", "ann", "--timeout", "120"];
+    let mut restore = nokv(&words).spawn().unwrap();
+    // An error that each new attempt clears is shown for a moment too.
+    let mut absent_at = Instant::now();
+    until("the job keeps its error", || {
+        if !cluster.ask("ann", "job list").1.contains("has not confirmed the current permissions") {
+            absent_at = Instant::now();
+        }
+        absent_at.elapsed() > Duration::from_secs(3)
+    });
+    cluster.does("restore --abort");
+    restore.wait().unwrap();
 }

@@ -45,7 +45,7 @@ pub(super) struct Hosted<E: Engine> {
     /// This node as a client of its cluster.
     pub(super) client: Client,
     /// `None` until the restore is stored.
-    job: Option<JobContext<E>>,
+    pub(super) job: Option<JobContext<E>>,
     stores: Stores,
     turns: Mutex<BTreeMap<StoreId, Arc<Semaphore>>>,
     /// The end of the region whose leader was the last to forward a file.

@@ -18,6 +18,8 @@ use super::{RestoreError, Result, refused};
 
 /// How long stores may take to report; each does every three seconds.
 const REPORT_MAX: Duration = Duration::from_secs(20);
+/// After so long, a job shows which store it is waiting for.
+const SHOWN_AFTER: Duration = Duration::from_secs(5);
 const LOOK: Duration = Duration::from_millis(100);
 
 impl<E: Engine> Hosted<E> {
@@ -77,7 +79,7 @@ impl<E: Engine> Hosted<E> {
 
     /// Waits until every store, also one that is down, has reported at least `revision`.
     async fn followers(&self, revision: u64) -> Result<Vec<AccessFollower>> {
-        let (link, deadline) = (self.placement.link(), Instant::now() + REPORT_MAX);
+        let (link, began) = (self.placement.link(), Instant::now());
         loop {
             let response = link.ask(|leader| async move {
                 let (cluster_id, known_revision) = (leader.cluster_id, Some(revision));
@@ -89,10 +91,13 @@ impl<E: Engine> Hosted<E> {
             let late =
                 self.placement.read_state(|state| state.stores_up().map(|it| it.id().0).find(|it| !has_it(*it)))?;
             let Some(store) = late else { return Ok(followers) };
-            if Instant::now() > deadline {
-                return Err(RestoreError::Unavailable(format!(
-                    "store {store} has not confirmed the current permissions; start its node, or remove the store"
-                )));
+            let error =
+                format!("store {store} has not confirmed the current permissions; start its node, or remove the store");
+            match &self.job {
+                // A new attempt would clear the error with its first step.
+                Some(job) if began.elapsed() > SHOWN_AFTER => job.retrying(&error),
+                None if began.elapsed() > REPORT_MAX => return Err(RestoreError::Unavailable(error)),
+                _ => {}
             }
             sleep(LOOK).await;
         }

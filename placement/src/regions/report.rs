@@ -73,11 +73,14 @@ impl RegionMap {
             return Err(StaleReport { known: known.region.clone() });
         }
         let same_range = known.is_some_and(|known| known.region.range() == report.region.range());
-        let overlapping = if same_range { Vec::new() } else { self.overlapping(&report.region) };
-        for other in overlapping.iter().filter_map(|other| self.by_id.get(other)) {
+        let overlapping = (!same_range).then(|| self.overlapping(&report.region));
+        let mut removed = Vec::new();
+        // A stale report may span the whole map, so it is refused at the first newer region.
+        for other in overlapping.into_iter().flatten().filter_map(|other| self.by_id.get(&other)) {
             if other.region.epoch().version > report.region.epoch().version && !self.doubted.contains(&other.id()) {
                 return Err(StaleReport { known: other.region.clone() });
             }
+            removed.extend(Some(other.id()).filter(|other| *other != id));
         }
         let range_ms = known.filter(|_| same_range).map_or(now_ms, |known| known.range_ms);
         let description = known.is_none_or(|known| known.region != report.region);
@@ -86,7 +89,6 @@ impl RegionMap {
         if let Some(known) = known.filter(|_| !description) {
             report.region = known.region.clone();
         }
-        let removed: Vec<RegionId> = overlapping.into_iter().filter(|other| *other != id).collect();
         removed.iter().for_each(|other| {
             self.remove(*other);
         });
@@ -109,18 +111,17 @@ impl RegionMap {
     }
 
     /// The known regions that share a key with `region`, it itself included.
-    fn overlapping(&self, region: &Region) -> Vec<RegionId> {
+    fn overlapping(&self, region: &Region) -> impl Iterator<Item = RegionId> + use<'_> {
         let before = self.by_start.range::<[u8], _>((Bound::Unbounded, Bound::Excluded(&region.start_key[..])));
         let reaches = |id: &&RegionId| {
             let end = self.by_id.get(*id).map(|info| &info.region.end_key);
             end.is_some_and(|end| end.is_empty() || *end > region.start_key)
         };
-        let mut found: Vec<RegionId> = before.last().map(|(_, id)| id).filter(reaches).copied().into_iter().collect();
+        let first = before.last().map(|(_, id)| id).filter(reaches).copied();
         let end = if region.end_key.is_empty() { Bound::Unbounded } else { Bound::Excluded(&region.end_key[..]) };
-        if ends_after(&region.end_key, &region.start_key) {
-            found.extend(self.by_start.range::<[u8], _>((Bound::Included(&region.start_key[..]), end)).map(|it| *it.1));
-        }
-        found
+        let inside = ends_after(&region.end_key, &region.start_key)
+            .then(|| self.by_start.range::<[u8], _>((Bound::Included(&region.start_key[..]), end)));
+        first.into_iter().chain(inside.into_iter().flatten().map(|(_, id)| *id))
     }
 }
 

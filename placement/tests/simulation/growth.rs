@@ -131,6 +131,19 @@ fn a_tick_over_all_lost_regions_is_found() {
 }
 
 #[test]
+fn a_stale_report_does_not_visit_all_regions_that_it_spans() {
+    let [small, large] = [100, 1_000].map(|regions| {
+        let mut map = without_a_zone(3, regions).state.regions().clone();
+        let region_epoch = Some(RegionEpoch { conf_ver: 1, version: 1 });
+        let region = Region { id: u64::MAX, region_epoch, ..Region::default() }.into();
+        let meter = Meter::start();
+        map.take_in(Report { region, ..Report::default() }, 0).unwrap_err();
+        meter.stop(0).bytes
+    });
+    assert_eq!(small, large);
+}
+
+#[test]
 #[ignore = "it takes minutes and 2 GiB"]
 fn a_thousand_stores_and_a_million_regions_lose_a_zone() {
     check(1_000, 100_000);

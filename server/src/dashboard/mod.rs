@@ -55,16 +55,17 @@ impl<E: Engine> History<E> {
         };
         let key_map = async {
             let Some(placement) = &self.placement else { return };
+            let mut last = None;
             loop {
                 sleep(until_next(placement.key_map_time_ms(), STEP_MS)).await;
                 let (placement, key_map) = (placement.clone(), self.key_map.clone());
                 // It fails on a node that is not the leader, which has nothing to record.
-                let _ = spawn_blocking(move || {
-                    let (time_ms, loads) = (placement.key_map_time_ms(), placement.region_loads().ok()?);
+                let recorded = spawn_blocking(move || {
+                    let (time_ms, loads) = (placement.key_map_time_ms(), placement.key_map_loads(last).ok()?);
                     key_map.lock().record(time_ms, &loads.starts, &loads.flows);
-                    Some(())
-                })
-                .await;
+                    Some(loads)
+                });
+                last = recorded.await.ok().flatten();
             }
         };
         tokio::join!(samples, key_map);

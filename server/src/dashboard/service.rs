@@ -59,7 +59,7 @@ fn draw<E: Engine>(
     key_map: &Mutex<KeyMap>,
     request: &GetKeyMapRequest,
 ) -> Result<GetKeyMapResponse, PlacementError> {
-    let regions = placement.region_loads()?;
+    let regions = placement.region_loads(1)?;
     let to_ms = if request.to_ms == 0 { placement.key_map_time_ms() } else { request.to_ms };
     let position = |position: u64| usize::try_from(position).unwrap_or(usize::MAX);
     let end = if request.end_position == 0 { usize::MAX } else { position(request.end_position) };

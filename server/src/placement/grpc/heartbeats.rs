@@ -42,7 +42,7 @@ impl<E: Engine> Placement<E> {
             slow_score: stats.slow_score,
         };
         let now_ms = self.now_ms();
-        let known = self.look(|leader| {
+        let (known, version, nokv_stores_digest) = self.look(|leader| {
             let record = leader.state.store(id);
             let known = record.map(|record| record.store.node_state());
             if known.is_some() {
@@ -50,7 +50,7 @@ impl<E: Engine> Placement<E> {
                 self.inner.health.lock().on_heartbeat(id, stats.network_slow_scores.into_iter().collect());
                 self.inner.health.lock().on_inconsistent_regions(id, stats.damaged_regions_id);
             }
-            known
+            (known, leader.durable_version, leader.stores_digest)
         })?;
         let refused = |why| {
             let header = Some(refusal(cluster_id, &why));
@@ -67,8 +67,8 @@ impl<E: Engine> Placement<E> {
         Ok(StoreHeartbeatResponse {
             header: Some(header(cluster_id)),
             state: state.into(),
-            cluster_version: format!("{}.0", self.look(|leader| leader.durable_version)?),
-            nokv_stores_digest: self.look(|leader| leader.stores_digest)?,
+            cluster_version: format!("{version}.0"),
+            nokv_stores_digest,
             ..StoreHeartbeatResponse::default()
         })
     }

@@ -33,8 +33,10 @@ impl Pushes {
     pub(crate) fn note(&self, store: StoreId, way: &Way) {
         let mut ways = self.0.lock();
         if !ways.get(&store).and_then(mpsc::WeakSender::upgrade).is_some_and(|known| known.same_channel(&way.0)) {
-            ways.retain(|_, known| known.strong_count() > 0);
-            ways.insert(store, way.0.downgrade());
+            let is_new = ways.insert(store, way.0.downgrade()).is_none();
+            if is_new {
+                ways.retain(|_, known| known.strong_count() > 0);
+            }
         }
     }
 

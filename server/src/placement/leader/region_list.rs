@@ -2,6 +2,7 @@
 //! all. The map is read in parts, so that timestamps and heartbeats do not wait for a large cluster to be listed.
 
 use std::cmp::Reverse;
+use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_engine::Engine;
@@ -19,17 +20,23 @@ use crate::placement::{Placement, PlacementError};
 
 /// Regions that are read while the leader's state is locked.
 const PART_REGIONS: usize = 1_024;
+/// Time between two parts. Without it, each request that needs the state would block its thread for a whole part.
+const PART_PAUSE: Duration = Duration::from_millis(2);
+/// Most regions that are read for a step of the key map, on average.
+const STEP_REGIONS: usize = if cfg!(test) { 4 } else { 32_768 };
 /// Most regions of a page.
 const PAGE_REGIONS_MAX: u32 = 1_000;
 /// Most bytes that are shown of a bound.
 const BOUND_BYTES_MAX: usize = 256;
 
-/// All regions in key order.
+/// All regions in key order, or the first of each group with the load of the group.
 #[derive(Debug, Default)]
 pub(crate) struct RegionLoads {
     pub(crate) ids: Vec<RegionId>,
     pub(crate) starts: Vec<Bytes>,
     pub(crate) flows: Vec<Flow>,
+    /// Steps of the key map since they were read.
+    reused: usize,
 }
 
 impl<E: Engine> Placement<E> {
@@ -38,12 +45,31 @@ impl<E: Engine> Placement<E> {
         self.now_ms()
     }
 
-    pub(crate) fn region_loads(&self) -> Result<RegionLoads, PlacementError> {
-        let (mut loads, now_ms) = (RegionLoads::default(), self.now_ms());
+    /// The loads for a step of the key map. Those of a large map are grouped, and serve for several steps.
+    pub(crate) fn key_map_loads(&self, last: Option<RegionLoads>) -> Result<RegionLoads, PlacementError> {
+        let steps = self.look(|leader| leader.state.regions().len())?.div_ceil(STEP_REGIONS);
+        match last.filter(|last| last.reused + 1 < steps) {
+            Some(last) => Ok(RegionLoads { reused: last.reused + 1, ..last }),
+            None => self.region_loads(steps.max(1)),
+        }
+    }
+
+    /// The loads of all regions, in groups of `together` neighbours.
+    pub(crate) fn region_loads(&self, together: usize) -> Result<RegionLoads, PlacementError> {
+        let (mut loads, mut seen, now_ms) = (RegionLoads::default(), 0_usize, self.now_ms());
         self.each_region(|info| {
-            loads.ids.push(info.id());
-            loads.starts.push(info.region.start_key.clone());
-            loads.flows.push(current_flow(info, now_ms));
+            let flow = current_flow(info, now_ms);
+            if let Some(sum) = loads.flows.last_mut().filter(|_| !seen.is_multiple_of(together)) {
+                sum.write_bytes = sum.write_bytes.saturating_add(flow.write_bytes);
+                sum.records = sum.records.saturating_add(flow.records);
+                sum.read_bytes = sum.read_bytes.saturating_add(flow.read_bytes);
+                sum.lookups = sum.lookups.saturating_add(flow.lookups);
+            } else {
+                loads.ids.push(info.id());
+                loads.starts.push(info.region.start_key.clone());
+                loads.flows.push(flow);
+            }
+            seen += 1;
         })?;
         Ok(loads)
     }
@@ -76,7 +102,7 @@ impl<E: Engine> Placement<E> {
         Ok(ListRegionsResponse { regions, matching: found.len() as u64 })
     }
 
-    /// Visits the regions with strictly ascending start keys, also if they split or merge meanwhile.
+    /// Visits the regions with strictly ascending start keys, also if they split or merge meanwhile. It blocks.
     pub(crate) fn each_region(&self, mut visit: impl FnMut(&RegionInfo)) -> Result<(), PlacementError> {
         let mut last: Option<Bytes> = None;
         loop {
@@ -94,6 +120,7 @@ impl<E: Engine> Placement<E> {
             if count < PART_REGIONS {
                 return Ok(());
             }
+            std::thread::sleep(PART_PAUSE);
         }
     }
 }

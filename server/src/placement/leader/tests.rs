@@ -9,8 +9,9 @@ use std::time::Duration;
 use nokv_client::PlacementLink;
 use nokv_engine::{MemoryEngine, SharedRaftLog};
 use nokv_placement::clock::ClockReading;
+use nokv_placement::regions::{Flow, Report};
 use nokv_placement::state::{Command, Settings};
-use nokv_proto::metapb::{Region, Store};
+use nokv_proto::metapb::{Peer, Region, RegionEpoch, Store};
 use nokv_proto::pdpb::{GetAllStoresRequest, StoreHeartbeatRequest, StoreStats};
 use nokv_proto::version::RELEASE;
 use nokv_raftstore::{Config, RunningStore, StoreError, StoreId, bootstrap, open};
@@ -94,6 +95,39 @@ async fn the_digest_in_a_heartbeat_is_that_of_the_list_of_stores() {
         let list = placement.get_all_stores(GetAllStoresRequest { header: None, exclude_tombstone_stores: true });
         assert_eq!(answer.nokv_stores_digest, stores_digest(&list.await.unwrap().stores));
         assert!(digests.insert(answer.nokv_stores_digest));
+    }
+    placement.raftstore().stop();
+    running.join();
+}
+
+#[tokio::test]
+async fn the_key_map_reads_a_large_map_in_groups_and_not_in_each_step() {
+    let (placement, running) = leader(Arc::default()).await;
+    let report = async |at: u8, lookups| {
+        let key = |at: u8| if at.is_multiple_of(10) { Vec::new() } else { vec![at] }.into();
+        let peer = Peer { id: 200 + u64::from(at), store_id: STORE.0, ..Peer::default() };
+        let (id, region_epoch) = (100 + u64::from(at), Some(RegionEpoch { conf_ver: 9, version: 9 }));
+        let region = Region {
+            id,
+            start_key: key(at),
+            end_key: key(at + 1),
+            region_epoch,
+            peers: vec![peer],
+            ..Region::default()
+        };
+        let flow = Flow { lookups, ..Flow::default() };
+        let report = Report { region: region.into(), leader: Some(peer), flow, ..Report::default() };
+        placement.decide(Command::Report(report.into())).await.unwrap();
+    };
+    for at in 0..9 {
+        report(at, 1).await;
+    }
+    let mut last = None;
+    for expected in [&[3, 3, 3][..], &[3, 3, 3], &[3, 3, 3], &[3, 3, 3, 7]] {
+        let loads = placement.key_map_loads(last).unwrap();
+        assert_eq!(Vec::from_iter(loads.flows.iter().map(|flow| flow.lookups)), expected);
+        last = Some(loads);
+        report(9, 7).await;
     }
     placement.raftstore().stop();
     running.join();

@@ -1,7 +1,8 @@
 //! The coordinator's side of the log backup: one stream for each share of the keys, and how far each has come.
-//! A share whose stream ends goes on at another store, from the timestamp up to which its files were reported.
+//! A share whose stream ends or keeps failing goes on at another store, from where its files were last reported.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
@@ -10,7 +11,7 @@ use nokv_client::jobs::Backoff;
 use nokv_proto::nokvpb::export_log_response::Failure;
 use nokv_proto::nokvpb::{ExportLogRequest, RestoreRange};
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
@@ -21,6 +22,12 @@ use super::log_files::Draft;
 
 /// The file numbers of one stream.
 const NUMBERS: u64 = 1_000_000_000;
+/// How long a store may report errors without progress: it may be the only one that cannot reach a region's leader.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// Errors that are further apart are not one failure. A feed reports one for each deadline of the client.
+const ERROR_GAP_MAX: Duration = Duration::from_secs(30);
+/// Failing shares that this node takes over, since all stores reach it. It could not keep up with many.
+const ADOPTED_MAX: usize = 2;
 
 /// The way to the stores.
 pub(super) trait Uploaders: Send + Sync {
@@ -58,6 +65,7 @@ struct Common {
     storage: Storage,
     /// The first request of the latest stream, without its share.
     request: Mutex<ExportLogRequest>,
+    adoptions: Semaphore,
 }
 
 impl Shares {
@@ -69,7 +77,8 @@ impl Shares {
         leaders: Leaders,
     ) -> Self {
         let draft = Draft::after(request.from_ts);
-        Self::start(Arc::new(Common { uploaders, storage, request: Mutex::new(request) }), draft, leaders)
+        let adoptions = Semaphore::new(ADOPTED_MAX);
+        Self::start(Arc::new(Common { uploaders, storage, request: Mutex::new(request), adoptions }), draft, leaders)
     }
 
     fn start(common: Arc<Common>, draft: Draft, leaders: Leaders) -> Self {
@@ -148,6 +157,13 @@ impl Shares {
     }
 }
 
+/// How a stream has ended.
+enum Ended {
+    ByStore,
+    /// It kept reporting errors.
+    Stuck,
+}
+
 struct Share {
     common: Arc<Common>,
     number: usize,
@@ -160,15 +176,24 @@ struct Share {
 
 impl Share {
     async fn run(mut self) {
-        let (home, mut backoff) = (self.store, Backoff::default());
+        let (home, mut backoff, mut patience) = (self.store, Backoff::default(), PATIENCE);
+        let (common, mut adoption) = (self.common.clone(), None);
         for failures in 0.. {
             let began = Instant::now();
-            if let Err(trouble) = self.follow().await {
-                self.report(trouble).await;
+            let ended = self.follow(&mut patience).await;
+            drop(adoption.take());
+            match ended {
+                Ok(Ended::ByStore) => {}
+                Ok(Ended::Stuck) => adoption = common.adoptions.try_acquire().ok(),
+                Err(trouble) => self.report(trouble).await,
             }
             backoff.reset_if_lasted(began);
             backoff.wait().await;
-            self.store = self.common.uploaders.substitute(&self.ranges, failures).unwrap_or(home);
+            self.store = if adoption.is_some() {
+                0
+            } else {
+                common.uploaders.substitute(&self.ranges, failures).unwrap_or(home)
+            };
             self.progress.has_moved = self.store != home;
         }
     }
@@ -178,8 +203,8 @@ impl Share {
         drop(self.updates.send(Err(Trouble(failure, error))).await);
     }
 
-    /// Runs one stream.
-    async fn follow(&mut self) -> Result<(), Trouble> {
+    /// Runs one stream. `patience` doubles when it runs out, because the next store uploads the same changes again.
+    async fn follow(&mut self, patience: &mut Duration) -> Result<Ended, Trouble> {
         let first = {
             let mut request = self.common.request.lock();
             request.file_number += NUMBERS;
@@ -194,10 +219,18 @@ impl Share {
         // The connection keeps a call open for as long as its requests go on.
         let (_open, closed) = tokio::sync::oneshot::channel::<()>();
         let mut responses = self.common.uploaders.open(self.store, first, rest.take_until(closed).boxed()).await?;
+        // The times of the first and the last error.
+        let mut failing = None::<(Instant, Instant)>;
         while let Some(response) = responses.next().await.transpose()? {
             let uploaded = Draft::decode(&response.uploaded).map_err(|error| Status::internal(error.to_string()))?;
             for file in &uploaded.segment.files {
                 self.find(file).await?;
+            }
+            if response.resolved_ts > self.progress.resolved_ts {
+                failing = None;
+            }
+            if response.uploaded_ts > self.progress.uploaded_ts {
+                *patience = PATIENCE;
             }
             self.progress.uploaded_ts = self.progress.uploaded_ts.max(response.uploaded_ts);
             self.progress.resolved_ts = self.progress.uploaded_ts.max(response.resolved_ts);
@@ -205,9 +238,16 @@ impl Share {
             drop(self.updates.send(Ok((self.number, self.progress, uploaded))).await);
             if !response.error.is_empty() {
                 self.report(Trouble(response.failure(), response.error)).await;
+                let now = Instant::now();
+                let since = failing.filter(|(_, last)| now - *last < ERROR_GAP_MAX).map_or(now, |(first, _)| first);
+                if self.store != 0 && now - since >= *patience {
+                    *patience = patience.saturating_mul(2);
+                    return Ok(Ended::Stuck);
+                }
+                failing = Some((since, now));
             }
         }
-        Ok(())
+        Ok(Ended::ByStore)
     }
 
     /// The store may have written to a copy of the location, which has the task's marker too.

@@ -128,3 +128,38 @@ async fn a_break_that_was_reported_after_the_flush_postpones_a_new_division() {
     shares.rebalance(Leaders(BTreeMap::from([(Bytes::new(), 1)])));
     assert_eq!(shares.break_ts(), Some(5));
 }
+
+/// Stores whose feed makes no progress, and fails at this interval. It notes when each stream begins.
+struct CutOff(Duration, Mutex<Vec<(u64, Instant)>>);
+
+impl Uploaders for CutOff {
+    fn substitute(&self, _: &[RestoreRange], failures: usize) -> Option<u64> {
+        Some(2 + failures as u64)
+    }
+
+    fn open(&self, store: u64, _: ExportLogRequest, _: Requests) -> BoxFuture<'_, Result<Responses, Status>> {
+        self.1.lock().push((store, Instant::now()));
+        let failed = |()| Ok(ExportLogResponse { error: "timed out".to_owned(), ..Default::default() });
+        std::future::ready(Ok(stream::repeat(self.0).then(tokio::time::sleep).map(failed).boxed())).boxed()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_share_leaves_a_store_that_keeps_failing_but_ever_less_often() {
+    let streams = async |homes: &[u64], interval_s: u64| {
+        let (stores, began) = (Arc::new(CutOff(Duration::from_secs(interval_s), Mutex::default())), Instant::now());
+        let starts = [Bytes::new()].into_iter().chain((0..KEYS).map(|key| Key::encode(&[key]).into_encoded()));
+        let leaders = Leaders(starts.zip(homes.iter().copied()).collect());
+        let mut shares = Shares::new(stores.clone(), storage(), ExportLogRequest::default(), leaders);
+        while began.elapsed() < Duration::from_secs(300) {
+            shares.collect(began).await.unwrap_err();
+        }
+        let mut streams = Vec::from_iter(stores.1.lock().iter().map(|(store, at)| (*store, (*at - began).as_secs())));
+        streams.sort_unstable();
+        streams
+    };
+    assert_eq!(streams(&[1], 10).await, [(0, 40), (1, 0)]);
+    assert_eq!(streams(&[7, 8, 9], 10).await, [(0, 40), (0, 40), (2, 40), (3, 110), (4, 240), (7, 0), (8, 0), (9, 0)]);
+    assert_eq!(streams(&[1], 60).await, [(1, 0)], "a long catch-up outlasts single errors");
+    assert_eq!(streams(&[0], 10).await, [(0, 0)], "the only uploader");
+}

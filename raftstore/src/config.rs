@@ -137,6 +137,11 @@ impl Config {
         self.cache_bytes_max.saturating_mul(16)
     }
 
+    /// Bytes of entries from disk that all regions together have in flight to one store.
+    pub(crate) fn catch_up_bytes_max(&self) -> usize {
+        (self.apply_backlog_bytes_max / 8).max(1)
+    }
+
     /// Bytes of log that all regions together keep.
     pub(crate) fn store_log_bytes_max(&self) -> u64 {
         self.log_bytes_max.saturating_mul(64)

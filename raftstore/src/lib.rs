@@ -42,6 +42,7 @@
 //! | [`raft_loop`], [`apply`] | the two threads; `apply/run.rs` is the second one's loop |
 //! | [`entry`] | what a log entry carries |
 //! | [`log_storage`], [`log_cache`], [`log_tail`] | the log as raft-rs sees it; its newest part in memory; its end |
+//! | `catch_up` | the store's limit on entries in flight to followers that lag |
 //! | `log_sizes`, `store/log_limit.rs` | the size of each log, and the limit of their sum |
 //! | [`records`] | what is kept on disk beside the data |
 //! | [`bootstrap`](bootstrap()), [`open`](open()) | the bootstrap of a directory; bringing a store up |
@@ -72,6 +73,7 @@
 mod admission;
 pub mod apply;
 mod bootstrap;
+mod catch_up;
 mod cluster_version;
 pub mod config;
 #[doc(hidden)]

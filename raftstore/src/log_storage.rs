@@ -1,7 +1,7 @@
 //! One region's raft log as raft-rs wants to see it: entries from memory or disk, terms, hard state and members.
 //! It reads; it never writes: what raft wants written leaves as data, in the ready batch.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
 use nokv_engine::{LogBatch, LogEntry, LogOp, RaftLog};
@@ -11,7 +11,7 @@ use protobuf::Message as _;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
-use crate::log_cache::{CachedBytes, LogCache};
+use crate::log_cache::{CachedBytes, LogCache, entry_bytes};
 use crate::log_sizes::EntrySizes;
 use crate::records::{ApplyRecord, INITIAL_INDEX, decode_hard_state, encode_hard_state, initial_hard_state};
 use crate::{Config, RegionExt, StoreError};
@@ -40,6 +40,13 @@ pub struct LogStorage {
     snapshot: Option<Snapshot>,
     /// raft wants a snapshot that is not there.
     snapshot_wanted: Cell<bool>,
+    /// Bytes that raft may still read from disk for followers; `None` without a limit.
+    read_room: Cell<Option<usize>>,
+    /// Last index and size of each such read.
+    reads: RefCell<Vec<(u64, usize)>>,
+    /// Index and term of the last entry whose term was read from disk. raft asks with each heartbeat while a follower
+    /// waits for room.
+    term_read: Cell<Option<(u64, u64)>>,
 }
 
 impl LogStorage {
@@ -89,6 +96,9 @@ impl LogStorage {
             sizes,
             snapshot: None,
             snapshot_wanted: Cell::new(false),
+            read_room: Cell::new(None),
+            reads: RefCell::default(),
+            term_read: Cell::new(None),
         };
         storage.last_term = storage.term(last_index).map_err(|error| storage.fault(&error))?;
         storage.check();
@@ -119,6 +129,7 @@ impl LogStorage {
         self.sizes.append(kept, encoded.iter().map(|entry| entry.encoded.len()));
         batch.ops.push(LogOp::Append { group: self.region.0, entries: encoded, stale_last: self.last_index });
         self.cache.append(entries);
+        self.term_read.get_mut().take_if(|(index, _)| *index >= first.index);
         (self.last_index, self.last_term) = (last.index, last.term);
         self.check();
         Ok(())
@@ -162,6 +173,7 @@ impl LogStorage {
         self.disk_first = metadata.index + 1;
         self.conf_state = metadata.get_conf_state().clone();
         self.cache.clear();
+        self.term_read.set(None);
         self.sizes = EntrySizes::default();
         self.snapshot = None;
     }
@@ -201,6 +213,22 @@ impl LogStorage {
         self.cache.room(config.store_cache_bytes_max()).min(config.cache_bytes_max)
     }
 
+    /// Entries below this index have to be read from disk.
+    pub(crate) fn first_cached(&self) -> u64 {
+        self.cache.first_index().unwrap_or(self.last_index + 1)
+    }
+
+    /// Limits what raft reads from disk for followers. The last message may exceed the limit.
+    pub(crate) fn allow_reads(&mut self, bytes: usize) {
+        self.read_room.set(Some(bytes));
+    }
+
+    /// Allows no more such reads, and returns the last index and the size of each.
+    pub(crate) fn end_reads(&mut self) -> Vec<(u64, usize)> {
+        self.allow_reads(0);
+        self.reads.take()
+    }
+
     /// First and last entry that may be on disk.
     pub fn on_disk(&self) -> (u64, u64) {
         (self.disk_first, self.last_index)
@@ -214,6 +242,15 @@ impl LogStorage {
     fn read(&self, low: u64, high: u64, bytes_max: u64) -> raft::Result<Vec<Entry>> {
         let read = self.log.entries(self.region.0, low, high, bytes_max).map_err(other)?;
         read.into_iter().map(|entry| Entry::parse_from_carllerche_bytes(&entry.encoded).map_err(other)).collect()
+    }
+
+    fn read_term(&self, index: u64) -> raft::Result<u64> {
+        if let Some((_, term)) = self.term_read.get().filter(|(read, _)| *read == index) {
+            return Ok(term);
+        }
+        let term = self.read(index, index + 1, u64::MAX)?.first().ok_or(StorageError::Unavailable)?.term;
+        self.term_read.set(Some((index, term)));
+        Ok(term)
     }
 
     fn fault(&self, error: &raft::Error) -> StoreError {
@@ -231,7 +268,7 @@ impl Storage for LogStorage {
         low: u64,
         high: u64,
         max_size: impl Into<Option<u64>>,
-        _context: GetEntriesContext,
+        context: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
         if low <= self.truncated_index {
             return Err(raft::Error::Store(StorageError::Compacted));
@@ -242,9 +279,19 @@ impl Storage for LogStorage {
         let bytes_max = max_size.into().unwrap_or(u64::MAX);
         let cached = self.cache.first_index().unwrap_or(u64::MAX).max(low);
         let on_disk = high.min(cached);
+        // Only reads for followers can be put off.
+        let room = self.read_room.get().filter(|_| low < on_disk && context.can_async());
+        if room == Some(0) {
+            return Err(raft::Error::Store(StorageError::LogTemporarilyUnavailable));
+        }
         let mut entries = if low < on_disk { self.read(low, on_disk, bytes_max)? } else { Vec::new() };
         if entries.len() as u64 == on_disk - low {
             self.cache.copy_to(cached, high, bytes_max, &mut entries);
+        }
+        if let (Some(room), Some(last)) = (room, entries.last()) {
+            let bytes = entries.iter().map(entry_bytes).sum();
+            self.read_room.set(Some(room.saturating_sub(bytes)));
+            self.reads.borrow_mut().push((last.index, bytes));
         }
         Ok(entries)
     }
@@ -262,14 +309,7 @@ impl Storage for LogStorage {
         if index > self.last_index {
             return Err(raft::Error::Store(StorageError::Unavailable));
         }
-        match self.cache.get(index) {
-            Some(entry) => Ok(entry.term),
-            None => self
-                .read(index, index + 1, u64::MAX)?
-                .first()
-                .map(|entry| entry.term)
-                .ok_or(raft::Error::Store(StorageError::Unavailable)),
-        }
+        self.cache.get(index).map_or_else(|| self.read_term(index), |entry| Ok(entry.term))
     }
 
     fn first_index(&self) -> raft::Result<u64> {
@@ -336,6 +376,16 @@ mod tests {
         log.write(&LogBatch { ops, ..LogBatch::default() }, true).unwrap();
         let apply = ApplyRecord { applied_index, applied_term: 7, truncated_index, truncated_term: 7 };
         LogStorage::load(Arc::new(log), &Region { id: 1, ..Region::default() }, &apply)
+    }
+
+    #[test]
+    fn an_entry_that_is_overruled_has_its_new_term() {
+        let (mut storage, mut batch) = (load(12, 10, 12).unwrap(), LogBatch::default());
+        assert_eq!(storage.term(15), Ok(7));
+        storage.append(&[15, 16].map(|index| Entry { index, term: 8, ..Entry::default() }), &mut batch).unwrap();
+        storage.log.write(&batch, true).unwrap();
+        storage.shrink_cache(16, 0);
+        assert_eq!([15, 14].map(|index| storage.term(index)), [Ok(8), Ok(7)]);
     }
 
     #[test]

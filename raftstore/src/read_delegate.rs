@@ -19,6 +19,7 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::admission::Admissions;
 use crate::apply::Observers;
+use crate::catch_up::CatchUpBytes;
 use crate::cluster_version::ClusterVersion;
 use crate::digests::Digests;
 use crate::log_cache::CachedBytes;
@@ -336,6 +337,7 @@ pub struct ReadDelegates {
     digests: Digests,
     disks: Arc<LowDisks>,
     cached_bytes: CachedBytes,
+    catch_up_bytes: CatchUpBytes,
     log_limit: AtomicU64,
     storing_safe_point: Mutex<()>,
     observers: Observers,
@@ -367,6 +369,7 @@ impl ReadDelegates {
             digests: Digests::default(),
             disks: Arc::default(),
             cached_bytes: CachedBytes::default(),
+            catch_up_bytes: CatchUpBytes::default(),
             log_limit: AtomicU64::new(u64::MAX),
             storing_safe_point: Mutex::default(),
             observers: Observers::default(),
@@ -406,6 +409,10 @@ impl ReadDelegates {
     /// The size of all log caches.
     pub(crate) fn cached_bytes(&self) -> &CachedBytes {
         &self.cached_bytes
+    }
+
+    pub(crate) fn catch_up_bytes(&self) -> &CatchUpBytes {
+        &self.catch_up_bytes
     }
 
     /// Bytes of all logs together, if it is less than the settings allow.

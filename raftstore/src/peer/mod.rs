@@ -7,11 +7,12 @@
 //! Behaviours: `step` (messages in), `propose`, `read`, `tick`, `observe` (role or leader changed), `ready` (effects
 //! out), `applied`, `split`, `transfer`, `snapshot`, `members`, `heard`, `progress`, `destroy`, `safe_point`,
 //! `hibernate`; `merge` with `prepare_merge`, `commit_merge`, `rollback_merge` and `freeze`; `vouch` for changes of
-//! members; `deferred` and `delayed_apply` for what followers may have later; `parts` and `window` for how much they
-//! are sent at once, and `room` for those whose disks are full; `compact` for the log.
+//! members; `deferred` and `delayed_apply` for what followers may have later; `parts`, `window` and `catch_up` for
+//! how much they are sent at once, and `room` for those whose disks are full; `compact` for the log.
 
 mod applied;
 mod apply_progress;
+mod catch_up;
 mod commit_merge;
 mod compact;
 mod deferred;
@@ -100,6 +101,7 @@ pub struct Peer {
     inactivity: heard::Inactivity,
     deferred: deferred::Deferred,
     windows: window::Windows,
+    catch_up: catch_up::CatchUp,
     hibernation: hibernate::Hibernation,
     merging: merge::Merging,
     removing: Option<destroy::Removing>,
@@ -159,7 +161,8 @@ impl Peer {
     ) -> Result<Self, StoreError> {
         let (config, id) = (context.config.clone(), region.region_id());
         let storage = LogStorage::load(context.log.clone(), &region, apply)?;
-        let storage = storage.cached_within(context.delegates.cached_bytes().clone());
+        let mut storage = storage.cached_within(context.delegates.cached_bytes().clone());
+        storage.allow_reads(0);
         let fault = |error: raft::Error| StoreError::Raft { region: id, reason: error.to_string() };
         let logger = context.logger.new(slog::o!("region" => Logged(id), "peer" => me.id));
         let raw = RawNode::new(&raft_config(&config, me.id, apply.applied_index), storage, &logger).map_err(fault)?;
@@ -190,6 +193,7 @@ impl Peer {
             inactivity: heard::Inactivity::default(),
             deferred: deferred::Deferred::default(),
             windows: window::Windows::default(),
+            catch_up: catch_up::CatchUp::new(context.delegates.catch_up_bytes().clone()),
             hibernation: hibernate::Hibernation::default(),
             merging: merge::Merging::default(),
             removing: None,

@@ -43,7 +43,11 @@ impl Peer {
         self.note_sender(envelope);
         self.delayed.is_asked |= message.get_msg_type() == MessageType::MsgAppend && message.entries.is_empty();
         let follows = (is_answer(&message) && !message.reject).then_some(message.from);
-        self.step_raft(message)?;
+        if is_answer(&message) {
+            self.step_answer(message)?;
+        } else {
+            self.step_raft(message)?;
+        }
         follows.into_iter().for_each(|peer| self.feed_from_log(peer));
         Ok(())
     }

@@ -15,6 +15,7 @@ impl Peer {
     /// One raft tick, which a hibernated peer ignores; a peer that was quiet for `hibernate_after` of them (0: never)
     /// hibernates. Returns whether there may be something to do, and the messages to the others beside Raft's.
     pub fn tick(&mut self, now: MonotonicTime, hibernate_after: usize) -> (bool, Vec<(StoreId, RaftMessage)>) {
+        self.catch_up.tick();
         if self.removing.is_some() {
             return (true, Vec::new());
         }

@@ -1,6 +1,7 @@
 //! Who answers its leader is there, at every moment: raft itself forgets it once in each election timeout.
 //! What hangs on it are changes of members, follower reads, and where leaderships go.
 
+mod catch_up;
 mod log_cache;
 mod room;
 

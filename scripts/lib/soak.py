@@ -32,6 +32,8 @@ from typing import Any
 NOKV = os.environ.get("NOKV_BIN", "nokv")
 MIB = 1 << 20
 VALUE_BYTES = 1024
+# Adjacent keys that are overwritten together.
+RUN_KEYS = 10
 NODES = range(3)
 VICTIM = 2
 
@@ -40,9 +42,11 @@ class Failure(Exception):
     """A command has failed, or a wait has timed out."""
 
 
-def wait_until(what: str, condition: Callable[[], object]) -> None:
+def wait_until(what: str, condition: Callable[[], object], guard: Callable[[], None] = lambda: None) -> None:
+    """Retries a condition that fails. A guard that fails ends the wait."""
     deadline, reason = time.monotonic() + 900, ""
     while time.monotonic() < deadline:
+        guard()
         try:
             if condition():
                 return
@@ -67,10 +71,11 @@ class Sample:
     memory_mib: int
     log_mib: int
     pressure: int
+    cpu_seconds: int
 
 
 class Cluster:
-    """Three nodes on loopback. Closing it kills them and deletes their data, but not their logs."""
+    """Three nodes on loopback. Closing it kills them."""
 
     def __init__(self, directory: Path, *flags: str) -> None:
         directory.mkdir()
@@ -112,7 +117,6 @@ class Cluster:
             if node in self.processes:
                 self.kill(node)
             self.sockets[node].close()
-            shutil.rmtree(self.directory / str(node), ignore_errors=True)
 
     def output(self, node: int) -> str:
         return (self.directory / f"{node}.out").read_text(encoding="utf-8")
@@ -140,11 +144,18 @@ class Cluster:
         with closing(http.client.HTTPConnection("127.0.0.1", self.port(node, "status on http://"), 60)) as connection:
             connection.request("GET", "/metrics")
             pressure = re.findall(r"\nnokv_memory_pressure (\d)", connection.getresponse().read().decode())[0]
-        status, log_bytes = Path(f"/proc/{self.processes[node].pid}/status").read_text(encoding="utf-8"), 0
-        for file in (self.directory / str(node) / "raft-log").iterdir():
+        process = Path(f"/proc/{self.processes[node].pid}")
+        memory_kib = int((process / "status").read_text().split("RssAnon:")[1].split()[0])
+        ticks = sum(map(int, (process / "stat").read_text().rpartition(")")[2].split()[11:13]))
+        log_mib = self.size_mib(node, "raft-log/*")
+        return Sample(second, node, memory_kib >> 10, log_mib, int(pressure), ticks // os.sysconf("SC_CLK_TCK"))
+
+    def size_mib(self, node: int, pattern: str) -> int:
+        size = 0
+        for file in (self.directory / str(node)).glob(pattern):
             with suppress(FileNotFoundError):
-                log_bytes += file.stat().st_size
-        return Sample(second, node, int(status.split("RssAnon:")[1].split()[0]) >> 10, log_bytes // MIB, int(pressure))
+                size += file.stat().st_size
+        return size // MIB
 
     def digest(self, moment: int) -> tuple[int, str]:
         """The number of keys at a timestamp, and a hash of them and their values."""
@@ -152,7 +163,7 @@ class Cluster:
         while start:
             page = self.run("scan", start, "--at", str(moment), "--limit", "20000")
             for pair in page["pairs"]:
-                digest.update(json.dumps(pair).encode())
+                digest.update("".join(f"{field}\n" for field in pair.values()).encode())
             count, start = count + len(page["pairs"]), page["next"]
         return count, digest.hexdigest()
 
@@ -169,21 +180,26 @@ class Load:
         self.undelivered: set[str] = set()
         self.unswept: set[str] = set()
 
-    def repeat(self, work: Callable[[], None]) -> None:
+    def repeat(self, work: Callable[[], None], check: Callable[[bool, str], None]) -> None:
         due = time.monotonic()
         while not self.stopped.wait(due - time.monotonic()):
             due = time.monotonic() + 1
-            work()
+            try:
+                work()
+            except Failure as failure:
+                check(False, str(failure))
 
     def overwrite(self) -> None:
-        pairs = {key(random.randrange(self.keys)): new_value() for _ in range(self.rate)}
+        firsts = [random.randrange(self.keys) for _ in range(0, self.rate, RUN_KEYS)]
+        pairs = {key((firsts[n // RUN_KEYS] + n % RUN_KEYS) % self.keys): new_value() for n in range(self.rate)}
         self.undelivered.update(value[:16] for value in pairs.values())
         self.cluster.load(pairs.items())
         self.cluster.run("delete", key(random.randrange(self.keys)))
         self.writes += len(pairs)
 
     def read(self) -> None:
-        self.cluster.run("scan", key(random.randrange(self.keys)), "l", "--limit", str(min(self.rate, 10_000)))
+        """Reads enough to fill the block caches within minutes; until then, memory cannot level off."""
+        self.cluster.run("scan", key(random.randrange(self.keys)), "l", "--limit", str(min(10 * self.rate, 10_000)))
 
     def expire(self) -> None:
         pairs = [(f"expiring{random.getrandbits(64)}", new_value()) for _ in range(1 + self.rate // 20)]
@@ -234,7 +250,8 @@ class Soak:
                 keys, last = bounds[first : first + 50], cluster.run("regions")[-1]
                 return last["start_key"] == keys[-1] or cluster.run("region", "split", str(last["id"]), *keys)
 
-            wait_until("a split", split)
+            wait_until("a split", split, cluster.check_running)
+        self.say("loading")
         for first in range(0, self.keys, 32_768):
             cluster.load((key(number), new_value()) for number in range(first, min(first + 32_768, self.keys)))
         cluster.run("space", "create", "sessions")
@@ -242,12 +259,14 @@ class Soak:
         cluster.run("backup", "log", "start", "--flush-interval", f"{min(30, 1 + self.options.seconds // 20)}s")
         self.say(f"backed up {cluster.run('backup', 'create')['records']} records")
 
-    def watch(self, cluster: Cluster, is_running: Callable[[], bool]) -> list[Sample]:
+    def watch(self, cluster: Cluster, check_running: Callable[[], None]) -> list[Sample]:
         """Takes a sample of each node every second. The victim is killed after a fifth of the time."""
         began, down_at, samples = time.monotonic(), self.options.seconds // 5, []
         events = [(down_at, "killed", cluster.kill), (down_at + self.options.down_seconds, "started", cluster.start)]
+        has_caught_up = False
         with (self.options.workdir / "samples.json").open("w") as file:
-            while is_running() and ((second := int(time.monotonic() - began)) < self.options.seconds or events):
+            while (second := int(time.monotonic() - began)) < self.options.seconds or events:
+                check_running()
                 if events and second >= events[0][0]:
                     _, verb, act = events.pop(0)
                     act(VICTIM)
@@ -255,7 +274,12 @@ class Soak:
                 for node in cluster.processes:
                     samples.append(cluster.sample(second, node))
                     print(json.dumps(asdict(samples[-1])), file=file, flush=True)
+                # The status fails while the cluster has a problem.
+                with suppress(Failure):
+                    if not events and not has_caught_up and (has_caught_up := cluster.is_settled()):
+                        self.say(f"node {VICTIM} has no replica that lags")
                 time.sleep(1)
+        self.check(has_caught_up, f"node {VICTIM} has caught up under load")
         return samples
 
     def judge(self, samples: list[Sample]) -> None:
@@ -283,33 +307,32 @@ class Soak:
             ThreadPoolExecutor(5) as pool,
         ):
             followers = [pool.submit(load.follow, it.stdout or [], it is of_space) for it in (feed, of_space)]
-            clients = [pool.submit(load.repeat, work) for work in (load.overwrite, load.read, load.expire)]
+            clients = [pool.submit(load.repeat, work, self.check) for work in (load.overwrite, load.read, load.expire)]
 
-            def is_running() -> bool:
+            def check_running() -> None:
                 cluster.check_running()
                 for client in followers + clients:
                     if client.done():
                         client.result()
-                return True
 
             try:
-                samples = self.watch(cluster, is_running)
+                samples = self.watch(cluster, check_running)
                 load.stopped.set()
                 for client in clients:
                     client.result()
                 self.judge(samples)
                 moment = int(cluster.run("snapshot", "create", "end")["timestamp"])
-                wait_until("the feed", lambda: is_running() and min(load.resolved) >= moment)
+                wait_until("the feed", lambda: min(load.resolved) >= moment, check_running)
                 self.check(not load.undelivered, f"the feed lacks {len(load.undelivered)} of {load.writes} overwrites")
-                wait_until("the sweeps", lambda: is_running() and not load.unswept)
+                wait_until("the sweeps", lambda: not load.unswept, check_running)
                 self.check(load.swept > 0, f"all {load.swept} expired entries are removed")
             finally:
                 load.stopped.set()
                 feed.kill()
                 of_space.kill()
         wait_until("the node to catch up", cluster.is_settled)
-        cluster.run("region", "check", "--all")
-        self.say("ok: all replicas are equal")
+        regions = len(cluster.run("region", "check", "--all")["regions"])
+        self.check(regions >= self.options.regions, f"the replicas of {regions} regions are equal")
         wait_until("the log backup", lambda: cluster.run("backup", "log", "status")["checkpoint"] >= moment)
         return moment
 
@@ -322,14 +345,23 @@ class Soak:
             self.fill(cluster)
             moment = self.serve(cluster)
             expected = cluster.digest(moment)
+            self.say(f"at timestamp {moment}: {expected[0]} keys, SHA-256 {expected[1]}")
+            self.say(f"MiB of tables: {[cluster.size_mib(node, '**/*.sst') for node in NODES]}")
+        self.discard("source")
         with closing(Cluster(workdir / "restored", *flags, "--gc-life", "0")) as cluster:
             cluster.start_all()
             self.say("restoring")
             cluster.run("restore", "--to", str(moment))
             self.say("restored")
             self.check(cluster.digest(moment) == expected, f"the restore equals the cluster's {expected[0]} keys")
+        self.check(not self.is_logged("rejecting writes"), "no node of either cluster has refused writes for memory")
+        self.discard("restored")
+        self.discard("backups")
+
+    def discard(self, folder: str) -> None:
+        """Data is kept for examination once a check has failed."""
         if not self.has_failed:
-            shutil.rmtree(workdir / "backups")
+            shutil.rmtree(self.options.workdir / folder)
 
 
 def main() -> int:

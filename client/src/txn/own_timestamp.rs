@@ -5,11 +5,12 @@
 //! A prewrite that may commit makes its error harder to interpret: see [`Client::determine_outcome`].
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_percolator::Timestamp;
+use nokv_proto::history::Position;
+use parking_lot::Mutex;
 
 use super::known_outcomes::TxnOutcome;
 use super::mutation::LocatedMutation;
@@ -48,15 +49,30 @@ impl OwnTimestamp {
 
 /// The newest commit timestamp that a store chose for this client. Every later transaction begins above it.
 #[derive(Debug, Default)]
-pub(crate) struct NewestCommit(AtomicU64);
+pub(crate) struct NewestCommit(Mutex<Position>);
 
 impl NewestCommit {
-    pub(crate) fn note(&self, commit_ts: Timestamp) {
-        self.0.fetch_max(commit_ts.0, Ordering::Relaxed);
+    /// A commit that a later history has kept is at most this far ahead of the oracle: a store that cannot reach it
+    /// accepts reads up to 10 seconds ahead.
+    const AHEAD_MS_MAX: u64 = 11_000;
+
+    pub(crate) fn note(&self, history: u64, commit_ts: Timestamp) {
+        let mut newest = self.0.lock();
+        if commit_ts.0 > newest.timestamp {
+            *newest = Position { history, timestamp: commit_ts.0 };
+        }
     }
 
     pub(crate) fn get(&self) -> Timestamp {
-        Timestamp(self.0.load(Ordering::Relaxed))
+        Timestamp(self.0.lock().timestamp)
+    }
+
+    /// Forgets a commit that was lost together with the oracle's clock, as after a start from old disks.
+    pub(crate) fn forget_if_lost(&self, history: u64, now: Timestamp) {
+        let mut newest = self.0.lock();
+        if newest.history != history && newest.timestamp > now.later(Self::AHEAD_MS_MAX).0 {
+            *newest = Position::default();
+        }
     }
 }
 
@@ -128,7 +144,7 @@ impl Client {
         }
         match self.decide_own(transaction.start_ts, &transaction.primary.user, budget).await {
             Ok(TxnOutcome::Committed(commit_ts)) => {
-                self.inner.newest_commit.note(commit_ts);
+                self.inner.newest_commit.note(self.inner.oracle.history(), commit_ts);
                 self.commit_secondaries(transaction, commit_ts, touched).await;
                 Ok(commit_ts)
             }
@@ -141,6 +157,21 @@ impl Client {
                 start_ts: Some(transaction.start_ts),
                 last: format!("{error}; {last}"),
             }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_commit_far_ahead_of_another_history_is_forgotten() {
+        let (newest, at) = (NewestCommit::default(), |ms| Timestamp::compose(ms, 0));
+        newest.note(1, at(20_000));
+        for (history, now, kept) in [(1, 5_000, 20_000), (2, 10_000, 20_000), (2, 5_000, 0)] {
+            newest.forget_if_lost(history, at(now));
+            assert_eq!(newest.get(), at(kept));
         }
     }
 }

@@ -206,7 +206,7 @@ impl Client {
             return Err(error);
         }
         if let Some(commit_ts) = touched.decided {
-            self.inner.newest_commit.note(commit_ts);
+            self.inner.newest_commit.note(self.inner.oracle.history(), commit_ts);
             self.commit_secondaries(&transaction, commit_ts, touched.keys).await;
             return Ok(commit_ts);
         }

@@ -21,6 +21,8 @@ use super::{RestoreError, Result, refused};
 pub const END_OF_LOG: u64 = u64::MAX;
 /// Data between two bounds at which regions are split beforehand, in bytes.
 const REGION_BYTES: u64 = 48 << 20;
+/// A moment at most this long before an overlapped backup is restored in its place, if the log ends too early for it.
+const LOG_LAG_MS_MAX: u64 = 300_000;
 
 /// The files that make up the state at one timestamp.
 #[derive(Debug)]
@@ -92,6 +94,12 @@ impl Plan {
         };
         let is_logged = |&(from, to): &(u64, u64)| from <= backup && earliest <= to;
         if earliest > backup && (timestamp < earliest || !storage.log_intervals(cluster).await?.iter().any(is_logged)) {
+            if to == 0 {
+                let found = storage.restorable(cluster, &|_| false).await?;
+                if found.to > found.backup && Timestamp(found.to).later(LOG_LAG_MS_MAX).0 >= backup {
+                    return Box::pin(Self::of_backup(storage, found.backup, false, found.to)).await;
+                }
+            }
             return refused(format!(
                 "keys were deleted by range or restored while backup {backup} was running, so it may lack them; name \
                  an earlier backup with --backup ID, or accept this one with --backup {backup}"
@@ -291,10 +299,17 @@ mod tests {
         let segment = nokv_backup::log::Segment { from: 80, to: 104, ..Default::default() };
         storage.write_segment(0, 81, &segment).await.unwrap();
         assert_eq!(Plan::read(storage.clone(), 0, 103).await.unwrap().backup(), 90);
+        let default = Plan::read(storage.clone(), 0, 0).await.unwrap();
+        assert_eq!((default.backup(), default.timestamp()), (90, 104), "the log had not reached the deletion");
         assert_eq!(Plan::read(storage.clone(), 90, END_OF_LOG).await.unwrap().timestamp(), 104);
         storage.advance_log(0, 80, 110).await.unwrap();
-        let error = Plan::read(storage, 90, END_OF_LOG).await.unwrap_err();
+        let error = Plan::read(storage.clone(), 90, END_OF_LOG).await.unwrap_err();
         assert!(error.to_string().contains("from 104 to 110"), "{error}");
+
+        let timestamp = Timestamp(104).later(2 * LOG_LAG_MS_MAX).0;
+        let parts = vec![Part { history: timestamp + 1, replaces: true, ..Part::default() }];
+        storage.write_manifest(&Manifest { timestamp, parts, ..Manifest::default() }).await.unwrap();
+        assert!(Plan::read(storage, 0, 0).await.is_err(), "a much older state needs the operator's word");
     }
 
     #[tokio::test]

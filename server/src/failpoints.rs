@@ -3,5 +3,8 @@
 
 pub use nokv_client::failpoints::COMMIT_ACROSS_LOSS;
 
+/// The regions on an old disk keep its standby marks.
+pub const KEEP_OLD_MARKS: &str = "histories: keep the marks of an old disk";
+
 /// A store serves before it knows whether its disk is an old copy.
 pub const SERVE_BEFORE_RECEIPT: &str = "histories: serve before the receipt is checked";

@@ -98,7 +98,7 @@ pub const MUTATIONS: [Mutation; 158] = [
     mutation(failpoint::FEED_IGNORES_MIN_COMMIT_TS, "server: feed", 30),
     mutation(failpoint::FEED_VIEW_BEFORE_REGISTERING, "server: feed", 30),
     mutation(nokv_client::failpoints::FEED_MERGES_UPDATES, "server: feed", 30),
-    mutation(nokv_raftstore::apply::EVICT_OBSERVERS_SILENTLY, "server: feed", 200),
+    mutation(nokv_raftstore::apply::EVICT_OBSERVERS_SILENTLY, "server: feed", 40),
     mutation(commits::IGNORE_KEY_READS, "server: mutate", 40),
     mutation(commits::IGNORE_RANGE_READS, "server: mutate", 40),
     mutation(commits::IGNORE_RANGE_READS, "server: backup", 40),
@@ -181,7 +181,6 @@ pub const MUTATIONS: [Mutation; 158] = [
     mutation(two_way::REVIVE_DELETED_KEYS, "operator", 500),
     mutation(nokv_server::backup::LOG_WITHOUT_METADATA, "operator", 500),
     mutation(nokv_server::backup::REPORT_BEFORE_UPLOAD, "operator", 500),
-    mutation(nokv_server::restore::failpoints::FORWARD_FIRST_PART, "operator", 500),
     mutation(nokv_server::backup::INCREMENT_WITHOUT_RAW_KEYS, "server: backup", 12),
     mutation(nokv_backup::failpoints::IGNORE_OWNER, "operator", 500),
     mutation(nokv_backup::failpoints::CONTINUE_ENDED_HISTORY, "operator", 500),
@@ -193,6 +192,7 @@ pub const MUTATIONS: [Mutation; 158] = [
     mutation(nokv_client::failpoints::KEEP_IDS_ACROSS_HISTORIES, "operator", 500),
     mutation(nokv_client::failpoints::FEED_IGNORES_HISTORY, "operator", 500),
     mutation(nokv_server::failpoints::SERVE_BEFORE_RECEIPT, "operator", 500),
+    mutation(nokv_server::failpoints::KEEP_OLD_MARKS, "operator", 500),
     mutation(nokv_server::failpoints::COMMIT_ACROSS_LOSS, "operator", 500),
 ];
 

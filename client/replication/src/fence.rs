@@ -82,7 +82,7 @@ impl Side<'_> {
 }
 
 impl Site {
-    /// Closes the regions that a recovery has created or set back, if this cluster is a standby or fenced.
+    /// Gives the regions that a recovery has created or set back the mark that this cluster's record implies.
     #[doc(hidden)]
     pub async fn mark_again(&self) -> Result<()> {
         let attempt = || async {
@@ -90,7 +90,8 @@ impl Site {
             match side.state() {
                 (Role::Standby, _) => side.mark(State::Standby, 0).await.map(drop),
                 (_, Phase::Draining) => side.mark(State::Draining, 0).await.map(drop),
-                _ => Ok(()),
+                _ if side.record.revision == 0 => Ok(()),
+                _ => side.mark(State::Open, side.record.promoted_ts).await.map(drop),
             }
         };
         settle(attempt).await

@@ -142,3 +142,14 @@ async fn a_store_whose_disk_precedes_the_fence_is_fenced_until_that_is_lifted() 
     does(&east.command("replication stop"));
     east.client.put("k", "v").await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_store_whose_disk_precedes_the_promotion_opens_its_regions() {
+    let [east, mut west] = pair();
+    spawn(&east.with(&west, "start")).prints("streaming:");
+    west.copy_disk("node", "old");
+    does(&west.command("replication promote --accept-loss"));
+    west.restart_store_from("old");
+    until("the regions open", || run(&["put", "k", "v", "--addr", &west.node.address]).0 == 0);
+    assert_eq!(west.client.raw_get("raw").await.unwrap(), None);
+}

@@ -7,7 +7,7 @@ use nokv_proto::history::Cause;
 use nokv_proto::metapb::StoreState;
 use nokv_proto::nokvpb::replication_record::{Phase, Role};
 use nokv_raftstore::StoreId;
-use nokv_raftstore::marks::StandbyState;
+use nokv_raftstore::marks::{StandbyMark, StandbyState};
 use prost::Message;
 
 use super::State;
@@ -53,7 +53,7 @@ impl State {
         if is_news {
             self.put_receipts(store, StoreReceipts { was_old: true, held_at: Some(kept), ..known }, batch);
         }
-        let is_held = |id: u64| self.receipts_of(StoreId(id)).held_at.is_some();
+        let is_held = |id: u64| self.is_held(StoreId(id));
         // A store votes until it is held, so a replica that lacks commits may lead. A standby can be copied again, so
         // there one is enough.
         let is_standby = self.replication.role() == Role::Standby;
@@ -69,14 +69,20 @@ impl State {
         }
     }
 
-    /// The epoch and the state of the mark that closes this cluster's regions, if `store` may have lost it.
-    pub fn mark_for_old_disk(&self, store: StoreId) -> Option<(u64, StandbyState)> {
+    /// True if `store` is on an old disk that has not been accepted.
+    pub fn is_held(&self, store: StoreId) -> bool {
+        self.receipts_of(store).held_at.is_some()
+    }
+
+    /// The standby mark of this cluster's regions, if `store` may have lost it.
+    pub fn mark_for_old_disk(&self, store: StoreId) -> Option<StandbyMark> {
         let state = match (self.replication.role(), self.replication.phase()) {
             (Role::Standby, _) => StandbyState::Standby,
             (_, Phase::Draining) => StandbyState::Draining,
-            _ => return None,
+            _ => StandbyState::Open,
         };
-        self.receipts_of(store).was_old.then_some((self.replication.epoch, state))
+        let (epoch, opened_at) = (self.replication.epoch, self.replication.promoted_ts);
+        self.receipts_of(store).was_old.then_some(StandbyMark { epoch, state, opened_at, ..StandbyMark::default() })
     }
 
     /// Begins the history of a cluster whose regions may have gone back, and accepts the old disks.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use nokv_engine::failpoint;
 use nokv_raftstore::RegionError;
 use nokv_raftstore::marks::{StandbyMark, StandbyState};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 
 use crate::failpoints::SERVE_BEFORE_RECEIPT;
@@ -20,18 +20,15 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 pub(crate) const IS_HELD: &str = "this store was started from an older copy of its disk, and serves no requests; \
     replace it if other stores have their current disks, or else start all stores and run `nokv recover rewound`";
 
-/// What placement has said when it accepted the disk.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct DiskVerdict {
-    /// The epoch and the state of a standby mark that its regions may have lost.
-    pub(crate) closed: Option<(u64, StandbyState)>,
-}
-
-/// The first verdict of this process.
+/// What placement has said about the disk.
 #[derive(Debug, Default)]
 pub(crate) struct DiskCheck {
-    verdict: OnceLock<DiskVerdict>,
-    /// The disk is old. Without a verdict, nothing is served then.
+    accepted: OnceLock<()>,
+    /// The standby mark that the regions should have, if the store has ever had an old disk.
+    pub(super) mark: watch::Sender<Option<StandbyMark>>,
+    /// Spares the requests of all other stores the lock of `mark`.
+    has_mark: AtomicBool,
+    /// The disk is old. Until it is accepted, nothing is served then.
     is_old: AtomicBool,
     arrived: Notify,
     deadline: OnceLock<Instant>,
@@ -42,13 +39,15 @@ impl DiskCheck {
     pub(super) fn new(has_placement: bool) -> Self {
         let check = Self::default();
         if !has_placement {
-            check.conclude(DiskVerdict::default());
+            check.conclude(None);
         }
         check
     }
 
-    pub(crate) fn conclude(&self, verdict: DiskVerdict) {
-        if self.verdict.set(verdict).is_ok() {
+    pub(crate) fn conclude(&self, mark: Option<StandbyMark>) {
+        self.mark.send_if_modified(|known| std::mem::replace(known, mark) != mark);
+        self.has_mark.store(mark.is_some(), Ordering::Release);
+        if self.accepted.set(()).is_ok() {
             self.arrived.notify_waiters();
         }
     }
@@ -59,7 +58,7 @@ impl DiskCheck {
     }
 
     pub(crate) fn is_held(&self) -> bool {
-        self.verdict.get().is_none() && self.is_old.load(Ordering::Acquire) && !failpoint::is_on(SERVE_BEFORE_RECEIPT)
+        self.accepted.get().is_none() && self.is_old.load(Ordering::Acquire) && !failpoint::is_on(SERVE_BEFORE_RECEIPT)
     }
 
     pub(crate) fn admit(&self) -> Result<(), RegionError> {
@@ -72,26 +71,31 @@ impl DiskCheck {
 
     /// False if placement has not answered in time.
     pub(crate) async fn is_accepted(&self) -> Result<bool, RegionError> {
-        if self.verdict.get().is_some() || failpoint::is_on(SERVE_BEFORE_RECEIPT) {
+        if self.accepted.get().is_some() || failpoint::is_on(SERVE_BEFORE_RECEIPT) {
             return Ok(true);
         }
         // In a box, so that later requests pay nothing for it.
         Box::pin(self.wait()).await;
-        self.admit().map(|()| self.verdict.get().is_some())
+        self.admit().map(|()| self.accepted.get().is_some())
     }
 
     async fn wait(&self) {
         let arrived = self.arrived.notified();
         let deadline = *self.deadline.get_or_init(|| Instant::now() + WAIT_MAX);
-        if self.verdict.get().is_none() && Instant::now() < deadline {
+        if self.accepted.get().is_none() && Instant::now() < deadline {
             let _ = timeout_at(deadline, arrived).await;
         }
     }
 
-    /// The state that a region would have, had its disk not gone back to `mark`.
+    /// The mark that a region would have, had its disk not gone back to `mark`.
+    pub(super) fn lost_mark(&self, mark: &StandbyMark) -> Option<StandbyMark> {
+        let due = self.has_mark.load(Ordering::Acquire).then(|| *self.mark.borrow())??;
+        (mark.epoch < due.epoch && mark.state != due.state).then_some(due)
+    }
+
+    /// Its state, if that closes the region. A region opens only when the mark is applied.
     pub(super) fn lost_state(&self, mark: &StandbyMark) -> Option<StandbyState> {
-        let (epoch, state) = self.verdict.get()?.closed?;
-        (mark.epoch < epoch && mark.state != state).then_some(state)
+        self.lost_mark(mark).map(|due| due.state).filter(|state| *state != StandbyState::Open)
     }
 }
 
@@ -112,8 +116,7 @@ mod tests {
 
         let check = DiskCheck::new(true);
         check.note_old();
-        let (accepted, ()) =
-            tokio::join!(biased; check.is_accepted(), async { check.conclude(DiskVerdict::default()) });
+        let (accepted, ()) = tokio::join!(biased; check.is_accepted(), async { check.conclude(None) });
         assert!(accepted.unwrap());
     }
 }

@@ -46,6 +46,7 @@
 //! | `coverage.rs` | names of the branches that regression tests must reach |
 //! | `marks.rs` | writes that raise the history number, and the steps of a restore |
 //! | `disk_check.rs` | whether the disk is an old copy |
+//! | `lost_marks.rs` | the standby marks that such a disk lacks |
 //! | `restored_keys.rs` | write conflicts with a restore or a loss of data |
 //! | `standby.rs`, `standby_steps.rs` | what a standby refuses, and where it reads; the steps of a replicator |
 //! | `raw.rs`, `raw_batch.rs`, `raw_cas.rs` | raw keys: one or a range, many at once, compare-and-swap |
@@ -95,6 +96,7 @@ mod history;
 mod later_commit;
 mod lock_waits;
 mod locked_values;
+mod lost_marks;
 mod marks;
 mod max_ts_sync;
 mod memory_pressure;

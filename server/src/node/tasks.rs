@@ -116,6 +116,7 @@ impl<E: Engine> Assembly<E> {
         tasks.extend([
             task("fence", Until::Shutdown, announce_fence(handshake.clone(), link.clone())),
             task("retired replicas", Until::Shutdown, discard_retired(raftstore, link.clone(), log.clone())),
+            task("lost marks", Until::Shutdown, executor.clone().restore_lost_marks()),
             task("heartbeats", Until::Drained, reporter.run()),
         ]);
         StoreTasks { tasks, notice, auto_split }

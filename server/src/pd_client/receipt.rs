@@ -10,7 +10,7 @@ use nokv_engine::{Cf, Engine, WriteBatch};
 use nokv_proto::pdpb::{PutStoreRequest, RequestHeader};
 use nokv_proto::version::Feature;
 use nokv_raftstore::Raftstore;
-use nokv_raftstore::marks::StandbyState;
+use nokv_raftstore::marks::StandbyMark;
 use slog::{Logger, info, warn};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
@@ -18,8 +18,8 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 
 use super::reporter::{StoreSelf, TIMEOUT, late};
-use crate::executor::disk_check::{DiskCheck, DiskVerdict, IS_HELD};
-use crate::placement::{DIRECTORY_HEADER, DRAINING_HEADER, OLD_DISK_HEADER, RECEIPT_HEADER, STANDBY_HEADER, number_in};
+use crate::executor::disk_check::{DiskCheck, IS_HELD};
+use crate::placement::{DIRECTORY_HEADER, MARK_HEADERS, OLD_DISK_HEADER, OPENED_AT_HEADER, RECEIPT_HEADER, number_in};
 
 /// Its key in [`Cf::Raft`]. The value is a u64le.
 const KEY: [u8; 1] = [0x1a];
@@ -68,13 +68,14 @@ impl<E: Engine> Receipt<E> {
                 return Err(Status::failed_precondition(IS_HELD));
             }
         }
-        let mut states =
-            [(STANDBY_HEADER, StandbyState::Standby), (DRAINING_HEADER, StandbyState::Draining)].into_iter();
-        let closed = states.find_map(|(name, state)| Some((number_in(&headers, name)?, state)));
+        let mark = MARK_HEADERS.into_iter().find_map(|(state, name)| {
+            let (epoch, opened_at) = (number_in(&headers, name)?, number_in(&headers, OPENED_AT_HEADER)?);
+            Some(StandbyMark { epoch, state, opened_at, ..StandbyMark::default() })
+        });
         if self.check.is_held() {
             info!(self.log, "the old disk is accepted, and a new history has begun");
         }
-        self.check.conclude(DiskVerdict { closed });
+        self.check.conclude(mark);
         self.raftstore.set_isolated(false);
         let next = number_in(&headers, RECEIPT_HEADER);
         let may_write =

@@ -78,7 +78,8 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<Answer, Failure> {
         advice: failure.advice.or(Some("run the command again".to_owned())),
         reason: None,
     })?;
-    let remedy = "the recovery is complete; if this cluster is a standby, run `nokv replication run`";
+    let remedy = "the recovery is complete; if this cluster is a standby, run `nokv replication run`; \
+                  if it is or was a primary, `nokv recover rewound`";
     args.cluster.site()?.mark_again().await.map_err(|error| Failure::from(error).after_change(remedy))?;
     Ok(report(number, &outcome, args.cluster.output.json))
 }

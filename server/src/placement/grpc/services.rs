@@ -20,9 +20,13 @@ pub const DIRECTORY_HEADER: &str = "nokv-directory";
 pub(crate) const RECEIPT_HEADER: &str = "nokv-receipt";
 /// The store has had that response, so its disk is an old copy.
 pub(crate) const OLD_DISK_HEADER: &str = "nokv-old-disk";
-/// For a store that has had an old disk: the epoch in which the cluster is a standby, or is fenced or draining.
-pub(crate) const STANDBY_HEADER: &str = "nokv-standby-epoch";
-pub(crate) const DRAINING_HEADER: &str = "nokv-draining-epoch";
+/// For a store that has had an old disk: the epoch of the standby mark that its regions should have.
+pub(crate) const MARK_HEADERS: [(StandbyState, &str); 3] = [
+    (StandbyState::Open, "nokv-open-epoch"),
+    (StandbyState::Draining, "nokv-draining-epoch"),
+    (StandbyState::Standby, "nokv-standby-epoch"),
+];
+pub(crate) const OPENED_AT_HEADER: &str = "nokv-opened-at";
 
 /// Placement under PD's name.
 #[derive(Clone, Debug)]
@@ -78,9 +82,11 @@ async fn register<E: Engine>(
         });
         let (next, mark) = next.await?;
         response.metadata_mut().insert(RECEIPT_HEADER, next.unwrap_or(0).into());
-        if let Some((epoch, state)) = mark {
-            let name = if state == StandbyState::Standby { STANDBY_HEADER } else { DRAINING_HEADER };
-            response.metadata_mut().insert(name, epoch.into());
+        if let Some(mark) = mark
+            && let Some((_, name)) = MARK_HEADERS.into_iter().find(|it| it.0 == mark.state)
+        {
+            response.metadata_mut().insert(name, mark.epoch.into());
+            response.metadata_mut().insert(OPENED_AT_HEADER, mark.opened_at.into());
         }
     }
     Ok(response)

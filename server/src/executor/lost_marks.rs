@@ -1,0 +1,48 @@
+//! Gives the regions on an old disk the standby mark that placement's record implies.
+//! Each epoch has one state, so this has the effect of a delayed step of the command that entered the epoch.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use nokv_engine::{Engine, WriteBatch, failpoint};
+use nokv_raftstore::marks::{Instruction, StandbyMark, StandbyState, Step};
+use nokv_raftstore::{RegionExt as _, RequestContext};
+use nokv_transport::RegionId;
+
+use super::{ExecuteError, Executor};
+use crate::failpoints::KEEP_OLD_MARKS;
+
+const REGIONS_AT_ONCE: usize = 32;
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+
+impl<E: Engine> Executor<E> {
+    /// Runs until it is dropped.
+    pub(crate) async fn restore_lost_marks(self) {
+        let mut marks = self.disk_check.mark.subscribe();
+        while !failpoint::is_on(KEEP_OLD_MARKS) {
+            marks.mark_unchanged();
+            let regions = self.raftstore.regions().into_iter().map(|it| it.state.region.region_id());
+            let lost = |region| Some((region, self.disk_check.lost_mark(&self.raftstore.standby_mark(region))?));
+            let lost = Vec::from_iter(regions.filter_map(lost));
+            if lost.is_empty() {
+                let _ = marks.changed().await;
+                continue;
+            }
+            // It fails where another store leads. That may change, so it is repeated until the mark has arrived.
+            let steps = stream::iter(lost).map(|(region, mark)| self.set_mark(region, mark));
+            steps.buffer_unordered(REGIONS_AT_ONCE).count().await;
+            tokio::time::sleep(RETRY_AFTER).await;
+        }
+    }
+
+    async fn set_mark(&self, region_id: RegionId, mark: StandbyMark) -> Result<(), ExecuteError> {
+        let view = self.view_for_step(&RequestContext { region_id, ..RequestContext::default() }).await?;
+        let step = match mark.state {
+            StandbyState::Open => Step::MarkOpen,
+            StandbyState::Draining => Step::MarkDraining,
+            _ => Step::MarkStandby,
+        };
+        self.replicate_step(&view, Instruction::of_standby(step, mark.epoch, mark.opened_at), |_| WriteBatch::new())
+            .await
+    }
+}

@@ -127,7 +127,7 @@ impl Story {
             let replication = (it.role(), it.link_id, it.peer_cluster_id, it.forced);
             lines.push(format!(
                 "{:?}",
-                (cluster.name, replication, state.backup_schedule(), log, histories::generation(&state))
+                (cluster.name, replication, state.backup_schedule(), log, histories::commanded(&state))
             ));
         }
         Ok(lines)

@@ -7,6 +7,7 @@ use std::sync::Mutex;
 use nokv_backup::Storage;
 use nokv_client::{Changes, FeedPosition, Timestamp};
 use nokv_placement::state::State;
+use nokv_proto::history::{Cause, History};
 use nokv_proto::nokvpb::change_recovery_request::Step;
 use nokv_proto::nokvpb::recovery_fence_client::RecoveryFenceClient;
 use nokv_proto::nokvpb::restore_request::Action;
@@ -43,6 +44,12 @@ impl Bookmark {
 
 pub(super) fn generation(state: &State) -> u64 {
     state.lineage().generation()
+}
+
+/// The last history that a command has begun. A standby begins one when it has copied a restore of its primary.
+pub(super) fn commanded(state: &State) -> u64 {
+    let is_own = |it: &History| it.cause() == Cause::Election || it.cause() == Cause::Standby && it.branch_ts != 0;
+    state.lineage().histories.iter().rfind(|it| !is_own(it)).map_or(0, |it| it.id)
 }
 
 pub(super) async fn cluster_of(storage: &Storage, history: u64) -> Fallible<u64> {

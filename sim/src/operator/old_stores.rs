@@ -106,7 +106,9 @@ impl Story {
             }
             sleep(Duration::from_millis(500)).await;
         }
-        if stores.len() > 1 || self.random.chance(500) {
+        // An idle store has lost nothing, and goes on with the copy. The other disk is the old one then.
+        let state = cluster.state().await?;
+        if stores.len() > 1 || self.random.chance(500) || !stores.iter().all(|store| state.is_held(*store)) {
             return Ok(false);
         }
         self.note(format_args!("the current disk returns"));
@@ -132,7 +134,7 @@ impl Story {
                 cluster.expect("a standby shows nothing from an old disk", tenant, &found, &states)?;
             }
         }
-        let is_closed = if is_standby { record.phase() == Phase::Streaming } else { !is_open(record) };
+        let is_closed = record.phase() == if is_standby { Phase::Streaming } else { Phase::Draining };
         if is_closed && cluster.client.put("closed", "1").await.is_ok() {
             return Err(format!("a standby or a fenced cluster stays closed: {} as {record:?}", cluster.name).into());
         }

@@ -74,7 +74,8 @@ impl Reader {
             while let Ok(event) = timeout_at(leaves, feed.next()).await {
                 match event {
                     Ok(ChangeEvent::Transaction(changes)) => {
-                        pairs.iter_mut().for_each(|it| apply(it, prefix, &changes))
+                        pairs.iter_mut().for_each(|it| apply(it, prefix, &changes));
+                        bookmark = Bookmark::of(&feed, bookmark.0);
                     }
                     Ok(ChangeEvent::Resolved(at)) => {
                         if pairs.is_none() {

@@ -49,12 +49,15 @@ impl Story {
             self.deleted.extend(old.cloned());
             deleted.extend(old.cloned());
             let cluster = self.cluster(index);
-            eventually("a two-way space accepts writes", async || write(cluster, new, old).await).await?;
+            let written = eventually("a two-way space accepts writes", async || write(cluster, new, old).await);
+            if self.unless_fenced(written).await?.is_none() {
+                return Ok(());
+            }
             self.note(format_args!("{} has {keys:?}, puts {new} and deletes {old:?}", cluster.name));
             kept.extend(cluster.must_read(SPACE).await?);
         }
         kept.retain(|key, _| !self.deleted.contains(key));
-        if !self.converge(&kept).await? {
+        if self.unless_fenced(self.converge(&kept)).await? != Some(true) {
             self.buried.clear();
             return Ok(());
         }
@@ -67,6 +70,14 @@ impl Story {
             self.buried.entry(pair).or_default().extend(deleted.clone());
         }
         Ok(())
+    }
+
+    /// A replicator may fence a site at any time, if its standby was promoted in an earlier step.
+    async fn unless_fenced<T, E: ToString>(&self, work: impl Future<Output = Result<T, E>>) -> Fallible<Option<T>> {
+        match Box::pin(work).await {
+            Err(_) if self.addr().replication().await?.fenced || self.peer().replication().await?.fenced => Ok(None),
+            outcome => outcome.map(Some).map_err(|why| why.to_string().into()),
+        }
     }
 
     /// The cluster at `--addr` may have lost data, so a key that it lacks proves no deletion.

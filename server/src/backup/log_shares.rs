@@ -51,7 +51,8 @@ type Update = Result<(usize, Progress, Draft), Trouble>;
 /// The shares of one run. Dropping it ends their streams.
 pub(super) struct Shares {
     common: Arc<Common>,
-    flush_ts: watch::Sender<u64>,
+    /// One for each share: a channel wakes its receivers in random order, which the simulator cannot replay.
+    flush_ts: Vec<watch::Sender<u64>>,
     leaders: Leaders,
     progress: Vec<Progress>,
     updates: mpsc::Receiver<Update>,
@@ -86,10 +87,11 @@ impl Shares {
         shares.retain(|_, ranges| !user_ranges(ranges).is_empty());
         let (sender, updates) = mpsc::channel(64 * shares.len());
         let begun = Progress { resolved_ts: draft.segment.to, uploaded_ts: draft.segment.to, ..Progress::default() };
-        let (flush_ts, progress) = (watch::Sender::new(0), vec![begun; shares.len()]);
+        let (flush_ts, progress) = (Vec::new(), vec![begun; shares.len()]);
         let mut this = Self { common, flush_ts, leaders, progress, updates, tasks: JoinSet::new(), draft };
         for (number, (store, ranges)) in shares.into_iter().enumerate() {
-            let (common, flush_ts, updates) = (this.common.clone(), this.flush_ts.subscribe(), sender.clone());
+            let (common, (wanted, flush_ts), updates) = (this.common.clone(), watch::channel(0), sender.clone());
+            this.flush_ts.push(wanted);
             this.tasks.spawn(Share { common, number, store, ranges, progress: begun, flush_ts, updates }.run());
         }
         this
@@ -134,7 +136,9 @@ impl Shares {
     /// Waits until the draft has all changes up to its end. After an error, call it again.
     pub(super) async fn flush(&mut self) -> Result<(), Trouble> {
         let to = self.draft.segment.to;
-        self.flush_ts.send_if_modified(|flush_ts| std::mem::replace(flush_ts, to) != to);
+        for wanted in &self.flush_ts {
+            wanted.send_if_modified(|flush_ts| std::mem::replace(flush_ts, to) != to);
+        }
         while self.progress.iter().any(|it| it.uploaded_ts < to) {
             self.update().await?;
         }

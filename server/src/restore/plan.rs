@@ -96,8 +96,11 @@ impl Plan {
         if earliest > backup && (timestamp < earliest || !storage.log_intervals(cluster).await?.iter().any(is_logged)) {
             if to == 0 {
                 let found = storage.restorable(cluster, &|_| false).await?;
-                if found.to > found.backup && Timestamp(found.to).later(LOG_LAG_MS_MAX).0 >= backup {
-                    return Box::pin(Self::of_backup(storage, found.backup, false, found.to)).await;
+                let is_recent = found.to > found.backup && Timestamp(found.to).later(LOG_LAG_MS_MAX).0 >= backup;
+                let earlier = |to| Box::pin(Self::of_backup(storage.clone(), found.backup, false, to));
+                // A damaged file or a gap must not pass for the end of the log.
+                if is_recent && found.damage.is_none() && earlier(END_OF_LOG).await.is_ok() {
+                    return earlier(found.to).await;
                 }
             }
             return refused(format!(
@@ -305,6 +308,7 @@ mod tests {
         storage.advance_log(0, 80, 110).await.unwrap();
         let error = Plan::read(storage.clone(), 90, END_OF_LOG).await.unwrap_err();
         assert!(error.to_string().contains("from 104 to 110"), "{error}");
+        assert!(Plan::read(storage.clone(), 0, 0).await.is_err(), "a lost segment is not the end of the log");
 
         let timestamp = Timestamp(104).later(2 * LOG_LAG_MS_MAX).0;
         let parts = vec![Part { history: timestamp + 1, replaces: true, ..Part::default() }];

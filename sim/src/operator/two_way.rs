@@ -59,7 +59,9 @@ impl Story {
         kept.retain(|key, _| !self.deleted.contains(key));
         if self.unless_fenced(self.converge(&kept)).await? != Some(true) {
             self.buried.clear();
-            return Ok(());
+            let (one, other) = (self.addr().must_read(SPACE).await?, self.peer().must_read(SPACE).await?);
+            let lost = kept.keys().find(|key| !one.contains_key(*key) && !other.contains_key(*key));
+            return lost.map_or(Ok(()), |key| Err(format!("a two-way key stays on some site: {key}").into()));
         }
         let found = self.addr().must_read(SPACE).await?;
         if let Some(key) = self.buried.values().flatten().find(|key| found.contains_key(*key)) {

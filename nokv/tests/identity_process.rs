@@ -363,7 +363,7 @@ fn old_disks_are_not_accepted_beside_a_store_with_newer_commits() {
     first.stop();
     drop(others);
 
-    let [second, _third] = [1, 2].map(|at| node(at, &old));
+    let [second, third] = [1, 2].map(|at| node(at, &old));
     until("the old disks elect a leader", || second.run(&["scan"]).0 == 0);
     let refuses = |why: &str| {
         until(why, || {
@@ -373,7 +373,16 @@ fn old_disks_are_not_accepted_beside_a_store_with_newer_commits() {
         });
     };
     refuses("may have newer commits: store 1");
-    let _first = node(0, &current);
+    let first = node(0, &current);
+    for node in [&first, &second, &third] {
+        node.logs("placement was started from older disks");
+    }
+    assert!(second.run(&["cluster", "status"]).1.contains("older disks than store 1"));
+    assert_ne!(second.run(&["put", "--raw", "k", "astray", "--timeout", "2"]).0, 0);
     refuses("commits on store 1 are missing on stores ");
     assert!(!second.run(&["cluster", "status"]).1.contains("from old disks"));
+
+    drop((first, second, third));
+    let nodes = [0, 1, 2].map(|at| node(at, &current));
+    assert_eq!(nodes[0].does(&["get", "k", "--timeout", "60"]), "new\n");
 }

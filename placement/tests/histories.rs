@@ -199,7 +199,7 @@ fn a_client_that_does_not_know_the_fence_cannot_lift_it() {
 }
 
 #[test]
-fn old_disks_are_held_until_all_have_gone_back_and_a_majority_ends_the_history() {
+fn old_disks_are_held_until_they_are_declared_and_a_majority_ends_the_history() {
     let report = |cluster: &mut Cluster, version| {
         let peers = (1..=3).map(|store_id| Peer { id: 10 + store_id, store_id, ..Default::default() }).collect();
         let region =
@@ -235,8 +235,10 @@ fn old_disks_are_held_until_all_have_gone_back_and_a_majority_ends_the_history()
         let first = rewound[0];
         let is_accepted =
             cluster.state.show_receipt(StoreId(first), copies[first as usize - 1], &mut cluster.disk).is_some();
-        assert_eq!([is_accepted, report(&mut cluster, 4)], [rewound.len() == 4; 2], "{rewound:?}");
+        assert_eq!([is_accepted, report(&mut cluster, 4)], [false; 2], "{rewound:?}");
     }
+    cluster.state.change_recovery(RecoveryChange::Rewound, &mut cluster.disk).unwrap();
+    assert!(report(&mut cluster, 4));
     cluster.elect(77);
     assert!(!report(&mut cluster, 3));
 
@@ -251,4 +253,35 @@ fn old_disks_are_held_until_all_have_gone_back_and_a_majority_ends_the_history()
     cluster.state.change_recovery(RecoveryChange::Begin(fence), &mut cluster.disk).unwrap();
     cluster.state.note_old_disk(StoreId(1), 0, &mut cluster.disk);
     assert!(cluster.state.show_receipt(StoreId(1), 0, &mut cluster.disk).is_some());
+}
+
+/// Every sequence of five steps after placement's disk is copied.
+#[test]
+fn placement_is_known_to_be_old_exactly_if_a_store_has_a_receipt_that_it_has_forgotten() {
+    let show = |cluster: &mut Cluster, kept| cluster.state.show_receipt(StoreId(1), kept, &mut cluster.disk);
+    for steps in 0..4_u64.pow(5) {
+        let mut cluster = Cluster::new(Version::CURRENT);
+        let (mut kept, mut renewals) = (0, 0);
+        show(&mut cluster, kept);
+        let mut copy = cluster.clone();
+        for place in 0..5 {
+            match (steps >> (2 * place)) & 3 {
+                0 => (kept, renewals) = (show(&mut cluster, kept).unwrap(), renewals + 1),
+                // The response is lost, or the request was delayed.
+                1 => assert!(show(&mut cluster, kept) > Some(kept)),
+                2 => assert!(show(&mut cluster, 0) <= show(&mut cluster, kept)),
+                _ => cluster.elect(place + 1),
+            }
+            assert_eq!(cluster.state.newer_store(), None, "{steps}");
+        }
+        // The copy's counter overtakes the original's, as it does with time.
+        for number in 0..20 {
+            copy.commit(number);
+        }
+        show(&mut copy, kept);
+        copy.elect(9);
+        assert_eq!(copy.state.newer_store(), (renewals > 1).then_some(StoreId(1)), "{steps}");
+        copy.state.change_recovery(RecoveryChange::Rewound, &mut copy.disk).unwrap();
+        assert!(show(&mut copy, kept) > Some(kept) && copy.state.newer_store().is_none(), "{steps}");
+    }
 }

@@ -74,10 +74,14 @@ impl ReplicationRecord {
         }
     }
 
+    /// The leap of the epoch at a loss.
+    #[doc(hidden)]
+    pub const EPOCHS_OF_LOSS: u64 = 1 << 20;
+
     /// Notes that the cluster has lost writes. Marks may have epochs that the record has lost, so the epoch leaps. A
     /// standby becomes incomplete, and all its keys are to be copied again.
     pub fn note_loss(&mut self) {
-        self.epoch = self.epoch.saturating_add(1 << 20);
+        self.epoch = self.epoch.saturating_add(Self::EPOCHS_OF_LOSS);
         match (self.role(), self.phase()) {
             (Role::Standby, Phase::Promoting) if self.forced => self.readable_from_ts = 0,
             (Role::None | Role::Primary, _) | (_, Phase::Preparing | Phase::Promoting) => {}

@@ -37,6 +37,11 @@ pub(super) struct HistoryRecord {
     /// Some region has not been reported since stores returned from old disks.
     #[prost(bool, tag = "5")]
     pub(super) doubts_regions: bool,
+    /// A store that has shown a receipt which placement has forgotten, or 0; and the generation in which it did.
+    #[prost(uint64, tag = "6")]
+    pub(super) newer_store: u64,
+    #[prost(fixed64, tag = "7")]
+    pub(super) outdated_generation: u64,
     /// The raft term of the last leader that has begun or continued a history; 0 if it is unknown.
     #[prost(uint64, tag = "9")]
     term: u64,

@@ -1,6 +1,7 @@
 //! Stores that return from old disks. Each keeps a receipt on its disk and shows it, so a copy has a lower one.
 //! Such a store has broken its promises in Raft, and may have replicas that have moved away. So it is held: it serves
-//! nothing until all stores have gone back, its current disk returns, or the operator declares the loss.
+//! nothing until its current disk returns, or the operator declares the loss.
+//! A receipt that was never offered shows that placement itself has gone back. All stores are held then.
 
 use nokv_engine::WriteBatch;
 use nokv_proto::history::Cause;
@@ -26,6 +27,12 @@ pub(super) struct StoreReceipts {
     /// The receipt on the old disk for which it is held.
     #[prost(uint64, optional, tag = "3")]
     held_at: Option<u64>,
+    /// Its next receipt. It never falls, and is durable before the store learns it.
+    #[prost(uint64, tag = "4")]
+    offered: u64,
+    /// The generation of that offer. A recovery may lose later offers, so only those of the current one count.
+    #[prost(fixed64, tag = "5")]
+    generation: u64,
 }
 
 #[doc(hidden)]
@@ -33,19 +40,35 @@ impl State {
     /// Notes that the disk of `store` has the receipt `kept`, and returns the next one for it; `None` if it has shown a
     /// higher one. The request may have been delayed, so only the store can conclude that its disk is old.
     pub fn show_receipt(&mut self, store: StoreId, kept: u64, batch: &mut WriteBatch) -> Option<u64> {
-        let known = self.receipts_of(store);
-        let is_back = kept == known.shown && known.held_at.is_some();
-        if (kept > known.shown || is_back) && self.lineage().current() != 0 {
-            self.issue_receipt(batch);
-            self.put_receipts(store, StoreReceipts { shown: kept, held_at: None, ..known }, batch);
+        let (known, generation) = (self.receipts_of(store), self.lineage().generation());
+        if generation != 0 && generation == known.generation && kept > known.offered && self.newer_store().is_none() {
+            (self.history.newer_store, self.history.outdated_generation) = (store.0, generation);
+            Records(batch).history(&self.history);
         }
-        (kept >= known.shown).then(|| self.lineage().receipts.max(kept.saturating_add(1)))
+        if kept < known.shown {
+            return None;
+        }
+        if generation == 0 || self.newer_store().is_some() {
+            return Some(kept.saturating_add(1));
+        }
+        if (kept, generation, None) != (known.shown, known.generation, known.held_at) {
+            self.issue_receipt(batch);
+            let offered = self.lineage().receipts.max(known.offered.max(kept).saturating_add(1));
+            self.put_receipts(store, StoreReceipts { shown: kept, held_at: None, offered, generation, ..known }, batch);
+        }
+        Some(self.receipts_of(store).offered)
+    }
+
+    /// A store whose disk proves that placement is on old ones, until a command begins a history.
+    pub fn newer_store(&self) -> Option<StoreId> {
+        let store = Some(self.history.newer_store).filter(|store| *store != 0)?;
+        (self.history.outdated_generation == self.lineage().generation()).then_some(StoreId(store))
     }
 
     /// Notes that `store` has lost what it wrote after the receipt `kept`.
     pub fn note_old_disk(&mut self, store: StoreId, kept: u64, batch: &mut WriteBatch) {
         let known = self.receipts_of(store);
-        if kept >= known.shown {
+        if kept >= known.shown || self.newer_store().is_some() {
             return;
         }
         // It repeats the report while it is held: the other stores may have been given up meanwhile.
@@ -61,7 +84,9 @@ impl State {
             let held = region.voters().filter(|peer| is_held(peer.store_id)).count();
             region.voters().any(|peer| peer.store_id == store.0) && (is_standby || 2 * held > region.voters().count())
         };
-        if self.stores.iter().all(|(id, record)| is_held(id.0) || record.state() == StoreState::Tombstone) {
+        // Several copies may be of different ages, which only a command can check.
+        let is_accepted = |id: StoreId| id == store || self.is_recovering() && is_held(id.0);
+        if self.stores.iter().all(|(id, record)| is_accepted(*id) || record.state() == StoreState::Tombstone) {
             self.begin_after_rewind(batch);
         } else if is_news && self.regions.iter().any(may_have_lost) {
             self.begin_history(Cause::Recovery, 0, batch);

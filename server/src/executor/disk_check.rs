@@ -6,8 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nokv_engine::failpoint;
+use nokv_proto::nokvpb::ReplicationRecord;
 use nokv_raftstore::RegionError;
 use nokv_raftstore::marks::{StandbyMark, StandbyState};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 
@@ -16,20 +18,41 @@ use crate::failpoints::SERVE_BEFORE_RECEIPT;
 /// For so long after the first request, requests wait for the answer.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Why a store is held.
-pub(crate) const IS_HELD: &str = "this store was started from an older copy of its disk, and serves no requests; \
-    replace it if other stores have their current disks, or else start all stores and run `nokv recover rewound`";
+const PRECEDES_PROMOTION: &str = "this store's disk is from before the cluster was promoted, and may have parts of \
+    transactions; restore a backup, or accept the data with `nokv recover rewound`";
+
+/// Why a store serves nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Hold {
+    OldDisk,
+    OldPlacement,
+}
+
+impl Hold {
+    pub(crate) fn reason(self) -> &'static str {
+        match self {
+            Hold::OldDisk => {
+                "this store was started from an older copy of its disk, and serves no requests; replace it if other \
+                 stores have their current disks, or else start all stores and run `nokv recover rewound`"
+            }
+            Hold::OldPlacement => {
+                "placement was started from older disks than a store, so no store serves requests; see `nokv cluster \
+                 status`"
+            }
+        }
+    }
+}
 
 /// What placement has said about the disk.
 #[derive(Debug, Default)]
 pub(crate) struct DiskCheck {
-    accepted: OnceLock<()>,
+    is_accepted: AtomicBool,
     /// The standby mark that the regions should have, if the store has ever had an old disk.
     pub(super) mark: watch::Sender<Option<StandbyMark>>,
     /// Spares the requests of all other stores the lock of `mark`.
     has_mark: AtomicBool,
-    /// The disk is old. Until it is accepted, nothing is served then.
-    is_old: AtomicBool,
+    /// It counts only while the disk is not accepted.
+    hold: Mutex<Option<Hold>>,
     arrived: Notify,
     deadline: OnceLock<Instant>,
 }
@@ -47,42 +70,42 @@ impl DiskCheck {
     pub(crate) fn conclude(&self, mark: Option<StandbyMark>) {
         self.mark.send_if_modified(|known| std::mem::replace(known, mark) != mark);
         self.has_mark.store(mark.is_some(), Ordering::Release);
-        if self.accepted.set(()).is_ok() {
+        if !self.is_accepted.swap(true, Ordering::AcqRel) {
+            *self.hold.lock() = None;
             self.arrived.notify_waiters();
         }
     }
 
     /// Returns false if that was known.
-    pub(crate) fn note_old(&self) -> bool {
-        !self.is_old.swap(true, Ordering::AcqRel)
+    pub(crate) fn hold(&self, hold: Hold) -> bool {
+        let is_news = self.hold.lock().replace(hold) != Some(hold);
+        self.is_accepted.store(false, Ordering::Release);
+        is_news
     }
 
-    pub(crate) fn is_held(&self) -> bool {
-        self.accepted.get().is_none() && self.is_old.load(Ordering::Acquire) && !failpoint::is_on(SERVE_BEFORE_RECEIPT)
+    fn has_passed(&self) -> bool {
+        self.is_accepted.load(Ordering::Acquire) || failpoint::is_on(SERVE_BEFORE_RECEIPT)
     }
 
     pub(crate) fn admit(&self) -> Result<(), RegionError> {
-        if self.is_held() {
-            Err(RegionError::ServerIsBusy { reason: IS_HELD.to_owned(), backoff_ms: 100 })
-        } else {
-            Ok(())
-        }
+        let hold = if self.has_passed() { None } else { *self.hold.lock() };
+        hold.map_or(Ok(()), |hold| Err(RegionError::ServerIsBusy { reason: hold.reason().to_owned(), backoff_ms: 100 }))
     }
 
     /// False if placement has not answered in time.
     pub(crate) async fn is_accepted(&self) -> Result<bool, RegionError> {
-        if self.accepted.get().is_some() || failpoint::is_on(SERVE_BEFORE_RECEIPT) {
+        if self.has_passed() {
             return Ok(true);
         }
         // In a box, so that later requests pay nothing for it.
         Box::pin(self.wait()).await;
-        self.admit().map(|()| self.accepted.get().is_some())
+        self.admit().map(|()| self.has_passed())
     }
 
     async fn wait(&self) {
         let arrived = self.arrived.notified();
         let deadline = *self.deadline.get_or_init(|| Instant::now() + WAIT_MAX);
-        if self.accepted.get().is_none() && Instant::now() < deadline {
+        if !self.has_passed() && Instant::now() < deadline {
             let _ = timeout_at(deadline, arrived).await;
         }
     }
@@ -91,6 +114,16 @@ impl DiskCheck {
     pub(super) fn lost_mark(&self, mark: &StandbyMark) -> Option<StandbyMark> {
         let due = self.has_mark.load(Ordering::Acquire).then(|| *self.mark.borrow())??;
         (mark.epoch < due.epoch && mark.state != due.state).then_some(due)
+    }
+
+    /// Refuses a read of a region that has gone back to before its promotion. It may have parts of transactions, and
+    /// the timestamp up to which it has none is lost. Within a promotion, no epoch is skipped.
+    pub(super) fn check_promoted(&self, mark: &StandbyMark) -> Result<(), RegionError> {
+        let is_lost = |due: StandbyMark| due.epoch - mark.epoch >= ReplicationRecord::EPOCHS_OF_LOSS;
+        if mark.state == StandbyState::Standby && self.lost_mark(mark).is_some_and(is_lost) {
+            return Err(RegionError::ServerIsBusy { reason: PRECEDES_PROMOTION.to_owned(), backoff_ms: 100 });
+        }
+        Ok(())
     }
 
     /// Its state, if that closes the region. A region opens only when the mark is applied.
@@ -111,12 +144,14 @@ mod tests {
         assert!(check.is_accepted().now_or_never().is_none());
         assert!(!check.is_accepted().await.unwrap());
         assert!(!check.is_accepted().now_or_never().unwrap().unwrap());
-        check.note_old();
+        check.hold(Hold::OldDisk);
         assert!(check.is_accepted().await.is_err());
 
         let check = DiskCheck::new(true);
-        check.note_old();
+        check.hold(Hold::OldDisk);
         let (accepted, ()) = tokio::join!(biased; check.is_accepted(), async { check.conclude(None) });
         assert!(accepted.unwrap());
+        check.hold(Hold::OldPlacement);
+        assert!(check.admit().is_err() && check.is_accepted().await.is_err());
     }
 }

@@ -1,5 +1,6 @@
 //! Gives the regions on an old disk the standby mark that placement's record implies.
 //! Each epoch has one state, so this has the effect of a delayed step of the command that entered the epoch.
+//! A standby's region stays closed: its promotion would also have removed the transactions that had arrived in part.
 
 use std::time::Duration;
 
@@ -20,9 +21,12 @@ impl<E: Engine> Executor<E> {
     pub(crate) async fn restore_lost_marks(self) {
         let mut marks = self.disk_check.mark.subscribe();
         while !failpoint::is_on(KEEP_OLD_MARKS) {
-            marks.mark_unchanged();
+            let _ = marks.wait_for(Option::is_some).await;
             let regions = self.raftstore.regions().into_iter().map(|it| it.state.region.region_id());
-            let lost = |region| Some((region, self.disk_check.lost_mark(&self.raftstore.standby_mark(region))?));
+            let lost = |region| {
+                let mark = Some(self.raftstore.standby_mark(region)).filter(|it| it.state != StandbyState::Standby)?;
+                Some((region, self.disk_check.lost_mark(&mark)?))
+            };
             let lost = Vec::from_iter(regions.filter_map(lost));
             if lost.is_empty() {
                 let _ = marks.changed().await;

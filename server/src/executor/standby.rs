@@ -119,6 +119,7 @@ impl<E: Engine> Executor<E> {
         let is_checked =
             self.disk_check.is_accepted().await.map_err(|held| self.admit(context, []).err().unwrap_or(held))?;
         let mark = self.raftstore.standby_mark(context.region_id);
+        self.disk_check.check_promoted(&mark).map_err(|old| self.admit(context, []).err().unwrap_or(old))?;
         if limits_reads(&mark) && !is_checked || self.disk_check.lost_state(&mark) == Some(StandbyState::Standby) {
             return Err(self.unless_absent(context, not_caught_up()));
         }

@@ -3,6 +3,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nokv_client::PlacementLeader;
@@ -18,8 +19,10 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 
 use super::reporter::{StoreSelf, TIMEOUT, late};
-use crate::executor::disk_check::{DiskCheck, IS_HELD};
-use crate::placement::{DIRECTORY_HEADER, MARK_HEADERS, OLD_DISK_HEADER, OPENED_AT_HEADER, RECEIPT_HEADER, number_in};
+use crate::executor::disk_check::{DiskCheck, Hold};
+use crate::placement::{
+    DIRECTORY_HEADER, MARK_HEADERS, OLD_DISK_HEADER, OLD_PLACEMENT_HEADER, OPENED_AT_HEADER, RECEIPT_HEADER, number_in,
+};
 
 /// Its key in [`Cf::Raft`]. The value is a u64le.
 const KEY: [u8; 1] = [0x1a];
@@ -32,12 +35,19 @@ pub(super) struct Receipt<E: Engine> {
     log: Logger,
     /// What is synced, once it has been read. Locked while it is shown or written.
     kept: Arc<Mutex<Option<u64>>>,
+    /// It is to be shown even if the store is idle.
+    is_due: AtomicBool,
     pub(super) check: Arc<DiskCheck>,
 }
 
 impl<E: Engine> Receipt<E> {
     pub(super) fn new(me: StoreSelf<E>, raftstore: Raftstore<E>, check: Arc<DiskCheck>, log: Logger) -> Self {
-        Self { me, raftstore, log, kept: Arc::default(), check }
+        Self { me, raftstore, log, kept: Arc::default(), is_due: AtomicBool::new(false), check }
+    }
+
+    /// Only a renewal holds or releases the store, because heartbeats may overtake it.
+    pub(super) fn note_heartbeat(&self, response: &MetadataMap) {
+        self.is_due.store(response.contains_key(OLD_PLACEMENT_HEADER), Ordering::Relaxed);
     }
 
     /// Renews it now, and after entries were applied. A failure is retried; the heartbeats notice a lost leader.
@@ -45,8 +55,8 @@ impl<E: Engine> Receipt<E> {
         let mut covered = None;
         loop {
             let applied = Some(self.raftstore.regions().iter().map(|it| it.applied_index).fold(0, u64::wrapping_add));
-            if applied != covered && self.renew(leader).await.is_ok() {
-                covered = applied;
+            if applied != covered || self.is_due.load(Ordering::Relaxed) {
+                covered = self.renew(leader).await.ok().and(applied);
             }
             sleep(RENEW_EVERY).await;
         }
@@ -58,22 +68,18 @@ impl<E: Engine> Receipt<E> {
         let old = kept.map_or_else(|| self.read(), Ok)?;
         *kept = Some(old);
         let mut headers = self.show(leader, old, false).await?;
-        if number_in(&headers, RECEIPT_HEADER) == Some(0) {
-            if self.check.note_old() {
-                warn!(self.log, "{IS_HELD}");
-            }
-            self.raftstore.set_isolated(self.check.is_held());
+        if self.hold_for(&headers) == Some(Hold::OldDisk) {
             headers = self.show(leader, old, true).await?;
-            if number_in(&headers, RECEIPT_HEADER) == Some(0) {
-                return Err(Status::failed_precondition(IS_HELD));
-            }
+        }
+        if let Some(hold) = self.hold_for(&headers) {
+            return Err(Status::failed_precondition(hold.reason()));
         }
         let mark = MARK_HEADERS.into_iter().find_map(|(state, name)| {
             let (epoch, opened_at) = (number_in(&headers, name)?, number_in(&headers, OPENED_AT_HEADER)?);
             Some(StandbyMark { epoch, state, opened_at, ..StandbyMark::default() })
         });
-        if self.check.is_held() {
-            info!(self.log, "the old disk is accepted, and a new history has begun");
+        if self.check.admit().is_err() {
+            info!(self.log, "the disk is accepted, and the store serves requests again");
         }
         self.check.conclude(mark);
         self.raftstore.set_isolated(false);
@@ -90,6 +96,17 @@ impl<E: Engine> Receipt<E> {
         });
         written.await.map_err(internal)?.map_err(internal)?;
         self.show(leader, next, false).await.map(drop)
+    }
+
+    /// Holds the store if the response with these `headers` demands it.
+    fn hold_for(&self, headers: &MetadataMap) -> Option<Hold> {
+        let is_old = (number_in(headers, RECEIPT_HEADER) == Some(0)).then_some(Hold::OldDisk);
+        let hold = headers.contains_key(OLD_PLACEMENT_HEADER).then_some(Hold::OldPlacement).or(is_old)?;
+        if self.check.hold(hold) {
+            warn!(self.log, "{}", hold.reason());
+        }
+        self.raftstore.set_isolated(self.check.admit().is_err());
+        Some(hold)
     }
 
     fn read(&self) -> Result<u64, Status> {

@@ -396,12 +396,14 @@ impl<E: Engine> Reporter<E> {
             counted.add_to_stats(&mut stats);
         }
         // So that it is reported, and is given no work.
-        if self.receipt.check.is_held() {
+        if self.receipt.check.admit().is_err() {
             stats.slow_score = SCORE_STALLED;
         }
         stats.damaged_regions_id = self.admin.raftstore().inconsistent_regions().iter().map(|it| it.0).collect();
         let request = StoreHeartbeatRequest { header: Some(header.clone()), stats: Some(stats), ..Default::default() };
-        let answered = timeout(TIMEOUT, client.store_heartbeat(request)).await.map_err(late)??.into_inner();
+        let answered = timeout(TIMEOUT, client.store_heartbeat(request)).await.map_err(late)??;
+        self.receipt.note_heartbeat(answered.metadata());
+        let answered = answered.into_inner();
         self.version.learn(self.admin.raftstore(), Version::of_field(&answered.cluster_version), &self.log);
         match answered.header.and_then(|header| header.error) {
             Some(error) => Err(Status::failed_precondition(error.message)),

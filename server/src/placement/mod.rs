@@ -40,7 +40,9 @@ pub use grpc::feed_state::FeedStateService;
 pub(crate) use grpc::jobs::JobsService;
 pub use grpc::keyspaces::KeyspaceService;
 pub use grpc::services::{DIRECTORY_HEADER, PdService, SchedulerService};
-pub(crate) use grpc::services::{MARK_HEADERS, OLD_DISK_HEADER, OPENED_AT_HEADER, RECEIPT_HEADER, number_in};
+pub(crate) use grpc::services::{
+    MARK_HEADERS, OLD_DISK_HEADER, OLD_PLACEMENT_HEADER, OPENED_AT_HEADER, RECEIPT_HEADER, number_in,
+};
 pub(crate) use grpc::settings::SettingsService;
 pub(crate) use grpc::sharding::ShardingService;
 pub(crate) use grpc::upgrade::UpgradeService;

@@ -63,8 +63,11 @@ impl Story {
             sleep(silence + REGISTERS_WITHIN).await;
         }
         self.expect_closed_until(&record, noticed).await?;
-        // An idle store does not count as old, and the others would stay held.
-        if stores.len() > 1 || self.choice.chance(300) {
+        let precedes_promotion = is_standby && !self.addr().is_standby;
+        if precedes_promotion && is_closed && self.addr().client.get("closed").await.is_ok() {
+            return Err(format!("disks from before a promotion are not read: {record:?}").into());
+        }
+        if stores.len() > 1 || precedes_promotion || self.choice.chance(300) {
             let declare = async || histories::declare_rewound(self.call(false)).await.map_err(|it| format!("{it:?}"));
             eventually("old disks can be declared", declare).await?;
             self.expect_closed_until(&record, Instant::now() + RECEIPT_WITHIN).await?;

@@ -13,6 +13,7 @@ enum Cue {
 const WRITE: Cue = Cue::First("write");
 const REST: Cue = Cue::First("rest");
 const START: Cue = Cue::First("nokv replication start --overwrite");
+const PROMOTE: Cue = Cue::Second("nokv replication promote");
 const TWO_WAY: Cue = Cue::First("nokv replication two-way");
 const BACK_UP: Cue = Cue::First("nokv backup create");
 const LOG_FROM: Cue = Cue::First("nokv backup log start --from");
@@ -22,9 +23,11 @@ const PEERS_DISKS: Cue = Cue::Second("return from old disks");
 const STORES: Cue = Cue::First("old disks of stores");
 const PEERS_STORES: Cue = Cue::Second("old disks of stores");
 
-const PLOTS: [&[Cue]; 8] = [
+const PLOTS: [&[Cue]; 10] = [
     &[START, PEERS_STORES, WRITE, REST, PEERS_STORES, REST],
-    &[START, STORES, Cue::Second("nokv replication promote"), STORES],
+    &[START, STORES, PROMOTE, STORES],
+    &[START, PEERS_STORES, PROMOTE, PEERS_STORES],
+    &[START, PROMOTE, STORES, Cue::First("nokv replication stop"), STORES],
     &[START, WRITE, REST, Cue::Second("nokv recover"), REST],
     &[START, PEERS_DISKS, WRITE, REST, PEERS_DISKS, REST],
     &[TWO_WAY, DISKS, TWO_WAY, DISKS, TWO_WAY],

@@ -4,7 +4,7 @@
 use nokv_proto::nokvpb::change_recovery_request::Step;
 use nokv_proto::nokvpb::recovery_fence_client::RecoveryFenceClient;
 use nokv_proto::nokvpb::replication_record::Role;
-use nokv_proto::nokvpb::{ChangeRecoveryRequest, Fence};
+use nokv_proto::nokvpb::{ChangeRecoveryRequest, Fence, ReplicationRecord};
 use nokv_proto::version::Feature;
 use serde_json::json;
 
@@ -30,11 +30,11 @@ pub(super) async fn run(args: &RewoundArgs) -> Result<Answer, Failure> {
     version.require(Feature::Histories).map_err(|disabled| Failure::refused(disabled.to_string()))?;
     args.cluster.coordinator()?.check_old_disks(&args.without).await?;
     let site = args.cluster.site()?;
-    let effect = effect_on_replication(site.status().await?.record.unwrap_or_default().role());
+    let effect = effect_on_replication(&site.status().await?.record.unwrap_or_default());
     if args.consent.shows_preview() {
         let preview = placement.preview("invalidate all change feeds and named snapshots".to_owned()).await?;
         let preview = preview.item("named snapshots", placement.view(0).await?.snapshots.len());
-        let preview = effect.into_iter().fold(preview, |preview, effect| preview.item("replication", effect));
+        let preview = effect.iter().fold(preview, |preview, effect| preview.item("replication", effect.as_str()));
         if let Some(answer) = args.consent.confirm(&preview, json)? {
             return Ok(answer);
         }
@@ -45,14 +45,17 @@ pub(super) async fn run(args: &RewoundArgs) -> Result<Answer, Failure> {
     let remedy = "the history has begun; start all stores, and run the command again";
     site.mark_again().await.map_err(|error| Failure::from(error).after_change(remedy))?;
     let text = "a new history has begun; change feeds and named snapshots are invalidated".to_owned();
-    let text = text + &effect.map(|effect| format!("\n{effect}")).unwrap_or_default();
+    let text = text + &effect.as_ref().map(|effect| format!("\n{effect}")).unwrap_or_default();
     Ok(said(json, text, &json!({ "rewound": true, "replication": effect })))
 }
 
-fn effect_on_replication(role: Role) -> Option<&'static str> {
-    match role {
+fn effect_on_replication(record: &ReplicationRecord) -> Option<String> {
+    let of_promotion = (record.promoted_ts != 0 && record.role() != Role::Standby)
+        .then_some("disks from before this cluster's promotion may have parts of transactions, which become visible");
+    let of_role = match record.role() {
         Role::None => None,
         Role::Primary => Some("the standby stops following and confirming commits; promote it, or overwrite it"),
         Role::Standby => Some("this standby cannot be read or promoted until its primary is copied again"),
-    }
+    };
+    of_role.into_iter().chain(of_promotion).map(str::to_owned).reduce(|one, other| format!("{one}; {other}"))
 }

@@ -20,6 +20,8 @@ pub const DIRECTORY_HEADER: &str = "nokv-directory";
 pub(crate) const RECEIPT_HEADER: &str = "nokv-receipt";
 /// The store has had that response, so its disk is an old copy.
 pub(crate) const OLD_DISK_HEADER: &str = "nokv-old-disk";
+/// In that response, and in that to a store's heartbeat: placement is on old disks, so no store may serve.
+pub(crate) const OLD_PLACEMENT_HEADER: &str = "nokv-old-placement";
 /// For a store that has had an old disk: the epoch of the standby mark that its regions should have.
 pub(crate) const MARK_HEADERS: [(StandbyState, &str); 3] = [
     (StandbyState::Open, "nokv-open-epoch"),
@@ -62,6 +64,13 @@ pub(crate) fn number_in(headers: &MetadataMap, name: &str) -> Option<u64> {
     headers.get(name)?.to_str().ok()?.parse().ok()
 }
 
+fn with_newer_store<T>(mut response: Response<T>, newer: Option<StoreId>) -> Response<T> {
+    if let Some(store) = newer {
+        response.metadata_mut().insert(OLD_PLACEMENT_HEADER, store.0.into());
+    }
+    response
+}
+
 /// `PutStore`, with NoKV's headers.
 async fn register<E: Engine>(
     placement: &Placement<E>,
@@ -78,9 +87,10 @@ async fn register<E: Engine>(
             if is_old {
                 state.note_old_disk(store, kept, batch);
             }
-            (state.show_receipt(store, kept, batch), state.mark_for_old_disk(store))
+            (state.show_receipt(store, kept, batch), state.mark_for_old_disk(store), state.newer_store())
         });
-        let (next, mark) = next.await?;
+        let (next, mark, newer) = next.await?;
+        response = with_newer_store(response, newer);
         response.metadata_mut().insert(RECEIPT_HEADER, next.unwrap_or(0).into());
         if let Some(mark) = mark
             && let Some((_, name)) = MARK_HEADERS.into_iter().find(|it| it.0 == mark.state)
@@ -113,6 +123,14 @@ macro_rules! service {
 
             async fn put_store(&self, request: Request<PutStoreRequest>) -> Answered<PutStoreResponse> {
                 register(&self.0, request).await
+            }
+
+            async fn store_heartbeat(
+                &self,
+                request: Request<StoreHeartbeatRequest>,
+            ) -> Answered<StoreHeartbeatResponse> {
+                let response = Response::new(self.0.store_heartbeat(request.into_inner()).await?);
+                Ok(with_newer_store(response, self.0.look(|leader| leader.state.newer_store())?))
             }
 
             async fn put_cluster_config(
@@ -198,7 +216,6 @@ serve! {
         alloc_id(AllocIdRequest) -> AllocIdResponse;
         get_store(GetStoreRequest) -> GetStoreResponse;
         get_all_stores(GetAllStoresRequest) -> GetAllStoresResponse;
-        store_heartbeat(StoreHeartbeatRequest) -> StoreHeartbeatResponse;
         get_region(GetRegionRequest) -> GetRegionResponse;
         get_prev_region(GetRegionRequest) -> GetRegionResponse;
         get_region_by_id(GetRegionByIdRequest) -> GetRegionResponse;

@@ -83,7 +83,7 @@ impl<E: Engine> Placement<E> {
         self.look(|leader| {
             let (now_ms, present_ms) = (self.now_ms(), leader.allocator.lock().present_ms(self.reading()));
             let (state, mut health) = (&leader.state, self.inner.health.lock());
-            let mut problems = Vec::new();
+            let mut problems = Vec::from_iter(old_placement_problem(state));
             if !failpoint::is_on(HIDE_UNAVAILABLE_REGIONS) {
                 problems.extend(regions::problems(leader, &health, &counts, now_ms).into_iter().chain(of_members));
             }
@@ -120,6 +120,15 @@ pub(super) fn recovery_problem(state: &State) -> Option<Problem> {
         "recovery",
         format!("recovery {number} is in progress, so scheduling, splits, merges and garbage collection are paused"),
         "finish it with `nokv recover plan` and `nokv recover apply`",
+    ))
+}
+
+fn old_placement_problem(state: &State) -> Option<Problem> {
+    let store = state.newer_store()?;
+    Some(Problem::failure(
+        "recovery",
+        format!("placement was started from older disks than store {store}, so no store serves requests"),
+        "start all nodes from their current disks; if those are lost, run `nokv recover rewound --dry-run`",
     ))
 }
 

@@ -96,10 +96,11 @@ impl Plan {
         if earliest > backup && (timestamp < earliest || !storage.log_intervals(cluster).await?.iter().any(is_logged)) {
             if to == 0 {
                 let found = storage.restorable(cluster, &|_| false).await?;
-                let is_recent = found.to > found.backup && Timestamp(found.to).later(LOG_LAG_MS_MAX).0 >= backup;
                 let earlier = |to| Box::pin(Self::of_backup(storage.clone(), found.backup, false, to));
-                // A damaged file or a gap must not pass for the end of the log.
-                if is_recent && found.damage.is_none() && earlier(END_OF_LOG).await.is_ok() {
+                if found.to > found.backup && Timestamp(found.to).later(LOG_LAG_MS_MAX).0 >= backup {
+                    // A damaged file or a gap must not pass for the end of the log.
+                    found.damage.map_or(Ok(()), Err)?;
+                    earlier(END_OF_LOG).await?;
                     return earlier(found.to).await;
                 }
             }

@@ -344,6 +344,16 @@ fn a_store_on_an_old_disk_is_no_part_of_a_quorum_until_it_is_accepted() {
 
 #[test]
 fn old_disks_are_not_accepted_beside_a_store_with_newer_commits() {
+    mix_disks(0, "commits on store 1 are missing on stores ");
+}
+
+#[test]
+fn old_disks_are_not_accepted_after_their_log_has_outgrown_the_newer_one() {
+    mix_disks(60, "the disks are of different ages");
+}
+
+/// Two of three nodes go back, and take `writes` before the third returns.
+fn mix_disks(writes: usize, refusal: &str) {
     let (addresses, current, old) = (reserved_addresses::<3>(), folders::<3>(), folders::<3>());
     let join = ["--join", addresses[0].as_str()];
     let node =
@@ -363,8 +373,18 @@ fn old_disks_are_not_accepted_beside_a_store_with_newer_commits() {
     first.stop();
     drop(others);
 
-    let [second, third] = [1, 2].map(|at| node(at, &old));
-    until("the old disks elect a leader", || second.run(&["scan"]).0 == 0);
+    let elect = || {
+        let nodes = [1, 2].map(|at| node(at, &old));
+        until("the old disks elect a leader", || nodes[0].run(&["scan"]).0 == 0);
+        nodes
+    };
+    // They keep placement only with a higher term than the first node has.
+    drop(elect());
+    drop(elect());
+    let [second, third] = elect();
+    for _ in 0..writes {
+        second.does(&["put", "j", "astray", "--timeout", "60"]);
+    }
     let refuses = |why: &str| {
         until(why, || {
             let (code, _, errors) = second.run(&["recover", "rewound", "--timeout", "2"]);
@@ -379,10 +399,12 @@ fn old_disks_are_not_accepted_beside_a_store_with_newer_commits() {
     }
     assert!(second.run(&["cluster", "status"]).1.contains("older disks than store 1"));
     assert_ne!(second.run(&["put", "--raw", "k", "astray", "--timeout", "2"]).0, 0);
-    refuses("commits on store 1 are missing on stores ");
+    refuses(refusal);
     assert!(!second.run(&["cluster", "status"]).1.contains("from old disks"));
 
-    drop((first, second, third));
-    let nodes = [0, 1, 2].map(|at| node(at, &current));
-    assert_eq!(nodes[0].does(&["get", "k", "--timeout", "60"]), "new\n");
+    drop(first);
+    second.does(&["recover", "rewound", "--without", "1", "--timeout", "60"]);
+    let first = node(0, &current);
+    first.logs("one that was given up");
+    second.does(&["put", "k", "later", "--timeout", "60"]);
 }

@@ -163,7 +163,7 @@ fn keyspace_ids_are_skipped_once_after_a_restart_or_a_loss() {
     assert_eq!(create(&mut cluster, "lost"), 2);
     copy.elect(5);
     assert_eq!(["a", "b"].map(|name| create(&mut copy, name)), [263, 264]);
-    copy.state.change_recovery(RecoveryChange::Rewound, &mut copy.disk).unwrap();
+    copy.state.change_recovery(RecoveryChange::Rewound(Vec::new()), &mut copy.disk).unwrap();
     copy.elect(6);
     assert_eq!(["c", "d"].map(|name| create(&mut copy, name)), [1295, 1296]);
     copy.restore(1);
@@ -175,7 +175,7 @@ fn keyspace_ids_are_skipped_once_after_a_restart_or_a_loss() {
 fn nothing_is_stored_below_cluster_version_0_4() {
     let mut cluster = Cluster::new(Version::new(0, 3));
     let position = cluster.commit(1).0;
-    assert!(cluster.state.change_recovery(RecoveryChange::Rewound, &mut cluster.disk).is_err());
+    assert!(cluster.state.change_recovery(RecoveryChange::Rewound(Vec::new()), &mut cluster.disk).is_err());
     cluster.state.show_receipt(StoreId(1), 5, &mut cluster.disk);
     cluster.state.date_receipts(9, &mut cluster.disk);
     cluster.recover();
@@ -237,13 +237,13 @@ fn old_disks_are_held_until_they_are_declared_and_a_majority_ends_the_history() 
             cluster.state.show_receipt(StoreId(first), copies[first as usize - 1], &mut cluster.disk).is_some();
         assert_eq!([is_accepted, report(&mut cluster, 4)], [false; 2], "{rewound:?}");
     }
-    cluster.state.change_recovery(RecoveryChange::Rewound, &mut cluster.disk).unwrap();
+    cluster.state.change_recovery(RecoveryChange::Rewound(Vec::new()), &mut cluster.disk).unwrap();
     assert!(report(&mut cluster, 4));
     cluster.elect(77);
     assert!(!report(&mut cluster, 3));
 
     cluster.state.note_old_disk(StoreId(1), 1, &mut cluster.disk);
-    cluster.state.change_recovery(RecoveryChange::Rewound, &mut cluster.disk).unwrap();
+    cluster.state.change_recovery(RecoveryChange::Rewound(Vec::new()), &mut cluster.disk).unwrap();
     assert!(cluster.state.show_receipt(StoreId(1), 1, &mut cluster.disk).is_some());
 
     // The only survivor of a recovery.
@@ -281,7 +281,9 @@ fn placement_is_known_to_be_old_exactly_if_a_store_has_a_receipt_that_it_has_for
         show(&mut copy, kept);
         copy.elect(9);
         assert_eq!(copy.state.newer_store(), (renewals > 1).then_some(StoreId(1)), "{steps}");
-        copy.state.change_recovery(RecoveryChange::Rewound, &mut copy.disk).unwrap();
+        copy.state.change_recovery(RecoveryChange::Rewound(vec![1]), &mut copy.disk).unwrap();
+        assert_eq!((show(&mut copy, kept).is_none(), copy.state.newer_store()), (renewals > 1, None), "{steps}");
+        copy.state.change_recovery(RecoveryChange::Rewound(Vec::new()), &mut copy.disk).unwrap();
         assert!(show(&mut copy, kept) > Some(kept) && copy.state.newer_store().is_none(), "{steps}");
     }
 }

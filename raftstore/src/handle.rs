@@ -192,6 +192,13 @@ impl<E: Engine> Raftstore<E> {
     #[doc(hidden)]
     pub fn set_isolated(&self, is_isolated: bool) {
         self.shared.mailboxes.is_isolated.store(is_isolated, Ordering::Relaxed);
+        self.shared.mailboxes.refuses_snapshots.store(is_isolated, Ordering::Relaxed);
+    }
+
+    /// Refuses snapshots until [`Raftstore::set_isolated`] decides.
+    #[doc(hidden)]
+    pub fn defer_snapshots(&self) {
+        self.shared.mailboxes.refuses_snapshots.store(true, Ordering::Relaxed);
     }
 
     /// Whether this store's disk is nearly full.

@@ -47,9 +47,7 @@ impl Inbox for StoreInbox {
     }
 
     fn snapshot(&self, message: RaftMessage) -> Result<Box<dyn SnapshotSink>, String> {
-        if self.mailboxes.is_isolated.load(Ordering::Relaxed) {
-            return Err("the store takes no part in replication".to_owned());
-        }
+        self.mailboxes.admit_snapshot()?;
         self.snapshots.begin(message)
     }
 }

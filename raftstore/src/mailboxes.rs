@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use nokv_proto::raft_serverpb::RaftMessage;
 use nokv_transport::RegionId;
@@ -32,6 +32,8 @@ pub struct Mailboxes {
     jobs: Mutex<BTreeMap<usize, Vec<Job>>>,
     /// Messages of other stores are dropped.
     pub(crate) is_isolated: AtomicBool,
+    /// No snapshot may replace data.
+    pub(crate) refuses_snapshots: AtomicBool,
 }
 
 /// Wakes a raft loop for a proposal that was left quietly.
@@ -54,7 +56,15 @@ impl Mailboxes {
             early: Mutex::default(),
             jobs: Mutex::default(),
             is_isolated: AtomicBool::new(false),
+            refuses_snapshots: AtomicBool::new(false),
         }
+    }
+
+    pub(crate) fn admit_snapshot(&self) -> Result<(), String> {
+        if self.refuses_snapshots.load(Ordering::Relaxed) {
+            return Err("placement has not accepted the store's disk yet".to_owned());
+        }
+        Ok(())
     }
 
     /// The mailbox of the loop that owns `region`, or would own it if it were here.

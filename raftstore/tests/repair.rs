@@ -80,3 +80,13 @@ fn a_region_whose_snapshots_fail_keeps_no_other_waiting() {
     cluster.node(1).flips_snapshots = false;
     assert_eq!(arrivals(&mut cluster, 1_000).len() as u64, REGIONS);
 }
+
+#[test]
+fn deferred_snapshots_arrive_once_the_disk_is_accepted() {
+    let mut cluster = cluster(Config::default());
+    cluster.node(2).handle.defer_snapshots();
+    add_learner(&mut cluster, 1);
+    assert_eq!(arrivals(&mut cluster, 500), [0; 0]);
+    cluster.node(2).handle.set_isolated(false);
+    assert_eq!(arrivals(&mut cluster, 5_000), [1]);
+}

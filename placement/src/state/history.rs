@@ -37,11 +37,9 @@ pub(super) struct HistoryRecord {
     /// Some region has not been reported since stores returned from old disks.
     #[prost(bool, tag = "5")]
     pub(super) doubts_regions: bool,
-    /// A store that has shown a receipt which placement has forgotten, or 0; and the generation in which it did.
-    #[prost(uint64, tag = "6")]
-    pub(super) newer_store: u64,
-    #[prost(fixed64, tag = "7")]
-    pub(super) outdated_generation: u64,
+    /// A store that has shown a receipt which placement has forgotten.
+    #[prost(uint64, optional, tag = "6")]
+    pub(super) newer_store: Option<u64>,
     /// The raft term of the last leader that has begun or continued a history; 0 if it is unknown.
     #[prost(uint64, tag = "9")]
     term: u64,
@@ -117,7 +115,7 @@ impl State {
 
     /// Writes the lineage of the cluster `cluster_id`, which is salvaged from this one.
     pub fn salvage_history(mut self, cluster_id: u64, random: u64, has_lost_keys: bool, batch: &mut WriteBatch) {
-        self.history.term = 0;
+        (self.history.term, self.history.newer_store) = (0, None);
         // Only those that are left end.
         self.snapshots.retain(|_, _| has_lost_keys);
         self.push_history(History { id: random.max(1), cluster_id, ..self.next_history(Cause::Salvage, 0) }, batch);

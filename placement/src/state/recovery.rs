@@ -28,8 +28,8 @@ pub enum RecoveryChange {
     Begin(Fence),
     /// Ends the recovery with this number.
     Finish(u64),
-    /// Begins a history, because stores were started from old copies of their disks.
-    Rewound,
+    /// Begins a history, because stores were started from old copies of their disks. These stores were not checked.
+    Rewound(Vec<u64>),
 }
 
 impl State {
@@ -100,12 +100,13 @@ impl State {
                     self.begin_history(Cause::Recovery, 0, batch);
                 }
                 self.recover_replication(batch);
+                self.forget_offers(&[], batch);
                 fence.lost.iter().for_each(|lost| self.remove_lost(lost, batch));
                 self.recovery = FenceRecord { fence: Some(fence), in_progress: true };
             }
-            RecoveryChange::Rewound => {
+            RecoveryChange::Rewound(absent) => {
                 self.cluster_version().require(Feature::Histories)?;
-                self.begin_after_rewind(batch);
+                self.begin_after_rewind(&absent, batch);
                 return Ok(Reply::Done);
             }
             RecoveryChange::Finish(number) if number != 0 && number == self.recovery_number() => {

@@ -27,12 +27,15 @@ pub(super) struct StoreReceipts {
     /// The receipt on the old disk for which it is held.
     #[prost(uint64, optional, tag = "3")]
     held_at: Option<u64>,
-    /// Its next receipt. It never falls, and is durable before the store learns it.
+    /// Its next receipt, which is durable before the store learns it; 0 after a declared loss.
     #[prost(uint64, tag = "4")]
     offered: u64,
-    /// The generation of that offer. A recovery may lose later offers, so only those of the current one count.
-    #[prost(fixed64, tag = "5")]
-    generation: u64,
+    /// Old disks were accepted without it. If its own is newer, it is held alone.
+    #[prost(bool, tag = "5")]
+    was_absent: bool,
+    /// It has a receipt above `offered`.
+    #[prost(bool, tag = "6")]
+    is_newer: bool,
 }
 
 #[doc(hidden)]
@@ -40,29 +43,50 @@ impl State {
     /// Notes that the disk of `store` has the receipt `kept`, and returns the next one for it; `None` if it has shown a
     /// higher one. The request may have been delayed, so only the store can conclude that its disk is old.
     pub fn show_receipt(&mut self, store: StoreId, kept: u64, batch: &mut WriteBatch) -> Option<u64> {
-        let (known, generation) = (self.receipts_of(store), self.lineage().generation());
-        if generation != 0 && generation == known.generation && kept > known.offered && self.newer_store().is_none() {
-            (self.history.newer_store, self.history.outdated_generation) = (store.0, generation);
-            Records(batch).history(&self.history);
+        let known = self.receipts_of(store);
+        let is_newer = (1..kept).contains(&known.offered);
+        if is_newer && !known.is_newer {
+            self.put_receipts(store, StoreReceipts { is_newer, ..known }, batch);
         }
-        if kept < known.shown {
+        if kept < known.shown || is_newer && known.was_absent {
             return None;
         }
-        if generation == 0 || self.newer_store().is_some() {
+        if is_newer && self.newer_store().is_none() {
+            self.history.newer_store = Some(store.0);
+            Records(batch).history(&self.history);
+        }
+        if self.lineage().current() == 0 || self.newer_store().is_some() {
             return Some(kept.saturating_add(1));
         }
-        if (kept, generation, None) != (known.shown, known.generation, known.held_at) {
+        let shown = StoreReceipts { shown: kept, held_at: None, was_absent: false, is_newer, ..known };
+        if shown != known || known.offered == 0 {
             self.issue_receipt(batch);
-            let offered = self.lineage().receipts.max(known.offered.max(kept).saturating_add(1));
-            self.put_receipts(store, StoreReceipts { shown: kept, held_at: None, offered, generation, ..known }, batch);
+            let offered = self.lineage().receipts.max(known.offered).max(kept.saturating_add(1));
+            self.put_receipts(store, StoreReceipts { offered, ..shown }, batch);
         }
         Some(self.receipts_of(store).offered)
     }
 
-    /// A store whose disk proves that placement is on old ones, until a command begins a history.
+    /// A store whose disk proves that placement is on old ones, until the operator declares that loss.
     pub fn newer_store(&self) -> Option<StoreId> {
-        let store = Some(self.history.newer_store).filter(|store| *store != 0)?;
-        (self.history.outdated_generation == self.lineage().generation()).then_some(StoreId(store))
+        self.history.newer_store.map(StoreId)
+    }
+
+    /// All stores that have shown such a disk since the last declared loss.
+    pub fn newer_stores(&self) -> Vec<u64> {
+        self.store_receipts.iter().filter(|it| it.1.is_newer).map(|(store, _)| store.0).collect()
+    }
+
+    /// Placement may have lost writes, so any receipt may have been offered, except to the `absent` stores.
+    pub(super) fn forget_offers(&mut self, absent: &[u64], batch: &mut WriteBatch) {
+        for (store, known) in self.store_receipts.clone() {
+            let was_absent = absent.contains(&store.0);
+            let offered = if was_absent { known.offered } else { 0 };
+            self.put_receipts(store, StoreReceipts { offered, was_absent, is_newer: false, ..known }, batch);
+        }
+        if self.history.newer_store.take().is_some() {
+            Records(batch).history(&self.history);
+        }
     }
 
     /// Notes that `store` has lost what it wrote after the receipt `kept`.
@@ -87,7 +111,7 @@ impl State {
         // Several copies may be of different ages, which only a command can check.
         let is_accepted = |id: StoreId| id == store || self.is_recovering() && is_held(id.0);
         if self.stores.iter().all(|(id, record)| is_accepted(*id) || record.state() == StoreState::Tombstone) {
-            self.begin_after_rewind(batch);
+            self.begin_after_rewind(&[], batch);
         } else if is_news && self.regions.iter().any(may_have_lost) {
             self.begin_history(Cause::Recovery, 0, batch);
             self.recover_replication(batch);
@@ -111,7 +135,8 @@ impl State {
     }
 
     /// Begins the history of a cluster whose regions may have gone back, and accepts the old disks.
-    pub(super) fn begin_after_rewind(&mut self, batch: &mut WriteBatch) {
+    pub(super) fn begin_after_rewind(&mut self, absent: &[u64], batch: &mut WriteBatch) {
+        self.forget_offers(absent, batch);
         for (store, known) in self.store_receipts.clone() {
             if let Some(shown) = known.held_at {
                 self.put_receipts(store, StoreReceipts { shown, held_at: None, ..known }, batch);

@@ -154,6 +154,7 @@ impl SnapshotSink for EngineSink {
         if self.ended != Some(self.counting.totals()) {
             return Err("the snapshot is incomplete".to_owned());
         }
+        self.mailboxes.admit_snapshot()?;
         importer.finish().map_err(|error| error.to_string())?;
         let Self { message, region, import, safe_point, mailboxes, .. } = *self;
         let arrived = ArrivedSnapshot { message, region, import, safe_point };

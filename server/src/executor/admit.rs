@@ -44,7 +44,8 @@ impl<E: Engine> Executor<E> {
         context: &RequestContext,
         check_keys: impl FnOnce(&Region) -> Result<(), RegionError>,
     ) -> Result<LeaderRegion, RegionError> {
-        let admitted = enter_in_any_term(&self.raftstore, context)?;
+        let entered = enter_in_any_term(&self.raftstore, context);
+        let admitted = entered.map_err(|elsewhere| self.disk_check.cluster_hold().unwrap_or(elsewhere))?;
         self.disk_check.admit()?;
         check_keys(&admitted.region)?;
         if context.term != 0 && context.term != admitted.term {

@@ -32,8 +32,9 @@ impl Hold {
     pub(crate) fn reason(self) -> &'static str {
         match self {
             Hold::OldDisk => {
-                "this store was started from an older copy of its disk, and serves no requests; replace it if other \
-                 stores have their current disks, or else start all stores and run `nokv recover rewound`"
+                "this store was started from an older copy of its disk, or from one that was given up, and serves no \
+                 requests; replace it if other stores have their current disks, or else start all stores and run \
+                 `nokv recover rewound`"
             }
             Hold::OldPlacement => {
                 "placement was started from older disks than a store, so no store serves requests; see `nokv cluster \
@@ -90,6 +91,11 @@ impl DiskCheck {
     pub(crate) fn admit(&self) -> Result<(), RegionError> {
         let hold = if self.has_passed() { None } else { *self.hold.lock() };
         hold.map_or(Ok(()), |hold| Err(RegionError::ServerIsBusy { reason: hold.reason().to_owned(), backoff_ms: 100 }))
+    }
+
+    /// The refusal, if no other store would serve the request either.
+    pub(super) fn cluster_hold(&self) -> Option<RegionError> {
+        self.admit().err().filter(|_| *self.hold.lock() == Some(Hold::OldPlacement))
     }
 
     /// False if placement has not answered in time.

@@ -15,19 +15,36 @@ use super::{Coordinator, Error, Running, Survey, stores_text};
 
 impl Coordinator {
     /// Refuses disks of different ages. Every store must respond, except those in `without`. Changes nothing.
-    pub async fn check_old_disks(&self, without: &[u64]) -> Result<(), Error> {
+    /// With `accepts_loss`, a disk may be newer than placement's if the logs show no difference.
+    pub async fn check_old_disks(&self, without: &[u64], accepts_loss: bool) -> Result<(), Error> {
         let survey = self.survey_all(without).await?;
         let reports = || try_join_all(survey.running.values().map(Running::replicas));
         // Twice, so that what commits meanwhile is not taken for missing.
         let (ahead, behind) = mixed_stores(&reports().await?, &reports().await?);
         if ahead.is_empty() {
-            return Ok(());
+            return if accepts_loss { Ok(()) } else { self.check_none_newer(&survey).await };
         }
         let (ahead, behind) = (stores_text(ahead), stores_text(behind));
         let text = format!("the disks are of different ages: commits on {ahead} are missing on {behind}");
         Err(Error::refused(text).with_advice(format!(
             "to keep them, stop {behind} and recover from that loss, beginning with `nokv recover status`; to discard \
              them, start all stores from copies that were taken together, or stop {ahead} permanently and use --without"
+        )))
+    }
+
+    /// A log on old disks may have outgrown the newer one, which hides the difference.
+    async fn check_none_newer(&self, survey: &Survey) -> Result<(), Error> {
+        let mut newer = self.change(Step::Read, None).await?.newer_store_ids;
+        newer.retain(|store| survey.running.contains_key(store));
+        if newer.is_empty() {
+            return Ok(());
+        }
+        let newer = stores_text(newer);
+        let text = format!("the disks are of different ages: {newer} may have commits that the others lack");
+        Err(Error::refused(text).with_advice(format!(
+            "to keep them, stop the other stores and recover from that loss, beginning with `nokv recover status`; to \
+             discard them, stop {newer} permanently and use --without; if the copies were taken together, use \
+             --accept-loss, and then run `nokv region check --all`"
         )))
     }
 

@@ -45,6 +45,13 @@ impl<E: Engine> Receipt<E> {
         Self { me, raftstore, log, kept: Arc::default(), is_due: AtomicBool::new(false), check }
     }
 
+    /// A snapshot from stores on old disks would erase the newer commits, so none is taken before the first check.
+    pub(super) fn protect_disk(&self) {
+        if !matches!(self.read(), Ok(0)) {
+            self.raftstore.defer_snapshots();
+        }
+    }
+
     /// Only a renewal holds or releases the store, because heartbeats may overtake it.
     pub(super) fn note_heartbeat(&self, response: &MetadataMap) {
         self.is_due.store(response.contains_key(OLD_PLACEMENT_HEADER), Ordering::Relaxed);

@@ -179,6 +179,7 @@ impl<E: Engine> Reporter<E> {
     /// Tells `check` whether the disk is an old copy.
     pub(crate) fn concluding(self, check: Arc<DiskCheck>) -> Self {
         let receipt = Receipt::new(self.me.clone(), self.admin.raftstore().clone(), check, self.log.clone());
+        receipt.protect_disk();
         Self { receipt: Arc::new(receipt), ..self }
     }
 

@@ -83,7 +83,7 @@ pub(super) async fn after_recovery(site: &Site) -> nokv_replication::Result<()> 
 
 pub(super) async fn declare_rewound(call: Call) -> Outcome {
     let coordinator = super::disasters::coordinator(&call);
-    Box::pin(coordinator.check_old_disks(&[])).await.map_err(|error| Failure::Refused(error.to_string()))?;
+    Box::pin(coordinator.check_old_disks(&[], false)).await.map_err(|error| Failure::Refused(error.to_string()))?;
     let sent = call.addr.operator.call("recover rewound".to_owned(), async |it| {
         let fence = Some(Fence { cluster_id: it.cluster_id, ..Fence::default() });
         let request = ChangeRecoveryRequest { step: Step::Begin.into(), fence, rewound: true, ..Default::default() };

@@ -50,6 +50,9 @@ pub(super) struct RewoundArgs {
     /// Ids of stores that need not be running, because their disks are lost or as old as the others
     #[arg(long, value_name = "STORE", value_delimiter = ',')]
     pub(super) without: Vec<u64>,
+    /// Accept stores whose disks are newer than those of placement
+    #[arg(long)]
+    pub(super) accept_loss: bool,
     #[command(flatten)]
     pub(super) consent: ConsentArgs,
     #[command(flatten)]

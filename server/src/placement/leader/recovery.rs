@@ -33,7 +33,10 @@ impl<E: Engine> Placement<E> {
         match step {
             // A leader that has lost its majority must not answer.
             Step::Read => drop(self.raftstore().view(&context()).await.map_err(PlacementError::from)?),
-            Step::Begin if request.rewound => self.decide_recovery(RecoveryChange::Rewound).await?,
+            Step::Begin if request.rewound => {
+                let absent = fence.lost.iter().map(|it| it.store_id).collect();
+                self.decide_recovery(RecoveryChange::Rewound(absent)).await?;
+            }
             Step::Begin => self.decide_recovery(RecoveryChange::Begin(fence)).await?,
             Step::Finish => self.decide_recovery(RecoveryChange::Finish(fence.number)).await?,
             Step::AllocateIds => match self.decide(Command::AllocateIds { count: request.id_count }).await? {
@@ -52,6 +55,7 @@ impl<E: Engine> Placement<E> {
                 stores: remaining_stores(state),
                 first_id,
                 removed_store_ids,
+                newer_store_ids: state.newer_stores(),
             }
         })?)
     }

@@ -83,7 +83,7 @@ impl<E: Engine> Placement<E> {
         self.look(|leader| {
             let (now_ms, present_ms) = (self.now_ms(), leader.allocator.lock().present_ms(self.reading()));
             let (state, mut health) = (&leader.state, self.inner.health.lock());
-            let mut problems = Vec::from_iter(old_placement_problem(state));
+            let mut problems = Vec::new();
             if !failpoint::is_on(HIDE_UNAVAILABLE_REGIONS) {
                 problems.extend(regions::problems(leader, &health, &counts, now_ms).into_iter().chain(of_members));
             }
@@ -101,6 +101,8 @@ impl<E: Engine> Placement<E> {
                 health.solved = problems.pop().or(health.solved.take());
                 problems.extend(health.solved.clone());
             }
+            // The other problems follow from it, and their remedies would do harm.
+            let mut problems = old_placement_problem(state).map_or(problems, |cause| vec![cause]);
             problems.sort_by_key(|problem| !problem.is_failure);
             ViewResponse {
                 regions_without_leader: counts.without_leader,

@@ -192,7 +192,7 @@ pub const MUTATIONS: [Mutation; 158] = [
     mutation(nokv_client::failpoints::KEEP_IDS_ACROSS_HISTORIES, "operator", 500),
     mutation(nokv_client::failpoints::FEED_IGNORES_HISTORY, "operator", 500),
     mutation(nokv_server::failpoints::SERVE_BEFORE_RECEIPT, "operator", 500),
-    mutation(nokv_server::failpoints::KEEP_OLD_MARKS, "operator", 500),
+    mutation(nokv_server::failpoints::KEEP_OLD_MARKS, "operator", 1_500),
     mutation(nokv_server::failpoints::COMMIT_ACROSS_LOSS, "operator", 500),
 ];
 

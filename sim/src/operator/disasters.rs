@@ -40,11 +40,15 @@ impl Story {
         Ok(())
     }
 
+    /// True if no replica at `--addr` is marked as open.
+    pub(super) fn has_closed_regions(&self) -> bool {
+        let nodes = self.addr().world.nodes();
+        nodes.iter().all(|node| node.delegates().iter().all(|(id, _)| !node.handle.standby_mark(*id).is_open()))
+    }
+
     pub(super) async fn copy_disks(&mut self) -> Fallible {
         let (disks, data) = (DiskCopy::of(&self.addr().world)?, self.timeline(self.at.0).latest());
-        let nodes = self.addr().world.nodes();
-        let is_closed =
-            nodes.iter().all(|node| node.delegates().iter().all(|(id, _)| !node.handle.standby_mark(*id).is_open()));
+        let is_closed = self.has_closed_regions();
         let cluster = self.cluster_mut(self.at.0);
         cluster.old_disks =
             Some(OldDisks { disks, data, is_standby: cluster.is_standby, is_closed, at: cluster.settled });

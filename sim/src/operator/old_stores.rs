@@ -38,6 +38,8 @@ impl Story {
             return Ok(());
         }
         let stores = Vec::from_iter(self.addr().world.slots().iter().map(|slot| slot.store));
+        let is_following = (record.role(), record.phase()) == (Role::Standby, Phase::Streaming);
+        let stays_closed = (record.fenced || is_following) && self.has_closed_regions();
         self.begin_update().await?;
         self.forget_deletions();
         if stores.len() > 1 && self.choice.chance(500) && self.mix_disks(&disks, stores.clone(), &record).await? {
@@ -63,6 +65,10 @@ impl Story {
             sleep(silence + REGISTERS_WITHIN).await;
         }
         self.expect_closed_until(&record, noticed).await?;
+        if stays_closed && stores.len() == 1 {
+            let is_marked = async || if self.has_closed_regions() { Ok(()) } else { Err(format!("{record:?}")) };
+            eventually("an accepted disk gets the marks that it has lost", is_marked).await?;
+        }
         let precedes_promotion = is_standby && !self.addr().is_standby;
         if precedes_promotion && is_closed && self.addr().client.get("closed").await.is_ok() {
             return Err(format!("disks from before a promotion are not read: {record:?}").into());

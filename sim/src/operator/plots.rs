@@ -23,8 +23,9 @@ const PEERS_DISKS: Cue = Cue::Second("return from old disks");
 const STORES: Cue = Cue::First("old disks of stores");
 const PEERS_STORES: Cue = Cue::Second("old disks of stores");
 
-const PLOTS: [&[Cue]; 10] = [
+const PLOTS: [&[Cue]; 11] = [
     &[START, PEERS_STORES, WRITE, REST, PEERS_STORES, REST],
+    &[PEERS_STORES, START, REST, PEERS_STORES],
     &[START, STORES, PROMOTE, STORES],
     &[START, PEERS_STORES, PROMOTE, PEERS_STORES],
     &[START, PROMOTE, STORES, Cue::First("nokv replication stop"), STORES],

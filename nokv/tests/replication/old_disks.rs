@@ -144,12 +144,19 @@ async fn a_store_whose_disk_precedes_the_fence_is_fenced_until_that_is_lifted() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_store_whose_disk_precedes_the_promotion_opens_its_regions() {
+async fn a_store_whose_disk_precedes_the_promotion_is_closed_until_it_is_accepted() {
     let [east, mut west] = pair();
     spawn(&east.with(&west, "start")).prints("streaming:");
     west.copy_disk("node", "old");
     does(&west.command("replication promote --accept-loss"));
     west.restart_store_from("old");
+    until("the refusal names its cause", || {
+        let (code, _, errors) = west.node.run(&["scan", "--timeout", "2"]);
+        assert_ne!(code, 0);
+        errors.contains("before the cluster was promoted").then_some(()).ok_or(errors)
+    });
+    assert_ne!(west.node.run(&["put", "k", "v", "--timeout", "2"]).0, 0);
+    assert!(does(&west.command("recover rewound")).contains("parts of transactions"));
     until("the regions open", || run(&["put", "k", "v", "--addr", &west.node.address]).0 == 0);
     assert_eq!(west.client.raw_get("raw").await.unwrap(), None);
 }

@@ -24,6 +24,8 @@ command -v dpkg-shlibdeps >/dev/null || scenario_refuse "dpkg-shlibdeps is not i
 source "$ROOT/scripts/setup.sh"
 # shellcheck source=scripts/lib/build.sh
 source "$ROOT/scripts/lib/build.sh"
+# shellcheck source=scripts/lib/manual.sh
+source "$ROOT/scripts/lib/manual.sh"
 
 NOKV=$(realpath "${NOKV_BIN:-$("$ROOT/scripts/build_release.sh")}")
 if needs_shared_rocksdb "$NOKV"; then
@@ -56,25 +58,23 @@ install -D "$NOKV" usr/bin/nokv
 # Function names stay, for the backtrace of a crash.
 strip --strip-debug --remove-section=.comment usr/bin/nokv
 put etc/default/nokv <"$DEPLOY/debian/default"
-install -D -m 644 -t lib/systemd/system "$DEPLOY"/systemd/*.service
-install -D -m 644 -t usr/share/nokv "$DEPLOY/grafana/nokv.json" "$DEPLOY/prometheus/nokv.rules.yml"
+install -D -m 644 -t usr/lib/systemd/system "$DEPLOY"/systemd/*.service
 "$NOKV" completions bash | put usr/share/bash-completion/completions/nokv
 "$NOKV" completions zsh | put usr/share/zsh/vendor-completions/_nokv
 "$NOKV" completions fish | put usr/share/fish/vendor_completions.d/nokv.fish
 "$NOKV" man usr/share/man/man1 >/dev/null
-install -D -m 644 -t usr/share/doc/nokv/manual "$ROOT"/docs/*.md
+install_manual usr/share
 put usr/share/doc/nokv/copyright <"$DEPLOY/debian/copyright"
-put usr/share/doc/nokv/changelog <"$ROOT/CHANGELOG.md"
 put usr/share/lintian/overrides/nokv <"$DEPLOY/debian/lintian-overrides"
 third_party_licenses | put usr/share/doc/nokv/third-party-licenses
 printf 'nokv (%s) stable; urgency=medium\n\n  * See changelog.gz.\n\n -- %s  %s\n' \
   "$VERSION" "$MAINTAINER" "$(date -uR -d "@$SOURCE_DATE_EPOCH")" >../changelog
 put usr/share/doc/nokv/changelog.Debian <../changelog
-gzip -9n usr/share/man/man1/* usr/share/doc/nokv/{changelog,changelog.Debian,third-party-licenses}
+gzip -9n usr/share/man/man1/* usr/share/doc/nokv/{changelog.Debian,third-party-licenses}
 
 install -t DEBIAN "$DEPLOY"/debian/{postinst,prerm,postrm}
 echo /etc/default/nokv >DEBIAN/conffiles
-find lib usr -type f -print0 | sort -z | xargs -0 md5sum >DEBIAN/md5sums
+find usr -type f -print0 | sort -z | xargs -0 md5sum >DEBIAN/md5sums
 cd "$WORK"
 cp "$DEPLOY/debian/control" debian/control
 dpkg-shlibdeps debian/nokv/usr/bin/nokv >&2

@@ -27,8 +27,8 @@ from_conda shellcheck "shellcheck=$SHELLCHECK" || true
 
 # The Debian package of each program.
 declare -A packages=([shellcheck]=shellcheck [go]=golang-go [mvn]=maven [javac]=default-jdk-headless
-  [column]=bsdextrautils [redis-cli]=redis-tools [npm]=npm)
-[[ $* != --long ]] || packages+=([tclsh]=tcl [ip]=iproute2 [jq]=jq [faketime]=faketime [chromium]=chromium)
+  [column]=bsdextrautils [redis-cli]=redis-tools [npm]=npm [jq]=jq)
+[[ $* != --long ]] || packages+=([tclsh]=tcl [ip]=iproute2 [faketime]=faketime [chromium]=chromium)
 [[ $* != --long ]] || packages+=([debootstrap]=debootstrap [systemd-nspawn]=systemd-container [lintian]=lintian
   [dpkg-shlibdeps]=dpkg-dev)
 

@@ -52,7 +52,7 @@ pub fn setting(input: &[u8]) {
 /// Examples of [`setting`].
 pub fn setting_examples() -> Vec<Vec<u8>> {
     let examples =
-        ["replicas 5", "gc-life 36h", "min-free-percent 2.5", "location-labels zone,host", "hot-flow-kib 64"];
+        ["replicas 5", "gc-life 1d1.5h", "min-free-percent 2.5", "location-labels zone,host", "hot-flow-kib 1.5Mi"];
     examples.map(Vec::from).to_vec()
 }
 

@@ -17,6 +17,7 @@
 //! * `members.rs`: which stores host placement itself. `location.rs`: the distance between stores, by their labels.
 //! * `changes.rs`: what has changed since the last batch, as events.
 //! * `key_map/`: the load of the key space over time, for the dashboard.
+//! * `quantity.rs`: the syntax of durations and sizes, in settings and on the command line.
 //!
 //! Placement's region is one like any other, in an engine of its own on each of its nodes: it holds every key of that
 //! engine, so that its records meet nobody's keys, and snapshots, membership and log compaction work as they are.
@@ -31,6 +32,8 @@ pub mod changes;
 pub mod key_map;
 mod location;
 pub mod members;
+#[doc(hidden)]
+pub mod quantity;
 pub mod recovery;
 pub mod regions;
 pub mod schedule;

@@ -173,8 +173,8 @@ fn an_invalid_value_is_explained_and_writes_nothing() {
         ("replica", &["3"][..], "unknown setting \"replica\"; the settings are replicas, location-labels, gc-life"),
         (&long, &["3"], "unknown setting"),
         ("replicas", &["0", "16", "-1", "+3", "", "3.0", "٣", "4294967299", &long], "a whole number from 1 to 15"),
-        ("gc-life", &["1.5h", "h", "1 h", "1w", "366d", "10µ", "18446744073709551615d"], "a duration from 0 to 365d"),
-        ("gc-life", &["24", "10ms", "500ms"], "in seconds or minutes if it is below 10m"),
+        ("gc-life", &["1,5h", "h", "0.5ms", "1w", "366d", "10µ", "18446744073709551615d"], "a duration from 0 to 365d"),
+        ("gc-life", &["24", "24 ", "10ms", "500ms"], "expected a duration with the unit s, m, h or d"),
         ("store-disconnected-after", &["0", "4s"], "a duration from 5s"),
         (
             "store-down-after",

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 
 use clap::ValueEnum as _;
 use nokv_engine::RocksEngine;
+use nokv_placement::quantity::Quantity;
 use nokv_server::backup::BackupRate;
 use nokv_server::store_settings::StoreSetting;
 
@@ -50,8 +51,11 @@ fn in_mib(
 ) -> StoreSetting {
     let first = bytes >> 20;
     let set = move |text: &str| {
-        let mib = text.parse().ok().filter(|mib| range.contains(mib) || u64::from(*mib) == first);
-        let mib = mib.ok_or_else(|| format!("a whole number from {} to {}", range.start(), range.end()))?;
+        let mib = Quantity::Mib.parse(text).ok().and_then(|mib| u32::try_from(mib).ok());
+        let mib = mib.filter(|mib| range.contains(mib) || u64::from(*mib) == first);
+        let mib = mib.ok_or_else(|| {
+            format!("a whole number from {} to {} MiB, such as 64 or 1GiB", range.start(), range.end())
+        })?;
         apply(u64::from(mib) << 20);
         Ok(mib.to_string())
     };

@@ -3,10 +3,10 @@
 
 use super::Settings;
 use super::setting_values::{Unit, parse_labels, show_labels};
+use crate::quantity::Quantity;
 
 const SECOND: u64 = 1_000;
 const DAY: u64 = 86_400 * SECOND;
-const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 /// Stores report every second, those of release 0.2 every three: with less than this, healthy ones would count as lost.
 const SILENCE_MIN_MS: u64 = 5 * SECOND;
@@ -54,7 +54,7 @@ pub(super) const NAMED: [Named; 17] = [
         "Time without a heartbeat until a store's replicas are replaced"),
     number!("min-free-percent", free_permille_min, Unit::Percent, 0, 900,
         "Free disk space below which replicas leave a store"),
-    number!("enough-free-mib", free_bytes_enough, Unit::Bytes(MIB), 0, (1 << 30) * MIB,
+    number!("enough-free-mib", free_bytes_enough, Unit::Bytes(Quantity::Mib), 0, (1 << 30) * MIB,
         "Free disk space from which a store below min-free-percent may receive replicas"),
     number!("moves-per-store", moves_per_store, Unit::Count, 1, 1_024,
         "Concurrent replica moves to a store, and from it"),
@@ -75,11 +75,11 @@ pub(super) const NAMED: [Named; 17] = [
         "Deviation from the mean that is not balanced"),
     number!("move-pause", cooldown_ms, Unit::Duration, 0, DAY,
         "Time until a moved region may be moved again"),
-    number!("hot-flow-kib", hot_bytes_min, Unit::Bytes(KIB), 0, 1_024 * MIB,
+    number!("hot-flow-kib", hot_bytes_min, Unit::Bytes(Quantity::Kib), 0, 1_024 * MIB,
         "Traffic per second from which a region is hot; 0 = never"),
-    number!("region-min-mib", merge_bytes_max, Unit::Bytes(MIB), 0, 1_024 * MIB,
+    number!("region-min-mib", merge_bytes_max, Unit::Bytes(Quantity::Mib), 0, 1_024 * MIB,
         "Size below which a region is merged; 0 = never"),
-    number!("merged-region-max-mib", merged_bytes_max, Unit::Bytes(MIB), 0, 2_048 * MIB,
+    number!("merged-region-max-mib", merged_bytes_max, Unit::Bytes(Quantity::Mib), 0, 2_048 * MIB,
         "Maximum size of a merged region"),
     number!("merge-after-split", merge_after_split_ms, Unit::Duration, 0, 365 * DAY,
         "Time after a split until a region may be merged"),
@@ -105,7 +105,7 @@ impl Named {
                 let number = unit.parse(text).filter(|number| (min..=max).contains(number));
                 let number = number.ok_or_else(|| unit.expected(min, max))?;
                 if self.name == "gc-life" {
-                    check_short_gc_life(text, number)?;
+                    check_short_gc_life(text.trim(), number)?;
                 }
                 set(settings, number);
             }
@@ -119,7 +119,7 @@ impl Named {
 fn check_short_gc_life(text: &str, life_ms: u64) -> Result<(), String> {
     let is_unclear = text.ends_with(|last: char| last.is_ascii_digit()) || text.to_ascii_lowercase().ends_with("ms");
     if is_unclear && (1..600_000).contains(&life_ms) {
-        return Err("written in seconds or minutes if it is below 10m, such as 90s or 5m".to_owned());
+        return Err("a duration with the unit s, m, h or d, such as 90s or 24h".to_owned());
     }
     Ok(())
 }

@@ -1,8 +1,8 @@
 //! Values of settings as text: what each kind accepts, and how it is shown.
 //! What is shown is accepted again, and means the same.
 
-/// Units of durations, in milliseconds, the largest first.
-const UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
+use crate::quantity::{Quantity, TIMES, millis_or_bare_seconds};
+
 /// The text of an empty list of labels.
 const NO_LABELS: &str = "none";
 const LABELS_MAX: usize = 8;
@@ -12,8 +12,8 @@ const LABEL_BYTES_MAX: usize = 64;
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Unit {
     Count,
-    /// Stored in bytes, and written in multiples of so many.
-    Bytes(u64),
+    /// Stored in bytes, and written in this unit.
+    Bytes(Quantity),
     /// Stored in milliseconds.
     Duration,
     /// Stored in thousandths.
@@ -26,10 +26,10 @@ impl Unit {
     pub(super) fn show(self, number: u64) -> String {
         match self {
             Unit::Count => number.to_string(),
-            Unit::Bytes(size) => (number / size).to_string(),
+            Unit::Bytes(unit) => (number / unit.scale()).to_string(),
             Unit::Duration if number == 0 => "0".to_owned(),
             Unit::Duration => {
-                let (unit, ms) = UNITS.into_iter().find(|(_, ms)| number.is_multiple_of(*ms)).unwrap_or(("ms", 1));
+                let (unit, ms) = TIMES.into_iter().find(|(_, ms)| number.is_multiple_of(*ms)).unwrap_or(("ms", 1));
                 format!("{}{unit}", number / ms)
             }
             Unit::Percent if number.is_multiple_of(10) => (number / 10).to_string(),
@@ -41,13 +41,9 @@ impl Unit {
     pub(super) fn parse(self, text: &str) -> Option<u64> {
         match self {
             Unit::Count => digits(text),
-            Unit::Bytes(size) => digits(text)?.checked_mul(size),
-            Unit::Duration => {
-                let (number, unit) = text.split_at(text.find(|it: char| !it.is_ascii_digit()).unwrap_or(text.len()));
-                // The flags of the same names take seconds.
-                let unit = if unit.is_empty() { "s" } else { unit };
-                digits(number)?.checked_mul(UNITS.iter().find(|(name, _)| *name == unit)?.1)
-            }
+            Unit::Bytes(unit) => unit.parse(text).ok()?.checked_mul(unit.scale()),
+            // The flags of the same names take seconds.
+            Unit::Duration => millis_or_bare_seconds(text).ok(),
             Unit::Percent => {
                 let text = text.strip_suffix('%').unwrap_or(text);
                 let (whole, tenth) = text.split_once('.').unwrap_or((text, "0"));
@@ -65,7 +61,8 @@ impl Unit {
     pub(super) fn expected(self, min: u64, max: u64) -> String {
         let (min, max) = (self.show(min), self.show(max));
         match self {
-            Unit::Count | Unit::Bytes(_) => format!("a whole number from {min} to {max}"),
+            Unit::Count => format!("a whole number from {min} to {max}"),
+            Unit::Bytes(unit) => format!("a whole number from {min} to {max} {}, such as 64 or 1GiB", unit.name()),
             Unit::Duration => format!("a duration from {min} to {max}, such as 90s, 10m, 24h or 7d"),
             Unit::Percent => format!("a percentage from {min} to {max}, with at most one decimal"),
             Unit::Boolean => "true or false".to_owned(),

@@ -52,10 +52,12 @@ pub struct CertFiles {
 }
 
 impl CertFiles {
-    /// The files of a node in `directory`: `ca.crt`, `node.crt`, `node.key` and, if it is there, `ca.crl`.
+    /// The files of a node in `directory`: `ca.crt`, `node.crt`, `node.key` and, if it is there, `ca.crl`. A mounted
+    /// Kubernetes secret has `tls.crt` and `tls.key` instead.
     #[must_use]
     pub fn of_node(directory: &Path) -> Self {
-        Self::named(directory, "node")
+        let is_secret = !directory.join("node.crt").exists() && directory.join("tls.crt").exists();
+        Self::named(directory, if is_secret { "tls" } else { "node" })
     }
 
     /// The files of a gateway in `directory`: `ca.crt`, `gateway.crt`, `gateway.key`.
@@ -70,7 +72,7 @@ impl CertFiles {
         Self::named(directory, &format!("client.{name}"))
     }
 
-    /// The files of the only identity in `directory`: a user's, or else the node's, or the gateway's.
+    /// The files of the only identity in `directory`: a user's, or else the node's, the gateway's, or `tls.crt`.
     ///
     /// # Errors
     /// [`TlsError`] if there is none, or if there are several users.
@@ -78,6 +80,7 @@ impl CertFiles {
         match users_in(directory)?.as_slice() {
             [] if directory.join("node.crt").exists() => Ok(Self::of_node(directory)),
             [] if directory.join("gateway.crt").exists() => Ok(Self::of_gateway(directory)),
+            [] if directory.join("tls.crt").exists() => Ok(Self::named(directory, "tls")),
             [] => Err(TlsError::unusable(
                 directory,
                 "no client.NAME.crt found; create one with `nokv cert create-client` (for a gateway, `create-gateway`)",

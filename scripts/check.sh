@@ -4,7 +4,8 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # These belong to the user's own cluster.
-unset NOKV_ADDR NOKV_CERTS_DIR NOKV_TOKEN_FILE
+unset NOKV_CERTS_DIR NOKV_TOKEN_FILE
+source scripts/lib/environment.sh
 
 usage() {
   cat <<'END'

@@ -4,7 +4,8 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # These belong to the user's own cluster.
-unset NOKV_ADDR NOKV_CERTS_DIR NOKV_TOKEN_FILE
+unset NOKV_CERTS_DIR NOKV_TOKEN_FILE
+source scripts/lib/environment.sh
 
 usage() {
   cat <<'END'
@@ -60,6 +61,7 @@ obstacle() {
     gateway_memory | memory_limit) programs=(curl) ;;
     recover | restore | restore_point_in_time | standby) programs=(jq ip) ;;
     prometheus) ((EUID == 0)) && programs=(prometheus promtool faketime curl jq) || echo "needs root" ;;
+    kubernetes) ((EUID == 0)) && programs=(ip openssl) || echo "needs root" ;;
     package)
       ((EUID == 0)) || { echo "needs root" && return; }
       programs=(debootstrap systemd-nspawn dpkg-shlibdeps lintian jq)

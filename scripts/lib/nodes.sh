@@ -10,6 +10,9 @@
 # Nodes inherit the environment: NOKV_CORES=8 NOKV_RAFT_LOOPS=3 runs any script on the code paths of a large machine.
 # shellcheck shell=bash
 
+# shellcheck source=scripts/lib/environment.sh
+source "${BASH_SOURCE[0]%/*}/environment.sh"
+
 NODES=()                     # every name, the timestamp server first where there is one
 FIND=()                      # the flags by which commands find the cluster
 declare -A NODE_LISTENS=()   # name -> host:port for requests and, for a store, host:port of its status pages

@@ -2,6 +2,9 @@
 # Sourced once ROOT is set; `usage` must be there, and every variable that an option sets must have its default.
 # shellcheck shell=bash
 
+# shellcheck source=scripts/lib/environment.sh
+source "${BASH_SOURCE[0]%/*}/environment.sh"
+
 SCENARIO=$(basename "$0" .sh)
 readonly SCENARIO
 

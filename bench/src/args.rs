@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use nokv_client::Tls;
 
 use crate::keys::Distribution;
 use crate::limits::Part;
@@ -33,6 +34,20 @@ impl BenchArgs {
     pub fn threads(&self) -> usize {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         self.threads.map_or((cores / 2).max(1), usize::from)
+    }
+
+    /// Whether a target asks for TLS.
+    #[doc(hidden)]
+    pub fn names_https(&self) -> bool {
+        matches!(&self.command, BenchCommand::Run(args) if args.names_https())
+    }
+
+    /// Sets the credentials for NoKV targets.
+    #[doc(hidden)]
+    pub fn set_tls(&mut self, tls: Option<Tls>) {
+        if let BenchCommand::Run(args) = &mut self.command {
+            args.tls = tls;
+        }
     }
 
     /// True if errors are to be printed as JSON.
@@ -72,10 +87,10 @@ pub struct RunArgs {
     #[arg(long, default_value_t = 100_000)]
     pub keys: u64,
     /// Key size in bytes; the key's number is padded with zeros.
-    #[arg(long, default_value_t = 16)]
+    #[arg(long, default_value_t = 16, value_name = "BYTES")]
     pub key_bytes: usize,
     /// Value size in bytes.
-    #[arg(long, default_value_t = 256)]
+    #[arg(long, default_value_t = 256, value_name = "BYTES")]
     pub value_bytes: usize,
     /// Distribution of the keys that operations use.
     #[arg(long, value_enum, default_value = "uniform")]
@@ -88,10 +103,10 @@ pub struct RunArgs {
     #[arg(long, value_name = "PER_SECOND")]
     pub rate: Option<u64>,
     /// Duration of each turn, in seconds.
-    #[arg(long, default_value_t = 10)]
+    #[arg(long, default_value_t = 10, value_name = "SECONDS")]
     pub seconds: u64,
     /// Warm-up time before measuring, in seconds.
-    #[arg(long, default_value_t = 2)]
+    #[arg(long, default_value_t = 2, value_name = "SECONDS")]
     pub warmup_seconds: u64,
     /// Number of turns; with two targets, each turn measures both, and they alternate in going first.
     #[arg(long, default_value_t = 1)]
@@ -114,19 +129,32 @@ pub struct RunArgs {
     /// Also write an HTML report with charts to this file.
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
+    #[arg(skip)]
+    tls: Option<Tls>,
+}
+
+impl RunArgs {
+    fn names_https(&self) -> bool {
+        self.vs.iter().chain([&self.target]).any(|target| target.contains("https://"))
+    }
+
+    /// The credentials for a target. Beside one with `https://`, one without it is plain, so that they can be compared.
+    pub(crate) fn tls_of(&self, target: &str) -> Option<Tls> {
+        self.tls.clone().filter(|_| target.contains("https://") || !self.names_https())
+    }
 }
 
 /// Limits of the machine.
 #[derive(Args, Clone, Debug)]
 pub struct LimitsArgs {
     /// Directory on the disk to measure; a temporary subdirectory is created in it.
-    #[arg(long, default_value = ".")]
+    #[arg(long = "workdir", visible_alias = "dir", value_name = "DIR", default_value = ".")]
     pub dir: PathBuf,
     /// Number of clients in the RPC measurements.
     #[arg(long, default_value_t = 64)]
     pub clients: usize,
     /// Value size in bytes.
-    #[arg(long, default_value_t = 256)]
+    #[arg(long, default_value_t = 256, value_name = "BYTES")]
     pub value_bytes: usize,
     /// Number of keys loaded into RocksDB before it is measured.
     #[arg(long, default_value_t = 100_000)]
@@ -135,7 +163,7 @@ pub struct LimitsArgs {
     #[arg(long, value_enum, value_delimiter = ',')]
     pub only: Vec<Part>,
     /// Duration of each measurement, in seconds.
-    #[arg(long, default_value_t = 3)]
+    #[arg(long, default_value_t = 3, value_name = "SECONDS")]
     pub seconds: u64,
     /// Print JSON instead of a table.
     #[arg(long)]

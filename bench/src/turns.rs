@@ -55,7 +55,7 @@ pub struct Measured {
 
 impl Measured {
     async fn connect(name: &str, workload: Workload, pids: &[u32], args: &RunArgs) -> Result<Self> {
-        let mut target = target::connect(name, args.connections)?;
+        let mut target = target::connect(name, args.connections, args.tls_of(name))?;
         if let Some(reason) = target.refuses(workload) {
             return Err(BenchError::Setting(reason));
         }

@@ -4,26 +4,43 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-use nokv_transport::tls::{CertFiles, Tls, TlsError, TlsMode, TlsOptions, Token};
+use nokv_transport::tls::{CertFiles, Tls, TlsMode, TlsOptions, Token};
 
 /// Client credentials.
 #[derive(Clone, Debug, Default, Args)]
 #[group(skip)]
 pub(crate) struct TlsArgs {
-    /// Certificate directory, as created by `nokv cert`: ca.crt, and client.NAME.crt and .key or node.crt and .key.
-    /// Enables TLS [default: NOKV_CERTS_DIR, else none]
+    /// Certificate directory, as created by `nokv cert`: ca.crt, and client.NAME.crt, node.crt or tls.crt with its
+    /// .key. Enables TLS [default: NOKV_CERTS_DIR, else none]
     #[arg(long, value_name = "DIR")]
     certs_dir: Option<PathBuf>,
     /// User whose certificate to use, if --certs-dir contains several
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
-    /// File with a token (`nokv token create`) to authenticate with; requires --certs-dir [default: NOKV_TOKEN_FILE,
-    /// else none]
+    /// File with a token (`nokv token create`) to authenticate with; requires TLS [default: NOKV_TOKEN_FILE, else none]
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
+    /// File with the trusted CA certificates, instead of --certs-dir. Enables TLS [default: NOKV_CA_PATH, else none]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["certs_dir", "user"])]
+    ca_path: Option<PathBuf>,
+    /// Certificate file to present; requires --ca-path and --key-path [default: NOKV_CERT_PATH, else none]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["certs_dir", "user"])]
+    cert_path: Option<PathBuf>,
+    /// Private key file of --cert-path [default: NOKV_KEY_PATH, else none]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["certs_dir", "user"])]
+    key_path: Option<PathBuf>,
     /// True for a gateway, which has a certificate of its own.
     #[arg(skip)]
     is_gateway: bool,
+    /// True for a command that needs a node's certificate.
+    #[arg(skip)]
+    prefers_node: bool,
+}
+
+/// Files that are named one by one. Without a certificate and a key, a token has to identify the client.
+pub(crate) fn separate_files(ca: PathBuf, pair: Option<(PathBuf, PathBuf)>) -> CertFiles {
+    let (cert, key) = pair.unwrap_or_default();
+    CertFiles { crl: Some(ca.with_file_name("ca.crl")), ca, cert, key }
 }
 
 impl TlsArgs {
@@ -34,10 +51,10 @@ impl TlsArgs {
     pub(crate) fn load(&self) -> Result<Option<Tls>, String> {
         let token = self.token_file.as_deref().map_or_else(Token::of_environment, |file| Token::read(file).map(Some));
         let token = token.map_err(|error| error.to_string())?;
-        match self.certificates(token.is_some()).map_err(|error| error.to_string())? {
-            Some(tls) => Ok(Some(tls.with_token(token))),
+        match self.files(token.is_some())? {
+            Some(files) => Ok(Some(Tls::load(files).map_err(|error| error.to_string())?.with_token(token))),
             None if token.is_some() => {
-                Err("a token can only be sent over TLS; specify the certificate directory with --certs-dir".to_owned())
+                Err("a token can only be sent over TLS; specify --certs-dir or --ca-path".to_owned())
             }
             None if self.user.is_some() => {
                 Err("--user requires certificates; specify their directory with --certs-dir or NOKV_CERTS_DIR"
@@ -45,6 +62,17 @@ impl TlsArgs {
             }
             None => Ok(None),
         }
+    }
+
+    /// Whether any of these flags is on the command line.
+    pub(crate) fn is_given(&self) -> bool {
+        let paths = [&self.certs_dir, &self.token_file, &self.ca_path, &self.cert_path, &self.key_path];
+        self.user.is_some() || paths.iter().any(|path| path.is_some())
+    }
+
+    /// The same with the directory's node certificate, if it has one and no user is named.
+    pub(crate) fn preferring_node(self) -> Self {
+        Self { prefers_node: true, ..self }
     }
 
     /// The same for a gateway: if its own certificate is there, it is used, towards the cluster as well.
@@ -57,16 +85,20 @@ impl TlsArgs {
     /// # Errors
     /// The text names the flag or the file.
     pub(crate) fn ports(&self, choice: Option<TlsChoice>) -> Result<Option<Tls>, String> {
-        let files = self.directory().map(|directory| CertFiles::of_gateway(&directory));
-        let files = files.filter(|files| choice.is_some() || files.cert.exists());
         let mode = match choice {
             Some(TlsChoice::Off) => return Ok(None),
             Some(TlsChoice::Accept) => TlsMode::Accept,
             Some(TlsChoice::Require) | None => TlsMode::Require,
         };
+        let in_directory = |directory: PathBuf| match CertFiles::of_whoever(&directory) {
+            Ok(secret) if secret.cert.ends_with("tls.crt") => secret,
+            _ => CertFiles::of_gateway(&directory),
+        };
+        let files = self.separate()?.or_else(|| self.directory().map(in_directory));
+        let files = files.filter(|it| it.cert.exists() || (choice.is_some() && !it.cert.as_os_str().is_empty()));
         let Some(files) = files else {
             let text = "--tls requires a gateway certificate (`nokv cert create-gateway`); specify its directory with \
-                        --certs-dir";
+                        --certs-dir, or its file with --cert-path";
             return if choice.is_some() { Err(text.to_owned()) } else { Ok(None) };
         };
         let file = files.cert.display().to_string();
@@ -75,7 +107,7 @@ impl TlsArgs {
         if !tls.own_name().is_server {
             return Err(format!(
                 "{file}: not a server certificate (extended key usage serverAuth); create one with `nokv cert \
-                 create-gateway`"
+                 create-gateway`, or serve plain text with --tls off"
             ));
         }
         Ok(Some(tls))
@@ -85,25 +117,53 @@ impl TlsArgs {
         self.certs_dir.clone().or_else(CertFiles::environments_directory)
     }
 
-    fn certificates(&self, has_token: bool) -> Result<Option<Tls>, TlsError> {
+    /// The files of `--ca-path` and the like, or of their variables, unless a flag asks for a directory.
+    fn separate(&self) -> Result<Option<CertFiles>, String> {
+        if self.certs_dir.is_some() || self.user.is_some() {
+            return Ok(None);
+        }
+        let path = |flag: &Option<PathBuf>, variable: &str| {
+            flag.clone().or_else(|| std::env::var_os(variable).filter(|it| !it.is_empty()).map(PathBuf::from))
+        };
+        let (cert, key) = (path(&self.cert_path, "NOKV_CERT_PATH"), path(&self.key_path, "NOKV_KEY_PATH"));
+        let missing = match (path(&self.ca_path, "NOKV_CA_PATH"), cert, key) {
+            (None, None, None) => return Ok(None),
+            (Some(_), ..) if self.ca_path.is_none() && self.cert_path.is_none() && self.directory().is_some() => {
+                return Err("NOKV_CA_PATH and NOKV_CERTS_DIR are both set; unset one, or use --certs-dir".to_owned());
+            }
+            (None, ..) => "--ca-path or NOKV_CA_PATH",
+            (_, None, Some(_)) => "--cert-path or NOKV_CERT_PATH",
+            (_, Some(_), None) => "--key-path or NOKV_KEY_PATH",
+            (Some(ca), cert, key) => return Ok(Some(separate_files(ca, cert.zip(key)))),
+        };
+        Err(format!("the TLS files are incomplete; specify {missing}"))
+    }
+
+    fn files(&self, has_token: bool) -> Result<Option<CertFiles>, String> {
+        if let Some(files) = self.separate()? {
+            return Ok(Some(files));
+        }
         let files = self.directory().map(|directory| match &self.user {
             Some(name) => Ok(CertFiles::of_user(&directory, name)),
             None if self.is_gateway && CertFiles::of_gateway(&directory).cert.exists() => {
                 Ok(CertFiles::of_gateway(&directory))
             }
+            None if self.prefers_node && CertFiles::of_node(&directory).key.exists() => {
+                Ok(CertFiles::of_node(&directory))
+            }
             None if has_token => CertFiles::of_whoever_with_token(&directory),
             None => CertFiles::of_whoever(&directory),
         });
-        let files = files.transpose()?;
-        files.map(Tls::load).transpose()
+        files.transpose().map_err(|error| error.to_string())
     }
 }
 
 /// TLS settings of a node.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct ServerTlsArgs {
-    /// Directory with ca.crt, node.crt and node.key, as created by `nokv cert`. Enables TLS and requires client
-    /// certificates. The --redis and --http ports also accept plain text while access control is disabled
+    /// Directory with ca.crt, node.crt and node.key, as created by `nokv cert`, or with ca.crt, tls.crt and tls.key.
+    /// Enables TLS and requires client certificates. The --redis and --http ports also accept plain text while access
+    /// control is disabled
     #[arg(long, value_name = "DIR")]
     certs_dir: Option<PathBuf>,
     /// File with the trusted CA certificates, instead of --certs-dir; requires --cert-path and --key-path. Revocations
@@ -160,8 +220,7 @@ impl ServerTlsArgs {
         let files = match (&self.certs_dir, &self.ca_path, &self.cert_path, &self.key_path) {
             (Some(directory), ..) => Some(CertFiles::of_node(directory)),
             (None, Some(ca), Some(cert), Some(key)) => {
-                let crl = Some(ca.with_file_name("ca.crl"));
-                Some(CertFiles { ca: ca.clone(), cert: cert.clone(), key: key.clone(), crl })
+                Some(separate_files(ca.clone(), Some((cert.clone(), key.clone()))))
             }
             _ => None,
         };

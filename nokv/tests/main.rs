@@ -6,11 +6,13 @@
 mod availability;
 mod certificates;
 mod client_process;
+mod command_line;
 mod config_check;
 mod damage;
 mod gateway;
 mod harness;
 mod identity_process;
+mod init_process;
 mod manual;
 mod old_directories;
 mod operating;

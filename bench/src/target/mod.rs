@@ -8,7 +8,7 @@ mod space;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use nokv_client::Transport;
+use nokv_client::{Tls, Transport};
 
 use crate::error::{BenchError, Result};
 use crate::workload::{Operation, Workload};
@@ -62,12 +62,12 @@ fn largest_pair_bytes(pairs: &[(Bytes, Bytes)]) -> usize {
 ///
 /// # Errors
 /// If the name is unknown, or its configuration cannot be read.
-pub fn connect(name: &str, connections: usize) -> Result<Box<dyn Target>> {
+pub fn connect(name: &str, connections: usize, tls: Option<Tls>) -> Result<Box<dyn Target>> {
     match name.split_once(':') {
-        Some(("nokv", config)) => Ok(Box::new(nokv::Nokv::connect(config, connections, Transport::Stream)?)),
-        Some(("nokv-unary", config)) => Ok(Box::new(nokv::Nokv::connect(config, connections, Transport::Unary)?)),
+        Some(("nokv", config)) => Ok(Box::new(nokv::Nokv::connect(config, connections, Transport::Stream, tls)?)),
+        Some(("nokv-unary", config)) => Ok(Box::new(nokv::Nokv::connect(config, connections, Transport::Unary, tls)?)),
         Some(("nokv-space", place)) if let Some((space, config)) = place.rsplit_once('@') => {
-            let cluster = nokv::Nokv::connect(config, connections, Transport::Stream)?;
+            let cluster = nokv::Nokv::connect(config, connections, Transport::Stream, tls)?;
             Ok(Box::new(space::InSpace::new(cluster.client, space)))
         }
         Some(("etcd", addresses)) => Ok(Box::new(etcd::Etcd::connect(addresses, connections)?)),

@@ -31,7 +31,7 @@ fn is_address(text: &str) -> bool {
 fn identity() -> Result<Tls> {
     let files = CertFiles::of_environment().map_err(|error| BenchError::Setting(error.to_string()))?;
     let files = files.ok_or_else(|| {
-        BenchError::Setting("https:// requires certificates; set NOKV_CERTS_DIR to their directory".to_owned())
+        BenchError::Setting("https:// requires certificates; specify --certs-dir or NOKV_CERTS_DIR".to_owned())
     })?;
     let setting = |error: TlsError| BenchError::Setting(error.to_string());
     Ok(Tls::load(files).map_err(setting)?.with_token(Token::of_environment().map_err(setting)?))
@@ -52,9 +52,9 @@ fn rpc(connections: usize, transport: Transport, tls: Option<Tls>) -> Arc<dyn Rp
 impl Nokv {
     /// Connects with `connections` connections to each store; on streams, one stream for each. `config` is a topology
     /// file, or the addresses of nodes that host placement.
-    pub(super) fn connect(config: &str, connections: usize, transport: Transport) -> Result<Self> {
+    pub(super) fn connect(config: &str, connections: usize, transport: Transport, tls: Option<Tls>) -> Result<Self> {
         let secure = config.strip_prefix("https://");
-        let tls = secure.map(|_| identity()).transpose()?;
+        let tls = if secure.is_some() && tls.is_none() { Some(identity()?) } else { tls };
         let (config, rpc) = (secure.unwrap_or(config), rpc(connections, transport, tls.clone()));
         if !std::path::Path::new(config).exists() && config.split(',').all(is_address) {
             let link = PlacementLink::new(config.split(',').map(str::to_owned)).with_tls(tls);
@@ -70,7 +70,7 @@ impl Nokv {
         let value: serde_json::Value = serde_json::from_str(&json).map_err(|error| file(error.to_string()))?;
         let tso = value.pointer("/tso/advertise_url").and_then(|url| url.as_str());
         let tso = tso.ok_or_else(|| file("tso.advertise_url is missing".to_owned()))?;
-        let oracle = NetworkOracle::new(tso).map_err(|error| file(error.to_string()))?;
+        let oracle = NetworkOracle::new(tso).map_err(|error| file(error.to_string()))?.with_tls(tls);
         let directory = AskingDirectory::new(rpc.clone(), topology);
         let client = Client::new(rpc, Arc::new(oracle), Arc::new(directory), Options::default());
         Ok(Self { client, run_ts: Timestamp(0) })

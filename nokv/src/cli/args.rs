@@ -5,7 +5,6 @@
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
-use nokv_bench::BenchArgs;
 use nokv_topology::{ConfigError, Topology};
 
 use super::auth::auth_command::AuthCommandArgs;
@@ -14,6 +13,7 @@ use super::auth::role_command::RoleCommandArgs;
 use super::auth::token_command::TokenCommandArgs;
 use super::auth::user_command::UserCommandArgs;
 use super::backup::command::BackupCommandArgs;
+use super::bench_command::BenchCommandArgs;
 use super::cluster::cluster_command::ClusterCommandArgs;
 use super::cluster::config_command::ConfigArgs;
 use super::cluster::keyspace_command::KeyspaceCommandArgs;
@@ -22,6 +22,8 @@ use super::cluster::slow_command::SlowArgs;
 use super::cluster::store_command::StoreCommandArgs;
 use super::data::changes_command::ChangesArgs;
 use super::data::db_command::DbArgs;
+use super::data::delete_command::DeleteArgs;
+use super::data::export_command::{ExportArgs, SelectionArgs};
 use super::data::gc_command::GcArgs;
 use super::data::load_command::LoadArgs;
 use super::data::locate_command::LocateArgs;
@@ -29,7 +31,7 @@ use super::data::read_command::{GetArgs, ScanArgs};
 use super::data::snapshot_command::SnapshotCommandArgs;
 use super::data::space_command::SpaceCommandArgs;
 use super::data::txn_command::TxnArgs;
-use super::data::write_command::{DeleteArgs, PutArgs};
+use super::data::write_command::PutArgs;
 use super::doctor::bundle::BundleArgs;
 use super::doctor::command::DoctorArgs;
 use super::doctor::health::HealthArgs;
@@ -90,7 +92,7 @@ pub(super) enum Command {
     Scan(ScanArgs),
     /// Set the value of a key
     Put(PutArgs),
-    /// Delete a key
+    /// Delete a key, or all keys with a prefix
     ///
     /// Succeeds even if the key does not exist.
     Delete(DeleteArgs),
@@ -101,6 +103,12 @@ pub(super) enum Command {
     /// The whole file is checked first, so an invalid line writes nothing. The load is not one transaction: the exit
     /// code is 3 if it fails after it has begun to write.
     Load(Box<LoadArgs>),
+    /// Write plain keys, a space or a bucket to a file that `nokv load` reads
+    ///
+    /// The export is a snapshot, in a binary format with a checksum. Entries keep their expiry time and content type.
+    Export(ExportArgs),
+    /// Count keys
+    Count(SelectionArgs),
     /// Stream committed changes
     ///
     /// Prints a line for each write and deletion until it is interrupted. A change may be printed more than once.
@@ -192,7 +200,7 @@ pub(super) enum Command {
     /// {"timestamp":first,"count":N}, for N from 1 to 65536.
     Tso(TsoArgs),
     /// Run benchmarks
-    Bench(BenchArgs),
+    Bench(Box<BenchCommandArgs>),
     /// Print a completion script for a shell
     Completions(CompletionsArgs),
     /// Write a manual page for each command
@@ -227,11 +235,13 @@ impl Command {
             Command::Put(args) => args.connect.output.json,
             Command::Delete(args) => args.connect.output.json,
             Command::Txn(args) => args.connect.output.json,
+            Command::Export(args) => args.selection.connect.output.json,
+            Command::Count(args) => args.connect.output.json,
             Command::Load(args) => args.connect.output.json,
             Command::Changes(args) => args.connect.output.json,
             Command::Space(args) => args.connect().output.json,
             Command::Locate(args) => args.connect.output.json,
-            Command::Regions(args) => args.output.json,
+            Command::Regions(args) => args.cluster.output.json,
             Command::Region(args) => args.json(),
             Command::Cluster(args) => args.json(),
             Command::Store(args) => args.json(),
@@ -260,7 +270,7 @@ impl Command {
             Command::User(args) => args.json(),
             Command::Token(args) => args.json(),
             Command::Auth(args) => args.json(),
-            Command::Bench(args) => args.json(),
+            Command::Bench(args) => args.bench.json(),
         }
     }
 }

@@ -17,13 +17,11 @@ use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
 use super::args::OutputArgs;
+use super::conventions::parse_timeout;
 use super::exit::{Answer, Failure};
 use super::find_args::FindArgs;
 use super::runtime::runtime;
 use crate::scope_arg::ScopeArg;
-
-/// The longest time an operation may be given; a longer one would look like a hang.
-const TIMEOUT_SECONDS_MAX: u64 = 3_600;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct ConnectArgs {
@@ -44,10 +42,9 @@ pub(super) struct StoreArgs {
     /// Set of addresses to use from the topology file
     #[arg(long, value_enum, default_value_t, value_name = "SCOPE")]
     pub(super) scope: ScopeArg,
-    /// Timeout for each operation, including retries, in seconds (1 to 3600)
-    #[arg(long, default_value_t = 10, value_name = "SECONDS",
-          value_parser = clap::value_parser!(u64).range(1..=TIMEOUT_SECONDS_MAX))]
-    pub(super) timeout: u64,
+    /// Timeout for each operation, including retries, up to 1h; a number without a unit is in seconds
+    #[arg(long, default_value = "10s", value_name = "DURATION", value_parser = parse_timeout)]
+    pub(super) timeout: Duration,
 }
 
 /// Whether a command can do without a timestamp server.
@@ -81,7 +78,7 @@ impl ConnectArgs {
         F: Future<Output = Result<Answer, Failure>>,
     {
         let client = self.client(timestamps)?;
-        let timeout = Duration::from_secs(self.stores.timeout);
+        let timeout = self.stores.timeout;
         runtime.block_on(async {
             let began = Instant::now();
             let outcome = command(client.clone()).await;
@@ -94,7 +91,7 @@ impl ConnectArgs {
     }
 
     pub(super) fn client(&self, timestamps: Timestamps) -> Result<Client, Failure> {
-        let options = Options { deadline: Duration::from_secs(self.stores.timeout), ..Options::default() };
+        let options = Options { deadline: self.stores.timeout, ..Options::default() };
         let Some(file) = &self.find.nodes.config else { return self.client_of_placement(options) };
         let tls = self.find.tls()?;
         let topology = Topology::load(file)?;
@@ -106,21 +103,21 @@ impl ConnectArgs {
                 return Err(Failure::usage("the topology file has no timestamp server; specify one with --tso URL"));
             }
         };
-        let rpc = Arc::new(GrpcRpc::default().with_tls(tls));
+        let rpc = Arc::new(GrpcRpc::default().with_tls(tls).with_cluster(self.find.cluster.clone()));
         let directory = AskingDirectory::new(rpc.clone(), client_topology(&topology, self.stores.scope.into())?);
         Ok(Client::new(rpc, oracle, Arc::new(directory), options))
     }
 
     /// A client of the cluster's placement, whatever else is said of regions and timestamps.
     pub(super) fn client_of_cluster(&self) -> Result<Client, Failure> {
-        let options = Options { deadline: Duration::from_secs(self.stores.timeout), ..Options::default() };
+        let options = Options { deadline: self.stores.timeout, ..Options::default() };
         Ok(Client::connect_to_placement(self.find.link(self.stores.scope.into())?, options))
     }
 
     fn client_of_placement(&self, options: Options) -> Result<Client, Failure> {
         let link = self.find.link(self.stores.scope.into())?;
         let Some(url) = &self.tso else { return Ok(Client::connect_to_placement(link, options)) };
-        let rpc = Arc::new(GrpcRpc::default().with_tls(link.tls()));
+        let rpc = Arc::new(GrpcRpc::default().with_tls(link.tls()).with_cluster(link.cluster()));
         let oracle = NetworkOracle::new(url)?.with_tls(link.tls());
         let directory = PlacementDirectory::new(link, rpc.clone());
         Ok(Client::new(rpc, Arc::new(oracle), Arc::new(directory), options))

@@ -1,15 +1,28 @@
 //! `--dry-run`, `--yes` and the question of the commands that discard data.
 //!
 //! A command runs all its checks, calls [`ConsentArgs::confirm`], and only then changes anything. Without a terminal
-//! nothing is asked, so that scripts need no flag.
+//! nothing is asked, so that scripts need no flag if they name their cluster.
 
 use std::fmt::Display;
 use std::io::{self, IsTerminal as _, Write as _};
 
-use clap::Args;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args};
 use serde_json::{Map, Value, json};
 
 use super::exit::{Answer, Exit, Failure};
+use super::find_args::LOCAL_NODE;
+
+/// Commands that remove something for good, or open a cluster to everybody, and do not ask.
+const UNASKED: [&str; 7] = [
+    "store remove",
+    "region remove-peer",
+    "region replace-peer",
+    "user drop",
+    "role drop",
+    "token revoke",
+    "auth disable",
+];
 
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub(super) struct ConsentArgs {
@@ -97,6 +110,34 @@ impl ConsentArgs {
             _ => Err(Failure::error("cancelled; nothing was changed")),
         }
     }
+}
+
+/// Keeps a script that forgot `--addr` from destroying something in whichever cluster runs on its machine.
+pub(super) fn check_address(mut matches: &ArgMatches) -> Result<(), Failure> {
+    let mut path = Vec::new();
+    while let Some((name, inner)) = matches.subcommand() {
+        path.push(name);
+        matches = inner;
+    }
+    let source = |id: &str| matches.ids().find(|it| it.as_str() == id).and_then(|_| matches.value_source(id));
+    let is_given = |id: &str| source(id) == Some(ValueSource::CommandLine);
+    if source("addr") != Some(ValueSource::DefaultValue)
+        || is_given("config")
+        || std::env::var_os("NOKV_ADDR").is_some()
+    {
+        return Ok(());
+    }
+    let (name, asks) = (path.join(" "), source("yes").is_some());
+    let is_harmless = (name == "delete" && is_given("key"))
+        || (name == "restore" && is_given("status"))
+        || (name == "replication verify" && !is_given("repair"));
+    let is_confirmed = is_given("yes") || is_given("dry_run") || ConsentArgs::default().shows_preview();
+    if (asks && !is_harmless && !is_confirmed) || (!asks && UNASKED.contains(&name.as_str())) {
+        let or_yes = if asks { ", or confirm with --yes" } else { "" };
+        let failure = Failure::usage(format!("`nokv {name}` is destructive, and no cluster was specified"));
+        return Err(failure.with_advice(format!("add --addr {LOCAL_NODE} or set NOKV_ADDR{or_yes}")));
+    }
+    Ok(())
 }
 
 impl Failure {

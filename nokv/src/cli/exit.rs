@@ -19,6 +19,7 @@ Exit codes:
   3  undetermined; a write was sent but its outcome is unknown, so read before you retry
 
 Keys are plain text, or hex:6b6579 for arbitrary bytes. In a range, - or an omitted key means unbounded.
+Durations are written as 500ms, 90s, 1h30m or 7d, and sizes as 512KiB, 64MiB or 2GiB.
 Run `nokv COMMAND --help` for the options of a command.";
 
 /// A process's exit code.
@@ -75,9 +76,9 @@ impl Answer {
         Answer { note: Some(note), ..self }
     }
 
-    /// A success that prints one JSON value on one line.
+    /// A success that prints one JSON value on one line, with its ids and timestamps also as strings.
     pub fn json(value: &serde_json::Value) -> Self {
-        Answer::ok(format!("{value}\n"))
+        Answer::ok(super::json::line(value))
     }
 }
 

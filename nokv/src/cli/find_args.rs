@@ -6,14 +6,14 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use clap::Args;
-use nokv_client::PlacementLink;
+use nokv_client::{ClusterChoice, PlacementLink};
 use nokv_proto::errors::{self, ErrorCode};
 use nokv_proto::metapb::{Region, StoreState};
 use nokv_proto::pdpb::{GetAllStoresRequest, ScanRegionsRequest};
 use nokv_topology::{AddressScope, Topology};
 use nokv_transport::StoreId;
 use nokv_transport::tls::Tls;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Status};
 
 use super::exit::Failure;
@@ -21,16 +21,22 @@ use crate::tls_args::{TlsArgs, TlsChoice};
 
 /// Regions asked for at once; fewer where their bounds are so long that an answer cannot hold them.
 const PAGE: i32 = 4_096;
-/// How long a cluster is waited for whose placement has no leader at the moment.
-const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the nodes of a topology file are asked whether they have placement.
 const QUESTION_MAX: Duration = Duration::from_secs(2);
 /// The pause between two tries.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// Where a node listens by default.
+pub(super) const LOCAL_NODE: &str = "127.0.0.1:20160";
+
 /// The default of `--addr`. As a default, it gives way to every flag that locates a cluster or does without one.
-static NOKV_ADDR: LazyLock<Option<String>> =
-    LazyLock::new(|| std::env::var("NOKV_ADDR").ok().filter(|addresses| !addresses.is_empty()));
+/// There is none if `NOKV_ADDR` is empty, which often comes from a variable that a script failed to set.
+pub(super) fn default_addr() -> Option<&'static str> {
+    static ADDR: LazyLock<String> = LazyLock::new(|| {
+        std::env::var_os("NOKV_ADDR").map_or_else(|| LOCAL_NODE.to_owned(), |it| it.to_string_lossy().into_owned())
+    });
+    Some(ADDR.as_str()).filter(|addresses| !addresses.is_empty())
+}
 
 /// Flags that locate a cluster: a topology file, or the address of any node.
 #[derive(Clone, Debug, Args)]
@@ -39,31 +45,35 @@ pub(super) struct FindArgs {
     pub(super) nodes: NodesArgs,
     #[command(flatten)]
     tls: TlsArgs,
+    /// The cluster that has answered first. The whole command stays with it.
+    #[arg(skip)]
+    pub(super) cluster: ClusterChoice,
 }
 
-/// One of the two is required, unless `NOKV_ADDR` is set.
+/// One of the two is required if `NOKV_ADDR` is empty.
 #[derive(Clone, Debug, Args)]
-#[group(required = NOKV_ADDR.is_none(), multiple = true)]
+#[group(required = default_addr().is_none(), multiple = true)]
 pub(super) struct NodesArgs {
     /// Topology file that lists the stores, regions and timestamp server, such as raft_config.json
     #[arg(long, value_name = "FILE", conflicts_with = "addr")]
     pub(super) config: Option<PathBuf>,
-    /// Address of a node that hosts placement, instead of a topology file; may be repeated [default: NOKV_ADDR]
+    /// Address of a node that hosts placement, instead of a topology file; may be repeated [default: NOKV_ADDR, else
+    /// 127.0.0.1:20160]
     #[arg(long, visible_alias = "cluster", value_name = "HOST:PORT", value_delimiter = ',',
-          default_value = NOKV_ADDR.as_deref(), hide_default_value = true)]
+          default_value = default_addr(), hide_default_value = true)]
     pub(super) addr: Vec<String>,
 }
 
 impl FindArgs {
     /// The topology: what the cluster says now, or the file's where there is no placement that could say it.
-    pub(super) async fn load(&self) -> Result<Topology, Failure> {
+    pub(super) async fn load(&self, patience: Duration) -> Result<Topology, Failure> {
         let tls = self.tls()?;
         let Some(file) = &self.nodes.config else {
-            return topology_of(&PlacementLink::new(self.nodes.addr.iter().cloned()).with_tls(tls)).await;
+            return topology_of(&self.link_to(self.nodes.addr.iter().cloned(), tls), patience).await;
         };
         let topology = Topology::load(file)?;
-        let link = PlacementLink::new(topology.stores.iter().map(|store| store.addr.clone())).with_tls(tls);
-        let known = timeout(QUESTION_MAX, async {
+        let link = self.link_to(topology.stores.iter().map(|store| store.addr.clone()), tls);
+        let known = timeout(QUESTION_MAX.min(patience), async {
             // Nodes of a static cluster say at once that there is none.
             link.leader().await?;
             ask(&link).await
@@ -78,11 +88,15 @@ impl FindArgs {
     pub(super) fn link(&self, scope: AddressScope) -> Result<PlacementLink, Failure> {
         let tls = self.tls()?;
         let Some(file) = &self.nodes.config else {
-            return Ok(PlacementLink::new(self.nodes.addr.iter().cloned()).with_tls(tls));
+            return Ok(self.link_to(self.nodes.addr.iter().cloned(), tls));
         };
         let topology = Topology::load(file)?;
         let addresses = topology.stores.iter().map(|store| store.advertised(scope).to_owned());
-        Ok(PlacementLink::new(addresses).with_tls(tls))
+        Ok(self.link_to(addresses, tls))
+    }
+
+    fn link_to(&self, addresses: impl Iterator<Item = String>, tls: Option<Tls>) -> PlacementLink {
+        PlacementLink::new(addresses).with_tls(tls).with_cluster(self.cluster.clone())
     }
 
     /// The same for a gateway, and what its ports are opened with.
@@ -98,17 +112,20 @@ impl FindArgs {
 }
 
 /// What a cluster says of its stores and regions.
-async fn topology_of(link: &PlacementLink) -> Result<Topology, Failure> {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        match ask(link).await {
+async fn topology_of(link: &PlacementLink, patience: Duration) -> Result<Topology, Failure> {
+    let deadline = Instant::now() + patience;
+    let mut last = Status::deadline_exceeded(format!("no response within {} s", patience.as_secs_f64()));
+    while let Ok(answer) = timeout_at(deadline, ask(link)).await {
+        match answer {
             Ok(topology) => return Ok(topology),
-            Err(status) if Instant::now() >= deadline || PlacementLink::is_refused(&status) => {
-                return Err(unreached(&status));
-            }
-            Err(_) => sleep(PAUSE).await,
+            Err(status) => last = status,
         }
+        if PlacementLink::is_refused(&last) || Instant::now() + PAUSE >= deadline {
+            break;
+        }
+        sleep(PAUSE).await;
     }
+    Err(unreached(&last))
 }
 
 async fn ask(link: &PlacementLink) -> Result<Topology, Status> {
@@ -147,6 +164,9 @@ async fn ask(link: &PlacementLink) -> Result<Topology, Status> {
 
 /// The nodes do not serve whoever runs the command.
 pub(super) fn not_served(status: &Status) -> Failure {
+    if errors::code_of(status.message()) == Some(ErrorCode::ClusterMismatch) {
+        return Failure::refused(status.message()).with_advice(super::client_failure::ONE_CLUSTER);
+    }
     let advice = "nothing was changed; check your identity (--certs-dir, --user, --token-file) and your permissions \
                   (`nokv auth check`)";
     let reason = Some("not_permitted");

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 
 use super::connect::{ConnectArgs, Timestamps};
 use super::exit::{Answer, Failure};
+use super::open_files::{limit_connections, raise_limit};
 use super::runtime::runtime;
 use super::signals::until_stopped;
 use crate::log_file::LogFileArgs;
@@ -27,11 +28,15 @@ use crate::tls_args::TlsChoice;
 pub(super) struct GatewayArgs {
     #[command(flatten)]
     protocols: ProtocolArgs,
-    /// TLS mode of --redis and --http, using gateway.crt and gateway.key in --certs-dir (`nokv cert create-gateway`).
+    /// TLS mode of --redis and --http, using --cert-path, or gateway.crt or tls.crt in --certs-dir.
     /// With require, clients must present a certificate or a token, and may connect from other machines [default:
-    /// require if these files exist, else off]
+    /// require if there is such a certificate, else off]
     #[arg(long, value_enum, value_name = "MODE")]
     tls: Option<TlsChoice>,
+    /// Serve only the cluster whose nodes have this --cluster-name, and wait until one of them answers
+    #[arg(long, value_name = "NAME", conflicts_with = "config", help_heading = "Identity and addresses",
+          value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    cluster_name: Option<String>,
     /// Number of threads that serve connections [default: NOKV_CORES, else one per core]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: Option<u16>,
@@ -47,13 +52,23 @@ pub(super) fn run(args: &GatewayArgs) -> Result<Answer, Failure> {
     let threads = args.threads.map_or_else(crate::node::parallelism::cores, Ok).map_err(Failure::usage)?;
     let runtime = runtime(threads.into())?;
     let (logger, log_guard) = args.log.start_with(&args.log_file).map_err(Failure::error)?;
+    let files = raise_limit();
+    limit_connections(files, files / 2, &logger);
     let served = runtime.block_on(async {
         let stop = until_stopped(&logger)?;
         log_guard.reopen_on_hangup(&logger).map_err(Failure::error)?;
         let mut connect = args.connect.clone();
         let tls;
         (connect.find, tls) = connect.find.for_gateway(args.tls)?;
+        connect.find.cluster.wait_until_certain(args.cluster_name.clone());
         let client = connect.client(Timestamps::Needed)?;
+        if connect.find.nodes.config.is_some() {
+            let (link, log) = (connect.find.link(connect.stores.scope.into())?, logger.clone());
+            tokio::spawn(async move {
+                link.clone().choose_by_majority().await;
+                info!(log, "identified the cluster of the topology file"; "cluster" => link.cluster().id());
+            });
+        }
         serve(&args.protocols, client, (tls, logger), stop).await
     });
     drop(runtime);
@@ -92,6 +107,7 @@ async fn serve(
         stop.await;
         stopping.send_replace(true);
     });
+    tokio::spawn(gateway.clone().until_ready());
     listeners.serve(gateway, stopped).await;
     // Locks that stay behind would be waited for by others.
     client.drain().await;

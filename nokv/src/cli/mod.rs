@@ -7,9 +7,11 @@
 //! | file | what |
 //! | --- | --- |
 //! | `args.rs`, `exit.rs` | the commands and their shared flags; answers, failures and exit codes |
+//! | `conventions/`, `json.rs` | what the flags, and the JSON, of all commands have in common |
 //! | `serve_command.rs`, `tso_command.rs`, `gateway_command.rs` | the servers |
 //! | `data/`, `region/`, `cluster/`, `auth/`, `backup/`, `bench_command.rs` | the other commands |
 //! | `restore_command.rs`, `recover/` | `nokv restore`; `nokv recover` |
+//! | `names.rs` | looking up the names of spaces and buckets |
 //! | `job_command.rs` | `nokv job` |
 //! | `replication/` | `nokv replication` and `nokv two-way` |
 //! | `stats/` | `nokv stats`, `nokv manifest` and `nokv vlog` |
@@ -18,6 +20,7 @@
 //! | `consent.rs` | `--dry-run`, `--yes` and the question before data is discarded |
 //! | `reference_command.rs` | shell completions and manual pages |
 //! | `moment.rs`, `table.rs` | `--at`, ages and dates; tables |
+//! | `open_files.rs` | a server's open file limit, and the part of it that connections get |
 //! | `signals.rs`, `runtime.rs` | SIGINT and SIGTERM; the runtime |
 
 mod args;
@@ -28,13 +31,17 @@ mod client_failure;
 mod cluster;
 mod connect;
 mod consent;
+mod conventions;
 mod data;
 mod doctor;
 mod exit;
 mod find_args;
 mod gateway_command;
 mod job_command;
+mod json;
 mod moment;
+mod names;
+mod open_files;
 mod recover;
 mod reference_command;
 mod region;
@@ -50,20 +57,27 @@ mod tso_command;
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use clap::Parser as _;
+use clap::FromArgMatches as _;
 
 use self::args::{Cli, Command};
+#[doc(hidden)]
+pub use self::conventions::{command, parse};
 pub use self::exit::{Answer, Exit, Failure};
 pub use self::signals::stop_signal;
 
 /// Reads the command line, does what it says, prints the outcome, and returns the process's exit code.
 pub fn run() -> ExitCode {
-    let cli = match Cli::try_parse() {
-        Ok(cli) => cli,
+    let matches = parse(std::env::args_os().collect(), &Vec::from_iter(std::env::vars_os()));
+    let (cli, matches) = match matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches))) {
+        Ok(parsed) => parsed,
         Err(error) => return print_usage(&error),
     };
     let json = cli.command.json();
-    let outcome = match cli.command {
+    print(consent::check_address(&matches).and_then(|()| dispatch(cli.command)), json)
+}
+
+fn dispatch(command: Command) -> Result<Answer, Failure> {
+    match command {
         Command::Config(args) => cluster::config_command::run(&args),
         Command::Serve(args) => serve_command::run(&args),
         Command::Gateway(args) => gateway_command::run(&args),
@@ -71,8 +85,10 @@ pub fn run() -> ExitCode {
         Command::Get(args) => data::read_command::get(&args),
         Command::Scan(args) => data::read_command::scan(&args),
         Command::Put(args) => data::write_command::put(&args),
-        Command::Delete(args) => data::write_command::delete(&args),
+        Command::Delete(args) => data::delete_command::run(&args),
         Command::Txn(args) => data::txn_command::run(&args),
+        Command::Export(args) => data::export_command::export(&args),
+        Command::Count(args) => data::export_command::count(&args),
         Command::Load(args) => data::load_command::run(&args),
         Command::Changes(args) => data::changes_command::run(&args),
         Command::Space(args) => data::space_command::run(&args),
@@ -104,11 +120,10 @@ pub fn run() -> ExitCode {
         Command::User(args) => auth::user_command::run(&args),
         Command::Token(args) => auth::token_command::run(&args),
         Command::Auth(args) => auth::auth_command::run(&args),
-        Command::Bench(args) => bench_command::run(args),
+        Command::Bench(args) => bench_command::run(*args),
         Command::Completions(args) => Ok(reference_command::completions(&args)),
         Command::Man(args) => reference_command::man(&args),
-    };
-    print(outcome, json)
+    }
 }
 
 /// Help and version go to standard output with code 0, mistakes to standard error with 2.
@@ -117,7 +132,9 @@ fn print_usage(error: &clap::Error) -> ExitCode {
         let _ = error.print();
         return Exit::Ok.into();
     }
-    let mut words = std::env::args().take_while(|word| word != "--");
+    // In a transaction, `--` separates operations, and flags may follow it.
+    let is_txn = std::env::args_os().nth(1).is_some_and(|word| word == "txn");
+    let mut words = std::env::args_os().take_while(|word| is_txn || word != "--");
     if words.any(|word| word == "--json") {
         // The first part says what is wrong; behind it stand the usage and where to read more.
         let text = error.render().to_string();
@@ -134,7 +151,12 @@ fn print(outcome: Result<Answer, Failure>, json: bool) -> ExitCode {
     match outcome {
         Ok(answer) => {
             let mut out = std::io::stdout().lock();
-            let _ = out.write_all(&answer.text).and_then(|()| out.flush());
+            if let Err(error) = out.write_all(&answer.text).and_then(|()| out.flush())
+                && error.kind() != std::io::ErrorKind::BrokenPipe
+            {
+                let failure = Failure::error(format!("failed to write to standard output: {error}"));
+                return print(Err(failure.after_change("the command has run, but its output is incomplete")), json);
+            }
             if let Some(note) = answer.note {
                 let _ = writeln!(std::io::stderr(), "note: {note}");
             }

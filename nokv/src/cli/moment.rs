@@ -5,11 +5,13 @@ use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
 use nokv_client::{Client, Error, ErrorCode, Timestamp};
+use nokv_placement::quantity::Quantity;
 pub(super) use nokv_server::doctor::words::date_of;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::connect::{ConnectArgs, Timestamps};
+use super::conventions::parse_duration;
 use super::exit::Failure;
 
 /// What `--at` takes.
@@ -40,7 +42,7 @@ impl FromStr for Moment {
             return Err("expected a point in time, such as 10m or 2026-01-31T12:00Z".to_owned());
         }
         let dated = || parse_date(text).map(Self::Date);
-        let moment = parse_age(text).ok().map(Self::Ago).or_else(dated);
+        let moment = parse_duration(text).ok().map(Self::Ago).or_else(dated);
         Ok(moment.unwrap_or_else(|| Self::Snapshot(text.to_owned())))
     }
 }
@@ -81,19 +83,9 @@ pub(super) fn earlier(now: Timestamp, age: Duration) -> Timestamp {
     then.min(Timestamp(now.0.saturating_sub(1)))
 }
 
-/// A number of seconds, minutes, hours or days.
+/// A duration with a unit, in whole seconds.
 pub(super) fn parse_age(text: &str) -> Result<Duration, String> {
-    let problem = || format!("invalid duration {text:?}; expected a number and a unit, such as 90s, 10m, 24h or 7d");
-    let (unit_at, unit) = text.char_indices().next_back().ok_or_else(problem)?;
-    let number: u64 = text.get(..unit_at).and_then(|number| number.parse().ok()).ok_or_else(problem)?;
-    let seconds = match unit {
-        's' => 1,
-        'm' => 60,
-        'h' => 3_600,
-        'd' => 86_400,
-        _ => return Err(problem()),
-    };
-    number.checked_mul(seconds).map(Duration::from_secs).ok_or_else(problem)
+    Quantity::Seconds.parse_with_unit(text).map(Duration::from_secs).map_err(|what| format!("expected {what}"))
 }
 
 /// A date as in RFC 3339, in milliseconds since 1970. Time, seconds and zone may be left out: midnight, 0, UTC.
@@ -141,7 +133,7 @@ mod tests {
         assert_eq!(parse_age("90s"), Ok(Duration::from_secs(90)));
         assert_eq!(parse_age("10m"), Ok(Duration::from_secs(600)));
         assert_eq!(parse_age("2d"), Ok(Duration::from_secs(172_800)));
-        for bad in ["", "10", "m", "-1m", "1.5h", "10 m", "10µ", "99999999999999999999s", "999999999999999999d"] {
+        for bad in ["", "10", "m", "-1m", "1.5s", "500ms", "10µ", "99999999999999999999s", "999999999999999999d"] {
             assert!(parse_age(bad).is_err(), "{bad}");
         }
     }

@@ -3,10 +3,10 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, CommandFactory as _};
+use clap::Args;
 use clap_complete::Shell;
 
-use super::args::Cli;
+use super::conventions::command;
 use super::exit::{Answer, Failure};
 
 /// Flags of `nokv completions`.
@@ -26,14 +26,14 @@ pub(super) struct ManArgs {
 
 pub(super) fn completions(args: &CompletionsArgs) -> Answer {
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut Cli::command(), "nokv", &mut script);
+    clap_complete::generate(args.shell, &mut command(), "nokv", &mut script);
     Answer::ok(script)
 }
 
 pub(super) fn man(args: &ManArgs) -> Result<Answer, Failure> {
     let dir = args.dir.display();
     std::fs::create_dir_all(&args.dir)
-        .and_then(|()| clap_mangen::generate_to(Cli::command(), &args.dir))
+        .and_then(|()| clap_mangen::generate_to(command(), &args.dir))
         .map_err(|error| Failure::error(format!("failed to write manual pages to {dir}: {error}")))?;
     Ok(Answer::ok(format!("manual pages written to {dir}\n")))
 }

@@ -110,7 +110,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<Answer, Failure> {
         to_is_second: matches!(args.to, Some(Moment::Date(ms)) if ms.is_multiple_of(1_000)),
         ..RestoreRequest::default()
     };
-    let (request_id, timeout) = (rand::random::<u64>() | 1, Duration::from_secs(args.cluster.stores.timeout));
+    let (request_id, timeout) = (rand::random::<u64>() | 1, args.cluster.stores.timeout);
     // A leader of release 0.3 would ignore the history, but refuses a preview.
     if (args.consent.shows_preview() || args.history.is_some()) && !args.status {
         let (job, leader) = block_on(async {
@@ -236,6 +236,9 @@ fn timestamp_of(moment: &Moment) -> Result<u64, Failure> {
             return Err(Failure::usage(format!("invalid point in time {text:?}; {expected}")));
         }
         Moment::Date(ms) => *ms,
+        Moment::Ago(age) if age.subsec_nanos() > 0 => {
+            return Err(Failure::usage("an age in --to must be a whole number of seconds"));
+        }
         Moment::Ago(age) => {
             let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(*age);
             u64::try_from(since.as_millis()).unwrap_or_default()

@@ -10,6 +10,7 @@ use nokv_server::tso::{self, TsoOptions};
 use nokv_topology::Topology;
 
 use super::exit::{Answer, Failure};
+use super::open_files::{limit_connections, raise_limit};
 use super::signals::until_stopped;
 use crate::log_file::LogFileArgs;
 use crate::logging::LogArgs;
@@ -38,7 +39,7 @@ pub(super) struct TsoArgs {
     addr: Vec<String>,
     /// Time above which to resume after the stored bound was damaged, in milliseconds since 1970. Must be later than
     /// every timestamp ever allocated
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "UNIX_MS")]
     recover_bound_ms: Option<u64>,
     #[command(flatten)]
     tls: ServerTlsArgs,
@@ -55,6 +56,9 @@ pub(super) fn run(args: TsoArgs) -> Result<Answer, Failure> {
     let (logger, log_guard) = log.start_with(&log_file).map_err(Failure::error)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(WORKER_THREADS).enable_all().build();
     let runtime = runtime.map_err(|error| Failure::error(format!("cannot start threads: {error}")))?;
+    let files = raise_limit();
+    // A forwarded connection takes two files.
+    limit_connections(files, files / 3, &logger);
     let served = runtime.block_on(async {
         let stop = until_stopped(&logger)?;
         log_guard.reopen_on_hangup(&logger).map_err(Failure::error)?;

@@ -32,10 +32,9 @@ const STATUS_OFF: &str = "off";
 /// Runs one store: gRPC, and status pages over HTTP (/status, /metrics, /health, /digest). Prints its regions and then
 /// a line that begins with "ready:" on standard output.
 ///
-/// With --config, the topology file defines the stores and regions. Without it, the cluster manages itself: a single
-/// node is a complete cluster, and more nodes are added with --join. To create a cluster from several nodes at once,
-/// give all of them --initial-cluster, or each other's addresses with --peer. A new directory then gets one region that
-/// covers all keys, with a replica on each node; an existing directory keeps its regions.
+/// To run a cluster, give every node the same --join list, and run `nokv cluster init` once. Without --join, a new
+/// directory becomes a cluster at once: alone, or with the nodes of --initial-cluster or --peer. With --config, the
+/// topology file defines the stores and regions.
 #[derive(Clone, Debug, Args)]
 pub struct ServeArgs {
     /// Data directory; created if missing, and used by one process at a time
@@ -52,6 +51,9 @@ pub struct ServeArgs {
     /// or with 0.0.0.0 [default: from the topology file, else --addr]
     #[arg(long, value_name = "HOST:PORT", value_parser = advertise::parse)]
     advertise_addr: Option<String>,
+    /// Default of --advertise-addr for a node without --join, --peer, --initial-cluster and --config
+    #[arg(long, value_name = "HOST:PORT", value_parser = advertise::parse, help_heading = "Identity and addresses")]
+    standalone_addr: Option<String>,
     /// Address of another store; ID is its store id or the id of one of its peers. May be repeated
     #[arg(long = "peer", value_name = "ID=HOST:PORT")]
     peers: Vec<PeerFlag>,
@@ -202,6 +204,9 @@ impl ServeArgs {
         options.auth_file.clone_from(&self.auth_file);
         options.audit_log.clone_from(&self.audit_log);
         self.placement.apply(self.config.is_some(), &mut options);
+        if self.config.is_none() && options.join.is_empty() && options.peers.is_empty() && !options.names_cluster {
+            options.advertise = options.advertise.or_else(|| self.standalone_addr.clone());
+        }
         Ok(options)
     }
 
@@ -215,6 +220,7 @@ impl ServeArgs {
             slow_request: Duration::from_millis(self.slow_request_ms.into()),
             writes_per_key_max: self.max_writes_per_key,
             later_commits: self.later_commits,
+            cluster_name: self.placement.cluster_name.clone().unwrap_or_default(),
         }
     }
 

@@ -5,11 +5,13 @@
 //! | `process.rs` | commands, and a running process: its output, its log, signals, its end |
 //! | `node.rs`, `gateway.rs`, `tso.rs` | the three servers, started and ready |
 //! | `certificates.rs` | a directory of certificates |
+//! | `doubles.rs` | numbers in JSON that JavaScript would round |
 //! | `http.rs` | one HTTP request |
 //! | `ports.rs` | addresses that no other test gets |
 //! | `wait.rs` | waiting for a condition |
 
 mod certificates;
+mod doubles;
 mod gateway;
 mod http;
 mod node;
@@ -19,6 +21,7 @@ mod tso;
 mod wait;
 
 pub use self::certificates::Certificates;
+pub use self::doubles::rounded_fields;
 pub use self::gateway::Gateway;
 pub use self::http::{Answer, get, request, try_request};
 pub use self::node::{ACCESS_POLL, Node, serve};

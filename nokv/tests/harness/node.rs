@@ -72,7 +72,7 @@ impl Node {
 
     /// Runs a command on its cluster: exit code, standard output and standard error.
     pub fn run(&self, words: &[&str]) -> (i32, String, String) {
-        // The flags of a transaction come before its operations.
+        // An incomplete operation would take the flag for its operand.
         let (before, after) = words.split_at(if words[0] == "txn" { 1 } else { words.len() });
         run(&[before, &["--addr", &self.address], after].concat())
     }

@@ -22,6 +22,8 @@ const SHOWN_LINES: usize = 40;
 pub fn nokv(args: &[&str]) -> Command {
     let mut command = Command::new(BINARY);
     command.args(args).stdin(Stdio::null()).env("NOKV_TEST_GATEWAY_CACHE_MS", "1000");
+    // Disables the default address, where the user's own cluster may listen.
+    command.env("NOKV_ADDR", "");
     command
 }
 
@@ -34,6 +36,9 @@ pub fn run(args: &[&str]) -> (i32, String, String) {
 pub fn finish(command: &mut Command) -> (i32, String, String) {
     let output = command.output().unwrap();
     let [out, err] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+    if command.get_args().any(|word| word == "--json") {
+        assert_eq!(super::rounded_fields(&out), [""; 0], "these fields need a string beside them: {command:?}");
+    }
     (output.status.code().unwrap_or_else(|| panic!("{command:?}: {}: {err}", output.status)), out, err)
 }
 

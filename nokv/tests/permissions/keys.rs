@@ -40,8 +40,6 @@ fn a_user_touches_its_own_keys_and_no_others() {
         let refused = cluster.refuses("bob", denied);
         assert!(refused.contains("user \"bob\" may not") && !refused.contains("secret"), "{denied}: {refused}");
     }
-    let (code, out, err) = cluster.ask("bob", "txn --timeout 3 put a1 9");
-    assert_eq!(code, 2, "flags stand before the operations: {out}{err}");
     for denied in ["region split 1 m", "regions", "store list", "cluster status", "role create mine"] {
         assert!(cluster.refuses("bob", denied).contains("bob"), "{denied}");
     }

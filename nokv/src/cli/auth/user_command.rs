@@ -76,7 +76,7 @@ struct LimitArgs {
     #[arg(long, value_name = "N", required_unless_present_any = ["bytes", "connections"])]
     requests: Option<u64>,
     /// Maximum bytes per second, requests and responses combined
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "BYTES")]
     bytes: Option<u64>,
     /// Maximum number of open connections
     #[arg(long, value_name = "N")]

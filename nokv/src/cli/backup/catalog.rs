@@ -16,6 +16,7 @@ use super::calls::{interrupted, on_leader, progress_bar};
 use super::command::{DeleteArgs, LocationArgs, ReadArgs, VerifyArgs};
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::exit::{Answer, Exit, Failure};
+use crate::cli::json::with_strings;
 use crate::cli::moment::date_of;
 use crate::cli::table::Table;
 
@@ -51,14 +52,15 @@ fn history(backup: &BackupInfo) -> u64 {
 }
 
 fn to_json(it: &BackupInfo) -> Value {
-    json!({
+    let value = json!({
         "id": it.id, "time": date_of(it.id), "kind": kind(it), "state": state(it),
         "parent": Some(it.parent).filter(|&id| id != 0), "cluster_id": it.cluster_id, "scheduled": it.scheduled,
         "history": history(it), "without_raw_keys": it.without_raw_keys,
         "files": it.files, "bytes": it.bytes, "records": it.records, "raw_pairs": it.raw_pairs,
         "problem": Some(&it.problem).filter(|text| !text.is_empty()),
         "overlapped_until": Some(it.overlapped_until).filter(|&timestamp| timestamp != 0),
-    })
+    });
+    with_strings(&["history"], value)
 }
 
 fn intervals_json(intervals: &[BackupInterval]) -> Value {
@@ -66,7 +68,7 @@ fn intervals_json(intervals: &[BackupInterval]) -> Value {
         0 => json!({ "from": it.from_ts, "to": it.to_ts }),
         history => json!({ "from": it.from_ts, "to": it.to_ts, "history": history }),
     };
-    intervals.iter().map(to_json).collect()
+    intervals.iter().map(|it| with_strings(&["from", "to", "history"], to_json(it))).collect()
 }
 
 /// A line for each interval.
@@ -117,9 +119,8 @@ pub(super) async fn list(args: &ReadArgs) -> Result<Answer, Failure> {
     if args.at.cluster.output.json {
         let backups: Vec<_> = backups.iter().map(to_json).collect();
         let ([owner, history], windows) = ([owner, current].map(NonZeroU64::new), intervals_json(&windows));
-        return Ok(Answer::json(
-            &json!({ "backups": backups, "windows": windows, "owner": owner, "history": history }),
-        ));
+        let value = json!({ "backups": backups, "windows": windows, "owner": owner, "history": history });
+        return Ok(Answer::json(&with_strings(&["owner", "history"], value)));
     }
     let has_others = backups.iter().any(|it| ![0, current].contains(&history(it)));
     windows.iter_mut().filter(|_| !has_others).for_each(|window| window.history = 0);
@@ -176,6 +177,7 @@ pub(super) async fn verify(args: &VerifyArgs) -> Result<Answer, Failure> {
         "intact": intact, "damaged": damaged, "problems": problems, "gaps": intervals_json(&gaps),
         "without_raw_keys": without_raw_keys,
     });
+    let value = with_strings(&["without_raw_keys"], value);
     let mut text: String = problems.iter().map(|problem| format!("{problem}\n")).collect();
     text += &interval_lines("the log has a gap", &gaps);
     let answer = said(at.cluster.output.json, format!("{text}files: {intact} intact, {damaged} unreadable"), &value);
@@ -211,6 +213,7 @@ pub(super) async fn delete(args: &DeleteArgs) -> Result<Answer, Failure> {
         let preview = cluster.placement()?.preview(format!("delete backup {id}")).await?.item("location", location);
         let preview = preview
             .item("backups to delete", deleted.len())
+            .field("backups_str", Vec::from_iter(deleted.iter().map(u64::to_string)))
             .field("backups", deleted)
             .item("log segments to delete", log_segments)
             .item("intact backups left in its history", remaining);
@@ -221,5 +224,6 @@ pub(super) async fn delete(args: &DeleteArgs) -> Result<Answer, Failure> {
     let DeleteBackupResponse { deleted, log_files, .. } = args.owner.run(&args.at, Box::pin(call(id, 0))).await?;
     let mut lines: Vec<_> = deleted.iter().map(|id| format!("deleted backup {id}")).collect();
     lines.extend((log_files > 0).then(|| format!("deleted log files: {log_files}")));
-    Ok(said(args.at.cluster.output.json, lines.join("\n"), &json!({ "deleted": deleted, "log_files": log_files })))
+    let value = with_strings(&["deleted"], json!({ "deleted": deleted, "log_files": log_files }));
+    Ok(said(args.at.cluster.output.json, lines.join("\n"), &value))
 }

@@ -12,8 +12,10 @@ use serde_json::json;
 
 use super::command::{LocationArgs, OwnerArgs};
 use crate::cli::cluster::placement_calls::said;
+use crate::cli::conventions::parse_duration;
 use crate::cli::exit::{Answer, Exit, Failure};
-use crate::cli::moment::{date_of, parse_age};
+use crate::cli::json::with_strings;
+use crate::cli::moment::date_of;
 use crate::cli::region::args::ClusterArgs;
 
 pub(super) const NO_RAW_KEYS: &str = "raw keys are not in the log; they are restored as of the last backup";
@@ -38,10 +40,10 @@ pub(super) struct StartArgs {
     #[arg(long, value_name = "TIMESTAMP", value_parser = clap::value_parser!(u64).range(1..))]
     from: Option<u64>,
     /// Interval between uploads, at most 60s. Commits since the last upload are lost with the cluster
-    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_age)]
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
     flush_interval: Duration,
     /// Longest time for which garbage collection waits for the log backup; after that the log backup fails
-    #[arg(long, value_name = "DURATION", default_value = "48h", value_parser = parse_age)]
+    #[arg(long, value_name = "DURATION", default_value = "48h", value_parser = parse_duration)]
     log_hold_max: Duration,
     #[command(flatten)]
     pub(super) owner: OwnerArgs,
@@ -114,7 +116,7 @@ pub(super) async fn run(command: &LogCommand) -> Result<Answer, Failure> {
         "lag_seconds": lag_s, "error": Some(error).filter(|text| !text.is_empty()),
         "last_range_deletion": Some(task.last_break_ts).filter(|&timestamp| timestamp != 0),
     });
-    let answer = said(command.cluster().output.json, text, &value);
+    let answer = said(command.cluster().output.json, text, &with_strings(&["start"], value));
     Ok(match command {
         LogCommand::Start(_) => answer.with_note(format!(
             "a point-in-time restore needs a backup from the start of the log or later: see `nokv backup create`\n\

@@ -8,15 +8,15 @@ use nokv_server::maintenance::can_stop;
 use serde_json::json;
 use tokio::time::Instant;
 
+use super::store_name::StoreName;
 use crate::cli::exit::{Answer, Exit, Failure};
 use crate::cli::region::args::ClusterArgs;
 use crate::cli::region::cluster_admin::ANSWER_MAX;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct CanStopArgs {
-    /// Store id
-    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
-    store: u64,
+    /// Store id, or the advertised HOST:PORT of its node
+    store: StoreName,
     /// Time to keep retrying until the store can be stopped, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     #[arg(value_parser = clap::value_parser!(u64).range(0..=86_400))]
@@ -26,9 +26,8 @@ pub(crate) struct CanStopArgs {
 }
 
 pub(crate) async fn run(args: &CanStopArgs) -> Result<Answer, Failure> {
-    let (store, deadline) = (args.store, Instant::now() + Duration::from_secs(args.wait));
-    let (placement, answer_max) =
-        (args.cluster.placement()?, ANSWER_MAX.min(Duration::from_secs(args.cluster.stores.timeout)));
+    let (store, deadline) = (args.store.id(&args.cluster).await?, Instant::now() + Duration::from_secs(args.wait));
+    let (placement, answer_max) = (args.cluster.placement()?, ANSWER_MAX.min(args.cluster.stores.timeout));
     let reasons = loop {
         let view = async || args.cluster.placement()?.view(0).await;
         let reasons = can_stop::check(store, placement.link(), answer_max, view).await?;

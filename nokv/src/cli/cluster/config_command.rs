@@ -57,7 +57,8 @@ pub(crate) fn run(args: &ConfigArgs) -> Result<Answer, Failure> {
 
 fn show(input: &Input, json: fn(&Topology) -> Value, text: fn(&Topology) -> String) -> Result<Answer, Failure> {
     let topology = input.file.load()?;
-    Ok(if input.output.json { Answer::json(&json(&topology)) } else { Answer::ok(text(&topology)) })
+    // The JSON is a part of a topology file, which may have no other fields.
+    Ok(Answer::ok(if input.output.json { format!("{}\n", json(&topology)) } else { text(&topology) }))
 }
 
 fn check(input: &Input) -> Result<Answer, Failure> {

@@ -38,7 +38,7 @@ impl ClusterArgs {
 impl ConnectArgs {
     /// The preview of `action`, and placement if the cluster has it.
     pub(in crate::cli) async fn preview(&self, action: String) -> Result<(Preview, Option<PlacementCalls>), Failure> {
-        let deadline = Instant::now() + Duration::from_secs(self.stores.timeout);
+        let deadline = Instant::now() + self.stores.timeout;
         let placement = PlacementCalls { link: self.find.link(self.stores.scope.into())?, deadline };
         match (placement.preview(action.clone()).await, &self.find.nodes.config) {
             (Err(failure), Some(file)) if failure.reason == Some(NO_PLACEMENT) => {

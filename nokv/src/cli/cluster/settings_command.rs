@@ -1,8 +1,6 @@
 //! `nokv cluster settings|set` and `nokv store settings|set`. Names and values are sent as they were typed: the node
 //! that applies a setting is the one that validates it.
 
-use std::time::Duration;
-
 use clap::Args;
 use nokv_client::PlacementLink;
 use nokv_proto::errors::{self, ErrorCode};
@@ -17,6 +15,7 @@ use tonic::{Code, Response, Status};
 
 use super::events_command::date;
 use super::placement_calls::said;
+use super::store_name::StoreName;
 use crate::cli::exit::{Answer, Exit, Failure};
 use crate::cli::find_args::not_served;
 use crate::cli::region::args::ClusterArgs;
@@ -35,9 +34,8 @@ pub(crate) struct SetArgs {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct StoreSetArgs {
-    /// Store id
-    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
-    store: u64,
+    /// Store id, or the advertised HOST:PORT of its node
+    store: StoreName,
     /// log-level, block-cache-mib or backup-mib-per-second
     name: String,
     /// New value; "default" is the value that the node was started with
@@ -69,14 +67,15 @@ pub(super) async fn set(args: &SetArgs) -> Result<Answer, Failure> {
     Ok(changed(&response, "", args.cluster.output.json))
 }
 
-pub(super) async fn list_of_store(store_id: u64, args: &ClusterArgs) -> Result<Answer, Failure> {
+pub(super) async fn list_of_store(store: &StoreName, args: &ClusterArgs) -> Result<Answer, Failure> {
+    let store_id = store.id_of_running(args).await?;
     let request = GetSettingsRequest { cluster_id: 0, store_id };
     let mut client = connect(store_id, args).await?;
     Ok(listed(&ask_store(store_id, args, client.get_store_settings(request)).await?.settings, args.output.json))
 }
 
 pub(super) async fn set_of_store(args: &StoreSetArgs) -> Result<Answer, Failure> {
-    let (store_id, cluster) = (args.store, &args.cluster);
+    let (store_id, cluster) = (args.store.id_of_running(&args.cluster).await?, &args.cluster);
     let mut client = connect(store_id, cluster).await?;
     // Up to here a failure has changed nothing.
     ask_store(store_id, cluster, client.get_store_settings(GetSettingsRequest { cluster_id: 0, store_id })).await?;
@@ -87,15 +86,16 @@ pub(super) async fn set_of_store(args: &StoreSetArgs) -> Result<Answer, Failure>
 }
 
 async fn connect(store: u64, args: &ClusterArgs) -> Result<StoreSettingsClient<Channel>, Failure> {
-    let topology = args.find.load().await?;
+    let topology = args.find_stores().await?.topology;
     let found = topology.stores.iter().find(|it| it.store_id.0 == store);
     let found =
         found.ok_or_else(|| Failure::not_found(format!("store {store}")).with_advice("see `nokv store list`"))?;
     let address = found.advertised(args.stores.scope.into());
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|error| Failure::error(format!("store {store}: {address}: {error}")))?;
-    let connect_max = Duration::from_secs(args.stores.timeout);
-    Ok(StoreSettingsClient::new(buffered::connect_lazy(&endpoint, connect_max, args.find.tls()?.as_ref())))
+    let connect_max = args.stores.timeout;
+    let channel = buffered::connect_lazy(&endpoint, connect_max, args.find.tls()?.as_ref());
+    Ok(StoreSettingsClient::new(channel.to(args.find.cluster.store(store))))
 }
 
 async fn ask_store<T>(
@@ -103,7 +103,7 @@ async fn ask_store<T>(
     args: &ClusterArgs,
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T, Failure> {
-    let answer = timeout(Duration::from_secs(args.stores.timeout), call).await;
+    let answer = timeout(args.stores.timeout, call).await;
     let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("request timed out")));
     answer.map(Response::into_inner).map_err(|status| match status.code() {
         _ if PlacementLink::is_refused(&status) => not_served(&status),

@@ -14,6 +14,7 @@ use super::read_command::with_base64;
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::connect::{ConnectArgs, Timestamps};
 use crate::cli::exit::{Answer, Failure};
+use crate::cli::json::line;
 use crate::cli::moment::Moment;
 use crate::cli::runtime::runtime;
 use crate::cli::signals::interruption;
@@ -124,11 +125,10 @@ async fn position_of(moment: &Moment, client: &Client, connect: &ConnectArgs) ->
 async fn subscribe(client: &Client, args: &ChangesArgs, from: Timestamp) -> Result<Changes, Failure> {
     let prefix = args.prefix();
     let changes = match &args.space {
-        // Opening a space would create it.
-        Some(name) if !client.spaces().await?.contains(name) => {
-            return Err(Failure::not_found(format_args!("space {name:?}")));
+        Some(name) => {
+            let space = client.existing_space(name).await?;
+            space.ok_or_else(|| Failure::not_found(format_args!("space {name:?}")))?.changes(prefix, from)
         }
-        Some(name) => client.space(name).await?.changes(prefix, from),
         None => client.changes(ScanRange::prefix(prefix), from),
     };
     Ok(if args.transactions { changes.in_transactions(BUFFER_BYTES_MAX) } else { changes })
@@ -193,17 +193,14 @@ fn lines(event: &ChangeEvent, position: FeedPosition, args: &ChangesArgs) -> Str
     let json = args.connect.output.json;
     let is_shown = |change: &&Change| args.space.is_some() || !is_reserved(&change.key);
     let of_changes = |changes: &[Change]| -> String {
-        let line = |change| if json { format!("{}\n", change_json(change, position)) } else { change_text(change) };
-        changes.iter().filter(is_shown).map(line).collect()
+        let one = |change| if json { line(&change_json(change, position)) } else { change_text(change) };
+        changes.iter().filter(is_shown).map(one).collect()
     };
     let of_range = |kind: &str, range: &ScanRange, timestamp: &Timestamp| {
         let (start, end) = (KeyText::from_bytes(range.start.as_ref()), KeyText::from_bytes(range.end.as_ref()));
         if json {
-            return format!(
-                "{}\n",
-                json!({ "type": kind, "start": start, "end": end, "timestamp": timestamp.0,
-                    "position": position.to_string() })
-            );
+            return line(&json!({ "type": kind, "start": start, "end": end, "timestamp": timestamp.0,
+                    "position": position.to_string() }));
         }
         format!("{timestamp}\t{kind}\t{start}\t{end}\n")
     };
@@ -213,7 +210,7 @@ fn lines(event: &ChangeEvent, position: FeedPosition, args: &ChangesArgs) -> Str
         ChangeEvent::RangeDeleted { range, timestamp } => of_range("range_deleted", range, timestamp),
         ChangeEvent::Invalidated { range, timestamp } => of_range("invalidated", range, timestamp),
         ChangeEvent::Resolved(resolved) if json => {
-            format!("{}\n", json!({ "type": "resolved", "timestamp": resolved.0, "position": position.to_string() }))
+            line(&json!({ "type": "resolved", "timestamp": resolved.0, "position": position.to_string() }))
         }
         _ => String::new(),
     }

@@ -1,7 +1,7 @@
 //! `nokv db`: a directory without a server. One that a program uses by itself (`nokv-embedded`) is read and written;
 //! one of a node that was stopped is read only, and nothing in it changes.
 
-use std::fs::{self, DirEntry, File};
+use std::fs::DirEntry;
 use std::io::{self, Seek as _, Write};
 use std::path::{Path, PathBuf};
 
@@ -13,12 +13,14 @@ use nokv_percolator::Timestamp;
 use nokv_topology::{KeyText, ValueText};
 use serde_json::{Value, json};
 
+use super::export_file::ExportFile;
 use super::load_command::open_rewindable;
 use super::read_command::{SCAN_LIMIT_MAX, row_json, row_text, value_answer};
 use super::record_file::{FileArgs, Records, as_export, invalid_input, open};
 use super::write_command::definite;
 use crate::cli::consent::{ConsentArgs, Preview};
 use crate::cli::exit::{Answer, Failure};
+use crate::cli::json::with_strings;
 use crate::node::consistency::Parts;
 use crate::stopped_node::{Seen, StoppedNode};
 
@@ -30,7 +32,7 @@ pub(crate) struct DbArgs {
     #[command(subcommand)]
     command: DbCommand,
     /// Data directory of an embedded database (read-write) or of a stopped node (read-only)
-    #[arg(long, value_name = "DIR", global = true)]
+    #[arg(long = "workdir", visible_alias = "dir", value_name = "DIR", global = true)]
     dir: Option<PathBuf>,
     /// Read the directory of a crashed node that cannot start; writes that are only in its Raft log are missing
     #[arg(long, global = true)]
@@ -110,7 +112,7 @@ enum Opened {
 }
 
 pub(crate) fn run(args: &DbArgs) -> Result<Answer, Failure> {
-    let dir = args.dir.as_deref().ok_or_else(|| Failure::usage("no data directory given; use --dir DIR"))?;
+    let dir = args.dir.as_deref().ok_or_else(|| Failure::usage("no data directory given; use --workdir DIR"))?;
     let to_read = || Opened::to_read(dir)?.complete(dir, args.allow_incomplete);
     match &args.command {
         DbCommand::Get { key } => get(&to_read()?, key, args.json),
@@ -151,7 +153,7 @@ fn import(dir: &Path, path: &Path, options: &FileArgs, consent: ConsentArgs, jso
         let db = opened.as_ref().map(|opened| opened.program("import")).transpose()?;
         let (start, mut pairs, mut replaced) = (file.stream_position().map_err(invalid_input)?, 0_u64, 0_u64);
         for record in Records::new(&file, options.clone()) {
-            let record = record.map_err(invalid_input)?;
+            let record = record.map_err(invalid_input)?.record;
             let stored = db.map(|db| db.get(&record.key)).transpose()?.flatten();
             pairs += 1;
             replaced += u64::from(stored.is_some_and(|stored| stored != record.value));
@@ -164,12 +166,13 @@ fn import(dir: &Path, path: &Path, options: &FileArgs, consent: ConsentArgs, jso
         }
     }
     let db = to_write(dir, "import")?;
-    let pairs = db.import(as_export(file, options).map_err(invalid_input)?).map_err(|error| match error {
+    let mut records = Records::counting_repeats(file, options);
+    let pairs = db.import(as_export(&mut records)).map_err(|error| match error {
         Error::Stream(cause) => invalid_input(cause),
         error => error.into(),
     })?;
     db.close()?;
-    Ok(done(json, &json!({ "pairs": pairs }), format!("{pairs} pairs loaded")))
+    Ok(records.report(pairs, 0, json))
 }
 
 impl Opened {
@@ -316,7 +319,8 @@ fn stats(opened: &Opened, json: bool) -> Result<Answer, Failure> {
             let regions: Vec<Value> = node.regions.iter().map(region_json).collect();
             let (store, cluster) = (node.ident.store, node.ident.cluster);
             let text = format!("data directory of store {store} of cluster {cluster}\nregions   {}", regions.len());
-            Ok(done(json, &json!({ "kind": "store", "store": store.0, "cluster": cluster, "regions": regions }), text))
+            let value = json!({ "kind": "store", "store": store.0, "cluster": cluster, "regions": regions });
+            Ok(done(json, &with_strings(&["store", "cluster"], value), text))
         }
     }
 }
@@ -373,15 +377,13 @@ fn count(opened: &Opened, json: bool) -> Result<Answer, Failure> {
 }
 
 fn export(opened: &Opened, file: &Path, json: bool) -> Result<Answer, Failure> {
-    let (answer, note) = if is_dash(file) {
-        (Answer::ok(""), export_to(opened, io::stdout().lock())?.1)
-    } else {
-        let mut out = File::create_new(file).map_err(|error| failed(file, &error))?;
-        // An export without its end cannot be imported, and would be in the way of the next attempt.
-        let (pairs, note) = export_to(opened, &mut out).inspect_err(|_| drop(fs::remove_file(file)))?;
-        out.flush().and_then(|()| out.sync_all()).map_err(|error| failed(file, &error))?;
-        (done(json, &json!({ "pairs": pairs }), format!("{pairs} pairs written to {}", file.display())), note)
+    let out = ExportFile::create(file)?;
+    let (pairs, note) = export_to(opened, &*out.file)?;
+    let answer = match out.is_new_file() {
+        true => done(json, &json!({ "pairs": pairs }), format!("{pairs} pairs written to {}", file.display())),
+        false => Answer::ok(""),
     };
+    out.finish()?;
     Ok(note.into_iter().fold(answer, Answer::with_note))
 }
 
@@ -399,14 +401,6 @@ fn export_to(opened: &Opened, out: impl Write) -> Result<(u64, Option<String>), 
         (pending > 0).then(|| format!("{pending} locked keys are exported as they were before their transactions")),
     ];
     Ok((pairs, Some(notes.into_iter().flatten().collect::<Vec<_>>().join("; "))))
-}
-
-fn is_dash(file: &Path) -> bool {
-    file.as_os_str() == "-"
-}
-
-fn failed(file: &Path, error: &io::Error) -> Failure {
-    Failure::error(format!("{}: {error}", file.display()))
 }
 
 fn done(json: bool, value: &Value, text: String) -> Answer {

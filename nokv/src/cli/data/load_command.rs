@@ -4,13 +4,11 @@
 use std::fs::File;
 use std::io::{self, Seek as _};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use clap::Args;
 use nokv_client::Client;
 use nokv_gateway::{BulkLoad, LoadError};
 use nokv_proto::errors::{ErrorCode, tag};
-use serde_json::json;
 
 use super::record_file::{FileArgs, Records, invalid_input, open};
 use crate::cli::connect::{ConnectArgs, Timestamps};
@@ -47,8 +45,9 @@ pub(crate) fn run(args: &LoadArgs) -> Result<Answer, Failure> {
     }
     let mut file = open_rewindable(&args.file)?;
     let start = file.stream_position().map_err(invalid_input)?;
-    Records::new(&file, options.clone()).try_for_each(|record| record.map(drop)).map_err(invalid_input)?;
-    file.seek(io::SeekFrom::Start(start)).map_err(invalid_input)?;
+    let mut checked = Records::counting_repeats(&file, options.clone());
+    checked.try_for_each(|record| record.map(drop)).map_err(invalid_input)?;
+    (&file).seek(io::SeekFrom::Start(start)).map_err(invalid_input)?;
     args.connect.with_client(Timestamps::Needed, async |client: Client| {
         let bucket = args.bucket.as_ref().map(|(account, bucket)| (account.as_str(), bucket.as_str()));
         let mut load = match &args.space {
@@ -57,18 +56,16 @@ pub(crate) fn run(args: &LoadArgs) -> Result<Answer, Failure> {
         };
         let (mut records, mut read) = (Records::new(&file, options), Ok(()));
         while let Some(record) = records.next().and_then(|record| record.map_err(|error| read = Err(error)).ok()) {
-            if !load.add(record).await {
+            if !load.add_entry(record).await {
                 break;
             }
         }
+        let expired = load.expired();
         let pairs = load.end().await?;
         // Commits the secondary keys of the last batches, which readers would otherwise have to do.
-        let _ = tokio::time::timeout(Duration::from_secs(args.connect.stores.timeout), client.drain()).await;
+        let _ = tokio::time::timeout(args.connect.stores.timeout, client.drain()).await;
         read.map_err(|error| incomplete(format!("the file changed or became unreadable: {error}"), pairs))?;
-        Ok(match args.connect.output.json {
-            true => Answer::json(&json!({ "pairs": pairs })),
-            false => Answer::ok(format!("{pairs} pairs loaded\n")),
-        })
+        Ok(checked.report(pairs - expired, expired, args.connect.output.json))
     })
 }
 

@@ -12,10 +12,10 @@ use nokv_proto::nokvpb::diagnostics_client::DiagnosticsClient;
 use nokv_proto::nokvpb::event_log_client::EventLogClient;
 use nokv_proto::nokvpb::slow_log_client::SlowLogClient;
 use nokv_proto::nokvpb::{CollectRequest, Event, ListEventsRequest, ListSlowRequestsRequest};
-use nokv_server::doctor::facts::{Facts, Placement, Store};
+use nokv_server::doctor::facts::{Facts, Node, Placement, Store};
 use nokv_server::doctor::judge;
 use nokv_server::doctor::words::counted;
-use serde_json::json;
+use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 use tonic::Status;
 
@@ -24,9 +24,14 @@ use super::gather::{Caller, gather};
 use super::report;
 use crate::cli::cluster::cluster_command::status_json;
 use crate::cli::cluster::placement_calls::said;
+use crate::cli::cluster::{events_command, slow_command};
 use crate::cli::connect::block_on;
 use crate::cli::exit::{Answer, Failure};
+use crate::cli::json::exact;
 use crate::cli::region::args::ClusterArgs;
+use crate::cli::stats::command::write_lines;
+use crate::key_view::Names;
+use crate::node::diagnostics::redacted_cause;
 
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
@@ -35,7 +40,7 @@ pub(crate) struct BundleArgs {
     /// Archive to create (tar, compressed with zstd); it must not exist
     #[arg(value_name = "FILE", default_value = "nokv-support.tar.zst")]
     file: PathBuf,
-    /// Include keys, and the error texts of the logs, which may contain keys. Nodes with --redact-keys never send keys
+    /// Include keys, and error texts in full. Nodes with --redact-keys never send keys
     #[arg(long)]
     with_keys: bool,
     #[command(flatten)]
@@ -81,12 +86,12 @@ async fn collect(args: &BundleArgs) -> Result<(Facts, Vec<Part>), Failure> {
         // These are error texts, which may quote a key.
         let scheduled = placement.schedule.iter_mut().map(|it| &mut it.last_error);
         let logged = placement.log_backup.iter_mut().filter_map(|it| Some(&mut it.task.as_mut()?.failure));
-        scheduled.chain(logged).filter(|text| !text.is_empty()).for_each(|text| "?".clone_into(text));
+        scheduled.chain(logged).for_each(|text| *text = redacted_cause(text));
         for (problem, text) in placement.view.problem_details.iter_mut().zip(&mut placement.view.problems) {
-            if let Some((before, _)) = problem.cause.split_once(": ")
+            if let Some((before, error)) = problem.cause.split_once(": ")
                 && !matches!(problem.check.as_str(), "stores" | "disk-space")
             {
-                problem.cause = format!("{before}: ?");
+                problem.cause = format!("{before}: {}", redacted_cause(error));
                 *text = problem.text();
             }
         }
@@ -94,7 +99,7 @@ async fn collect(args: &BundleArgs) -> Result<(Facts, Vec<Part>), Failure> {
     let mut parts = vec![("doctor.txt".to_owned(), Ok(report::text(&judge(&facts, args.limits.into()), true)))];
     match &facts.placement {
         Placement::Answered(placement) => {
-            parts.push(("status.json".to_owned(), Ok(format!("{:#}\n", status_json(&placement.view)))));
+            parts.push(("status.json".to_owned(), Ok(format!("{:#}\n", exact(status_json(&placement.view))))));
             parts.push(("settings.json".to_owned(), Ok(format!("{:#}\n", json!(placement.settings)))));
             parts.push((
                 "events.txt".to_owned(),
@@ -116,15 +121,15 @@ async fn events(caller: &Caller, link: &PlacementLink, with_keys: bool) -> Resul
     let listed =
         async { EventLogClient::new(link.leader().await?.channel()).list_events(ListEventsRequest::default()).await };
     let events = caller.call(listed).await?.events.into_iter();
-    Ok(events.map(|event| format!("{:?}\n", if with_keys { event } else { without_cause(event) })).collect())
+    Ok(events_command::table(&Vec::from_iter(events.map(|event| if with_keys { event } else { redacted(event) }))))
 }
 
 /// A failed backup or restore ends with the text of its error, which may quote a key.
-fn without_cause(mut event: Event) -> Event {
-    if let (true, "backup" | "restore", Some((what, _))) =
+fn redacted(mut event: Event) -> Event {
+    if let (true, "backup" | "restore", Some((what, error))) =
         (event.is_warning, event.kind.as_str(), event.message.split_once(": "))
     {
-        event.message = format!("{what}: ?");
+        event.message = format!("{what}: {}", redacted_cause(error));
     }
     event
 }
@@ -146,15 +151,39 @@ async fn of_store(caller: &Caller, store: &Store, with_keys: bool) -> Vec<Part> 
         for request in &mut slow.requests {
             request.key = if with_keys { without_keys(&request.key).into_owned() } else { "?".to_owned() };
         }
-        slow.requests.iter().map(|request| format!("{request:?}\n")).collect()
+        let requests = Vec::from_iter(slow.requests.into_iter().map(|request| (slow.store_id, request)));
+        slow_command::table(&requests, &Names::default())
     });
     let parts = [
-        ("node.txt", Ok(format!("{node:#?}\n"))),
+        ("node.txt", Ok(node_text(node))),
         ("metrics.txt", metrics),
         ("log.txt", collected.map(|it| it.log.join("\n") + "\n")),
         ("slow.txt", slow),
     ];
     parts.map(|(file, text)| (format!("{folder}/{file}"), text)).into()
+}
+
+/// A line for each fact.
+fn node_text(Node { ping, report, clock_ahead_ms, clock_error_ms, .. }: &Node) -> String {
+    macro_rules! fields {
+        ($of:expr; $($field:ident)*) => { json!({ $(stringify!($field): $of.$field),* }) };
+    }
+    let facts = json!({
+        "store": fields!(ping; store_id stalled_ms stopping regions_without_leader),
+        "node": fields!(report; version disk_low certificate_expires),
+        "clock": { "unix_ms": ping.unix_ms, "ahead_ms": clock_ahead_ms, "error_ms": clock_error_ms },
+        "machine": report.machine.as_ref().map(|it| fields!(it; boot_id file_system mount_options encrypted disk_bytes
+            free_bytes open_files open_files_max swap_bytes swapped_bytes huge_pages memory_bytes)),
+        "sync": report.sync.as_ref().map(|it| fields!(it; median_us error)),
+        "memory": report.memory.as_ref().map(|it| fields!(it; limit_bytes block_cache_bytes short)),
+        "oldest_lock": report.oldest_lock.map(|it| fields!(it; start_ts region_id)),
+        "label": Value::from_iter(report.labels.iter().map(|it| fields!(it; key value))),
+        "peer": Value::from_iter(report.peers.iter().map(|it| fields!(it; store_id address error))),
+        "leads": Value::from_iter(report.replica_sets.iter().map(|it| fields!(it; regions store_ids))),
+    });
+    let mut text = String::new();
+    write_lines(&mut text, "", &facts);
+    text
 }
 
 fn write(to: &NamedTempFile, files: &[(String, String)], unix_s: u64) -> io::Result<()> {
@@ -174,9 +203,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cause_of_a_failed_backup_is_left_out() {
+    fn the_cause_of_a_failed_backup_ends_before_its_key() {
         let message = r#"backup to s3://a/b failed: key "secret" is locked: retry"#.to_owned();
         let failed = Event { kind: "backup".to_owned(), message, is_warning: true, ..Event::default() };
-        assert_eq!(without_cause(failed).message, "backup to s3://a/b failed: ?");
+        assert_eq!(redacted(failed).message, "backup to s3://a/b failed: key ?");
     }
 }

@@ -18,7 +18,8 @@ use crate::cli::region::args::ClusterArgs;
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DoctorArgs {
     /// Check this machine and the data directory of a stopped node, or an empty directory, instead of a cluster
-    #[arg(long, value_name = "DIR", group = "NodesArgs", conflicts_with_all = ["config", "addr"])]
+    #[arg(long = "workdir", visible_alias = "offline", value_name = "DIR")]
+    #[arg(group = "NodesArgs", conflicts_with_all = ["config", "addr"])]
     offline: Option<PathBuf>,
     /// Also print the checks that pass
     #[arg(long)]

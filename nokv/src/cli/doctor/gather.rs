@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use nokv_client::{PlacementLeader, PlacementLink};
+use nokv_client::{ClusterChoice, PlacementLeader, PlacementLink};
 use nokv_proto::errors;
 use nokv_proto::nokvpb::backup_client::BackupClient;
 use nokv_proto::nokvpb::cluster_settings_client::ClusterSettingsClient;
@@ -18,14 +18,14 @@ use nokv_proto::nokvpb::{
 use nokv_server::doctor::facts::{Facts, Node, Placement, PlacementFacts, Store};
 use nokv_server::doctor::machine_checks::DISK_WAIT_MAX;
 use nokv_transport::tls::Tls;
-use nokv_transport::{Channel, buffered};
+use nokv_transport::{Channel, StoreId, buffered};
 use tokio::time::{Instant, timeout};
 use tonic::transport::Endpoint;
 use tonic::{Response, Status};
 
+use crate::cli::conventions::parse_duration;
 use crate::cli::exit::Failure;
 use crate::cli::find_args::{NO_PLACEMENT, not_served};
-use crate::cli::moment::parse_age;
 use crate::cli::region::args::ClusterArgs;
 use crate::node::diagnostics::unix_ms;
 
@@ -36,19 +36,20 @@ const PINGS: usize = 3;
 pub(super) struct Caller {
     pub(super) tls: Option<Tls>,
     pub(super) timeout: Duration,
+    pub(super) cluster: ClusterChoice,
 }
 
 impl Caller {
     pub(super) fn of(cluster: &ClusterArgs) -> Result<Self, Failure> {
         // A node must have the time to find that its disk is stalled.
-        let timeout = Duration::from_secs(cluster.stores.timeout).max(DISK_WAIT_MAX + Duration::from_secs(2));
-        Ok(Self { tls: cluster.find.tls()?, timeout })
+        let timeout = cluster.stores.timeout.max(DISK_WAIT_MAX + Duration::from_secs(2));
+        Ok(Self { tls: cluster.find.tls()?, timeout, cluster: cluster.find.cluster.clone() })
     }
 
     pub(super) fn channel(&self, address: &str) -> Result<Channel, Status> {
         let endpoint = Endpoint::from_shared(format!("http://{}", address.trim_start_matches("http://")));
         let endpoint = endpoint.map_err(|_| Status::invalid_argument("invalid address: expected HOST:PORT"))?;
-        Ok(buffered::connect_lazy(&endpoint, self.timeout, self.tls.as_ref()))
+        Ok(buffered::connect_lazy(&endpoint, self.timeout, self.tls.as_ref()).to(self.cluster.store(0)))
     }
 
     pub(super) async fn call<T>(&self, call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Status> {
@@ -56,8 +57,8 @@ impl Caller {
         answer.map(Response::into_inner)
     }
 
-    async fn node(&self, address: &str) -> Result<Node, Status> {
-        let mut client = DiagnosticsClient::new(self.channel(address)?);
+    async fn node(&self, id: Option<u64>, address: &str) -> Result<Node, Status> {
+        let mut client = DiagnosticsClient::new(self.channel(address)?.to(self.cluster.store(id.unwrap_or(0))));
         let mut node = Node { clock_error_ms: u64::MAX, ..Node::default() };
         for _ in 0..PINGS {
             let (sent_ms, sent) = (unix_ms(), Instant::now());
@@ -74,7 +75,7 @@ impl Caller {
 
     async fn stores(&self, addresses: impl Iterator<Item = (Option<u64>, String)>) -> Vec<Store> {
         join_all(addresses.map(|(id, address)| async move {
-            let node = self.node(&address).await;
+            let node = self.node(id, &address).await;
             Store { id: id.or(node.as_ref().ok().map(|node| node.ping.store_id)), address, node }
         }))
         .await
@@ -111,12 +112,31 @@ impl Caller {
         );
         let settings: BTreeMap<_, _> =
             settings.into_iter().flat_map(|it| it.settings).map(|it| (it.name, it.value)).collect();
-        let life = |text: &String| if text == "0" { Some(Duration::ZERO) } else { parse_age(text).ok() };
+        let life = |text: &String| if text == "0" { Some(Duration::ZERO) } else { parse_duration(text).ok() };
         let gc_life = settings.get("gc-life").and_then(life);
         // A backup of an ended history has nothing that was written since.
         let backups = backups.map(|list| list.backups.into_iter().filter(|it| it.history == list.history).collect());
         PlacementFacts { view, settings, gc_life, schedule, backups, log_backup }
     }
+}
+
+/// The stores at the given addresses, and those that they know; `None` if no node answers.
+pub(crate) async fn known_stores(cluster: &ClusterArgs) -> Result<Option<Vec<(StoreId, String)>>, Failure> {
+    let addresses = cluster.placement()?.link().addresses().into_iter().map(|address| (None, address));
+    let mut known = BTreeMap::new();
+    for Store { address, node, .. } in Caller::of(cluster)?.stores(addresses).await {
+        match node {
+            Ok(node) => {
+                known.insert(StoreId(node.ping.store_id), address.trim_start_matches("http://").to_owned());
+                for peer in node.report.peers {
+                    known.entry(StoreId(peer.store_id)).or_insert(peer.address);
+                }
+            }
+            Err(status) if PlacementLink::is_refused(&status) => return Err(not_served(&status)),
+            Err(_) => {}
+        }
+    }
+    Ok((!known.is_empty()).then(|| known.into_iter().collect()))
 }
 
 /// # Errors
@@ -139,6 +159,7 @@ pub(super) async fn gather(cluster: &ClusterArgs) -> Result<Facts, Failure> {
             let placement = match failure.reason {
                 Some(NO_PLACEMENT) => Placement::Absent,
                 Some("not_permitted") => return Err(failure),
+                _ if errors::code_of(&failure.text) == Some(errors::ErrorCode::ClusterMismatch) => return Err(failure),
                 _ => Placement::Unavailable(errors::plain(&failure.text).into_owned()),
             };
             (placement, caller.discover(calls.link().addresses().into_iter()).await)

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use futures_util::future::join_all;
 use nokv_client::PlacementLink;
+use nokv_proto::errors::released::requires_tls;
 use nokv_proto::nokvpb::diagnostics_client::DiagnosticsClient;
 use nokv_proto::nokvpb::{PingRequest, PingResponse};
 use nokv_server::doctor::facts::is_unsupported;
@@ -15,21 +16,25 @@ use tonic::Status;
 
 use super::gather::Caller;
 use crate::cli::args::OutputArgs;
+use crate::cli::client_failure::USE_TLS;
 use crate::cli::connect::block_on;
+use crate::cli::conventions::parse_timeout;
 use crate::cli::exit::{Answer, Exit, Failure};
+use crate::cli::find_args::default_addr;
 use crate::tls_args::TlsArgs;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct HealthArgs {
-    /// Address of a node to check; may be repeated [default: NOKV_ADDR]
-    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    /// Address of a node to check; may be repeated [default: NOKV_ADDR, else 127.0.0.1:20160]
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', default_value = default_addr())]
+    #[arg(hide_default_value = true)]
     addr: Vec<String>,
-    /// Also require that every region on the node has a leader
+    /// Also require that the node is a member of its cluster, and that its replicas have caught up
     #[arg(long)]
     ready: bool,
-    /// Timeout in seconds (1 to 3600)
-    #[arg(long, default_value_t = 3, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=3_600))]
-    timeout: u64,
+    /// Time to wait for each node
+    #[arg(long, default_value = "3s", value_name = "DURATION", value_parser = parse_timeout)]
+    timeout: Duration,
     #[command(flatten)]
     tls: TlsArgs,
     #[command(flatten)]
@@ -37,15 +42,12 @@ pub(crate) struct HealthArgs {
 }
 
 pub(crate) fn run(args: &HealthArgs) -> Result<Answer, Failure> {
-    let variable = std::env::var("NOKV_ADDR").unwrap_or_default();
-    let mut addresses: Vec<&str> = args.addr.iter().map(String::as_str).collect();
-    if addresses.is_empty() {
-        addresses = variable.split(',').map(str::trim).filter(|address| !address.is_empty()).collect();
-    }
+    let addresses: Vec<&str> = args.addr.iter().map(|it| it.trim()).filter(|it| !it.is_empty()).collect();
     if addresses.is_empty() {
         return Err(Failure::usage("specify a node with --addr HOST:PORT or NOKV_ADDR"));
     }
-    let caller = Caller { tls: args.tls.load().map_err(Failure::usage)?, timeout: Duration::from_secs(args.timeout) };
+    let caller =
+        Caller { cluster: Default::default(), tls: args.tls.load().map_err(Failure::usage)?, timeout: args.timeout };
     let ping = async |address: &&str| {
         let answer = async { caller.call(DiagnosticsClient::new(caller.channel(address)?).ping(PingRequest {})).await };
         status(answer.await, args.ready)
@@ -66,9 +68,12 @@ pub(crate) fn run(args: &HealthArgs) -> Result<Answer, Failure> {
 }
 
 /// One word, and the reason unless it is "ok".
-fn status(answer: Result<PingResponse, Status>, needs_leaders: bool) -> (&'static str, Option<String>) {
+fn status(answer: Result<PingResponse, Status>, must_be_ready: bool) -> (&'static str, Option<String>) {
     let (word, reason) = match answer {
         Err(status) if is_unsupported(&status) => ("unsupported", "use /health on this node's status port".to_owned()),
+        Err(status) if requires_tls(&format!("{status:?}")) => {
+            ("denied", format!("{USE_TLS}, or use /livez and /readyz on the status port, which need none"))
+        }
         Err(status) if PlacementLink::is_refused(&status) => {
             ("denied", format!("{}; check --certs-dir and --token-file", PlacementLink::reason(&status)))
         }
@@ -77,7 +82,9 @@ fn status(answer: Result<PingResponse, Status>, needs_leaders: bool) -> (&'stati
         Ok(ping) if ping.stalled_ms > 0 => {
             ("stalled", format!("the Raft log has not been written for {}", duration(ping.stalled_ms)))
         }
-        Ok(ping) if needs_leaders && ping.regions_without_leader > 0 => {
+        Ok(PingResponse { unready_reason: Some(why), .. }) if must_be_ready && !why.is_empty() => ("unready", why),
+        // Release 0.3 has no verdict of its own.
+        Ok(ping) if must_be_ready && ping.unready_reason.is_none() && ping.regions_without_leader > 0 => {
             ("unready", format!("no leader is known for {}", counted(ping.regions_without_leader, "region")))
         }
         Ok(_) => return ("ok", None),

@@ -1,4 +1,4 @@
-//! `nokv doctor --offline`: this machine, and a data directory that no node is using.
+//! `nokv doctor --workdir`: this machine, and a data directory that no node is using.
 //! The directory gets the checks of a start, and is not changed.
 
 use std::path::Path;

@@ -31,7 +31,7 @@ pub(super) fn coordinator(link: PlacementLink, timeout: Duration) -> Coordinator
 
 impl ClusterArgs {
     pub(super) fn coordinator(&self) -> Result<Coordinator, Failure> {
-        Ok(coordinator(self.find.link(self.stores.scope.into())?, Duration::from_secs(self.stores.timeout)))
+        Ok(coordinator(self.find.link(self.stores.scope.into())?, self.stores.timeout))
     }
 }
 

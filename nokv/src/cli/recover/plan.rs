@@ -8,7 +8,6 @@ use nokv_server::maintenance::{Plan, stores_text};
 use nokv_topology::KeyText;
 
 use super::command::PlanArgs;
-use crate::cli::cluster::placement_calls::said;
 use crate::cli::exit::{Answer, Failure};
 use crate::cli::table::Table;
 
@@ -70,5 +69,6 @@ pub(super) async fn run(args: &PlanArgs) -> Result<Answer, Failure> {
         situation.losses,
         plan_text(&plan)
     );
-    Ok(said(args.cluster.output.json, text, &value))
+    // The JSON is a plan file, which may have no other fields.
+    Ok(Answer::ok(if args.cluster.output.json { format!("{value}\n") } else { text + "\n" }))
 }

@@ -16,17 +16,16 @@ use nokv_proto::nokvpb::{
     ChangeResponse, CheckRegionRequest, CheckRegionResponse, GetStoreStatisticsRequest, ListSlowRequestsRequest,
     ListSlowRequestsResponse, RaftRole, RegionOnStore, RegionsRequest, StoreStatistics,
 };
-use nokv_server::maintenance::can_stop::replicas;
 use nokv_server::response_memory::RESPONSE_BYTES_MAX;
 use nokv_topology::Topology;
 use nokv_transport::Channel;
 use nokv_transport::buffered;
-use nokv_transport::tls::Tls;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
-use crate::cli::connect::StoreArgs;
+use super::args::ClusterArgs;
+use super::survey::Reports;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::find_args::not_served;
 
@@ -107,18 +106,13 @@ fn epoch(sighting: &Sighting) -> (u64, u64) {
 
 impl ClusterAdmin {
     /// The stores of a topology file. Nothing is dialled yet.
-    pub(crate) fn new(topology: &Topology, args: StoreArgs, tls: Option<&Tls>) -> Result<Self, Failure> {
-        let stores = topology.stores.iter();
-        Self::at(stores.map(|it| (it.store_id.0, it.advertised(args.scope.into()).to_string())).collect(), args, tls)
-    }
-
-    /// The stores at these addresses, by id. Nothing is dialled yet.
-    pub(crate) fn at(addresses: BTreeMap<u64, String>, args: StoreArgs, tls: Option<&Tls>) -> Result<Self, Failure> {
-        let answer_max = ANSWER_MAX.min(Duration::from_secs(args.timeout));
-        let stores = addresses.into_iter().map(|(id, address)| {
+    pub(crate) fn new(topology: &Topology, args: &ClusterArgs) -> Result<Self, Failure> {
+        let (answer_max, tls) = (ANSWER_MAX.min(args.stores.timeout), args.find.tls()?);
+        let stores = topology.stores.iter().map(|store| {
+            let (id, address) = (store.store_id.0, store.advertised(args.stores.scope.into()));
             let endpoint = Endpoint::from_shared(format!("http://{address}"))
                 .map_err(|error| Failure::error(format!("store {id}: {address}: {error}")))?;
-            let channel = buffered::connect_lazy(&endpoint, answer_max, tls);
+            let channel = buffered::connect_lazy(&endpoint, answer_max, tls.as_ref()).to(args.find.cluster.store(id));
             let consistency = ConsistencyClient::new(channel.clone());
             let statistics = StatisticsClient::new(channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
             let slow = SlowLogClient::new(channel.clone());
@@ -140,7 +134,7 @@ impl ClusterAdmin {
             let request = GetStoreStatisticsRequest { with_region_loads: true };
             let answer = match timeout(self.answer_max, client.get_store_statistics(request)).await {
                 Ok(answer) => answer.map(tonic::Response::into_inner),
-                Err(_) => Err(Status::unavailable(format!("no response within {} s", self.answer_max.as_secs()))),
+                Err(_) => Err(Status::unavailable(format!("no response within {} s", self.answer_max.as_secs_f64()))),
             };
             let is_this = |answer: StoreStatistics| match answer.store_id {
                 found if found == *id => Ok(answer),
@@ -177,9 +171,31 @@ impl ClusterAdmin {
     /// # Errors
     /// As [`ClusterAdmin::look`].
     pub(crate) async fn all_regions(&self) -> Result<Vec<metapb::Region>, Failure> {
-        let clients = self.stores.iter().map(|(id, store)| (*id, store.client.clone())).collect();
-        let replicas = replicas(&clients, self.answer_max).await?.into_values().flat_map(BTreeMap::into_values);
+        let replicas = self.reports().await?.into_values().flatten().flat_map(BTreeMap::into_values);
         Ok(replicas.filter_map(|replica| replica.region).collect())
+    }
+
+    /// The replicas of every store.
+    ///
+    /// # Errors
+    /// As [`ClusterAdmin::look`].
+    pub(crate) async fn reports(&self) -> Result<Reports, Failure> {
+        let report = async |(&id, store): (&u64, &Store)| {
+            let mut found = BTreeMap::new();
+            loop {
+                let after_region_id = found.keys().next_back().copied().unwrap_or(0);
+                let (page, more) = match self.ask(id, store, RegionsRequest { region_id: 0, after_region_id }).await.1 {
+                    Ok(page) => page,
+                    Err(status) if PlacementLink::is_refused(&status) => return Err(not_served(&status)),
+                    Err(status) => return Ok((id, Err(whole_story(&status)))),
+                };
+                found.extend(page.into_iter().filter_map(|said| Some((said.region.as_ref()?.id, said))));
+                if !more {
+                    return Ok((id, Ok(found)));
+                }
+            }
+        };
+        join_all(self.stores.iter().map(report)).await.into_iter().collect()
     }
 
     async fn ask(
@@ -213,7 +229,7 @@ impl ClusterAdmin {
     }
 
     fn no_response(&self) -> Status {
-        Status::deadline_exceeded(format!("no response within {} s", self.answer_max.as_secs()))
+        Status::deadline_exceeded(format!("no response within {} s", self.answer_max.as_secs_f64()))
     }
 
     /// Has the leader of a region compare its replicas. That may take minutes, so it fails only if the store stops

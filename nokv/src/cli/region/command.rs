@@ -6,7 +6,6 @@
 //! nothing the second time.
 
 use std::ops::ControlFlow;
-use std::time::Duration;
 
 use nokv_percolator::Key;
 use nokv_proto::errors::{ErrorCode, tag};
@@ -26,6 +25,7 @@ use super::refill::refill;
 use super::show::{self, bound};
 use crate::cli::connect::block_on;
 use crate::cli::exit::{Answer, Failure};
+use crate::key_view::Names;
 
 /// A transfer that was begun may come to nothing; it is begun again after this many looks.
 const LOOKS_PER_TRANSFER: usize = 20;
@@ -47,11 +47,11 @@ pub(crate) fn run(args: &RegionArgs) -> Result<Answer, Failure> {
 
 impl ClusterArgs {
     pub(crate) async fn admin(&self) -> Result<ClusterAdmin, Failure> {
-        ClusterAdmin::new(&self.find.load().await?, self.stores, self.find.tls()?.as_ref())
+        ClusterAdmin::new(&self.find.load(self.stores.timeout).await?, self)
     }
 
     pub(crate) fn deadline(&self) -> Instant {
-        Instant::now() + Duration::from_secs(self.stores.timeout)
+        Instant::now() + self.stores.timeout
     }
 
     /// The region after a command, in the form asked for: by the look that found it done, since another may meet a
@@ -60,20 +60,20 @@ impl ClusterArgs {
         if self.output.json {
             return Answer::json(&show::json(region, picture));
         }
-        Answer::ok(format!("{said}\n{}", show::text(region, picture)))
+        Answer::ok(format!("{said}\n{}", show::text(region, picture, &Names::default())))
     }
 }
 
 async fn show(args: &ShowArgs) -> Result<Answer, Failure> {
-    let admin = args.cluster.admin().await?;
-    let picture = admin.look(args.region).await?;
+    let picture = args.cluster.find_stores().await?.admin.look(args.region).await?;
     if picture.sightings.is_empty() {
         return Err(unknown(args.region, &picture));
     }
     if args.cluster.output.json {
         return Ok(Answer::json(&show::json(args.region, &picture)));
     }
-    Ok(Answer::ok(show::text(args.region, &picture)))
+    let names = args.cluster.names_for(picture.best().into_iter().flat_map(|it| show::bounds(&it.region))).await;
+    Ok(Answer::ok(show::text(args.region, &picture, &names)))
 }
 
 async fn split(args: &SplitArgs) -> Result<Answer, Failure> {

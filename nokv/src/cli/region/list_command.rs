@@ -5,56 +5,59 @@
 use std::time::Duration;
 
 use clap::Args;
-use nokv_client::GrpcRpc;
 use nokv_topology::RegionConfig;
-use nokv_transport::StoreId;
 use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
 
-use super::cluster_admin::ClusterAdmin;
-use super::show::{bound, short_bound};
-use super::survey::{PeerState, SurveyedRegion, learn, survey};
-use crate::cli::args::OutputArgs;
-use crate::cli::connect::{StoreArgs, block_on};
+use super::args::ClusterArgs;
+use super::show::{bound, bounds, short_bound};
+use super::survey::{PeerState, SurveyedRegion, has_gap, survey};
+use crate::cli::connect::block_on;
 use crate::cli::exit::{Answer, Exit, Failure};
-use crate::cli::find_args::FindArgs;
 use crate::cli::table::Table;
+use crate::key_view::Names;
+
+/// The stores do not answer at one instant, so a split or a leader transfer can look like a fault. It gets this long.
+const SETTLE_MAX: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RegionsArgs {
     #[command(flatten)]
-    find: FindArgs,
-    #[command(flatten)]
-    stores: StoreArgs,
-    #[command(flatten)]
-    pub(crate) output: OutputArgs,
+    pub(crate) cluster: ClusterArgs,
 }
 
 pub(crate) fn run(args: &RegionsArgs) -> Result<Answer, Failure> {
-    let timeout = Duration::from_secs(args.stores.timeout);
-    let regions = block_on(async {
-        let topology = args.find.load().await?;
-        let tls = args.find.tls()?;
-        let address =
-            |store| topology.store(StoreId(store)).map(|store| store.advertised(args.stores.scope.into()).to_string());
-        // What the file says counts only where no store knows better.
-        let reported = ClusterAdmin::new(&topology, args.stores, tls.as_ref())?.all_regions().await?;
-        let mut known = topology.regions.iter().map(RegionConfig::to_metapb).collect();
-        learn(&mut known, reported.into_iter());
-        Ok::<_, Failure>(survey(&GrpcRpc::default().with_tls(tls), known, address, timeout).await)
-    })??;
+    block_on(list(&args.cluster))?
+}
+
+async fn list(args: &ClusterArgs) -> Result<Answer, Failure> {
+    let stores = args.find_stores().await?;
+    let known: Vec<_> = stores.topology.regions.iter().map(RegionConfig::to_metapb).collect();
+    let until = Instant::now() + SETTLE_MAX;
+    let (regions, fault) = loop {
+        let regions = survey(&known, &stores.admin.reports().await?);
+        match fault(&regions) {
+            Some(_) if Instant::now() < until => sleep(PAUSE).await,
+            fault => break (regions, fault),
+        }
+    };
     let answer = if args.output.json {
         Answer::json(&regions.iter().map(region_json).collect())
     } else {
-        Answer::ok(table(&regions))
+        Answer::ok(table(&regions, &args.names_for(regions.iter().flat_map(|it| bounds(&it.region))).await))
     };
-    let leaderless = regions.iter().filter(|region| region.leader_store().is_none()).count();
-    Ok(match leaderless {
-        0 => answer,
-        n => answer.with_exit(Exit::Error).with_note(format!("{n} of {} regions have no leader", regions.len())),
-    })
+    Ok(stores.noted(answer.with_exit(if fault.is_some() { Exit::Error } else { Exit::Ok }), fault))
 }
 
-fn table(regions: &[SurveyedRegion]) -> String {
+fn fault(regions: &[SurveyedRegion]) -> Option<String> {
+    let leaderless = regions.iter().filter(|region| region.leader_store().is_none()).count();
+    let leaderless = (leaderless > 0).then(|| format!("{leaderless} of {} regions have no leader", regions.len()));
+    let gap = has_gap(regions).then(|| "some key ranges are on no store that responds".to_owned());
+    leaderless.into_iter().chain(gap).reduce(|one, other| format!("{one}; {other}"))
+}
+
+fn table(regions: &[SurveyedRegion], names: &Names) -> String {
     let mut table = Table::new(&["REGION", "START", "END", "EPOCH", "LEADER STORE", "PEERS (STORE:PEER)"]);
     for surveyed in regions {
         let region = &surveyed.region;
@@ -69,8 +72,8 @@ fn table(regions: &[SurveyedRegion]) -> String {
         });
         table.row([
             region.id.to_string(),
-            short_bound(&region.start_key),
-            short_bound(&region.end_key),
+            short_bound(&region.start_key, names),
+            short_bound(&region.end_key, names),
             format!("{}.{}", epoch.version, epoch.conf_ver),
             surveyed.leader_store().map(|store| store.to_string()).unwrap_or_default(),
             peers.collect::<Vec<_>>().join(", "),

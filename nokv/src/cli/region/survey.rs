@@ -1,22 +1,14 @@
-//! Who leads what, asked from the stores themselves: one harmless read to every peer of every region.
-//!
-//! A peer that leads answers the read; another says who leads; one with newer metadata hands it over, and the survey
-//! goes on with that. Walks the key space from its beginning, so each key is listed once, whatever has split.
+//! Who leads what, by what the stores report of their replicas. No key is read, so it needs only `monitor`, and also
+//! works where reads are refused. Each key is listed once, whatever has split.
 
 use std::collections::{BTreeMap, BinaryHeap};
-use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
-use futures_util::stream::{self, StreamExt as _};
-use nokv_client::{Rpc, Timestamp};
-use nokv_percolator::Key;
-use nokv_proto::{errorpb, kvrpcpb, metapb};
+use nokv_proto::metapb::{self, PeerRole};
+use nokv_proto::nokvpb::{RaftRole, RegionOnStore};
 
-/// How often newer metadata is followed; more means that stores contradict each other.
-const REDIRECTS_MAX: usize = 64;
-/// Regions that are asked at the same time.
-const CONCURRENT_REGIONS: usize = 128;
+/// For each store its replicas by region, or why it has not reported them.
+pub(crate) type Reports = BTreeMap<u64, Result<BTreeMap<u64, RegionOnStore>, String>>;
 
 /// One region as its stores have it.
 #[derive(Clone, Debug, PartialEq)]
@@ -44,106 +36,71 @@ impl SurveyedRegion {
     }
 }
 
-/// Asks about every region, beginning with what is known of them. `address` gives a store's.
-pub(crate) async fn survey(
-    rpc: &dyn Rpc,
-    mut known: Vec<metapb::Region>,
-    address: impl Fn(u64) -> Option<String>,
-    timeout: Duration,
-) -> Vec<SurveyedRegion> {
-    let mut states: BTreeMap<_, Vec<PeerState>> = BTreeMap::new();
-    let key = |region: &metapb::Region| (region.id, epoch(region));
-    for redirects in 0.. {
-        let mut unasked = in_key_order(&known);
-        unasked.retain(|region| !states.contains_key(&key(region)));
-        let asked = stream::iter(unasked).map(|region| {
-            let probes =
-                join_all(region.peers.iter().map(|peer| probe(rpc, region, peer, address(peer.store_id), timeout)));
-            async move { (key(region), probes.await) }
-        });
-        let answers: Vec<_> = asked.buffer_unordered(CONCURRENT_REGIONS).collect().await;
-        let mut newer = Vec::new();
-        for (region, answers) in answers {
-            let (peers, regions): (Vec<_>, Vec<_>) = answers.into_iter().unzip();
-            states.insert(region, peers);
-            newer.extend(regions.into_iter().flatten());
-        }
-        if redirects == REDIRECTS_MAX || !learn(&mut known, newer.into_iter()) {
-            break;
+/// All regions in key order. Those that are `known` count only where no store knows better.
+pub(crate) fn survey(known: &[metapb::Region], reports: &Reports) -> Vec<SurveyedRegion> {
+    let reported = reports.values().flatten().flat_map(BTreeMap::values).filter_map(|it| it.region.as_ref());
+    let mut newest = BTreeMap::new();
+    for region in known.iter().chain(reported) {
+        let best = newest.entry(region.id).or_insert(region);
+        if epoch(region) >= epoch(best) {
+            *best = region;
         }
     }
-    let surveyed = |region: &metapb::Region| {
-        let peers = region.peers.iter().copied().zip(states.remove(&key(region)).unwrap_or_default()).collect();
-        SurveyedRegion { region: region.clone(), peers }
+    let surveyed = |region: &metapb::Region| SurveyedRegion {
+        region: region.clone(),
+        peers: region.peers.iter().map(|peer| (*peer, state(reports, region, peer))).collect(),
     };
-    in_key_order(&known).into_iter().map(surveyed).collect()
+    in_key_order(newest.into_values().collect()).into_iter().map(surveyed).collect()
 }
 
-/// Asks one peer; also returns regions that it knows better.
-async fn probe(
-    rpc: &dyn Rpc,
-    region: &metapb::Region,
-    peer: &metapb::Peer,
-    address: Option<String>,
-    timeout: Duration,
-) -> (PeerState, Vec<metapb::Region>) {
-    let unreachable = |reason: String| (PeerState::Unreachable { reason }, Vec::new());
-    let Some(address) = address else { return unreachable(format!("store {} has no address", peer.store_id)) };
-    // At timestamp 1 nothing is visible and nothing locked, and a reader at 1 holds up nobody.
-    let request = kvrpcpb::GetRequest {
-        context: Some(kvrpcpb::Context {
-            region_id: region.id,
-            region_epoch: region.region_epoch,
-            peer: Some(*peer),
-            ..Default::default()
-        }),
-        key: first_key(region),
-        version: Timestamp(1).0,
-        ..Default::default()
+/// True if some keys are in none of the regions.
+pub(crate) fn has_gap(regions: &[SurveyedRegion]) -> bool {
+    let open = Bytes::new();
+    let ends = [&open].into_iter().chain(regions.iter().map(|it| &it.region.end_key));
+    regions.last().is_none_or(|last| !last.region.end_key.is_empty())
+        || ends.zip(regions).any(|(end, next)| *end < next.region.start_key)
+}
+
+fn replica<'a>(reports: &'a Reports, region: u64, peer: &metapb::Peer) -> Result<&'a RegionOnStore, &'a str> {
+    let replicas = reports.get(&peer.store_id).ok_or("its address is not known")?.as_ref().map_err(String::as_str)?;
+    replicas.get(&region).filter(|it| it.peer.is_some_and(|own| own.id == peer.id)).ok_or("replica not found")
+}
+
+fn state(reports: &Reports, region: &metapb::Region, peer: &metapb::Peer) -> PeerState {
+    let own = match replica(reports, region.id, peer) {
+        Ok(own) if own.role() == RaftRole::Leader => own,
+        Ok(own) => return PeerState::Follower { leader_store: own.leader.map(|leader| leader.store_id) },
+        Err(reason) => return PeerState::Unreachable { reason: reason.to_owned() },
     };
-    match tokio::time::timeout(timeout, rpc.kv_get(&address, request)).await {
-        Err(_) => unreachable(format!("no response within {} s", timeout.as_secs())),
-        Ok(Err(error)) => unreachable(error.to_string()),
-        Ok(Ok(response)) => match response.region_error {
-            None => (PeerState::Leader, Vec::new()),
-            Some(error) => refused(*error),
-        },
+    // A hibernated leader has no lease, and may not know that it has lost its followers or has been replaced.
+    let term = |peer: &metapb::Peer| replica(reports, region.id, peer).ok().map(|it| it.term);
+    let has_majority = |joint: PeerRole| {
+        let voters = region.peers.iter().filter(|it| [PeerRole::Voter, joint].contains(&it.role()));
+        voters.clone().filter_map(term).count() * 2 > voters.count()
+    };
+    if region.peers.iter().any(|other| term(other) > Some(own.term)) {
+        PeerState::Follower { leader_store: None }
+    } else if own.lease_ms > 0 || (has_majority(PeerRole::IncomingVoter) && has_majority(PeerRole::DemotingVoter)) {
+        PeerState::Leader
+    } else {
+        PeerState::Unreachable { reason: "it led last, but no majority responds".to_owned() }
     }
 }
 
-fn refused(error: errorpb::Error) -> (PeerState, Vec<metapb::Region>) {
-    // Only a leader looks at the key. A region that begins at a plain key has no user key at its start to ask for.
-    if error.key_not_in_region.is_some() {
-        return (PeerState::Leader, Vec::new());
-    }
-    if let Some(not_leader) = error.not_leader {
-        let leader_store = not_leader.leader.map(|leader| leader.store_id).filter(|store| *store != 0);
-        return (PeerState::Follower { leader_store }, Vec::new());
-    }
-    let newer = error.epoch_not_match.map(|epoch| epoch.current_regions).unwrap_or_default();
-    (PeerState::Unreachable { reason: error.message }, newer)
-}
-
-/// The first user key that can lie in the region.
-fn first_key(region: &metapb::Region) -> Bytes {
-    match Key::decode_encoded(&region.start_key) {
-        Ok(key) if !key.is_empty() => key.into(),
-        // No bound, or one that no key encodes to: the store's answer shows it.
-        _ => Bytes::from_static(&[0]),
-    }
-}
-
-/// The regions from the first key on, up to the first gap. Of those that hold a key, the newest epoch counts.
-fn in_key_order(known: &[metapb::Region]) -> Vec<&metapb::Region> {
-    let mut by_start = Vec::from_iter(known.iter().enumerate());
-    by_start.sort_by_key(|&(_, region)| &region.start_key);
-    let mut by_start = by_start.into_iter().peekable();
+/// Of the regions that hold a key, the newest epoch counts.
+fn in_key_order(mut regions: Vec<&metapb::Region>) -> Vec<&metapb::Region> {
+    regions.sort_by_key(|&region| &region.start_key);
+    let mut by_start = regions.iter().enumerate().peekable();
     let (mut ordered, mut begun, mut cursor) = (Vec::new(), BinaryHeap::new(), Bytes::new());
     loop {
         while let Some((at, region)) = by_start.next_if(|(_, region)| region.start_key <= cursor) {
             begun.push((epoch(region), at));
         }
-        let Some(region) = begun.pop().and_then(|(_, at)| known.get(at)) else { return ordered };
+        let Some(&region) = begun.pop().and_then(|(_, at)| regions.get(at)) else {
+            let Some((_, behind_gap)) = by_start.peek() else { return ordered };
+            cursor = behind_gap.start_key.clone();
+            continue;
+        };
         if region.end_key.is_empty() || cursor < region.end_key {
             ordered.push(region);
             cursor = region.end_key.clone();
@@ -154,26 +111,53 @@ fn in_key_order(known: &[metapb::Region]) -> Vec<&metapb::Region> {
     }
 }
 
-/// Takes over newer regions; true if there were any.
-pub(crate) fn learn(known: &mut Vec<metapb::Region>, newer: impl Iterator<Item = metapb::Region>) -> bool {
-    let mut positions: BTreeMap<u64, usize> = known.iter().map(|region| region.id).zip(0..).collect();
-    let mut learned = false;
-    for region in newer {
-        let at = *positions.entry(region.id).or_insert(known.len());
-        match known.get_mut(at) {
-            Some(old) if epoch(old) >= epoch(&region) => continue,
-            Some(old) => *old = region,
-            None => known.push(region),
-        }
-        learned = true;
-    }
-    learned
-}
-
 fn epoch(region: &metapb::Region) -> (u64, u64) {
     region.region_epoch.as_ref().map(|epoch| (epoch.version, epoch.conf_ver)).unwrap_or_default()
 }
 
 #[cfg(test)]
-#[path = "survey_tests.rs"]
-mod tests;
+mod tests {
+    use RaftRole::{Follower, Leader};
+
+    use super::*;
+
+    fn region(id: u64, start: &'static str, end: &'static str, version: u64) -> metapb::Region {
+        let peers = (1..=3).map(|id| metapb::Peer { id, store_id: id, ..Default::default() }).collect();
+        let region_epoch = Some(metapb::RegionEpoch { version, conf_ver: 1 });
+        metapb::Region { id, start_key: start.into(), end_key: end.into(), region_epoch, peers, ..Default::default() }
+    }
+
+    /// The first stores have all `regions` with this role, term and lease.
+    fn reports(regions: &[metapb::Region], stores: &[(RaftRole, u64, u64)]) -> Reports {
+        let reports = stores.iter().enumerate().map(|(at, &(role, term, lease_ms))| {
+            let said = RegionOnStore { role: role.into(), term, lease_ms, ..Default::default() };
+            let replica = |it: &metapb::Region| {
+                (it.id, RegionOnStore { region: Some(it.clone()), peer: Some(it.peers[at]), ..said.clone() })
+            };
+            Ok(regions.iter().map(replica).collect())
+        });
+        (1..).zip(reports).collect()
+    }
+
+    #[test]
+    fn a_leader_needs_the_newest_term_and_a_lease_or_a_majority() {
+        let leader = |stores: &[_]| survey(&[], &reports(&[region(1, "", "", 1)], stores))[0].leader_store();
+        assert_eq!(leader(&[(Follower, 5, 0), (Leader, 5, 0)]), Some(2));
+        assert_eq!(leader(&[(Leader, 5, 0), (Leader, 6, 0)]), Some(2));
+        assert_eq!(leader(&[(Leader, 5, 0), (Follower, 6, 0)]), None);
+        assert_eq!([0, 100].map(|lease_ms| leader(&[(Leader, 5, lease_ms)])), [None, Some(1)]);
+    }
+
+    #[test]
+    fn splits_and_merges_replace_what_was_known_and_a_gap_hides_nothing() {
+        let listed = |known: &[_], reported: &[_]| {
+            let regions = survey(known, &reports(reported, &[(Leader, 5, 1)]));
+            (Vec::from_iter(regions.iter().map(|it| it.region.id)), has_gap(&regions))
+        };
+        let known = [region(2, "m", "", 1), region(1, "", "m", 1)];
+        assert_eq!(listed(&known, &[region(7, "", "f", 2), region(1, "f", "m", 2)]), (vec![7, 1, 2], false));
+        assert_eq!(listed(&known, &[region(2, "", "", 2)]), (vec![2], false));
+        assert_eq!(listed(&known, &[region(1, "", "f", 2)]), (vec![1, 2], true));
+        assert_eq!([listed(&[], &known[..1]), listed(&[], &known[1..])], [(vec![2], true), (vec![1], true)]);
+    }
+}

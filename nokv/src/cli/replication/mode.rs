@@ -10,8 +10,8 @@ use serde_json::json;
 
 use super::status::LAG_MS_USUAL_MAX;
 use crate::cli::cluster::placement_calls::said;
+use crate::cli::conventions::parse_duration;
 use crate::cli::exit::{Answer, Exit, Failure};
-use crate::cli::moment::parse_age;
 use crate::cli::region::args::ClusterArgs;
 
 #[derive(Clone, Debug, Args)]
@@ -19,7 +19,7 @@ pub(super) struct ModeArgs {
     /// When a commit is acknowledged
     mode: ModeName,
     /// For semi-sync: how long a commit waits for the standby before it fails with `unconfirmed`; at most 60s
-    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_age)]
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
     commit_timeout: Duration,
     #[command(flatten)]
     pub(super) cluster: ClusterArgs,

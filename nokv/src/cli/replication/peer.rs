@@ -10,6 +10,7 @@ use nokv_replication::{Link, Site};
 
 use crate::cli::exit::Failure;
 use crate::cli::region::args::ClusterArgs;
+use crate::tls_args::separate_files;
 
 /// The second cluster.
 #[derive(Clone, Debug, Args)]
@@ -18,14 +19,24 @@ pub(crate) struct PeerArgs {
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', required = true)]
     pub(crate) peer_addr: Vec<String>,
     /// Certificate directory for the other cluster, like --certs-dir. Enables TLS [default: none]
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", group = "peer_tls")]
     peer_certs_dir: Option<PathBuf>,
     /// User whose certificate to use, if --peer-certs-dir contains several
     #[arg(long, value_name = "NAME", requires = "peer_certs_dir")]
     peer_user: Option<String>,
     /// File with a token for the other cluster
-    #[arg(long, value_name = "FILE", requires = "peer_certs_dir")]
+    #[arg(long, value_name = "FILE", requires = "peer_tls")]
     peer_token_file: Option<PathBuf>,
+    /// File with the other cluster's CA certificates, instead of --peer-certs-dir. Enables TLS
+    #[arg(long, value_name = "FILE", group = "peer_tls", conflicts_with = "peer_user")]
+    peer_ca_path: Option<PathBuf>,
+    /// Certificate file to present to the other cluster
+    #[arg(long, value_name = "FILE", requires_all = ["peer_ca_path", "peer_key_path"])]
+    #[arg(conflicts_with = "peer_certs_dir")]
+    peer_cert_path: Option<PathBuf>,
+    /// Private key file of --peer-cert-path
+    #[arg(long, value_name = "FILE", requires = "peer_cert_path", conflicts_with = "peer_certs_dir")]
+    peer_key_path: Option<PathBuf>,
 }
 
 /// Both clusters.
@@ -38,19 +49,20 @@ pub(crate) struct LinkArgs {
 }
 
 impl PeerArgs {
-    /// A client of the other cluster, whose operations time out after `timeout` seconds.
-    pub(crate) fn connect(&self, timeout: u64) -> Result<Client, Failure> {
+    /// A client of the other cluster, whose operations time out after `timeout`.
+    pub(crate) fn connect(&self, timeout: Duration) -> Result<Client, Failure> {
         let tls = self.tls().map_err(|error| Failure::usage(format!("the other cluster's credentials: {error}")))?;
         Ok(client(PlacementLink::new(self.peer_addr.iter().cloned()).with_tls(tls), timeout))
     }
 
     fn tls(&self) -> Result<Option<Tls>, Box<dyn std::error::Error>> {
-        let Some(directory) = &self.peer_certs_dir else { return Ok(None) };
         let token = self.peer_token_file.as_deref().map(Token::read).transpose()?;
-        let files = match &self.peer_user {
-            Some(name) => CertFiles::of_user(directory, name),
-            None if token.is_some() => CertFiles::of_whoever_with_token(directory)?,
-            None => CertFiles::of_whoever(directory)?,
+        let files = match (&self.peer_ca_path, &self.peer_certs_dir, &self.peer_user) {
+            (Some(ca), ..) => separate_files(ca.clone(), self.peer_cert_path.clone().zip(self.peer_key_path.clone())),
+            (None, None, _) => return Ok(None),
+            (None, Some(directory), Some(name)) => CertFiles::of_user(directory, name),
+            (None, Some(directory), None) if token.is_some() => CertFiles::of_whoever_with_token(directory)?,
+            (None, Some(directory), None) => CertFiles::of_whoever(directory)?,
         };
         Ok(Some(Tls::load(files)?.with_token(token)))
     }
@@ -77,6 +89,6 @@ impl ClusterArgs {
     }
 }
 
-fn client(link: PlacementLink, timeout: u64) -> Client {
-    Client::connect_to_placement(link, Options { deadline: Duration::from_secs(timeout), ..Options::default() })
+fn client(link: PlacementLink, timeout: Duration) -> Client {
+    Client::connect_to_placement(link, Options { deadline: timeout, ..Options::default() })
 }

@@ -129,7 +129,10 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<Answer, Failure> {
         let record = site.status().await?.record.unwrap_or_default();
         peer.peer_addr = record.peer_address.split(',').map(str::to_owned).collect();
     }
-    let former = Site::connect(&peer.peer_addr.join(","), peer.connect((args.cluster.stores.timeout / 3).max(1))?);
+    let former = Site::connect(
+        &peer.peer_addr.join(","),
+        peer.connect((args.cluster.stores.timeout / 3).max(Duration::from_secs(1)))?,
+    );
     let failover = Failover::default().fencing(former.clone()).drill(args.drill);
     if args.consent.shows_preview() {
         let label = (!args.drill).then_some("keys not replicated");

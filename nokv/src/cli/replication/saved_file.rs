@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
 use crate::auth_text::TableText;
+use crate::cli::json::with_strings;
 
 const END: &str = r#"{"end":true}"#;
 
@@ -75,7 +76,7 @@ impl Archive for SavedFile {
         draft.keys += u64::from(!change.is_metadata);
         draft.metadata += u64::from(change.is_metadata);
         line.as_object_mut().map(|line| line.insert("stored".to_owned(), STANDARD.encode(stored).into()));
-        writeln!(draft.out, "{line}")
+        writeln!(draft.out, "{}", with_strings(&["timestamp"], line))
     }
 
     fn finish(&self) -> io::Result<()> {

@@ -9,7 +9,6 @@ use nokv_client::PlacementLink;
 use nokv_proto::nokvpb::StoreStatistics;
 use nokv_server::statistics::Rates;
 use nokv_topology::Topology;
-use nokv_transport::tls::Tls;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
@@ -28,26 +27,32 @@ const CLEAR: &str = "\x1b[H\x1b[2J";
 type Sample = BTreeMap<u64, Result<StoreStatistics, String>>;
 
 pub(super) async fn run(args: &ClusterArgs, watch: Option<Duration>) -> Result<Answer, Failure> {
-    let (mut topology, tls) = (args.find.load().await?, args.find.tls()?);
-    let mut earlier = sample(args, &topology, tls.as_ref()).await?;
+    let stores = args.find_stores().await?;
+    let mut topology = stores.topology.clone();
+    let mut earlier = sample(args, &topology).await?;
     sleep(INTERVAL).await;
     loop {
-        let later = sample(args, &topology, tls.as_ref()).await?;
+        let later = sample(args, &topology).await?;
         let load = load(args, &topology, &earlier, &later);
-        let text = if args.output.json { format!("{}\n", load.json()) } else { load.text() };
+        let text = if args.output.json {
+            crate::cli::json::line(&load.json())
+        } else {
+            load.text(&args.names_for(load.keys()).await)
+        };
         let Some(interval) = watch else {
             return Ok(match later.values().filter(|statistics| statistics.is_err()).count() {
-                0 => Answer::ok(text),
-                n => Answer::ok(text)
-                    .with_exit(Exit::Error)
-                    .with_note(format!("{n} of {} stores are unavailable", later.len())),
+                0 => stores.noted(Answer::ok(text), None),
+                n => {
+                    let note = format!("{n} of {} stores are unavailable", later.len());
+                    stores.noted(Answer::ok(text).with_exit(Exit::Error), Some(note))
+                }
             });
         };
         // A reader that has gone away, as in `nokv stats --watch | head`, ends the command.
         if refresh(&text, args.output.json).is_err() {
             return Ok(Answer::ok(""));
         }
-        let (_, newer) = tokio::join!(sleep(interval), timeout(interval, args.find.load()));
+        let (_, newer) = tokio::join!(sleep(interval), timeout(interval, args.find.load(args.stores.timeout)));
         topology = newer.ok().and_then(Result::ok).unwrap_or(topology);
         earlier = later;
     }
@@ -63,8 +68,8 @@ fn refresh(text: &str, is_json: bool) -> std::io::Result<()> {
     out.flush()
 }
 
-async fn sample(args: &ClusterArgs, topology: &Topology, tls: Option<&Tls>) -> Result<Sample, Failure> {
-    let answers = ClusterAdmin::new(topology, args.stores, tls)?.statistics().await;
+async fn sample(args: &ClusterArgs, topology: &Topology) -> Result<Sample, Failure> {
+    let answers = ClusterAdmin::new(topology, args)?.statistics().await;
     let explain = |(store, answer): (u64, Result<_, Status>)| match answer {
         Err(status) if PlacementLink::is_refused(&status) => Err(not_served(&status)),
         Err(status) if status.code() == Code::Unimplemented => Ok((store, Err("its release has no statistics".into()))),

@@ -37,7 +37,7 @@ pub(crate) struct StatsArgs {
 pub(crate) fn run(args: &StatsArgs) -> Result<Answer, Failure> {
     let ClusterArgs { find, stores, output } = &args.cluster;
     let document = match (&args.expvar, &args.workdir) {
-        (Some(url), _) => block_on(fetch(url, find.tls()?, Duration::from_secs(stores.timeout)))??,
+        (Some(url), _) => block_on(fetch(url, find.tls()?, stores.timeout))??,
         (None, Some(workdir)) => of_workdir(workdir)?,
         (None, None) => return block_on(cluster::run(&args.cluster, args.watch.map(Duration::from_secs)))?,
     };
@@ -59,7 +59,7 @@ fn of_workdir(workdir: &Path) -> Result<Value, Failure> {
 }
 
 /// A line for each field, under its path in the JSON form, and for each element of a list.
-fn write_lines(text: &mut String, path: &str, value: &Value) {
+pub(crate) fn write_lines(text: &mut String, path: &str, value: &Value) {
     match value {
         Value::Object(fields) => fields.iter().for_each(|(name, value)| {
             let dot = if path.is_empty() { "" } else { "." };

@@ -32,7 +32,7 @@ pub(super) async fn fetch(url: &str, tls: Option<Tls>, timeout: Duration) -> Res
     };
     let failed = |cause: String| Failure::error(format!("failed to read {address}{path}: {cause}"));
     let response = tokio::time::timeout(timeout, get(&address, &path, tls.as_ref())).await;
-    let response = response.unwrap_or_else(|_| Err(format!("no response within {} s", timeout.as_secs()).into()));
+    let response = response.unwrap_or_else(|_| Err(format!("no response within {} s", timeout.as_secs_f64()).into()));
     let (status, body) = response.map_err(|error| failed(root_cause(&*error)).with_advice(ADVICE))?;
     if !status.is_success() {
         let failure = failed(format!("{status}: {}", body.slice(..body.len().min(300)).trim_ascii().escape_ascii()));

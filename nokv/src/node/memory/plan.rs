@@ -56,7 +56,9 @@ fn parse_limit(text: &str) -> Result<Limit, String> {
     if text == "auto" {
         return Ok(Limit::Auto);
     }
-    text.parse().map(Limit::Mib).map_err(|_| "expected \"auto\" or a number of MiB, such as 4096".to_owned())
+    let mib =
+        nokv_placement::quantity::Quantity::Mib.parse(text).map_err(|what| format!("expected \"auto\" or {what}"))?;
+    mib.try_into().map(Limit::Mib).map_err(|_| "expected a smaller value; a number without a unit is in MiB".to_owned())
 }
 
 fn mib(count: u32) -> usize {
@@ -176,7 +178,7 @@ mod tests {
     fn a_limit_that_cannot_be_kept_is_refused() {
         for (flags, words) in [
             ("--memory-limit 255", "at least 256"),
-            ("--memory-limit 1G", "a number of MiB"),
+            ("--memory-limit 1G", "as in 1GiB"),
             ("--memory-limit 512 --block-cache-mib 400", "exceeds --memory-limit (512 MiB)"),
         ] {
             assert!(sizes(flags).unwrap_err().contains(words), "{flags}");

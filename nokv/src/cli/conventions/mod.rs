@@ -1,0 +1,85 @@
+//! What all commands have in common. It is applied to the whole tree of commands, so that a new flag needs no code.
+//! `nokv/tests/command_line/` walks the tree and fails if a flag breaks a convention.
+//!
+//! | file | what |
+//! | --- | --- |
+//! | `units.rs` | durations and sizes |
+//! | `sources.rs`, `config_file.rs` | a server's flags from variables and from a TOML file |
+//! | `txn_flags.rs` | flags after the operations of `nokv txn` |
+//! | `help.rs` | the groups of `--help` |
+
+mod config_file;
+mod help;
+mod sources;
+mod txn_flags;
+mod units;
+
+use std::ffi::{OsStr, OsString};
+
+use clap::builder::ValueParser;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{Arg, ArgMatches, Command, CommandFactory as _};
+
+use self::sources::Settings;
+pub(crate) use self::units::{parse_duration, parse_timeout};
+use super::args::Cli;
+
+/// The commands that read their flags from variables and a file too.
+const SERVERS: [&str; 2] = ["serve", "gateway"];
+/// The name of the value that [`parse_alone`] returns.
+const ALONE: &str = "value";
+
+/// The definition of the command line.
+pub fn command() -> Command {
+    let declare = |it: Command| if SERVERS.contains(&it.get_name()) { sources::declare(it) } else { it };
+    help::group_commands(apply(Cli::command().mut_subcommands(declare)))
+}
+
+fn apply(command: Command) -> Command {
+    let is_node = command.get_name() == "serve";
+    command.mut_subcommands(apply).mut_args(|arg| {
+        let takes_values = arg.get_action().takes_values();
+        help::group_flag(units::accept(arg.allow_negative_numbers(takes_values)), is_node)
+    })
+}
+
+/// Parses a command line, which begins with the name of the program. Servers also take flags from `variables`.
+///
+/// # Errors
+/// The command line is invalid, or asks for help or the version.
+pub fn parse(mut words: Vec<OsString>, variables: &[(OsString, OsString)]) -> Result<ArgMatches, clap::Error> {
+    let root = command();
+    let Some(named) = words.get(1).and_then(|name| root.find_subcommand(name)).cloned() else {
+        return root.try_get_matches_from(words);
+    };
+    let mut settings = Settings::new();
+    if named.get_name() == "txn" {
+        let arguments = words.split_off(2);
+        words.extend(txn_flags::move_to_front(&named, arguments));
+    } else if SERVERS.contains(&named.get_name()) {
+        let invalid = |text: String| clap::Error::raw(ErrorKind::InvalidValue, text + "\n");
+        settings = sources::read(&named, words.get(1..).unwrap_or_default(), variables).map_err(invalid)?;
+        for setting in settings.values() {
+            words.splice(2..2, setting.words().map_err(invalid)?);
+        }
+    }
+    root.try_get_matches_from(words).map_err(|error| with_origins(error, &settings))
+}
+
+/// Says where the flags in a conflict come from, since the user does not see them on the command line.
+fn with_origins(mut error: clap::Error, settings: &Settings<'_>) -> clap::Error {
+    let flags = [ContextKind::InvalidArg, ContextKind::PriorArg].map(|kind| error.get(kind).map(ToString::to_string));
+    let names = flags.iter().flatten().flat_map(|it| it.split([' ', ','])).filter_map(|word| word.strip_prefix("--"));
+    let tips: Vec<_> =
+        names.filter_map(|name| Some(format!("--{name} is set by {}", settings.get(name)?.origin).into())).collect();
+    if error.kind() == ErrorKind::ArgumentConflict && !tips.is_empty() {
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips));
+    }
+    error
+}
+
+/// Runs a flag's parser on one value. clap offers that only through a command.
+fn parse_alone(parser: &ValueParser, value: &OsStr) -> Result<ArgMatches, clap::Error> {
+    let command = Command::new(ALONE).no_binary_name(true).arg(Arg::new(ALONE).value_parser(parser.clone()));
+    command.try_get_matches_from([OsStr::new("--"), value])
+}

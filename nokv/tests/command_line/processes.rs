@@ -1,0 +1,99 @@
+//! The conventions with running nodes and gateways.
+//! No command here can connect to the default address.
+
+use std::fs;
+use std::net::TcpListener;
+
+use tempfile::TempDir;
+
+use super::words;
+use crate::harness::{Certificates, Gateway, Node, finish, nokv, reserved_address, run, try_request};
+
+#[test]
+fn a_node_and_a_gateway_run_from_a_file_and_variables() {
+    let folder = TempDir::new().unwrap();
+    let (file, data) = (folder.path().join("nokv.toml"), folder.path().join("data"));
+    fs::write(&file, format!("workdir = {data:?}\nstatus-addr = 'off'\ngc-life = '1h30m'\nmemory-limit = '2Gi'"))
+        .unwrap();
+    let mut serve = nokv(&["serve", "--addr", &reserved_address()]);
+    serve.env("NOKV_REPLICAS", "1");
+    let node = Node::spawn(serve.env("NOKV_SERVE_CONFIG_FILE", &file).env("NOKV_SERVE_BLOCK_CACHE_MIB", "32Mi"));
+    assert!(node.does(&words("cluster set gc-life 1.5d")).contains("from 90m to 36h"));
+    assert!(node.does(&words("store set 1 block-cache-mib 0.25Gi")).contains("from 32 to 256"));
+    node.logs("its variable is NOKV_SERVE_REPLICAS");
+
+    let mut gateway = Gateway::command(&node.address, &[]);
+    for injected in ["PORT", "HTTP_PORT", "PORT_80_TCP_ADDR", "SERVICE_HOST", "REDIS_SERVICE_PORT", "1_ENV_HOME"] {
+        gateway.env(format!("NOKV_GATEWAY_{injected}"), "tcp://service.invalid:80");
+    }
+    gateway.envs([("NOKV_GATEWAY_NAME", "/a/b"), ("NOKV_GATEWAY_URL", "x"), ("NOKV_GATEWAY_LOG_FORMAT", "json")]);
+    let gateway = Gateway::spawn(gateway.env("NOKV_GATEWAY_TOKEN", "x"));
+    gateway.logs("did you mean NOKV_GATEWAY_TOKEN_FILE?");
+    assert!(gateway.logs("gateway started").starts_with('{'));
+    let log = gateway.log();
+    assert!(log.matches("is ignored").count() == 1 && log.contains("NOKV_GATEWAY_URL is ignored"), "{log}");
+}
+
+#[test]
+fn commands_do_what_people_type() {
+    let folder = TempDir::new().unwrap();
+    let node = Node::start(folder.path(), &[]);
+    node.does(&words("put n -5 --timeout 1m"));
+    let (_, out, error) = run(&["txn", "put", "a", "1", "--", "get", "n", "--addr", &node.address]);
+    assert!(out.contains("n\t-5\n"), "{out} {error}");
+    node.does(&words("space create s"));
+    node.does(&words("put k v --space s --ttl 1h"));
+    assert!(node.does(&words("cluster set hot-flow-kib 2Mi")).contains("to 2048"));
+    assert!(node.run(&words("cluster set gc-life 24")).2.contains("expected a duration with the unit s, m, h or d"));
+}
+
+#[test]
+fn the_search_for_a_cluster_ends_with_the_timeout() {
+    let mute = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = mute.local_addr().unwrap().to_string();
+    let (code, _, error) = run(&["region", "show", "1", "--timeout", "50ms", "--addr", &address]);
+    assert!(code == 1 && error.contains("no response within 0.05 s"), "{error}");
+}
+
+#[test]
+fn a_script_destroys_nothing_at_the_default_address_by_accident() {
+    // The missing certificates stop every command before it connects.
+    let error = |line: &str| finish(nokv(&words(line)).args(["--certs-dir", "no-such-dir"]).env_remove("NOKV_ADDR")).2;
+    for line in ["space drop s", "gc --before 1h", "delete --prefix a", "store remove 1", "auth disable"] {
+        assert!(error(line).contains("no cluster was specified"), "{line}: {}", error(line));
+    }
+    for line in ["get k", "delete k", "health", "restore --status", "space drop s --yes", "space drop s --dry-run"] {
+        assert!(error(line).contains("no-such-dir"), "{line}: {}", error(line));
+    }
+}
+
+#[test]
+fn a_mounted_secret_serves_nodes_gateways_and_commands() {
+    let (certificates, folder) = (Certificates::new(), TempDir::new().unwrap());
+    for (from, to) in [("ca.crt", "ca.crt"), ("node.crt", "tls.crt"), ("node.key", "tls.key")] {
+        std::os::unix::fs::symlink(certificates.path().join(from), folder.path().join(to)).unwrap();
+    }
+    let secret = folder.path().to_str().unwrap();
+    let [node, other] = ["a", "b"].map(|name| Node::start(&folder.path().join(name), &["--certs-dir", secret]));
+    let paths = format!("--ca-path {secret}/ca.crt --cert-path {secret}/tls.crt --key-path {secret}/tls.key");
+    for flags in [&paths, &format!("--certs-dir {secret}")] {
+        node.does(&words(&format!("put k v {flags}")));
+        let peer = flags.replace("--", "--peer-");
+        node.does(&words(&format!("replication start --dry-run {flags} --peer-addr {} {peer}", other.address)));
+        let gateway = Gateway::with(&node.address, &words(flags));
+        assert!(!try_request(&gateway.address, "GET", "/healthz", &[], b"").is_ok_and(|it| it.status == 200));
+        assert!(!gateway.stop().contains("ports do not"));
+    }
+    let bench =
+        format!("bench run --target nokv:{} --keys 1 --clients 1 --seconds 1s --warmup-seconds 0", node.address);
+    let (code, _, error) = run(&words(&format!("{bench} {paths}")));
+    assert_eq!(code, 0, "{error}");
+
+    let ann = certificates.of_user("ann");
+    let mut get = nokv(&["get", "k", "--addr", &node.address]);
+    get.envs([("NOKV_CA_PATH", &ann.ca), ("NOKV_CERT_PATH", &ann.cert)]);
+    assert!(finish(&mut get).2.contains("specify --key-path"));
+    assert_eq!(finish(get.env("NOKV_KEY_PATH", &ann.key)).1, "v\n");
+    assert!(finish(get.env("NOKV_CERTS_DIR", secret)).2.contains("are both set"));
+    assert_eq!(finish(get.env("NOKV_KEY_PATH", "missing").args(["--certs-dir", secret])).1, "v\n");
+}

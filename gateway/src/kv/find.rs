@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use nokv_client::{Client, ScanRange, Timestamp};
+use nokv_client::{Client, ScanRange, ShownKey, Timestamp};
 use nokv_spaces::{Index, IndexState, IndexedValue};
 use serde_json::Value;
 
@@ -12,6 +12,7 @@ use super::area::{Area, common};
 use super::bucket::Bucket;
 use super::error::{KvError, Result};
 use super::indexes::{Place, places, scalar};
+use super::long_numbers::{ADVICE, Exact, is_long, surroundings};
 use super::range::{Listing, PAGE_BYTES, Page, behind};
 use super::read::get_many;
 
@@ -49,14 +50,8 @@ pub(crate) async fn find(
     let client = &client.pinned(&bucket.pin);
     let index = usable(bucket, &search.index, at)?;
     let area = Area::Bucket(bucket.clone());
-    let mut ranges = search.wanted.ranges(bucket, index);
-    if listing.reverse {
-        ranges.reverse();
-    }
-    if let Some(after) = &listing.after {
-        let rest = rest(client, bucket, index, after, listing.reverse, at).await?;
-        ranges = ranges.iter().map(|range| common(range, &rest)).filter(|range| range.start < range.end).collect();
-    }
+    let ranges = unread(client, bucket, index, &search.wanted, listing, at).await?;
+    let mut candidates = Candidates { index, wanted: &search.wanted, is_reverse: listing.reverse, previous: None };
     let (mut page, mut bytes, mut at_once) = (Page::default(), 0, ENTRIES_AT_FIRST);
     for mut range in ranges {
         loop {
@@ -89,7 +84,7 @@ pub(crate) async fn find(
             }
             for (value, key) in found {
                 let Some(entry) = there.remove(&key) else { continue };
-                if places(&entry.value, std::iter::once(index)) != [Place::At(value)] {
+                if !candidates.accept(&key, &entry.value, value)? {
                     continue;
                 }
                 if page.items.len() == listing.limit || bytes >= PAGE_BYTES {
@@ -108,6 +103,60 @@ pub(crate) async fn find(
     area.confirm_absence(client).await.map(|()| page)
 }
 
+/// The ranges of the entries that earlier pages have not read, in the order of the listing.
+async fn unread(
+    client: &Client,
+    bucket: &Arc<Bucket>,
+    index: &Index,
+    wanted: &Wanted,
+    listing: &Listing,
+    at: Timestamp,
+) -> Result<Vec<ScanRange>> {
+    let mut ranges = wanted.ranges(bucket, index);
+    if listing.reverse {
+        ranges.reverse();
+    }
+    let Some(after) = &listing.after else { return Ok(ranges) };
+    let rest = rest(client, bucket, index, after, listing.reverse, at).await?;
+    Ok(ranges.iter().map(|range| common(range, &rest)).filter(|range| range.start < range.end).collect())
+}
+
+/// Decides on the documents that the entries of a page lead to.
+struct Candidates<'a> {
+    index: &'a Index,
+    wanted: &'a Wanted,
+    is_reverse: bool,
+    /// The last long number that was accepted.
+    previous: Option<(IndexedValue, Exact)>,
+}
+
+impl Candidates<'_> {
+    /// True if `document` belongs to the result. Fails if the index does not determine its place there.
+    fn accept(&mut self, key: &Bytes, document: &[u8], value: IndexedValue) -> Result<bool> {
+        if !matches!(&places(document, std::iter::once(self.index))[..], [Place::At(found)] if *found == value) {
+            return Ok(false);
+        }
+        let (Index { name, path, .. }, is_long) = (self.index, is_long(&value));
+        let needs_digits = is_long || self.wanted.has_long_number();
+        let Some(number) = needs_digits.then(|| Exact::in_document(document, path)).flatten() else { return Ok(true) };
+        if !self.wanted.contains(&number) {
+            return Ok(false);
+        }
+        if is_long
+            && let Some((value_before, before)) = self.previous.replace((value.clone(), number.clone()))
+            && before != number
+            && (value_before == value || (number < before) != self.is_reverse)
+        {
+            return Err(KvError::Invalid(format!(
+                "the number at {path:?} of key {:?} is too long for the index {name:?} to sort it among its \
+                 neighbours: search with `equals`, or {ADVICE}",
+                ShownKey::new(key)
+            )));
+        }
+        Ok(true)
+    }
+}
+
 /// The index of this name, if it is whole as of `at`.
 fn usable<'b>(bucket: &'b Bucket, name: &str, at: Timestamp) -> Result<&'b Index> {
     let wanted = |index: &&Index| index.name == name && index.state != IndexState::Dropped;
@@ -122,7 +171,8 @@ fn usable<'b>(bucket: &'b Bucket, name: &str, at: Timestamp) -> Result<&'b Index
         IndexState::Filling => Err(KvError::NotReady { index: name.to_owned() }),
         IndexState::Refused | IndexState::Dropped => Err(KvError::Invalid(format!(
             "failed to build the index {name:?}: two keys have the same value, a string is too long, or a document is \
-             not valid JSON; fix the entries and create the index again"
+             not valid JSON (long numbers that round to one double are the same value); fix the entries and create \
+             the index again"
         ))),
     }
 }
@@ -152,20 +202,43 @@ async fn rest(
 }
 
 impl Wanted {
-    /// The ranges of the entries, in order.
+    fn has_long_number(&self) -> bool {
+        match self {
+            Self::Equal(text) => surroundings(text).is_some(),
+            Self::Between(from, to) => [from, to].into_iter().flatten().any(|text| surroundings(text).is_some()),
+        }
+    }
+
+    fn contains(&self, number: &Exact) -> bool {
+        let bound = |text: &Option<String>| text.as_deref().and_then(Exact::parse);
+        match self {
+            Self::Equal(text) => Exact::parse(text).as_ref() == Some(number),
+            Self::Between(from, to) => {
+                bound(from).is_none_or(|from| from <= *number) && bound(to).is_none_or(|to| *number < to)
+            }
+        }
+    }
+
+    /// The ranges of the entries, in order. Around a long number they have too many.
     fn ranges(&self, bucket: &Bucket, index: &Index) -> Vec<ScanRange> {
         let of = |value: &IndexedValue| index.entries_of(bucket.layout.space, value);
         match self {
             Self::Equal(text) => {
-                let mut values = vec![value_of(text), IndexedValue::text(text)];
-                values.dedup();
-                values.iter().map(of).map(|(start, end)| ScanRange { start, end }).collect()
+                let only = |value: IndexedValue| [value.clone(), value];
+                let typed = surroundings(text).unwrap_or_else(|| only(value_of(text)));
+                let mut spans = vec![typed, only(IndexedValue::text(text))];
+                spans.dedup();
+                spans.iter().map(|[least, most]| ScanRange { start: of(least).0, end: of(most).1 }).collect()
             }
             Self::Between(from, to) => {
                 let (first, last) = index.entries(bucket.layout.space);
                 let are_texts = [from, to].into_iter().flatten().any(|text| !is_number(text));
-                let value = |text: &String| if are_texts { text_of(text) } else { value_of(text) };
-                let (from, to) = (from.as_ref().map(value), to.as_ref().map(value));
+                let span = |text: &String| match are_texts {
+                    true => [text_of(text), text_of(text)],
+                    false => surroundings(text).unwrap_or_else(|| [value_of(text), value_of(text)]),
+                };
+                let from = from.as_ref().map(span).map(|[least, _]| least);
+                let to = to.as_ref().map(span).map(|[_, most]| most);
                 let start = match (&from, &to) {
                     (Some(from), _) => of(from).0,
                     // From the first of its kind on.

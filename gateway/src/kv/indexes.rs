@@ -1,7 +1,7 @@
 //! Entries of indexes, changed in the transaction that changes the value. Whoever changes a value writes the removal of
 //! its old entry, whether that is there or not: so nobody who adds entries for what was there before can add it later.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use nokv_client::{Client, ShownKey, Timestamp, Transaction};
@@ -13,6 +13,7 @@ use super::area::Area;
 use super::bucket::Bucket;
 use super::error::{KvError, Result};
 use super::json_text::from_saved;
+use super::long_numbers::{ADVICE, Exact, is_long};
 use super::transact::Written;
 use crate::testing::failpoints::{FORGET_UNCHANGED_CLAIMS, TRUST_EXPIRED_ENTRIES};
 
@@ -113,8 +114,9 @@ pub(super) async fn maintain(
         return Ok(());
     }
     let before = places_before(client, bucket, &indexes, written.keys().copied(), now).await?;
-    // The entries of unique indexes that the written keys hold after the transaction.
-    let mut claimed = BTreeSet::new();
+    // The entries of unique indexes that the written keys hold after the transaction, with their documents.
+    let mut claimed = BTreeMap::new();
+    let document_of = |key: &Bytes| written.get(key).and_then(|entry| Some(entry.as_ref()?.value.clone()));
     let (mut removed, mut added) = (Vec::new(), Vec::new());
     for (key, entry) in written {
         let after = entry.as_ref().map(|entry| places(&entry.value, indexes.iter().copied()));
@@ -131,7 +133,7 @@ pub(super) async fn maintain(
                     && index.is_unique
                     && !failpoint::is_on(FORGET_UNCHANGED_CLAIMS)
                 {
-                    claimed.insert(index.entry(bucket.layout.space, value, key).0);
+                    claimed.insert(index.entry(bucket.layout.space, value, key).0, document_of(key));
                 }
                 continue;
             }
@@ -157,16 +159,30 @@ pub(super) async fn maintain(
     for (index, value, key) in added {
         let (entry, to) = index.entry(bucket.layout.space, &value, &key);
         // A holder that is written now is either among those that claim values, or gives this one up.
-        let is_taken = match holders.get(&entry).filter(|holder| !written.contains_key(&holder.value)) {
-            Some(holder) => has(client, bucket, index, &value, &holder.value, now).await?,
-            None => false,
+        let rival = match holders.get(&entry).filter(|holder| !written.contains_key(&holder.value)) {
+            Some(holder) => document_with(client, bucket, index, &value, &holder.value, now).await?,
+            None => None,
         };
-        if is_taken || (index.is_unique && !claimed.insert(entry.clone())) {
-            return Err(KvError::Taken { index: index.name.clone(), key });
+        if index.is_unique
+            && let Some(rival) = rival.or_else(|| claimed.insert(entry.clone(), document_of(&key)).flatten())
+        {
+            return Err(taken(index, &value, [rival, document_of(&key).unwrap_or_default()], key));
         }
         transaction.put(entry, to)?;
     }
     Ok(())
+}
+
+/// The error for `key`, if two documents need the entry of `value` in a unique index.
+fn taken(Index { name, path, .. }: &Index, value: &IndexedValue, [one, other]: [Bytes; 2], key: Bytes) -> KvError {
+    if !is_long(value) || Exact::in_document(&one, path) == Exact::in_document(&other, path) {
+        return KvError::Taken { index: name.clone(), key };
+    }
+    KvError::Invalid(format!(
+        "the number at {path:?} of key {:?} is too long for the unique index {name:?} to tell it from that of another \
+         key: {ADVICE}",
+        ShownKey::new(&key)
+    ))
 }
 
 /// The places that keys had in `indexes`, of expired entries as well: those have to go with them.
@@ -194,19 +210,19 @@ async fn places_before<'k>(
     Ok(all)
 }
 
-/// True if `key` has `value` at `now`.
-pub(super) async fn has(
+/// The document of `key` at `now`, if it has `value`.
+pub(super) async fn document_with(
     client: &Client,
     bucket: &Bucket,
     index: &Index,
     value: &IndexedValue,
     key: &Bytes,
     now: Timestamp,
-) -> Result<bool> {
+) -> Result<Option<Bytes>> {
     let area = Area::Bucket(bucket.clone().into());
-    let Some(found) = client.get_with_version_at(area.key(key)?, now).await? else { return Ok(false) };
-    let entry = area.entry(key, found, now)?;
-    Ok(entry.is_some_and(|entry| places(&entry.value, std::iter::once(index)) == [Place::At(value.clone())]))
+    let Some(found) = client.get_with_version_at(area.key(key)?, now).await? else { return Ok(None) };
+    let document = area.entry(key, found, now)?.map(|entry| entry.value);
+    Ok(document.filter(|document| places(document, std::iter::once(index)) == [Place::At(value.clone())]))
 }
 
 #[cfg(test)]

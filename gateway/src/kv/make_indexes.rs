@@ -15,7 +15,7 @@ use super::area::Area;
 use super::bucket::Bucket;
 use super::buckets::{BucketName, read_record};
 use super::error::{KvError, Result};
-use super::indexes::{Place, has, places};
+use super::indexes::{Place, document_with, places};
 use super::range::behind;
 use crate::testing::failpoints::FILL_WITH_SHARD_NUMBERS;
 use crate::waits::WAITS;
@@ -269,7 +269,7 @@ async fn fill_page(client: &Client, bucket: &Bucket, index: &Index, range: ScanR
             false => None,
         };
         if let Some(holder) = holder
-            && has(client, bucket, index, &value, &holder, now).await?
+            && document_with(client, bucket, index, &value, &holder, now).await?.is_some()
         {
             return Ok(None);
         }

@@ -9,6 +9,7 @@
 //! | `distribution.rs` | whether a bucket is sharded, as requests state it |
 //! | `indexes.rs`, `make_indexes.rs` | entries of indexes, changed with each write; new indexes |
 //! | `find.rs` | keys by what their values say |
+//! | `long_numbers.rs` | indexed numbers beyond 64 bits |
 //! | `error.rs` | what can go wrong, by what the caller must do |
 //! | `request.rs` | a transaction in one request: conditions, operations, and their results |
 //! | `transact.rs` | its execution; `replay.rs`: so that it may be sent twice |
@@ -31,6 +32,7 @@ pub(crate) mod hold;
 pub(crate) mod indexes;
 pub(crate) mod json_text;
 pub(crate) mod load;
+mod long_numbers;
 pub(crate) mod make_indexes;
 pub(crate) mod range;
 pub(crate) mod read;

@@ -229,3 +229,31 @@ fn a_build_shows_its_error_resumes_at_its_checkpoint_and_ends_with_its_bucket() 
     assert_eq!(served.gateways[1].ask("DELETE", USERS, &[], "").status, 204);
     served.node.until_job("index-build", |job| job["state"] != "running");
 }
+
+#[test]
+fn numbers_beyond_64_bits_are_exact_or_refused() {
+    let served = Served::start(1);
+    with_indexes(&served, &json!([{"name": "n", "path": "/n/0"}, {"name": "u", "path": "/u", "unique": true}]));
+    let put = |key: &str, document: &str| served.ask("PUT", &format!("{USERS}/kv/{key}"), &[], document);
+    let edges = [i128::from(i64::MIN), i128::from(u64::MAX), 89_014_103_211_118_510_720, 10_i128.pow(30)];
+    let numbers = Vec::from_iter(edges.into_iter().flat_map(|edge| [edge - 1, edge, edge + 1]));
+    for number in &numbers {
+        assert_eq!(put(&format!("k{number}"), &format!(r#"{{"n": [{number}]}}"#)).status, 204);
+    }
+    for number in &numbers {
+        for query in [format!("equals={number}"), format!("from={number}.0&to={}", number + 1)] {
+            assert_eq!(keys(&served, &format!("index=n&{query}")), [format!("k{number}")]);
+        }
+        assert_eq!(keys(&served, &format!("index=n&equals={}", number + 3)), [""; 0]);
+    }
+    assert_eq!(keys(&served, "index=n&equals=1e30"), [format!("k{}", edges[3])]);
+    let apart = format!("index=n&from={}&to={}", edges[0], edges[2]);
+    assert_eq!(keys(&served, &apart), Vec::from_iter(numbers[1..7].iter().map(|number| format!("k{number}"))));
+    let unordered = served.ask("GET", &format!("{USERS}/kv?index=n&from=1e29"), &[], "");
+    assert!(unordered.status == 400 && unordered.text().contains("as strings"), "{unordered:?}");
+
+    let (one, other) = (r#"{"u":89014103211118510720}"#, r#"{"u":89014103211118510721}"#);
+    assert_eq!([put("ann", one).status, put("bob", one).status, put("bob", other).status], [204, 409, 400]);
+    served.ask("DELETE", &format!("{USERS}/kv/ann"), &[], "");
+    assert_eq!(put("bob", other).status, 204);
+}

@@ -11,7 +11,7 @@ use crate::kv::bucket::Bucket;
 use crate::kv::buckets::{BucketName, Buckets, NO_BUCKET};
 use crate::kv::error::KvError;
 use crate::kv::load::{Failed, Loader};
-use crate::records::Record;
+use crate::records::{FileEntry, Record};
 
 /// A load in progress. It is not one transaction.
 pub struct BulkLoad(Loader);
@@ -59,7 +59,19 @@ impl BulkLoad {
 
     /// Adds a record, and waits if too many are in flight. False if the load has failed: [`Self::end`] has the error.
     pub async fn add(&mut self, record: Record) -> bool {
-        self.0.add_record(record).await
+        self.add_entry(record.into()).await
+    }
+
+    /// The same with what an export adds to a record. An entry that has expired is counted, but not written.
+    #[doc(hidden)]
+    pub async fn add_entry(&mut self, entry: FileEntry) -> bool {
+        self.0.add_entry(entry).await
+    }
+
+    /// The number of entries so far that had expired.
+    #[doc(hidden)]
+    pub fn expired(&self) -> u64 {
+        self.0.expired
     }
 
     /// Waits until all records are written, and returns their number.

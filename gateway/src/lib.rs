@@ -18,12 +18,14 @@
 //! | `limits/` | rate limits, and the deadline and memory of each request |
 //! | `listen.rs` | addresses to listen on: loopback only, unless it is asked for |
 //! | `accept.rs` | the accept loop of all protocols: connection limit, handshake, graceful shutdown |
+//! | `readiness.rs` | whether the gateway can read |
 //! | `metrics.rs` | what is counted of connections and requests |
 //! | `expiry.rs` | deletes expired entries, under one lease for the cluster |
 //! | `waits.rs` | how long caches are trusted, and the waits that outlast them |
 //! | `threads.rs`, `testing.rs` | threads for scripts; entry points and failpoints for the simulator |
 //! | `records/` | reads the files that users load: NDJSON, JSON arrays, CSV and exports |
 //! | `bulk_load.rs` | writes such records to a cluster, for `nokv load` |
+//! | `key_set.rs` | plain keys, a space or a bucket, for `nokv export`, `count` and `delete` |
 //! | `redis/` | the Redis protocol |
 //! | `http/` | HTTP |
 //! | `grpc/` | the gRPC services of `nokv.gateway.v1` |
@@ -46,10 +48,12 @@ mod expiry;
 mod gateway;
 pub mod grpc;
 pub mod http;
+mod key_set;
 mod kv;
 mod limits;
 mod listen;
 mod metrics;
+mod readiness;
 pub mod records;
 pub mod redis;
 #[doc(hidden)]
@@ -61,6 +65,8 @@ pub use bulk_load::{BulkLoad, LoadError, bucket_layout};
 pub use denials::Denial;
 pub use expiry::ExpiryTask;
 pub use gateway::Gateway;
+#[doc(hidden)]
+pub use key_set::KeySet;
 pub use limits::budget::limit_memory;
 #[doc(hidden)]
 pub use limits::budget::limit_requests;

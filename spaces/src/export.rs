@@ -5,11 +5,14 @@
 //! "nokv export, format 1\n" · pairs · 0 u32le · number of pairs u64le · CRC-32 of all before u32le
 //!   pair    length of the key u32le · length of the value u32le · key · value
 //! ```
+//!
+//! Format 2 has the entries of a space. Each value is an encoded [`crate::Value`], with its expiry and media type.
 
 use bytes::Buf as _;
 use nokv_percolator::Key;
 
 const HEADER: &[u8] = b"nokv export, format 1\n";
+const ENTRIES_HEADER: &[u8] = b"nokv export, format 2\n";
 const LENGTHS_BYTES: usize = 8;
 const CHECKSUM_BYTES: usize = 4;
 const TRAILER_BYTES: usize = 12 + CHECKSUM_BYTES;
@@ -55,8 +58,18 @@ pub struct ExportEncoder {
 impl ExportEncoder {
     /// Appends the header.
     pub fn begin(out: &mut Vec<u8>) -> Self {
+        Self::with_header(HEADER, out)
+    }
+
+    /// Appends the header of format 2, whose values the caller encodes.
+    #[doc(hidden)]
+    pub fn begin_entries(out: &mut Vec<u8>) -> Self {
+        Self::with_header(ENTRIES_HEADER, out)
+    }
+
+    fn with_header(header: &[u8], out: &mut Vec<u8>) -> Self {
         let mut encoder = Self { checksum: crc32fast::Hasher::new(), pairs: 0 };
-        encoder.append(&[HEADER], out);
+        encoder.append(&[header], out);
         encoder
     }
 
@@ -97,6 +110,8 @@ pub struct ExportDecoder {
     checksum: crc32fast::Hasher,
     pairs: u64,
     state: State,
+    accepts_entries: bool,
+    has_entries: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -108,6 +123,18 @@ enum State {
 }
 
 impl ExportDecoder {
+    /// A decoder that also reads format 2.
+    #[doc(hidden)]
+    pub fn accepting_entries() -> Self {
+        Self { accepts_entries: true, ..Self::default() }
+    }
+
+    /// True if the header of format 2 has been read, so that the caller has to decode the values.
+    #[doc(hidden)]
+    pub fn has_entries(&self) -> bool {
+        self.has_entries
+    }
+
     /// Adds the next chunk of the stream.
     pub fn push(&mut self, chunk: &[u8]) {
         self.buffer.drain(..std::mem::take(&mut self.consumed));
@@ -120,11 +147,13 @@ impl ExportDecoder {
     /// If the stream is not an export, or is corrupt.
     pub fn next_pair(&mut self) -> Result<Option<Pair<'_>>, ExportError> {
         if self.state == State::Header {
-            match self.unread().get(..HEADER.len()) {
+            self.has_entries = match self.unread().get(..HEADER.len()) {
                 None => return Ok(None),
-                Some(HEADER) => self.consume(HEADER.len()),
+                Some(HEADER) => false,
+                Some(ENTRIES_HEADER) if self.accepts_entries => true,
                 Some(_) => return Err(ExportError::UnknownFormat),
             };
+            self.consume(HEADER.len());
             self.state = State::Pairs;
         }
         let mut unread = self.unread();

@@ -98,7 +98,7 @@ impl Kv for KvService {
                 "a media type is limited to 255 bytes and is supported only for bucket entries",
             ));
         }
-        let value = NewValue { bytes: asked.value.clone(), ttl, media_type };
+        let value = NewValue { bytes: asked.value.clone(), ttl, expires_at_ms: None, media_type };
         let operation = Operation::Put(asked.key.clone(), value);
         let modified_at = self.write(area, operation, condition, session, &asked).await?;
         Ok(Response::new(PutKeyResponse { modified_at }))

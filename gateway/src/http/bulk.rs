@@ -4,6 +4,7 @@
 //! The checksum of an export is at its end, so an export is spooled and verified before any of it is written. One that
 //! does not fit the spool is written as it arrives; if it then turns out to be corrupt, the error says so.
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ use crate::kv::load::Loader;
 use crate::kv::range::LIMIT_MAX;
 use crate::limits::budget::{INPUT, NO_INPUT_MEMORY};
 use crate::limits::memory::Held;
-use crate::records::{Format, InvalidFile, Options, RECORD_BYTES_MAX, Record, RecordReader};
+use crate::records::{FileEntry, Format, InvalidFile, Options, RECORD_BYTES_MAX, RecordReader, Repeats};
 
 const LINES: &str = "application/x-ndjson";
 const BINARY: &str = "application/octet-stream";
@@ -42,6 +43,14 @@ const COPIES: usize = 3;
 #[derive(Debug, Serialize)]
 pub(super) struct LoadAnswer {
     pairs: u64,
+    /// Those of them that have replaced an earlier pair of the input.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    repeated: Option<NonZeroU64>,
+    /// Entries of an export that were skipped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expired: Option<NonZeroU64>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 pub(super) async fn load(
@@ -60,7 +69,9 @@ pub(super) async fn load(
     }
     let mut reader = CountedReader::new(options, INPUT.open());
     let mut loader = Loader::new(api.client().clone(), target.area);
-    let taken = take(&mut input, &mut reader, &mut loader).await;
+    let mut repeats = Repeats::default();
+    let taken = take(&mut input, &mut reader, &mut loader, &mut repeats).await;
+    let expired = loader.expired;
     match (loader.end().await, taken) {
         (Err((complete, error)), _) => Err(Problem::from(error).complete_up_to(complete)),
         (Ok(written), Err(problem)) if is_unverified => Err(unverified(problem, written)),
@@ -69,7 +80,14 @@ pub(super) async fn load(
             problem.detail += &format!("; pairs written before it: {complete}");
             Err(problem.complete_up_to(complete))
         }
-        (Ok(pairs), Ok(())) => Ok(Json(LoadAnswer { pairs })),
+        (Ok(pairs), Ok(())) => {
+            let (repeated, mut warnings) = (repeats.finish(), reader.records.warnings());
+            if repeated.is_lower_bound {
+                warnings.push("repeated keys that are far apart were not counted; `nokv load` counts all".to_owned());
+            }
+            let (pairs, repeated) = (pairs - expired, NonZeroU64::new(repeated.records));
+            Ok(Json(LoadAnswer { pairs, repeated, expired: NonZeroU64::new(expired), warnings }))
+        }
     }
 }
 
@@ -93,16 +111,17 @@ fn options(area: &Area, uri: &Uri, headers: &HeaderMap) -> Result<Options> {
     };
     let mut options = Options::new(Some(format), *area != Area::Plain);
     // Release 0.2 ignores the charset and the query of the formats that it accepts.
+    let names = [&Options::NAMES[..], &Options::LATER_NAMES].concat();
     let mut members = uri.query().unwrap_or_default().split('&');
-    let has_options = members.any(|member| Options::NAMES.contains(&member.split('=').next().unwrap_or_default()));
+    let has_options = members.any(|member| names.contains(&member.split('=').next().unwrap_or_default()));
     if format != Format::Csv && !has_options {
         return Ok(options);
     }
     if let Some(charset) = parts.find_map(|part| part.strip_prefix("charset=")).filter(|_| format == Format::Csv) {
         options.set("encoding", charset.trim_matches('"').as_bytes()).map_err(Problem::invalid)?;
     }
-    let query = Query::parse(uri.query(), &Options::NAMES)?;
-    for name in Options::NAMES {
+    let query = Query::parse(uri.query(), &names)?;
+    for name in names.iter().copied() {
         query.given(name).map_or(Ok(()), |value| options.set(name, &value)).map_err(Problem::invalid)?;
     }
     Ok(options)
@@ -152,8 +171,8 @@ impl CountedReader {
         Ok(())
     }
 
-    fn next_record(&mut self) -> Result<Option<Record>> {
-        Ok(self.records.next_record()?.inspect(|_| self.unread_bytes = self.chunk_bytes))
+    fn next_record(&mut self) -> Result<Option<FileEntry>> {
+        Ok(self.records.next_entry()?.inspect(|_| self.unread_bytes = self.chunk_bytes))
     }
 }
 
@@ -201,15 +220,16 @@ impl Input {
 }
 
 /// Gives all pairs of the input to the loader, or as many as it wants.
-async fn take(input: &mut Input, reader: &mut CountedReader, loader: &mut Loader) -> Result<()> {
+async fn take(input: &mut Input, reader: &mut CountedReader, loader: &mut Loader, repeats: &mut Repeats) -> Result<()> {
     loop {
         let chunk = input.next().await?;
         match &chunk {
             Some(chunk) => reader.push(chunk).await?,
             None => reader.records.end(),
         }
-        while let Some(record) = reader.next_record()? {
-            if !loader.add_record(record).await {
+        while let Some(entry) = reader.next_record()? {
+            repeats.add(&entry.record.key);
+            if !loader.add_entry(entry).await {
                 return Ok(());
             }
         }

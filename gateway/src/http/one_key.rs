@@ -105,7 +105,7 @@ fn new_value(target: &Target, uri: &Uri, headers: &HeaderMap, bytes: Bytes) -> R
     let ttl = query.number("ttl", 1..=TTL_MAX)?.map(Duration::from_secs);
     let media_type = headers.get(header::CONTENT_TYPE).filter(|_| target.area != Area::Plain);
     let media_type = media_type.and_then(|value| value.to_str().ok()).map(str::to_owned);
-    Ok(NewValue { bytes, ttl, media_type: media_type.map(check_media_type).transpose()? })
+    Ok(NewValue { bytes, ttl, expires_at_ms: None, media_type: media_type.map(check_media_type).transpose()? })
 }
 
 /// Refuses a media type that has no room beside its value.

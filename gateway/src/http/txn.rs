@@ -177,7 +177,8 @@ fn operation(asked: OperationBody, area: &Area) -> Result<Operation> {
                 return Err(Problem::invalid(format!("ttl must be an integer from 1 to {TTL_MAX}")));
             }
             let media_type = put.content_type.map(check_media_type).transpose()?;
-            Ok(Operation::Put(key, NewValue { bytes, ttl: put.ttl.map(Duration::from_secs), media_type }))
+            let ttl = put.ttl.map(Duration::from_secs);
+            Ok(Operation::Put(key, NewValue { bytes, ttl, expires_at_ms: None, media_type }))
         }
     }
 }

@@ -28,6 +28,8 @@ pub(crate) struct NewValue {
     pub(crate) bytes: Bytes,
     /// In a bucket only.
     pub(crate) ttl: Option<Duration>,
+    /// Instead of `ttl`, for an entry of an export.
+    pub(crate) expires_at_ms: Option<u64>,
     /// In a bucket only.
     pub(crate) media_type: Option<String>,
 }
@@ -86,13 +88,14 @@ impl Area {
     /// The bytes of a value that is written at `now`.
     pub(crate) fn encode(&self, value: &NewValue, now: Timestamp) -> Result<Bytes> {
         match self {
-            Self::Plain if value.ttl.is_some() => Err(KvError::Invalid(
+            Self::Plain if value.ttl.is_some() || value.expires_at_ms.is_some() => Err(KvError::Invalid(
                 "a time to live is not supported for plain keys: put the entry into a bucket".to_owned(),
             )),
             Self::Plain => Ok(value.bytes.clone()),
             Self::Bucket(_) => {
                 let ends_at_ms = value.ttl.map(|ttl| end_of(ttl, now)).transpose();
-                let ends_at_ms = ends_at_ms.map_err(|error| KvError::Invalid(error.to_string()))?;
+                let ends_at_ms =
+                    ends_at_ms.map_err(|error| KvError::Invalid(error.to_string()))?.or(value.expires_at_ms);
                 let media_type = value.media_type.clone();
                 Ok(Value { type_: Type::Bytes, ends_at_ms, media_type, payload: value.bytes.clone() }.encode())
             }
@@ -157,7 +160,7 @@ impl Area {
     pub(crate) fn writer(&self, client: &Client) -> Client {
         match self {
             Self::Plain => client.clone(),
-            Self::Bucket(_) => self.client(client).with_deadline(client.options().deadline.min(WAITS.write_time_max)),
+            Self::Bucket(_) => self.client(client).with_deadline(client.deadline().min(WAITS.write_time_max)),
         }
     }
 

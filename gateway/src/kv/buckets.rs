@@ -68,7 +68,10 @@ impl BucketName {
 
     /// Where the entries of the bucket with this name were at `then`, if there was one.
     pub(crate) async fn space_at(&self, client: &Client, then: Timestamp) -> Result<Option<Space>> {
-        let account = space_at(client, Directory::ACCOUNTS, &self.account, then).await?;
+        let account = match self.account.as_str() {
+            "" => None,
+            account => space_at(client, Directory::ACCOUNTS, account, then).await?,
+        };
         let own = account.map(|part| Directory::of(AccountId(part.id.0), Kind::Space));
         for directory in own.into_iter().chain([earlier_buckets(&self.account)]) {
             if let Some(space) = space_at(client, directory, &self.bucket, then).await? {

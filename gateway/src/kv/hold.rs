@@ -32,6 +32,24 @@ impl Hold {
         }
     }
 
+    /// Keeps it for as long as `work` runs.
+    pub(crate) async fn during<T>(mut self, work: impl Future<Output = T>) -> T {
+        self.renew().await;
+        let renewals = async {
+            loop {
+                tokio::time::sleep(RENEWED_AFTER).await;
+                self.renew().await;
+            }
+        };
+        let outcome = tokio::select! {
+            biased;
+            outcome = work => outcome,
+            never = renewals => never,
+        };
+        self.end().await;
+        outcome
+    }
+
     /// Ends it early.
     pub(crate) async fn end(&mut self) {
         if self.renewed.take().is_some() {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use nokv_client::{Client, Error, Mutation, Timestamp};
+use nokv_client::{Client, Error, ErrorCode, Mutation, Timestamp};
 use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
@@ -15,14 +15,14 @@ use super::error::{KvError, Result};
 use super::request::{Operation, Request};
 use super::transact::transact;
 use crate::limits::budget::{Budget, is_no_memory};
-use crate::records::Record;
+use crate::records::{FileEntry, Record};
 
 /// Pairs and bytes of a batch: what fits one request to a region.
 const BATCH_PAIRS: usize = 1_000;
 const BATCH_BYTES: usize = 256 << 10;
 const BATCHES_AT_ONCE: usize = 16;
-/// Time for which a batch is tried again that others were in the way of.
-const TRIED: Duration = Duration::from_secs(10);
+/// The least time that a retry gets, and the pause before it.
+const RETRY_TIME_MIN: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Bytes of the batches that all loads of the process are writing: more than one load can have. A batch is written
@@ -63,6 +63,9 @@ pub(crate) struct Loader {
     /// Tasks of their own, so that they proceed while the caller waits for more input.
     under_way: JoinSet<Ended>,
     keys_under_way: BTreeSet<Bytes>,
+    /// The time by which the expiry of an export's entries is judged, and the pairs that were skipped for it.
+    now: Option<Timestamp>,
+    pub(crate) expired: u64,
     failed: Option<(u64, KvError)>,
     may_be_written: bool,
 }
@@ -78,6 +81,8 @@ impl Loader {
             before_batch: 0,
             under_way: JoinSet::new(),
             keys_under_way: BTreeSet::new(),
+            now: None,
+            expired: 0,
             failed: None,
             may_be_written: false,
         }
@@ -89,15 +94,26 @@ impl Loader {
     }
 
     /// Takes a record of a file. False if the load has failed; [`Self::finish`] has the error.
-    pub(crate) async fn add_record(&mut self, Record { key, value, ttl, is_json }: Record) -> bool {
-        let media_type = is_json.then(|| "application/json".to_owned());
-        self.add_value(&key, NewValue { bytes: value, ttl, media_type }).await.unwrap_or_else(|error| {
+    pub(crate) async fn add_entry(&mut self, entry: FileEntry) -> bool {
+        let FileEntry { record: Record { key, value, ttl, is_json }, expires_at_ms, media_type } = entry;
+        let media_type = media_type.or_else(|| is_json.then(|| "application/json".to_owned()));
+        self.add_value(&key, NewValue { bytes: value, ttl, expires_at_ms, media_type }).await.unwrap_or_else(|error| {
             self.fail(self.before_batch, error);
             false
         })
     }
 
     async fn add_value(&mut self, key: &Bytes, value: NewValue) -> Result<bool> {
+        if let Some(expires_at_ms) = value.expires_at_ms {
+            let now = match self.now {
+                Some(now) => now,
+                None => *self.now.insert(self.client.timestamp().await?),
+            };
+            if expires_at_ms <= now.physical_ms() {
+                (self.taken, self.expired) = (self.taken + 1, self.expired + 1);
+                return Ok(self.failed.is_none());
+            }
+        }
         let whole_key = self.area.key(key)?;
         let bytes = whole_key.len() + value.bytes.len();
         if !self.batch.is_empty() && (self.batch.len() >= BATCH_PAIRS || self.bytes + bytes > BATCH_BYTES) {
@@ -148,7 +164,7 @@ impl Loader {
             Err(error) => return self.fail(before, error),
         }
         self.keys_under_way.extend(batch.keys().cloned());
-        let (client, area) = (self.area.writer(&self.client), self.area.clone());
+        let (client, area) = (self.client.clone(), self.area.clone());
         self.under_way.spawn(async move {
             let (_memory, mut has_written) = (memory, false);
             let pairs: Vec<_> = batch.iter().collect();
@@ -210,25 +226,65 @@ fn lacks_memory(error: &KvError) -> bool {
 }
 
 async fn write(client: &Client, area: &Area, batch: &[(&Bytes, &NewValue)]) -> Result<()> {
-    let began = Instant::now();
-    loop {
-        let area = area.current(client).await?;
-        if area.has_indexes() || batch.iter().any(|(_, value)| value.ttl.is_some()) {
-            return put_all(client, &area, batch).await;
+    // A blind write conflicts with nothing, so one that was given up could still overtake its retry and later writes.
+    let may_be_blind = !outlasts_an_attempt(client, area) && batch.iter().all(|(_, value)| value.ttl.is_none());
+    let attempt = |client: Client| async move {
+        let area = area.current(&client).await?;
+        if may_be_blind && !area.has_indexes() {
+            let put = |(key, value)| Ok(Mutation::put(key, area.encode(value, Timestamp::ZERO)?));
+            let puts = batch.iter().copied().map(put).collect::<Result<_>>()?;
+            return Ok(client.write_together(puts).await?);
         }
-        let put = |(key, value)| Ok(Mutation::put(key, area.encode(value, Timestamp::ZERO)?));
-        match client.write_together(batch.iter().copied().map(put).collect::<Result<_>>()?).await {
-            Err(Error::Aborted { .. }) if began.elapsed() < TRIED => tokio::time::sleep(PAUSE).await,
-            outcome => return Ok(outcome.map(drop)?),
-        }
-    }
+        let puts = batch.iter().map(|&(key, value)| Operation::Put(area.strip(key), value.clone())).collect();
+        commit(client, &area, puts).await
+    };
+    until_deadline(client, area, attempt).await.map(drop)
 }
 
-/// The same in a transaction that maintains indexes, and whose timestamp starts each time to live.
-async fn put_all(client: &Client, area: &Area, batch: &[(&Bytes, &NewValue)]) -> Result<()> {
-    let then = batch.iter().map(|&(whole_key, value)| Operation::Put(area.strip(whole_key), value.clone())).collect();
+/// Deletes a batch of keys, with the retries of a load.
+pub(crate) async fn delete_all(client: &Client, area: &Area, keys: &[Bytes]) -> Result<Timestamp> {
+    let attempt = |client| commit(client, area, keys.iter().cloned().map(Operation::Delete).collect());
+    until_deadline(client, area, attempt).await
+}
+
+/// A transaction that maintains indexes, and whose timestamp starts each time to live.
+async fn commit(client: Client, area: &Area, then: Vec<Operation>) -> Result<Timestamp> {
     let request = Request { area: area.clone(), conditions: vec![], then, otherwise: vec![], unchanged: None };
-    transact(client, request, None).await.map(drop)
+    Ok(Timestamp(transact(&client, request, None).await?.version))
+}
+
+/// True if the client's deadline is longer than one write may take: index builds rely on that limit.
+fn outlasts_an_attempt(client: &Client, area: &Area) -> bool {
+    client.deadline() > area.writer(client).deadline()
+}
+
+/// Repeats an idempotent transaction until the client's deadline. Once a retry has committed, an earlier attempt with
+/// an unknown outcome has either committed before it, or conflicts with it.
+async fn until_deadline<F: Future<Output = Result<Timestamp>>>(
+    client: &Client,
+    area: &Area,
+    attempt: impl Fn(Client) -> F,
+) -> Result<Timestamp> {
+    let (began, mut writer, mut may_be_written) = (Instant::now(), area.writer(client), false);
+    let may_retry = |error: &Error| match error.code() {
+        ErrorCode::Undetermined => outlasts_an_attempt(client, area),
+        _ => error.is_retryable() && !is_no_memory(error),
+    };
+    loop {
+        let outcome = attempt(writer).await;
+        let left = client.deadline().saturating_sub(began.elapsed());
+        match outcome {
+            Err(KvError::Client(error)) if left > PAUSE && may_retry(&error) => {
+                may_be_written |= error.is_undetermined();
+            }
+            Err(error) if may_be_written && !error.may_be_written() => {
+                return Err(Error::Undetermined { operation: "write", start_ts: None, last: error.to_string() }.into());
+            }
+            outcome => return outcome,
+        }
+        tokio::time::sleep(PAUSE).await;
+        writer = area.writer(&client.with_deadline(left.max(RETRY_TIME_MIN)));
+    }
 }
 
 #[cfg(test)]
@@ -245,7 +301,7 @@ mod tests {
         let write = |part: &[u32]| {
             std::future::ready(match part.len() {
                 30.. => Err(over_budget().into()),
-                _ if part.len() > 10 || part.contains(&90) => Err(no_memory(TRIED).into()),
+                _ if part.len() > 10 || part.contains(&90) => Err(no_memory(PAUSE).into()),
                 _ => {
                     written.lock().extend_from_slice(part);
                     Ok(())

@@ -136,6 +136,6 @@ async fn rows(
 }
 
 /// The first key behind `key`.
-pub(super) fn behind(key: &[u8]) -> Bytes {
+pub(crate) fn behind(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }

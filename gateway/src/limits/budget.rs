@@ -34,7 +34,7 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 /// Smaller keys and values are not counted. The limits on the number of keys and elements bound them.
 const COUNTED_BYTES_MIN: usize = 64;
 /// The `address` of the errors that are made here.
-const GATEWAY: &str = "this client";
+pub(crate) const GATEWAY: &str = "this client";
 /// The `operation` of [`no_memory`].
 const WAITING: &str = "waiting for memory";
 

@@ -3,9 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Number;
-
 use super::fields::{Cell, Layout, check_value_size, find, require, shown};
+use super::numbers::{as_json, is_altered_id, is_ambiguous};
 use super::options::parse_delimiter;
 use super::rows::{Row, Rows, is_blank};
 use super::text::Text;
@@ -13,6 +12,8 @@ use super::{InvalidFile, Options, Record, Result};
 
 /// The delimiters that are recognized, the most likely first.
 const DELIMITERS: [u8; 4] = *b",;\t|";
+/// The name of a first column that has none, where pandas and R write the labels of the rows.
+const LABELS: &str = "index";
 
 #[derive(Debug, Default)]
 pub(super) struct CsvReader {
@@ -21,12 +22,16 @@ pub(super) struct CsvReader {
     delimiter: Option<u8>,
     rows: Option<Rows>,
     header: Option<Header>,
+    /// The first number whose point may have been a thousands separator, and the first key that looks altered.
+    doubts: [Option<String>; 2],
 }
 
 #[derive(Debug)]
 struct Header {
-    /// Empty for a column without a name, which must have no content.
+    /// Empty for a column without a name, which must have no content unless the value option ignores it.
     names: Vec<String>,
+    /// True if the file gives the first column no name.
+    has_labels: bool,
     /// For each column, whether it holds numbers.
     are_numbers: Vec<bool>,
     /// True if a space follows each delimiter, as in `id, name`. It is then not part of unquoted cells.
@@ -39,6 +44,10 @@ impl CsvReader {
         self.read(text, options).map_err(|error| error.at(format_args!("line {}", text.position.line)))
     }
 
+    pub(super) fn warnings(&self) -> Vec<String> {
+        self.doubts.iter().flatten().cloned().collect()
+    }
+
     fn read(&mut self, text: &mut Text, options: &Options) -> Result<Option<Record>> {
         if self.rows.is_none() {
             self.begin(text, options)?;
@@ -48,7 +57,17 @@ impl CsvReader {
             let mut record = None;
             match &self.header {
                 _ if is_blank(&row) => {}
-                Some(header) => record = Some(header.record(row, &rows.are_quoted, options)?),
+                Some(header) => {
+                    header.check_quotes(&row, rows.delimiter, options)?;
+                    let with_line = |doubt| format!("line {}: {doubt}", text.position.line);
+                    if let [number @ None, _] = &mut self.doubts {
+                        *number = header.check_points(&row, rows.delimiter, options)?.map(with_line);
+                    }
+                    if let [_, key @ None] = &mut self.doubts {
+                        *key = header.doubtful_key(&row, &rows.are_quoted).map(with_line);
+                    }
+                    record = Some(header.record(row, &rows.are_quoted, options)?);
+                }
                 None => self.header = Some(Header::of(&row, &rows.are_quoted, options).map_err(with_header_advice)?),
             }
             text.advance(bytes);
@@ -81,7 +100,8 @@ impl CsvReader {
         if !options.columns.is_empty() {
             self.header = Some(Header::of(&options.columns, &[], options)?);
         }
-        self.rows = Some(Rows::new(self.delimiter.map_or_else(|| detect_delimiter(text.window(), options), Ok)?));
+        let delimiter = self.delimiter.map_or_else(|| detect_delimiter(text.window(), options), Ok)?;
+        self.rows = Some(Rows::new(delimiter, options));
         Ok(())
     }
 }
@@ -97,7 +117,7 @@ fn read_sep_line(text: &mut Text) -> Option<u8> {
 }
 
 fn detect_delimiter(window: &[u8], options: &Options) -> Result<u8> {
-    let first_rows = DELIMITERS.map(|delimiter| (delimiter, first_row(window, delimiter).unwrap_or_default()));
+    let first_rows = DELIMITERS.map(|delimiter| (delimiter, first_row(window, delimiter, options).unwrap_or_default()));
     let fits = |row: &Row| {
         if !options.columns.is_empty() {
             return row.len() == options.columns.len();
@@ -108,13 +128,18 @@ fn detect_delimiter(window: &[u8], options: &Options) -> Result<u8> {
     if options.columns.len() > 1 && first_rows.iter().filter(|(_, row)| fits(row)).count() > 1 {
         return Err("the first row fits more than one delimiter; name it with the delimiter option".into());
     }
+    // R's `write.table` puts spaces between quoted names, which is invalid with any other delimiter.
+    if first_rows.iter().all(|(_, row)| row.is_empty()) && first_row(window, b' ', options).is_some_and(|it| fits(&it))
+    {
+        return Ok(b' ');
+    }
     let best = first_rows.iter().rev().max_by_key(|(_, row)| (fits(row), row.len()));
     Ok(best.map_or(b',', |(delimiter, _)| *delimiter))
 }
 
 /// The first row that is not blank.
-fn first_row(mut window: &[u8], delimiter: u8) -> Option<Row> {
-    let mut rows = Rows::new(delimiter);
+fn first_row(mut window: &[u8], delimiter: u8, options: &Options) -> Option<Row> {
+    let mut rows = Rows::new(delimiter, options);
     loop {
         let (row, bytes) = rows.next(window, true).ok()??;
         if !is_blank(&row) {
@@ -122,6 +147,15 @@ fn first_row(mut window: &[u8], delimiter: u8) -> Option<Row> {
         }
         window = window.split_at(bytes).1;
     }
+}
+
+fn not_a_number(cell: &str, column: &str, options: &Options) -> InvalidFile {
+    let advice = match ['.', ','].into_iter().any(|mark| as_json(cell, Some(mark)).is_some()) {
+        true => "set the decimal option to the file's decimal mark, point or comma",
+        false => "correct it, or omit the column from the numbers option",
+    };
+    let (cell, column, mark) = (shown(cell), shown(column), options.decimal_mark.unwrap_or('.'));
+    format!("{cell} in column {column} is not a number such as 1234{mark}5; {advice}").into()
 }
 
 fn with_header_advice(error: InvalidFile) -> InvalidFile {
@@ -132,6 +166,14 @@ impl Header {
     fn of(row: &[String], are_quoted: &[bool], options: &Options) -> Result<Self> {
         let mut names: Vec<String> = row.iter().map(|name| name.trim().to_owned()).collect();
         while names.pop_if(|name| name.is_empty()).is_some() {}
+        let has_labels = names.first().is_some_and(String::is_empty);
+        if has_labels && (options.key.is_some() || options.value.is_some()) {
+            let mut name = LABELS.to_owned();
+            while names.iter().any(|other| other.eq_ignore_ascii_case(&name)) {
+                name.insert(0, '_');
+            }
+            names.splice(..1, [name]);
+        }
         let layout = Layout::of(&names, "column", options)?;
         let mut seen = BTreeSet::new();
         if let Some(name) = names.iter().find(|name| !name.is_empty() && !seen.insert(*name)) {
@@ -141,14 +183,67 @@ impl Header {
             options.numbers.iter().map(|name| require(&names, name, "column")).collect::<Result<_>>()?;
         let has_space = |(at, name): (usize, &String)| name.starts_with(' ') && are_quoted.get(at) != Some(&true);
         let is_spaced = names.len() > 1 && row.iter().enumerate().take(names.len()).skip(1).all(has_space);
-        Ok(Self { are_numbers: (0..names.len()).map(|at| numbers.contains(&at)).collect(), names, is_spaced, layout })
+        let are_numbers = (0..names.len()).map(|at| numbers.contains(&at)).collect();
+        Ok(Self { names, has_labels, are_numbers, is_spaced, layout })
+    }
+
+    /// Refuses a quoted cell that may be whole rows between two stray quotes: many programs that write tabs or bars
+    /// quote nothing.
+    fn check_quotes(&self, row: &[String], delimiter: u8, options: &Options) -> Result<()> {
+        if options.quotes.is_some() || b",; ".contains(&delimiter) {
+            return Ok(());
+        }
+        let has_rows = |cell: &String| {
+            cell.contains(['\r', '\n']) && cell.split(char::from(delimiter)).count() >= self.names.len()
+        };
+        let Some(at) = row.iter().position(has_rows) else { return Ok(()) };
+        let advice = "set the quotes option to off if quotes are ordinary text, or to on if this is one cell";
+        Err(format!("cell {} begins with a quote, and seems to contain further rows; {advice}", at + 1).into())
+    }
+
+    /// Looks for a number such as 1.200. Spreadsheets write semicolons where that means 1200, commas where it does not,
+    /// and tabs in both places: the result is an error, nothing, or a warning.
+    fn check_points(&self, row: &[String], delimiter: u8, options: &Options) -> Result<Option<String>> {
+        if options.decimal_mark.is_some() || delimiter == b',' {
+            return Ok(None);
+        }
+        let mut cells = row.iter().zip(&self.names).zip(&self.are_numbers);
+        let found = cells.find(|((cell, _), is_number)| **is_number && is_ambiguous(cell.trim()));
+        let Some(((cell, name), _)) = found else { return Ok(None) };
+        let doubt = format!(
+            "{} in column {} may have a decimal point or a thousands separator; set the decimal option to point or \
+             comma",
+            shown(cell),
+            shown(name)
+        );
+        if delimiter == b';' { Err(doubt.into()) } else { Ok(Some(format!("{doubt} (point was assumed)"))) }
+    }
+
+    fn doubtful_key(&self, row: &[String], are_quoted: &[bool]) -> Option<String> {
+        let at = self.layout.key().filter(|at| are_quoted.get(*at) == Some(&false))?;
+        let key = shown(row.get(at).filter(|key| is_altered_id(key))?);
+        Some(format!("the key {key} is stored as written; if it is a missing or reformatted id, save the ids as text"))
+    }
+
+    /// Refuses a cell that would be lost for want of a column name. Row numbers beside pairs are no loss.
+    fn check_named(&self, at: usize, cell: &str, options: &Options) -> Result<()> {
+        let advice = match self.names.get(at) {
+            Some(name) if !name.is_empty() || options.value.is_some() => return Ok(()),
+            _ if cell.is_empty() || (at == 0 && cell.parse::<u64>().is_ok()) => return Ok(()),
+            Some(_) => "name the column, or choose one column with the value option",
+            None => {
+                "name the column, or quote the cells that contain the delimiter (R's write.table needs \
+                 row.names=FALSE or col.names=NA)"
+            }
+        };
+        Err(format!("cell {} has no column name in the header; {advice}", at + 1).into())
     }
 
     fn record(&self, mut row: Row, are_quoted: &[bool], options: &Options) -> Result<Record> {
         let unquoted = row.iter_mut().zip(are_quoted).skip(1).filter(|(_, is_quoted)| !**is_quoted);
         for cell in unquoted.map(|(cell, _)| cell).filter(|cell| self.is_spaced && cell.starts_with(' ')) {
             cell.remove(0);
-            if cell.starts_with('"') {
+            if cell.starts_with('"') && options.quotes != Some(false) {
                 return Err("a space precedes an opening quote; remove it".into());
             }
         }
@@ -156,31 +251,22 @@ impl Header {
         if cells < columns {
             return Err(format!("the row has only {cells} of {columns} cells").into());
         }
-        let has_name = |at: usize| self.names.get(at).is_some_and(|name| !name.is_empty());
-        if let Some(at) = row.iter().enumerate().position(|(at, cell)| !has_name(at) && !cell.trim().is_empty()) {
-            let advice = "name the column, or quote the cells that contain the delimiter";
-            return Err(format!("cell {} has no column name in the header; {advice}", at + 1).into());
-        }
+        row.iter().enumerate().try_for_each(|(at, cell)| self.check_named(at, cell.trim(), options))?;
         let cell = |at: usize| Ok(row.get(at).cloned().map_or(Cell::Null, Cell::Text));
-        self.layout.record(cell, || self.object(&row), options)
+        self.layout.record(cell, || self.object(&row, options), options)
     }
 
     /// The row as a JSON object.
-    fn object(&self, row: &[String]) -> Result<Vec<u8>> {
+    fn object(&self, row: &[String], options: &Options) -> Result<Vec<u8>> {
         // Escaping may multiply the size.
         check_value_size(self.names.iter().chain(row).map(String::len).sum())?;
         let string = |text: &str| serde_json::to_string(text).unwrap_or_default();
         let mut fields = Vec::new();
-        for ((name, is_number), cell) in self.names.iter().zip(&self.are_numbers).zip(row) {
+        for (at, ((name, is_number), cell)) in self.names.iter().zip(&self.are_numbers).zip(row).enumerate() {
             let value = match cell.trim() {
-                _ if name.is_empty() => continue,
+                "" if name.is_empty() || (at == 0 && self.has_labels) => continue,
                 _ if !is_number => string(cell),
-                "" => "null".to_owned(),
-                number if number.parse::<Number>().is_ok() => number.to_owned(),
-                other => {
-                    let (other, name) = (shown(other), shown(name));
-                    return Err(format!("{other} in column {name} is not a number such as 1234.5").into());
-                }
+                cell => as_json(cell, options.decimal_mark).ok_or_else(|| not_a_number(cell, name, options))?,
             };
             fields.push(format!("{}:{value}", string(name)));
         }

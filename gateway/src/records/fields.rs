@@ -75,6 +75,11 @@ impl Layout {
         .into())
     }
 
+    /// The index of the field with the key as text.
+    pub(super) fn key(&self) -> Option<usize> {
+        self.fields[0]
+    }
+
     /// The record whose fields `cell` returns. `whole` returns all of them as a JSON object.
     pub(super) fn record(
         &self,
@@ -85,7 +90,8 @@ impl Layout {
         let [key, key_base64, value, value_base64, ttl] = self.fields.map(|at| at.map_or(Ok(Cell::Null), &cell));
         let (key, is_json) = self.part("key", key?, key_base64?)?;
         if is_json && !key.first().is_some_and(|first| *first == b'-' || first.is_ascii_digit()) {
-            return Err("the key must be a string or a number".into());
+            let advice = "name a nested field as in user.id, or write one object per row (pandas: orient=\"records\")";
+            return Err(format!("the key must be a string or a number; {advice}").into());
         }
         let (value, is_json) =
             if self.is_whole { (whole()?.into(), true) } else { self.part("value", value?, value_base64?)? };

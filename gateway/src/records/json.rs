@@ -1,18 +1,18 @@
-//! JSON objects, one after another (NDJSON, or indented) or as the elements of an array.
+//! JSON objects, one after another (NDJSON, or indented) or as the elements of an array; or the members of a map.
 //! This file only finds where each one ends, so that an array need not be in memory; `serde_json` parses it.
 
 use serde::Deserializer as _;
 use serde::de::{Error as _, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use super::fields::{Cell, Layout, PAIR_FIELDS};
+use super::fields::{Cell, Layout, PAIR_FIELDS, find};
 use super::text::{Position, Text};
 use super::{FIELDS_MAX, InvalidFile, Options, RECORD_BYTES_MAX, Record, Result};
 
 #[derive(Debug, Default)]
 pub(super) struct JsonReader {
     place: Place,
-    /// Elements of the current array that are read.
+    /// Elements of the current array or map that are read.
     elements: u64,
     scan: Scan,
 }
@@ -71,6 +71,20 @@ impl Scan {
         }
         None
     }
+
+    /// The length of the `"name": value` at the start of `input`, if it ends there.
+    fn end_of_member(&mut self, input: &[u8]) -> Option<usize> {
+        for byte in input.split_at(self.bytes).1 {
+            match (self.strings.contain(*byte), byte) {
+                (false, b',' | b'}' | b']') if self.depth == 0 => return Some(std::mem::take(self).bytes),
+                (false, b'{' | b'[') => self.depth += 1,
+                (false, b'}' | b']') => self.depth -= 1,
+                _ => {}
+            }
+            self.bytes += 1;
+        }
+        None
+    }
 }
 
 impl JsonReader {
@@ -82,16 +96,18 @@ impl JsonReader {
     }
 
     fn read(&mut self, text: &mut Text, options: &Options) -> Result<Option<Record>> {
-        if self.scan.bytes == 0 && !self.find_record(text)? {
+        let find = if options.is_map { Self::find_member } else { Self::find_record };
+        if self.scan.bytes == 0 && !find(self, text)? {
             return Ok(None);
         }
         let input = text.unread_up_to(RECORD_BYTES_MAX);
-        let Some(bytes) = self.scan.end(input) else {
+        let end = if options.is_map { self.scan.end_of_member(input) } else { self.scan.end(input) };
+        let Some(bytes) = end else {
             if input.len() < RECORD_BYTES_MAX && !text.is_complete() {
                 return Ok(None);
             }
             return Err(match serde_json::from_slice::<&RawValue>(input) {
-                Err(error) if !error.is_eof() => invalid(&error, input, text.position),
+                Err(error) if !error.is_eof() && !options.is_map => invalid(&error, input, text.position),
                 _ if input.len() < RECORD_BYTES_MAX => "invalid JSON: the input ends inside this record".into(),
                 _ => format!("the record is longer than {RECORD_BYTES_MAX} bytes").into(),
             });
@@ -102,6 +118,29 @@ impl JsonReader {
             (self.place, self.elements) = (Place::AfterElement, self.elements + 1);
         }
         Ok(Some(record))
+    }
+
+    /// Advances to the name of a map's next member. False if there is none yet.
+    fn find_member(&mut self, text: &mut Text) -> Result<bool> {
+        loop {
+            text.skip_while(u8::is_ascii_whitespace);
+            self.place = match (self.place, text.unread().first()) {
+                (Place::Element | Place::AfterElement, None) if text.is_complete() => {
+                    return Err("invalid JSON: the input ends inside the map".into());
+                }
+                (_, None) => return Ok(false),
+                (Place::Top, Some(b'{')) => {
+                    self.elements = 0;
+                    Place::Element
+                }
+                (Place::Element, Some(b'"')) => return Ok(true),
+                (Place::Element, Some(b'}')) if self.elements == 0 => Place::Top,
+                (Place::AfterElement, Some(b'}')) => Place::Top,
+                (Place::AfterElement, Some(b',')) => Place::Element,
+                _ => return Err(r#"expected a JSON map such as {"a":"1","b":"2"}"#.into()),
+            };
+            text.advance(1);
+        }
     }
 
     /// Advances to the first byte of the next record. False if there is none yet.
@@ -140,7 +179,9 @@ fn not_an_object(input: &[u8]) -> InvalidFile {
 }
 
 fn record(input: &[u8], start: Position, options: &Options) -> Result<Record> {
-    let (names, values) = if input.starts_with(b"[") {
+    let (mut names, mut values) = if options.is_map {
+        (vec!["key".to_owned(), "value".to_owned()], member(input, start)?.to_vec())
+    } else if input.starts_with(b"[") {
         // Release 0.2 accepts a pair as an array of its four fields.
         let values: [&RawValue; 4] = serde_json::from_slice(input).map_err(|_| not_an_object(input))?;
         (PAIR_FIELDS.iter().take(values.len()).map(|name| (*name).to_owned()).collect(), values.to_vec())
@@ -148,6 +189,14 @@ fn record(input: &[u8], start: Position, options: &Options) -> Result<Record> {
         let parsed = serde_json::Deserializer::from_slice(input).deserialize_map(Fields);
         parsed.map_err(|error| invalid(&error, input, start))?
     };
+    for path in [&options.key, &options.value].into_iter().flatten() {
+        if find(&names, path, "field")?.is_none()
+            && let Some(value) = nested(input, path)?
+        {
+            names.push(path.clone());
+            values.push(value);
+        }
+    }
     let cell = |at: usize| match values.get(at).map_or("null", |value| value.get()) {
         "null" => Ok(Cell::Null),
         string if string.starts_with('"') => serde_json::from_str(string)
@@ -155,7 +204,35 @@ fn record(input: &[u8], start: Position, options: &Options) -> Result<Record> {
             .map_err(|error| format!("invalid JSON string: {}", cause(&error)).into()),
         other => Ok(Cell::Json(String::from_utf8_lossy(&compact(other.as_bytes())).into_owned())),
     };
-    Layout::of(&names, "field", options)?.record(cell, || Ok(compact(input)), options)
+    let with_advice = |error| match values.iter().any(|value| value.get().starts_with('[')) {
+        true => format!("{error}. If the records are in an array, extract it: jq -c '.NAME[]'"),
+        false => format!(
+            "{error}. If the names of the fields are the keys, use the map option; if they are whole columns, write \
+             one object per row (pandas: orient=\"records\")"
+        ),
+    };
+    Layout::of(&names, "field", options).map_err(with_advice)?.record(cell, || Ok(compact(input)), options)
+}
+
+/// The name and the value in `"name": value`.
+fn member<'j>(input: &'j [u8], start: Position) -> Result<[&'j RawValue; 2]> {
+    let mut strings = Strings::default();
+    let colon = input.iter().position(|byte| !strings.contain(*byte) && *byte == b':');
+    let colon = colon.ok_or("invalid JSON: expected a colon after the name")?;
+    let parse = |part: &'j [u8], start| serde_json::from_slice(part).map_err(|error| invalid(&error, part, start));
+    let (before, value) = input.split_at(colon + 1);
+    Ok([parse(input.split_at(colon).0, start)?, parse(value, start.after(before))?])
+}
+
+/// The field of `object` at a path such as `user.id` or `/user/id`.
+fn nested<'j>(mut object: &'j [u8], path: &str) -> Result<Option<&'j RawValue>> {
+    let mut found = None;
+    for step in path.strip_prefix('/').map_or_else(|| path.split('.'), |pointer| pointer.split('/')) {
+        let (names, values) = serde_json::Deserializer::from_slice(object).deserialize_map(Fields).unwrap_or_default();
+        found = find(&names, step, "field")?.and_then(|at| values.get(at).copied());
+        object = found.map_or("", RawValue::get).as_bytes();
+    }
+    Ok(found)
 }
 
 /// Valid JSON without the white space between its tokens. Numbers and the order of fields are kept.

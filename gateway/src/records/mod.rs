@@ -11,8 +11,10 @@
 //! | --- | --- |
 //! | `options.rs` | what the user says about a file |
 //! | `text.rs` | encodings, line numbers, and files that are not text |
-//! | `json.rs` | objects, one after another or in an array |
+//! | `json.rs` | objects, one after another or in an array; the members of a map |
 //! | `csv.rs`, `rows.rs` | the delimiter and the header; rows and their quotes |
+//! | `numbers.rs` | numbers in CSV |
+//! | `repeats.rs` | counts repeated keys; the only part that may use a file |
 //! | `fields.rs` | which fields become the key, the value and the time to live |
 //! | `tests.rs`, `model_tests.rs` | examples and errors; random records in every format |
 //!
@@ -27,7 +29,9 @@
 mod csv;
 mod fields;
 mod json;
+mod numbers;
 mod options;
+mod repeats;
 mod rows;
 mod text;
 
@@ -35,11 +39,13 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nokv_spaces::{ExportDecoder, ExportError};
+use nokv_spaces::{ExportDecoder, ExportError, Type, Value};
 
 use self::csv::CsvReader;
 use self::json::JsonReader;
 pub use self::options::{Format, Options};
+#[doc(hidden)]
+pub use self::repeats::{Repeated, Repeats};
 use self::text::Text;
 
 /// Maximum size of a record in the file, as UTF-8. JSON writes some bytes of a value as six.
@@ -62,6 +68,21 @@ pub struct Record {
     pub ttl: Option<Duration>,
     /// True if the value is a whole record, or a JSON value other than a string.
     pub is_json: bool,
+}
+
+/// A record, and what only the export of a space or a bucket adds to it.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FileEntry {
+    pub record: Record,
+    pub(crate) expires_at_ms: Option<u64>,
+    pub(crate) media_type: Option<String>,
+}
+
+impl From<Record> for FileEntry {
+    fn from(record: Record) -> Self {
+        Self { record, expires_at_ms: None, media_type: None }
+    }
 }
 
 /// Reason why a file cannot be read any further. Correct the file or the options.
@@ -149,18 +170,38 @@ impl RecordReader {
     /// # Errors
     /// The line and the cause. The reader must not be used afterwards.
     pub fn next_record(&mut self) -> Result<Option<Record>> {
+        match self.next_entry()? {
+            Some(FileEntry { expires_at_ms: Some(_), .. }) => {
+                Err("the export has entries that expire: use `nokv load` or POST /load".into())
+            }
+            entry => Ok(entry.map(|entry| entry.record)),
+        }
+    }
+
+    /// What the user should know about how the records so far were read.
+    #[doc(hidden)]
+    pub fn warnings(&self) -> Vec<String> {
+        match &self.state {
+            State::Text(_, Some(Syntax::Csv(csv))) => csv.warnings(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Like [`Self::next_record`], with expiry and media type.
+    #[doc(hidden)]
+    pub fn next_entry(&mut self) -> Result<Option<FileEntry>> {
         match &mut self.state {
             State::Start(head) if head.len() < EXPORT_SIGNATURE.len() && !self.has_ended => Ok(None),
             State::Start(head) => {
                 self.state = recognize(head, &self.options)?;
-                self.next_record()
+                self.next_entry()
             }
             State::Export(export) => {
                 if let Some((key, value)) = export.next_pair()? {
                     let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
-                    return fields::finish(Record { key, value, ..Record::default() }, &self.options).map(Some);
+                    return exported(key, value, export.has_entries(), &self.options).map(Some);
                 }
-                if self.has_ended {
+                if self.has_ended || export.is_verified() {
                     export.check_complete()?;
                 }
                 Ok(None)
@@ -180,17 +221,31 @@ impl RecordReader {
                 if record.is_none() {
                     text.check_encoding()?;
                 }
-                Ok(record)
+                Ok(record.map(FileEntry::from))
             }
         }
     }
+}
+
+/// A pair of an export, whose value `is_encoded` if it is an entry of a space.
+fn exported(key: Bytes, value: Bytes, is_encoded: bool, options: &Options) -> Result<FileEntry> {
+    let value = if is_encoded { Value::decode(&value) } else { Ok(Value::bytes(value, None)) };
+    let Ok(Value { type_: Type::Bytes, ends_at_ms, media_type, payload }) = value else {
+        return Err("invalid export: an entry is corrupt".into());
+    };
+    if ends_at_ms.is_some() && !options.is_for_bucket {
+        return Err(options::NO_TTL.into());
+    }
+    let mut record = fields::finish(Record { key, value: payload, ..Record::default() }, options)?;
+    record.ttl = record.ttl.filter(|_| ends_at_ms.is_none());
+    Ok(FileEntry { record, expires_at_ms: ends_at_ms, media_type })
 }
 
 /// The state for a file that begins with `head`.
 fn recognize(head: &[u8], options: &Options) -> Result<State> {
     if options.format.map_or(head.starts_with(EXPORT_SIGNATURE), |format| format == Format::Export) {
         options.check_for(Format::Export)?;
-        let mut export = ExportDecoder::default();
+        let mut export = ExportDecoder::accepting_entries();
         export.push(head);
         return Ok(State::Export(export));
     }

@@ -67,6 +67,9 @@ impl Model {
             self.text += &format!("Report; \"all, of it{}", self.line_end);
             self.set("skip", "1");
         }
+        if rows.iter().flatten().any(|cell| cell.contains(delimiter) && cell.contains(['\r', '\n'])) {
+            self.set("quotes", "on");
+        }
         if !has_header {
             self.set("columns", &names.join(","));
         }

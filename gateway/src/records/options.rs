@@ -16,7 +16,7 @@ pub enum Format {
     Json,
     /// Rows with a header.
     Csv,
-    /// The binary format of `nokv db export`.
+    /// The binary format of `nokv export` and `nokv db export`.
     Export,
 }
 
@@ -36,12 +36,18 @@ pub struct Options {
     pub(super) columns: Vec<String>,
     pub(super) numbers: Vec<String>,
     pub(super) skip: u64,
+    pub(super) decimal_mark: Option<char>,
+    /// Whether quotes enclose cells. `None`: they do, unless that is in doubt.
+    pub(super) quotes: Option<bool>,
+    pub(super) is_map: bool,
 }
 
 impl Options {
-    /// The names that [`Self::set`] accepts.
+    /// The names that [`Self::set`] accepts, besides `decimal`, `quotes` and `map`.
     pub const NAMES: [&str; 9] =
         ["key", "value", "prefix", "ttl", "encoding", "delimiter", "columns", "numbers", "skip"];
+    /// The length of [`Self::NAMES`] is part of its released type.
+    pub(crate) const LATER_NAMES: [&str; 3] = ["decimal", "quotes", "map"];
 
     /// The default options for a format and a destination.
     pub fn new(format: Option<Format>, is_for_bucket: bool) -> Self {
@@ -64,7 +70,7 @@ impl Options {
             "ttl" if !self.is_for_bucket => return Err(NO_TTL.to_owned()),
             "ttl" => self.ttl = Some(parse_ttl(&text)?),
             "encoding" => {
-                let encoding = Encoding::for_label_no_replacement(value);
+                let encoding = parse_encoding(&text);
                 self.encoding = Some(encoding.ok_or_else(|| invalid("a name such as utf-8 or windows-1252"))?);
             }
             "delimiter" => {
@@ -74,6 +80,16 @@ impl Options {
             "columns" => self.columns = list(),
             "numbers" => self.numbers = list(),
             "skip" => self.skip = text.parse().map_err(|_| invalid("a number of lines"))?,
+            "decimal" => match &*text {
+                "point" | "." => self.decimal_mark = Some('.'),
+                "comma" | "," => self.decimal_mark = Some(','),
+                _ => return Err(invalid("point or comma")),
+            },
+            "quotes" => match &*text {
+                "on" | "off" => self.quotes = Some(text == "on"),
+                _ => return Err(invalid("on or off")),
+            },
+            "map" => self.is_map = text.parse().map_err(|_| invalid("true or false"))?,
             _ => return Err(format!("unknown option {}", shown(name))),
         }
         Ok(())
@@ -82,18 +98,30 @@ impl Options {
     /// Refuses options that would have no effect on `format`.
     pub(super) fn check_for(&self, format: Format) -> Result<()> {
         let (is_text, is_csv) = (format != Format::Export, format == Format::Csv);
+        let is_map = self.is_map && format == Format::Json;
         let options = [
-            ("key", self.key.is_some(), is_text),
-            ("value", self.value.is_some(), is_text),
+            ("key", self.key.is_some(), is_text && !is_map),
+            ("value", self.value.is_some(), is_text && !is_map),
             ("encoding", self.encoding.is_some(), is_text),
             ("delimiter", self.delimiter.is_some(), is_csv),
             ("columns", !self.columns.is_empty(), is_csv),
             ("numbers", !self.numbers.is_empty(), is_csv),
             ("skip", self.skip > 0, is_csv),
+            ("decimal", self.decimal_mark.is_some(), is_csv),
+            ("quotes", self.quotes.is_some(), is_csv),
+            ("map", self.is_map, is_map),
         ];
         if let Some((name, ..)) = options.iter().find(|(_, is_set, applies)| *is_set && !applies) {
-            let format = if is_text { "JSON" } else { "an export" };
+            let format = match format {
+                Format::Json if is_map => "a JSON map",
+                Format::Json => "JSON",
+                Format::Csv => "CSV",
+                Format::Export => "an export",
+            };
             return Err(format!("the {name} option does not apply to {format}: omit it").into());
+        }
+        if self.decimal_mark.is_some() && self.numbers.is_empty() {
+            return Err("the decimal option applies to the columns of the numbers option: name them".into());
         }
         if !self.numbers.is_empty() && (self.key.is_none() || self.value.is_some()) {
             return Err("the numbers option applies to whole rows: use it with the key option, without value".into());
@@ -102,7 +130,26 @@ impl Options {
     }
 }
 
-pub(super) const NO_TTL: &str = "a time to live is not supported for plain keys: load the file into a bucket";
+pub(super) const NO_TTL: &str =
+    "a time to live is not supported for plain keys: load the file into a bucket or a space";
+
+/// An encoding by its name on the web, in Python or in R.
+fn parse_encoding(name: &str) -> Option<&'static Encoding> {
+    let joined = name.to_ascii_lowercase().replace(['-', '_', ' '], "");
+    let alias = match joined.as_str() {
+        "utf8sig" | "utf8bom" => "utf-8",
+        "utf16" | "utf16le" | "ucs2le" => "utf-16le",
+        "utf16be" => "utf-16be",
+        "latin9" => "iso-8859-15",
+        "macroman" => "macintosh",
+        "cp932" => "shift_jis",
+        "cp936" => "gbk",
+        "cp949" => "euc-kr",
+        "cp950" => "big5",
+        joined => joined,
+    };
+    [name, &name.replace('_', "-"), alias].iter().find_map(|name| Encoding::for_label_no_replacement(name.as_bytes()))
+}
 
 pub(super) fn parse_delimiter(text: &[u8]) -> Option<u8> {
     match text {

@@ -3,9 +3,10 @@
 
 use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
 
-use super::{FIELDS_MAX, RECORD_BYTES_MAX, Result};
+use super::{FIELDS_MAX, Options, RECORD_BYTES_MAX, Result};
 
-const QUOTING: &str = "close each quoted cell, and write a quote inside it as two";
+const QUOTING: &str = "close each quoted cell, and write a quote inside it as two (R: qmethod=\"double\"); if \
+                       quotes are ordinary text in this file, set the quotes option to off";
 
 /// The cells of a row; none for an empty line.
 pub(super) type Row = Vec<String>;
@@ -13,6 +14,8 @@ pub(super) type Row = Vec<String>;
 #[derive(Debug)]
 pub(super) struct Rows {
     parser: Reader,
+    pub(super) delimiter: u8,
+    has_quotes: bool,
     /// Bytes of the current row that are parsed, and where its current cell begins.
     parsed: usize,
     cell_start: usize,
@@ -23,11 +26,21 @@ pub(super) struct Rows {
 }
 
 impl Rows {
-    pub(super) fn new(delimiter: u8) -> Self {
-        let mut parser = ReaderBuilder::new().delimiter(delimiter).build();
+    pub(super) fn new(delimiter: u8, options: &Options) -> Self {
+        let has_quotes = options.quotes != Some(false);
+        let mut parser = ReaderBuilder::new().delimiter(delimiter).quoting(has_quotes).build();
         // Its first call strips a byte-order mark, but only if that arrives in one piece.
         parser.read_field(b"\n", &mut [0]);
-        Self { parser, parsed: 0, cell_start: 0, cell: Vec::new(), row: Row::new(), are_quoted: Vec::new() }
+        Self {
+            parser,
+            delimiter,
+            has_quotes,
+            parsed: 0,
+            cell_start: 0,
+            cell: Vec::new(),
+            row: Row::new(),
+            are_quoted: Vec::new(),
+        }
     }
 
     /// The row at the start of `input`, and its length. After `None`, call it again with the same start.
@@ -69,7 +82,8 @@ impl Rows {
 
     /// Adds the current cell, which the file has as `raw`, to the row.
     fn end_cell(&mut self, raw: &[u8]) -> Result<()> {
-        if let Some(quoted) = raw.strip_prefix(b"\"") {
+        let quoted = raw.strip_prefix(b"\"").filter(|_| self.has_quotes);
+        if let Some(quoted) = quoted {
             let escaped = self.cell.iter().flat_map(|byte| std::iter::repeat_n(byte, 1 + usize::from(*byte == b'"')));
             if !escaped.chain(b"\"").eq(quoted) {
                 return Err(format!("cell {} continues after its closing quote; {QUOTING}", self.row.len() + 1).into());
@@ -79,7 +93,7 @@ impl Rows {
             return Err(format!("the row has more than {FIELDS_MAX} cells").into());
         }
         self.are_quoted.truncate(self.row.len());
-        self.are_quoted.push(raw.starts_with(b"\""));
+        self.are_quoted.push(quoted.is_some());
         self.row.push(String::from_utf8_lossy(&self.cell).into_owned());
         self.cell.clear();
         self.cell_start = self.parsed;

@@ -185,3 +185,42 @@ fn hexadecimal_is_decoded_only_beside_the_same_bytes_in_base64() {
     assert!(shown("", &differing)[0].contains("value and value_base64 are mutually exclusive"));
     assert_eq!(shown("value=value", &differing), ["-=hex:620a"]);
 }
+
+#[test]
+fn numbers_keep_their_digits_or_are_refused() {
+    let read = |decimal: &str, cell: &str| shown(&format!("key=id&numbers=n{decimal}"), format!("id;n\n7;{cell}"));
+    let (point, comma) = ("&decimal=point", "&decimal=comma");
+    for (decimal, cell, json) in [
+        ("", "-.5", "-0.5"),
+        ("", "+5.", "5"),
+        ("", "1e+05", "1e+05"),
+        ("", "0.125", "0.125"),
+        ("", "NA", "null"),
+        ("", "89014103211118510721", "89014103211118510721"),
+        (point, "1.200", "1.200"),
+        (point, "1,200.50", "1200.50"),
+        (comma, "1.200", "1200"),
+        (comma, "−1\u{202f}200,5e-3", "-1200.5e-3"),
+    ] {
+        assert_eq!(read(decimal, cell), [format!(r#"7={{"id":"7","n":{json}}}"#)]);
+    }
+    let never = ["-1.200", "1,200", "007", ".", "-", "+-1", "e5", "Inf", "5%", "1 2"].map(|cell| ("", cell));
+    for (decimal, cell) in never.into_iter().chain([(comma, "1.5"), (comma, "0.125"), (point, "1.200,5")]) {
+        assert!(read(decimal, cell)[0].starts_with(&format!("line 2: {cell:?} in column")), "{cell}");
+    }
+}
+
+#[test]
+fn a_map_is_read_member_by_member() {
+    let map = "{ \"a:\\\",\" : \"}\",\n\"b\":{\"c\": [1, 2]} , \"c\":1.50}\n{}";
+    assert_eq!(shown("map=true", map), ["a:\",=}", r#"b={"c":[1,2]}"#, "c=1.50"]);
+    for (rest, cause) in [
+        ("", "invalid JSON: the input ends inside the map"),
+        (r#""b":2"#, "invalid JSON: the input ends inside this record"),
+        (r#""b":x}"#, "invalid JSON: expected value at column 12"),
+        (r#""b"}"#, "invalid JSON: expected a colon"),
+        ("}", "expected a JSON map"),
+    ] {
+        assert_refused("map=true", format!(r#"{{"a":1,{rest}"#), 1, &format!("line 1, element 2: {cause}"));
+    }
+}

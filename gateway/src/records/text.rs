@@ -8,7 +8,9 @@ use super::{EXPORT_SIGNATURE, Result};
 /// Bytes at the start of a file from which its format and its delimiter are recognized.
 const WINDOW_BYTES: usize = 64 << 10;
 /// Files that are not text, by their first bytes.
-const SIGNATURES: [(&[u8], &str); 6] = [
+const SIGNATURES: [(&[u8], &str); 8] = [
+    (b"PAR1\x15", "the input is a Parquet file: save it as CSV or as JSON lines"),
+    (b"ARROW1\0", "the input is a Feather or Arrow file: save it as CSV or as JSON lines"),
     (b"PK\x03\x04", "the input is a spreadsheet (.xlsx, .ods) or a ZIP archive: save it as CSV, or unpack it"),
     (b"\xd0\xcf\x11\xe0", "the input is a spreadsheet (.xls): save it as CSV"),
     (b"\x1f\x8b", "the input is compressed with gzip: decompress it first"),

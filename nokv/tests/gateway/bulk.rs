@@ -18,7 +18,7 @@ fn what_is_exported_loads_elsewhere_as_it_was() {
         (0..5_000).map(|number| format!("{{\"key\":\"{number:05}\",\"value\":\"{number}\"}}\r\n")).collect();
     lines += "\n{\"key_base64\":\"/wA=\",\"value_base64\":\"/w==\"}\n{\"key\":\"00007\",\"value\":\"later\"}";
     let loaded = served.ask("POST", "/load", &[LINES], &lines);
-    assert_eq!((loaded.status, loaded.json()), (200, json!({"pairs": 5_002})));
+    assert_eq!((loaded.status, loaded.json()), (200, json!({"pairs": 5_002, "repeated": 1})));
     assert_eq!(
         served.ask("GET", "/kv/00007", &[], "").body,
         b"later",

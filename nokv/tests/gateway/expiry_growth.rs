@@ -15,7 +15,7 @@ use super::expiry_model::{DATABASE, FLAGS, SPACE, split};
 use crate::harness::Node;
 
 /// The bytes that each thread of a process has read, but for those that compact its tables and its Raft log.
-fn bytes_read(process: u32) -> BTreeMap<PathBuf, u64> {
+pub fn bytes_read(process: u32) -> BTreeMap<PathBuf, u64> {
     let of_thread = |path: PathBuf| {
         let file = |name: &str| std::fs::read_to_string(path.join(name)).ok();
         file("comm").filter(|name| !name.starts_with("rocksdb:") && !name.starts_with("raft-log"))?;

@@ -15,7 +15,7 @@ const CSV: &str = "Content-Type: text/csv";
 const USERS: &str = "/accounts/shop/buckets/users";
 
 /// Runs `nokv` with `input` on a pipe; returns the exit code and all output.
-fn piped(words: &str, input: impl AsRef<[u8]>) -> (i32, String) {
+pub fn piped(words: &str, input: impl AsRef<[u8]>) -> (i32, String) {
     let mut command = nokv(&words.split(' ').collect::<Vec<_>>());
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     // It does not read its input if the command line is invalid.
@@ -122,13 +122,14 @@ fn a_table_in_a_bucket_is_indexed_and_expires() {
 
 #[test]
 fn the_commands_of_the_manual_print_what_it_says() {
-    let served = Served::start(0);
+    let (served, dir) = (Served::start(0), TempDir::new().unwrap());
     let page = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/loading.md")).unwrap();
     let examples = super::manual_lines::examples(&page);
     assert!(examples.len() >= 6);
     let function = format!("nokv() {{ '{}' \"$@\" --cluster {} 2>&1; }}", BINARY, served.node.address);
     for (command, expected) in examples {
-        let output = Command::new("sh").args(["-c", &format!("{function}; {command}")]).output().unwrap();
+        let output =
+            Command::new("sh").args(["-c", &format!("{function}; {command}")]).current_dir(&dir).output().unwrap();
         assert_eq!(String::from_utf8_lossy(&output.stdout).trim_end(), expected, "{command}");
     }
 }
@@ -149,4 +150,39 @@ fn the_pairs_of_a_scan_load_as_the_same_bytes() {
     );
     assert_eq!(piped(&format!("db import --dir {db} -"), scanned.to_string()), (0, "4 pairs loaded\n".to_owned()));
     assert_eq!(pairs(&["db", "scan", "--dir", db, "--json"]), scanned);
+}
+
+#[test]
+fn files_of_pandas_r_and_spreadsheets_load_or_name_the_cause() {
+    let stray_quotes = "id\tt\n7\t\"Blue\n8\tOther\n9\t12\"\n";
+    let files: [(&str, &[u8], i32, &str); 20] = [
+        ("--key id", b"id\n\"NA\"\n1e+05\n", 0, "note: line 3: the key \"1e+05\""),
+        ("--key id", b",id,n\n0,7,Ann\n", 0, r#"{"index":"0","id":"7","n":"Ann"}"#),
+        ("--key id", b",id,n\n,7,Ann\n", 0, r#"{"id":"7","n":"Ann"}"#),
+        ("--key index --value n", b"\"\",\"n\"\n\"7\",\"Ann\"\n", 0, "7\tAnn"),
+        ("--format csv", b",key,value\n0,7,Ann\n", 0, "7\tAnn"),
+        ("--format csv", b",key,value\nx,7,Ann\n", 1, "cell 1 has no column name"),
+        ("--key id", b"\"id\" \"n\"\n\"1\" 7 \"Ann\"\n", 1, "row.names=FALSE"),
+        ("--key id --numbers a,b,c", b"id,a,b,c\n7,.5,+5,NULL\n", 0, r#""a":0.5,"b":5,"c":null"#),
+        ("--key id --numbers n", b"id;n\n7;1.200\n", 1, "decimal option"),
+        ("--key id --numbers n", b"id\tn\n7\t1.200\n", 0, "note: line 2: \"1.200\""),
+        ("--key id --numbers n --decimal comma", b"id;n\n7;1.200\n", 0, r#""n":1200}"#),
+        ("--key id", stray_quotes.as_bytes(), 1, "line 2: cell 2 begins with a quote"),
+        ("--key id --value t --quotes off", stray_quotes.as_bytes(), 0, "7\t\"Blue\n8\tOther\n9\t12\"\n"),
+        ("--key id", b"id\tt\n7\t\"two\nlines\"\n", 0, r#""t":"two\nlines""#),
+        ("--encoding latin-1", b"key,value\n7,K\xf6ln\n", 0, "7\tKöln"),
+        ("--format json", br#"{"7": "Ann"}"#, 1, "map option"),
+        ("--map", br#"{"7": "Ann", "8": [1]}"#, 0, "7\tAnn\n8\t[1]"),
+        ("--key user.id --value /user/n", br#"{"user": {"id": 7, "n": "Ann"}}"#, 0, "7\tAnn"),
+        ("--key id", br#"{"id": {"0": 7}}"#, 1, "orient="),
+        ("--key id", b"id\n7\n8\n7\n7\n", 0, "note: 2 of them overwrote an earlier record"),
+    ];
+    let wrong = files.into_iter().filter_map(|(flags, file, code, expected)| {
+        let dir = TempDir::new().unwrap();
+        let db = dir.path().to_str().unwrap();
+        let (found, said) = piped(&format!("db import --dir {db} - {flags}"), file);
+        let said = said + &run(&["db", "scan", "--dir", db]).1;
+        (found != code || !said.contains(expected)).then(|| format!("{} {flags}: {said}", file.escape_ascii()))
+    });
+    assert_eq!(Vec::from_iter(wrong), [""; 0]);
 }

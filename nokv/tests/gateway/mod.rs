@@ -4,6 +4,7 @@
 mod buckets;
 mod bulk;
 mod changes;
+mod data_commands;
 mod expiry;
 mod expiry_growth;
 mod expiry_model;
@@ -17,6 +18,7 @@ mod isolation;
 mod killed;
 mod limits;
 mod manual_lines;
+mod prefix_growth;
 mod repeated;
 mod served;
 mod sharded;

@@ -71,6 +71,7 @@ fn nothing_is_discarded_without_consent() {
     };
     let any = || ("dry_run", json!(true));
     walk(&here("space drop carts"), &here("scan --space carts"), ("entries", json!(1)));
+    walk(&here("delete --prefix k"), &here("count"), ("keys", json!(1)));
     walk(&here("snapshot drop old"), &here("snapshot list"), any());
     walk(&here(&format!("gc --safe-point {now}")), &here(&format!("get k --at {before}")), ("safe_point", now));
     walk(&here(&format!("auth import {dir}/users")), &here("user list"), ("users_to_replace", json!(1)));

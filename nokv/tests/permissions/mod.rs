@@ -4,6 +4,7 @@
 mod accounts;
 mod audited_denials;
 mod backups;
+mod by_name;
 mod changes;
 mod error_codes;
 mod every_call;
@@ -18,6 +19,7 @@ mod pages;
 mod redaction;
 mod refused;
 mod revoked;
+mod round_trip;
 mod settings;
 mod slow_requests;
 

@@ -3,7 +3,9 @@
 //!
 //! | file | what |
 //! | --- | --- |
-//! | `read_command.rs`, `write_command.rs` | `get`, `scan`, `put`, `delete` |
+//! | `read_command.rs`, `write_command.rs`, `delete_command.rs` | `get`, `scan`; `put`; `delete` |
+//! | `export_command.rs`, `export_file.rs` | `export`, `count`; the file of an export |
+//! | `key_set_args.rs` | the flags `--space` and `--bucket` of those commands |
 //! | `txn_command.rs`, `txn_script.rs` | `txn` and its script language |
 //! | `snapshot_command.rs`, `gc_command.rs` | `snapshot`, `gc` |
 //! | `db_command.rs`, `salvage_command.rs` | `db`, `db salvage` |
@@ -13,8 +15,12 @@
 
 pub(super) mod changes_command;
 pub(super) mod db_command;
+pub(super) mod delete_command;
+pub(super) mod export_command;
+mod export_file;
 mod feed_output;
 pub(super) mod gc_command;
+mod key_set_args;
 pub(super) mod load_command;
 pub(super) mod locate_command;
 pub(super) mod read_command;

@@ -3,17 +3,15 @@
 //! A key that is not there is distinguished from an empty value by the exit code and a note, never by an empty line
 //! alone.
 
-use std::ops::Bound;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use clap::Args;
-use nokv_client::{Client, Pair, ScanRange, SpaceSnapshot, Timestamp};
+use nokv_client::{Client, Pair, ScanRange};
 use nokv_topology::{KeyText, ValueText};
 use serde_json::json;
 
-use super::space_command::InSpace;
+use super::key_set_args::KeySetArgs;
 use super::write_command::definite;
 use crate::cli::connect::{ConnectArgs, Timestamps};
 use crate::cli::exit::{Answer, Exit, Failure};
@@ -59,10 +57,10 @@ pub(crate) struct ScanArgs {
 #[derive(Clone, Debug, Args)]
 struct ReadArgs {
     /// Read raw keys, which are separate from transactional keys
-    #[arg(long, conflicts_with = "space")]
+    #[arg(long, conflicts_with_all = ["space", "bucket"])]
     raw: bool,
     #[command(flatten)]
-    in_space: InSpace,
+    keys: KeySetArgs,
     /// Point in time to read at: a timestamp, an age (10m), a date (2026-01-31T12:00Z) or a snapshot name
     #[arg(long, value_name = "MOMENT", conflicts_with = "raw")]
     at: Option<Moment>,
@@ -71,33 +69,23 @@ struct ReadArgs {
 impl ReadArgs {
     /// Whether a timestamp must be drawn, by this client's rules: a scan is a snapshot, a get is not.
     fn timestamps(&self, snapshot: bool) -> Timestamps {
-        self.in_space.timestamps(match &self.at {
+        match &self.at {
+            _ if !self.keys.is_plain() => Timestamps::Needed,
             Some(moment) => moment.timestamps(),
             None if snapshot && !self.raw => Timestamps::Needed,
             None => Timestamps::NotNeeded,
-        })
-    }
-
-    async fn version(&self, client: &Client, connect: &ConnectArgs) -> Result<Timestamp, Failure> {
-        match &self.at {
-            Some(at) => at.version(client, connect).await,
-            None => Ok(client.timestamp().await?),
         }
-    }
-
-    /// The space as of `--at` or now, if one is named.
-    async fn space(&self, client: &Client, connect: &ConnectArgs) -> Result<Option<SpaceSnapshot>, Failure> {
-        let Some(space) = self.in_space.open(client).await? else { return Ok(None) };
-        Ok(Some(client.snapshot_of(self.version(client, connect).await?).space(&space)))
     }
 }
 
 pub(crate) fn get(args: &GetArgs) -> Result<Answer, Failure> {
     let key = definite(&args.key)?;
     args.connect.with_client(args.how.timestamps(false), async |client: Client| {
-        let space = args.how.space(&client, &args.connect).await?;
         let found = match &args.how {
-            _ if let Some(space) = space => space.get(key).await?,
+            ReadArgs { keys, at, .. } if !keys.is_plain() => {
+                let (keys, at) = keys.open_at(&client, at.as_ref(), &args.connect).await?;
+                keys.get(key.into(), at).await?
+            }
             ReadArgs { raw: true, .. } => client.raw_get(key).await?,
             ReadArgs { at: Some(at), .. } => client.get_at(key, at.version(&client, &args.connect).await?).await?,
             ReadArgs { .. } => client.get(key).await?,
@@ -116,6 +104,7 @@ pub(crate) fn value_answer(key: &KeyText, found: Option<Bytes>, as_bytes: bool, 
     }
     match (found, value) {
         (Some(bytes), _) if as_bytes => Answer::ok(bytes),
+        (Some(ref bytes), _) if let Some(text) = as_lines(bytes) => Answer::ok(format!("{text}\n")),
         (Some(_), Some(value)) => Answer::ok(format!("{value}\n")),
         _ => Answer::ok("").with_exit(exit).with_note(format!("{key}: no such key")),
     }
@@ -133,15 +122,9 @@ pub(crate) fn scan(args: &ScanArgs) -> Result<Answer, Failure> {
     args.connect.with_client(args.how.timestamps(true), async |client: Client| {
         let mut pairs = if args.how.raw {
             client.raw_scan(range, limit + 1).await?
-        } else if let Some(space) = args.how.space(&client, &args.connect).await? {
-            scan_space(&space, range, limit + 1).await?
         } else {
-            let version = args.how.version(&client, &args.connect).await?;
-            let mut pairs = Vec::new();
-            for part in range.without_reserved() {
-                pairs.extend(client.scan_at(part, limit + 1 - pairs.len(), version).await?);
-            }
-            pairs
+            let (keys, at) = args.how.keys.open_at(&client, args.how.at.as_ref(), &args.connect).await?;
+            keys.scan(range, limit + 1, at).await?
         };
         let next = pairs.get(limit).map(|(key, _)| KeyText::from_bytes(key.as_ref()));
         pairs.truncate(limit);
@@ -157,15 +140,12 @@ pub(crate) fn scan(args: &ScanArgs) -> Result<Answer, Failure> {
     })
 }
 
-async fn scan_space(space: &SpaceSnapshot, range: ScanRange, limit: usize) -> Result<Vec<Pair>, Failure> {
-    let end = if range.end.is_empty() { Bound::Unbounded } else { Bound::Excluded(range.end) };
-    let (mut entries, mut pairs) = (space.range((Bound::Included(range.start), end)), Vec::new());
-    while pairs.len() < limit
-        && let Some(pair) = entries.next().await
-    {
-        pairs.push(pair?);
-    }
-    Ok(pairs)
+/// A value as text where it need not fit one line: with line breaks, tabs, and blanks at its ends. `None` if it has
+/// anything else that a terminal would act on or hide, or if it would be taken for hexadecimal.
+fn as_lines(value: &[u8]) -> Option<&str> {
+    let text = std::str::from_utf8(value).ok().filter(|text| !text.starts_with("hex:"))?;
+    let line = format!("[{}]", text.replace("\r\n", " ").replace(['\n', '\t'], " "));
+    (ValueText::from_bytes(line.as_bytes()).to_string() == line).then_some(text)
 }
 
 /// A tab between key and value: neither ever shows one, for control characters are printed as hex.
@@ -178,12 +158,16 @@ pub(crate) fn row_json((key, value): &Pair) -> serde_json::Value {
 }
 
 /// Adds `key_base64` and `value_base64` where `key` and `value` are printed as `hex:…`, which `nokv load` would
-/// otherwise take for text.
+/// otherwise take for text. A value of several lines becomes text again; a key stays fit for a command line.
 pub(super) fn with_base64(mut pair: serde_json::Value) -> serde_json::Value {
     for name in ["key", "value"] {
         let hex = pair.get(name).and_then(|field| field.as_str()).filter(|text| text.starts_with("hex:"));
         if let (Some(Ok(bytes)), Some(fields)) = (hex.map(str::parse::<ValueText>), pair.as_object_mut()) {
-            fields.insert(format!("{name}_base64"), STANDARD.encode(bytes.into_bytes()).into());
+            let bytes = bytes.into_bytes();
+            match as_lines(&bytes).filter(|_| name == "value") {
+                Some(text) => fields.insert(name.to_owned(), text.into()),
+                None => fields.insert(format!("{name}_base64"), STANDARD.encode(&bytes).into()),
+            };
         }
     }
     pair

@@ -8,12 +8,13 @@ use std::os::fd::AsFd as _;
 use std::path::Path;
 
 use clap::{Args, ValueEnum};
-use nokv_gateway::records::{EXPORT_SIGNATURE, Format, Options, Record, RecordReader};
+use nokv_gateway::records::{FileEntry, Format, Options, Record, RecordReader, Repeats};
 use nokv_proto::errors::{ErrorCode, tag};
 use nokv_spaces::ExportEncoder;
-use nokv_topology::ValueText;
+use nokv_topology::{KeyText, ValueText};
+use serde_json::{Map, Value};
 
-use crate::cli::exit::Failure;
+use crate::cli::exit::{Answer, Failure};
 
 const CHUNK_BYTES: usize = 64 << 10;
 
@@ -47,6 +48,15 @@ pub(super) struct FileArgs {
     /// CSV: number of lines before the header
     #[arg(long, value_name = "LINES")]
     skip: Option<String>,
+    /// CSV: decimal mark of --numbers, point or comma; thousands separators are then accepted
+    #[arg(long, value_name = "MARK")]
+    decimal: Option<String>,
+    /// CSV: off if quotes are ordinary text, on if they enclose cells [default: on, unless that is in doubt]
+    #[arg(long, value_name = "on|off")]
+    quotes: Option<String>,
+    /// JSON: each member of an object is a key and its value
+    #[arg(long)]
+    map: bool,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -57,7 +67,7 @@ enum FormatArg {
     /// CSV with any delimiter
     #[value(alias = "tsv")]
     Csv,
-    /// The output of `nokv db export`
+    /// The output of `nokv export` or `nokv db export`
     Export,
 }
 
@@ -77,6 +87,9 @@ impl FileArgs {
             ("columns", &self.columns),
             ("numbers", &self.numbers),
             ("skip", &self.skip),
+            ("decimal", &self.decimal),
+            ("quotes", &self.quotes),
+            ("map", &self.map.then(|| "true".to_owned())),
         ];
         for (name, value) in given {
             value.iter().try_for_each(|value| options.set(name, value.as_bytes())).map_err(Failure::usage)?;
@@ -106,16 +119,55 @@ pub(super) struct Records<R> {
     /// `None` at the end.
     source: Option<BufReader<R>>,
     reader: RecordReader,
+    repeats: Option<Repeats>,
 }
 
 impl<R: Read> Records<R> {
     pub(super) fn new(source: R, options: Options) -> Self {
-        Self { source: Some(BufReader::with_capacity(CHUNK_BYTES, source)), reader: RecordReader::new(options) }
+        Self {
+            source: Some(BufReader::with_capacity(CHUNK_BYTES, source)),
+            reader: RecordReader::new(options),
+            repeats: None,
+        }
     }
 
-    fn read(&mut self) -> io::Result<Option<Record>> {
+    /// The same, for the pass whose findings are [reported](Self::report).
+    pub(super) fn counting_repeats(source: R, options: Options) -> Self {
+        Self { repeats: Some(Repeats::with_temporary_file()), ..Self::new(source, options) }
+    }
+
+    /// The answer of a command that has written `pairs` of the records, and skipped `expired`.
+    pub(super) fn report(self, pairs: u64, expired: u64, json: bool) -> Answer {
+        let (repeated, mut notes) = (self.repeats.unwrap_or_default().finish(), self.reader.warnings());
+        if repeated.is_lower_bound {
+            notes.push("repeated keys that are far apart were not counted: TMPDIR is full or not writable".to_owned());
+        }
+        if json {
+            let mut fields = Map::from_iter([("pairs".to_owned(), Value::from(pairs))]);
+            for (name, count) in [("repeated", repeated.records), ("expired", expired)] {
+                fields.extend((count > 0).then(|| (name.to_owned(), count.into())));
+            }
+            fields.extend((!notes.is_empty()).then(|| ("warnings".to_owned(), notes.into())));
+            return Answer::json(&fields.into());
+        }
+        if repeated.records > 0 {
+            let example = repeated.example.map(|key| format!(", such as {}", KeyText::from_bytes(key)));
+            let (count, example) = (repeated.records, example.unwrap_or_default());
+            notes.push(format!("{count} of them overwrote an earlier record of the file with the same key{example}"));
+        }
+        notes.extend(
+            (expired > 0).then(|| format!("{expired} entries have expired since the export, and were skipped")),
+        );
+        let answer = Answer::ok(format!("{pairs} pairs loaded\n"));
+        if notes.is_empty() { answer } else { answer.with_note(notes.join("\nnote: ")) }
+    }
+
+    fn read(&mut self) -> io::Result<Option<FileEntry>> {
         loop {
-            let record = self.reader.next_record().map_err(io::Error::other)?;
+            let record = self.reader.next_entry().map_err(io::Error::other)?;
+            if let (Some(entry), Some(repeats)) = (&record, &mut self.repeats) {
+                repeats.add(&entry.record.key);
+            }
             let (None, Some(source)) = (&record, &mut self.source) else { return Ok(record) };
             match source.fill_buf() {
                 Ok([]) => {
@@ -134,7 +186,7 @@ impl<R: Read> Records<R> {
 }
 
 impl<R: Read> Iterator for Records<R> {
-    type Item = io::Result<Record>;
+    type Item = io::Result<FileEntry>;
 
     fn next(&mut self) -> Option<Self::Item> {
         self.read().transpose()
@@ -142,32 +194,25 @@ impl<R: Read> Iterator for Records<R> {
 }
 
 /// The file as an export, which `Db::import` verifies before it writes anything.
-pub(super) fn as_export(mut file: File, options: Options) -> io::Result<Box<dyn Read>> {
-    let mut head = Vec::new();
-    file.by_ref().take(EXPORT_SIGNATURE.len() as u64).read_to_end(&mut head)?;
-    let is_unchanged = head == EXPORT_SIGNATURE && options == Options::default();
-    let source = Cursor::new(head).chain(file);
-    if is_unchanged {
-        return Ok(Box::new(source));
-    }
+pub(super) fn as_export<R: Read>(records: &mut Records<R>) -> impl Read {
     let mut encoded = Vec::new();
     let encoder = Some(ExportEncoder::begin(&mut encoded));
-    Ok(Box::new(Converted { records: Records::new(source, options), encoder, encoded: Cursor::new(encoded) }))
+    Converted { records, encoder, encoded: Cursor::new(encoded) }
 }
 
-struct Converted<R> {
-    records: Records<R>,
+struct Converted<'r, R> {
+    records: &'r mut Records<R>,
     /// `None` after the trailer.
     encoder: Option<ExportEncoder>,
     encoded: Cursor<Vec<u8>>,
 }
 
-impl<R: Read> Read for Converted<R> {
+impl<R: Read> Read for Converted<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.encoded.fill_buf()?.is_empty() {
             let mut encoded = Vec::new();
             while let Some(encoder) = self.encoder.as_mut().filter(|_| encoded.len() < CHUNK_BYTES) {
-                match self.records.read()? {
+                match self.records.read()?.map(|entry| entry.record) {
                     Some(Record { key, value, .. }) => {
                         encoder.add(&key, &value, &mut encoded).map_err(io::Error::other)?
                     }

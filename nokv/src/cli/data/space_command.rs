@@ -183,6 +183,6 @@ fn shard_by(space: &Space) -> String {
     space.sharding().map_or_else(|| "range".to_owned(), Sharding::to_string)
 }
 
-fn not_found(name: &str) -> Failure {
+pub(super) fn not_found(name: &str) -> Failure {
     Failure::not_found(format_args!("space {name:?}")).with_advice("`nokv space list` shows the spaces that exist")
 }

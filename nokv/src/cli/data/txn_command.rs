@@ -4,8 +4,10 @@
 
 use std::io::Read as _;
 
+use bytes::Bytes;
 use clap::Args;
-use nokv_client::{AbortReason, Client, Error, Isolation, Space, Timestamp, saved_text};
+use nokv_client::{AbortReason, Client, Error, Isolation, Space, Timestamp, Transaction, saved_text};
+use nokv_proto::errors::{ErrorCode, tag};
 use nokv_spaces::Layout;
 use nokv_topology::{KeyText, ValueText};
 use serde_json::json;
@@ -23,11 +25,15 @@ const SCRIPT_BYTES_MAX: u64 = 256 << 20;
 
 /// For the end of `nokv txn --help`.
 const OPERATIONS: &str = "\
-Operations, after all flags:
-  put KEY VALUE  set a key
-  get KEY        read a key, including the transaction's earlier writes
-  delete KEY     delete a key
+Operations:
+  put KEY VALUE        set a key
+  get KEY              read a key, including the transaction's earlier writes
+  delete KEY           delete a key
+  require KEY VALUE    write nothing, and exit with 1, unless the key has this value
+  require-present KEY  the same unless the key exists
+  require-absent KEY   the same if the key exists
 
+A transaction with a condition is serializable, so the condition still holds when it commits.
 The transaction begins when all operations have been read; the results of `get` are printed after the commit.
 
 Examples:
@@ -73,9 +79,11 @@ pub(crate) fn run(args: &TxnArgs) -> Result<Answer, Failure> {
     if steps.is_empty() {
         return Err(Failure::usage("the transaction is empty; example: nokv txn … put a 1 -- delete b"));
     }
+    let has_condition = steps.iter().any(|step| matches!(step, Step::Require(..)));
+    let isolation = if has_condition { Isolation::Serializable } else { args.isolation };
     args.connect.with_client(Timestamps::Needed, async |client: Client| {
         let space = args.in_space.open(&client).await?;
-        let committed = execute(&client.with_isolation(args.isolation), space.as_ref(), steps).await?;
+        let committed = execute(&client.with_isolation(isolation), space.as_ref(), steps).await?;
         Ok(if args.connect.output.json { committed.json() } else { committed.text() })
     })
 }
@@ -91,11 +99,15 @@ async fn execute(client: &Client, space: Option<&Space>, steps: Vec<Step>) -> Re
             (Step::Put(key, value), Some(space)) => transaction.space(space).put(key, value)?,
             (Step::Delete(key), None) => transaction.delete(key)?,
             (Step::Delete(key), Some(space)) => transaction.space(space).delete(key)?,
+            (Step::Require(key, expected), _) => {
+                let found = read(&mut transaction, space, &key).await?;
+                let Some(violation) = expected.violation(found.as_deref()) else { continue };
+                let text = format!("condition failed: {} {violation}", KeyText::from_bytes(key));
+                let failure = Failure::error(tag(ErrorCode::Refused, text)).with_advice("nothing was written");
+                return Err(Failure { reason: Some("condition_failed"), ..failure });
+            }
             (Step::Get(key), _) => {
-                let value = match space {
-                    Some(space) => transaction.space(space).get(&key).await?,
-                    None => transaction.get(&key).await?,
-                };
+                let value = read(&mut transaction, space, &key).await?;
                 reads.push((KeyText::from_bytes(key), value.map(|bytes| ValueText::from_bytes(bytes.as_ref()))));
                 continue;
             }
@@ -104,6 +116,13 @@ async fn execute(client: &Client, space: Option<&Space>, steps: Vec<Step>) -> Re
     }
     let commit_ts = transaction.commit().await.map_err(|error| with_typed_key(error, space.map(Space::layout)))?;
     Ok(Committed { start_ts, commit_ts, reads, writes })
+}
+
+async fn read(transaction: &mut Transaction, space: Option<&Space>, key: &[u8]) -> Result<Option<Bytes>, Error> {
+    match space {
+        Some(space) => transaction.space(space).get(key).await,
+        None => transaction.get(key).await,
+    }
 }
 
 /// An abort names the stored key, which in a space has a prefix.

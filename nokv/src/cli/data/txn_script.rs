@@ -1,4 +1,4 @@
-//! The little language of `nokv txn`: `put KEY VALUE`, `delete KEY`, `get KEY`, one after another.
+//! The little language of `nokv txn`: `put KEY VALUE`, `delete KEY`, `get KEY` and conditions, one after another.
 //!
 //! As arguments the operations are separated by `--`; on standard input each has a line, `#` begins a comment, and
 //! words with blanks stand in double quotes (`\"` and `\\` inside them).
@@ -14,6 +14,28 @@ pub(crate) enum Step {
     Delete(Vec<u8>),
     /// Read a key, own writes included.
     Get(Vec<u8>),
+    /// End without writing unless a key is as expected, own writes included.
+    Require(Vec<u8>, Expected),
+}
+
+/// What a condition expects of its key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Expected {
+    Value(Vec<u8>),
+    Present,
+    Absent,
+}
+
+impl Expected {
+    /// What is wrong with a key that has `found`, if anything.
+    pub(super) fn violation(&self, found: Option<&[u8]>) -> Option<&'static str> {
+        match (self, found) {
+            (Self::Value(_) | Self::Present, None) => Some("does not exist"),
+            (Self::Value(value), Some(found)) if value != found => Some("has another value"),
+            (Self::Absent, Some(_)) => Some("exists"),
+            _ => None,
+        }
+    }
 }
 
 /// What is wrong with a script; nothing of it was done.
@@ -52,15 +74,26 @@ pub(crate) fn from_lines(text: &str) -> Result<Vec<Step>, ScriptError> {
 fn step(words: &[&str]) -> Result<Step, String> {
     let message = |error: KeyTextError| error.to_string();
     let key = |text: &str| text.parse::<KeyText>().and_then(KeyText::into_key).map_err(message);
+    let bytes = |text: &str| text.parse::<ValueText>().map(ValueText::into_bytes).map_err(message);
     match words {
-        ["put", name, value] => Ok(Step::Put(key(name)?, value.parse::<ValueText>().map_err(message)?.into_bytes())),
+        ["put", name, value] => Ok(Step::Put(key(name)?, bytes(value)?)),
         ["delete", name] => Ok(Step::Delete(key(name)?)),
         ["get", name] => Ok(Step::Get(key(name)?)),
+        ["require", name, value] => Ok(Step::Require(key(name)?, Expected::Value(bytes(value)?))),
+        ["require-present", name] => Ok(Step::Require(key(name)?, Expected::Present)),
+        ["require-absent", name] => Ok(Step::Require(key(name)?, Expected::Absent)),
+        ["require" | "require-present" | "require-absent", ..] => Err(format!(
+            "wrong number of arguments for {:?}; expected require KEY VALUE, require-present KEY or require-absent KEY",
+            words.join(" ")
+        )),
         ["put" | "delete" | "get", ..] => Err(format!(
             "wrong number of arguments for {:?}; expected put KEY VALUE, delete KEY or get KEY",
             words.join(" ")
         )),
-        _ => Err(format!("unknown operation {:?}; expected put, delete or get", words.join(" "))),
+        _ => Err(format!(
+            "unknown operation {:?}; expected put, delete, get, require, require-present or require-absent",
+            words.join(" ")
+        )),
     }
 }
 

@@ -1,4 +1,4 @@
-//! `nokv put` and `nokv delete`: one key, in a transaction of its own, or raw.
+//! `nokv put`: one key, in a transaction of its own, or raw.
 //!
 //! The answer is printed only once the write is acknowledged; an outcome that cannot be known is exit code 3.
 
@@ -32,16 +32,6 @@ pub(crate) struct PutArgs {
     /// Time to live of an entry in a space
     #[arg(long, value_name = "SECONDS", requires = "space", value_parser = clap::value_parser!(u64).range(1..))]
     ttl: Option<u64>,
-    #[command(flatten)]
-    kind: KindArgs,
-    #[command(flatten)]
-    pub(crate) connect: ConnectArgs,
-}
-
-#[derive(Clone, Debug, Args)]
-pub(crate) struct DeleteArgs {
-    /// Key, as plain text or as hex:6b6579
-    key: KeyText,
     #[command(flatten)]
     kind: KindArgs,
     #[command(flatten)]
@@ -95,22 +85,7 @@ pub(crate) fn put(args: &PutArgs) -> Result<Answer, Failure> {
     })
 }
 
-pub(crate) fn delete(args: &DeleteArgs) -> Result<Answer, Failure> {
-    let key = args.kind.key(&args.key)?;
-    args.connect.with_client(args.kind.timestamps(), async |client: Client| {
-        let commit_ts = if args.kind.raw {
-            client.raw_delete(key).await?;
-            None
-        } else if let Some(space) = args.kind.in_space.open(&client).await? {
-            Some(space.delete(key).await?)
-        } else {
-            Some(client.delete(key).await?)
-        };
-        Ok(written(args.connect.output.json, commit_ts))
-    })
-}
-
-fn written(json: bool, commit_ts: Option<Timestamp>) -> Answer {
+pub(super) fn written(json: bool, commit_ts: Option<Timestamp>) -> Answer {
     match (json, commit_ts) {
         (true, commit_ts) => Answer::json(&json!({ "ok": true, "commit_ts": commit_ts.map(|ts| ts.0) })),
         (false, Some(ts)) => Answer::ok(format!("ok commit_ts {ts} {}\n", date_of(ts.0))),

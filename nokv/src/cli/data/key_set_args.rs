@@ -1,0 +1,75 @@
+//! `--space` and `--bucket` of the commands that read, export, count or delete, and the timestamp that they read at.
+//! Without either, a command is about plain keys.
+
+use clap::Args;
+use nokv_client::{Client, Timestamp, is_reserved};
+use nokv_gateway::KeySet;
+use nokv_topology::KeyText;
+
+use super::load_command::parse_bucket;
+use super::space_command::{InSpace, not_found};
+use crate::cli::connect::ConnectArgs;
+use crate::cli::exit::Failure;
+use crate::cli::moment::Moment;
+
+#[derive(Clone, Debug, Args)]
+pub(super) struct KeySetArgs {
+    #[command(flatten)]
+    pub(super) in_space: InSpace,
+    /// Use the entries of a gateway's bucket instead of plain keys
+    #[arg(long, value_name = "ACCOUNT/BUCKET", value_parser = parse_bucket, conflicts_with = "space")]
+    pub(super) bucket: Option<(String, String)>,
+}
+
+impl KeySetArgs {
+    pub(super) fn is_plain(&self) -> bool {
+        self.in_space.space.is_none() && self.bucket.is_none()
+    }
+
+    /// What messages call it.
+    pub(super) fn name(&self) -> String {
+        match (&self.in_space.space, &self.bucket) {
+            (Some(space), _) => format!("space {space:?}"),
+            (None, Some((account, bucket))) => format!("bucket {account}/{bucket}"),
+            (None, None) => "plain keys".to_owned(),
+        }
+    }
+
+    pub(super) async fn open(&self, client: &Client) -> Result<KeySet, Failure> {
+        match (&self.in_space.space, &self.bucket) {
+            (Some(space), _) => KeySet::space(client, space).await?.ok_or_else(|| not_found(space)),
+            (None, Some((account, bucket))) => {
+                KeySet::bucket(client, account, bucket).await?.ok_or_else(|| Failure::not_found(self.name()))
+            }
+            (None, None) => Ok(KeySet::plain(client)),
+        }
+    }
+
+    /// The keys, and the timestamp of `at` or of now.
+    pub(super) async fn open_at(
+        &self,
+        client: &Client,
+        at: Option<&Moment>,
+        connect: &ConnectArgs,
+    ) -> Result<(KeySet, Timestamp), Failure> {
+        let keys = self.open(client).await?;
+        let at = match at {
+            Some(at) => at.version(keys.client(), connect).await?,
+            None => keys.client().timestamp().await?,
+        };
+        if !keys.existed_at(at).await? {
+            let advice = "it was created later, or dropped and created again; read at a later time";
+            return Err(Failure::not_found(format_args!("{} as of timestamp {at}", self.name())).with_advice(advice));
+        }
+        Ok((keys, at))
+    }
+
+    /// The bytes of `--prefix`, unless only reserved keys have it.
+    pub(super) fn prefix<'p>(&self, prefix: Option<&'p KeyText>) -> Result<&'p [u8], Failure> {
+        let bytes = prefix.map(KeyText::as_bytes).unwrap_or_default();
+        if self.is_plain() && is_reserved(bytes) {
+            return Err(Failure::usage("keys that begin with hex:ff4e4b are reserved; use --space or --bucket"));
+        }
+        Ok(bytes)
+    }
+}

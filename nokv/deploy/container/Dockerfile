@@ -17,4 +17,5 @@ EXPOSE 20160 21160
 ENV NOKV_ADDR=127.0.0.1:20160
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s CMD ["nokv", "health"]
 ENTRYPOINT ["nokv", "serve", "--workdir", "/data", "--addr", "0.0.0.0:20160", "--memory-limit", "auto"]
-CMD ["--advertise-addr", "127.0.0.1:20160"]
+# Unlike --advertise-addr, this overrides no variable or configuration file.
+CMD ["--standalone-addr", "127.0.0.1:20160"]

@@ -1,0 +1,7 @@
+apiVersion: v2
+name: nokv
+description: A distributed, transactional key-value database
+type: application
+version: 0.4.0
+appVersion: 0.4.0
+kubeVersion: ">=1.25.0-0"

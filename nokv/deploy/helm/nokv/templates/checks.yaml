@@ -1,0 +1,28 @@
+{{/* Refuses values that would stop or expose the cluster. It renders nothing. */}}
+{{- if not (regexMatch "^[a-z][-a-z0-9]{0,47}$" .Release.Name) }}
+{{- fail "the release name becomes a host name: use a letter, then up to 47 letters, digits and hyphens" }}
+{{- end }}
+{{- if and .Values.tls.rootUser (not .Values.tls.secretName) }}
+{{- fail "tls.rootUser requires tls.secretName: users are identified by their certificates" }}
+{{- end }}
+
+{{- if .Values.gateway.replicas }}
+{{- if ne (empty .Values.tls.secretName) (empty .Values.gateway.secretName) }}
+{{- fail "set both tls.secretName and gateway.secretName, or neither" }}
+{{- end }}
+{{- if and (ne .Values.gateway.serviceType "ClusterIP") (not .Values.gateway.secretName) }}
+{{- fail "without TLS, anybody who reaches a gateway can read and write all data: set gateway.secretName" }}
+{{- end }}
+{{- end }}
+
+{{/* `helm upgrade --set` resets all other values to their defaults. */}}
+{{- with (lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name).spec }}
+{{- $advice := "to keep the current values, add --reset-then-reuse-values" }}
+{{- if and (gt (int .replicas) (int $.Values.nodes)) (not $.Values.allowFewerNodes) }}
+{{- fail (print "this stops nodes: run `nokv store remove` for each, then set allowFewerNodes=true; " $advice) }}
+{{- end }}
+{{- $args := (first .template.spec.containers).args }}
+{{- if and (has "--ca-path=/etc/nokv/tls/ca.crt" $args) (not (has "--tls=accept" $args)) (not $.Values.tls.secretName) }}
+{{- fail (print "this turns TLS off: first upgrade with extraArgs={--tls=accept}; " $advice) }}
+{{- end }}
+{{- end }}

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::fields::{Cell, Layout, check_value_size, find, require, shown};
-use super::numbers::{as_json, is_altered_id, is_ambiguous};
+use super::numbers::{altered_id, as_json, is_ambiguous};
 use super::options::parse_delimiter;
 use super::rows::{Row, Rows, is_blank};
 use super::text::Text;
@@ -221,8 +221,7 @@ impl Header {
 
     fn doubtful_key(&self, row: &[String], are_quoted: &[bool]) -> Option<String> {
         let at = self.layout.key().filter(|at| are_quoted.get(*at) == Some(&false))?;
-        let key = shown(row.get(at).filter(|key| is_altered_id(key))?);
-        Some(format!("the key {key} is stored as written; if it is a missing or reformatted id, save the ids as text"))
+        altered_id(row.get(at)?)
     }
 
     /// Refuses a cell that would be lost for want of a column name. Row numbers beside pairs are no loss.

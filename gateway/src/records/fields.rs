@@ -124,7 +124,9 @@ fn bytes_of(what: &str, plain: Cell, base64: Cell) -> Result<(Bytes, bool)> {
             Err(error) => Err(format!("{what}_base64: {error}").into()),
         },
         (Cell::Null, Cell::Json(_)) => Err(format!("{what}_base64 must be a string").into()),
-        (Cell::Null, Cell::Null) => Err(format!("the {what} is null").into()),
+        (Cell::Null, Cell::Null) => {
+            Err(format!("the {what} is null; fill it in, or remove the record (pandas: fillna, dropna)").into())
+        }
         _ => Err(format!("{what} and {what}_base64 are mutually exclusive: omit one").into()),
     }
 }

@@ -6,6 +6,7 @@ use serde::de::{Error as _, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::fields::{Cell, Layout, PAIR_FIELDS, find};
+use super::numbers::altered_id;
 use super::text::{Position, Text};
 use super::{FIELDS_MAX, InvalidFile, Options, RECORD_BYTES_MAX, Record, Result};
 
@@ -15,6 +16,8 @@ pub(super) struct JsonReader {
     /// Elements of the current array or map that are read.
     elements: u64,
     scan: Scan,
+    /// About the first key that looks altered.
+    pub(super) warning: Option<String>,
 }
 
 /// What is expected next.
@@ -112,7 +115,7 @@ impl JsonReader {
                 _ => format!("the record is longer than {RECORD_BYTES_MAX} bytes").into(),
             });
         };
-        let record = record(input.split_at(bytes).0, text.position, options)?;
+        let record = record(input.split_at(bytes).0, text.position, options, &mut self.warning)?;
         text.advance(bytes);
         if self.place == Place::Element {
             (self.place, self.elements) = (Place::AfterElement, self.elements + 1);
@@ -178,7 +181,7 @@ fn not_an_object(input: &[u8]) -> InvalidFile {
     format!("expected a JSON object such as {{\"key\":\"a\",\"value\":\"1\"}}, but found {first:?}").into()
 }
 
-fn record(input: &[u8], start: Position, options: &Options) -> Result<Record> {
+fn record(input: &[u8], start: Position, options: &Options, warning: &mut Option<String>) -> Result<Record> {
     let (mut names, mut values) = if options.is_map {
         (vec!["key".to_owned(), "value".to_owned()], member(input, start)?.to_vec())
     } else if input.starts_with(b"[") {
@@ -211,7 +214,11 @@ fn record(input: &[u8], start: Position, options: &Options) -> Result<Record> {
              one object per row (pandas: orient=\"records\")"
         ),
     };
-    Layout::of(&names, "field", options).map_err(with_advice)?.record(cell, || Ok(compact(input)), options)
+    let layout = Layout::of(&names, "field", options).map_err(with_advice)?;
+    if let Some(doubt) = layout.key().and_then(|at| altered_id(values.get(at)?.get())) {
+        warning.get_or_insert_with(|| format!("line {}: {doubt}", start.line));
+    }
+    layout.record(cell, || Ok(compact(input)), options)
 }
 
 /// The name and the value in `"name": value`.

@@ -183,6 +183,7 @@ impl RecordReader {
     pub fn warnings(&self) -> Vec<String> {
         match &self.state {
             State::Text(_, Some(Syntax::Csv(csv))) => csv.warnings(),
+            State::Text(_, Some(Syntax::Json(json))) => Vec::from_iter(json.warning.clone()),
             _ => Vec::new(),
         }
     }

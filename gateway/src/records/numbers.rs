@@ -3,6 +3,8 @@
 
 use serde_json::Number;
 
+use super::fields::shown;
+
 /// What these programs and databases write for a missing number, in any letter case.
 const MISSING: [&str; 9] = ["", "null", "none", "na", "nan", "n/a", "#n/a", "<na>", "\\n"];
 /// Thousands separators other than the point and the comma.
@@ -34,10 +36,12 @@ pub(super) fn is_ambiguous(number: &str) -> bool {
     is_grouped(split_sign(number).1, '.')
 }
 
-/// True if a cell looks like what R, pandas or a spreadsheet has made of an id: `NA`, `7.0`, `1.23457E+15`.
-pub(super) fn is_altered_id(cell: &str) -> bool {
+/// A warning if a key looks like what R, pandas or a spreadsheet has made of an id: `NA`, `7.0`, `1.23457E+15`.
+pub(super) fn altered_id(cell: &str) -> Option<String> {
     let is_float = cell.ends_with(".0") || cell.contains("e+") || cell.contains("E+");
-    cell == "NA" || (is_float && cell.replace(',', ".").parse::<Number>().is_ok())
+    let is_altered = cell == "NA" || (is_float && cell.replace(',', ".").parse::<Number>().is_ok());
+    let advice = "if it is a missing or reformatted id, save the ids as text";
+    is_altered.then(|| format!("the key {} is stored as written; {advice}", shown(cell)))
 }
 
 fn split_sign(cell: &str) -> (&str, &str) {

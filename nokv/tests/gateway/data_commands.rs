@@ -82,6 +82,9 @@ fn output_that_cannot_be_written_is_an_error() {
     let export = |name: &str| ask(&served.node, &format!("export {}/{name}", dir.path().display()), "").0;
     assert_eq!(["a", "a", "b --space none", "c.csv", "d/e"].map(export), [0, 1, 1, 2, 1]);
     assert_eq!(dir.path().read_dir().unwrap().count(), 1);
+    let redirected = File::create(dir.path().join("b")).unwrap();
+    finish(nokv(&["export", "/dev/stdout", "--addr", &served.node.address]).stdout(redirected));
+    assert_eq!(std::fs::read(dir.path().join("a")).unwrap(), std::fs::read(dir.path().join("b")).unwrap());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -155,7 +155,8 @@ fn the_pairs_of_a_scan_load_as_the_same_bytes() {
 #[test]
 fn files_of_pandas_r_and_spreadsheets_load_or_name_the_cause() {
     let stray_quotes = "id\tt\n7\t\"Blue\n8\tOther\n9\t12\"\n";
-    let files: [(&str, &[u8], i32, &str); 20] = [
+    let files: [(&str, &[u8], i32, &str); 21] = [
+        ("--key id", br#"[{"id":"1.0"},{"id":7.0}]"#, 0, "note: line 1: the key \"7.0\""),
         ("--key id", b"id\n\"NA\"\n1e+05\n", 0, "note: line 3: the key \"1e+05\""),
         ("--key id", b",id,n\n0,7,Ann\n", 0, r#"{"index":"0","id":"7","n":"Ann"}"#),
         ("--key id", b",id,n\n,7,Ann\n", 0, r#"{"id":"7","n":"Ann"}"#),

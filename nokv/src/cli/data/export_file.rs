@@ -23,9 +23,13 @@ impl<'p> ExportFile<'p> {
     /// Standard output for `-`.
     pub(super) fn create(path: &'p Path) -> Result<Self, Failure> {
         let opened = match path.metadata() {
-            _ if path.as_os_str() == "-" => io::stdout().as_fd().try_clone_to_owned().map(|fd| (fd.into(), None)),
+            _ if matches!(path.to_str(), Some("-" | "/dev/stdout")) => {
+                io::stdout().as_fd().try_clone_to_owned().map(|fd| (fd.into(), None))
+            }
             Ok(found) if found.is_file() => {
-                return Err(Failure::exists(path.display()).with_advice("remove it, or choose another name"));
+                return Err(
+                    Failure::exists(path.display()).with_advice("choose another name, or - for standard output")
+                );
             }
             Ok(_) => File::options().write(true).open(path).map(|file| (file, None)),
             Err(_) => {

@@ -46,9 +46,10 @@ impl<'a> Mount<'a> {
 /// The smallest limit from this process's cgroup up to `mount`, if that has the memory controller.
 fn cgroup_limit(root: &Path, mount: &Mount<'_>, groups: &str) -> Option<u64> {
     let has = |list: &str, controller: &str| list.split(',').any(|name| name == controller);
-    let (controller, file) = match mount.file_system {
-        "cgroup2" => ("", "memory.max"),
-        "cgroup" if has(mount.options, "memory") => ("memory", "memory.limit_in_bytes"),
+    let (controller, files) = match mount.file_system {
+        // Above `memory.high` the process is throttled.
+        "cgroup2" => ("", ["memory.max", "memory.high"].as_slice()),
+        "cgroup" if has(mount.options, "memory") => ("memory", ["memory.limit_in_bytes"].as_slice()),
         _ => return None,
     };
     let mut groups = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
@@ -56,8 +57,8 @@ fn cgroup_limit(root: &Path, mount: &Mount<'_>, groups: &str) -> Option<u64> {
     // A container may see its own cgroup as the root of the mount.
     let group = Path::new(group).strip_prefix(mount.source_root).unwrap_or(Path::new(""));
     let top = root.join(mount.point.trim_start_matches('/'));
-    let limit = |group: &Path| fs::read_to_string(top.join(group).join(file)).ok()?.trim().parse().ok();
-    group.ancestors().filter_map(limit).min()
+    let paths = group.ancestors().flat_map(|group| files.iter().map(move |file| group.join(file)));
+    paths.filter_map(|path| fs::read_to_string(top.join(path)).ok()?.trim().parse().ok()).min()
 }
 
 #[cfg(test)]
@@ -96,6 +97,19 @@ pub(crate) mod tests {
         assert_eq!(v2("4000\n", "max\n"), Some(4_000));
         assert_eq!(v2("4000\n", "3000\n"), Some(3_000));
         assert_eq!(v2("9000\n", "9999\n"), Some(8_192));
+    }
+
+    #[test]
+    fn the_threshold_of_throttling_is_a_limit() {
+        for (high, expected) in [("2000\n", 2_000), ("5000\n", 4_000), ("max\n", 4_000)] {
+            let limit = available(&[
+                ("proc/self/cgroup", "0::/nokv.service\n"),
+                ("proc/self/mountinfo", "30 24 0:26 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n"),
+                ("sys/fs/cgroup/nokv.service/memory.max", "4000\n"),
+                ("sys/fs/cgroup/nokv.service/memory.high", high),
+            ]);
+            assert_eq!(limit, Some(expected));
+        }
     }
 
     #[test]

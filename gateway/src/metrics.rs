@@ -105,8 +105,10 @@ impl Metrics {
         TextEncoder::new().encode(&self.registry.gather(), &mut text)?;
         let mut text = String::from_utf8_lossy(&text).into_owned();
         let stats = client.stats();
+        let dropped = nokv_transport::connections::counts().dropped.iter().map(|(_, count)| count).sum();
         for (name, help, value) in [
             ("conflicts", "Total number of transactions aborted by a conflict", stats.conflicts),
+            ("connections_dropped", "Total number of connections refused or closed to make room", dropped),
             ("retries", "Total number of retried requests to stores", stats.retries),
         ] {
             let name = format!("nokv_gateway_{name}_total");

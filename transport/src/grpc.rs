@@ -20,6 +20,8 @@ mod snapshot_send;
 mod speakers;
 mod wire;
 
+#[doc(hidden)]
+pub use accept::refuse_raft;
 pub use accept::sort;
 pub use arrivals::Arrivals;
 pub use connect::server;

@@ -21,6 +21,8 @@
 //! | `test_waits.rs` | fixed times that tests shorten |
 //! | `buffered.rs` | TCP connections that gather small writes, for both ends of gRPC (feature `connect`) |
 //! | `channel.rs` | a channel for gRPC that shows a token, if there is one, and its dialer (feature `connect`) |
+//! | `recipient.rs` | the node that a gRPC call is meant for (feature `connect`) |
+//! | `connections/` | the limit on accepted connections, for all ports of a process (feature `connect`) |
 //! | `tls/` | certificates, and the connections that they protect (feature `connect`) |
 //! | `unary.rs` | a channel for unary gRPC calls, directly on HTTP/2 (feature `connect`) |
 //! | `network.rs` | the interface: [`Network`], [`Inbox`], [`Poller`], [`SendRefused`] |
@@ -75,6 +77,9 @@ mod address_book;
 pub mod buffered;
 #[cfg(feature = "connect")]
 mod channel;
+#[cfg(feature = "connect")]
+#[doc(hidden)]
+pub mod connections;
 #[cfg(feature = "grpc")]
 mod doorkeeper;
 #[cfg(feature = "grpc")]
@@ -82,6 +87,8 @@ pub mod grpc;
 pub mod memory;
 mod network;
 mod rate;
+#[cfg(feature = "connect")]
+mod recipient;
 mod seldom;
 mod snapshot;
 #[doc(hidden)]
@@ -99,5 +106,7 @@ pub use channel::{Carrier, Channel, Dialer, Patience};
 pub use doorkeeper::Doorkeeper;
 pub use network::{Inbox, Network, Poller, SendRefused};
 pub use rate::Rate;
+#[cfg(feature = "connect")]
+pub use recipient::Recipient;
 pub use seldom::Seldom;
 pub use snapshot::{OutgoingSnapshot, SnapshotReport, SnapshotSink, SnapshotSource};

@@ -71,7 +71,8 @@ struct Http {
 
 impl Protocol for Http {
     const NAME: &'static str = "http";
-    const OVER_LIMIT: Option<&'static [u8]> = None;
+    const OVER_LIMIT: &'static [u8] =
+        b"HTTP/1.1 503 Too Many Connections\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
 
     fn gateway(&self) -> &Gateway {
         &self.api.gateway
@@ -144,6 +145,9 @@ pub(super) async fn answer(
     from: Arc<From>,
     request: Request<Body>,
 ) -> Result<Response, Infallible> {
+    if let Some(service) = callers.probe(request.uri().path()) {
+        return service.call(request).await;
+    }
     let began = Instant::now();
     let operation = Metrics::operation(request.method(), request.uri().path());
     let (identity, shown) = (api.gateway.identity_of(from.peer.as_ref()), token_in(request.headers()));

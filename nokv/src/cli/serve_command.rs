@@ -1,10 +1,8 @@
 //! `nokv serve`: flags to options, logging, signals, and the runtime that serves.
 //! Everything about the node itself is in `node/`.
 
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use slog::warn;
-
 use super::exit::{Answer, Failure};
+use super::open_files::{limit_connections, raise_limit};
 use super::runtime::runtime;
 use super::signals::until_stopped;
 use crate::node::{self, NodeError, ServeArgs};
@@ -13,20 +11,15 @@ use crate::node::{self, NodeError, ServeArgs};
 const TABLES_OPEN_MIN: u16 = 2_048;
 /// An open table takes memory, and pins the top level of its index and filter in the block cache.
 const CACHE_BYTES_PER_TABLE: usize = 32 << 10;
-/// Open files that a small node needs: tables, the raft log, placement's database, and some hundred connections.
-const FILES_MIN: u64 = 1_024;
 
 pub(super) fn run(args: &ServeArgs) -> Result<Answer, Failure> {
     let mut options = args.options()?;
     let backup = args.backup.options().map_err(|error| NodeError::Flags(error.to_string()))?;
-    let files_max = open_all_files_allowed().ok();
-    let tables = open_tables(args.max_open_tables, files_max.unwrap_or(FILES_MIN), options.rocks.block_cache_bytes);
+    let files = raise_limit();
+    let tables = open_tables(args.max_open_tables, files, options.rocks.block_cache_bytes);
     options.rocks.open_files_max = tables.map_err(NodeError::Flags)?;
     let (logger, log_guard) = args.log().start_with(&args.log_file).map_err(Failure::error)?;
-    if let Some(files) = files_max.filter(|files| *files < FILES_MIN) {
-        warn!(logger, "the open file limit is too low, and the node may stop under load; raise the hard limit (ulimit \
-                       -n, LimitNOFILE)"; "limit" => files, "needed" => FILES_MIN);
-    }
+    limit_connections(files, (files - u64::from(options.rocks.open_files_max)) / 2, &logger);
     let runtime = runtime(args.rpc_threads())?;
     let served = runtime.block_on(async {
         slog::info!(logger, "starting the node"; "rpc_threads" => args.rpc_threads(),
@@ -56,14 +49,6 @@ fn open_tables(flag: Option<u16>, files: u64, block_cache_bytes: usize) -> Resul
     }
 }
 
-/// Shells and service managers let a process open 1,024 files unless it asks for more, which a store needs. How many it
-/// may open now.
-fn open_all_files_allowed() -> nix::Result<u64> {
-    let (_, allowed) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    setrlimit(Resource::RLIMIT_NOFILE, allowed, allowed)?;
-    Ok(allowed)
-}
-
 impl From<NodeError> for Failure {
     fn from(error: NodeError) -> Self {
         match error {
@@ -83,13 +68,5 @@ mod tests {
         let machines = [(1_024, 256), (1 << 20, 8), (1 << 20, 256), (65_536, 8_192), (u64::MAX, 8_192)];
         assert_eq!(machines.map(tables), [512, 2_048, 8_192, 32_768, 65_535]);
         assert_eq!([512, 513].map(|flag| open_tables(Some(flag), 1_024, 0).ok()), [Some(512), None]);
-    }
-
-    #[test]
-    fn a_store_may_open_as_many_files_as_it_is_allowed_to() {
-        let (_, allowed) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
-        setrlimit(Resource::RLIMIT_NOFILE, allowed / 2, allowed).unwrap();
-        assert_eq!(open_all_files_allowed(), Ok(allowed));
-        assert_eq!(getrlimit(Resource::RLIMIT_NOFILE), Ok((allowed, allowed)));
     }
 }

@@ -6,6 +6,8 @@ use std::future::Future;
 use std::time::Duration;
 
 use nokv_client::{PlacementLeader, PlacementLink};
+use nokv_proto::pdpb::GetMembersRequest;
+use nokv_transport::connections::{Gate, Slot};
 use nokv_transport::tls::{Protocol, TlsMode, dial};
 use slog::{Logger, debug, info};
 use tokio::io::copy_bidirectional;
@@ -20,8 +22,6 @@ use super::serve::{PORT, ServeError, print_startup};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Poll interval for another leader.
 const LEADER_POLL: Duration = Duration::from_secs(1);
-/// Pause after a connection that could not be accepted, for want of file descriptors for instance.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Forwards what comes in at `listen` (HOST:PORT) until `stop` resolves. Prints the ready line of a timestamp server.
 ///
@@ -46,24 +46,22 @@ pub async fn forward(
 }
 
 async fn accept(listener: &TcpListener, placement: &PlacementLink, log: &Logger) {
+    let gate = Gate::new(PORT);
     loop {
-        let Ok((client, _)) = listener.accept().await else {
-            sleep(ACCEPT_PAUSE).await;
-            continue;
-        };
+        let Ok((client, _, Some(slot))) = gate.accept(listener).await else { continue };
         let (placement, log) = (placement.clone(), log.clone());
         tokio::spawn(async move {
-            if let Err(why) = connect_through(client, &placement).await {
+            if let Err(why) = connect_through(client, slot, &placement).await {
                 debug!(log, "a timestamp connection was closed"; "why" => %why);
             }
         });
     }
 }
 
-async fn connect_through(client: TcpStream, placement: &PlacementLink) -> std::io::Result<()> {
+async fn connect_through(client: TcpStream, slot: Slot, placement: &PlacementLink) -> std::io::Result<()> {
     client.set_nodelay(true)?;
     let tls = placement.tls();
-    let mut client = begin(client, tls.as_ref(), PORT).await?;
+    let mut client = slot.establish(begin(client, tls.as_ref(), PORT)).await?;
     let protocol = if client.peer().is_none_or(|peer| peer.is_identified()) {
         Protocol::Proxied
     } else {
@@ -84,7 +82,11 @@ async fn connect_through(client: TcpStream, placement: &PlacementLink) -> std::i
         if server.is_err() {
             placement.lost(&leader);
         }
-        Ok::<_, std::io::Error>((leader, server?))
+        let server = server?;
+        // The bytes that are passed on name no cluster. This call does, and fails if another node has the address.
+        let confirmed = leader.client().get_members(GetMembersRequest::default()).await;
+        confirmed.inspect_err(|_| placement.lost(&leader)).map_err(std::io::Error::other)?;
+        Ok::<_, std::io::Error>((leader, server))
     })
     .await
     .map_err(late)??;

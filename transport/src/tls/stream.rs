@@ -13,6 +13,7 @@ use tokio_rustls::TlsStream;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
 use super::peer::Peer;
+use crate::connections::Slot;
 
 /// A TCP connection.
 #[derive(Debug)]
@@ -21,6 +22,8 @@ pub struct Stream {
     peer: Option<Arc<Peer>>,
     /// Resolves once it has to end; `None` if whoever uses it sees to that.
     ended: Option<Ended>,
+    /// Its place among the accepted connections.
+    slot: Option<Slot>,
 }
 
 struct Ended(Pin<Box<dyn Future<Output = Option<String>> + Send + Sync>>);
@@ -43,16 +46,16 @@ impl Stream {
     /// A connection without TLS, of a process that does not know it.
     #[must_use]
     pub fn plain(tcp: TcpStream) -> Self {
-        Self { link: Link::Plain(tcp), peer: None, ended: None }
+        Self { link: Link::Plain(tcp), peer: None, ended: None, slot: None }
     }
 
     /// A connection without TLS, of a process that serves both.
     pub(super) fn new_plain(tcp: TcpStream, peer: Arc<Peer>) -> Self {
-        Self { link: Link::Plain(tcp), peer: Some(peer), ended: None }
+        Self { link: Link::Plain(tcp), peer: Some(peer), ended: None, slot: None }
     }
 
     pub(super) fn new_encrypted(tls: TlsStream<TcpStream>, peer: Arc<Peer>) -> Self {
-        Self { link: Link::Encrypted(Box::new(tls)), peer: Some(peer), ended: None }
+        Self { link: Link::Encrypted(Box::new(tls)), peer: Some(peer), ended: None, slot: None }
     }
 
     /// The same; reading fails once it has to end, as [`Peer::ended`] says. For users that cannot end it more gently.
@@ -60,6 +63,18 @@ impl Stream {
     pub fn until_ended(self) -> Self {
         let ended = self.peer.as_ref().map(|peer| Ended(Box::pin(peer.ended())));
         Self { ended, ..self }
+    }
+
+    pub(crate) fn in_slot(self, slot: Slot) -> Self {
+        Self { slot: Some(slot), ..self }
+    }
+
+    /// Fails instead of waiting, once the connection has lost its slot.
+    fn unless_closed<T>(&mut self, polled: Poll<io::Result<T>>, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
+        match (polled, &mut self.slot) {
+            (Poll::Pending, Some(slot)) => slot.poll_closed(cx).map(Err),
+            (polled, _) => polled,
+        }
     }
 
     /// The connection below.
@@ -88,7 +103,7 @@ impl Stream {
         }
     }
 
-    /// The connection below, and what encrypts it.
+    /// The connection below, and what encrypts it. It leaves its slot.
     #[cfg(feature = "grpc")]
     pub(crate) fn into_parts(self) -> (TcpStream, Option<rustls::Connection>) {
         match self.link {
@@ -108,8 +123,9 @@ impl Stream {
 }
 
 macro_rules! either {
-    ($stream:expr, $inner:ident => $call:expr) => {
-        match &mut $stream.get_mut().link {
+    ($stream:expr, $cx:ident, $inner:ident => $call:expr) => {{
+        let stream = $stream.get_mut();
+        let polled = match &mut stream.link {
             Link::Plain($inner) => {
                 let $inner = Pin::new($inner);
                 $call
@@ -118,8 +134,9 @@ macro_rules! either {
                 let $inner = Pin::new($inner.as_mut());
                 $call
             }
-        }
-    };
+        };
+        stream.unless_closed(polled, $cx)
+    }};
 }
 
 impl AsyncRead for Stream {
@@ -131,21 +148,29 @@ impl AsyncRead for Stream {
             let why = why.unwrap_or_default();
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, why)));
         }
-        either!(self, inner => inner.poll_read(cx, buf))
+        let polled = either!(self.as_mut(), cx, inner => inner.poll_read(cx, buf));
+        if let (Poll::Ready(Ok(())), Some(slot)) = (&polled, &mut self.slot) {
+            slot.note_read();
+        }
+        polled
     }
 }
 
 impl AsyncWrite for Stream {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        either!(self, inner => inner.poll_write(cx, buf))
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        let polled = either!(self.as_mut(), cx, inner => inner.poll_write(cx, buf));
+        self.slot.iter().for_each(|slot| slot.note_write(polled.is_pending()));
+        polled
     }
 
     fn poll_write_vectored(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        either!(self, inner => inner.poll_write_vectored(cx, bufs))
+        let polled = either!(self.as_mut(), cx, inner => inner.poll_write_vectored(cx, bufs));
+        self.slot.iter().for_each(|slot| slot.note_write(polled.is_pending()));
+        polled
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -153,11 +178,11 @@ impl AsyncWrite for Stream {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        either!(self, inner => inner.poll_flush(cx))
+        either!(self, cx, inner => inner.poll_flush(cx))
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        either!(self, inner => inner.poll_shutdown(cx))
+        either!(self, cx, inner => inner.poll_shutdown(cx))
     }
 }
 

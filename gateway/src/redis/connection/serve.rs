@@ -135,7 +135,7 @@ pub async fn serve(gateway: Gateway, listener: TcpListener, stop: impl Future<Ou
 
 impl Protocol for Shared {
     const NAME: &'static str = "redis";
-    const OVER_LIMIT: Option<&'static [u8]> = Some(b"-ERR max number of clients reached\r\n");
+    const OVER_LIMIT: &'static [u8] = b"-ERR max number of clients reached\r\n";
 
     fn gateway(&self) -> &Gateway {
         &self.gateway

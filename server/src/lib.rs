@@ -23,8 +23,10 @@
 //! * `jobs/`: running and following long operations on placement's leader.
 //! * `gc_worker/`: garbage collection by itself, a turn at a time.
 //! * `consistency/`: the consistency check between the replicas of a region.
+//! * `names/`: the names of spaces and buckets, and grants by name.
 //! * `newest_commit.rs`: the newest commit in a range, for the report of a recovery.
 //! * `read_pool.rs`: the threads of long reads; `low_priority.rs`: threads that give way to requests.
+//! * `readiness/`: whether a node is a member that has caught up, for `/readyz`.
 //! * `resolved_ts_worker.rs`: up to which timestamps replicas may serve reads alone.
 //! * `restore/`: restoring backups: the coordinator, and the steps of a store.
 //! * `secure_listener.rs`: HTTP ports behind TLS.
@@ -67,6 +69,8 @@ mod jobs;
 mod low_priority;
 #[doc(hidden)]
 pub mod maintenance;
+#[doc(hidden)]
+pub mod names;
 pub mod newest_commit;
 #[doc(hidden)]
 pub mod node;
@@ -74,6 +78,8 @@ pub mod oldest_lock;
 pub mod pd_client;
 pub mod placement;
 pub mod read_pool;
+#[doc(hidden)]
+pub mod readiness;
 pub mod region_ids;
 pub mod resolved_ts_worker;
 pub mod response_memory;

@@ -10,11 +10,14 @@ use std::task::{Context, Poll};
 
 use axum::Router;
 use axum::extract::Request;
-use axum::http::StatusCode;
-use axum::response::IntoResponse as _;
+use axum::extract::connect_info::Connected;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
 use axum::serve::{IncomingStream, Listener};
 use futures_util::future::Either;
 use nokv_transport::Seldom;
+use nokv_transport::connections::Gate;
+use nokv_transport::grpc::refuse_raft;
 use nokv_transport::tls::{Peer, Stream, Tls, is_lost};
 use slog::{Logger, warn};
 use tokio::net::{TcpListener, TcpStream};
@@ -26,6 +29,8 @@ use crate::audit::{Audit, AuditedPage};
 
 /// Connections that are ready and not taken yet.
 const READY_MAX: usize = 64;
+/// The name of the port to which other nodes connect.
+const NODE_PORT: &str = "grpc";
 
 /// A listener whose connections are encrypted, if there is an identity.
 #[derive(Debug)]
@@ -46,26 +51,37 @@ impl SecureListener {
         tokio::spawn(accept_all(listener, (tls, port), sender, log));
         Ok(Self { ready, address })
     }
+
+    /// The same for the gRPC port of a node that does not run yet. Other nodes' Raft connections are refused.
+    #[doc(hidden)]
+    pub fn of_starting_node(listener: TcpListener, tls: Option<Tls>, log: Logger) -> io::Result<Self> {
+        Self::new(listener, tls, NODE_PORT, log)
+    }
 }
 
 async fn accept_all(
-    mut listener: TcpListener,
+    listener: TcpListener,
     (tls, port): (Option<Tls>, &'static str),
     ready: Sender<(Stream, SocketAddr)>,
     log: Logger,
 ) {
-    let refusals = Arc::new(Seldom::default());
+    let (gate, refusals) = (Gate::new(port), Arc::new(Seldom::default()));
     loop {
-        // It waits by itself after an error.
-        let (stream, from) = tokio::select! {
-            accepted = Listener::accept(&mut listener) => accepted,
+        let accepted = tokio::select! {
+            biased;
             () = ready.closed() => return,
+            accepted = gate.accept(&listener) => accepted,
         };
+        let Ok((stream, from, Some(slot))) = accepted else { continue };
         // Without it an answer waits for the acknowledgement of the one before. One that refuses is dead anyway.
         let _ = stream.set_nodelay(true);
         let (tls, ready, log, refusals) = (tls.clone(), ready.clone(), log.clone(), refusals.clone());
         tokio::spawn(async move {
-            match begin(stream, tls.as_ref(), port).await {
+            let handshake = async {
+                let stream = begin(stream, tls.as_ref(), port).await?;
+                if port == NODE_PORT { refuse_raft(stream, "the node is starting").await } else { Ok(stream) }
+            };
+            match slot.establish(handshake).await {
                 // Nobody waits for it once the server has stopped.
                 Ok(stream) => drop(ready.send((stream, from)).await),
                 Err(error) if is_lost(&error) => {}
@@ -112,6 +128,33 @@ pub struct Pages(pub Router, pub Access);
 #[derive(Clone, Debug)]
 pub struct AuditedPages(pub Pages, pub Audit, pub fn(&str) -> bool);
 
+/// The other end of a connection, for axum's `ConnectInfo`.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct Caller {
+    /// `None` without TLS.
+    pub peer: Option<Arc<Peer>>,
+    address: SocketAddr,
+}
+
+impl Connected<IncomingStream<'_, SecureListener>> for Caller {
+    fn connect_info(stream: IncomingStream<'_, SecureListener>) -> Self {
+        Self { peer: stream.io().peer().cloned(), address: *stream.remote_addr() }
+    }
+}
+
+impl AuditedPages {
+    /// Serves one request.
+    #[doc(hidden)]
+    pub async fn answer(&self, caller: Caller, request: Request) -> Response {
+        self.of(caller).call(request).await.into_response()
+    }
+
+    fn of(&self, caller: Caller) -> PagesFor {
+        PagesFor { audit: Some(AuditedPage(self.1.clone(), caller.address)), is_public: self.2, ..self.0.of(caller) }
+    }
+}
+
 /// Pages for one connection.
 #[derive(Clone, Debug)]
 pub struct PagesFor {
@@ -123,8 +166,7 @@ pub struct PagesFor {
 }
 
 impl Pages {
-    fn of(&self, stream: &IncomingStream<'_, SecureListener>) -> PagesFor {
-        let peer = stream.io().peer().cloned();
+    fn of(&self, Caller { peer, .. }: Caller) -> PagesFor {
         PagesFor { pages: self.0.clone(), access: self.1.clone(), peer, audit: None, is_public: |_| false }
     }
 }
@@ -139,8 +181,7 @@ impl Service<IncomingStream<'_, SecureListener>> for AuditedPages {
     }
 
     fn call(&mut self, stream: IncomingStream<'_, SecureListener>) -> Self::Future {
-        let audit = Some(AuditedPage(self.1.clone(), *stream.remote_addr()));
-        ready(Ok(PagesFor { audit, is_public: self.2, ..self.0.of(&stream) }))
+        ready(Ok(self.of(Caller::connect_info(stream))))
     }
 }
 
@@ -154,7 +195,7 @@ impl Service<IncomingStream<'_, SecureListener>> for Pages {
     }
 
     fn call(&mut self, stream: IncomingStream<'_, SecureListener>) -> Self::Future {
-        ready(Ok(self.of(&stream)))
+        ready(Ok(self.of(Caller::connect_info(stream))))
     }
 }
 
@@ -172,6 +213,12 @@ impl Service<Request> for PagesFor {
             request.extensions_mut().insert(audit.clone());
         }
         if let Some(peer) = &self.peer {
+            if peer.may_only_probe() {
+                const WHY: &str = "this page requires a client certificate; only the probes need none";
+                self.audit.iter().for_each(|AuditedPage(audit, from)| audit.note_handshake(*from, WHY));
+                let refusal = (StatusCode::UNAUTHORIZED, [(header::CONNECTION, "close")], WHY);
+                return Either::Right(ready(Ok(refusal.into_response())));
+            }
             request.extensions_mut().insert(peer.clone());
             if !self.access.is_identified(request.headers(), peer) && !(self.is_public)(request.uri().path()) {
                 let refusal = self.access.unidentified(request.headers(), Some(peer));

@@ -22,7 +22,7 @@ use nokv_server::resolved_ts_worker::Followers;
 use nokv_transport::grpc::say_hello;
 use nokv_transport::tls::Tls;
 use nokv_transport::unary::{ConnectionTimes, UnaryChannel};
-use nokv_transport::{AddressBook, Doorkeeper, StoreId};
+use nokv_transport::{AddressBook, Doorkeeper, Recipient, StoreId};
 use parking_lot::Mutex;
 use tonic::Request;
 
@@ -36,8 +36,13 @@ pub(super) struct StoreLeaders {
     book: AddressBook,
     doorkeeper: Arc<dyn Doorkeeper>,
     tls: Option<Tls>,
-    /// By address, so that a store that has moved is found.
-    channels: Mutex<BTreeMap<Arc<str>, UnaryChannel>>,
+    channels: Mutex<BTreeMap<StoreId, Dialled>>,
+}
+
+struct Dialled {
+    address: Arc<str>,
+    cluster_id: u64,
+    channel: UnaryChannel,
 }
 
 impl StoreLeaders {
@@ -45,17 +50,21 @@ impl StoreLeaders {
         Self { book, doorkeeper, tls, channels: Mutex::default() }
     }
 
-    fn channel(&self, store: StoreId) -> Option<UnaryChannel> {
-        self.channel_to(self.book.get(store)?)
+    pub(super) fn channel(&self, store: StoreId) -> Option<UnaryChannel> {
+        self.channel_to(store, self.book.get(store)?)
     }
 
-    pub(super) fn channel_to(&self, address: Arc<str>) -> Option<UnaryChannel> {
+    pub(super) fn channel_to(&self, store: StoreId, address: Arc<str>) -> Option<UnaryChannel> {
+        let own_cluster = || self.doorkeeper.introduce(store).map_or(0, |hello| hello.cluster_id);
+        // The store may have moved, and a new node learns its cluster's id late.
+        let is_current = |it: &&Dialled| it.address == address && (it.cluster_id != 0 || own_cluster() == 0);
         let mut channels = self.channels.lock();
-        if let Some(known) = channels.get(&address) {
-            return Some(known.clone());
+        if let Some(known) = channels.get(&store).filter(is_current) {
+            return Some(known.channel.clone());
         }
-        let channel = UnaryChannel::by(&address, ConnectionTimes::default(), self.tls.as_ref()).ok()?;
-        channels.insert(address, channel.clone());
+        let recipient = Recipient { cluster_id: own_cluster(), store_id: store.0 };
+        let channel = UnaryChannel::to(recipient, &address, ConnectionTimes::default(), self.tls.as_ref()).ok()?;
+        channels.insert(store, Dialled { address, cluster_id: recipient.cluster_id, channel: channel.clone() });
         Some(channel)
     }
 }

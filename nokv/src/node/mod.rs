@@ -11,6 +11,7 @@
 //! | --- | --- |
 //! | `args.rs`, `placement_args.rs`, `backup_args.rs` | the flags of `nokv serve` |
 //! | `disk.rs`, `identity.rs` | the directory; whose it is, as it, the flags and the cluster say |
+//! | `formation/` | finding the cluster of a join list, or creating it |
 //! | `consistency.rs` | whether its database, raft log and placement data belong together |
 //! | `replica_check.rs` | the consistency check between replicas |
 //! | `placement_role.rs`, `placement_host.rs` | what a node has to do with placement; its directory, if it hosts it |
@@ -19,6 +20,7 @@
 //! | `advertise.rs` | the address that others get for this node |
 //! | `layout.rs` | which regions a directory holds or is given; whom `--peer` means |
 //! | `start.rs` | bringing a node up; [`Node`] |
+//! | `ports.rs`, `interim.rs` | its listeners; what the gRPC port answers until it runs |
 //! | `store_settings.rs` | what `nokv store set` changes |
 //! | `tasks.rs` | background tasks that are cancelled at shutdown |
 //! | `embedded.rs` | a directory that was used without a server: whether a node can take it over |
@@ -44,7 +46,7 @@
 //! | `dashboard/` | the dashboard, on the same port |
 //! | `error.rs` | why a node does not start |
 //!
-//! Invariants: the directory is taken before a port is bound, and both before anything is served; a node that cannot
+//! Invariants: the directory is taken before a port is bound, and both before any data is served; a node that cannot
 //! keep what it promised answers nobody.
 
 mod advertise;
@@ -60,9 +62,11 @@ mod disk_watch;
 mod embedded;
 mod error;
 mod failure;
+pub(crate) mod formation;
 mod gateway;
 mod handshaker;
 mod identity;
+mod interim;
 mod layout;
 mod leaders;
 pub(crate) mod memory;
@@ -73,6 +77,7 @@ mod permissions;
 mod placement_args;
 mod placement_host;
 mod placement_role;
+mod ports;
 mod quiet_raft;
 mod reclaim;
 pub(crate) mod recover_placement;

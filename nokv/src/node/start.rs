@@ -1,5 +1,5 @@
-//! Bringing a node up. The order matters: the directory is taken first, so that a second node on it gets an error about
-//! the directory whatever its ports are; then the ports; then replication; and only then is anything answered.
+//! Bringing a node up. The order matters: the directory and the ports (`ports.rs`), its identity, then replication.
+//! Until then it answers only probes.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -16,9 +16,11 @@ use nokv_server::boot_clock::BootClock;
 use nokv_server::consistency::Checker;
 use nokv_server::executor::{Executor, OnFailure};
 use nokv_server::fence::StoreDisk;
+use nokv_server::names;
 use nokv_server::node::{Assembly, Foundation, StoreHalf, StoreTasks};
 use nokv_server::placement::BothInboxes;
 use nokv_server::read_pool::ReadPool;
+use nokv_server::readiness::Watcher;
 use nokv_server::region_ids::RegionIds;
 use nokv_server::service::{Calls, GrpcServer, ThisStore};
 use nokv_server::slow_log::SlowLog;
@@ -27,7 +29,6 @@ use nokv_transport::grpc::GrpcNetwork;
 use nokv_transport::tls::{Tls, TlsMode};
 use nokv_transport::{AddressBook, Network, StoreId};
 use slog::Logger;
-use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -38,6 +39,7 @@ use super::dashboard::{Dashboard, Sources};
 use super::diagnostics::{Diagnostics, RecentLog};
 use super::disk::{Disk, OpenDirectory};
 use super::disk_watch::DiskWatch;
+use super::formation::Formation;
 use super::handshaker::Handshaker;
 use super::leaders::StoreLeaders;
 use super::memory::MemoryWatch;
@@ -46,13 +48,14 @@ use super::options::ExtraOptions;
 use super::permissions::Permissions;
 use super::placement_host::PlacementHost;
 use super::placement_role::{self as role, PlacementRole};
+use super::ports::{Ports, off_runtime};
 use super::quiet_raft::raft_log;
 use super::reclaim::reclaim;
 use super::replica_check;
 use super::statistics::Collector;
-use super::status::{Pages, StatusServer};
+use super::status::{Pages, StatusPort, StatusServer};
 use super::tasks::Tasks;
-use super::{NodeError, NodeOptions, OnFatal, advertise, gateway, store_client};
+use super::{NodeError, NodeOptions, OnFatal, gateway, store_client};
 use crate::stopped_node::remove_rest_mark;
 
 /// A node that serves. Dropping it does not stop it in order; [`Node::stop`] does.
@@ -70,7 +73,7 @@ pub struct Node {
     /// True once the node is to stop.
     pub(super) stopping: watch::Sender<bool>,
     pub(super) serving: JoinHandle<Result<(), tonic::transport::Error>>,
-    pub(super) status: Option<JoinHandle<()>>,
+    pub(super) status: Option<StatusPort>,
     pub(super) tasks: Tasks,
     pub(super) permissions: Permissions,
     /// Its data, for clients in this process, and the address by which they know it.
@@ -117,8 +120,7 @@ impl Node {
         on_fatal: OnFatal,
     ) -> Result<Node, NodeError> {
         let (log, recent_log) = RecentLog::tee(log);
-        let directory = OpenDirectory::open(&mut options)?;
-        let ports = Ports::bind(&mut options).await?;
+        let (directory, ports) = Ports::open(&mut options, &log).await?;
         let startup =
             Startup { link: role::link(&options, ports.address), options, backup, extra, ports, log, on_fatal };
         let (startup, member) = startup.join(directory).await?;
@@ -183,6 +185,7 @@ struct Startup {
 /// A store whose directory and identity the cluster has accepted.
 struct Member {
     disk: Disk,
+    formation: Arc<Formation>,
     handshaker: Handshaker<RocksEngine>,
     permissions: Permissions,
     oracle: Option<Arc<dyn TimestampOracle>>,
@@ -208,12 +211,15 @@ impl Startup {
     async fn join(mut self, directory: OpenDirectory) -> Result<(Self, Member), NodeError> {
         let (options, link, address, log) = (&mut self.options, self.link.as_ref(), self.ports.address, &self.log);
         let (oracle, ids) = (role::oracle(options, link)?, role::ids(options, link));
-        let disk = directory.begin(options, (link, oracle.as_ref()), address, log).await?;
+        let dialer = link.map(PlacementLink::dialer).unwrap_or_default();
+        let formation = Formation::new(options, &self.extra.cluster_name, dialer);
+        let waiting = (&formation, &self.ports.interim);
+        let disk = directory.begin(options, (link, oracle.as_ref()), waiting, address, log).await?;
         let handshaker = disk.introduce(options, address, log).await?;
         disk.begin_version(options)?;
         check_address(options, address, log);
         let permissions = Permissions::open(options, disk.is_new, link, log)?;
-        Ok((self, Member { disk, handshaker, permissions, oracle, ids }))
+        Ok((self, Member { disk, formation, handshaker, permissions, oracle, ids }))
     }
 
     /// Opens replication and placement, and builds the services on them.
@@ -221,7 +227,9 @@ impl Startup {
         let Self { options, log, .. } = self;
         let Member { disk, permissions, handshaker: Handshaker { handshake, .. }, .. } = member;
         let link = self.link.as_ref();
-        let store = open_store(disk.engine.clone(), disk.log.clone(), options, log)?;
+        let (engine, entries, own_options, own_log) =
+            (disk.engine.clone(), disk.log.clone(), options.clone(), log.clone());
+        let store = off_runtime(move || open_store(engine, entries, &own_options, &own_log)).await?;
         let network = guarded_network(options, &disk.book, handshake, log);
         let hosted = PlacementRole::open(options, disk, handshake.ident(), self.ports.address, link, log)?;
         let inboxes = BothInboxes { data: store.inbox.clone(), placement: hosted.as_ref().map(PlacementHost::inbox) };
@@ -251,12 +259,15 @@ impl Startup {
         let grpc = assembly.add_to(grpc);
         let grpc = gateway::with_services(permissions.guard(grpc), permissions.client.as_ref(), options);
         let grpc = grpc.with_services(slow.routes(options.store));
+        let grpc = grpc.with_services(names::routes(permissions.client.clone(), permissions.access.clone()));
         let statistics = Collector::new(executor.clone(), calls.clone());
         let grpc = grpc.with_services(statistics.routes());
-        let sources = Sources::new(options, self.link.clone(), &disk.book, &leaders, &permissions.access);
+        let sources = Sources::new(options, self.link.clone(), &disk.book, &leaders, permissions);
         let dashboard = Dashboard::new(sources, statistics, placement.clone());
         let grpc = grpc.with_services(dashboard.routes());
         let grpc = grpc.with_services(self.store_settings(&store.handle, permissions));
+        let hosting = placement.as_ref().map(|placement| placement.raftstore());
+        let grpc = grpc.with_services(member.formation.routes_of_member(handshake, &store.handle, hosting));
         let near = ThisStore::with_placement(executor, calls.clone(), placement);
         Ok(Parts { store, network, hosted, leaders, assembly, calls, near, grpc, checker, dashboard })
     }
@@ -283,8 +294,24 @@ impl Startup {
         nokv_server::store_settings::routes(settings, raftstore.clone(), access, link, self.log.clone())
     }
 
+    fn readiness_watcher(&self, member: &Member, parts: &Parts) -> Watcher<RocksEngine> {
+        let stores = parts.leaders.clone();
+        Watcher {
+            readiness: self.ports.interim.readiness.clone(),
+            executor: parts.assembly.executor(),
+            handshake: member.handshaker.handshake.clone(),
+            is_new: member.disk.is_new,
+            placement: parts.hosted.as_ref().map(|host| host.placement.raftstore().clone()),
+            link: self.link.clone(),
+            book: member.disk.book.clone(),
+            channel: Box::new(move |store| stores.channel(store)),
+            log: self.log.clone(),
+        }
+    }
+
     /// Starts replication, then placement, then the background tasks, serving and the status pages.
     fn run(self, member: Member, parts: Parts, recent_log: RecentLog) -> Result<Node, NodeError> {
+        let watcher = self.readiness_watcher(&member, &parts);
         let Self { options, extra, ports, log, on_fatal, .. } = self;
         let Member { handshaker, permissions, .. } = member;
         let Parts { store, network, hosted, leaders, assembly, calls, checker, .. } = parts;
@@ -302,11 +329,14 @@ impl Startup {
         let of_placement = half.into_iter().flat_map(|half| assembly.placement_tasks(half));
         let mut tasks = Tasks::start(tasks.into_iter().chain(of_placement));
         let (placement_role, book) = (PlacementRole { hosted, stall, notice }, member.disk.book);
-        let condition = (stopping.subscribe(), placement_role.stall.clone());
+        let condition = (stopping.subscribe(), placement_role.stall.clone(), ports.interim.readiness);
         let diagnostics = Diagnostics::new((&options, &extra), (&executor, &book), condition.clone(), recent_log);
+        drop(ports.starting);
         let serving = tokio::spawn(diagnostics.add_to(parts.grpc).serve(ports.listener, until(stopped)));
 
-        // Only what looks after the machine; tasks with cluster logic belong to the assembly.
+        // Only what looks after the machine or observes; tasks that act on the cluster belong to the assembly.
+        tasks.spawn(watcher.run());
+        tasks.spawn(member.formation.keep_calling_founder());
         tasks.spawn(reclaim(raftstore.clone(), log.clone()));
         tasks.spawn(parts.dashboard.clone().record());
         tasks.spawn(DiskWatch::of(&options).run(raftstore.clone(), on_fatal, log.clone()));
@@ -315,14 +345,13 @@ impl Startup {
         options.tls.iter().for_each(|tls| tasks.spawn(keep_current(tls.clone(), log.clone())));
 
         let Assembly { backups, restores, gc_metrics, .. } = assembly;
-        let status = ports.status_listener.map(|listener| {
+        let status = ports.status.inspect(|port| {
             let pages = Pages::new(executor, network.clone(), &calls, &gc_metrics, address, condition, auto_split);
             let pages = pages.with_checks(checker.metrics()).with_placement(placement_role.placement());
             let pages = pages.with_machine(&options.workdir, &mut tasks);
             backups.collectors().into_iter().chain(memory.collectors()).for_each(|metric| pages.show(metric));
             [restores.records(), restores.downloaded_bytes()].into_iter().for_each(|counter| pages.count(counter));
-            let server = StatusServer::new(diagnostics.share(pages), &permissions).with_dashboard(parts.dashboard);
-            tokio::spawn(server.serve(listener, options.tls.clone(), log.clone()))
+            StatusServer::new(diagnostics.share(pages), &permissions).with_dashboard(parts.dashboard).serve(port);
         });
         Ok(Node {
             store: options.store,
@@ -369,31 +398,6 @@ fn store_half(
     }
 }
 
-/// Where a node listens.
-struct Ports {
-    listener: TcpListener,
-    status_listener: Option<TcpListener>,
-    address: SocketAddr,
-    status_address: Option<SocketAddr>,
-}
-
-impl Ports {
-    /// Listens, and notes in `options` where others reach this node.
-    async fn bind(options: &mut NodeOptions) -> Result<Ports, NodeError> {
-        advertise::check(options)?;
-        let listener = bind(&options.listen, "gRPC").await?;
-        let status_listener = match &options.status {
-            Some(address) => Some(bind(address, "status pages").await?),
-            None => None,
-        };
-        let address = local_address(&listener, &options.listen)?;
-        let status_address = status_listener.as_ref().map(|it| local_address(it, "status pages")).transpose()?;
-        let advertised = advertise::addresses(options, address, status_address);
-        (options.advertise, options.advertise_status) = (Some(advertised.address), advertised.status);
-        Ok(Ports { listener, status_listener, address, status_address })
-    }
-}
-
 /// Opens replication. In a new region, the store that the topology names campaigns at once; the others wait for it.
 fn open_store<E: Engine>(
     engine: E,
@@ -428,16 +432,6 @@ fn guarded_network(
     network.guard(Arc::new(handshake.clone()));
     options.tls.iter().for_each(|tls| network.encrypt(tls.clone()));
     network
-}
-
-async fn bind(address: &str, what: &'static str) -> Result<TcpListener, NodeError> {
-    let failed = |source| NodeError::Listen { what, address: address.to_owned(), source };
-    TcpListener::bind(address).await.map_err(failed)
-}
-
-fn local_address(listener: &TcpListener, address: &str) -> Result<SocketAddr, NodeError> {
-    let failed = |source| NodeError::Listen { what: "requests", address: address.to_owned(), source };
-    listener.local_addr().map_err(failed)
 }
 
 fn store_failure(on_fatal: OnFatal) -> Arc<dyn Fn(StoreError) + Send + Sync> {

@@ -64,9 +64,7 @@ impl Node {
             warn!(self.log, "timed out waiting for the Raft loops to stop");
         }
         if let Some(status) = self.status {
-            status.abort();
-            // It was asked to end just now; how it did is of no interest.
-            let _ = status.await;
+            status.stop().await;
         }
         if rest(self.raftstore.engine().clone(), &self.log).await
             && let Err(error) = note_rest(&self.workdir)

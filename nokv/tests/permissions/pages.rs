@@ -4,8 +4,11 @@
 use serde_json::Value;
 
 use super::Cluster;
-use crate::harness::Tso;
+use crate::harness::{Tso, until};
 use crate::secure::refusals::ask;
+
+const DASHBOARD: [&str; 10] =
+    ["cluster", "samples", "store", "regions", "key-map", "slow", "jobs", "events", "settings", "backups"];
 
 /// The status of a request by a user, and the answer.
 pub fn page(cluster: &Cluster, address: &str, user: &str, request: &str) -> (u16, String) {
@@ -46,7 +49,7 @@ fn each_page_is_for_those_who_may_see_it() {
     let served = served.split("available pages: ").nth(1).unwrap().split('\\').next().unwrap();
     for path in served.split(", ") {
         let is_open = match path {
-            "/health" | "/ui/" => true,
+            "/health" | "/livez" | "/readyz" | "/ui/" => true,
             "/status" | "/metrics" | "/config" | "/digest" | "/debug/vars" => false,
             other => panic!("{other} has no row: say who may see it"),
         };
@@ -55,8 +58,7 @@ fn each_page_is_for_those_who_may_see_it() {
             assert_eq!(code != 403, may, "{user} {path}: {answer}");
         }
     }
-    for route in ["cluster", "samples", "store", "regions", "key-map", "slow", "jobs", "events", "settings", "backups"]
-    {
+    for route in DASHBOARD {
         for (user, expected) in [("mon", 200), ("bob", 403), ("eve", 403)] {
             let (code, answer) = page(&cluster, &status, user, &format!("GET /ui/api/{route}"));
             assert_eq!(code, expected, "{user} {route}: {answer}");
@@ -81,6 +83,36 @@ fn each_page_is_for_those_who_may_see_it() {
     }
     let (code, answer) = page(&cluster, &node.address, "bob", "GET /elsewhere");
     assert_eq!(code, 404, "{answer}");
+}
+
+#[test]
+fn only_the_probes_need_no_credentials() {
+    let mut cluster = cluster();
+    let token = format!("Authorization: Bearer {}\r\n", cluster.does("ann", "token create ann").trim_end());
+    for mode in ["require", "optional"] {
+        cluster.restart(&["--tls-client-auth", mode]);
+        cluster.follow();
+        let (node, ca) = (cluster.node.as_ref().unwrap(), cluster.certificates.of_user("ann"));
+        let get = |path: &str, token: &str| {
+            let head = format!("GET {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n{token}\r\n");
+            ask(&node.status, "127.0.0.1", b"http/1.1", (&ca, None), head.as_bytes()).unwrap()
+        };
+        let is_denied = |path: &str, token: &str| get(path, token).starts_with("HTTP/1.1 401 ");
+        let (_, served) = page(&cluster, &node.status, "ann", "GET /nothing");
+        let served = served.split("available pages: ").nth(1).unwrap().split('\\').next().unwrap().split(", ");
+        let api = DASHBOARD.map(|route| format!("/ui/api/{route}"));
+        for path in served.chain(api.iter().map(String::as_str)).chain(["/", "/ui/app.js", "/nothing", "/readyz/"]) {
+            if ["/health", "/livez", "/readyz"].contains(&path) {
+                until(path, || get(path, "").ends_with(r#"\r\n{\"status\":\"ok\"}"#));
+                continue;
+            }
+            let is_asset = ["/", "/ui/", "/ui/app.js"].contains(&path);
+            assert_eq!(is_denied(path, ""), mode == "require" || !is_asset, "{mode} {path}");
+            assert_eq!(is_denied(path, &token), mode == "require", "{mode} {path}");
+        }
+        let (code, out, _) = node.run(&["health", "--timeout", "60"]);
+        assert!(code == 1 && out.contains("requires TLS") && out.contains("/livez"), "{out}");
+    }
 }
 
 #[test]

@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use crate::harness::{Certificates, Node, Tso};
 
 const DAY: Duration = Duration::from_secs(86_400);
-const PAGE: &[u8] = b"GET /health HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n";
+const PAGE: &[u8] = b"GET /config HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n";
 
 /// What is answered to `said`, behind TLS; the error of whoever refuses. Nothing is checked here that the server should
 /// check: `NoKV`'s own clients would not even send most of these certificates.
@@ -81,6 +81,10 @@ fn each_port_refuses_who_is_not_of_the_cluster_and_serves_the_others() {
             (Some(&expired), "CertificateExpired"),
             (Some(&later), "CertificateExpired"),
         ] {
+            if own.is_none() && address == node.status {
+                assert!(asked("127.0.0.1", None).unwrap().starts_with("HTTP/1.1 401 "));
+                continue;
+            }
             let refused = asked("127.0.0.1", own).unwrap_err();
             assert!(refused.contains(reason), "{address}: {refused}");
             is_served();
@@ -97,7 +101,8 @@ fn each_port_refuses_who_is_not_of_the_cluster_and_serves_the_others() {
     let reasons = ["does not speak TLS", "no certificates", "UnknownIssuer", "expired", "not valid yet"];
     for reason in reasons {
         assert!(log.contains(reason) && tso_log.contains(reason), "{reason}: {log}\n{tso_log}");
-        assert!(log.lines().any(|line| line.contains(reason) && line.contains("port: status")), "{reason}: {log}");
+        let on_status_port = log.lines().any(|line| line.contains(reason) && line.contains("port: status"));
+        assert_eq!(on_status_port, reason != "no certificates", "{reason}: {log}");
     }
     assert!(log.contains("its certificate is not a node certificate"), "{log}");
 }

@@ -81,6 +81,8 @@ pub struct Tls {
     pub(super) shared: Arc<Shared>,
     /// True if nothing is sent in plain text, whatever the mode.
     never_plain: bool,
+    /// True if handshakes succeed without a client certificate, whatever the options.
+    admits_probes: bool,
     /// What requests show beside the certificate.
     token: Option<Token>,
 }
@@ -169,7 +171,7 @@ impl Tls {
     }
 
     pub(super) fn over(shared: Arc<Shared>) -> Self {
-        Self { shared, never_plain: false, token: None }
+        Self { shared, never_plain: false, admits_probes: false, token: None }
     }
 
     /// The same certificates for other ports of a server: who connects there need not have one.
@@ -179,6 +181,13 @@ impl Tls {
     pub fn for_ports(&self, mode: TlsMode) -> Result<Self, TlsError> {
         let options = TlsOptions { mode, asks_clients: false, ..self.shared.options.clone() };
         Self::with(self.shared.files.clone(), options)
+    }
+
+    /// The same identity for a port with probes. The port must serve nothing else where [`Peer::may_only_probe`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_probes(&self) -> Self {
+        Self { admits_probes: true, ..self.clone() }
     }
 
     /// The same identity, whose requests also show a token, if there is one: who it stands for is who asks. Nothing is
@@ -231,9 +240,9 @@ impl Tls {
         let is_node = !is_proxied && name.as_ref().is_some_and(|name| self.is_node(name));
         let address = stream.get_ref().0.peer_addr().ok().map(|address| address.ip());
         let shown = Shown::new(certificates, dialled);
-        let is_encrypted = true;
-        let peer =
-            Arc::new(Peer { name, is_node, is_encrypted, is_proxied, address, port, shown, own, ..Peer::default() });
+        let may_only_probe = self.shared.options.asks_clients && certificates.is_empty();
+        let encrypted = Peer { is_encrypted: true, may_only_probe, ..Peer::default() };
+        let peer = Arc::new(Peer { name, is_node, is_proxied, address, port, shown, own, ..encrypted });
         self.shared.open.add(&peer);
         Stream::new_encrypted(stream, peer)
     }
@@ -363,7 +372,8 @@ impl Tls {
     /// server's.
     pub async fn accept(&self, stream: TcpStream, port: &'static str) -> io::Result<Stream> {
         let loaded = self.shared.current.load_full();
-        let Some(config) = loaded.server.clone() else {
+        let config = if self.admits_probes { &loaded.probed_server } else { &loaded.server };
+        let Some(config) = config.clone() else {
             return Err(io::Error::other("a client certificate cannot be used as a server certificate"));
         };
         let from = stream.peer_addr()?.ip();

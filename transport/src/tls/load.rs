@@ -41,6 +41,8 @@ pub(super) struct Loaded {
     pub(super) raft_client: Arc<ClientConfig>,
     /// `None` for an identity that is no server's.
     pub(super) server: Option<Arc<ServerConfig>>,
+    /// The same for a port with probes: a certificate is verified if there is one, and never demanded.
+    pub(super) probed_server: Option<Arc<ServerConfig>>,
     /// What certificates of servers have to stand, and those of clients, if this is a server.
     pub(super) servers: Arc<WebPkiServerVerifier>,
     pub(super) clients: Option<Arc<dyn ClientCertVerifier>>,
@@ -95,27 +97,13 @@ pub(super) fn load(files: &CertFiles, options: &TlsOptions) -> Result<Loaded, Tl
         client.resumption = Resumption::disabled();
         Ok(Arc::new(client))
     };
-    let (server, clients) = if let Some(Own { chain, key, name }) = &own
-        && name.is_server
-    {
-        let clients = WebPkiClientVerifier::builder_with_provider(roots, provider())
-            .with_crls(revoked)
-            .allow_unknown_revocation_status();
-        let clients = if options.asks_clients { clients } else { clients.allow_unauthenticated() };
-        let clients = allowed(clients.build().map_err(bad_trust)?, options);
-        let mut server = ServerConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()
-            .map_err(|error| bad_ca(&error))?
-            .with_client_cert_verifier(clients.clone())
-            .with_single_cert(chain.clone(), key.clone_key())
-            .map_err(|error| TlsError::unusable(&files.cert, error))?;
-        server.alpn_protocols = [RAFT, HTTP_2, HTTP_1, PROXIED].map(<[u8]>::to_vec).into();
-        server.session_storage = Arc::new(NoServerSessionStorage {});
-        server.send_tls13_tickets = 0;
-        (Some(Arc::new(server)), Some(clients))
-    } else {
-        (None, None)
+    let server = |asks_clients: bool| {
+        let own = own.as_ref().filter(|own| own.name.is_server);
+        own.map(|own| server(files, own, (&roots, &revoked), &TlsOptions { asks_clients, ..options.clone() }))
+            .transpose()
     };
+    let (probed_server, _) = server(false)?.unzip();
+    let (server, clients) = server(options.asks_clients)?.unzip();
     Ok(Loaded {
         client: client(HTTP_2, own.as_ref())?,
         http_1_client: client(HTTP_1, own.as_ref())?,
@@ -123,12 +111,37 @@ pub(super) fn load(files: &CertFiles, options: &TlsOptions) -> Result<Loaded, Tl
         nobodys_client: client(PROXIED, None)?,
         raft_client: client(RAFT, own.as_ref())?,
         server,
+        probed_server,
         servers: verifier,
         clients,
         own: own.as_ref().and_then(|own| Shown::new(&own.chain, None)).map(Arc::new),
         own_name: own.map_or_else(PeerName::default, |own| own.name),
         revocations,
     })
+}
+
+/// The configuration of a server, and its verifier of clients.
+fn server(
+    files: &CertFiles,
+    own: &Own,
+    (roots, revoked): (&Arc<RootCertStore>, &Lists),
+    options: &TlsOptions,
+) -> Result<(Arc<ServerConfig>, Arc<dyn ClientCertVerifier>), TlsError> {
+    let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider())
+        .with_crls(revoked.clone())
+        .allow_unknown_revocation_status();
+    let clients = if options.asks_clients { clients } else { clients.allow_unauthenticated() };
+    let clients = allowed(clients.build().map_err(|error| bad_trust(files, &error))?, options);
+    let mut server = ServerConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .map_err(|error| TlsError::unusable(&files.ca, error))?
+        .with_client_cert_verifier(clients.clone())
+        .with_single_cert(own.chain.clone(), own.key.clone_key())
+        .map_err(|error| TlsError::unusable(&files.cert, error))?;
+    server.alpn_protocols = [RAFT, HTTP_2, HTTP_1, PROXIED].map(<[u8]>::to_vec).into();
+    server.session_storage = Arc::new(NoServerSessionStorage {});
+    server.send_tls13_tickets = 0;
+    Ok((Arc::new(server), clients))
 }
 
 /// What this identity shows.

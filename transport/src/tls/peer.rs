@@ -42,6 +42,7 @@ pub struct Peer {
     pub(super) is_node: bool,
     pub(super) is_encrypted: bool,
     pub(super) is_proxied: bool,
+    pub(super) may_only_probe: bool,
     /// Where it is.
     pub(super) address: Option<IpAddr>,
     /// The port that it has dialled; `None` if it was dialled itself.
@@ -112,6 +113,13 @@ impl Peer {
     #[must_use]
     pub fn is_identified(&self) -> bool {
         self.name.is_some() || !self.is_encrypted
+    }
+
+    /// Whether it lacks a certificate that the server requires. No token makes up for that.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_only_probe(&self) -> bool {
+        self.may_only_probe
     }
 
     /// Whether a node passes on what others ask it, as timestamp servers of a cluster do. The name is that node's then,

@@ -5,9 +5,11 @@
 //! | `machine.rs` | the file system, the disk's syncs, and the kernel's settings |
 //! | `replicas.rs` | the regions that this store leads: their voters and their oldest lock |
 //! | `recent_log.rs` | the latest log records, with and without keys |
+//! | `cause.rs` | an error's text without the keys that it may have |
 //!
 //! Invariant: whatever touches the disk runs on a thread of its own, so that a node with a stalled disk answers.
 
+mod cause;
 pub(crate) mod machine;
 mod recent_log;
 mod replicas;
@@ -26,17 +28,20 @@ use nokv_proto::nokvpb::{
     CollectRequest, CollectResponse, ExamineRequest, MemoryReport, NodeReport, PeerProbe, PingRequest, PingResponse,
     RegionsRequest,
 };
+use nokv_raftstore::StoreIdent;
 use nokv_server::executor::Executor;
+use nokv_server::readiness::Readiness;
 use nokv_server::service::GrpcServer;
 use nokv_server::stall_watch::StallWatch;
-use nokv_transport::AddressBook;
 use nokv_transport::tls::Tls;
 use nokv_transport::unary::{ConnectionTimes, UnaryChannel};
+use nokv_transport::{AddressBook, Recipient};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
+pub(crate) use self::cause::redacted_cause;
 use self::machine::DiskThread;
 pub(super) use self::recent_log::RecentLog;
 use super::NodeOptions;
@@ -56,6 +61,7 @@ pub(super) struct Diagnostics {
     book: AddressBook,
     stopping: watch::Receiver<bool>,
     stall: StallWatch,
+    readiness: Readiness,
     log: RecentLog,
     workdir: PathBuf,
     version: String,
@@ -72,7 +78,7 @@ impl Diagnostics {
     pub(super) fn new(
         (options, extra): (&NodeOptions, &ExtraOptions),
         (executor, book): (&Executor<RocksEngine>, &AddressBook),
-        (stopping, stall): (watch::Receiver<bool>, StallWatch),
+        (stopping, stall, readiness): (watch::Receiver<bool>, StallWatch, Readiness),
         log: RecentLog,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -80,6 +86,7 @@ impl Diagnostics {
             book: book.clone(),
             stopping,
             stall,
+            readiness,
             log,
             workdir: options.workdir.clone(),
             version: options.version.clone(),
@@ -102,7 +109,9 @@ impl Diagnostics {
 
     /// Opens a new connection to a store, and asks who is there, by a call that every release has.
     async fn probe(&self, store_id: u64, address: &str) -> Result<(), String> {
-        let channel = UnaryChannel::by(address, ConnectionTimes::default(), self.tls.as_ref());
+        let ident = StoreIdent::load(self.executor.raftstore().engine()).map_err(|error| error.to_string())?;
+        let recipient = Recipient::in_cluster(ident.map_or(0, |ident| ident.cluster));
+        let channel = UnaryChannel::to(recipient, address, ConnectionTimes::default(), self.tls.as_ref());
         let mut client = AdminClient::new(channel.map_err(|error| error.to_string())?);
         let no_regions = RegionsRequest { region_id: 0, after_region_id: u64::MAX };
         let answer = timeout(PROBE_MAX, client.regions(no_regions)).await.map_err(|_| "request timed out")?;
@@ -124,6 +133,7 @@ impl diagnostics_server::Diagnostics for Diagnostics {
             stalled_ms: self.stall.stalled_for().map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
             stopping: *self.stopping.borrow(),
             regions_without_leader: without_leader as u64,
+            unready_reason: Some(self.readiness.reason().unwrap_or_default()),
         }))
     }
 

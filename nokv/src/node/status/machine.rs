@@ -65,6 +65,13 @@ impl Figures {
         self.add("build_info", &[("version", env!("CARGO_PKG_VERSION").to_owned())], 1);
         self.add("clock_unix_seconds", &[], unix_time().as_secs_f64());
         self.add("log_dropped_total", &[], dropped_records());
+        let connections = nokv_transport::connections::counts();
+        self.add("connection_slots", &[], connections.max);
+        self.add("connection_slots_used", &[], connections.open);
+        for (reason, count) in connections.dropped {
+            self.add("connections_dropped_total", &[("reason", reason.to_owned())], count);
+        }
+        self.add("ready", &[], u8::from(pages.is_ready()));
         self.add("stalled_seconds", &[], pages.stall.stalled_for().unwrap_or_default().as_secs_f64());
         self.add("oldest_lock_age_seconds", &[], oldest_lock_age_ms.load(Ordering::Relaxed) as f64 / 1_000.0);
         self.add("disk_low", &[], u8::from(pages.executor.raftstore().is_disk_low()));

@@ -6,14 +6,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::Json;
-use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use nokv_engine::{Engine, RocksEngine};
+use nokv_engine::Engine;
 use nokv_server::auto_split::AutoSplitState;
 use nokv_server::executor::Executor;
 use nokv_server::gc_worker::GcMetrics;
 use nokv_server::placement::Placement;
+use nokv_server::readiness::Readiness;
 use nokv_server::service::Calls;
 use nokv_server::stall_watch::StallWatch;
 use nokv_transport::grpc::GrpcNetwork;
@@ -29,7 +29,8 @@ pub(in crate::node) struct Pages<E: Engine> {
     pub(super) network: Arc<GrpcNetwork>,
     pub(super) registry: Registry,
     pub(super) address: SocketAddr,
-    stopping: watch::Receiver<bool>,
+    pub(super) stopping: watch::Receiver<bool>,
+    readiness: Readiness,
     pub(super) auto_split: AutoSplitState,
     pub(super) stall: StallWatch,
     pub(super) machine: Machine,
@@ -45,7 +46,7 @@ impl<E: Engine> Pages<E> {
         calls: &Calls,
         gc: &GcMetrics,
         address: SocketAddr,
-        (stopping, stall): (watch::Receiver<bool>, StallWatch),
+        (stopping, stall, readiness): (watch::Receiver<bool>, StallWatch, Readiness),
         auto_split: AutoSplitState,
     ) -> Self {
         let registry = Registry::new();
@@ -60,6 +61,7 @@ impl<E: Engine> Pages<E> {
             registry,
             address,
             stopping,
+            readiness,
             auto_split,
             stall,
             machine: Machine::default(),
@@ -81,6 +83,10 @@ impl<E: Engine> Pages<E> {
         self
     }
 
+    pub(super) fn is_ready(&self) -> bool {
+        self.readiness.reason().is_none() && self.stall.stalled_for().is_none()
+    }
+
     /// Shows one more counter among the metrics.
     pub(in crate::node) fn count(&self, counter: IntCounter) {
         self.show(Box::new(counter));
@@ -100,6 +106,7 @@ impl<E: Engine> Clone for Pages<E> {
             registry: self.registry.clone(),
             address: self.address,
             stopping: self.stopping.clone(),
+            readiness: self.readiness.clone(),
             auto_split: self.auto_split,
             stall: self.stall.clone(),
             machine: self.machine.clone(),
@@ -112,17 +119,6 @@ impl<E: Engine> fmt::Debug for Pages<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Pages").field("address", &self.address).finish_non_exhaustive()
     }
-}
-
-pub(super) async fn health(State(pages): State<Pages<RocksEngine>>) -> Response {
-    if *pages.stopping.borrow() {
-        return (StatusCode::SERVICE_UNAVAILABLE, Json(serde_json::json!({ "status": "stopping" }))).into_response();
-    }
-    if let Some(stalled_for) = pages.stall.stalled_for() {
-        let body = serde_json::json!({ "status": "stalled", "stalled_ms": stalled_for.as_millis() });
-        return (StatusCode::SERVICE_UNAVAILABLE, Json(body)).into_response();
-    }
-    Json(serde_json::json!({ "status": "ok" })).into_response()
 }
 
 /// What TiKV's tools read of a store's configuration to choose the form of their keys. Any form is served at any time;

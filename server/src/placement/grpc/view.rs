@@ -17,7 +17,7 @@ use nokv_proto::nokvpb::{
     ReportLockWaitsResponse, Snapshot, StoreView, ViewRequest, ViewResponse, WhoAmIRequest, WhoAmIResponse,
 };
 use nokv_proto::pdpb::RequestHeader;
-use nokv_raftstore::StoreId;
+use nokv_raftstore::{PLACEMENT_REGION, StoreId};
 use nokv_spaces::{AccountId, Kind, Space, SpaceId};
 use nokv_transport::tls::Peer;
 use tonic::{Request, Response, Status};
@@ -73,6 +73,7 @@ impl<E: Engine> PlacementCalls for ViewService<E> {
         });
         let mut view = view.await?;
         view.cluster_id = cluster_id;
+        view.committed_index = self.0.raftstore().region(PLACEMENT_REGION).map_or(0, |status| status.committed_index);
         view.leader_store_id = leader.map_or(0, |leader| leader.0);
         view.member_store_ids = members.into_iter().map(|member| member.0).collect();
         Ok(Response::new(view))

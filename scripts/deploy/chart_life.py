@@ -131,10 +131,10 @@ class ChartLife:
 
     def three_nodes(self) -> None:
         """back to three nodes"""
-        refused("this stops nodes", "helm", "upgrade", "db", CHART, VALUES)
+        refused("more volumes than nodes", "helm", "upgrade", "db", CHART, VALUES)
         for name in "db-4", "db-3":
             print(self.nokv("store", "remove", f"{name}.db.default.svc.cluster.local:20160", "--wait"))
-        self.upgrade("nodes=3,allowFewerNodes=true", *WAIT)
+        self.upgrade("nodes=3,shrinkTo=3", *WAIT)
         shown("kubectl", "delete", "pvc", "data-db-3", "data-db-4", TIMEOUT)
 
     def rolling_restart(self) -> None:

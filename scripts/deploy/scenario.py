@@ -49,6 +49,7 @@ def lint() -> None:
     shown("helm", "lint", "--strict", CHART, "--set=image.repository=nokv,gateway.replicas=1")
     refusals = {
         "image.repository=": "none is published",
+        "nodes=5,shrinkTo=3": "set shrinkTo=0",
         "tls.secret=misspelt": "not allowed",
         "tls.rootUser=alice": "requires tls.secretName",
         "gateway.replicas=1,tls.secretName=s": "or neither",

@@ -5,9 +5,10 @@ image:
   tag: ""
   pullSecrets: []
 
-# Number of nodes. Before you lower it, run `nokv store remove` for each node that goes, and set allowFewerNodes.
+# Number of nodes. Before you lower it, run `nokv store remove` for each node that goes.
 nodes: 3
-allowFewerNodes: false
+# Confirms a lower number of nodes by repeating it.
+shrinkTo: 0
 
 # Each node's volume. Kubernetes does not allow these values to change after the installation.
 storage:

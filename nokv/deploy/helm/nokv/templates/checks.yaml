@@ -16,11 +16,16 @@
 {{- end }}
 
 {{/* `helm upgrade --set` resets all other values to their defaults. */}}
-{{- with (lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name).spec }}
 {{- $advice := "to keep the current values, add --reset-then-reuse-values" }}
-{{- if and (gt (int .replicas) (int $.Values.nodes)) (not $.Values.allowFewerNodes) }}
-{{- fail (print "this stops nodes: run `nokv store remove` for each, then set allowFewerNodes=true; " $advice) }}
+{{- $nodes := int .Values.nodes }}
+{{- if ne (int .Values.shrinkTo) $nodes }}
+{{- if lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-%d" .Release.Name $nodes) }}
+{{- fail (printf "there are more volumes than nodes: run `nokv store remove` first, then set shrinkTo=%d; %s" $nodes $advice) }}
+{{- else if .Values.shrinkTo }}
+{{- fail "shrinkTo differs from nodes: set shrinkTo=0" }}
 {{- end }}
+{{- end }}
+{{- with (lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name).spec }}
 {{- $args := (first .template.spec.containers).args }}
 {{- if and (has "--ca-path=/etc/nokv/tls/ca.crt" $args) (not (has "--tls=accept" $args)) (not $.Values.tls.secretName) }}
 {{- fail (print "this turns TLS off: first upgrade with extraArgs={--tls=accept}; " $advice) }}

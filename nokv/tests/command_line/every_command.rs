@@ -115,7 +115,7 @@ fn a_transaction_takes_flags_anywhere_but_in_the_place_of_an_operand() {
         ("-- get a -- --cluster x:1 delete b --json", "get a -- delete b", true),
         ("--addr x:1 put --addr --json -- get -h", "put --addr --json -- get -h", false),
         (
-            "require a --json -- require-absent --b --space put --addr x:1",
+            "--addr x:1 require a --json -- require-absent --b --space put",
             "require a --json -- require-absent --b",
             false,
         ),
@@ -124,6 +124,10 @@ fn a_transaction_takes_flags_anywhere_but_in_the_place_of_an_operand() {
         let matches = parse(&format!("txn {line}"), &[]).unwrap();
         assert_eq!((&*raw(&matches, "script").join(" "), matches.get_flag("json")), (script, json), "{line}");
         assert_eq!(raw(&matches, "addr"), ["x:1"]);
+    }
+    for (line, variable) in [("delete --help", ""), ("put a --json", ""), ("put a --addr=x:1", "y:1")] {
+        let error = parse(&format!("txn {line}"), &[("NOKV_ADDR", variable)]).unwrap_err();
+        assert!(error.contains("is missing before"), "{error}");
     }
     assert!(parse("txn put a 1 --adr x:1", &[]).unwrap_err().contains("'--addr'"));
     assert!(parse("txn put a 1 --addr", &[]).unwrap_err().contains("a value is required"));

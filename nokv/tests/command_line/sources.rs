@@ -95,6 +95,8 @@ fn a_mistake_is_named_with_its_place() {
     }
     for (variable, said) in [
         (("NOKV_SERVE_CERT_DIR", "c"), "did you mean NOKV_SERVE_CERTS_DIR?"),
+        (("NOKV_SERVER_JOIN", "x:1"), "did you mean NOKV_SERVE_JOIN?"),
+        (("NOKV_SERVE_MEMORY_LIMIT", "2147483648"), "append B"),
         (("NOKV_SERVE_JOIN", ""), "join is empty"),
         (("NOKV_SERVE_CERTS_DIR", ""), "certs-dir is empty"),
         (("NOKV_SERVE_CONFIG_FILE", ""), "config-file is empty"),

@@ -52,12 +52,13 @@ pub fn parse(mut words: Vec<OsString>, variables: &[(OsString, OsString)]) -> Re
     let Some(named) = words.get(1).and_then(|name| root.find_subcommand(name)).cloned() else {
         return root.try_get_matches_from(words);
     };
+    let invalid = |text: String| clap::Error::raw(ErrorKind::InvalidValue, text + "\n");
     let mut settings = Settings::new();
     if named.get_name() == "txn" {
         let arguments = words.split_off(2);
-        words.extend(txn_flags::move_to_front(&named, arguments));
+        let has_variable = variables.iter().any(|(name, value)| name == "NOKV_ADDR" && !value.is_empty());
+        words.extend(txn_flags::move_to_front(&named, arguments, has_variable).map_err(invalid)?);
     } else if SERVERS.contains(&named.get_name()) {
-        let invalid = |text: String| clap::Error::raw(ErrorKind::InvalidValue, text + "\n");
         settings = sources::read(&named, words.get(1..).unwrap_or_default(), variables).map_err(invalid)?;
         for setting in settings.values() {
             words.splice(2..2, setting.words().map_err(invalid)?);

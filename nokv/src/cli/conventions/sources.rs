@@ -71,6 +71,13 @@ fn of_variables<'a>(server: &'a Command, variables: &[(OsString, OsString)]) -> 
     let (prefix, mut settings) = (prefix(server), Settings::new());
     for (variable, value) in variables {
         let variable = variable.to_string_lossy();
+        // NOKV_SERVER_ADDR may belong to an application.
+        if let Some(name) = variable.strip_prefix("NOKV_SERVER_").filter(|name| *name != "ADDR")
+            && server.get_name() == "serve"
+            && find(server, name).is_some()
+        {
+            return Err(format!("unknown variable {variable}; did you mean {prefix}{name}?"));
+        }
         let name = variable.strip_prefix(&prefix).filter(|name| !is_injected(name, &value.to_string_lossy()));
         let Some(name) = name else { continue };
         let origin = variable.escape_debug().to_string();

@@ -19,6 +19,8 @@ const RESPONSES_PERCENT: usize = 10;
 const QUEUE_PERCENT: usize = 5;
 /// A queue holds at least the largest request.
 const QUEUE_BYTES_MIN: usize = 16 * MIB;
+/// 64 TiB. A larger number is one of bytes, as Kubernetes gives a limit.
+const LIMIT_MIB_MAX: u32 = 64 << 20;
 
 /// The value of `--memory-limit`.
 #[derive(Clone, Copy, Debug)]
@@ -58,7 +60,8 @@ fn parse_limit(text: &str) -> Result<Limit, String> {
     }
     let mib =
         nokv_placement::quantity::Quantity::Mib.parse(text).map_err(|what| format!("expected \"auto\" or {what}"))?;
-    mib.try_into().map(Limit::Mib).map_err(|_| "expected a smaller value; a number without a unit is in MiB".to_owned())
+    let mib = u32::try_from(mib).ok().filter(|mib| *mib <= LIMIT_MIB_MAX);
+    mib.map(Limit::Mib).ok_or_else(|| "expected at most 64TiB; a bare number is in MiB, so append B to bytes".into())
 }
 
 fn mib(count: u32) -> usize {

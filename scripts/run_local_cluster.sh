@@ -65,6 +65,10 @@ if [[ $NODE_COUNT == 0 ]]; then
     PLACEMENT=0
   fi
 fi
+if [[ $NODE_COUNT != 0 && -s $WORKDIR/addresses ]] && (($(wc -l <"$WORKDIR/addresses") != NODE_COUNT)); then
+  echo "run_local_cluster: $WORKDIR was created with --nodes $(wc -l <"$WORKDIR/addresses"); use that number and add" \
+    "nodes with nokv serve --join, or choose another --workdir" >&2 && exit 2
+fi
 # All stores of a static cluster run this one binary.
 readonly LATER_COMMITS=1
 readonly ROOT CONFIG WORKDIR PROFILE NODE_COUNT PLACEMENT SECURE

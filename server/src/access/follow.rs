@@ -10,7 +10,7 @@ use nokv_proto::nokvpb::{AccessFollower, GetAccessRequest, GetAccessResponse, Re
 use nokv_transport::StoreId;
 use nokv_transport::test_waits::shortened;
 use slog::{Logger, info, warn};
-use tonic::{Code, Status};
+use tonic::{Code, Response, Status};
 
 use super::{Access, kept_table};
 
@@ -35,12 +35,7 @@ impl Access {
             let known = self.rules_for_long();
             // A table that could not be kept is asked for again, until it is.
             let has_last = known.is_known() && is_kept;
-            let response = match ask(&link, &known, has_last, store, requires_tls).await {
-                // Placement is led by a node of an earlier version, which knows no permissions.
-                Err(status) if status.code() == Code::Unimplemented => Some(GetAccessResponse::default()),
-                response => response.ok(),
-            };
-            match response {
+            match ask(&link, &known, has_last, store, requires_tls).await.ok() {
                 // Placement has lost changes, or knows no permissions: an older table may allow what was revoked.
                 Some(response) if response.revision < known.revision() => {
                     let before = std::mem::replace(&mut complaint, OLDER_TABLE.to_owned());
@@ -90,7 +85,12 @@ async fn ask(
         AccessFollower { store_id: store.0, revision: known.revision(), requires_tls, heard_ms: 0, revocations };
     link.ask(|leader| async move {
         let request = GetAccessRequest { cluster_id: leader.cluster_id, known_revision, follower: Some(follower) };
-        PlacementClient::new(leader.channel()).max_decoding_message_size(ANSWER_BYTES_MAX).get_access(request).await
+        let mut client = PlacementClient::new(leader.channel()).max_decoding_message_size(ANSWER_BYTES_MAX);
+        match client.get_access(request).await {
+            // A leader of an earlier version knows no permissions. From any other node, this code means nothing.
+            Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(GetAccessResponse::default())),
+            response => response,
+        }
     })
     .await
 }
